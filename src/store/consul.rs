@@ -2,6 +2,10 @@
 //!
 //! A session is the lease. Every write is a transaction that fails if what it was decided on has changed, and a claim's
 //! end destroys its session, so a late request revives nothing. Whoever tries first gets a free key.
+//!
+//! The token is the `ModifyIndex` of `KEY/.lock` at the grant. Consul's servers reveal no clock, so the times in
+//! `inspect` and the end of `--hold-at-least` use the hosts' clocks; exclusion does not. To `consul lock`, a key kept
+//! by `--hold-at-least` stays held twice as long, and for at least 20 seconds.
 
 mod bulk;
 mod client;
@@ -38,32 +42,32 @@ use crate::timing;
 #[doc(hidden)]
 pub use crate::compat::in_consul::*;
 
-/// The store.
+/// The Consul store: a client, and the state of this process's claims.
 struct Consul {
     client: Client,
     claims: HashMap<(Key, ClaimId), ClaimState>,
-    /// How long the last acquire went unanswered. An acquire takes several requests, and a crowd that retries a slow
-    /// server with the same timeout never gets through.
+    /// How long the last acquire went unanswered, which lengthens the next timeout. An acquire takes several requests,
+    /// and many clients that retry a slow server with the same timeout would never get through.
     unanswered: Duration,
-    /// How long the last waiter may sleep.
+    /// How long the most recent waiter may sleep before its next acquire request.
     poll_interval: Duration,
 }
 
 /// What this process remembers of a claim between operations.
 #[derive(Default)]
 struct ClaimState {
-    /// Its session, and an instant no later than that session's last renewal.
+    /// The claim's session ID, and an instant no later than the session's last renewal.
     session: Option<(String, BootInstant)>,
-    /// Whether one of its transactions went unanswered, and so may still arrive.
+    /// Whether a transaction for the claim got no reply, and so may still be applied.
     has_unanswered_request: bool,
-    /// The limit that it requests, while it waits.
+    /// The holder limit that the claim requests, or `None` unless it is waiting.
     awaits: Option<Limit>,
-    /// The last result that told it to wait. It is repeated while the agent's limits keep requests out.
+    /// The claim's last `Waiting` result, which is returned again while the agent rate-limits requests.
     last_wait: Option<AcquireResult>,
     is_granted: bool,
-    /// The last known state, which saves the next write its read.
+    /// The key's last known state, which saves a read before the next write.
     cached: Option<Subtree>,
-    /// The prefix and the index of that state, for the next blocking query.
+    /// The prefix and the index of the key's last known state, for the next blocking query.
     seen: Option<(String, u64)>,
     /// The index of `.lock` in the last known state, which moves when holders come and go.
     lock_index: Option<u64>,
@@ -85,7 +89,7 @@ impl Consul {
         self.claims.values().any(|state| state.is_granted)
     }
 
-    /// Whether contenders are to send nothing for now.
+    /// Whether claims that do not hold must back off, because the agent has replied with HTTP 429.
     fn is_throttled(&self) -> bool {
         !self.client.throttle.left(BootInstant::now()).is_zero()
     }
@@ -117,7 +121,7 @@ impl Locking for Consul {
 
     fn connection(&self) -> ConnectionState {
         let http = &self.client.http;
-        // A try on a new connection gets eight round trips, so this doubles it.
+        // Inflate the round trip after a timeout: a retry is allowed eight round trips, so it gets twice the time.
         let round_trip = http.round_trip().map(|measured| measured.max(self.unanswered / 4));
         ConnectionState { round_trip, is_up: http.is_up(), now_ms: wall_ms(), ..ConnectionState::default() }
     }

@@ -32,13 +32,13 @@ pub(super) fn read(
     Ok(all)
 }
 
-/// A key's lock, with what would otherwise take further requests.
+/// A key's lock state and its number of waiters, from a bulk read.
 pub(super) struct Lock {
     pub(super) tree: Subtree,
     pub(super) waiters: usize,
 }
 
-/// The lock of each key. A semaphore is read alone, since it needs all of its folder.
+/// Reads the lock of each key. Yields `None` for a semaphore, which needs a separate read of its whole folder.
 pub(super) fn locks(client: &mut Client, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<Lock>> {
     let dirs = keys.iter().map(|key| client.url.dir(key)).collect::<StoreResult<Vec<_>>>()?;
     let prefixes: Vec<_> =
@@ -53,7 +53,7 @@ pub(super) fn locks(client: &mut Client, keys: &[Key], deadline: BootInstant) ->
     let locks: Vec<_> = dirs.iter().map(lock).collect();
     let absent = locks.iter().flatten().filter(|lock| lock.tree.lock().is_none());
     let checks: Vec<_> = absent.map(|lock| KvOp::new("check-index", &lock.tree.lock_key())).collect();
-    // These are refused if a lock was only hidden. Otherwise they just end in a conflict.
+    // Check that absent locks are not just hidden by the ACL. A hidden lock causes a refusal, and any other a conflict.
     for checks in checks.chunks(MOST_OPS) {
         client.fetch(checks, deadline)?;
     }

@@ -23,18 +23,18 @@ use crate::store::access::PasswordSource;
 use crate::store::{Options, StoreResult, policy};
 use crate::text::shown;
 
-/// Consul promises a session its ttl, and ends it after this many.
+/// After how many ttls without a renewal Consul ends a session. It guarantees only the first ttl.
 pub(super) const TTLS_TO_EXPIRY: u32 = 2;
-/// A holder's pause after a 429. It must get what the agent allows next, ahead of any contender.
+/// A holder's retry delay after HTTP 429. It is short, so that holders get through ahead of waiters.
 const HOLDER_PAUSE: Duration = Duration::from_millis(40);
-/// Well-formed, but never issued.
+/// A session ID that is well-formed, but that Consul never issues.
 const NO_SESSION: &str = "00000000-0000-0000-0000-000000000000";
 
 /// The result of a transaction.
 pub(super) enum Commit<T = Subtree> {
-    /// What it has read.
+    /// The transaction was committed, and has read this value.
     Done(T),
-    /// Somebody else was faster.
+    /// A condition failed, because another client changed the keys first.
     Conflict,
     /// A lock delay is running on these keys.
     Delayed(Vec<String>),
@@ -71,10 +71,10 @@ pub(super) struct Client {
     token: Option<String>,
     token_source: PasswordSource,
     has_answered: bool,
-    /// The requests are about records, which need a permission of their own.
+    /// Whether the current request accesses records, so that a refusal names the separate permission they need.
     pub(super) is_for_records: bool,
     pub(super) throttle: Throttle,
-    /// The requests serve a claim that holds, so they do not back off.
+    /// Whether requests are for a holder, and so retry quickly after HTTP 429 instead of backing off.
     pub(super) is_urgent: bool,
     /// The ACL token may not use or register [`sessions::NODE`].
     pub(super) is_node_denied: bool,
@@ -99,7 +99,8 @@ impl Client {
         }
     }
 
-    /// It begins with the next agent. Its attempt to lock `key` always fails, but is as slow as any write.
+    /// Returns a scout, which probes the store starting at the next agent.
+    /// The probe is an attempt to lock `key` that always fails, but is as slow as any write.
     pub(super) fn scout(&self, key: String) -> Scout {
         let url = self.url.clone();
         let options = self.options.clone();
@@ -114,13 +115,13 @@ impl Client {
         policy::scout(open, move |client, deadline| client.delayed(std::slice::from_ref(&key), deadline).map(drop))
     }
 
-    /// The request target under `/v1/`.
+    /// Builds a request's path and query under `/v1/`, adding the datacenter and the namespace.
     fn target(&self, path: &str, query: &str) -> String {
         let parts = self.url.scope().into_iter().chain((!query.is_empty()).then(|| query.into()));
         format!("/v1/{}?{}", utf8_percent_encode(path, ESCAPED), parts.collect::<Vec<_>>().join("&"))
     }
 
-    /// The error for a request that the agent's limits have kept out.
+    /// Returns the error for a request that exceeds the agent's rate or connection limit.
     pub(super) fn over_limit(&self) -> StoreError {
         Unavailable(format!(
             "{} says: too many requests; raise the agent's limits.rpc_rate or limits.http_max_conns_per_client, or give \
@@ -133,7 +134,8 @@ impl Client {
         self.url.endpoints.explain(error, self.has_answered)
     }
 
-    /// Any response. After a refusal the ACL token is read again, since it may have been rotated.
+    /// Sends a request and returns its response, whatever the status.
+    /// Retries once after HTTP 403 if the ACL token has been rotated.
     pub(super) fn send(
         &mut self,
         method: &str,
@@ -157,7 +159,7 @@ impl Client {
             if response.status == 429 {
                 self.throttle.refused(BootInstant::now());
             }
-            // A command may print another token each time.
+            // Reload the token only once, since a password command may print a new token each time.
             if response.status != 403 || is_reloaded {
                 return Ok(response);
             }
@@ -170,7 +172,7 @@ impl Client {
         }
     }
 
-    /// Returns whether the ACL token has changed.
+    /// Reads the ACL token from its source again, and returns whether it has changed.
     fn reload_token(&mut self, deadline: BootInstant) -> StoreResult<bool> {
         let token = self.token_source.read(self.has_answered, deadline)?;
         let has_changed = token != self.token;
@@ -184,7 +186,7 @@ impl Client {
         let text = String::from_utf8_lossy(&response.body);
         let parsed = match status {
             200 | 409 => serde_json::from_str(&text).ok().map(Some),
-            // A proxy's 404 says nothing about a key or a session.
+            // Accept a 404 as "not found" only if it comes from Consul, and not from a proxy.
             404 => (response.header("x-consul-index").is_some() || text.starts_with("Session id")).then_some(None),
             _ => None,
         };
@@ -197,7 +199,7 @@ impl Client {
         let detail = if text.is_empty() { format!("HTTP {status}") } else { shown(text.trim(), 200) };
         let config = |fix: &str| Config(format!("{name} says: {detail}; {fix}"));
         match status {
-            // The token has worked, so its successor may be on its way.
+            // Treat an unknown token as transient if it has worked before, since it may be in rotation.
             403 if self.has_answered && text.contains("ACL not found") => {
                 Unavailable(format!("{name} says: {detail}; check {}", self.token_source.name()))
             }
@@ -218,7 +220,7 @@ impl Client {
                     hint.map_or_else(|| policy::password_hint(self.token.as_deref()), |hint| format!("; {hint}"))
                 ))
             }
-            // Every version refuses unprintable characters, without a message.
+            // An empty 400 also means a bad name: every Consul version refuses unprintable characters that way.
             _ if text.contains("invalid key name") || status == 400 && text.is_empty() => {
                 config("this Consul restricts names: use only letters, digits and -_./ in the key, as in job/backup")
             }
@@ -235,7 +237,7 @@ impl Client {
             _ if text.contains("Enterprise feature") => config("omit ?ns=, and unset CONSUL_NAMESPACE"),
             400 if text.contains("HTTPS") => config("write consuls:// for TLS"),
             429 => {
-                // A connection that works may be the last that the agent allows.
+                // Keep a connection that has worked, since the agent may allow no new connections.
                 if !self.has_answered {
                     self.http.next_member();
                 }
@@ -264,7 +266,7 @@ impl Client {
         self.parse(&response)
     }
 
-    /// The current state under `dir`. `extent` is that of an earlier state, if one is known.
+    /// Reads the current lock state under `dir`. `extent` is the prefix that an earlier read needed, if known.
     pub(super) fn read(&mut self, dir: &str, extent: Option<String>, deadline: BootInstant) -> StoreResult<Subtree> {
         let prefix = extent.unwrap_or_else(|| format!("{dir}{LOCK}"));
         let response = self.send("GET", (&format!("kv/{prefix}"), "recurse&consistent"), "", deadline)?;
@@ -325,8 +327,8 @@ impl Client {
         self.transact(ops, None, |pairs| pairs, deadline)
     }
 
-    /// Those of `keys` on which a lock delay runs. No read shows that. An attempt to lock without a session always
-    /// fails, and its error tells.
+    /// Returns the `keys` that are under a lock delay.
+    /// No read shows a delay, so this tries to lock them with an invalid session, and examines the errors.
     pub(super) fn delayed(&mut self, keys: &[String], deadline: BootInstant) -> StoreResult<Vec<String>> {
         let attempts: Vec<_> = keys.iter().map(|key| KvOp::new("lock", key).with_session(NO_SESSION)).collect();
         let mut delayed = Vec::new();
@@ -346,7 +348,7 @@ impl Client {
         deadline: BootInstant,
     ) -> StoreResult<Commit<T>> {
         let mut body: Vec<_> = ops.iter().chain(read).map(|op| json!({"KV": op})).collect();
-        // A transaction ignores the namespace in its query.
+        // Set the namespace on each operation, since a transaction ignores the namespace in the URL's query.
         if let Some(namespace) = &self.url.namespace {
             for op in &mut body {
                 op["KV"]["Namespace"] = namespace.as_str().into();

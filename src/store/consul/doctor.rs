@@ -14,7 +14,7 @@ use crate::store::doctor::{DoctorReport, DoctorRequest, Finding, ServerReport, t
 use crate::store::{StoreError, StoreResult};
 use crate::text::short;
 
-/// Every version of Consul takes this name.
+/// The name of `doctor`'s scratch key, in characters that every Consul version accepts.
 const SCRATCH: &str = "rlock-doctor";
 
 pub(super) fn diagnose(
@@ -22,7 +22,7 @@ pub(super) fn diagnose(
     request: &DoctorRequest,
     request_timeout: Duration,
 ) -> StoreResult<DoctorReport> {
-    // The permission that a key needs covers what is below it.
+    // Put the scratch key below the user's key, so that the same ACL rule covers it.
     let scratch = request.key.as_ref().map_or(SCRATCH.into(), |key| format!("{}/{SCRATCH}", key.as_str()));
     let scratch = Key::parse(&scratch).unwrap_or_else(|_| request.scratch.clone());
     trial(store, &DoctorRequest { scratch, ..request.clone() }, false, request_timeout)?;
@@ -55,7 +55,8 @@ pub(super) fn diagnose(
     Ok(report)
 }
 
-/// The JSON of any response, or null: these need permissions that locks do not, and bad health comes with HTTP 429.
+/// Fetches `path` and returns its JSON or null, whatever the status.
+/// These endpoints need permissions that locking does not, and bad health is reported with HTTP 429.
 fn optional(client: &mut Client, path: &str, request_timeout: Duration) -> StoreResult<Value> {
     Ok(serde_json::from_slice(&client.send("GET", (path, ""), "", BootInstant::now() + request_timeout)?.body)
         .unwrap_or_default())

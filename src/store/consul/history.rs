@@ -1,5 +1,4 @@
-//! What became of a claim that no longer holds. The log lacks the grants of other programs, so this goes by what the
-//! claim has left behind.
+//! Finds out how a past claim ended, from the keys that it left behind. rlock's log lacks other programs' grants.
 
 use super::client::Client;
 use super::layout::{KvPair, tombstone_key};
@@ -8,7 +7,8 @@ use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::store::{ClaimOutcome, StoreResult};
 
-/// `grant` is the claim's limit and token, if known. Every later grant, of any program, rewrites `.lock`.
+/// Finds out whether claim `id` was released or has expired. `grant` is its limit and token, if known.
+/// Any program's grant rewrites `.lock`, so an unchanged `.lock` proves that nobody has held the key since.
 pub(super) fn outcome(
     client: &mut Client,
     key: &Key,

@@ -25,11 +25,11 @@ struct SessionInfo {
     node: String,
     #[serde(rename = "TTL")]
     ttl: String,
-    /// In nanoseconds.
+    /// The session's lock delay, in nanoseconds.
     lock_delay: u64,
 }
 
-/// What has been read of a key together with others, and so takes no request.
+/// Facts about a key that a bulk read has already fetched, and that need no further request.
 #[derive(Clone, Copy, Default)]
 struct Known {
     waiters: Option<usize>,
@@ -44,11 +44,8 @@ pub(super) fn key_status(client: &mut Client, key: &Key, deadline: BootInstant) 
 
 fn status_of(client: &mut Client, tree: &Subtree, known: Known, deadline: BootInstant) -> StoreResult<Inspection> {
     let mut status = KeyStatus { now_ms: wall_ms(), is_unordered: true, ..KeyStatus::default() };
-    status.number = tree
-        .holder_records
-        .iter()
-        .rfind(|holder| holder.claim.limit.is_exclusive())
-        .map_or(0, |last| last.claim.number);
+    status.number =
+        tree.holder_infos.iter().rfind(|holder| holder.claim.limit.is_exclusive()).map_or(0, |last| last.claim.number);
     status.facts.push(("path".into(), tree.lock_key()));
     status.facts.extend(tree.lock().map(|lock| ("flags".into(), format!("{:#x}", lock.flags))));
     for holder in tree.holders(status.now_ms) {
@@ -63,7 +60,7 @@ fn status_of(client: &mut Client, tree: &Subtree, known: Known, deadline: BootIn
     status.foreign = match (foreign_sessions.first(), tree.lock()) {
         (_, Some(pair)) if tree.has_foreign_value() => {
             let what = format!("another program's value at {}", shown(&pair.key, LONGEST_NAME));
-            // Without a session it is no lock, but data in the lock's place.
+            // A value without a session is data, not a lock. An empty `seen` keeps `force-release` from deleting it.
             let seen = if pair.session.is_empty() { Vec::new() } else { snapshot(tree, &pair.session) };
             Some(Foreign { kind: "value".into(), what, value: pair.bytes(), left: None, seen })
         }
@@ -89,10 +86,10 @@ fn status_of(client: &mut Client, tree: &Subtree, known: Known, deadline: BootIn
     Ok(Inspection { status, unlisted_waiters })
 }
 
-/// Describes another program's session, beside which `more` hold. `info` is missing if the ACL token may not read it.
+/// Describes another program's session. `more` counts further foreign holders. `info` is `None` if the ACL hides it.
 fn describe_foreign(tree: &Subtree, session: &str, info: Option<&SessionInfo>, more: usize) -> Foreign {
     let who = info.map_or(format!("session {session}"), |SessionInfo { name, node, .. }| match name {
-        // The rest of that name is the command line, which may hold a secret.
+        // Hide the rest of the session's name: it is the command line, which may contain a secret.
         _ if name.starts_with("Consul lock for ") => format!("`consul lock` on node {node}"),
         _ if name.starts_with("rlock at ") => format!("a newer rlock on node {node}"),
         _ => format!("session `{}` on node {node}", shown(name, 60)),
@@ -107,7 +104,7 @@ fn describe_foreign(tree: &Subtree, session: &str, info: Option<&SessionInfo>, m
     }
 }
 
-/// What identifies a holding of `session`. A semaphore's index also moves when others come and go.
+/// Identifies the grant to `session`, for `force-release`. Omits a semaphore's index, which other holders change too.
 fn snapshot(tree: &Subtree, session: &str) -> Vec<Vec<u8>> {
     let index = if tree.permits.is_none() { tree.lock().map_or(0, |lock| lock.modify_index) } else { 0 };
     vec![session.into(), index.to_be_bytes().into()]
@@ -121,7 +118,7 @@ fn lock_delay(client: &mut Client, tree: &Subtree, deadline: BootInstant) -> Sto
             what: "Consul's lock delay after a holder's session ended".into(),
             value: Vec::new(),
             left: Some(
-                tree.holder_records.last().map_or(LONGEST_DELAY, |last| Duration::from_millis(last.lock_delay_ms)),
+                tree.holder_infos.last().map_or(LONGEST_DELAY, |last| Duration::from_millis(last.lock_delay_ms)),
             ),
             seen: Vec::new(),
         })),
@@ -130,7 +127,7 @@ fn lock_delay(client: &mut Client, tree: &Subtree, deadline: BootInstant) -> Sto
     }
 }
 
-/// Leaves the session alone, which may hold other locks.
+/// Removes another program's lock if it is still as `shown`. Keeps its session, which may hold other locks.
 pub(super) fn delete_foreign(
     client: &mut Client,
     key: &Key,
@@ -147,15 +144,16 @@ pub(super) fn delete_foreign(
     }
 }
 
-/// At least the names that begin with `start`. It is tried whole, since a token may be allowed to list only that.
-fn names_like(client: &mut Client, start: &str, deadline: BootInstant) -> StoreResult<Vec<String>> {
+/// Lists a superset of the names with the prefix `start`.
+/// Tries the full prefix first, since the ACL may allow only that.
+fn names_by_prefix(client: &mut Client, start: &str, deadline: BootInstant) -> StoreResult<Vec<String>> {
     let prefix = client.url.prefix.clone();
     let mut list = |start: &str| client.get(&format!("kv/{prefix}{start}"), "keys", deadline);
-    // The server would redirect a path with these.
+    // Cut the prefix before `//` or `/.`, since the server would redirect a path that contains them.
     let start = start.split("//").next().and_then(|start| start.split("/.").next()).unwrap_or_default();
     let start = if start.starts_with('.') { "" } else { start };
     let names = match list(start) {
-        // Some versions refuse the other characters.
+        // Some Consul versions refuse unusual characters, so retry with the prefix up to the first of them.
         Err(StoreError::Config(_)) => {
             list(start.split(|c: char| !c.is_ascii_alphanumeric() && !"-_/".contains(c)).next().unwrap_or_default())
         }
@@ -167,7 +165,7 @@ fn names_like(client: &mut Client, start: &str, deadline: BootInstant) -> StoreR
 fn read_in_bulk(client: &mut Client, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<(Subtree, Known)>> {
     let locks = locks(client, keys, deadline)?;
     let abandoned: Vec<_> = locks.iter().flatten().flat_map(|lock| lock.tree.abandoned()).collect();
-    // A token that may test only some of the keys tests each alone.
+    // If the bulk test for lock delays fails, as with a restricted ACL token, each key is tested separately later.
     let delayed = client.delayed(&abandoned, deadline).unwrap_or(abandoned);
     let known = |Lock { tree, waiters }| {
         let known = Known { waiters: Some(waiters), has_no_delay: !delayed.contains(&tree.lock_key()) };
@@ -185,7 +183,7 @@ pub(super) fn find_keys(
     let prefix = client.url.prefix.clone();
     let pattern = pattern.map(|pattern| pattern.trim_start_matches('/'));
     let deadline = || BootInstant::now() + request_timeout;
-    let names = names_like(client, glob::literal_prefix(pattern), deadline())?;
+    let names = names_by_prefix(client, glob::literal_prefix(pattern), deadline())?;
     let key_of = |name: &String| {
         let dir = name.strip_prefix(&prefix)?.strip_suffix(LOCK)?;
         let key = if dir.is_empty() { "." } else { dir.strip_suffix('/')? };

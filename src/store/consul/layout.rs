@@ -3,6 +3,9 @@
 //! As with `consul lock`, `KEY/.lock` is either locked by the holder's session, or is a semaphore that lists the
 //! holders' sessions, each of which locks `KEY/SESSION` to show that it lives. rlock adds `KEY/.lock-CLAIM` for each
 //! holder, so that a renewal or a revocation leaves `.lock` and its index, the token, alone.
+//!
+//! The next grant removes what a dead holder has left.
+//! The last permit to be released removes `KEY/.lock`, unless a lock delay is running.
 
 use std::collections::BTreeMap;
 
@@ -14,22 +17,23 @@ use serde_json::json;
 
 use crate::claim::{ClaimId, Entry, Limit};
 
-/// What is escaped in a request.
+/// The characters that are percent-encoded in a request's URL.
 pub(super) const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_');
 pub(super) const LOCK: &str = ".lock";
-/// Where records are kept. A lock on a key below this has `.lock` in its name, which no record has.
+/// The prefix under which records are stored. Locks below it cannot collide, since no record has `.lock` in its name.
 pub(super) const ROOT: &str = ".rlock1/";
-/// The flags by which Consul's client library tells its two recipes from other data.
+/// The magic flags by which Consul's client library recognises its locks and semaphores.
 const LOCK_FLAGS: u64 = 0x2ddc_cbc0_58a5_0c18;
 const SEMAPHORE_FLAGS: u64 = 0xe0f6_9a2b_aa41_4de0;
-/// The version of [`HolderRecord`].
+/// The format version of [`HolderInfo`].
 pub(super) const LAYOUT: u32 = 1;
 /// The most operations in a transaction.
 pub(super) const MOST_OPS: usize = 64;
-/// How many dead holders one grant attends to. Each takes up to 3 of a transaction's 64 operations: 3 × 16 + 9 < 64.
+/// The most dead holders that one grant cleans up.
+/// Each takes up to 3 of a transaction's 64 operations: 3 × 16 + 9 < 64.
 pub(super) const MOST_SWEPT: usize = 16;
 
-/// Shows for a while that `rlock release` has ended a claim.
+/// Returns the name of the tombstone that `rlock release` leaves for the ttl and a minute, so that it can be repeated.
 pub(super) fn tombstone_key(dir: &str, id: ClaimId) -> String {
     format!("{dir}.released-{id}")
 }
@@ -38,7 +42,7 @@ pub(super) fn is_session_id(text: &str) -> bool {
     text.len() == 36 && text.chars().all(|c| c.is_ascii_hexdigit() || c == '-')
 }
 
-/// One key of Consul's.
+/// An entry in Consul's key-value store.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct KvPair {
@@ -96,27 +100,27 @@ impl KvOp {
         self.verb == "get-tree"
     }
 
-    /// Whether a successful transaction returns a pair for it.
+    /// Whether this operation adds a pair to the results of a successful transaction.
     pub(super) fn has_result(&self) -> bool {
         !matches!(self.verb, "delete" | "check-not-exists")
     }
 }
 
-/// The value of `KEY/.lock-CLAIM`. Its times are by the clock of the host that wrote it: Consul reveals none.
+/// A holder's state, stored at `KEY/.lock-CLAIM`. Its times are by the writer's clock, since Consul reveals no clock.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct HolderRecord {
+pub(super) struct HolderInfo {
     pub(super) rlock: u32,
-    /// A token of 0 stands for the index at which this key was created.
+    /// The holder's claim. A token of 0 stands for the `CreateIndex` of `KEY/.lock-CLAIM`.
     pub(super) claim: Entry,
     pub(super) session: String,
     pub(super) lock_delay_ms: u64,
     #[serde(rename = "condemned")]
     pub(super) revoked: bool,
-    /// No command runs under it any more, so any contender may remove it after `until_ms`.
+    /// Whether the command has ended, so that any other run may remove the holder after `until_ms`.
     pub(super) finished: bool,
 }
 
-impl HolderRecord {
+impl HolderInfo {
     fn is_over(&self, now_ms: u64) -> bool {
         self.finished && self.claim.until_ms <= now_ms
     }
@@ -133,34 +137,34 @@ struct Semaphore {
 /// Whether a claim may hold.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Admission {
-    /// Yes, beside these sessions.
+    /// The claim may hold, together with these sessions.
     Beside(Vec<String>),
     Full,
-    /// The holders have agreed on this other number of permits.
+    /// The key is held with a different number of permits, given here.
     OtherLimit(u32),
 }
 
-/// A key's part of the store at one instant.
+/// A snapshot of the Consul entries that make up one key's lock.
 #[derive(Clone, Debug)]
 pub(super) struct Subtree {
     pub(super) dir: String,
     /// The prefix that was read.
     read: String,
     pairs: Vec<KvPair>,
-    /// Every later change has a higher index.
+    /// The Consul index of this snapshot. Every later change has a higher index.
     pub(super) index: u64,
     /// The limit, if `.lock` is a semaphore.
     pub(super) permits: Option<u32>,
     /// The sessions that `.lock` names, dead or alive.
     listed: Vec<String>,
-    pub(super) holder_records: Vec<HolderRecord>,
+    pub(super) holder_infos: Vec<HolderInfo>,
 }
 
 impl Subtree {
     pub(super) fn new(dir: &str, read: String, pairs: Vec<KvPair>, index: Option<u64>) -> Self {
         let index = index.or(pairs.iter().map(|pair| pair.modify_index).max()).unwrap_or_default();
         let mut tree =
-            Self { dir: dir.into(), read, pairs, index, permits: None, listed: vec![], holder_records: vec![] };
+            Self { dir: dir.into(), read, pairs, index, permits: None, listed: vec![], holder_infos: vec![] };
         let semaphore = tree.lock().filter(|lock| lock.flags == SEMAPHORE_FLAGS);
         if let Some(Semaphore { limit, holders }) =
             semaphore.and_then(|lock| serde_json::from_slice(&lock.bytes()).ok())
@@ -171,13 +175,13 @@ impl Subtree {
             tree.listed =
                 tree.lock().map(|lock| lock.session.clone()).into_iter().filter(|id| !id.is_empty()).collect();
         }
-        tree.holder_records = tree.pairs.iter().filter_map(|pair| tree.parse_holder(pair)).collect();
-        tree.holder_records.sort_by_key(|holder| holder.claim.number);
+        tree.holder_infos = tree.pairs.iter().filter_map(|pair| tree.parse_holder(pair)).collect();
+        tree.holder_infos.sort_by_key(|holder| holder.claim.number);
         tree
     }
 
-    fn parse_holder(&self, pair: &KvPair) -> Option<HolderRecord> {
-        let mut holder: HolderRecord = serde_json::from_slice(&pair.bytes()).ok()?;
+    fn parse_holder(&self, pair: &KvPair) -> Option<HolderInfo> {
+        let mut holder: HolderInfo = serde_json::from_slice(&pair.bytes()).ok()?;
         if holder.claim.number == 0 {
             holder.claim.number = pair.create_index;
         }
@@ -227,8 +231,8 @@ impl Subtree {
         self.pairs.iter().any(|pair| pair.session == session)
     }
 
-    pub(super) fn holder_of(&self, session: &str) -> Option<&HolderRecord> {
-        self.holder_records.iter().find(|holder| holder.session == session)
+    pub(super) fn holder_of(&self, session: &str) -> Option<&HolderInfo> {
+        self.holder_infos.iter().find(|holder| holder.session == session)
     }
 
     /// The sessions that hold, of any program.
@@ -238,9 +242,9 @@ impl Subtree {
     }
 
     /// rlock's holders, oldest first.
-    pub(super) fn holders(&self, now_ms: u64) -> impl Iterator<Item = &HolderRecord> {
+    pub(super) fn holders(&self, now_ms: u64) -> impl Iterator<Item = &HolderInfo> {
         let sessions: Vec<_> = self.sessions(now_ms).collect();
-        self.holder_records.iter().filter(move |holder| sessions.contains(&&holder.session))
+        self.holder_infos.iter().filter(move |holder| sessions.contains(&&holder.session))
     }
 
     /// The keys that dead sessions had locked, on which a lock delay may be running.
@@ -251,14 +255,15 @@ impl Subtree {
         self.dead().map(|session| self.contender_key(session)).collect()
     }
 
-    /// The exclusive claim whose session ended, if no program has taken `.lock` since: that end wrote both keys last.
+    /// Returns the exclusive claim whose session expired, if nobody has taken `.lock` since.
+    /// The expiry leaves `.lock` and `.lock-CLAIM` with the same `ModifyIndex`.
     pub(super) fn last_expired(&self) -> Option<ClaimId> {
         let ended = self.lock().filter(|lock| self.permits.is_none() && lock.session.is_empty())?.modify_index;
-        let mut ids = self.holder_records.iter().map(|holder| holder.claim.id);
+        let mut ids = self.holder_infos.iter().map(|holder| holder.claim.id);
         ids.find(|id| self.pair(&self.holder_key(*id)).is_some_and(|own| own.modify_index == ended))
     }
 
-    /// The listed sessions that have ended or left.
+    /// Returns the sessions that `.lock` still lists, although they have ended or withdrawn.
     fn dead(&self) -> impl Iterator<Item = &String> {
         self.listed.iter().filter(move |session| is_session_id(session) && !self.is_alive(session))
     }
@@ -281,11 +286,11 @@ impl Subtree {
         self.lock().map_or_else(|| KvOp::new("check-not-exists", &self.lock_key()), KvPair::unchanged)
     }
 
-    /// Makes `holder` a holder beside `others`, and clears away everybody else. It fails on a lock delay among the
-    /// first [`MOST_SWEPT`] abandoned keys; the caller must have tested the rest.
-    pub(super) fn admit(&self, holder: &HolderRecord, others: &[String]) -> Vec<KvOp> {
+    /// Returns a transaction that grants the key to `holder` beside `others`, and removes stale holders.
+    /// It fails on a lock delay among the first [`MOST_SWEPT`] abandoned keys; the caller must have tested the rest.
+    pub(super) fn admit(&self, holder: &HolderInfo, others: &[String]) -> Vec<KvOp> {
         let mut ops = vec![self.guard()];
-        // Consul enforces a lock delay only against locking the same key, which a semaphore would never do.
+        // Lock and delete each dead holder's key, since Consul enforces a lock delay only on locking that same key.
         let abandoned = self.abandoned();
         for key in abandoned
             .iter()
@@ -294,25 +299,23 @@ impl Subtree {
         {
             ops.extend([KvOp::new("lock", key).with_session(&holder.session), KvOp::new("delete", key)]);
         }
-        let stale = self.holder_records.iter().filter(|old| !others.contains(&old.session)).take(MOST_SWEPT);
+        let stale = self.holder_infos.iter().filter(|old| !others.contains(&old.session)).take(MOST_SWEPT);
         ops.extend(stale.map(|old| KvOp::new("delete", &self.holder_key(old.claim.id))));
         ops.extend(self.occupy(holder, others.iter()));
         ops
     }
 
-    fn occupy<'a>(&self, holder: &'a HolderRecord, others: impl Iterator<Item = &'a String>) -> Vec<KvOp> {
-        let HolderRecord { claim, session, .. } = holder;
+    fn occupy<'a>(&self, holder: &'a HolderInfo, others: impl Iterator<Item = &'a String>) -> Vec<KvOp> {
+        let HolderInfo { claim, session, .. } = holder;
         let lock = self.lock_key();
         let own = self.holder_key(claim.id);
-        let mark = json!({"rlock": LAYOUT, "id": claim.id});
+        let tag = json!({"rlock": LAYOUT, "id": claim.id});
         let mut ops =
             vec![KvOp::new("delete", &lock), KvOp::new("lock", &own).with_session(session).with(0, &json!(holder))];
         if claim.limit.is_exclusive() {
-            ops.push(KvOp::new("lock", &lock).with_session(session).with(LOCK_FLAGS, &mark));
+            ops.push(KvOp::new("lock", &lock).with_session(session).with(LOCK_FLAGS, &tag));
         } else {
-            ops.push(
-                KvOp::new("lock", &self.contender_key(session)).with_session(session).with(SEMAPHORE_FLAGS, &mark),
-            );
+            ops.push(KvOp::new("lock", &self.contender_key(session)).with_session(session).with(SEMAPHORE_FLAGS, &tag));
             ops.push(self.semaphore(claim.limit.into(), others.chain([session])));
         }
         ops
@@ -323,7 +326,7 @@ impl Subtree {
         KvOp::new("set", &self.lock_key()).with(SEMAPHORE_FLAGS, &json!({"Limit": limit, "Holders": holders}))
     }
 
-    /// Removes a holder of any program. Its session then locks nothing, so its end starts no lock delay.
+    /// Returns a transaction that removes any program's holder. Its session can then end without a lock delay.
     pub(super) fn vacate(&self, session: &str) -> Vec<KvOp> {
         let mut ops = vec![self.guard(), KvOp::new("delete", &self.locked_key(session))];
         if let Some(own) = self.holder_of(session).and_then(|holder| self.pair(&self.holder_key(holder.claim.id))) {
@@ -336,8 +339,9 @@ impl Subtree {
         ops
     }
 
-    /// Gives up a permit without touching `.lock`, which others keep changing. The next grant strikes it off that list.
-    pub(super) fn withdraw(&self, HolderRecord { claim, session, .. }: &HolderRecord) -> [KvOp; 3] {
+    /// Returns a transaction that gives up a permit without touching the contended `.lock`.
+    /// The next grant removes the session from the list there.
+    pub(super) fn withdraw(&self, HolderInfo { claim, session, .. }: &HolderInfo) -> [KvOp; 3] {
         let locked = &self.contender_key(session);
         [
             KvOp::new("check-session", locked).with_session(session),
@@ -346,22 +350,22 @@ impl Subtree {
         ]
     }
 
-    /// Deletes a semaphore that lists no live session. The caller must have ruled out a lock delay.
+    /// Returns a transaction that deletes a semaphore with no live session. The caller must rule out a lock delay.
     pub(super) fn delete_if_deserted(&self) -> Option<[KvOp; 2]> {
         let is_deserted = self.permits.is_some() && !self.listed.iter().any(|session| self.is_alive(session));
         is_deserted.then(|| [self.guard(), KvOp::new("delete", &self.lock_key())])
     }
 
-    /// Stores the changed `holder` of a holder.
-    pub(super) fn update(&self, holder: &HolderRecord) -> Vec<KvOp> {
+    /// Returns a transaction that stores the changed `holder`, provided that its session still holds the lock.
+    pub(super) fn update(&self, holder: &HolderInfo) -> Vec<KvOp> {
         let own = self.holder_key(holder.claim.id);
         let holds = KvOp::new("check-session", &self.locked_key(&holder.session)).with_session(&holder.session);
         let guard = self.pair(&own).map(KvPair::unchanged);
         guard.into_iter().chain([holds, KvOp::new("set", &own).with(0, &json!(holder))]).collect()
     }
 
-    /// Moves a holder from the session `old` to that of `holder` in one step.
-    pub(super) fn transfer(&self, old: &str, holder: &HolderRecord) -> Vec<KvOp> {
+    /// Returns a transaction that moves a lock from the session `old` to the session of `holder`.
+    pub(super) fn transfer(&self, old: &str, holder: &HolderInfo) -> Vec<KvOp> {
         let mut ops = self.vacate(old);
         ops.extend(self.occupy(holder, self.listed.iter().filter(|other| *other != old)));
         ops
@@ -381,7 +385,7 @@ mod tests {
         let stored = json!({
             "rlock": 1, "claim": claim, "session": "s", "lock_delay_ms": 4, "condemned": true, "finished": false,
         });
-        let holder = HolderRecord::deserialize(&stored).unwrap();
+        let holder = HolderInfo::deserialize(&stored).unwrap();
         assert!(holder.revoked);
         assert_eq!(json!(holder), stored);
     }

@@ -1,4 +1,4 @@
-//! The five operations. Each reads, decides and commits, and starts over if somebody else was faster.
+//! Acquire, renew, release, finish and revoke. Each reads, decides and commits, and retries on a conflict.
 
 mod acquire;
 mod release;
@@ -7,7 +7,7 @@ mod renew;
 use std::time::Duration;
 
 use super::client::{Client, Commit};
-use super::layout::{HolderRecord, KvOp, Subtree};
+use super::layout::{HolderInfo, KvOp, Subtree};
 use super::{ClaimState, Consul};
 use crate::claim::{AcquireResult, ClaimId, Op, OpResult};
 use crate::clock::{BootInstant, wall_ms};
@@ -47,13 +47,13 @@ impl Consul {
             Op::Condemn { .. } => operation.revoke().map(OpResult::Condemn),
         };
         if is_acquire && matches!(result, Err(StoreError::Refused(_))) {
-            // No release follows a refusal. If this fails too, the session expires.
+            // End the session now, since no release follows a refusal. If this fails too, the session expires.
             let _ = operation.end_session();
         }
         let is_unanswered = is_acquire && matches!(result, Err(StoreError::Indeterminate(_)));
         self.unanswered = if is_unanswered { BootInstant::now().since(operation.began) } else { Duration::ZERO };
         match result {
-            // The blocking queries went to the agent that has just failed.
+            // Drop the blocking queries, since they went to the agent that has just failed.
             Err(StoreError::Indeterminate(_)) => self.claims.values_mut().for_each(|state| state.query = None),
             Ok(OpResult::Drop(_) | OpResult::Ask(AcquireResult::Busy { .. })) => {
                 self.claims.remove(&(key.clone(), id));
@@ -65,7 +65,7 @@ impl Consul {
     }
 }
 
-/// One operation on one claim. Its loops end in time, since every round makes a request.
+/// One operation on one claim. Its retry loops end at the deadline, since every iteration makes a request.
 struct Operation<'a> {
     client: &'a mut Client,
     state: &'a mut ClaimState,
@@ -84,19 +84,19 @@ impl Operation<'_> {
         Ok(tree)
     }
 
-    fn own(&self, tree: &Subtree) -> Option<HolderRecord> {
+    fn own(&self, tree: &Subtree) -> Option<HolderInfo> {
         tree.holders(wall_ms()).find(|holder| holder.claim.id == self.id).cloned()
     }
 
-    /// The current state and the claim's part of it, if it holds.
-    fn find(&mut self) -> StoreResult<Option<(HolderRecord, Subtree)>> {
+    /// Reads the key, and returns this claim's holder entry with the key's state, or `None` if the claim does not hold.
+    fn find(&mut self) -> StoreResult<Option<(HolderInfo, Subtree)>> {
         let tree = self.read()?;
         self.client.confirm(&tree, self.deadline)?;
         Ok(self.own(&tree).map(|holder| (holder, tree)))
     }
 
     /// Like [`Self::find`], but trusts the last known state once. The write that follows must check it.
-    fn find_cached(&mut self) -> StoreResult<Option<(HolderRecord, Subtree)>> {
+    fn find_cached(&mut self) -> StoreResult<Option<(HolderInfo, Subtree)>> {
         let cached = self.state.cached.take().and_then(|tree| Some((self.own(&tree)?, tree)));
         let found = match cached.filter(|(holder, _)| !holder.revoked) {
             None => self.find()?,

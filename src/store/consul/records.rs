@@ -45,7 +45,7 @@ impl RecordStore for Consul {
         Ok(matches!(self.for_records(|client| client.write(&ops, deadline))?, Commit::Done(())))
     }
 
-    /// An empty folder may be hidden, so it is read alone.
+    /// Reads the records under each prefix. Yields `None` for an empty folder, which the ACL may only be hiding.
     fn read_in_bulk(&mut self, starts: &[RecordName], deadline: BootInstant) -> StoreResult<BulkValues<Leaves>> {
         let prefixes: Vec<_> = starts.iter().map(|start| self.record_path(start)).collect();
         let found = bulk::read(&mut self.client, &prefixes, deadline)?;
@@ -68,7 +68,8 @@ impl RecordStore for Consul {
         let names = self.for_records(|client| client.get::<Vec<String>>(&format!("kv/{prefix}"), query, deadline));
         let names = names?.unwrap_or_default();
         if names.is_empty() {
-            // Consul filters a listing without saying so.
+            // Consul silently filters a listing by the ACL, so check an empty listing with a read,
+            // which can be refused.
             self.read_record(start, deadline)?;
         }
         Ok(names.iter().filter_map(|name| name.get(prefix.len() - start.leaf.len()..)).map(Into::into).collect())

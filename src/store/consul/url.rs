@@ -22,7 +22,7 @@ use crate::timing;
 
 /// The lock delay of `consul lock`.
 const USUAL_DELAY: Duration = Duration::from_secs(15);
-/// Consul cuts a longer lock delay down to this.
+/// The longest lock delay that Consul honours.
 pub(super) const LONGEST_DELAY: Duration = Duration::from_secs(60);
 /// The default of the servers' `session_ttl_min`.
 const LEAST_TTL: Duration = Duration::from_secs(10);
@@ -35,7 +35,7 @@ pub struct ConsulUrl {
     pub(super) prefix: String,
     /// The node that sessions belong to, if not the agent's.
     pub(super) node: Option<String>,
-    /// The datacenter and the namespace, if not the agent's and the token's.
+    /// The `?dc=` parameter; `None` means the agent's datacenter. Likewise, `namespace` defaults to the ACL token's.
     pub(super) datacenter: Option<String>,
     pub(super) namespace: Option<String>,
     pub(super) least_ttl: Duration,
@@ -76,7 +76,7 @@ impl ConsulUrl {
         Ok(Self { endpoints, prefix, node, datacenter, namespace, least_ttl, lock_delay })
     }
 
-    /// Likewise, the part after a bare `consul:` or `consuls:`.
+    /// Parses the query after a bare `consul:` or `consuls:`, taking the address from `CONSUL_HTTP_ADDR`.
     pub(crate) fn parse_bare(query: &str, is_tls: bool) -> Result<Self, String> {
         let (address, wants_tls) = variables::address(is_tls)?;
         let is_tls = is_tls || wants_tls;
@@ -85,7 +85,7 @@ impl ConsulUrl {
         Ok(Self { namespace: url.namespace.or(variables::namespace()?), ..url })
     }
 
-    /// The parameters that say whose keys are meant, for a query.
+    /// Returns the `dc` and `ns` query parameters, which select the datacenter and the namespace.
     pub(super) fn scope(&self) -> Vec<String> {
         let named = [("dc", &self.datacenter), ("ns", &self.namespace)].into_iter();
         named.filter_map(|(name, value)| Some(parameter(name, value.as_ref()?))).collect()
@@ -102,7 +102,7 @@ impl ConsulUrl {
         self.lock_delay.unwrap_or(if self.node.is_some() { USUAL_DELAY } else { ttl.clamp(USUAL_DELAY, LONGEST_DELAY) })
     }
 
-    /// What the names of everything stored for `key` start with.
+    /// Returns the prefix of the Consul keys that make up the lock on `key`.
     pub(super) fn dir(&self, key: &Key) -> StoreResult<String> {
         folder(key.as_str()).map(|own| self.prefix.clone() + &own).ok_or_else(|| {
             let key = shown(key.as_str(), 120);
@@ -153,7 +153,8 @@ impl BackendUrl for ConsulUrl {
         Key::parse(folder(key.as_str())?.strip_suffix('/').unwrap_or(".")).ok()
     }
 
-    /// Consul lets a session live for twice its ttl.
+    /// Returns how long a dead holder can block its key: Consul keeps a session for twice its ttl,
+    /// then the lock delay runs.
     fn blocks_after_outage(&self, ttl: Duration) -> Option<Duration> {
         Some(ttl * 2 + self.lock_delay(ttl))
     }

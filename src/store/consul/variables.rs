@@ -1,4 +1,4 @@
-//! The variables that `consul` reads.
+//! The environment variables that the `consul` command reads.
 
 use percent_encoding::utf8_percent_encode;
 
@@ -27,7 +27,7 @@ fn unreadable(why: &str) -> String {
     format!("is taken from Consul's variables, but {why}")
 }
 
-/// The host or the socket as in a URL, and whether the variables ask for TLS.
+/// Returns the host or socket of `CONSUL_HTTP_ADDR` in URL syntax, and whether the variables ask for TLS.
 pub(super) fn address(is_url_tls: bool) -> Result<(String, bool), String> {
     let address = text(ADDRESS).map_err(|why| unreadable(&why))?.unwrap_or("127.0.0.1:8500".into());
     if let Some(socket) = address.strip_prefix("unix://") {
@@ -39,7 +39,7 @@ pub(super) fn address(is_url_tls: bool) -> Result<(String, bool), String> {
     let (hosts, is_tls) = own_client::hosts(&address).map_err(unusable)?;
     let wants_tls = switch("CONSUL_HTTP_SSL").map_err(|why| unreadable(&why))?;
     let wants_tls = [is_tls, wants_tls].contains(&Some(true));
-    // `consul` adds no port of its own, so that of HTTP applies.
+    // Like the `consul` command, default to the standard HTTP or HTTPS port instead of 8500.
     let port = if wants_tls || is_url_tls { HTTPS_PORT } else { HTTP_PORT };
     let hosts: Vec<_> = hosts.split(',').map(|host| with_port(host, port)).collect();
     Ok((hosts.join(","), wants_tls))
@@ -67,7 +67,8 @@ fn tls_checks() -> Result<TlsChecks, String> {
     })
 }
 
-/// A faulty variable stops no run that would not use it.
+/// Reads the ACL token and TLS settings from Consul's variables.
+/// An invalid variable is an error only if `url` needs it.
 pub(super) fn client_settings(url: &Endpoints) -> Result<ClientSettings, String> {
     if let Err(why) = url.check_named(ADDRESS, named_agent(url.tls.is_some()).as_slice()) {
         return Ok(ClientSettings::without(&[TOKEN, TOKEN_FILE, CA, CERT, KEY, SERVER_NAME, VERIFY], &why));

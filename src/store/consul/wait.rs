@@ -15,19 +15,19 @@ use crate::timing;
 
 /// How long a query blocks: less than the 60 s after which common proxies close an idle connection.
 const BLOCKING: Duration = Duration::from_secs(30);
-/// Consul adds up to a sixteenth. A query that is older than this has a dead connection.
+/// The age at which a blocking query's connection counts as dead. Consul adds up to a sixteenth to `BLOCKING`.
 const OVERDUE: Duration = Duration::from_secs(35);
-/// Each query takes one of the 200 connections that an agent allows a host. Further claims learn of changes at their
-/// renewals.
+/// The most blocking queries at once, since each takes one of the 200 connections that an agent allows a host.
+/// Further claims learn of changes when they renew.
 const MOST_QUERIES: usize = 16;
-/// A shorter wait takes no ticket, since a request that it cut short would cost the connection.
+/// The shortest wait in which a waiter joins the queue. A request that timed out would close the connection.
 const SHORTEST_QUEUED_WAIT: Duration = Duration::from_millis(250);
 
 /// A read that Consul answers when something has changed.
 pub(super) struct BlockingQuery {
     exchange: Exchange,
     prefix: String,
-    /// Whether it watches the waiter ahead, rather than the lock.
+    /// Whether the query watches the ticket of the waiter ahead, instead of the lock.
     is_on_ticket: bool,
     began: BootInstant,
 }
@@ -56,7 +56,7 @@ impl Consul {
         let Some(&(_, id)) = waiter else { return woken };
         match woken {
             Ok(None) if early.is_some() => Ok(Some(id)),
-            // Without wake-ups, a waiter polls.
+            // If the blocking query fails, fall back to polling: sleep, and then wake the waiter.
             Err(error) if error.is_transient() => {
                 self.next_wake_up(&[], until.min(BootInstant::now() + timing::REFRESH)).map(|_| Some(id))
             }
@@ -97,7 +97,8 @@ impl Consul {
         if state.query.is_none() {
             let (prefix, index) =
                 ahead.or(state.seen.as_ref()).cloned().unwrap_or((self.client.url.dir(&claim.0)? + LOCK, 0));
-            // A connection that times out counts against the agent, so it gets a moment even at the end of a wait.
+            // Allow a minimum time to connect even at the end of a wait, since a timeout counts as
+            // a failure of the agent.
             let deadline = until.clamp(began + timing::FIRST_PAUSE, began + timing::LONGEST_TRY);
             let exchange = self.client.begin_read(&prefix, index, BLOCKING, deadline)?;
             state.query = Some(BlockingQuery { exchange, prefix, is_on_ticket: ahead.is_some(), began });
@@ -105,8 +106,8 @@ impl Consul {
         Ok(())
     }
 
-    /// Takes the response to the claim's query. A holder is woken if it must stop. A waiter is woken if there is room,
-    /// if it has become the first, and if it has missed a hand-over, so that it finds its place again.
+    /// Reads the reply to the claim's blocking query, and returns whether to wake the claim. A holder is woken if it
+    /// must stop. A waiter is woken if the key has room, if it has become first, or if it has missed a hand-over.
     fn is_woken(&mut self, claim: &(Key, ClaimId), until: BootInstant) -> StoreResult<bool> {
         let state = self.claims.entry(claim.clone()).or_default();
         let Some(mut query) = state.query.take() else { return Ok(false) };
@@ -114,7 +115,7 @@ impl Consul {
             state.query = Some(query);
             return Ok(false);
         };
-        // The next operation finds out whether an error lasts: the ACL token may merely have been rotated.
+        // Treat errors as transient, since the ACL token may have been rotated. The next operation finds out.
         let transient = |error: StoreError| StoreError::Unavailable(error.to_string());
         if query.is_on_ticket {
             let ahead: Vec<KvPair> = self.client.parse(&response).map_err(transient)?.unwrap_or_default();

@@ -8,12 +8,12 @@ use super::Client;
 use crate::clock::{BootInstant, ms};
 use crate::store::{StoreError, StoreResult};
 
-/// A session ends when its node leaves the catalog, as a server does that is cut off. A holder that can turn to another
-/// agent must outlive that, so its session belongs to this node, which has no agent.
+/// The catalog node, without an agent, that owns sessions if the URL has several agents. A session ends when its node
+/// leaves the catalog, as a partitioned server does, and a holder that can switch agents must survive that.
 pub(in crate::store::consul) const NODE: &str = "rlock-sessions";
 
 impl Client {
-    /// Returns the new session's id. If it `deletes`, its end deletes the keys that it has locked.
+    /// Creates a session and returns its ID. With `deletes`, the keys that it has locked are deleted when it ends.
     pub(in crate::store::consul) fn create_session(
         &mut self,
         dir: &str,
@@ -27,7 +27,7 @@ impl Client {
             "TTL": format!("{}ms", ms(ttl.max(self.url.least_ttl))),
             "LockDelay": format!("{}ms", ms(delay)),
             "Behavior": if deletes { "delete" } else { "release" },
-            // A failing health check would end the session before the holder's deadline.
+            // Attach no health checks, since a failing check would end the session before the holder's deadline.
             "Checks": [], "NodeChecks": [],
         });
         if let Some(node) = &self.url.node {
@@ -42,7 +42,7 @@ impl Client {
         self.id_of(created)
     }
 
-    /// Registers [`NODE`] if it is missing.
+    /// Creates `session` on [`NODE`], registering that node if it is missing.
     fn create_on_own_node(&mut self, mut session: Value, deadline: BootInstant) -> StoreResult<Option<Value>> {
         session["Node"] = NODE.into();
         let response = self.send("PUT", ("session/create", ""), &session.to_string(), deadline)?;
@@ -59,7 +59,7 @@ impl Client {
         created.unwrap_or_default()["ID"].as_str().map(Into::into).ok_or_else(|| self.failure(200, ""))
     }
 
-    /// Returns false if the session has ended.
+    /// Restarts a session's ttl. Returns false if the session has ended.
     pub(in crate::store::consul) fn renew_session(
         &mut self,
         session: &str,

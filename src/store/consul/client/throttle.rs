@@ -1,4 +1,6 @@
-//! Backs off from an agent that answers 429, so that what it still allows is left to the holders. No clock, no I/O.
+//! Backs off from an agent that replies with HTTP 429, leaving its remaining capacity to holders. No clock, no I/O.
+//!
+//! A run that has not got through within `--store-timeout` exits 69.
 
 use std::time::Duration;
 
@@ -7,10 +9,10 @@ use crate::store::policy;
 use crate::timing;
 
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
-/// As long as the default `--store-timeout`.
+/// The longest backoff, which equals the default `--store-timeout`.
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 
-/// How much a contender holds back. The pause doubles with each refusal, and shrinks slowly with each answer.
+/// A waiter's backoff. The pause doubles with each HTTP 429, and shrinks slowly with each other reply.
 #[derive(Default)]
 pub(crate) struct Throttle {
     pause: Duration,
@@ -29,7 +31,7 @@ impl Throttle {
         self.pause = self.pause * 7 / 8;
     }
 
-    /// The time in which nothing is to be sent.
+    /// Returns how much longer to wait before sending a request.
     pub(crate) fn left(&self, now: BootInstant) -> Duration {
         self.until.map(|until| until.since(now)).unwrap_or_default()
     }

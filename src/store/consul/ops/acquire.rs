@@ -6,13 +6,14 @@ use super::Operation;
 use crate::claim::{AcquireRequest, AcquireResult, Entry, RenewResult};
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::store::consul::client::Commit;
-use crate::store::consul::layout::{Admission, HolderRecord, LAYOUT, MOST_SWEPT, Subtree};
+use crate::store::consul::layout::{Admission, HolderInfo, LAYOUT, MOST_SWEPT, Subtree};
 use crate::store::{StoreError, StoreResult};
 use crate::text::shown;
 use crate::timing;
 
-/// The ttl divided by these is the age at which a session is renewed: by a waiter, before a run's grant, and before
-/// that of `acquire`. At the default ttl a waiter's is never too old for a run: 30/6 + a sleep of 2 < 30/4 s.
+/// A waiter renews its session at an age of the ttl divided by this. `GRANT_AGE` applies before a run's grant, and
+/// `DETACHED_AGE` before a grant to `acquire`. At the default ttl a hand-over needs no renewal: 30/6 + 2 s
+/// asleep < 30/4.
 const WAITER_AGE: u32 = 6;
 const GRANT_AGE: u32 = 4;
 const DETACHED_AGE: u32 = 15;
@@ -20,7 +21,7 @@ const DETACHED_AGE: u32 = 15;
 const RETRIES: u32 = 1;
 
 impl Operation<'_> {
-    /// While the agent's limits keep a waiter out, it goes on waiting for the holders that it saw last.
+    /// Tries to acquire the key. While the agent is rate-limiting, a waiter gets its last `Waiting` result again.
     pub(super) fn acquire_unless_throttled(&mut self, request: &AcquireRequest) -> StoreResult<AcquireResult> {
         if self.client.throttle.left(self.began).is_zero() {
             let result = self.acquire(request);
@@ -42,7 +43,8 @@ impl Operation<'_> {
         let mut current = None;
         let mut losses = 0;
         if self.state.has_unanswered_request {
-            // A grant whose reply came too late is confirmed without a write, or the retry would be slower still.
+            // Check whether the unanswered request was granted.
+            // Do so without a write, or the retry would be slower still.
             let fresh = self.new_holder(request)?;
             let tree = self.read()?;
             if let Some(held) = self.own(&tree).filter(|held| held.session == fresh.session && !held.revoked) {
@@ -51,7 +53,7 @@ impl Operation<'_> {
             current = Some(tree);
         }
         loop {
-            // The cached state is good enough to try a write on, but never for a result.
+            // Use the cached state only to attempt a conditional write, never to report that the key is busy.
             let has_room =
                 |tree: &Subtree| matches!(tree.admission(request.limit, wall_ms(), &[]), Admission::Beside(_));
             let cached = self.state.cached.take().filter(has_room);
@@ -61,7 +63,7 @@ impl Operation<'_> {
                     RenewResult::Renewed { left_ms, .. } => {
                         AcquireResult::Granted { number: held.claim.number, left_ms }
                     }
-                    // Its session has just ended, so the claim starts over.
+                    // The holder's session has just ended, so acquire from scratch.
                     RenewResult::Gone if !held.finished => continue,
                     RenewResult::Condemned | RenewResult::Gone => AcquireResult::Gone,
                 });
@@ -90,8 +92,8 @@ impl Operation<'_> {
                 Commit::Delayed(keys) if keys.iter().any(|key| !delayed.contains(key)) => delayed.extend(keys),
                 Commit::Delayed(_) => return self.not_granted(request, &tree),
                 Commit::NoSession => self.state.session = None,
-                // A crowd that retried until it won would leave the server time for nothing else. The state is out of
-                // date, so the first waiter's next query returns at once.
+                // Go back to waiting after a lost race, since many waiters that kept retrying would overload the
+                // server. The state is stale, so the first waiter's next blocking query returns at once.
                 Commit::Conflict if request.wait && (losses == RETRIES || self.state.queue.ahead.is_some()) => {
                     self.state.queue.is_settled = false;
                     return self.not_granted(request, &tree);
@@ -110,26 +112,26 @@ impl Operation<'_> {
         ))
     }
 
-    /// The grant that is stored as `held`, with the lease of `fresh`.
-    fn granted(&mut self, held: &HolderRecord, fresh: &HolderRecord) -> AcquireResult {
+    /// Ends the claim's wait, and returns a grant with the token of `held` and the remaining lease of `fresh`.
+    fn granted(&mut self, held: &HolderInfo, fresh: &HolderInfo) -> AcquireResult {
         self.state.awaits = None;
         self.state.queue.granted();
         AcquireResult::Granted { number: held.claim.number, left_ms: fresh.claim.until_ms - fresh.claim.since_ms }
     }
 
-    /// What to store for a grant. Its lease is what the session had left when this operation began.
-    fn new_holder(&mut self, request: &AcquireRequest) -> StoreResult<HolderRecord> {
-        // A run renews an older lease sooner. Nobody does that for `acquire`.
+    /// Builds the holder entry to store for a grant. Its lease is what the session had left when this operation began.
+    fn new_holder(&mut self, request: &AcquireRequest) -> StoreResult<HolderInfo> {
+        // `acquire` needs a fresher session than a run, since no process renews its lease afterwards.
         let (session, renewed) = self.session(request, if request.process { GRANT_AGE } else { DETACHED_AGE })?;
         let AcquireRequest { id, limit, ttl_ms, process, record, .. } = request.clone();
         let since_ms = wall_ms();
         let until_ms = since_ms + ttl_ms.saturating_sub(ms(self.began.since(renewed)));
         let claim = Entry { id, limit, process, number: 0, since_ms, until_ms, ttl_ms, record };
         let lock_delay_ms = ms(self.client.url.lock_delay(Duration::from_millis(ttl_ms)));
-        Ok(HolderRecord { rlock: LAYOUT, claim, session, lock_delay_ms, revoked: false, finished: false })
+        Ok(HolderInfo { rlock: LAYOUT, claim, session, lock_delay_ms, revoked: false, finished: false })
     }
 
-    /// A contender's session, renewed no more than ttl / `share` ago. One that has ended is replaced.
+    /// Returns the claim's session and its renewal time, at most ttl / `share` ago. Renews or creates it as needed.
     fn session(&mut self, request: &AcquireRequest, share: u32) -> StoreResult<(String, BootInstant)> {
         let ttl = Duration::from_millis(request.ttl_ms);
         let now = BootInstant::now();
@@ -149,7 +151,7 @@ impl Operation<'_> {
         Ok((session, now))
     }
 
-    /// A waiter keeps a session ready, so that a hand-over need not wait for one.
+    /// Returns `Busy` or `Waiting`. A waiter keeps a session ready, so that a hand-over need not create it.
     fn not_granted(&mut self, request: &AcquireRequest, tree: &Subtree) -> StoreResult<AcquireResult> {
         let now_ms = wall_ms();
         let holders = tree.holders(now_ms).map(|holder| holder.claim.clone()).collect();
@@ -158,7 +160,7 @@ impl Operation<'_> {
             return self.end_session().map(|()| AcquireResult::Busy { count, holders });
         }
         self.state.awaits = Some(request.limit);
-        // Nothing announces the end of a lock delay or of a finished claim, and the session must be renewed.
+        // Choose when to poll: no wake-up follows a lock delay or a finished claim, and the session must be renewed.
         let is_delayed =
             self.state.queue.ahead.is_none() && tree.admission(request.limit, now_ms, &[]) != Admission::Full;
         let renewal = timing::renew_every(Duration::from_millis(request.ttl_ms));

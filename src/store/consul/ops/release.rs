@@ -1,4 +1,4 @@
-//! The ends of a claim: release, finish and revoke.
+//! The operations that end a claim: release, finish and revoke.
 
 use std::time::Duration;
 
@@ -9,13 +9,13 @@ use crate::net::extended_wait;
 use crate::store::StoreError::{self, Config};
 use crate::store::StoreResult;
 use crate::store::consul::client::TTLS_TO_EXPIRY;
-use crate::store::consul::layout::{HolderRecord, KvOp, Subtree, tombstone_key};
+use crate::store::consul::layout::{HolderInfo, KvOp, Subtree, tombstone_key};
 use crate::store::consul::wait::queue;
 use crate::timing;
 
 impl Operation<'_> {
     pub(super) fn release(&mut self) -> StoreResult<ReleaseResult> {
-        // A run that gives up on a silent store leaves no time. One request must still go out, to undo a late grant.
+        // Even with no time left, as after a silent store, send one request to end the session and undo a late grant.
         if extended_wait::latest(self.deadline).left().is_zero() && self.state.session.is_some() {
             self.deadline = BootInstant::now() + timing::FIRST_PAUSE;
             return self.end_session().map(|()| ReleaseResult::Unknown);
@@ -26,7 +26,8 @@ impl Operation<'_> {
                 has_left = self.leave(&tree, &holder, tree.withdraw(&holder).into())?;
             }
             if has_left {
-                // The ticket of a killed waiter outlives its session. A run that has waited has seen to that.
+                // Remove killed waiters' tickets, which outlive their sessions.
+                // A run that has waited has already done so.
                 if self.state.last_wait.is_none() {
                     self.client.is_urgent = false;
                     let _ = queue::remove_ended_tickets(self.client, &self.dir, self.deadline);
@@ -54,7 +55,8 @@ impl Operation<'_> {
         self.end_session().map(|()| RenewResult::Gone)
     }
 
-    /// An unknown claim needs no mark, since nothing restores it.
+    /// Flags a holder as revoked, or removes it if it has no process.
+    /// An unknown claim is never restored, so needs no flag.
     pub(super) fn revoke(&mut self) -> StoreResult<RevokeResult> {
         while let Some((holder, tree)) = self.find()? {
             let left_ms = holder.claim.ttl_ms.saturating_mul(TTLS_TO_EXPIRY.into());
@@ -62,7 +64,7 @@ impl Operation<'_> {
                 if self.leave(&tree, &holder, tree.vacate(&holder.session))? {
                     return Ok(RevokeResult::Dropped);
                 }
-            } else if self.commits(&tree, &tree.update(&HolderRecord { revoked: true, ..holder }))? {
+            } else if self.commits(&tree, &tree.update(&HolderInfo { revoked: true, ..holder }))? {
                 return Ok(RevokeResult::Marked { left_ms });
             }
         }
@@ -70,28 +72,29 @@ impl Operation<'_> {
     }
 
     /// Commits `ops`, which remove the holder, and then ends its session.
-    fn leave(&mut self, tree: &Subtree, holder: &HolderRecord, mut ops: Vec<KvOp>) -> StoreResult<bool> {
+    fn leave(&mut self, tree: &Subtree, holder: &HolderInfo, mut ops: Vec<KvOp>) -> StoreResult<bool> {
         if self.is_release {
             ops.extend(self.tombstone_op(holder)?);
         }
-        // If the reply is lost, the repeated release still has a session to end.
+        // Remember the session first, so that a release that is retried after a lost reply can still end it.
         self.state.session = Some((holder.session.clone(), BootInstant::at(Duration::ZERO)));
         if !self.commits(tree, &ops)? {
             return Ok(false);
         }
         let ended = self.end_session();
         if tree.permits.is_some() && ended.is_ok() {
-            // The permit is released either way, and the next holder tries again.
+            // Ignore a failed clean-up: the permit is released either way, and the next holder retries.
             let _ = self.clear_semaphore();
         }
         match ended {
-            // Unless a late request may still arrive, the key is released, and an idle session may as well expire.
+            // Failing to end the session matters only if a delayed request could still use it. Otherwise let it expire.
             Err(error) if self.state.has_unanswered_request => Err(error),
             _ => Ok(true),
         }
     }
 
-    /// Holders that withdrew or died stay listed in `.lock`, and while that exists `consul lock KEY` fails.
+    /// Deletes a semaphore's `.lock` if it lists only dead or withdrawn holders, since it would
+    /// make `consul lock` fail.
     fn clear_semaphore(&mut self) -> StoreResult<()> {
         let tree = self.state.cached.take().map_or_else(|| self.read(), Ok)?;
         if let Some(ops) = tree.delete_if_deserted()
@@ -102,8 +105,9 @@ impl Operation<'_> {
         Ok(())
     }
 
-    /// Writes a tombstone, which ends with a session of its own. An ACL token that may create none can still release.
-    fn tombstone_op(&mut self, holder: &HolderRecord) -> StoreResult<Option<KvOp>> {
+    /// Returns the operation that writes a tombstone, which expires with a session of its own.
+    /// Returns `None` if that session is refused, so that the release still works.
+    fn tombstone_op(&mut self, holder: &HolderInfo) -> StoreResult<Option<KvOp>> {
         let ttl = (Duration::from_millis(holder.claim.ttl_ms) + timing::TOMBSTONE).min(timing::GREATEST_TTL);
         let tombstone = tombstone_key(&self.dir, self.id);
         match self.client.create_session(&tombstone, ttl, Duration::ZERO, true, self.deadline) {

@@ -7,10 +7,11 @@ use crate::claim::RenewResult;
 use crate::clock::{ms, wall_ms};
 use crate::store::StoreResult;
 use crate::store::consul::client::Commit;
-use crate::store::consul::layout::{HolderRecord, Subtree};
+use crate::store::consul::layout::{HolderInfo, Subtree};
 
 impl Operation<'_> {
-    /// A deposed leader also renews sessions. The write that follows proves that a majority knows the claim.
+    /// Renews the session, and then rewrites the holder entry.
+    /// A deposed leader also renews sessions, so only the write proves that a majority knows the claim.
     pub(super) fn renew(&mut self, ttl_ms: u64, process: bool) -> StoreResult<RenewResult> {
         self.state.awaits = None;
         while let Some((mut holder, tree)) = self.find_cached()?.filter(|(holder, _)| !holder.finished) {
@@ -25,7 +26,7 @@ impl Operation<'_> {
             let is_done = if grows {
                 self.transfer(&tree, holder, left_ms)?
             } else if self.client.renew_session(&holder.session, self.deadline)? {
-                // The state that it leaves shows whether a semaphore still lists the holder.
+                // Check the state after the commit too, since a semaphore may no longer list this holder.
                 let commit = self.commit(tree.extent(), &tree.update(&holder))?;
                 matches!(commit, Commit::Done(after) if self.own(&after).is_some())
             } else {
@@ -38,8 +39,8 @@ impl Operation<'_> {
         Ok(RenewResult::Gone)
     }
 
-    /// A session's ttl is fixed, so another length takes a new session.
-    pub(super) fn transfer(&mut self, tree: &Subtree, mut holder: HolderRecord, ttl_ms: u64) -> StoreResult<bool> {
+    /// Moves `holder` to a new session of `ttl_ms`, since a session's ttl cannot change. Returns whether it succeeded.
+    pub(super) fn transfer(&mut self, tree: &Subtree, mut holder: HolderInfo, ttl_ms: u64) -> StoreResult<bool> {
         let ttl = Duration::from_millis(ttl_ms);
         let delay = if holder.finished { Duration::ZERO } else { self.client.url.lock_delay(ttl) };
         let new = self.client.create_session(

@@ -4,6 +4,9 @@
 //! watches the lock. Tickets decide who is woken, never who may hold: any acquire request takes a free key, so a dead
 //! waiter delays the others only until their next request. They lie outside `KEY/`, all of which every user of a
 //! semaphore reads.
+//!
+//! That delay is up to 2 seconds, or 10 if more than 16 wait on a slow server.
+//! If the ACL token may not write tickets, all waiters watch the lock and race for it.
 
 use std::time::Duration;
 
@@ -16,13 +19,13 @@ use crate::timing;
 /// The time between a waiter's acquire requests. A dead waiter delays the next by this and one try, which must stay
 /// within the grant window: 2 + 0.6 < 3 s.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// From this position on, a waiter sleeps for at least [`ROUND_TRIPS`].
+/// From this queue position on, a waiter sleeps for [`ROUND_TRIPS`] round trips if that exceeds its usual interval.
 const CROWD: usize = 16;
-/// Each hundred such waiters then have one request under way, however slow the server gets.
+/// The poll interval far back in the queue, in round trips. Each hundred waiters there have one request in flight.
 const ROUND_TRIPS: u32 = 100;
 /// The time allowed for the last acquire request of a wait on a fast server.
 const LEAST_LEAD: Duration = Duration::from_millis(250);
-/// A grant takes up to two reads, a renewal and a transaction.
+/// The most requests that a grant takes: two reads, a renewal and a transaction.
 const GRANT_REQUESTS: u32 = 4;
 
 pub(crate) fn ticket_prefix(client: &Client, dir: &str) -> String {
@@ -30,13 +33,13 @@ pub(crate) fn ticket_prefix(client: &Client, dir: &str) -> String {
     format!("{stem}.rlock-waiter-")
 }
 
-/// The tickets whose sessions have ended, and the others, oldest first.
+/// Reads a key's waiter tickets as `(ended, live)`, by the state of their sessions. Each list is oldest first.
 fn tickets(client: &mut Client, dir: &str, deadline: BootInstant) -> StoreResult<(Vec<KvPair>, Vec<KvPair>)> {
     let prefix = ticket_prefix(client, dir);
     Ok(tickets_among(client.get(&format!("kv/{prefix}"), "recurse", deadline)?.unwrap_or_default(), &prefix))
 }
 
-/// The same from `all` pairs that begin with the tickets' `prefix`.
+/// Picks the waiter tickets out of `all`, and splits them into `(ended, live)`, each oldest first.
 pub(crate) fn tickets_among(mut all: Vec<KvPair>, prefix: &str) -> (Vec<KvPair>, Vec<KvPair>) {
     all.retain(|pair| pair.key.strip_prefix(prefix).is_some_and(is_session_id));
     all.retain(|pair| pair.flags == 0 && pair.bytes().is_empty());
@@ -61,24 +64,25 @@ pub(crate) fn count_waiters(client: &mut Client, dir: &str, deadline: BootInstan
     tickets(client, dir, deadline).map(|(_, live)| live.len())
 }
 
-/// A waiter's place among the others.
+/// A waiter's ticket, and its place in the wake-up queue.
 #[derive(Default)]
 pub(crate) struct QueuePlace {
-    /// Its ticket, which may exist.
+    /// The name of the waiter's ticket. The ticket is known to exist only if `is_stored`.
     ticket: Option<String>,
     is_stored: bool,
     /// The ACL token may not write tickets, so this waiter watches the lock.
     is_refused: bool,
-    /// Whether a waiter with nobody `ahead` may take itself for the first. A lost race suggests that two did.
+    /// Whether a waiter with nobody `ahead` may assume that it is first.
+    /// Cleared after a lost race, to list the queue again.
     pub(crate) is_settled: bool,
-    /// How many tickets stood before its own in the last listing. Their number cannot grow.
+    /// How many tickets were ahead of this waiter in the last listing. That number cannot grow.
     position: Option<usize>,
     /// The ticket to watch and its index; `None` for the first waiter.
     pub(crate) ahead: Option<(String, u64)>,
 }
 
 impl QueuePlace {
-    /// Takes a ticket if `session` has none, finds the one before it, and removes those of ended sessions.
+    /// Joins the queue if `session` has no ticket, finds the ticket ahead, and removes the tickets of ended sessions.
     pub(crate) fn settle(
         &mut self,
         client: &mut Client,
@@ -104,15 +108,15 @@ impl QueuePlace {
         self.is_settled = true;
         self.position = live.iter().position(|pair| pair.key == own);
         if self.position.is_none() {
-            // Somebody was granted past its ticket and removed it. The next call takes a new one.
+            // A later waiter got the key and removed this waiter's ticket. The next call creates a new ticket.
             self.is_stored = false;
             self.is_settled = false;
         }
         remove(client, &ended, deadline)
     }
 
-    /// Takes the present state of the ticket ahead, and returns whether its owner has stopped waiting. One that is gone
-    /// was most likely granted, which makes this waiter the first without another listing.
+    /// Updates the place from the current state of the ticket ahead, and returns whether its owner has stopped waiting.
+    /// A deleted ticket most likely means a grant, so this waiter assumes that it is first without another listing.
     pub(crate) fn advance(&mut self, ahead: Option<&KvPair>) -> bool {
         self.ahead = ahead.filter(|pair| !pair.session.is_empty()).map(|pair| (pair.key.clone(), pair.modify_index));
         self.is_settled = ahead.is_none();
@@ -127,8 +131,8 @@ impl QueuePlace {
         (round_trip.unwrap_or_default() * ROUND_TRIPS).clamp(POLL_INTERVAL, timing::HEARTBEAT)
     }
 
-    /// When to try to acquire in a wait from `now` to `until`, if before its end. A dead waiter ahead wakes nobody, and
-    /// `until` may be the end of `--wait`, which no request follows.
+    /// Returns when to make a last acquire attempt shortly before `until`, if another waiter is ahead.
+    /// A dead waiter wakes nobody, and `until` may be the end of `--wait`, after which no request is sent.
     pub(crate) fn early_attempt(
         &self,
         now: BootInstant,
@@ -140,8 +144,8 @@ impl QueuePlace {
         (self.ahead.is_some() && left > lead).then(|| until.before(lead.min(left / 2)))
     }
 
-    /// What a grant adds to its transaction. An unconfirmed ticket may be forbidden, and must not fail the grant.
-    /// The ticket ahead goes too: its owner has left a free key alone, and may be dead.
+    /// Returns the deletions for a grant's transaction: this waiter's ticket, and the ticket ahead, whose owner ignored
+    /// a free key and may be dead. Empty if the ticket is unconfirmed, since a forbidden deletion would fail the grant.
     pub(crate) fn removal(&self) -> Vec<KvOp> {
         if !self.is_stored {
             return Vec::new();
@@ -150,7 +154,7 @@ impl QueuePlace {
         self.ticket.iter().chain(ahead).map(|ticket| KvOp::new("delete", ticket)).collect()
     }
 
-    /// Notes a grant, whose transaction had [`Self::removal`].
+    /// Resets the place after a grant that included [`Self::removal`]. Keeps an unconfirmed ticket's name for clean-up.
     pub(crate) fn granted(&mut self) {
         let is_unconfirmed = !self.is_stored && !self.is_refused;
         let ticket = if is_unconfirmed { self.ticket.take() } else { None };
