@@ -29,7 +29,7 @@ mod script_link;
 mod setup;
 mod stderr_relay;
 mod work;
-// Public for the simulator.
+// These modules are part of the released Rust interface.
 pub mod events;
 pub mod supervisor;
 
@@ -55,7 +55,7 @@ pub fn run(settings: &Settings, run: &RunSettings) -> anyhow::Result<Exit> {
     run_in(settings, run, |cancel, requirements| setup::open(&settings.store, cancel, requirements))
 }
 
-/// Like [`run`], on the store that `open` returns if it meets the requirements.
+/// Like [`run`], but `open` supplies the store, and must fail if the store does not meet the given requirements.
 pub(crate) fn run_in(
     settings: &Settings,
     run: &RunSettings,
@@ -97,7 +97,7 @@ fn supervise(
     reporter.finish(&context, &summary, file.unwrap_or_default());
     let was_stopped = context.outcome != ExitKind::Ok || context.cause.is_some();
     if let Some(relay) = lagging.filter(|_| !was_stopped) {
-        relay.outwait_reader(run.max_runtime);
+        relay.wait_for_reader(run.max_runtime);
     }
     result
 }

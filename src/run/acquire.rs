@@ -1,7 +1,8 @@
 //! `rlock acquire`: a run that ends at the grant, prints its claims and leaves them held.
 //!
-//! Until the claims are printed, nobody could release them. So a long lease is taken only after that: whenever this
-//! process is killed, either its caller has the claims or they expire soon.
+//! Nobody can release the claims until they are printed. So with a ttl over a minute, the keys are first taken for
+//! [`timing::PROVISIONAL_TTL`], and extended after printing. Whenever this process is killed, either its caller has the
+//! claims or they expire soon. The caller can rely on the full lease only after exit code 0.
 
 use std::os::fd::AsFd as _;
 use std::time::Duration;
@@ -27,7 +28,8 @@ use crate::signal::{self, Signals};
 use crate::sys::events::Timer;
 use crate::{ci, timing};
 
-/// The time that each key adds to giving up: a round trip between continents. A key left held costs its whole ttl.
+/// The extra time per key that a failed `acquire` allows for its release: one round trip between continents. A key that
+/// is not released stays blocked for its whole ttl.
 const GIVE_UP_TIMEOUT_PER_KEY: Duration = Duration::from_millis(200);
 
 /// Waits for the keys as `run` does, and prints the claims in `format`. On failure it releases what it has.
@@ -47,7 +49,8 @@ pub(super) enum Acquired {
     Failed(Exit),
 }
 
-/// Like [`acquire`], but goes on renewing. The wait ends when `has_job_ended` says so.
+/// Like [`acquire`], but returns the claims, which are still being renewed. Stops waiting if `has_job_ended` returns
+/// true.
 pub(super) fn wait_and_print(
     settings: &Settings,
     run: &RunSettings,
@@ -101,22 +104,22 @@ enum WaitResult {
     Failed(Exit),
 }
 
-/// What a wait is for.
+/// The event that [`Acquisition::wait`] waits for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Goal {
     Grant,
-    /// Every provisional lease has been extended, as was requested then.
+    /// Every provisional lease has been extended to the full ttl. The field is when the extension was requested.
     FullLease(BootInstant),
 }
 
-/// The claims, and what else ends a wait for them.
+/// An `acquire` in progress: the handle to its claims, and the event sources that can interrupt the wait.
 struct Acquisition<'a> {
     lock: LockHandle,
     signals: Signals,
     timer: Timer,
-    /// With `--die-with-parent`.
+    /// The parent process to watch, with `--die-with-parent`.
     parent: Option<Parent>,
-    /// With `--follow-job`.
+    /// Checks whether the CI job has ended, with `--follow-job`.
     has_job_ended: Option<&'a dyn Fn() -> bool>,
 }
 
@@ -134,7 +137,7 @@ impl Acquisition<'_> {
         }
         reporter.flush();
         claim_output::print(claim_output::text(context, reporter.report(), format).into())?;
-        // Whoever was to read the claims may be gone by now.
+        // Check for an interruption again: the caller may have died without reading the printed claims.
         if let Some(exit) = self.interruption(context, reporter) {
             return Ok(WaitResult::Failed(exit));
         }
@@ -174,7 +177,7 @@ impl Acquisition<'_> {
         }
     }
 
-    /// The exit, if a signal, the parent's death or the end of the CI job ends the wait.
+    /// Returns the exit status if a signal, the parent's death or the end of the CI job has interrupted the wait.
     fn interruption(&mut self, context: &RunContext<'_>, reporter: &Reporter) -> Option<Exit> {
         while let Some(received) = self.signals.read() {
             if received.signal == libc::SIGCHLD {
@@ -197,7 +200,7 @@ impl Acquisition<'_> {
         Some(Exit::Signal(libc::SIGTERM))
     }
 
-    /// The result, if `input` ends the wait.
+    /// Handles an event of the lock. Returns the wait's result, or `None` to keep waiting.
     fn on_input(
         &mut self,
         context: &mut RunContext<'_>,
@@ -208,14 +211,15 @@ impl Acquisition<'_> {
         let is_set = context.members.len() > 1;
         match input {
             Input::Renewed { .. } if goal != Goal::Grant => self.lock.is_extended().then_some(WaitResult::Held),
-            // No renewal may follow that would reveal an earlier key's removal, so confirm them all now.
+            // With several keys, confirm them all with a renewal. An earlier key may have been removed during the wait,
+            // and no later renewal would reveal that.
             Input::Granted { .. } if is_set => {
                 self.lock.send_to(context.members.ids(), ClaimCommand::Renew);
                 None
             }
             Input::Renewed { sent, .. } if is_set && Some(sent) < context.granted => None,
             Input::Granted { sent, .. } | Input::Renewed { sent, .. } => {
-                // Otherwise this process was stopped after the response: wait for the renewal, which is due.
+                // Accept only a fresh lease. If this process was stopped after the reply, wait for the next renewal.
                 (BootInstant::now().since(sent) < timing::renew_every(context.ttl)).then_some(WaitResult::Held)
             }
             Input::NotObtained(exit) => Some(WaitResult::Failed(exit)),

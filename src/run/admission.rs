@@ -1,8 +1,8 @@
-//! Decides whether a run has anything to do, before its lock and again under it, and records its success. No clock, no
-//! I/O.
+//! The checks of `--once` and `--supersede=N`, as a state machine without a clock or I/O. It decides whether the
+//! command should run, before the lock and again under it, and afterwards records the success.
 //!
-//! The worker sends one query at a time, between its renewals. Each is retried within `--store-timeout`, and a success
-//! while the lease lasts. The main thread owns that deadline as it does every other.
+//! The worker sends one query at a time, between its renewals. A query is retried for `--store-timeout`, counted from
+//! the last reply, and the write of a success while the lease lasts. The main thread enforces these deadlines.
 
 use std::time::Duration;
 
@@ -15,27 +15,27 @@ use crate::once::attempt::{Attempt, Request, Step};
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
-/// A check ends after this many times `--store-timeout`, even if every query has an answer.
+/// The total time limit of one check, as a multiple of `--store-timeout`. It applies even if every query gets a reply.
 const MOST_TIMEOUTS: u32 = 4;
 
-/// What is due. A `usize` is the index of a key.
+/// The next step for the event loop. Each `usize` is an index into the run's keys.
 #[derive(Debug)]
 pub(super) enum AdmissionAction {
-    /// [`Admission::on_answer`] follows.
+    /// Send this query to the store, and pass the reply to [`Admission::on_answer`].
     Send(usize, Query),
-    /// Request the lock.
+    /// The check before the lock has passed: request the lock.
     Clear(PrecheckResult),
-    /// Start the command, as this attempt.
+    /// Start the command. The field is the attempt's number under `--once`.
     Admit(Option<u32>),
-    /// The ID is done, or has no attempts left.
+    /// Skip the run: this record shows that its `--once` ID is done, or has no attempts left.
     Refuse(usize, JobRecord),
-    /// The record is that of a higher build.
+    /// Skip the run: a higher build has superseded it. The string is that build's claim metadata.
     GiveWay(usize, String),
-    /// The run begins to wait for this attempt, which has adopted the same claim.
+    /// Start waiting for the result of another attempt, which runs under the same adopted claim.
     Await(usize, JobRecord),
-    /// That wait has run out.
+    /// Give up: `--wait` has expired while another attempt is still running.
     Busy(usize, JobRecord),
-    /// The store has not said whether the command may start, after this long.
+    /// The check failed or timed out. The fields are the store's last error and the time spent.
     Undecided(StoreError, Duration),
     Recorded,
     /// The store has refused the success, because another attempt has begun.
@@ -49,16 +49,16 @@ pub(super) enum Phase {
     BeforeLock,
     UnderLock,
     Recording,
-    /// The run waits for its lock, its command runs, or it is ending.
+    /// No query is needed: the run is waiting for its lock, running its command, or ending.
     Idle,
 }
 
-/// What a run's options ask for.
-pub(super) struct WaitLimits {
-    /// With `--once`.
+/// The options of a run that its [`Admission`] needs.
+pub(super) struct AdmissionConfig {
+    /// The state machine of `--once`; `None` without that option.
     pub(super) attempt: Option<Attempt>,
     pub(super) supersedes: bool,
-    /// With `--supersede=N`: the run's record, once for each key.
+    /// The claim metadata that announces the build of `--supersede=N`, once per key. Empty without a build number.
     pub(super) announcements: Vec<String>,
     /// When the wait for the lock began, and how long it may last.
     pub(super) wait: (BootInstant, Option<Duration>),
@@ -67,16 +67,18 @@ pub(super) struct WaitLimits {
 }
 
 pub(super) struct Admission {
-    terms: WaitLimits,
+    config: AdmissionConfig,
     phase: Phase,
-    /// How many keys have accepted the build, and the higher one that the next has.
+    /// How many keys have accepted the run's build number so far.
     announced: usize,
+    /// The claim metadata of a higher build that has superseded this run.
     successor: Option<String>,
     has_awaited: bool,
-    /// When the phase began, and when it fails.
+    /// When the current phase began.
     began: BootInstant,
+    /// When the current phase times out.
     deadline: BootInstant,
-    /// The query that is under way.
+    /// The query in flight, with the index of its key.
     sent: Option<(usize, Query)>,
     not_before: BootInstant,
     pause: Duration,
@@ -86,27 +88,27 @@ pub(super) struct Admission {
 }
 
 impl Admission {
-    /// Begins a check `at` this time.
-    pub(super) fn new(terms: WaitLimits, phase: Phase, at: BootInstant) -> Self {
+    /// Creates an admission that begins `phase` at the instant `at`.
+    pub(super) fn new(config: AdmissionConfig, phase: Phase, at: BootInstant) -> Self {
         Self {
             phase,
             announced: 0,
             successor: None,
             has_awaited: false,
             began: at,
-            deadline: at + terms.store_timeout,
+            deadline: at + config.store_timeout,
             sent: None,
             not_before: at,
             pause: timing::FIRST_PAUSE,
             renewal: None,
-            last_error: StoreError::Indeterminate(format!("{} did not answer", terms.store)),
-            terms,
+            last_error: StoreError::Indeterminate(format!("{} did not answer", config.store)),
+            config,
         }
     }
 
-    /// Begins to record the success. Returns false if there is no ID, or if that is up to an enclosing run.
+    /// Starts recording the success. Returns false if the run has no `--once` ID, or an enclosing run records it.
     pub(super) fn begin_recording(&mut self, now: BootInstant, deadline: BootInstant) -> bool {
-        if self.terms.attempt.as_ref().and_then(Attempt::success).is_none() {
+        if self.config.attempt.as_ref().and_then(Attempt::success).is_none() {
             return false;
         }
         self.phase = Phase::Recording;
@@ -117,12 +119,12 @@ impl Admission {
         true
     }
 
-    /// See [`Attempt::ambiguities`].
+    /// Returns the reasons why the decision to run or skip may be wrong. See [`Attempt::ambiguities`].
     pub(super) fn ambiguities(&self, refused: Option<&JobRecord>) -> Vec<Ambiguity> {
-        self.terms.attempt.as_ref().map(|attempt| attempt.ambiguities(refused)).unwrap_or_default()
+        self.config.attempt.as_ref().map(|attempt| attempt.ambiguities(refused)).unwrap_or_default()
     }
 
-    /// Takes a grant or a renewal for `ttl`, whose request was `sent` then.
+    /// Handles a grant or renewal whose request went out at `sent`, and notes when the next renewal is due.
     pub(super) fn on_lease(&mut self, sent: BootInstant, ttl: Duration, now: BootInstant) {
         if self.phase == Phase::UnderLock {
             let interval = timing::renew_every(ttl);
@@ -131,23 +133,24 @@ impl Admission {
         }
     }
 
-    /// Brings the deadline forward.
+    /// Moves the current phase's deadline to `deadline`, if that is earlier.
     pub(super) fn hurry(&mut self, deadline: BootInstant) {
         self.deadline = self.deadline.min(deadline);
     }
 
-    /// The run is ending for another reason.
+    /// Cancels the current phase, because the run is ending for another reason.
     pub(super) fn abandon(&mut self) {
         self.phase = Phase::Idle;
     }
 
-    /// When [`Self::next`] is due, if no answer arrives.
+    /// Returns when to call [`Self::next`] if no reply arrives first.
     pub(super) fn wake_at(&self) -> Option<BootInstant> {
         let at = if self.sent.is_some() { self.deadline } else { self.not_before.min(self.deadline) };
         (self.phase != Phase::Idle).then_some(at)
     }
 
-    /// Takes the answer to a query. If that will be retried, returns the error, and since and until when.
+    /// Handles the reply to the query in flight. If the query failed and will be retried, returns the error message and
+    /// the start and end of the retry period.
     pub(super) fn on_answer(
         &mut self,
         answer: StoreResult<Answer>,
@@ -157,7 +160,7 @@ impl Admission {
         if self.phase != Phase::Recording && answer.is_ok() {
             self.plan_after_answer(now);
         }
-        match (query, answer, &mut self.terms.attempt) {
+        match (query, answer, &mut self.config.attempt) {
             (Query::Once(request), Err(_), Some(attempt)) if request.is_about_mark() => attempt.forgo_marks(),
             (_, Err(error), _) if error != StoreError::Cancelled => return self.on_error(error, now),
             (_, Ok(Answer::Successor(None)), _) => self.announced += 1,
@@ -177,28 +180,29 @@ impl Admission {
         None
     }
 
-    /// A query interrupts a renewal. On a slow store a series of them would use up the lease, and the command would be
-    /// stopped as soon as it has started. So a renewal that is due comes first.
+    /// Schedules the next query or the command's start. If a renewal is due, both wait for it, for at most a third of
+    /// the ttl. Queries interrupt renewals, so on a slow store a series of them would otherwise use up the lease.
     fn plan_after_answer(&mut self, now: BootInstant) {
         let renewal = self.renewal.filter(|(due, _)| now >= *due);
-        let latest = self.began + self.terms.store_timeout * MOST_TIMEOUTS;
+        let latest = self.began + self.config.store_timeout * MOST_TIMEOUTS;
         self.not_before = renewal.map_or(now, |(_, interval)| now + interval).min(latest);
-        self.deadline = (self.not_before + self.terms.store_timeout).min(latest);
+        self.deadline = (self.not_before + self.config.store_timeout).min(latest);
     }
 
-    /// Takes the reason why the query has no answer yet. Returns as [`Self::on_answer`] does.
+    /// Notes that the query in flight is overdue. Returns the error message and the start and end of the retry period.
     pub(super) fn on_overdue(&mut self, error: StoreError) -> Option<(String, BootInstant, BootInstant)> {
         self.sent.as_ref().filter(|_| self.phase != Phase::Idle)?;
         self.last_error = error;
-        Some(self.note_silence())
+        Some(self.limit_retries())
     }
 
     fn on_error(&mut self, error: StoreError, now: BootInstant) -> Option<(String, BootInstant, BootInstant)> {
-        // Before the command, failing costs nothing. After it, even a refused login may be a password rotation.
+        // Fail at once on a permanent error only before the command. When recording a success, retry even a refused
+        // login, which may be a password rotation.
         let is_final = self.phase != Phase::Recording && !error.is_transient();
-        // No outage explains a missing right, so that is not worth a whole lease.
+        // Retry permission and configuration errors only for `--store-timeout`, not for the whole lease.
         if matches!(error, StoreError::Refused(_) | StoreError::Config(_) | StoreError::ProcessLimit(_)) {
-            self.hurry(self.began + self.terms.store_timeout);
+            self.hurry(self.began + self.config.store_timeout);
         }
         self.last_error = error;
         if is_final {
@@ -207,13 +211,13 @@ impl Admission {
         }
         self.not_before = now + self.pause;
         self.pause = timing::backoff(self.pause, timing::LONGEST_BACKOFF);
-        Some(self.note_silence())
+        Some(self.limit_retries())
     }
 
-    fn note_silence(&mut self) -> (String, BootInstant, BootInstant) {
-        // As for an acquire request, only `--store-timeout` applies to a run that does not wait, or whose store
-        // answers but has yet to be confirmed.
-        let (began, wait) = self.terms.wait;
+    fn limit_retries(&mut self) -> (String, BootInstant, BootInstant) {
+        // `--wait` also limits the retries before the lock, as for an acquire request. It does not if it is zero, or if
+        // the store has replied and only the reply's confirmation is missing.
+        let (began, wait) = self.config.wait;
         let wait = wait.filter(|_| !self.last_error.is_unconfirmed());
         if let Some(wait) = wait.filter(|wait| self.phase == Phase::BeforeLock && !wait.is_zero()) {
             self.hurry(began + wait);
@@ -221,7 +225,7 @@ impl Admission {
         (self.last_error.to_string(), self.began, self.deadline)
     }
 
-    /// What is due at `now`.
+    /// Advances the state machine, and returns the action that is due at `now`, if any.
     pub(super) fn next(&mut self, now: BootInstant) -> Option<AdmissionAction> {
         let last = match self.decide()? {
             AdmissionAction::Send(..) if now >= self.deadline => match self.phase {
@@ -247,26 +251,27 @@ impl Admission {
     }
 
     fn is_wait_over(&self, now: BootInstant) -> bool {
-        let (began, wait) = self.terms.wait;
+        let (began, wait) = self.config.wait;
         wait.is_some_and(|wait| now >= began + wait)
     }
 
-    /// While another attempt runs, the store's time does not, and a higher build may start.
+    /// Restarts the check at `at`, while waiting for another attempt. That wait does not count towards
+    /// `--store-timeout`. The build is announced again, since a higher build may have started meanwhile.
     fn start_over(&mut self, at: BootInstant) {
-        self.terms.attempt.iter_mut().for_each(Attempt::resume);
+        self.config.attempt.iter_mut().for_each(Attempt::resume);
         self.has_awaited = true;
         self.announced = 0;
         self.began = at;
         self.not_before = at;
-        self.deadline = at + self.terms.store_timeout;
+        self.deadline = at + self.config.store_timeout;
     }
 
     fn decide(&self) -> Option<AdmissionAction> {
-        let attempt = self.terms.attempt.as_ref();
+        let attempt = self.config.attempt.as_ref();
         let is_locked = self.phase == Phase::UnderLock;
         let step = match self.phase {
             Phase::Idle => return None,
-            Phase::BeforeLock => attempt?.before_lock(self.terms.supersedes),
+            Phase::BeforeLock => attempt?.before_lock(self.config.supersedes),
             Phase::UnderLock => attempt.map_or(Step::Proceed, Attempt::under_lock),
             Phase::Recording => match attempt?.success() {
                 Some((index, offer)) => Step::Ask(index, Request::Offer(offer)),
@@ -274,10 +279,11 @@ impl Admission {
                 None => return Some(AdmissionAction::Recorded),
             },
         };
-        // A run that is done raises no build, and one that gives way uses no attempt.
+        // Announce the build after the ID is known not to be done, but before counting the attempt. A skipped run must
+        // not raise the highest build, and a superseded run must not use an attempt.
         let is_start = matches!(&step, Step::Ask(_, Request::Offer(offer)) if !offer.done);
         let has_work = is_locked && (is_start || step == Step::Proceed);
-        if let Some(record) = self.terms.announcements.get(self.announced).filter(|_| has_work) {
+        if let Some(record) = self.config.announcements.get(self.announced).filter(|_| has_work) {
             return Some(match self.successor.clone() {
                 Some(successor) => AdmissionAction::GiveWay(self.announced, successor),
                 None => AdmissionAction::Send(self.announced, Query::Announce(record.clone())),

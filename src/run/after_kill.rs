@@ -12,26 +12,27 @@ use crate::report::Owner;
 use crate::store::OpRequest;
 use crate::timing;
 
-/// Call it before the command starts, so that a step can be logged after its death.
+/// Saves the log entry to write if this run is a step of an `acquire` and gets killed. Call it before the command
+/// starts.
 pub(super) fn prepare(context: &RunContext<'_>) {
     for member in context.members.configured() {
         if let (Some(outer), Some(own_file)) = (&member.outer, &member.claim_file)
-            && let Some(entry) = context.enclosing.step_entry(outer, &lost(context.record(Level::Configured)))
+            && let Some(entry) = context.enclosing.step_entry(outer, &lost(context.metadata(Level::Configured)))
         {
             running_step::begin(own_file, entry);
         }
     }
 }
 
-/// The log entry of a killed run. It has no code, since only its parent learns how rlock has ended.
+/// Builds the log entry of a killed run. It has no exit code, since only rlock's parent learns how rlock ended.
 fn lost(record: String) -> LogEntry {
     LogEntry { record, code: None, ..LogEntry::finished(ExitKind::Lost, 0) }
 }
 
-/// Runs in the keeper, on that process's copy of the context, once the tree is empty. `pid` was rlock's. Whatever it
-/// cannot release soon expires by itself.
+/// Logs and releases the claims of the killed rlock process `pid`. Runs in the keeper, on its copy of the context, once
+/// the process tree is empty. Claims that cannot be released quickly are left to expire.
 pub(super) fn release(context: &RunContext<'_>, pid: u32, started: Option<BootInstant>) {
-    // Only the file of a claim that the run itself was granted is open.
+    // Select the claims that this run was granted itself: only their claim files are open.
     let members = context.members.configured();
     let owned: Vec<_> = members.filter_map(|member| Some((member, member.claim_file.as_ref()?.info()?))).collect();
     let Ok(cancel) = Cancel::new() else { return };
@@ -55,7 +56,7 @@ pub(super) fn release(context: &RunContext<'_>, pid: u32, started: Option<BootIn
     };
     for (member, info) in owned.into_iter().rev() {
         let id = member.claim;
-        // A renewal may still be on its way, and the tombstone must outlast it.
+        // Pass the claim's ttl, so that the tombstone outlasts any renewal still in flight.
         let ttl_ms = info.ttl_ms;
         let op = match started.zip(context.run.hold_at_least).map(|(at, least)| ms((at + least).left())) {
             Some(left_ms @ 1..) => Op::Finish { id, left_ms, ttl_ms },

@@ -11,7 +11,7 @@ use crate::{signal, sys, timing};
 /// Runs `work` in a forked child, and exits with its result. Nothing that the child has inherited is dropped.
 pub(super) fn exit_after(settings: &Settings, work: impl FnOnce() -> anyhow::Result<Exit>) -> ! {
     let result = catch_unwind(AssertUnwindSafe(work));
-    // The hook has reported any panic.
+    // The panic hook has already printed a panic, so print only ordinary errors.
     let exit = result.unwrap_or(Ok(ExitKind::Software.exit())).unwrap_or_else(|error| {
         let logger = Logger::new(settings.output);
         logger.log(&Notice::Error(&error));

@@ -12,7 +12,7 @@ use crate::lock::member::MemberId;
 use crate::lock::message::{AcquireFailure, ClaimCommand, ClaimEvent, Release};
 use crate::store::KeyStatus;
 
-/// Reads the events of `lock` up to the next that concerns the supervisor.
+/// Processes the pending events of `lock` until one yields an input for the supervisor, and returns that input.
 pub(super) fn next_input(
     context: &mut RunContext<'_>,
     reporter: &mut Reporter,
@@ -90,7 +90,8 @@ fn apply(
     None
 }
 
-/// A holder that the result left out could be a claim around this run. One complete list for each member is enough.
+/// Requests a key's full list of holders, once per member, if the run is nested. A holder missing from the truncated
+/// list could be an enclosing claim, which would mean a deadlock.
 fn list_all_holders(context: &mut RunContext<'_>, lock: &mut LockHandle, member: MemberId) {
     if context.last_crowded != Some(member) && context.enclosing.is_nested() {
         lock.send_to([member], ClaimCommand::ListHolders);
@@ -116,7 +117,7 @@ fn not_obtained(
     exit
 }
 
-/// Makes a deadlock the outcome, and reports it once.
+/// Checks whether a holder is waiting for this run to end. If so, sets the outcome and reports the deadlock, once.
 fn detect_deadlock(context: &mut RunContext<'_>, reporter: &mut Reporter, member: MemberId, status: &KeyStatus) {
     if !is_deadlocked(context)
         && let Some(deadlock) = context.find_deadlock(member, status)
@@ -126,7 +127,7 @@ fn detect_deadlock(context: &mut RunContext<'_>, reporter: &mut Reporter, member
     }
 }
 
-/// Nothing else makes a wait end as a usage error before its final event.
+/// Whether a deadlock has been detected. During a wait, only a deadlock sets the outcome to a usage error.
 fn is_deadlocked(context: &RunContext<'_>) -> bool {
     context.outcome == ExitKind::Usage
 }

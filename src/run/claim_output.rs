@@ -54,14 +54,14 @@ pub(super) fn text(context: &RunContext<'_>, report: &Report, format: Format) ->
             let ttl_ms = ms(context.run.ttl);
             let view =
                 AcquiredView { v: 1, claim, key, token: report.token, slot: report.who.slot, store, ttl_ms, claims };
-            // Only a map whose keys are not strings could fail.
+            // Serializing cannot fail: the view has no map with non-string keys.
             vec![safe_json(&serde_json::to_string(&view).unwrap_or_default())]
         }
     };
     lines.join("\n") + "\n"
 }
 
-/// A claim that nobody learns of could not be released, so even a closed pipe is an error here.
+/// Writes the claims to stdout. Even a closed pipe is an error, since nobody could release claims that were not read.
 pub(super) fn print(text: Vec<u8>) -> Result<(), Error> {
     let printed = report::within(timing::LONGEST_TRY, move || io::stdout().write_all(&text));
     printed.map_err(|error| ExitKind::Os.error(format!("cannot print the claim: {error}; the lock is released")))

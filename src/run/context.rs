@@ -27,7 +27,6 @@ use crate::settings::{RunSettings, Settings};
 use crate::store::KeyStatus;
 use crate::timing;
 
-/// The state of one run.
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(super) struct RunContext<'a> {
     pub(super) settings: &'a Settings,
@@ -35,30 +34,30 @@ pub(super) struct RunContext<'a> {
     pub(super) members: Members,
     pub(super) enclosing: Enclosing,
     pub(super) work: Work,
-    /// This process, as its claims describe it. Set when the wait begins.
+    /// The description of this process for its claims' metadata. Set when the wait begins.
     pub(super) owner: Owner,
-    /// The run's options for the locking rule, as far as the store acts on them.
+    /// The claim options (slots, `--supersede`, `--next`), limited to those that the store supports.
     pub(super) options: ClaimOptions,
-    /// The ttl in force, which is an adopted claim's own, and may be a provisional one.
+    /// The ttl in force. It differs from `--ttl` under an adopted claim or a provisional lease.
     pub(super) ttl: Duration,
     /// Some claims are requested for [`timing::PROVISIONAL_TTL`], and extended later.
     pub(super) is_provisional: bool,
-    /// The full ttl, once that has been requested. The store may have granted it without an answer.
+    /// The full ttl, once the extension of a provisional lease was requested. It may be in force even without a reply.
     pub(super) requested_ttl: Option<Duration>,
     /// When the wait for the key began, after any `--jitter`.
     pub(super) began: BootInstant,
-    /// The last member whose holders were too many for the result of an acquire request.
+    /// The last member whose list of holders was truncated in the reply to an acquire request.
     pub(super) last_crowded: Option<MemberId>,
-    /// The workers were started, so the store may have heard of the run.
+    /// Whether the store workers were started, so that a request may have reached the store.
     pub(super) has_workers: bool,
-    /// `None` until `--once` has said whether the lock is needed.
+    /// The result of the `--once` check before the lock; `None` while that check is pending.
     pub(super) precheck: Option<PrecheckResult>,
     pub(super) granted: Option<BootInstant>,
     /// The keeper was told to start the command, which may run from then on.
     pub(super) is_spawned: bool,
     /// The keeper confirmed the start.
     pub(super) is_started: bool,
-    /// When the command, if there was one, was over.
+    /// When the command ended, or the run ended without starting it.
     pub(super) ended: Option<BootInstant>,
     /// The release went unanswered, so the claims may hold for a while yet.
     pub(super) may_still_hold: bool,
@@ -69,10 +68,11 @@ pub(super) struct RunContext<'a> {
     pub(super) status_at_loss: Option<Box<KeyStatus>>,
     /// The command's own exit code, if `--success-codes` has made it 0.
     pub(super) command_code: Option<u8>,
-    /// If `--once` has found its ID done: when that was, by the store's clock.
+    /// When the `--once` ID was completed, by the store's clock, if the run is skipped for that reason.
     pub(super) done_at_ms: Option<u64>,
-    /// With `--keep-stderr`, and what it has kept once the command has failed.
+    /// Captures the end of the command's stderr, with `--keep-stderr`.
     pub(super) kept_stderr: Option<KeptStderr>,
+    /// The captured end of stderr, once the command has failed.
     pub(super) stderr: Option<String>,
 }
 
@@ -108,7 +108,7 @@ impl<'a> RunContext<'a> {
         }
     }
 
-    /// Makes a long lease begin as a short one.
+    /// Switches to a short provisional lease if the ttl is long. The lease is extended after the grant.
     pub(super) fn begin_provisionally(&mut self) {
         if self.ttl > timing::PROVISIONAL_TTL * 2 {
             self.ttl = timing::PROVISIONAL_TTL;
@@ -116,43 +116,43 @@ impl<'a> RunContext<'a> {
         }
     }
 
-    /// Whether the member's first lease is a short one. A run's other keys need their full leases, to outlast an outage
-    /// while it waits for the last. `acquire` takes no long lease before its caller has the claims.
+    /// Whether member `id` first gets a short provisional lease. For `acquire`, all keys do. For a run, only the last
+    /// does: the others need their full leases, to outlast an outage while the run waits for the last.
     pub(super) fn begins_provisionally(&self, id: MemberId) -> bool {
         self.is_provisional && (self.run.command.is_none() || self.members.own_ids().last() == Some(id))
     }
 
-    /// The wait begins after `delay`.
+    /// Fills in the owner, and sets the start of the wait to `delay` from now.
     pub(super) fn begin_wait(&mut self, delay: Duration) {
         self.owner = Owner::here(self.run);
         self.began = BootInstant::now() + delay;
     }
 
-    /// The record of the run's claims at this level. Only the configured store decides on slots and on the order.
-    pub(super) fn record(&self, level: Level) -> String {
+    /// Returns the metadata of the run's claims at `level`. Only the configured store gets the slot and queue options.
+    pub(super) fn metadata(&self, level: Level) -> String {
         self.owner.to_record(if level == Level::Configured { self.options } else { ClaimOptions::default() })
     }
 
-    /// What the records of `--once` say of this run.
+    /// Returns the description of this run's job that is stored in its `--once` records.
     pub(super) fn job_note(&self, invocation: &Invocation) -> JobNote {
         let args = self.run.command_line();
         JobNote::new(&self.run.keys, self.owner.cmd.as_deref().unwrap_or_default(), &args, self.run.period_begins_ms)
             .on(invocation, &args)
     }
 
-    /// Takes each member's slot from what the store has added to its grant.
+    /// Stores each member's slot number, taken from the `detail` of its grant.
     pub(super) fn note_slots(&mut self, detail: impl Fn(MemberId) -> Option<Detail>) {
         for id in self.members.ids().filter(|_| self.options.wants_slot) {
             let member = &mut self.members[id];
             member.slot = match detail(id) {
                 Some(Detail::Slot(slot)) => Some(slot),
-                // Under an adopted claim that is exclusive, nobody else has a slot.
+                // Under an adopted exclusive claim there is no other holder, so use slot 1.
                 _ => member.outer.as_ref().filter(|outer| outer.info.limit.is_exclusive()).map(|_| 1),
             };
         }
     }
 
-    /// Every member holds, with these `tokens` and a lease of `ttl`. Admits adopters.
+    /// Handles the grant of all keys: stores the `tokens` and `ttl`, and opens the claim files to adopters.
     pub(super) fn on_granted(&mut self, tokens: Vec<u64>, ttl: Duration) {
         let store = self.settings.store.url.name();
         let record = self.owner.pause_at_most_ms.map(|_| self.owner.to_members());
@@ -169,7 +169,7 @@ impl<'a> RunContext<'a> {
         self.granted = Some(BootInstant::now());
     }
 
-    /// Why `member` would wait for ever, if one of the holders is waiting for this run to end.
+    /// Returns the kind of deadlock if a holder of `member`'s key is itself waiting for this run to end.
     pub(super) fn find_deadlock(&self, member: MemberId, status: &KeyStatus) -> Option<Deadlock> {
         if !self.run.reenter || self.work.meets_own_lock_as_busy(self.run) {
             return None;
@@ -192,7 +192,7 @@ impl<'a> RunContext<'a> {
     /// Sets the outcome of a wait that ended without the key, and returns the exit.
     pub(super) fn on_not_obtained(&mut self, failure: &AcquireFailure) -> Exit {
         self.outcome = match failure {
-            // The supervisor gave up, and knows the exit.
+            // The supervisor gave up the wait and has already chosen the exit status, so it ignores this value.
             AcquireFailure::GivenUp => return ExitKind::Software.exit(),
             AcquireFailure::Busy { .. } | AcquireFailure::QueueFull { .. } | AcquireFailure::Removed => ExitKind::Busy,
             AcquireFailure::HeldAround if self.work.meets_own_lock_as_busy(self.run) => ExitKind::Busy,
@@ -211,7 +211,7 @@ impl<'a> RunContext<'a> {
         if self.outcome == ExitKind::Busy { Exit::Code(self.run.busy_code) } else { self.outcome.exit() }
     }
 
-    /// The first process ended by itself, or of a signal that rlock forwarded. Returns the status that counts.
+    /// Notes that the command's first process has ended. Returns its status, mapped to 0 if `--success-codes` lists it.
     pub(super) fn on_command_ended(&mut self, status: ChildStatus) -> ChildStatus {
         if self.outcome == ExitKind::Software {
             self.outcome = ExitKind::Ok;
@@ -222,7 +222,7 @@ impl<'a> RunContext<'a> {
     }
 
     /// The command's own exit code, if `exit` is 0 only because of `--success-codes`.
-    pub(super) fn code_behind(&self, exit: Exit) -> Option<u8> {
+    pub(super) fn remapped_code(&self, exit: Exit) -> Option<u8> {
         self.command_code.filter(|_| exit == Exit::Code(0))
     }
 
@@ -231,7 +231,7 @@ impl<'a> RunContext<'a> {
         self.is_started && self.outcome == ExitKind::Ok && exit == Exit::Code(0) && self.cause.is_none()
     }
 
-    /// For a step: the claim of the `acquire` that it adopts.
+    /// Returns the claim of the `acquire` that this run adopts as a step, if any.
     pub(super) fn job(&self) -> Option<ClaimId> {
         let job = |outer: &OuterClaim| outer.info.acquired.then_some(outer.id);
         if self.has_workers {
@@ -241,7 +241,8 @@ impl<'a> RunContext<'a> {
         self.run.keys.iter().filter_map(|key| job(&self.enclosing.enter(key, &store)?)).min()
     }
 
-    /// An error of rlock's own is the outcome, and may have come before the owner was described.
+    /// If the run ended with an error of rlock itself, makes that the outcome. Also fills in the owner, which an early
+    /// error leaves unset.
     pub(super) fn on_end(&mut self, result: &anyhow::Result<Exit>) {
         if let Some(error) = result.as_ref().err().and_then(anyhow::Error::downcast_ref::<Error>) {
             self.outcome = error.code;
@@ -249,24 +250,24 @@ impl<'a> RunContext<'a> {
         }
     }
 
-    /// An earlier loss remains the outcome.
+    /// Makes the keeper's death the outcome, unless the lease was already lost.
     pub(super) fn on_keeper_gone(&mut self) {
         if self.outcome != ExitKind::Lost {
             self.outcome = ExitKind::Software;
         }
     }
 
-    /// How long the lease can outlast an outage of the store, if the outage restarts it.
+    /// How long the lease can block the key after an outage; `None` unless the store restarts its leases on recovery.
     pub(super) fn blocks_after_outage(&self) -> Option<Duration> {
         self.settings.store.url.backend().blocks_after_outage(self.ttl)
     }
 
-    /// The time between the first signal and KILL while the lease is sound. The default follows the ttl in force.
-    pub(super) fn grace(&self) -> Duration {
+    /// The time between the first signal and KILL while the lease is held. The default depends on the ttl in force.
+    pub(super) fn kill_delay(&self) -> Duration {
         if self.run.is_grace_chosen { self.run.grace } else { timing::grace(self.ttl) }
     }
 
-    /// The variables that tell a command of its lock.
+    /// Returns the `RLOCK_*` environment variables that describe the lock to a command.
     pub(super) fn environment(&self) -> Environment {
         let views = self.members.views(self.run.limit);
         let keys: Vec<_> = views.iter().map(|view| view.key.as_str()).collect();
@@ -277,7 +278,7 @@ impl<'a> RunContext<'a> {
             Some(tokens) => environment.set.push(("RLOCK_TOKEN".into(), tokens.join("\n"))),
             None => environment.unset.push("RLOCK_TOKEN".into()),
         }
-        // A run without permits passes on the slot of the run around it.
+        // Without `--permits`, leave `RLOCK_SLOT` as inherited from an enclosing run.
         if self.run.has_permits {
             match views.iter().map(|view| Some(view.slot?.to_string())).collect::<Option<Vec<_>>>() {
                 Some(slots) => environment.set.push(("RLOCK_SLOT".into(), slots.join("\n"))),
@@ -291,7 +292,7 @@ impl<'a> RunContext<'a> {
         environment
     }
 
-    /// Those, and the variables that the store's own client would give it.
+    /// Returns [`Self::environment`] plus the variables that the store's own lock tool would set for a command.
     pub(super) fn command_environment(&self) -> Environment {
         let members = self.members.ids_at(Level::Configured).map(|id| &self.members[id]);
         let claims: Vec<_> = members.map(|it| (&it.key, it.claim_in_force(), it.token.unwrap_or(0))).collect();
@@ -300,7 +301,8 @@ impl<'a> RunContext<'a> {
         environment
     }
 
-    /// Tidies the claim files at exit. While its claim holds, a closed file tells a nested run that waiting will work.
+    /// Removes the run's closed claim files at exit, and refreshes adopted ones. The files stay if the claims may still
+    /// hold: a closed file shows a nested run that waiting will not deadlock.
     pub(super) fn clean_up(&self) {
         if !self.may_still_hold {
             self.members.remove_closed_files();

@@ -17,7 +17,7 @@ use crate::timing;
 
 /// Whether the run has `--once-per`, and the shell has just emptied a file for the command's stdout alone.
 pub(super) fn applies(run: &RunSettings) -> bool {
-    // A skipped run writes its report and its metrics too.
+    // Do not warn if stdout receives the report or the metrics, which a skipped run writes too.
     let is_for_rlock = run.report == Some(ReportTarget::Fd(libc::STDOUT_FILENO))
         || run.metrics.as_ref().is_some_and(|path| path.as_os_str() == STDOUT);
     run.period_begins_ms.is_some() && !is_for_rlock && is_emptied().unwrap_or(false)
@@ -29,12 +29,12 @@ fn is_emptied() -> nix::Result<bool> {
     let is_named_file = stdout.st_mode & libc::S_IFMT == libc::S_IFREG && stdout.st_nlink > 0;
     let is_log = (stdout.st_dev, stdout.st_ino) == (stderr.st_dev, stderr.st_ino);
     let appends = OFlag::from_bits_retain(fcntl(io::stdout(), FcntlArg::F_GETFL)?).contains(OFlag::O_APPEND);
-    // The job's only warning must not be spent on /dev/null.
+    // A job is warned only once, so do not warn while stderr is /dev/null.
     let is_unread = stderr.st_mode & libc::S_IFMT == libc::S_IFCHR && !io::stderr().is_terminal();
     Ok(is_named_file && stdout.st_size == 0 && !appends && !is_log && !is_unread)
 }
 
-/// Call it after a skip. Unless a person watches, only the first such run of the job prints the warning.
+/// Warns that this skipped run has emptied its output file. Without a terminal or `--verbose`, warns once per job.
 pub(super) fn warn(context: &RunContext<'_>, reporter: &Reporter) {
     let is_watched = io::stderr().is_terminal() || context.settings.output.verbose;
     if is_watched || is_first_warning(context).unwrap_or(true) {
@@ -46,17 +46,17 @@ pub(super) fn warn(context: &RunContext<'_>, reporter: &Reporter) {
     }
 }
 
-/// Records the warning in the store. `None` if the store does not say whether another run has warned.
+/// Writes a warning record to the store, and returns whether this run is the first to warn. `None` if unknown.
 fn is_first_warning(context: &RunContext<'_>) -> Option<bool> {
     let RunContext { run, owner, .. } = context;
     let member = context.members.configured().next()?;
     let job = context.job_note(run.invocation.as_ref()?);
     let words = [&job.keys, run.once_name.as_deref().unwrap_or_default(), &job.cmd, "emptied stdout"];
     let host = owner.host.as_deref().unwrap_or_default();
-    let mark = WarningRecord::new(&words, member.claim, host, wall_ms(), run.once.as_ref()?.keep);
+    let warning_record = WarningRecord::new(&words, member.claim, host, wall_ms(), run.once.as_ref()?.keep);
     let mut store = context.settings.store.open_backend(&Cancel::new().ok()?);
     let deadline = BootInstant::now() + timing::LONGEST_TRY;
-    let earlier = store.read_once(&member.key, &mark.record.id, deadline).ok()?;
-    let stored = store.offer_once(&member.key, &mark.record, deadline).ok()?;
-    Some(stored.claim == member.claim && !earlier.is_some_and(|earlier| mark.is_known_from(&earlier)))
+    let earlier = store.read_once(&member.key, &warning_record.record.id, deadline).ok()?;
+    let stored = store.offer_once(&member.key, &warning_record.record, deadline).ok()?;
+    Some(stored.claim == member.claim && !earlier.is_some_and(|earlier| warning_record.is_known_from(&earlier)))
 }

@@ -15,7 +15,7 @@ use crate::once::attempt::Presence;
 use crate::once::job::StoredId;
 use crate::report::{Deadlock, Owner};
 
-/// An enclosing claim whose file this run has entered.
+/// An enclosing claim that this run intends to adopt, with its claim file locked.
 pub(super) struct OuterClaim {
     pub(super) id: ClaimId,
     pub(super) info: ClaimInfo,
@@ -24,12 +24,12 @@ pub(super) struct OuterClaim {
 
 /// The claims and runs that enclose this process.
 pub(super) struct Enclosing {
-    /// From `RLOCK_CLAIM`.
+    /// The claims listed in `RLOCK_CLAIM`.
     inherited: ClaimList,
     /// The inherited claims that had a claim file at the start, and whether it was open. A later check could miss a
     /// file whose owner has released since the store named it as a holder.
     in_reach: BTreeMap<ClaimId, bool>,
-    /// Read only if the run has to wait.
+    /// The pids of the enclosing rlock processes. Looked up lazily, since most runs do not need them.
     runs: OnceCell<Vec<Pid>>,
 }
 
@@ -44,8 +44,8 @@ impl Enclosing {
         self.runs.get_or_init(inherited::enclosing_runs)
     }
 
-    /// Enters the file of the innermost claim on `key` in `store`. Failing that, any store's claim is worth a try,
-    /// since one server can have several names.
+    /// Locks the claim file of the innermost inherited claim on `key`, in order to adopt it. Prefers a claim in
+    /// `store`, but falls back to any other, since one server can have several names.
     pub(super) fn enter(&self, key: &Key, store: &str) -> Option<OuterClaim> {
         let mut entered = Vec::new();
         for id in self.inherited.on(key) {
@@ -53,12 +53,12 @@ impl Enclosing {
             let Some(info) = claim_file.enter() else { continue };
             entered.push(OuterClaim { id, info, claim_file });
         }
-        // Dropping the others unlocks their files.
+        // Dropping the claims that are not chosen unlocks their files.
         entered.into_iter().min_by_key(|outer| outer.info.store != store)
     }
 
-    /// The inherited claims that the command inherits in turn. A released claim stays in a script's environment, where
-    /// it would fail every `renew "$RLOCK_CLAIM"`.
+    /// Returns the inherited claims to pass on to the command, without the released ones. A released claim stays in a
+    /// script's environment, where it would make every `renew "$RLOCK_CLAIM"` fail.
     pub(super) fn unreleased(&self) -> ClaimList {
         ClaimList(self.inherited.0.iter().filter(|(id, _)| self.in_reach.get(id) != Some(&false)).cloned().collect())
     }
@@ -80,8 +80,8 @@ impl Enclosing {
         is_step.then(|| LogEntry { id: Some(outer.id), limit: Some(outer.info.limit), ..summary.clone() }.into_step())
     }
 
-    /// Whether the attempt of `record` still runs, if this host can tell better than the store. This run is `here`, and
-    /// may have `adopted` a claim on the record's key.
+    /// Checks locally whether the attempt in `record` is still running. Returns `None` if the store must be asked.
+    /// `here` describes this run, and `adopted` is the claim that it has adopted on the record's key.
     pub(super) fn presence(&self, record: &JobRecord, adopted: Option<ClaimId>, here: &Owner) -> Option<Presence> {
         if adopted.is_some_and(|adopted| adopted == record.claim || self.is_inside_user_of(record.claim)) {
             return Some(Presence::Enclosing);
@@ -90,16 +90,16 @@ impl Enclosing {
         if !is_beside && here.host.as_ref() != Some(&record.host) {
             return None;
         }
-        // An adopter keeps the file of its own claim locked, too.
+        // A live adopter keeps its own claim file locked, so a missing or unlocked file means that the attempt is over.
         if ClaimFile::find(record.claim).is_none_or(ClaimFile::is_vacant) {
             return Some(Presence::Over);
         }
-        // In another PID namespace, only the environment shows the run around this one.
+        // An enclosing run in another PID namespace is invisible, so recognise it by the inherited `--once` ID.
         let inherits_id = std::env::var(inherited::ONCE).is_ok_and(|id| id == StoredId::parse(&record.id).id);
         is_beside.then(|| if inherits_id && self.runs().is_empty() { Presence::Enclosing } else { Presence::Running })
     }
 
-    /// Whether any holder could be a claim around this run.
+    /// Whether this run has inherited a claim or runs inside another rlock.
     pub(super) fn is_nested(&self) -> bool {
         !self.inherited.0.is_empty() || !self.runs().is_empty()
     }
@@ -112,25 +112,27 @@ impl Enclosing {
         self.inherited.on(key).any(|id| !self.in_reach.contains_key(&id))
     }
 
-    /// Why a wait behind `holder` could never end. `here` is this run.
+    /// Returns the kind of deadlock if `holder` encloses this run, so that waiting could never end. `here` describes
+    /// this run.
     pub(super) fn deadlock(&self, key: &Key, holder: &Entry, here: &Owner) -> Option<Deadlock> {
         let owner = Owner::from_members(&holder.record);
         if self.inherited.on(key).any(|id| id == holder.id) {
-            // If the claim file is in reach and the claim was not adopted, it is being released or is revoked.
+            // An accessible claim file means no deadlock: the claim was not adopted, so it is being released or
+            // revoked.
             let is_stuck = (holder.process || owner.acquired) && !self.in_reach.contains_key(&holder.id);
             return is_stuck.then_some(Deadlock::OutOfReach);
         }
         let owner_pid = if !owner.acquired && owner.host == here.host { owner.pid } else { None };
         self.runs().iter().find_map(|run| {
             let pid = u32::try_from(run.as_raw()).ok()?;
-            // The record names only the owner; an adopter is known by its claim file.
+            // The metadata names only the claim's owner, so recognise an adopter by its use of the claim file.
             let holds = holder.process && (owner_pid == Some(pid) || ClaimFile::is_used_by(holder.id, *run));
             (holds && !self.is_releasing(*run, key)).then_some(Deadlock::NotInherited { pid })
         })
     }
 
-    /// Whether the enclosing `run` has closed the file of its inherited claim on `key`. Its claim for `--local-first`,
-    /// which nobody inherits, ends next. It may have removed the file, or exited, since the store named it as a holder.
+    /// Whether the enclosing `run` is releasing `key`: its claim file is closed or gone. Its `--local-first` claim,
+    /// which nobody inherits, then ends next, so waiting for that claim is no deadlock.
     fn is_releasing(&self, run: Pid, key: &Key) -> bool {
         self.inherited.on(key).filter(|id| self.in_reach.contains_key(id)).any(|id| {
             let is_its_own = ClaimFile::is_used_by(id, run);

@@ -41,8 +41,8 @@ impl Ending {
         ending
     }
 
-    /// The final ending. A signal before the command's start is the outcome, even if the grant arrived after the
-    /// signal, unless the run `has_reason` for its end already.
+    /// Returns the final ending. A signal before the command's start makes the run interrupted, even if the grant
+    /// arrived later, unless another reason was already reported (`has_reason`).
     pub(super) fn at_exit(context: &RunContext<'_>, result: &anyhow::Result<Exit>, has_reason: bool) -> Self {
         let exit = match result {
             Ok(exit) => *exit,

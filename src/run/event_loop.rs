@@ -51,9 +51,9 @@ pub(super) struct Resources {
     pub(super) timer: Timer,
     pub(super) job: Job,
     pub(super) lock: LockHandle,
-    /// With `--die-with-parent`, until it dies.
+    /// The parent to watch with `--die-with-parent`; `None` once it has died.
     pub(super) parent: Option<Parent>,
-    /// With `--follow-job`, until the CI job ends.
+    /// The CI job to watch with `--follow-job`; `None` once it has ended.
     pub(super) ci_job: Option<JobProcesses>,
 }
 
@@ -64,25 +64,24 @@ struct PlannedRelease {
     keep_until: Option<BootInstant>,
 }
 
-/// The loop's state.
 pub(super) struct EventLoop<'a, 'b> {
     context: &'a mut RunContext<'b>,
     reporter: &'a mut Reporter,
     resources: Resources,
     supervisor: Supervisor,
     exit: Option<Exit>,
-    /// With `--once` or `--supersede=N`.
+    /// The checks of `--once` and `--supersede=N`, if the run has either option.
     admission: Option<Admission>,
     extension: Option<Extension>,
-    /// rlock should end soon: the sender of a stop signal is waiting, or the store has used up its time.
+    /// Whether to cut retries short, because a stop signal has arrived or the store has already timed out.
     is_hurried: bool,
     planned_release: Option<PlannedRelease>,
     is_releasing: bool,
     /// When the running command's tree is counted next.
     count_at: Option<BootInstant>,
-    /// When the lease that was lost ends. A renewal that restores it later does not close the gap.
+    /// When the lost lease expired, for detecting a late KILL. A later renewal does not change it.
     lost_lease_end: Option<BootInstant>,
-    /// A client of remote work that ran when the command was told to stop.
+    /// The name of a remote client, such as ssh, that was running when the command was told to stop.
     client: Option<&'static str>,
     has_awaited_adopter: bool,
 }
@@ -115,8 +114,8 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     pub(super) fn run(mut self) -> anyhow::Result<Exit> {
         self.check_before_lock();
         loop {
-            // The keeper first, because its events are ordered; then the deadline; then signals before the store, so
-            // that nothing is spawned after a stop signal.
+            // Read the keeper's events first, since the command may have ended in time. Then check the deadline. Read
+            // signals before the store's events, so that nothing is spawned after a stop signal.
             self.read_keeper_events();
             if let Some(due) = self.count_at.filter(|at| BootInstant::now() >= *at) {
                 self.count_tree(due);
@@ -163,7 +162,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             .context(ExitKind::Os.error("cannot wait for events"))
     }
 
-    /// The loop cannot go on: kills the command, then releases the key.
+    /// Kills the command and releases the key, after the event loop itself has failed.
     fn abort(&mut self) {
         self.reporter.before_kill();
         let now = BootInstant::now();
@@ -231,7 +230,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
                     self.resources.job.first = None;
                     Input::Ended(self.context.on_command_ended(status))
                 }
-                // rlock's own KILL follows, and finds out who survives.
+                // Ignore the event's details: rlock sends its own KILL next, and finds any survivors itself.
                 KeeperEvent::Signalled { .. } | KeeperEvent::Killed { .. } => Input::KeeperActed,
                 KeeperEvent::Gone => self.keeper_gone(),
             };
@@ -260,7 +259,8 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         }
     }
 
-    /// A larger tree must be killed earlier, and it may grow while no renewal succeeds.
+    /// Measures the process tree for the supervisor, unless KILL is imminent. A larger tree must be killed earlier, and
+    /// it may grow while no renewal succeeds.
     fn count_tree(&mut self, due: BootInstant) {
         let has_time = self.kill_at().is_none_or(|at| at.left() > timing::COUNTING);
         if let Some(keeper) = self.keeper().filter(|_| has_time) {
@@ -270,7 +270,8 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         self.plan_count();
     }
 
-    /// Past the deadline a command lives on only paused or with `--on-lost warn`, and a renewal plans the next count.
+    /// Schedules the next count of the process tree. None is scheduled past the deadline, when the command is dead,
+    /// paused or under `--on-lost warn`. The next renewal then restarts the counts.
     fn plan_count(&mut self) {
         let left = self.deadline().map(BootInstant::left).unwrap_or_default();
         let is_needed = !left.is_zero() && self.keeper().is_some();
@@ -354,7 +355,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         self.supervisor.lease().map(Lease::deadline)
     }
 
-    /// When the lease demands KILL.
+    /// When KILL must be sent if the lease is not renewed.
     fn kill_at(&self) -> Option<BootInstant> {
         Some(self.supervisor.lease()?.deadlines()?.kill_at)
     }
@@ -378,7 +379,8 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     }
 
     fn not_started(&mut self, errno: i32) -> Input {
-        // The keeper found the lease too old to start anything; a renewal in flight does not change that.
+        // ETIME means that the keeper found the lease too old to start the command. Treat the lease as lost, even if a
+        // renewal is in flight.
         if errno == sys::errno::ETIME as i32 {
             return Input::KeeperActed;
         }
@@ -389,7 +391,8 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     }
 
     fn keeper_gone(&mut self) -> Input {
-        // The keeper and the first process are dying, and each can hide its children from one look.
+        // Scan for a remote client three times: the dying keeper and first process can each hide their children from
+        // one scan.
         for _ in 0..3 {
             self.note_client();
         }
@@ -399,7 +402,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     }
 
     fn lost(&mut self, loss: Loss) {
-        // While a success is being recorded, the command is over.
+        // Ignore a loss while the success is being recorded: the command has already ended.
         if self.planned_release.is_some() {
             return;
         }
@@ -420,7 +423,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         let deadline = self.deadline();
         let announce = || self.reporter.suspended(self.context, deadline);
         let was_stopped = self.resources.job.suspend(number, &self.supervisor, announce);
-        // The keeper before the deadline, as in `run`: the command may have ended in time.
+        // After resuming, read the keeper's events before checking the deadline: the command may have ended in time.
         self.read_keeper_events();
         was_stopped.then_some(Input::Tick)
     }
@@ -433,12 +436,13 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         }
         let is_sent = job.signal_tree(number, self.kill_at());
         if !is_sent && is_lost {
-            // The supervisor learns of it from the command's end.
+            // Signalling the tree took too long, so kill it now. The supervisor then sees the command end.
             job.kill_tree(BootInstant::now());
         }
     }
 
-    /// Says so if the command had KILL only after its lease. A paused one did no work by then, and a hidden one had none.
+    /// Warns if KILL was sent only after the lease had expired. Skips a paused command, which did no work by then, and
+    /// a hidden process, which never got KILL.
     fn check_late_kill(&mut self) {
         let (Some(killed_at), Some(end)) = (self.resources.job.killed_at(), self.lost_lease_end) else { return };
         let is_exempt = self.context.run.on_lost == OnLost::Warn
@@ -459,8 +463,8 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         Input::Killed { all: survivors.is_empty() }
     }
 
-    /// Call it after finding that processes have ended, which may be the keeper's work. Its event would come too late:
-    /// it follows that of the first process's exit, which leads straight to the release.
+    /// Informs the supervisor if the keeper has stopped the tree. Call it after finding that processes have ended. The
+    /// keeper's own event would be too late: it follows the first process's exit, which leads straight to the release.
     fn notice_cut_short(&mut self) {
         if self.context.outcome != ExitKind::Lost && self.keeper().is_some_and(Keeper::has_cut_short) {
             self.feed(Input::KeeperActed);
@@ -482,7 +486,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         self.planned_release = Some(PlannedRelease { retry_until, keep_until });
         self.note_stop();
         let is_recording = self.begin_recording(retry_until);
-        // Before the keeper is dismissed, because others wait for the key.
+        // Release before dismissing the keeper, because other runs are waiting for the key.
         if !is_recording {
             self.send_release();
         }
@@ -492,8 +496,8 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         None
     }
 
-    /// Retries for as long as the lease lasts, within `--store-timeout`: until then a failure blocks the key. A slow
-    /// store gets all of that time, since a run whose end is not logged counts as lost.
+    /// Sends the planned release. It is retried while the lease lasts, within `--store-timeout`. A slow store gets the
+    /// whole timeout, since a run whose end is not logged counts as lost.
     fn send_release(&mut self) {
         let Some(PlannedRelease { mut retry_until, keep_until }) = self.planned_release.take() else { return };
         let now = BootInstant::now();
@@ -505,7 +509,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         self.end_claims(ClaimCommand::release(retry_until, now, keep_until));
     }
 
-    /// A run that is skipped before its lock has time to get that into the log.
+    /// Ends the wait for the lock. A run that is skipped before requesting it gets `--store-timeout` to log the skip.
     fn give_up(&mut self) {
         let now = BootInstant::now();
         if self.is_hurried || self.context.precheck.is_some() {
@@ -515,7 +519,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         self.end_claims(ClaimCommand::release(now + self.context.settings.store.timeout, now, None));
     }
 
-    /// Notes that rlock should end soon, and leaves a release that is under way only one more try.
+    /// Makes rlock exit soon: shortens the retries of the success record and of a release in progress.
     fn hurry(&mut self) {
         self.is_hurried = true;
         self.note_client();
@@ -532,7 +536,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         }
     }
 
-    /// Leaves the key as it is.
+    /// Ends the run without releasing its keys.
     fn abandon(&mut self) {
         self.note_stop();
         self.end_claims(ClaimCommand::Leave);
@@ -540,22 +544,22 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         self.command_over();
     }
 
-    /// Call it once the command and its tree are over.
+    /// Sets the run's cause to "stopped" if a stop signal ended the command. Call it once the whole tree has ended.
     fn note_stop(&mut self) {
         if self.supervisor.was_told_to_stop() && self.context.outcome == ExitKind::Ok {
             self.context.cause = Some(Cause::Stopped);
         }
     }
 
-    /// The log entry goes first, so that it can travel with the final request.
+    /// Sends the final `command` to all claims. The run's log entry is set first, so that the last request carries it.
     fn end_claims(&mut self, command: ClaimCommand) {
         self.end_admission();
         self.check_late_kill();
         let exit = self.supervisor.exit();
         let has_failed = self.context.is_started && !self.context.has_succeeded(exit);
-        let has_spoken = self.reporter.report().why.is_some();
+        let has_printed = self.reporter.report().why.is_some();
         if let Some(kept) = self.context.kept_stderr.as_mut().filter(|_| has_failed) {
-            self.context.stderr = kept.tail(has_spoken).or(self.context.stderr.take());
+            self.context.stderr = kept.tail(has_printed).or(self.context.stderr.take());
         }
         let entry = self.reporter.log_entry(self.context, &Ending::at_release(self.context, exit));
         self.resources.lock.set_log_entry(&entry);

@@ -28,7 +28,7 @@ pub struct Policy {
     pub hold_tree: bool,
 }
 
-/// Something that happened.
+/// An event that the supervisor reacts to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Input {
     /// Time has passed; perhaps much, after a stop or a suspend.
@@ -43,9 +43,9 @@ pub enum Input {
     },
     /// rlock's parent has died (`--die-with-parent`) or its CI job has ended, and the command is to get this signal.
     ParentDied(i32),
-    /// The ttl of the grant that follows. An adopted claim brings its own.
+    /// The ttl of the grant or renewal that follows. It differs from `--ttl` under an adopted or provisional lease.
     Ttl(Duration),
-    /// The key is ours: the request was sent at `sent` and answered with `left`.
+    /// The key was granted. The request was sent at `sent`, and the reply gave `left` as the remaining lease.
     Granted { sent: BootInstant, left: Duration },
     /// The wait could never end: an enclosing rlock holds the key.
     SelfDeadlock,
@@ -90,7 +90,7 @@ pub enum Action {
     GiveUp,
     /// Have the keeper start the command; [`Input::Started`] or [`Input::NotStarted`] follows.
     Spawn,
-    /// Tell the keeper when to act.
+    /// Set the deadlines at which the keeper signals and kills the tree if rlock does not.
     ArmKeeper(Option<Deadlines>),
     /// Find out whether the keeper has paused the tree; if not, [`Input::NotPaused`] follows.
     CheckPause,
@@ -108,7 +108,7 @@ pub enum Action {
     CheckTree,
     /// Log that `--hold-tree` waits for this many processes.
     SayHoldingTree(usize),
-    /// Log that this signal ends that wait, since the exit status will not show it.
+    /// Log that the command's remaining processes get this signal, since the exit status will not show it.
     SayTreeStopped(i32),
     /// Log that the parent has died, and which signal the command gets if there is one.
     SayParentDied(Option<i32>),
@@ -129,9 +129,9 @@ pub enum Action {
     /// Dismiss the keeper and release the key, or keep it until this instant; [`Input::Released`] or
     /// [`Input::Adopted`] follows.
     Release { keep_until: Option<BootInstant> },
-    /// Dismiss the keeper and leave the key as it is.
+    /// Dismiss the keeper without releasing the key.
     Abandon,
-    /// Leave the key as it is, and the survivors to the keeper.
+    /// Leave the surviving processes to the keeper, without releasing the key.
     LeaveToKeeper,
     /// The run is over.
     Finish(Exit),

@@ -27,7 +27,7 @@ impl HeldClaims {
 
     /// Stops renewing the claims that `release` has ended on this host. Returns whether any other claim is left.
     pub(crate) fn drop_released(&mut self) -> bool {
-        // Nobody could be told of the events, and unread events would pile up.
+        // Discard the workers' events: there is nowhere to print them, and they would pile up.
         while self.lock.next().is_some() {}
         let is_released = |file: &ClaimFile| file.kept_info().is_none();
         let released = self.renewed.extract_if(.., |(_, file)| file.as_ref().is_some_and(is_released));
@@ -35,7 +35,7 @@ impl HeldClaims {
         !self.renewed.is_empty()
     }
 
-    /// Stops renewing, and leaves the keys as they are.
+    /// Stops renewing the claims without releasing them.
     pub(crate) fn leave(mut self) {
         self.lock.send_to_all(ClaimCommand::Leave);
     }

@@ -41,12 +41,12 @@ use crate::timing;
 
 /// How often a waiting `hold` checks that its script is still there.
 const CHECK_SCRIPT_EVERY: Duration = Duration::from_millis(200);
-/// How often the end of a background process is checked for.
+/// How often to poll while waiting for a background `hold` process to finish.
 const POLL_EVERY: Duration = Duration::from_millis(2);
 /// How long `--unlock` waits by default: longer than a release is retried by default.
 const UNLOCK_WAIT: Duration = Duration::from_secs(60);
 
-/// How a request ends.
+/// The result of a `hold` request.
 enum Answer {
     Granted,
     /// The descriptor has the lock from another `hold`.
@@ -62,7 +62,7 @@ struct Request<'a> {
     descriptor: MarkedDescriptor,
 }
 
-/// Returns once the lock is held, or will not be.
+/// Runs `rlock hold`. Returns once the lock is held or the request has failed.
 pub(crate) fn hold(settings: &Settings, run: &RunSettings, format: Option<Format>) -> anyhow::Result<Exit> {
     let Some(Command::Descriptor(fd)) = run.command else { anyhow::bail!("hold needs a descriptor") };
     let mut request = Request { settings, run: run.clone(), format, descriptor: MarkedDescriptor::new(fd)? };
@@ -74,7 +74,7 @@ pub(crate) fn hold(settings: &Settings, run: &RunSettings, format: Option<Format
     if !matches!(answer, Ok(Answer::Granted)) {
         let descriptor = &request.descriptor;
         descriptor.unmark();
-        // The script may try again at once.
+        // Wait for the background process to exit, since the script may retry at once.
         wait_until(timing::BRIEF_RELEASE, || !descriptor.mark.is_served(descriptor));
     }
     Ok(match answer? {
@@ -91,7 +91,7 @@ impl Request<'_> {
         let adopted = self.convert_or_adopt();
         await_releases(&self.run);
         let origin = self.descriptor.origin();
-        // Without a caller, the descriptor is for this command alone.
+        // If no ancestor has the descriptor, it was opened for this command alone, so watch the parent instead.
         let script = if origin.callers.is_empty() { origin.ancestors.last().copied() } else { None };
         let callers = origin.callers.clone();
         let is_wanted =
@@ -111,13 +111,14 @@ impl Request<'_> {
         EarlierHold::all(&self.descriptor.other_marks(), &self.run, &self.settings.store.url.name())
     }
 
-    /// Whether the descriptor has all that is wanted. Only a new process could print the claims.
+    /// Whether earlier holds on the descriptor already satisfy this request. Never with `--format`, since only a new
+    /// background process can print the claims.
     fn is_kept(&self) -> bool {
         let earlier = self.earlier_holds();
         self.format.is_none() && self.run.keys.iter().all(|key| earlier.iter().any(|it| it.satisfies(&self.run, key)))
     }
 
-    /// Ends the earlier holds that this one converts, and returns the claims of the others.
+    /// Ends the earlier holds whose lock mode this request changes, and returns the other holds' claims for adoption.
     fn convert_or_adopt(&self) -> ClaimList {
         let (converted, others): (Vec<_>, Vec<_>) =
             self.earlier_holds().into_iter().partition(|hold| hold.is_converted_by(&self.run));
@@ -128,7 +129,8 @@ impl Request<'_> {
         ClaimList::default().with(others.iter().chain(&self.shared_holds_around()).flat_map(EarlierHold::references))
     }
 
-    /// A script that reads must not queue again behind a writer, who waits for that script.
+    /// Returns the shared holds on inherited descriptors that a shared request can adopt. Queueing again could deadlock
+    /// behind a writer that waits for this script.
     fn shared_holds_around(&self) -> Vec<EarlierHold> {
         let marks = if self.run.limit == Limit::SHARED { Mark::all_inherited() } else { Vec::new() };
         let mut holds = EarlierHold::all(&marks, &self.run, &self.settings.store.url.name());
@@ -136,7 +138,8 @@ impl Request<'_> {
         holds
     }
 
-    /// The background process `pid` gives up when `socket` is closed.
+    /// Waits until the background process `pid` has the lock, or the wait fails. Closing `socket` makes that process
+    /// give up.
     fn await_grant(
         &self,
         pid: Pid,
@@ -162,7 +165,8 @@ impl Request<'_> {
                 claim_output::print(text.to_vec())?;
                 return Ok(Answer::Granted);
             }
-            // Another process of the script may have asked at the same time, and not have heard of its grant yet.
+            // Before failing, wait briefly for any concurrent `hold` on this descriptor, which may have just won the
+            // lock.
             if ended.is_some() {
                 wait_until(timing::BRIEF_RELEASE, || {
                     !earlier::is_any_asking(&self.descriptor.other_marks(), &self.run)
@@ -182,7 +186,7 @@ impl Request<'_> {
         }
     }
 
-    /// Our exit, once the background process has ended.
+    /// Returns the exit status of `hold` when its background process has ended without handing over the lock.
     fn exit_after(&self, change: Change) -> anyhow::Result<Exit> {
         match change {
             Change::Killed(number) => Ok(Exit::Signal(number)),
@@ -192,7 +196,7 @@ impl Request<'_> {
     }
 }
 
-/// Runs in the forked child.
+/// Acquires the lock and supervises the script, in the forked child.
 fn run_in_background(settings: &Settings, run: &RunSettings, start: Start, adopted: ClaimList) -> ! {
     background::exit_after(settings, || {
         let work = Work::Script(ScriptLink::new(start).map_err(|error| cannot_start(&error))?);
@@ -203,8 +207,8 @@ fn run_in_background(settings: &Settings, run: &RunSettings, start: Start, adopt
     })
 }
 
-/// Before a `run` that may give up, waits for the releases of this host's scripts that have just ended. Their locks must
-/// not count as busy.
+/// Waits briefly for releases in progress by this host's `hold` processes, if `run` may give up on a busy key. The lock
+/// of a script that has just ended must not count as busy.
 pub(super) fn await_releases(run: &RunSettings) {
     if run.wait.is_none() && run.max_queue.is_none() {
         return;
@@ -221,7 +225,7 @@ pub(super) fn await_releases(run: &RunSettings) {
     });
 }
 
-/// Returns whether it came true within `limit`.
+/// Polls `is_done`, and returns whether it became true within `limit`.
 fn wait_until(limit: Duration, mut is_done: impl FnMut() -> bool) -> bool {
     let began = BootInstant::now();
     while !is_done() {
@@ -245,7 +249,7 @@ pub(crate) fn unlock(fd: RawFd, keys: &[Key], wait: Option<Duration>) -> Result<
         let text = format!("descriptor {fd} has no lock on that key; to release its other locks, omit -k");
         return Err(ExitKind::Usage.error(text));
     }
-    // Another process of the script may be unlocking too. It removes the mark before the lock ends.
+    // A mark that has vanished is no lost lock: a concurrent `hold -u` removes the mark before the lock ends.
     let was_held = marks.iter().all(|mark| mark.is_served(&descriptor) || !mark.is_at(Descriptor::own(fd)));
     for mark in &marks {
         mark.remove(&descriptor);

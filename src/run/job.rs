@@ -24,7 +24,7 @@ pub(super) const SURVIVOR_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The keeper and the command, from before the start until the keeper has exited.
 pub(crate) struct Job {
-    /// `None` once dismissed.
+    /// The handle to the keeper process; `None` once it is dismissed.
     pub(crate) keeper: Option<Keeper>,
     /// The command's first process, while it runs.
     pub(crate) first: Option<Pid>,
@@ -49,7 +49,7 @@ impl Job {
             }
             return None;
         }
-        // The keeper's socket closed, which is an event of its own.
+        // Ignore the signal raised by the keeper's socket closing: the loop sees that as a keeper event.
         if received.is_from_descriptor() {
             return None;
         }
@@ -60,7 +60,7 @@ impl Job {
         if received.signal == libc::SIGCONT {
             let has_resumed = take(&mut self.has_resumed);
             let is_from_keeper = keeper.is_some_and(|keeper| received.sender == Some(keeper.pid()));
-            // The command was resumed first, or by the same signal.
+            // Do not forward SIGCONT if the command was resumed first, or by the same signal.
             if is_from_keeper || has_resumed && !self.is_first_stopped(supervisor) {
                 return None;
             }
@@ -76,8 +76,7 @@ impl Job {
         child::signal(self.first?, number)
     }
 
-    /// Stops rlock along with the command, unless that was resumed in the meantime. Returns whether it did, once
-    /// resumed.
+    /// Stops rlock along with the command, unless the command was resumed meanwhile. Returns whether rlock stopped.
     pub(crate) fn suspend(&mut self, number: i32, supervisor: &Supervisor, before_stop: impl FnOnce()) -> bool {
         self.mark_suspended(self.first.is_some());
         let is_due = self.first.is_none() || self.is_first_stopped(supervisor);
@@ -97,7 +96,7 @@ impl Job {
     }
 
     fn is_first_stopped(&self, supervisor: &Supervisor) -> bool {
-        // A pause hides whether the process was stopped before it.
+        // Count a paused process as stopped, since a pause hides its earlier state.
         self.first.is_some_and(|first| proc::is_stopped(first) || supervisor.is_paused(BootInstant::now()))
     }
 
@@ -118,7 +117,7 @@ impl Job {
         })
     }
 
-    /// Gives the survivors of a kill a little longer, so that nobody is sent after a process that is about to die.
+    /// Keeps killing for [`SURVIVOR_TIMEOUT`] and returns the survivors, so that a dying process is not reported.
     pub(crate) fn lasting_survivors(&self) -> Vec<Survivor> {
         let deadline = BootInstant::now() + SURVIVOR_TIMEOUT;
         loop {
@@ -130,7 +129,7 @@ impl Job {
         }
     }
 
-    /// By when every process had KILL, from rlock or from the keeper, if the tree was killed.
+    /// When rlock or the keeper first finished sending KILL to the whole tree, if either did.
     pub(crate) fn killed_at(&self) -> Option<BootInstant> {
         self.keeper.as_ref()?.killed_at().into_iter().chain(self.killed_at.get()).min()
     }

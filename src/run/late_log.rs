@@ -1,8 +1,8 @@
-//! Logs a run on the keys whose logs its own requests have not told of its end.
+//! Writes a run's log entry for the keys on which none of its requests carried it.
 //!
-//! A run normally logs its end with its last request. It sends none if its command is not found or a signal ends its
-//! `--jitter`, and none for its other keys if one key, or the host's queue of `--local-first`, keeps it out. Nor does
-//! a step, which leaves the release to the owner of its claim.
+//! A run normally logs its end with its last request. It sends no request if its command is not found or a signal ends
+//! its `--jitter`. It sends none for its other keys if one key, or the host's queue of `--local-first`, is busy. A step
+//! sends none either, since the owner of its claim releases.
 
 use std::time::Duration;
 
@@ -19,17 +19,17 @@ use crate::lock::claimant::PrecheckResult;
 use crate::net::cancel::Cancel;
 use crate::store::{LogKind, OpRequest};
 
-/// How long this may delay the exit.
+/// How long writing the missing log entries may delay the exit.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Best effort. A log that has the run already ignores the repeated `summary`.
+/// Logs `summary` on each key that may lack it, ignoring errors. A log that already has the run ignores the duplicate.
 pub(super) fn write(context: &RunContext<'_>, summary: &LogEntry) {
-    // These are the store's own failures, or mistakes in what was asked of it.
+    // Do not try to log if the run failed because the store is unreachable, refuses it or is misconfigured.
     let is_store_unfit = matches!(context.outcome, ExitKind::Unavailable | ExitKind::Refused | ExitKind::Config);
     if is_store_unfit || context.settings.store.options.log.entries == 0 {
         return;
     }
-    let summary = LogEntry { record: context.record(Level::Configured), ..summary.clone() };
+    let summary = LogEntry { record: context.metadata(Level::Configured), ..summary.clone() };
     let own = |id| LogEntry { id: Some(id), limit: Some(context.run.limit), ..summary.clone() };
     let mut notes: Vec<_> = unlogged(context, &summary).into_iter().map(|(key, id)| (key, id, own(id))).collect();
     notes.extend(context.run.keys.iter().filter_map(|key| step(context, key, &summary)));
@@ -41,7 +41,7 @@ pub(super) fn write(context: &RunContext<'_>, summary: &LogEntry) {
     if store.features().log == LogKind::None {
         return;
     }
-    // The wait for a frozen replica would use up the time of the other keys.
+    // Skip confirmation by replicas: waiting for a frozen replica would leave no time for the other keys.
     if let Some(store) = store.recovers() {
         store.set_confirms(false);
     }
@@ -52,9 +52,9 @@ pub(super) fn write(context: &RunContext<'_>, summary: &LogEntry) {
     }
 }
 
-/// If the run is a step on `key`: its note, and an unused claim whose release carries that.
+/// If the run is a step on `key`, returns its log entry, and a fresh claim id whose release carries the entry.
 fn step<'a>(context: &RunContext<'_>, key: &'a Key, summary: &LogEntry) -> Option<(&'a Key, ClaimId, LogEntry)> {
-    // A `hold` does not know whether its script has succeeded.
+    // Log neither a skip nor a `hold` as a step. A `hold` does not know whether its script has succeeded.
     if summary.is_skip() || summary.result == Some(RunResult::Released) {
         return None;
     }
@@ -73,11 +73,11 @@ fn unlogged<'a>(context: &'a RunContext<'_>, summary: &LogEntry) -> Vec<(&'a Key
         return Vec::new();
     }
     if !context.has_workers {
-        // A nested run is part of the run whose claim it would have adopted.
+        // Skip the keys that an enclosing claim holds: a nested run is logged as part of the outer run.
         let keys = context.run.keys.iter().filter(|key| !context.enclosing.holds(key));
         return keys.filter_map(|key| Some((key, setup::new_claim_id().ok()?))).collect();
     }
-    // `--local-first` is there to keep a host's skips away from the server, unless that has decided them.
+    // With `--local-first`, keep skips off the server, unless the server's `--once` records caused the skip.
     let has_first_level = context.members.ids_at(Level::LocalFirst).next().is_some();
     let is_local_skip = has_first_level && summary.is_skip() && context.precheck != Some(PrecheckResult::OnlyLog);
     let may_be_unlogged = context.members.len() > 1 || summary.is_failure() && !context.run.jitter.is_zero();

@@ -29,11 +29,11 @@ pub(super) struct Member {
     /// The run's own claim, which it acquires unless it adopts `outer`.
     pub(super) claim: ClaimId,
     pub(super) claim_file: Option<ClaimFile>,
-    /// The enclosing claim on the key, until the store turns out not to know it.
+    /// The enclosing claim to adopt. Cleared if the store does not know that claim.
     pub(super) outer: Option<OuterClaim>,
     /// The fencing token, once the whole lock set holds.
     pub(super) token: Option<u64>,
-    /// Likewise its slot, if the run has `--permits` and the store has slots.
+    /// The slot number after the grant, if the run has `--permits` and the store has slots.
     pub(super) slot: Option<u32>,
 }
 
@@ -110,12 +110,13 @@ impl Members {
         self.0.iter().filter_map(|member| Some(&member.outer.as_ref()?.claim_file))
     }
 
-    /// All claim files, which must stay locked until the command's tree is dead.
+    /// The descriptors of all claim files, which must stay locked until the command's tree is dead.
     pub(super) fn descriptors(&self) -> Vec<RawFd> {
         self.own_files().chain(self.outer_files()).flat_map(ClaimFile::descriptors).collect()
     }
 
-    /// The files of the run's own claims, on which a pause shows. Only claims in the configured store have one.
+    /// The descriptors of the run's own claim files, on which the keeper flags a pause. `--local-first` claims have no
+    /// file.
     pub(super) fn own_descriptors(&self) -> Vec<RawFd> {
         self.own_files().map(ClaimFile::as_raw_fd).collect()
     }
@@ -143,7 +144,7 @@ impl Members {
         self.own_files().filter(|claim_file| claim_file.info().is_none()).for_each(ClaimFile::remove);
     }
 
-    /// Protects the files of adopted claims from the sweep.
+    /// Touches the files of adopted claims, so that the sweep of old claim files keeps them.
     pub(super) fn touch_outer_files(&self) {
         self.outer_files().for_each(ClaimFile::touch);
     }

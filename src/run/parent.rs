@@ -17,7 +17,7 @@ pub(super) struct Parent {
 }
 
 impl Parent {
-    /// Call it on the main thread, with signals blocked.
+    /// Asks the kernel for SIGCHLD when the parent dies. Call it on the main thread, with signals blocked.
     pub(super) fn watch() -> Result<Self, Error> {
         sys::reaper::signal_on_parent_death(Signal::SIGCHLD).map_err(|errno| {
             ExitKind::Os.error(format!("cannot watch the parent process: {}; omit --die-with-parent", errno.desc()))
@@ -25,18 +25,18 @@ impl Parent {
         Ok(Self { has_lost_a_thread: false })
     }
 
-    /// Takes note of a SIGCHLD.
+    /// Notes whether a SIGCHLD is the parent-death signal of a parent outside this PID namespace.
     pub(super) fn on_sigchld(&mut self, received: Received) {
         self.has_lost_a_thread |= received.code == sys::signals::FROM_KILL && received.sender.is_none();
     }
 
     pub(super) fn is_dead(&self) -> bool {
         let pid = getppid();
-        // Every parent outside our PID namespace has pid 0, so there the signal is all that we have.
+        // A parent outside this PID namespace always has pid 0, so only the parent-death signal shows its death.
         pid != sys::parent_at_entry() || pid.as_raw() == 0 && self.has_lost_a_thread
     }
 
-    /// The signal for the command, which inherits an ignored TERM and would run on.
+    /// The signal that the command gets when the parent dies: TERM, or KILL if the command inherits TERM as ignored.
     pub(super) fn death_signal() -> i32 {
         if sys::ignored_at_entry() & sys::bit(libc::SIGTERM) == 0 { libc::SIGTERM } else { libc::SIGKILL }
     }

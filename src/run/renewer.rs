@@ -1,7 +1,7 @@
-//! Starts the renewer: the process that `acquire --follow-job` leaves behind.
+//! Starts the renewer: the background process that `acquire --follow-job` leaves behind.
 //!
-//! The renewer does the whole `acquire`, so that its workers can go on as those of a run do. The process that the step
-//! waits for only passes on signals and the exit.
+//! The renewer performs the whole `acquire`, so that the same workers can go on renewing. The foreground process only
+//! forwards signals to it and passes on its exit status.
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
@@ -49,10 +49,11 @@ pub(crate) fn start(
             Acquired::Held(claims) => claims,
             Acquired::Failed(exit) => return Ok(exit),
         };
-        // The runner waits for the end of a step's output.
+        // Redirect stdout and stderr to /dev/null, since the CI runner waits until a step's output is closed.
         dup2_stdout(io::stdin())?;
         dup2_stderr(io::stdin())?;
-        // The lock lasts as long as the job, even if the step is gone.
+        // Notify the foreground process, and ignore an error: the lock lasts as long as the CI job, even if the step is
+        // gone.
         let _ = (&theirs).write_all(&[0]);
         follow(*claims, &job)
     })

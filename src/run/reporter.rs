@@ -30,7 +30,7 @@ use crate::text::instant;
 
 /// How long a blocked stderr may delay the exit.
 const EXIT_FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long it may delay the command's start, or a stop by job control.
+/// How long a blocked stderr may delay the command's start, or a stop by job control.
 const BRIEF_FLUSH_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The output of one run.
@@ -39,7 +39,7 @@ pub(super) struct Reporter {
     script: Option<Script>,
     report: Report,
     progress: WaitProgress,
-    /// Printed when the run first has to wait.
+    /// A warning to print when the run first has to wait.
     wait_warning: Option<String>,
     /// The member that the latest event concerns; lines name its key.
     subject: MemberId,
@@ -51,7 +51,7 @@ pub(super) struct Reporter {
     paused_since: Option<BootInstant>,
     /// The terminal as it was before the command.
     terminal: Option<Terminal>,
-    /// Moved here from `terminal` once rlock ends the command, which then cannot restore the terminal itself.
+    /// The terminal settings to restore. Set once rlock kills the command, which then cannot restore them itself.
     to_restore: Option<Terminal>,
     /// The processes already reported as unstoppable.
     reported: Vec<Survivor>,
@@ -98,7 +98,7 @@ impl Reporter {
         self.report.why = Some(notice.to_string());
     }
 
-    /// Logs `notice`, also on the stderr that the script of a `hold` has by now.
+    /// Prints `notice`. For a `hold`, also writes it to the script's current stderr, which may have been redirected.
     fn announce(&self, notice: &Notice<'_>) {
         self.logger.log(notice);
         if let Some(script) = self.script.as_ref().filter(|script| script.is_admitted()) {
@@ -115,7 +115,8 @@ impl Reporter {
         self.logger.finish(EXIT_FLUSH_TIMEOUT);
     }
 
-    /// Takes note of an event of `member`, before the event's own method.
+    /// Makes `member` the subject of later messages, and updates the report's counters. Call it before reporting an
+    /// event.
     pub(super) fn begin_event(&mut self, context: &RunContext<'_>, member: MemberId, unproven_reclaims: u64) {
         self.subject = member;
         self.report.unproven_reclaims = unproven_reclaims;
@@ -125,9 +126,9 @@ impl Reporter {
     }
 }
 
-/// The wait for the lock.
+/// Messages about the wait for the lock.
 impl Reporter {
-    /// The wait begins after `delay`. May start a thread, so call it after the last fork.
+    /// Prints the start-up warnings and the jitter `delay`. May start a thread, so call it after the last fork.
     pub(super) fn begin_wait(&mut self, context: &RunContext<'_>, delay: Duration) {
         for warning in context.settings.warnings() {
             self.warning(warning);
@@ -165,13 +166,13 @@ impl Reporter {
         since: BootInstant,
         until: BootInstant,
     ) {
-        // A release that succeeds in the end leaves nothing in a log.
+        // Show the retries of a release only on a terminal, so that a release that succeeds adds nothing to a log file.
         if context.ended.is_none() || self.logger.can_be_live() {
             self.progress.silent(error, since, until);
         }
     }
 
-    /// Prints what is due about a wait or a silent store.
+    /// Prints a progress line about the wait or an unresponsive store, if one is due.
     pub(super) fn show_progress(&mut self) {
         self.progress.show(&self.logger);
     }
@@ -216,9 +217,9 @@ impl Reporter {
         self.removal = entry.cloned();
     }
 
-    /// Takes the record of the claim that has superseded this run.
-    pub(super) fn record_successor(&mut self, record: &str) {
-        self.report.successor = Some(Owner::from_members(record));
+    /// Adds the superseding run to the report, given its claim metadata.
+    pub(super) fn record_successor(&mut self, metadata: &str) {
+        self.report.successor = Some(Owner::from_members(metadata));
     }
 
     pub(super) fn not_obtained(&mut self, context: &RunContext<'_>, failure: AcquireFailure) {
@@ -226,7 +227,7 @@ impl Reporter {
         let member = &context.members[self.subject];
         let is_first_level = member.level == Level::LocalFirst;
         match failure {
-            // The reason has been logged.
+            // rlock gave up the wait itself, and has already printed why.
             AcquireFailure::GivenUp => {}
             AcquireFailure::HeldAround => {
                 let deadlock = match &member.outer {
@@ -263,7 +264,8 @@ impl Reporter {
         }
     }
 
-    /// Records the oldest holder. If it exceeds `--warn-held`, a line that cannot be silenced replaces `notice`.
+    /// Reports a busy key and its oldest holder. Past `--warn-held`, a warning that cannot be silenced replaces
+    /// `notice`.
     fn busy(&mut self, context: &RunContext<'_>, held: &KeyStatus, notice: &Notice<'_>) {
         self.report.holder = held.holders.first().map(|holder| HolderView::new(holder, false, held.now_ms));
         match context.run.warn_held {
@@ -275,7 +277,7 @@ impl Reporter {
     }
 }
 
-/// The lease, from the grant to the release.
+/// Messages about the lease, from the grant to the release.
 impl Reporter {
     pub(super) fn short_ttl(&self, context: &RunContext<'_>, round_trip: Duration) {
         if self.is_first_in_store(context) {
@@ -289,7 +291,8 @@ impl Reporter {
         }
     }
 
-    /// Every member in the configured store notices the same things about it; the line of the first is enough.
+    /// Whether the current event is from the configured store's first member. All members notice the same problems of
+    /// the store, so only the first warns.
     fn is_first_in_store(&self, context: &RunContext<'_>) -> bool {
         context.members.ids_at(Level::Configured).next() == Some(self.subject)
     }
@@ -306,7 +309,7 @@ impl Reporter {
         }
     }
 
-    /// An outage may last hours, so only a change of the error is logged.
+    /// Prints a renewal's error unless it repeats the previous one, since an outage may last hours.
     pub(super) fn not_renewed(&mut self, context: &RunContext<'_>, error: String) {
         if self.renewal_errors.get(&self.subject) != Some(&error) {
             self.log(context, RunNotice::NotRenewed(&error));
@@ -337,7 +340,7 @@ impl Reporter {
         let mut status = context.status_at_loss.clone().unwrap_or_default();
         let own = context.members[self.subject].claim_in_force();
         let is_given_up = self.report.unproven_reclaims > 0 && status.holders.iter().any(|holder| holder.id == own);
-        // A claim that the worker has declined to take back is still listed.
+        // Leave out the run's own claim, which is still listed if the worker has declined to reclaim it.
         status.holders.retain(|holder| holder.id != own);
         let notice = if let Some(notice) = self.lost_in_pause(context, loss, error.as_deref()) {
             RunNotice::Pause(notice)
@@ -350,14 +353,14 @@ impl Reporter {
         self.report.holder = status.holders.first().map(|other| HolderView::new(other, false, status.now_ms));
     }
 
-    /// Once the command is over, the worker is expected to end.
+    /// Reports that the worker thread has ended, unless the command is over and that is expected.
     pub(super) fn thread_gone(&mut self, context: &RunContext<'_>) {
         if context.ended.is_none() {
             self.explain(context, RunNotice::ThreadGone { is_held: context.granted.is_some() });
         }
     }
 
-    /// A failed release is only a warning: the command's status stands. After a loss there is nothing to add.
+    /// Reports the result of the release, unless the lease was lost. A failure only warns, and keeps the exit status.
     pub(super) fn released(&mut self, context: &RunContext<'_>, release: &Release) {
         self.progress.end();
         if context.outcome == ExitKind::Lost || !context.is_started {
@@ -375,7 +378,8 @@ impl Reporter {
                 let notice = if let Some(blocks) = context.blocks_after_outage() {
                     RunNotice::NotReleasedInOutage { keep, error, blocks }
                 } else {
-                    // A renewal may have reached the store just before the release, and gone unanswered.
+                    // Assume a full ttl from the command's end: an unanswered renewal may have reached the store just
+                    // then.
                     let ttl = context.requested_ttl.unwrap_or(context.ttl);
                     let left = (context.ended.unwrap_or_else(BootInstant::now) + ttl).left();
                     RunNotice::NotReleased { keep, error, left }
@@ -385,13 +389,13 @@ impl Reporter {
         }
     }
 
-    /// `rlock acquire` failed, and could not release what it had.
+    /// Warns that a failed `rlock acquire` could not release its keys.
     pub(super) fn left_held(&self, context: &RunContext<'_>) {
         self.logger.log(&Notice::Claim(self.key(context), ClaimNotice::LeftHeld(&context.members.references())));
     }
 }
 
-/// The command.
+/// Messages about the command and its processes.
 impl Reporter {
     /// Clears the live line before the command prints, and notes the state of the terminal.
     pub(super) fn before_spawn(&mut self, context: &RunContext<'_>) {
@@ -417,7 +421,7 @@ impl Reporter {
         self.explain_with(&Notice::Error(error));
     }
 
-    /// rlock is about to stop by job control, with this `deadline` if it holds the lock.
+    /// Prints that job control is about to stop rlock. `deadline` is the lease's deadline, if the lock is held.
     pub(super) fn suspended(&self, context: &RunContext<'_>, deadline: Option<BootInstant>) {
         match deadline {
             Some(deadline) if context.run.on_lost.pause_at_most().is_some() => {
@@ -434,7 +438,7 @@ impl Reporter {
         if self.paused_since.is_some() {
             self.explain(context, RunNotice::Pause(PauseNotice::Overran));
         } else {
-            let in_force = RunSettings { grace: context.grace(), ..context.run.clone() };
+            let in_force = RunSettings { grace: context.kill_delay(), ..context.run.clone() };
             self.explain(context, RunNotice::Overran(&in_force));
         }
     }
@@ -493,12 +497,12 @@ impl Reporter {
     }
 
     pub(super) fn outlived(&self, context: &RunContext<'_>) {
-        // This state may last hours, so the line cannot wait for the terminal to be restored.
+        // Print held-back lines now, without restoring the terminal: the survivors may live for hours.
         self.logger.resume(None);
         self.log(context, RunNotice::Outlived(&self.report.unkilled));
     }
 
-    /// The command, if there was one, is over.
+    /// Stops timing the pause and the hold, and restores the terminal if rlock has killed the command.
     pub(super) fn command_over(&mut self, context: &RunContext<'_>) {
         self.end_pause(BootInstant::now());
         if let Some(terminal) = self.to_restore.take() {
@@ -507,7 +511,8 @@ impl Reporter {
         self.end_hold(context);
     }
 
-    /// The first call fixes the time for which the lock was held. A run that `--once` declines does not count as a hold.
+    /// Stores how long the lock was held, on the first call only. A run that is skipped under the lock gets no such
+    /// time.
     fn end_hold(&mut self, context: &RunContext<'_>) {
         let is_declined = context.done_at_ms.is_some() || context.outcome == ExitKind::Busy;
         if self.report.held_ms.is_none() && !is_declined {
@@ -516,7 +521,7 @@ impl Reporter {
     }
 }
 
-/// `--on-lost pause`.
+/// Messages about `--on-lost pause`.
 impl Reporter {
     pub(super) fn pause_event(&mut self, context: &RunContext<'_>, event: &PauseEvent) {
         let error = self.select_failed_renewal();
@@ -533,14 +538,14 @@ impl Reporter {
         self.log(context, RunNotice::Pause(notice));
     }
 
-    /// Returns how long the pause lasted, if there was one.
+    /// Adds the current pause to the report's total, and returns its length, or zero if there is none.
     fn end_pause(&mut self, at: BootInstant) -> Duration {
         let length = self.paused_since.take().map(|since| at.since(since)).unwrap_or_default();
         self.report.paused_ms += ms(length);
         length
     }
 
-    /// What the line about `loss` says will happen to the command.
+    /// Returns what happens to the command after `loss`, for the message about it.
     fn effect_of(&self, context: &RunContext<'_>, loss: Loss) -> OnLost {
         match context.run.on_lost {
             OnLost::Pause(_) if self.paused_since.is_some() || loss == Loss::Late => OnLost::Kill,
@@ -549,7 +554,7 @@ impl Reporter {
         }
     }
 
-    /// The notice of a `loss` whose reason is peculiar to a pause.
+    /// Returns a specific notice if the pause has expired, or another run has held the key during it.
     fn lost_in_pause<'e>(
         &self,
         context: &RunContext<'_>,

@@ -16,12 +16,12 @@ use crate::clock::BootInstant;
 use crate::sys;
 use crate::sys::descriptors::Descriptor;
 
-/// Ends the message that the lock is held. No key contains it.
+/// The byte that ends the background process's "lock is held" message. No key contains it.
 pub(super) const HELD: u8 = 0;
-/// How often it is checked whether the script still has our stderr.
+/// How often to check whether the script still uses the stderr that rlock inherited.
 const CHECK_STDERR_EVERY: Duration = Duration::from_millis(500);
 
-/// What the background process takes over.
+/// The state that the foreground `hold` passes to its background process.
 pub(super) struct Start {
     pub(super) origin: Origin,
     pub(super) file: File,
@@ -33,7 +33,7 @@ pub(super) struct Start {
 pub(super) struct ScriptLink {
     pub(super) script: Script,
     pub(super) format: Option<Format>,
-    /// To the `rlock hold` that the script waits for, until that is answered or gone.
+    /// The socket to the foreground `rlock hold`; `None` once that process has its reply or is gone.
     to_caller: Option<UnixStream>,
     pub(super) check_stderr_at: BootInstant,
     stderr: StderrWatch,
@@ -41,13 +41,14 @@ pub(super) struct ScriptLink {
 }
 
 impl ScriptLink {
-    /// Closes what was inherited: a reader would wait for it, and a lock on it would last as long as we do.
+    /// Sets up the background process, and closes its inherited descriptors. They would keep a pipe's reader waiting,
+    /// or a file locked, for as long as this process lives.
     pub(super) fn new(Start { origin, file, to_caller, format }: Start) -> io::Result<Self> {
         sys::spawn::close_inherited(&[file.as_raw_fd(), to_caller.as_raw_fd()]);
         dup2_stdin(&file)?;
         dup2_stdout(File::options().write(true).open("/dev/null")?)?;
         let stderr = Descriptor::own(libc::STDERR_FILENO);
-        // We must have no copy of the script's descriptor.
+        // Replace stderr if it is a copy of the script's descriptor, which would keep the lock held for ever.
         if origin.mark.is_at(stderr) {
             stderr.reopen_to_append().map_or_else(|_| dup2_stderr(io::stdout()), dup2_stderr)?;
         }
@@ -63,12 +64,12 @@ impl ScriptLink {
         })
     }
 
-    /// Readable once the caller is gone.
+    /// Returns the socket that becomes readable when the foreground `hold` exits.
     pub(super) fn caller(&self) -> Option<BorrowedFd<'_>> {
         self.to_caller.as_ref().map(AsFd::as_fd)
     }
 
-    /// Returns true once if the caller has given up.
+    /// Returns true, only once, if the foreground `hold` has given up its wait.
     pub(super) fn take_cancel(&mut self) -> bool {
         let is_closed =
             |socket: &mut UnixStream| !socket.read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
@@ -78,23 +79,24 @@ impl ScriptLink {
     /// Lets the script go on, with `text` on its stdout, unless the lock has ended already.
     pub(super) fn admit(&mut self, text: &str) {
         let Some(mut socket) = self.to_caller.take() else { return };
-        // What the terminal sends is for the script. This fails only for a group's leader.
+        // Leave the session, so that the terminal's signals reach only the script. This fails only for a group leader.
         let _ = setsid();
         let is_admitted = self.script.admit();
         if !is_admitted {
             return;
         }
-        // Without a caller, the lock is held until the descriptor is closed, as with one.
+        // Ignore a write error: even if the caller is gone, the lock is held until the descriptor is closed.
         let _ = socket.set_nonblocking(false).and_then(|()| socket.write_all(&[text.as_bytes(), &[HELD]].concat()));
         let script = self.script.clone();
-        // It only wakes the loop, which otherwise notices at its next check.
+        // This thread wakes the loop when the descriptor is closed. If it cannot start, the next periodic check
+        // notices.
         let _ = thread::Builder::new().name("descriptor".into()).spawn(move || {
             script.await_closing();
             sys::kill(Pid::this(), libc::SIGCHLD)
         });
     }
 
-    /// Lets go of our stderr if the script has.
+    /// Periodically drops the inherited stderr if the script no longer uses it.
     pub(super) fn check_stderr(&mut self) {
         if BootInstant::now() >= self.check_stderr_at {
             self.check_stderr_at = BootInstant::now() + CHECK_STDERR_EVERY;
@@ -102,7 +104,8 @@ impl ScriptLink {
         }
     }
 
-    /// Returns once the name and the pid of a program such as ssh, for which the lock outlasts the script.
+    /// Returns, only once, the name and pid of an orphan such as ssh, which closes its descriptors but still keeps the
+    /// lock.
     pub(super) fn take_orphaned_closer(&mut self) -> Option<(String, Pid)> {
         let closer = self.script.orphaned_closer().filter(|_| !self.has_named_closer)?;
         self.has_named_closer = true;

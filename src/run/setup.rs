@@ -54,12 +54,14 @@ impl OpenStore {
         Ok(Self { level, store: open(&cancel)?, cancel })
     }
 
-    /// A lease that is tied to a session cannot grow, and one that ends with its process blocks nobody.
+    /// Whether short provisional leases are useful on this store. A lease tied to a session (ZooKeeper) cannot grow,
+    /// and a lease that ends with its process (the local store) blocks nobody.
     fn suits_provisional_leases(&mut self) -> bool {
         self.store.features().locks.detached && self.store.liveness().is_none()
     }
 
-    /// A new claim on `key`. Adds the descriptor that shows the store that its process lives, if any, to `keep`.
+    /// Creates a member with a new claim on `key`. If the store tracks live processes by a descriptor, adds it to
+    /// `keep`.
     fn new_member(&mut self, key: &Key, keep: &mut Vec<RawFd>) -> Result<Member, Error> {
         let claim = new_claim_id()?;
         keep.extend(self.store.liveness().and_then(|store| store.register(claim)).map(|fd| fd.as_raw_fd()));
@@ -75,7 +77,7 @@ impl OpenStore {
     }
 }
 
-/// Opens the configured store, and refuses what it cannot do.
+/// Opens the configured store. Fails if it does not meet the `requirements`.
 pub(super) fn open(
     settings: &StoreSettings,
     cancel: &Cancel,
@@ -94,7 +96,7 @@ pub(super) fn start(
 ) -> anyhow::Result<Resources> {
     let run = context.run;
     let ci_job = run.job_processes.clone();
-    // Even a request could do harm, since `--supersede` displaces other waiters.
+    // Send no request once the CI job has ended, since `--supersede` would displace other waiters.
     if ci_job.as_ref().is_some_and(JobProcesses::has_ended) {
         return Err(ExitKind::Busy.error(JOB_HAS_ENDED).into());
     }
@@ -120,7 +122,7 @@ pub(super) fn start(
     let pid = std::process::id();
     let fork = || Keeper::fork_with(spec, script, &|started| after_kill::release(context, pid, started));
     let keeper = match &mut kept_stderr {
-        Some(kept) => kept.lend(fork),
+        Some(kept) => kept.with_streams(fork),
         None => fork(),
     };
     context.kept_stderr = kept_stderr;
@@ -128,7 +130,7 @@ pub(super) fn start(
     let timer = timer()?;
     warn_of_command(context, reporter);
     let mut lock = start_workers(context, reporter, stores)?;
-    // The keeper got ready while the first request was in flight.
+    // Wait for the keeper only now, so that its start-up overlaps the first request.
     if let Err(error) = keeper.wait_ready() {
         lock.give_up(BootInstant::now() + SETUP_RELEASE_TIMEOUT);
         return Err(error.into());
@@ -136,7 +138,7 @@ pub(super) fn start(
     Ok(Resources { program, signals, timer, job: Job::new(keeper), lock, parent, ci_job })
 }
 
-/// Only after the fork, since a file that hangs leaves a thread.
+/// Prints the store's warning about the command, if any. Call it after the fork: a hung file read leaves a thread.
 fn warn_of_command(context: &RunContext<'_>, reporter: &Reporter) {
     let words = match &context.run.command {
         Some(Command::Shell(line)) => std::slice::from_ref(line),
@@ -152,8 +154,8 @@ pub(super) fn timer() -> anyhow::Result<Timer> {
     Timer::new().context(ExitKind::Os.error("cannot open a timer (see ulimit -n)"))
 }
 
-/// Opens the stores and fills `context.members`. Returns the stores, the first level first, and the descriptors that
-/// the keeper must keep open.
+/// Opens the stores and fills `context.members`. Returns the stores, that of `--local-first` first, and the descriptors
+/// that the keeper must keep open.
 pub(super) fn create_members(
     context: &mut RunContext<'_>,
     open: impl FnOnce(&Cancel, &[Requirement]) -> Result<Box<dyn Backend>, Error>,
@@ -178,8 +180,8 @@ pub(super) fn create_members(
             keep.extend(fd.map(|fd| fd.as_raw_fd()));
         }
         member.claim_file = ClaimFile::create(member.claim);
-        // An adopter skips the host's queue, which may be waiting for the very claim that it adopts. So does a run
-        // that might have to be refused, which only the holders on the server can tell.
+        // An adopter skips the host's queue, which may be waiting for the very claim that it adopts. So does a run that
+        // may deadlock, since only the server's list of holders reveals that.
         if run.local_first && member.outer.is_none() && !context.enclosing.may_deadlock(key) {
             local_keys.push(key);
         }
@@ -238,13 +240,13 @@ fn worker_claim(context: &RunContext<'_>, id: MemberId, is_first: bool, store: S
         ttl_ms: ms(if is_provisional { context.ttl } else { run.ttl }),
         process: run.command.is_some(),
         wait: run.wait != Some(Duration::ZERO),
-        record: context.record(member.level),
+        record: context.metadata(member.level),
     };
     let own_ttl_ms = if request.process { ms(run.ttl) } else { request.ttl_ms };
     let adoption = member.outer.as_ref().map(|OuterClaim { id, info, .. }| Adoption {
         id: *id,
         number: info.number,
-        // The ttl of a freeze would move its end with every renewal.
+        // Renew an adopted freeze with the run's own ttl: the freeze's ttl would postpone its end with every renewal.
         ttl_ms: if info.ttl_ms > ms(timing::GREATEST_TTL) { own_ttl_ms } else { info.ttl_ms },
         has_owner: !info.acquired,
         // `acquire` cannot adopt: its `release` would end the enclosing claim.

@@ -1,7 +1,7 @@
-//! The laws of `kit::jobs`, with simulated time and stores.
+//! Checks the invariants ("laws") of `kit::jobs`, with simulated time and stores.
 //!
-//! Real are the admission of a run, the locking rule, and the records that etcd, ZooKeeper and Consul share. The claims'
-//! requests, the claim files and the commands are modelled. Other runs act between any two requests of a run.
+//! It runs the real admission, the real locking rule, and the records that etcd, ZooKeeper and Consul share. The
+//! claims' requests, the claim files and the commands are modelled. Other runs act between any two requests of a run.
 //!
 //! ```sh
 //! RLOCK_SEEDS=100000 cargo test --lib run::simulator
@@ -22,11 +22,11 @@ use self::owner::Owner;
 use self::store::Server;
 
 const SEEDS: u64 = 1000;
-/// How many seeds the full tier plays.
+/// How many seeds the full test tier simulates.
 const FEW_SEEDS: u64 = 200;
 const LONGEST_WORLD_MS: u64 = 300_000;
 
-/// Who decides on `--supersede`.
+/// How the simulated store implements `--supersede`: in the locking rule, or with records.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Kind {
     Rule,
@@ -52,16 +52,16 @@ struct World {
     now_ms: Cell<u64>,
     time: Cell<Time>,
     server: RefCell<Server>,
-    /// One that is borrowed is in the middle of a request.
+    /// The simulated runs. A borrowed owner is in the middle of a request.
     owners: Vec<RefCell<Owner>>,
-    /// The freeze that lends its claim.
+    /// The index of the running freeze whose claim new adopters use.
     lender: Cell<Option<usize>>,
-    /// The live adopters, each with its freeze.
+    /// The live adopters, as pairs of the adopter's index and its freeze's index.
     adopters: RefCell<Vec<(usize, usize)>>,
 }
 
 thread_local! {
-    /// A store must be `Send`, so it cannot hold its world.
+    /// The current simulation. It is thread-local because a store must be `Send`, and so cannot hold an `Rc`.
     static WORLD: RefCell<Option<Rc<World>>> = const { RefCell::new(None) };
 }
 
@@ -79,7 +79,7 @@ impl World {
         self.time.get()
     }
 
-    /// Lets the next owner act, if that is due by `latest_ms`.
+    /// Runs one step of the owner that is due first. Returns false if no owner is due by `latest_ms`.
     fn step(&self, latest_ms: u64) -> bool {
         let due = self.owners.iter().filter_map(|owner| Some((owner.try_borrow().ok()?.due_ms?, owner)));
         let Some((due_ms, owner)) = due.filter(|(at, _)| *at <= latest_ms).min_by_key(|(at, _)| *at) else {

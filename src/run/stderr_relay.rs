@@ -1,8 +1,11 @@
-//! For `--keep-stderr`: a process that passes the command's stderr on, and remembers how it ends.
+//! For `--keep-stderr`: a process that forwards the command's stderr, and keeps its last bytes.
 //!
-//! It is a process and not a thread, because it must outlive rlock for as long as a background process has the pipe or
-//! the reader lags. rlock asks it once, when the command is over. It answers with the last bytes, and closes its socket
-//! when all that the command wrote has been passed on.
+//! It is a process and not a thread, because it must outlive rlock while a background process has the pipe or the
+//! reader lags. rlock queries it once, when the command is over. It replies with the last bytes, and closes its socket
+//! when all of the command's output has been forwarded.
+//!
+//! A slow reader delays neither a kill nor the release. After the release rlock waits for the reader, unless the
+//! command was stopped. A run whose rlock is killed logs no stderr.
 
 use std::collections::VecDeque;
 use std::ffi::CStr;
@@ -23,24 +26,24 @@ use crate::exit::{Error, ExitKind};
 use crate::sys::socket::{message_pair, receive_message, send_message};
 use crate::sys::{self, proc};
 
-/// How many bytes are kept.
-pub(super) const KEPT: usize = 2048;
-/// The most that a pipe holds unless root enlarges it, so one read empties it.
+/// How many bytes of the end of stderr are kept.
+pub(super) const TAIL_BYTES: usize = 2048;
+/// The size of the read buffer: the largest pipe that a user other than root can have, so one read empties the pipe.
 const LARGEST_PIPE: usize = 1 << 20;
-/// A write of this much does not block once its pipe has been reported writable.
-const AT_ONCE: usize = 4096;
-/// How long the release waits for the answer, which comes at once unless the relay is stopped.
+/// The most bytes per write. This much never blocks once poll has reported a pipe writable.
+const WRITE_CHUNK: usize = 4096;
+/// How long fetching the end of stderr may delay the release. The relay replies at once unless it is stopped.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a slow reader may delay rlock's own last lines and its report.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 const NAME: &CStr = c"stderr-relay";
 
-/// The first bytes of the messages: the question, the answer, and the relay's notice that it lives on.
+/// The tags of the messages: rlock's query, the relay's reply, and the relay's notice that it keeps running.
 const ASK: u8 = b'?';
 const TAIL: u8 = b'>';
 const STAYS: u8 = b'+';
 
-/// rlock's side.
+/// rlock's handle to the relay process.
 pub(super) struct StderrRelay {
     pid: Pid,
     socket: OwnedFd,
@@ -50,11 +53,11 @@ pub(super) struct StderrRelay {
 }
 
 impl StderrRelay {
-    /// Call it with all signals blocked, before any thread exists.
+    /// Starts the relay process. Call it with all signals blocked, before any thread exists.
     pub(super) fn fork() -> Result<Self, Error> {
         let (reader, writer) = sys::spawn::pipe(OFlag::O_CLOEXEC).map_err(cannot_start)?;
         fcntl(&reader, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).map_err(cannot_start)?;
-        // A command that becomes another user may still open /dev/stderr.
+        // Make the pipe world-writable, so that a command that switches users can still open /dev/stderr.
         sys::fs::chmod(&writer, Mode::from_bits_truncate(0o622)).map_err(cannot_start)?;
         let (socket, theirs) = message_pair().map_err(cannot_start)?;
         let buffer = vec![0; LARGEST_PIPE];
@@ -65,8 +68,9 @@ impl StderrRelay {
         Ok(Self { pid, socket, pipe: Some(writer), is_asked: false })
     }
 
-    /// Calls `fork` with the pipe as stderr. It is stdout too if both lead to one reader, who would see them out of order.
-    pub(super) fn lend<T>(&mut self, fork: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
+    /// Calls `fork` with stderr redirected to the relay. If stdout has the same reader, it is redirected too, to keep
+    /// the output in order.
+    pub(super) fn with_streams<T>(&mut self, fork: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
         let Some(pipe) = self.pipe.take() else { return fork() };
         let stderr = io::stderr().as_fd().try_clone_to_owned().map_err(cannot_start)?;
         let stdout = has_one_reader().then(|| io::stdout().as_fd().try_clone_to_owned());
@@ -81,7 +85,7 @@ impl StderrRelay {
         forked
     }
 
-    /// The end of what the command has written. Only the first call has it.
+    /// Fetches the end of the command's stderr from the relay. Later calls return `None`.
     pub(super) fn tail(&mut self) -> Option<Vec<u8>> {
         if self.is_asked {
             return None;
@@ -99,19 +103,19 @@ impl StderrRelay {
         (!is_flushed).then_some(self)
     }
 
-    /// Waits for the reader as the command would have. Otherwise the next program's output could come first, and the end
-    /// of a container would take the relay with it. Call it last, since a signal may end rlock here.
-    pub(super) fn outwait_reader(self, limit: Option<Duration>) {
-        // Fails only for an invalid set.
+    /// Waits until a slow reader has taken all output. Otherwise the next program's output could come first, or a
+    /// container's exit could kill the relay. Call it last, since a signal may end rlock here.
+    pub(super) fn wait_for_reader(self, limit: Option<Duration>) {
+        // Unblocking fails only for an invalid signal set.
         let _ = SigSet::from_iter([SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP]).thread_unblock();
         self.wait(limit.map(|limit| BootInstant::now() + limit));
     }
 
-    /// Returns whether all has been passed on, and reaps a relay that ends with that.
+    /// Waits until the relay has forwarded all output, and reaps it if it exits. Returns false on timeout.
     fn wait(&self, deadline: Option<BootInstant>) -> bool {
         while let Some(message) = self.receive(deadline) {
             if message.is_empty() {
-                // Fails if it has been reaped already.
+                // Ignore an error: the relay may have been reaped already.
                 let _ = waitpid(self.pid, None);
             }
             if message.is_empty() || message == [STAYS] {
@@ -147,10 +151,11 @@ fn cannot_start(error: impl Into<io::Error>) -> Error {
     ExitKind::Os.error(format!("cannot start the process for --keep-stderr: {} (see ulimit -u and -n)", error.into()))
 }
 
-/// The relay's side. It reads only when it has written all, so a slow reader holds the command up as it would anyway.
+/// The state of the relay process. It reads only after writing everything, so a slow reader blocks the command just as
+/// it would without rlock.
 #[derive(Default)]
 struct Relay {
-    /// `None` at its end, or once nobody reads stderr.
+    /// The read end of the command's stderr; `None` after EOF, or once nobody reads the relay's stderr.
     pipe: Option<OwnedFd>,
     socket: Option<OwnedFd>,
     is_asked: bool,
@@ -163,12 +168,12 @@ struct Relay {
 
 impl Relay {
     fn run(mut self) -> ! {
-        // Whoever kills rlock by name must not cut the output short.
+        // Rename the process, so that killing rlock by name does not cut the output short.
         let _ = sys::process::set_name(NAME);
         let _ = proc::set_command_line(NAME);
         let own: Vec<_> = self.pipe.iter().chain(&self.socket).map(OwnedFd::as_raw_fd).collect();
         sys::spawn::close_inherited(&own);
-        // Whoever reads rlock's stdout must see it end with the command.
+        // Close stdin and stdout, so that the reader of rlock's stdout sees EOF when the command ends.
         let _ = [libc::STDIN_FILENO, libc::STDOUT_FILENO].map(close);
         self.is_to_pipe = fstat(io::stderr()).is_ok_and(|stat| stat.st_mode & libc::S_IFMT == libc::S_IFIFO);
         while self.pipe.is_some() || self.socket.is_some() || !self.unwritten.is_empty() {
@@ -186,7 +191,7 @@ impl Relay {
         };
         let has_data = data.is_some();
         let socket = self.socket.as_ref().map(|socket| PollFd::new(socket.as_fd(), PollFlags::POLLIN));
-        // The command's first write after its reader has left must fail, as it would without rlock.
+        // Watch for the reader closing stderr: the command's next write must then fail, as it would without rlock.
         let is_watched = self.is_to_pipe && self.pipe.is_some();
         let reader = is_watched.then(|| PollFd::new(stderr.as_fd(), PollFlags::empty()));
         let mut fds: Vec<_> = data.into_iter().chain(socket).chain(reader).collect();
@@ -212,24 +217,24 @@ impl Relay {
             Ok(length) => {
                 let bytes = &self.buffer[..length];
                 self.unwritten.extend(bytes);
-                self.tail.extend(&bytes[length.saturating_sub(KEPT)..]);
-                self.tail.drain(..self.tail.len().saturating_sub(KEPT));
+                self.tail.extend(&bytes[length.saturating_sub(TAIL_BYTES)..]);
+                self.tail.drain(..self.tail.len().saturating_sub(TAIL_BYTES));
             }
         }
     }
 
     fn write(&mut self) {
         let (front, _) = self.unwritten.as_slices();
-        let chunk = &front[..front.len().min(AT_ONCE)];
+        let chunk = &front[..front.len().min(WRITE_CHUNK)];
         let done = match write(io::stderr(), chunk) {
             Ok(length) => length,
             Err(Errno::EAGAIN | Errno::EINTR) => 0,
-            // The command gets SIGPIPE, as it would without rlock.
+            // Close the pipe, so that the command gets SIGPIPE as it would without rlock.
             Err(Errno::EPIPE) => {
                 self.pipe = None;
                 self.unwritten.len()
             }
-            // A full disk, for instance, must not stop it.
+            // Drop the chunk on other errors, such as a full disk, so that they do not block the command.
             Err(_) => chunk.len(),
         };
         self.unwritten.drain(..done);

@@ -26,12 +26,12 @@ const COUNT_EVERY: Duration = Duration::from_millis(10);
 /// How often survivors of KILL are killed again; they may live for hours.
 const KILL_EVERY: Duration = Duration::from_millis(100);
 
-/// The state of a run.
+/// The state machine that takes a run from the wait for its lock, through its command, to the release.
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Supervisor {
     policy: Policy,
-    /// The time between the first signal and KILL while the lease is sound. The lease has its own, which may be shorter.
-    kill_after: Duration,
+    /// The time between the first signal and KILL while the lease is held. A lost lease may allow less.
+    kill_delay: Duration,
     stage: Stage,
     lease: Option<Lease>,
     stopping: Option<Stopping>,
@@ -40,13 +40,13 @@ pub struct Supervisor {
     is_started: bool,
     /// Signals to forward once the command has started, or resumed.
     early_signals: Vec<i32>,
-    /// There is no thread to release with.
+    /// Whether the worker thread has died, so that no release can be sent.
     skip_release: bool,
     /// Some process survived KILL, and rlock logged it.
     has_outlived: bool,
     /// Somebody other than the command has asked it to stop, so exit code 0 does not mean that its work is done.
     was_told_to_stop: bool,
-    /// The command has sent its own group a stop signal, and needs no word about what that ends.
+    /// Whether the command has sent a stop signal to its own process group. Its leftovers are then stopped silently.
     is_ending_itself: bool,
     exit: Exit,
     /// The actions for the current input.
@@ -58,7 +58,7 @@ impl Supervisor {
     pub fn new(policy: Policy) -> Self {
         Self {
             policy,
-            kill_after: policy.plan.grace,
+            kill_delay: policy.plan.grace,
             stage: Stage::Acquiring,
             lease: None,
             stopping: None,
@@ -75,9 +75,9 @@ impl Supervisor {
     }
 
     /// Sets the time between the first signal and KILL. Call it after [`Input::Ttl`], before the grant or renewal.
-    pub(super) fn set_grace(&mut self, kill_after: Duration) {
-        self.kill_after = kill_after;
-        self.policy.plan.grace = timing::grace_within(self.policy.plan.ttl, Some(kill_after));
+    pub(super) fn set_kill_delay(&mut self, kill_delay: Duration) {
+        self.kill_delay = kill_delay;
+        self.policy.plan.grace = timing::grace_within(self.policy.plan.ttl, Some(kill_delay));
     }
 
     /// The lease, once granted.
@@ -85,7 +85,7 @@ impl Supervisor {
         self.lease.as_ref()
     }
 
-    /// The exit that the run is heading for.
+    /// The exit status that the run will end with, as far as is known.
     pub fn exit(&self) -> Exit {
         self.exit
     }
@@ -107,8 +107,8 @@ impl Supervisor {
         [lease, stage, self.overrun_at(), self.kill_at()].into_iter().flatten().min()
     }
 
-    /// When `--max-runtime` expires. A command whose first process has ended was in time, unless rlock waits for
-    /// others.
+    /// When `--max-runtime` expires. It stops applying once the first process has ended, unless rlock waits for other
+    /// processes.
     fn overrun_at(&self) -> Option<BootInstant> {
         let applies =
             matches!(self.stage, Stage::Starting | Stage::Running | Stage::Lingering { .. }) && !self.is_cut_short();
@@ -139,7 +139,7 @@ impl Supervisor {
         matches!(self.cause(), Some(StopCause::Overrun | StopCause::Lost))
     }
 
-    /// What to do about `input` at `now`.
+    /// Handles `input` at `now`, and returns the actions to perform.
     pub fn next(&mut self, input: Input, now: BootInstant) -> Vec<Action> {
         // Check the deadline first: after a stall the input may be stale. The keeper's events are exempt, as is
         // anything read along with them: an end reported before the keeper's own signals happened in time. A tick
@@ -167,14 +167,15 @@ impl Supervisor {
             Input::ParentDied(number) => self.parent_died(number, now),
             Input::Ttl(ttl) => {
                 self.policy.plan = self.policy.plan.with_ttl(ttl);
-                self.kill_after = self.policy.plan.grace;
+                self.kill_delay = self.policy.plan.grace;
             }
-            // Only on a tick: another input would find the stage `Releasing`, and be ignored.
+            // Retry the release only on a tick. Retrying before another input would enter `Releasing`, which ignores
+            // that input.
             Input::Tick if matches!(self.stage, Stage::Lingering { retry_at } if now >= retry_at) => {
                 match self.stopping {
                     Some(_) => self.count(),
-                    // If the adopters are gone now, the keeper may have killed them.
-                    None if self.is_pause_in_doubt() => self.linger(now),
+                    // Do not release until the pause is confirmed: the keeper may have killed the adopters instead.
+                    None if self.is_pause_unconfirmed() => self.linger(now),
                     None => self.release(),
                 }
             }
@@ -207,7 +208,7 @@ impl Supervisor {
             Input::KeeperGone => self.keeper_gone(now),
             Input::Survivors(count) => self.counted(count, now),
             Input::Killed { all } if self.stage == Stage::Killing => self.killed(all, now),
-            // A tick, or an input that the stage has overtaken.
+            // Ignore a plain tick, and any input that no longer applies at this stage.
             _ => {}
         }
     }
@@ -276,7 +277,7 @@ impl Supervisor {
     }
 
     fn tree_counted(&mut self, tasks: usize, now: BootInstant) {
-        // Later deadlines would make the keeper resume a paused tree.
+        // Leave the deadlines alone during a pause: moving them later would make the keeper resume the tree.
         let Some(lease) = self.lease.as_mut().filter(|lease| !lease.is_paused(now)) else { return };
         let before = lease.deadlines();
         lease.counted(tasks);
@@ -294,7 +295,8 @@ impl Supervisor {
     fn started(&mut self) {
         self.stage = Stage::Running;
         self.is_started = true;
-        // The start did not hang, so the command may take its time over a stop signal.
+        // Cancel the KILL that guards against a hung start. A running command may handle a stop signal for as long as
+        // it needs.
         if let Some(stopping) = &mut self.stopping {
             stopping.kill_at = None;
         }
@@ -328,7 +330,7 @@ impl Supervisor {
         self.stopping.insert(stopping)
     }
 
-    /// Does what the lease demands.
+    /// Carries out the lease's `action`: a warning, a pause check, the first signal or KILL.
     fn apply(&mut self, action: LeaseAction, now: BootInstant) {
         match action {
             LeaseAction::Warn(loss) => {
@@ -340,7 +342,8 @@ impl Supervisor {
             _ if !self.stage.has_command() => {}
             LeaseAction::CheckPause => self.actions.push(Action::CheckPause),
             LeaseAction::AtRisk { since, ends } => self.actions.push(Action::SayAtRisk { since, ends }),
-            // A command that is still starting could miss the signal, and survivors have had KILL already.
+            // Skip the first signal and kill at once if the command is still starting and could miss it, or has already
+            // survived KILL.
             LeaseAction::Signal(loss) if !matches!(self.stage, Stage::Starting | Stage::Outlived { .. }) => {
                 let stopping = self.mark_lost(loss);
                 if !stopping.signalled {
@@ -365,10 +368,10 @@ impl Supervisor {
         }
     }
 
-    /// Signals the whole tree now; KILL follows after the grace.
+    /// Signals the whole tree now, and schedules KILL after the kill delay.
     fn signal_tree(&mut self, cause: StopCause, number: i32, now: BootInstant) {
-        self.stopping = Some(Stopping { cause, signalled: true, kill_at: Some(now + self.kill_after) });
-        // A paused tree could only handle the signal without its lease.
+        self.stopping = Some(Stopping { cause, signalled: true, kill_at: Some(now + self.kill_delay) });
+        // Kill a paused tree at once: it would have to run without its lease to handle the signal.
         if self.is_paused(now) { self.kill(now) } else { self.actions.push(Action::SignalTree(number)) }
     }
 
@@ -378,7 +381,7 @@ impl Supervisor {
     }
 
     fn signalled(&mut self, number: i32, from_terminal: bool, from_command: bool, now: BootInstant) {
-        // A script may signal its own group as it exits, to end its helpers.
+        // A signal from the command itself is no request to stop: a script may signal its own group to end its helpers.
         self.was_told_to_stop |= signal::is_stop(number) && !from_command && self.stage.has_command();
         self.is_ending_itself |= signal::is_stop(number) && from_command;
         if self.is_paused(now) && pause::intercepts(number) {
@@ -402,12 +405,12 @@ impl Supervisor {
             Stage::Starting | Stage::Running => {
                 let is_starting = self.stage == Stage::Starting;
                 if signal::is_stop(number) {
-                    // A start can hang: the program may be on a dead file server, or the child may be stopped.
+                    // Schedule KILL during the start, which can hang on a dead file server or a stopped child.
                     self.stop_later(number, is_starting.then(|| now + self.policy.plan.grace));
                 }
                 let forward = self.policy.forward && !from_command && signal::is_forwardable(number);
                 if forward && is_starting {
-                    // Even a signal from the terminal may have come before the command existed.
+                    // Queue even a signal from the terminal, since it may have come before the command existed.
                     self.early_signals.push(number);
                 } else if forward && !from_terminal {
                     self.actions.push(Action::Forward(number));
@@ -423,7 +426,7 @@ impl Supervisor {
             ChildStatus::Code(code) => self.exit = Exit::Code(u8::try_from(code).unwrap_or(u8::MAX)),
             ChildStatus::Signal(number) => {
                 self.exit = Exit::Signal(number);
-                // A process killed by a signal had no chance to end its children.
+                // Stop the rest of the tree too: a process killed by a signal had no chance to end its children.
                 self.stop_later(libc::SIGTERM, None);
             }
         }
@@ -435,7 +438,8 @@ impl Supervisor {
         self.actions.push(Action::CountSurvivors);
     }
 
-    /// After an ordinary exit the remaining processes run on; when stopping, they must end before the release.
+    /// Handles the `count` of remaining processes. After an ordinary exit they may run on, but when stopping they must
+    /// end before the release.
     fn counted(&mut self, count: usize, now: BootInstant) {
         match (self.stage, self.cause()) {
             (Stage::Counting | Stage::Draining { .. } | Stage::Killing, _) if count == 0 => self.release(),
@@ -458,8 +462,8 @@ impl Supervisor {
 
     fn kill(&mut self, now: BootInstant) {
         self.stage = Stage::Killing;
-        // A slow tree gets until the deadline if the lease is lost. While it is held, the loop reads no renewals during
-        // the kill, so take ttl/10 of the ttl/3 or more that they leave; survivors are killed again later.
+        // If the lease is lost, keep killing until the deadline. If it is held, take only ttl/10 of the ttl/3 or more
+        // that remains, because the loop reads no renewals meanwhile. Survivors are killed again later.
         let ttl = self.policy.plan.ttl;
         let deadline = self.lease.as_ref().map_or(now, Lease::deadline);
         let kill_until = if self.is_lost() { deadline } else { now + ttl / 10 };
@@ -467,7 +471,8 @@ impl Supervisor {
         self.actions.push(Action::KillTree { by: if self.has_outlived { now } else { kill_until } });
     }
 
-    /// The key is not released while a process that should be dead lives; if the lease is lost, the keeper takes over.
+    /// Handles the result of a kill. The key stays held while any process survives. If the lease is lost, the keeper
+    /// takes over the survivors.
     fn killed(&mut self, all: bool, now: BootInstant) {
         match all {
             true if self.has_outlived => self.actions.push(Action::CountSurvivors),
@@ -498,7 +503,8 @@ impl Supervisor {
         }
     }
 
-    /// Nothing renews without the thread: the deadline ends the command, and the lease expires.
+    /// Handles the death of the worker thread. Nothing renews any more, so the deadline ends the command and the lease
+    /// expires.
     fn thread_gone(&mut self) {
         self.skip_release = true;
         if matches!(self.stage, Stage::Acquiring | Stage::Deferred | Stage::Late { .. } | Stage::Releasing) {
@@ -523,7 +529,8 @@ impl Supervisor {
         self.actions.push(Action::Release { keep_until });
     }
 
-    /// Waits for the adopters. When stopping, the tree is dead by now, so they are outside it and renew for themselves.
+    /// Waits for the adopters before releasing. When stopping, exits instead: the tree is dead by now, so the adopters
+    /// are outside it and renew the lease themselves.
     fn linger(&mut self, now: BootInstant) {
         if self.stopping.is_none() {
             self.stage = Stage::Lingering { retry_at: now + timing::LINGER };

@@ -1,5 +1,5 @@
-//! The event loop's part in [`Admission`]: the checks before the first request and before the start, and the record
-//! between the command's end and the release.
+//! Drives the [`Admission`]: the checks before the lock and before the start, and the recording of a success between
+//! the command's end and the release.
 
 use std::env;
 use std::io::{self, IsTerminal as _};
@@ -17,12 +17,12 @@ use crate::once::ambiguity::Ambiguity;
 use crate::once::attempt::{Attempt, Request};
 use crate::once::invocation::Invocation;
 use crate::report::{NotRecorded, OnceNotice};
-use crate::run::admission::{Admission, AdmissionAction, Phase, WaitLimits};
+use crate::run::admission::{Admission, AdmissionAction, AdmissionConfig, Phase};
 use crate::run::context::RunContext;
 use crate::run::members::Level;
 use crate::store::StoreResult;
 
-fn terms(context: &RunContext<'_>) -> WaitLimits {
+fn config(context: &RunContext<'_>) -> AdmissionConfig {
     let RunContext { run, settings, members, owner, .. } = context;
     let claims = members.configured().map(|member| (member.claim, member.adopted()));
     let host = owner.host.clone().unwrap_or_default();
@@ -35,10 +35,10 @@ fn terms(context: &RunContext<'_>) -> WaitLimits {
             .spelled(run.keys.iter().map(|key| run.spellings.get(key).map(ToString::to_string)))
             .on(invocation, is_tick)
     };
-    WaitLimits {
+    AdmissionConfig {
         attempt: run.once.as_ref().zip(run.invocation.clone()).map(attempt),
         supersedes: run.supersede,
-        announcements: run.build.map(|_| vec![context.record(Level::Configured); run.keys.len()]).unwrap_or_default(),
+        announcements: run.build.map(|_| vec![context.metadata(Level::Configured); run.keys.len()]).unwrap_or_default(),
         wait: (context.began, run.wait),
         store: settings.store.url.name(),
         store_timeout: settings.store.timeout,
@@ -48,23 +48,24 @@ fn terms(context: &RunContext<'_>) -> WaitLimits {
 impl EventLoop<'_, '_> {
     pub(super) fn check_before_lock(&mut self) {
         if self.context.precheck.is_none() {
-            self.admission = Some(Admission::new(terms(self.context), Phase::BeforeLock, self.context.began));
+            self.admission = Some(Admission::new(config(self.context), Phase::BeforeLock, self.context.began));
         }
     }
 
-    /// Call it before the supervisor learns of the grant.
+    /// Defers the command's start if a check or a lease extension must come first. Call it before passing the grant to
+    /// the supervisor.
     pub(super) fn check_under_lock(&mut self) {
         if self.context.run.once.is_some() || self.context.run.build.is_some() {
             self.supervisor.defer_start();
-            self.admission = Some(Admission::new(terms(self.context), Phase::UnderLock, BootInstant::now()));
+            self.admission = Some(Admission::new(config(self.context), Phase::UnderLock, BootInstant::now()));
         } else if self.has_provisional_lease() {
             self.supervisor.defer_start();
             self.extension = Some(Extension::Due);
         }
     }
 
-    /// Returns whether there is a success to record. If so, the release follows that, and until then the lease is
-    /// renewed. The record is retried until `deadline`, or while the present lease lasts: else the job runs again.
+    /// Starts recording a `--once` success, and returns false if there is none. The lease is renewed meanwhile. Retries
+    /// until `deadline` or the end of the current lease, since an unrecorded job runs again.
     pub(super) fn begin_recording(&mut self, deadline: BootInstant) -> bool {
         let deadline = self.deadline().filter(|_| !self.is_hurried).map_or(deadline, |lease| lease.max(deadline));
         let Some(admission) = &mut self.admission else { return false };
@@ -73,7 +74,8 @@ impl EventLoop<'_, '_> {
         has_succeeded && admission.begin_recording(BootInstant::now(), deadline)
     }
 
-    /// Call it before the claims get their final command.
+    /// Cancels the admission, and lets a run that never requested its lock log its end. Call it before the claims get
+    /// their final command.
     pub(super) fn end_admission(&mut self) {
         self.admission.iter_mut().for_each(Admission::abandon);
         let context = &self.context;
@@ -109,7 +111,8 @@ impl EventLoop<'_, '_> {
         }
     }
 
-    /// Only this host knows of the runs that have adopted a claim here.
+    /// Sends `query` for the key at `index`. A probe is answered locally if possible, since the store does not know
+    /// which runs have adopted a claim.
     fn send_query(&mut self, index: usize, query: Query) {
         let RunContext { members, enclosing, owner, .. } = &self.context;
         let member = members.of_key(index);
@@ -169,7 +172,7 @@ impl EventLoop<'_, '_> {
         }
     }
 
-    /// The store is back, and the record may have used up the time of the release.
+    /// Releases with a fresh `--store-timeout`, since recording the success may have used up the planned time.
     fn release_after_answer(&mut self) {
         if let Some(planned) = self.planned_release.as_mut().filter(|_| !self.is_hurried) {
             planned.retry_until = BootInstant::now() + self.context.settings.store.timeout;

@@ -16,9 +16,9 @@ impl EventLoop<'_, '_> {
         }
         self.resources.parent = None;
         self.resources.ci_job = None;
-        // A script that has ended together with its job was not stopped.
+        // Check the script first: if it ended together with its CI job, it does not count as stopped.
         self.check_script();
-        // A signal to the whole group may have killed the caller just now.
+        // Read signals first: a signal to the whole process group may be what killed the caller.
         self.read_signals();
         // Nobody waits for a release that outlasts its CI job, so that release keeps its retries.
         if is_parent_dead || !self.is_releasing {

@@ -1,14 +1,15 @@
-//! Turns a provisional lease into the full one, just before the command starts.
+//! Extends a provisional lease to the full ttl, just before the command starts.
 //!
-//! A grant whose reply is lost blocks its key for a whole lease, so a long one is requested only by a run that is about
-//! to start. The reply to that may be lost too, so the command starts even without it.
+//! A grant whose reply is lost blocks its key for a whole lease, so only a run that is about to start requests a long
+//! lease. If the extension gets no reply within [`timing::LONGEST_TRY`], the command starts on the short lease, and the
+//! next successful renewal extends it.
 
 use super::EventLoop;
 use crate::clock::BootInstant;
 use crate::run::events::Input;
 use crate::timing;
 
-/// What a deferred start waits for.
+/// The progress of the lease extension that the command's start waits for.
 #[derive(Clone, Copy)]
 pub(super) enum Extension {
     Due,
@@ -16,12 +17,12 @@ pub(super) enum Extension {
 }
 
 impl EventLoop<'_, '_> {
-    /// An adopted claim keeps its owner's ttl.
+    /// Whether the run has a short lease to extend. Adopted claims do not count, since they keep their owner's ttl.
     pub(super) fn has_provisional_lease(&self) -> bool {
         self.context.is_provisional && self.context.members.own_ids().next().is_some()
     }
 
-    /// Nothing else stands in the way of the command.
+    /// Starts the command, or first requests the full ttl if the lease is provisional. Call it once all checks pass.
     pub(super) fn extend_and_start(&mut self) {
         if !self.has_provisional_lease() {
             return self.start();
@@ -49,12 +50,13 @@ impl EventLoop<'_, '_> {
         }
     }
 
-    /// When [`Self::drive_extension`] is due.
+    /// When to stop waiting for the extension and start the command anyway.
     pub(super) fn extension_ends_at(&self) -> Option<BootInstant> {
         if let Some(Extension::Requested { start_at }) = self.extension { Some(start_at) } else { None }
     }
 
-    /// Call it before the supervisor learns of a renewal, which may be the first for the full ttl.
+    /// Picks up a changed ttl. Call it before passing a renewal to the supervisor, since the renewal may be the first
+    /// with the full ttl.
     pub(super) fn follow_ttl(&mut self) {
         if let Some(ttl) = self.resources.lock.ttl().filter(|ttl| *ttl != self.context.ttl) {
             self.context.ttl = ttl;
@@ -64,7 +66,7 @@ impl EventLoop<'_, '_> {
 
     pub(super) fn apply_ttl(&mut self) {
         self.feed(Input::Ttl(self.context.ttl));
-        self.supervisor.set_grace(self.context.grace());
+        self.supervisor.set_kill_delay(self.context.kill_delay());
     }
 
     fn start(&mut self) {

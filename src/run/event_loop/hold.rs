@@ -33,7 +33,8 @@ impl EventLoop<'_, '_> {
         }
     }
 
-    /// Call it before signals are read: a service manager sends TERM to whatever a finished script has left.
+    /// Checks whether the script of a `hold` has cancelled its wait or has ended. Call it before reading signals: a
+    /// service manager sends TERM to whatever a finished script has left.
     pub(super) fn check_script(&mut self) {
         let Work::Script(link) = &mut self.context.work else { return };
         let is_cancelled = link.take_cancel();
@@ -54,7 +55,7 @@ impl EventLoop<'_, '_> {
         }
     }
 
-    /// When [`Self::check_script`] is due, where the supervisor has no tick for it.
+    /// When to call [`Self::check_script`] during the release, while the supervisor schedules no ticks.
     pub(super) fn check_script_at(&self) -> Option<BootInstant> {
         let Work::Script(link) = &self.context.work else { return None };
         (self.is_releasing && self.context.is_started).then_some(link.check_stderr_at)
@@ -67,14 +68,14 @@ impl EventLoop<'_, '_> {
         }
     }
 
-    /// `hold -u` need not wait for the adopters of a shared lock, which are readers like any other.
+    /// Lets `hold -u` return without waiting for the adopters of a shared lock, which are ordinary readers.
     pub(super) fn leave_to_readers(&self) {
         if let Some(script) = self.context.work.script().filter(|_| self.context.run.limit == Limit::SHARED) {
             script.leave_to_readers();
         }
     }
 
-    /// With `--no-forward`, the sender is trusted to signal the script itself.
+    /// Whether a `hold` ignores stop signals. With `--no-forward`, the sender is expected to signal the script itself.
     pub(super) fn leaves_signals_to_script(&self) -> bool {
         self.context.work.script().is_some() && !self.context.run.forward && self.supervisor.is_holding_tree()
     }

@@ -1,4 +1,4 @@
-//! Says when work goes on after the lock: elsewhere, behind a client such as ssh, or here in the background.
+//! Warns of work that may outlive the lock: remotely, behind a client such as ssh, or locally in the background.
 
 use super::EventLoop;
 use crate::child::remote_client;
@@ -8,12 +8,13 @@ use crate::lock::lease::OnLost;
 use crate::report::RunNotice;
 
 impl EventLoop<'_, '_> {
-    /// Call it before a signal that may end a client. It reads only the first few processes, so it is quick.
+    /// Remembers a remote client, such as ssh, among the tree's first few processes. Call it before a signal that may
+    /// end the client.
     pub(super) fn note_client(&mut self) {
         self.client = self.client.or_else(|| self.keeper()?.tree().survey(BootInstant::now()).client);
     }
 
-    /// Call it once the command is over.
+    /// Warns of remote or background work that may still be running. Call it once the command has ended.
     pub(super) fn report_leftovers(&self) {
         let context = &self.context;
         if !context.is_started {
@@ -21,7 +22,7 @@ impl EventLoop<'_, '_> {
         }
         let ran_on = context.outcome == ExitKind::Lost && context.run.on_lost == OnLost::Warn;
         if context.outcome != ExitKind::Ok && !ran_on || self.supervisor.was_told_to_stop() {
-            // The terminal or the keeper may have ended the client before rlock could look.
+            // Fall back to the command's name: the terminal or the keeper may have ended the client before the scan.
             if let Some(client) = self.client.or_else(|| remote_client(context.owner.cmd.as_deref()?)) {
                 self.log(RunNotice::ClientStopped(client));
             }

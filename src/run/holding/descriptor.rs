@@ -49,11 +49,11 @@ impl MarkedDescriptor {
         let copy = take(number)?;
         let stat = fstat(&copy).map_err(|errno| cannot_lock(number, errno))?;
         let is_null = stat.st_rdev == sys::fs::NULL_DEVICE;
-        // Opening a pipe or a device once more has effects.
+        // Refuse pipes and devices: rlock reopens the file, which has side effects on them.
         if !matches!(stat.st_mode & libc::S_IFMT, libc::S_IFREG | libc::S_IFDIR) && !is_null {
             return Err(unusable(number, "is a pipe, a socket or a device"));
         }
-        // Unrelated processes often share it.
+        // Refuse a standard stream on /dev/null, which unrelated processes often share.
         if is_null && number <= libc::STDERR_FILENO {
             return Err(unusable(number, "is a standard stream on /dev/null"));
         }
@@ -87,7 +87,7 @@ impl MarkedDescriptor {
             || self.mark.is_in(process.pid, Depth::All)
     }
 
-    /// The background process's own description of the file.
+    /// Reopens the file for the background process, and takes the byte lock that shows that the mark is being served.
     pub(super) fn reopen_to_serve(&self) -> Result<File, Error> {
         let failed = |error| ExitKind::Os.error(format!("cannot open the file of descriptor {}: {error}", self.number));
         let file = Descriptor::own(self.number).reopen().map_err(failed)?;

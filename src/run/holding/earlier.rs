@@ -16,7 +16,7 @@ pub(super) struct EarlierHold {
 }
 
 impl EarlierHold {
-    /// Those that have set one of the `marks`, and hold a key of `run` in `store`.
+    /// Finds the holds that have set one of the `marks`, and hold a key of `run` in `store`.
     pub(super) fn all(marks: &[Mark], run: &RunSettings, store: &str) -> Vec<Self> {
         if marks.is_empty() {
             return Vec::new();
@@ -33,24 +33,25 @@ impl EarlierHold {
         self.claims.iter().any(|(_, info)| info.key == key.as_str())
     }
 
-    /// Whether it holds `key` as `run` wants it.
+    /// Whether this hold has `key` in the lock mode that `run` requests.
     pub(super) fn satisfies(&self, run: &RunSettings, key: &Key) -> bool {
         self.claims.iter().any(|(_, info)| info.key == key.as_str() && info.limit == run.limit)
     }
 
-    /// Whether `run` wants all of its keys, but in another mode. Otherwise ending it would lose a key.
+    /// Whether `run` requests all of this hold's keys in another mode, so that the hold can end without losing a key.
     pub(super) fn is_converted_by(&self, run: &RunSettings) -> bool {
         let is_wanted = |info: &ClaimInfo| run.keys.iter().any(|key| key.as_str() == info.key);
         self.claims.iter().all(|(_, info)| is_wanted(info)) && !run.keys.iter().any(|key| self.satisfies(run, key))
     }
 
-    /// Its keys if `run` wants a stricter lock, and otherwise none. One process holds all its keys in one mode.
+    /// Returns this hold's keys if `run` requests a stricter mode. They are all upgraded together, since one process
+    /// holds all its keys in one mode.
     pub(super) fn keys_upgraded_by(&self, run: &RunSettings) -> impl Iterator<Item = Key> {
         let is_upgrade = self.claims.iter().any(|(_, info)| info.limit.stricter(run.limit) != info.limit);
         self.references().map(|(_, key)| key).filter(move |_| is_upgrade)
     }
 
-    /// Its claims, for a hold that adopts them.
+    /// Returns this hold's claims, for a later hold to adopt.
     pub(super) fn references(&self) -> impl Iterator<Item = (ClaimId, Key)> {
         self.claims.iter().filter_map(|(id, info)| Some((*id, Key::parse(&info.key).ok()?)))
     }

@@ -1,7 +1,8 @@
-//! Finds this host's holds of a key without a search of its processes.
+//! A registry of this host's `hold` processes by key. It lets rlock find an earlier hold, or a release in progress,
+//! without scanning all processes.
 //!
-//! Each background rlock locks one byte of a common directory for each key, at the key's hash and its own pid. Nobody can
-//! lock a directory exclusively, so these locks are in nobody's way, and they end with their process.
+//! For each key, a background rlock locks one byte of the directory `/proc`, at an offset made of the key's hash and
+//! its own pid. Nobody can lock a directory exclusively, so these locks never conflict. They end with their process.
 
 use std::fs::File;
 use std::ops::RangeInclusive;
@@ -13,11 +14,11 @@ use crate::store::policy::fnv1a;
 use crate::sys::byte_locks::{self, Found};
 use crate::sys::proc;
 
-/// The kernel's limit for a pid.
+/// The number of bits in the kernel's largest pid.
 const PID_BITS: u32 = 22;
 
-/// Lists this process under `keys` while the result is open. Without that, a run that follows at once may find the key
-/// busy.
+/// Registers this process under `keys` for as long as the returned file is open. If registering fails, a run that
+/// directly follows the script may find the key busy.
 pub(in crate::run) fn enter(keys: &[Key]) -> Option<File> {
     let directory = proc::common_directory().ok()?;
     for key in keys {

@@ -1,4 +1,4 @@
-//! What a run prints and records about its admission.
+//! The messages and report fields of `--once` and `--supersede`.
 
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
@@ -21,7 +21,7 @@ impl Reporter {
         }
     }
 
-    /// Returns the texts of the other doubts.
+    /// Prints the ambiguities about settings as warnings, and returns the texts of the other ambiguities.
     fn warn_of_settings(&mut self, ambiguities: &[Ambiguity]) -> Vec<String> {
         self.progress.end();
         let (settings, others): (Vec<_>, Vec<_>) =
@@ -37,7 +37,7 @@ impl Reporter {
         self.explain_with(&Notice::Once(key.as_str(), notice));
     }
 
-    /// The `record` says that the ID is done, or has no attempts left.
+    /// Reports a skip because `record` shows that the ID is done, or has no attempts left.
     pub(in crate::run) fn refused(
         &mut self,
         context: &RunContext<'_>,
@@ -47,10 +47,10 @@ impl Reporter {
     ) {
         let run = context.run;
         let ambiguities = self.warn_of_settings(ambiguities);
-        // A line from a crontab has `--skip`, and whoever tries it by hand wants to know why nothing happens.
+        // On a terminal, explain the skip even with `--skip`: somebody is probably trying a crontab line by hand.
         let quiet = self.logger.output().quiet;
         let is_watched = io::stderr().is_terminal() && (quiet < 2 || run.is_skip());
-        // Another deploy may have replaced this one since.
+        // With `--supersede`, explain the skip too, since another deploy may have replaced the recorded one.
         let is_deploy = run.supersede && quiet == 0;
         let notice = match record.done {
             _ if !ambiguities.is_empty() => OnceNotice::Doubted(record, &ambiguities),
@@ -66,7 +66,7 @@ impl Reporter {
         self.logger.log(&Notice::Once(key.as_str(), &OnceNotice::Awaited(record)));
     }
 
-    /// The key of `member` has had the higher build with the record `successor`.
+    /// Reports that a higher build, with the claim metadata `successor`, has superseded this run on `member`'s key.
     pub(in crate::run) fn gave_way(&mut self, context: &RunContext<'_>, member: MemberId, successor: &str) {
         self.progress.end();
         self.subject = member;
@@ -74,7 +74,8 @@ impl Reporter {
         self.removed(context);
     }
 
-    /// At the start. Without a number, only the queue orders superseding runs.
+    /// Warns if `--supersede` without a build number has no effect. Only the queue orders such runs, so the order is
+    /// unknown after adopting a claim or waiting for a failed attempt.
     pub(super) fn check_order(&self, context: &RunContext<'_>) {
         if !context.options.goes_by_arrival() {
             return;
@@ -86,7 +87,7 @@ impl Reporter {
         }
     }
 
-    /// The store has not said, `after` this long, whether the command may start.
+    /// Reports that the check before the start has failed with the error `last`, after trying for `after`.
     pub(in crate::run) fn undecided(&mut self, context: &RunContext<'_>, last: &StoreError, after: Duration) {
         self.progress.end();
         let advice = context.settings.store.url.backend().advice(last);
@@ -100,7 +101,7 @@ impl Reporter {
         self.report.recorded = Some(true);
     }
 
-    /// The command exited with 0, but its ID is not known to be recorded.
+    /// Warns that the command exited with 0, but its ID is not known to be recorded as done.
     pub(in crate::run) fn not_recorded(&mut self, context: &RunContext<'_>, why: NotRecorded<'_>) {
         let Some(once) = &context.run.once else { return };
         self.progress.end();
@@ -108,7 +109,7 @@ impl Reporter {
         self.explain_with(&Notice::Once(context.run.keys[0].as_str(), &OnceNotice::NotRecorded { id: &once.id, why }));
     }
 
-    /// At the end: an exit code of 0 must not suggest a record that no other line has ruled out.
+    /// Warns if the run exits with 0 without having tried to record its `--once` success.
     pub(super) fn check_recorded(&mut self, context: &RunContext<'_>) {
         if self.report.code == 0 && self.report.attempt.is_some() && self.report.recorded.is_none() {
             let why = if context.cause.is_some() { NotRecorded::Stopped } else { NotRecorded::NotHeld };

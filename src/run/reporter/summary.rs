@@ -33,7 +33,7 @@ impl Reporter {
         entry
             .with_stderr(context.stderr.as_deref())
             .with_killed_late_ms(self.report.killed_late_ms)
-            .with_command_code(context.code_behind(ending.exit()))
+            .with_command_code(context.remapped_code(ending.exit()))
             .with_due(timetable.and_then(|it| it.due(context.run.launched_ms, granted_ms, ended_ms)))
     }
 
@@ -45,7 +45,7 @@ impl Reporter {
         if let Some(why) = ending.why() {
             self.report.why = Some(why.into());
         }
-        // An early error ends the run before the wait has copied the owner.
+        // Copy the owner again, since an early error ends the run before `begin_wait` has copied it.
         self.report.who = Owner { slot: self.report.who.slot, ..context.owner.clone() };
         self.check_recorded(context);
         let summary = self.log_entry(context, ending);
@@ -76,7 +76,7 @@ impl Reporter {
             Some(at_ms) => Health::SucceededAt(at_ms),
             None if summary.is_failure() => Health::FailedAt(wall_ms()),
             None if summary.is_skip() => Health::Unknown,
-            // Even if the clock was set back.
+            // Use the latest possible time, so that the success clears a failure even if the clock was set back.
             None => Health::SucceededAt(u64::MAX),
         };
         let keys = context.run.keys.clone();

@@ -1,4 +1,4 @@
-//! The laws of `kit::jobs::crontabs`. Real are the attempt, its schedule and its doubts.
+//! Checks the invariants of `kit::jobs::crontabs` against the real attempt, schedule and ambiguity code.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use crate::once::period::Period;
 use crate::once::schedule::Schedule;
 use crate::once::{JobRecord, Once};
 
-/// 2027-03-01.
+/// The Unix time at which the simulation starts: Monday, 2027-03-01.
 const MONDAY_SECS: u64 = 1_803_859_200;
 const FEW_SEEDS: u64 = 20;
 
@@ -82,7 +82,7 @@ impl World {
         }
     }
 
-    /// Returns the record that refuses the tick.
+    /// Drives `attempt` to a decision. Returns the record that makes the run skip, or `None` if it may proceed.
     fn decide(&mut self, attempt: &mut Attempt, next: fn(&Attempt) -> Step, tick: &mut Tick) -> Option<JobRecord> {
         loop {
             match next(attempt) {

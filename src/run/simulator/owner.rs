@@ -1,4 +1,4 @@
-//! One run, a request at a time. Its claim's id and its pid are its index.
+//! A simulated run, which advances one request at a time. Its index serves as its claim id and its pid.
 
 use std::time::Duration;
 
@@ -18,21 +18,21 @@ use crate::once::attempt::{Attempt, Presence, Request};
 use crate::once::job::JobNote;
 use crate::once::{JobRecord, Once};
 use crate::report;
-use crate::run::admission::{Admission, AdmissionAction, Phase, WaitLimits};
+use crate::run::admission::{Admission, AdmissionAction, AdmissionConfig, Phase};
 use crate::store::records::Recorded;
 use crate::store::{Locking as _, OpRequest, Outcome, StoreResult};
 
 const TTL_MS: u64 = 4000;
-/// Longer than a place in the queue lasts.
+/// The longest sleep of a stalled waiter: long enough to lose its place in the queue.
 const STALL_MS: u64 = 12_000;
 const STORE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Added to an index for the claim of its nested run.
+/// The offset from a run's index to the claim id of its nested run.
 const NESTED: usize = 1000;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Stage {
     Planned,
-    /// The last of the admissions has the next move.
+    /// The innermost admission is deciding whether to run, or recording a success.
     Deciding,
     Acquiring,
     Working {
@@ -42,18 +42,18 @@ enum Stage {
 
 pub(super) struct Owner {
     pub(super) run: Run,
-    /// `None` once it has exited.
+    /// When the run takes its next step; `None` once it has exited.
     pub(super) due_ms: Option<u64>,
     index: usize,
     keys: Vec<Key>,
     client: Client,
-    /// One for each key, since a real run has another claim id on each.
+    /// A store client per key, since a real run has a different claim id on each key.
     stores: [Recorded<Client>; KEYS.len()],
     stage: Stage,
-    /// The run's own, and above it that of its nested run.
+    /// A stack: the run's own admission, and then its nested run's.
     admissions: Vec<Admission>,
     waits_in_turn: bool,
-    /// The freeze whose claim it uses.
+    /// The index of the freeze whose claim this run has adopted.
     adopted: Option<usize>,
     /// How many of its keys it holds.
     held: usize,
@@ -106,7 +106,7 @@ impl Owner {
         self.due_ms = Some(world.now_ms.get() + world.random.borrow_mut().between(1, most_ms));
     }
 
-    fn record(&self) -> String {
+    fn metadata(&self) -> String {
         let job = &self.run.job;
         let options = ClaimOptions {
             wants_slot: job.role == Role::Permit,
@@ -133,7 +133,7 @@ impl Owner {
         JobNote::new(if world.has(Bug::KeysIgnored) { &[] } else { &self.keys }, self.run.job.program, &[], None)
     }
 
-    /// Begins an admission, which is that of a nested run once the command has started.
+    /// Starts an admission in `phase`. Once the command has started, the admission belongs to a nested run.
     fn begin(&mut self, world: &World, phase: Phase) {
         let job = &self.run.job;
         let is_nested = self.run.started.is_some();
@@ -148,15 +148,15 @@ impl Owner {
             Attempt::new(&once, job.name, self.note(world), String::new(), claims)
         };
         let announces = matches!(job.order, Order::Build(_)) && !is_nested && !world.has(Bug::NoAnnouncement);
-        let terms = WaitLimits {
+        let config = AdmissionConfig {
             attempt: job.id.map(attempt),
             supersedes: job.order != Order::Plain && !world.has(Bug::RepeatSupersedes),
-            announcements: self.keys.iter().filter(|_| announces).map(|_| self.record()).collect(),
+            announcements: self.keys.iter().filter(|_| announces).map(|_| self.metadata()).collect(),
             wait: (instant(job.at_ms), (!job.waits).then_some(Duration::ZERO)),
             store: self.client.name(),
             store_timeout: STORE_TIMEOUT,
         };
-        self.admissions.push(Admission::new(terms, phase, instant(world.now_ms.get())));
+        self.admissions.push(Admission::new(config, phase, instant(world.now_ms.get())));
         self.stage = Stage::Deciding;
     }
 
@@ -188,7 +188,7 @@ impl Owner {
             ttl_ms: TTL_MS,
             process: true,
             wait: self.run.job.waits,
-            record: if self.waits_in_turn { without_supersede(&self.record()) } else { self.record() },
+            record: if self.waits_in_turn { without_supersede(&self.metadata()) } else { self.metadata() },
         };
         let outcome = self.apply(world, self.held, &Op::Ask(request));
         match (outcome.result, outcome.detail) {
@@ -208,7 +208,7 @@ impl Owner {
         }
     }
 
-    /// What the claim files would show.
+    /// Simulates the claim-file check of whether the attempt in `record` is still running.
     fn presence(&self, world: &World, record: &JobRecord) -> Option<Presence> {
         if record.claim == claim(self.index) {
             return Some(if world.has(Bug::NestedRunRecords) { Presence::Over } else { Presence::Enclosing });

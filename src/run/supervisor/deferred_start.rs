@@ -1,4 +1,4 @@
-//! A start that waits for a decision under the lock, as that of `--once`.
+//! Defers the command's start after the grant, until a check such as that of `--once` has passed.
 
 use std::mem;
 
@@ -9,7 +9,8 @@ use crate::exit::Exit;
 use crate::run::events::Action;
 
 impl Supervisor {
-    /// Makes the grant start nothing. [`Self::admit`] or [`Self::decline`] must follow it, unless the run ends first.
+    /// Keeps the grant from starting the command. [`Self::admit`] or [`Self::decline`] must follow, unless the run
+    /// ends.
     pub(in crate::run) fn defer_start(&mut self) {
         if self.stage == Stage::Acquiring {
             self.stage = Stage::Deferred;

@@ -13,7 +13,7 @@ use crate::signal;
 const CHECK_EVERY: Duration = Duration::from_millis(50);
 
 impl Supervisor {
-    /// Whether the first process has exited, and the others may take their time.
+    /// Whether the first process has exited, and `--hold-tree` is waiting for the other processes.
     pub(in crate::run) fn is_holding_tree(&self) -> bool {
         matches!(self.stage, Stage::Draining { .. }) && self.stopping.is_none()
     }
@@ -33,7 +33,8 @@ impl Supervisor {
         }
     }
 
-    /// There is no first process to forward to, so only stop signals and Ctrl-Z have an effect.
+    /// Handles a signal during `--hold-tree`. There is no first process to forward to, so only stop signals and Ctrl-Z
+    /// have an effect.
     pub(super) fn signalled_holding_tree(&mut self, number: i32, now: BootInstant) {
         if signal::is_stop(number) {
             self.actions.push(Action::SayTreeStopped(number));
@@ -43,10 +44,12 @@ impl Supervisor {
         }
     }
 
-    /// Like TERM, except that `--no-forward` does not apply: there is no sender that could have signalled the command.
+    /// Handles the parent's death like TERM. `--no-forward` does not apply, since no sender could have signalled the
+    /// command directly.
     pub(super) fn parent_died(&mut self, number: i32, now: BootInstant) {
         self.was_told_to_stop |= self.stage.has_command();
-        // The TERM that killed the parent may have reached rlock too, and a second one would cut a clean-up short.
+        // Never send a second TERM, which would cut a clean-up short. The TERM that killed the parent may have reached
+        // rlock too.
         if self.is_cut_short() || self.cause() == Some(StopCause::Signal(libc::SIGTERM)) {
             return;
         }

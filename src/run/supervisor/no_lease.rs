@@ -10,11 +10,12 @@ use crate::lock::lease::{LeaseConfig, OnLost};
 use crate::run::events::{Action, Policy};
 
 impl Supervisor {
-    /// A supervisor that waits for [`Self::start_without_lease`]. `grace` is the time between a stop signal and KILL.
-    pub(crate) fn without_lease(grace: Duration) -> Self {
+    /// Creates a supervisor that waits for [`Self::start_without_lease`]. KILL follows a stop signal after
+    /// `kill_delay`.
+    pub(crate) fn without_lease(kill_delay: Duration) -> Self {
         Self::new(Policy {
-            // The ttl only bounds one round of killing, which has a minimum.
-            plan: LeaseConfig { ttl: Duration::ZERO, grace, on_lost: OnLost::Terminate },
+            // A zero ttl is safe: here it only sets the timeout of one round of killing, which has a minimum.
+            plan: LeaseConfig { ttl: Duration::ZERO, grace: kill_delay, on_lost: OnLost::Terminate },
             signal: libc::SIGTERM,
             forward: true,
             max_runtime: None,
@@ -23,7 +24,7 @@ impl Supervisor {
         })
     }
 
-    /// The lock is held. Starts the command, unless a signal has ended the wait.
+    /// Starts the command once the lock is held, unless a signal has ended the wait.
     pub(crate) fn start_without_lease(&mut self, now: BootInstant) -> Vec<Action> {
         if self.stage == Stage::Acquiring {
             self.spawn(now);
@@ -39,7 +40,7 @@ impl Supervisor {
         mem::take(&mut self.actions)
     }
 
-    /// The command cannot be supervised any longer. Kills what there is of its tree, as if the keeper had died.
+    /// Kills the command's tree as if the keeper had died. Call it when the command can no longer be supervised.
     pub(crate) fn abort(&mut self, now: BootInstant) -> Vec<Action> {
         self.keeper_gone(now);
         mem::take(&mut self.actions)

@@ -13,7 +13,7 @@ impl Supervisor {
     }
 
     /// Whether a pause has begun, and it is not known yet if the keeper could stop the tree.
-    pub(super) fn is_pause_in_doubt(&self) -> bool {
+    pub(super) fn is_pause_unconfirmed(&self) -> bool {
         self.lease.as_ref().is_some_and(Lease::awaits_pause_check) || self.actions.contains(&Action::CheckPause)
     }
 
@@ -24,7 +24,7 @@ impl Supervisor {
                 self.early_signals.push(number);
             }
             libc::SIGCONT => {}
-            // If rlock stopped, nothing would renew.
+            // Ignore Ctrl-Z during a pause: a stopped rlock could not renew the lease.
             libc::SIGTSTP => self.actions.push(Action::SaySignalInPause(number)),
             _ => {
                 self.actions.push(Action::SaySignalInPause(number));
@@ -34,7 +34,8 @@ impl Supervisor {
     }
 }
 
-/// Any other signal can be forwarded as usual: it stays pending until the command resumes.
+/// Whether a signal needs special handling during a pause. Other signals are forwarded, and stay pending until the
+/// command resumes.
 pub(super) fn intercepts(number: i32) -> bool {
     matches!(number, libc::SIGCONT | libc::SIGTSTP) || signal::is_stop(number)
 }
@@ -51,7 +52,7 @@ mod tests {
 
     const PAUSE: OnLost = OnLost::Pause(Duration::from_secs(100));
 
-    /// Paused since 24,398 ms.
+    /// Returns a supervisor whose command has been paused since 24,398 ms.
     fn paused() -> Supervisor {
         let mut run = running(PAUSE);
         assert_eq!(run.next(Input::Tick, at(24_398)), []);

@@ -1,5 +1,5 @@
 //! The simulator: thousands of owners (runs of rlock) with simulated time, network and stores. Faults are injected and
-//! the laws are checked at every step.
+//! the laws (invariants) are checked at every step.
 //!
 //! | | |
 //! |---|---|
@@ -29,8 +29,8 @@
 //! # The laws
 //!
 //! - A running command's claim is a holder, and the command is dead when the lease ends. No deadline is later than its
-//!   lease. After a loss the command dies within the grace. Running commands never exceed any of their limits.
-//! - A paused command is no actor. It has stopped when its lease ends, gets no signal but KILL, and resumes only as a
+//!   lease. After a loss the command dies within the kill delay. Running commands never exceed their limits.
+//! - A paused command does no work. It has stopped when its lease ends, gets no signal but KILL, and resumes only as a
 //!   holder that no exclusive grant has overtaken.
 //! - Tokens grow, at the store and from command to command. No claim is restored over a later token or past waiters.
 //! - A claim leaves only by expiry, its own request or force. No waiter is overtaken, except by one with `--next`

@@ -24,7 +24,7 @@ pub(super) enum Stage {
     Outlived { kill_at: BootInstant },
     /// The command is over, but adopters still run; the release is tried again at `retry_at`.
     Lingering { retry_at: BootInstant },
-    /// The claim is being released. If a grant arrives after rlock gave up waiting, the same command releases it.
+    /// The claim is being released. This also covers a grant that arrives after rlock has given up waiting.
     Releasing,
     /// The run has ended.
     Over,
@@ -51,7 +51,7 @@ pub(super) enum StopCause {
     Lost,
 }
 
-/// The whole tree must end before the key is released.
+/// The progress of stopping the whole tree, which must end before the key is released.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stopping {
     pub(super) cause: StopCause,

@@ -223,7 +223,7 @@ fn a_command_that_obeys_the_first_signal_still_ends_with_79() {
     assert_eq!(run.next(Input::Released, at(24_501)), [Action::Finish(Exit::Code(79))]);
 }
 
-/// A store that lost its data does not know the claim, and a delayed acquire request may still reach it.
+/// The release is still needed: a delayed acquire request may yet reach a store that has lost the claim.
 #[test]
 fn a_claim_that_was_removed_is_released_all_the_same() {
     for loss in [Loss::Gone, Loss::Condemned] {
@@ -292,7 +292,7 @@ fn the_key_is_held_while_a_process_survives_kill() {
         assert_eq!(run.next(Input::Tick, at(ms)), [Action::KillTree { by: at(ms) }]);
         assert_eq!(run.next(Input::Killed { all: false }, at(ms)), [], "it is reported once");
     }
-    // This lasts as long as renewals succeed.
+    // The key stays held for as long as renewals succeed.
     let renewed = run.next(Input::Renewed { sent: at(20_000), left: TTL }, at(20_001));
     assert!(matches!(renewed[..], [Action::KillTree { .. }, Action::ArmKeeper(Some(_))]), "{renewed:?}");
     assert_eq!(run.next(Input::Killed { all: false }, at(20_001)), []);

@@ -1,4 +1,4 @@
-//! Bugs planted in the modelled parts. The laws must catch each within [`SEEDS`] seeds.
+//! Bugs injected into the modelled parts. The checker must catch each within [`SEEDS`] seeds.
 
 use super::plan::Plan;
 use super::seeds::first_to_break;
@@ -39,7 +39,7 @@ pub(crate) enum Bug {
     BuildForgotten,
 }
 
-/// Part of the message of the law that must catch each bug.
+/// Each bug, with a substring of the checker's failure message that must catch it.
 const CAUGHT_BY: [(Bug, &str); 13] = [
     (Bug::ResumeUnrenewed, "resumed after its lease"),
     (Bug::DeadlineFromReply, "deadline later than its lease"),

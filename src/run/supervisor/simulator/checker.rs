@@ -1,5 +1,5 @@
-//! The laws. They are judged by the true time, the server's state and what each command really does, never by what an
-//! owner believes. The world reports to the `on_` methods; each `require` is one law.
+//! Checks the simulator's invariants ("laws"). It uses the true time, the server's state and what each command really
+//! does, never what an owner believes. The world calls the `on_` methods, and each `require` is one law.
 
 mod options;
 
@@ -14,7 +14,7 @@ use crate::testing::clock::{S, Time, seconds};
 
 /// How long a key may stay free with a live waiter: heartbeat + window + one refresh, plus 1 % for clock drift.
 const MAX_IDLE: Time = 14 * S + 14 * S / 100;
-/// Added if messages are lost: all of one waiter's tries may fail.
+/// Extra time on top of [`MAX_IDLE`] if messages are lost, since all of one waiter's tries may fail.
 const LOSS_ALLOWANCE: Time = 4 * S;
 
 #[derive(Default)]
@@ -28,11 +28,11 @@ pub(crate) struct Claim {
     /// When the command started, as long as it runs.
     running_since: Option<Time>,
     paused: bool,
-    /// Removed by `force-release --now`, or lost with the store's data: the promises do not cover it.
+    /// Whether the guarantees do not cover the claim: `force-release --now` removed it, or the store lost its data.
     exempt: bool,
     /// Revoked or removed by an operator.
     pub(crate) forced: bool,
-    /// The rank and time of its first acquire request that the store queued.
+    /// The claim's order of arrival in the queue, and the time of that arrival.
     queued: Option<(u64, Time)>,
     granted: bool,
     /// The store answered its own acquire request with a grant.
@@ -43,7 +43,7 @@ pub(crate) struct Claim {
     exited: bool,
     release_sent: bool,
     release_arrived: bool,
-    /// The token of a claim that was restored while this one held. It dates from before a loss of data.
+    /// The token of another claim that was restored after a data loss, while this claim held the key.
     joined_by: u64,
     /// One of its messages arrives twice, which TCP would never allow.
     pub(crate) duplicated: bool,
@@ -61,16 +61,19 @@ impl Claim {
 
 #[derive(Clone, Default)]
 struct Key {
-    /// The last token that was granted, that the store remembers, and that a command received.
+    /// The last token that the store granted.
     granted_token: u64,
+    /// The last token that the store remembers.
     stored_token: u64,
+    /// The last token that a command received.
     started_token: u64,
     /// When the last confirmed holder left, or a waiter last died.
     free_since: Time,
     /// When a hand-over began that has not started a command yet.
     released_at: Option<Time>,
-    /// Since the store last lost its data: the highest build that confirmed a grant, and who last ran with each slot.
+    /// The highest build that has confirmed a grant since the store last lost its data.
     highest_build: Option<u64>,
+    /// The claim that last ran with each slot, since the store last lost its data.
     slot_users: BTreeMap<u32, usize>,
 }
 
@@ -84,7 +87,7 @@ pub(crate) struct Counts {
     /// Commands that started or resumed with a slot.
     pub(crate) slots: u64,
     pub(crate) superseded: u64,
-    /// Lost leases, by cause.
+    /// Leases lost because no renewal succeeded in time.
     pub(crate) late: u64,
     pub(crate) gone: u64,
     pub(crate) revoked: u64,
@@ -92,11 +95,11 @@ pub(crate) struct Counts {
     pub(crate) passed: u64,
     /// Live waiters that lost their place because the window or the heartbeat expired.
     pub(crate) missed: u64,
-    /// From a release to a waiter's command: how many, and their total time.
+    /// The number of hand-overs, each from a release to the start of a waiter's command.
     pub(crate) hand_overs: u64,
     pub(crate) hand_over_ns: u64,
     pub(crate) longest_idle: Time,
-    /// Overlaps with an exempt claim.
+    /// Overlapping commands that were tolerated, because one claim was exempt from the guarantees.
     pub(crate) excused: u64,
     pub(crate) held_ns: u64,
     pub(crate) requests: u64,
@@ -151,7 +154,7 @@ fn find(entries: &[Entry], claim: usize) -> Option<&Entry> {
 
 impl Checker {
     pub(crate) fn new(plan: &Plan) -> Self {
-        let is_strict = plan.kind == Kind::Quiet && plan.lost_ppm == 0 && plan.patience == 0;
+        let is_strict = plan.kind == Kind::Quiet && plan.lost_ppm == 0 && plan.extended_wait == 0;
         let claims = plan.owners.iter().map(|spec| Claim {
             key: spec.key,
             limit: spec.limit,
@@ -160,7 +163,7 @@ impl Checker {
         });
         Self {
             is_strict,
-            max_idle: MAX_IDLE + 20 * (plan.latency + plan.patience) + if is_strict { 0 } else { LOSS_ALLOWANCE },
+            max_idle: MAX_IDLE + 20 * (plan.latency + plan.extended_wait) + if is_strict { 0 } else { LOSS_ALLOWANCE },
             claims: claims.collect(),
             keys: vec![Key::default(); plan.keys],
             counts: Counts { owners: plan.owners.len() as u64, ..Counts::default() },
@@ -175,9 +178,9 @@ impl Checker {
     }
 }
 
-/// The server's side.
+/// Checks of what the server does.
 impl Checker {
-    /// The server has applied `op` for claim `by` to the state `old`.
+    /// Checks the effects of `op`, which the server has applied for claim `by` to the state `old`.
     pub(crate) fn on_op(&mut self, server: &Server, by: usize, op: &Op, old: &State, events: &[Event]) {
         let key = self.claims[by].key;
         let state = &server.keys[key];
@@ -202,7 +205,8 @@ impl Checker {
             }
         }
         self.claims[by].release_arrived |= is_release;
-        // A restore may have come between the sending of `force-release --now` and its arrival.
+        // Exempt the claim again when `force-release --now` arrives: a restore may have cleared the flag since it was
+        // sent.
         self.claims[by].exempt |= is_release && self.claims[by].forced && !self.claims[by].release_sent;
         if matches!(op, Op::Ask(_)) && find(&state.queue, by).is_some() {
             self.last_rank += 1;
@@ -210,7 +214,7 @@ impl Checker {
         }
     }
 
-    /// The server has answered a request about `key`, an operation or an inspection.
+    /// Checks, after any reply about `key`, that every running command's claim is still a holder.
     pub(crate) fn on_reply(&mut self, state: &State, key: usize) {
         for at in 0..self.claims.len() {
             let claim = &self.claims[at];
@@ -221,7 +225,7 @@ impl Checker {
         }
     }
 
-    /// A claim leaves only by expiry, through an operation on itself, or if it is displaced.
+    /// Checks that a claim was removed only by expiry, by an operation on itself, or by being superseded.
     fn check_removals(&mut self, server: &Server, by: usize, op: &Op, old: &State) {
         let key = self.claims[by].key;
         let now_ms = server.now_ms(self.now);
@@ -285,7 +289,7 @@ impl Checker {
         self.require(passed == 0 || !self.is_strict, format_args!("{at} overtook {passed} earlier waiters"));
     }
 
-    /// The server answered the claim's own acquire request with a grant, which ends the key's idle time.
+    /// Checks how long the key was idle, when claim `at` gets a grant in reply to its own request.
     pub(crate) fn on_confirm(&mut self, state: &State, at: usize) {
         let Claim { key, confirmed, .. } = self.claims[at];
         let was_idle = !confirmed && state.holders.iter().all(|held| !self.claims[testing::claim(held.id)].confirmed);
@@ -299,13 +303,13 @@ impl Checker {
         self.keys[key].highest_build = self.keys[key].highest_build.max(self.claims[at].options.build);
     }
 
-    /// Nothing more will happen.
+    /// Checks at the end of the simulation that every run has ended and all server state expires.
     pub(crate) fn on_end(&mut self, server: &mut Server) {
         // A day outlasts the longest lease and its tombstone.
         let end_us = server.clock.wall_us(self.now + 24 * 3600 * S);
         for state in &mut server.keys {
             state.at(end_us).serve();
-            // A waiter that was served in that step still has its window.
+            // Advance another 10 s, since a waiter that was just granted the key still has its grant window.
             state.at(end_us + 10_000_000).serve();
             let is_empty = state.holders.is_empty() && state.queue.is_empty() && state.traces.is_empty();
             self.require(is_empty, format_args!("something never expires: {state:?}"));
@@ -316,7 +320,7 @@ impl Checker {
     }
 }
 
-/// The owners' side.
+/// Checks of what the owners and their commands do.
 impl Checker {
     pub(crate) fn on_send(&mut self, by: usize, op: &Op) {
         let is_reuse = self.claims[by].release_sent && matches!(op, Op::Ask(_) | Op::Renew(_));
@@ -324,7 +328,7 @@ impl Checker {
         self.claims[by].release_sent |= matches!(op, Op::Drop { .. });
     }
 
-    /// The owner believes that it holds the key until `deadline`.
+    /// Checks that the `deadline` of owner `at` is no later than its lease's expiry on the server.
     pub(crate) fn on_deadline(&mut self, at: usize, deadline: Time, server: &Server) {
         let Claim { key, exempt, release_sent, .. } = self.claims[at];
         let expiry = find(&server.keys[key].holders, at).map_or(0, |held| server.clock.when_wall_ms(held.until_ms));
@@ -383,10 +387,10 @@ impl Checker {
         self.require(is_latest || exempt, format_args!("{at} resumed with token {token} after {last}"));
     }
 
-    /// The command has just `done` something for which it needs its lease.
+    /// Checks that claim `at` still holds its lease. `done` says what its command just did, for the failure message.
     pub(crate) fn require_lease(&mut self, at: usize, server: &Server, done: &str) {
         let Claim { key, exempt, .. } = self.claims[at];
-        // Leases expire on a frozen server too.
+        // Compare the expiry time, since a frozen server still lists expired holders.
         let holds = find(&server.keys[key].holders, at).is_some_and(|held| held.until_ms > server.now_ms(self.now));
         self.require(holds || exempt, format_args!("the command of {at} {done} after its lease"));
     }
@@ -400,7 +404,7 @@ impl Checker {
     }
 }
 
-/// Faults, and what each excuses.
+/// Handlers of injected faults, which relax the checks that each fault makes inapplicable.
 impl Checker {
     pub(crate) fn on_outage(&mut self, until: Time) {
         self.outage_until = self.outage_until.max(until);

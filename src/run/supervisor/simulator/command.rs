@@ -146,7 +146,7 @@ impl World {
         let until = self.now + time;
         let one = &mut self.owners[owner];
         if one.keeper.is_gone && !machine {
-            // The promises assume that either rlock or the keeper runs.
+            // Never stop rlock once its keeper is gone: the guarantees assume that one of the two runs.
             return;
         }
         let stopped = if machine { &mut one.machine_stopped_until } else { &mut one.stopped_until };
@@ -166,7 +166,8 @@ impl World {
         let turn = one.turn;
         self.checker.on_kill(owner);
         self.after(MS, SimEvent::Unlisten(owner, turn, false));
-        // The keeper notices at once; without a keeper the first process dies with its parent.
+        // Kill the command: the keeper notices rlock's death at once, and without a keeper the command dies with its
+        // parent.
         let soon = self.random.below(LATE);
         let dies_in = self.plan.owners[owner].dies_in;
         self.after(soon + dies_in, SimEvent::Dead(owner, ChildStatus::Signal(KILL)));
@@ -174,7 +175,7 @@ impl World {
 
     pub(crate) fn kill_keeper(&mut self, owner: usize) {
         let one = &mut self.owners[owner];
-        // The promises assume that either rlock or the keeper runs.
+        // Never kill the keeper while rlock is stopped: the guarantees assume that one of the two runs.
         if one.keeper.is_gone || one.is_over || one.stopped_until > self.now {
             return;
         }

@@ -9,8 +9,9 @@ use crate::lock::claimant;
 use crate::store::{ConnectionState, KeyStatus, StoreError};
 use crate::timing;
 
-/// As in the Redis store: how late a BLPOP may time out, and the shortest wait that is worth a BLPOP.
+/// How late a BLPOP may time out, as in the Redis store.
 const TICK: Duration = Duration::from_millis(110);
+/// The shortest wait that is worth a BLPOP, as in the Redis store.
 const LEAST_WAIT: Duration = Duration::from_millis(50);
 
 /// A request to the server.
@@ -45,9 +46,9 @@ pub(crate) enum Waits {
     Reply { sent: BootInstant },
     /// A wake-up, in BLPOP.
     WakeUp { until: BootInstant },
-    /// The remainder of such a wait, too short for a BLPOP.
+    /// The rest of a wait for a wake-up, too short for a BLPOP.
     Remainder { until: BootInstant },
-    /// An instant, or a command.
+    /// A timer, or a command from the main thread.
     Rest,
 }
 

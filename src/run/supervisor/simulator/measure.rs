@@ -1,82 +1,32 @@
 //! Measures how the constants of `timing.rs` perform: needlessly lost leases, hand-over time, and lost queue places.
-//! `RLOCK_MEASURE=n cargo test --lib simulator::measure -- --include-ignored --nocapture` measures the current values;
-//! `scripts/tune.sh` compares them with others. The tables below come from `tune.sh 6`.
+//! `RLOCK_MEASURE=n cargo test --lib simulator::measure -- --include-ignored --nocapture` measures the current values,
+//! and `scripts/tune.sh` prints a table that compares them with others. The trade-offs follow.
 //!
 //! # The lease
 //!
-//! Needless losses per 1,000 h of holding (600 h simulated), by ttl and message loss. A lost message silences its
-//! connection for good. The halting server freezes every two minutes: half the time for under a second, one time in
-//! four for over two, which is more than a ttl of 5 s is sure to survive.
+//! Renewing every ttl/2 instead of ttl/3 loses far more leases, and renewing more often gains little for the extra
+//! requests. A shorter kill delay would save a few leases, but the command needs that time to exit cleanly.
 //!
-//! | | 30 s, 10 % lost | 5 s, 5 % | 2 s, 5 % | 5 s, 1 %, halting server | requests per minute |
-//! |---|---|---|---|---|---|
-//! | current | 50 | 2 | 29 | 5168 | 74 |
-//! | renew every ttl/2 | 604 | 172 | 425 | 6734 | 50 |
-//! | renew every ttl/4 | 19 | 0 | 12 | 4543 | 97 |
-//! | renew every ttl/5 | 8 | 2 | 2 | 4392 | 121 |
-//! | grace ttl/10 | 8 | 2 | 5 | 3966 | 74 |
-//! | grace ttl/4 | 50 | 30 | 129 | 6161 | 74 |
-//! | try ttl/30 | 0 | 0 | 0 | 4946 | 76 |
-//! | try ttl/8 | 50 | 1510 | 3371 | 5158 | 72 |
-//! | try ttl/5 | 8220 | 7001 | 19190 | 5409 | 72 |
-//! | longest try 1 s | 0 | 2 | 29 | 5168 | 74 |
-//!
-//! Renewing every ttl/2 loses ten times as many leases; ttl/4 and ttl/5 gain little for one and two thirds more
-//! requests. Halving the grace would save a few, but the command needs that time to exit cleanly. A try of ttl/8 leaves
-//! too few retries before the signal. A try of ttl/30 or 1 s does better here but worse on a real network: TCP
-//! retransmits a lost first packet after a second (RFC 6298, 2.1), in time for a try of 2 s but not for one of 1 s. The
-//! pause after a failed try, 10 to 200 ms, makes no difference.
+//! A timeout of ttl/8 per try leaves too few retries before the first signal. A timeout of 1 s does better here, where
+//! a lost message silences its connection for good, but worse on a real network: TCP retransmits a lost first packet
+//! after a second (RFC 6298, 2.1). The backoff after a failed try makes no difference between 10 and 200 ms.
 //!
 //! # The queue
 //!
-//! A hundred waiters share one key, and one in twenty dies (round trip 0.4 ms). The columns: mean hand-over time; the
-//! longest time the key was free, including dead waiters' windows; requests per command, including the whole queue's
-//! acquire requests and waits; and how many of 2,300 live waiters lost their place. In the last column every other waiter is paused
-//! once, for a median of one second.
+//! A shorter grant window costs more paused waiters their place, and a longer one spends more time on dead waiters. A
+//! grant for the whole ttl would let a local waiter start without confirming, but the kernel reports only deaths, so a
+//! stopped waiter would leave the key idle for that ttl.
 //!
-//! | | hand-over, 1 % lost | 5 % | longest idle | requests per command | places lost | the same with pauses |
-//! |---|---|---|---|---|---|---|
-//! | current | 94 ms | 187 ms | 4.2 s | 32 | 1 | 12 |
-//! | waiter's try window/10 | 73 ms | 127 ms | 5.7 s | 32 | 0 | 9 |
-//! | waiter's try window/2 | 132 ms | 429 ms | 7.0 s | 38 | 20 | 12 |
-//! | window 1.5 s | 44 ms | 126 ms | 2.0 s | 34 | 15 | 57 |
-//! | window 2 s | 62 ms | 152 ms | 2.4 s | 27 | 0 | 19 |
-//! | window 5 s | 128 ms | 272 ms | 7.0 s | 39 | 0 | 2 |
-//! | refresh 0.5 s for all | 82 ms | 176 ms | 6.0 s | 80 | 0 | 11 |
-//! | refresh 1 s for all | 89 ms | 191 ms | 3.6 s | 40 | 0 | 11 |
-//! | refresh 2 s for all | 120 ms | 231 ms | 3.6 s | 30 | 2 | 11 |
-//! | refresh up to 2.5 s | 92 ms | 214 ms | 3.6 s | 29 | 1 | 9 |
-//! | refresh up to 5 s | 78 ms | 201 ms | 3.1 s | 27 | 2 | 9 |
-//! | heartbeat 5 s | 75 ms | 174 ms | 4.2 s | 30 | 1 | 19 |
-//! | heartbeat 20 s | 104 ms | 222 ms | 4.2 s | 32 | 1 | 12 |
+//! Refreshing more often adds requests and is no faster. At an interval of 2 s, a lost wake-up costs the place. A
+//! heartbeat of 5 s evicts paused waiters, and one of 20 s makes the next live waiter wait up to 24 s instead of 14.
 //!
-//! A window of 2 s loses 50 % more places to pauses; one of 5 s spends a third more time on dead waiters. Refreshing
-//! every 0.5 s more than doubles the requests and is no faster; at 2 s a lost wake-up costs the place. A heartbeat of 5
-//! s evicts paused waiters; one of 20 s keeps dead ones longer, so the next waits up to 24 s instead of 14. A waiter's
-//! try of window/2 uses up the window. Window/10 does better here, but would break every waiter's connection whenever a
-//! server stalls for a third of a second, as it does when saving its data.
+//! A waiter's timeout of window/2 uses up the window. Window/10 does better here, but would break every waiter's
+//! connection whenever a server stalls for a third of a second, as it does when saving its data.
 //!
 //! # A thousand waiters
 //!
-//! Six seeds of `measure_a_thousand` for each `CROWD_REFRESH`. A simulated hand-over takes 5.6 ms; a faster one leaves
-//! less time for refreshes. Places lost are of 18,000 at 0.1 to 1 % of messages lost.
-//!
-//! | refresh far back | requests per hand-over | places lost | idle after 999 deaths |
-//! |---|---|---|---|
-//! | 1.7 s in two BLPOPs, as near the head | 7.6 | 0 | 12.6 s |
-//! | 1.7 s | 5.7 | 0 | 10.6 s |
-//! | 3 s | 4.1 | 0 | 10.9 s |
-//! | 5 s (current) | 3.4 | 0 | 12.5 s |
-//! | 7 s | 3.3 | 0 | 13.5 s |
-//! | 9 s | 3.1 | 0 | 12.8 s |
-//!
-//! More than 5 s saves little, and leaves no room for an outage within the heartbeat. No refresh at all would break the
-//! bound of 14 s: only a heartbeat tells dead waiters from live ones, and each dead one would cost a window.
-//!
-//! # A grant for the whole ttl
-//!
-//! It would let a local waiter start without confirming, 0.2 ms sooner. But the kernel reports only deaths: with 100
-//! waiters, one in 20 of them stopped (10 seeds), the key lay idle for 30.1 s at a ttl of 30 s, against 3.0 s now.
+//! A `CROWD_REFRESH` above 5 s saves few requests, and leaves no room for an outage within the heartbeat. No refresh at
+//! all would break the bound of 14 s: only a heartbeat reveals dead waiters, and each would otherwise cost a window.
 
 use kit::env_number;
 
@@ -99,7 +49,7 @@ fn hours(counts: &Counts) -> f64 {
     seconds(counts.held_ns) / 3600.0
 }
 
-/// Needless losses per 1,000 h.
+/// Returns the number of leases lost to late renewals per 1,000 h of holding.
 fn loss_rate(counts: &Counts) -> f64 {
     float(counts.late) * 1000.0 / hours(counts)
 }

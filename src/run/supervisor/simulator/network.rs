@@ -18,7 +18,7 @@ const TICK: Time = 100 * MS;
 #[derive(Clone, Debug)]
 pub(crate) struct Message {
     pub(crate) claim: usize,
-    /// The turn that awaits the reply; `None` for a fire-and-forget request or an operator's.
+    /// The number of the worker's wait for the reply; `None` for a fire-and-forget request or an operator's.
     pub(crate) turn: Option<u64>,
     pub(crate) call: Call,
     pub(crate) sent: Time,
@@ -38,7 +38,7 @@ impl World {
         latency + if self.random.one_in(4) { self.random.skewed(latency) } else { self.random.below(latency / 4 + 1) }
     }
 
-    /// When a message sent now, `to` the server or from it, arrives: never, once or twice.
+    /// Draws the arrival times of a message sent now, `to` the server or from it: none if lost, two if duplicated.
     fn arrivals(&mut self, owner: usize, to: bool) -> Vec<Time> {
         let now = self.now;
         let (cut_to, cut_from) = self.owners[owner].cut;
@@ -109,7 +109,8 @@ impl World {
         }
     }
 
-    /// The worker gives up on a reply. An unanswered release is also sent down every earlier unanswered connection.
+    /// Handles a request whose reply the worker has given up on. An unanswered release is also sent on every earlier
+    /// unanswered connection.
     pub(crate) fn unanswered(&mut self, owner: usize, turn: u64) {
         let Some(PendingRequest { call, arrives }) = self.owners[owner].pending.take() else { return };
         let Some(arrives) = arrives.or_else(|| matches!(call, Call::Op(Op::Drop { .. })).then(Vec::new)) else {

@@ -28,7 +28,7 @@ pub(crate) struct Owner {
     pub(crate) claimant: Option<Claimant>,
     pub(crate) waits: Waits,
     pub(crate) connection: Connection,
-    /// The worker's cancel has fired: a command is pending.
+    /// Whether the main thread has interrupted the worker to deliver a command.
     pub(crate) is_cancel_fired: bool,
     pub(crate) commands: VecDeque<ClaimCommand>,
     events: Vec<ClaimEvent>,
@@ -223,8 +223,8 @@ impl World {
     fn send(&mut self, owner: usize, call: Call, deadline: BootInstant, is_up: bool) {
         let late = Woken::Failed(StoreError::Indeterminate("no answer in time".into()));
         let turn = self.owners[owner].turn;
-        let is_patient = self.plan.patience > 0 && !matches!(call, Call::Inspect);
-        let overtime = if is_patient { self.random.skewed(S).min(self.plan.patience) } else { 0 };
+        let extends_wait = self.plan.extended_wait > 0 && !matches!(call, Call::Inspect);
+        let overtime = if extends_wait { self.random.skewed(S).min(self.plan.extended_wait) } else { 0 };
         self.at(self.when(owner, deadline) + overtime, SimEvent::Woken(owner, turn, late));
         self.request(owner, call, is_up);
     }
@@ -237,7 +237,7 @@ impl World {
         self.after(0, SimEvent::Woken(owner, turn, Woken::Failed(StoreError::Cancelled)));
     }
 
-    /// The main thread checks the deadline first, then the worker's events.
+    /// Runs one iteration of the owner's main thread: checks the deadline, and then reads the worker's events.
     pub(crate) fn main(&mut self, owner: usize) {
         if !self.owners[owner].rlock_lives || self.owners[owner].is_over {
             return;
@@ -371,8 +371,8 @@ impl World {
         None
     }
 
-    /// A loss is final once the signal is sent or the store reports it. In the latter case rlock first looks up the new
-    /// holder.
+    /// Schedules a check that the command is dead one kill delay after a lost lease. Allows extra time for rlock to
+    /// look up the new holder first.
     fn expect_death(&mut self, owner: usize) {
         let lease = self.plan.owners[owner].lease;
         let time = nanos(lease.grace + timing::slack(lease.ttl, 0));

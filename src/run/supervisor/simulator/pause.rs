@@ -39,7 +39,7 @@ impl World {
             self.kill(owner);
             return self.after(0, SimEvent::Receives(owner, Input::KeeperActed));
         }
-        // There is one timer, however many renewals woke the keeper.
+        // Arm the timer only if it has fired or must fire sooner: the keeper has one timer, however often it is woken.
         if one.keeper.armed.is_none_or(|at| at <= now || rule.next_at(deadlines) < at) {
             one.keeper.armed = Some(rule.next_at(deadlines));
             self.arm(owner);
@@ -75,8 +75,8 @@ impl World {
     }
 }
 
-/// Few random worlds reach a pause. Here every command may pause and outlasts its ttl, and half have a key to
-/// themselves.
+/// Forces pauses, which few random plans reach: every command may pause and outlasts its ttl, and half have their own
+/// key.
 #[test]
 fn no_law_breaks_where_everybody_pauses() {
     let seeds = kit::seeds(4000).div_ceil(10);
@@ -99,7 +99,7 @@ fn no_law_breaks_where_everybody_pauses() {
     assert!(counts.resumes > seeds / 2, "{counts:?}");
 }
 
-/// Commands on four permits, which may all pause and outlast their ttl.
+/// Returns a plan with four permits, in which every command may pause and some outlast their ttl.
 fn pool(seed: u64) -> Plan {
     let mut plan = Plan::of_kind(seed, Kind::All, None);
     for spec in &mut plan.owners {

@@ -12,7 +12,7 @@ use crate::timing;
 /// The faults of a world, in addition to killed and signalled processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// None, so queue order and the hand-over bound are strict.
+    /// No further faults, so the queue order and the hand-over bound are checked strictly.
     Quiet,
     /// Messages are lost, delayed, duplicated and reordered.
     Lossy,
@@ -25,7 +25,6 @@ pub(crate) enum Kind {
     All,
 }
 
-/// A fault.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Fault {
     StopRlock { owner: usize, time: Time },
@@ -40,7 +39,7 @@ pub(crate) enum Fault {
     Force { key: usize, now: bool },
 }
 
-/// One run of rlock.
+/// The parameters of one simulated run of rlock.
 #[derive(Clone, Debug)]
 pub(crate) struct Spec {
     pub(crate) key: usize,
@@ -72,11 +71,11 @@ pub(crate) struct Plan {
     pub(crate) late_ppm: u64,
     pub(crate) twice_ppm: u64,
     /// For how long at most a worker awaits a reply after its try's timeout.
-    pub(crate) patience: Time,
+    pub(crate) extended_wait: Time,
     pub(crate) faults: Vec<(Time, Fault)>,
 }
 
-/// Two clocks that far from the true one, in opposite directions, are 1 % apart.
+/// The largest clock drift. Two clocks that drift this much in opposite directions are 1 % apart.
 const DRIFT_PPM: u64 = 4_975;
 /// The longest scheduling delay of rlock and the keeper, unless they are stopped.
 pub(crate) const LATE: Time = 10 * MS;
@@ -108,24 +107,35 @@ impl Plan {
         self
     }
 
-    /// With `clock_step`, the store's clock jumps ahead by that much three times.
+    /// Generates a random plan with faults of `kind`. With `clock_step`, the store's clock jumps ahead by that much
+    /// three times.
     pub(crate) fn of_kind(seed: u64, kind: Kind, clock_step: Option<Time>) -> Self {
         let random = &mut Random::new(seed ^ 0xabcd);
         let keys = 1 + random.index(4);
         let count = if random.one_in(60) { random.between(100, 250) } else { random.between(3, 30) };
         let ttls = random.pick(&[&[2_u64, 3][..], &[5], &[2, 5, 10], &[10], &[30], &[5, 30]]);
         let least = ttls.iter().min().copied().unwrap_or(2) * S;
-        // A ttl lasts at least 125 round trips.
+        // Cap the latency, so that a ttl lasts at least 125 round trips.
         let latency = random.pick(&[MS / 20, MS / 5, MS, 5 * MS, 20 * MS, 40 * MS]).min(least / 250);
-        // From a burst, as when cron fires, to a trickle.
+        // The interval between arrivals ranges from a burst, as when cron fires, to a trickle.
         let every = random.pick(&[20 * MS, 300 * MS, 1500 * MS]);
         let span = count * random.between(every / 4, every);
         let limits = random.pick(&[&[1_u32][..], &[1], &[0, 1], &[3], &[1, 0, 2, 3], &[2, 5]]);
         let owners = Vec::new();
         let faults = Vec::new();
         let server = clock(random, 0);
-        let mut plan =
-            Self { kind, keys, owners, server, latency, lost_ppm: 0, late_ppm: 0, twice_ppm: 0, patience: 0, faults };
+        let mut plan = Self {
+            kind,
+            keys,
+            owners,
+            server,
+            latency,
+            lost_ppm: 0,
+            late_ppm: 0,
+            twice_ppm: 0,
+            extended_wait: 0,
+            faults,
+        };
         for _ in 0..count {
             let key = random.index(keys);
             let limit = random.pick(limits);
@@ -139,7 +149,7 @@ impl Plan {
         plan
     }
 
-    /// Twenty owners each hold their own key for an hour, on a lossy network.
+    /// A plan in which twenty owners each hold their own key for an hour, on a lossy network.
     pub(crate) fn steady(seed: u64, ttl_s: u64, lost_ppm: u64) -> Self {
         let mut plan = Self::of_kind(seed, Kind::Quiet, None);
         let mut spec = plan.owners[0].clone();
@@ -164,7 +174,7 @@ impl Plan {
         plan
     }
 
-    /// A hundred owners each want the same key briefly; one in twenty dies in the queue.
+    /// A plan in which a hundred owners each want the same key briefly, and one in twenty dies in the queue.
     pub(crate) fn crowd(seed: u64, lost_ppm: u64) -> Self {
         let mut plan = Self::steady(seed, 30, lost_ppm);
         let spec = plan.owners[0].clone();
@@ -192,7 +202,7 @@ impl Plan {
         plan
     }
 
-    /// The holder finishes just after all waiters but the last have died.
+    /// A plan in which the holder finishes just after all waiters but the last have died.
     pub(crate) fn deserted(seed: u64) -> Self {
         let mut plan = Self::crowd(seed, 0);
         let random = &mut Random::new(seed ^ 2);
@@ -209,7 +219,8 @@ impl Plan {
         plan
     }
 
-    /// A thousand waiters queue up behind a holder, and then hold for `work` each. The first `dead` die just before.
+    /// A plan in which a thousand waiters queue behind a holder, and then hold for `work` each. The first `dead`
+    /// waiters die just before the holder releases.
     pub(crate) fn thousand(seed: u64, lost_ppm: u64, work: Time, dead: usize) -> Self {
         let mut plan = Self::steady(seed, 30, lost_ppm);
         let spec = Spec { key: 0, store_timeout: Duration::from_secs(30), ..plan.owners[0].clone() };
@@ -248,7 +259,7 @@ impl Plan {
         let ahead = random.below(1_000_000 * S);
         let works = random.pick(&[20 * MS, 300 * MS, 1500 * MS]);
         let work = if stops && random.one_in(3) {
-            // Long enough for a stop to outlast the lease.
+            // Make the command run long enough for a stop of rlock to outlast the lease.
             random.between(nanos(ttl), 3 * nanos(ttl))
         } else {
             random.skewed(works).min(3 * nanos(ttl))
@@ -341,7 +352,7 @@ impl Plan {
 
     fn disturb_server(&mut self, random: &mut Random, span: Time) {
         if random.one_in(8) {
-            // Longer than most owners' store timeout.
+            // Add an outage that is longer than most owners' store timeout.
             self.faults.push((random.below(span), Fault::RestartServer { time: 60 * S, loses: false }));
         }
         for _ in 0..random.between(1, 4) {

@@ -1,4 +1,4 @@
-//! Plays one world per seed.
+//! Runs one simulation per random seed.
 
 use std::panic::catch_unwind;
 
@@ -10,7 +10,7 @@ use super::plan::{Kind, Plan};
 use super::world;
 use crate::testing::clock::{S, seconds};
 
-/// How many seeds the full tier plays.
+/// How many seeds the full test tier simulates.
 const SEEDS: u64 = 4000;
 
 /// A seed that broke a law.
@@ -31,7 +31,7 @@ pub(crate) fn play(
     let play_one = |seed| {
         let plan = plan(seed);
         let kind = plan.kind;
-        // A panic in the real code would crash rlock too.
+        // Count a panic as a broken law, since it would crash rlock too.
         let (counts, law) = catch_unwind(|| world::play(plan, seed, bug, false))
             .unwrap_or_else(|_| (Counts::default(), Some("something panicked".into())));
         (counts, law.map(|law| Broken { seed, kind, law }))
@@ -79,7 +79,7 @@ fn the_laws_hold_in_every_world() {
         println!("seed {seed} ({kind:?}): {law}");
     }
     assert!(broken.is_empty(), "{} of {seeds} seeds broke a law; trace one with RLOCK_SEED=n", broken.len());
-    // A world where nothing happens would break no law.
+    // Check that enough happened: a simulation without activity would pass trivially.
     assert!(counts.commands > 4 * seeds && counts.hand_overs > seeds && counts.late > seeds / 100, "{counts:?}");
     assert!(counts.resumes > seeds / 200 && counts.pauses > counts.resumes, "{counts:?}");
     assert!(counts.slots > seeds / 2 && counts.superseded > seeds / 4, "{counts:?}");
@@ -92,17 +92,17 @@ fn the_laws_hold_with_the_seeds_that_once_failed() {
     }
 }
 
-/// A reply counts for as long as no other connection is answered. Here that takes any time, even longer than a lease.
+/// A worker accepts a late reply until another connection gets one. Here replies may be later than a whole lease.
 #[test]
 fn the_laws_hold_however_late_a_reply_is_accepted() {
-    let patient = |seed| Plan { patience: 20 * S, late_ppm: 100_000, ..Plan::of(seed) };
+    let patient = |seed| Plan { extended_wait: 20 * S, late_ppm: 100_000, ..Plan::of(seed) };
     let (counts, broken) = play(0, kit::seeds(SEEDS) / 8, None, patient);
     assert!(broken.is_empty(), "{} seeds, the first {:?}", broken.len(), broken.first());
     assert!(counts.commands > counts.owners / 2, "{counts:?}");
     assert!(first_to_break("later than its lease", SEEDS, Some(Bug::DeadlineFromReply), patient).is_some());
 }
 
-/// Random plans rarely come near the 14 s bound. This one does: a heartbeat of 20 s breaks it in every seed.
+/// Tests the 14 s bound on a hand-over, which random plans rarely approach. A heartbeat of 20 s fails every seed.
 #[test]
 #[ignore = "slow: takes 2 s"]
 fn the_next_waiter_gets_the_key_in_time_however_many_died() {

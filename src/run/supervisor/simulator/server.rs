@@ -39,7 +39,7 @@ impl Server {
         self.clock.wall_us(now) / 1000
     }
 
-    /// Applies the rule, and the planted bug if it is the server's.
+    /// Applies `op` by the locking rule, with the injected bug if it is a server bug.
     pub(crate) fn operate(&mut self, now: Time, key: usize, mut op: Op) -> Applied {
         let now_us = self.clock.wall_us(now);
         let state = &mut self.keys[key];
@@ -94,7 +94,7 @@ impl Server {
         self.listeners[who].len() < before
     }
 
-    /// A restart closes every connection.
+    /// Restarts the server, which closes every connection. If `loses`, also clears its data.
     pub(crate) fn restart(&mut self, loses: bool) {
         self.listeners.iter_mut().for_each(Vec::clear);
         if loses {

@@ -19,7 +19,7 @@ use crate::testing::clock::{MS, Time, seconds};
 /// More events than this mean a livelock.
 const MAX_EVENTS: u64 = 5_000_000;
 
-/// The first field is the owner; a `u64` is the turn of its worker.
+/// A scheduled event. A `usize` is the owner's index, and a `u64` identifies one wait (turn) of its worker.
 #[derive(Debug)]
 pub(crate) enum SimEvent {
     Born(usize),
@@ -43,7 +43,7 @@ pub(crate) enum SimEvent {
     Dead(usize, ChildStatus),
     /// The command's descendants die.
     OrphansDead(usize),
-    /// The grace after a lost lease is over.
+    /// The kill delay after a lost lease is over, so the command must be dead.
     MustBeDead(usize),
     Fault(Fault),
     ServerUp,
@@ -60,7 +60,7 @@ pub(crate) struct World {
     pub(crate) bug: Option<Bug>,
     /// Print every event.
     pub(crate) trace: bool,
-    /// Sorted by time, then by order of scheduling.
+    /// The pending events, sorted by time and then by order of scheduling.
     queue: BTreeMap<(Time, u64), SimEvent>,
     order: u64,
     outages: u32,
@@ -118,7 +118,7 @@ impl World {
     }
 
     fn dispatch(&mut self, what: SimEvent) {
-        // A stopped process catches up when it resumes.
+        // Postpone the events of a stopped process until it resumes.
         if let Some(until) = self.stopped_until(&what) {
             self.at(until, what);
             return;
@@ -175,8 +175,8 @@ impl World {
     fn outage(&mut self, health: Health, time: Time) {
         self.outages += 1;
         self.server.health = health;
-        // A claimant that has never had a reply allows a try as much time as it has already spent failing, so a request
-        // lost at the end of an outage doubles the outage.
+        // Allow for twice the outage. Until its first reply, a claimant's timeout equals the time already spent
+        // failing, so a request lost at the end of an outage doubles the delay.
         self.checker.on_outage(self.now + 2 * time);
         self.after(time, SimEvent::ServerUp);
     }

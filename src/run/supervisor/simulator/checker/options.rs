@@ -10,7 +10,7 @@ fn may_be_newer(new: ClaimOptions, old: ClaimOptions) -> bool {
 }
 
 impl Checker {
-    /// The command of `at` starts or resumes.
+    /// Checks that the starting or resuming command of claim `at` has a valid slot to itself.
     pub(super) fn check_slot(&mut self, at: usize, is_resume: bool) {
         let Claim { key, limit, options, slot, exempt, .. } = self.claims[at];
         let is_in_range = slot.is_some_and(|slot| (1..=limit).contains(&slot));
@@ -28,7 +28,7 @@ impl Checker {
         self.require(!is_resume || last == at, format_args!("{at} resumed in slot {slot} after {last} had used it"));
     }
 
-    /// The store grants the key to `at`.
+    /// Checks that claim `at`, just granted the key, has no lower build than an earlier holder.
     pub(super) fn check_build(&mut self, at: usize) {
         let Claim { key, options: ClaimOptions { build, .. }, .. } = self.claims[at];
         let highest = self.keys[key].highest_build;
@@ -49,7 +49,7 @@ impl Checker {
         by != waiter && may_be_newer(new, old)
     }
 
-    /// The owner of `at` is told that the claim with the record `successor` has superseded it.
+    /// Checks that the claim with the metadata `successor` was allowed to supersede claim `at`.
     pub(crate) fn on_superseded(&mut self, at: usize, successor: &str) {
         let own = self.claims[at].options;
         let other = ClaimOptions::of(successor);
