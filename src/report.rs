@@ -69,7 +69,7 @@ pub fn within<T: Send + 'static>(
     result.recv_timeout(limit).map_err(|_| ErrorKind::TimedOut)?
 }
 
-/// After `program` has ended with `exit`: [`Program::line_end_warning`] if it failed, unless its file system hangs.
+/// Returns a hint about Windows line endings if `program` has failed and has them. Gives up if its file system hangs.
 pub(crate) fn failure_hint(program: Program, exit: Exit) -> Option<String> {
     if !matches!(exit, Exit::Code(1..)) {
         return None;

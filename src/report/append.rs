@@ -1,7 +1,7 @@
 //! Appends a report to a file that many runs share, without a lock.
 //!
-//! A full disk or SIGKILL can cut a write short, and the next report then continues that line. A check before the write
-//! would take a write in progress for a cut one. So a run checks afterwards, when all that precedes its line is final.
+//! A full disk or SIGKILL can truncate a write, and the next report then continues that line. A check before writing
+//! could mistake a write in progress for a truncated one. So a run checks afterwards, when all earlier text is final.
 
 use std::fs::File;
 use std::io::{self, Seek as _, Write as _};
@@ -11,13 +11,13 @@ use crate::sys;
 
 /// How every report begins.
 const START: &[u8] = br#"{"v":"#;
-/// How many bytes are searched for the start of a cut report: enough for one with 64 of the longest keys.
+/// How many bytes are searched for the start of a truncated report: enough for a report with 64 of the longest keys.
 const LOOK_BACK: u64 = 128 * 1024;
 
-/// Writes `line`, and writes it again if it has only ended the line of a cut report.
+/// Appends `line`. If it lands on the same line as a truncated report, appends it again.
 pub(super) fn write_line(mut file: &File, line: &[u8]) -> io::Result<()> {
     file.write_all(line)?;
-    // The user may have no permission to read the file.
+    // Ignore a read error: the user may only have permission to write the file.
     let tail = read_back(file, LOOK_BACK + line.len() as u64).unwrap_or_default();
     if tail.strip_suffix(line).is_some_and(ends_in_cut_report) {
         file.write_all(line)?;
@@ -37,7 +37,7 @@ fn read_back(mut file: &File, most: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Any other unfinished line is the user's, such as a prefix or the command's output.
+/// Whether `text` ends in a truncated report. Other unfinished lines, such as the command's output, do not count.
 fn ends_in_cut_report(text: &[u8]) -> bool {
     let last = text.rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
     !last.is_empty() && (last.starts_with(START) || START.starts_with(last))
@@ -51,7 +51,7 @@ mod tests {
 
     const LINE: &str = "{\"v\":1,\"outcome\":\"ran\"}\n";
 
-    /// What is added to a file that holds `before`.
+    /// Appends a report to a file that contains `before`, and returns the added text.
     fn appended_to(before: &str) -> String {
         let path = tempfile::NamedTempFile::new().unwrap();
         fs::write(&path, before).unwrap();

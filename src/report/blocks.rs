@@ -38,7 +38,8 @@ pub(crate) struct BlockView {
 }
 
 impl BlockView {
-    /// The lines of `inspect`, each as a name and a text. A lock's own lines have its reason and its end.
+    /// Emits the lines of `inspect`, each as a name and a text. Omits the reason and end of a held lock, which are
+    /// already shown.
     pub(super) fn lines(&self, line: &mut impl FnMut(&str, &str)) {
         if !matches!(self.kind, BlockKind::Holder | BlockKind::Foreign) {
             line("blocks", &escape(&self.reason));
@@ -51,7 +52,7 @@ impl BlockView {
                 },
             );
         }
-        // These let one run through, and go on blocking the others.
+        // Label the command "bypass" if it lets only one run through, and the block stays for the others.
         let name = if matches!(self.kind, BlockKind::Grace | BlockKind::Done) { "bypass" } else { "clear" };
         line(name, &escape(self.command.as_deref().unwrap_or("no command of rlock's ends this")));
     }
@@ -78,7 +79,8 @@ impl Blocks<'_> {
         suggestion::command(&format!("run --key={} {options}", quoted(self.key)), &[]) + " -- COMMAND"
     }
 
-    /// Whoever has the key or gets it next. `by_hand` removes another program's value that rlock does not.
+    /// Describes the key's holder, or else its first waiter. `by_hand` is the command that deletes a foreign value
+    /// which rlock will not remove.
     pub(crate) fn lock(&self, by_hand: Option<String>) -> Option<BlockView> {
         let status = self.status;
         let force = |options: &str| Some(suggestion::command(&format!("force-release{options}"), &[self.key]));
@@ -128,8 +130,8 @@ impl Blocks<'_> {
         }
     }
 
-    /// The IDs of `--once` that are `done`, or else those that have used attempts without a success. No tick asks
-    /// for a period that is over, so its attempts block nothing.
+    /// Describes the `--once` IDs that are done or, if `done` is false, that have attempts without a success. Ignores
+    /// attempts in past periods, which no scheduled run requests again.
     pub(crate) fn once(&self, records: &[JobRecord], done: bool) -> Option<BlockView> {
         let is_over = |record: &JobRecord| record.period_ends_ms().is_some_and(|end| end <= self.status.now_ms);
         let alike = records.iter().filter(|record| record.done == done && (done || !is_over(record)));

@@ -13,8 +13,9 @@ use crate::store::doctor::{DoctorReport, Finding, INCOMPLETE, ServerReport};
 use crate::text::{short_ms, shown, size};
 use crate::timing;
 
-/// The most characters shown of a server's fact, and of a sentence that may quote a server or two keys.
+/// The most characters shown of a fact about a server.
 const LONGEST_FACT: usize = 200;
+/// The most characters shown of a finding, which may quote a server or two keys.
 const LONGEST_SENTENCE: usize = 2500;
 
 /// The result of `doctor`.
@@ -104,7 +105,7 @@ pub struct TimelineView {
 }
 
 impl TimelineView {
-    /// The timeline of a command with few processes.
+    /// Computes the timeline for a command with few processes. `grace` is the kill delay.
     pub fn new(ttl: Duration, grace: Duration, round_trip: Option<Duration>) -> Self {
         let kill = ttl.saturating_sub(timing::margin(ttl) + timing::slack(ttl, 0));
         let renew = timing::renew_every(ttl);
@@ -128,7 +129,7 @@ impl TimelineView {
     }
 }
 
-/// A time to a tenth of a second: the events of a timeline are that close.
+/// Formats a duration to a tenth of a second, since the events of a timeline are that close.
 fn tenths(time_ms: u64) -> String {
     let all = (time_ms + 50) / 100;
     let fraction = if all.is_multiple_of(10) { String::new() } else { format!(".{}", all % 10) };
@@ -138,7 +139,7 @@ fn tenths(time_ms: u64) -> String {
 }
 
 impl DoctorView {
-    /// Escapes and cuts the texts of `report`.
+    /// Builds the view of `report`, with its texts escaped and truncated.
     pub fn new(store: String, report: &DoctorReport, timeline: TimelineView) -> Self {
         let complete = report.blind.is_none();
         let safe = complete && !report.findings.iter().any(|finding| finding.is_problem);
@@ -163,7 +164,7 @@ impl DoctorView {
         format!("Runs on the key have these settings, and otherwise the defaults:\n{}", aligned(&rows))
     }
 
-    /// Makes notes of the findings of these checks.
+    /// Applies `--accept`: downgrades the problems found by these `checks` to notes.
     pub(crate) fn accepting(mut self, checks: &[String]) -> Self {
         let is_accepted = |check| checks.iter().any(|name| name == check);
         for finding in self.findings.iter_mut().filter(|finding| is_accepted(finding.check)) {
@@ -176,7 +177,7 @@ impl DoctorView {
         self
     }
 
-    /// The names of what keeps the store from counting as safe.
+    /// Returns the names of the failed checks that `--accept` does not cover.
     fn open_checks(&self) -> BTreeSet<&'static str> {
         let problems = self.findings.iter().filter(|finding| finding.severity == "problem");
         let is_blind = !self.complete && !self.accepted.iter().any(|name| name == INCOMPLETE);
@@ -248,7 +249,7 @@ impl FindingView {
         }
     }
 
-    /// The finding, for a store of `all` nodes.
+    /// Formats the finding. `all` is the store's total number of nodes.
     fn text(&self, all: usize) -> String {
         let on = match self.nodes.len() {
             count if count == 0 || all == 1 => String::new(),

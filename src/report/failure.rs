@@ -11,12 +11,12 @@ use crate::text::{abridged, escape, shown};
 /// How many characters of a label or a line of stderr are shown.
 pub(super) const MOST_SHOWN: usize = 160;
 
-/// With its domain, which may be all that tells it from another.
+/// Formats the owner's host name. The domain stays, since two hosts may differ only in it.
 pub(super) fn host(owner: Owner) -> String {
     owner.host.map_or("an unknown host".into(), |host| shown(&host, MOST_SHOWN))
 }
 
-/// `exit 2 on web3: No space left on device`, for a failed `run` of this `log`.
+/// Describes a failed `run` of `log`, as in `exit 2 on web3: No space left on device`.
 pub(super) fn describe(run: &LogEntry, log: &History) -> String {
     let owner = Owner::from_members(&run.record);
     let used_up = id_without_attempts(run, log).map(|id| format!(", no attempts left for {}", shown(&id, MOST_SHOWN)));
@@ -24,7 +24,7 @@ pub(super) fn describe(run: &LogEntry, log: &History) -> String {
     let start = format!("{} on {}", how(run), host(owner));
     match revoked_by(run).or_else(|| revoked_by(log.revocation(run.id?)?)) {
         Some(by) if run.result == Some(RunResult::ForceReleased) => format!("{start} {by}{used_up}"),
-        _ => format!("{start}{used_up}{}", said(run, log).unwrap_or_default()),
+        _ => format!("{start}{used_up}{}", stderr_summary(run, log).unwrap_or_default()),
     }
 }
 
@@ -35,7 +35,7 @@ fn how(run: &LogEntry) -> String {
         (Some(RunResult::ForceReleased), ..) => "force-released".into(),
         (_, Some(Cause::TimedOut), ..) => "timed out waiting".into(),
         _ if run.outcome == Some(word(ExitKind::MaxRuntime)) => "exceeded --max-runtime".into(),
-        // Both have one outcome.
+        // "Cannot run" and "not found" share one outcome word, so compare the exit code too.
         _ if run.code == Some(ExitKind::CannotRun.number()) && run.outcome == Some(word(ExitKind::CannotRun)) => {
             "command cannot be run".into()
         }
@@ -56,9 +56,10 @@ fn id_without_attempts(run: &LogEntry, log: &History) -> Option<String> {
     later.filter(|entry| entry.cause() == Some(Cause::NoAttemptsLeft)).filter_map(id_of).find(|other| *other == id)
 }
 
-/// `: No space left on device`. A long line keeps its end, where the cause usually is.
-fn said(run: &LogEntry, log: &History) -> Option<String> {
+/// Returns the error from the run's kept stderr, as in `: No space left on device`. A long line keeps its end, where
+/// the cause usually is.
+fn stderr_summary(run: &LogEntry, log: &History) -> Option<String> {
     let stderr = log.totals.kept_failures().iter().rfind(|kept| kept.is_same_end(run))?.stderr()?;
-    let lines: Vec<_> = reason::most_telling(stderr).iter().map(|line| escape(&abridged(line, MOST_SHOWN))).collect();
+    let lines: Vec<_> = reason::most_relevant(stderr).iter().map(|line| escape(&abridged(line, MOST_SHOWN))).collect();
     (!lines.is_empty()).then(|| format!(": {}", lines.join(" ... ")))
 }

@@ -13,7 +13,7 @@ use crate::history::{History, LogEntry, LogEvent, RECENT_RUNS, RunResult, word};
 use crate::settings::Configured;
 use crate::text::{instant, local_time, short_ms, shown};
 
-/// How many entries of the log the recent runs take at most, unless they have steps.
+/// How many log entries cover the recent runs, unless those runs have steps.
 pub(crate) const RECENT_ENTRIES: usize = 4 * RECENT_RUNS;
 
 #[derive(Clone, Debug, Serialize)]
@@ -58,7 +58,7 @@ pub(crate) struct JobView {
     pub(crate) gauges: Gauges,
 }
 
-/// What the metrics say of a job. Times are milliseconds since 1970.
+/// A job's values for the metrics. Times are milliseconds since 1970.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Gauges {
     /// The part of the detail that explains the state. For a problem, it does not change as time passes.
@@ -71,7 +71,7 @@ pub(crate) struct Gauges {
 }
 
 impl JobView {
-    /// `lock` is needed if the key is in use.
+    /// Evaluates a key's job from its `log` and configuration. `lock` must be given if the key is in use.
     pub(crate) fn new(key: &str, log: &History, lock: Option<&KeyView>, configured: &Configured) -> Self {
         let totals = &log.totals;
         let health = health(log, lock, configured);
@@ -127,7 +127,7 @@ impl JobView {
         }
     }
 
-    /// A damaged key, or a table of the config file, of which only the `refusal` of its runs is known.
+    /// Builds the view of a damaged key or an invalid config table, for which only the error `refusal` is known.
     pub(crate) fn refused(key: &str, refusal: Error) -> Self {
         let configured = Configured { refusal: Some(refusal), ..Configured::default() };
         let mut job = Self::new(key, &History::default(), None, &configured);
@@ -135,13 +135,13 @@ impl JobView {
         job
     }
 
-    /// Whether nothing is known or expected of it.
+    /// Whether the job has no known run and no expected interval.
     pub(crate) fn is_unknown(&self) -> bool {
         self.state == JobState::Missing && self.expect_ms.is_none()
     }
 }
 
-/// Judges a key by its `log`, and by its `lock` if it is in use.
+/// Evaluates a key's health from its `log`, and from its `lock` if the key is in use.
 pub(crate) fn health<'a>(log: &'a History, lock: Option<&KeyView>, configured: &'a Configured) -> Health<'a> {
     let grant = |holder: &HolderView| LogEntry {
         at_ms: log.now_ms.saturating_sub(holder.held_ms),
@@ -155,13 +155,13 @@ pub(crate) fn health<'a>(log: &'a History, lock: Option<&KeyView>, configured: &
     Health::new(log, grants, lock.is_some_and(|lock| lock.foreign.is_some()), configured)
 }
 
-/// `2027-03-01 02:30`, in this host's zone.
+/// Formats a time to the minute in this host's zone, as in `2027-03-01 02:30`.
 fn minute(at_ms: u64) -> String {
     let time = local_time(at_ms);
     time.rsplit_once(':').map_or(&*time, |(minute, _)| minute).into()
 }
 
-/// The age of such a success would stay 0 until the clock has caught up.
+/// Returns the warning about a success dated in the future, whose age would stay 0 until the clock catches up.
 pub(crate) fn dated_ahead(ahead_ms: u64) -> String {
     format!("last success dated {} ahead: check the store's clock", short_ms(ahead_ms))
 }
@@ -171,14 +171,15 @@ fn recent(log: &History) -> Vec<&LogEntry> {
     runs.split_off(runs.len().saturating_sub(RECENT_RUNS))
 }
 
-/// The log may have lost the older runs, and the totals lack those that an earlier release has counted.
+/// Returns the recent runs' results, merged from the log and the totals. The log may have lost older runs, and the
+/// totals lack the runs that an earlier release counted.
 fn recent_results(log: &History) -> Vec<RunResult> {
     let logged = recent(log);
     let older = &log.totals.recent[..log.totals.recent.len().saturating_sub(logged.len())];
     older.iter().copied().chain(logged.iter().filter_map(|run| run.result)).collect()
 }
 
-/// `exit 2 on web3: No space left on device`, unless a success has followed.
+/// Describes an unresolved failure in `log`, if any, as in `exit 2 on web3: No space left on device`.
 pub(crate) fn failure(log: &History) -> Option<String> {
     Some(describe(&log.totals.failures().pop()?, log))
 }

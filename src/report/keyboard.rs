@@ -23,7 +23,7 @@ impl Keyboard {
             self.changed = Some((file, modes));
         }
         let (file, modes) = self.changed.as_ref().filter(|(file, _)| is_foreground(file))?;
-        // Each time, because a shell sets its own modes while this process is stopped.
+        // Set the modes on every call, because a shell sets its own while this process is stopped.
         let mut modes = modes.clone();
         modes.local_flags -= LocalFlags::ICANON | LocalFlags::ECHO;
         modes.control_chars[SpecialCharacterIndices::VMIN as usize] = 1;

@@ -30,7 +30,7 @@ impl Exposition {
         let _ = writeln!(self.text, "# HELP rlock_{name} {help}\n# TYPE rlock_{name} {kind}");
     }
 
-    /// `labels` is empty or starts with a comma.
+    /// Writes one sample of the current metric. `labels` is empty or starts with a comma.
     fn sample(&mut self, suffix: &str, key: &str, labels: &str, value: impl Display) {
         let _ = writeln!(self.text, "rlock_{}{suffix}{{key={}{labels}}} {value}", self.name, quoted(key));
     }
@@ -42,12 +42,12 @@ impl Exposition {
         }
     }
 
-    fn judgements(&mut self, jobs: &[JobView]) {
+    fn health_gauges(&mut self, jobs: &[JobView]) {
         let mut gauge = |name, help, value_ms: fn(&JobView) -> Option<u64>| {
             self.gauge(name, help, jobs.iter().map(|job| (job.key.as_str(), value_ms(job).map(seconds))));
         };
         gauge("last_failure_timestamp_seconds", "When a run last failed; 0 if the job is not failing.", |job| {
-            // Nothing is known of the runs of a damaged key.
+            // Omit the sample for a damaged key, whose runs are unknown.
             job.gauges.failed_ms.or(job.gauges.has_log.then_some(0))
         });
         gauge("due_timestamp_seconds", "When the job is overdue without another success.", |job| job.gauges.overdue_ms);
@@ -62,7 +62,8 @@ impl Exposition {
         }
     }
 
-    /// Writes zeros too: a series that starts at 1 shows no increase.
+    /// Writes one sample per result. Zeros are included, since Prometheus sees no increase in a series that starts at
+    /// 1.
     fn by_result(&mut self, key: &str, count: impl Fn(RunVerdict) -> u64) {
         for result in RunVerdict::ALL {
             self.sample("", key, &format!(",result=\"{}\"", word(result)), count(result));
@@ -86,12 +87,12 @@ fn seconds(ms: u64) -> String {
     format!("{}.{:0<1}", ms / 1000, format!("{:03}", ms % 1000).trim_end_matches('0'))
 }
 
-/// A text as the value of a label.
+/// Quotes and escapes `text` as a Prometheus label value.
 fn quoted(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n"))
 }
 
-/// The metrics of keys.
+/// Formats the state and totals of `keys` as Prometheus metrics.
 pub fn of_keys(keys: &[(KeyView, Totals)], has_log: bool) -> String {
     let job = |(view, totals): &(KeyView, Totals)| {
         let log = History { entries: Vec::new(), totals: totals.clone(), now_ms: wall_ms() };
@@ -100,7 +101,7 @@ pub fn of_keys(keys: &[(KeyView, Totals)], has_log: bool) -> String {
     of_jobs(keys, &keys.iter().map(job).collect::<Vec<_>>(), has_log)
 }
 
-/// Likewise, with the judgement of each key.
+/// Like [`of_keys`], but takes each key's health from `jobs`.
 pub(crate) fn of_jobs(keys: &[(KeyView, Totals)], jobs: &[JobView], has_log: bool) -> String {
     let mut out = Exposition::default();
     let totals = || keys.iter().map(|(view, totals)| (view.key.as_str(), totals));
@@ -113,13 +114,13 @@ pub(crate) fn of_jobs(keys: &[(KeyView, Totals)], jobs: &[JobView], has_log: boo
     gauge("holder_age_seconds", "Time since the grant of the oldest holder whose run has not ended.", |view| {
         view.oldest_running().map(|holder| seconds(holder.held_ms))
     });
-    // Zeros would say that no run has ever succeeded.
+    // Without a log, omit the metrics about runs: zeros would suggest that no run has ever succeeded.
     if !has_log {
         return out.text;
     }
     let successes = totals().map(|(key, totals)| (key, Some(seconds(totals.last_success_ms.unwrap_or(0)))));
     out.gauge("last_success_timestamp_seconds", "When a run last succeeded; 0 if none is known.", successes);
-    out.judgements(jobs);
+    out.health_gauges(jobs);
     out.begin("runs_total", "counter", "Number of runs that have ended.");
     for (key, totals) in totals() {
         out.by_result(key, |result| totals.count_of(result));
@@ -137,8 +138,8 @@ pub(crate) fn of_jobs(keys: &[(KeyView, Totals)], jobs: &[JobView], has_log: boo
     out.text
 }
 
-/// The metrics of a run that has just ended with `result`, unless its report has one. No name is also in
-/// [`of_keys`]: a collector rejects duplicates.
+/// Formats the metrics of a finished run. `result` is used if the report has none. No metric name is shared with
+/// [`of_keys`], since a collector rejects duplicates.
 pub fn of_run(keys: &[Key], report: &Report, result: Option<RunResult>) -> String {
     let mut out = Exposition::default();
     let is_timeout = report.cause == Some(Cause::TimedOut);
@@ -167,7 +168,7 @@ pub fn replace(path: &Path, text: &str) -> io::Result<()> {
     if path.symlink_metadata().is_ok_and(|stat| !stat.is_file()) {
         return Err(io::Error::other("it is not a regular file"));
     }
-    // The collector reads only *.prom.
+    // The collector reads only *.prom, so it ignores this temporary file.
     let draft = path.with_file_name(format!(".rlock.{}.{}", std::process::id(), clock::wall().as_nanos()));
     let mut file = File::create_new(&draft)?;
     let written = file.write_all(text.as_bytes()).and_then(|()| file.set_permissions(Permissions::from_mode(0o644)));

@@ -30,17 +30,17 @@ use crate::{suggestion, timing};
 /// When a notice is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
-    /// Only with `--verbose`.
+    /// Printed only with `--verbose`.
     Verbose,
-    /// Unless `-q`.
+    /// Printed unless `-q` is given.
     Waiting,
-    /// Unless `-qq`.
+    /// Printed unless `-qq` is given.
     Busy,
-    /// Always.
+    /// Printed even with `-qq`.
     Always,
 }
 
-/// One line.
+/// A one-line message for stderr.
 #[expect(missing_docs, reason = "each case is described by its text below")]
 pub enum Notice<'a> {
     Error(&'a dyn fmt::Display),
@@ -102,14 +102,14 @@ pub enum Notice<'a> {
     NotForwarded(i32, &'a Survivor),
     ReportNotWritten(&'a io::Error),
     MetricsNotWritten(&'a Path, &'a io::Error),
-    /// The file, and the other key whose figures it had.
+    /// This metrics file contained the metrics of this other key, which are now overwritten.
     MetricsReplaced(&'a Path, &'a str),
     QueueFull {
         key: &'a str,
         held: &'a KeyStatus,
         waiting: usize,
     },
-    /// A run with this build number, if any, gives way to another.
+    /// The run, with its `build` number if any, was superseded by the run `by`.
     Superseded {
         key: &'a str,
         build: Option<u64>,
@@ -121,7 +121,7 @@ pub enum Notice<'a> {
         most: Duration,
     },
     EmptyLog(&'a str, Option<u64>),
-    /// A key, and how many of its runs and skips are no longer listed.
+    /// The key's log is truncated. The numbers are the runs and the skips that it no longer lists.
     LogCut(&'a str, u64, u64),
     ReadingLogs {
         read: usize,
@@ -207,7 +207,7 @@ impl fmt::Display for Notice<'_> {
             Self::ShortTtl { ttl, round_trip } => {
                 let ttl = short(ttl);
                 let one = short(round_trip);
-                // Rounded down, this could be the ttl that was given.
+                // Round the suggested ttl up, or it could equal the ttl that is too short.
                 let least = short(Duration::from_secs(ms(round_trip.saturating_mul(100)) / 1000 + 1));
                 format!("--ttl {ttl} is short for a store whose answers take {one}; give {least} or more")
             }

@@ -28,7 +28,7 @@ pub struct OnceView {
 }
 
 impl OnceView {
-    /// The ID that was done last, and the one that was started last if that is later and has no success.
+    /// Returns the ID that was done last, and the ID that was started last if it is newer and has no success.
     pub(crate) fn latest(records: &[JobRecord]) -> (Option<Self>, Option<Self>) {
         let done = records.iter().filter(|record| record.done).max_by_key(|record| record.at_ms);
         let started = records.iter().max_by_key(|record| record.at_ms).filter(|record| !record.done);
@@ -49,7 +49,7 @@ impl OnceView {
         }
     }
 
-    /// `2026-03-01, attempt 2 on db1 at 2026-03-01T02:10:07.312Z (backup)`.
+    /// Formats the ID for `inspect`, as in `2026-03-01, attempt 2 on db1 at 2026-03-01T02:10:07.312Z (backup)`.
     pub(super) fn line(&self) -> String {
         let id = StoredId { id: &self.id, name: self.name.as_deref(), keys: None }.shown();
         let keys = self.key_count.filter(|count| *count > 1).map(|count| format!(", {count} keys")).unwrap_or_default();

@@ -169,7 +169,7 @@ impl ReportFile {
     pub fn write(self, report: &Report) -> io::Result<()> {
         let report = Report { ended_at: Some(instant(wall_ms())), ..report.clone() };
         let mut line = safe_json(&serde_json::to_string(&report)?) + "\n";
-        // `ExitKind` is released, and cannot gain a variant for an outcome that has no exit code of its own.
+        // Patch these two outcomes into the JSON, since the released `ExitKind` cannot gain variants for them.
         if report.result == Some(RunVerdict::AlreadyDone) {
             line = line.replacen(r#""outcome":"ran""#, &format!(r#""outcome":"{ALREADY_DONE}""#), 1);
         } else if report.cause == Some(Cause::Superseded) {
@@ -199,7 +199,7 @@ fn append(path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-/// A new file follows the umask, but its owner must be able to read it and append the next report.
+/// Gives the owner read and write permission on a new file whatever the umask, so that the next report can be appended.
 fn readable(file: File) -> io::Result<File> {
     let mode = file.metadata()?.permissions().mode();
     file.set_permissions(Permissions::from_mode(mode | 0o600))?;

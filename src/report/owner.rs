@@ -1,4 +1,4 @@
-//! The owner of a claim, as stored in its record and shown to people.
+//! The owner of a claim, as stored in its metadata and shown to people.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -17,7 +17,7 @@ use crate::lock::boot;
 use crate::settings::{Command, RunSettings};
 use crate::text::shown;
 
-/// The local user list nearly always has the name; only other users cost a thread.
+/// The local user list. It is read first, because a lookup through NSS needs a thread.
 const PASSWD: &str = "/etc/passwd";
 
 /// The timeout for looking up a user, since the directory server may be down.
@@ -64,10 +64,10 @@ pub struct Owner {
     pub next: bool,
     /// How often its job should succeed, by --expect or --once-per.
     pub expect_ms: Option<u64>,
-    /// If that is by a timetable, when the next period ends.
+    /// When the job's next period ends, if it is expected by a timetable.
     #[serde(skip)]
     pub due_ms: Option<u64>,
-    /// A checksum of that timetable.
+    /// A checksum of the job's timetable.
     #[serde(skip)]
     pub timetable: Option<u64>,
     /// The timetable's cron expression or period.
@@ -76,22 +76,22 @@ pub struct Owner {
     /// The timetable's zone, as a POSIX rule.
     #[serde(skip)]
     pub zone: Option<String>,
-    /// Its --overdue-after.
+    /// The run's `--overdue-after`.
     #[serde(skip)]
     pub overdue_after_ms: Option<u64>,
-    /// Whether its command line overrides any ttl of the config file.
+    /// Whether the run's command line overrides any ttl of the config file.
     #[serde(skip)]
     pub own_ttl: bool,
-    /// Whether its --once names a period that is over.
+    /// Whether the run's `--once` ID names a period that is over.
     #[serde(skip)]
     pub backfill: bool,
-    /// A checksum of its command line, short because that may be secret.
+    /// A checksum of the command line. It is short because the arguments may be secret.
     #[serde(skip)]
     pub args: Option<u64>,
     /// With --overdue-after, when its job is overdue if nothing else is known of the job.
     #[serde(skip)]
     pub overdue_ms: Option<u64>,
-    /// Its --warn-held.
+    /// The run's `--warn-held`.
     #[serde(skip)]
     pub warn_held_ms: Option<u64>,
     /// For `acquire`: digests of its host's identity and of that host's boot id.
@@ -138,18 +138,18 @@ impl Owner {
         Self { host, pid: Some(std::process::id()), user: Some(user()), label, ..Self::default() }
     }
 
-    /// The members of the record, as JSON without the braces, of at most
+    /// Returns the claim metadata: a JSON object without its braces, of at most
     /// [`LONGEST_RECORD`](crate::store::LONGEST_RECORD) bytes.
     pub fn to_members(&self) -> String {
         self.stored().to_members()
     }
 
-    /// The record of a claim of this owner with these options.
+    /// Returns the metadata of a claim with this owner and these `options`.
     pub(crate) fn to_record(&self, options: ClaimOptions) -> String {
         self.stored().to_record(options)
     }
 
-    /// Parses a record, ignoring unknown and malformed members.
+    /// Parses a claim's metadata, ignoring unknown and malformed fields.
     pub fn from_members(record: &str) -> Self {
         let Some(stored) = OwnerMembers::of(record) else { return Self::default() };
         let ClaimOptions { slot, supersede, build, earlier_builds, next, .. } = ClaimOptions::of(record);
@@ -185,12 +185,12 @@ impl Owner {
         }
     }
 
-    /// For people, escaped and cut: `backup@db1 pid 4121 (pg_dump, nightly)`.
+    /// Formats the owner for messages, escaped and truncated: `backup@db1 pid 4121 (pg_dump, nightly)`.
     pub fn shown(&self) -> String {
         self.shown_up_to(MOST_SHOWN)
     }
 
-    /// Like [`Self::shown`], with all that is stored.
+    /// Like [`Self::shown`], but without truncating the fields.
     pub(super) fn in_full(&self) -> String {
         self.shown_up_to(usize::MAX)
     }

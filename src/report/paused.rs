@@ -31,7 +31,8 @@ pub struct PausedView {
 }
 
 impl PausedView {
-    /// This user's paused runs on this host. They cannot tell the store: they are paused because they do not reach it.
+    /// Finds this user's paused runs on this host, by their claim files. The store does not know of a pause, since a
+    /// run pauses when it cannot reach the store.
     pub fn here(key: &str, store: &str) -> Vec<Self> {
         let ours = ClaimFile::paused().filter(|(_, info, _)| info.key == key && info.store == store);
         ours.map(|(claim, info, [held, paused])| Self {
@@ -51,7 +52,7 @@ impl PausedView {
             |entry: &&LogEntry| matches!(entry.event, LogEvent::Acquired | LogEvent::Restored | LogEvent::Lost);
         let mut done: HashSet<_> = log.iter().filter(|entry| !is_open(entry)).map(|entry| entry.id).collect();
         let mut runs = Vec::new();
-        // Some stores forget the last token of a free key.
+        // Take the last token from the log if needed, since some stores forget it once the key is free.
         let grants =
             log.iter().filter(|entry| entry.event == LogEvent::Acquired && entry.limit == Some(Limit::EXCLUSIVE));
         let last_token = grants.filter_map(|entry| entry.token).next_back().filter(|_| status.number == 0);
@@ -64,7 +65,7 @@ impl PausedView {
         runs
     }
 
-    /// `None` unless the entry is that of a run with `--on-lost pause`.
+    /// Builds the view from a log entry. Returns `None` unless the run had `--on-lost pause`.
     fn of_entry(entry: &LogEntry, now_ms: u64) -> Option<Self> {
         let limit = entry.limit?;
         let owner = Owner::from_members(&entry.record);
@@ -74,7 +75,7 @@ impl PausedView {
         Some(Self { claim: entry.id?, token, limit: limit.into(), held_ms, paused_ms: None, who: owner })
     }
 
-    /// `backup@db1 pid 4121 (pg_dump) for 12m of at most 1h`.
+    /// Formats the paused run, as in `backup@db1 pid 4121 (pg_dump) for 12m of at most 1h`.
     pub fn line(&self) -> String {
         let at_most = short_ms(self.who.pause_at_most_ms.unwrap_or_default());
         match self.paused_ms {

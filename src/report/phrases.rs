@@ -11,7 +11,7 @@ use crate::text::{instant, short, short_ms, shown};
 pub(super) const MOST_SHOWN: usize = 120;
 /// How many processes a line names.
 pub(super) const MOST_NAMED: usize = 5;
-/// Why a lease was not renewed if no renewal failed.
+/// The reason given for a late renewal when the store reported no error.
 pub(super) const STARVED: &str = "this process was stopped or starved of CPU";
 
 /// A key in backticks, escaped and cut.
@@ -19,7 +19,7 @@ pub fn ticked(key: &str) -> String {
     format!("`{}`", shown(key, MOST_SHOWN))
 }
 
-/// `exclusive`, `shared` or `3 permits`.
+/// Formats a lock's mode: `exclusive`, `shared` or `3 permits`.
 pub(super) fn kind(limit: Limit) -> String {
     match u32::from(limit) {
         0 | 1 => kind_name(limit).into(),
@@ -36,17 +36,17 @@ pub(super) fn kind_name(limit: Limit) -> &'static str {
     }
 }
 
-/// ` and 3 more`, or nothing for 0.
+/// Returns a suffix such as ` and 3 more`, or an empty string for 0.
 pub fn and_more(more: usize) -> String {
     if more == 0 { String::new() } else { format!(" and {more} more") }
 }
 
-/// `see: rlock inspect job:backup`, safe to paste.
+/// Returns a hint such as `see: rlock inspect job:backup`, quoted so that it is safe to paste.
 pub fn inspect_hint(key: &str) -> String {
     format!("see: {}", suggestion::command("inspect", &[key]))
 }
 
-/// `held by backup@db1 pid 4121 (pg_dump) for 12m, lease 21s left`.
+/// Describes a key's holders, as in `held by backup@db1 pid 4121 (pg_dump) for 12m, lease 21s left`.
 pub(super) fn held_by(held: &KeyStatus) -> String {
     let Some(first) = held.holders.first() else {
         return format!("held by {}", held.foreign.as_ref().map_or("something that is not rlock's".into(), foreign));
@@ -60,7 +60,7 @@ pub(super) fn held_by(held: &KeyStatus) -> String {
     }
     let limit = held.holders.iter().fold(first.limit, |limit, holder| limit.stricter(holder.limit));
     let kind = if limit.is_exclusive() { String::new() } else { format!(" ({})", kind(limit)) };
-    // Nothing renews such a lease by itself.
+    // Show the expiry time of an `acquire` lease, which is normally not renewed automatically.
     let until = if owner.acquired { format!(", until {}", instant(first.until_ms)) } else { String::new() };
     format!(
         "held by {name} for {}, lease {left} left{until}{more}{kind}",
@@ -68,7 +68,7 @@ pub(super) fn held_by(held: &KeyStatus) -> String {
     )
 }
 
-/// `probably a redis-py lock (string), 21s left`.
+/// Describes another program's lock, as in `probably a redis-py lock (string), 21s left`.
 pub(super) fn foreign(Foreign { what, kind, left, .. }: &Foreign) -> String {
     let what = shown(what, MOST_SHOWN);
     let kind = shown(kind, MOST_SHOWN);
@@ -76,13 +76,13 @@ pub(super) fn foreign(Foreign { what, kind, left, .. }: &Foreign) -> String {
     format!("{what}{kind}, {}", left.map_or("no expiry".into(), |left| format!("{} left", short(left))))
 }
 
-/// `by root@db2 pid 77 (on call): disk full`, if the entry names who revoked a claim.
+/// Describes who revoked a claim and why, if the entry says: `by root@db2 pid 77 (on call): disk full`.
 pub fn revoked_by(entry: &LogEntry) -> Option<String> {
     let reason = entry.reason.as_ref().map(|reason| format!(": {}", shown(reason, 256))).unwrap_or_default();
     Some(format!("by {}{reason}", Owner::from_members(entry.by.as_ref()?).shown()))
 }
 
-/// What is left to say once a `client` such as ssh is stopped.
+/// Returns the warning that remote work may continue after a `client` such as ssh is stopped.
 pub(super) fn may_go_on(client: &str) -> String {
     format!("the work that {client} has started may go on without the lock (see: man rlock-remote)")
 }

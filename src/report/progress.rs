@@ -11,9 +11,9 @@ use crate::claim::{ClaimId, Entry};
 use crate::clock::{BootInstant, ms};
 use crate::store::KeyStatus;
 
-/// A shorter wait is not reported.
+/// The delay before the first progress line. A shorter wait is not reported.
 const FIRST: Duration = Duration::from_secs(1);
-/// A claim of `acquire` with more than this left is a freeze.
+/// The remaining lease above which a claim of `acquire` counts as a freeze.
 const FREEZE: Duration = Duration::from_secs(60 * 60);
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -35,22 +35,22 @@ enum Latest {
 }
 
 impl WaitProgress {
-    /// Logs at this interval, which must not be zero, or on the default schedule.
+    /// Creates a reporter that prints at `interval`, which must not be zero. `None` selects the default schedule.
     pub fn every(interval: Option<Duration>) -> Self {
         Self { lines: QueueLines { interval, ..QueueLines::default() }, ..Self::default() }
     }
 
-    /// The store has just answered a wait that started at `began`.
+    /// Notes the latest queue position and holders of a wait that started at `began`.
     pub fn queued(&mut self, key: &str, began: BootInstant, position: usize, held: Box<KeyStatus>) {
         self.latest = Some(Latest::Queued { key: key.into(), began, position, held, at: BootInstant::now() });
     }
 
-    /// The store has not answered `since`; rlock retries `until`.
+    /// Notes that the store has been unresponsive from `since`, and that rlock retries up to `until`.
     pub fn silent(&mut self, error: String, since: BootInstant, until: BootInstant) {
         self.latest = Some(Latest::Silent { error, since, until });
     }
 
-    /// The wait is over, or about to be.
+    /// Stops the progress lines, because the wait is ending.
     pub fn end(&mut self) {
         self.latest = None;
     }
@@ -76,7 +76,7 @@ impl WaitProgress {
         }
     }
 
-    /// Prints whatever is due.
+    /// Prints a progress line if one is due.
     pub fn show(&mut self, logger: &Logger) {
         let now = BootInstant::now();
         match &self.latest {
@@ -98,7 +98,7 @@ impl WaitProgress {
                 let notice = |is_live| Notice::Queued { key, held, position: *position, waited, is_live };
                 let is_frozen = is_frozen(held);
                 let is_endless = is_frozen || held.foreign.as_ref().is_some_and(|foreign| foreign.left.is_none());
-                // An unlimited wait gets a permanent line even on a terminal.
+                // A wait behind a freeze, or a lock that never expires, gets a permanent line even on a terminal.
                 let at_once = is_endless && !lines.logged_endless && (is_live || is_frozen || lines.logged.is_none());
                 let holder = held.holders.first().map(|holder| holder.id);
                 if at_once || !is_live && lines.is_due(waited, holder, is_endless) {
@@ -122,7 +122,7 @@ fn is_frozen(held: &KeyStatus) -> bool {
 /// The permanent lines printed about the queue so far.
 #[derive(Debug, Default)]
 struct QueueLines {
-    /// `--wait-log`.
+    /// The interval of `--wait-log`; `None` for the default schedule.
     interval: Option<Duration>,
     /// How far into the wait the last line came. On the default schedule, the first counts as printed at the start.
     logged: Option<Duration>,
@@ -147,7 +147,8 @@ impl QueueLines {
     }
 }
 
-/// When the next line is due about a store that has been silent `since`, even if it answered after the last one.
+/// Returns when to print the next line about an outage that began at `since`. The previous line, at `logged`, limits
+/// the rate even if it was about an earlier outage.
 fn silence_due(logged: Option<BootInstant>, since: BootInstant, interval: Option<Duration>) -> BootInstant {
     if let Some((logged, interval)) = logged.zip(interval) {
         return (logged + interval).max(since + 2 * FIRST);
@@ -222,13 +223,13 @@ mod tests {
     fn a_new_holder_is_reported_at_most_once_a_minute() {
         let printed = at_each_second(400, u128::from);
         assert_eq!(printed, [1, 60, 120, 180, 240, 300, 360]);
-        // One that comes between two lines of the schedule moves the next of them.
+        // A new holder between two scheduled lines gets its own line, which delays the next scheduled line.
         assert_eq!(at_each_second(400, |s| u128::from(s >= 210)), [1, 60, 120, 210, 270]);
         assert_eq!(at_each_second(400, |s| u128::from(s >= 30)), [1, 60, 120, 240]);
     }
 
     proptest::proptest! {
-        /// Whoever holds the key, and whenever the store answers.
+        /// The rate limit holds for any sequence of holders and reply times.
         #[test]
         fn no_two_lines_after_the_first_are_within_a_minute(
             steps in proptest::collection::vec((0..3000_u64, 0..4_u128, proptest::bool::weighted(0.1)), 1..900)
@@ -261,7 +262,7 @@ mod tests {
         };
         assert_eq!(printed(|_| Some(0)), [2, 62, 122, 240, 540, 840]);
         assert_eq!(printed(|now| (now < 2).then_some(0)), [0; 0]);
-        // Silent for three seconds of four, and for three of ninety.
+        // The store is unresponsive for 3 s of every 4, and then for 3 s of every 90.
         assert_eq!(printed(|now| (now % 4 < 3).then_some(now / 4 * 4))[..4], [2, 62, 122, 182]);
         assert_eq!(printed(|now| (now % 90 < 3).then_some(now / 90 * 90))[..4], [2, 92, 182, 272]);
     }

@@ -22,7 +22,7 @@ pub struct ServerView {
     pub left_ms: Option<u64>,
     /// Why the state is unknown.
     pub error: Option<String>,
-    /// All of this in one phrase.
+    /// The server and its state, as one line of text.
     #[serde(skip)]
     pub line: String,
 }

@@ -27,7 +27,7 @@ pub struct Logger {
 /// The thread that writes. Most runs print nothing, so it starts with the first line.
 struct Writer {
     jobs: Sender<Job>,
-    /// `None` once the thread has started.
+    /// The receiving end of the job queue; `None` once the thread has taken it.
     receiver: Mutex<Option<Receiver<Job>>>,
     pending: Arc<AtomicUsize>,
 }
@@ -131,7 +131,7 @@ impl Writer {
         }
     }
 
-    /// If the thread cannot start, the receiver is dropped and every send fails.
+    /// Starts the writer thread. If that fails, the receiver is dropped and every send fails.
     fn begin(&self, receiver: Receiver<Job>) {
         let written = Arc::clone(&self.pending);
         let write = move || {
@@ -209,8 +209,8 @@ impl<W: Write> LineWriter<W> {
         self.is_live = false;
     }
 
-    /// Returns the cursor to the start of the line, so that any rows that a resize wraps it into lie below. Auto-wrap
-    /// is off in case the terminal measures widths differently.
+    /// Draws the live line, and returns the cursor to its start, so that any rows wrapped by a resize lie below the
+    /// cursor. Auto-wrap is off in case the terminal measures widths differently.
     fn live(&mut self, line: &str) {
         let line = self.painted(&fitted(&(PREFIX.to_owned() + &escape(line)), (self.columns)()));
         self.write(&format!("\x1b[?7l{line}\x1b[?7h\r"));

@@ -25,12 +25,12 @@ enum Cut {
 }
 
 impl Shrink {
-    /// Cuts the middle out of the cells. Keys that share a prefix differ at their ends.
+    /// Shortens cells by removing their middle, since keys that share a prefix differ at their ends.
     pub(crate) const fn middle(column: usize, least: usize) -> Self {
         Self { column, least, cut: Cut::Middle }
     }
 
-    /// Cuts owners down to their hosts, and those only as far as they stay distinct.
+    /// Shortens owners to their host names, and the host names only as far as they stay distinct.
     pub(crate) const fn owner(column: usize, least: usize) -> Self {
         Self { column, least, cut: Cut::Owner }
     }
@@ -51,8 +51,8 @@ pub(crate) fn fits(rows: &[Vec<String>], width: usize) -> bool {
     sum_of(&widths(rows)) <= width
 }
 
-/// Like [`aligned`], but takes `steps` in turn for as long as the table is wider than `width`. No number is cut, so a
-/// very narrow terminal still wraps.
+/// Like [`aligned`], but shrinks the columns in `steps`, in order, until the table fits `width`. Numbers are never
+/// truncated, so a very narrow terminal still wraps.
 pub(crate) fn aligned_within(mut rows: Vec<Vec<String>>, width: usize, steps: &[Shrink]) -> String {
     let mut widths = widths(&rows);
     for &Shrink { column, least, cut } in steps {

@@ -45,7 +45,7 @@ impl Terminal {
     }
 }
 
-/// The controlling terminal, on which no call blocks.
+/// Opens the controlling terminal in non-blocking mode.
 pub(super) fn open_terminal() -> Option<File> {
     let flags = (OFlag::O_NOCTTY | OFlag::O_NONBLOCK).bits();
     OpenOptions::new().read(true).write(true).custom_flags(flags).open("/dev/tty").ok()

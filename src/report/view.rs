@@ -141,7 +141,7 @@ pub struct ForeignView {
     pub value: String,
     /// Time until it expires; null if it never does.
     pub left_ms: Option<u64>,
-    /// All of this in one phrase.
+    /// The lock's description, type and expiry, as one line of text.
     #[serde(skip)]
     pub line: String,
 }
@@ -156,13 +156,13 @@ pub struct ForeignWaiterView {
 }
 
 impl HolderView {
-    /// A holder at `now_ms` of the store's clock.
+    /// Builds the view of a holder, as of `now_ms` on the store's clock.
     pub fn new(entry: &Entry, is_revoked: bool, now_ms: u64) -> Self {
         let ttl = Duration::from_millis(entry.ttl_ms);
         let owner = Owner::from_members(&entry.record);
         // Nothing renews a revoked claim or one without a process; an acquired one has no schedule.
         let every = (entry.process && !is_revoked && !owner.acquired).then(|| timing::renew_every(ttl));
-        // A grant from the queue lasts only a window until its owner confirms it.
+        // Date the last renewal no earlier than the grant: an unconfirmed grant lasts only the grant window, not a ttl.
         let renewed_ms = entry.until_ms.saturating_sub(entry.ttl_ms).max(entry.since_ms);
         let since = Duration::from_millis(now_ms.saturating_sub(renewed_ms));
         let is_late = |every: &Duration| since > *every + timing::try_limit(ttl, None, true);
@@ -187,12 +187,12 @@ impl HolderView {
         }
     }
 
-    /// A former holder: `backup@db1 pid 4121 (pg_dump) for 12m`.
+    /// Describes a former holder, as in `backup@db1 pid 4121 (pg_dump) for 12m`.
     pub fn past(&self) -> String {
         format!("{} for {}", self.who.shown(), short_ms(self.held_ms))
     }
 
-    /// `backup@db1 pid 4121 (pg_dump) for 12m, lease 21s left`.
+    /// Describes a current holder, as in `backup@db1 pid 4121 (pg_dump) for 12m, lease 21s left`.
     pub fn line(&self) -> String {
         let told = if self.condemned { ", told to stop" } else { "" };
         format!("{}{}, lease {} left{told}{}", self.past(), self.end(), short_ms(self.left_ms), self.late(", "))
@@ -237,11 +237,11 @@ impl HolderView {
         if self.ended { ", a run that ended" } else { "" }
     }
 
-    /// A note on missed renewals, after `mark`; empty if none was missed.
-    fn late(&self, mark: &str) -> String {
+    /// Returns `separator` and a note on missed renewals, or an empty string if none was missed.
+    fn late(&self, separator: &str) -> String {
         match (self.not_renewed_ms, self.renew_every_ms) {
             (Some(since), Some(every)) => {
-                format!("{mark}not renewed for {}, it renews every {}", short_ms(since), short_ms(every))
+                format!("{separator}not renewed for {}, it renews every {}", short_ms(since), short_ms(every))
             }
             _ => String::new(),
         }
@@ -249,12 +249,12 @@ impl HolderView {
 }
 
 impl ForeignView {
-    /// A warning for a value that the store has described without naming a library.
+    /// Returns a warning that the value may be data, if the store did not recognise it as a known library's lock.
     pub(crate) fn caution(&self) -> Option<&'static str> {
         self.what.contains("another program's").then_some("this may be data, and not a lock")
     }
 
-    /// Escapes and cuts the texts of `foreign`.
+    /// Builds the view of `foreign`, with its texts escaped and truncated.
     pub fn new(foreign: &Foreign) -> Self {
         Self {
             kind: shown(&foreign.kind, MOST_SHOWN),
@@ -391,7 +391,7 @@ impl KeyView {
         own.chain(self.foreign_queue.iter().map(|waiter| (waiter.position, waiter.what.clone()))).collect()
     }
 
-    /// `, shared`, unless that is the kind in force.
+    /// Returns a suffix such as `, shared` if `limit` differs from the key's limit in force.
     fn other_kind(&self, limit: u32) -> String {
         if limit == self.limit.unwrap_or(1) { String::new() } else { format!(", {}", kind(Limit::of(limit))) }
     }
@@ -417,7 +417,7 @@ impl KeyView {
     }
 }
 
-/// `, --supersede=7, --next`, as far as the waiter has them.
+/// Formats a waiter's queue options as a suffix, such as `, --supersede=7, --next`.
 fn order_options(owner: &Owner) -> String {
     let build = owner.build.map(|build| format!("={build}")).unwrap_or_default();
     let again = if owner.again { " --again" } else { "" };

@@ -1,11 +1,11 @@
-//! Chooses the lines of a command's stderr that say best why it has failed.
+//! Chooses the lines of a command's stderr that best explain its failure.
 //!
-//! These are the last line that names an error, and the last line of all, since words cannot tell for certain what an
-//! error is. An indented line continues the one above it, and a line that only sums up or gives advice names no error.
+//! These are the last line that looks like an error, and the very last line, since keywords can miss the real error. An
+//! indented line continues the line above it. A summary or a hint does not count as an error.
 
 use anstream::adapter::strip_str;
 
-/// A line with one of these, in either case, names an error.
+/// The phrases that identify a line as an error, ignoring case.
 const ERRORS: [&str; 22] = [
     "cannot",
     "can't",
@@ -31,33 +31,33 @@ const ERRORS: [&str; 22] = [
     "unrecognized",
 ];
 
-/// A line with one of these only sums up or gives advice.
-const ASIDES: [&str; 9] = [
+/// The phrases that identify a line as a mere summary or hint.
+const NON_ERRORS: [&str; 9] = [
     "warning:",
     "hint:",
     "for more information",
-    // tar
+    // Printed by tar.
     "previous errors",
     "error is not recoverable",
-    // rsync
+    // Printed by rsync.
     "rsync error:",
-    // make
+    // Printed by make.
     ": *** [",
-    // git
+    // Printed by git.
     "could not read from remote repository",
-    // perl
+    // Printed by perl.
     "compilation aborted",
 ];
 
-/// One or two lines, without colours and with single blanks between their words.
-pub(super) fn most_telling(stderr: &str) -> Vec<String> {
+/// Returns up to two lines that best explain the failure, with colours removed and whitespace collapsed.
+pub(super) fn most_relevant(stderr: &str) -> Vec<String> {
     // A progress meter ends its lines with a carriage return.
     let plain = stderr.split(['\n', '\r']).map(|line| strip_str(line).to_string());
     let lines: Vec<_> = plain.filter(|line| !line.trim().is_empty()).collect();
     let is_unindented = |line: &str| !line.starts_with([' ', '\t']);
     let error = lines.iter().max_by_key(|line| (is_unindented(line), names_error(line)));
     let last = lines.iter().max_by_key(|line| is_unindented(line));
-    let last = last.filter(|last| Some(*last) != error && !has_any(last, &ASIDES));
+    let last = last.filter(|last| Some(*last) != error && !has_any(last, &NON_ERRORS));
     error.into_iter().chain(last).map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect()
 }
 
@@ -68,7 +68,7 @@ fn has_any(line: &str, phrases: &[&str]) -> bool {
 
 fn names_error(line: &str) -> bool {
     let line = format!(" {line}").replace(" 0 errors", "");
-    has_any(&line, &ERRORS) && !has_any(&line, &ASIDES)
+    has_any(&line, &ERRORS) && !has_any(&line, &NON_ERRORS)
 }
 
 #[cfg(test)]
@@ -77,7 +77,7 @@ mod tests {
 
     use super::*;
 
-    /// What real tools have written. Each sample begins with its name, and `>` marks the line to choose.
+    /// The stderr of real tools. Each sample begins with its name, and the expected line has the prefix `>`.
     const SAMPLES: &str = include_str!("samples.txt");
 
     #[test]
@@ -87,7 +87,7 @@ mod tests {
         for sample in samples {
             let (name, marked) = sample.split_once('\n').unwrap();
             let wanted = marked.lines().find_map(|line| line.strip_prefix('>')).unwrap();
-            let chosen = most_telling(&marked.replacen(&format!(">{wanted}"), wanted, 1)).remove(0);
+            let chosen = most_relevant(&marked.replacen(&format!(">{wanted}"), wanted, 1)).remove(0);
             assert!(chosen.split(' ').eq(wanted.split_whitespace()), "{name}: {chosen}");
         }
     }
@@ -101,27 +101,27 @@ mod tests {
             ("Checked 120 files, 0 errors\ndisk full\n", "disk full"),
             ("Starting backup\nWARNING: disk full, giving up\n", "WARNING: disk full, giving up"),
         ] {
-            assert_eq!(most_telling(stderr), [chosen]);
+            assert_eq!(most_relevant(stderr), [chosen]);
         }
-        assert!(most_telling(" \n\n").is_empty());
+        assert!(most_relevant(" \n\n").is_empty());
     }
 
     #[test]
     fn an_earlier_error_does_not_hide_the_last_line() {
         for error in ["10 errors ignored", "ok=3 failed=0", "3 errors, 0 warnings", "backup failed: 0 bytes free"] {
-            assert_eq!(most_telling(&format!("{error}\ncopying\ndisk full\n")), [error, "disk full"]);
+            assert_eq!(most_relevant(&format!("{error}\ncopying\ndisk full\n")), [error, "disk full"]);
         }
     }
 
     #[test]
     fn colours_are_removed() {
-        assert_eq!(most_telling("\x1b[1;31merror\x1b[0m: disk full\n\x1b[0m\n"), ["error: disk full"]);
+        assert_eq!(most_relevant("\x1b[1;31merror\x1b[0m: disk full\n\x1b[0m\n"), ["error: disk full"]);
     }
 
     proptest! {
         #[test]
         fn a_last_line_that_names_an_error_wins(before in "(.{0,30}\n){0,5}") {
-            prop_assert_eq!(most_telling(&(before + "backup failed\n")), ["backup failed"]);
+            prop_assert_eq!(most_relevant(&(before + "backup failed\n")), ["backup failed"]);
         }
     }
 }

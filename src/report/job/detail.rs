@@ -1,4 +1,4 @@
-//! Words the problems of a job, their remedies, and what is only worth a remark.
+//! Formats a job's problems, their remedies, and informational remarks.
 
 use super::{dated_ahead, minute};
 use crate::health::{Deadline, Failure, Health, JobState, Problem, Remedy, host_of};
@@ -89,7 +89,7 @@ pub(super) fn remarks(health: &Health<'_>, state: JobState, log: &History) -> Ve
     remarks
 }
 
-/// `text`, after the job's `--name` if it has one.
+/// Prefixes `text` with the job's `--name`, if it has one.
 fn named(line: &Line, text: &str) -> String {
     line.given_name().map_or(text.into(), |name| format!("{}: {text}", shown(name, MOST_SHOWN)))
 }

@@ -20,11 +20,11 @@ use crate::key::Key;
 
 const NAME: &str = "run_last_failure_timestamp_seconds";
 const HELP: &str = "When a run last failed; 0 if a success has followed.";
-/// The start of a comment, by which the later steps of that claim know of the failure.
+/// The prefix of a comment line in the metrics file, from which later steps of a claim learn that a step failed.
 const FAILED_STEP: &str = "# A step has failed under claim ";
-/// How many bytes of the old file are read: several times what the most keys take.
+/// How many bytes of the old file are read: several times its size with the maximum number of keys.
 const LONGEST: u64 = 4 << 20;
-/// How often the directory's lock is tried, and the pause between. Another run needs it for a millisecond.
+/// How often to try to lock the directory. Another run holds that lock for about a millisecond.
 const LOCK_TRIES: usize = 100;
 const LOCK_PAUSE: Duration = Duration::from_millis(2);
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b':');
@@ -35,13 +35,13 @@ const LONGEST_NAME: usize = 200;
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Health {
     FailedAt(u64),
-    /// This run has succeeded, or another one did then.
+    /// The job succeeded at this time, in this run or another.
     SucceededAt(u64),
     Unknown,
 }
 
-/// Replaces `path` with the `metrics` of a run on `keys`, and the times of the last shared and other failure. Returns
-/// another key whose figures it had. A step has a `job`: the claim that it adopts.
+/// Replaces `path` with the `metrics` of a run on `keys`, plus the times of the last shared and unshared failures.
+/// Returns another key if its metrics were overwritten. For a step, `job` is the adopted claim.
 pub(crate) fn write(
     path: &Path,
     metrics: impl Fn(&[Key]) -> String,
@@ -64,7 +64,7 @@ pub(crate) fn write(
     } else {
         vec![(path.to_owned(), keys)]
     };
-    // Or a skipped run could overwrite a failure that was written after it had read the file.
+    // Lock the directory, or a skipped run could overwrite a failure that was written after it had read the file.
     let _lock = files.first().and_then(|(file, _)| lock_directory(file));
     let mut other = None;
     for (file, keys) in files {
@@ -76,7 +76,8 @@ pub(crate) fn write(
     Ok(other)
 }
 
-/// A step mends no failure of its own job. Returns the health that counts, and the job whose step has failed.
+/// Keeps a step's success from clearing the failure of another step under the same claim. Returns the health to write,
+/// and the claim with a failed step.
 fn within_job(old: &str, health: Health, job: Option<ClaimId>) -> (Health, Option<ClaimId>) {
     let failed = old.lines().find_map(|line| ClaimId::parse(line.strip_prefix(FAILED_STEP)?));
     match health {
@@ -86,7 +87,7 @@ fn within_job(old: &str, health: Health, job: Option<ClaimId>) -> (Health, Optio
     }
 }
 
-/// `rlock-job:backup.prom`. A long key is cut, and ends in its hash.
+/// Returns a key's file name, such as `rlock-job:backup.prom`. A long key is truncated, and ends in its hash.
 fn file_name(key: &Key) -> String {
     let mut name = utf8_percent_encode(key.as_str(), ESCAPED).to_string();
     if name.len() > LONGEST_NAME {
@@ -97,7 +98,7 @@ fn file_name(key: &Key) -> String {
     format!("rlock-{name}.prom")
 }
 
-/// A key in the `metrics` of a run that is not among `keys`.
+/// Finds a key that appears in the `metrics` text but not in `keys`.
 fn other_key(metrics: &str, keys: &[Key]) -> Option<String> {
     let labels = metrics.lines().filter_map(|line| line.strip_prefix("rlock_run_exit_code{key=")?.rsplit_once("} "));
     // A label is escaped as a string in JSON is.
@@ -105,7 +106,8 @@ fn other_key(metrics: &str, keys: &[Key]) -> Option<String> {
     found.find(|other| keys.iter().all(|key| key.as_str() != other))
 }
 
-/// The gauge that follows the one in `old`. As in the log, a reader's success leaves a writer's failure.
+/// Formats the last-failure gauge, updated from its values in `old`. As in the log, a shared run's success does not
+/// clear an exclusive run's failure.
 fn failures(old: &str, keys: &[Key], health: Health, is_shared: bool) -> String {
     let mut out = Exposition::default();
     out.begin(NAME, "gauge", HELP);
@@ -131,7 +133,7 @@ fn value_ms(metrics: &str, key: &Key, labels: &str) -> Option<u64> {
     humantime::parse_duration(&format!("{value}s")).ok().map(ms)
 }
 
-/// Best effort: the file is worth writing even without the lock.
+/// Tries briefly to lock the directory of `path`. On failure the caller writes without the lock.
 fn lock_directory(path: &Path) -> Option<Flock<File>> {
     let mut directory = File::open(path.with_file_name(".")).ok()?;
     for _ in 0..LOCK_TRIES {

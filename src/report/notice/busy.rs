@@ -8,7 +8,8 @@ use crate::store::{Foreign, KeyStatus};
 use crate::suggestion::{self, StoreChoice, UrlVariable};
 use crate::text::short;
 
-/// The key was not obtained, at once or after `waited`. `is_first_level`: in the local store of `--local-first`.
+/// Formats the message that the key was not obtained, at once or after `waited`. `is_first_level` means that it was
+/// busy in the local store of `--local-first`.
 pub(super) fn busy(key: &str, held: &KeyStatus, waited: Option<Duration>, is_first_level: bool) -> String {
     let waited = waited.map(|waited| format!("gave up after {}, ", short(waited))).unwrap_or_default();
     let hint = if is_first_level {
@@ -47,7 +48,7 @@ pub(super) fn queued(key: &str, held: &KeyStatus, position: usize, waited: Durat
     format!("{}; waiting{waited}{position}", is_held(key, held))
 }
 
-/// `` `key` is held by …``, and for a foreign holder what would free the key.
+/// Formats "KEY is held by …", and adds how a foreign holder's lock ends.
 fn is_held(key: &str, held: &KeyStatus) -> String {
     let end = match held.foreign.as_ref().map(|foreign| foreign.left) {
         _ if held

@@ -21,7 +21,7 @@ pub enum Deadlock {
 }
 
 impl Deadlock {
-    /// The text after the key.
+    /// Returns the message, which follows the key's name.
     pub(super) fn text(self) -> String {
         match self {
             Self::Upgrade { held, wanted } => format!(
@@ -63,7 +63,7 @@ pub enum ClaimNotice<'a> {
     },
     /// Not renewed because the claim was revoked, with the log entry if there is one.
     Condemned(Option<&'a LogEntry>),
-    /// The lease of a freeze outlasts the ttl of a renewal.
+    /// A renewal did not shorten a freeze, whose remaining lease is longer than the requested ttl.
     NotShortened {
         left_ms: u64,
         /// Whether the store supports `--next`.
@@ -98,7 +98,7 @@ pub enum ClaimNotice<'a> {
 }
 
 impl ClaimNotice<'_> {
-    /// The text after the key; `hint` says how to inspect it.
+    /// Returns the message, which follows the key's name. `hint` says how to inspect the key.
     pub(super) fn text(self, hint: &str) -> String {
         match self {
             Self::NotRenewed { store } => {

@@ -11,7 +11,7 @@ use crate::text::{short, short_ms, shown};
 
 const STEPS_GO_ON: &str = "the holder's steps are not stopped, except those under `rlock run`";
 
-/// A step or the result of taking a key away. `is` describes the holder while it holds, `was` afterwards.
+/// A progress or result message of `force-release`. The fields `is` and `was` describe the current and former holder.
 #[expect(missing_docs, reason = "each case is described by its text below")]
 pub enum ForceReleaseNotice<'a> {
     NotHeld,
@@ -41,7 +41,7 @@ pub enum ForceReleaseNotice<'a> {
         waited: Duration,
         not_renewed: bool,
     },
-    /// A claim of `acquire` that a run has used, and whose claim file is out of reach.
+    /// A run has adopted this `acquire` claim, and its claim file is not accessible, so the run may still be active.
     Adopted,
     Interrupted {
         told: bool,
@@ -143,7 +143,7 @@ fn successor(before: &[HolderView], status: &KeyStatus) -> String {
     }
 }
 
-/// The work of the removed holders that rlock has no hold on, as a further clause.
+/// Returns a clause that warns of removed holders' work which rlock cannot stop: CI steps or remote commands.
 fn unstopped(before: &[HolderView], status: &KeyStatus) -> String {
     let mut removed =
         before.iter().filter(|held| !held.ended && status.holders.iter().all(|left| left.id != held.claim));

@@ -7,7 +7,7 @@ use crate::once::job::{LONGEST_NAME, StoredId};
 use crate::store::StoreError;
 use crate::text::{instant, short_ms, shown};
 
-/// Something about the ID of a run.
+/// A message about a run's `--once` ID.
 #[expect(missing_docs, reason = "each case is described by its text below")]
 pub enum OnceNotice<'a> {
     AlreadyDone(&'a OnceRecord),
@@ -16,18 +16,18 @@ pub enum OnceNotice<'a> {
         id: &'a str,
         why: NotRecorded<'a>,
     },
-    /// Like `AlreadyDone`, where somebody expects the command to run.
+    /// Like `AlreadyDone`, but always printed: on a terminal or in a deploy, somebody expects the command to run.
     DoneInView(&'a OnceRecord),
-    /// The record refuses the run, but may not stand for it.
+    /// The run is skipped because of this record, which may belong to another job or period. The strings say why.
     Doubted(&'a OnceRecord, &'a [String]),
     Awaited(&'a OnceRecord),
     StillRuns(&'a OnceRecord),
     RetryCannotSupersede,
-    /// The command starts, but that may be a repeat.
+    /// The command starts, but may repeat work that is done. The string says why.
     RunsInDoubt(&'a str),
 }
 
-/// Why a command that exited with 0 has no success on record.
+/// Why no success was recorded for a command that exited with 0.
 #[derive(Clone, Copy)]
 #[expect(missing_docs, reason = "each case is described by its text below")]
 pub enum NotRecorded<'a> {
@@ -84,9 +84,9 @@ fn state(record: &OnceRecord) -> String {
 }
 
 impl Ambiguity {
-    /// Unless it is about a setting, it follows "but".
+    /// Returns the explanation, worded to follow "but". The text about a setting stands alone.
     pub(crate) fn text(&self) -> String {
-        // A new name starts with no ID done.
+        // Advise `--name` only for a different job: under a new name no ID is done, so the same job would repeat.
         let advice = "if this is the same job, change nothing; if it is a different job, give it --name NAME";
         match self {
             Self::OtherProgram(cmd) => format!("`{}` made that record ({advice})", shown(cmd, LONGEST_NAME)),

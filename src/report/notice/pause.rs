@@ -8,7 +8,7 @@ use crate::report::phrases::STARVED;
 use crate::signal;
 use crate::text::{escape, short};
 
-/// Something that concerns a pause. `error` is the store's last error.
+/// A message about a paused command. `error` is the store's last error.
 #[derive(Clone, Copy)]
 #[expect(missing_docs, reason = "each case is described by its text below")]
 pub enum PauseNotice<'a> {
@@ -24,7 +24,7 @@ pub enum PauseNotice<'a> {
 }
 
 impl PauseNotice<'_> {
-    /// The text; `hint` says how to inspect the key.
+    /// Returns the message. `hint` says how to inspect the key.
     pub(super) fn text(self, hint: &str) -> String {
         match self {
             Self::Paused { at_most, error } => format!(

@@ -16,7 +16,7 @@ const NOT_EXPECTED: &str = "this run does not count for --expect: its claim is a
 const LEFT_IN_BACKGROUND: &str = "the shell has started its work in the background, where it outlives the lock; add \
                                   --hold-tree to hold the lock until it ends";
 
-/// Something that happened to a run. `error` is the store's last error, `look` the key's status, `keep` whether
+/// A message about a run's lease or command. `error` is the store's last error, `look` the key's status, `keep` whether
 /// `--hold-at-least` was given, and `on_lost` is `None` if the command never started.
 #[derive(Clone, Copy)]
 #[expect(missing_docs, reason = "each case is described by its text below")]
@@ -58,7 +58,7 @@ pub enum RunNotice<'a> {
 }
 
 impl RunNotice<'_> {
-    /// The text; `hint` says how to inspect the key.
+    /// Returns the message. `hint` says how to inspect the key.
     pub(super) fn text(self, hint: &str) -> String {
         match self {
             Self::Delayed(delay) => format!("asking for the lock in {} (--jitter)", short(delay)),
@@ -121,7 +121,7 @@ impl RunNotice<'_> {
     }
 }
 
-/// What rlock does about the processes that outlast a stopped command.
+/// Returns the message that the command's remaining processes get the signal `number`.
 pub(crate) fn tree_stopped(number: i32) -> String {
     match number {
         libc::SIGKILL => "SIGKILL ends the processes that have not stopped in time".into(),
@@ -165,7 +165,7 @@ fn overran(run: &RunSettings) -> String {
     format!("the command has run for {most} (--max-runtime); it gets {signal}, and KILL after {grace}")
 }
 
-/// A bound in whole seconds: [`short`] would round it down.
+/// Formats an upper bound, rounded up to whole seconds. [`short`] would round it down.
 fn rounded_up(bound: Duration) -> humantime::FormattedDuration {
     humantime::format_duration(Duration::from_secs(bound.as_secs() + u64::from(bound.subsec_nanos() > 0)))
 }

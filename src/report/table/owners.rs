@@ -7,7 +7,7 @@ use std::ops::Range;
 use super::without_middle;
 use crate::text::{columns, fitted};
 
-/// Leaves of each host in the `column` only the labels that it takes to tell it from the others there.
+/// Shortens each host name in `column` to the fewest DNS labels that distinguish it from the other hosts.
 pub(crate) fn drop_domains(rows: &mut [Vec<String>], column: usize) {
     let mut counts = BTreeMap::<String, usize>::new();
     for name in hosts(rows.iter().map(|row| row[column].as_str())).into_iter().flat_map(short_names) {
@@ -20,7 +20,7 @@ pub(crate) fn drop_domains(rows: &mut [Vec<String>], column: usize) {
     }
 }
 
-/// The least width from `least` on at which [`cut`] keeps the hosts of these cells distinct.
+/// Returns the smallest width, at least `least`, at which [`cut`] keeps the hosts of these cells distinct.
 pub(super) fn distinct_width<'a>(cells: impl Iterator<Item = &'a str>, least: usize) -> usize {
     let hosts = hosts(cells);
     let widest = hosts.iter().map(|host| columns(host)).max().unwrap_or(0).max(least);
@@ -28,13 +28,13 @@ pub(super) fn distinct_width<'a>(cells: impl Iterator<Item = &'a str>, least: us
     (least..widest).find(|most| count_at(*most) == hosts.len()).unwrap_or(widest)
 }
 
-/// Gives up the end of the cell, then the user, and then the middle of the host.
+/// Shortens an owner to `most` columns. Drops the text after the host first, then the user, then the host's middle.
 pub(super) fn cut(cell: &str, most: usize) -> String {
     let Some(place) = host_in(cell) else { return fitted(cell, most) };
     let with_user = &cell[..place.end];
     match most.checked_sub(columns(with_user)) {
         None => without_middle(&cell[place], most),
-        // An ellipsis right after the host would seem to stand for more of it.
+        // Omit an ellipsis directly after the host, where it would suggest a truncated host name.
         Some(0 | 1) => with_user.into(),
         Some(_) => fitted(cell, most),
     }
@@ -44,13 +44,13 @@ fn hosts<'a>(cells: impl Iterator<Item = &'a str>) -> BTreeSet<&'a str> {
     cells.filter_map(|cell| Some(&cell[host_in(cell)?])).collect()
 }
 
-/// `None` for a heading, or for another program's lock. The name of a user may have an `@` too.
+/// Locates the host in `user@host pid N`, where the user may contain `@`. `None` for a heading or a foreign lock.
 fn host_in(cell: &str) -> Option<Range<usize>> {
     let end = cell.find(" pid ")?;
     Some(cell[..end].rfind('@')? + 1..end)
 }
 
-/// `web1`, `web1.eu` and `web1.eu.example`. An address has only its whole.
+/// Returns a host name's prefixes: `web1`, `web1.eu`, `web1.eu.example`. An IP address is never shortened.
 fn short_names(host: &str) -> impl Iterator<Item = &str> {
     let is_name = host.parse::<IpAddr>().is_err();
     host.match_indices('.').filter(move |_| is_name).map(|(dot, _)| &host[..dot]).chain([host])
