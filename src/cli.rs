@@ -40,7 +40,7 @@ use crate::text::abridged;
 #[doc(hidden)]
 pub use crate::compat::in_cli::*;
 
-/// How many characters a usage error has at most, however long the word that it repeats.
+/// The maximum length of a usage error in characters, however long the argument that it quotes.
 const LONGEST_ERROR: usize = 400;
 
 /// `run` without the other subcommands. Nearly every invocation is a `run`, and building the full parser takes longer
@@ -103,7 +103,7 @@ impl Global {
     }
 }
 
-/// The long name of the option `id`, unless that is a group's or `-c`.
+/// Returns the long option name for the clap ID `id`, or `None` for an argument group and for `-c`.
 fn long_name(id: &str) -> Option<String> {
     match id {
         "shell_path" => Some("shell".into()),
@@ -120,9 +120,9 @@ pub enum ParseExit {
     Shown(String),
     /// No subcommand was given: print the short help.
     Nothing(String),
-    /// The command line is wrong; one line.
+    /// The command line is wrong: print this one-line error.
     Usage(String),
-    /// The environment is wrong; one line.
+    /// An environment variable is wrong: print this one-line error.
     Config(String),
 }
 
@@ -170,7 +170,7 @@ pub fn parse(args: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Cli,
     Ok(cli)
 }
 
-/// Turns journalctl's `--since -1h` into one word, or clap would take the age for options.
+/// Rewrites the journalctl form `--since -1h` as `--since=-1h`. Otherwise clap would read `-1h` as short options.
 fn attach_negative_age(args: &mut Vec<OsString>) {
     let is_pair =
         |pair: &[OsString]| pair[0] == "--since" && matches!(pair[1].as_encoded_bytes(), [b'-', b'0'..=b'9', ..]);

@@ -1,5 +1,5 @@
-//! Catches options with the wrong dashes, which clap would accept as something else: `-skip` is `-s -k ip`. So
-//! too a build number without its `=`, which would become the command.
+//! Catches typing mistakes that clap would accept as something else. `-skip` would be read as `-s -k ip`, and in
+//! `--supersede 7` the number would become the command.
 
 use std::ffi::{OsStr, OsString};
 
@@ -10,17 +10,18 @@ use super::Cli;
 use super::usage_error::wants_value;
 use crate::text::{abridged, is_typographic_dash};
 
-/// One typo away from a shorter name lie too many short options with a value, such as `-kex`.
+/// The minimum length of a long option whose typos are detected. Typos of shorter names look too much like a short
+/// option with a value, such as `-kex`.
 const LEAST_LENGTH_FOR_TYPOS: usize = 4;
 
-/// How many digits of a build number are repeated.
+/// The maximum number of digits of a build number that an error quotes.
 const LONGEST_SHOWN: usize = 20;
 
-/// Explains the first such option among the words that are rlock's own.
+/// Returns an error message for the first option with wrong dashes or a missing `=`. Ignores the wrapped command.
 pub(super) fn mistake(args: &[OsString]) -> Option<String> {
     let words = || args.iter().skip(1).take_while(|word| *word != "--").map(|word| word.to_str().unwrap_or_default());
     let has_detached_build = words().zip(words().skip(1)).any(|(word, next)| is_detached_build(word, next));
-    // Building the parser takes longer than acquiring a lock.
+    // Return early if no word looks suspicious: building the parser takes longer than acquiring a lock.
     if !has_detached_build
         && !words().any(|word| word.starts_with(is_typographic_dash) || after_one_dash(word).is_some())
     {
@@ -42,7 +43,7 @@ pub(super) fn mistake(args: &[OsString]) -> Option<String> {
         } else if !word.starts_with('-') {
             match subcommand {
                 None => subcommand = Some(cli.find_subcommand(OsStr::new(word))?),
-                // The rest is the command's.
+                // The remaining words belong to the wrapped command.
                 Some(command) if command.get_positionals().any(Arg::is_trailing_var_arg_set) => return None,
                 Some(_) => {}
             }
@@ -77,7 +78,7 @@ fn explain(cli: &Command, word: &str) -> Option<String> {
 
 /// The long option that `name` is, or is one typo away from.
 fn similar_long<'a>(cli: &'a Command, name: &str) -> Option<&'a str> {
-    // The first letter must be right, since `-kreport` is a key.
+    // A typo must keep the first letter: `-kreport` means `-k report`, not `--report`.
     let is_typo = |long: &&str| {
         let is_near = long.len() >= LEAST_LENGTH_FOR_TYPOS && long.len().abs_diff(name.len()) <= 1;
         is_near && long.get(..1) == name.get(..1) && damerau_levenshtein(long, name) == 1
@@ -85,14 +86,15 @@ fn similar_long<'a>(cli: &'a Command, name: &str) -> Option<&'a str> {
     long_names(cli).find(|long| *long == name).or_else(|| long_names(cli).find(is_typo))
 }
 
-/// The long option whose first word begins `name`, as in `-skip-if-held`.
+/// Returns the long option whose first word is a prefix of `name`, such as `--skip` for `-skip-if-held`.
 fn long_that_begins<'a>(cli: &'a Command, name: &str) -> Option<&'a str> {
     let is_words = name.chars().all(|c| c.is_ascii_lowercase() || matches!(c, '-' | '_'));
     let begins = |long: &str| long.split('-').next().is_some_and(|first| first.len() > 2 && name.starts_with(first));
     long_names(cli).find(|long| is_words && begins(long))
 }
 
-/// Whether `name` is a word with a letter that is no flag. For an `h`, clap would print the help and exit 0.
+/// Whether `-name` cannot be a cluster of short options, because a letter in it is not an option. clap may miss that:
+/// at the `h` of `-hush` it prints the help and exits 0.
 fn is_no_cluster(cli: &Command, name: &str) -> bool {
     let is_short = |letter: char, takes_value: bool| {
         let has_letter = |arg: &Arg| {
@@ -108,7 +110,7 @@ fn options(cli: &Command) -> impl Iterator<Item = &Arg> {
     cli.get_subcommands().chain([cli]).flat_map(Command::get_arguments)
 }
 
-/// Those of every subcommand: `acquire` has no `--skip`, but would misread `-skip` all the same.
+/// Returns the long options of all subcommands. `acquire` has no `--skip`, but would still misread `-skip`.
 fn long_names(cli: &Command) -> impl Iterator<Item = &str> {
     options(cli).filter_map(Arg::get_long_and_visible_aliases).flatten().chain(["version"])
 }

@@ -5,10 +5,10 @@
 use clap::builder::StyledStr;
 use clap::{Arg, ArgAction, Command};
 
-/// The examples are clap's `before-help`.
+/// The template of a help page. The examples fill clap's `before-help` slot.
 const TEMPLATE: &str = "{about}\n\n{usage-heading} {usage}\n\n{before-help}{all-args}{after-help}";
 
-/// The subcommands by task, everyday ones first.
+/// The subcommands grouped by purpose, everyday commands first.
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Everyday", &["run", "status", "history"]),
     ("Troubleshooting", &["inspect", "list", "ttl", "force-release"]),
@@ -37,7 +37,7 @@ const WRITING: &[&str] = &["recovery_grace", "log_entries", "log_max_age"];
 /// A heading, or `None` for clap's "Options", and the ids of the options below it.
 type Section = (Option<&'static str>, &'static [&'static str]);
 
-/// What `-h` shows of `run`, `hold` and `acquire`, besides `--url`.
+/// The IDs of the options that `-h` shows for `run`, `hold` and `acquire`, besides `--url`.
 const EVERYDAY: &[&str] = &[
     "keys",
     "nonblock",
@@ -56,7 +56,7 @@ const EVERYDAY: &[&str] = &[
     "shell",
 ];
 
-/// The sections of those three, commonest first.
+/// The help sections of `run`, `hold` and `acquire`, most used first.
 const LOCKING_SECTIONS: &[Section] = &[
     (None, EVERYDAY),
     (Some("Lock options"), &["exclusive", "once_name", "label", "no_reenter", "unset"]),
@@ -77,7 +77,7 @@ const LOCKING_SECTIONS: &[Section] = &[
     (Some("Store options"), WRITING),
 ];
 
-/// The sections of the other subcommands. Their own options come before these.
+/// The help sections of all subcommands but `run`, `hold` and `acquire`. A subcommand's own options come first.
 const OTHER_SECTIONS: &[Section] =
     &[(None, &["json", "quiet", "verbose"]), (Some("Store options"), STORE), (Some("Store options"), WRITING)];
 
@@ -94,12 +94,12 @@ pub(super) fn group_subcommands(command: Command) -> Command {
     command.help_template(TEMPLATE.replace("{all-args}", &lines.join("\n")))
 }
 
-/// Defers the layout until clap builds the subcommand, so that a command line pays only for the one that it names.
+/// Defers the help layout until clap builds `subcommand`, so that only the subcommand in use is laid out.
 pub(super) fn lay_out_when_built(subcommand: Command) -> Command {
     subcommand.defer(lay_out)
 }
 
-/// By now the subcommand has its own copy of the global options.
+/// Lays out the help of `subcommand`. clap must already have copied the global options into it.
 fn lay_out(subcommand: Command) -> Command {
     let name = subcommand.get_name().to_owned();
     let subcommand = subcommand.mut_args(|arg| if arg.is_global_set() { adapt_global(&name, arg) } else { arg });
@@ -110,8 +110,8 @@ fn lay_out(subcommand: Command) -> Command {
     }
 }
 
-/// Hides a global option that does nothing in `subcommand`, and rewords one that does something particular. Only
-/// `rlock --help` describes these options in full.
+/// Hides a global option that has no effect in `subcommand`, or replaces its help with text specific to `subcommand`.
+/// Only `rlock --help` describes the global options in full.
 fn adapt_global(subcommand: &str, arg: Arg) -> Arg {
     let arg = arg.long_help(None);
     let id = arg.get_id().as_str();
@@ -159,7 +159,8 @@ fn affects(id: &str, subcommand: &str) -> bool {
     }
 }
 
-/// `mut_arg` moves an option to the end, and clap orders headings by their first option.
+/// Puts the options under the headings of `sections`, in that order. This works because `mut_arg` moves an option to
+/// the end, and clap orders headings by their first option.
 fn in_sections(mut subcommand: Command, sections: &[Section]) -> Command {
     let mut order = subcommand.get_arguments().count();
     for &(heading, ids) in sections {
@@ -192,7 +193,7 @@ fn text(styled: Option<&StyledStr>) -> String {
     styled.map(ToString::to_string).unwrap_or_default()
 }
 
-/// Keeps `-h` to one screen.
+/// Limits `-h` to the everyday options, so that it fits on one screen. `--help` also shows the rest.
 fn on_two_pages(subcommand: Command) -> Command {
     with_examples_first(subcommand).mut_args(|arg| {
         let is_shown = EVERYDAY.contains(&arg.get_id().as_str()) || arg.get_id() == "url" || arg.is_positional();

@@ -77,7 +77,7 @@ pub(crate) struct HoldArgs {
 }
 
 impl HoldArgs {
-    /// The same options as those of a run.
+    /// Converts these options to the equivalent options of `run`.
     pub(crate) fn as_run(&self) -> RunArgs {
         RunArgs {
             ttl: self.ttl.clone(),
@@ -99,8 +99,8 @@ impl HoldArgs {
     }
 }
 
-/// Takes what flock takes, since a converted script may not test the exit code: -n beats -w, and the last of -s and -x
-/// counts.
+/// Relaxes the rules of `arg` to match flock(1): `-n` overrides `-w`, and the last of `-s` and `-x` wins. A script
+/// converted from flock may not test the exit code, and would miss a usage error.
 fn as_in_flock(arg: Arg) -> Arg {
     let without_conflicts = |arg: Arg| arg.conflicts_with(Resettable::<Id>::Reset);
     match arg.get_id().as_str() {

@@ -9,7 +9,7 @@ use super::{MonitorArgs, TaskArgs};
 const OPERANDS: &str = "keys";
 const OPTION: &str = "key_option";
 
-/// Adds the option if `subcommand` has such operands.
+/// Adds `-k` to `subcommand` if it takes keys as positional arguments.
 pub(super) fn add(subcommand: Command) -> Command {
     if !subcommand.get_positionals().any(|arg| arg.get_id() == OPERANDS) {
         return subcommand;
@@ -29,7 +29,7 @@ pub(super) fn add(subcommand: Command) -> Command {
     })
 }
 
-/// Puts the keys of both forms into `task`, in the order in which they were given. `matches` are the subcommand's.
+/// Stores the positional and the `-k` keys in `task`, in command-line order. `matches` are the subcommand's.
 pub(super) fn merge(task: &mut TaskArgs, matches: &ArgMatches) {
     let keys = match task {
         TaskArgs::Inspect { keys, .. }

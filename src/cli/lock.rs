@@ -87,7 +87,7 @@ pub struct LockArgs {
 }
 
 impl LockArgs {
-    /// No key and no option.
+    /// Returns empty arguments, with no key and no option set.
     pub(crate) fn none() -> Self {
         Self {
             keys: Vec::new(),

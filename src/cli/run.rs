@@ -192,7 +192,7 @@ pub struct RunArgs {
 }
 
 impl RunArgs {
-    /// A run without other options than those of `lock`.
+    /// Returns arguments in which only the `lock` options are set.
     pub(crate) fn with_only(lock: LockArgs) -> Self {
         Self {
             lock,

@@ -15,7 +15,8 @@ const TOPICS: &str = "\
     locks logins migrating monitoring once pausing postgres queues redis redis-failover redis-hosted redis-quorum \
     redis-recovery remote scripts steps stores terms troubleshooting upgrading zookeeper";
 
-/// The short subcommand one typo away from the first word. clap's own similarity measure is too strict for these.
+/// Returns the subcommand of up to four letters that is one typo away from the first argument. clap's own similarity
+/// measure is too strict for short names.
 pub(super) fn similar_subcommand(command: &clap::Command, args: &[OsString]) -> Option<String> {
     let typed = args.get(1)?.to_str()?;
     let names = command.get_subcommands().map(clap::Command::get_name);
@@ -63,7 +64,7 @@ pub(super) fn wants_value<'a>(command: &'a clap::Command, word: &str) -> Option<
         let is_alias = |arg: &Arg| arg.get_all_aliases().is_some_and(|names| names.contains(&long));
         return valued().find(|arg| arg.get_long() == Some(long) || is_alias(arg));
     }
-    // In a cluster only the last letter can take the next word: any text after such a letter is its value.
+    // In a cluster such as `-nk`, only the last letter can take the next word. In `-kn`, `n` is the value of `-k`.
     let letters = word.strip_prefix('-')?;
     let of = |letter| valued().find(|arg| arg.get_short() == Some(letter));
     let (at, arg) = letters.char_indices().find_map(|(at, letter)| Some((at + letter.len_utf8(), of(letter)?)))?;
@@ -113,8 +114,8 @@ pub(super) fn explain(error: &clap::Error, help: &str) -> ParseExit {
         ["status", "retire", "history", "stats", "check", "metrics", "inspect", "list", "ttl", "force-release"]
             .iter()
             .any(|sub| help == format!("rlock {sub} --help"));
-    let marks = ["\nUsage:", "\nFor more information", "\n  tip: to pass"];
-    let end = marks[..if takes_key { 2 } else { 3 }].iter().filter_map(|mark| text.find(mark)).min();
+    let trailers = ["\nUsage:", "\nFor more information", "\n  tip: to pass"];
+    let end = trailers[..if takes_key { 2 } else { 3 }].iter().filter_map(|trailer| text.find(trailer)).min();
     let message = text[..end.unwrap_or(text.len())].trim_start_matches("error: ").replace("\n  tip: ", "; ");
     let line = message.split_whitespace().collect::<Vec<_>>().join(" ").replace(" ; ", "; ");
     // clap blames the option when its environment variable is empty.
@@ -155,7 +156,7 @@ fn instead_of(option: &str, subcommand: &str) -> Option<&'static str> {
     }
 }
 
-/// Advice for `-k` in a subcommand that takes something else.
+/// Returns advice for `-k` given to a subcommand that takes a pattern or a claim instead.
 fn instead_of_a_key(subcommand: &str) -> Option<&'static str> {
     Some(match subcommand {
         "list" | "status" | "stats" | "metrics" | "export" => "give the key, or a pattern such as 'job:*', without it",
@@ -165,7 +166,7 @@ fn instead_of_a_key(subcommand: &str) -> Option<&'static str> {
     })
 }
 
-/// Advice for a subcommand that other tools have.
+/// Suggests the rlock equivalent of another tool's subcommand, such as `unlock`.
 fn synonym_hint(word: &str) -> Option<&'static str> {
     Some(match word.to_lowercase().as_str() {
         "ls" | "ps" | "locks" | "show" | "info" | "get" | "who" | "describe" => {
@@ -187,7 +188,7 @@ fn synonym_hint(word: &str) -> Option<&'static str> {
     })
 }
 
-/// The page of the manual that is about `word`.
+/// Returns a hint that names the man page about `word`.
 fn topic_hint(word: &str) -> Option<String> {
     let word = word.to_lowercase();
     let topic = match word.as_str() {

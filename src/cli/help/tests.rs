@@ -4,7 +4,8 @@ use super::*;
 use crate::cli::{Cli, ParseExit, parse};
 use crate::exit;
 
-/// Each subcommand with valid arguments, the global options beside the store's that it shows, and its exit codes.
+/// For each subcommand: a valid command line, the global options that its help shows besides `STORE`, and its exit
+/// codes.
 const SUBCOMMANDS: &[(&str, &str, &str)] = &[
     ("run -k k true", "quiet verbose WRITING", "0 64 69 70 71 73 75 77 78 79 124 126 127"),
     ("hold -k k 9", "json quiet verbose WRITING", "0 64 69 70 71 73 75 77 78 79"),
@@ -32,7 +33,7 @@ fn name_of(line: &str) -> &str {
     line.split(' ').next().unwrap()
 }
 
-/// Built, and with a width that does not depend on the terminal.
+/// Returns the built subcommand `name`, with a fixed help width.
 fn subcommand(name: &str) -> Command {
     let mut cli = Cli::command().term_width(100);
     cli.build();
@@ -115,7 +116,7 @@ fn is_long(name: &str) -> bool {
 #[ignore = "slow: takes 3 s"]
 fn a_hidden_option_is_accepted_on_both_sides_of_the_subcommand() {
     let global = |line: String| {
-        // Each subcommand adds options of its own to that list.
+        // Ignore `given`, which also lists the subcommand's own options.
         format!("{:?}", crate::cli::Global { given: Vec::new(), ..parse(line.split(' ')).expect(&line).global })
     };
     for arg in Cli::command().get_arguments() {
@@ -165,7 +166,7 @@ fn the_help_names_every_store() {
     assert!(["Redis", "etcd", "ZooKeeper", "Consul"].iter().all(|store| about.contains(store)));
 }
 
-/// A wrapped example would be two commands when it is pasted.
+/// Examples must not wrap, because a wrapped line would be pasted as two commands.
 #[test]
 fn the_examples_come_first_and_are_not_wrapped() {
     for name in Cli::command().get_subcommands().map(Command::get_name) {
