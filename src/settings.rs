@@ -61,7 +61,7 @@ pub use table::file_keys;
 pub(crate) use table::takers_of;
 pub(crate) use timetable::Configured;
 
-/// A file gets `--store-timeout` at startup, but at least this long: that may be too short for a busy disk.
+/// The minimum timeout for reading a file at startup. `--store-timeout` alone may be too short for a busy disk.
 const LEAST_FILE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Settings shared by all subcommands.
@@ -73,13 +73,13 @@ pub struct Settings {
     pub output: Output,
     /// A warning to print before any other output.
     pub warning: Option<String>,
-    /// Likewise, those about input that was probably meant otherwise.
+    /// Warnings about input that is valid but probably a mistake, printed before any other output.
     pub input_warnings: Vec<String>,
     /// The jobs that the config file expects, each with the longest time between two successes.
     pub expected: BTreeMap<Key, Duration>,
     /// Finds what is wrong in the config file.
     pub(crate) audit: Audit,
-    /// Which keys and runs a report covers, beside what its task says.
+    /// The extra patterns and the `--since` date of a report, for which `Task` has no fields.
     pub(crate) filter: Filter,
     pub(crate) retire_target: RetireTarget,
 }
@@ -97,7 +97,8 @@ pub struct StoreSettings {
     pub timeout: Duration,
     /// How long a server that has just started or been promoted grants nothing new.
     pub recovery_grace: Duration,
-    /// Under Sentinel and in a cluster, an answer counts only with evidence that it came from the current master.
+    /// Whether a reply from Redis under Sentinel or Cluster counts only once it is confirmed to be from the current
+    /// master.
     pub confirms_master: bool,
 }
 
@@ -135,7 +136,7 @@ pub enum Task {
     Renew(ClaimList, Option<Duration>),
     /// Release these claims.
     Release(ClaimList),
-    /// Release these claims, unless their adopters run for longer than this.
+    /// Release these claims, waiting at most this long for the runs that have adopted them.
     ReleaseWithin(ClaimList, Duration),
     /// Diagnose the store.
     Doctor(DoctorSettings),
@@ -169,7 +170,7 @@ pub enum Task {
 }
 
 impl Task {
-    /// Whether it needs to know what the config file says of every job.
+    /// Whether the task evaluates the health of jobs, and so needs the config file's settings for every job.
     fn judges_jobs(&self) -> bool {
         use Monitor::{Check, Metrics, Retire, Status, WatchStatus};
         matches!(self, Self::Monitor(Status(_) | WatchStatus(_) | Check(..) | Metrics(..) | Retire(_)))
@@ -190,9 +191,9 @@ pub enum Watched {
 pub struct DoctorSettings {
     /// The key to check the permissions for.
     pub key: Option<Key>,
-    /// The lease that runs take.
+    /// The ttl of the runs that the store is checked for.
     pub ttl: Duration,
-    /// Their time between the first signal and KILL.
+    /// The kill delay: the time between the first signal and KILL.
     pub grace: Duration,
     /// Whether the lease's timeline is printed.
     pub shows_timeline: bool,
@@ -229,9 +230,9 @@ pub struct ForceReleaseSettings {
     pub keys: Vec<Key>,
     /// Act only on this claim.
     pub claim: Option<ClaimId>,
-    /// Or only on these claims, each on its own key.
+    /// Act only on these `ID@KEY` claims. Used instead of `claim`.
     pub references: ClaimList,
-    /// Why, for the holder and the log.
+    /// The text of `--reason`, which is shown to the holder and logged.
     pub reason: Option<String>,
     /// A note shown next to the user.
     pub label: Option<String>,
@@ -244,7 +245,7 @@ pub struct ForceReleaseSettings {
 }
 
 impl ForceReleaseSettings {
-    /// Each key to release, with the only claim to act on there.
+    /// Returns each key to release, with the claim that `--claim` selects on it, if any.
     pub(crate) fn targets(&self) -> Vec<(&Key, Option<ClaimId>)> {
         if self.references.0.is_empty() {
             return self.keys.iter().map(|key| (key, self.claim)).collect();
@@ -256,7 +257,7 @@ impl ForceReleaseSettings {
 impl Settings {
     /// Reads the config file and resolves every setting. Errors are 64 if the command line is at fault, otherwise 78.
     pub fn read(cli: &Cli) -> Result<(Self, Task), Error> {
-        // Reading a file may take long, and must not move the run into another period.
+        // Read the clock first, so that a slow config file cannot move the run into the next `--once-per` period.
         let started = clock::wall();
         if let Some(path) = &cli.global.config {
             Given::global("config", path, cli.global.config_from_environment).input_path()?;
@@ -274,7 +275,7 @@ impl Settings {
         Ok((settings, task))
     }
 
-    /// All that is to be printed before any other output.
+    /// Returns all warnings to print before any other output.
     pub(crate) fn warnings(&self) -> impl Iterator<Item = &str> {
         self.warning.iter().chain(&self.input_warnings).map(String::as_str)
     }

@@ -15,7 +15,7 @@ use crate::key::Key;
 use crate::store::glob;
 use crate::timing;
 
-/// A cheap handle to the file; clones share it.
+/// Validates the config file, and looks up what it says about each job. Clones share the parsed file.
 #[derive(Clone)]
 pub(crate) struct Audit {
     file: Arc<File>,
@@ -23,7 +23,7 @@ pub(crate) struct Audit {
     started: Duration,
 }
 
-/// The file may have a password.
+/// Omits the config file, which may contain a password.
 impl fmt::Debug for Audit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Audit")
@@ -58,12 +58,12 @@ impl Audit {
         }
     }
 
-    /// The lines that yield no value.
+    /// Returns an error for each config line that could not be read as a setting.
     pub(super) fn unreadable(&self) -> impl Iterator<Item = Error> {
         self.file.sections().flat_map(unreadable)
     }
 
-    /// All that is wrong in the file, each once.
+    /// Returns every error in the config file, without duplicates.
     pub(crate) fn mistakes(&self) -> Vec<Error> {
         let invalid = self.file.sections().flat_map(|section| section.values().values()).filter_map(Value::error);
         let refusals = self.subjects().filter_map(|key| self.trial(key).err());
@@ -71,12 +71,12 @@ impl Audit {
         self.unreadable().chain(invalid).chain(refusals).filter(|error| seen.insert(error.to_string())).collect()
     }
 
-    /// The settings that each valid table gives a run, and those of the top level, which has no name.
+    /// Returns the run settings that each valid table produces, with the table's name (`None` for the top level).
     pub(crate) fn runs(&self) -> impl Iterator<Item = (Option<&Key>, RunSettings)> {
         self.subjects().filter_map(|key| Some((key, self.trial(key).ok()?)))
     }
 
-    /// Sentences about the valid settings of tables that a run without options does not act on.
+    /// Returns a message for each valid setting in a table that a run without options does not use.
     pub(crate) fn idle_settings(&self) -> Vec<String> {
         let mut sentences = Vec::new();
         for (name, section) in self.file.tables() {
@@ -91,7 +91,7 @@ impl Audit {
             if sources.is_on(table::SKIP) {
                 note(table::CONFLICT_EXIT_CODE, "has no effect beside `skip`");
             }
-            // The tables of a glob's keys may have what is missing.
+            // Skip the remaining checks for a glob: a matching key's own table may supply the missing setting.
             if glob::has_wildcard(name.as_str()) {
                 continue;
             }
@@ -108,7 +108,8 @@ impl Audit {
         sentences
     }
 
-    /// The top level, and the name of each table. A glob stands for the keys that have no closer table.
+    /// Returns the keys to validate: `None` for the top level, then each table's name. A glob stands for the keys that
+    /// have no more specific table.
     fn subjects(&self) -> impl Iterator<Item = Option<&Key>> {
         [None].into_iter().chain(self.table_names().map(Some))
     }
@@ -120,7 +121,7 @@ impl Audit {
         if let Some(error) = errors.next() {
             return Err(error);
         }
-        // A key may be meant only for `acquire`, so its ttl is no mistake.
+        // A ttl that is too long for `run` is not an error, because the key may be used only by `acquire`.
         let ttl = is_only_for_acquire(&sources).then(|| timing::GREATEST_TTL.as_secs().to_string());
         run::run(&RunArgs { ttl, ..RunArgs::with_only(LockArgs::none()) }, &sources, self.started, &mut Vec::new())
     }

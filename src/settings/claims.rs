@@ -26,7 +26,7 @@ pub(super) fn to_release(word: &OsString) -> Result<ClaimList, Error> {
     ClaimList::parse(given.utf8()?).ok_or_else(|| not_a_claim(&given, advice))
 }
 
-/// `for_key` gives advice for a word that may be a key.
+/// Builds the error for an argument that is not a claim. `for_key` supplies the advice if it looks like a key.
 fn not_a_claim(given: &Given<'_>, for_key: impl Fn(&str) -> String) -> Error {
     let text = given.text.to_string_lossy();
     let hint = match stray(text.trim()) {
@@ -38,7 +38,7 @@ fn not_a_claim(given: &Given<'_>, for_key: impl Fn(&str) -> String) -> Error {
     given.error(&format!("`{}` is not a claim; give ID@KEY, as `rlock acquire` printed it{hint}", given.shown()))
 }
 
-/// `keys` are those on the command line. Without any, the claims must name theirs.
+/// Resolves the settings of `force-release`. If `keys` is empty, `--claim` must name the keys, as `ID@KEY`.
 pub(super) fn force_release(
     args: &ForceRelease,
     keys: Vec<Key>,
@@ -70,7 +70,7 @@ pub(super) fn force_release(
     Ok(settings)
 }
 
-/// Those of `references` that are on one of `keys`, or all if there are no keys.
+/// Keeps the `references` that are on one of `keys`, or all if `keys` is empty. Fails if a key has no reference.
 fn on_keys(mut references: ClaimList, keys: &[Key]) -> Result<ClaimList, Error> {
     if let Some(key) = keys.iter().find(|key| references.on(key).next().is_none()) {
         let key = shown(key.as_str(), 40);

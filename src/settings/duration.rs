@@ -7,7 +7,7 @@ use humantime::DurationError::{self, NumberOverflow};
 
 use crate::text::{abridged, stray};
 
-/// How many characters of a value an error repeats.
+/// The maximum number of characters of a value that an error quotes.
 pub(super) const MOST_SHOWN: usize = 60;
 /// A leap year, the longest wait. It covers `1y` and `12months`, which are both read as over 365 days.
 pub(super) const YEAR: Duration = Duration::from_secs(366 * 24 * 60 * 60);
@@ -33,7 +33,7 @@ pub(super) fn parse(text: &str, range: &RangeInclusive<Duration>) -> Result<Dura
     }
 }
 
-/// Like [`parse`], for the age of log entries. Months are plausible there, so `M` keeps meaning them.
+/// Like [`parse`], but reads `M` as months, which are plausible for the age of log entries.
 pub(super) fn parse_age(text: &str, range: &RangeInclusive<Duration>) -> Result<Duration, String> {
     match read(text) {
         Ok(value) if range.contains(&value) && stray(text).is_none() => Ok(value),
@@ -48,7 +48,7 @@ pub(super) fn months_warning(text: &str) -> Option<String> {
     has_capital_m(text).then(|| format!("`{shown}` is read as months; {advice}"))
 }
 
-/// humantime and systemd read this unit as months, but most people mean minutes.
+/// Whether `text` uses the unit `M`. humantime and systemd read it as months, but most people mean minutes.
 pub(super) fn has_capital_m(text: &str) -> bool {
     text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M")
 }
@@ -59,7 +59,7 @@ fn as_months(text: &str) -> String {
 
 /// Reads bare seconds, truncated to nanoseconds, and leaves everything else to humantime.
 fn read(text: &str) -> Result<Duration, DurationError> {
-    // humantime would join the digits of `1 30s`.
+    // Reject a space between digits: humantime would read `1 30s` as `130s`.
     let is_digit = |c: char| c.is_ascii_digit();
     let words: Vec<_> = text.split_whitespace().collect();
     if words.windows(2).any(|pair| pair[0].ends_with(is_digit) && pair[1].starts_with(is_digit)) {

@@ -18,7 +18,7 @@ pub(super) enum Expected {
 pub(super) fn parse(given: &Given<'_>) -> Result<Expected, Error> {
     let text = given.utf8()?.trim_start();
     let is_cron = text.split_whitespace().count() > 2 && humantime::parse_duration(&text.to_lowercase()).is_err();
-    // For `--once-per`, a nickname such as `@daily` is a calendar period.
+    // Try cron first: `period` would read a nickname such as `@daily` as a calendar period.
     if let Ok(schedule) = Schedule::parse(text) {
         given.check_length(LONGEST_ID)?;
         return Ok(Expected::At(Period::Cron(Box::new(schedule))));

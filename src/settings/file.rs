@@ -1,4 +1,5 @@
-//! The config file: TOML keyed by long option names. A mistake in it is kept with the part that it concerns.
+//! The config file: TOML keyed by long option names. An error is stored with its table, so it affects only that table's
+//! jobs.
 
 mod reader;
 mod section;
@@ -21,7 +22,7 @@ use crate::text::short;
 /// The default location of the config file.
 pub const DEFAULT_PATH: &str = "/etc/rlock/config.toml";
 
-/// The largest file, in bytes. Parsing takes many times as much memory.
+/// The maximum size of the config file, in bytes. Parsing takes many times as much memory.
 const LARGEST: u64 = 256 << 10;
 
 #[derive(Default)]
@@ -44,7 +45,8 @@ impl File {
     /// Reads the file within `limit`. The default file may be absent; a `chosen` one must exist.
     pub(super) fn load(chosen: Option<&Path>, limit: Duration) -> Result<Self, Error> {
         let path = chosen.unwrap_or(Path::new(DEFAULT_PATH));
-        // Without a file no thread is needed. Unlike `stat`, `readlink` does not ask a file system that is mounted there.
+        // Skip the timeout thread if there is no file to read. Test with `readlink`: unlike `stat`, it does not query a
+        // file system that is mounted on the folder.
         let is_missing = |folder: &Path| folder.read_link().is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
         if path == Path::new("/dev/null") || chosen.is_none() && path.parent().is_some_and(is_missing) {
             return Self::read(chosen);
@@ -75,7 +77,7 @@ impl File {
         Err(LoadError::unreadable(path.display(), &error, &advice).into())
     }
 
-    /// Parses `text`, the contents of `path`. It fails only if it cannot tell where a mistake ends.
+    /// Parses `text`, the contents of `path`. Fails only if a syntax error cannot be confined to single lines.
     pub(super) fn parse(path: &Path, text: &str) -> Result<Self, Error> {
         let (top, tables) = reader::read(path, text)?;
         Ok(Self { path: path.to_owned(), top, tables: Tables::new(tables) })
@@ -85,7 +87,7 @@ impl File {
         &self.path
     }
 
-    /// The top level. It also has the mistakes of tables whose names cannot be read, since those may concern any job.
+    /// Returns the top-level section. It includes the errors of tables with unreadable names, which may affect any job.
     pub(super) fn top(&self) -> &Section {
         &self.top
     }
@@ -95,7 +97,7 @@ impl File {
         self.tables.all()
     }
 
-    /// The tables that apply to `key`, the closest last.
+    /// Returns the tables that apply to `key`, the most specific last.
     pub(super) fn tables_for(&self, key: &Key) -> Vec<&Section> {
         self.tables.for_key(key)
     }
@@ -105,7 +107,7 @@ impl File {
         self.tables.has_own(key)
     }
 
-    /// With each table's name in the store's own spelling.
+    /// Renames each table to the store's canonical spelling of its key.
     pub(super) fn respelled(self, canonical: impl Fn(&Key) -> Option<Key>) -> Self {
         Self { tables: self.tables.respelled(canonical), ..self }
     }
@@ -114,7 +116,8 @@ impl File {
         [&self.top].into_iter().chain(self.tables().map(|(_, table)| table))
     }
 
-    /// Fails if a mistake may hide which store is meant. `is_chosen` if the command line or the environment names one.
+    /// Fails if an invalid line may have been meant to set the store's URL. Passes if the store `is_chosen` by the
+    /// command line or the environment.
     pub(super) fn check_store_is_certain(&self, is_chosen: bool) -> Result<(), Error> {
         if is_chosen {
             return Ok(());
@@ -204,7 +207,7 @@ mod tests {
         }
     }
 
-    /// The values of the top level, or the first mistake.
+    /// Parses a config file, and returns its top-level values or its first error.
     fn parse(text: &str) -> Result<Values, String> {
         if let Some(error) = mistakes(text).first() {
             assert_eq!(error.code, ExitKind::Config);

@@ -1,4 +1,4 @@
-//! What narrows a report beyond the one pattern and the age that the released forms of `Monitor` have room for.
+//! Extra filters for reports. The released variants of `Monitor` have fields for only one pattern and an age.
 
 use std::iter;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::clock::ms;
 use crate::exit::Error;
 use crate::store::glob;
 
-/// The further patterns, and a date in place of an age.
+/// The key patterns after the first, and the value of `--since` if it is a date.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Filter {
     more_patterns: Vec<String>,
@@ -20,7 +20,7 @@ pub(crate) struct Filter {
 }
 
 impl Filter {
-    /// `now` is the wall clock.
+    /// Parses the extra patterns and the `--since` date of `task`. `now` is the wall clock.
     pub(super) fn of(task: &TaskArgs, now: Duration) -> Result<Self, Error> {
         use MonitorArgs::{History, Metrics, Stats, Status};
         let (more, since) = match task {
@@ -44,7 +44,7 @@ impl Filter {
         !self.more_patterns.is_empty()
     }
 
-    /// The `first` pattern, and those after it.
+    /// Returns `first`, followed by the other patterns on the command line.
     pub(crate) fn patterns<'a>(&'a self, first: Option<&'a str>) -> impl Iterator<Item = Option<&'a str>> {
         iter::once(first).chain(self.more_patterns.iter().map(|pattern| Some(pattern.as_str())))
     }
@@ -54,7 +54,7 @@ impl Filter {
         self.patterns(first).any(|pattern| glob::selects(pattern, key))
     }
 
-    /// Where `--since` begins, if it is a date or this `age`, and the store's clock shows `now_ms`.
+    /// Returns the cutoff of `--since`: its date, or `age` before the store's time `now_ms`, or 0 if neither is given.
     pub(crate) fn since_ms(&self, age: Option<Duration>, now_ms: u64) -> u64 {
         self.date_ms.or(age.map(|age| now_ms.saturating_sub(ms(age)))).unwrap_or(0)
     }

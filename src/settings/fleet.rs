@@ -1,9 +1,9 @@
-//! A year of thirteen jobs on three hosts in Berlin, with outages, failures, hangs, retirements and edits. rlock misses
-//! no alarm and raises no false one, drops no run, repeats none under one schedule, and mails nothing but one doubt
-//! for an edit.
+//! Simulates a year of thirteen jobs on three hosts in Berlin, with outages, failures, hangs, retirements and edits.
+//! rlock must miss no alarm, raise no false alarm, drop no run, repeat no run under one schedule, and cause no cron
+//! mail except one warning per edit.
 //!
-//! Real are the command line, the decision of `--once`, the totals, the judgement of `status` and the metrics
-//! (`product.rs`). Cron, the store and the commands are simulated. `model.rs` says what must happen.
+//! The command line, the `--once` decision, the totals, `status` and the metrics are the real code (`product.rs`).
+//! Cron, the store and the commands are simulated. `model.rs` says what must happen.
 //!
 //! ```sh
 //! RLOCK_SEEDS=100 cargo test --lib settings::fleet -- --ignored
@@ -22,14 +22,14 @@ use std::cell::Cell;
 
 use kit::Random;
 
-use self::model::{Duty, Reason};
+use self::model::{Obligation, Reason};
 use self::plan::Outages;
 use self::world::{Mismatch, Tally, World};
 
 /// The default for `RLOCK_SEEDS`.
 const SEEDS: u64 = 1;
-/// A planted bug must show within so many years.
-const PATIENCE: u64 = 5;
+/// The number of seeds, each a simulated year, within which a planted bug must be caught.
+const SEEDS_PER_BUG: u64 = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Bug {
@@ -51,12 +51,12 @@ thread_local! {
     static ZONE: Cell<Option<&'static str>> = const { Cell::new(None) };
 }
 
-/// The zone of the simulated hosts, while this thread plays them. `TZ` would change that of all tests.
+/// Returns the simulated hosts' time zone while this thread runs a simulation. Setting `TZ` would affect all tests.
 pub(super) fn zone() -> Option<&'static str> {
     ZONE.get()
 }
 
-/// Plays the keys that are `wanted`. Each has random numbers of its own, so it has the same year without the others.
+/// Simulates a year for each `wanted` key. Each key has its own random generator, so it can be replayed alone.
 fn play(seed: u64, wanted: impl Fn(&str) -> bool, bug: Option<Bug>, tally: &mut Tally) {
     let is_fixed = bug == Some(Bug::NoSummerTime);
     ZONE.set(Some(if is_fixed { "CET-1" } else { calendar::BERLIN }));
@@ -83,8 +83,11 @@ fn a_year_has_no_missed_and_no_false_alarm() {
         assert_no_mismatch(seed, &tally);
     }
     println!("{tally:?}");
-    let looks = |duty| tally.looks.get(&duty).copied().unwrap_or(0);
-    assert!(looks(Duty::May) * 50 < looks(Duty::Must) + looks(Duty::MustNot), "the model leaves too much open");
+    let looks = |obligation| tally.looks.get(&obligation).copied().unwrap_or(0);
+    assert!(
+        looks(Obligation::May) * 50 < looks(Obligation::Must) + looks(Obligation::MustNot),
+        "the model leaves too much open"
+    );
     let reasons = [Reason::Failure, Reason::Host, Reason::Overdue, Reason::Stuck];
     assert!(only.is_some() || tally.reasons.keys().eq(&reasons), "some reason never came alone");
 }
@@ -113,6 +116,6 @@ fn each_planted_bug_is_caught() {
             play(seed, |other| other == key, Some(bug), &mut tally);
             tally.mismatches.contains_key(&mismatch)
         };
-        assert!((1..=PATIENCE).any(is_caught), "{bug:?} makes no {mismatch:?}");
+        assert!((1..=SEEDS_PER_BUG).any(is_caught), "{bug:?} makes no {mismatch:?}");
     }
 }

@@ -1,4 +1,5 @@
-//! Resolves `--follow-job`. The flag is refused where rlock cannot follow the job; the variable and setting are not.
+//! Resolves `--follow-job`. Where rlock cannot follow the CI job, the flag is an error, but `RLOCK_FOLLOW_JOB` and the
+//! config setting are not.
 
 use std::env;
 
@@ -13,7 +14,7 @@ const NO_JOB: &str = "this is not a job of GitHub Actions or GitLab CI";
 const RELEASE_BY_HAND: &str = "give a --ttl that outlasts the job, and release the lock in its last step";
 const ACT_HIDES_FAILURES: &str = "without `act --rm`, a job that fails keeps its lock until act exits";
 
-/// Adds the job to a `task` that is to follow it.
+/// Finds the enclosing CI job and stores it in `task`, if `--follow-job` applies.
 pub(super) fn resolve(args: &TaskArgs, task: &mut Task, warnings: &mut Vec<String>) -> Result<(), Error> {
     match (args, task) {
         (TaskArgs::Run(args), Task::Run(run)) => for_command(&args.lock, run)?,
@@ -45,10 +46,10 @@ fn warn_under_su(run: &mut RunSettings, advice: &str) {
     }
 }
 
-/// Returns a warning if the lock may not end with the job.
+/// Resolves `--follow-job` for `acquire`. Returns a warning if the lock may not end with the CI job.
 fn for_acquire(args: &AcquireArgs, run: &mut RunSettings) -> Result<Option<String>, Error> {
     warn_under_su(run, "use `rlock hold --follow-job`");
-    // An `acquire --ttl` may be a freeze, which has to outlast the job.
+    // Never follow the job by default with `--ttl`: the lock may be a deploy freeze, which must outlast the job.
     if !args.lock.follow_job && (args.ttl.is_some() || System::detect().is_none()) {
         return Ok(None);
     }
@@ -64,7 +65,7 @@ fn for_acquire(args: &AcquireArgs, run: &mut RunSettings) -> Result<Option<Strin
     Ok(Some(format!("nothing renews this lease, so it ends after {}; {advice}", short(run.ttl))))
 }
 
-/// Whether this is a CI job for which the variable, or else the config file, turns the option on.
+/// Whether rlock runs in CI and `RLOCK_FOLLOW_JOB`, or else the config file, turns `--follow-job` on.
 fn is_default(run: &RunSettings) -> Result<bool, Error> {
     if System::detect().is_none() {
         return Ok(false);
@@ -80,7 +81,7 @@ fn is_default(run: &RunSettings) -> Result<bool, Error> {
     Given::global(table::FOLLOW_JOB.name(), &value, true).parse(switch, "is not a switch; write true or false")
 }
 
-/// What `run` and `hold` can follow. The error has the cause and the way out.
+/// Finds the CI job's processes for `run` and `hold` to follow. An error gives the cause and a workaround.
 fn job_processes() -> Result<JobProcesses, String> {
     let or_parent = |cause| format!("{cause}; omit --follow-job, or use `exec rlock run --die-with-parent`");
     match System::detect() {
@@ -94,7 +95,7 @@ fn job_processes() -> Result<JobProcesses, String> {
     }
 }
 
-/// What `acquire` can follow. The error has the cause and the way out.
+/// Finds the GitHub Actions job for `acquire` to follow. An error gives the cause and a workaround.
 fn github_job() -> Result<GitHubJob, (&'static str, &'static str)> {
     match System::detect() {
         Some(System::GitHub) => GitHubJob::find().map_err(|cause| (cause, RELEASE_BY_HAND)),

@@ -57,7 +57,7 @@ impl<'a> Given<'a> {
         if length > most { Err(self.error(&format!("has {length} bytes; give at most {most}"))) } else { Ok(()) }
     }
 
-    /// A file to write, or [`STDOUT`].
+    /// Parses the value as the path of an output file, or [`STDOUT`].
     pub(super) fn output_path(&self) -> Result<PathBuf, Error> {
         let why = match self.checked(LONGEST_PATH)?.as_encoded_bytes() {
             [] => "is empty; give a file",
@@ -68,7 +68,7 @@ impl<'a> Given<'a> {
         Err(self.error(why))
     }
 
-    /// A file to read.
+    /// Parses the value as the path of an input file. Rejects `-`.
     pub(super) fn input_path(&self) -> Result<PathBuf, Error> {
         if self.text == STDOUT {
             return Err(self.error("is `-`, but cannot use stdin or stdout; give a file, or ./- for one of that name"));
@@ -80,7 +80,7 @@ impl<'a> Given<'a> {
         self.text.to_str().ok_or_else(|| self.error("is not valid UTF-8; write it in UTF-8"))
     }
 
-    /// The value for a message.
+    /// Returns the value, shortened for a message.
     pub(super) fn shown(&self) -> String {
         abridged(&self.text.to_string_lossy(), duration::MOST_SHOWN)
     }
@@ -103,7 +103,7 @@ impl<'a> Given<'a> {
         duration::parse_age(self.utf8()?, range).map_err(|why| self.error(&why))
     }
 
-    /// A duration of up to a year, or `None` for one of the words that mean no limit.
+    /// Parses a duration of up to a year. Returns `None`, meaning no limit, for one of the `endless` words.
     pub(super) fn limit(&self, endless: &[&str]) -> Result<Option<Duration>, Error> {
         if endless.iter().any(|word| self.text.eq_ignore_ascii_case(word)) {
             return Ok(None);

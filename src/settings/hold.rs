@@ -12,7 +12,7 @@ use crate::exit::{Error, ExitKind};
 use crate::key::Key;
 use crate::lock::lease::OnLost;
 
-/// `run` has the settings that the same options would give a run.
+/// Builds the `hold` task from `run`, the settings that the same options would give `rlock run`.
 pub(super) fn task(args: &HoldArgs, global: &Global, run: RunSettings) -> Result<Task, Error> {
     let refuse = |why: &str| Err(ExitKind::Usage.error(why));
     if args.on_lost == Some(OnLostArg::Pause) {
@@ -20,7 +20,7 @@ pub(super) fn task(args: &HoldArgs, global: &Global, run: RunSettings) -> Result
             "hold cannot pause a script; give terminate, kill or warn, or start the script with `rlock run`",
         );
     }
-    // With the code 0 of `skip`, the script would go on without the lock.
+    // Only `-E` changes the busy code. With the 0 of a configured `skip`, the script would continue without the lock.
     let busy_code = if args.lock.conflict_exit_code.is_some() { run.busy_code } else { ExitKind::Busy.number() };
     let report = run.report.clone().filter(is_own_file);
     let mut files = [&global.password_file, &global.tls_ca, &global.tls_cert, &global.tls_key].into_iter().flatten();
@@ -37,7 +37,7 @@ pub(super) fn task(args: &HoldArgs, global: &Global, run: RunSettings) -> Result
     Ok(Task::Hold(Box::new(hold), args.format.or(global.json.then_some(Format::Json))))
 }
 
-/// The settings that `hold` takes, but not with the value that the config file gives them.
+/// Returns the settings whose configured value `hold` cannot use: `on-lost = "pause"`, and a `report` to a descriptor.
 pub(super) fn unusable(sources: &Sources) -> impl Iterator<Item = &'static Spec> {
     let pauses = sources.value_in_file(table::ON_LOST) == Ok(Some(OnLostArg::Pause));
     let shares_report = matches!(sources.value_in_file(table::REPORT), Ok(Some(to)) if !is_own_file(&to));

@@ -1,4 +1,4 @@
-//! Which values of the config file are in force for a command line.
+//! Selects and merges the config values that apply to a command line.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use super::file::{File, Level, Section, Value, Values};
 use super::given::Given;
 use super::sources::Sources;
 use super::table::{
-    self, EXPECT, NAME, NONBLOCK, ONCE_PER, OVERDUE_AFTER, PERMITS, SKIP, Scope, Spec, Taker, WAIT, WAITING,
+    self, EXPECT, NAME, NONBLOCK, ONCE_PER, OVERDUE_AFTER, PERMITS, SKIP, Scope, Spec, SubcommandGroup, WAIT, WAITING,
 };
 use crate::cli::{Cli, TaskArgs};
 use crate::exit::{Error, ExitKind};
@@ -15,31 +15,33 @@ use crate::lock::claim_file::ClaimFile;
 use crate::lock::inherited::{self, ClaimList};
 use crate::text::abridged;
 
-/// Options, and the other settings of a table that each of them overrides.
+/// Pairs of command-line options and the other table settings that they override.
 const OVERRIDES: [(&[&str], &[&Spec]); 5] = [
     (&WAITING, &[WAIT.spec(), NONBLOCK.spec(), SKIP.spec()]),
     (&["once"], &[ONCE_PER.spec()]),
     (&["exclusive", "once", "once-per"], &[PERMITS.spec()]),
     (&["permits"], &[ONCE_PER.spec()]),
-    // A reader is another job than the key's own.
+    // A shared run is a different job from the one that the key's table describes.
     (&["shared"], &[PERMITS.spec(), NAME.spec(), ONCE_PER.spec(), EXPECT.spec(), OVERDUE_AFTER.spec(), SKIP.spec()]),
 ];
 
-/// What the subcommand takes from the top level.
+/// Returns the top-level config values that the subcommand uses.
 pub(super) fn top_level(cli: &Cli, file: &File) -> Sources {
-    let taker = Taker::of(&cli.task);
-    let values = merged([file.top()], |value| value.setting().is_taken_by(taker));
-    Sources::new(values, Values::new()).tolerating(file.top(), taker)
+    let group = SubcommandGroup::of(&cli.task);
+    let values = merged([file.top()], |value| value.setting().is_used_by(group));
+    Sources::new(values, Values::new()).dropping_invalid(file.top(), group)
 }
 
-/// What a run on `key` without options takes.
+/// Returns the config values for a run on `key` that has no command-line options.
 pub(super) fn of_plain_run(file: &File, key: Option<&Key>) -> Sources {
     let tables = key.map(|key| file.tables_for(key)).unwrap_or_default();
-    let values = merged([file.top()].into_iter().chain(tables), |value| value.setting().is_taken_by(Taker::Run));
+    let values =
+        merged([file.top()].into_iter().chain(tables), |value| value.setting().is_used_by(SubcommandGroup::Run));
     Sources::new(values, Values::new())
 }
 
-/// What the subcommand takes from the whole file. `canonical` gives the store's own spelling of a key.
+/// Returns the config values that the subcommand uses, from the top level and its keys' tables. `canonical` gives the
+/// store's spelling of a key.
 pub(super) fn in_force(cli: &Cli, file: &File, canonical: impl Fn(&Key) -> Option<Key>) -> Result<Sources, Error> {
     let (names, unset) = match &cli.task {
         TaskArgs::Run(args) => (&args.lock.keys[..], &args.lock.unset[..]),
@@ -49,21 +51,21 @@ pub(super) fn in_force(cli: &Cli, file: &File, canonical: impl Fn(&Key) -> Optio
         _ => return Ok(top_level(cli, file)),
     };
     unset.iter().try_for_each(check_unset)?;
-    // A bad key is refused later.
+    // Skip invalid keys here; they are rejected later.
     let keys = names.iter().filter_map(|name| Key::parse(name.to_str()?).ok());
     let keys: Vec<_> = keys.map(|key| canonical(&key).unwrap_or(key)).collect();
     let sections: Vec<_> = [file.top()].into_iter().chain(keys.iter().flat_map(|key| file.tables_for(key))).collect();
-    let taker = Taker::of(&cli.task);
-    if let Some(mistake) = sections.iter().flat_map(|section| section.mistakes()).find(|_| taker.takes_lock()) {
+    let group = SubcommandGroup::of(&cli.task);
+    if let Some(mistake) = sections.iter().flat_map(|section| section.mistakes()).find(|_| group.takes_lock()) {
         return Err(mistake.error());
     }
     let counts = |value: &Value| {
         let is_unset = unset.iter().filter_map(|name| table::named(name)).any(|it| it.name() == value.setting().name());
         !is_unset && (value.level() == Level::Top || !is_overridden(value.setting(), &cli.global.given))
     };
-    let values = for_keys(file, &keys, |value| counts(value) && value.setting().is_taken_by(taker))?;
-    let not_taken = merged(sections, |value| counts(value) && !value.setting().is_taken_by(taker));
-    Ok(Sources::new(values, not_taken).tolerating(file.top(), taker))
+    let values = for_keys(file, &keys, |value| counts(value) && value.setting().is_used_by(group))?;
+    let not_taken = merged(sections, |value| counts(value) && !value.setting().is_used_by(group));
+    Ok(Sources::new(values, not_taken).dropping_invalid(file.top(), group))
 }
 
 fn check_unset(name: &String) -> Result<(), Error> {
@@ -83,7 +85,7 @@ fn is_overridden(setting: &Spec, given: &[String]) -> bool {
     is_given(&setting.name()) || rules.any(|(options, _)| options.iter().any(is_given))
 }
 
-/// The values of `sections` that `count`. Later ones override earlier ones.
+/// Merges the values of `sections` that `counts` accepts. Later sections override earlier sections.
 fn merged<'a>(sections: impl IntoIterator<Item = &'a Section>, counts: impl Fn(&Value) -> bool) -> Values {
     let mut ranked = BTreeMap::new();
     for (rank, section) in sections.into_iter().enumerate() {
@@ -100,7 +102,7 @@ fn is_way_to_wait(value: &Value) -> bool {
     value.is_on() && WAITING.contains(&value.setting().name())
 }
 
-/// The values that `count` of the top level, and of the tables of all `keys`.
+/// Merges the values that `counts` accepts from the top level and the tables of all `keys`.
 fn for_keys(file: &File, keys: &[Key], counts: impl Fn(&Value) -> bool) -> Result<Values, Error> {
     let mut values = merged([file.top()], &counts);
     let mut chosen = Vec::new();
@@ -110,8 +112,8 @@ fn for_keys(file: &File, keys: &[Key], counts: impl Fn(&Value) -> bool) -> Resul
             values.retain(|_, value| value.level() != Level::Top || !is_way_to_wait(value));
         }
         if !own.is_empty() && is_inside_run_on(key) {
-            // The run around this one has applied the tables, or was told not to. The kind of lock must still match,
-            // and a value of the top level that they replace must not come back.
+            // A nested run skips the key's tables, which the enclosing run has applied or unset. Keep `permits`, since
+            // the kind of lock must match, and drop the top-level values that the tables override.
             values.retain(|name, _| !own.contains_key(name));
             own.retain(|name, _| *name == PERMITS.name());
         }
@@ -125,7 +127,7 @@ fn for_keys(file: &File, keys: &[Key], counts: impl Fn(&Value) -> bool) -> Resul
     Ok(values)
 }
 
-/// Fails if the tables of two keys say different things about one subject.
+/// Fails if the tables of two keys disagree on a setting, or on how to wait.
 fn check_agreement(file: &File, chosen: &[(&Key, Value)]) -> Result<(), Error> {
     let said = |value: &Value| format!("`{} = {}`", value.setting().name(), abridged(value.text(), 60));
     let mut setters = BTreeMap::new();

@@ -15,7 +15,7 @@ use crate::file::STDOUT;
 use crate::history::{MOST_ENTRIES, Retention};
 use crate::key::Key;
 
-/// In bytes: enough for the longest key with every character escaped, and wildcards.
+/// The maximum length of a pattern in bytes: enough for the longest key with every character escaped, and wildcards.
 pub(super) const LONGEST_PATTERN: usize = 2048;
 
 /// A subcommand that reads the log.
@@ -27,11 +27,11 @@ pub enum Monitor {
     Stats(Option<String>, Option<Duration>),
     /// Check these keys.
     Check(Vec<Key>, Thresholds),
-    /// Export the keys that match the glob, to this file or to stdout.
+    /// Write the metrics of the keys that match the glob, to this file or to stdout.
     Metrics(Option<String>, Option<PathBuf>),
-    /// Judge the jobs that match the glob.
+    /// Show the status of the jobs that match the glob.
     Status(Option<String>),
-    /// Likewise, until interrupted.
+    /// Show the status of the jobs that match the glob, and refresh it until interrupted.
     WatchStatus(Option<String>),
     /// Retire these jobs.
     Retire(Vec<Key>),
@@ -40,24 +40,24 @@ pub enum Monitor {
 /// Which entries `history` shows.
 #[derive(Clone, Copy, Debug)]
 pub struct Selection {
-    /// The greatest age.
+    /// The maximum age of the entries to show.
     pub since: Option<Duration>,
-    /// The greatest number.
+    /// The maximum number of entries to show.
     pub lines: Option<usize>,
-    /// Only the runs that went wrong.
+    /// Whether to show only the runs that went wrong.
     pub failed: bool,
 }
 
-/// What `check` tolerates.
+/// The limits above which `check` reports a problem.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Thresholds {
-    /// The age of the last success.
+    /// The maximum age of the last success.
     pub age: Option<Duration>,
-    /// Whether that is the last success of a shared run.
+    /// Whether `age` applies to the last success of a shared run.
     pub is_shared: bool,
-    /// The time since a holder's grant.
+    /// The longest that a holder may have held the key.
     pub held: Option<Duration>,
-    /// The number of waiters.
+    /// The maximum number of waiters.
     pub queue: Option<usize>,
 }
 
@@ -103,15 +103,12 @@ pub(super) fn task(
 pub(super) fn retention(global: &Global, sources: &Sources) -> Result<Retention, Error> {
     let entries = sources.value(table::LOG_ENTRIES, global.log_entries.as_ref())?;
     let age = sources.value(table::LOG_MAX_AGE, global.log_max_age.as_ref())?;
-    // Every writer trims the log, so the defaults must not stand in for a bound that has a mistake.
+    // If a configured limit is invalid, use the maximum. Every writer trims the log, so the default could delete
+    // entries.
     let default = Retention::default();
     Ok(Retention {
-        entries: entries.unwrap_or(if sources.is_in_doubt(table::LOG_ENTRIES) {
-            MOST_ENTRIES
-        } else {
-            default.entries
-        }),
-        age: age.unwrap_or(if sources.is_in_doubt(table::LOG_MAX_AGE) { *AGE.end() } else { default.age }),
+        entries: entries.unwrap_or(if sources.is_invalid(table::LOG_ENTRIES) { MOST_ENTRIES } else { default.entries }),
+        age: age.unwrap_or(if sources.is_invalid(table::LOG_MAX_AGE) { *AGE.end() } else { default.age }),
     })
 }
 

@@ -19,7 +19,7 @@ use crate::once::period::{Interval, Period};
 use crate::once::schedule::Schedule;
 use crate::once::{LONGEST_ID, Once};
 
-/// Adds the options to `run`. `started` is the wall clock at rlock's start.
+/// Applies `--once`, `--once-per`, `--attempts` and `--again` to `run`. `started` is the wall clock at rlock's start.
 pub(super) fn resolve(
     args: &RunArgs,
     sources: &Sources,
@@ -62,7 +62,7 @@ pub(super) fn resolve(
     Ok(())
 }
 
-/// A checksum of the run's command line, without the date and the time. `None` if it has no command.
+/// Returns a checksum of the run's command line, ignoring the date and time in it. `None` if there is no command.
 pub(super) fn command_checksum(run: &RunSettings, started: Duration) -> Option<u16> {
     let args = run.command_line();
     (!args.is_empty())
@@ -89,7 +89,10 @@ fn needs_exclusive_lock(args: &RunArgs, sources: &Sources) -> Error {
     ExitKind::Usage.error(format!("{option} {why}; omit {kind}"))
 }
 
-/// Why the scheduler may have meant the next period. It follows "not run, but", and is the same at each tick.
+/// Explains why the scheduler may have meant another period: the period is about to end, `CRON_TZ` is in another
+/// period, or a clock change has put two scheduled times into one period.
+///
+/// A skipped run prints the text after "not run, but", even with `--skip`. The text is the same for repeated runs.
 fn ambiguity(period: &Period, interval: &Interval, zone: &TimeZone, now: Timestamp) -> Option<String> {
     if interval.is_about_to_end(now) {
         let advice = "if the scheduler meant that, set this host's clock";
@@ -120,7 +123,7 @@ fn local_form(secs: u64) -> String {
 
 fn id(given: &Given<'_>) -> Result<String, Error> {
     let text = values::name_or_id(given, LONGEST_ID, "an ID, such as a commit")?;
-    // As an ID it would make the job run once and never again.
+    // Reject an ID that names a period, such as `day`: the job would run once and never again.
     if let Some(period) = mistaken_period(&text) {
         return Err(given.error(&format!("`{text}` names a period; write --once-per {period}, or give another ID")));
     }

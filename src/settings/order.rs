@@ -6,7 +6,7 @@ use crate::claim::ClaimOptions;
 use crate::cli::{LockArgs, RunArgs};
 use crate::exit::{Error, ExitKind};
 
-/// The N of `--supersede=N`.
+/// Parses the build number N of `--supersede=N`.
 pub(super) fn build(args: &LockArgs) -> Result<Option<u64>, Error> {
     let Some(Some(text)) = &args.supersede else { return Ok(None) };
     let given = Given::from_cli("--supersede", text);
@@ -22,7 +22,8 @@ fn parse_build(text: &str) -> Option<u64> {
     text.parse().ok().filter(|build| is_plain && *build <= ClaimOptions::GREATEST_BUILD)
 }
 
-/// Refuses what would defeat the two options on the command line, and drops it if it comes from the config file.
+/// Handles the options that would defeat `--supersede` or `--next`: rejects them on the command line, and ignores them
+/// in the config file.
 pub(super) fn reconcile(args: &RunArgs, mut run: RunSettings) -> Result<RunSettings, Error> {
     let option = match (run.supersede, run.next) {
         (true, _) => "--supersede",

@@ -15,7 +15,7 @@ use crate::file::{HUNG, LoadError, open_regular, read_within, unreadable_passwor
 use crate::registry::Url;
 use crate::text::short;
 
-/// In bytes. A longer program belongs in a file.
+/// The maximum length of `--password-command` in bytes. A longer script belongs in a file.
 const LONGEST_COMMAND: usize = 8 << 10;
 
 /// Where the password comes from, if not from the URL.
@@ -23,13 +23,13 @@ pub(super) enum Password {
     None,
     File(PathBuf),
     Command(OsString),
-    /// The config file has one for another store, which `hint` explains if the login is refused.
+    /// The config file's password is for another store, and is not sent. `hint` explains that if the login fails.
     NotApplied {
         hint: String,
     },
 }
 
-/// `given_url` is the setting that `url` came from.
+/// Decides where the password for `url` comes from. `given_url` is the setting that supplied `url`.
 pub(super) fn resolve(
     global: &Global,
     url: &Url,

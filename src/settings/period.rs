@@ -14,12 +14,14 @@ use crate::once::schedule::Schedule;
 use crate::once::{KEPT_FOR, LONGEST_ID};
 use crate::text::{shown, unseen};
 
-/// A record is kept for two periods.
+/// The valid lengths of a fixed period. A `--once` record must be kept for two periods, which sets the maximum.
 const FIXED_PERIOD: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(KEPT_FOR.as_secs() / 2);
 
-/// The period that an ID looks like. A longer number before the unit could be an abbreviated commit.
+/// Returns the period that a `--once` ID looks like, such as `day` or `10m`. An ID with over three digits, such as
+/// `1234d`, does not count: it could be an abbreviated commit.
 pub(super) fn mistaken_period(id: &str) -> Option<String> {
-    let name = adverb(id).filter(|_| !id.eq_ignore_ascii_case("@weekly")).map_or_else(|| id.to_lowercase(), Into::into);
+    let name =
+        shorthand(id).filter(|_| !id.eq_ignore_ascii_case("@weekly")).map_or_else(|| id.to_lowercase(), Into::into);
     let is_short_number = |text: &str| (1..=3).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_digit());
     let is_duration = id.strip_suffix(['s', 'm', 'h', 'd', 'w']).is_some_and(is_short_number);
     (is_duration || name == "@weekly" || named_period(&name).is_some()).then_some(name)
@@ -35,8 +37,8 @@ fn named_period(text: &str) -> Option<Period> {
     }
 }
 
-/// The period that a word of cron or systemd stands for.
-fn adverb(text: &str) -> Option<&'static str> {
+/// Maps a cron or systemd shorthand, such as `@daily`, to the name of its period.
+fn shorthand(text: &str) -> Option<&'static str> {
     match text.trim_start_matches('@').to_lowercase().as_str() {
         "hourly" => Some("hour"),
         "daily" => Some("day"),
@@ -58,9 +60,9 @@ pub(super) fn period(given: &Given<'_>) -> Result<Period, Error> {
         return schedule.map_or_else(|why| refuse(&why), |schedule| Ok(Period::Cron(Box::new(schedule))));
     }
     given.checked(LONGEST_ID)?;
-    // Cron's week begins on Sunday, a day before the ISO week.
+    // `@weekly` is not `week`: cron's week begins on Sunday, a day before the ISO week.
     let is_crons_week = text.eq_ignore_ascii_case("@weekly");
-    if let Some(period) = named_period(adverb(text).unwrap_or(&text.to_lowercase())).filter(|_| !is_crons_week) {
+    if let Some(period) = named_period(shorthand(text).unwrap_or(&text.to_lowercase())).filter(|_| !is_crons_week) {
         return Ok(period);
     }
     if text.eq_ignore_ascii_case("@midnight") {
@@ -74,7 +76,7 @@ pub(super) fn period(given: &Given<'_>) -> Result<Period, Error> {
             "is not a period; give hour, day, week, month, a duration such as 10m, or a cron expression in quotes",
         );
     }
-    // humantime would take it for 30.44 days.
+    // Reject durations in months, which humantime would count as 30.44 days.
     if has_capital_m(text) || text.to_lowercase().contains("month") {
         return refuse("counts months, which differ in length; give month, or m for minutes");
     }
@@ -85,7 +87,7 @@ pub(super) fn period(given: &Given<'_>) -> Result<Period, Error> {
     Ok(Period::Fixed(length.as_secs()))
 }
 
-/// A duration, for an option that also takes a cron expression.
+/// Parses a duration. If the value may be the start of an unquoted cron expression, the error suggests quotes.
 pub(super) fn length(given: &Given<'_>, range: &RangeInclusive<Duration>) -> Result<Duration, Error> {
     let may_be_unquoted = given.is_from_cli() && is_minute_field(given.utf8()?);
     given.duration(range).map_err(|error| {
@@ -93,8 +95,8 @@ pub(super) fn length(given: &Given<'_>, range: &RangeInclusive<Duration>) -> Res
     })
 }
 
-/// Fails if the command is no program, but the rest of a cron expression. This comes before the run is logged, which
-/// would leave a job whose period is the minute field in seconds.
+/// Fails if the command is really the rest of an unquoted cron expression. Check this before logging the run, or the
+/// log would show a job whose period is the minute field, read as seconds.
 pub(super) fn check_quoted(args: &RunArgs) -> Result<(), Error> {
     let options = [("--once-per", &args.once_per), ("--expect", &args.expect)];
     let option = options.into_iter().find(|(_, value)| value.as_deref().is_some_and(is_minute_field));
@@ -102,7 +104,7 @@ pub(super) fn check_quoted(args: &RunArgs) -> Result<(), Error> {
         return Ok(());
     };
     let text = hour.to_string_lossy();
-    // The shell replaces a star with the names in the working directory.
+    // A file name may be the hour field too, because the shell expands an unquoted `*`.
     let may_be_hour = is_minute_field(&text) || !text.contains('/') && Path::new(hour).exists();
     match Program::find(args.command.clone()) {
         Err(error) if may_be_hour => {

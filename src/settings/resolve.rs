@@ -22,18 +22,19 @@ use crate::key::Key;
 use crate::text::escape;
 use crate::timing;
 
-/// In bytes: more than all their names.
+/// The maximum length of `doctor --for` in bytes: enough to list every subcommand.
 const LONGEST_SUBCOMMAND_LIST: usize = 256;
 
 /// Resolves every setting from the parsed command line and config file. `started` is the wall clock at rlock's start.
 pub(super) fn resolve(cli: &Cli, file: File, started: Duration) -> Result<(Settings, Task), Error> {
     file.check_store_is_certain(cli.global.url.is_some())?;
-    // A mistake in the options is reported before one in the store.
+    // Defer an error in the store's settings, so that errors in the other options are reported first.
     let store = store::store(cli, &jobs::top_level(cli, &file));
     let canonical = |key: &Key| store.as_ref().ok()?.url.backend().canonical(key);
     let file = file.respelled(canonical);
     let sources = &jobs::in_force(cli, &file, canonical)?;
-    // Whoever runs a job by hand, or adds `--again` to a line from a crontab, must learn that it has not run.
+    // A configured `skip` is not silent at a terminal, and no skip is silent with `--again`: a person who starts a job
+    // must learn that it did not run.
     let is_skipped_by_file = sources.is_on(table::SKIP) && !io::stderr().is_terminal();
     let skip = match &cli.task {
         TaskArgs::Run(run) => (run.skip || is_skipped_by_file) && !run.again,
@@ -51,7 +52,7 @@ pub(super) fn resolve(cli: &Cli, file: File, started: Duration) -> Result<(Setti
     let filter = Filter::of(&cli.task, started)?;
     let retire_target = RetireTarget::of(&cli.task)?;
     let store = store?;
-    // Under two spellings of a key a run would wait for itself, or take its keys in another order than others do.
+    // Canonicalize the keys. With two spellings, a run could wait for itself, or lock in a different order than others.
     if let Task::Run(run) | Task::Hold(run, _) | Task::Acquire(run, _) = &mut task {
         let spelled = |key: &Key| Some((store.url.backend().canonical(key)?, key.clone()));
         run.spellings = run.keys.iter().filter_map(spelled).collect();
@@ -108,12 +109,12 @@ fn task(cli: &Cli, sources: &Sources, started: Duration, warnings: &mut Vec<Stri
     })
 }
 
-/// `-n` or `-w` of `release` and `fence`. The config file's `wait` is about taking a key, so it does not apply.
+/// Parses `-n` and `-w` of `release` and `fence`. The config file's `wait` applies only to taking a key.
 pub(crate) fn cli_wait(nonblock: bool, wait: Option<&String>) -> Result<Option<Duration>, Error> {
     wait.map_or(Ok(nonblock.then_some(Duration::ZERO)), |wait| table::WAIT.read(&Given::from_cli("--wait", wait)))
 }
 
-/// `-w` where the default is not to wait for ever. `None` if it is not given.
+/// Parses `-w` for a subcommand whose default wait is finite. Returns `None` if it is absent, and a year for `forever`.
 pub(crate) fn chosen_wait(wait: Option<&String>) -> Result<Option<Duration>, Error> {
     wait.map(|wait| Ok(cli_wait(false, Some(wait))?.unwrap_or(duration::YEAR))).transpose()
 }
@@ -125,7 +126,7 @@ pub(crate) fn check_state_path(path: &Path) -> Result<(), Error> {
 
 fn doctor(args: &DoctorArgs, sources: &Sources) -> Result<Task, Error> {
     if let Some(glob) = &args.acl {
-        // A rule cannot contain a blank, and a shell and redis-cli disagree about quotes and backslashes.
+        // An ACL rule cannot contain a space, and a shell and redis-cli treat quotes and backslashes differently.
         let is_plain =
             |glob: &str| !glob.is_empty() && !escape(glob).contains([' ', '\'', '\\']) && !glob.starts_with('~');
         let why = "is not a pattern of keys; give one like 'job:*', with ? in place of a blank, a quote or a backslash";
@@ -147,7 +148,7 @@ fn doctor(args: &DoctorArgs, sources: &Sources) -> Result<Task, Error> {
         in_force: if args.key.is_some() { in_force } else { Vec::new() },
         key: args.key.as_deref().map(key).transpose()?,
         ttl,
-        grace: timing::grace_within(ttl, Some(run::grace(args.kill_after.as_ref(), sources, ttl)?)),
+        grace: timing::grace_within(ttl, Some(run::kill_delay(args.kill_after.as_ref(), sources, ttl)?)),
         shows_timeline: args.ttl.is_some() || args.kill_after.is_some(),
         accepted: sources.value(table::ACCEPT, args.accept.as_ref())?.unwrap_or_default(),
     }))

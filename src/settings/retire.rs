@@ -7,11 +7,11 @@ use crate::claim::metadata::LONGEST_RECORD;
 use crate::cli::{MonitorArgs, TaskArgs};
 use crate::exit::{Error, ExitKind};
 
-/// The part of a key that `retire` applies to.
+/// The job and host that `retire` is limited to. With neither, it retires the whole key.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RetireTarget {
     pub(crate) job: Option<String>,
-    /// Empty for a run whose host is unknown.
+    /// The value of `--host`. An empty string selects runs whose host is unknown.
     pub(crate) host: Option<String>,
 }
 

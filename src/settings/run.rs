@@ -22,7 +22,8 @@ use crate::timing;
 
 const DEFAULT_PAUSE: Duration = Duration::from_secs(60 * 60);
 const DEFAULT_TTL: Duration = Duration::from_secs(30);
-/// Keeps `RLOCK_CLAIM` within the kernel's 128 KiB for one variable: 64 × (34 + 3 × 512) bytes are 98 KiB.
+/// The maximum number of keys in one run. It keeps `RLOCK_CLAIM` within the kernel's 128 KiB for one variable:
+/// 64 × (34 + 3 × 512) bytes are 98 KiB.
 const MOST_KEYS: usize = 64;
 
 /// The settings of `run`, `hold` and `acquire`.
@@ -33,19 +34,20 @@ pub struct RunSettings {
     pub keys: Vec<Key>,
     /// How many may hold each key at once.
     pub limit: Limit,
-    /// Whether `--permits` gave that limit, so that the command gets a slot.
+    /// Whether `--permits` set `limit`, so that the command gets a slot number.
     pub has_permits: bool,
     /// Whether the claims displace earlier waiters that have this option too.
     pub supersede: bool,
     /// The build number of `--supersede=N`.
     pub build: Option<u64>,
-    /// Whether the claims give way to nobody, and that number replaces any higher one that has held.
+    /// Whether `--again` is combined with `--supersede`: no higher build displaces the run, and `build` replaces the
+    /// highest recorded build.
     pub resets_build: bool,
     /// Whether the claims go to the head of the queue.
     pub next: bool,
     /// Whether each key is taken in the user's local store first.
     pub local_first: bool,
-    /// Whether claims held around this process are adopted.
+    /// Whether the run adopts an enclosing rlock's claim on the same key instead of waiting for it.
     pub reenter: bool,
     /// The length of the lease.
     pub ttl: Duration,
@@ -63,9 +65,9 @@ pub struct RunSettings {
     pub on_lost: OnLost,
     /// The first signal of `OnLost::Terminate`.
     pub signal: i32,
-    /// The time between that signal and KILL.
+    /// The kill delay: the time between the first signal and KILL.
     pub grace: Duration,
-    /// Whether the user chose the grace, which then also applies under an adopted claim of another ttl.
+    /// Whether the user set `--kill-after`. If not, the kill delay follows the ttl of an adopted claim.
     pub is_grace_chosen: bool,
     /// How long the command may run.
     pub max_runtime: Option<Duration>,
@@ -97,19 +99,19 @@ pub struct RunSettings {
     pub warn_held: Option<Duration>,
     /// The most waiters to queue behind.
     pub max_queue: Option<usize>,
-    /// What the command is to do only once.
+    /// The ID and options of `--once` or `--once-per`.
     pub once: Option<Once>,
     /// The job's `--name`.
     pub once_name: Option<String>,
     /// When the period of `--once-per` begins, in milliseconds since 1970.
     pub period_begins_ms: Option<u64>,
-    /// Why the scheduler may have meant another period, which a skip has to say.
+    /// Why the scheduler may have meant another `--once-per` period. A skipped run warns of it.
     pub period_doubt: Option<String>,
-    /// Goes with `once`.
+    /// The start time, time zone and schedule that `--once` works with. Set whenever `once` is set.
     pub(crate) invocation: Option<Invocation>,
     /// How often the job should succeed.
     pub expect: Option<Duration>,
-    /// If that is by a timetable: when the next period ends, in milliseconds since 1970.
+    /// When the next period ends, in milliseconds since 1970, if `expect` comes from a timetable.
     pub next_period_ends_ms: Option<u64>,
     /// When the job should run.
     pub(crate) timetable: Option<Timetable>,
@@ -117,13 +119,13 @@ pub struct RunSettings {
     pub(crate) launched_ms: u64,
     /// Whether signals are forwarded to the command.
     pub forward: bool,
-    /// The shell for a line, if one was chosen.
+    /// The shell for `-c`, if one was chosen.
     pub shell: Option<PathBuf>,
     /// The command; `None` for `acquire`.
     pub command: Option<Command>,
-    /// A warning that is due only if the run has to wait.
+    /// A warning to print only if the run has to wait.
     pub(crate) wait_warning: Option<String>,
-    /// A checksum of the command line, without the date and the time.
+    /// A checksum of the command line, ignoring the date and time in it.
     pub(crate) command_checksum: Option<u16>,
 }
 
@@ -142,13 +144,13 @@ impl RunSettings {
         }
     }
 
-    /// What its claims ask of the locking rule.
+    /// Returns the queueing and slot options that the run's claims send to the store.
     pub(crate) fn claim_options(&self) -> ClaimOptions {
         let Self { has_permits: wants_slot, supersede, build, resets_build, next, .. } = *self;
         ClaimOptions { wants_slot, slot: None, supersede, build, earlier_builds: EarlierBuilds::of(resets_build), next }
     }
 
-    /// What it needs of the store's locks. `replicas` is that of `--wait-replicas`.
+    /// Returns the locking features that the run needs from the store. `replicas` is the value of `--wait-replicas`.
     pub(crate) fn requirements(&self, replicas: u32) -> Vec<Requirement> {
         let detached = self.hold_at_least.is_some() || self.command.is_none();
         let claim = Requirement::Claim { limit: self.limit, ttl: self.ttl, detached, replicas };
@@ -169,7 +171,7 @@ fn keys(args: &LockArgs) -> Result<Vec<Key>, Error> {
     Ok(keys)
 }
 
-/// The settings of a lock without a command.
+/// Resolves the lock options that `run`, `hold` and `acquire` share. All other settings get their defaults.
 fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result<RunSettings, Error> {
     let keys = keys(args)?;
     let permits = sources.value(table::PERMITS, args.permits.as_ref())?;
@@ -237,7 +239,7 @@ pub(super) fn acquire(args: &AcquireArgs, json: bool, sources: &Sources) -> Resu
     Ok(Task::Acquire(Box::new(lock), args.format.unwrap_or(if json { Format::Json } else { Format::Word })))
 }
 
-/// The ttl of a lease that rlock renews.
+/// Resolves the ttl for `run` and `hold`, whose maximum is lower than that of `acquire`.
 pub(super) fn ttl(on_cli: Option<&String>, sources: &Sources) -> Result<Duration, Error> {
     let range = timing::LEAST_TTL..=timing::GREATEST_TTL;
     sources.get(table::TTL, on_cli).map_or(Ok(DEFAULT_TTL), |given| given.duration(&range))
@@ -258,7 +260,7 @@ pub(super) fn run(
         local_first: args.local_first || sources.is_on(table::LOCAL_FIRST),
         on_lost: on_lost(args, sources)?,
         signal: sources.value(table::SIGNAL, args.signal.as_ref())?.unwrap_or(libc::SIGTERM),
-        grace: grace(args.kill_after.as_ref(), sources, lock.ttl)?,
+        grace: kill_delay(args.kill_after.as_ref(), sources, lock.ttl)?,
         is_grace_chosen: sources.get(table::KILL_AFTER, args.kill_after.as_ref()).is_some(),
         max_runtime: sources.value(table::MAX_RUNTIME, args.max_runtime.as_ref())?.flatten(),
         hold_at_least: hold_at_least.filter(|least| !least.is_zero()),
@@ -299,7 +301,7 @@ fn wait(args: &LockArgs, sources: &Sources) -> Result<Option<Duration>, Error> {
     }
 }
 
-/// `--shell`, which needs the line of `-c`.
+/// Parses `--shell`. Fails if it is given without `-c`.
 pub(crate) fn cli_shell(path: Option<&OsString>, has_line: bool) -> Result<Option<PathBuf>, Error> {
     let Some(given) = path.map(|path| Given::from_cli("--shell", path)) else { return Ok(None) };
     if has_line {
@@ -323,6 +325,6 @@ fn on_lost(args: &RunArgs, sources: &Sources) -> Result<OnLost, Error> {
     })
 }
 
-pub(super) fn grace(on_cli: Option<&String>, sources: &Sources, ttl: Duration) -> Result<Duration, Error> {
+pub(super) fn kill_delay(on_cli: Option<&String>, sources: &Sources, ttl: Duration) -> Result<Duration, Error> {
     Ok(sources.value(table::KILL_AFTER, on_cli)?.unwrap_or_else(|| timing::grace(ttl)))
 }

@@ -15,7 +15,7 @@ use crate::exit::Error;
 const MOST_AHEAD: Duration = Duration::from_secs(60 * 60);
 const WORDS: [&str; 4] = ["now", "today", "yesterday", "tomorrow"];
 
-/// Whether `text` cannot be an age.
+/// Whether a `--since` value looks like a date or a time, rather than an age such as `1h`.
 pub(super) fn is_meant_as_date(text: &str) -> bool {
     let is_numeric = text.starts_with(|first: char| first.is_ascii_digit()) && text.contains(['-', '/', ':']);
     is_numeric || text.starts_with('@') || WORDS.iter().any(|word| text.to_lowercase().starts_with(word))
@@ -30,7 +30,7 @@ pub(super) fn age(text: Option<&String>) -> Result<Option<Duration>, Error> {
     age.map(Some).map_err(|error| error.code.error(format!("{error}, or a date such as 2026-12-29")))
 }
 
-/// The date in milliseconds since 1970. `now` is the wall clock.
+/// Parses a `--since` date into milliseconds since 1970. `now` is the wall clock.
 pub(super) fn date_ms(given: &Given<'_>, zone: &TimeZone, now: Duration) -> Result<u64, Error> {
     let why = "is not a date; write 2026-12-29, '2026-12-29 14:05:09', 2026-12-29T13:05:09Z, 14:05 or yesterday";
     let date = given.parse(|text| parse_date(text, zone, Timestamp::UNIX_EPOCH.checked_add(now).ok()?), why)?;
@@ -41,7 +41,8 @@ pub(super) fn date_ms(given: &Given<'_>, zone: &TimeZone, now: Duration) -> Resu
     Ok(date_ms)
 }
 
-/// A day begins at midnight, a time without a day is today's, and a time that occurs twice is the earlier one.
+/// Parses a date or time in `zone`. A date alone means midnight, and a time alone means today. If a clock change
+/// repeats the time, the earlier instant is used.
 fn parse_date(text: &str, zone: &TimeZone, now: Timestamp) -> Option<Timestamp> {
     if let Some(seconds) = text.strip_prefix('@') {
         return Timestamp::from_second(seconds.parse().ok()?).ok();
@@ -69,7 +70,7 @@ mod tests {
     use super::*;
     use crate::text::instant;
 
-    /// 2033-05-18T03:33:20Z.
+    /// The current time in these tests: 2033-05-18T03:33:20Z.
     const NOW: Duration = Duration::from_secs(2_000_000_000);
 
     fn in_berlin(text: &str) -> Result<String, String> {

@@ -4,19 +4,19 @@ use std::ffi::OsStr;
 
 use super::file::{Section, Value, Values};
 use super::given::Given;
-use super::table::{self, SETTINGS, Scope, Setting, Spec, Taker};
+use super::table::{self, SETTINGS, Scope, Setting, Spec, SubcommandGroup};
 use crate::exit::Error;
 use crate::registry::Url;
 
 #[derive(Default)]
 pub(super) struct Sources {
     values: Values,
-    /// Those that would be in force for a run, but that this subcommand does not take.
+    /// The config values that would apply to a run, but that this subcommand ignores.
     not_taken: Values,
-    /// Why values are left out that this subcommand can do without.
+    /// The errors of the invalid values that were dropped so that the subcommand can continue.
     mistakes: Vec<Error>,
-    /// The settings that a mistake may have kept out of force.
-    in_doubt: Vec<&'static str>,
+    /// The names of the settings that the config file probably meant to set, but on an invalid line.
+    invalid: Vec<&'static str>,
 }
 
 impl Sources {
@@ -24,17 +24,17 @@ impl Sources {
         Self { values, not_taken, ..Self::default() }
     }
 
-    /// A subcommand that takes no lock may be needed in an emergency, so it goes on without the invalid values.
-    pub(super) fn tolerating(mut self, top: &Section, taker: Taker) -> Self {
-        if taker.takes_lock() {
+    /// Drops invalid values instead of failing, if the subcommand takes no lock: it may be needed in an emergency.
+    pub(super) fn dropping_invalid(mut self, top: &Section, group: SubcommandGroup) -> Self {
+        if group.takes_lock() {
             return self;
         }
         let is_meant = |setting: &&&Spec| top.mistakes().iter().any(|mistake| mistake.is_about(setting));
-        self.in_doubt = SETTINGS.iter().filter(is_meant).map(|setting| setting.name()).collect();
+        self.invalid = SETTINGS.iter().filter(is_meant).map(|setting| setting.name()).collect();
         let invalid: Vec<_> = self.values.iter().filter_map(|(name, value)| Some((*name, value.error()?))).collect();
         for (name, error) in invalid {
             self.values.remove(name);
-            self.in_doubt.push(name);
+            self.invalid.push(name);
             self.mistakes.push(error);
         }
         self
@@ -69,32 +69,32 @@ impl Sources {
         self.values.get(switch.name()).is_some_and(Value::is_on)
     }
 
-    pub(super) fn is_in_doubt(&self, setting: &Spec) -> bool {
-        self.in_doubt.contains(&setting.name())
+    pub(super) fn is_invalid(&self, setting: &Spec) -> bool {
+        self.invalid.contains(&setting.name())
     }
 
     pub(super) fn mistakes(&self) -> impl Iterator<Item = Error> {
         self.mistakes.iter().cloned()
     }
 
-    /// Why each of the invalid values is so.
+    /// Returns an error for each invalid config value.
     pub(super) fn errors(&self) -> impl Iterator<Item = Error> {
         self.values.values().filter_map(Value::error)
     }
 
-    /// The values for a job that the subcommand does not take, and those of the settings that are `unusable`.
+    /// Returns the per-job config values that the subcommand ignores, including those of the `unusable` settings.
     pub(super) fn unused(&self, unusable: &[&Spec]) -> impl Iterator<Item = (&'static str, &Value)> {
         let values = self.not_taken.values().chain(unusable.iter().filter_map(|it| self.values.get(it.name())));
         values.filter(|it| it.is_on() && it.setting().scope() != Scope::Top).map(|it| (it.setting().name(), it))
     }
 
-    /// The name, the value and the place of each setting that a job can have. None of those is a secret.
+    /// Returns the name, value and `FILE:LINE` of each per-job setting that applies. These settings hold no secrets.
     pub(super) fn of_job(&self) -> impl Iterator<Item = [String; 3]> {
         let values = self.values.values().filter(|value| value.setting().scope() != Scope::Top);
         values.map(|value| [value.spelling().into(), value.text().into(), value.place()])
     }
 
-    /// The store that the config file names, whichever is in use.
+    /// Returns the config file's `url`, even if `--url` or `RLOCK_URL` overrides it.
     pub(super) fn own_url(&self) -> Option<Url> {
         Url::parse(self.values.get(table::URL.name())?.text()).ok()
     }

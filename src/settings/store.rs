@@ -20,7 +20,7 @@ use crate::text::stray;
 use crate::timing;
 
 const DEFAULT_STORE_TIMEOUT: Duration = Duration::from_secs(30);
-/// In bytes: enough for a quorum with a token in each URL.
+/// The maximum length of the store's URL in bytes: enough for a quorum with an access token in each URL.
 const LONGEST_URL: usize = 32 << 10;
 
 pub(super) fn store_timeout(global: &Global, sources: &Sources) -> Result<Duration, Error> {
@@ -71,14 +71,14 @@ fn joined(hints: [Option<String>; 2]) -> Option<String> {
     hints.into_iter().flatten().reduce(|first, second| format!("{first}; {second}"))
 }
 
-/// Takes the settings of the store's own client where rlock has none.
+/// Fills in missing login and TLS settings from those of the store's native client, such as etcdctl.
 fn fall_back(client: &ClientSettings, url: &Url, options: &mut Options, access: &mut Access) {
     if !url.backend().has_password() && options.password_file.is_none() && access.password_command.is_none() {
         options.password_file.clone_from(&client.password_file);
     }
     access.fallback = client.login.clone();
     let Some(own) = url.backend().tls().first().map(|in_url| in_url.or(&options.tls)) else { return };
-    // A key belongs to its certificate.
+    // Never pair the native client's private key with a certificate from rlock's own settings.
     let key = client.files.key.clone().filter(|_| own.cert.is_none());
     access.tls = access.tls.or(&client.checks);
     options.tls = options.tls.or(&TlsFiles { key, ..client.files.clone() });
@@ -114,12 +114,12 @@ fn url(given: &Given<'_>, from_environment: bool) -> Result<Url, Error> {
     Ok(url)
 }
 
-/// What a suggested command needs to reach the same store. The environment counts as well: that of a crontab or a
-/// service is not that of the shell into which the command is pasted.
+/// Returns the options that a suggested rlock command needs to reach the same store. Settings from the environment are
+/// included, because the user's shell lacks the variables of a crontab or a service.
 pub(super) fn choice(global: &Global, sources: &Sources) -> StoreChoice {
     let url = global.url.as_deref().map(OsStr::to_string_lossy);
     let variable = match &url {
-        // Every user of the host can read `--url` anyway.
+        // Hide a URL with a secret only if it comes from the environment. Every user can read `--url` anyway.
         Some(url) if global.url_from_environment && may_have_secret(url) => UrlVariable::Set,
         None if global.config.is_some() => UrlVariable::Unset,
         _ => UrlVariable::Any,
@@ -138,18 +138,18 @@ pub(super) fn choice(global: &Global, sources: &Sources) -> StoreChoice {
     let mut options = Vec::from_iter(url.map(|url| ("url", registry::with_address(&url).unwrap_or(url.into_owned()))));
     options.extend(files.into_iter().filter_map(|(name, file)| Some((name, absolute(file?)))));
     options.extend(global.tls_server_name.clone().map(|name| ("tls-server-name", name)));
-    // The line may contain a secret, and messages end up in logs.
+    // Print a placeholder for the password command: it may contain a secret, and messages end up in logs.
     options.extend(global.password_command.as_ref().map(|_| ("password-command", "CMD".into())));
     StoreChoice { variable, options, switches: Vec::from_iter(global.tls_insecure.then_some("tls-insecure")) }
 }
 
-/// Even a user name may be a misplaced password.
+/// Whether `url` may contain a secret. A user name counts, because it may be a misplaced password.
 fn may_have_secret(url: &str) -> bool {
     url.contains('@') || url.split(['?', '&']).skip(1).any(|parameter| parameter.contains("pass"))
 }
 
-/// For the end of a message about an unconfigured store. rlock never chooses a store by these variables: where only some
-/// jobs have one, they would no longer exclude the others.
+/// Returns a hint about variables such as `REDIS_URL`, to append to a message that no store is configured. rlock never
+/// chooses a store by them: jobs with and without the variable would not exclude each other.
 pub(crate) fn other_url_hint() -> String {
     let urls = [("REDIS_URL", r#""$REDIS_URL""#), ("ETCDCTL_ENDPOINTS", "etcd:"), ("CONSUL_HTTP_ADDR", "consul:")];
     let set = urls.into_iter().filter(|(name, _)| env::var_os(name).is_some_and(|url| !url.is_empty()));

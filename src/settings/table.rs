@@ -4,7 +4,7 @@ use std::ops::{Deref, RangeInclusive};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use self::Taker::{Acquire, Doctor, Hold, Other, Renewal, Run};
+use self::SubcommandGroup::{Acquire, Doctor, Hold, Other, Renewal, Run};
 use super::ReportTarget;
 use super::duration::YEAR;
 use super::expected::{self, Expected};
@@ -18,22 +18,22 @@ use crate::once::period::Period;
 use crate::timing::{GREATEST_ACQUIRED_TTL, GREATEST_TTL as DAY, LEAST_TTL, LONGEST_PAUSE};
 
 const SECOND: Duration = Duration::from_secs(1);
-/// Long enough to check a yearly job.
+/// The valid range of an age such as `--max-age`. Two years are enough to check a yearly job.
 pub(super) const AGE: RangeInclusive<Duration> = Duration::from_millis(1)..=YEAR.saturating_mul(2);
 
-const RUN: &[Taker] = &[Run];
-const RUN_HOLD: &[Taker] = &[Run, Hold];
-const LOCKING: &[Taker] = &[Run, Hold, Acquire];
-const ALL: &[Taker] = &[Run, Hold, Acquire, Renewal, Doctor, Other];
+const RUN: &[SubcommandGroup] = &[Run];
+const RUN_HOLD: &[SubcommandGroup] = &[Run, Hold];
+const LOCKING: &[SubcommandGroup] = &[Run, Hold, Acquire];
+const ALL: &[SubcommandGroup] = &[Run, Hold, Acquire, Renewal, Doctor, Other];
 
-/// Makes a typed constant of each row, and the list of all rows.
+/// Defines a typed constant for each setting, and the list `SETTINGS`.
 macro_rules! settings {
-    ($($id:ident: $type:ty = $name:literal, $kind:ident, $example:literal, $scope:ident, $takers:expr, $read:expr;)*) => {
+    ($($id:ident: $type:ty = $name:literal, $kind:ident, $example:literal, $scope:ident, $groups:expr, $read:expr;)*) => {
         $(pub(super) const $id: &Setting<$type> = {
             const READ: fn(&Given<'_>) -> Result<$type, Error> = $read;
             let check = |given: &Given<'_>| READ(given).map(drop);
             let spec =
-                Spec { name: $name, kind: Kind::$kind, example: $example, scope: Scope::$scope, takers: $takers, check };
+                Spec { name: $name, kind: Kind::$kind, example: $example, scope: Scope::$scope, groups: $groups, check };
             &Setting { spec, read: READ }
         };)*
 
@@ -41,12 +41,12 @@ macro_rules! settings {
     };
 }
 
-// The constant and its type, the name, the kind, an example, the scope, the subcommands, and how a value is read.
-// A row of type `()` is a switch, or has a value that only the code for the store can judge.
+// Columns: constant and type, name, TOML kind, example, scope, subcommands, parser. A row of type `()` is a switch, or
+// is validated when the store's settings are resolved.
 settings! {
     ACCEPT: Vec<String> = "accept", List, r#"["persistence"]"#, Top, &[Doctor], values::checks;
     ATTEMPTS: u32 = "attempts", Number, "3", Table, RUN, values::attempts;
-    // A code of 0, meant for cron, would let the caller of `hold` or `acquire` go on without the lock.
+    // Only for `run`: a code of 0, meant for cron, would let the caller of `hold` or `acquire` continue unlocked.
     CONFLICT_EXIT_CODE: u8 = "conflict-exit-code", Number, "75", Either, RUN, values::exit_code;
     DIE_WITH_PARENT: () = "die-with-parent", Switch, "true", Either, RUN, |_| Ok(());
     EXPECT: Expected = "expect", Duration, r#""26h""#, Table, RUN, expected::parse;
@@ -54,7 +54,7 @@ settings! {
     HOLD_AT_LEAST: Duration = "hold-at-least", Duration, r#""50s""#, Either, RUN_HOLD, |it| it.up_to(DAY);
     HOLD_TREE: () = "hold-tree", Switch, "true", Either, RUN_HOLD, |_| Ok(());
     JITTER: Duration = "jitter", Duration, r#""10s""#, Either, RUN_HOLD, |it| it.up_to(DAY);
-    // The other subcommands are steps of a script, whose output the file must not change.
+    // Not for the subcommands that take, renew or release locks: scripts rely on their output format.
     JSON: () = "json", Switch, "true", Top, &[Doctor, Other], |_| Ok(());
     KEEP_STDERR: () = "keep-stderr", Switch, "true", Either, RUN, |_| Ok(());
     KILL_AFTER: Duration = "kill-after", Duration, r#""5s""#, Either, RUN_HOLD, |it| it.up_to(YEAR);
@@ -83,7 +83,7 @@ settings! {
     REPORT: ReportTarget = "report", Text, r#""/var/log/rlock""#, Either, RUN_HOLD, values::report;
     SHELL: PathBuf = "shell", Text, r#""/bin/bash""#, Either, RUN, |it| it.input_path();
     SIGNAL: i32 = "signal", Text, r#""TERM""#, Either, RUN_HOLD, values::signal;
-    // An `acquire` that freezes a job's key has to wait for that job.
+    // Not for `acquire`, which must wait for a running job when it freezes the job's key.
     SKIP: () = "skip", Switch, "true", Table, RUN_HOLD, |_| Ok(());
     STORE_TIMEOUT: Duration = "store-timeout", Duration, r#""30s""#, Top, ALL,
         |it| it.duration(&(Duration::from_millis(100)..=DAY));
@@ -93,7 +93,7 @@ settings! {
     TLS_INSECURE: () = "tls-insecure", Switch, "true", Top, ALL, |_| Ok(());
     TLS_KEY: () = "tls-key", Text, r#""/etc/rlock/client.key""#, Top, ALL, |_| Ok(());
     TLS_SERVER_NAME: () = "tls-server-name", Text, r#""db1""#, Top, ALL, |_| Ok(());
-    // `run` and `hold` take at most a day.
+    // This is the ttl range of `acquire`. `run` and `hold` accept at most a day.
     TTL: Duration = "ttl", Duration, r#""30s""#, Either, LOCKING, |it| it.duration(&(LEAST_TTL..=GREATEST_ACQUIRED_TTL));
     URL: () = "url", Url, r#""redis://db1""#, Top, ALL, |_| Ok(());
     VERBOSE: () = "verbose", Switch, "true", Either, ALL, |_| Ok(());
@@ -109,7 +109,7 @@ pub(super) const ONCE_NAME: &str = "once-name";
 /// The options that differ between the runs on one key, so that the file cannot have them.
 pub(super) const PER_RUN: [&str; 6] = ["again", "exclusive", "next", "once", "shared", "supersede"];
 
-/// The ways to say how long to wait. One of them overrides all that rank below it.
+/// The settings that say how long to wait. Setting any of them overrides all three in sources of lower precedence.
 pub(super) const WAITING: [&str; 3] = [WAIT.spec.name, NONBLOCK.spec.name, SKIP.spec.name];
 
 pub(super) const FOR_PASSWORD: &[&Spec] = &[PASSWORD_COMMAND.spec(), PASSWORD_FILE.spec()];
@@ -123,38 +123,38 @@ pub(super) enum Kind {
     /// A string or a number of seconds.
     Duration,
     Number,
-    /// One, a list of them, or a string as on the command line.
+    /// A number, an array of numbers, or a string as on the command line.
     Numbers,
     Switch,
     /// A string or a list of strings.
     Url,
-    /// Words with commas between them, or a list of them.
+    /// A comma-separated string, or an array of strings.
     List,
 }
 
-/// Where in the file a setting can stand.
+/// Where in the config file a setting is allowed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scope {
-    /// It concerns the store, or subcommands that take no lock.
+    /// Only at the top level: the setting concerns the store, or subcommands that take no lock.
     Top,
-    /// No default suits all jobs.
+    /// Only in a `[keys]` table: no default suits all jobs.
     Table,
     Either,
 }
 
-/// Subcommands that take the same settings from the file.
+/// A group of subcommands that use the same config settings.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Taker {
+pub(super) enum SubcommandGroup {
     Run,
     Hold,
     Acquire,
-    /// `renew` and `release`.
+    /// The subcommands `renew` and `release`.
     Renewal,
     Doctor,
     Other,
 }
 
-impl Taker {
+impl SubcommandGroup {
     pub(super) fn of(task: &TaskArgs) -> Self {
         match task {
             TaskArgs::Run(_) => Run,
@@ -195,15 +195,15 @@ impl<T> Deref for Setting<T> {
     }
 }
 
-/// What is known of a setting, whatever its type.
+/// The description of a setting, independent of its value type.
 pub(super) struct Spec {
-    /// That of its long option.
+    /// The setting's name, which is also its long option.
     name: &'static str,
     kind: Kind,
-    /// A value in TOML.
+    /// An example value, in TOML.
     example: &'static str,
     scope: Scope,
-    takers: &'static [Taker],
+    groups: &'static [SubcommandGroup],
     check: fn(&Given<'_>) -> Result<(), Error>,
 }
 
@@ -220,14 +220,14 @@ impl Spec {
         self.scope
     }
 
-    /// A valid line of the file.
+    /// Returns an example config line, such as `ttl = "30s"`.
     pub(super) fn example(&self) -> String {
         format!("{} = {}", self.name, self.example)
     }
 
-    /// `doctor` also shows and tries all that a run takes.
-    pub(super) fn is_taken_by(&self, taker: Taker) -> bool {
-        self.takers.contains(&taker) || taker == Doctor && self.takers.contains(&Run)
+    /// Whether the subcommands in `group` use this setting. `doctor` uses all settings of `run`, to show and test them.
+    pub(super) fn is_used_by(&self, group: SubcommandGroup) -> bool {
+        self.groups.contains(&group) || group == Doctor && self.groups.contains(&Run)
     }
 
     /// Fails if the value is invalid.
@@ -236,13 +236,13 @@ impl Spec {
     }
 }
 
-/// For a name that a user has written.
+/// Looks up a setting by its exact name or alias.
 pub(super) fn named(name: &str) -> Option<&'static Spec> {
     let name = if name == ONCE_NAME { NAME.name } else { name };
     SETTINGS.iter().copied().find(|setting| setting.name == name)
 }
 
-/// The setting that a user has probably meant by `name`.
+/// Returns the setting whose name is closest to `name`, allowing for one or two typos.
 pub(super) fn nearest(name: &str) -> Option<&'static Spec> {
     let name = name.to_lowercase().replace(['_', ' '], "-");
     let name = name.trim_start_matches('-');
@@ -253,13 +253,10 @@ pub(super) fn nearest(name: &str) -> Option<&'static Spec> {
     named(distances.filter(|(distance, _)| *distance <= most).min()?.1)
 }
 
-/// Those of the subcommands for taking a lock that take the setting `name`.
+/// Returns which of `run`, `hold` and `acquire` use the setting `name`.
 pub(crate) fn takers_of(name: &str) -> Vec<&'static str> {
     let subcommands = [(Run, "run"), (Hold, "hold"), (Acquire, "acquire")].into_iter();
-    subcommands
-        .filter(|(taker, _)| named(name).is_some_and(|it| it.is_taken_by(*taker)))
-        .map(|(_, word)| word)
-        .collect()
+    subcommands.filter(|(group, _)| named(name).is_some_and(|it| it.is_used_by(*group))).map(|(_, word)| word).collect()
 }
 
 /// The options that the file accepts, each with an example value in TOML.

@@ -84,8 +84,8 @@ fn durations_must_be_in_range() {
 
 #[test]
 fn the_time_to_stop_may_exceed_the_ttl() {
-    let graces = ["--kill-after 2m", "--kill-after 0", "--ttl 2"].map(|options| run(options, "").grace);
-    assert_eq!(graces, [S(120), S(0), S(2) / 6]);
+    let kill_delays = ["--kill-after 2m", "--kill-after 0", "--ttl 2"].map(|options| run(options, "").grace);
+    assert_eq!(kill_delays, [S(120), S(0), S(2) / 6]);
     assert_eq!(run("--ttl 10", "kill-after = 50").grace, S(50));
 }
 

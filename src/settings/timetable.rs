@@ -25,19 +25,20 @@ pub(crate) struct Configured {
     pub(crate) warn_held: Option<Duration>,
     /// The name and the schedule of the job that the key's table expects.
     pub(crate) line: Option<Line>,
-    /// Whether a `hold` can be that job. It cannot if the table has `once-per` or `name`, which only `run` takes.
+    /// Whether a `hold` counts as a run of the expected job. False if the table has the run-only `once-per` or `name`.
     pub(crate) counts_holds: bool,
-    /// Why the file makes rlock refuse a run without options.
+    /// The config error with which a run without options would fail.
     pub(crate) refusal: Option<Error>,
-    /// Why the file's ttl suits only `acquire`.
+    /// The error with which `run` and `hold` would reject the configured ttl, which may still suit `acquire`.
     pub(crate) ttl_refusal: Option<Error>,
 }
 
 impl Configured {
-    /// Leaves out what has a mistake. `is_named`: the key has a table of its own, so its job is known to exist.
+    /// Reads a job's monitoring settings, skipping invalid values. `is_named` means that the key has its own table, so
+    /// the job is known to exist.
     pub(super) fn new(sources: &Sources, is_named: bool, now: Duration) -> Self {
         let warn_held = sources.value_in_file(table::WARN_HELD).ok().flatten().flatten();
-        // The job's runs warn of an unknown zone.
+        // Discard warnings about an unknown time zone, since the job's runs print them.
         let read = || read(&RunArgs::with_only(LockArgs::none()), sources, now, &mut Vec::new()).ok();
         let (every, timetable) = is_named.then(read).flatten().unwrap_or_default();
         let every = every.or_else(|| timetable.as_ref()?.longest_gap(ms(now)));
@@ -48,7 +49,7 @@ impl Configured {
     }
 }
 
-/// Adds the options to `run`. `started` is the wall clock at rlock's start.
+/// Sets the expected interval and the timetable of `run`. `started` is the wall clock at rlock's start.
 pub(super) fn resolve(
     args: &RunArgs,
     sources: &Sources,
@@ -79,7 +80,7 @@ fn read(
 ) -> Result<(Option<Duration>, Option<Timetable>), Error> {
     let overdue_after = sources.value(table::OVERDUE_AFTER, args.overdue_after.as_ref())?;
     let once_per = sources.value(table::ONCE_PER, args.once_per.as_ref())?.filter(|_| args.once.is_none());
-    // `--once-per` has the same warning, which a job says only once.
+    // Drop the unknown-zone warning if `--once-per` has it too, since that prints it only once per job.
     let is_warned = once_per.as_ref().is_some_and(|period| !matches!(period, Period::Fixed(_)));
     let warnings = if is_warned { &mut Vec::new() } else { warnings };
     let mut in_zone = |new: fn(TimeZone, Period) -> Timetable, period: Period| {

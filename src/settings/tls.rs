@@ -8,7 +8,8 @@ use crate::exit::{Error, ExitKind};
 use crate::net::tls::{TlsChecks, TlsFiles, is_server_name};
 use crate::registry::Url;
 
-/// The settings to use where `url` has none. If the config file has a `url`, its own are only for the servers in that.
+/// Resolves the TLS settings that apply where `url` has none. If the config file has a `url`, the file's TLS settings
+/// apply only to the servers in that URL.
 pub(super) fn resolve(global: &Global, url: &Url, sources: &Sources) -> Result<(TlsFiles, TlsChecks), Error> {
     let is_file_for_url =
         sources.in_file(table::URL).is_none() || sources.own_url().is_some_and(|own| url.is_within(&own));
@@ -28,8 +29,8 @@ fn left_out(sources: &Sources) -> Option<String> {
     (!set.is_empty()).then(|| format!("rlock left out the config file's {}, since {why}", set.join(", ")))
 }
 
-/// The files to use where `url` names none. An option that would have no effect is refused (64): whoever types it
-/// believes that it protects the connection.
+/// Resolves the CA, certificate and key files that apply where `url` names none. Rejects an option that would have no
+/// effect (64), because the user believes that it protects the connection.
 fn files(global: &Global, url: &Url, sources: &Sources) -> Result<TlsFiles, Error> {
     let mut in_url = url.backend().tls();
     let mut file = |setting: &Spec, on_cli| {
@@ -37,7 +38,7 @@ fn files(global: &Global, url: &Url, sources: &Sources) -> Result<TlsFiles, Erro
         let name = setting.name();
         let is_overridden = in_url.iter_mut().all(|files| files.named(name).is_some_and(|file| file.is_some()));
         check_use(&given, name, url, is_overridden)?;
-        // A file that is made from a template may have empty settings for a store without TLS.
+        // Allow an empty value if the store has no TLS, as in a config file generated from a template.
         if in_url.is_empty() && given.text.is_empty() {
             return Ok(None);
         }
@@ -50,7 +51,7 @@ fn files(global: &Global, url: &Url, sources: &Sources) -> Result<TlsFiles, Erro
     })
 }
 
-/// The checks to make where `url` has no setting.
+/// Resolves `--tls-server-name` and `--tls-insecure`, which apply where `url` does not set them.
 fn checks(global: &Global, url: &Url, sources: &Sources) -> Result<TlsChecks, Error> {
     let in_url = url.backend().tls_access();
     let mut checks = TlsChecks::default();

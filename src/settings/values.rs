@@ -1,4 +1,4 @@
-//! Reads the kinds of value that need more than a range.
+//! Parsers for option values that need more than a range check.
 
 use std::ffi::{OsStr, OsString};
 use std::time::Duration;
@@ -18,12 +18,12 @@ use crate::signal;
 use crate::store::doctor::CHECKS;
 use crate::text::{LONGEST_PATH, shown, unseen};
 
-/// How long to wait; `None` for no limit. The word `never` could mean no wait at all.
+/// Parses `--wait`; `None` means no limit. `never` is rejected, because it could also mean "do not wait".
 pub(super) fn wait(given: &Given<'_>) -> Result<Option<Duration>, Error> {
     given.limit(&["forever", "infinity", "inf"])
 }
 
-/// A bound on a run. Zero disables it, as in timeout(1).
+/// Parses a time limit such as `--max-runtime`. Zero disables it, as in timeout(1).
 pub(super) fn bound(given: &Given<'_>) -> Result<Option<Duration>, Error> {
     Ok(given.limit(&["never", "forever", "infinity", "inf"])?.filter(|bound| !bound.is_zero()))
 }
@@ -55,7 +55,7 @@ pub(super) fn exit_code(given: &Given<'_>) -> Result<u8, Error> {
     given.parse(|text| text.parse().ok(), "is not an exit code; give 0 to 255")
 }
 
-/// Codes and ranges, with commas between them, or with blanks as in systemd's `SuccessExitStatus`.
+/// Parses exit codes and ranges, separated by commas or, as in systemd's `SuccessExitStatus`, by spaces.
 pub(super) fn exit_codes(given: &Given<'_>) -> Result<Vec<u8>, Error> {
     let range = |word: &str| {
         let (first, last) = word.split_once('-').unwrap_or((word, word));

@@ -1,4 +1,4 @@
-//! Warnings about input that is valid, and is used as it stands, but was probably meant otherwise.
+//! Warnings about input that is valid and used unchanged, but is probably a mistake.
 
 use std::io::{self, IsTerminal as _};
 
@@ -16,7 +16,7 @@ use crate::cli::{Cli, MonitorArgs, TaskArgs};
 use crate::key::Key;
 use crate::text::{abridged, lookalike, stray};
 
-/// How many characters of a name a warning repeats.
+/// The maximum number of characters of a name that a warning quotes.
 const MOST_SHOWN: usize = 120;
 
 /// The warnings about a command line that has been resolved to `task`.
@@ -40,8 +40,8 @@ pub(super) fn about(cli: &Cli, sources: &Sources, task: &Task, filter: &Filter) 
     warnings
 }
 
-/// The mistakes in the config file that `task` works in spite of. A job is not told of those of other jobs, or one
-/// mistake would make cron mail for all of them.
+/// Returns a warning about the config errors that `task` tolerates. A run never warns of other jobs' errors, or one
+/// error would make cron send mail for every job.
 pub(super) fn about_file(audit: &Audit, sources: &Sources, task: &Task) -> Option<String> {
     let mistakes = match task {
         Task::Run(_) | Task::Hold(..) | Task::Acquire(..) | Task::Doctor(_) => return None,
@@ -53,8 +53,8 @@ pub(super) fn about_file(audit: &Audit, sources: &Sources, task: &Task) -> Optio
     Some(format!("going on despite a mistake in the config file{more}: {first}"))
 }
 
-/// The settings of a job that `hold` or `acquire` does not act on. They may serve the runs on its key, so they must not
-/// make cron mail.
+/// Returns a warning about the job settings that `hold` or `acquire` ignores. They may be meant for `run` on the same
+/// key, so it warns only at a terminal or with `--verbose`, to avoid cron mail.
 fn about_unused(cli: &Cli, sources: &Sources) -> Option<String> {
     let (subcommand, unusable) = match cli.task {
         TaskArgs::Hold(_) => ("hold", hold::unusable(sources).collect()),
@@ -62,7 +62,7 @@ fn about_unused(cli: &Cli, sources: &Sources) -> Option<String> {
         _ => return None,
     };
     let is_named = |level| cli.global.verbose || level == Level::Key && io::stderr().is_terminal();
-    // `status` reads these from the key's own table, and judges a `hold` by them.
+    // `expect` and `overdue-after` in the key's own table are not unused: `status` applies them to a `hold`.
     let is_judged = |name| subcommand == "hold" && [table::EXPECT.name(), table::OVERDUE_AFTER.name()].contains(&name);
     let unused = sources.unused(&unusable).filter(|(_, value)| is_named(value.level()));
     let unused = unused.filter(|(name, value)| value.level() != Level::Key || !is_judged(*name));
@@ -72,8 +72,8 @@ fn about_unused(cli: &Cli, sources: &Sources) -> Option<String> {
     (!names.is_empty()).then(|| format!("{subcommand} ignores {}; {advice}", places.join(", ")))
 }
 
-/// Variables that look like options, but that rlock does not read. If the option is `given`, they may be the caller's
-/// own way to fill it in.
+/// Warns of `RLOCK_*` variables that look like options but are ignored. Skips a variable whose option is `given`, as in
+/// `--ttl "$RLOCK_TTL"`.
 fn about_variables(given: &[String], takes_lock: bool) -> Vec<String> {
     let warning = |variable: &str| {
         let option = variable.strip_prefix("RLOCK_")?.to_lowercase().replace('_', "-");
@@ -81,7 +81,7 @@ fn about_variables(given: &[String], takes_lock: bool) -> Vec<String> {
         let is_ignored = takes_lock || setting.scope() == Scope::Top;
         let is_read =
             [table::URL.name(), table::RECOVERY_GRACE.name(), table::FOLLOW_JOB.name()].contains(&option.as_str());
-        // Scripts may keep their key in RLOCK_NAME, and a new warning would make cron mail.
+        // Never warn of RLOCK_NAME: scripts may keep their key in it, and a new warning would cause cron mail.
         let is_callers = option == table::NAME.name() || given.iter().any(|name| name == setting.name());
         (is_ignored && !is_read && !is_callers)
             .then(|| format!("{variable} is ignored; give --{option}, or set `{option}` in the config file"))
@@ -89,7 +89,7 @@ fn about_variables(given: &[String], takes_lock: bool) -> Vec<String> {
     std::env::vars_os().filter(|(_, value)| !value.is_empty()).filter_map(|(name, _)| warning(name.to_str()?)).collect()
 }
 
-/// What the task compares byte by byte, each with the word for its kind.
+/// Returns the task's keys, IDs, names and patterns, each with its kind, to check them for lookalike characters.
 fn names(task: &Task) -> Vec<(&'static str, &str)> {
     fn of_keys<'a>(keys: impl IntoIterator<Item = &'a Key>) -> Vec<(&'static str, &'a str)> {
         keys.into_iter().map(|key| ("key", key.as_str())).collect()
@@ -116,7 +116,7 @@ fn names(task: &Task) -> Vec<(&'static str, &str)> {
             | Monitor::WatchStatus(pattern),
         ) => pattern.iter().map(|pattern| ("pattern", pattern.as_str())).collect(),
         Task::Acl(pattern, _) | Task::ListAll(pattern) => vec![("pattern", pattern)],
-        // Their keys come from `acquire` or a run, which has warned.
+        // These tasks get their keys from an earlier `acquire` or run, which has already warned.
         Task::Import(_) | Task::Renew(..) | Task::Release(_) | Task::ReleaseWithin(..) => Vec::new(),
     }
 }
@@ -127,7 +127,7 @@ fn about_name(kind: &str, name: &str) -> Option<String> {
     Some(format!("the {kind} `{name}` {what}, so it only looks like another {kind}; it is used as it is"))
 }
 
-/// The URL is not repeated, since it may have a password.
+/// Warns of a stray character in the URL. Does not quote the URL, which may contain a password.
 fn about_url(given: &Given<'_>) -> Option<String> {
     let what = stray(given.text.to_str()?)?;
     Some(format!("{} {what}, so it only looks like another URL; remove it, or percent-encode it", given.name))
@@ -139,7 +139,7 @@ fn about_wildcard(key: &Key) -> Option<String> {
         .then(|| format!("`{name}` is locked as one key, not as a pattern; give -k for each key to lock"))
 }
 
-/// The values in which `M` means months.
+/// Returns the values of `--since`, `--max-age` and `--log-max-age`, in which `M` means months.
 fn ages<'a>(cli: &'a Cli, sources: &'a Sources) -> Vec<Given<'a>> {
     let own = match &cli.task {
         TaskArgs::Monitor(MonitorArgs::History { since, .. } | MonitorArgs::Stats { since, .. }) => {
@@ -157,7 +157,7 @@ fn about_age(given: &Given<'_>) -> Option<String> {
     Some(format!("{} {}", given.name, months_warning(given.text.to_str()?)?))
 }
 
-/// What to do instead, for a task that prints no JSON.
+/// Returns the alternative to `--json`, if `task` prints no JSON.
 fn about_json(task: &Task) -> Option<&'static str> {
     match task {
         Task::Run(run) if run.report.is_none() => Some("--report - prints the outcome as JSON"),

@@ -1,4 +1,7 @@
-//! Finds time zones where the C library does, but tells when there is none.
+//! Looks up time zones where the C library does, but detects an unknown zone.
+//!
+//! A job can see `TZ`, `CRON_TZ` and the host's zone, but not the zone of systemd's `OnCalendar` or Kubernetes's
+//! `timeZone`.
 
 use std::env;
 use std::io::Read as _;
@@ -13,17 +16,17 @@ use crate::{file, sys};
 
 const HOST_ZONE: &str = "/etc/localtime";
 const FOLDERS: [&str; 3] = ["/usr/share/zoneinfo", "/share/zoneinfo", "/etc/zoneinfo"];
-/// In bytes. The longest zone has 4 KiB.
+/// The maximum number of bytes to read from a zone file. The largest real zone has 4 KiB.
 const LONGEST_FILE: u64 = 1 << 20;
 const POSIX_UTC: &str = "UTC0";
-/// These need no file.
+/// The zone names that mean UTC, and so need no zone file.
 const NAMES_OF_UTC: [&str; 5] = ["", "UTC", "Etc/UTC", "GMT", "Etc/GMT"];
 
-/// A zone as it was asked for.
+/// A requested time zone, with its rules if they were found.
 pub(super) struct Zone {
-    /// For messages.
+    /// Where the zone was set, such as `TZ=Europe/Berlin`, for use in messages.
     pub(super) source: String,
-    /// `None` if they cannot be read.
+    /// The zone's rules, or `None` if they cannot be read.
     pub(super) rules: Option<TimeZone>,
     /// The present rules in the POSIX form, such as `CET-1CEST,M3.5.0,M10.5.0/3`.
     posix: Option<String>,
@@ -39,7 +42,7 @@ impl Zone {
         Self::new("UTC".into(), parse(POSIX_UTC))
     }
 
-    /// The rules in the POSIX form. If the zone has none, they are its offset at `now`.
+    /// Returns the zone as a POSIX `TZ` string. Falls back to the fixed local offset at `now`.
     pub(super) fn posix(&self, now: Duration) -> String {
         self.posix.clone().unwrap_or_else(|| {
             let east = sys::utc_offset(now.as_secs());
@@ -48,12 +51,13 @@ impl Zone {
         })
     }
 
-    /// That of `TZ`, or else of the host.
+    /// Returns the zone that `TZ` names, or else the host's zone.
     pub(super) fn local() -> Self {
         Self::of_variable("TZ").unwrap_or_else(Self::of_host)
     }
 
-    /// Those that a scheduler may go by. A `TZ` in a crontab changes only the job's, and `CRON_TZ` only the scheduler's.
+    /// Returns the zones that a scheduler may be using. In a crontab, `TZ` changes only the job's zone, and `CRON_TZ`
+    /// only the scheduler's.
     pub(super) fn of_schedulers() -> impl Iterator<Item = Self> {
         ["CRON_TZ", "TZ"].into_iter().filter_map(Self::of_variable).chain([Self::of_host()])
     }
@@ -77,7 +81,7 @@ impl Zone {
         Some(Self::new(format!("{variable}={}", shown(&value, 64)), rules))
     }
 
-    /// A host that names no zone is on UTC.
+    /// Returns the zone of `/etc/localtime`, or UTC if that file is missing.
     fn of_host() -> Self {
         #[cfg(test)]
         if let Some(posix) = super::fleet::zone() {
@@ -89,13 +93,14 @@ impl Zone {
         Self::new(shown(&target.to_string_lossy(), 64), read(path).or_else(|| parse(POSIX_UTC).filter(|_| is_utc)))
     }
 
-    /// Without rules, the offset with which rlock prints the local time `now`.
+    /// Returns the zone's rules, or else the fixed offset with which rlock prints the local time `now`.
     pub(super) fn or_fixed_at(self, now: Duration) -> TimeZone {
         let fixed = || Offset::from_seconds(sys::utc_offset(now.as_secs())).map_or(TimeZone::UTC, TimeZone::fixed);
         self.rules.unwrap_or_else(fixed)
     }
 
-    /// Without rules, the C library's guess keeps the IDs that earlier releases make.
+    /// Returns the zone's rules. If they are unknown, warns and uses the C library's offset, which gives the same
+    /// period IDs as in earlier releases.
     pub(super) fn or_guess(self, now: Timestamp, warnings: &mut Vec<String>) -> TimeZone {
         self.rules.unwrap_or_else(|| {
             let guess = local_zone([now.as_millisecond().unsigned_abs()]);

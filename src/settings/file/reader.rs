@@ -1,4 +1,4 @@
-//! Reads the text of the config file into its sections, and words each mistake.
+//! Parses the config file into sections, and builds an error message for each invalid line.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::section::{Level, Meant, Mistake, Section, Value};
+use super::section::{Intent, Level, Mistake, Section, Value};
 use super::syntax::{self, BadLines};
 use crate::exit::Error;
 use crate::key::Key;
@@ -24,20 +24,20 @@ pub(super) fn read(path: &Path, text: &str) -> Result<Sections, Error> {
     if let Ok(table) = DeTable::parse(text) {
         return Ok(Reader::new(path, text, BadLines::new()).file(table.into_inner()));
     }
-    let (text, bad_lines) = syntax::mend(text);
+    let (text, bad_lines) = syntax::replace_bad_lines(text);
     let (line, why) = bad_lines.first_key_value().map_or((1, ""), |(line, bad_line)| (*line, bad_line.why()));
-    let first = Mistake::new(path, line, Meant::Unknown, why);
+    let first = Mistake::new(path, line, Intent::Unknown, why);
     let mut reader = Reader::new(path, &text, bad_lines);
     let sections = DeTable::parse(&text).ok().map(|table| reader.file(table.into_inner()));
-    // A replacement that the reader has not met is part of a value, such as a string of several lines.
+    // Fail if a bad line's placeholder was not found. It is then inside a value, such as a multi-line string.
     sections.filter(|_| reader.bad_lines.is_empty()).ok_or_else(|| first.error())
 }
 
 struct Reader {
     path: Arc<Path>,
-    /// Their offsets in the text.
+    /// The byte offset of each newline in the file.
     newlines: Vec<usize>,
-    /// Those that are not yet among the mistakes of a section.
+    /// The lines with syntax errors that have not been assigned to a section yet.
     bad_lines: BadLines,
     /// The mistakes that may concern any job.
     general: Section,
@@ -62,7 +62,7 @@ impl Reader {
 
     fn tables(&mut self, keys: &Spanned<DeValue<'_>>) -> Vec<(Key, Section)> {
         let Some(tables) = keys.get_ref().as_table() else {
-            self.general.add(Mistake::new(&self.path, self.line_of(keys), Meant::Job, MISNAMED));
+            self.general.add(Mistake::new(&self.path, self.line_of(keys), Intent::Job, MISNAMED));
             return Vec::new();
         };
         let mut tables: Vec<_> = tables.iter().collect();
@@ -73,10 +73,11 @@ impl Reader {
         tables.into_iter().filter_map(read).collect()
     }
 
-    /// `None` if it is not known which jobs the table is for.
+    /// Reads one `[keys.NAME]` table. If the name is unusable, returns `None` and applies the table's errors to all
+    /// jobs.
     fn table(&mut self, name: &str, line: usize, table: &DeValue<'_>) -> Option<(Key, Section)> {
         let bad_line = self.bad_lines.remove(&line);
-        // Without quotes, a dot in the key begins another table.
+        // Reject nested tables, which come from an unquoted dot in the key.
         let table = table.as_table().filter(|table| !table.values().any(|value| value.get_ref().is_table()));
         let level = if glob::has_wildcard(name) { Level::Glob } else { Level::Key };
         let mut section = table.map(|table| self.section(table, level)).unwrap_or_default();
@@ -86,17 +87,17 @@ impl Reader {
             None => key(name).map_err(Some),
         };
         if let Some(bad_line) = bad_line {
-            let meant = if bad_line.begins_job() { Meant::Job } else { Meant::Unknown };
-            section.add(Mistake::new(&self.path, line, meant, bad_line.why()));
+            let intent = if bad_line.begins_job() { Intent::Job } else { Intent::Unknown };
+            section.add(Mistake::new(&self.path, line, intent, bad_line.why()));
         }
         let is_on = |name: &&str| section.values().get(name).is_some_and(Value::is_on);
         if let [one, other, ..] = WAITING.into_iter().filter(is_on).collect::<Vec<_>>()[..] {
             let why = format!("this table has both `{one}` and `{other}`; keep one");
-            section.add(Mistake::new(&self.path, line, Meant::Job, &why));
+            section.add(Mistake::new(&self.path, line, Intent::Job, &why));
         }
         match name {
             Ok(name) => return Some((name, section)),
-            Err(Some(why)) => section.add(Mistake::new(&self.path, line, Meant::Job, &why)),
+            Err(Some(why)) => section.add(Mistake::new(&self.path, line, Intent::Job, &why)),
             Err(None) => {}
         }
         self.general.add_mistakes_of(section);
@@ -109,20 +110,22 @@ impl Reader {
             let line = self.line_of(name);
             let name = name.get_ref().as_ref();
             if let Some(bad_line) = self.bad_lines.remove(&line) {
-                let meant = bad_line.setting().map_or(Meant::Unknown, Meant::Setting);
-                // A line that names no setting may have been meant to begin another job's table.
-                let owner = if matches!(meant, Meant::Unknown) { &mut self.general } else { &mut section };
-                owner.add(Mistake::new(&self.path, line, meant, bad_line.why()));
+                let intent = bad_line.setting().map_or(Intent::Unknown, Intent::Setting);
+                // A bad line that names no setting affects all jobs: it may be the broken header of another table.
+                let owner = if matches!(intent, Intent::Unknown) { &mut self.general } else { &mut section };
+                owner.add(Mistake::new(&self.path, line, intent, bad_line.why()));
                 continue;
             }
             let setting = table::named(name).ok_or_else(|| unknown(name, level));
             match setting.and_then(|setting| Ok((setting, text_at(level, setting, value.get_ref())?))) {
                 Ok((setting, _)) if section.values().contains_key(setting.name()) => {
                     let why = format!("this table has `{}` in two spellings; keep one", setting.name());
-                    section.add(Mistake::new(&self.path, line, Meant::Setting(setting), &why));
+                    section.add(Mistake::new(&self.path, line, Intent::Setting(setting), &why));
                 }
                 Ok((setting, text)) => section.set(Value::new(setting, name, text, level, self.path.clone(), line)),
-                Err(why) => section.add(Mistake::new(&self.path, line, meant_by(name, value.get_ref(), level), &why)),
+                Err(why) => {
+                    section.add(Mistake::new(&self.path, line, guess_intent(name, value.get_ref(), level), &why));
+                }
             }
         }
         section
@@ -137,18 +140,19 @@ fn key(name: &str) -> Result<Key, String> {
     Key::parse(name).map_err(unusable)
 }
 
-/// A line that is appended to the file lands in its last table, so a text there may be meant as the store.
-fn meant_by(name: &str, value: &DeValue<'_>, level: Level) -> Meant {
+/// Guesses what an invalid line was meant to set. Even in a table, a string may be meant as the store's URL, because a
+/// line appended to the file lands in the last table.
+fn guess_intent(name: &str, value: &DeValue<'_>, level: Level) -> Intent {
     let otherwise =
-        if (level == Level::Top || value.is_str()) && !PER_RUN.contains(&name) { Meant::Unknown } else { Meant::Job };
-    table::nearest(name).map_or(otherwise, Meant::Setting)
+        if (level == Level::Top || value.is_str()) && !PER_RUN.contains(&name) { Intent::Unknown } else { Intent::Job };
+    table::nearest(name).map_or(otherwise, Intent::Setting)
 }
 
 fn unknown(name: &str, level: Level) -> String {
     if PER_RUN.contains(&name) {
         return format!("`{name}` differs between the runs on a key; give --{name} on the command line");
     }
-    // A URL may contain a password.
+    // Print only a plain name. Anything else may be a URL with a password.
     let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_ ".contains(&byte));
     let shown =
         if is_plain { &format!(" `{}`", abridged(name, 60)) } else { ", which is not shown since it may be a URL" };
@@ -156,12 +160,12 @@ fn unknown(name: &str, level: Level) -> String {
         let place = misplaced(setting, level).map(|why| format!(", which {why}")).unwrap_or_default();
         return format!("unknown setting{shown}; write `{}`{place}", setting.name());
     }
-    let (taker, known): (_, Vec<_>) = if level == Level::Top {
+    let (intro, known): (_, Vec<_>) = if level == Level::Top {
         ("the file takes tables such as [keys.\"KEY\"], and", table::file_keys().map(|(name, _)| name).collect())
     } else {
         ("a table takes", SETTINGS.iter().filter(|it| it.scope() != Scope::Top).map(|it| it.name()).collect())
     };
-    format!("unknown setting{shown}; {taker} these long options: {}", known.join(", "))
+    format!("unknown setting{shown}; {intro} these long options: {}", known.join(", "))
 }
 
 fn misplaced(setting: &Spec, level: Level) -> Option<&'static str> {
@@ -187,7 +191,7 @@ fn text_at(level: Level, setting: &Spec, value: &DeValue<'_>) -> Result<Option<S
     text_of(setting.kind(), value).map(Some).map_err(wrong)
 }
 
-/// The value as text, or a description of the expected type.
+/// Converts a TOML value to text. If its type is wrong, the error describes the expected type.
 fn text_of(kind: Kind, value: &DeValue<'_>) -> Result<String, &'static str> {
     match (kind, value) {
         (Kind::Text | Kind::Duration | Kind::Url | Kind::List | Kind::Numbers, DeValue::String(text)) => {

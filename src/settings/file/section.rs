@@ -11,7 +11,7 @@ use crate::settings::table::{Spec, URL};
 /// Values by the name of their setting.
 pub(in crate::settings) type Values = BTreeMap<&'static str, Value>;
 
-/// Whom a value is meant for.
+/// Where a value is set: at the top level, in a glob's table, or in a key's own table.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::settings) enum Level {
     Top,
@@ -24,7 +24,7 @@ pub(in crate::settings) struct Value {
     setting: &'static Spec,
     /// The setting's name as the file has it.
     spelling: String,
-    /// `None` for `false`, which turns the setting off.
+    /// The value as text, or `None` for `false`, which turns the setting off.
     text: Option<String>,
     level: Level,
     path: Arc<Path>,
@@ -71,18 +71,18 @@ impl Value {
         format!("{}:{}", self.path.display(), self.line)
     }
 
-    /// `None` if it is off.
+    /// Returns the value with its file and line, or `None` if the setting is turned off.
     pub(in crate::settings) fn given(&self) -> Option<Given<'_>> {
         let name = format!("{}: `{}`", self.place(), self.spelling);
         Some(Given { text: self.text.as_ref()?.as_ref(), name, code: ExitKind::Config })
     }
 
-    /// Why it is invalid, if it is.
+    /// Validates the value, and returns the error if it is invalid.
     pub(in crate::settings) fn error(&self) -> Option<Error> {
         self.setting.check(&self.given()?).err().map(|error| self.explained(error))
     }
 
-    /// Adds to an error about this value how to turn the setting off, if the value may have meant that.
+    /// Appends a hint to write `false` to `error`, if a table's value looks like an attempt to turn the setting off.
     pub(in crate::settings) fn explained(&self, error: Error) -> Error {
         let means_off = ["", "0", "false", "never", "no", "none", "off"].contains(&self.text().to_lowercase().as_str());
         if self.level == Level::Top || !means_off {
@@ -92,26 +92,26 @@ impl Value {
     }
 }
 
-/// What a line with a mistake was probably meant to say.
+/// What an invalid config line was probably meant to set.
 #[derive(Clone, Copy)]
-pub(super) enum Meant {
+pub(super) enum Intent {
     Setting(&'static Spec),
-    /// Something about a job.
+    /// The line concerns a job, so it was not meant to choose the store.
     Job,
     Unknown,
 }
 
-/// A line that yields no value.
+/// A config line that could not be read as a setting.
 pub(in crate::settings) struct Mistake {
     line: usize,
-    meant: Meant,
-    /// It begins with the file and the line.
+    intent: Intent,
+    /// The error message, starting with `FILE:LINE:`.
     message: String,
 }
 
 impl Mistake {
-    pub(super) fn new(path: &Path, line: usize, meant: Meant, why: &str) -> Self {
-        Self { line, meant, message: format!("{}:{line}: {why}", path.display()) }
+    pub(super) fn new(path: &Path, line: usize, intent: Intent, why: &str) -> Self {
+        Self { line, intent, message: format!("{}:{line}: {why}", path.display()) }
     }
 
     pub(in crate::settings) fn error(&self) -> Error {
@@ -119,18 +119,18 @@ impl Mistake {
     }
 
     pub(in crate::settings) fn is_about(&self, setting: &Spec) -> bool {
-        matches!(self.meant, Meant::Setting(meant) if meant.name() == setting.name())
+        matches!(self.intent, Intent::Setting(intent) if intent.name() == setting.name())
     }
 
     pub(super) fn may_name_store(&self) -> bool {
-        self.is_about(URL) || matches!(self.meant, Meant::Unknown)
+        self.is_about(URL) || matches!(self.intent, Intent::Unknown)
     }
 }
 
 #[derive(Default)]
 pub(in crate::settings) struct Section {
     values: Values,
-    /// In the order of their lines.
+    /// The section's invalid lines, in file order.
     mistakes: Vec<Mistake>,
 }
 

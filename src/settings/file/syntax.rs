@@ -7,10 +7,11 @@ use toml::de::DeTable;
 use crate::settings::table::{self, Spec, URL};
 use crate::text::{abridged, lookalike};
 
-/// Each costs another pass over the file. A file with more is no config file with a slip in it.
+/// The maximum number of invalid lines to replace. Each costs another parse, and a file with more is probably not a
+/// config file.
 const MOST_BAD_LINES: usize = 20;
 
-/// Bad lines by their numbers.
+/// The lines that are not valid TOML, by line number.
 pub(super) type BadLines = BTreeMap<usize, BadLine>;
 
 pub(super) struct BadLine {
@@ -28,8 +29,8 @@ impl BadLine {
         &self.why
     }
 
-    /// The setting that it was probably meant to give. `None` if it may have swallowed the store or another table, as
-    /// when a line break is missing.
+    /// Returns the setting that this line was probably meant to set. Returns `None` if the line may also contain the
+    /// store's URL or a table header, as when a line break is missing.
     pub(super) fn setting(&self) -> Option<&'static Spec> {
         let has_more = |setting: &&Spec| {
             self.text.contains("[keys") || setting.name() != URL.name() && self.text.to_lowercase().contains(URL.name())
@@ -41,14 +42,14 @@ impl BadLine {
         self.text.trim_start().starts_with("[keys")
     }
 
-    /// The name of the table that it begins, if the only fault is that an earlier table has that name.
+    /// Returns the table's name if this line is a valid table header that only duplicates an earlier one.
     pub(super) fn repeated_name(&self) -> Option<String> {
         let alone = DeTable::parse(&self.text).ok()?.into_inner();
         let (name, table) = alone.get("keys")?.get_ref().as_table()?.iter().next()?;
         table.get_ref().as_table()?.is_empty().then(|| name.get_ref().to_string())
     }
 
-    /// A valid line in its place. The parser then shows which table the line belongs to.
+    /// Returns a valid TOML placeholder for this line. Parsing it shows which table the line belongs to.
     fn replacement(&self, line: usize) -> String {
         if self.text.trim_start().starts_with('[') {
             format!("[keys.'bad line {line}']")
@@ -58,17 +59,18 @@ impl BadLine {
     }
 }
 
-/// `text` with its bad lines replaced, as far as that helps, and those lines.
-pub(super) fn mend(text: &str) -> (String, BadLines) {
+/// Replaces the invalid lines of `text` with placeholders. Returns the new text, which may still be invalid, and the
+/// replaced lines.
+pub(super) fn replace_bad_lines(text: &str) -> (String, BadLines) {
     let mut lines: Vec<_> = text.split('\n').map(String::from).collect();
     let mut bad_lines = BadLines::new();
     loop {
-        let mended = lines.join("\n");
-        let Err(error) = DeTable::parse(&mended).map(drop) else { return (mended, bad_lines) };
-        // An open string is noticed at the very end, which is past the last line.
-        let line = error.span().map_or(1, |span| line_of(mended.trim_end_matches('\n'), span.start));
+        let repaired = lines.join("\n");
+        let Err(error) = DeTable::parse(&repaired).map(drop) else { return (repaired, bad_lines) };
+        // Trim trailing newlines, or an unterminated string would be reported past the last line.
+        let line = error.span().map_or(1, |span| line_of(repaired.trim_end_matches('\n'), span.start));
         if bad_lines.contains_key(&line) || bad_lines.len() == MOST_BAD_LINES {
-            return (mended, bad_lines);
+            return (repaired, bad_lines);
         }
         let bad_line = BadLine::new(lines[line - 1].trim_end_matches('\r'), &error);
         lines[line - 1] = bad_line.replacement(line);
@@ -81,7 +83,7 @@ pub(super) fn line_of(text: impl AsRef<[u8]>, at: usize) -> usize {
 }
 
 fn setting_in(line: &str) -> Option<&'static Spec> {
-    // A shell's `export` is near enough to `expect`.
+    // Ignore a shell's `export`, which would pass for a typo of `expect`.
     table::nearest(line.trim_start().split(['=', ':', ' ', '\t']).next().filter(|word| *word != "export")?)
 }
 

@@ -1,4 +1,4 @@
-//! The tables `[keys."NAME"]`, indexed so that finding those of a key does not visit the others.
+//! The `[keys."NAME"]` tables, indexed by prefix so that looking up a key does not scan them all.
 
 use std::collections::BTreeMap;
 
@@ -8,14 +8,14 @@ use crate::store::glob;
 
 #[derive(Default)]
 pub(super) struct Tables {
-    /// In the order in which globs override each other: by length, and then as in the file.
+    /// The tables, sorted by name length and then by file order. Later globs override earlier globs.
     tables: Vec<(Key, Section)>,
-    /// The positions of the tables, by what their names have before the first wildcard.
+    /// Indices into `tables`, keyed by the part of the name before the first wildcard.
     by_prefix: BTreeMap<String, Vec<usize>>,
 }
 
 impl Tables {
-    /// `tables` are in the order of the file.
+    /// Sorts and indexes `tables`, which must be in file order.
     pub(super) fn new(mut tables: Vec<(Key, Section)>) -> Self {
         tables.sort_by_key(|(name, _)| name.as_str().len());
         Self::indexed(tables)
@@ -37,7 +37,7 @@ impl Tables {
         self.tables.iter().map(|(name, table)| (name, table))
     }
 
-    /// The globs that match `key`, and then its own table.
+    /// Returns the tables whose globs match `key`, followed by the key's own table.
     pub(super) fn for_key(&self, key: &Key) -> Vec<&Section> {
         self.positions(key).into_iter().map(|at| &self.tables[at].1).collect()
     }

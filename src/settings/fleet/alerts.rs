@@ -1,8 +1,8 @@
-//! The rules of examples/alerts.yml that judge a job, without their delays.
+//! Evaluates the job alerts of examples/alerts.yml, ignoring their delays.
 
 const RULES: &str = include_str!("../../../examples/alerts.yml");
 
-/// An expression as that file has it, the metric that it reads, and whether it holds for these labels and this value.
+/// An alert rule: its expression in alerts.yml, the metric that it reads, and a predicate on labels, value and time.
 type Rule = (&'static str, &'static str, fn(&str, f64, f64) -> bool);
 
 const JOB_RULES: [Rule; 3] = [
@@ -13,7 +13,7 @@ const JOB_RULES: [Rule; 3] = [
     }),
 ];
 
-/// Whether any fires, at a time in milliseconds.
+/// Whether any job alert fires for `metrics` at the time `now`, in milliseconds.
 pub(super) fn is_firing(metrics: &str, now: u64) -> bool {
     let time = std::time::Duration::from_millis(now).as_secs_f64();
     metrics.lines().filter_map(|line| line.split_once('{')).any(|(name, rest)| {

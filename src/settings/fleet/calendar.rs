@@ -1,4 +1,4 @@
-//! The times of a schedule in Berlin, as Debian's cron has them. It uses none of rlock's code.
+//! Computes when Debian's cron would run a schedule in Berlin, without using rlock's code.
 
 use jiff::ToSpan as _;
 use jiff::civil::{Date, DateTime, date};
@@ -28,7 +28,7 @@ pub(super) fn shown(at: u64) -> String {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Days {
     All,
-    /// From the first to the last, where Monday is 1.
+    /// An inclusive range of weekdays, where Monday is 1.
     OfWeek(i8, i8),
     OfMonth(i8),
 }
@@ -43,7 +43,7 @@ impl Days {
     }
 }
 
-/// Every time of a schedule, from well before the year to well after it.
+/// The sorted times of a schedule, from well before the simulated year to well after it.
 #[derive(Clone, Debug)]
 pub(super) struct Times(Vec<u64>);
 
@@ -53,9 +53,9 @@ impl Times {
         let instant = |day: Date, hour: i8| {
             let time = zone.to_ambiguous_timestamp(day.at(hour, minute, 0, 0));
             match time.offset() {
-                // The clock jumps from 02:00 to 03:00, and cron then starts what it has passed over.
+                // When the clock jumps from 02:00 to 03:00, cron starts the skipped jobs at 03:00.
                 AmbiguousOffset::Gap { .. } => zone.to_timestamp(day.at(3, 0, 0, 0)),
-                // It does not start a job again in the hour that is repeated.
+                // When the clock is set back, cron does not start a job again in the repeated hour.
                 _ => time.earlier(),
             }
         };
@@ -64,17 +64,17 @@ impl Times {
         Self(times.map(|time| time.unwrap().as_millisecond().unsigned_abs()).collect())
     }
 
-    /// The last that is not after `at`.
+    /// Returns the last scheduled time at or before `at`.
     pub(super) fn latest(&self, at: u64) -> u64 {
         self.0[self.0.partition_point(|time| *time <= at) - 1]
     }
 
-    /// The first after `at`.
+    /// Returns the first scheduled time after `at`.
     pub(super) fn next(&self, at: u64) -> u64 {
         self.0[self.0.partition_point(|time| *time <= at)]
     }
 
-    /// The shortest time between two, and the longest.
+    /// Returns the shortest and the longest gap between consecutive scheduled times.
     pub(super) fn gaps(&self) -> [u64; 2] {
         let gaps = || self.0.windows(2).map(|pair| pair[1] - pair[0]);
         [gaps().min().unwrap(), gaps().max().unwrap()]

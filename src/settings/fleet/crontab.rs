@@ -1,4 +1,4 @@
-//! The fleet's jobs. Each line has its options as rlock reads them, and beside that what they mean to the model.
+//! The simulated jobs. Each crontab line has its options twice: as text for rlock, and as values for the model.
 
 use std::sync::LazyLock;
 
@@ -9,64 +9,64 @@ pub(super) const HOSTS: [&str; 3] = ["web1", "web2", "web3"];
 
 /// When a job should succeed.
 #[derive(Clone, Debug)]
-pub(super) enum Promise {
+pub(super) enum Expectation {
     Nothing,
-    /// `--expect DUR`.
+    /// A success is expected every so many milliseconds (`--expect DUR`).
     Every(u64),
-    /// `--expect CRON`.
+    /// A success is expected at each scheduled time (`--expect CRON`).
     At(Times),
-    /// `--once-per CRON`.
+    /// The job succeeds once per scheduled time (`--once-per CRON`).
     OncePerCron(Times),
-    /// `--once-per` with a day, week or month.
+    /// The job succeeds once per calendar day, week or month (`--once-per day`).
     OncePerUnit(Times),
 }
 
 /// One version of a job's line in the crontab.
 #[derive(Clone, Debug)]
 pub(super) struct Line {
-    /// They are separated by `|`.
+    /// The options of `rlock run`, separated by `|`.
     pub(super) options: String,
     pub(super) ticks: Times,
-    pub(super) promise: Promise,
+    pub(super) expectation: Expectation,
     pub(super) overdue_after: Option<u64>,
     pub(super) warn_held: Option<u64>,
     pub(super) jitter: u64,
     pub(super) attempts: Option<usize>,
-    /// The shortest interval, and the longest.
+    /// The shortest and the longest interval between expected successes.
     pub(super) intervals: [u64; 2],
 }
 
 impl Line {
-    fn new(options: String, ticks: Times, promise: Promise) -> Self {
-        let intervals = match &promise {
-            Promise::Nothing => [0; 2],
-            Promise::Every(length) => [*length; 2],
-            Promise::At(times) | Promise::OncePerCron(times) | Promise::OncePerUnit(times) => times.gaps(),
+    fn new(options: String, ticks: Times, expectation: Expectation) -> Self {
+        let intervals = match &expectation {
+            Expectation::Nothing => [0; 2],
+            Expectation::Every(length) => [*length; 2],
+            Expectation::At(times) | Expectation::OncePerCron(times) | Expectation::OncePerUnit(times) => times.gaps(),
         };
-        Self { options, ticks, promise, overdue_after: None, warn_held: None, jitter: 0, attempts: None, intervals }
+        Self { options, ticks, expectation, overdue_after: None, warn_held: None, jitter: 0, attempts: None, intervals }
     }
 
     fn plain(ticks: Times) -> Self {
-        Self::new("--skip".into(), ticks, Promise::Nothing)
+        Self::new("--skip".into(), ticks, Expectation::Nothing)
     }
 
     fn every(hours: u64, ticks: Times) -> Self {
-        Self::new(format!("--skip|--expect={hours}h"), ticks, Promise::Every(hours * HOUR))
+        Self::new(format!("--skip|--expect={hours}h"), ticks, Expectation::Every(hours * HOUR))
     }
 
     fn at(text: &str, times: Times) -> Self {
-        Self::new(format!("--skip|--expect={text}"), times.clone(), Promise::At(times))
+        Self::new(format!("--skip|--expect={text}"), times.clone(), Expectation::At(times))
     }
 
     fn once_per_cron(text: &str, times: Times) -> Self {
-        Self::new(format!("--skip|--once-per={text}"), times.clone(), Promise::OncePerCron(times))
+        Self::new(format!("--skip|--once-per={text}"), times.clone(), Expectation::OncePerCron(times))
     }
 
     fn once_per_unit(text: &str, times: Times, ticks: Times) -> Self {
-        Self::new(format!("--skip|--once-per={text}"), ticks, Promise::OncePerUnit(times))
+        Self::new(format!("--skip|--once-per={text}"), ticks, Expectation::OncePerUnit(times))
     }
 
-    /// With more ticks than scheduled times, so that it catches up.
+    /// Sets when cron starts rlock. Extra starts within a period let the job catch up after a miss.
     fn ticking(self, ticks: Times) -> Self {
         Self { ticks, ..self }
     }
@@ -89,18 +89,18 @@ impl Line {
     }
 
     pub(super) fn has_cron(&self) -> bool {
-        matches!(self.promise, Promise::At(_) | Promise::OncePerCron(_))
+        matches!(self.expectation, Expectation::At(_) | Expectation::OncePerCron(_))
     }
 
-    /// Its scheduled times, or the starts of its periods.
+    /// Returns the scheduled times of `--expect`, or the period starts of `--once-per`.
     pub(super) fn times(&self) -> Option<&Times> {
-        if let Promise::At(times) = &self.promise { Some(times) } else { self.periods() }
+        if let Expectation::At(times) = &self.expectation { Some(times) } else { self.periods() }
     }
 
     /// The starts of the periods of `--once-per`.
     pub(super) fn periods(&self) -> Option<&Times> {
-        match &self.promise {
-            Promise::OncePerCron(times) | Promise::OncePerUnit(times) => Some(times),
+        match &self.expectation {
+            Expectation::OncePerCron(times) | Expectation::OncePerUnit(times) => Some(times),
             _ => None,
         }
     }
@@ -109,11 +109,11 @@ impl Line {
 #[derive(Clone, Debug)]
 pub(super) struct Job {
     pub(super) name: Option<&'static str>,
-    /// It runs on so many of the hosts.
+    /// The number of hosts that run the job.
     pub(super) hosts: usize,
-    /// An edit replaces one by another.
+    /// The successive versions of the job's crontab line. Each edit moves to the next.
     pub(super) lines: Vec<Line>,
-    /// Each tick tells the holder to stop, and takes its place.
+    /// Whether the job is a long-running service, so that each start by cron stops and replaces the holder.
     pub(super) is_service: bool,
 }
 

@@ -4,24 +4,24 @@
 use std::collections::BTreeMap;
 
 use super::calendar::{DAY, HOUR, MINUTE};
-use super::crontab::{Line, Promise};
+use super::crontab::{Expectation, Line};
 
-/// A start within this time is on time.
+/// The longest delay after a scheduled time at which a start still counts as on time.
 const PUNCTUAL: u64 = 30 * MINUTE;
-const GRACE: u64 = HOUR;
-/// For this long and two intervals, a failing host and a missed period are remembered.
+const OVERDUE_AFTER: u64 = HOUR;
+/// How long a failing host or a missed period is reported, in addition to two of the job's intervals.
 const MEMORY: u64 = 7 * DAY;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Duty {
+pub(super) enum Obligation {
     MustNot,
-    /// The rules leave it open.
+    /// The documented rules allow either answer.
     May,
     Must,
 }
 
-impl Duty {
-    /// From two readings of a rule.
+impl Obligation {
+    /// Combines two interpretations of a rule: `Must` if both hold, `MustNot` if neither does, and otherwise `May`.
     fn of(readings: [bool; 2]) -> Self {
         match readings {
             [true, true] => Self::Must,
@@ -39,7 +39,7 @@ pub(super) enum Reason {
     Stuck,
 }
 
-/// Where the rules can be read in two ways: the one with the earlier alarm, or the other.
+/// How an ambiguous rule is interpreted: `Strict` raises the alarm earlier, `Lenient` later.
 #[derive(Clone, Copy, PartialEq)]
 enum Reading {
     Strict,
@@ -50,7 +50,7 @@ enum Reading {
 pub(super) enum End {
     Succeeded,
     Failed,
-    /// Its host or the store went down.
+    /// The run lost its lease, because its host or the store went down.
     Lost,
     Stopped,
 }
@@ -65,7 +65,8 @@ pub(super) struct Run<'a> {
 }
 
 impl Run<'_> {
-    /// From when a first run is expected. An interval counts from the start of the command.
+    /// Returns the time from which a first run's deadline counts: rlock's launch with a schedule, or else the command's
+    /// start.
     fn since(self) -> u64 {
         if self.line.times().is_some() { self.launched } else { self.started }
     }
@@ -79,19 +80,19 @@ struct Streak {
     is_problem: bool,
 }
 
-/// A line, and when its first tick was launched.
+/// A version of the crontab line, and when cron first launched it.
 #[derive(Clone, Copy)]
 struct Version<'a> {
     line: &'a Line,
     since: u64,
 }
 
-/// The truth about one job.
+/// The reference model of one job: what really happened, and so what rlock must report.
 #[derive(Default)]
 pub(super) struct Model<'a> {
-    /// What the store knows of. `None` before the first tick, and after a retirement.
+    /// The version of the crontab line that the store knows. `None` before the first run, and after a retirement.
     known: Option<Version<'a>>,
-    /// An edit of which only a busy tick or a lost run has told.
+    /// An edited crontab line that the store has seen only in a busy skip or a lost run.
     announced: Option<Version<'a>>,
     is_retired: bool,
     was_retired: bool,
@@ -101,20 +102,23 @@ pub(super) struct Model<'a> {
     success: Option<(Run<'a>, u64)>,
     /// The latest end of a period that has a success.
     covered_until: u64,
-    /// The launch of the last tick that has succeeded or has found its period done.
+    /// The launch time of the last run that succeeded or found its period done.
     done: u64,
-    /// The same for each line that has started the command or found its period done, by its options. It is 0 at first.
+    /// The value of `done` for each crontab line, keyed by its options. It is 0 for a line that has started the command
+    /// but never succeeded.
     done_by_line: BTreeMap<&'a str, u64>,
     /// The last failure that no success or retirement has followed, and its host.
     failure: Option<(End, usize)>,
-    /// By host, in two readings. In the first, an interval is the shortest, and an old failure is forgotten for good.
+    /// The failure streaks by host, under two interpretations. The first uses the job's shortest interval, and forgets
+    /// old failures permanently.
     streaks: [BTreeMap<usize, Streak>; 2],
-    /// When a success last followed a missed period: for certain, and perhaps.
+    /// When a success last followed a missed period: first for a certain miss, then for a possible miss.
     missed: [Option<u64>; 2],
 }
 
 impl<'a> Model<'a> {
-    /// A tick has reached the store, and has not started the command. `is_done`: its period has a success.
+    /// Handles a run that reached the store but did not start the command. `is_done` means that its period has a
+    /// success.
     pub(super) fn on_skip(&mut self, line: &'a Line, launched: u64, is_done: bool) {
         if is_done {
             self.note_done(line, launched);
@@ -165,7 +169,7 @@ impl<'a> Model<'a> {
         self.streaks[0].retain(|_, streak| now <= streak.last + shortest);
         for streaks in &mut self.streaks {
             if end == End::Succeeded {
-                // Hosts that have failed along with the one that now succeeds have met an outage.
+                // If this host had failed too, treat the other hosts' new failures as a shared outage, and forget them.
                 let own = streaks.remove(&run.host);
                 if own.is_some_and(|own| own.last > last_success) {
                     streaks.retain(|_, streak| streak.has_other_succeeded);
@@ -180,12 +184,12 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// Takes a successful `run`.
+    /// Updates `missed` if a whole period passed without a success before the successful `run`.
     fn note_miss(&mut self, run: Run<'a>, now: u64) {
         let Some((known, times)) = self.known.and_then(|known| Some((known, known.line.times()?))) else { return };
         let next_time = self.next_time(known);
         if run.launched >= times.next(next_time.unwrap_or(times.latest(known.since))) {
-            // What is missed before the first success, or across an edit, is not known for certain.
+            // A miss is uncertain before the first success, or across an edit of the schedule.
             let is_certain = next_time.is_some() && known.line.options == run.line.options;
             self.missed = [Some(now).filter(|_| is_certain).or(self.missed[0]), Some(now)];
         }
@@ -197,33 +201,33 @@ impl<'a> Model<'a> {
         *self = Self { is_retired: true, was_retired: true, ..kept };
     }
 
-    /// A run of any job on its key has ended.
+    /// Ends the retirement. Called when a run of any job on the key ends.
     pub(super) fn on_revival(&mut self) {
         self.is_retired = false;
     }
 
-    /// The first scheduled time that has no success. `None` if there has been none under this line.
+    /// Returns the first scheduled time that has no success, or `None` if this crontab line has not succeeded yet.
     fn next_time(&self, Version { line, since }: Version<'_>) -> Option<u64> {
         let (_, ended) = self.success.filter(|_| self.done >= since)?;
         Some(line.times()?.next(if line.periods().is_some() { self.done } else { ended }))
     }
 
-    /// When the job is overdue in any case.
+    /// Returns when the job becomes overdue, even if it is running.
     fn deadline(&self, version: Version<'_>, reading: Reading) -> Option<u64> {
         let Version { line, since } = version;
         let (launched, ended) = self.success.map_or((0, 0), |(run, ended)| (run.launched, ended));
         let Some(times) = line.times() else {
-            let Promise::Every(length) = line.promise else { return None };
+            let Expectation::Every(length) = line.expectation else { return None };
             return Some(ended.max(since) + length);
         };
         let is_lenient = reading == Reading::Lenient;
-        // A run that has outlasted the edit of its line counts for the new line as a run by hand.
+        // A run that was still going when its crontab line was edited counts as a manual run of the new line.
         let by_hand = (is_lenient && launched < since && since < ended).then(|| times.next(ended));
         Some(match (self.next_time(version).or(by_hand), line.overdue_after) {
-            // A first run is not late for a time before its job was set up.
+            // A first run's deadline counts from when the job was set up, not from an earlier scheduled time.
             (None, Some(limit)) if is_lenient || self.known.is_none() => since + limit,
             (None, Some(limit)) => times.latest(since) + limit,
-            // The period of the first tick is not a whole one.
+            // The first run's period is partial, so the job has until the end of the next period.
             (None, None) => times.next(times.next(since)),
             (Some(next_time), Some(limit)) => next_time + limit,
             // A long run may count as a success of the period in which it has ended.
@@ -240,13 +244,13 @@ impl<'a> Model<'a> {
         let times = line.times().filter(|_| line.overdue_after.is_none() && line.has_cron())?;
         let is_strict = reading == Reading::Strict;
         let Some(next_time) = self.next_time(version) else {
-            return (is_strict && self.failure.is_some()).then_some(times.latest(since) + GRACE + line.jitter);
+            return (is_strict && self.failure.is_some()).then_some(times.latest(since) + OVERDUE_AFTER + line.jitter);
         };
-        // A start on time under an earlier schedule may not count.
+        // Only the strict reading counts a punctual start under an earlier schedule.
         let (run, _) = self.success.filter(|(run, _)| is_strict || run.launched >= since)?;
         let scheduled = run.line.times()?.latest(run.launched);
         let first_start = self.starts[self.starts.partition_point(|start| *start < scheduled)];
-        (first_start <= scheduled + PUNCTUAL).then_some(next_time + GRACE + line.jitter)
+        (first_start <= scheduled + PUNCTUAL).then_some(next_time + OVERDUE_AFTER + line.jitter)
     }
 
     fn is_overdue(&self, version: Version<'_>, reading: Reading, now: u64) -> bool {
@@ -254,24 +258,24 @@ impl<'a> Model<'a> {
         early.into_iter().chain(self.deadline(version, reading)).any(|deadline| now > deadline)
     }
 
-    /// The lines by which the job may be judged. A new one may count from any of its ticks, and must from the end of a
-    /// run.
+    /// Returns the versions of the crontab line by which rlock may judge the job. A new version may apply from any of
+    /// its launches, and must apply once one of its runs has ended.
     fn versions(&self) -> impl Iterator<Item = Version<'a>> {
         let is_new = |run: &Run<'_>| self.known.is_none_or(|known| known.line.options != run.line.options);
         let of_run = self.running.filter(is_new).map(|run| Version { line: run.line, since: run.since() });
         [self.known, self.announced, of_run].into_iter().flatten()
     }
 
-    fn overdue(&self, now: u64) -> Duty {
-        // The very first run counts from its start.
+    fn overdue(&self, now: u64) -> Obligation {
+        // A new job is expected as soon as its first run starts.
         let is_expected = self.known.is_some() || self.running.is_some() && !self.was_retired;
-        Duty::of([
+        Obligation::of([
             self.versions().any(|version| self.is_overdue(version, Reading::Strict, now)),
             is_expected && self.versions().all(|version| self.is_overdue(version, Reading::Lenient, now)),
         ])
     }
 
-    /// For how long a failing host and a missed period are remembered: at least, and at most.
+    /// Returns the minimum and the maximum time for which a failing host or a missed period is reported.
     fn memories(&self) -> [u64; 2] {
         let lines = || self.versions().map(|version| version.line).chain(self.success.map(|(run, _)| run.line));
         let intervals = [lines().map(|line| line.intervals[0]).min(), lines().map(|line| line.intervals[1]).max()];
@@ -284,21 +288,21 @@ impl<'a> Model<'a> {
         self.streaks[reading].iter().find(|(_, streak)| is_problem(streak)).map(|(host, _)| *host)
     }
 
-    /// Whether the job is a problem, for each reason.
-    pub(super) fn duties(&self, now: u64) -> [(Duty, Reason); 4] {
+    /// Returns, for each reason, whether `status` must, may or must not report a problem.
+    pub(super) fn obligations(&self, now: u64) -> [(Obligation, Reason); 4] {
         let has_failed = self.failure.is_some_and(|(end, _)| !(end == End::Stopped && self.running.is_some()));
         let is_stuck = self.stuck_at().is_some_and(|at| now > at);
         [
-            (Duty::of([has_failed; 2]), Reason::Failure),
-            (Duty::of([0, 1].map(|reading| self.failing_host(reading, now).is_some())), Reason::Host),
+            (Obligation::of([has_failed; 2]), Reason::Failure),
+            (Obligation::of([0, 1].map(|reading| self.failing_host(reading, now).is_some())), Reason::Host),
             (self.overdue(now), Reason::Overdue),
-            (Duty::of([is_stuck; 2]), Reason::Stuck),
+            (Obligation::of([is_stuck; 2]), Reason::Stuck),
         ]
     }
 
     /// The hosts that the report has to name.
     pub(super) fn hosts_to_name(&self, now: u64) -> impl Iterator<Item = usize> {
-        let reasons = self.duties(now).into_iter().filter(|(duty, _)| *duty == Duty::Must);
+        let reasons = self.obligations(now).into_iter().filter(|(obligation, _)| *obligation == Obligation::Must);
         reasons.filter_map(move |(_, reason)| match reason {
             Reason::Failure => self.failure.map(|(_, host)| host),
             Reason::Host => self.failing_host(0, now),
@@ -312,12 +316,12 @@ impl<'a> Model<'a> {
         Some(run.started + run.line.warn_held?)
     }
 
-    /// Whether the report tells of a missed period.
-    pub(super) fn tells_of_miss(&self, now: u64) -> Duty {
-        Duty::of([0, 1].map(|at| self.missed[at].is_some_and(|since| now <= since + self.memories()[at])))
+    /// Returns whether `status` must, may or must not mention a missed period.
+    pub(super) fn reports_miss(&self, now: u64) -> Obligation {
+        Obligation::of([0, 1].map(|at| self.missed[at].is_some_and(|since| now <= since + self.memories()[at])))
     }
 
-    /// The times at which a duty may change although nothing happens.
+    /// Returns the times at which the expected status may change without any event.
     pub(super) fn turning_points(&self) -> Vec<u64> {
         let mut times = Vec::from_iter(self.stuck_at());
         for version in self.versions() {
@@ -331,14 +335,14 @@ impl<'a> Model<'a> {
         times
     }
 
-    /// Whether a tick of this `line` that finds the key free starts the command.
+    /// Whether a run of `line` should start the command if it finds the key free.
     pub(super) fn starts(&self, line: &Line, launched: u64) -> bool {
         let Some(periods) = line.periods() else { return true };
         let begins = periods.latest(launched);
         let attempts = self.starts.iter().rev().take_while(|start| **start >= begins).count();
         let done = self.done_by_line.get(line.options.as_str());
         let is_catching_up = line.has_cron() && done.is_none() && launched > begins + PUNCTUAL;
-        // An edit does not make up for a time at which the job still had its old line.
+        // An edited line does not catch up on a period that a success of the old line covers.
         let is_done = done.is_some_and(|done| *done >= begins) || is_catching_up && launched < self.covered_until;
         !is_done && line.attempts.is_none_or(|most| attempts < most)
     }

@@ -1,4 +1,4 @@
-//! What happens in a year, whatever rlock decides: outages, ticks, edits and retirements.
+//! Generates the events of a simulated year that do not depend on rlock: outages, cron starts, edits and retirements.
 
 use std::ops::Range;
 
@@ -7,17 +7,17 @@ use kit::Random;
 use super::calendar::{BEGINNING, DAY, END, HOUR, MINUTE, SECOND};
 use super::crontab::{HOSTS, Job, Line};
 
-/// A time within `range`, in whole seconds.
+/// Returns a random time within `range`, in milliseconds but on a whole second.
 pub(super) fn draw(random: &mut Random, range: Range<u64>) -> u64 {
     random.between(range.start / SECOND, range.end / SECOND - 1) * SECOND
 }
 
-fn spell(random: &mut Random, longest: u64) -> Range<u64> {
+fn random_span(random: &mut Random, longest: u64) -> Range<u64> {
     let start = draw(random, BEGINNING..END);
     start..start + draw(random, MINUTE..longest)
 }
 
-/// They are the same for all keys.
+/// The times at which the store or a host is down. All keys share the same outages.
 pub(super) struct Outages {
     store: Vec<Range<u64>>,
     hosts: [Vec<Range<u64>>; HOSTS.len()],
@@ -25,10 +25,12 @@ pub(super) struct Outages {
 
 impl Outages {
     pub(super) fn new(random: &mut Random) -> Self {
-        let mut spells = |longest: &[u64]| longest.iter().map(|longest| spell(random, *longest)).collect::<Vec<_>>();
-        let store = spells(&[[HOUR; 4], [12 * HOUR; 4], [3 * DAY; 4]].concat());
-        let of_all = spells(&[DAY, DAY, 3 * DAY, 9 * DAY]);
-        let hosts = HOSTS.map(|_| [spells(&[HOUR, DAY, DAY, 3 * DAY, 3 * DAY, 20 * DAY]), of_all.clone()].concat());
+        let mut random_spans =
+            |longest: &[u64]| longest.iter().map(|longest| random_span(random, *longest)).collect::<Vec<_>>();
+        let store = random_spans(&[[HOUR; 4], [12 * HOUR; 4], [3 * DAY; 4]].concat());
+        let of_all = random_spans(&[DAY, DAY, 3 * DAY, 9 * DAY]);
+        let hosts =
+            HOSTS.map(|_| [random_spans(&[HOUR, DAY, DAY, 3 * DAY, 3 * DAY, 20 * DAY]), of_all.clone()].concat());
         Self { store, hosts }
     }
 
@@ -36,7 +38,7 @@ impl Outages {
         self.store.iter().any(|outage| outage.contains(&at))
     }
 
-    /// The first time `during` which the host cannot reach the store.
+    /// Returns the first time within `during` at which `host` or the store is down.
     pub(super) fn first(&self, host: usize, during: Range<u64>) -> Option<u64> {
         let all = self.store.iter().chain(&self.hosts[host]);
         let hits = all.filter(|outage| outage.start < during.end && during.start < outage.end);
@@ -50,7 +52,7 @@ pub(super) struct Tick<'a> {
     /// An index into the key's jobs.
     pub(super) job: usize,
     pub(super) line: &'a Line,
-    /// How many edits there have been.
+    /// How often the job's crontab line has been edited so far.
     pub(super) edits: usize,
     pub(super) host: usize,
     pub(super) launched: u64,
@@ -61,18 +63,18 @@ pub(super) enum Event<'a> {
     Retirement,
 }
 
-/// The year of one key.
+/// The planned events of one key for the simulated year.
 pub(super) struct Plan<'a> {
-    /// In the order of their times. That of a tick is after its jitter.
+    /// The events, sorted by time. The time of a cron start includes its jitter.
     pub(super) events: Vec<(u64, Event<'a>)>,
-    /// In this time every run fails on the second host.
+    /// The time span in which every run on the second host fails.
     pub(super) broken: Range<u64>,
 }
 
 impl<'a> Plan<'a> {
     pub(super) fn new(jobs: &'a [Job], outages: &Outages, random: &mut Random) -> Self {
-        // The lines are removed for a while, and the key is retired some time after that. Or it is retired by mistake.
-        let pause = spell(random, 50 * DAY);
+        // Plan two retirements: one while the crontab lines are removed, and one by mistake at a random time.
+        let pause = random_span(random, 50 * DAY);
         let retirements = [draw(random, pause.clone()), draw(random, BEGINNING..END)];
         let mut events = Vec::from(retirements.map(|at| (at, Event::Retirement)));
         for (index, job) in jobs.iter().enumerate() {
@@ -86,11 +88,12 @@ impl<'a> Plan<'a> {
         }
         events.retain(|(at, _)| !outages.is_store_down(*at));
         events.sort_by_key(|(at, _)| *at);
-        Self { events, broken: spell(random, 120 * DAY) }
+        Self { events, broken: random_span(random, 120 * DAY) }
     }
 }
 
-/// An edit reaches all hosts at once. No line comes back, since that would be a second line to rlock.
+/// Generates a year of cron starts for `job`. An edit reaches all hosts at once. An old line is never restored, because
+/// rlock would take it for a second schedule.
 fn ticks<'a>(index: usize, job: &'a Job, random: &mut Random) -> Vec<Tick<'a>> {
     let mut ticks = Vec::new();
     let mut since = BEGINNING;

@@ -1,4 +1,4 @@
-//! rlock's own parts, joined as a run and `status` join them, over a store that is only memory.
+//! The system under test: rlock's real components, wired as in `run` and `status`, on an in-memory store.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -25,7 +25,7 @@ use crate::store::KeyStatus;
 
 pub(super) const TTL: u64 = 30 * SECOND;
 const PROGRAM: &str = "work";
-/// How many entries the log keeps. Only details for people come from them.
+/// The number of log entries kept. They affect only the details of a report, not its verdict.
 const ENTRIES: usize = 2;
 
 /// One rlock process.
@@ -35,19 +35,19 @@ struct Process {
     attempt: Option<Attempt>,
 }
 
-/// What a tick has done.
+/// The result of one start of rlock by cron.
 pub(super) struct Outcome {
     pub(super) has_started: bool,
     pub(super) is_done: bool,
-    /// What cron would mail.
+    /// The warnings that the run printed, which cron would mail.
     pub(super) mail: Vec<String>,
 }
 
-/// All that rlock has of one key.
+/// rlock's simulated state for one key: its `--once` records, its log and its holder.
 pub(super) struct Product<'a> {
     key: &'a str,
     bug: Option<Bug>,
-    /// The command lines that have been parsed, by their options.
+    /// A cache of parsed command lines, keyed by their text.
     lines: BTreeMap<String, Cli>,
     claims: u128,
     records: BTreeMap<String, JobRecord>,
@@ -70,7 +70,7 @@ impl<'a> Product<'a> {
         ClaimId::from_bits(self.claims)
     }
 
-    /// The settings, and the warnings about them.
+    /// Resolves the job's command line, and returns its settings and warnings.
     fn settings(&mut self, job: &Job, tick: Tick<'_>) -> (RunSettings, Vec<String>) {
         let name = job.name.map(|name| format!("|--once-name={name}")).unwrap_or_default();
         let line = format!("rlock|run|--url=redis://store|-k|{}|{}{name}|--|{PROGRAM}", self.key, tick.line.options);
@@ -127,7 +127,7 @@ impl<'a> Product<'a> {
         }
     }
 
-    /// The first step of `decide` that is no request. A run without `--once` proceeds.
+    /// Answers the store requests of `decide` until it reaches a decision. A run without `--once` always proceeds.
     fn settle(&mut self, process: &mut Process, decide: fn(&Attempt) -> Step, now: u64) -> Step {
         let Some(attempt) = &mut process.attempt else { return Step::Proceed };
         loop {

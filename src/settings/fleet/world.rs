@@ -1,4 +1,4 @@
-//! Plays the year of one key, and compares what rlock does and says with what the model demands.
+//! Simulates a year of one key, and compares rlock's actions and reports with the reference model.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -7,16 +7,16 @@ use kit::Random;
 
 use super::calendar::{BEGINNING, DAY, END, HOUR, MINUTE, SECOND, shown};
 use super::crontab::{HOSTS, Job};
-use super::model::{Duty, End, Model, Reason, Run};
+use super::model::{End, Model, Obligation, Reason, Run};
 use super::plan::{Event, Outages, Plan, Tick, draw};
 use super::product::{Product, TTL};
 use super::{Bug, alerts};
 use crate::health::JobState;
 use crate::report::job::JobView;
 
-/// Events are on whole seconds, and the monitor looks this far before and after them.
+/// How long before and after each event the status is checked. Events fall on whole seconds.
 const MOMENT: u64 = SECOND / 2;
-/// How many events a mismatch is shown with.
+/// The number of preceding events that are printed with a mismatch.
 const SHOWN_EVENTS: usize = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,11 +34,11 @@ pub(super) enum Mismatch {
 
 #[derive(Debug, Default)]
 pub(super) struct Tally {
-    /// How many there were of each, and the story of the first.
+    /// For each kind of mismatch: its count, and a description of the first occurrence.
     pub(super) mismatches: BTreeMap<Mismatch, (u64, String)>,
     pub(super) ticks: u64,
-    pub(super) looks: BTreeMap<Duty, u64>,
-    /// How often each was the only one for a problem.
+    pub(super) looks: BTreeMap<Obligation, u64>,
+    /// How often each reason was the only cause of a problem.
     pub(super) reasons: BTreeMap<Reason, u64>,
 }
 
@@ -59,11 +59,11 @@ pub(super) struct World<'a> {
     product: Product<'a>,
     models: Vec<Model<'a>>,
     holder: Option<Holder>,
-    /// For each job, the last edit about which it has sent a mail.
+    /// For each job, the number of the last crontab edit that caused a warning.
     mailed_edits: Vec<usize>,
-    /// The state and the number of reasons at the last look.
+    /// The job's state and its number of possible problems at the previous status check.
     last_look: Option<(JobState, usize)>,
-    story: Vec<(u64, String)>,
+    events: Vec<(u64, String)>,
 }
 
 impl<'a> World<'a> {
@@ -89,7 +89,7 @@ impl<'a> World<'a> {
             holder: None,
             mailed_edits: vec![0; jobs.len()],
             last_look: None,
-            story: Vec::new(),
+            events: Vec::new(),
         };
         for (at, event) in events {
             world.advance(at);
@@ -101,15 +101,15 @@ impl<'a> World<'a> {
         world.advance(END + DAY);
     }
 
-    fn tell(&mut self, text: String) {
-        self.story.push((self.now, text));
+    fn trace(&mut self, text: String) {
+        self.events.push((self.now, text));
     }
 
     fn mismatch(&mut self, kind: Mismatch, what: &str) {
         let (count, first) = self.tally.mismatches.entry(kind).or_default();
         *count += 1;
         if first.is_empty() {
-            let events = self.story[self.story.len().saturating_sub(SHOWN_EVENTS)..].iter();
+            let events = self.events[self.events.len().saturating_sub(SHOWN_EVENTS)..].iter();
             let lines: Vec<_> = events.map(|(at, text)| format!("  {} {text}", shown(*at))).collect();
             *first = format!("{}, {}: {what}, after\n{}", self.key, shown(self.now), lines.join("\n"));
         }
@@ -123,7 +123,7 @@ impl<'a> World<'a> {
         self.watch(until);
     }
 
-    /// Looks at both ends of a time without events, and on both sides of each point at which a duty may change.
+    /// Advances the clock to `until`. Checks the status at both ends, and around each time at which it may change.
     fn watch(&mut self, until: u64) {
         let points = self.models.iter().flat_map(Model::turning_points).chain([self.now, until]);
         let mut times: Vec<_> = points.flat_map(|point| [point - MOMENT, point + MOMENT]).collect();
@@ -140,17 +140,17 @@ impl<'a> World<'a> {
     fn look(&mut self) {
         let now = self.now;
         let job = self.product.status(now);
-        let duties = self.models.iter().flat_map(|model| model.duties(now));
-        let reasons: Vec<_> = duties.filter(|(duty, _)| *duty > Duty::MustNot).collect();
-        let duty = reasons.iter().map(|(duty, _)| *duty).max().unwrap_or(Duty::MustNot);
-        *self.tally.looks.entry(duty).or_default() += 1;
-        if let [(Duty::Must, reason)] = reasons[..] {
+        let obligations = self.models.iter().flat_map(|model| model.obligations(now));
+        let reasons: Vec<_> = obligations.filter(|(obligation, _)| *obligation > Obligation::MustNot).collect();
+        let obligation = reasons.iter().map(|(obligation, _)| *obligation).max().unwrap_or(Obligation::MustNot);
+        *self.tally.looks.entry(obligation).or_default() += 1;
+        if let [(Obligation::Must, reason)] = reasons[..] {
             *self.tally.reasons.entry(reason).or_default() += 1;
         }
         let what = || format!("{:?} for {reasons:?}", job.as_ref().map(|job| (job.state, &job.detail)));
-        match (duty, job.as_ref().is_some_and(|job| job.problem)) {
-            (Duty::Must, false) => self.mismatch(Mismatch::MissedAlarm, &what()),
-            (Duty::MustNot, true) => self.mismatch(Mismatch::FalseAlarm, &what()),
+        match (obligation, job.as_ref().is_some_and(|job| job.problem)) {
+            (Obligation::Must, false) => self.mismatch(Mismatch::MissedAlarm, &what()),
+            (Obligation::MustNot, true) => self.mismatch(Mismatch::FalseAlarm, &what()),
             _ => job.iter().for_each(|job| self.read(job, reasons.len())),
         }
     }
@@ -162,9 +162,9 @@ impl<'a> World<'a> {
         if hosts.iter().any(|host| !job.detail.contains(HOSTS[*host])) {
             self.mismatch(Mismatch::HostNotNamed, &job.detail);
         }
-        match (self.models.iter().map(|model| model.tells_of_miss(now)).max(), job.detail.contains("missed ")) {
-            (Some(Duty::Must), false) => self.mismatch(Mismatch::MissNotShown, &job.detail),
-            (Some(Duty::MustNot), true) => self.mismatch(Mismatch::FalseMiss, &job.detail),
+        match (self.models.iter().map(|model| model.reports_miss(now)).max(), job.detail.contains("missed ")) {
+            (Some(Obligation::Must), false) => self.mismatch(Mismatch::MissNotShown, &job.detail),
+            (Some(Obligation::MustNot), true) => self.mismatch(Mismatch::FalseMiss, &job.detail),
             _ => {}
         }
         // To save time, the metrics of a healthy job are sampled.
@@ -185,8 +185,8 @@ impl<'a> World<'a> {
         let outcome = self.product.tick(job, tick, self.now);
         self.tally.ticks += 1;
         let verb = if outcome.has_started { "starts" } else { "skips" };
-        self.tell(format!("{} {verb} {} {:?}", HOSTS[tick.host], tick.line.options, outcome.mail));
-        // An edit may raise a doubt, once.
+        self.trace(format!("{} {verb} {} {:?}", HOSTS[tick.host], tick.line.options, outcome.mail));
+        // Each crontab edit may cause one mail. Any other mail is a mismatch.
         if !outcome.mail.is_empty() && std::mem::replace(&mut self.mailed_edits[tick.job], tick.edits) == tick.edits {
             self.mismatch(Mismatch::NeedlessMail, "a mail");
         }
@@ -226,12 +226,12 @@ impl<'a> World<'a> {
         self.product.end(end, self.now);
         self.models[holder.job].on_end(end, self.now);
         self.models.iter_mut().for_each(Model::on_revival);
-        self.tell(format!("{end:?}"));
+        self.trace(format!("{end:?}"));
     }
 
     fn retire(&mut self) {
         self.product.retire(self.now);
         self.models.iter_mut().for_each(Model::on_retirement);
-        self.tell("retire".into());
+        self.trace("retire".into());
     }
 }

@@ -8,13 +8,13 @@ use crate::cli::{self, Cli};
 use crate::settings::file::File;
 use crate::settings::resolve::resolve;
 
-/// The table of `docs/configuration.md`.
+/// Generates the rows of the settings table in `docs/configuration.md`.
 fn manual() -> String {
     let mut rows = Vec::<(String, Vec<String>)>::new();
     for (scope, place) in
         [(Scope::Top, "above the first table"), (Scope::Table, "in a table"), (Scope::Either, "either")]
     {
-        for (takers, words) in [
+        for (groups, words) in [
             (ALL, "all"),
             (&[Doctor, Other], "those that print tables"),
             (&[Doctor], "`doctor`"),
@@ -22,7 +22,7 @@ fn manual() -> String {
             (RUN_HOLD, "`run`, `hold`"),
             (RUN, "`run`"),
         ] {
-            let settings = SETTINGS.iter().filter(|setting| setting.scope == scope && setting.takers == takers);
+            let settings = SETTINGS.iter().filter(|setting| setting.scope == scope && setting.groups == groups);
             rows.push((format!("{place} | {words}"), settings.map(|setting| format!("`{}`", setting.name)).collect()));
         }
     }
@@ -57,7 +57,7 @@ fn the_settings_are_the_long_options_that_can_have_a_default() {
     wanted.push("accept");
     wanted.sort_unstable();
     assert_eq!(SETTINGS.iter().map(|setting| setting.name).collect::<Vec<_>>(), wanted);
-    for setting in SETTINGS.iter().filter(|setting| setting.scope != Scope::Top && setting.is_taken_by(Hold)) {
+    for setting in SETTINGS.iter().filter(|setting| setting.scope != Scope::Top && setting.is_used_by(Hold)) {
         assert!(options_of("hold").contains(&setting.name) || ["hold-tree", "skip"].contains(&setting.name));
     }
 }
@@ -80,13 +80,13 @@ fn command_lines() -> Vec<String> {
 
 fn parsed(line: &str) -> Cli {
     let mut cli = cli::parse(line.split(' ')).expect(line);
-    // The environment of the tests must not count.
+    // Ignore `RLOCK_URL` and `RLOCK_RECOVERY_GRACE` from the test's environment.
     cli.global.url = None;
     cli.global.recovery_grace = None;
     cli
 }
 
-/// All that the subcommand acts on, and its warnings.
+/// Resolves `cli` with the config `text`. Returns a debug dump of the effective settings, and the warnings.
 fn outcome(cli: &Cli, text: &str) -> Result<(String, String), String> {
     let file = File::parse(Path::new("f"), text).unwrap();
     let (settings, task) = resolve(cli, file, Duration::ZERO).map_err(|error| error.to_string())?;
@@ -95,7 +95,7 @@ fn outcome(cli: &Cli, text: &str) -> Result<(String, String), String> {
     Ok((format!("{effects:?}"), settings.input_warnings.join("\n")))
 }
 
-/// A line that differs from the default, and the lines that it needs beside it in a job's table.
+/// Returns a config line that gives `setting` a non-default value, and any other line that it needs to take effect.
 fn sample(setting: &Spec) -> (String, &'static str) {
     let value = match setting.name {
         "conflict-exit-code" | "wait-replicas" => "0",
@@ -111,7 +111,7 @@ fn sample(setting: &Spec) -> (String, &'static str) {
     (format!("{} = {value}", setting.name), beside)
 }
 
-/// A file with `line` in the table of `place`, or at the top.
+/// Builds a config file with `line` in the table `place`, or at the top level.
 fn file_with(line: &str, place: Option<&str>, beside: &str) -> String {
     let url = if place.is_none() && line.starts_with("url") { "" } else { "url = 'rediss://h'" };
     let head = place.map(|name| format!("[keys.'{name}']")).unwrap_or_default();
@@ -135,33 +135,33 @@ fn every_setting_in_every_place_takes_effect_or_something_says_that_it_does_not(
 }
 
 fn check(cli: &Cli, verbose: &Cli, setting: &Spec, place: Option<&str>) {
-    let taker = Taker::of(&cli.task);
+    let group = SubcommandGroup::of(&cli.task);
     let (line, beside) = sample(setting);
     let text = file_with(&line, place, beside);
     let context = format!("{text}{:?}", cli.task);
     let name = format!("`{}`", setting.name);
     let with = outcome(cli, &text);
     if setting.scope == if place.is_some() { Scope::Top } else { Scope::Table } {
-        assert_eq!(with.is_err(), taker.takes_lock(), "{context}");
+        assert_eq!(with.is_err(), group.takes_lock(), "{context}");
         let said =
-            if taker == Doctor { mistakes(&text) } else { with.map_or_else(|error| error, |(_, warnings)| warnings) };
+            if group == Doctor { mistakes(&text) } else { with.map_or_else(|error| error, |(_, warnings)| warnings) };
         return assert!(said.contains(&format!("f:3: {name}")), "{said}: {context}");
     }
     let (effects, warnings) = with.expect(&context);
     let has_effect = effects != outcome(cli, &file_with("", place, beside)).unwrap().0;
-    let reads_tables = taker.takes_lock() || taker == Doctor;
-    if setting.is_taken_by(taker) && (place.is_none() || reads_tables) {
-        // `hold` always waits for the whole tree.
-        return assert!(has_effect || (setting.name, taker) == ("hold-tree", Hold), "{context}");
+    let reads_tables = group.takes_lock() || group == Doctor;
+    if setting.is_used_by(group) && (place.is_none() || reads_tables) {
+        // The setting must have an effect, except for `hold-tree` in `hold`, which always waits for the whole tree.
+        return assert!(has_effect || (setting.name, group) == ("hold-tree", Hold), "{context}");
     }
     let judges_jobs = matches!(cli.task, TaskArgs::Monitor(_)) && ["expect", "once-per"].contains(&setting.name);
     assert!(!has_effect || judges_jobs, "{context}");
-    // Where it cannot be mistaken for the subcommand's own option, the manual's list says enough.
-    let is_for_status = taker == Hold && place == Some("job") && ["expect", "overdue-after"].contains(&setting.name);
-    if taker.takes_lock() && setting.scope != Scope::Top && !is_for_status {
+    // Only `hold` and `acquire` must warn of a job setting that they ignore. Elsewhere the manual's list is enough.
+    let is_for_status = group == Hold && place == Some("job") && ["expect", "overdue-after"].contains(&setting.name);
+    if group.takes_lock() && setting.scope != Scope::Top && !is_for_status {
         assert!(outcome(verbose, &text).unwrap().1.contains(&name), "{context}");
     }
-    assert!(warnings.is_empty() || place == Some("job") && taker.takes_lock(), "{warnings}: {context}");
+    assert!(warnings.is_empty() || place == Some("job") && group.takes_lock(), "{warnings}: {context}");
 }
 
 fn mistakes(text: &str) -> String {
