@@ -20,9 +20,10 @@ pub(super) struct Acquired<'a> {
 }
 
 impl<'a> Acquired<'a> {
-    /// Returns the claims, and the highest exit code of those that it has reported and left out: they cannot be
-    /// inspected, or are in another store (78). Skips the claims of runs, which `RLOCK_CLAIM` names too. Fails with 64 if there
-    /// are no others or a key is wrong.
+    /// Returns the claims that `acquire` made, and the highest exit code so far. Reports and omits a claim that cannot
+    /// be inspected or is in another store (78). Skips the claims of runs, which `RLOCK_CLAIM` also lists.
+    ///
+    /// Fails with 64 if all claims belong to runs, or if a claim names the wrong key.
     pub(super) fn select(
         claims: &'a ClaimList,
         subcommand: &str,
@@ -65,12 +66,13 @@ impl<'a> Acquired<'a> {
         }
     }
 
-    /// `None` without a claim file, or once the store has answered a release on this host.
+    /// Reads the claim file. Returns `None` if there is no file, or once the store has answered a release from this
+    /// host.
     pub(super) fn info(&self) -> Option<ClaimInfo> {
         self.file.as_ref().and_then(ClaimFile::kept_info)
     }
 
-    /// The claim's entry, if it holds.
+    /// Returns the claim's entry among the key's holders.
     pub(super) fn entry<'b>(&self, status: &'b KeyStatus) -> Option<&'b Entry> {
         status.holders.iter().find(|holder| holder.id == self.id)
     }

@@ -51,8 +51,8 @@ struct CheckView {
     waiters: Option<usize>,
 }
 
-/// Prints a line per key, the worst first, and exits with the highest code of any. No key means all, and no threshold
-/// the judgement of `status`.
+/// Prints a line per key, worst first, and returns the highest exit code. With no keys, checks all keys. With no
+/// thresholds, applies the rules of `status`.
 pub fn check(settings: &Settings, keys: &[Key], most: Thresholds) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
     let mut views = match keys {
@@ -66,7 +66,7 @@ pub fn check(settings: &Settings, keys: &[Key], most: Thresholds) -> anyhow::Res
     Ok(Exit::Code(views.first().map_or(0, |worst| worst.code)))
 }
 
-/// What concerns no single key is said of `*`.
+/// Checks every job in the store. A finding that concerns no single key is reported under the key `*`.
 fn check_all(client: &mut Client<'_>, settings: &Settings, most: Thresholds) -> Vec<CheckView> {
     let finding = |key: &str, code, why: &str| {
         let mut view = CheckView::new(key);
@@ -113,7 +113,7 @@ fn check_each(client: &mut Client<'_>, settings: &Settings, keys: &[Key], most: 
 
 fn inspect_literal(client: &mut Client<'_>, key: &Key) -> anyhow::Result<Inspection> {
     let state = client.inspect(key)?;
-    // A glob would be free, and so in order, for ever.
+    // Reject a glob: as a literal key it would always be free, so the check would always pass.
     let is_glob = key.as_str().contains('*') && state.is_unknown() && state.number == 0;
     if is_glob && !client.history(key, 0).is_ok_and(|log| log.totals.count() > 0) {
         return Err(ExitKind::Usage.error(Notice::NotAPattern(key.as_str()).to_string()).into());
@@ -161,7 +161,7 @@ impl CheckView {
         }
         let state = inspect_literal(client, key)?;
         let view = client.view(key, &state);
-        // Consul has no queue, but counts its waiters.
+        // Allow `--max-queue` on Consul, which has no queue but counts its waiters.
         if most.queue.is_some() && !(state.is_unordered && view.waiters.is_some()) {
             registry::require(client.store.as_ref(), Requirement::Queue)?;
         }
@@ -179,7 +179,7 @@ impl CheckView {
         self.why.extend([if self.why.is_empty() { "" } else { "; " }, finding]);
     }
 
-    /// `exceeded` is the threshold, if the finding is beyond it.
+    /// Adds `finding` to the result. It is a warning if `exceeded` names a threshold that was exceeded.
     fn compare(&mut self, finding: &str, exceeded: Option<String>) {
         match exceeded {
             Some(most) => self.add(ExitKind::No, &format!("{finding}, more than {most}")),
@@ -197,7 +197,7 @@ impl CheckView {
             Some(age) if age > ms(most) || ms(most) <= kept_ms => {
                 self.compare(&format!("last success {} ago", short_ms(age)), (age > ms(most)).then(|| short(most)));
             }
-            // Say so on the day that the check is set up, not weeks later by a false alarm.
+            // Fail at once if `--max-age` exceeds the retention, instead of raising a false alarm weeks later.
             _ if ms(most) > kept_ms => {
                 let advice = format!("set log-max-age to {} or more where the job runs", short(most));
                 self.add(
@@ -209,7 +209,7 @@ impl CheckView {
         }
     }
 
-    /// A failure is no alarm while a success is recent enough, but it is not left out.
+    /// Mentions the last failure and any later shared success, without changing the exit code.
     fn add_context(&mut self, log: &History, failure: Option<(u64, String)>) {
         if let Some((at_ms, how)) = failure {
             let age = log.now_ms.saturating_sub(at_ms);
@@ -227,7 +227,7 @@ impl CheckView {
         self.held_ms = oldest.map(|holder| holder.held_ms);
         self.waiters = Some(waiters);
         let holder = oldest.map(HolderView::past).or_else(|| Some(key.foreign.as_ref()?.line.clone()));
-        // A monitoring agent runs as its own user, whose `local:` is not the job's.
+        // Say whose store was checked: a monitoring agent runs as its own user, whose `local:` is not the job's.
         let free = state.whose.as_ref().map_or("free".into(), |whose| format!("free in {whose}"));
         let kept = key
             .holders
@@ -243,7 +243,8 @@ impl CheckView {
         }
     }
 
-    /// A bar starts the performance data. In a later line it would swallow all that follow, so only a single key has any.
+    /// Formats the result as a monitoring plugin's output line. Performance data follows a `|`, and is added only for a
+    /// single key: a `|` in a later line would turn all following lines into performance data.
     fn line(&self, most: Thresholds, is_alone: bool) -> String {
         let text = escape(&format!("RLOCK {} - {}: {}", word(self.status).to_uppercase(), self.key, self.why));
         let text = text.replace('|', r"\x7c");

@@ -78,7 +78,7 @@ impl ClaimResult {
         Self { outcome, code, why: Some(notice.to_string()), left_ms: None }
     }
 
-    /// See [`Client::failed`].
+    /// Logs `error` through [`Client::failed`], and returns it as the claim's result.
     pub(super) fn failed(
         client: &mut Client<'_>,
         subcommand: &str,
@@ -89,7 +89,7 @@ impl ClaimResult {
         Ok(Self { outcome: Outcome::Failed, code: client.failed(subcommand, key, error)?, why, left_ms: None })
     }
 
-    /// Prints the result with `--json`, and returns its exit code. A failure of stdout stops no other claim.
+    /// Prints the result if `--json` is given, and returns its exit code. A write error does not stop the other claims.
     pub(super) fn finish(self, client: &Client<'_>, key: &Key, claim: ClaimId) -> u8 {
         let code = self.code.number();
         let view = ClaimResultView {

@@ -37,17 +37,18 @@ pub(super) struct Client<'a> {
     pub(super) logger: Logger,
     /// `--store-timeout`, until [`Client::failed`] shortens it.
     timeout: Duration,
-    /// Only a longer try has had an answer, so later requests do not begin with short tries.
+    /// Whether the last reply was slow. The next request then starts with the full timeout instead of a short attempt.
     is_slow: bool,
     /// If set, a request is tried once, for this long.
     pub(super) single_try: Option<Duration>,
-    /// What the store has warned of in [`Client::apply_forced`].
+    /// The store's last warning from [`Client::apply_forced`].
     pub(super) warning: Option<String>,
 }
 
 impl<'a> Client<'a> {
     pub(super) fn open(settings: &'a Settings) -> Result<Self, Error> {
-        // Exceeding the file size limit should be an ordinary error. No child is spawned that could inherit this.
+        // Ignore SIGXFSZ, so that exceeding the file size limit is an ordinary error. No child is spawned that could
+        // inherit this.
         sys::set_disposition(libc::SIGXFSZ, true)
             .map_err(|e| ExitKind::Os.error(format!("cannot ignore SIGXFSZ: {e}")))?;
         let cancel = Cancel::new().map_err(|error| ExitKind::Os.error(format!("cannot create an eventfd: {error}")))?;
@@ -89,7 +90,7 @@ impl<'a> Client<'a> {
         let code = ExitKind::of(&error);
         match code {
             ExitKind::Interrupted | ExitKind::Usage => return Err(error),
-            // The other keys may be on other servers, but a store that is down must not cost the timeout for each.
+            // Shorten the timeout: the other keys may be on healthy servers, but must not each wait for a dead store.
             ExitKind::Unavailable | ExitKind::Os => self.timeout = self.timeout.min(timing::LONGEST_TRY),
             _ => {}
         }
@@ -148,7 +149,7 @@ impl<'a> Client<'a> {
         self.request(|store, deadline| store.apply(OpRequest::new(key, op), deadline).result)
     }
 
-    /// Ends another's claim, and logs who did.
+    /// Applies `op` to another owner's claim as a forced release, and writes `entry` to the key's log.
     pub(super) fn apply_forced(&mut self, key: &Key, op: &Op, entry: &LogEntry) -> anyhow::Result<OpResult> {
         let request = OpRequest { note: Some(entry), intent: Intent::ForceRelease, ..OpRequest::new(key, op) };
         let (result, warning) = self.request(|store, deadline| {
@@ -159,14 +160,15 @@ impl<'a> Client<'a> {
         Ok(result)
     }
 
-    /// Ends a claim that the store does not show. It may have lost it, and a waiter would then put it back.
+    /// Ends a claim that the store does not list. The store may have lost the claim, and a waiter would then restore
+    /// it.
     ///
     /// Unless it is known to be `unused`, the claim is only revoked, so that a command that runs under it stops first.
     pub(super) fn end_if_lost(&mut self, key: &Key, id: ClaimId, unused: bool) -> anyhow::Result<()> {
         if self.store.recovers().is_none() {
             return Ok(());
         }
-        // The mark must outlast a waiter that is cut off.
+        // The tombstone or revocation must last until a disconnected waiter returns.
         let ttl_ms = ms(timing::GREATEST_TTL);
         self.apply(key, &if unused { Op::Drop { id, ttl_ms } } else { Op::Condemn { id, ttl_ms } }).map(drop)
     }
@@ -208,7 +210,7 @@ impl<'a> Client<'a> {
         ExitKind::No.exit()
     }
 
-    /// Logs what each server of a quorum has, if they differ or with `--verbose`.
+    /// Logs the key's state on each server of a quorum, if the servers disagree or `--verbose` is given.
     pub(super) fn note_servers(&self, view: &KeyView) {
         let differ = view.servers.windows(2).any(|two| two[0].state != two[1].state || two[0].claims != two[1].claims);
         let output = self.logger.output();
@@ -228,13 +230,13 @@ impl<'a> Client<'a> {
         }
     }
 
-    /// Tells a person what an empty table means. A program gets no output at all.
+    /// Explains an empty result to a user at a terminal. Prints nothing for a pipe or with `--json`.
     pub(super) fn note_nothing_found(&self, what: &str) {
-        self.tell_person(&format!("{what} in {}", self.store.name()));
+        self.log_if_terminal(&format!("{what} in {}", self.store.name()));
     }
 
     /// Logs `text` only if a table would go to a terminal.
-    pub(super) fn tell_person(&self, text: &str) {
+    pub(super) fn log_if_terminal(&self, text: &str) {
         if Screen::width().is_some() && !self.logger.output().json {
             self.logger.log(&Notice::Warning(text));
         }

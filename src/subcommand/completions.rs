@@ -40,10 +40,10 @@ pub fn script(shell: Shell) -> String {
                 .replace("; all by default:' \\", "; all by default:_rlock_keys' \\")
                 .replace(":PATTERN:' \\", ":PATTERN:_rlock_keys' \\")
                 .replace(r"\[a-z\]:' \", r"\[a-z\]:_rlock_keys' \")
-                // The patterns after the first are a hidden argument.
+                // Let the pattern repeat. The later patterns are a hidden argument, which has no completion.
                 .replace("'::pattern -- Include", "'*::pattern -- Include")
                 .replace(":PERIOD:' \\", &format!(":PERIOD:({PERIODS})' \\"))
-                // Its value is never the next word, which `clap_complete` ignores.
+                // `--supersede` takes its value only after `=`, which `clap_complete` ignores.
                 .replace("'--supersede=[", "'--supersede=-[")
                 .replace(":SIGNAL:' \\", ":SIGNAL:_signals' \\")
                 .replace("    (rlock)\n", "    (rlock)\n        local -A _rlock_opt_args=(\"${(@kv)opt_args}\")\n");
@@ -53,7 +53,7 @@ pub fn script(shell: Shell) -> String {
             let of_run = |line: &str| {
                 let line = line
                     .replace("__fish_rlock_using_subcommand run", "__rlock_in_options run")
-                    // fish splits `run -nk` by every subcommand's short options, whatever their conditions.
+                    // Drop `-n` of `history`: fish would apply it to `run -nk` too, and take `k` for its value.
                     .replace(" -s n -l lines ", " -l lines ")
                     .replace("__fish_rlock_using_subcommand fence", "__rlock_in_options fence");
                 let line = if line.contains(" -l supersede ") { line.replace(" -r -f", "") } else { line };
@@ -95,7 +95,7 @@ fn valued(command: &Command) -> Vec<String> {
         names.extend(option.get_short_and_visible_aliases().iter().flatten().map(|short| format!("-{short}")));
         names.extend(option.get_long_and_visible_aliases().iter().flatten().map(|long| format!("--{long}")));
     }
-    // It takes a value only in `history`. In `run`, the command may follow it.
+    // Omit `-n`, which takes a value only in `history`. In `run`, the command may follow it.
     names.retain(|name| name != "-n");
     names.sort();
     names.dedup();

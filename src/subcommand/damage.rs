@@ -1,4 +1,5 @@
-//! Keys whose record or log cannot be read. A subcommand shows the other keys, names these, and then exits 78.
+//! Collects the keys whose stored state or log is unreadable. A subcommand shows the other keys, reports the damaged
+//! keys, and exits 78.
 
 use std::collections::BTreeMap;
 
@@ -12,8 +13,8 @@ use crate::store::{StoreError, glob};
 pub(super) struct Damage(BTreeMap<Key, String>);
 
 impl Damage {
-    /// Reads each of `keys` that can be read. If all fail alike, the fault is the store's, and is returned as an error.
-    /// `why_damaged` gives the message of an error that may be about one key alone.
+    /// Calls `read` for each key, and returns the values and the damaged keys. `why_damaged` returns a message if an
+    /// error may concern only one key. Fails on any other error, or if all keys fail with the same message.
     pub(super) fn read_each<'a, T, E>(
         keys: impl IntoIterator<Item = &'a Key>,
         why_damaged: impl Fn(&E) -> Option<String>,
@@ -48,7 +49,7 @@ impl Damage {
         self.0.keys().any(|key| glob::selects(pattern, key.as_str()))
     }
 
-    /// Each key with the store's message.
+    /// Returns each damaged key with the store's error message.
     pub(super) fn keys(&self) -> impl Iterator<Item = (&Key, &String)> {
         self.0.iter()
     }
@@ -67,7 +68,7 @@ impl Damage {
     }
 }
 
-/// The message of a request's error, if that may be about its key alone.
+/// Returns the message of `error` if it may mean that one key is damaged, rather than that the store has failed.
 pub(super) fn why_damaged(error: &anyhow::Error) -> Option<String> {
     let why = format!("{error:#}");
     (ExitKind::of(error) == ExitKind::Config && !why.contains(StoreError::LACKS_COMMAND)).then_some(why)

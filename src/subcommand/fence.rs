@@ -2,6 +2,10 @@
 //!
 //! rlock, the keeper and the command share one lock on the state file, which the kernel releases when the last of them
 //! closes it. The command's copy alone would not do: ssh, sudo and Python's `subprocess` close inherited descriptors.
+//!
+//! If one of the three is killed, all the command's processes are dead before the file is unlocked. After a normal
+//! exit, or if rlock and its keeper are killed together, the remaining processes hold the lock only while they keep the
+//! descriptor open.
 
 mod event_loop;
 mod eviction;
@@ -21,7 +25,7 @@ use crate::report::{self, Logger, Notice};
 use crate::settings::{Output, check_state_path, cli_shell, cli_wait};
 use crate::text::shown;
 
-/// A shorter wait for the state file goes unmentioned.
+/// How long to wait for the state file before printing a message about the wait.
 const LOG_WAIT_AFTER: Duration = Duration::from_secs(1);
 /// How long a blocked stderr may delay the exit.
 const EXIT_FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
@@ -67,7 +71,7 @@ fn admit(
             return Err(ExitKind::Stale
                 .error(format!("token {token} is too old: {higher} waits for {}; not run", state.name())));
         }
-        // The lock comes first, so that no other waiter starts beside a survivor.
+        // Lock the file before checking for survivors of an eviction, so that no other waiter starts while they live.
         let is_admitted = state.try_admit(token)?;
         if is_admitted && !eviction.as_ref().is_some_and(Eviction::has_survivor) {
             break;

@@ -11,13 +11,14 @@ use crate::run::held_claims::HeldClaims;
 use crate::run::renewer;
 use crate::settings::{RunSettings, Settings};
 
-/// Returns once the lock is held, or will not be.
+/// Starts a background process that takes the lock and holds it until `job` ends. Returns once the lock is held, or
+/// acquiring it has failed.
 pub(crate) fn acquire(settings: &Settings, run: &RunSettings, format: Format, job: &GitHubJob) -> anyhow::Result<Exit> {
     renewer::start(settings, run, format, job, |claims, watch| follow(settings, claims, watch))
 }
 
 fn follow(settings: &Settings, mut claims: HeldClaims, job: &JobWatch) -> anyhow::Result<Exit> {
-    // The job may delete its password and TLS files, and the runner does so before the release.
+    // Keep using the password and TLS files' contents after their deletion: the runner removes them before the release.
     reread::outlive_files();
     while !job.has_ended() {
         let is_any_left = claims.drop_released();
@@ -29,7 +30,7 @@ fn follow(settings: &Settings, mut claims: HeldClaims, job: &JobWatch) -> anyhow
     while job.kill_leftovers() {
         thread::sleep(ci::CHECK_EVERY);
     }
-    // Release while the workers exist: they keep the last content of those files.
+    // Release before stopping the workers, which cache the password and TLS files.
     let result = release(settings, claims.references());
     claims.leave();
     result

@@ -41,7 +41,7 @@ enum Target {
     Waiter(Entry),
     /// Another program holds the key.
     Foreign(Foreign),
-    /// The store waits for holders that it has lost.
+    /// The store has lost the key's holders, and blocks the key while they may return.
     Recovery,
 }
 
@@ -160,7 +160,7 @@ struct Removal<'a> {
     seen: BootInstant,
     /// The key as it appears in messages.
     name: String,
-    /// The holder as described while it holds the key, and afterwards.
+    /// The description of the holder for messages: `is` while it holds the key, and `was` afterwards.
     is: String,
     was: String,
     is_declined: bool,
@@ -261,7 +261,7 @@ impl<'a> Removal<'a> {
         if self.is_declined {
             return Ok((Verdict::LeftAlone, ForceReleaseNotice::Declined));
         }
-        // Nobody was asked about a key that shows no lock of rlock's.
+        // End the claims that the store has lost only with consent: `--yes`, or a target that shows rlock's own lock.
         if self.force.yes || matches!(self.target, Target::Holders(_) | Target::Recovery) {
             self.end_lost(client)?;
         }
@@ -285,7 +285,7 @@ impl<'a> Removal<'a> {
         })
     }
 
-    /// Ends what the store has lost of the target, which a waiter would otherwise put back.
+    /// Ends the targeted claims that the store has lost, which a waiter would otherwise restore.
     fn end_lost(&self, client: &mut Client<'_>) -> anyhow::Result<()> {
         let ended = match (self.claim, &self.target) {
             (Some(id), Target::Nothing) => client.end_if_lost(self.key, id, self.force.now),
@@ -295,7 +295,7 @@ impl<'a> Removal<'a> {
             _ => Ok(()),
         };
         match ended {
-            // The permissions that are enough for what was shown must stay enough.
+            // Ignore a permission error: this extra step must not require more rights than removing the visible claims.
             Err(error) if ExitKind::of(&error) == ExitKind::Refused && self.target != Target::Recovery => Ok(()),
             ended => ended,
         }
@@ -308,7 +308,7 @@ impl<'a> Removal<'a> {
         // Revoking wakes the holder immediately; it would notice a release only at its next renewal.
         if registry::require(client.store.as_ref(), Requirement::Condemn).is_ok() {
             match client.apply_forced(self.key, &Op::Condemn { id, ttl_ms }, &entry) {
-                // ZooKeeper may let a user delete a node that only its owner may change.
+                // If revoking is refused, release directly: ZooKeeper may let a user delete a node but not change it.
                 Err(error) if ExitKind::of(&error) == ExitKind::Refused => {
                     return client.apply_forced(self.key, &release, &entry).map(drop);
                 }
@@ -319,7 +319,7 @@ impl<'a> Removal<'a> {
     }
 }
 
-/// A record that cannot be read counts as another program's lock, if the store can remove it.
+/// Inspects `key`. Reports unreadable lock state as another program's lock, if the store can remove it.
 fn inspect_even_if_damaged(client: &mut Client<'_>, key: &Key) -> anyhow::Result<Inspection> {
     client.request(|store, deadline| match store.inspect(key, deadline) {
         Err(error @ StoreError::Config(_)) => {

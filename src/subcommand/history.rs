@@ -73,15 +73,15 @@ struct EntryView<'a> {
     owner: Owner,
 }
 
-/// Prints the selected entries of the keys, oldest first. No key means all that have a log.
+/// Prints the selected log entries of `keys`, oldest first. With no keys, covers every key that has a log.
 pub fn history(settings: &Settings, keys: &[Key], selection: Selection) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
     let width = Screen::width();
     let is_folded = width.is_some() && !settings.output.json;
-    let (excerpts, damage) = read(&mut client, keys, selection)?;
+    let (logs, damage) = read(&mut client, keys, selection)?;
     let mut all = Vec::<Line<'_>>::new();
     let mut cut_logs = 0;
-    for Excerpt { key, entries, cut_runs, cut_skips, is_log_empty, last_success_ms } in &excerpts {
+    for SelectedLog { key, entries, cut_runs, cut_skips, is_log_empty, last_success_ms } in &logs {
         let key = key.as_str();
         let lines = if is_folded { fold::folded(key, entries) } else { fold::unfolded(key, entries.clone()) };
         let is_cut = (*cut_runs > 0 || *cut_skips > 0) && selection.lines.is_none_or(|most| most > lines.len());
@@ -97,14 +97,14 @@ pub fn history(settings: &Settings, keys: &[Key], selection: Selection) -> anyho
         all.extend(lines);
     }
     if cut_logs > 0 {
-        let text = format!("{cut_logs} of {} logs no longer have all runs; name a key to see how many", excerpts.len());
+        let text = format!("{cut_logs} of {} logs no longer have all runs; name a key to see how many", logs.len());
         client.logger.log(&Notice::Warning(&text));
     }
     all.sort_by_key(|line| line.entry.at_ms);
     let all = &all[selection.lines.map_or(0, |lines| all.len().saturating_sub(lines))..];
     if !all.is_empty() {
         client.print(all.iter().map(|line| view(line.key, &line.entry)), || table(all, width))?;
-    } else if excerpts.iter().any(|excerpt| !excerpt.is_log_empty) {
+    } else if logs.iter().any(|selected| !selected.is_log_empty) {
         client.note_nothing_found("no entry matches the options");
     } else if keys.is_empty() {
         client.note_default_store();
@@ -113,8 +113,8 @@ pub fn history(settings: &Settings, keys: &[Key], selection: Selection) -> anyho
     Ok(damage.report(&client.logger, ExitKind::Ok.exit()))
 }
 
-/// The selected entries of a key's log, and what that lacks.
-struct Excerpt {
+/// The selected entries of a key's log, and how many runs and skips have been trimmed from it.
+struct SelectedLog {
     key: Key,
     entries: Vec<LogEntry>,
     cut_runs: u64,
@@ -123,15 +123,15 @@ struct Excerpt {
     last_success_ms: Option<u64>,
 }
 
-fn read(client: &mut Client<'_>, keys: &[Key], selection: Selection) -> anyhow::Result<(Vec<Excerpt>, Damage)> {
+fn read(client: &mut Client<'_>, keys: &[Key], selection: Selection) -> anyhow::Result<(Vec<SelectedLog>, Damage)> {
     let filter = client.filter;
-    let excerpt = |key: &Key, log: History| {
+    let selected = |key: &Key, log: History| {
         let span = log.span(filter.since_ms(selection.since, log.now_ms));
-        Excerpt {
+        SelectedLog {
             key: key.clone(),
             cut_runs: span.cut_runs,
             cut_skips: if selection.failed { 0 } else { span.unlisted_skips() },
-            // A copy, which has no room left over from the entries that were dropped.
+            // Copy the entries, to free the capacity of those that were filtered out.
             entries: select(span, selection.failed).as_slice().into(),
             is_log_empty: log.entries.is_empty(),
             last_success_ms: log.totals.last_success_ms,
@@ -139,21 +139,21 @@ fn read(client: &mut Client<'_>, keys: &[Key], selection: Selection) -> anyhow::
     };
     if !keys.is_empty() {
         return Damage::read_each(BTreeSet::from_iter(keys), why_damaged, |key| {
-            Ok(excerpt(key, client.history(key, MOST_ENTRIES)?))
+            Ok(selected(key, client.history(key, MOST_ENTRIES)?))
         });
     }
     let mut all = Vec::new();
     let ((), damage) =
-        search(client, None, |search| search.logs(MOST_ENTRIES, |key, log| all.push(excerpt(key, log))))?;
+        search(client, None, |search| search.logs(MOST_ENTRIES, |key, log| all.push(selected(key, log))))?;
     Ok((all, damage))
 }
 
 fn select(Span { mut entries, .. }: Span, only_failed: bool) -> Vec<LogEntry> {
-    // The release that carried a `finished` adds nothing to it.
+    // Hide a `released` entry that directly follows the same claim's `finished` entry.
     entries.dedup_by(|next, last| {
         last.event == LogEvent::Finished && next.event == LogEvent::Released && last.id == next.id
     });
-    // Nor does one that is all that remains of a skip.
+    // Hide a `released` entry that is the only remaining entry of a skipped run.
     let mut seen = BTreeSet::new();
     entries.retain(|entry| {
         let is_first = seen.insert(entry.id);

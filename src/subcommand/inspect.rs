@@ -17,7 +17,7 @@ use crate::store::{Backend, Inspection, StoreError};
 use crate::text::{columns, short_ms};
 use crate::{once, timing};
 
-/// Puts the rest of a wrapped line below its value.
+/// The indentation of a wrapped line, which aligns it with the value column.
 const CONTINUATION: &str = "          ";
 
 /// Prints the state of each key. Exits 1 if any of them is free.
@@ -30,7 +30,8 @@ pub fn inspect(settings: &Settings, keys: &[Key]) -> anyhow::Result<Exit> {
     Ok(if is_partly_damaged { ExitKind::Config.exit() } else { exit })
 }
 
-/// The paused runs of this host are named even if the store does not answer, since that is why they are paused.
+/// Reads the full view of `key`. If the store fails, still prints this host's paused runs, since an outage is what
+/// pauses them.
 fn read(client: &mut Client<'_>, key: &Key, is_partly_damaged: &mut bool) -> anyhow::Result<KeyView> {
     let inspection = client.inspect(key).inspect_err(|_| {
         for run in &PausedView::here(key.as_str(), &client.store.name()) {
@@ -45,7 +46,8 @@ fn read(client: &mut Client<'_>, key: &Key, is_partly_damaged: &mut bool) -> any
     Ok(full_view(client.store.as_mut(), client.settings, key, &inspection, client.logger.output().verbose, warn))
 }
 
-/// The view of `key`, with all that takes further requests. What cannot be read is left out, and passed to `warn`.
+/// Builds the view of `key`, with the details that need further requests. Omits what cannot be read, and passes errors
+/// about `--once` records and obstacles to `warn`.
 pub(super) fn full_view(
     store: &mut dyn Backend,
     settings: &StoreSettings,
@@ -75,7 +77,7 @@ pub(super) fn full_view(
     view
 }
 
-/// The text for a terminal of `width` columns, or for a pipe.
+/// Formats one block of text per key, wrapped to `width` on a terminal.
 pub(super) fn blocks(views: &[KeyView], width: Option<usize>) -> String {
     let text = views.iter().map(KeyView::block).collect::<Vec<_>>().join("\n");
     let Some(width) = width else { return text };
@@ -88,7 +90,7 @@ pub(super) fn blocks(views: &[KeyView], width: Option<usize>) -> String {
         .collect()
 }
 
-/// Continues a command with backslashes, so that it can still be pasted. All from its first quoted word stays together.
+/// Wraps a shell command with backslashes, so that it can still be pasted. Never breaks after the first quote.
 fn wrapped_command(line: &str, width: usize) -> String {
     let (name, command) = line.split_at(CONTINUATION.len());
     let blanks = command.chars().take_while(|c| *c != '\'').filter(|c| *c == ' ').count();
@@ -102,7 +104,7 @@ fn wrapped_command(line: &str, width: usize) -> String {
     text + "\n"
 }
 
-/// If the log can be read.
+/// Describes the key's last failure and its age. Returns `None` if there is none, or the log is unreadable.
 fn last_failure(store: &mut dyn Backend, key: &Key) -> Option<String> {
     let log = store
         .history(slice::from_ref(key), job::RECENT_ENTRIES, BootInstant::now() + timing::LONGEST_TRY)

@@ -13,7 +13,7 @@ use crate::report::ticked;
 use crate::settings::Settings;
 use crate::store::{Scope, glob};
 
-/// Without a log, a failure would pass for silence.
+/// Fails if the log is turned off, because a job's failures would then go unnoticed.
 pub(super) fn require_log(client: &Client<'_>) -> Result<(), Error> {
     if client.settings.options.log.entries > 0 {
         return Ok(());
@@ -21,8 +21,8 @@ pub(super) fn require_log(client: &Client<'_>) -> Result<(), Error> {
     Err(ExitKind::Config.error("the log is turned off, so nothing is known of any job; raise log-entries"))
 }
 
-/// The jobs that match `pattern` and are not retired, the worst first. Those that the config file expects or refuses
-/// count even if the store knows nothing of them.
+/// Returns the jobs that match `pattern` and are not retired, worst first. Includes jobs that the store does not know,
+/// if the config file expects them or has an error for them.
 pub(super) fn read(
     client: &mut Client<'_>,
     pattern: Option<&str>,
@@ -41,7 +41,7 @@ pub(super) fn read(
         search.read_logs(&Vec::from_iter(keys), RECENT_ENTRIES, |key, log| {
             unread.remove(key);
             let job = JobView::new(key.as_str(), &log, in_use.get(key).map(Box::as_ref), &audit.configured(key));
-            // Clearing another program's lock starts a log, but makes no job of its key.
+            // Skip a key that only another program locks. Force-releasing such a lock creates a log, but not a job.
             let has_log_without_runs = logged.binary_search(key).is_ok() && log.totals.count() == 0;
             let is_only_foreign = job.state == JobState::Held && job.holders == 0 && job.waiters == 0;
             if !(has_log_without_runs && is_only_foreign) {
@@ -49,7 +49,7 @@ pub(super) fn read(
             }
         })
     })?;
-    // The search leaves out what this user may not read.
+    // Fail if an expected key was not read: the search silently skips logs that this user may not read.
     if let Some(key) = unread.iter().find(|key| !damage.has(key)) {
         let why = format!(
             "the config file expects {}, but this user may not read its log; give a pattern without it",
@@ -58,14 +58,13 @@ pub(super) fn read(
         return Err(ExitKind::Refused.error(why).into());
     }
     add_refused(client, &mut jobs, &mut damage, pattern, settings)?;
-    // A first run may have begun between the two searches.
+    // Drop retired and unknown jobs. A job looks unknown if its first run began between the two searches.
     jobs.retain(|job| job.state != JobState::Retired && !job.is_unknown());
     jobs.sort_by_key(|job| job.state);
     Ok((jobs, damage))
 }
 
-/// Completes the `jobs` of a search with those whose runs are refused without a trace in the log: for a damaged record,
-/// or for a mistake in the config file.
+/// Adds the jobs whose runs fail without a log entry, because of a damaged record or a config error.
 pub(super) fn add_refused(
     client: &mut Client<'_>,
     jobs: &mut Vec<JobView>,
@@ -90,7 +89,7 @@ pub(super) fn add_refused(
         unseen.iter().filter_map(|name| Some(JobView::refused(name.as_str(), audit.configured(name).refusal?)));
     let (globs, keys): (Vec<_>, Vec<_>) = unseen.partition(|job| glob::has_wildcard(&job.key));
     jobs.extend(keys);
-    // A glob stands for its new jobs, unless another line shows the same mistake.
+    // List a misconfigured glob, which would affect new jobs, unless another row shows the same error.
     for glob in globs {
         if jobs.iter().all(|job| job.gauges.reason != glob.gauges.reason) {
             jobs.push(glob);
@@ -107,7 +106,7 @@ pub(super) fn check_records(client: &mut Client<'_>, key: &Key) -> anyhow::Resul
     client.request(|store, deadline| store.repairs().map_or(Ok(()), |store| store.check_records(key, deadline)))
 }
 
-/// What it means that there is no job.
+/// Returns the message for a search that found no job.
 pub(super) fn none_found(store: &str, pattern: Option<&str>) -> String {
     let which = pattern.map(|pattern| format!(" that matches {}", ticked(pattern))).unwrap_or_default();
     format!("no job{which} is on record in {store}; check the store, and that its runs keep a log")

@@ -17,13 +17,13 @@ const KEY: usize = 0;
 const HOLDER: usize = 2;
 const LEFT: usize = 4;
 const WAITERS: usize = 5;
-/// The holder gives way first, down to its user and host. `inspect` shows the rest.
+/// The order in which columns shrink to fit the terminal. The holder is cut first, down to its user and host.
 const SHRINK: [Shrink; 4] =
     [Shrink::owner(HOLDER, 24), Shrink::middle(KEY, 16), Shrink::owner(HOLDER, 6), Shrink::middle(KEY, 8)];
 /// How many lines of JSON are printed at once, which bounds their copies in memory.
 const LINES_AT_ONCE: usize = 256;
 
-/// What the table shows of a key. A whole view takes ten times as much memory.
+/// One key's row in the table. Keeping the whole `KeyView` would take ten times as much memory.
 pub(super) struct Row {
     cells: Vec<String>,
     has_servers: bool,
@@ -57,16 +57,16 @@ pub fn list(settings: &Settings, pattern: Option<&str>) -> anyhow::Result<Exit> 
     if is_empty && damage.is_empty() {
         client.note_default_store();
         if client.store.features().locks.other_hosts {
-            client.tell_person(&nothing_in_use(pattern, &format!(" in {}", client.store.name())));
+            client.log_if_terminal(&nothing_in_use(pattern, &format!(" in {}", client.store.name())));
         } else {
-            // A local store has no locks of other programs.
+            // Omit the hint about `--all`: a local store has no locks of other programs.
             client.note_nothing_found(&no_key_in_use(pattern));
         }
     }
     Ok(damage.report(&client.logger, ExitKind::Ok.exit()))
 }
 
-/// Returns whether no key was printed, and those that could not be.
+/// Prints the matching keys as a table. Returns whether the list was empty, and the damaged keys.
 fn print_table(client: &mut Client<'_>, pattern: Option<&str>) -> anyhow::Result<(bool, Damage)> {
     let (rows, damage) = search(client, pattern, |search| search.held_as(Scope::InUse, |view| Row::of(&view)))?;
     let is_empty = rows.is_empty();
@@ -77,7 +77,7 @@ fn print_table(client: &mut Client<'_>, pattern: Option<&str>) -> anyhow::Result
     Ok((is_empty, damage))
 }
 
-/// Returns whether no key was printed, and those that could not be.
+/// Prints the matching keys as JSON lines. Returns whether the list was empty, and the damaged keys.
 fn print_json(client: &mut Client<'_>, pattern: Option<&str>) -> anyhow::Result<(bool, Damage)> {
     let (lines, damage) = search(client, pattern, |search| search.held_as(Scope::InUse, |view| to_raw_value(&view)))?;
     let is_empty = lines.is_empty();
@@ -131,7 +131,7 @@ fn list_all_as<T>(
         } else {
             format!(" (try: {})", search_all(Some(pattern)))
         };
-        client.tell_person(&format!("nothing to show for {} in {}{advice}", ticked(pattern), client.store.name()));
+        client.log_if_terminal(&format!("nothing to show for {} in {}{advice}", ticked(pattern), client.store.name()));
     }
     if is_cut {
         let text = format!("more than {} keys match, and the rest is left out; narrow the pattern", OtherKey::MOST);
@@ -144,7 +144,7 @@ fn never_expires(view: &KeyView) -> bool {
     view.left_ms.is_none() && !view.free
 }
 
-/// The command that finds the keys of all programs. A word without a wildcard may be only a part of a key.
+/// Returns a `list --all` command to suggest. A plain word becomes `*WORD*`, since it may be only part of a key.
 fn search_all(pattern: Option<&str>) -> String {
     let pattern = pattern.unwrap_or("WORD");
     let pattern = if glob::has_wildcard(pattern) { pattern.into() } else { format!("*{pattern}*") };
@@ -156,7 +156,7 @@ fn no_key_in_use(pattern: Option<&str>) -> String {
     format!("no key{which} is held or awaited")
 }
 
-/// What an empty list means. `place` is empty, or names the store.
+/// Returns the message for an empty list. `place` is empty, or names the store.
 pub(super) fn nothing_in_use(pattern: Option<&str>, place: &str) -> String {
     format!("{} by rlock{place} (for other programs' locks: {})", no_key_in_use(pattern), search_all(pattern))
 }

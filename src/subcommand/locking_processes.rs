@@ -9,13 +9,13 @@ use crate::report::and_more;
 use crate::sys::proc::{self, Stat};
 use crate::text::shown;
 
-/// How many processes are named.
+/// The maximum number of processes to list in a message.
 const MOST_NAMED: usize = 4;
 /// The kernel's limit for the name of a process.
 const LONGEST_NAME: usize = 15;
 
-/// `pid 12 (sleep), pid 13 (sh)`, for the file that this process has open as `fd`. `None` if /proc shows no such
-/// process: those of other users and containers are hidden.
+/// Lists the processes that have locked the file open as `fd`, as in `pid 12 (sleep), pid 13 (sh)`. Returns `None` if
+/// /proc shows none; it hides the locks of other users and containers.
 pub(super) fn locking_processes(fd: RawFd) -> Option<String> {
     let name = |pid| Some(format!("pid {pid} ({})", shown(&Stat::of(pid)?.comm, LONGEST_NAME)));
     let all: Vec<String> = proc::lock_holders(fd).into_iter().filter_map(name).collect();

@@ -19,7 +19,7 @@ pub fn metrics(settings: &Settings, pattern: Option<&str>, output: Option<&Path>
     let mut client = Client::open(settings)?;
     let mut logs = BTreeMap::new();
     let keeps_log = client.store.features().log != LogKind::None;
-    // The permissions that were enough for the present state of keys must stay enough.
+    // A separately stored log is optional, so that a user who may read only the locks still gets metrics.
     let is_optional = client.store.features().log == LogKind::Separate;
     let ((mut found, has_log), mut damage) = search(&mut client, pattern, |search| {
         let mut found = search.known()?;
@@ -40,7 +40,7 @@ pub fn metrics(settings: &Settings, pattern: Option<&str>, output: Option<&Path>
             read => read.map(|()| (found, keeps_log)),
         }
     })?;
-    // Zeros would say that the key is free, or that it never ran.
+    // Omit damaged keys: zeros would claim that the key is free, or never ran.
     found.retain(|key, _| !damage.has(key));
     let mut keys = Vec::new();
     let mut jobs = Vec::new();

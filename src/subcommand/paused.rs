@@ -11,7 +11,7 @@ use crate::report::{Owner, PausedView};
 use crate::store::{Backend, KeyStatus};
 use crate::timing;
 
-/// The paused runs of this host and, as far as the log of a free key can be read, of others.
+/// Returns the runs that are paused on `key` on this host. If the key is free, adds other hosts' runs from its log.
 pub(super) fn paused(store: &mut dyn Backend, key: &Key, status: &KeyStatus) -> Vec<PausedView> {
     let mut runs = PausedView::here(key.as_str(), &store.name());
     if status.is_free() {
@@ -24,7 +24,8 @@ pub(super) fn paused(store: &mut dyn Backend, key: &Key, status: &KeyStatus) -> 
     runs
 }
 
-/// The claim, and for how many milliseconds it could still renew: its lease and its longest pause, with clock drift.
+/// Returns the claim's ID, and for how many milliseconds it could still renew: its ttl, its longest pause and clock
+/// drift.
 pub(super) fn renewable_for(held: &Entry) -> (ClaimId, u64) {
     let pause_ms = Owner::from_members(&held.record).pause_at_most_ms.unwrap_or(0).min(ms(timing::LONGEST_PAUSE));
     (held.id, held.ttl_ms + pause_ms + pause_ms / 100)

@@ -1,4 +1,15 @@
 //! `rlock release`: releases claims that `acquire` printed, once no run has them adopted.
+//!
+//! If a run has adopted the claim, only the acquiring host can know that the run is over: the same user by the claim
+//! file, or anybody after a reboot. Elsewhere the release exits 75.
+//!
+//! A late release exits 79 if the claim expired or was revoked and a conflicting claim then got the key, even if that
+//! claim has left again. A repeated release exits 0. The evidence is the key's log, the present holders, and the token
+//! in the claim file, which reveals every later exclusive grant.
+//!
+//! Without the claim file, a store that does not know the claim looks like the wrong store. If the key is free there,
+//! the release prints a notice and exits 0. It prints nothing if the log is full, since the claim's entries may have
+//! been trimmed. Without a log either, it exits 79 on etcd and Consul whenever the key is held.
 
 mod expiry;
 
@@ -22,7 +33,8 @@ use crate::settings::Settings;
 use crate::store::{ClaimOutcome, Intent, KeyStatus, OpRequest, PastClaim, StoreError};
 use crate::timing;
 
-/// Releases in reverse order. Exits with the highest code of any claim: 79 if another got the key after it expired.
+/// Releases `claims` in reverse order, and returns the highest exit code: 79 if a claim expired and another got its
+/// key.
 pub fn release(settings: &Settings, claims: &ClaimList) -> anyhow::Result<Exit> {
     release_within(settings, claims, None)
 }
@@ -51,7 +63,8 @@ pub(crate) fn release_within(settings: &Settings, claims: &ClaimList, wait: Opti
     Ok(Exit::Code(worst))
 }
 
-/// Locks the claim files; false if `wait` ends first. Until then the adopters renew their claims themselves.
+/// Waits for the runs that have adopted `claims`, by locking the claim files. Returns false on timeout. The runs renew
+/// the claims meanwhile.
 fn wait_for_adopters(client: &Client<'_>, claims: &[Acquired<'_>], wait: Option<Duration>) -> anyhow::Result<bool> {
     let files: Vec<&ClaimFile> = claims.iter().filter_map(|claim| claim.file.as_ref()).collect();
     let end = wait.map(|wait| BootInstant::now() + wait);
@@ -86,7 +99,7 @@ impl Acquired<'_> {
         let mut status = client.inspect(self.key)?.status;
         status.take_recovery();
         running_step::log_killed(client.store.as_mut(), self.key, self.id);
-        // Otherwise an earlier release has sent its request, which may have arrived or may yet arrive.
+        // If the claim file is no longer open, an earlier release has sent its request, which may still take effect.
         let was_open = self.file.as_ref().and_then(ClaimFile::info).is_some();
         if let Some(file) = &self.file {
             file.begin_closing().map_err(|error| {
@@ -104,7 +117,7 @@ impl Acquired<'_> {
         Ok(result)
     }
 
-    /// Releases the claim. If the store refuses for certain, adopters may enter again.
+    /// Releases a claim that still holds. If the request definitely failed, reopens the claim file for adoption.
     fn release_held(
         &self,
         client: &mut Client<'_>,
@@ -114,11 +127,13 @@ impl Acquired<'_> {
     ) -> anyhow::Result<ClaimResult> {
         let id = self.id;
         let owner = Owner::from_members(&held.record);
-        // Only a run in the boot of the `acquire` can adopt its claim.
+        // Release outright if no run can be using the claim: its file is locked here, or the acquiring host has
+        // rebooted.
         let op = if self.file.is_some() || owner.boot.is_some_and(boot::is_over) {
             Some(Op::Drop { id, ttl_ms: 0 })
         } else {
-            // Without the file an adopter could start at any moment. A revocation releases the claim only if none has.
+            // Without the claim file, a run could adopt the claim at any moment. So revoke it, which releases it only
+            // if no run has.
             (!held.process).then_some(Op::Condemn { id, ttl_ms: 0 })
         };
         let result = Some(RunResult::Released);
@@ -128,7 +143,7 @@ impl Acquired<'_> {
         let log_entry =
             LogEntry { result, held_ms, outcome: Some("released".into()), ..LogEntry::about(LogEvent::Finished, held) }
                 .with_released_by(is_other.then(|| here.to_members()));
-        // A quorum's refusal is that of a majority; another of its servers may not have answered.
+        // Never reopen the claim file on a quorum: even if a majority refuses, a silent server may apply the release.
         let mut can_reopen = was_open && status.servers.is_empty();
         let response = op.map(|op| {
             client.request(|store, deadline| {
@@ -151,7 +166,8 @@ impl Acquired<'_> {
         })
     }
 
-    /// Tells a claim that was released before from one that expired, and finds out whether anyone got the key since.
+    /// Finds out whether a claim that no longer holds was released or expired, and whether anyone has had the key
+    /// since.
     fn explain_not_held(
         &self,
         client: &mut Client<'_>,
@@ -163,7 +179,8 @@ impl Acquired<'_> {
             Err(error) if matches!(ExitKind::of(&error), ExitKind::Refused | ExitKind::Config) => History::default(),
             log => log?,
         };
-        // An empty file means released, unless the log knows better: version 0.1 emptied it even if its release failed.
+        // An empty claim file means released, unless the log shows a loss: version 0.1 emptied it even if its release
+        // failed.
         if self.file.is_some() && info.is_none() && !log.totals.has_lost(self.id) {
             return Ok(ClaimResult::RELEASED_BEFORE);
         }
@@ -174,7 +191,8 @@ impl Acquired<'_> {
         let grant = info.as_ref().map(|info| (info.limit, info.number));
         let retraced =
             client.request(|store, deadline| store.trace(PastClaim { key: self.key, id: self.id, grant }, deadline))?;
-        // After an unanswered release only the store knows whether it took effect. If it cannot tell, warn.
+        // After an unanswered release, only the store knows whether it took effect. If its trace is inconclusive,
+        // assume that it did not.
         let unreleased = if was_open || retraced.is_some() { grant.map(|(limit, _)| limit) } else { None };
         let was_overtaken = match (retraced, expiry_of(&log, self.id, unreleased)) {
             (Some(ClaimOutcome::Released), _) => return Ok(ClaimResult::RELEASED_BEFORE),
@@ -198,7 +216,7 @@ impl Acquired<'_> {
         let (what, code) = if was_overtaken {
             (ClaimNotice::Overtaken(status, revocation), ExitKind::Lost)
         } else if retraced == Some(ClaimOutcome::Untraced) && revocation.is_none() && !has_later_grant(&log, self.id) {
-            // The log lacks the grants to other programs, so it counts only if it explains what has changed.
+            // Assume the worst if the log does not explain the key's change: grants to other programs are not logged.
             (ClaimNotice::Untraced, ExitKind::Lost)
         } else {
             (ClaimNotice::Expired(revocation), ExitKind::Ok)
@@ -207,7 +225,7 @@ impl Acquired<'_> {
         Ok(self.report(client, what, code))
     }
 
-    /// Lets the next release know of this one, wherever it runs. Best effort.
+    /// Logs the release of an expired claim, so that a repeated release on any host exits 0. Best effort.
     fn log_late_release(&self, client: &mut Client<'_>, log: &History, code: ExitKind) {
         let last = log.entries.iter().rfind(|entry| entry.id == Some(self.id) && !entry.is_step());
         let LogEntry { limit, token, held_ms, record, .. } = last.cloned().unwrap_or_default();
@@ -221,7 +239,8 @@ impl Acquired<'_> {
             .apply(OpRequest::of_owner(self.key, &op, Some(&log_entry)), BootInstant::now() + timing::LONGEST_TRY);
     }
 
-    /// Only an acquire request reveals a tombstone. This one does not queue, and leaves a tombstone of its own.
+    /// Whether the store has a tombstone for the claim. Only an acquire request reveals that, so this sends a
+    /// non-waiting acquire and then a release, which leaves a new tombstone.
     fn has_tombstone(&self, client: &mut Client<'_>) -> anyhow::Result<bool> {
         let id = self.id;
         let ttl_ms = ms(timing::LEAST_TTL);

@@ -16,8 +16,8 @@ use crate::report::{ClaimNotice, Notice};
 use crate::settings::Settings;
 use crate::timing;
 
-/// Renews each claim for `ttl`, or for its own ttl. Restores nothing. Exits with the highest code of any claim: 79 if it
-/// no longer holds.
+/// Renews each claim for `ttl`, or for its own ttl, but never restores a lost claim. Returns the highest exit code: 79
+/// if a claim no longer holds.
 pub fn renew(settings: &Settings, claims: &ClaimList, ttl: Option<Duration>) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
     if let Some(ttl) = ttl {
@@ -33,10 +33,10 @@ pub fn renew(settings: &Settings, claims: &ClaimList, ttl: Option<Duration>) -> 
     Ok(Exit::Code(worst))
 }
 
-/// Whether a renewal for `ttl` was probably meant to shorten a lease with this much `left`. Up to a day, scripts renew
-/// for less than they have as a matter of course.
+/// Whether a renewal for `ttl` was probably meant to shorten a lease with `left` remaining. Only leases over a day
+/// count, because scripts routinely renew shorter leases for less than the time left.
 fn is_longer_freeze(left: Duration, ttl: Duration) -> bool {
-    // A store may round a ttl up.
+    // Allow an extra minute, because a store may round a ttl up.
     left > ttl.max(timing::GREATEST_TTL) + Duration::from_secs(60)
 }
 
@@ -64,7 +64,7 @@ impl Acquired<'_> {
             }
             return Ok(ClaimResult::renewed(left_ms));
         }
-        // Without the log, the line is only less specific.
+        // Look for a revocation in the log. A failed read only makes the message less specific.
         let logs = client.store.history(slice::from_ref(key), MOST_ENTRIES, BootInstant::now() + timing::LONGEST_TRY);
         let why = match logs.iter().flatten().find_map(|log| log.revocation(id)) {
             None if result != Some(OpResult::Renew(RenewResult::Condemned)) => {

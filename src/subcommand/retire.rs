@@ -1,4 +1,4 @@
-//! `rlock retire`: notes in a key's log that a job is no longer expected, or that a failure needs nobody.
+//! `rlock retire`: writes to a key's log that a job is no longer expected, or that a failure is dismissed.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +16,7 @@ use crate::settings::{RetireTarget, Settings};
 use crate::store::OpRequest;
 use crate::text::quoted;
 
-/// Tries all keys. Exits 1 if one of them is no job, or stays one.
+/// Retires the jobs of each key. Exits 1 if a key has no such job, or the job could not be retired.
 pub(crate) fn retire(settings: &Settings, keys: &[Key]) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
     jobs::require_log(&client)?;
@@ -31,12 +31,13 @@ pub(crate) fn retire(settings: &Settings, keys: &[Key]) -> anyhow::Result<Exit> 
     Ok(code.exit())
 }
 
-/// Returns why nothing is retired, if so.
+/// Retires the selected jobs or failures of `key`. Returns the reason if nothing was retired.
 fn retire_one(client: &mut Client<'_>, key: &Key, settings: &Settings) -> anyhow::Result<Option<String>> {
     let target = &settings.retire_target;
     let configured = settings.audit.configured(key);
     let log = client.history(key, RECENT_ENTRIES)?;
-    // Only the holder tells of a job whose first run has not ended. A login for `retire` need not be allowed to see it.
+    // Inspect the lock, the only sign of a job whose first run is still going. Ignore errors: the user may lack
+    // permission.
     let lock = client.inspect(key).ok().map(|status| client.view(key, &status));
     let before = health(&log, lock.as_ref(), &configured);
     let ends = before.ends(target);
@@ -51,13 +52,13 @@ fn retire_one(client: &mut Client<'_>, key: &Key, settings: &Settings) -> anyhow
     if !target.is_whole_key() && is_nothing(&ends) {
         return Ok(Some(not_found(&before, target)));
     }
-    // The release of an unused claim carries the note, and changes nothing else.
+    // Send the log entry with the release of an unused claim ID, which has no other effect.
     let id = new_claim_id()?;
     let new_note = if target.is_whole_key() { LogEntry::retirement } else { LogEntry::dismissal };
     let note = new_note(id, Owner::this_process(None).to_members()).with_ends(&ends);
     let release = Op::Drop { id, ttl_ms: 0 };
     client.request(|store, deadline| store.apply(OpRequest::of_owner(key, &release, Some(&note)), deadline).result)?;
-    // A store writes its log with best effort.
+    // Read the log back, because log writes are best effort.
     let log = client.history(key, RECENT_ENTRIES)?;
     let is_retired = if target.is_whole_key() {
         log.totals.expected.retired
@@ -71,7 +72,7 @@ fn is_nothing(ends: &Ends) -> bool {
     ends.jobs.is_empty() && ends.failures.is_empty()
 }
 
-/// Says which values the options can have.
+/// Returns the message for a `--job` or `--host` that matches nothing, with the valid values.
 fn not_found(health: &Health<'_>, target: &RetireTarget) -> String {
     let of_job = health.ends(&RetireTarget { host: None, ..target.clone() });
     let (what, option, values) = if target.job.is_some() && is_nothing(&of_job) {

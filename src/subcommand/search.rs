@@ -17,15 +17,14 @@ use crate::report::{KeyView, Logger, Notice};
 use crate::store::{Found, Inspection, OtherKey, Query, Scope, bulk};
 use crate::sys;
 
-/// A search that finishes sooner shows no progress line.
+/// How long a search runs before it shows a progress line.
 pub(super) const PROGRESS_AFTER: Duration = Duration::from_millis(500);
 pub(super) const PROGRESS_EVERY: Duration = Duration::from_millis(100);
 /// How many whole logs one request reads. They are in memory at the same time.
 const WHOLE_LOGS: usize = 16;
-/// A request that fails for one of its keys is split into this many.
+/// The number of smaller batches into which a batch is split when one of its keys fails.
 const SPLIT: usize = 8;
 
-/// The progress line.
 struct ProgressLine {
     logger: Logger,
     cancel: Cancel,
@@ -34,7 +33,7 @@ struct ProgressLine {
 }
 
 impl ProgressLine {
-    /// Returns false after Ctrl-C.
+    /// Redraws the progress line if that is due. Returns false after Ctrl-C.
     fn show(&mut self, notice: &Notice<'_>) -> bool {
         if BootInstant::now() >= self.redraw_at && self.logger.output().quiet == 0 && self.logger.can_be_live() {
             if !self.is_drawn {
@@ -49,7 +48,7 @@ impl ProgressLine {
     }
 }
 
-/// A search for the keys that match a glob, or one of the further ones in the settings.
+/// A search for the keys that match any of the patterns on the command line.
 pub(super) struct KeySearch<'a, 'b> {
     client: &'a mut Client<'b>,
     pattern: Option<&'a str>,
@@ -94,7 +93,7 @@ impl KeySearch<'_, '_> {
         self.find(scope, keep)
     }
 
-    /// A `summary` of each key that any program holds, and whether some were left out for their number.
+    /// Returns a `summary` of each key that any program holds, and whether the list was truncated.
     pub(super) fn all_as<T>(&mut self, summary: impl Fn(KeyView) -> T) -> anyhow::Result<(BTreeMap<Key, T>, bool)> {
         let mut found = self.held_as(Scope::InUseOrOther, &summary)?;
         let others = mem::take(&mut self.others);
@@ -131,24 +130,24 @@ impl KeySearch<'_, '_> {
         self.find(Scope::Either, |_, status| status)
     }
 
-    /// [`Self::read_logs`] for all keys that have a log, in their order.
+    /// Calls [`Self::read_logs`] for all keys that have a log, in sorted order.
     pub(super) fn logs(&mut self, newest: usize, each: impl FnMut(&Key, History)) -> anyhow::Result<()> {
         let keys = self.logged()?;
         self.read_logs(&keys, newest, each)
     }
 
-    /// The keys that have a log, in their order.
+    /// Returns the keys that have a log, sorted.
     pub(super) fn logged(&mut self) -> anyhow::Result<Vec<Key>> {
         Ok(self.find(Scope::Logged, |_, _| ())?.into_keys().collect())
     }
 
-    /// The keys that may have something to export, except perhaps those that a pattern names in full.
+    /// Returns the keys that may have records to export. It may miss a key that a pattern names literally.
     pub(super) fn recorded(&mut self) -> anyhow::Result<BTreeSet<Key>> {
         Ok(self.find(Scope::Recorded, |_, _| ())?.into_keys().collect())
     }
 
-    /// Calls `each` with the `newest` entries of each key's log. Skips those that are damaged. Skips those that this
-    /// user may not read too, unless none was read.
+    /// Calls `each` with the `newest` entries of each key's log. Skips damaged logs, and logs that this user may not
+    /// read. Fails with the permission error if no log was read.
     pub(super) fn read_logs(
         &mut self,
         keys: &[Key],
@@ -203,7 +202,7 @@ impl KeySearch<'_, '_> {
                 self.progress.show(&Notice::Searching { searched, all, found: found.len() })
             }
         };
-        // One by one, since a user may be allowed to search only below each prefix.
+        // Search each pattern separately, since a user's permissions may cover only those prefixes.
         for pattern in self.client.filter.patterns(self.pattern) {
             self.client.request(|store, deadline| {
                 store.search(Query { scope, pattern, request_timeout: deadline.left() }, &mut visit)

@@ -15,11 +15,11 @@ use crate::settings::Settings;
 use crate::store::glob;
 use crate::text::{instant, short_ms, shown};
 
-/// The width of the bar, in columns.
+/// The width of the bar in the SHARE column, in characters.
 const BAR: u64 = 10;
-/// The width of a terminal that takes two groups of columns side by side.
+/// The minimum terminal width for printing two groups of columns side by side.
 const WIDE: usize = 120;
-/// The key's column, and the three groups of the others.
+/// The column headings: the key, then three groups that become separate tables on a narrow terminal.
 const COLUMNS: [&[&str]; 4] = [
     &["KEY"],
     &["RUNS", "OK", "FAILED", "BUSY", "LOST", "FORCED", "RELEASED", "CUT", "LAST OK"],
@@ -107,8 +107,8 @@ pub fn stats(settings: &Settings, pattern: Option<&str>, since: Option<Duration>
     Ok(damage.report(&client.logger, ExitKind::Ok.exit()))
 }
 
-/// On a terminal of `width` columns there is a bar, and a table that would wrap is split into three. Given the
-/// room, the last part joins the first, so that the last failure stands beside the last success.
+/// Formats the statistics. On a terminal of `width` columns, adds a bar and splits a table that is too wide into three.
+/// A wide terminal gets two tables, with the last success and the last failure in the first.
 fn table(views: &[StatsView], width: Option<usize>) -> String {
     let mut rows = vec![COLUMNS.concat().into_iter().map(Into::into).collect()];
     rows.extend(views.iter().map(|view| view.row(width.is_some())));
@@ -128,7 +128,7 @@ fn table(views: &[StatsView], width: Option<usize>) -> String {
 
 impl StatsView {
     fn new(key: &str, mut log: History, since_ms: u64) -> Self {
-        // Failures from among the runs that were cut off would distort the shares.
+        // Ignore the failures that were kept from trimmed runs, which would inflate the failure rate.
         log.totals.forget_failures_before(u64::MAX);
         let span = log.span(since_ms);
         let is_covered = log.entries.iter().any(|entry| entry.at_ms < since_ms) && span.cut_runs == 0;
@@ -181,21 +181,21 @@ impl StatsView {
         row
     }
 
-    /// A cell is filled if its middle is.
+    /// Draws the share of time that the key was held. A cell is filled if at least half of it is covered.
     fn bar(&self) -> String {
         let halves = self.held_total_ms.saturating_mul(2 * BAR) / self.span_ms.max(1);
         (0..BAR).map(|cell| if 2 * cell < halves { '█' } else { '·' }).collect()
     }
 }
 
-/// Percentiles by nearest rank.
+/// Returns the median, the 90th percentile and the maximum, by nearest rank.
 fn spread(mut all: Vec<u64>) -> Option<SpreadView> {
     all.sort_unstable();
     let at = |percent: usize| all.get((all.len() * percent).div_ceil(100).checked_sub(1)?).copied();
     Some(SpreadView { p50_ms: at(50)?, p90_ms: at(90)?, max_ms: at(100)? })
 }
 
-/// The length of the union of all holds that have ended, between two instants.
+/// Returns how long finished runs held the key between `from_ms` and `to_ms`. Overlapping holds count once.
 fn held_ms(entries: &[LogEntry], from_ms: u64, to_ms: u64) -> u64 {
     let mut grants = HashMap::new();
     let mut holds = Vec::new();
@@ -205,7 +205,7 @@ fn held_ms(entries: &[LogEntry], from_ms: u64, to_ms: u64) -> u64 {
         } else if (entry.result.is_some() || entry.event == LogEvent::Released)
             && let Some(held_ms) = entry.held_ms
         {
-            // A loss is logged when it is noticed, so the grant says better when the hold began.
+            // Prefer the grant's time as the start, because a loss is logged only when it is noticed.
             let start = grants.get(&entry.id).copied().unwrap_or(entry.at_ms.saturating_sub(held_ms));
             holds.push((start, start.saturating_add(held_ms).min(to_ms)));
         }

@@ -16,10 +16,10 @@ use crate::store::glob;
 use crate::text::{columns, short_ms, shown};
 
 const HEAD: [&str; 5] = ["JOB", "STATE", "LAST OK", "RECENT", "DETAIL"];
-/// The columns that a long key leaves to the detail.
+/// The width reserved for the DETAIL column, however long the keys are.
 const LEAST_DETAIL: usize = 20;
 
-/// Exits 1 if there is a problem, or no job, and 78 if a key is damaged.
+/// Prints the state of each matching job. Exits 1 if a job has a problem or none exists, and 78 if a key is damaged.
 pub(crate) fn status(settings: &Settings, pattern: Option<&str>) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
     let (mut jobs, damage) = read(&mut client, pattern, settings)?;
@@ -35,7 +35,8 @@ pub(crate) fn status(settings: &Settings, pattern: Option<&str>) -> anyhow::Resu
     Ok(if damage.is_empty() { code } else { ExitKind::Config }.exit())
 }
 
-/// The jobs, the worst first. Of several patterns, one that matches no job is missing, or the others would hide it.
+/// Returns the jobs, worst first. If one of several patterns matches no job, it is listed as missing, so that the other
+/// matches do not hide it.
 pub(super) fn read(
     client: &mut Client<'_>,
     pattern: Option<&str>,
@@ -54,7 +55,7 @@ pub(super) fn read(
     Ok((jobs, damage))
 }
 
-/// For a pipe, each job is one line. On a terminal of `width` columns, a long detail continues below itself.
+/// Formats the jobs, one per line. On a terminal of `width` columns, long details wrap within their column.
 pub(super) fn table(jobs: &[JobView], width: Option<usize>) -> String {
     let has_symbols = width.is_some() && is_locale_utf8();
     let mut rows = vec![HEAD.map(String::from).to_vec()];

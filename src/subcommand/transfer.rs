@@ -1,4 +1,4 @@
-//! `rlock export` and `rlock import`. Both handle a few keys at a time, except those that `spelling` holds back.
+//! `rlock export` and `rlock import`. Both stream a few keys at a time, except for the keys that `spelling` buffers.
 
 mod export;
 mod file;

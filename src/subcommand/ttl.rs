@@ -48,7 +48,7 @@ pub fn ttl(settings: &Settings, keys: &[Key], ms: bool) -> anyhow::Result<Exit> 
     Ok(damage.report(&client.logger, client.explain_free(&views)))
 }
 
-/// The form depends on how many keys were `asked` for, not on how many could be read.
+/// Formats the time left: a bare value if one key was `asked` for, or else a table, even if only one key was readable.
 fn text(views: &[KeyView], asked: usize, as_ms: bool) -> String {
     if let ([view], 1) = (views, asked) {
         return left(view, as_ms) + "\n";

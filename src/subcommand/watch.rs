@@ -37,7 +37,7 @@ struct ChangeView<'a, V> {
     seen_at: String,
 }
 
-/// Runs until `q`, a signal, a closed pipe, a damaged key, or an error that no retry can cure.
+/// Shows the `watched` keys until `q`, a signal, a closed pipe, a damaged key or a permanent error.
 pub fn watch(settings: &Settings, watched: &Watched) -> anyhow::Result<Exit> {
     follow(settings, watched)
 }
@@ -48,7 +48,7 @@ pub(crate) fn watch_jobs(settings: &Settings, pattern: Option<String>) -> anyhow
 }
 
 fn follow(settings: &Settings, subject: &impl Subject) -> anyhow::Result<Exit> {
-    // Before any thread starts, so that all inherit the mask.
+    // Block signals before any thread starts, so that all threads inherit the mask.
     let signals = (Screen::is_available() && !settings.output.json).then(Signals::block_all).transpose()?;
     let client = Client::open(settings)?;
     client.note_default_store();
@@ -61,7 +61,7 @@ fn follow(settings: &Settings, subject: &impl Subject) -> anyhow::Result<Exit> {
     }
 }
 
-/// The readings of the store, and the descriptor that announces one.
+/// The snapshots that a background thread reads from the store, and a descriptor that signals each new snapshot.
 struct Feed<S: Subject> {
     readings: Receiver<Reading<S::View>>,
     notifier: Cancel,
@@ -69,7 +69,7 @@ struct Feed<S: Subject> {
 
 impl<S: Subject> Feed<S> {
     fn start(settings: &Settings, subject: S) -> io::Result<Self> {
-        // Bounded, or readings would pile up while a pager blocks the output.
+        // Bound the channel, or readings would pile up while a pager blocks the output.
         let (sender, readings) = sync_channel(1);
         let notifier = Cancel::new()?;
         let feed = Self { readings, notifier: notifier.clone() };
@@ -84,7 +84,8 @@ impl<S: Subject> Feed<S> {
                 let began = BootInstant::now();
                 let reading = subject.read(&mut client, step.min(timeout));
                 step = if reading.is_ok() { timing::LONGEST_TRY } else { timing::backoff(step, timeout) };
-                // A long search takes at most half of the server's time.
+                // Sleep at least as long as the read took, so that a long search uses at most half of the server's
+                // time.
                 let took = if reading.is_ok() { BootInstant::now().since(began) } else { Duration::ZERO };
                 let Ok(()) = sender.send(reading) else { return };
                 notifier.fire();
@@ -119,7 +120,7 @@ fn redraw<S: Subject>(client: &Client<'_>, feed: &Feed<S>, signals: &Signals, su
         poll::wait(&inputs, &feed.notifier, BootInstant::now() + EVERY);
         while let Some(received) = signals.read() {
             if signal::is_job_control(received.signal) {
-                // Dropping the old ones restores the terminal.
+                // Drop the old screen and keyboard, which restores the terminal before rlock suspends itself.
                 screen = Screen::default();
                 keyboard = Keyboard::default();
                 signal::stop_self(received.signal);
@@ -132,7 +133,7 @@ fn redraw<S: Subject>(client: &Client<'_>, feed: &Feed<S>, signals: &Signals, su
         }
         match feed.take()? {
             Some(Ok((latest, damage))) if !damage.is_empty() => {
-                // What is drawn on the screen vanishes with it.
+                // Leave the full-screen view and print the result normally, so that it stays visible after the exit.
                 drop((screen, keyboard));
                 if !latest.is_empty() {
                     report::print(&subject.body(&latest, Screen::size().0))?;

@@ -1,4 +1,4 @@
-//! What `doctor` finds in the config file. None of it needs an answer from the store.
+//! The config file checks of `doctor`. They send no request to the store.
 
 use crate::exit::Error;
 use crate::registry;
@@ -9,7 +9,8 @@ use crate::store::doctor::Finding;
 
 const CHECK: &str = "config";
 
-/// `known` is a refusal of the store that has a finding already.
+/// Returns findings for invalid, unsupported and ineffective settings. Omits `known`, a refusal that is already
+/// reported.
 pub(super) fn findings(audit: &Audit, store: &dyn Backend, known: Option<&str>) -> Vec<Finding> {
     let mistakes = audit.mistakes().into_iter().map(|mistake| {
         let why = "the runs that the line applies to exit 78";
@@ -22,7 +23,7 @@ pub(super) fn findings(audit: &Audit, store: &dyn Backend, known: Option<&str>) 
         if general.iter().any(|known| fix.ends_with(known)) {
             continue;
         }
-        // Every table inherits what the top level asks for, and that comes first.
+        // Remember the top level's error, which comes first, so that the tables that inherit it do not repeat it.
         general.extend(name.is_none().then(|| fix.clone()));
         let whose = name.map_or("the config file".into(), |name| format!("the table of {}", ticked(name.as_str())));
         let what = format!("the store cannot provide the settings in {whose}");
@@ -33,13 +34,13 @@ pub(super) fn findings(audit: &Audit, store: &dyn Backend, known: Option<&str>) 
     findings
 }
 
-/// `--wait-replicas` is left out, since it is no setting of a job, and `doctor` tries it anyway.
+/// Returns why `store` cannot support `run`. Ignores `--wait-replicas`, which is not per job and is checked separately.
 fn refusal(store: &dyn Backend, run: &RunSettings) -> Option<Error> {
     let of_lock = run.requirements(0).into_iter().find_map(|requirement| registry::require(store, requirement).err());
     of_lock.or_else(|| run.once.as_ref().and_then(|_| registry::check_once(store).err()))
 }
 
-/// For when the store fails, and there is no report to put them in.
+/// Prints the problems among `findings` as warnings. Used when the store fails, so that there is no report.
 pub(super) fn log_problems(logger: &Logger, findings: &[Finding]) {
     for problem in findings.iter().filter(|finding| finding.is_problem) {
         logger.log(&Notice::Warning(&format!("{}: {}", problem.what, problem.fix)));

@@ -23,8 +23,9 @@ use crate::signal::Signals;
 const RETRY_EVERY: Duration = Duration::from_millis(20);
 /// How often a running command is checked for its eviction.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
-/// How long a stopped command's leftovers, or a start that hangs, have before KILL: the default of `run --kill-after`.
-pub(super) const GRACE: Duration = Duration::from_secs(5);
+/// The time before KILL for a stopped command's remaining processes, or for a start that hangs. It equals the default
+/// of `run --kill-after`.
+pub(super) const KILL_DELAY: Duration = Duration::from_secs(5);
 
 /// The loop's state, from the wait for the state file to the command's end.
 pub(super) struct EventLoop<'a> {
@@ -33,10 +34,10 @@ pub(super) struct EventLoop<'a> {
     job: Job,
     supervisor: Supervisor,
     logger: &'a Logger,
-    /// The keeper has yet to report how the first process ended, and that still matters.
+    /// Whether the loop is still waiting for the keeper to report how the command's first process ended.
     awaits_keeper: bool,
     has_named_survivors: bool,
-    /// Why the command was not run, or was killed. It replaces the exit.
+    /// Why the command was not run, or was killed. Returned instead of the exit status.
     error: Option<Error>,
     exit: Option<Exit>,
 }
@@ -50,13 +51,13 @@ impl<'a> EventLoop<'a> {
         let spec = Spec { program: program.clone(), at_entry, signal: libc::SIGTERM, keep, pause: None };
         let keeper = Keeper::fork(spec)?.speaking_of(state.name());
         keeper.wait_ready()?;
-        // With a lease that never ends, an orphaned keeper outlasts even processes that it may not kill.
+        // Set no deadline, so that if rlock dies, the keeper holds the lock until even unkillable processes have ended.
         keeper.set_deadlines(None, Some(BootInstant::NEVER));
         Ok(Self {
             program,
             signals,
             job: Job::new(keeper),
-            supervisor: Supervisor::without_lease(GRACE),
+            supervisor: Supervisor::without_lease(KILL_DELAY),
             logger,
             awaits_keeper: false,
             has_named_survivors: false,
@@ -76,8 +77,8 @@ impl<'a> EventLoop<'a> {
         self.exit
     }
 
-    /// Runs the command and returns its status. Unless it exits of its own accord, none of its processes survives.
-    /// `evicting` returns the token of a waiter that demands its end.
+    /// Runs the command and returns its status. Unless the command exits by itself, all its processes are killed.
+    /// `evicting` returns the token of a waiter that is evicting the command.
     pub(super) fn run(&mut self, evicting: impl Fn() -> Option<i64>) -> Result<Exit, Error> {
         self.read_signals();
         let actions = self.supervisor.start_without_lease(BootInstant::now());
@@ -107,7 +108,7 @@ impl<'a> EventLoop<'a> {
         let left = self.supervisor.wake_at().map(BootInstant::left);
         let keeper = match &self.job.keeper {
             Some(keeper) if self.awaits_keeper => keeper,
-            // The tree is being ended. No signal changes that, and nothing may cut it short.
+            // The process tree is being stopped. Sleep without watching signals, which must not interrupt that.
             _ => return thread::sleep(left.unwrap_or(RETRY_EVERY)),
         };
         let mut fds = [keeper.as_fd(), self.signals.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
@@ -131,7 +132,8 @@ impl<'a> EventLoop<'a> {
     fn read_keeper_events(&mut self) {
         while self.awaits_keeper {
             let Some(event) = self.job.keeper.as_mut().and_then(Keeper::try_recv) else { return };
-            // Signals first: one to the whole group may have come before the command existed, or may have ended it.
+            // Read signals before the event: a signal to the process group may precede the command's start, or may have
+            // ended it.
             self.read_signals();
             match event {
                 KeeperEvent::Started { pid } => {
@@ -144,10 +146,10 @@ impl<'a> EventLoop<'a> {
                     self.job.first = None;
                     self.feed(Input::Ended(status));
                 }
-                // The child that failed to exec may not have exited yet, and it has a copy of the lock.
+                // Kill the child that failed to exec: it may not have exited yet, and it shares the lock.
                 KeeperEvent::NotStarted { errno } => self.abort(self.program.not_started(errno)),
                 KeeperEvent::Gone => self.abort(keeper_died("the command was killed")),
-                // The keeper has no deadline to act on.
+                // Ignore these events: under `fence` the keeper has no lease deadline to enforce.
                 KeeperEvent::Continued
                 | KeeperEvent::Signalled { .. }
                 | KeeperEvent::Killed { .. }
@@ -204,7 +206,7 @@ impl<'a> EventLoop<'a> {
             // The kernel releases the lock when the last descriptor closes.
             Action::GiveUp | Action::Release { .. } => self.feed(Input::Released),
             Action::Finish(exit) => self.exit = Some(exit),
-            // The rest concerns a lease or an option of `run`, or repeats the line of `kill_tree`.
+            // The other actions concern a lease or an option of `run`, or repeat the message of `kill_tree`.
             _ => {}
         }
     }
@@ -228,7 +230,7 @@ impl<'a> EventLoop<'a> {
                 self.logger.log(&Notice::CannotStop(&survivors));
             }
         }
-        // A kill that runs out of time may have missed a process; the count cannot.
+        // Count the processes again, because a kill that timed out may have missed one.
         self.feed(Input::Killed { all: self.job.count() == 0 });
     }
 }

@@ -1,13 +1,16 @@
-//! `fence --evict`: how a waiter has a command stopped that runs under a lower token.
+//! `fence --evict`: lets a waiter stop a command that runs under a lower token. Only the waiter needs the option.
 //!
-//! The waiter locks the byte of the state file whose offset is its token. That changes no content, and ends with the
-//! waiter. A running fence looks for such a lock above its own token, and stops its command. What no fence stops, the
-//! waiter kills: the command of a stopped or older rlock, or what a command has left in the background.
+//! The waiter locks the byte of the state file whose offset is its token. This lock changes no content, and ends with
+//! the waiter. A running fence looks for a byte lock above its own token, and then stops its command.
+//!
+//! If the file is still locked under a lower token after 6 seconds, the waiter kills the holders and their descendants.
+//! That covers the command of a stopped `fence` or of version 0.2.0, and leftover background processes. The waiter
+//! keeps waiting for an interactive shell, and for processes that it may not kill.
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
-use super::event_loop::GRACE;
+use super::event_loop::KILL_DELAY;
 use super::state::StateFile;
 use crate::child::{Family, Process};
 use crate::clock::BootInstant;
@@ -16,16 +19,17 @@ use crate::sys::byte_locks::{self, Found};
 use crate::sys::descriptors::Descriptor;
 use crate::sys::{fs, proc};
 
-/// A lock on the next byte would count as one without end.
+/// The highest token that can evict. A byte lock at `i64::MAX` would be reported as an unbounded range.
 const GREATEST_TOKEN: i64 = i64::MAX - 1;
-/// How long a running fence has to stop its command.
-const PATIENCE: Duration = GRACE.saturating_add(Duration::from_secs(1));
-/// The first look for the file's holders reads all of the host's processes. Most commands have stopped by then.
-const FIRST_LOOK: Duration = Duration::from_secs(1);
-/// Where an flock is a lock on all bytes, for which the waiter's own byte would make it wait for ever.
+/// How long a running fence has to stop its command before the waiter kills it.
+const STOP_TIMEOUT: Duration = KILL_DELAY.saturating_add(Duration::from_secs(1));
+/// The delay before the first scan for the file's holders. A scan reads all processes, and most commands stop sooner.
+const FIRST_SCAN: Duration = Duration::from_secs(1);
+/// The file systems that emulate flock with a lock on all bytes. There the waiter's own byte lock would block it
+/// forever.
 const WITHOUT_REAL_FLOCK: [&str; 3] = ["NFS", "SMB", "CIFS"];
 
-/// The token of a waiter that evicts `token`.
+/// Returns the token of an evicting waiter, if it is higher than `token`.
 pub(super) fn higher_than(token: u64, state: impl AsFd) -> Option<i64> {
     let token = i64::try_from(token).ok().filter(|token| *token < GREATEST_TOKEN)?;
     match byte_locks::find(state, token + 1..=GREATEST_TOKEN) {
@@ -34,10 +38,10 @@ pub(super) fn higher_than(token: u64, state: impl AsFd) -> Option<i64> {
     }
 }
 
-/// The offset for `token`, if it can evict within `wait`.
+/// Returns the offset of the byte to lock for `token`. Fails if the token is too high, or `wait` too short to evict.
 pub(super) fn offset_of(token: u64, wait: Option<Duration>) -> Result<i64, Error> {
-    // Giving up sooner could end the earlier command and run none.
-    if wait.is_some_and(|wait| wait < PATIENCE + Duration::from_secs(1)) {
+    // Reject a short wait, which could stop the earlier command and then time out without running the new one.
+    if wait.is_some_and(|wait| wait < STOP_TIMEOUT + Duration::from_secs(1)) {
         return Err(ExitKind::Usage.error("--evict must wait until the earlier command is dead; give -w 7s or more"));
     }
     let too_high =
@@ -45,13 +49,13 @@ pub(super) fn offset_of(token: u64, wait: Option<Duration>) -> Result<i64, Error
     i64::try_from(token).ok().filter(|token| *token <= GREATEST_TOKEN).ok_or_else(too_high)
 }
 
-/// A waiter's demand, until it is dropped.
+/// A waiter's request to evict lower tokens. Dropping it withdraws the request.
 pub(super) struct Eviction {
     _lock: OwnedFd,
     token: u64,
-    /// The processes that had the state file locked at the last look, and when the next is due.
+    /// The processes that had the state file locked at the last scan.
     holders: Vec<Process>,
-    look_at: BootInstant,
+    scan_at: BootInstant,
     killed: Vec<Process>,
 }
 
@@ -71,24 +75,25 @@ impl Eviction {
             _lock: lock,
             token,
             holders: Vec::new(),
-            look_at: BootInstant::now() + FIRST_LOOK,
+            scan_at: BootInstant::now() + FIRST_SCAN,
             killed: Vec::new(),
         })
     }
 
-    /// Whether a process that was to be killed is alive. It need not have the file locked.
+    /// Whether any process selected for KILL is still alive, even if it does not hold the file lock.
     pub(super) fn has_survivor(&self) -> bool {
         self.killed.iter().any(|process| process.stat().is_some())
     }
 
-    /// Kills the holders that have outlasted our patience under a lower token. Returns whether it has killed any.
+    /// Kills the processes that still hold the file under a lower token after `STOP_TIMEOUT`. Returns whether it killed
+    /// any.
     pub(super) fn enforce(&mut self, state: &StateFile<'_>) -> Result<bool, Error> {
-        if BootInstant::now() < self.look_at {
+        if BootInstant::now() < self.scan_at {
             return Ok(false);
         }
-        self.look_at = BootInstant::now() + PATIENCE.saturating_sub(FIRST_LOOK);
+        self.scan_at = BootInstant::now() + STOP_TIMEOUT.saturating_sub(FIRST_SCAN);
         let holders: Vec<_> = proc::lock_holders(state.descriptor()).into_iter().filter_map(Process::of).collect();
-        // A new holder may not have recorded its token yet.
+        // Kill only if a holder was seen in the previous scan too: a new holder may not have written its token yet.
         let is_overdue = holders.iter().any(|holder| self.holders.contains(holder));
         self.holders = holders;
         let is_lower = state.recorded()?.is_some_and(|recorded| recorded < self.token);
@@ -100,7 +105,7 @@ impl Eviction {
     }
 
     fn kill_holders(&mut self) {
-        // A keeper ends by itself, and until then keeps the file locked for processes that we cannot kill.
+        // Never signal a keeper. It exits by itself, and until then keeps the file locked for unkillable processes.
         let send = |process: Process, signal| {
             if process.stat().is_some_and(|stat| !proc::is_keeper_name(&stat.comm)) {
                 process.send(signal);

@@ -21,7 +21,7 @@ const FIRST_FD: RawFd = 10;
 /// An open state file.
 pub(super) struct StateFile<'a> {
     path: &'a Path,
-    /// Carries the lock. Read-only, because the command inherits it.
+    /// The open file that holds the flock. It is read-only, because the command inherits it.
     file: File,
 }
 
@@ -66,7 +66,7 @@ impl<'a> StateFile<'a> {
 
     /// The highest token seen; `None` if the file is damaged.
     pub(super) fn recorded(&self) -> Result<Option<u64>, Error> {
-        // Longer than the line, so that trailing bytes show.
+        // The buffer is longer than a valid line, so that trailing bytes are detected.
         let mut bytes = [0; 128];
         let length = self.file.read_at(&mut bytes, 0).map_err(failed("read", self.path))?;
         Ok(decode(&bytes[..length]))
@@ -91,14 +91,15 @@ impl AsFd for StateFile<'_> {
     }
 }
 
-/// The file appears complete or not at all, so an empty one is always damage. Of several creators, the first wins.
+/// Creates the state file atomically, so that an empty file always means damage. Of concurrent creators, the first
+/// wins.
 fn create(path: &Path) -> io::Result<()> {
     let random = getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?;
     let temporary = path.with_file_name(format!(".rlock-fence-{random:016x}"));
-    // Private, because anyone who can read the file can keep it locked.
+    // Use mode 0600, because anyone who can read the file can keep it locked.
     let file = File::options().write(true).create_new(true).mode(0o600).open(&temporary)?;
     let linked = write(&file, 0).and_then(|()| fs::hard_link(&temporary, path));
-    // A leftover does no harm.
+    // Ignore errors: a leftover temporary file is harmless.
     let _ = fs::remove_file(&temporary);
     linked.or_else(|error| if error.kind() == ErrorKind::AlreadyExists { Ok(()) } else { Err(error) })
 }
@@ -114,7 +115,7 @@ fn sync_directory(file: &Path) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
 
-/// The format's name and version, then the token twice. 20 digits hold any `u64`.
+/// Formats the state file's line: the format's name and version, then the token twice. 20 digits hold any `u64`.
 fn encode(token: u64) -> String {
     format!("rlock-fence 1 {token:020} {token:020}\n")
 }

@@ -30,7 +30,7 @@ impl Removal<'_> {
             is_unsure |= matches!(reply, Err(StoreError::Indeterminate(_)));
             reply
         })?;
-        // Each server of a quorum has its own copy of a warning.
+        // Deduplicate the warnings, since each server of a quorum reports its own copy.
         let left_undone: BTreeSet<_> = iter::from_fn(|| client.store.take_warning()).collect();
         if removed || is_unsure && client.inspect(key)?.foreign.is_none() {
             let not_logged = self.log_removal(client).err().map(|why| format!("the removal is not on record: {why}"));
@@ -48,7 +48,7 @@ impl Removal<'_> {
         Ok((Verdict::LeftAlone, ForceReleaseNotice::Changed))
     }
 
-    /// The release of an unused claim carries the entry. That claim never held, so no run counts as failed.
+    /// Logs the removal by sending the entry with the release of an unused claim ID, so that no run counts as failed.
     fn log_removal(&self, client: &mut Client<'_>) -> anyhow::Result<()> {
         if client.settings.options.log.entries == 0 {
             return Ok(());
@@ -61,7 +61,7 @@ impl Removal<'_> {
         let carrier = Op::Drop { id, ttl_ms: 0 };
         let request = OpRequest::of_owner(self.key, &carrier, Some(&entry));
         client.request(|store, deadline| store.apply(request, deadline).result)?;
-        // A store writes its log with best effort.
+        // Read the entry back, because log writes are best effort.
         let is_logged = client.history(self.key, RECENT_ENTRIES)?.entries.iter().any(|entry| entry.id == Some(id));
         anyhow::ensure!(is_logged, "the store has not kept the entry; see `rlock doctor`");
         Ok(())

@@ -14,8 +14,8 @@ use crate::suggestion;
 /// How many matching keys the error names.
 const MOST_NAMED: usize = 10;
 
-/// Fails with 64 if a key is not in use itself, but matches others that are. A search that fails proves nothing, and
-/// the release of that key reports its own errors.
+/// Fails with 64 if a key with wildcards is not in use itself, but matches keys that are. Ignores store errors, which
+/// the release of that key will report.
 pub(super) fn refuse_any(client: &mut Client<'_>, force: &ForceReleaseSettings) -> Result<(), Error> {
     for key in force.keys.iter().filter(|key| glob::has_wildcard(key.as_str()) && force.references.0.is_empty()) {
         if !client.inspect(key).is_ok_and(|status| status.is_unknown()) {
@@ -37,9 +37,9 @@ pub(super) fn refuse_any(client: &mut Client<'_>, force: &ForceReleaseSettings) 
     Ok(())
 }
 
-/// The matching keys that no other program holds, and whether any further key matches.
+/// Returns rlock's keys in use that match `pattern`, and whether another program's key matches too.
 ///
-/// Has no progress line, which would take the one handler for Ctrl-C that the wait for a holder needs.
+/// Shows no progress line: only one Ctrl-C handler can be installed, and the wait for a holder needs it.
 fn in_use(client: &mut Client<'_>, pattern: &str) -> anyhow::Result<(BTreeSet<Key>, bool)> {
     let mut keys = BTreeSet::new();
     let mut has_foreign = false;

@@ -39,19 +39,20 @@ pub(super) fn stop_and_wait<'a>(
         client.logger.log(&removal.notice(ForceReleaseNotice::Interrupted { told }));
     }
     let Some(status) = released? else {
-        let has_given_up = removal.force.wait.is_none() && targets.iter().any(is_out_of_sight);
+        let has_given_up = removal.force.wait.is_none() && targets.iter().any(is_acquired_elsewhere);
         let notice = if has_given_up { ForceReleaseNotice::Adopted } else { ForceReleaseNotice::NotPassed { was } };
         return Ok((Verdict::NotPassed, notice));
     };
     Ok((Verdict::Passed, ForceReleaseNotice::Passed { was, before: &removal.view.holders, now: Box::new(status) }))
 }
 
-/// Whether only another host or user can see when the runs under this claim have ended.
-fn is_out_of_sight(held: &Entry) -> bool {
+/// Whether `held` comes from an `acquire` by another host or user, so that this process cannot see its runs end.
+fn is_acquired_elsewhere(held: &Entry) -> bool {
     Owner::from_members(&held.record).acquired && ClaimFile::find(held.id).is_none()
 }
 
-/// Returns the first status without any target, or `None` on timeout. Sets `told` once the store acknowledges a revoke.
+/// Revokes the targets and polls until none holds the key. Returns the key's status, or `None` on timeout. Sets `told`
+/// once the store acknowledges a revocation.
 fn wait(
     client: &mut Client<'_>,
     removal: &Removal<'_>,
@@ -91,14 +92,14 @@ fn wait(
                 client.apply(removal.key, &Op::Drop { id, ttl_ms })?;
             }
         }
-        // Judge missed renewals by the first status: a revoked holder stops renewing anyway.
+        // Detect missed renewals from the status before the revocation, since a revoked holder stops renewing anyway.
         let was_late = removal.view.holders.iter().any(|held| held.claim == first.id && held.not_renewed_ms.is_some());
         let holder = HolderView::new(first, true, status.now_ms);
         let waited = BootInstant::now().since(start);
-        if holder.left_ms > ms(LONGEST_BLIND_WAIT) && removal.force.wait.is_none() && is_out_of_sight(first) {
+        if holder.left_ms > ms(LONGEST_BLIND_WAIT) && removal.force.wait.is_none() && is_acquired_elsewhere(first) {
             return Ok(None);
         }
-        if !is_advised && waited >= FIRST_LINE && is_out_of_sight(first) {
+        if !is_advised && waited >= FIRST_LINE && is_acquired_elsewhere(first) {
             is_advised = true;
             client.logger.log(&removal.notice(ForceReleaseNotice::Adopted));
         }
@@ -109,7 +110,7 @@ fn wait(
             is_reported = true;
             client.logger.log(&line);
         }
-        // The store may have lost a revocation through data loss or a failover.
+        // Repeat any revocation that the store has lost, as in a failover.
         unrevoked = remaining.filter(|held| !status.condemned.contains(&held.id)).cloned().collect();
         client.sleep(pause.min(end.left()))?;
         pause = timing::backoff(pause, LONGEST_PAUSE);

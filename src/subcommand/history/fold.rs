@@ -1,4 +1,5 @@
-//! The lines of `history`. At a terminal, consecutive skips share one, so that they do not push the runs off the screen.
+//! Builds the lines of `history`. At a terminal, consecutive skips are folded into one line, so that they do not push
+//! the runs off the screen.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,14 +8,14 @@ use crate::history::{LogEntry, word};
 pub(super) struct Line<'a> {
     pub(super) key: &'a str,
     pub(super) entry: LogEntry,
-    /// If the entry is the last of several skips.
+    /// A summary of the consecutive skips that this line stands for. `entry` is the last of them.
     pub(super) folded: Option<Folded>,
 }
 
 pub(super) struct Folded {
-    /// When the first was logged.
+    /// When the first of the folded skips was logged.
     pub(super) since_ms: u64,
-    /// How many there were for each reason.
+    /// The number of skips for each reason.
     pub(super) counts: BTreeMap<String, usize>,
 }
 
@@ -24,7 +25,7 @@ pub(super) fn unfolded(key: &str, entries: impl IntoIterator<Item = LogEntry>) -
 }
 
 pub(super) fn folded<'a>(key: &'a str, entries: &[LogEntry]) -> Vec<Line<'a>> {
-    // A run with `--once` is granted the key before it is skipped.
+    // Fold a skipped run's other entries too: with `--once`, a run may be granted the key before it is skipped.
     let skipped: BTreeSet<_> = entries.iter().filter(|entry| entry.is_skip()).map(|entry| entry.id).collect();
     let is_of_skip = |entry: &LogEntry| entry.is_minor() && skipped.contains(&entry.id);
     let mut lines = Vec::new();

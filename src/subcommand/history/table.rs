@@ -15,9 +15,9 @@ const TIME: usize = 0;
 const KEY: usize = 1;
 const WHO: usize = 5;
 const DETAILS: usize = 6;
-/// What the details begin with when they have lines of their own.
+/// The indentation of details that are printed below their row.
 const INDENT: &str = "    ";
-/// What a line of a command's stderr begins with.
+/// The prefix for each line of a command's stderr.
 const QUOTE: &str = "    > ";
 
 /// The table, for a terminal of `width` columns or for a pipe.
@@ -25,11 +25,11 @@ pub(super) fn table(lines: &[Line<'_>], width: Option<usize>) -> String {
     let zone = local_zone(lines.iter().map(|line| line.entry.at_ms));
     let mut rows = rows(lines);
     let Some(width) = width else {
-        // A program expects one line for each entry.
+        // In a pipe, put stderr into the row, because scripts expect one line per entry.
         for (row, line) in rows[1..].iter_mut().zip(lines) {
             row[DETAILS].extend(line.entry.stderr().map(|text| format!(", stderr: {}", escape(text.trim_end()))));
         }
-        // Programs know the columns by their names, so the zone goes last.
+        // Put the time zone at the end of the header, because scripts find the columns by name.
         return aligned(&rows).replacen('\n', &format!("  (TIME is in {zone})\n"), 1);
     };
     rows[0][TIME] = format!("TIME ({zone})");
@@ -53,7 +53,8 @@ pub(super) fn table(lines: &[Line<'_>], width: Option<usize>) -> String {
     text
 }
 
-/// The table, and the details of each row. They say why a run ended, so they are wrapped where other cells are cut.
+/// Returns the table without its DETAILS column, and each row's details separately. The details say why a run ended, so
+/// the caller wraps them instead of truncating them.
 fn without_details(mut rows: Vec<Vec<String>>, width: usize, is_one_key: bool) -> (String, Vec<String>) {
     let details: Vec<String> = rows.iter_mut().filter_map(Vec::pop).collect();
     let table = if is_one_key {
@@ -81,7 +82,7 @@ fn rows(lines: &[Line<'_>]) -> Vec<Vec<String>> {
     iter::once(HEAD.map(str::to_owned).to_vec()).chain(lines.iter().map(row)).collect()
 }
 
-/// `28 already_done, 2 busy since 2026-03-01 14:05:09`.
+/// Summarizes folded skips, as in `28 already_done, 2 busy since 2026-03-01 14:05:09`.
 fn skips(Folded { since_ms, counts }: &Folded) -> String {
     let counts: Vec<_> = counts.iter().map(|(reason, count)| format!("{count} {reason}")).collect();
     format!("{} since {}", counts.join(", "), local_time(*since_ms))
@@ -116,7 +117,8 @@ fn details(entry: &LogEntry, owner: &Owner) -> String {
     shown(&details.join(", "), 500)
 }
 
-/// What is known of a loss that the run could not log itself. Only its keeper logs an outcome without a code.
+/// Explains a lost run that could not log its own end. An outcome without an exit code was logged by the keeper, which
+/// means that rlock was killed.
 fn why_unreported(entry: &LogEntry, owner: &Owner) -> Option<&'static str> {
     match (&entry.outcome, entry.code) {
         (Some(outcome), None) if entry.is_step() && *outcome == word(RunResult::Lost) => Some("its rlock was killed"),

@@ -1,4 +1,7 @@
 //! What a key's log says about a claim that no longer holds. No I/O.
+//!
+//! The log is bounded. After a claim's entries are trimmed, the totals still list the key's last 32 lost claims, but
+//! not their limits. A host without the claim file then assumes that the claim was exclusive.
 
 use std::collections::HashMap;
 
@@ -8,9 +11,9 @@ use crate::history::{History, LogEntry, LogEvent};
 /// How a claim ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Expiry {
-    /// By an earlier release, whose entry has been cut off.
+    /// The claim is presumed released, and its entries have been trimmed from the log.
     Released,
-    /// It expired or was revoked. `was_overtaken`: somebody got the key who could not have held beside it.
+    /// The claim expired or was revoked. `was_overtaken` means that a conflicting claim then got the key.
     Expired { limit: Limit, was_overtaken: bool },
     /// The log cannot tell: it is off, or the store has lost it.
     Unknown,
@@ -37,14 +40,14 @@ pub(super) fn has_later_grant(log: &History, id: ClaimId) -> bool {
     grants.skip_while(|entry| entry.id != Some(id)).any(|entry| entry.id != Some(id))
 }
 
-/// For a claim that was not [released](is_released). `unreleased` is its limit, if this host acquired it and has not
-/// released it.
+/// Determines how a claim ended if the log shows no [release](is_released). `unreleased` is the claim's limit, if this
+/// host acquired it and has not released it.
 pub(super) fn expiry_of(log: &History, id: ClaimId, unreleased: Option<Limit>) -> Expiry {
     if let Some(limit) = entries_of(log, id).find_map(|entry| entry.limit) {
         return Expiry::Expired { limit, was_overtaken: has_conflicting_grant(log, id, limit) };
     }
     if is_lost(log, id) || unreleased.is_some() {
-        // Its entries were pushed out by those of others, which an exclusive claim would have kept away.
+        // Other claims' entries have pushed this claim's out of the log. If it was exclusive, count that as a conflict.
         let limit = unreleased.unwrap_or(Limit::EXCLUSIVE);
         let was_overtaken = limit.is_exclusive() && !log.entries.is_empty() || has_conflicting_grant(log, id, limit);
         return Expiry::Expired { limit, was_overtaken };

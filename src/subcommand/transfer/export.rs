@@ -1,4 +1,4 @@
-//! `rlock export`: prints what must outlast a store.
+//! `rlock export`: prints a store's `--once` records, build numbers and job totals, for a move or a backup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal as _};
@@ -23,11 +23,11 @@ const REFUSED: &str =
 
 struct Export<'a> {
     client: Client<'a>,
-    /// What becomes of each key's holder.
+    /// For each held key, a warning that its lock is not exported.
     held: BTreeMap<Key, Option<String>>,
-    /// What the search has found wrong with a key.
+    /// The error message for each key that the search found damaged.
     damaged: BTreeMap<Key, String>,
-    /// The keys that a pattern names in full, until they are exported.
+    /// The keys that a pattern names literally, and that have not been exported yet.
     named: BTreeSet<Key>,
     key_sets: KeySets,
     tally: Tally,
@@ -40,7 +40,7 @@ pub(crate) fn export(settings: &Settings, pattern: Option<&str>) -> anyhow::Resu
         Ok((search.recorded()?, search.held_as(Scope::InUse, |lock| holder_of(&lock))))
     })?;
     let (held, code) = match held {
-        // All keys that were locked lately may be those of other users.
+        // Continue after a permission error: the recently locked keys may all belong to other users.
         Err(error) if ExitKind::of(&error) == ExitKind::Refused => {
             client.logger.log(&Notice::Error(&error));
             (BTreeMap::new(), ExitKind::Refused)
@@ -96,7 +96,7 @@ impl Export<'_> {
         Ok(report::print(&file::end(self.tally.keys()))?)
     }
 
-    /// `log` is the key's log, if that was read with others.
+    /// Reads everything to export for `key`. `log` is its log, if that was already read in a batch.
     fn read(&mut self, key: &Key, log: Option<History>) -> anyhow::Result<Exported> {
         let mut unread = self.damaged.remove(key);
         if unread.is_some() {
@@ -117,12 +117,14 @@ impl Export<'_> {
         })
     }
 
-    /// One key that cannot be read must not keep the others from a backup.
+    /// Turns an error about one key into an empty value and a reason in `unread`, so that the other keys are still
+    /// exported.
     fn or_unread<T: Default>(&mut self, read: anyhow::Result<T>, unread: &mut Option<String>) -> anyhow::Result<T> {
         match read {
             Err(error) if is_about_a_key(&error) => {
                 self.code = ExitKind::of(&error);
-                // The store's refusal differs for each key, so it would take a line for each.
+                // Use one generic message for permission errors. The store's text differs per key, so it cannot be
+                // grouped.
                 let is_brief = self.code == ExitKind::Refused && !self.client.logger.output().verbose;
                 *unread = Some(if is_brief { REFUSED.into() } else { format!("{error:#}") });
                 Ok(T::default())

@@ -19,14 +19,15 @@ use crate::store::transfer::Work;
 use crate::text::{ascii_json, instant};
 
 const FORMAT: u64 = 1;
-/// The members that tell the three kinds of line apart.
+/// The JSON field names that identify a header line, an end line and a key's line.
 const HEADER: &str = "rlock_export";
 const END: &str = "end_of_keys";
 const SUM: &str = "sum";
-/// After so many lines in a row that are no JSON objects, the input is taken for another kind of file.
+/// The maximum number of consecutive lines that are not JSON objects. With more, the input is rejected as not an
+/// export.
 const MOST_FOREIGN_LINES: usize = 1000;
 
-/// All that an export has of one key.
+/// The exported data of one key.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Exported {
@@ -39,10 +40,10 @@ pub(super) struct Exported {
     pub(super) token: Option<u64>,
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(super) limits: BTreeSet<u32>,
-    /// What becomes of its holder, as a message.
+    /// A warning that the key was held during the export, and that its lock does not move.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) held: Option<String>,
-    /// Why some of its records are missing.
+    /// Why some of the key's records could not be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) unread: Option<String>,
 }
@@ -66,32 +67,32 @@ fn line(value: &Value) -> String {
     ascii_json(&value.to_string()) + "\n"
 }
 
-/// Of compact JSON with sorted members, so that it outlasts other blanks, escapes and orders.
+/// Hashes `value` as compact JSON with sorted fields, so that whitespace, escapes and field order do not matter.
 fn checksum(value: &Value) -> String {
     format!("{:016x}", fnv1a(value.to_string().bytes().map(u64::from)))
 }
 
-/// Reads one export, or several that follow each other. It goes on after an error, since a backup may be all that is
-/// left, and the next export may be another host's.
+/// Reads one export, or several concatenated exports. It continues after an error, since a damaged backup may be the
+/// only copy, and the next export may be another host's.
 pub(super) struct Reader<R> {
     name: String,
     lines: Lines<R>,
-    /// The header that has followed a cut line without a line break.
+    /// A header found at the end of a truncated line, to be returned as the next line.
     glued_header: Option<Vec<u8>>,
     place: Place,
-    /// The store in the last header.
+    /// The source store that the last header named.
     source: Option<String>,
-    /// How many lines in a row have been no JSON objects.
+    /// The number of consecutive lines so far that were not JSON objects.
     foreign_lines: usize,
 }
 
 #[derive(Clone, Copy)]
 enum Place {
     BeforeExport,
-    /// With the number of its keys so far.
+    /// Inside an export, with the number of keys read so far.
     InExport(u64),
-    /// In text that cannot be used, up to the next header.
-    Passing,
+    /// Skipping unusable input until the next header.
+    Skipping,
     AtEnd,
 }
 
@@ -156,7 +157,7 @@ impl<R: BufRead> Reader<R> {
             (Place::InExport(_), ..)
                 if !value.is_object() && (self.glued_header.is_some() || !self.lines.is_whole()) =>
             {
-                self.place = Place::Passing;
+                self.place = Place::Skipping;
                 Err(self.error("the export is cut in this line; export again"))
             }
             (Place::InExport(keys), ..) => {
@@ -164,11 +165,11 @@ impl<R: BufRead> Reader<R> {
                 decode(value).map(Some).ok_or_else(|| self.damaged(line))
             }
             (Place::BeforeExport, ..) => {
-                self.place = Place::Passing;
+                self.place = Place::Skipping;
                 let advice = "give the output of `rlock export`, uncompressed and unchanged";
                 Err(self.error(&format!("this line is not part of an export; {advice}")))
             }
-            (Place::Passing | Place::AtEnd, ..) => Ok(None),
+            (Place::Skipping | Place::AtEnd, ..) => Ok(None),
         }
     }
 
@@ -179,7 +180,7 @@ impl<R: BufRead> Reader<R> {
             self.place = Place::InExport(0);
             self.source = store.map(Into::into);
         } else {
-            self.place = Place::Passing;
+            self.place = Place::Skipping;
             faults.push(format!("format {format} needs a newer rlock; upgrade this host"));
         }
         if faults.is_empty() { Ok(()) } else { Err(self.error(&faults.join("; "))) }
@@ -204,7 +205,7 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
-    /// The input may be endless.
+    /// Stops reading, since the input may be endless, and returns an error that says `why`.
     fn give_up(&mut self, why: &str) -> Error {
         self.place = Place::AtEnd;
         self.error(&format!("{why}, so the rest is not read; give the output of `rlock export`"))
@@ -220,13 +221,14 @@ impl<R: BufRead> Reader<R> {
     }
 }
 
-/// Where a header begins, if that is not at the start of the line.
+/// Returns the offset of a header that starts in the middle of `line`.
 fn header_within(line: &[u8]) -> Option<usize> {
     let start = line.iter().rposition(|byte| *byte == b'{').filter(|start| *start > 0)?;
     serde_json::from_slice::<Value>(&line[start..]).ok()?.get(HEADER).map(|_| start)
 }
 
-/// The key in a line that may be no JSON. Within a string, these quotes would be escaped.
+/// Extracts the key from a line that may be invalid JSON. `"key":` cannot match inside a string, where quotes are
+/// escaped.
 fn key_in(line: &[u8]) -> Option<Key> {
     let line = String::from_utf8_lossy(line);
     let (_, rest) = line.split_once(r#""key":"#)?;

@@ -19,7 +19,7 @@ use crate::store::Requirement;
 use crate::subcommand::client::Client;
 use crate::subcommand::damage::why_damaged;
 
-/// A store's clock is known only to the second.
+/// How far a token may be ahead of the store's clock without a warning. That clock is known only to the second.
 const CLOCK_TOLERANCE_MS: u64 = 1000;
 
 struct Import<'a> {
@@ -27,15 +27,15 @@ struct Import<'a> {
     respeller: Respeller,
     tally: Tally,
     code: ExitKind,
-    /// The last error that the import has gone on after. The earlier ones are printed.
+    /// The latest error, which is returned at the end. Earlier errors have already been printed.
     last_error: Option<anyhow::Error>,
     /// The keys that this user may not write.
     refused: Refused,
-    /// An export names this store's URL: a restore, or a move for which both sides got the same URL by mistake.
+    /// Whether an export came from this store's URL: a restore, or a move with the same URL on both sides by mistake.
     has_same_url: bool,
 }
 
-/// Reads stdin if there are no `files`.
+/// Merges the export `files` into the store. Reads stdin if there are no files.
 pub(crate) fn import(settings: &Settings, files: &[PathBuf]) -> anyhow::Result<Exit> {
     let stdin = [STDOUT.into()];
     let files = if files.is_empty() { &stdin } else { files };
@@ -55,7 +55,7 @@ pub(crate) fn import(settings: &Settings, files: &[PathBuf]) -> anyhow::Result<E
         import.note_error(error);
     }
     let Import { client, mut tally, code, last_error, refused, has_same_url, .. } = import;
-    // If no key has passed, the store's refusal says it all.
+    // List the refused keys only if others were imported. Otherwise the store's error is enough.
     if tally.keys() > 0 {
         for key in refused.keys() {
             tally.remark(key, "not fully imported: this user may not write the records".into());
@@ -107,7 +107,7 @@ impl Import<'_> {
         Ok(())
     }
 
-    /// Fails only if the next key would fail too.
+    /// Imports one key. Collects errors that concern only this key, and fails only if the next key would fail too.
     fn import_key(&mut self, Respelled { key, exported, remark, .. }: &Respelled) -> anyhow::Result<()> {
         if let Err(error) = self.merge(key, exported) {
             if ExitKind::of(&error) == ExitKind::Refused {
@@ -169,7 +169,7 @@ impl Import<'_> {
         self.tally.remark(key, why);
     }
 
-    /// Why the store will refuse runs such as the key's last ones.
+    /// Returns a warning if the new store does not support the kinds of lock that the key's recent runs took.
     fn unusable(&self, exported: &Exported) -> Option<String> {
         let features = self.client.store.features();
         let ttl = features.locks.least_ttl;
@@ -178,7 +178,8 @@ impl Import<'_> {
         Some(format!("the new store will refuse some runs: {why}"))
     }
 
-    /// A key without a recent run has had tokens too.
+    /// Returns a warning if the new store may issue lower fencing tokens than the old store. A key without an exported
+    /// token can get the warning too, since it may have had tokens earlier.
     fn lower_tokens(&self, exported: &Exported) -> Option<String> {
         let store = &self.client.store;
         let is_ahead =

@@ -1,11 +1,11 @@
-//! Finds the jobs with several keys of which an export has only some. Such a job would run again. No I/O.
+//! Finds multi-key jobs whose keys are only partly exported. After an import, they would repeat finished work. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::key::Key;
 use crate::once::JobRecord;
 
-/// The exported keys of each job, by the digest and the number of all its keys.
+/// The exported keys of each multi-key job, indexed by the digest and the size of the job's full key set.
 #[derive(Default)]
 pub(super) struct KeySets(BTreeMap<(String, usize), BTreeSet<Key>>);
 
@@ -16,7 +16,7 @@ impl KeySets {
         }
     }
 
-    /// The exported keys of the jobs that lack others.
+    /// Returns the exported keys of the jobs that also have keys missing from the export.
     pub(super) fn incomplete(&self) -> BTreeSet<&Key> {
         self.0.iter().filter(|((_, count), keys)| keys.len() < *count).flat_map(|(_, keys)| keys).collect()
     }

@@ -4,10 +4,10 @@
 
 use std::io::{self, BufRead};
 
-/// In bytes: twice what the records and the totals of one key can take.
+/// The maximum length of a line in bytes: twice what the records and the totals of one key can take.
 pub(super) const LONGEST_LINE: usize = 4 << 20;
-/// The bytes of the byte order marks, and the end of a file under DOS.
-const MARKS: &[u8] = b"\xef\xbb\xbf\xfe\xff\x1a";
+/// The bytes skipped at the start of a line: byte order marks, and the DOS end-of-file character.
+const IGNORED_AT_START: &[u8] = b"\xef\xbb\xbf\xfe\xff\x1a";
 
 pub(super) struct Lines<R> {
     bytes: io::Bytes<R>,
@@ -26,17 +26,17 @@ impl<R: BufRead> Lines<R> {
         self.number
     }
 
-    /// Whether that line has ended with a line break.
+    /// Whether the last line read ended with a line break.
     pub(super) fn is_whole(&self) -> bool {
         matches!(self.previous, b'\r' | b'\n')
     }
 
-    /// The next line that is not blank. One that is too long is [`io::ErrorKind::InvalidData`].
+    /// Returns the next non-blank line. Fails with [`io::ErrorKind::InvalidData`] if the line is too long.
     pub(super) fn next(&mut self) -> io::Result<Option<Vec<u8>>> {
         let mut line = Vec::new();
         for (count, byte) in self.bytes.by_ref().enumerate() {
             let byte = byte?;
-            // Zeros and blank lines count too, so that no input is read for ever.
+            // Skipped NULs and blank lines count toward a limit too, so that endless input is rejected.
             if line.len() > LONGEST_LINE || count > 2 * LONGEST_LINE {
                 self.number = self.ended + 1;
                 return Err(io::ErrorKind::InvalidData.into());
@@ -50,7 +50,7 @@ impl<R: BufRead> Lines<R> {
                 if !line.is_empty() {
                     break;
                 }
-            } else if !line.is_empty() || !(MARKS.contains(&byte) || byte.is_ascii_whitespace()) {
+            } else if !line.is_empty() || !(IGNORED_AT_START.contains(&byte) || byte.is_ascii_whitespace()) {
                 self.number = self.ended + 1;
                 line.push(byte);
             }

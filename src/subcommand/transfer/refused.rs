@@ -1,4 +1,4 @@
-//! The keys that a store has refused to import. One key outside a user's rights must not keep the others out.
+//! Collects the keys that the user may not write, so that the import can continue with the other keys.
 
 use std::collections::BTreeSet;
 
@@ -11,8 +11,8 @@ pub(super) struct Refused {
 }
 
 impl Refused {
-    /// Fails if another key was refused in the same words. The refusal is then about the user, and a server may take
-    /// thousands of failed logins for an attack.
+    /// Adds a refused key. Fails if the previous refused key got the same message: the user is then refused altogether,
+    /// and a server may take thousands of failed logins for an attack.
     pub(super) fn add(&mut self, key: &Key, error: anyhow::Error) -> anyhow::Result<()> {
         let is_alike =
             |(other, earlier): &(Key, anyhow::Error)| other != key && earlier.to_string() == error.to_string();
@@ -24,7 +24,7 @@ impl Refused {
         Ok(())
     }
 
-    /// The last refusal, which says what to grant.
+    /// Takes the last permission error, which says what to grant.
     pub(super) fn take_last(&mut self) -> Option<anyhow::Error> {
         self.last.take().map(|(_, error)| error)
     }

@@ -16,7 +16,7 @@ const UNKNOWN_SPELLING: &str = "the old store ignores a leading slash, but the n
 const MISSING_KEYS: &str = "the new store spells it differently, so a job that locks it with other keys would repeat its \
     work; import all keys of that job together";
 
-/// A key as the new store spells it, with its records and what the user must be told of it.
+/// A key as the new store spells it, with its records and any warning for the user.
 pub(super) struct Respelled {
     pub(super) key: Key,
     pub(super) exported: Exported,
@@ -24,16 +24,17 @@ pub(super) struct Respelled {
     is_changed: bool,
 }
 
-/// Respells the keys of an import. It holds back those of jobs with several keys, until it has seen them all.
+/// Converts imported keys to the new store's spelling. Buffers the keys of multi-key jobs until the input ends.
 #[derive(Default)]
 pub(super) struct Respeller {
     held_back: Vec<Respelled>,
-    /// For each digest of several keys: their old spellings, and their new ones.
+    /// For each multi-key job's digest, a map from its keys' old spellings to their new spellings.
     key_sets: BTreeMap<String, BTreeMap<Key, Key>>,
 }
 
 impl Respeller {
-    /// Takes a key, and returns it unless it is held back. `canonical` is the new store's rule, if it has one.
+    /// Respells a key. Returns `None` if it is buffered until `finish`. `canonical` gives the new store's spelling, if
+    /// that store has a canonical form.
     pub(super) fn add(
         &mut self,
         old_key: Key,
@@ -71,7 +72,7 @@ impl Respeller {
         None
     }
 
-    /// The keys that were held back.
+    /// Returns the buffered keys, with the digests of their jobs updated.
     pub(super) fn finish(&mut self) -> Vec<Respelled> {
         let mut all = mem::take(&mut self.held_back);
         for Respelled { exported, remark, is_changed, .. } in &mut all {
@@ -93,7 +94,7 @@ fn spellings_in(exported: &Exported) -> Vec<Key> {
     exported.work.once.iter().filter_map(|record| Key::parse(record.job.as_ref()?.spelling.as_ref()?).ok()).collect()
 }
 
-/// Makes it the record of a job with these `keys`.
+/// Rewrites a record's key digest, key count and ID for a job that locks `keys`.
 fn set_keys(JobRecord { record, job }: &mut JobRecord, keys: &BTreeSet<&Key>) {
     let Some(job) = job else { return };
     job.keys = keys_digest(keys.iter().copied());

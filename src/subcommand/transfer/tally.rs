@@ -12,10 +12,10 @@ use crate::subcommand::search::{PROGRESS_AFTER, PROGRESS_EVERY};
 const MOST_NAMED: usize = 5;
 
 pub(super) struct Tally {
-    /// `exported` or `imported`.
+    /// The verb for progress messages: `exported` or `imported`.
     verb: &'static str,
     keys: usize,
-    /// The keys of each remark.
+    /// Each warning's text, with the keys that it applies to.
     remarks: BTreeMap<String, Vec<Key>>,
     redraw_at: BootInstant,
 }
@@ -33,7 +33,7 @@ impl Tally {
         self.keys += 1;
     }
 
-    /// `imported 12 keys`.
+    /// Returns the progress so far, as in `imported 12 keys`.
     pub(super) fn so_far(&self) -> String {
         format!("{} {} {}", self.verb, self.keys, if self.keys == 1 { "key" } else { "keys" })
     }

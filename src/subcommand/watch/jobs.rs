@@ -1,4 +1,4 @@
-//! `status --watch`.
+//! Reads and formats jobs for `status --watch`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -59,7 +59,7 @@ impl Subject for Jobs {
     fn changes(&self, _: &Client<'_>, known: &[JobView], latest: &[JobView], _: &Damage) -> Vec<JobView> {
         let known: BTreeMap<_, _> = known.iter().map(|job| (&job.key, job)).collect();
         let is_news = |job: &&JobView| match known.get(&job.key) {
-            // The end of a problem is shown too.
+            // Show a job's recovery from a problem even with `--quiet`.
             Some(old) => (old.state, &old.failure) != (job.state, &job.failure) && (old.problem || self.is_shown(job)),
             None => self.is_shown(job),
         };

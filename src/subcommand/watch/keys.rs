@@ -1,4 +1,4 @@
-//! `list --watch` and `inspect --watch`.
+//! Reads and formats keys for `list --watch` and `inspect --watch`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What can be watched.
+//! The interface between the `--watch` loop and the keys or jobs that it shows.
 
 use std::time::Duration;
 
@@ -8,22 +8,22 @@ use crate::store::StoreResult;
 use crate::subcommand::client::Client;
 use crate::subcommand::damage::Damage;
 
-/// A view for each key, and the keys that were left out.
+/// One snapshot of the store: a view of each readable key, and the damaged keys.
 pub(super) type Reading<V> = StoreResult<(Vec<V>, Damage)>;
 
 pub(super) trait Subject: Clone + Send + 'static {
     type View: Serialize + Send;
 
-    /// Tries each request once, for at most `step`.
+    /// Reads the current state. Tries each request once, with the timeout `step`.
     fn read(&self, client: &mut Client<'_>, step: Duration) -> Reading<Self::View>;
 
-    /// For the title, before the name of the store.
+    /// Returns a short summary for the title line, such as `3 held`.
     fn summary(views: &[Self::View]) -> String;
 
     /// The screen below the title, for a terminal of `width` columns.
     fn body(&self, views: &[Self::View], width: usize) -> String;
 
-    /// What is new in the `latest` reading. The passing of time is not, nor is a renewal.
+    /// Returns the views that changed between `known` and `latest`. Elapsed time and renewals do not count as changes.
     fn changes(
         &self,
         client: &Client<'_>,
@@ -32,6 +32,6 @@ pub(super) trait Subject: Clone + Send + 'static {
         damage: &Damage,
     ) -> Vec<Self::View>;
 
-    /// One change, after its time.
+    /// Formats one change as a line. The caller prepends the time.
     fn line(view: &Self::View) -> String;
 }
