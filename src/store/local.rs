@@ -1,17 +1,19 @@
 //! The local store: the locking rule of `claim.rs`, applied to files in a directory on this host.
 //!
-//! Every operation locks the key's directory, reads the record, runs the locking rule, writes the record, unlocks, and
-//! wakes the claims that were served. A long queue continues in a file of its own (`local/layout/queue.rs`).
+//! Every operation locks the key's directory, reads the state file, runs the locking rule, rewrites the state file with
+//! all holders, unlocks, and wakes the claims that were granted the key. A long queue continues in a file of its own
+//! (`local/layout/queue.rs`).
 //!
-//! Only the store's directory and each claim's FIFO (`local/wait/fifo.rs`) stay open between operations. An open record
-//! would keep the disk from being remounted read-only, and with every waiter in the key's directory, `fuser` could not
-//! tell which of them is stuck.
+//! Only the store's directory and each claim's FIFO (`local/wait/fifo.rs`) stay open between operations. An open state
+//! file would keep the disk from being remounted read-only, and with every waiter in the key's directory, `fuser` could
+//! not tell which of them is stuck.
 //!
-//! A woken waiter confirms its grant here too. To start without that, it would need a grant for its whole ttl. But the
+//! As in other stores, a woken waiter must confirm its grant. Otherwise the grant would have to last its whole ttl. The
 //! kernel reports only deaths, so a stopped waiter would then block the queue for its ttl instead of the grant window.
 //!
-//! The store's clock is `CLOCK_BOOTTIME`, aligned with the wall clock when the key's record was created. Setting the
-//! wall clock therefore affects no lease, and tokens keep growing even if a record is lost.
+//! The store's clock is `CLOCK_BOOTTIME`, aligned with the wall clock when the key's state file was created. Setting
+//! the wall clock therefore affects no lease. A token is the previous token plus 1 or the store's time in microseconds,
+//! whichever is higher, so tokens keep growing even if a state file is lost.
 
 mod builds;
 mod claim_state;
@@ -65,24 +67,24 @@ pub(crate) struct Local {
     url: LocalUrl,
     retention: Retention,
     cancel: Cancel,
-    /// Read on first use.
+    /// The host's boot id and clock offset, read on first use.
     host: Option<Host>,
-    /// Kept so that a short run walks the path once, and a hand-over not at all. Renewals, refreshes and inspections
-    /// are in no hurry: they walk it again, which checks the directories above.
+    /// The store's open directory, cached so that a short run resolves the path once and a hand-over not at all.
+    /// Renewals, refreshes and inspections are less urgent: they resolve it again, which rechecks the ancestors.
     root: Option<Arc<Root>>,
-    /// The claims that this store has enrolled or run an operation for.
+    /// The claims that this store has registered or run an operation for.
     claims: Vec<(ClaimId, ClaimState)>,
     /// Wake-ups that [`Locking::wait`], which returns one at a time, has yet to report.
     pending: VecDeque<ClaimId>,
-    /// An operation will be repeated if its key's directory has no record at all.
-    awaits_record: bool,
-    /// The last operation failed because its key's directory had no record at all.
+    /// Whether the current operation will be retried if its key's directory has no state file.
+    awaits_state_file: bool,
+    /// The last operation failed because its key's directory had no state file at all.
     found_empty: bool,
     /// A warning not yet passed on to the user.
     warning: Option<String>,
     queued: QueuedThreads,
     copier: Copier,
-    /// A read of the mirror that has outlived its deadline.
+    /// A background read of the mirror that is still running after its deadline.
     mirror_reader: Option<Arc<Background<()>>>,
 }
 
@@ -96,7 +98,7 @@ impl Local {
             root: None,
             claims: Vec::new(),
             pending: VecDeque::new(),
-            awaits_record: false,
+            awaits_state_file: false,
             found_empty: false,
             warning: None,
             queued: QueuedThreads::new(),
@@ -231,7 +233,7 @@ impl Liveness for Local {
 
 impl Repairs for Local {
     fn is_damaged(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<bool> {
-        self.has_damaged_record(key, deadline)
+        self.has_damaged_state_file(key, deadline)
     }
 
     fn check_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<()> {

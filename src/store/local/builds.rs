@@ -1,4 +1,4 @@
-//! The highest build of each key, in a synced file. A key's record has it too, but is never flushed to the disk.
+//! Keeps each key's highest build number in a synced file. The state file has the number too, but is never synced.
 
 use serde::{Deserialize, Serialize};
 
@@ -27,16 +27,16 @@ struct Stored {
     build: HighestBuild,
 }
 
-/// What an operation with a build has found.
+/// The key's highest build as it was before an operation, to decide afterwards whether the synced file needs a write.
 pub(super) struct BuildUpdate {
-    /// The build in the file.
+    /// The build in the synced file or its mirror.
     synced: Option<HighestBuild>,
     /// The time of the highest build before the operation.
     former_ms: u64,
 }
 
 impl BuildUpdate {
-    /// Gives a record that a reboot has set back the build of the file.
+    /// Copies the synced build into `memory` if it is more recent, as when a reboot has set the state file back.
     pub(super) fn merged_into(self, memory: &mut Memory) -> Self {
         memory.highest = later(self.synced.clone(), memory.highest.take());
         Self { former_ms: memory.highest.as_ref().map_or(0, |highest| highest.at_ms), ..self }
@@ -44,27 +44,27 @@ impl BuildUpdate {
 }
 
 impl Local {
-    /// The key's build in the mirror. Read it before the key's directory is locked.
+    /// Reads the key's highest build from the mirror. Must be called before the key's directory is locked.
     pub(super) fn mirrored_build(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Option<HighestBuild>> {
         let name = name_of(key);
         self.read_mirror(deadline, move |url, root| read(url, root, &name))
     }
 
-    /// The build in the key's file, or in its mirror.
+    /// Reads the key's build from the synced file and from the mirror, and returns the more recent.
     pub(super) fn synced_build(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Option<HighestBuild>> {
         let own = self.root(false)?.map(|root| read(&self.url, &root, &name_of(key))).transpose()?;
         Ok(later(self.mirrored_build(key, deadline)?, own.flatten()))
     }
 
-    /// Reads the file of a locked key.
+    /// Reads the synced build of a locked key before an operation. Uses the `mirrored` build if that is more recent.
     pub(super) fn begin_build(&self, key_dir: &KeyDir, mirrored: Option<HighestBuild>) -> StoreResult<BuildUpdate> {
         Ok(BuildUpdate { synced: later(mirrored, read(&self.url, &key_dir.root, &key_dir.name)?), former_ms: 0 })
     }
 
-    /// Waits until the key's build would outlast a reboot, or else warns.
-    pub(super) fn secure_build(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<()> {
-        let doubt = self.make_lasting(Task::CopyBuild { name: name_of(key) }, deadline)?;
-        self.warning = self.warning.take().or(doubt.map(|doubt| format!("the build number is recorded {doubt}")));
+    /// Waits until the key's build is stored where it survives a reboot. Sets a warning if that fails.
+    pub(super) fn persist_build(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<()> {
+        let caveat = self.make_durable(Task::CopyBuild { name: name_of(key) }, deadline)?;
+        self.warning = self.warning.take().or(caveat.map(|caveat| format!("the build number is recorded {caveat}")));
         Ok(())
     }
 
@@ -73,28 +73,28 @@ impl Local {
         let mirrored = self.mirrored_build(key, deadline)?;
         let key_dir = self.lock_or_create(key, deadline, &host)?;
         let update = self.begin_build(&key_dir, mirrored)?;
-        let (record, fifos) = self.read(&key_dir, Access::Write)?;
-        let Decoded::Known(mut saved) = self.decode(&key_dir, &record, Some(key), &fifos)? else {
+        let (state_file, fifos) = self.read(&key_dir, Access::Write)?;
+        let Decoded::Known(mut saved) = self.decode(&key_dir, &state_file, Some(key), &fifos)? else {
             return Err(self.url.config(format!("a newer rlock has `{key}`; upgrade this host")));
         };
         let update = update.merged_into(&mut saved.memory);
         if is_higher(build, saved.memory.highest.as_ref().map(|highest| highest.record.as_str())) {
             saved.memory.highest = Some(HighestBuild { record: build.into(), at_ms: saved.now_us(&host) / 1000 });
-            self.write(&key_dir, record, &saved, true)?;
+            self.write(&key_dir, state_file, &saved, true)?;
         }
         self.finish_build(&key_dir, Some(update), &saved.memory);
         drop(key_dir);
-        self.secure_build(key, deadline)
+        self.persist_build(key, deadline)
     }
 
-    /// Flushes a highest build that the file lacks: before its command starts, or after an earlier release has run it. A
-    /// full disk must not stop a deploy, so a failure is only a warning.
+    /// Writes the highest build to the synced file if the file lacks it: before the build's command starts, or after an
+    /// earlier release has run the build. A full disk must not stop a deploy, so a failure is only a warning.
     pub(super) fn finish_build(&mut self, key_dir: &KeyDir, update: Option<BuildUpdate>, memory: &Memory) {
         let (Some(BuildUpdate { synced, former_ms }), Some(highest)) = (update, &memory.highest) else { return };
         if synced.is_some_and(|synced| synced.record == highest.record) {
             return;
         }
-        // It must be the later one even if the clock has been set back.
+        // Never date the new build before the previous build, even if the clock has been set back.
         let at_ms = if former_ms > highest.at_ms { former_ms.saturating_add(1) } else { highest.at_ms };
         let text = text_of(HighestBuild { at_ms, ..highest.clone() });
         match BUILDS.replace(&key_dir.root, &key_dir.name, &text) {
@@ -116,18 +116,19 @@ pub(super) fn has_build(op: &Op) -> bool {
     }
 }
 
-/// Whether the work of a build may begin on this `result`. A run first announces its build, but `acquire` does not.
+/// Whether a build may start its work after this `result`: a run starts after announcing its build, and `acquire` after
+/// its grant.
 pub(super) fn admits_build(op: &Op, result: &OpResult) -> bool {
     let is_granted = matches!(result, OpResult::Ask(AcquireResult::Granted { .. }));
     has_build(op) && if let Op::Ask(request) = op { is_granted && !request.process } else { true }
 }
 
-/// The later one counts, not the higher: `--again` lowers the build. At the same time, `second` does.
+/// Returns the more recent build, or `second` on a tie. Numbers are not compared, because `--again` lowers the build.
 pub(super) fn later(first: Option<HighestBuild>, second: Option<HighestBuild>) -> Option<HighestBuild> {
     first.into_iter().chain(second).max_by_key(|build| build.at_ms)
 }
 
-/// The text of the later build in the store's file `name` and the mirror's. It is empty if there is neither.
+/// Encodes the more recent build from the file `name` in the store and in the mirror. Empty if neither file exists.
 pub(super) fn merged_text(
     (url, root): (&LocalUrl, &Root),
     (mirror_url, mirror): (&LocalUrl, &Root),
@@ -149,7 +150,7 @@ fn read(url: &LocalUrl, root: &Root, name: &str) -> StoreResult<Option<HighestBu
     Ok(Some(build))
 }
 
-/// The errors of the files that cannot be read.
+/// Returns an error for each build file that cannot be read.
 pub(super) fn damage(url: &LocalUrl, root: &Root) -> Vec<StoreError> {
     BUILDS.list(root).iter().flatten().filter_map(|name| read(url, root, name).err()).collect()
 }

@@ -11,7 +11,7 @@ use super::{Local, RECHECK};
 use crate::claim::{AcquireResult, ClaimId, Entry};
 use crate::clock::BootInstant;
 
-/// After the directory was deleted, how long a waiter leaves the holder to restore its claim.
+/// How long a waiter holds back after the key's directory was deleted, so that the holder can restore its claim first.
 const HEAD_START: Duration = RECHECK.saturating_mul(2);
 /// How many holders the first waiter watches. It notices the death of any other at its next refresh.
 const MOST_WATCHED: usize = 32;
@@ -19,7 +19,7 @@ const MOST_WATCHED: usize = 32;
 /// The state of a claim between two of its operations.
 #[derive(Default)]
 pub(super) struct ClaimState {
-    /// Set once the claim is enrolled.
+    /// The owner's end of the claim's FIFO, set once the claim is registered.
     pub(super) fifo: Option<OwnFifo>,
     /// An adopter's end of the FIFO. It keeps the claim alive and is never read: wake-ups are for the owner.
     pub(super) joined: Option<OwnedFd>,
@@ -32,25 +32,26 @@ pub(super) struct ClaimState {
     pub(super) directory: Option<FileId>,
     /// When this waiter first found that its directory had been replaced.
     pub(super) replaced_at: Option<BootInstant>,
-    /// While the claim holds exclusively: enough to rebuild a broken record.
+    /// A copy of the key's state, kept while the claim holds exclusively, to rebuild a damaged state file.
     pub(super) backup: Option<Saved>,
-    /// The record's [`Saved::keep_until_us`] after the last operation, if no other claim had set it.
+    /// The state file's [`Saved::keep_until_us`] after the last operation, if no other claim had set it.
     own_keep_until_us: Option<u64>,
 }
 
 impl ClaimState {
-    /// Whether an acquire request that finds an empty record must hold back. If the claim was queued, the directory was
-    /// deleted, and the holder needs up to [`RECHECK`] to notice and restore its own claim.
+    /// Whether an acquire request that finds an empty state file must hold back. If the claim was queued, the directory
+    /// was deleted, and the holder needs up to [`RECHECK`] to notice and restore its own claim.
     pub(super) fn yields_to_holder(&mut self) -> bool {
         self.is_waiting && BootInstant::now() < *self.replaced_at.get_or_insert_with(BootInstant::now) + HEAD_START
     }
 
-    /// Whether no other claim that may pause needs the record. Call it before the operation is applied.
+    /// Whether no other claim with `--on-lost pause` needs the state file kept. Call it before applying the operation.
     pub(super) fn is_only_pauser(&self, saved: &Saved, now_us: u64) -> bool {
         saved.keep_until_us < Some(now_us) || saved.keep_until_us == self.own_keep_until_us
     }
 
-    /// After an operation. A record is not kept for two days for the sake of a claim that `has_ended`.
+    /// Updates the state file's retention after an operation. Cancels the two days of retention once the only claim
+    /// that could pause `has_ended`.
     pub(super) fn track_pause(&mut self, saved: &mut Saved, is_only_pauser: bool, has_ended: bool) {
         if is_only_pauser && has_ended {
             saved.keep_until_us = None;
@@ -58,7 +59,7 @@ impl ClaimState {
         self.own_keep_until_us = if is_only_pauser { saved.keep_until_us } else { None };
     }
 
-    /// For a claim that a record of a later layout has displaced.
+    /// Resets the claim's queue state and backup, after a newer rlock has replaced the state file.
     pub(super) fn forget_position(&mut self) {
         self.is_waiting = false;
         self.watched = Vec::new();
@@ -76,7 +77,7 @@ impl ClaimState {
             self.watched.extend(ahead.iter().filter(|entry| entry.process).map(|entry| entry.id).take(MOST_WATCHED));
             *position = queued.position;
         } else {
-            // The claim has been served: make it retry at once.
+            // The claim was granted the key later in this same operation, so make it retry at once.
             *position = 1;
             *lapse_ms = Some(0);
         }
@@ -88,7 +89,7 @@ impl Local {
         self.claims.iter().find(|(known, _)| *known == id).map(|(_, claim)| claim)
     }
 
-    /// Like [`Self::claim_state`], but adds a claim that is new.
+    /// Returns the state of claim `id`, and creates it if the claim is new.
     pub(super) fn claim_state_mut(&mut self, id: ClaimId) -> &mut ClaimState {
         let at = self.claims.iter().position(|(known, _)| *known == id).unwrap_or_else(|| {
             self.claims.push((id, ClaimState::default()));

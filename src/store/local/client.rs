@@ -22,13 +22,14 @@ use crate::key::Key;
 use crate::store::{StoreError, StoreResult};
 
 impl Local {
-    /// Call this before opening anything else: descriptors may be scarce.
+    /// Returns the cached boot id and clock offset. Call it before opening anything else: descriptors may be scarce.
     pub(super) fn host(&mut self) -> StoreResult<Host> {
         let host = self.host.map_or_else(|| Host::read(&self.url), Ok)?;
         Ok(*self.host.insert(host))
     }
 
-    /// [`LocalUrl::open`], unless the directory is still open and unchanged.
+    /// Returns the store's directory. Reuses the open descriptor if it is still valid, or else calls
+    /// [`LocalUrl::open`].
     pub(super) fn root(&mut self, create: bool) -> StoreResult<Option<Arc<Root>>> {
         self.root.take_if(|root| !root.is_at(&self.url));
         if self.root.is_none() {

@@ -1,4 +1,4 @@
-//! What `doctor` says about a directory. Every operation checks its owner, mode and file system anyway.
+//! The `doctor` checks for a local store. The owner, mode and file system are already checked by every operation.
 
 use std::path::Path;
 use std::time::Duration;
@@ -13,9 +13,9 @@ use crate::store::{Found, StoreResult};
 use crate::sys;
 use crate::text::size;
 
-/// Room for a thousand keys of one 4 KiB block each.
+/// The free bytes below which `doctor` reports a full disk: room for a thousand keys of one 4 KiB block each.
 const LEAST_FREE: u64 = 4 << 20;
-/// How many damaged files are named.
+/// The maximum number of damaged files that `doctor` reports.
 const MOST_DAMAGE: usize = 10;
 
 impl Local {
@@ -49,7 +49,7 @@ impl Local {
     /// The errors that runs would get from files that cannot be read.
     fn damage(&mut self, step: Duration) -> StoreResult<Vec<String>> {
         let mut all = Vec::new();
-        // A key that is stuck ends the search, but is no fault of the store.
+        // Ignore errors: a key locked by a stuck process ends the search, but does not mean that the store is damaged.
         let _ = self.search_keys(None, step, &mut |found| {
             if let Found::Damaged(_, why) = found {
                 all.push(why);

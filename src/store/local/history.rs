@@ -1,8 +1,8 @@
 //! A key's log: one file in `logs`, so that it outlives the key's directory.
 //!
-//! The first line has the size at which the file is next compacted, and the bounds of its last writer. The second is a
-//! [`Snapshot`], and each further line an entry. A writer, which has the key's directory locked, only appends; readers
-//! do the counting, and take the lock only to see whether an open run still holds.
+//! The first line has the size at which the file is next compacted, and the retention limits of its last writer. The
+//! second is a [`Snapshot`], and each further line an entry. A writer, which has the key's directory locked, only
+//! appends. Readers compute the totals, and take the lock only to see whether an unfinished run still holds the key.
 //!
 //! Counting depends on the order of the entries, so they are appended before the next holder is woken. Compaction takes
 //! far longer than any operation, so it comes afterwards, and needs the lock only to replace the file.
@@ -39,7 +39,7 @@ use crate::{sys, timing};
 /// The subdirectory with one log per key.
 const LOGS: &str = "logs";
 const APPEND: OFlag = OFlag::O_RDWR.union(OFlag::O_APPEND);
-/// The most bytes in the first line: three numbers.
+/// The maximum length in bytes of a log's header line, which has three numbers.
 const HEAD: usize = 64;
 /// A file is compacted when it has doubled and grown by this many bytes, which is about 50 runs.
 const GROWTH: usize = 32 << 10;
@@ -48,18 +48,18 @@ const LONGEST: u64 = 64 << 20;
 /// How much memory a byte of a file may take once it is parsed and encoded again.
 const MEMORY_PER_BYTE: usize = 10;
 
-/// A log with its runs counted.
+/// A parsed log: its entries, and the totals of its runs.
 #[derive(Default, Serialize, Deserialize)]
 struct Snapshot {
     key: String,
     totals: Totals,
-    /// The grant of each holder whose run is not counted yet.
+    /// The grant entry of each run whose end is not in the log yet.
     open: BTreeMap<ClaimId, LogEntry>,
     entries: Vec<LogEntry>,
 }
 
 impl Snapshot {
-    /// Reads the first `size` bytes. Skips whatever is damaged.
+    /// Parses the first `size` bytes of a log file. Skips damaged lines.
     fn read(mut file: &File, size: u64) -> io::Result<Self> {
         let (_, retention) = head(file).unwrap_or_default();
         let size = size.min(LONGEST);
@@ -72,7 +72,7 @@ impl Snapshot {
         file.take(size).read_to_end(&mut bytes)?;
         let mut lines = bytes.split(|byte| *byte == b'\n');
         let mut log: Self = lines.nth(1).and_then(|line| serde_json::from_slice(line).ok()).unwrap_or_default();
-        // Version 0.2.0 keeps no failures apart.
+        // Version 0.2.0 does not store failures in the totals, so collect them from the entries.
         log.totals.keep_failures(&log.entries);
         lines.filter_map(|line| serde_json::from_slice(line).ok()).for_each(|entry| log.add(entry));
         let oldest_ms = wall_ms().saturating_sub(ms(retention.age));
@@ -90,7 +90,7 @@ impl Snapshot {
         let opened = if is_grant || is_end { self.open.remove(&id) } else { None };
         let is_open = opened.is_some();
         if is_grant {
-            // A holder that excludes this one has vanished.
+            // An earlier holder that conflicts with this grant has ended without a log entry, so count it as lost.
             let is_alone = |entry: &LogEntry| entry.limit == Some(Limit::EXCLUSIVE);
             while let Some(old) = self.open.values().next().filter(|old| is_alone(old) || is_alone(&entry)).cloned() {
                 self.open.pop_first();
@@ -105,7 +105,7 @@ impl Snapshot {
         self.entries.extend(if is_counted { self.totals.add(entry, is_open) } else { Some(entry) });
     }
 
-    /// The first two lines of a file.
+    /// Encodes the first two lines of a log file: the header and this snapshot.
     fn encode(self, key: &str, Retention { entries, age }: Retention) -> io::Result<Vec<u8>> {
         let json = serde_json::to_string(&Self { key: key.to_string(), ..self })?;
         Ok(format!("{} {entries} {}\n{json}", 2 * json.len() + GROWTH, ms(age)).into_bytes())
@@ -115,12 +115,12 @@ impl Snapshot {
 /// A log that an append has made due for compaction.
 pub(super) struct FullLog {
     file: File,
-    /// Its size in bytes after that append. Later bytes may be half written unless the key's directory is locked.
+    /// The log's size in bytes after the append. Later bytes may be half written unless the key's directory is locked.
     size: u64,
 }
 
 impl FullLog {
-    /// Compacts the log, and calls `lock` once only the replacement is left to do.
+    /// Compacts the log. Calls `lock` to lock the key's directory only for the final step, which replaces the file.
     pub(super) fn compact(
         self,
         key: &Key,
@@ -132,7 +132,7 @@ impl FullLog {
         let Some(key_dir) = lock() else { return Ok(()) };
         let logs = key_dir.root.dir(LOGS)?;
         if file_id(&logs, &key_dir.name) == Some((stat.dev(), stat.ino())) {
-            // What others have appended meanwhile.
+            // Carry over the entries that other processes have appended during the compaction.
             (&self.file).take(LONGEST).read_to_end(&mut text)?;
             replace(&key_dir.root, &key_dir.name, &logs, &text)?;
         }
@@ -152,7 +152,7 @@ pub(super) fn entries(
     let note = if is_noted { note } else { None };
     let own = events.iter().position(|event| matches!(event.what, EventKind::Released | EventKind::Condemned));
     let (before, after) = events.split_at(own.unwrap_or(events.len()));
-    // The note of a revocation says the same, and by whom.
+    // Skip the revocation event if there is a note, which logs the same revocation and who requested it.
     let after = after.iter().filter(|event| event.what != EventKind::Condemned || note.is_none());
     let is_kept = matches!(op, Op::Finish { .. });
     // A run whose expired claim is restored at once is not over.
@@ -184,7 +184,7 @@ fn entry(Event { what: kind, entry }: &Event, is_kept: bool, now_ms: u64) -> Log
     }
 }
 
-/// Appends to a key's log. The one writer that fills it gets it back, to compact it after unlocking.
+/// Appends to a key's log. Returns the log if this append crossed its size limit, for compaction after unlocking.
 pub(super) fn append(
     key_dir: &KeyDir,
     key: &Key,
@@ -202,17 +202,18 @@ pub(super) fn append(
     let KeyDir { root, name, .. } = key_dir;
     let logs = root.create_dir(LOGS)?;
     let (mut file, size) = open_to_append(root, &logs, name)?;
-    // At one and a half times the limit, the writer that filled the log has evidently been killed or stopped.
+    // Compact now if the header is unreadable, the retention has changed, or the log has 1.5 times its size limit. At
+    // that size, the writer that should have compacted the log has been killed or stopped.
     let head = head(&file).filter(|(most, bounds)| size / 3 < most / 2 && *bounds == retention);
     if size == 0 {
         file.write_all(&Snapshot::default().encode(key.as_str(), retention)?)?;
     } else if head.is_none() {
         match Snapshot::read(&file, size) {
-            // A run that has the memory compacts it.
+            // Leave the compaction to a run that has enough memory.
             Err(error) if error.kind() == io::ErrorKind::OutOfMemory => {}
             log => {
                 let text = log?.encode(key.as_str(), retention)?;
-                // The draft needs its descriptor.
+                // Close the log to free a descriptor for its replacement.
                 drop(file);
                 file = replace(root, name, &logs, &text)?;
             }
@@ -227,16 +228,16 @@ pub(super) fn append(
 fn replace(root: &Root, name: &str, logs: &OwnedFd, text: &[u8]) -> io::Result<File> {
     let draft = format!(".{name}");
     let remove_draft = || _ = unlinkat(logs, draft.as_str(), UnlinkatFlags::NoRemoveDir);
-    // A killed writer may have left one.
+    // A killed writer may have left a temporary file behind.
     remove_draft();
     let (mut file, _) = open(root, logs, &draft, APPEND | OFlag::O_CREAT | OFlag::O_EXCL)?;
-    // A draft that does not fit has taken all the space that was left.
+    // Remove a partly written temporary file, since it may have taken all the remaining disk space.
     file.write_all(text).inspect_err(|_| remove_draft())?;
     renameat(logs, draft.as_str(), logs, name)?;
     Ok(file)
 }
 
-/// The first line.
+/// Parses a log's header line: the size at which to compact, and the retention limits.
 fn head(file: &File) -> Option<(u64, Retention)> {
     let mut bytes = [0; HEAD];
     file.read_exact_at(&mut bytes, 0).ok()?;
@@ -258,7 +259,7 @@ fn open_to_append(root: &Root, logs: &OwnedFd, name: &str) -> io::Result<(File, 
     }
 }
 
-/// The log `name`, and whether its file is blank: empty, or zeros as after a power cut.
+/// Reads the log `name`. Also returns whether the file is blank: empty, or zeroed as after a power cut.
 fn read_file(root: &Root, name: &str) -> io::Result<(Snapshot, bool)> {
     let (file, size) = open(root, &root.dir(LOGS)?, name, OFlag::O_RDONLY)?;
     let mut start = [0; HEAD];
@@ -271,8 +272,8 @@ pub(super) fn has_live_holder(key_dir: &KeyDir, fifos: &Fifos) -> bool {
     read_file(&key_dir.root, &key_dir.name).is_ok_and(|(log, _)| log.open.keys().any(|id| fifos.is_alive(*id)))
 }
 
-/// The log `name` of the store, merged with the `mirrored` one. Read that first, so that what is appended between the
-/// two reads counts as new.
+/// Reads the store's log `name` and merges it with `mirrored`. The caller must read the mirror first, so that entries
+/// appended between the two reads count as new.
 fn read(url: &LocalUrl, name: &str, mirrored: Snapshot) -> StoreResult<Snapshot> {
     let own = url.open(false)?.map(|root| read_in(url, &root, name)).transpose()?;
     Ok(mirror::merged(mirrored, own.unwrap_or_default()))
@@ -282,7 +283,7 @@ fn read_in(url: &LocalUrl, root: &Root, name: &str) -> StoreResult<Snapshot> {
     match read_file(root, name) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Snapshot::default()),
         Err(error) => Err(url.failed(&format!("read {LOGS}/{name}"), sys::errno_of(&error))),
-        // It must not pass for the log of a job that has never run.
+        // Report an unparsable log as damaged, or it would look as if the job had never run.
         Ok((log, false)) if log.key.is_empty() && log.entries.is_empty() => {
             Err(url.config(format!("{LOGS}/{name} is damaged; remove that file")))
         }
@@ -291,7 +292,8 @@ fn read_in(url: &LocalUrl, root: &Root, name: &str) -> StoreResult<Snapshot> {
 }
 
 impl Local {
-    /// Each read of the mirror is `allowed` its own time, because many keys share the `deadline`.
+    /// Reads a key's totals and `newest` log entries. Each read of the mirror has its own timeout, `allowed`, because
+    /// many keys share the `deadline`.
     pub(super) fn read_log(
         &mut self,
         key: &Key,
@@ -302,7 +304,7 @@ impl Local {
         let mut log = self.merged_log(key, allowed)?;
         let mut losses = self.losses(key, &log, deadline);
         if !losses.is_empty() {
-            // A run may have ended between the two reads.
+            // Read the log again: a run that looks lost may have ended normally since the first read.
             log = self.merged_log(key, allowed)?;
             losses.retain(|loss| loss.id.is_some_and(|id| log.open.contains_key(&id)));
         }
@@ -335,12 +337,13 @@ impl Local {
         });
         written.map_err(|error| self.url.failed("write the log", sys::errno_of(&error)))?;
         drop(key_dir);
-        let doubt = self.make_lasting(mirror::task_for(key), deadline)?;
-        self.warning = self.warning.take().or(doubt.map(|doubt| format!("the status is recorded {doubt}")));
+        let caveat = self.make_durable(mirror::task_for(key), deadline)?;
+        self.warning = self.warning.take().or(caveat.map(|caveat| format!("the status is recorded {caveat}")));
         Ok(())
     }
 
-    /// An entry for each open run that has died or whose lease has expired. None, if the key's record cannot be read.
+    /// Returns a `Lost` entry for each unfinished run that has died or whose lease has expired. Returns no entries if
+    /// the key's state file cannot be read.
     fn losses(&mut self, key: &Key, log: &Snapshot, deadline: BootInstant) -> Vec<LogEntry> {
         if log.open.is_empty() {
             return Vec::new();
@@ -348,7 +351,7 @@ impl Local {
         let Ok(holders) = self.stored_holders(key, deadline) else { return Vec::new() };
         let now_ms = wall_ms();
         let loss = |grant: &LogEntry| match holders.iter().find(|(held, _)| Some(held.id) == grant.id) {
-            // The last renewal is the last sign of life.
+            // Date the loss of a dead holder at its last renewal, which is its last sign of life.
             Some((held, true)) => {
                 let until_ms = held.until_ms.saturating_sub(held.ttl_ms).max(grant.at_ms);
                 Some(policy::loss(&Entry { until_ms, ..held.clone() }))
@@ -360,12 +363,12 @@ impl Local {
     }
 }
 
-/// The entry for a holder that has left no trace but its `grant`, as after a reboot.
+/// Creates a `Lost` entry for a holder of which only the `grant` entry remains, as after a reboot.
 fn vanished(grant: LogEntry, at_ms: u64) -> LogEntry {
     LogEntry { at_ms, event: LogEvent::Lost, result: Some(RunResult::Lost), waited_ms: None, ..grant }
 }
 
-/// The key whose files have this name. If the name was cut, only a log tells it; without one it is empty.
+/// Returns the key for a file name. A truncated name is looked up in the log, and yields "" if there is no log.
 pub(super) fn key_named(url: &LocalUrl, name: &str) -> StoreResult<String> {
     if let Some(key) = key_in(name) {
         return Ok(key);
@@ -374,7 +377,7 @@ pub(super) fn key_named(url: &LocalUrl, name: &str) -> StoreResult<String> {
     read(url, name, mirrored.unwrap_or_default()).map(|log| log.key)
 }
 
-/// The result of a search for the damaged record or log `name`. One whose key is unknown may match any pattern.
+/// Returns the search result for the damaged state file or log `name`, if its key matches `pattern` or is unknown.
 pub(super) fn damaged(url: &LocalUrl, name: &str, pattern: Option<&str>, why: String) -> Option<Found> {
     match Key::parse(&key_named(url, name).unwrap_or_default()) {
         Ok(key) => glob::selects(pattern, key.as_str()).then_some(Found::Damaged(key, why)),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::client::key_dir::{Access, KeyDir, key_in, name_of};
-use super::layout::newer::NewerRecord;
+use super::layout::newer::NewerState;
 use super::layout::{Decoded, queue};
 use super::{Local, builds, history};
 use crate::claim::{Entry, State};
@@ -48,12 +48,12 @@ impl Local {
         Ok(())
     }
 
-    /// The holders in the record of `key`, even if their leases have expired, and whether each is known to be dead.
+    /// The holders in the state file of `key`, even if their leases have expired, and whether each is known to be dead.
     pub(super) fn stored_holders(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<(Entry, bool)>> {
         let host = self.host()?;
         let Some(key_dir) = self.lock(&name_of(key), Access::Read, deadline)? else { return Ok(Vec::new()) };
-        let (record, fifos) = self.read(&key_dir, Access::Read)?;
-        let Decoded::Known(saved) = self.decode(&key_dir, &record, Some(key), &fifos)? else {
+        let (state_file, fifos) = self.read(&key_dir, Access::Read)?;
+        let Decoded::Known(saved) = self.decode(&key_dir, &state_file, Some(key), &fifos)? else {
             return Err(self.url.config(format!("a newer rlock has `{key}`")));
         };
         let store_ms = saved.now_us(&host) / 1000;
@@ -62,10 +62,10 @@ impl Local {
         Ok(holders.iter().map(|held| (held.clone(), held.process && fifos.is_dead(held.id))).collect())
     }
 
-    pub(super) fn has_damaged_record(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<bool> {
+    pub(super) fn has_damaged_state_file(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<bool> {
         let Some(key_dir) = self.lock(&name_of(key), Access::Read, deadline)? else { return Ok(false) };
-        let (record, fifos) = self.read(&key_dir, Access::Read)?;
-        Ok(self.decode_unless_damaged(&key_dir, &record, Some(key), &fifos)?.is_err())
+        let (state_file, fifos) = self.read(&key_dir, Access::Read)?;
+        Ok(self.decode_unless_damaged(&key_dir, &state_file, Some(key), &fifos)?.is_err())
     }
 
     pub(super) fn highest_build(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Option<Obstacle>> {
@@ -74,8 +74,8 @@ impl Local {
         let mut highest = self.synced_build(key, deadline)?;
         let mut store_ms = clock::wall_ms();
         if let Some(key_dir) = self.lock(&name, Access::Read, deadline)? {
-            let (record, fifos) = self.read(&key_dir, Access::Read)?;
-            let Decoded::Known(saved) = self.decode(&key_dir, &record, Some(key), &fifos)? else { return Ok(None) };
+            let (state_file, fifos) = self.read(&key_dir, Access::Read)?;
+            let Decoded::Known(saved) = self.decode(&key_dir, &state_file, Some(key), &fifos)? else { return Ok(None) };
             store_ms = saved.now_us(&host) / 1000;
             highest = builds::later(highest, saved.memory.highest);
         }
@@ -94,10 +94,10 @@ impl Local {
     ) -> StoreResult<Option<(String, KeyStatus)>> {
         let host = self.host()?;
         let Some(key_dir) = self.lock(name, Access::Read, deadline)? else { return Ok(None) };
-        let (record, fifos) = self.read(&key_dir, Access::Read)?;
-        let mut saved = match self.decode(&key_dir, &record, key, &fifos)? {
+        let (state_file, fifos) = self.read(&key_dir, Access::Read)?;
+        let mut saved = match self.decode(&key_dir, &state_file, key, &fifos)? {
             Decoded::Known(saved) => saved,
-            Decoded::Foreign(NewerRecord { key, token, foreign }) => {
+            Decoded::Foreign(NewerState { key, token, foreign }) => {
                 let status = KeyStatus {
                     number: token,
                     foreign: Some(foreign),
@@ -107,7 +107,7 @@ impl Local {
                 return Ok(Some((key.or_else(|| text::decode(name)).unwrap_or_else(|| name.to_owned()), status)));
             }
         };
-        drop(record);
+        drop(state_file);
         queue::load_all(&key_dir, &mut saved).map_err(self.url.cannot("read the queue"))?;
         let store_ms = saved.now_us(&host) / 1000;
         let now_ms = clock::wall_ms();
@@ -117,8 +117,11 @@ impl Local {
             entries.retain(|entry| entry.until_ms > store_ms && !(entry.process && fifos.is_dead(entry.id)));
             to_wall_clock(entries, store_ms, now_ms);
         }
-        let marked = tombstones.iter().filter(|mark| mark.condemned && mark.until_ms > store_ms).map(|mark| mark.id);
-        let revoked = marked.filter(|id| holders.iter().any(|held| held.id == *id)).collect();
+        let revocations = tombstones
+            .iter()
+            .filter(|tombstone| tombstone.condemned && tombstone.until_ms > store_ms)
+            .map(|tombstone| tombstone.id);
+        let revoked = revocations.filter(|id| holders.iter().any(|held| held.id == *id)).collect();
         Ok(Some((
             saved.key,
             KeyStatus { holders, queue, condemned: revoked, number: token, now_ms, ..KeyStatus::default() },

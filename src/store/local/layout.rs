@@ -1,18 +1,19 @@
-//! Reading, validating and writing a key's record. An unreadable record is an error, unless a reboot has freed its key.
+//! Reads, validates and writes a key's state file. An unreadable file is an error, unless a reboot has freed its key or
+//! an exclusive holder rebuilds it with a renewal.
 
 mod backlog;
 mod extras;
 pub(super) mod newer;
 pub(super) mod queue;
-pub(super) mod record;
 pub(super) mod saved;
+pub(super) mod state_file;
 
 use std::time::Duration;
 
 use self::backlog::Backlog;
-use self::newer::NewerRecord;
-use self::record::{Record, SELF_CONTAINED, WITH_QUEUE};
+use self::newer::NewerState;
 use self::saved::Saved;
+use self::state_file::{SELF_CONTAINED, StateFile, WITH_QUEUE};
 use super::client::key_dir::{self, Access, KeyDir, key_in};
 use super::client::path::{CLAIMS, KEYS};
 use super::wait::fifo::Fifos;
@@ -26,34 +27,41 @@ use crate::text::shown;
 /// The pause before an empty directory is read again.
 const EMPTY_PAUSE: Duration = Duration::from_millis(20);
 
-/// What a valid record holds.
+/// The decoded content of a valid state file.
 pub(super) enum Decoded {
     Known(Saved),
-    /// A later layout that is still in force.
-    Foreign(NewerRecord),
+    /// An unexpired state file in the layout of a newer rlock.
+    Foreign(NewerState),
 }
 
 impl Local {
-    /// Reads the record of a locked directory, along with the FIFOs that show which of its claims are alive.
-    pub(super) fn read(&self, key_dir: &KeyDir, access: Access) -> StoreResult<(Record, Fifos)> {
-        let record = Record::read(&key_dir.fd, key_dir.root.sharing, access == Access::Write);
-        Ok((record.map_err(self.url.cannot("open a record"))?, Fifos::new(&key_dir.root)))
+    /// Reads the state file of a locked directory, along with the FIFOs that show which of its claims are alive.
+    pub(super) fn read(&self, key_dir: &KeyDir, access: Access) -> StoreResult<(StateFile, Fifos)> {
+        let state_file = StateFile::read(&key_dir.fd, key_dir.root.sharing, access == Access::Write);
+        Ok((state_file.map_err(self.url.cannot("open a record"))?, Fifos::new(&key_dir.root)))
     }
 
-    /// Replaces `record` by `saved`, unless they are equal. If `may_grow`, also reserves the room to grant all waiters,
-    /// so that a release needs no disk space.
-    pub(super) fn write(&self, key_dir: &KeyDir, mut record: Record, saved: &Saved, may_grow: bool) -> StoreResult<()> {
+    /// Writes `saved` to `state_file`, unless nothing has changed. If `may_grow`, also preallocates the room to grant
+    /// all waiters, so that a release needs no disk space.
+    pub(super) fn write(
+        &self,
+        key_dir: &KeyDir,
+        mut state_file: StateFile,
+        saved: &Saved,
+        may_grow: bool,
+    ) -> StoreResult<()> {
         let text = saved.encode();
         let layout = if saved.backlog.is_some() { WITH_QUEUE } else { SELF_CONTAINED };
-        if text == record.frame.text && layout == record.frame.layout {
+        if text == state_file.frame.text && layout == state_file.frame.layout {
             return Ok(());
         }
         let spare = if may_grow { saved.backlog.as_ref().map_or(0, Backlog::bytes) } else { 0 };
-        record.write(&key_dir.fd, layout, &text, spare).map_err(self.url.cannot("write a record"))
+        state_file.write(&key_dir.fd, layout, &text, spare).map_err(self.url.cannot("write a record"))
     }
 
-    /// Repeats `operation` for a while if it fails on a key's directory without a record: somebody may be removing it,
-    /// or the first release creating it. The error comes before `deadline`, so that no caller takes it for a timeout.
+    /// Retries `operation` for a while if the key's directory has no state file: somebody may be removing the
+    /// directory, or the first release may be creating it. Gives up before `deadline`, so the error is not taken for a
+    /// timeout.
     pub(super) fn retry_if_empty<T>(
         &mut self,
         deadline: BootInstant,
@@ -63,9 +71,9 @@ impl Local {
         loop {
             let is_last = end.left() < 2 * EMPTY_PAUSE;
             self.found_empty = false;
-            self.awaits_record = !is_last;
+            self.awaits_state_file = !is_last;
             let reply = operation(self);
-            self.awaits_record = false;
+            self.awaits_state_file = false;
             if !self.found_empty || is_last {
                 return reply;
             }
@@ -73,16 +81,16 @@ impl Local {
         }
     }
 
-    /// Parses and validates a record. Of one from an earlier boot no claim is kept, and of an expired one in a
-    /// later layout only the last token.
+    /// Parses and validates a state file. Drops all claims if the file is from an earlier boot. Keeps only the last
+    /// token if the file has a newer layout and has expired.
     pub(super) fn decode(
         &mut self,
         key_dir: &KeyDir,
-        record: &Record,
+        state_file: &StateFile,
         key: Option<&Key>,
         fifos: &Fifos,
     ) -> StoreResult<Decoded> {
-        self.decode_unless_damaged(key_dir, record, key, fifos)?.map_err(|why| {
+        self.decode_unless_damaged(key_dir, state_file, key, fifos)?.map_err(|why| {
             let url = &self.url;
             let path = url.quoted(&format!("{KEYS}/{}", key_dir.name));
             let name = key.map(ToString::to_string).or_else(|| key_in(&key_dir.name));
@@ -92,28 +100,28 @@ impl Local {
         })
     }
 
-    /// [`Self::decode`], whose inner error says how the record is damaged.
+    /// Like [`Self::decode`], but returns a description of any damage as the inner error.
     pub(super) fn decode_unless_damaged(
         &mut self,
         key_dir: &KeyDir,
-        record: &Record,
+        state_file: &StateFile,
         key: Option<&Key>,
         fifos: &Fifos,
     ) -> StoreResult<Result<Decoded, String>> {
         let host = self.host()?;
         let url = &self.url;
-        if record.is_broken() {
-            self.found_empty = record.is_absent() && self.awaits_record;
-            // Earlier releases do not note their use, but they log their holders.
+        if state_file.is_broken() {
+            self.found_empty = state_file.is_absent() && self.awaits_state_file;
+            // The key may be held if it was used in this boot. For earlier releases, only the log shows such use.
             if self.found_empty || key_dir.is_used_in(&host) || history::has_live_holder(key_dir, fifos) {
                 return Ok(Err("is gone or broken".into()));
             }
             return Ok(Ok(Decoded::Known(Saved::new(&host, key.map_or("", Key::as_str), 0))));
         }
-        let mut saved = match record.frame.is_newer().then(|| NewerRecord::read(&record.frame, &host)) {
+        let mut saved = match state_file.frame.is_newer().then(|| NewerState::read(&state_file.frame, &host)) {
             Some(newer) if newer.has_expired() => Saved::new(&host, &newer.key.unwrap_or_default(), newer.token),
             Some(newer) => return Ok(Ok(Decoded::Foreign(newer))),
-            None => match Saved::parse(&record.frame.text) {
+            None => match Saved::parse(&state_file.frame.text) {
                 Ok(saved) => saved,
                 Err(error) => return Ok(Err(format!("cannot be read: {error}"))),
             },
@@ -122,10 +130,10 @@ impl Local {
             return Ok(Err("has numbers that are out of range".into()));
         }
         let backlog = saved.backlog.take().unwrap_or_default();
-        saved.backlog = if record.frame.has_first_checksum { None } else { Some(backlog) };
-        let ignored = record.ignored.as_ref().and_then(|frame| Saved::parse(&frame.text).ok());
+        saved.backlog = if state_file.frame.has_first_checksum { None } else { Some(backlog) };
+        let ignored = state_file.ignored.as_ref().and_then(|frame| Saved::parse(&frame.text).ok());
         if let Some(ignored) = ignored.filter(Saved::is_valid) {
-            // A claim of ours has been overtaken, and must find that out.
+            // Leave out this process's own claims: they were overtaken, and must find that they have lost the key.
             saved.merge(ignored, |id| self.claim_state(id).is_none());
         }
         let stored = shown(&saved.key, 40);

@@ -1,10 +1,10 @@
-//! What keeps the records of root's default store over a reboot, which empties `/run`: a second directory, its mirror.
+//! The mirror: a second directory that keeps the records of root's default store across a reboot, which empties `/run`.
 //!
 //! The store itself stays complete, since earlier releases, containers and hardened services may see nothing else. So
 //! a reader merges both, and a writer changes the store and then has it copied.
 //!
 //! The mirror's disk may stall while the store's does not. So nobody touches the mirror while a key's directory is
-//! locked, a thread does the reading, and a process does the writing.
+//! locked, a thread does the reading, and a process does the writing. A frozen mirror delays a plain run by a second.
 
 mod copier;
 pub(super) mod task;
@@ -27,7 +27,7 @@ use crate::store::{StoreError, StoreResult};
 use crate::sys;
 
 impl LocalUrl {
-    /// Opens the mirror for reading. One that is out of this process's reach counts as none, and a writer says so.
+    /// Opens the mirror for reading. An inaccessible mirror is treated as absent; only writers warn about it.
     pub(super) fn open_mirror(&self) -> StoreResult<Option<(&Self, Root)>> {
         let Some(mirror) = self.mirror.as_deref() else { return Ok(None) };
         match mirror.open(false) {
@@ -38,7 +38,7 @@ impl LocalUrl {
 }
 
 impl Local {
-    /// What `read` finds in the mirror, or the default if there is no mirror.
+    /// Runs `read` on the mirror in a background thread. Returns the default value if there is no mirror.
     pub(super) fn read_mirror<T: Default + Send + 'static>(
         &mut self,
         deadline: BootInstant,
@@ -58,7 +58,7 @@ impl Local {
         result.recv().expect("the reader has ended")
     }
 
-    /// What `list` finds in the store and in its mirror.
+    /// Runs `list` on the store and on its mirror, and concatenates the results.
     pub(super) fn list_with_mirror<T: Send + 'static>(
         &mut self,
         deadline: BootInstant,
@@ -69,7 +69,7 @@ impl Local {
         Ok(all)
     }
 
-    /// Waits for the last read, so that a disk that hangs costs only one thread.
+    /// Waits for the background read of the mirror. Only one runs at a time, so a hung disk blocks only one thread.
     fn await_reader(&mut self, deadline: BootInstant) -> StoreResult<()> {
         match self.mirror_reader.as_ref().map(|reader| reader.wait(&self.cancel, deadline)) {
             Some(Err(Abort::Cancelled)) => Err(StoreError::Cancelled),
@@ -85,23 +85,24 @@ impl Local {
         format!("its copy in {} does not answer", self.url.mirror.as_deref().unwrap_or(&self.url).path.display())
     }
 
-    /// Notes a task for [`Self::update_mirror`]. The key's directory may still be locked.
+    /// Queues a task for [`Self::update_mirror`]. Safe to call while the key's directory is locked.
     pub(super) fn plan_task(&mut self, task: Task) {
         if self.url.mirror.is_some() {
             self.copier.plan(task);
         }
     }
 
-    /// Has the planned tasks done, and waits for at most half of the time that is left. A copier that is behind has
-    /// used up that wait. A later task makes up for a failure.
+    /// Submits the queued tasks, and waits for at most half of the remaining time, counted from when the copier became
+    /// busy. Ignores failures, since a later task copies the same data.
     pub(super) fn update_mirror(&mut self, deadline: BootInstant) {
         let busy_since = self.copier.submit(&self.url, self.retention);
         let _ = self.copier.finish(&self.cancel, busy_since + deadline.left() / 2);
     }
 
-    /// Has the `task` done, and returns why that has failed or will not last, and the way out. While the mirror is
-    /// silent, it fails at the `deadline`, so that the caller can renew its leases and try again. After half of
-    /// `--store-timeout` the silence becomes the result, and the job goes on.
+    /// Runs `task` on the mirror. If it fails or its result is not durable, returns the reason and a fix.
+    ///
+    /// While the mirror hangs, this returns `Err` at the `deadline`, so that the caller can renew its leases and retry.
+    /// After half of `--store-timeout` it returns the hang as the reason instead, and the job continues.
     pub(super) fn mirror_fault(&mut self, task: Task, deadline: BootInstant) -> StoreResult<Option<(String, String)>> {
         let Some(mirror) = &self.url.mirror else { return Ok(None) };
         self.copier.plan(task);
@@ -115,9 +116,9 @@ impl Local {
         }
     }
 
-    /// Copies what was just written to the store, as [`Self::mirror_fault`] does. If it will not last, returns where
-    /// it is recorded, and the way out.
-    pub(super) fn make_lasting(&mut self, task: Task, deadline: BootInstant) -> StoreResult<Option<String>> {
+    /// Copies what was just written to the mirror, using [`Self::mirror_fault`]. If the data is not durable, returns
+    /// the end of a warning that says where the data is stored and how to fix that.
+    pub(super) fn make_durable(&mut self, task: Task, deadline: BootInstant) -> StoreResult<Option<String>> {
         let own = self.url.path.display().to_string();
         if self.url.mirror.is_none() {
             let is_private = self.root.as_ref().is_some_and(|root| sys::fs::is_private_tmp(&self.url.path, &root.fd));

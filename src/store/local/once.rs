@@ -19,7 +19,7 @@ impl Local {
     pub(super) fn offer(&mut self, key: &Key, offer: &JobRecord, deadline: BootInstant) -> StoreResult<JobRecord> {
         let host = self.host()?;
         let is_same_attempt = |stored: &JobRecord| stored.id == offer.id && stored.claim == offer.claim;
-        // The start of an attempt has merged the mirror into the store, so its success needs no other disk.
+        // Skip the mirror if this attempt's start is stored: the start has already merged the mirror into the store.
         let has_started =
             self.url.mirror.is_some() && self.own_records(key, &offer.claim.to_string())?.iter().any(is_same_attempt);
         let mirrored = if has_started { Vec::new() } else { self.mirrored_records(key, "", deadline)? };
@@ -27,19 +27,20 @@ impl Local {
         let records = merged(mirrored, self.own_records(key, "")?);
         let record = match records.iter().find(|stored| stored.id == offer.id) {
             Some(stored) if !offer.replaces(stored) => return Ok(stored.clone()),
-            // The offer is repeated because the copy is slow. A new date would need yet another copy.
+            // This offer is a retry after a slow mirror write. Keep the stored date, or yet another copy would be
+            // needed.
             Some(stored) if has_started && stored.rank() == offer.rank() => stored.clone(),
             _ => self.add_record(&key_dir, records, offer)?,
         };
         drop(key_dir);
-        let doubt = self.make_lasting(Task::CopyOnce { name: name_of(key) }, deadline)?;
+        let caveat = self.make_durable(Task::CopyOnce { name: name_of(key) }, deadline)?;
         if record.done {
-            self.warning = doubt.map(|doubt| format!("the success is recorded {doubt}"));
+            self.warning = caveat.map(|caveat| format!("the success is recorded {caveat}"));
         }
         Ok(record)
     }
 
-    /// Writes the key's `records` with the `offer` in its place, and returns that as it is stored.
+    /// Writes the key's `records`, with `offer` replacing any record of its ID. Returns the offer as it was stored.
     fn add_record(&self, key_dir: &KeyDir, mut records: Vec<JobRecord>, offer: &JobRecord) -> StoreResult<JobRecord> {
         let is_new = records.is_empty();
         let record = offer.dated(clock::wall_ms());
@@ -58,12 +59,12 @@ impl Local {
         ONCE.replace(&key_dir.root, &key_dir.name, text.as_bytes())
             .map_err(self.url.cannot("write the records of --once"))?;
         drop(key_dir);
-        let doubt = self.make_lasting(Task::CopyOnce { name: name_of(key) }, deadline)?;
-        self.warning = doubt.map(|doubt| format!("the IDs are recorded {doubt}"));
+        let caveat = self.make_durable(Task::CopyOnce { name: name_of(key) }, deadline)?;
+        self.warning = caveat.map(|caveat| format!("the IDs are recorded {caveat}"));
         Ok(())
     }
 
-    /// Most runs find their ID done, and need not parse the other lines. An offer does.
+    /// Reads the record for `id`. Parses only that ID's line, since most runs find their ID done and need no other.
     pub(super) fn read_once_record(
         &mut self,
         key: &Key,
@@ -74,7 +75,7 @@ impl Local {
         let own = self.own_records(key, &id_member)?;
         let mirrored = self.mirrored_records(key, &id_member, deadline)?;
         if own.last().map(JobRecord::rank) > mirrored.last().map(JobRecord::rank) {
-            // The record's writer could not use the mirror, and a run that finds its ID done writes nothing else.
+            // Catch the mirror up now: the record's writer could not, and a run that finds its ID done writes nothing.
             self.plan_task(Task::CopyOnce { name: name_of(key) });
             self.update_mirror(deadline);
         }
@@ -99,7 +100,7 @@ impl Local {
     }
 }
 
-/// The text of a file with the records of both the store's file `name` and the mirror's.
+/// Merges the records of the file `name` in the store and in the mirror, and encodes them as a file.
 pub(super) fn merged_text(
     (url, root): (&LocalUrl, &Root),
     (mirror_url, mirror): (&LocalUrl, &Root),
@@ -108,13 +109,13 @@ pub(super) fn merged_text(
     Ok(text_of(merged(read(mirror_url, mirror, name, "")?, read(url, root, name, "")?)))
 }
 
-/// The text of a file with those of the `records` that are kept.
+/// Encodes `records` as JSON lines, leaving out expired and excess records.
 fn text_of(mut records: Vec<JobRecord>) -> String {
     once::trim(&mut records, clock::wall_ms());
     records.iter().map(|record| record.to_json() + "\n").collect()
 }
 
-/// A line that cannot be read may be the success of any ID.
+/// Reads the records whose lines contain `part`. An unparsable line is an error, since it may be any ID's success.
 fn read(url: &LocalUrl, root: &Root, name: &str, part: &str) -> StoreResult<Vec<JobRecord>> {
     let Some(bytes) = ONCE.read(root, name).map_err(url.cannot("read the records of --once"))? else {
         return Ok(Vec::new());
@@ -130,12 +131,13 @@ fn read(url: &LocalUrl, root: &Root, name: &str, part: &str) -> StoreResult<Vec<
     })
 }
 
-/// The errors of the files that cannot be read.
+/// Returns an error for each file of `--once` records that cannot be read.
 pub(super) fn damage(url: &LocalUrl, root: &Root) -> Vec<StoreError> {
     ONCE.list(root).iter().flatten().filter_map(|name| read(url, root, name, "").err()).collect()
 }
 
-/// The higher record of each ID. After a reboot, a run that could not see the mirror may have begun the file anew.
+/// Merges both lists, keeping the higher-ranked record of each ID. They can diverge after a reboot, if a run without
+/// access to the mirror has started a new file.
 fn merged(mut mirrored: Vec<JobRecord>, mut own: Vec<JobRecord>) -> Vec<JobRecord> {
     let ranks = |records: &[JobRecord]| -> HashMap<_, _> {
         records.iter().map(|record| (record.id.clone(), record.rank())).collect()

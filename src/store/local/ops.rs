@@ -1,4 +1,4 @@
-//! Acquire, renew, release and revoke: the locking rule, applied to the record of a locked key.
+//! Acquire, renew, release and revoke: the locking rule, applied to the state file of a locked key.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use super::claim_state::ClaimState;
 use super::client::key_dir::{Access, KeyDir, name_of};
 use super::history::{self, FullLog};
 use super::inspect::to_wall_clock;
-use super::layout::newer::NewerRecord;
+use super::layout::newer::NewerState;
 use super::layout::queue::QueuePosition;
 use super::layout::saved::Saved;
 use super::layout::{Decoded, queue};
@@ -49,12 +49,12 @@ impl Local {
         }
         self.update_mirror(deadline);
         if result.as_ref().is_ok_and(|(result, _)| admits_build(op, result)) {
-            self.secure_build(key, deadline)?;
+            self.persist_build(key, deadline)?;
         }
         result
     }
 
-    /// Locks the key, applies `op` to its record, and wakes the claims that are affected.
+    /// Locks the key, applies `op` to its state file, and wakes the claims that are affected.
     fn try_operation(
         &mut self,
         key: &Key,
@@ -64,25 +64,25 @@ impl Local {
         claim: &mut ClaimState,
     ) -> StoreResult<(OpResult, Option<Detail>)> {
         let id = op.id();
-        let is_enrolled = claim.fifo.is_some();
+        let is_registered = claim.fifo.is_some();
         let host = self.host()?;
         let mirrored = has_build(op).then(|| self.mirrored_build(key, deadline)).transpose()?;
         let key_dir = self.lock_or_create(key, deadline, &host)?;
         claim.directory = Some(key_dir.identity);
-        // Before the record takes the descriptors.
+        // Read the build file before opening the state file, because descriptors may be scarce.
         let build = mirrored.map(|mirrored| self.begin_build(&key_dir, mirrored)).transpose()?;
-        let (mut record, fifos) = self.read(&key_dir, Access::Write)?;
-        fifos.assume_alive(is_enrolled.then_some(id));
-        let is_rebuilt = record.is_broken();
+        let (mut state_file, fifos) = self.read(&key_dir, Access::Write)?;
+        fifos.assume_alive(is_registered.then_some(id));
+        let is_rebuilt = state_file.is_broken();
         let decoded = match &claim.backup {
             Some(backup) if is_rebuilt && backup.key == key.as_str() => Decoded::Known(backup.clone()),
-            _ => self.decode(&key_dir, &record, Some(key), &fifos)?,
+            _ => self.decode(&key_dir, &state_file, Some(key), &fifos)?,
         };
         let mut saved = match decoded {
             Decoded::Known(saved) => saved,
             Decoded::Foreign(newer) => {
-                drop(record);
-                return Ok((self.meet_newer(&newer, (&key_dir, &fifos), key, op, note, claim), None));
+                drop(state_file);
+                return Ok((self.apply_to_newer(&newer, (&key_dir, &fifos), key, op, note, claim), None));
             }
         };
         if matches!(op, Op::Ask(_)) && saved.state == State::default() && claim.yields_to_holder() {
@@ -92,8 +92,8 @@ impl Local {
         let build = build.map(|build| build.merged_into(&mut saved.memory));
         let was_long = queue::is_long(&saved);
         if was_long {
-            // A run must fit in 16 descriptors.
-            record.close_one();
+            // Free a descriptor for the queue file: a run must fit in 16 descriptors.
+            state_file.close_one();
         }
 
         let now_us = saved.now_us(&host);
@@ -101,14 +101,14 @@ impl Local {
         let applied = queue::apply(&key_dir, &mut saved, op, &mut claim.hint, |saved| saved.apply(op, &fifos, now_us));
         let ((applied, mut ended), position) = applied.map_err(self.url.cannot("update the queue"))?;
         let Applied { mut result, detail, events, displaced } = applied;
-        let has_ended = is_enrolled && ends_claim(op, &result);
+        let has_ended = is_registered && ends_claim(op, &result);
         trim_tombstone(&mut saved, id, has_ended, note, now_us);
         claim.track_pause(&mut saved, is_only_pauser, has_ended);
         if is_done_with_fifo(op, &result) {
             ended.push(id);
         }
-        saved.upgrade_if_alone(is_enrolled.then_some(id));
-        self.write(&key_dir, record, &saved, position.is_some())?;
+        saved.upgrade_if_alone(is_registered.then_some(id));
+        self.write(&key_dir, state_file, &saved, position.is_some())?;
         key_dir.note_use(&host);
         if was_long {
             queue::discard_if_unused(&key_dir, &saved);
@@ -124,14 +124,14 @@ impl Local {
         self.compact(key, full, deadline);
         complete(&mut result, claim, position, &saved, is_rebuilt);
         to_wall_clock(entries_of(&mut result), saved.now_us(&host) / 1000, clock::wall_ms());
-        claim.backup = if is_enrolled { saved.into_backup(id) } else { None };
+        claim.backup = if is_registered { saved.into_backup(id) } else { None };
         Ok((result, detail))
     }
 
     /// The result of `op` on a key that a newer rlock holds.
-    fn meet_newer(
+    fn apply_to_newer(
         &mut self,
-        newer: &NewerRecord,
+        newer: &NewerState,
         (key_dir, fifos): (&KeyDir, &Fifos),
         key: &Key,
         op: &Op,
@@ -145,7 +145,8 @@ impl Local {
         result
     }
 
-    /// Close the record first: the log needs its descriptors. A failure to write the log undoes nothing.
+    /// Appends to the key's log, ignoring errors, and returns the log if it is due for compaction. Close the state file
+    /// first to free its descriptors.
     fn log(&mut self, key_dir: &KeyDir, key: &Key, entries: Vec<LogEntry>) -> Option<FullLog> {
         if entries.is_empty() || self.retention.entries == 0 {
             return None;
@@ -154,7 +155,7 @@ impl Local {
         history::append(key_dir, key, entries, self.retention).ok()?
     }
 
-    /// Best effort: a later writer makes up for a failure.
+    /// Compacts the key's log if it is full. Best effort: after a failure, a later writer compacts it.
     fn compact(&mut self, key: &Key, full: Option<FullLog>, deadline: BootInstant) {
         let Some(full) = full else { return };
         let _ = full.compact(key, self.retention, || {
@@ -162,22 +163,22 @@ impl Local {
         });
     }
 
-    /// Replaces a damaged record, or that of a newer rlock, by a free one, if it is still what was `shown`.
+    /// Frees a key whose state file is damaged or from a newer rlock, if the file still matches `shown`.
     pub(super) fn remove_unknown(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
         let host = self.host()?;
         let locked = self.lock(&name_of(key), Access::Write, deadline)?;
         let Some(key_dir) = locked else { return Ok(false) };
-        let (record, fifos) = self.read(&key_dir, Access::Write)?;
-        let token = match self.decode_unless_damaged(&key_dir, &record, Some(key), &fifos)? {
-            Ok(Decoded::Foreign(NewerRecord { token, foreign, .. })) if foreign.seen == shown.seen => token,
+        let (state_file, fifos) = self.read(&key_dir, Access::Write)?;
+        let token = match self.decode_unless_damaged(&key_dir, &state_file, Some(key), &fifos)? {
+            Ok(Decoded::Foreign(NewerState { token, foreign, .. })) if foreign.seen == shown.seen => token,
             Err(_) if *shown == Foreign::damaged_record() => 0,
             _ => return Ok(false),
         };
-        self.write(&key_dir, record, &Saved::new(&host, key.as_str(), token), false).map(|()| true)
+        self.write(&key_dir, state_file, &Saved::new(&host, key.as_str(), token), false).map(|()| true)
     }
 }
 
-/// A tombstone keeps its key's directory on the disk, so it lasts no longer than this store needs it.
+/// Removes or shortens the claim's tombstone where that is safe, since a tombstone keeps its key's directory on disk.
 fn trim_tombstone(saved: &mut Saved, id: ClaimId, has_ended_here: bool, note: Option<&LogEntry>, now_us: u64) {
     if has_ended_here {
         // The owner's operations are sequential, so none can arrive after this one.
@@ -188,7 +189,7 @@ fn trim_tombstone(saved: &mut Saved, id: ClaimId, has_ended_here: bool, note: Op
     }
 }
 
-/// Adds to the locking rule's result what only the store knows.
+/// Adds to the locking rule's result the claim's position in the whole queue, or whether the state file was rebuilt.
 fn complete(
     result: &mut OpResult,
     claim: &mut ClaimState,
@@ -203,7 +204,7 @@ fn complete(
     }
 }
 
-/// Wakes the claims that an operation for claim `id` has revoked or displaced, and the others that it has served.
+/// Wakes the claims that an operation has revoked or displaced, and any claim but `id` that it has granted the key.
 fn wake_affected(fifos: &Fifos, events: Vec<Event>, displaced: Vec<ClaimId>, id: ClaimId) {
     for waiter in displaced {
         fifos.wake(waiter);
@@ -221,7 +222,8 @@ fn ends_claim(op: &Op, result: &OpResult) -> bool {
         || matches!(op, Op::Drop { .. } | Op::Finish { .. })
 }
 
-/// A claim without a process needs its FIFO only to wait; later it would look dead once an adopter had ended.
+/// Whether the claim's FIFO can be removed after this result. A claim without a process needs its FIFO only to wait; if
+/// the FIFO stayed, the claim would look dead once an adopter had ended.
 fn is_done_with_fifo(op: &Op, result: &OpResult) -> bool {
     let is_granted = matches!(result, OpResult::Ask(AcquireResult::Granted { .. }));
     let has_no_process = matches!(op, Op::Ask(request) if !request.process);

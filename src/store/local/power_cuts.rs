@@ -1,5 +1,5 @@
-//! Cuts the power after each kind of operation. What was not synced comes back old, empty, zeroed or missing, under
-//! another boot id. Every job must then run, and no token, build or record of `--once` may go back.
+//! Simulates a power cut after each kind of operation. Unsynced files come back old, empty, zeroed or missing, under
+//! another boot id. Every job must then run, and no token, build or `--once` record may be rolled back.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
@@ -27,23 +27,23 @@ use crate::sys::proc;
 
 const TTL_MS: u64 = 3_600_000;
 
-/// An entry as it is at some time.
+/// A snapshot of a file, directory or FIFO.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Content {
     File(Vec<u8>),
-    /// The inode of each name.
+    /// A directory listing, with the inode of each entry.
     Directory(BTreeMap<PathBuf, u64>),
     Fifo,
 }
 
 thread_local! {
-    /// What each inode had at its last sync.
+    /// The content of each inode at its last sync.
     static SYNCED: RefCell<HashMap<u64, Content>> = RefCell::default();
 }
 
 pub(super) fn note_sync(file: impl AsFd) {
     let path = proc::path_of(file.as_fd().as_raw_fd()).unwrap();
-    // The directories above the test's own change all the time.
+    // Tolerate read errors: the directories above the test's own change all the time.
     if let Some((inode, content)) = look_at(&path) {
         SYNCED.with_borrow_mut(|synced| synced.insert(inode, content));
     }
@@ -62,7 +62,7 @@ fn look_at(path: &Path) -> Option<(u64, Content)> {
     Some((stat.ino(), content))
 }
 
-/// All that is below a directory, parents first.
+/// The inode and content of every path below a directory, parents first.
 type Tree = BTreeMap<PathBuf, (u64, Content)>;
 
 fn tree_of(directory: &Path) -> Tree {
@@ -77,7 +77,7 @@ fn tree_of(directory: &Path) -> Tree {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum Damage {
     Whole,
     Old,
     Empty,
@@ -85,9 +85,9 @@ enum Fate {
     Missing,
 }
 
-/// What the host has promised so far.
+/// The results that the store has acknowledged so far, to check against after a power cut.
 #[derive(Clone, Debug, Default)]
-struct Promised {
+struct Acknowledged {
     token: u64,
     build: Option<u64>,
     record: Option<JobRecord>,
@@ -99,10 +99,10 @@ struct Machine {
     top: TempDir,
     is_mirrored: bool,
     store: Local,
-    promised: Promised,
+    acknowledged: Acknowledged,
 }
 
-/// Where a sync costs nothing.
+/// Creates a temporary directory in memory, where syncs are fast.
 fn in_memory() -> TempDir {
     tempfile::tempdir_in(MEMORY_DIR).unwrap()
 }
@@ -118,7 +118,7 @@ fn soon() -> BootInstant {
 impl Machine {
     fn boot(top: TempDir, is_mirrored: bool, boot: &'static str) -> Self {
         let store = Self::open(top.path(), is_mirrored, boot);
-        Self { top, is_mirrored, store, promised: Promised::default() }
+        Self { top, is_mirrored, store, acknowledged: Acknowledged::default() }
     }
 
     fn open(top: &Path, is_mirrored: bool, boot: &'static str) -> Local {
@@ -138,7 +138,7 @@ impl Machine {
         outcome.result.unwrap()
     }
 
-    /// Asks for the key with these `options`, and waits for it.
+    /// Sends an acquire request for a new claim with these `options`. The claim is queued if the key is busy.
     fn ask(&mut self, options: &str, process: bool) -> (ClaimId, AcquireResult) {
         let id = ClaimId::from_bits(u128::from(getrandom::u64().unwrap()) | 1);
         self.store.register(id).unwrap();
@@ -151,15 +151,15 @@ impl Machine {
     fn take(&mut self, options: &str, process: bool) -> ClaimId {
         let (id, result) = self.ask(options, process);
         let AcquireResult::Granted { number, .. } = result else { panic!("{result:?}") };
-        assert!(number > self.promised.token);
-        self.promised.token = number;
+        assert!(number > self.acknowledged.token);
+        self.acknowledged.token = number;
         id
     }
 
     fn release(&mut self, id: ClaimId) {
         let note = LogEntry { id: Some(id), result: Some(RunResult::Succeeded), ..LogEntry::finished(ExitKind::Ok, 0) };
         self.apply(&Op::Drop { id, ttl_ms: 0 }, Some(&note));
-        self.promised.runs += 1;
+        self.acknowledged.runs += 1;
     }
 
     fn run(&mut self) {
@@ -170,15 +170,15 @@ impl Machine {
     fn offer(&mut self, round: u32, done: bool) {
         let (id, claim, host) = ("v1".into(), ClaimId::from_bits(1), "db1".into());
         let record = OnceRecord { rlock: 1, id, round, done, attempts: 1, claim, host, at_ms: 0, keep_ms: 0 };
-        self.promised.record = Some(self.store.offer_once(&key(), &record.into(), soon()).unwrap());
+        self.acknowledged.record = Some(self.store.offer_once(&key(), &record.into(), soon()).unwrap());
     }
 
     fn logged_runs(&mut self) -> u64 {
         self.store.history(&[key()], 10, soon()).unwrap()[0].totals.count()
     }
 
-    /// The machine after a power cut now. `old` is its disk at an earlier time.
-    fn cut(&self, old: &Tree, fate_of: impl Fn(&Path) -> Fate) -> Self {
+    /// Returns a copy of the machine after a power cut. `old` is an earlier snapshot of its disk.
+    fn cut(&self, old: &Tree, damage_of: impl Fn(&Path) -> Damage) -> Self {
         let top = in_memory();
         let synced = SYNCED.with_borrow(Clone::clone);
         for (path, (inode, content)) in tree_of(self.top.path()) {
@@ -186,12 +186,15 @@ impl Machine {
             let target = top.path().join(inner);
             let listing = synced.get(&fs::metadata(path.parent().unwrap()).unwrap().ino());
             let is_named = matches!(listing, Some(Content::Directory(names)) if names.get(&path) == Some(&inode));
-            let fate = fate_of(&path);
-            if inner.starts_with("memory") || fate == Fate::Missing && !is_named || !target.parent().unwrap().exists() {
+            let damage = damage_of(&path);
+            if inner.starts_with("memory")
+                || damage == Damage::Missing && !is_named
+                || !target.parent().unwrap().exists()
+            {
                 continue;
             }
             let is_synced = synced.get(&inode) == Some(&content);
-            let bytes = match (content, fate) {
+            let bytes = match (content, damage) {
                 (Content::Directory(_), _) => {
                     DirBuilder::new().mode(0o700).create(target).unwrap();
                     continue;
@@ -201,21 +204,21 @@ impl Machine {
                     continue;
                 }
                 (Content::File(bytes), _) if is_named && is_synced => bytes,
-                (Content::File(bytes), Fate::Whole) => bytes,
-                (Content::File(bytes), Fate::Zeroed) => vec![0; bytes.len()],
-                (Content::File(_), Fate::Old) => match old.get(&path) {
+                (Content::File(bytes), Damage::Whole) => bytes,
+                (Content::File(bytes), Damage::Zeroed) => vec![0; bytes.len()],
+                (Content::File(_), Damage::Old) => match old.get(&path) {
                     Some((_, Content::File(bytes))) => bytes.clone(),
                     _ => Vec::new(),
                 },
-                (Content::File(_), Fate::Empty | Fate::Missing) => Vec::new(),
+                (Content::File(_), Damage::Empty | Damage::Missing) => Vec::new(),
             };
             fs::write(target, bytes).unwrap();
         }
-        Self { promised: self.promised.clone(), ..Self::boot(top, self.is_mirrored, "second") }
+        Self { acknowledged: self.acknowledged.clone(), ..Self::boot(top, self.is_mirrored, "second") }
     }
 
     fn assert_recovers(mut self) {
-        let Promised { build, record, .. } = self.promised.clone();
+        let Acknowledged { build, record, .. } = self.acknowledged.clone();
         assert!(self.store.inspect(&key(), soon()).unwrap().is_free());
         self.logged_runs();
         assert_eq!(self.store.read_once(&key(), "v1", soon()).unwrap(), record);
@@ -232,7 +235,7 @@ fn deploy(build: u64) -> String {
     format!(r#""supersede":true,"build":{build},"#)
 }
 
-/// Each step may leave a holder for the next.
+/// One step of the test scenario. The second argument passes the current holder on to the next step.
 type Step = fn(&mut Machine, &mut Option<ClaimId>);
 
 const RELEASE: Step = |machine, held| machine.release(held.take().unwrap());
@@ -242,20 +245,20 @@ const STEPS: [(&str, Step); 14] = [
     ("a release", RELEASE),
     ("a build", |machine, held| {
         *held = Some(machine.take(&deploy(7), true));
-        machine.promised.build = Some(7);
+        machine.acknowledged.build = Some(7);
     }),
     ("an announcement", |machine, held| {
         let (id, record) = (held.unwrap(), format!(r#"{}"pid":1"#, deploy(9)));
         let request = RenewRequest { id, limit: Limit::EXCLUSIVE, ttl_ms: TTL_MS, process: true, number: None, record };
         machine.apply(&Op::Renew(request), None);
-        machine.promised.build = Some(9);
+        machine.acknowledged.build = Some(9);
     }),
     ("an attempt", |machine, _| machine.offer(0, false)),
     ("a success", |machine, _| machine.offer(0, true)),
     ("a release after a build", RELEASE),
     ("a rollback", |machine, held| {
         *held = Some(machine.take(&format!(r#"{}"again":true,"#, deploy(5)), true));
-        machine.promised.build = Some(5);
+        machine.acknowledged.build = Some(5);
     }),
     ("another round", |machine, _| machine.offer(1, false)),
     ("a release after a rollback", RELEASE),
@@ -278,17 +281,17 @@ fn every_job_runs_after_a_power_cut_and_nothing_goes_back() {
             let old = tree_of(machine.top.path());
             step(&mut machine, &mut held);
             let paths: Vec<_> = tree_of(machine.top.path()).into_keys().collect();
-            for fate in [Fate::Old, Fate::Empty, Fate::Zeroed, Fate::Missing] {
-                println!("after {name}, mirrored: {is_mirrored}, {fate:?}");
-                machine.cut(&old, |_| fate).assert_recovers();
-                machine.cut(&old, |path| if path.is_dir() { Fate::Whole } else { fate }).assert_recovers();
+            for damage in [Damage::Old, Damage::Empty, Damage::Zeroed, Damage::Missing] {
+                println!("after {name}, mirrored: {is_mirrored}, {damage:?}");
+                machine.cut(&old, |_| damage).assert_recovers();
+                machine.cut(&old, |path| if path.is_dir() { Damage::Whole } else { damage }).assert_recovers();
                 for only in paths.iter().filter(|path| !path.starts_with(machine.top.path().join("memory"))) {
-                    if fate == Fate::Missing || only.is_file() {
-                        machine.cut(&old, |path| if path == only { fate } else { Fate::Whole }).assert_recovers();
+                    if damage == Damage::Missing || only.is_file() {
+                        machine.cut(&old, |path| if path == only { damage } else { Damage::Whole }).assert_recovers();
                     }
                 }
             }
-            assert!(machine.cut(&old, |_| Fate::Whole).logged_runs() >= machine.promised.runs, "after {name}");
+            assert!(machine.cut(&old, |_| Damage::Whole).logged_runs() >= machine.acknowledged.runs, "after {name}");
         }
     }
 }
@@ -307,10 +310,10 @@ fn what_is_recorded_without_the_mirror_is_merged_with_it() {
     let mut machine = Machine::boot(in_memory(), true, "first");
     (0..3).for_each(|_| machine.run());
     machine.offer(0, true);
-    let earlier = machine.promised.record.clone();
-    let mut machine = machine.cut(&Tree::new(), |_| Fate::Whole);
+    let earlier = machine.acknowledged.record.clone();
+    let mut machine = machine.cut(&Tree::new(), |_| Damage::Whole);
 
-    // As a container does that has only the store's directory, and an earlier release.
+    // Run without the mirror, like an earlier release or a container that has only the store's directory.
     let mirror = machine.store.url.mirror.take();
     (0..3).for_each(|_| machine.run());
     machine.offer(0, false);
@@ -319,7 +322,7 @@ fn what_is_recorded_without_the_mirror_is_merged_with_it() {
     assert_eq!(machine.store.once_records(&key(), soon()).unwrap(), Vec::from_iter(earlier));
 
     (0..120).for_each(|_| machine.run());
-    assert_eq!(machine.cut(&Tree::new(), |_| Fate::Whole).logged_runs(), 126);
+    assert_eq!(machine.cut(&Tree::new(), |_| Damage::Whole).logged_runs(), 126);
     machine.store.url.mirror = None;
     assert_eq!(machine.logged_runs(), 126);
 }
@@ -331,11 +334,11 @@ fn a_run_that_is_refused_copies_what_refuses_it_to_the_mirror() {
     machine.offer(0, true);
     let id = machine.take(&deploy(9), true);
     machine.release(id);
-    machine.promised.build = Some(9);
-    // An earlier release has no such files.
+    machine.acknowledged.build = Some(9);
+    // Imitate an earlier release, which writes no build files.
     fs::remove_dir_all(machine.top.path().join("memory/builds")).unwrap();
     machine.store.url.mirror = mirror;
-    assert_eq!(machine.store.read_once(&key(), "v1", soon()).unwrap(), machine.promised.record);
+    assert_eq!(machine.store.read_once(&key(), "v1", soon()).unwrap(), machine.acknowledged.record);
     assert_eq!(machine.ask(&deploy(7), true).1, AcquireResult::Gone);
-    machine.cut(&Tree::new(), |_| Fate::Missing).assert_recovers();
+    machine.cut(&Tree::new(), |_| Damage::Missing).assert_recovers();
 }

@@ -1,6 +1,11 @@
-//! Frees the disk space that keys, claims and logs no longer need: now and then, and whenever the disk is nearly full.
+//! Frees the disk space that keys, claims and logs no longer need.
 //!
-//! All of it is best effort, since a later sweep gets the rest.
+//! One release in 256 sweeps, as does a run that finds under a tenth of the disk and under 64 MiB free. Unused keys are
+//! removed, except those of the last minute if there is room. Tokens still grow, since they follow the clock. A key
+//! stays for up to a ttl after `force-release` or `--hold-at-least`, for two days after a killed run with
+//! `--on-lost pause`, and for 400 days if it has a build number.
+//!
+//! Sweeping is best effort, since a later sweep gets the rest.
 
 use super::client::host::Host;
 use super::client::key_dir::{Access, KeyDir, name_of};
@@ -20,12 +25,12 @@ use crate::timing;
 #[derive(Clone, Copy)]
 pub(super) enum Sweep {
     Routine,
-    /// An operation needs space, and waits for the sweep until then.
+    /// An operation needs disk space. The sweep stops at this deadline.
     ForSpace(BootInstant),
 }
 
 impl Sweep {
-    /// For an operation with this deadline, which keeps half of its time.
+    /// Creates a sweep for space that may use half of the time left until the operation's `deadline`.
     fn before(deadline: BootInstant) -> Self {
         Self::ForSpace(BootInstant::now() + deadline.left() / 2)
     }
@@ -34,8 +39,8 @@ impl Sweep {
         matches!(self, Self::ForSpace(end) if end.left().is_zero())
     }
 
-    /// Whether a new record would yield a greater token than this one, going by the wall clock. Unless space is short,
-    /// a recent token is kept, because that clock may yet be set back a little.
+    /// Whether the key's last `token` can be deleted, because the wall clock would yield a greater token. Unless space
+    /// is short, a recent token is kept, because that clock may yet be set back a little.
     fn can_forget(self, token: u64, now_us: u64) -> bool {
         let is_old = token.saturating_add(us(timing::TOMBSTONE)) < now_us;
         is_old || matches!(self, Self::ForSpace(_)) && token < us(wall())
@@ -43,7 +48,7 @@ impl Sweep {
 }
 
 impl Local {
-    /// Sweeps if the disk is nearly full, before `key` gets a directory. Other programs then never find it full.
+    /// Sweeps before `key` gets a directory if the disk is nearly full, so that other programs do not run out of space.
     pub(super) fn make_room(&mut self, root: &Root, key: &Key, deadline: BootInstant) {
         if !root.has_room() {
             self.sweep(key, Sweep::before(deadline));
@@ -87,8 +92,8 @@ impl Local {
     fn remove_if_idle(&mut self, name: &str, host: &Host, sweep: Sweep) {
         // The deadline is now, which skips directories that are in use.
         let Ok(Some(key_dir)) = self.lock(name, Access::Write, BootInstant::now()) else { return };
-        let Ok((record, fifos)) = self.read(&key_dir, Access::Read) else { return };
-        let Ok(Decoded::Known(mut saved)) = self.decode(&key_dir, &record, None, &fifos) else { return };
+        let Ok((state_file, fifos)) = self.read(&key_dir, Access::Read) else { return };
+        let Ok(Decoded::Known(mut saved)) = self.decode(&key_dir, &state_file, None, &fifos) else { return };
         let now_us = saved.now_us(host);
         let expire_and_check = |saved: &mut Saved| {
             saved.expire_dead(&fifos, None, now_us);
@@ -98,14 +103,14 @@ impl Local {
             }
             saved.is_unused(now_us) && sweep.can_forget(saved.state.number, now_us)
         };
-        // The queue file of a busy key is not worth reading.
+        // Check the state file alone first, to avoid reading the queue file of a busy key.
         if !expire_and_check(&mut saved) {
             return;
         }
         let Ok(()) = queue::load_all(&key_dir, &mut saved) else { return };
         if expire_and_check(&mut saved) {
             // Frees the descriptors that the removal needs.
-            drop(record);
+            drop(state_file);
             key_dir.remove();
         }
     }

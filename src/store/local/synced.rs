@@ -1,4 +1,4 @@
-//! Files that a power cut must not set back: one for each key, in a subdirectory of the store.
+//! Files that must survive a power cut: one for each key, in a subdirectory of the store.
 //!
 //! A key has one writer at a time. It replaces the whole file, and flushes it to the disk before it answers.
 
@@ -15,10 +15,10 @@ use super::client::path::{READ_DIR, lstat, names_in};
 use super::client::root::Root;
 use crate::{clock, sys};
 
-/// How many bytes of a file are read: several times what the largest can have.
+/// The size limit of a synced file in bytes: several times the size of the largest valid file.
 const LONGEST: u64 = 8 << 20;
 
-/// A subdirectory of such files.
+/// A subdirectory with one file per key, where every write is synced to the disk.
 pub(super) struct SyncedFiles {
     directory: &'static str,
     /// How long a file outlives its last change.
@@ -35,7 +35,7 @@ impl SyncedFiles {
         format!("{}/{name}", self.directory)
     }
 
-    /// The files, without drafts.
+    /// Lists the file names, without temporary files.
     pub(super) fn list(&self, root: &Root) -> nix::Result<Vec<String>> {
         match root.dir(self.directory).and_then(|dir| names_in(&dir, ".")) {
             Err(Errno::ENOENT) => Ok(Vec::new()),
@@ -43,7 +43,7 @@ impl SyncedFiles {
         }
     }
 
-    /// The content; `None` if there is no such file.
+    /// Reads the file `name`. Returns `None` if it does not exist.
     pub(super) fn read(&self, root: &Root, name: &str) -> nix::Result<Option<Vec<u8>>> {
         let file = match root.dir(self.directory).and_then(|dir| root.sharing.open_file(&dir, name, OFlag::O_RDONLY)) {
             Err(Errno::ENOENT) => return Ok(None),
@@ -54,7 +54,8 @@ impl SyncedFiles {
         Ok(Some(bytes))
     }
 
-    /// These files must be kept, so the only way to leave some of the disk to the locks is to refuse a new one.
+    /// Replaces the file `name` atomically and syncs it. Refuses a new file on a nearly full disk: these files cannot
+    /// be evicted, and locks need the remaining space.
     pub(super) fn replace(&self, root: &Root, name: &str, text: &[u8]) -> nix::Result<()> {
         if text.len() as u64 > LONGEST {
             return Err(Errno::EFBIG);
@@ -65,12 +66,12 @@ impl SyncedFiles {
         }
         root.create_dir(self.directory)?;
         if is_new {
-            // Before the file exists, so that a writer that is killed here leaves it to the next.
+            // Sync the ancestors before creating the file, so that the next writer repeats this step after a kill.
             sync_path(&root.fd);
         }
         let (dir, _) = root.sharing.open_dir(&root.fd, self.directory, READ_DIR)?;
         let draft = format!(".{name}");
-        // A killed writer may have left one.
+        // A killed writer may have left a temporary file behind.
         remove(&dir, &draft);
         let (mut file, _) = root.sharing.open_file(&dir, &draft, OFlag::O_RDWR | OFlag::O_CREAT | OFlag::O_EXCL)?;
         let written = file.write_all(text).map_err(|error| sys::errno_of(&error));
@@ -103,8 +104,8 @@ fn sync(file: impl AsFd) -> nix::Result<()> {
     fsync(file)
 }
 
-/// Flushes `directory` and those above it on its file system, since a run without a sync may have created them. One
-/// that cannot be opened is not rlock's.
+/// Syncs `directory` and its ancestors on the same file system, since a run that syncs nothing may have created them.
+/// Stops at a directory that cannot be opened, which rlock cannot have created.
 fn sync_path(directory: &OwnedFd) {
     let open = |at: &OwnedFd, name| {
         let fd = openat(at, name, READ_DIR, Mode::empty()).ok()?;

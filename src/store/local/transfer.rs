@@ -39,9 +39,9 @@ impl Transfers for Local {
 }
 
 impl Local {
-    /// Finds the keys that may have records of `--once` or a build. Up to 0.3.0, only a key's record has its build.
+    /// Finds the keys that may have `--once` records or a build. Up to 0.3.0, the build is only in the state file.
     pub(super) fn search_work(&mut self, pattern: Option<&str>, step: Duration, each: Visit<'_>) -> StoreResult<()> {
-        // The caller reads such a key in any case.
+        // A pattern without wildcards needs no search, since the caller reads that key directly.
         if pattern.and_then(glob::literal).is_some() {
             return Ok(());
         }

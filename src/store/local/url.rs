@@ -19,22 +19,22 @@ use crate::store::{Access, Backend, BackendUrl, Options, StoreError};
 use crate::sys;
 use crate::text::{decode_path, quoted};
 
-/// The default for root.
+/// Root's default store directory.
 const FOR_ROOT: &str = "/run/rlock";
-/// Its mirror. `/var/lib/rlock` may be a store of its own.
+/// The mirror of root's default store. It is not `/var/lib/rlock`, which may be a store of its own.
 const MIRROR_FOR_ROOT: &str = "/var/lib/rlock-root";
-/// The default for other users, relative to their home.
+/// The default store directory of other users, relative to their home.
 const FOR_USER: &str = ".local/state/rlock";
 /// The advice for an unusable directory.
 pub(super) const USE_DEDICATED: &str = "use a dedicated directory";
 
-/// What an error says if space would cure it.
+/// The text that identifies an error caused by a lack of disk space.
 const DISK_FULL: &str = "the disk is full";
 
 // The store's own errors, as numbers that none of its system calls returns.
 /// An entry has the wrong file type.
 pub(super) const NOT_A_FILE: Errno = Errno::ENOTBLK;
-/// An entry of a group's store has another group, another mode or another name.
+/// An entry of a group's store has the wrong group, the wrong mode or a second hard link.
 pub(super) const NOT_SHARED: Errno = sys::errno::ENOTUNIQ;
 /// The queue file cannot take a waiter.
 pub(super) const QUEUE_FULL: Errno = sys::errno::EXFULL;
@@ -47,7 +47,7 @@ pub(crate) struct LocalUrl {
     pub(super) home: PathBuf,
     /// The URL named no path.
     pub(super) is_default: bool,
-    /// It is the host's queue of `--local-first`, so no URL can move it.
+    /// Whether this store is the per-host queue of `--local-first`, whose directory no URL can change.
     pub(super) is_first_level: bool,
     /// The directory that keeps a copy of the records and logs, if a reboot empties this one.
     pub(super) mirror: Option<Box<Self>>,
@@ -62,7 +62,7 @@ impl LocalUrl {
         Self::of_user(false)
     }
 
-    /// The same directory, for `--local-first`.
+    /// Returns this user's default directory, as the per-host queue of `--local-first`.
     pub(crate) fn first_level() -> Self {
         Self::of_user(true)
     }
@@ -97,7 +97,8 @@ impl LocalUrl {
         Ok(Self { path, ..Self::default() }.with_mirror())
     }
 
-    /// Root's directory has the same records however it is named. The queue of `--local-first` has none to keep.
+    /// Adds the mirror if this is root's default directory, even if the URL spells out its path. The queue of
+    /// `--local-first` gets no mirror, since it has no records.
     fn with_mirror(self) -> Self {
         let is_roots = self.path == Path::new(FOR_ROOT) && geteuid().is_root() && !self.is_first_level;
         Self { mirror: is_roots.then(|| Box::new(Self { path: MIRROR_FOR_ROOT.into(), ..Self::default() })), ..self }
@@ -108,7 +109,8 @@ impl LocalUrl {
         quoted(&self.path.join(entry).to_string_lossy())
     }
 
-    /// The `advice` to use another directory, unless that would replace a store that hosts share.
+    /// Returns the `advice` to use another directory. Under `--local-first` it returns different advice, since changing
+    /// the URL would replace the store that the hosts share.
     pub(super) fn elsewhere<'a>(&self, advice: &'a str) -> &'a str {
         if self.is_first_level {
             "fix that, or omit --local-first, which only shortens the server's queue"
@@ -127,7 +129,7 @@ impl LocalUrl {
         StoreError::Unavailable(format!("{self}: {text}"))
     }
 
-    /// [`Self::failed`], for `map_err`.
+    /// Returns a closure for `map_err` that converts an errno with [`Self::failed`].
     pub(super) fn cannot(&self, action: &str) -> impl Fn(Errno) -> StoreError {
         move |errno| self.failed(action, errno)
     }
@@ -172,13 +174,13 @@ pub(super) fn is_disk_full(error: &StoreError) -> bool {
     matches!(error, StoreError::Unavailable(text) if text.contains(DISK_FULL))
 }
 
-/// The advice for a user whose directory is unusable, or does not last. /var/tmp would need no root, but it is cleaned,
-/// and a service may get an empty one at each start.
+/// Returns the advice for a user whose directory is unusable or not durable. It does not suggest /var/tmp, which needs
+/// no root but is cleaned, and may be empty at each start of a service.
 pub(super) fn advice_for(user: Uid) -> String {
     if user.is_root() {
         return "fix that, or use a server".into();
     }
-    // The uid of a dynamic user may change, but not its name.
+    // Prefer the user's name for the directory: the uid of a systemd dynamic user may change.
     let is_plain = |name: &String| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
     let name = User::from_uid(user).ok().flatten().map(|user| user.name).filter(is_plain);
     let directory = format!("rlock-{}", name.unwrap_or_else(|| user.to_string()));

@@ -21,7 +21,7 @@ use crate::timing;
 
 /// Each position in the queue adds this to the refresh interval, so that a long queue does not hog the directory lock.
 const REFRESH_PER_POSITION: Duration = Duration::from_millis(20);
-/// Shorter than the heartbeat, with time to spare for the operation.
+/// The maximum refresh interval. It is shorter than a waiter's heartbeat timeout, leaving time for the operation.
 const LONGEST_REFRESH: Duration = Duration::from_secs(6);
 
 impl Local {
@@ -41,7 +41,7 @@ impl Local {
         Some(OwnedFd::as_fd(self.claim_state_mut(id).joined.insert(fd)))
     }
 
-    /// Blocks until one of these claims is woken, and returns it, or until `until`.
+    /// Blocks until one of these claims is woken, and returns its id. Returns `None` at `until`.
     pub(super) fn await_wake_up(
         &mut self,
         claims: &[(&Key, ClaimId)],
@@ -60,8 +60,8 @@ impl Local {
         Ok(woken)
     }
 
-    /// Blocks until some of `claims` should check their key, or until `until`. Returns all of those: a claim whose FIFO
-    /// was deleted qualifies every time, and must not hide the others.
+    /// Blocks until some of `claims` should check their key, or until `until`. Returns every claim that is due: a claim
+    /// whose FIFO was deleted is due every time, and must not starve the others.
     fn listen(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<VecDeque<ClaimId>> {
         let fifos = self.root(false)?.as_ref().map(Fifos::new);
         let mut fds = Vec::new();
@@ -102,7 +102,8 @@ impl Local {
     }
 }
 
-/// Only the first waiter wakes when a lease expires: the others learn of deaths from the kernel.
+/// Returns how long the waiter at `position` sleeps between requests. Only the first waiter wakes when the next lease
+/// expires, after `lapse`: the others learn of deaths from the kernel.
 pub(super) fn refresh_interval(position: usize, lapse: Option<Duration>) -> Duration {
     let behind = u32::try_from(position.saturating_sub(1)).unwrap_or(u32::MAX);
     let refresh = (timing::REFRESH + REFRESH_PER_POSITION.saturating_mul(behind)).min(LONGEST_REFRESH);

@@ -1,4 +1,4 @@
-//! The boot and the clock that a record's times refer to.
+//! The boot and the clock that a state file's times refer to.
 //!
 //! Containers that share a directory may disagree on both. A mount namespace can show another boot id, and then the
 //! clocks cannot be compared. A time namespace shifts `CLOCK_BOOTTIME` by an offset that the kernel reports;

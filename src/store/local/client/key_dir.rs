@@ -1,8 +1,8 @@
 //! A key's directory: named after the key, locked for one operation at a time, removed once the key is idle.
 //!
-//! The directory is created under a temporary name and renamed once it contains its first record. A directory without
-//! a record is therefore always damaged, never merely unused. Nothing here is flushed to the disk, so a power cut causes
-//! such damage too. An empty file that is named after the boot tells whether anybody can have held the key since.
+//! The directory is created under a temporary name and renamed once it contains a state file. A directory without a
+//! state file is therefore always damaged, never merely unused. Nothing here is synced, so a power cut causes such
+//! damage too. An empty file named after the boot id shows whether anybody can have held the key since the reboot.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
@@ -27,15 +27,16 @@ use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
-use crate::store::local::layout::record::Record;
+use crate::store::local::layout::state_file::StateFile;
 use crate::store::local::url::LocalUrl;
 use crate::store::policy::fnv1a;
 use crate::store::{StoreError, StoreResult};
 use crate::{sys, text, timing};
 
-/// Followed by a boot id: the file that shows a use of the key in that boot.
+/// The name prefix of an empty file which shows that the key was used in a boot. The boot id follows.
 const BOOT: &str = ".boot-";
-/// Longer names are cut and end in a hash of the key: file systems allow 255 bytes.
+/// The maximum length of a directory name; file systems allow 255 bytes. Longer names are cut and end in the key's
+/// hash.
 const LONGEST_NAME: usize = 200;
 /// The pauses between non-blocking attempts to lock. Another process's operation takes a fraction of a millisecond.
 const PAUSES_US: [u64; 6] = [20, 40, 80, 160, 320, 640];
@@ -53,7 +54,7 @@ pub(in crate::store::local) enum Access {
 }
 
 type Locked = Flock<OwnedFd>;
-/// For each directory that a thread is waiting to lock: the event that the thread fires at its end.
+/// Maps each directory that a thread is waiting to lock to the event that fires when the thread ends.
 pub(in crate::store::local) type QueuedThreads = HashMap<FileId, Cancel>;
 
 /// A locked directory.
@@ -65,14 +66,15 @@ pub(in crate::store::local) struct KeyDir {
 }
 
 impl KeyDir {
-    /// Creates the directory `name` with its first record. Losing a race with a creation or a removal is not an error.
+    /// Creates the directory `name` with `first` as its state. Losing a race with a creation or removal is not an
+    /// error.
     pub(in crate::store::local) fn create(url: &LocalUrl, root: &Root, name: &str, first: &[u8]) -> StoreResult<()> {
         let sharing = root.sharing;
         let created = root.create_dir(KEYS).and_then(|keys| {
             let draft = temporary_name();
             sharing.create_dir(&keys, &draft)?;
             let (fd, _) = sharing.open_dir(&keys, &draft, READ_DIR)?;
-            let written = Record::create(&fd, sharing, first);
+            let written = StateFile::create(&fd, sharing, first);
             let named = written.and_then(|()| renameat(&keys, draft.as_str(), &keys, name));
             named.inspect_err(|_| remove(&keys, &draft, &fd))
         });
@@ -95,12 +97,13 @@ impl KeyDir {
         self.root.sharing.open_file(&self.fd, name, access).map(|(file, _)| file)
     }
 
-    /// Whether [`Self::note_use`] was called in this boot.
+    /// Whether the key has been used since this boot, as noted by [`Self::note_use`].
     pub(in crate::store::local) fn is_used_in(&self, host: &Host) -> bool {
         lstat(&self.fd, &format!("{BOOT}{}", host.boot)).is_some()
     }
 
-    /// Call it once the record is intact. Best effort: every operation tries again.
+    /// Creates the empty file which shows that the key was used in this boot. Call it only once the state file is
+    /// intact. Best effort: every operation tries again.
     pub(in crate::store::local) fn note_use(&self, host: &Host) {
         let name = format!("{BOOT}{}", host.boot);
         if self.open(&name, OFlag::O_RDONLY).err() != Some(Errno::ENOENT) {
@@ -114,7 +117,7 @@ impl KeyDir {
 
     /// Removes the directory and all its files. Processes that are waiting for the lock notice and start over.
     pub(in crate::store::local) fn remove(self) {
-        // Rename first, so that a kill cannot leave the key without a record.
+        // Rename first, so that a kill cannot leave the key without a state file.
         let trash = temporary_name();
         if let Ok(keys) = self.root.dir(KEYS)
             && renameat(&keys, self.name.as_str(), &keys, trash.as_str()).is_ok()
@@ -142,14 +145,14 @@ impl KeyDir {
         }
     }
 
-    /// The identity of the key's current directory.
+    /// Returns the device and inode of the key's current directory.
     pub(in crate::store::local) fn identity_of(root: &Root, key: &Key) -> Option<FileId> {
         file_id(&root.fd, &format!("{KEYS}/{}", name_of(key)))
     }
 }
 
 fn remove(parent: &OwnedFd, name: &str, fd: &OwnedFd) {
-    // Best effort: the name is a temporary one, so what stays is in nobody's way.
+    // Ignore errors: the directory has a temporary name, so leftovers block no key.
     for file in names_in(fd, ".").unwrap_or_default() {
         let _ = unlinkat(fd, file.as_str(), UnlinkatFlags::NoRemoveDir);
     }
@@ -159,8 +162,8 @@ fn remove(parent: &OwnedFd, name: &str, fd: &OwnedFd) {
 /// `flock` with a deadline: a process that is frozen in the middle of an operation keeps the lock.
 ///
 /// The lock is usually free within moments. For a longer wait a thread joins the kernel's queue, which is fair and
-/// wakes one waiter at a time: a thousand polling waiters would starve the lock's holder of CPU. A thread that
-/// outlives its deadline stays among the `queued`, and the directory gets no other until it has ended.
+/// wakes one waiter at a time: a thousand polling waiters would starve the lock's holder of CPU. A thread that outlives
+/// its deadline stays in `queued`, and no second thread is started for the directory until it has ended.
 pub(super) fn flock(
     url: &LocalUrl,
     mut fd: OwnedFd,
@@ -183,7 +186,7 @@ pub(super) fn flock(
         }
         wait(&[], cancel, deadline.min(BootInstant::now() + pause))?;
     }
-    let mut last_write = Record::written_at(&fd);
+    let mut last_write = StateFile::written_at(&fd);
     let mut interval = FIRST_CHECK;
     let mut result = None;
     loop {
@@ -203,9 +206,9 @@ pub(super) fn flock(
             let why = "another rlock is stuck in the middle of an operation; was it stopped or frozen?";
             return Err(url.unavailable(format!("{why} (fuser -v {}/*)", url.quoted(KEYS))));
         }
-        let written = Record::written_at(&fd);
+        let written = StateFile::written_at(&fd);
         if written == last_write && resume::take_turn(&fd, written.into_iter().flatten().max()) {
-            resume::holders_of(identity, || Record::written_at(&fd) == written && !done.is_fired());
+            resume::holders_of(identity, || StateFile::written_at(&fd) == written && !done.is_fired());
         }
         last_write = written;
         interval = timing::backoff(interval, LONGEST_CHECK);
@@ -249,14 +252,14 @@ pub(in crate::store::local) fn name_of(key: &Key) -> String {
         }
     }
     if name.len() > LONGEST_NAME {
-        // A tilde, which no other name contains, and 16 digits.
+        // Leave room for a tilde, which only truncated names contain, and a hash of 16 digits.
         name.truncate(LONGEST_NAME - 17);
         let _ = write!(name, "~{:016x}", fnv1a(key.as_str().bytes().map(u64::from)));
     }
     name
 }
 
-/// The key that [`name_of`] gave this name, unless the name was cut.
+/// Decodes a name made by [`name_of`] back into the key. Returns `None` if the name was truncated.
 pub(in crate::store::local) fn key_in(name: &str) -> Option<String> {
     if name.contains('~') { None } else { text::decode(name) }
 }

@@ -92,7 +92,7 @@ impl Walk<'_> {
             Err(Errno::ENOENT) if !create => return Ok(None),
             Err(Errno::ENOENT) => match self.with_repair(|at| create_dir(at, name)) {
                 Ok(()) => open(&self.at),
-                // The parent was not just removed, so it accepts no new entries, like /proc.
+                // `ENOENT` from a parent that still exists means that the parent accepts no new entries, like /proc.
                 Err(Errno::ENOENT) if self.stat(&self.at)?.st_nlink > 0 => {
                     let why = format!(
                         "no directory can be made in {path}; {}",
@@ -107,7 +107,8 @@ impl Walk<'_> {
         next.map(Some).map_err(url.cannot("open the directory"))
     }
 
-    /// The components of a link's target. The link's `owner` matters: they can replace it even in a sticky directory.
+    /// Returns the components of a symbolic link's target. Refuses a link whose `owner` is neither this user nor root,
+    /// since the owner can replace it even in a sticky directory.
     fn follow(&mut self, link: &OwnedFd, owner: u32) -> StoreResult<Vec<(OsString, bool)>> {
         let failed = self.url.cannot("read a link in the home's path");
         if !is_ours_or_roots(owner) {
@@ -168,8 +169,8 @@ impl Walk<'_> {
     }
 }
 
-/// Whether this is how systemd links to the `StateDirectory` of a dynamic user. Any other link may be one that a deploy
-/// redirects, which would free every lock.
+/// Whether `link` is systemd's link to the `StateDirectory` of a dynamic user. Other links are unsafe to follow: a
+/// deploy may redirect them, which would free every lock.
 fn is_systemds_link(link: &OwnedFd, stat: &FileStat) -> bool {
     let is_private =
         |target: OsString| Path::new(&target).iter().find(|name| *name != "..") == Some("private".as_ref());
@@ -188,7 +189,7 @@ pub(super) fn is_ours_or_roots(user: u32) -> bool {
 /// group-writable although no other user can write to them.
 fn is_private(group: Gid) -> bool {
     static GROUPS: OnceLock<Vec<Gid>> = OnceLock::new();
-    // Cached: a directory service may be slow.
+    // Cache the lookup, because a directory service such as LDAP may be slow.
     GROUPS.get_or_init(|| [geteuid(), Uid::from_raw(0)].into_iter().filter_map(own_group).collect()).contains(&group)
 }
 
@@ -234,8 +235,8 @@ pub(super) fn repair_umask(fd: &OwnedFd) -> bool {
     chmod(fd, mode).is_err()
 }
 
-/// Whether a directory that others may read is empty, or in use as a store or its mirror. Other programs have `keys`
-/// and `logs` too, and their directory must keep its mode.
+/// Whether a directory is empty or in use as a store or mirror, so that rlock may restrict its mode. Names alone are no
+/// proof: other programs have `keys` and `logs` too, and their directory must keep its mode.
 pub(super) fn is_dedicated(fd: &OwnedFd) -> bool {
     let is_closed = |name: &str| lstat(fd, name).is_some_and(|stat| stat.st_mode & 0o777 == DIR_MODE.bits());
     let is_rlocks = |name: &String| [KEYS, "builds", "logs", "once"].contains(&name.as_str()) && is_closed(name);

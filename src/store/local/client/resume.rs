@@ -13,10 +13,11 @@ use super::path::FileId;
 use crate::clock;
 use crate::sys::{self, proc};
 
-/// How often one stall is investigated, by all of its waiters together. Well within a grant window.
+/// The interval between searches for a stopped lock holder, across all waiters. Well within a grant window.
 const TURN: Duration = Duration::from_millis(500);
 
-/// Whether this waiter should call [`holders_of`], given the record's mtime. The directory's mtime marks the last turn.
+/// Whether it is this waiter's turn to search for a stopped lock holder. `written` is the state file's mtime. The
+/// directory's mtime stores the time of the last search, and is updated here.
 pub(super) fn take_turn(dir: &OwnedFd, written: Option<(i64, i64)>) -> bool {
     let is_taken = fstat(dir).is_ok_and(|stat| {
         let at =
@@ -24,7 +25,7 @@ pub(super) fn take_turn(dir: &OwnedFd, written: Option<(i64, i64)>) -> bool {
         Some((stat.st_mtime, stat.st_mtime_nsec)) > written && clock::wall().abs_diff(at) < TURN
     });
     if !is_taken {
-        // On error, the next waiter gets a turn too.
+        // If the mtime cannot be set, the next waiter merely repeats the search.
         let _ = futimens(dir, &TimeSpec::UTIME_NOW, &TimeSpec::UTIME_NOW);
     }
     !is_taken

@@ -13,14 +13,14 @@ use crate::sys;
 use crate::sys::fs::chmod;
 use crate::text::quoted;
 
-/// A tenth of the disk's blocks and inodes is left to the locks, but at most this many: 64 MiB in blocks of 4 KiB.
+/// The cap on the tenth of the disk's blocks and inodes that is reserved for locks: 64 MiB in blocks of 4 KiB.
 const RESERVE: u128 = 16_384;
 
 /// The open directory of a store.
 pub(in crate::store::local) struct Root {
     pub(in crate::store::local) fd: OwnedFd,
     pub(in crate::store::local) sharing: Sharing,
-    /// As it was when it was checked.
+    /// The directory's status at the time when its owner and mode were checked.
     stat: FileStat,
 }
 
@@ -32,7 +32,7 @@ impl Root {
         lstat(&url.path).is_ok_and(|now| checked(&now) == checked(&self.stat))
     }
 
-    /// Whether the disk has more free blocks and inodes than those left to the locks and to other programs.
+    /// Whether the disk's free blocks and inodes still cover the reserve for locks and other programs.
     pub(in crate::store::local) fn has_room(&self) -> bool {
         let has_reserve = |usage: &sys::fs::Usage| usage.free >= RESERVE.min(usage.total / 10);
         sys::fs::disk_usage(&self.fd).is_ok_and(|usages| usages.iter().all(has_reserve))
@@ -56,7 +56,7 @@ impl LocalUrl {
             return Err(StoreError::Config(why.clone()));
         }
         let Some((fd, mut stat)) = walk(self, create)? else { return Ok(None) };
-        // Others may list it: its subdirectories are closed to them.
+        // A group's directory may be readable by others, since its subdirectories are not.
         let is_for_group = !self.is_default && stat.st_mode & 0o2772 == GROUP_DIR_MODE.bits();
         let sharing = if is_for_group { self.check_group(&stat) } else { self.check_private(&fd, &mut stat) }?;
         if !stat.st_mode & DIR_MODE.bits() != 0 {
@@ -88,7 +88,8 @@ impl LocalUrl {
             let advice = self.elsewhere(USE_DEDICATED);
             return Err(self.config(format!("the directory belongs to {owner}, not to {us}; {advice}{hint}")));
         }
-        // Docker and systemd create a directory with mode 755. If it stays so, others can list it, but not its entries.
+        // Docker and systemd create directories with mode 755, so restrict the mode. If that fails, other users can
+        // list the directory, but not its subdirectories.
         if mode & 0o077 != 0 && mode & 0o022 == 0 && is_dedicated(fd) {
             *stat = chmod(fd, DIR_MODE).and_then(|()| fstat(fd)).unwrap_or(*stat);
         } else if mode & 0o077 != 0 {

@@ -20,15 +20,15 @@ use crate::sys::fs::chmod;
 
 const FILE_MODE: Mode = Mode::from_bits_truncate(0o600);
 const GROUP_FILE_MODE: Mode = Mode::from_bits_truncate(0o660);
-/// With the set-group-ID bit, new entries belong to the directory's group.
+/// The mode of a group's directories. The set-group-ID bit makes new entries belong to the directory's group.
 pub(super) const GROUP_DIR_MODE: Mode = Mode::from_bits_truncate(0o2770);
 /// Opens a file or FIFO without following a link or blocking.
-const CAREFULLY: OFlag = OFlag::O_NOFOLLOW.union(OFlag::O_CLOEXEC).union(OFlag::O_NONBLOCK).union(OFlag::O_NOCTTY);
+const SAFE_OPEN: OFlag = OFlag::O_NOFOLLOW.union(OFlag::O_CLOEXEC).union(OFlag::O_NONBLOCK).union(OFlag::O_NOCTTY);
 
 /// Who may use a store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::store::local) enum Sharing {
-    /// Only its owner. Entries with a wrong mode are repaired.
+    /// Only the store's owner. Entries with a wrong mode are repaired.
     #[default]
     Private,
     /// Root and the members of this group. Entries with a wrong mode are refused with [`NOT_SHARED`].
@@ -65,7 +65,7 @@ impl Sharing {
         access: OFlag,
     ) -> nix::Result<OwnedFd> {
         let Self::Group(group) = self else { return open_private(parent, name, SFlag::S_IFIFO, access) };
-        open_shared(group, parent, name, SFlag::S_IFIFO, access | CAREFULLY).map(|(fd, _)| fd)
+        open_shared(group, parent, name, SFlag::S_IFIFO, access | SAFE_OPEN).map(|(fd, _)| fd)
     }
 
     /// Opens a regular file, and returns its size in bytes too; anything else is [`NOT_A_FILE`]. `O_CREAT` needs the
@@ -78,7 +78,7 @@ impl Sharing {
     ) -> nix::Result<(File, u64)> {
         debug_assert!(!access.contains(OFlag::O_TRUNC), "that would happen before the file is checked");
         if let Self::Group(group) = self {
-            return match open_shared(group, parent, name, SFlag::S_IFREG, (access - OFlag::O_CREAT) | CAREFULLY) {
+            return match open_shared(group, parent, name, SFlag::S_IFREG, (access - OFlag::O_CREAT) | SAFE_OPEN) {
                 Ok(_) if access.contains(OFlag::O_EXCL) => Err(Errno::EEXIST),
                 Err(Errno::ENOENT) if access.contains(OFlag::O_CREAT) => {
                     Ok((create_shared_file(parent, name, access)?, 0))
@@ -86,7 +86,8 @@ impl Sharing {
                 opened => opened.map(|(fd, stat)| (fd.into(), stat.st_size.unsigned_abs())),
             };
         }
-        // Every read follows a write, so even `relatime` would update the inode each time. Only the owner may opt out.
+        // Skip atime updates: every read follows a write, so even `relatime` would update the inode each time. Only the
+        // file's owner may use this flag.
         let fd = match open_private(parent, name, SFlag::S_IFREG, access | sys::fs::NO_ATIME) {
             Err(Errno::EPERM) => open_private(parent, name, SFlag::S_IFREG, access),
             // A socket, or a device node without a device.
@@ -116,7 +117,7 @@ impl Sharing {
         mkfifoat(parent, name, FILE_MODE)?;
         let open = || self.open_fifo(parent, name, OFlag::O_RDWR);
         let Self::Group(group) = self else {
-            // Even if this fails, the FIFO must stay open: without a reader, it says that the claim is dead.
+            // Keep the FIFO open even if the check fails: a FIFO without a reader means that the claim is dead.
             return open().inspect(|fd| _ = check_private(fd, SFlag::S_IFIFO));
         };
         let fd = openat(parent, name, TRAVERSE - OFlag::O_DIRECTORY, Mode::empty())?;
@@ -126,13 +127,13 @@ impl Sharing {
     }
 }
 
-/// A unique name that no key has.
+/// Returns a unique temporary file name. Its leading dot keeps it from colliding with a key.
 pub(super) fn temporary_name() -> String {
     format!(".{}.{}", sys::process::thread_id(), BootInstant::now().since_boot().as_nanos())
 }
 
 fn open_private(parent: &OwnedFd, name: &str, expected: SFlag, access: OFlag) -> nix::Result<OwnedFd> {
-    let open = || openat(parent, name, access | CAREFULLY, FILE_MODE);
+    let open = || openat(parent, name, access | SAFE_OPEN, FILE_MODE);
     match open() {
         Err(Errno::EACCES) => {
             let is_repaired = repair(parent, name, expected, FILE_MODE);
@@ -155,8 +156,8 @@ fn check_private(fd: &OwnedFd, expected: SFlag) -> nix::Result<FileStat> {
     Ok(stat)
 }
 
-/// Checks an entry beforehand, because merely opening a FIFO or a device has effects, and again afterwards, because
-/// it may have been replaced in between.
+/// Opens an entry of a group's store, and checks its type, group, mode and link count. Checks before opening, because
+/// opening a FIFO or a device has side effects, and again afterwards, because the entry may have been replaced.
 fn open_shared(
     group: Gid,
     parent: &OwnedFd,
@@ -185,21 +186,21 @@ fn open_shared(
 
 fn create_shared_file(parent: &OwnedFd, name: &str, access: OFlag) -> nix::Result<File> {
     let draft = temporary_name();
-    let fd = openat(parent, draft.as_str(), access | OFlag::O_EXCL | CAREFULLY, FILE_MODE)?;
+    let fd = openat(parent, draft.as_str(), access | OFlag::O_EXCL | SAFE_OPEN, FILE_MODE)?;
     let named = fchmod(&fd, GROUP_FILE_MODE).and_then(|()| sys::rename_new(parent, &draft, name));
     named.map(|()| fd.into()).inspect_err(|_| {
         let _ = unlinkat(parent, draft.as_str(), UnlinkatFlags::NoRemoveDir);
     })
 }
 
-/// Opens a new directory to the group. A member may have moved another in its place, so it must be empty.
+/// Gives the group access to a new directory. Refuses a non-empty directory, which a member may have swapped in.
 fn share_new_dir(group: Gid, parent: &OwnedFd, name: &str) -> nix::Result<()> {
     let fd = openat(parent, name, TRAVERSE, Mode::empty())?;
     let stat = fstat(&fd)?;
     if stat.st_gid != group.as_raw() {
         return Err(NOT_SHARED);
     }
-    // Under a strict umask even the owner could not list it.
+    // Add the owner's permissions first: under a strict umask, even the owner cannot list the directory.
     chmod(&fd, Mode::from_bits_truncate(stat.st_mode) | DIR_MODE)?;
     if names_in(&fd, ".")?.is_empty() { chmod(&fd, GROUP_DIR_MODE) } else { Err(NOT_SHARED) }
 }

@@ -1,5 +1,5 @@
-//! A key's log in the store's mirror: a copy of the store's file, or of its beginning. Nothing is flushed, so a power
-//! cut may take the last entries.
+//! A key's log in the store's mirror: a copy of the store's file, or of a prefix of it. Nothing is synced, so a power
+//! cut may lose the last entries.
 
 use std::io::{self, ErrorKind, Read as _, Write as _};
 
@@ -23,14 +23,14 @@ pub(in crate::store::local) fn task_for(key: &Key) -> Task {
 }
 
 impl Local {
-    /// Brings back a log that a reboot has taken from the store, so that the next entry continues it.
+    /// Restores the key's log from the mirror if a reboot has removed it, so that the next entry continues the log.
     pub(in crate::store::local) fn restore_log(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<()> {
         if self.url.mirror.is_none() || self.retention.entries == 0 {
             return Ok(());
         }
         let host = self.host()?;
         if self.root(false)?.and_then(|root| lstat(&root.fd, &format!("{LOGS}/{}", name_of(key)))).is_none() {
-            // The copier needs the key's directory.
+            // Create the key's directory, which the copier must lock to restore the log.
             drop(self.lock_or_create(key, deadline, &host)?);
             self.plan_task(task_for(key));
             self.update_mirror(deadline);
@@ -53,7 +53,7 @@ pub(in crate::store::local) fn copy(
         Some(_) if copied.is_empty() => {}
         Some(rest) => {
             let (mut file, size) = open(mirror, &mirror.dir(LOGS)?, name, APPEND)?;
-            // 0.4.0 writes the mirror under another lock.
+            // Append only if the size is unchanged: 0.4.0 uses a different lock, so it may write concurrently.
             return if size == copied.len() as u64 { file.write_all(rest) } else { Ok(()) };
         }
         None => merge_into_store(read_file(mirror, name)?.0, root, name, key, retention)?,
@@ -83,7 +83,7 @@ fn bytes_of(root: &Root, name: &str) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Takes a missing file for an empty one.
+/// Turns a "not found" error into the default value.
 fn or_default<T: Default>(read: io::Result<T>) -> io::Result<T> {
     read.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(T::default()) } else { Err(error) })
 }
@@ -97,8 +97,8 @@ fn continues(own: &Snapshot, mirrored: &Snapshot) -> bool {
     mirrored.entries.last().is_some_and(|last| own.entries.iter().rev().any(|entry| identity(entry) == identity(last)))
 }
 
-/// The `mirrored` log, continued by what the store's `own` has gained since. After a reboot, a run that could not see
-/// the mirror may have begun the store's log anew.
+/// Returns the `mirrored` log plus the newer entries of the store's `own` log. The two can diverge after a reboot, if a
+/// run without access to the mirror has started a new log.
 pub(super) fn merged(mut mirrored: Snapshot, own: Snapshot) -> Snapshot {
     let has_only_totals = mirrored.entries.is_empty();
     if has_only_totals && mirrored.totals.count() == 0 || continues(&own, &mirrored) {
@@ -108,12 +108,12 @@ pub(super) fn merged(mut mirrored: Snapshot, own: Snapshot) -> Snapshot {
     let last: Vec<_> = mirrored.entries.iter().filter(|entry| entry.at_ms == newest_ms).map(identity).collect();
     let failures = own.totals.failures();
     for entry in own.entries.iter().filter(|entry| entry.at_ms >= newest_ms && !last.contains(&identity(entry))) {
-        // Only the copy that is kept apart has the end of stderr.
+        // Prefer the copy of a failure in the totals: only that copy includes the end of stderr.
         let failure = failures.iter().find(|failure| identity(failure) == identity(entry));
         mirrored.add(failure.unwrap_or(entry).clone());
     }
-    // The store's log may have begun as a copy, and have counted runs whose entries it no longer has.
-    // An import may have changed its totals without counting a run.
+    // Keep the log that has counted more runs: the store's log may have begun as a copy, and have dropped entries
+    // since. It also wins a tie against a mirror without entries, since an import changes totals without a run.
     let lead = own.totals.count().cmp(&mirrored.totals.count());
     if lead.is_gt() || lead.is_eq() && has_only_totals { own } else { mirrored }
 }

@@ -1,4 +1,4 @@
-//! Which logs are removed: those that have expired, and those beyond the store's share of the disk.
+//! Removes the logs that have expired, and any logs beyond a quarter of the disk or beyond 50,000 files.
 
 use std::cmp::Reverse;
 use std::io;
@@ -14,21 +14,21 @@ use crate::store::local::client::path::{lstat, names_in};
 use crate::store::local::client::root::Root;
 use crate::{clock, sys};
 
-/// The logs may take one part in this many of the disk's bytes and inodes.
+/// The logs may use at most `1 / SHARE` of the disk's bytes and inodes.
 const SHARE: u128 = 4;
-/// The most logs on any disk. A sweep visits each of them.
+/// The maximum number of logs, whatever the disk's size. It bounds the work of a sweep, which visits every log.
 const MOST_LOGS: u128 = 50_000;
-/// The log of one run is smaller than this, in bytes, even with the longest key and record.
+/// An upper bound in bytes on the log of a single run, even with the longest key and metadata.
 const LARGEST_OF_ONE_RUN: u128 = 8 << 10;
 
 struct LogFile {
     name: String,
     age: Duration,
-    /// On the disk.
+    /// The disk space that the file occupies.
     bytes: u128,
 }
 
-/// Best effort: a later sweep gets the rest.
+/// Removes expired and excess logs. Best effort: a later sweep gets the rest.
 pub(in crate::store::local) fn sweep(root: &Root) {
     let Ok(logs) = root.dir(LOGS) else { return };
     let mut files = Vec::new();
@@ -45,8 +45,8 @@ pub(in crate::store::local) fn sweep(root: &Root) {
     keep_within_share(root, &logs, files);
 }
 
-/// Removes the oldest logs of keys that were used once, and only then others. Such keys would otherwise fill a small
-/// disk such as /run for weeks, and leave no room for the log of a job that is monitored.
+/// Removes logs, oldest first, until they fit in their share of the disk. Logs with a single run go before all others:
+/// they would otherwise fill a small disk such as /run for weeks, and leave no room for a monitored job's log.
 fn keep_within_share(root: &Root, logs: &OwnedFd, mut files: Vec<LogFile>) {
     let Ok([bytes, inodes]) = sys::fs::disk_size(&root.fd) else { return };
     // A file system without a limit reports 0.

@@ -8,17 +8,17 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-/// The most waiters in a queue file. It bounds the work that a forged record can cause.
+/// The most waiters in a queue file. It bounds the work that a forged state file can cause.
 const MOST_WAITERS: usize = 1 << 15;
 
-/// The part of a record that describes its queue file.
+/// The part of a state file that describes its queue file.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(in crate::store::local) struct Backlog {
     /// The slots in use, oldest waiter first: the start and the exclusive end of each run.
     runs: Vec<(usize, usize)>,
-    /// The longest entry in bytes, to reserve room for all of them in the record.
+    /// The longest entry in bytes, to reserve room for all of them in the state file.
     longest: usize,
-    /// Some claim was queued by a store that had not enrolled it, so its owner may not know its slot.
+    /// Some claim was queued by a store that had not registered it, so its owner may not know its slot.
     pub(super) has_strays: bool,
 }
 
@@ -31,12 +31,12 @@ impl Backlog {
         self.runs.is_empty()
     }
 
-    /// Whether rlock could have written this. Call it before anything else.
+    /// Whether the slot ranges are within the limits that rlock writes. Check this before calling any other method.
     pub(super) fn is_valid(&self) -> bool {
         self.runs.iter().all(|&(start, end)| start < end && end <= ring(MOST_WAITERS)) && self.len() <= MOST_WAITERS
     }
 
-    /// How many bytes the record grows by if all these waiters are granted at once: each gains a 16-digit token.
+    /// How many bytes the state file grows by if all these waiters are granted at once: each gains a 16-digit token.
     pub(in crate::store::local) fn bytes(&self) -> usize {
         self.longest.saturating_add(16).saturating_mul(self.len())
     }
@@ -52,7 +52,7 @@ impl Backlog {
         self.runs.iter().flat_map(|&(start, end)| start..end).nth(index)
     }
 
-    /// The indices from `reach` before each of `centres` to less than `reach` after it.
+    /// Returns the queue indices within `centre - reach..centre + reach` for any of the `centres`.
     pub(super) fn around(&self, centres: impl IntoIterator<Item = usize>, reach: usize) -> BTreeSet<usize> {
         centres.into_iter().flat_map(|centre| centre.saturating_sub(reach)..self.len().min(centre + reach)).collect()
     }
@@ -96,7 +96,7 @@ impl Backlog {
     }
 }
 
-/// How many slots `waiters` may spread over. With more than half of them free, runs are long.
+/// Returns the size of the ring of slots for this many `waiters`. Over half stays free, which limits fragmentation.
 fn ring(waiters: usize) -> usize {
     2 * waiters + 16
 }

@@ -1,5 +1,5 @@
-//! The JSON members of a record that this version does not know. They are written back byte for byte, and those of a
-//! claim follow it from the queue to the holders.
+//! The JSON members of a state file that this version does not know. They are written back byte for byte, and those of
+//! a claim follow it from the queue to the holders.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-/// The unknown members as text, by the [`owner`] of each object.
+/// The raw text of unknown JSON members, keyed by the [`owner`] string of the object that contains them.
 #[derive(Clone, Debug, Default)]
 pub(in crate::store::local) struct Extras(BTreeMap<String, Vec<String>>);
 
@@ -19,14 +19,14 @@ impl Extras {
         text: &[u8],
     ) -> serde_json::Result<T> {
         let known = serde_json::from_slice(text)?;
-        // What this version wrote has no unknown members.
+        // If the text survives a round trip unchanged, it has no unknown members.
         if serde_json::to_vec(&known)? != text {
             self.collect("", serde_json::from_slice(text)?, &serde_json::to_value(&known)?)?;
         }
         Ok(known)
     }
 
-    /// `known` as JSON, with the unknown members of those objects that it still has.
+    /// Serializes `known` as JSON, and restores the unknown members of each object that still exists.
     pub(in crate::store::local) fn encode(&self, known: &impl Serialize) -> Vec<u8> {
         let text = if self.0.is_empty() {
             serde_json::to_vec(known)
@@ -67,7 +67,8 @@ impl Extras {
     }
 }
 
-/// Identifies an object that is, or is listed in, the member `name`. A claim is the same in whichever list it is.
+/// Returns a stable identifier for a JSON object under the member `name`. A claim is identified by its id alone, so it
+/// can move between lists.
 fn owner(name: &str, object: &Value) -> String {
     match object.get("id") {
         Some(id) if name == "traces" => format!("trace {id}"),

@@ -1,23 +1,22 @@
-//! A record of a later layout is a foreign holder.
+//! Reads a state file in the layout of a newer rlock, which counts as a foreign holder.
 //!
-//! A record outlives its claims, so it has to say when it stops being in force. Every later layout must therefore keep
-//! the directory lock, the two copies and their header, begin its text with a [`LaterRecord`], and read earlier
-//! layouts: once the envelope has expired, this version replaces the record. Without an envelope, a record never
-//! expires.
+//! A state file outlives its claims, so it has to say when it expires. Every later layout must therefore keep the
+//! directory lock, the two copies and their header, begin its text with an [`Envelope`], and read earlier layouts: once
+//! the envelope has expired, this version replaces the file. Without an envelope, a state file never expires.
 
 use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::record::Frame;
 use super::saved::GREATEST;
+use super::state_file::Frame;
 use crate::clock::wall_ms;
 use crate::store::Foreign;
 use crate::store::local::client::host::Host;
 
 /// The JSON object at the start of a later layout's text. It may have more members, and anything may follow it.
 #[derive(Deserialize)]
-struct LaterRecord {
+struct Envelope {
     key: String,
     /// The boot id, and the store's clock at that boot.
     boot: String,
@@ -28,22 +27,22 @@ struct LaterRecord {
     until_ms: Option<u64>,
 }
 
-/// What this version can tell from a record of a later layout.
-pub(in crate::store::local) struct NewerRecord {
-    /// The key, if the record names it.
+/// The parts of a newer rlock's state file that this version can read.
+pub(in crate::store::local) struct NewerState {
+    /// The key, if the state file names it.
     pub(in crate::store::local) key: Option<String>,
     /// The last token, or 0 if unknown.
     pub(in crate::store::local) token: u64,
     pub(in crate::store::local) foreign: Foreign,
 }
 
-impl NewerRecord {
+impl NewerState {
     pub(in crate::store::local) fn read(frame: &Frame, host: &Host) -> Self {
-        let envelope = LaterRecord::deserialize(&mut serde_json::Deserializer::from_slice(&frame.text));
+        let envelope = Envelope::deserialize(&mut serde_json::Deserializer::from_slice(&frame.text));
         let envelope =
             envelope.ok().filter(|found| frame.is_intact() && found.number.max(found.until_ms.unwrap_or(0)) < GREATEST);
-        let left = envelope.as_ref().and_then(|LaterRecord { boot, origin_us, until_ms, .. }| {
-            // Another boot id may be a container's. The wall clock is then the only one in common.
+        let left = envelope.as_ref().and_then(|Envelope { boot, origin_us, until_ms, .. }| {
+            // A different boot id may be a container's, so fall back to the wall clock, which both sides share.
             let now_ms = if *boot == host.boot { origin_us.saturating_add(host.uptime_us()) / 1000 } else { wall_ms() };
             until_ms.map(|until_ms| Duration::from_millis(until_ms.saturating_sub(now_ms)))
         });

@@ -1,13 +1,14 @@
 //! The queue file, which makes an operation cost the same however many claims wait.
 //!
-//! The first few waiters are kept in the record. Each later one has a fixed slot in this file, and the record says
-//! which slots are in use and in what order. The locking rule runs on an excerpt of the queue: both ends, and the
-//! neighbours of the operation's claim. It walks a queue only from those points and stops at the first waiter that
-//! stays. So if all waiters at the edges of the excerpt stay, the result is that for the whole queue; otherwise a wider
-//! one is tried. Only a superseding claim needs the whole queue. Waiters with the option `next` all stay in the record.
+//! The first few waiters are kept in the state file. Each later waiter has a fixed slot in the queue file, and the
+//! state file says which slots are in use and in what order. The locking rule runs on a part of the queue: both ends,
+//! and the neighbours of the operation's claim. It walks a queue only from those points and stops at the first waiter
+//! that stays. So if all waiters at the edges of the loaded part stay, the result holds for the whole queue; otherwise
+//! more is loaded. Only a superseding claim needs the whole queue. Waiters with the option `next` all stay in the state
+//! file.
 //!
-//! Writing the record commits an operation. Before that, only a heartbeat or a slot that the record has as free is
-//! written, so a kill at any step harms no other claim. A waiter whose slot is damaged joins the queue again.
+//! Writing the state file commits an operation. Before that, only a heartbeat or a slot that the state file has as free
+//! is written, so a kill at any step harms no other claim. A waiter whose slot is damaged joins the queue again.
 
 use std::collections::BTreeSet;
 use std::iter;
@@ -18,22 +19,22 @@ use nix::fcntl::OFlag;
 use nix::unistd::{UnlinkatFlags, unlinkat};
 
 use super::backlog::Backlog;
-use super::record::{BLOCK, Frame, QUEUE, WITH_QUEUE};
 use super::saved::{Saved, is_in_range, is_superseding};
+use super::state_file::{BLOCK, Frame, QUEUE, WITH_QUEUE};
 use crate::claim::{ClaimId, ClaimOptions, Entry, Op};
 use crate::store::local::client::key_dir::KeyDir;
 use crate::store::local::url::QUEUE_FULL;
 use crate::sys;
 
-/// Up to this many waiters cost less in the record than in a file of their own.
-const MOST_IN_RECORD: usize = 4;
-/// The first excerpt has this many waiters at each end: in a hand-over one is granted and one stays.
+/// How many waiters stay in the state file before the queue file is used. For so few, a second file costs more.
+const MOST_INLINE: usize = 4;
+/// How many waiters are loaded at first from each end of the queue: in a hand-over, one is granted and one stays.
 const FIRST_REACH: usize = 2;
 
 /// What a store knows about a claim's position. It saves searching the whole file for the claim.
 #[derive(Default)]
 pub(in crate::store::local) struct SlotHint {
-    /// This store enrolled the claim, so it is normally the only one to queue it.
+    /// Whether this store instance registered the claim, and so is normally the only instance to queue it.
     pub(in crate::store::local) is_owner: bool,
     /// Where the claim was last seen. The slot may have been reused since.
     slot: Option<usize>,
@@ -47,18 +48,18 @@ pub(in crate::store::local) struct QueuePosition {
     pub(in crate::store::local) ahead: Option<Entry>,
 }
 
-/// A slot as it was read.
+/// A slot that was loaded from the queue file.
 struct QueueSlot {
     slot_number: usize,
-    /// `None` if the slot is damaged.
+    /// The waiter in the slot; `None` if the slot is damaged.
     waiter: Option<Entry>,
-    /// A neighbour in the queue was not read.
+    /// Whether the slot is at an edge of the loaded part of the queue: one of its neighbours was not loaded.
     is_edge: bool,
 }
 
 /// Whether [`apply`] may have to open the queue file.
 pub(in crate::store::local) fn is_long(saved: &Saved) -> bool {
-    saved.backlog.as_ref().is_some_and(|backlog| !backlog.is_empty() || saved.state.queue.len() >= MOST_IN_RECORD)
+    saved.backlog.as_ref().is_some_and(|backlog| !backlog.is_empty() || saved.state.queue.len() >= MOST_INLINE)
 }
 
 /// Runs `rule`, which may be repeated, for `op` and updates the queue file. The caller must then write `saved`.
@@ -72,10 +73,10 @@ pub(in crate::store::local) fn apply<T>(
     let id = op.id();
     let backlog = saved.backlog.clone().unwrap_or_default();
     let front: Vec<_> = saved.state.queue.iter().map(|waiter| waiter.id).collect();
-    let is_in_record = front.contains(&id) || saved.has_holder(id);
-    let is_located = is_in_record || hint.is_owner && !backlog.has_strays;
+    let is_inline = front.contains(&id) || saved.has_holder(id);
+    let is_located = is_inline || hint.is_owner && !backlog.has_strays;
     let own = hint.slot.and_then(|slot| backlog.index_of(slot));
-    // A confirmation or a renewal normally moves no waiter, and the first one is enough to show that.
+    // A confirmation or a renewal normally moves no waiter, and loading the first waiter is enough to verify that.
     let is_extension = matches!(op, Op::Ask(_) | Op::Renew(_)) && saved.has_holder(id);
     let centres = [Some(0), own, (matches!(op, Op::Ask(_)) && !is_extension).then(|| backlog.len())];
     let mut reach = if is_extension { 1 } else { FIRST_REACH };
@@ -102,9 +103,9 @@ pub(in crate::store::local) fn apply<T>(
     let at = saved.state.queue.iter().position(|waiter| waiter.id == id);
     let ahead = at.and_then(|at| saved.state.queue[..at].last().cloned());
     store(key_dir, saved, &front, &slots, id, hint)?;
-    let in_record = saved.state.queue.len();
-    let in_file = || Some(in_record + saved.backlog.as_ref()?.index_of(hint.slot?)?);
-    let index = at.and_then(|at| if at < in_record { Some(at) } else { in_file() });
+    let inline_count = saved.state.queue.len();
+    let in_file = || Some(inline_count + saved.backlog.as_ref()?.index_of(hint.slot?)?);
+    let index = at.and_then(|at| if at < inline_count { Some(at) } else { in_file() });
     Ok((result, index.map(|index| QueuePosition { position: index + 1, ahead })))
 }
 
@@ -114,7 +115,7 @@ pub(in crate::store::local) fn load_all(key_dir: &KeyDir, saved: &mut Saved) -> 
     load(key_dir, saved, &backlog, &(0..backlog.len()).collect()).map(drop)
 }
 
-/// Deletes the file once the record no longer refers to it. On error it is reused later.
+/// Deletes the queue file once the state file no longer refers to it. If that fails, the file is reused later.
 pub(in crate::store::local) fn discard_if_unused(key_dir: &KeyDir, saved: &Saved) {
     if saved.backlog.as_ref().is_none_or(Backlog::is_empty) {
         let _ = unlinkat(&*key_dir.fd, QUEUE, UnlinkatFlags::NoRemoveDir);
@@ -148,7 +149,7 @@ fn load(
     Ok(slots)
 }
 
-/// Returns each waiter of `saved`'s queue to where it came from: the record, which had `front`, or one of `slots`.
+/// Writes each waiter of `saved`'s queue back to where it was loaded from: the state file (`front`) or one of `slots`.
 /// The locking rule keeps their order, and can add only the claim `id`: at the end, or among the waiters with the
 /// option `next`, who come first.
 fn store(
@@ -169,7 +170,7 @@ fn store(
         let file = key_dir.open(QUEUE, OFlag::O_WRONLY | OFlag::O_CREAT)?;
         file.write_all_at(&bytes, offset(slot)).map(|()| text.len()).map_err(|error| sys::errno_of(&error))
     };
-    // Choose before freeing any slot: those stay in use until the record is written.
+    // Choose a new waiter's slot before freeing any: freed slots stay in use until the state file is written.
     let free = backlog.free_slot();
     let mut waiters = std::mem::take(&mut state.queue).into_iter().peekable();
     state.queue = iter::from_fn(|| waiters.next_if(|waiter| ClaimOptions::of(&waiter.record).next)).collect();
@@ -187,7 +188,7 @@ fn store(
         }
     }
     let Some(newcomer) = waiters.next() else { return Ok(()) };
-    if backlog.is_empty() && state.queue.len() < MOST_IN_RECORD {
+    if backlog.is_empty() && state.queue.len() < MOST_INLINE {
         state.queue.push(newcomer);
     } else {
         let slot = free.ok_or(QUEUE_FULL)?;
@@ -198,7 +199,8 @@ fn store(
     Ok(())
 }
 
-/// A slot is one block: a claim's record of 1 KiB at most doubles when it is escaped, and the rest is 250 bytes.
+/// Returns the byte offset of `slot`. One block per slot is enough: a claim's metadata of 1 KiB at most doubles when it
+/// is escaped, and the rest is 250 bytes.
 fn offset(slot: usize) -> u64 {
     (slot * BLOCK) as u64
 }

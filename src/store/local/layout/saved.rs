@@ -11,25 +11,26 @@ use crate::store::local::client::host::Host;
 use crate::store::local::wait::fifo::Fifos;
 use crate::timing;
 
-/// The greatest number in a record. Up to here, every JSON parser represents integers exactly.
+/// The greatest number in a state file. Up to here, every JSON parser represents integers exactly.
 pub(super) const GREATEST: u64 = (1 << 53) - 1;
 
-/// The content of a key's record.
+/// The content of a key's state file.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(in crate::store::local) struct Saved {
     /// The boot id that the times refer to.
     pub(in crate::store::local) boot: String,
     pub(in crate::store::local) key: String,
-    /// The wall-clock time of that boot in microseconds, as computed when the record was created.
+    /// The wall-clock time at which the host booted, in microseconds, as computed when the state file was created.
     pub(super) origin_us: u64,
-    /// Its queue continues in the queue file.
+    /// The key's token, holders, tombstones and first waiters. Further waiters are in the queue file.
     pub(in crate::store::local) state: State,
-    /// `None` while the key is shared with the first release, which has no queue file and could not renew its lease in
-    /// the later layout. All waiters then stay in the record.
+    /// The order of the waiters in the queue file. `None` while the key is shared with the first release, which has no
+    /// queue file and could not renew its lease in the later layout. All waiters then stay in the state file.
     pub(super) backlog: Option<Backlog>,
     #[serde(skip)]
     pub(super) extras: Extras,
-    /// Until then a paused claim may come back, and only the last token tells it whether it was overtaken.
+    /// The time until which the state file must be kept, because a paused claim may resume. That claim needs the last
+    /// token to detect whether another claim has held the key meanwhile.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(in crate::store::local) keep_until_us: Option<u64>,
     #[serde(default, skip_serializing_if = "Memory::is_empty")]
@@ -53,7 +54,7 @@ impl Saved {
         }
     }
 
-    /// What remains of a record from an earlier boot: the last token and the highest build.
+    /// What remains of a state file from an earlier boot: the last token and the highest build.
     pub(super) fn after_reboot(self, host: &Host) -> Self {
         let memory = Memory { highest: self.memory.highest, ..Memory::default() };
         Self { memory, ..Self::new(host, &self.key, self.state.number) }
@@ -69,7 +70,8 @@ impl Saved {
         self.extras.encode(self)
     }
 
-    /// If claim `id` holds exclusively: the part of the record that no other claim can change.
+    /// Returns a backup without waiters and tombstones, if claim `id` holds exclusively. No other claim can change that
+    /// part of the state.
     pub(in crate::store::local) fn into_backup(mut self, id: ClaimId) -> Option<Self> {
         self.state.queue = Vec::new();
         self.state.traces = Vec::new();
@@ -77,17 +79,17 @@ impl Saved {
         matches!(&self.state.holders[..], [held] if held.id == id && held.limit.is_exclusive()).then_some(self)
     }
 
-    /// Stops sharing the key with the first release once no claim but `own` holds it or has yet to learn that it was
+    /// Upgrades from the first release's layout once no claim but `own` holds the key or has yet to learn that it was
     /// revoked. Waiters of that release are refused from then on; those that came before `own` have had their turn.
     pub(in crate::store::local) fn upgrade_if_alone(&mut self, own: Option<ClaimId>) {
         let holders = self.state.holders.iter().map(|held| held.id);
-        let revoked = self.state.traces.iter().map(|mark| mark.id);
+        let revoked = self.state.traces.iter().map(|tombstone| tombstone.id);
         if holders.chain(revoked).all(|id| Some(id) == own) {
             self.backlog.get_or_insert_default();
         }
     }
 
-    /// Adds the last token of a record that the first release ignored, and those of its holders that `is_kept`.
+    /// Merges in a copy that the first release ignored: its last token, and the holders for which `is_kept` is true.
     pub(super) fn merge(&mut self, ignored: Self, is_kept: impl Fn(ClaimId) -> bool) {
         self.state.number = self.state.number.max(ignored.state.number);
         if ignored.boot != self.boot {
@@ -109,7 +111,7 @@ impl Saved {
     /// Whether every number is in the range that rlock writes, so that adding two cannot overflow.
     pub(super) fn is_valid(&self) -> bool {
         let State { number: token, holders, queue, traces: tombstones } = &self.state;
-        let mut others = tombstones.iter().map(|mark| mark.until_ms).chain([*token, self.origin_us]);
+        let mut others = tombstones.iter().map(|tombstone| tombstone.until_ms).chain([*token, self.origin_us]);
         holders.iter().chain(queue).all(is_in_range)
             && others.all(|n| n <= GREATEST)
             && self.backlog.as_ref().is_none_or(Backlog::is_valid)
@@ -119,8 +121,8 @@ impl Saved {
         self.origin_us + host.uptime_us()
     }
 
-    /// For a record with another boot id: a claim that is still alive, which shows that there was no reboot. A missing
-    /// FIFO shows nothing: a power cut may keep the removal of a FIFO, and lose the release before it.
+    /// Returns a claim whose process is alive, which proves that there was no reboot even if the boot id differs. A
+    /// missing FIFO proves nothing: a power cut may keep the removal of a FIFO, and lose the release before it.
     pub(super) fn live_claim(&self, fifos: &Fifos) -> Option<&Entry> {
         let State { holders, queue, .. } = &self.state;
         holders.iter().chain(queue).find(|entry| entry.process && fifos.is_alive(entry.id))
@@ -137,7 +139,8 @@ impl Saved {
         let requester = may_queue.then_some(op.id());
         let mut expired = self.expire_dead(fifos, requester, now_us);
         if may_queue && is_superseding(op) {
-            // No build must give way to a dead one, wherever that stands.
+            // Remove dead superseding waiters from the whole queue, so that no build is refused in favour of a dead
+            // build.
             let is_dead_rival =
                 |waiter: &mut Entry| ClaimOptions::of(&waiter.record).supersede && fifos.is_dead(waiter.id);
             expired.extend(self.state.queue.extract_if(.., is_dead_rival).map(|waiter| waiter.id));
@@ -182,28 +185,28 @@ impl Saved {
         expired
     }
 
-    /// For a claim whose last request was answered. Kept for a minute plus a ttl, such tombstones grew the record of a
-    /// busy key to hundreds of KiB, which every operation reads and writes.
+    /// Removes the tombstone of a claim whose last request was answered. Keeping it for a minute plus a ttl would grow
+    /// a busy key's state file, which every operation reads and writes, to hundreds of KiB.
     pub(in crate::store::local) fn remove_tombstone(&mut self, id: ClaimId) {
         let holds = self.has_holder(id);
-        self.state.traces.retain(|mark| mark.id != id || holds);
+        self.state.traces.retain(|tombstone| tombstone.id != id || holds);
         self.memory.displaced.retain(|displaced| displaced.claim != id);
     }
 
     /// Makes the tombstone of a claim that no longer holds last a minute from `now_us` at most.
     pub(in crate::store::local) fn shorten_tombstone(&mut self, id: ClaimId, now_us: u64) {
         let holds = self.has_holder(id);
-        for mark in self.state.traces.iter_mut().filter(|mark| mark.id == id && !holds) {
-            mark.until_ms = mark.until_ms.min(now_us / 1000 + ms(timing::TOMBSTONE));
+        for tombstone in self.state.traces.iter_mut().filter(|tombstone| tombstone.id == id && !holds) {
+            tombstone.until_ms = tombstone.until_ms.min(now_us / 1000 + ms(timing::TOMBSTONE));
         }
     }
 
     /// Removes the tombstones of claims whose leases would have ended by now. They only guard against late requests.
     pub(in crate::store::local) fn remove_spare_tombstones(&mut self, now_us: u64) {
-        self.state.traces.retain(|mark| mark.until_ms > now_us / 1000 + ms(timing::TOMBSTONE));
+        self.state.traces.retain(|tombstone| tombstone.until_ms > now_us / 1000 + ms(timing::TOMBSTONE));
     }
 
-    /// Whether the record contains only the last token, and no paused claim or later build needs it.
+    /// Whether the state file contains only the last token, and no paused claim or later build needs it.
     pub(in crate::store::local) fn is_unused(&self, now_us: u64) -> bool {
         let State { holders, queue, traces: tombstones, .. } = &self.state;
         let build_until_ms = self.memory.highest.as_ref().map(|it| it.at_ms.saturating_add(ms(timing::BUILD_KEPT_FOR)));

@@ -21,14 +21,14 @@ use crate::store::local::url::LocalUrl;
 use crate::sys;
 use crate::sys::socket::{message_pair, receive_message, send_message};
 
-/// Does tasks in their order. It has at most one process.
+/// Runs the mirror's tasks in order, in at most one helper process.
 #[derive(Default)]
 pub(in crate::store::local) struct Copier {
     planned: Vec<Task>,
     process: Option<Process>,
     /// Why the last task has failed.
     fault: Option<String>,
-    /// The process was too far behind to take the last tasks.
+    /// Whether a task was dropped because the helper process was too far behind to accept it.
     has_dropped_task: bool,
 }
 
@@ -44,10 +44,10 @@ impl Copier {
         self.planned.push(task);
     }
 
-    /// Passes on the planned tasks for the store at `url`. Returns since when the copier has been busy.
+    /// Sends the queued tasks for the store at `url` to the helper process. Returns when the copier became busy.
     pub(super) fn submit(&mut self, url: &LocalUrl, retention: Retention) -> BootInstant {
         self.take_answers();
-        // The simulated power cuts must see each sync.
+        // Unit tests start no helper process, because the power cut simulation must see each sync.
         if self.process.is_none() && !self.planned.is_empty() && !cfg!(test) {
             self.process = Process::start(url, retention);
         }
@@ -55,14 +55,14 @@ impl Copier {
         for task in self.planned.drain(..) {
             match &mut self.process {
                 Some(process) => self.has_dropped_task |= process.send(&task).is_err(),
-                // A host that is out of processes must still keep its records.
+                // Run the task inline if the fork failed: a host that is out of processes must still keep its records.
                 None => self.fault = perform(&task, url, retention).err(),
             }
         }
         self.process.as_ref().map_or_else(BootInstant::now, |process| process.started)
     }
 
-    /// Waits until all tasks are done. Returns why the last has failed, if it has.
+    /// Waits until all tasks are done. Returns the last task's error message, if it failed.
     pub(super) fn finish(&mut self, cancel: &Cancel, deadline: BootInstant) -> Result<Option<String>, Abort> {
         self.take_answers();
         while let Some(process) = &self.process {
@@ -74,7 +74,7 @@ impl Copier {
         if self.has_dropped_task { Err(Abort::Late) } else { Ok(self.fault.take()) }
     }
 
-    /// Reads the answers that have come, and ends the process after its last.
+    /// Reads the helper process's replies without blocking, and ends the process once all tasks are answered.
     fn take_answers(&mut self) {
         while let Some(process) = self.process.as_mut().filter(|process| process.unanswered > 0) {
             let answer = receive_message(&process.socket);
@@ -87,7 +87,7 @@ impl Copier {
         }
         if let Some(Process { pid, socket, .. }) = self.process.take() {
             drop(socket);
-            // This fails if the main thread has reaped it first.
+            // Ignore errors: the main thread may have reaped the process first.
             let _ = waitpid(pid, Some(WaitPidFlag::WUNTRACED));
         }
     }
@@ -107,14 +107,14 @@ impl Process {
     }
 }
 
-/// Does all tasks that were sent, even if their sender is gone.
+/// The helper process's main loop. Runs every task that was sent, even if the sender has exited.
 fn serve(socket: &OwnedFd, url: &LocalUrl, retention: Retention) {
     while matches!(
         poll(&mut [PollFd::new(socket.as_fd(), PollFlags::POLLIN)], PollTimeout::NONE),
         Ok(_) | Err(Errno::EINTR)
     ) {
         let message = match receive_message(socket) {
-            // A sender that has left answers unread causes one reset.
+            // A sender that exits with unread replies causes one `ECONNRESET`, but tasks may still be queued.
             Err(Errno::EAGAIN | Errno::ECONNRESET) => continue,
             message => message.unwrap_or_default(),
         };

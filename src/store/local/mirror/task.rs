@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What is to be done in the mirror. A `name` is that of a key's files.
+/// A write to the mirror. `name` is the file name of a key.
 #[derive(Serialize, Deserialize)]
 pub(in crate::store::local) enum Task {
     CopyLog {
@@ -16,7 +16,7 @@ pub(in crate::store::local) enum Task {
         name: String,
     },
     Sweep,
-    /// Touch its directory. Only a real write shows a frozen disk.
+    /// Touches the mirror's directory, because only a real write reveals a frozen disk.
     Check,
 }
 

@@ -21,11 +21,11 @@ use crate::sys;
 /// An empty file among the store's keys. A copier locks one byte of it for the key that it copies.
 const COPY_LOCKS: &str = ".copying";
 
-/// Does the `task` for the store at `url`. The error says why it has failed or will not last.
+/// Runs `task` on the mirror of the store at `url`. The error says why it failed or why its result is not durable.
 pub(super) fn perform(task: &Task, url: &LocalUrl, retention: Retention) -> Result<(), String> {
     let Some(mirror_url) = url.mirror.as_deref() else { return Ok(()) };
     let path = mirror_url.path.display();
-    // The error's advice would be another URL.
+    // Strip the error's advice, since using another URL would not fix the mirror.
     let unusable = |error: StoreError| {
         format!("its copy cannot be used ({})", error.to_string().split("; ").next().unwrap_or_default())
     };
@@ -60,7 +60,7 @@ pub(super) fn perform(task: &Task, url: &LocalUrl, retention: Retention) -> Resu
     Ok(())
 }
 
-/// Waits for the key's other copiers. Otherwise a slow one could replace a newer copy.
+/// Takes the key's copy lock, waiting for other copiers. Without it, a slow copier could overwrite a newer copy.
 fn lock(root: &Root, name: &str) -> nix::Result<File> {
     let (file, _) = root.sharing.open_file(&root.create_dir(KEYS)?, COPY_LOCKS, OFlag::O_RDWR | OFlag::O_CREAT)?;
     sys::byte_locks::await_lock(&file, (fnv1a(name.bytes().map(u64::from)) >> 2).cast_signed())?;

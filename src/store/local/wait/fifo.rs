@@ -22,9 +22,9 @@ use crate::store::local::client::root::Root;
 /// The state of a claim's processes according to the kernel.
 pub(in crate::store::local) enum Liveness {
     Dead,
-    /// At least one is alive. `poll` reports an error on the descriptor when the last one exits.
+    /// At least one process is alive. `poll` reports an error on the descriptor when the last one exits.
     Alive(OwnedFd),
-    /// The claim was never enrolled, or its FIFO was deleted: only its lease and heartbeat count.
+    /// The claim was never registered, or its FIFO was deleted: only its lease and heartbeat count.
     Unknown,
 }
 
@@ -54,9 +54,9 @@ pub(super) fn is_ready(fd: BorrowedFd<'_>) -> bool {
 /// The FIFOs of all claims, for the length of one operation.
 pub(in crate::store::local) struct Fifos {
     root: Arc<Root>,
-    /// Their directory, opened on first use. An acquire request for a free key never needs it.
+    /// The directory of the FIFOs, opened on first use. An acquire request for a free key never needs it.
     dir: OnceCell<OwnedFd>,
-    /// The last claim that was found alive. If it dies during the operation, whoever watches it is told.
+    /// Caches the last claim that was found alive. If it dies during the operation, its watcher is still woken.
     alive: Cell<Option<ClaimId>>,
 }
 
@@ -66,11 +66,11 @@ impl Fifos {
     }
 
     fn dir(&self) -> Option<&OwnedFd> {
-        // A failure is not remembered: there may be a descriptor to spare by the time of the wake-up.
+        // Do not cache a failure: a descriptor may be free by the time of the wake-up.
         self.dir.get().or_else(|| self.root.dir(CLAIMS).ok().map(|fd| self.dir.get_or_init(|| fd)))
     }
 
-    /// Saves asking the kernel about a claim whose FIFO this process has open.
+    /// Treats claim `id` as alive without a system call. For a claim whose FIFO this process has open.
     pub(in crate::store::local) fn assume_alive(&self, id: Option<ClaimId>) {
         self.alive.set(id);
     }
@@ -95,7 +95,7 @@ impl Fifos {
         is_dead
     }
 
-    /// Becomes one of the processes that keep a claim alive, unless it is dead already.
+    /// Opens a claim's FIFO, so that this process also keeps the claim alive. Returns `None` if the claim is dead.
     pub(in crate::store::local) fn join(&self, id: ClaimId) -> Option<OwnedFd> {
         let dir = self.dir()?;
         if self.is_dead(id) {
@@ -116,7 +116,7 @@ impl Fifos {
     pub(in crate::store::local) fn remove(&self, ids: impl IntoIterator<Item = ClaimId>) {
         for id in ids {
             let Some(dir) = self.dir() else { return };
-            // A claim without a process has no FIFO.
+            // Ignore errors: a claim without a process has no FIFO.
             let _ = unlinkat(dir, id.to_string().as_str(), UnlinkatFlags::NoRemoveDir);
         }
     }

@@ -1,12 +1,14 @@
-//! A key's record: two copies, written one after the other so that one is always intact.
+//! A key's state file, which messages call its "record". It has two copies, written one after the other so that one is
+//! always intact.
 //!
 //! If a writer is killed during the first write, the older copy applies: the operation was never answered. After an
 //! answer the copies are equal, so damage to one loses nothing. Both are preallocated and overwritten in place, so that
 //! a running command's lease can be renewed and released on a full disk.
 //!
-//! Layout 1 was released with two checksums. The first release (3073d74) takes a record with the second for a free key,
-//! and refuses layout 2; the second release (2b857de) takes one with the first for damage, and reads layout 2. So this
-//! version reads all three, and writes layout 2 unless the first release is using the key.
+//! Layout 1 was released with two different checksums. The first release (3073d74) treats a file with the second
+//! checksum as a free key, and refuses layout 2. The second release (2b857de) treats a file with the first checksum as
+//! damaged, and reads layout 2. So this version reads all three forms, and writes layout 2 unless the first release is
+//! using the key.
 
 use std::fs::File;
 use std::os::fd::{AsFd, OwnedFd};
@@ -24,26 +26,26 @@ use crate::sys;
 const NAMES: [&str; 2] = ["a", "b"];
 /// The name of the queue file.
 pub(super) const QUEUE: &str = "queue";
-/// The layout of a record that contains all its waiters. This version writes it with the first checksum.
+/// The layout of a state file that contains all its waiters. It is written with the first release's checksum.
 pub(super) const SELF_CONTAINED: u8 = 1;
-/// The layout of a record that may have waiters in the queue file, and the latest that this version knows.
+/// The layout of a state file that may have waiters in the queue file, and the latest that this version knows.
 pub(super) const WITH_QUEUE: u8 = 2;
 /// The length of the header line: `rlock` and the layout, generation, length, checksum.
 const HEAD: usize = 7 + 17 + 9 + 17;
-/// The longest copy in bytes: enough for over ten thousand claims with records of the maximum size.
+/// The maximum size of a state file in bytes: enough for over ten thousand claims with the largest metadata.
 const LONGEST: usize = 32 << 20;
 /// Files grow in steps of this many bytes.
 pub(super) const BLOCK: usize = 4096;
 
-/// A text under a header line: one copy of a record, or one slot of the queue file.
+/// A text under a header line: one copy of a state file, or one slot of the queue file.
 #[derive(Debug, Default)]
 pub(in crate::store::local) struct Frame {
-    /// 1 to 9, or 0 if nothing usable was read.
+    /// The layout version from 1 to 9, or 0 if nothing usable was read.
     pub(in crate::store::local) layout: u8,
-    /// How many times the record has been written; 0 if the frame is not intact.
+    /// How many times the state file has been written; 0 if the frame is not intact.
     pub(super) generation: u64,
     pub(in crate::store::local) text: Vec<u8>,
-    /// Only the first release and this one can read such a frame.
+    /// Whether the frame has the first release's checksum, which the second release cannot read.
     pub(super) has_first_checksum: bool,
 }
 
@@ -54,8 +56,8 @@ impl Frame {
         [head.as_bytes(), text].concat()
     }
 
-    /// Reads a frame of at most `longest` bytes. One that is not intact comes back empty, unless it has a later layout:
-    /// then its text is all that was read.
+    /// Reads a frame of at most `longest` bytes. A damaged frame is returned empty, unless it has a newer layout: then
+    /// its text is all the bytes that were read.
     pub(in crate::store::local) fn read(file: &File, offset: u64, longest: usize) -> nix::Result<Self> {
         let read = |length: usize| {
             let mut bytes = vec![0; length];
@@ -68,7 +70,7 @@ impl Frame {
         let hex = |field| u64::from_str_radix(str::from_utf8(rest.get(field)?).ok()?, 16).ok();
         let layout = digit - b'0';
         let fields = [1..17, 18..26, 27..43].map(hex);
-        // The last generation would have no successor; rlock never gets that far.
+        // Reject generation `u64::MAX`, which could not be incremented. rlock never gets that far.
         if let [Some(generation), Some(length), Some(sum)] = fields
             && (1..u64::MAX).contains(&generation)
             && let Some(end) = usize::try_from(length + HEAD as u64).ok().filter(|end| *end <= longest)
@@ -77,7 +79,7 @@ impl Frame {
                 bytes = read(end)?;
             }
             if let Some(text) = bytes.get(HEAD..end) {
-                // That checksum misses a length that takes in the zeros behind the text.
+                // Reject trailing zeros: the first release's checksum misses a length that extends into the padding.
                 let has_first_checksum =
                     layout == SELF_CONTAINED && !text.ends_with(&[0]) && first_checksum(generation, text) == sum;
                 if has_first_checksum || checksum(generation, text) == sum {
@@ -97,7 +99,8 @@ impl Frame {
         self.layout > WITH_QUEUE
     }
 
-    /// Of two copies, the greater applies. One of a later layout that cannot be dated may be the more recent.
+    /// Returns the sort key by which the greater of two copies wins. A copy in a newer layout whose generation is
+    /// unreadable ranks highest, since it may be the more recent.
     fn rank(&self) -> (bool, u64) {
         (self.is_newer() && !self.is_intact(), self.generation)
     }
@@ -109,21 +112,22 @@ impl Frame {
     }
 }
 
-/// A record as it was read.
+/// A key's open state file, with the content that was read from its two copies.
 #[derive(Debug, Default)]
-pub(in crate::store::local) struct Record {
-    /// The copy that applies, and its index.
+pub(in crate::store::local) struct StateFile {
+    /// The content of the current copy. `at` is the index of that copy.
     pub(super) frame: Frame,
     at: usize,
-    /// The other copy, if the first release has taken it for a free key. Its holders may still be running.
+    /// The other copy, if the first release could not read it and treated the key as free. Its holders may still run.
     pub(super) ignored: Option<Frame>,
     /// The copies that exist, and their sizes in bytes.
     files: [Option<(File, u64)>; 2],
     sharing: Sharing,
 }
 
-impl Record {
-    /// Writes the first record into a directory that nobody uses yet, one copy at a time: descriptors may be scarce.
+impl StateFile {
+    /// Writes the first state file into a directory that nobody uses yet, one copy at a time: descriptors may be
+    /// scarce.
     pub(in crate::store::local) fn create(dir: &OwnedFd, sharing: Sharing, text: &[u8]) -> nix::Result<()> {
         let bytes = Frame::encode(WITH_QUEUE, 1, text);
         NAMES.iter().try_for_each(|name| {
@@ -135,7 +139,7 @@ impl Record {
 
     /// Reads the newest intact copy in `dir`. If there is none, the result [is broken](Self::is_broken).
     pub(in crate::store::local) fn read(dir: &OwnedFd, sharing: Sharing, writable: bool) -> nix::Result<Self> {
-        let mut record = Self { sharing, ..Self::default() };
+        let mut state_file = Self { sharing, ..Self::default() };
         for (at, name) in NAMES.iter().enumerate() {
             let (file, size) =
                 match sharing.open_file(dir, name, if writable { OFlag::O_RDWR } else { OFlag::O_RDONLY }) {
@@ -144,21 +148,22 @@ impl Record {
                 };
             // A read error is damage like any other.
             let frame = Frame::read(&file, 0, LONGEST).unwrap_or_default();
-            if record.frame.ignores(&frame) {
-                record.ignored = Some(frame);
-            } else if frame.ignores(&record.frame) {
-                record.ignored = Some(std::mem::replace(&mut record.frame, frame));
-                record.at = at;
-            } else if frame.rank() > record.frame.rank() {
-                record.frame = frame;
-                record.at = at;
+            if state_file.frame.ignores(&frame) {
+                state_file.ignored = Some(frame);
+            } else if frame.ignores(&state_file.frame) {
+                state_file.ignored = Some(std::mem::replace(&mut state_file.frame, frame));
+                state_file.at = at;
+            } else if frame.rank() > state_file.frame.rank() {
+                state_file.frame = frame;
+                state_file.at = at;
             }
-            record.files[at] = Some((file, size));
+            state_file.files[at] = Some((file, size));
         }
-        Ok(record)
+        Ok(state_file)
     }
 
-    /// Whether neither copy is usable. No writer can cause that: a key's directory is created with its first record.
+    /// Whether neither copy is usable. No writer can cause that: a key's directory is created with its first state
+    /// file.
     pub(in crate::store::local) fn is_broken(&self) -> bool {
         self.frame.layout == 0
     }
@@ -168,12 +173,13 @@ impl Record {
         self.files.iter().all(Option::is_none)
     }
 
-    /// Frees a descriptor until the record is written.
+    /// Closes the second copy to free a descriptor. Writing the state file reopens it.
     pub(in crate::store::local) fn close_one(&mut self) {
         self.files[1] = None;
     }
 
-    /// Writes `text` as the next generation, with room for `spare` more bytes. On error, this one remains in force.
+    /// Writes `text` as the next generation, with room for `spare` more bytes. On error, the old generation stays
+    /// valid.
     pub(in crate::store::local) fn write(
         &mut self,
         dir: &OwnedFd,
@@ -244,8 +250,8 @@ mod tests {
         (temp, fd)
     }
 
-    fn read(fd: &OwnedFd) -> Record {
-        Record::read(fd, Sharing::Private, true).unwrap()
+    fn read(fd: &OwnedFd) -> StateFile {
+        StateFile::read(fd, Sharing::Private, true).unwrap()
     }
 
     #[test]
@@ -325,9 +331,9 @@ mod tests {
                 bytes[at] = byte;
                 std::fs::write(&path, bytes).unwrap();
             }
-            let Record { frame, .. } = read(&fd);
+            let StateFile { frame, .. } = read(&fd);
             if frame.is_newer() {
-                // Such a record counts as held, and its text is not decoded.
+                // A state file in a newer layout counts as held, and its text is not decoded.
                 prop_assert!(at == "rlock".len() && (b'3'..=b'9').contains(&byte));
             } else {
                 prop_assert!(matches!(&frame.text[..], b"the first one" | b"the second one" | b""));
