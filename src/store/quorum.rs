@@ -9,10 +9,12 @@
 //!    majorities share a server, so holders exclude each other and tokens grow.
 //! 3. *Undo*, otherwise, and a random pause. The number of the try keeps a late undo from removing a later grant.
 //!
-//! A server that started less than the longest lease ago may have forgotten one, and takes no part in a try.
+//! A server that started less than the longest lease ago may have forgotten a lease, so it *sits out*: it takes no part
+//! in a try. Its uptime comes from jemalloc, which no step of the clock affects.
 //!
-//! There is no queue: servers that saw the waiters in different orders would each serve another, for good. There are no
-//! permits: with two permits on each of three servers, three claims can each have a majority.
+//! There is no queue: servers that saw the waiters in different orders would each serve a different waiter, for ever.
+//! Waiters poll at least every second instead. There are no permits: with two permits on each of three servers, three
+//! claims can each have a majority.
 
 pub mod contender;
 mod doctor;
@@ -50,18 +52,19 @@ use crate::net::extended_wait::Scout;
 use crate::once::JobRecord;
 use crate::timing;
 
-/// A store on several servers.
+/// A store of independent Redis servers, of which a majority decides.
 struct Quorum {
     url: QuorumUrl,
     options: Options,
     cancel: Cancel,
-    /// Started by the first request: a store is opened before the keeper is forked, when no thread may exist.
+    /// One worker thread per server. The first request starts them, because a store is opened before the keeper is
+    /// forked, when no thread may exist.
     pool: Option<Arc<WorkerPool>>,
     contenders: HashMap<(Key, ClaimId), Contender>,
-    /// The claims whose last acquire request was answered with `Waiting`, and the pause for the latest.
+    /// The claims whose last acquire request returned `Waiting`. `pause` is the backoff of the most recent of them.
     waiting: HashSet<ClaimId>,
     pause: Duration,
-    /// When each holder was last sent to renew because it could not listen.
+    /// The start of the current polling interval of each holder that cannot listen for wake-ups and renews instead.
     renewal_due_from: HashMap<ClaimId, BootInstant>,
     woken: HashSet<ClaimId>,
 }

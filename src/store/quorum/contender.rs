@@ -13,7 +13,7 @@ pub use crate::compat::in_contender::*;
 /// A request for every server.
 pub type Broadcast = (Op, Ballot);
 
-/// The state of one claim.
+/// The client-side state of one claim on a quorum: its tries, token and lease.
 #[derive(Clone, Copy, Debug)]
 pub struct Contender {
     sit_out: Duration,
@@ -26,20 +26,21 @@ pub struct Contender {
 }
 
 impl Contender {
-    /// A claim that is first requested at `began`, among servers that have no vote for `sit_out` after their start.
+    /// Creates the state of a claim first requested at `began`. Servers may not vote for `sit_out` after their start.
     pub fn new(sit_out: Duration, began: BootInstant) -> Self {
         Self { sit_out, began, tries: 0, token: 0, deadline: began }
     }
 
-    /// Begins a try. Its lease is short, since a lost undo leaves it standing: with full leases and 1 % loss, four
-    /// contenders got 7 grants a second instead of 43.
+    /// Begins a try, and returns the request for votes. A vote has a short lease, because it blocks its server until it
+    /// expires if the undo is lost.
     pub fn vote(&mut self, request: &AcquireRequest, round_trip: Duration) -> Broadcast {
         self.tries += 1;
         let ttl_ms = ms(round_trip * 20).max(50).min(request.ttl_ms);
         (Op::Ask(AcquireRequest { ttl_ms, wait: false, ..request.clone() }), self.ballot())
     }
 
-    /// The claim's token, given the greatest that a majority proposed, and the request that writes it back.
+    /// Returns the claim's token and the request that writes it to the servers. `proposed` is the votes' greatest
+    /// token.
     pub fn write_back(&mut self, request: &AcquireRequest, proposed: u64, now: BootInstant) -> (u64, Broadcast) {
         self.token = self.token.max(proposed);
         let AcquireRequest { id, limit, ttl_ms, process, record, .. } = request.clone();
@@ -47,20 +48,21 @@ impl Contender {
         (self.token, (Op::Renew(renew), Ballot { waited: now.since(self.began), ..self.ballot() }))
     }
 
-    /// Ends a failed try. `None` while an earlier grant is in force: no acquire request may shorten a lease.
+    /// Returns the request that undoes a failed try. Returns `None` while an earlier grant is valid, because an acquire
+    /// request must never shorten a lease.
     pub fn undo(&self, request: &AcquireRequest, now: BootInstant) -> Option<Broadcast> {
         let ballot = Ballot { attempt: self.tries, ..Ballot::default() };
         (!self.holds(now)).then_some((Op::Drop { id: request.id, ttl_ms: request.ttl_ms }, ballot))
     }
 
-    /// A renewal whose replies count until `deadline`. While the lease is in force, no rival can hold what a restarted
-    /// server has forgotten. So the claim may be restored there at once, and survives the restart of every server.
+    /// Returns a renewal request whose replies are accepted until `deadline`. While the lease is valid, no rival can
+    /// hold the key, so a restarted server may restore the claim at once. A claim thus survives a rolling restart.
     pub fn renewal(&self, renew: &RenewRequest, deadline: BootInstant) -> Broadcast {
         let sit_out = if renew.number.is_none() || self.holds(deadline) { Duration::ZERO } else { self.sit_out };
         (Op::Renew(renew.clone()), Ballot { sit_out, ..Ballot::default() })
     }
 
-    /// A majority has confirmed a lease of `ttl_ms`, which was requested at `sent`.
+    /// Extends the deadline after a majority has confirmed a lease of `ttl_ms`, which was requested at `sent`.
     pub fn leased(&mut self, sent: BootInstant, ttl_ms: u64) {
         let ttl = Duration::from_millis(ttl_ms);
         self.deadline = self.deadline.max((sent + ttl).before(timing::margin(ttl)));
@@ -89,8 +91,8 @@ impl Contender {
     }
 }
 
-/// When a try that begins at `now` is given up. It is shorter than any lease, so no rival can be granted, lapse on some
-/// servers and be restored on others between two of its replies.
+/// Returns the deadline of a try that begins at `now`. A try is shorter than any lease (2 s), so between two of its
+/// replies no rival can be granted, expire on some servers and be restored on others.
 pub fn try_ends(now: BootInstant) -> BootInstant {
     (now + timing::LEAST_TTL).before(timing::margin(timing::LEAST_TTL))
 }

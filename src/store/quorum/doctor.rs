@@ -8,7 +8,7 @@ use crate::store::StoreResult;
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding, ServerReport, in_parallel};
 
 impl Quorum {
-    /// Fails unless a majority answers. Unlike a lock, it waits for the slowest server.
+    /// Diagnoses every server, and fails unless a majority answers. Unlike a lock request, it waits for the slowest.
     pub(super) fn diagnosis(&self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
         let request = DoctorRequest { sit_out: Some(self.url.max_ttl.unwrap_or_default()), ..request.clone() };
         let servers = &self.url.servers;
@@ -29,7 +29,7 @@ impl Quorum {
     }
 }
 
-/// One finding for each group of servers that have something in common, naming the closest tie.
+/// Returns one finding for each group of servers that share a process, data or a machine, naming the strongest link.
 fn shared_dependencies(nodes: &[ServerReport]) -> Vec<Finding> {
     let mut groups = BTreeMap::<_, Vec<String>>::new();
     for node in nodes {

@@ -1,22 +1,23 @@
-//! Tells a dead server from a slow one, so that the majority does not hide it until another fails. No clock, no I/O.
+//! Distinguishes a dead server from a slow one, to warn of a failure that the majority would hide. No clock, no I/O.
 
 use std::time::Duration;
 
 use crate::clock::BootInstant;
 use crate::store::StoreError;
 
-/// A server is dead after this many refusals in a row: one may be a connection that broke. A grant takes two requests.
+/// How many refusals in a row make a server count as dead. A single refusal may be just a broken connection, and the
+/// two requests of one grant are enough to reach this number.
 const REFUSALS: u32 = 2;
-/// A server that only times out may be slow, so it gets as long as a single server does by default. It also gets
-/// several tries, because this host may have been suspended.
+/// How long a server must keep timing out to count as dead rather than slow: the default `--store-timeout`. It must
+/// also time out `TIMEOUTS` times, because this host may have been suspended.
 const SILENCE: Duration = Duration::from_secs(30);
 const TIMEOUTS: u32 = 3;
 
-/// How one server has taken its latest votes and leases.
+/// Tracks one server's recent failures of votes and renewals.
 #[derive(Debug, Default)]
 pub(super) struct ServerHealth {
     streak: Option<FailureStreak>,
-    /// A warning has named it.
+    /// Whether a warning has already named this server.
     is_reported: bool,
 }
 
@@ -54,7 +55,7 @@ impl ServerHealth {
         self.streak = None;
     }
 
-    /// Whether a warning is due.
+    /// Whether the server counts as dead and has not been reported yet.
     pub(super) fn is_newly_dead(&self, now: BootInstant) -> bool {
         let is_dead = |streak: &FailureStreak| {
             streak.refusals >= REFUSALS || streak.timeouts >= TIMEOUTS && now.since(streak.since) >= SILENCE
@@ -62,8 +63,8 @@ impl ServerHealth {
         !self.is_reported && self.streak.as_ref().is_some_and(is_dead)
     }
 
-    /// What a warning that is due says of this server. One refusal is enough here, so that servers which died together
-    /// share a line.
+    /// Returns the server's last error for a warning, at most once. One refusal is enough here, so that servers which
+    /// died together appear in the same warning.
     pub(super) fn take_failure(&mut self, now: BootInstant) -> Option<String> {
         let streak = self.streak.as_ref()?;
         let is_due = self.is_newly_dead(now) || !self.is_reported && streak.refusals > 0;
@@ -72,7 +73,7 @@ impl ServerHealth {
     }
 }
 
-/// The warning that names these servers.
+/// Formats the warning that the quorum is short of servers, given the error of each dead server.
 pub(super) fn shortage_warning(failures: &[String]) -> String {
     let count = if failures.len() == 1 { "one server".into() } else { format!("{} servers", failures.len()) };
     format!("the quorum is {count} short: {}", failures.join("; "))

@@ -1,4 +1,4 @@
-//! One log from the logs of several servers.
+//! Merges the logs of a quorum's servers into one log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +36,7 @@ fn merge(logs: &[&History], servers: usize, newest: usize) -> History {
     let needed = majority.saturating_sub(servers - logs.len());
     let now_ms = logs.first().map_or(0, |log| log.now_ms);
     let events = collate(logs, now_ms);
-    // Servers may have learnt of a run's end in different ways. Most of them are right, and in a tie the run itself.
+    // Servers may have logged different ends for a run. Pick the most common; in a tie, prefer an end to a loss.
     let mut best_ends = BTreeMap::new();
     for (at, copies) in events.iter().enumerate() {
         let weight = (copies.iter().filter_map(|copy| copy.result).count(), copies[0].event != LogEvent::Lost, at);
@@ -49,7 +49,8 @@ fn merge(logs: &[&History], servers: usize, newest: usize) -> History {
         let has_ended_itself = matches!(results.first(), Some(RunResult::Succeeded | RunResult::Failed));
         let counts = best_at == at || has_ended_itself || results.len() >= majority;
         let result = if counts { results.first().copied() } else { None };
-        // On a minority these tell of an undone try, a missed release or a restart, but not of the lock.
+        // Drop grants, losses and restorations that only a minority has logged: they come from an undone try, a missed
+        // release or a restart.
         let least = match copies[0].event {
             LogEvent::Lost if result.is_some() => needed,
             LogEvent::Acquired => needed,
@@ -59,7 +60,7 @@ fn merge(logs: &[&History], servers: usize, newest: usize) -> History {
         (copies.len() >= least).then(|| LogEntry { result, ..copies[0].clone() })
     });
     let mut entries: Vec<_> = entries.collect();
-    // Logs that were cut off have been cut at different places.
+    // Servers truncate their logs at different places, so keep no more entries than the longest log has.
     let are_cut = logs.iter().all(|log| log.cut_off() > 0);
     let kept = |is_minor| {
         let length = |log: &&History| log.entries.iter().filter(|entry| entry.is_minor() == is_minor).count();
@@ -127,8 +128,8 @@ fn collate(logs: &[&History], now_ms: u64) -> Vec<Vec<LogEntry>> {
     order.iter().filter_map(|id| copies.remove(id)).collect()
 }
 
-/// Counters cannot be matched run by run. A server can miss runs, so the greatest count is the best; but one that
-/// misses a release counts a loss, so losses need a majority.
+/// Merges the servers' totals. A server can miss runs, so each counter is the highest of any server. Losses need a
+/// majority instead, because a server that misses a release counts a loss.
 fn totals(logs: &[&History], majority: usize, now_ms: u64) -> Totals {
     let fullest = logs.iter().map(|log| &log.totals).max_by_key(|totals| (totals.waited.count, totals.count()));
     let mut totals = fullest.cloned().unwrap_or_default();
@@ -145,7 +146,7 @@ fn totals(logs: &[&History], majority: usize, now_ms: u64) -> Totals {
     let latest = |time_of: &dyn Fn(&Totals) -> Option<u64>| {
         logs.iter().filter_map(|log| Some(shift(time_of(&log.totals)?, log, now_ms))).max()
     };
-    // A server that has forgotten the writers counts the readers' successes.
+    // Skip the last success of a server that has forgotten the key's writers, since it counts shared runs too.
     let has_writer = totals.has_writer;
     totals.last_success_ms = latest(&|own| if own.has_writer == has_writer { own.last_success_ms } else { None });
     totals.reader_success_ms = latest(&|own| own.reader_success_ms);
@@ -157,8 +158,8 @@ fn totals(logs: &[&History], majority: usize, now_ms: u64) -> Totals {
     totals
 }
 
-/// Those of each server's `failures` that enough servers know of, oldest first. One that missed a release takes the run
-/// for lost.
+/// Returns the `failures` that at least `needed` servers have, oldest first. A single server is not enough evidence: if
+/// it missed a release, it counts the run as lost.
 fn confirmed(logs: &[&History], failures: fn(&Totals) -> Vec<LogEntry>, needed: usize, now_ms: u64) -> Vec<LogEntry> {
     let known: Vec<_> = logs.iter().map(|log| (log, failures(&log.totals))).collect();
     let has = |own: &[LogEntry], id| own.iter().any(|failure| failure.id == Some(id));

@@ -22,7 +22,8 @@ impl WorkerPool {
         self.query_all(deadline, move |store, deadline| Ok(store.inspect(&key, deadline)?.status)).map(merge::status)
     }
 
-    /// For a scout: fails only if a majority is silent. Servers that refuse at once may serve a connection that was kept.
+    /// Probes the servers for a scout, and fails only if a majority is silent. An immediate refusal is no failure,
+    /// since that server may still serve an existing connection.
     pub(super) fn probe(&self, key: &Key, deadline: BootInstant) -> StoreResult<()> {
         let key = key.clone();
         let inspect = move |store: &mut dyn Backend, deadline| store.inspect(&key, deadline).map(drop);
@@ -93,7 +94,8 @@ impl Quorum {
                 )
             });
             let mut status = merge::status(views.collect());
-            // The key may have changed between the searches, and a search misses a value that is only foreign.
+            // Inspect the key if the servers disagree: it may have changed between their searches, and a search misses
+            // a key that has only a foreign value.
             if !status.is_free() && status.servers.iter().flat_map(|(_, view)| view).any(KeyStatus::is_free) {
                 status = pool.inspect(key, BootInstant::now() + request_timeout)?;
             }

@@ -1,4 +1,4 @@
-//! The records of `--once` on a quorum. An offer is answered by a majority, so the next one meets a server that has it.
+//! The `--once` records on a quorum. A write needs a majority, so every later request reaches a server with the record.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +9,9 @@ use crate::once::JobRecord;
 use crate::once::ambiguity::is_warning_record;
 use crate::store::{Backend, StoreResult};
 
-/// The record that counts among those of one ID. Of two with the same rank, that is not the one of the `offer`.
-/// Of two marks, one must count for both runs, or neither would say its doubt.
+/// Returns the winning record among the servers' `records` for one ID. On equal rank, a rival's record beats the
+/// `offer`. Warning records are ordered by claim id instead: both runs must pick the same winner, or neither would
+/// warn.
 fn highest<'a>(records: &'a [JobRecord], offer: Option<&JobRecord>) -> Option<&'a JobRecord> {
     let standing = records.iter().filter(|record| !records.iter().any(|other| other.done && record.has_missed(other)));
     standing.max_by_key(|record| {
@@ -32,14 +33,15 @@ impl Quorum {
         let answers: Vec<_> = servers.into_iter().filter_map(|(_, answer)| answer.ok()).collect();
         let records: Vec<_> = answers.iter().flatten().cloned().collect();
         let Some(highest) = highest(&records, None) else { return Ok(None) };
-        // A server that was down or has restarted catches up, before the others can lose the record too.
+        // Read repair: update any server that was down or has restarted, before the others can lose the record too.
         if answers.iter().any(|answer| answer.as_ref().map(JobRecord::rank) < Some(highest.rank())) {
             self.offer_to_all(key, highest, deadline)?;
         }
         Ok(Some(highest.clone()))
     }
 
-    /// Returns the highest record of any server. That is the offer only if all that answered have taken it.
+    /// Sends `offer` to all servers, and returns the highest record of any server. The result is `offer` only if every
+    /// server that replied has accepted it.
     pub(super) fn offer(&mut self, key: &Key, offer: &JobRecord, deadline: BootInstant) -> StoreResult<JobRecord> {
         let answers = self.offer_to_all(key, offer, deadline)?;
         let highest = highest(&answers, Some(offer)).unwrap_or(offer);

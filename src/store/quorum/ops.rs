@@ -17,7 +17,7 @@ use crate::text::short;
 use crate::timing;
 
 impl Quorum {
-    /// Runs the operation on a majority. Sets `recovery` if it fails only because servers sit out.
+    /// Runs the operation on a majority. Sets `recovery` if it fails only because restarted servers may not vote yet.
     pub(super) fn operate(
         &mut self,
         OpRequest { key, op, note, .. }: OpRequest<'_>,
@@ -34,7 +34,7 @@ impl Quorum {
         let pool = self.pool()?;
         let id = op.id();
         let result = match op {
-            // The votes of a try count only if they are close together: see `try_ends`.
+            // Never wait for overdue votes: the votes of a try must be close together in time (see `try_ends`).
             Op::Ask(request) => extended_wait::without(|| self.acquire(&pool, key, request, note, recovery, deadline))
                 .map(OpResult::Ask),
             Op::Renew(renew) => {
@@ -46,7 +46,7 @@ impl Quorum {
                 pool.end(key, &(op.clone(), Ballot { note: note.cloned(), ..Ballot::default() }), is_own, deadline)
             }
         };
-        // The error names the servers, and they may be back by the time that a majority answers.
+        // Skip the warning about dead servers: the error names them, and they may be back once a majority answers.
         if result.as_ref().is_err_and(|error| *error != StoreError::Cancelled) {
             pool.workers.iter().for_each(|worker| worker.state().health.forget());
         }
@@ -73,7 +73,8 @@ impl Quorum {
                 AcquireResult::Waiting { position: 0, lapse_ms, count, holders }
             }
             busy @ AcquireResult::Busy { .. } => {
-                // No single server knows that the result is busy, so the note follows with an undo. Best effort.
+                // No single server knows that the overall result is busy, so send the log entry with an undo. Best
+                // effort.
                 if note.is_some()
                     && let Some((undo, ballot)) = contender.undo(request, BootInstant::now())
                 {
@@ -90,7 +91,7 @@ impl Quorum {
         self.contenders.entry((key.clone(), id)).or_insert_with(|| Contender::new(sit_out, BootInstant::now()))
     }
 
-    /// Why a quorum could not keep its promise for permits, or for longer leases.
+    /// Returns the error messages that explain why a quorum supports neither permits nor leases over its maximum ttl.
     pub(super) fn reasons(&self) -> Vec<(Lack, String)> {
         let permits = "permits are not supported on a quorum, since different majorities would together admit too many \
                        holders; omit --permits, or use one server";

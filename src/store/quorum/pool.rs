@@ -16,11 +16,11 @@ use crate::net::extended_wait::{Awaited, Loan};
 use crate::net::poll::{self, Woken};
 use crate::store::{Backend, BackendUrl, Options, Outcome, Recovery, StoreError, StoreResult};
 
-/// Bytes: ample for a server's two connections and a few copies of the script.
+/// The free heap required per server, in bytes: ample for two connections and a few copies of the Lua script.
 const HEAP_PER_SERVER: usize = 256 * 1024;
 
-/// How long a server may be silent before an inspection does without it: connecting, logging in and reading twice are 4
-/// round trips, here of 60 ms.
+/// How long a server may be silent before an inspection skips it. Connecting, logging in and reading twice take 4 round
+/// trips, assumed to be 60 ms each.
 pub(super) const STRAGGLER: Duration = Duration::from_millis(250);
 
 /// The workers, in the order of the servers.
@@ -41,7 +41,7 @@ pub(super) struct Round<'a, T> {
     pub(super) replies: Vec<Option<StoreResult<T>>>,
     /// How many servers have declined because they have just started.
     pub(super) sitting_out: usize,
-    /// While it lives, the servers' threads await replies that are overdue.
+    /// A guard that lets the worker threads keep waiting for overdue replies until it is dropped.
     lender: Option<Arc<()>>,
 }
 
@@ -59,7 +59,7 @@ impl WorkerPool {
         Ok(pool)
     }
 
-    /// Sends `request` to the servers whose index is `chosen`. It goes on when the round is dropped.
+    /// Sends `request` to the servers whose index is `chosen`. Dropping the returned round does not cancel the request.
     pub(super) fn send<T: Send + 'static>(
         &self,
         kind: JobKind,
@@ -109,7 +109,8 @@ impl WorkerPool {
         }
     }
 
-    /// The replies of all servers that are not [`STRAGGLER`]s, with their names. Fails without a majority.
+    /// Sends `request` to all servers, and returns each server's name and reply. Fails without a majority. Once a
+    /// majority has replied, the other servers time out after about [`STRAGGLER`].
     pub(super) fn query_all<T: Send + 'static>(
         &self,
         deadline: BootInstant,
@@ -118,8 +119,8 @@ impl WorkerPool {
         self.send(JobKind::Other, deadline, |_| true, request).into_replies()
     }
 
-    /// The time in which a majority answers, if it has been measured. If too few servers work, any may be needed: a
-    /// distant one never answers within a timeout that suited the near ones. One that never has counts as `unmeasured`.
+    /// Returns the time in which a majority replies, if it has been measured. If too few servers work, returns the
+    /// slowest server's time, since any server may be needed. A server that has never replied counts as `unmeasured`.
     pub(super) fn round_trip(&self, unmeasured: Duration) -> Option<Duration> {
         let states = || self.workers.iter().map(|worker| worker.state());
         let mut all: Vec<_> =
@@ -131,7 +132,7 @@ impl WorkerPool {
         }
     }
 
-    /// Whether a majority is missing only because servers take no further client.
+    /// Whether a majority is missing only because servers are at their client limit.
     pub(super) fn is_full(&self) -> bool {
         let count = |is: fn(&WorkerState) -> bool| self.workers.iter().filter(|worker| is(&worker.state())).count();
         let majority = tally::majority(&self.workers);
@@ -146,7 +147,7 @@ impl WorkerPool {
             return states().find_map(|mut state| state.warning.take());
         }
         let failures: Vec<_> = states().filter_map(|mut state| state.health.take_failure(now)).collect();
-        // A server may have answered meanwhile.
+        // The list may be empty, because a server may have replied since the check above.
         (!failures.is_empty()).then(|| health::shortage_warning(&failures))
     }
 
@@ -201,18 +202,18 @@ impl<T> Round<'_, T> {
         Ok(())
     }
 
-    /// Waits for `count` to reach a result: until a majority has answered, and then for at most `grace`. Fails if no
-    /// majority answers.
+    /// Collects replies until `count` returns a result: until a majority has answered, and then for at most
+    /// `extra_wait`. Fails if no majority answers.
     pub(super) fn decide<R>(
         &mut self,
-        grace: Duration,
+        extra_wait: Duration,
         count: impl Fn(&Replies<T>) -> Option<R>,
     ) -> StoreResult<Option<R>> {
         self.gather_majority()?;
         if !tally::has_majority(&self.replies) {
             return count(&self.replies).map(Some).ok_or_else(|| self.failure());
         }
-        self.gather(self.deadline.min(BootInstant::now() + grace), |replies| count(replies).is_some())?;
+        self.gather(self.deadline.min(BootInstant::now() + extra_wait), |replies| count(replies).is_some())?;
         Ok(count(&self.replies))
     }
 
@@ -234,7 +235,7 @@ impl<T> Round<'_, T> {
         }
     }
 
-    /// Why there is no result. Waits a little, so as not to blame a server that is only the last to answer.
+    /// Returns the error for a round without a result. Waits briefly first, so as not to blame a merely slow server.
     pub(super) fn failure(&mut self) -> StoreError {
         let settled = self.settle(|_| STRAGGLER);
         let settled = settled.and_then(|()| self.gather(self.deadline.min(self.sent + STRAGGLER / 5), |_| false));
@@ -242,7 +243,7 @@ impl<T> Round<'_, T> {
         settled.err().unwrap_or_else(|| tally::failure(&self.pool.names, &self.replies))
     }
 
-    /// See [`WorkerPool::query_all`].
+    /// Waits for a majority and briefly for the other servers, and returns each server's name and reply.
     pub(super) fn into_replies(mut self) -> StoreResult<Vec<(String, StoreResult<T>)>> {
         self.decide(Duration::ZERO, |_| None::<()>)?;
         let took = BootInstant::now().since(self.sent);
@@ -253,7 +254,7 @@ impl<T> Round<'_, T> {
 }
 
 impl Quorum {
-    /// The workers, which the first call starts.
+    /// Returns the worker pool, and starts it on the first call.
     pub(super) fn pool(&mut self) -> StoreResult<Arc<WorkerPool>> {
         if self.cancel.is_fired() {
             return Err(StoreError::Cancelled);

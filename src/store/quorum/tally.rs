@@ -1,4 +1,4 @@
-//! What the replies of several servers amount to. No clock, no I/O.
+//! Combines the replies of several servers into one result. No clock, no I/O.
 
 use crate::claim::{AcquireResult, Entry, OpResult, ReleaseResult, RenewResult, RevokeResult};
 use crate::store::{StoreError, StoreResult};
@@ -11,9 +11,9 @@ pub type Replies<T> = [Option<StoreResult<T>>];
 pub enum Election {
     /// A majority voted for the claim; this is the greatest token that they proposed.
     Won(u64),
-    /// Holders are in the way; the server with this index names them.
+    /// Other claims hold the key. The reply of the server with this index lists them.
     Held(usize),
-    /// Other tries took the votes. Perhaps none of them wins, so this must not be reported as busy.
+    /// Competing tries split the votes. Perhaps none of them wins, so this must not be reported as busy.
     Split,
     /// Somebody removed the claim.
     Gone,
@@ -42,12 +42,12 @@ pub(super) fn has_majority_failed<T>(replies: &Replies<T>) -> bool {
     errors(replies).count() >= majority(replies)
 }
 
-/// Whether a majority is missing only until the servers that sit out have their votes back.
+/// Whether a majority is missing only because `sitting_out` restarted servers may not vote yet.
 pub(super) fn is_short_by_sit_out<T>(replies: &Replies<T>, sitting_out: usize) -> bool {
     !has_majority(replies) && successes(replies).count() + sitting_out >= majority(replies)
 }
 
-/// Whether the entry is only the vote for a try.
+/// Whether the entry is only a vote, which reserves the key briefly, rather than a granted lease.
 pub(super) fn is_vote(entry: &Entry) -> bool {
     entry.ttl_ms == 0
 }
@@ -82,8 +82,8 @@ pub fn election(replies: &Replies<OpResult>) -> Option<Election> {
     }
 }
 
-/// Counts the replies to a write-back, a renewal or a finish. `None` unless a majority agrees; but one revocation mark
-/// is enough, since somebody meant it for all servers.
+/// Counts the replies to a write-back, a renewal or a finish. Returns `None` unless a majority agrees. A revocation on
+/// a single server is enough, since it was meant for all servers.
 pub fn renewal(replies: &Replies<OpResult>) -> Option<RenewResult> {
     let count = |wanted| successes(replies).filter(|result| **result == OpResult::Renew(wanted)).count();
     let leases = successes(replies).filter_map(|result| match result {
@@ -111,7 +111,7 @@ pub(super) fn removal(replies: &Replies<OpResult>) -> Option<OpResult> {
     if has_majority(replies) { successes(replies).max_by_key(weight).cloned() } else { None }
 }
 
-/// Why the servers with these `names` reached no result. It is final only if a majority has failed for good.
+/// Combines the errors of the servers with these `names`. The result is permanent only if a majority's errors are.
 pub(super) fn failure<T>(names: &[String], replies: &Replies<T>) -> StoreError {
     let mut lasting = errors(replies).filter(|error| !error.is_transient());
     if lasting.clone().count() >= majority(replies)
@@ -119,7 +119,7 @@ pub(super) fn failure<T>(names: &[String], replies: &Replies<T>) -> StoreError {
     {
         return error.clone();
     }
-    // Servers that fail in the same way share one explanation. Its figures may differ.
+    // Group the servers whose error messages are equal apart from names and numbers.
     let mut groups: Vec<(String, &StoreError, Vec<&str>)> = Vec::new();
     for (name, reply) in names.iter().zip(replies) {
         let Some(Err(error)) = reply else { continue };
@@ -154,7 +154,7 @@ mod tests {
     use super::*;
     use crate::claim::{ClaimId, Limit};
 
-    /// A letter for each server. `.` is outstanding, `x` down, `!` refuses the login, `y` sits out.
+    /// Builds replies from a letter for each server. `.` is outstanding, `x` down, `!` refuses the login, `y` sits out.
     fn replies(letters: &str) -> Vec<Option<StoreResult<OpResult>>> {
         let busy = |ttl_ms| {
             let id = ClaimId::from_bits(1);

@@ -14,15 +14,15 @@ use crate::net::tls::TlsFiles;
 use crate::store::{Access, Backend, BackendUrl, Options, StoreError};
 use crate::timing;
 
-/// Ten times the default ttl, and still a bearable pause between the restarts of two servers.
+/// The default of `?quorum-max-ttl=`: ten times the default ttl, and still a bearable pause between two restarts.
 const DEFAULT_MAX_TTL: Duration = Duration::from_secs(300);
 
 /// The URLs of a quorum.
 #[derive(Clone, Debug)]
 pub(crate) struct QuorumUrl {
-    /// Sorted by name, so that the order of the URLs does not matter.
+    /// The servers, sorted by name so that the order of the URLs does not matter.
     pub(super) servers: Vec<Arc<dyn BackendUrl>>,
-    /// The longest lease, and how long a restarted server sits out. `None` if the servers keep their data.
+    /// The longest lease, and how long a restarted server may not vote. `None` if the servers keep their data.
     pub(super) max_ttl: Option<Duration>,
 }
 
@@ -120,7 +120,7 @@ impl BackendUrl for QuorumUrl {
     }
 
     fn acl(&self, pattern: &str, subcommands: &[String], options: &Options) -> Result<String, Error> {
-        // The servers' users and databases may differ.
+        // Collect every distinct ACL command, since the servers' users and databases may differ.
         let lines: Result<BTreeSet<_>, _> =
             self.servers.iter().map(|url| url.acl(pattern, subcommands, options)).collect();
         let steady_age = if self.max_ttl.is_some() { " '+memory|malloc-stats'" } else { "" };

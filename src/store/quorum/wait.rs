@@ -10,7 +10,7 @@ use crate::store::{Backend, StoreResult};
 use crate::timing;
 
 impl Quorum {
-    /// Blocks until one of these claims is woken, and returns it, or until `until`.
+    /// Blocks until one of these claims is woken, and returns its id. Returns `None` at `until`.
     pub(super) fn await_wake_up(
         &mut self,
         claims: &[(&Key, ClaimId)],
@@ -34,7 +34,8 @@ impl Quorum {
         }
     }
 
-    /// The pauses between a waiter's tries are too short to listen in, so the holders beside it renew every second.
+    /// Returns a holder that should renew now. While another claim of the run waits, the pauses between its tries are
+    /// too short to listen for revocations, so the holders renew every second instead.
     fn holder_due_to_renew(&mut self, claims: &[(&Key, ClaimId)]) -> Option<ClaimId> {
         let now = BootInstant::now();
         for (_, id) in claims.iter().filter(|(_, id)| !self.waiting.contains(id)) {

@@ -10,35 +10,35 @@ use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
 use crate::store::{Backend, BackendUrl, ConnectionState, Options, Outcome, Pace, Recovery};
 
-/// What a job does, as far as the queue cares.
+/// The kind of a worker's job, which decides which earlier jobs it cancels.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum JobKind {
     /// Waits for wake-ups. Any later job interrupts it.
     Listen,
     /// Asks for a vote.
     Vote(ClaimId),
-    /// May leave a full lease.
+    /// Writes back or renews a claim, which may leave a full lease on the server.
     Lease(ClaimId),
-    /// Ends a try, and with it the claim's queued votes and leases.
+    /// Undoes a failed try, and discards the claim's queued vote and lease jobs.
     Undo(ClaimId),
-    /// Ends a claim likewise. It runs even when overdue, to follow the requests that went unanswered.
+    /// Ends a claim, and discards its obsolete jobs. Runs even when overdue, to follow any unanswered requests.
     Release(ClaimId),
     Other,
 }
 
-/// Hands a reply over. It runs once the worker's status is up to date.
+/// A callback that passes a reply to the requesting thread. It runs after the worker's state has been updated.
 pub(super) type Delivery = Box<dyn FnOnce()>;
-/// Makes a request with a deadline. Returns how it went.
+/// A closure that sends a request with a deadline. Returns the outcome, and the callback that delivers the reply.
 type Work = Box<dyn FnOnce(&mut dyn Backend, BootInstant) -> (Outcome<()>, Delivery) + Send>;
 
-/// A request that is not worth starting after `deadline`.
+/// A queued request for one server. Unless it is a release, it is skipped if it has not started by `deadline`.
 pub(super) struct WorkerJob {
     pub(super) kind: JobKind,
     pub(super) deadline: BootInstant,
     pub(super) work: Work,
 }
 
-/// What both threads know of a server.
+/// A server's job queue and status, shared between its worker and the requesting thread.
 #[derive(Default)]
 pub(super) struct WorkerState {
     queue: VecDeque<WorkerJob>,
@@ -46,13 +46,13 @@ pub(super) struct WorkerState {
     is_closed: bool,
     /// The connection after the last job.
     pub(super) connection: ConnectionState,
-    /// Its last request failed.
+    /// Whether the last request to the server failed.
     pub(super) has_failed: bool,
-    /// The server had no room for the connection of the last vote or renewal.
+    /// Whether the server was at its client limit during the last vote or renewal.
     pub(super) is_full: bool,
-    /// When the first request since its last answer began.
+    /// The start of the first request since the server's last reply.
     pub(super) silent_since: Option<BootInstant>,
-    /// The claims that it was asked to lease, and has not confirmed the end of.
+    /// The claims that may have a lease on the server: a lease was requested, and no release is confirmed.
     pub(super) may_hold: HashSet<ClaimId>,
     pub(super) warning: Option<String>,
     pub(super) health: ServerHealth,
@@ -62,7 +62,7 @@ pub(super) struct WorkerState {
 pub(super) struct Worker {
     state: Mutex<WorkerState>,
     has_work: Condvar,
-    /// Fired and cleared only with the state locked, so that it never hits a later job.
+    /// Interrupts the current job. Fired and cleared only with the state locked, so that it never hits a later job.
     cancel: Cancel,
 }
 
@@ -83,7 +83,7 @@ impl Worker {
     pub(super) fn push(&self, job: WorkerJob) {
         use JobKind::{Lease, Listen, Release, Undo, Vote};
         let mut state = self.state();
-        // A server that only lags behind still gets the lease before its end, or its log would not count the run.
+        // A server that merely lags still gets the queued lease before the release, or its log would miss the run.
         if let Release(id) = job.kind
             && state.connection.is_up
             && state.queue.iter().any(|old| old.kind == Lease(id))

@@ -1,4 +1,4 @@
-//! One view of a key from the views of several servers. No clock, no I/O.
+//! Merges several servers' statuses of a key into one status. No clock, no I/O.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -14,14 +14,14 @@ pub(super) fn status(mut servers: Vec<(String, StoreResult<KeyStatus>)>) -> KeyS
     let statuses: Vec<&KeyStatus> = servers.iter().flat_map(|(_, status)| status).collect();
     let needed = majority(&servers).saturating_sub(servers.len() - statuses.len()).max(1);
     let mut merged = agreed(&statuses, needed);
-    // Different minorities can block a key together.
+    // Claims that each hold only a minority of servers can together block the key, so show them all.
     if merged.is_free() && statuses.iter().filter(|status| !status.is_free()).count() >= needed {
         merged = agreed(&statuses, 1);
     }
     KeyStatus { servers, ..merged }
 }
 
-/// What at least `needed` of the statuses have. A lease lasts as long as that many have it.
+/// Returns a status with the locks that at least `needed` servers have. A lease lasts while that many servers have it.
 fn agreed(statuses: &[&KeyStatus], needed: usize) -> KeyStatus {
     let now_ms = statuses.iter().map(|status| status.now_ms).find(|now_ms| *now_ms > 0).unwrap_or_default();
     let mut claims = BTreeMap::<_, Vec<_>>::new();
@@ -39,7 +39,7 @@ fn agreed(statuses: &[&KeyStatus], needed: usize) -> KeyStatus {
     };
     for (id, mut copies) in claims.into_iter().filter(|(_, copies)| copies.len() >= needed) {
         copies.sort_by_key(|(copy, _)| Reverse(copy.until_ms));
-        // `force-release` marks again until every copy has the mark.
+        // Show a claim as revoked only if every copy is, so that `force-release` retries until then.
         merged.condemned.extend(copies.iter().all(|(_, is_revoked)| *is_revoked).then_some(id));
         merged.holders.push(copies.iter().fold(copies[needed - 1].0.clone(), |held, (copy, _)| Entry {
             process: held.process || copy.process,
@@ -60,7 +60,7 @@ mod tests {
     use crate::claim::{ClaimId, Limit};
     use crate::store::StoreError;
 
-    /// A server at `now_ms` on which the claim `id` has `left_ms`.
+    /// Returns the status of a server whose clock is at `now_ms`, and on which the lease of claim `id` has `left_ms`.
     fn holding(id: u128, now_ms: u64, left_ms: u64) -> KeyStatus {
         let id = ClaimId::from_bits(id);
         let limit = Limit::EXCLUSIVE;

@@ -13,7 +13,7 @@ use crate::store::quorum::worker::{JobKind, WorkerState};
 use crate::store::{Outcome, Recovery, StoreError, StoreResult};
 use crate::timing;
 
-/// The round trip to assume before one is measured, and the least that threads on a busy host keep to.
+/// The round trip to assume before one is measured. Also the minimum, since threads on a busy host are no faster.
 const LEAST_ROUND_TRIP: Duration = Duration::from_micros(500);
 /// How long a busy host may keep a thread or a server from running: a few time slices.
 const SCHEDULING: Duration = Duration::from_millis(10);
@@ -54,7 +54,7 @@ impl WorkerPool {
     }
 
     /// Tries until the claim is granted or a holder is in the way. Never returns `Waiting`. Sets `recovery` if it fails
-    /// only because servers sit out.
+    /// only because restarted servers may not vote yet.
     pub(super) fn acquire(
         &self,
         key: &Key,
@@ -77,7 +77,8 @@ impl WorkerPool {
                 Some(Election::Split) | None => Ok(None),
             });
             if let Some(undo) = contender.undo(request, BootInstant::now()) {
-                // Without a write-back, a server that is yet to answer has at most a vote, which lapses by itself.
+                // Only a try that won the vote can leave a full lease. Otherwise a server that has not replied has at
+                // most a vote, which expires by itself.
                 let is_won = matches!(tally::election(&votes.replies), Some(Election::Won(_)));
                 let is_held = matches!(result, Ok(Some(AcquireResult::Busy { .. })));
                 let chosen = |at: usize| match &votes.replies[at] {
@@ -97,9 +98,11 @@ impl WorkerPool {
         Err(StoreError::Indeterminate(format!("no majority of {} servers: their votes are split", self.names.len())))
     }
 
-    /// Waits for the result of `votes`; `None` to try again. If holders block only a minority, the outstanding votes
-    /// decide. Their servers may be far away and the holder a leftover, or frozen and the holder on its way out: so
-    /// wait for them, and meanwhile ask the blocked servers again.
+    /// Waits for the result of `votes`. Returns `None` if a new try is needed.
+    ///
+    /// If holders block only a minority, the outstanding votes decide. Their servers may be slow while the holder is
+    /// stale, or frozen while the holder is releasing. So this waits for them, and meanwhile retries the blocked
+    /// servers.
     fn elect(
         &self,
         key: &Key,
@@ -107,9 +110,9 @@ impl WorkerPool {
         votes: &mut Round<'_, OpResult>,
         ends: BootInstant,
     ) -> StoreResult<Option<Election>> {
-        let mut grace = self.round_trip_estimate();
+        let mut extra_wait = self.round_trip_estimate();
         loop {
-            let election = votes.decide(grace, tally::election)?;
+            let election = votes.decide(extra_wait, tally::election)?;
             if election.is_some() || !tally::successes(&votes.replies).any(tally::is_blocked) {
                 return Ok(election);
             }
@@ -119,9 +122,9 @@ impl WorkerPool {
             }
             let is_blocked = |at: &usize| matches!(&votes.replies[*at], Some(Ok(result)) if tally::is_blocked(result));
             let blocked_servers: Vec<_> = (0..self.workers.len()).filter(is_blocked).collect();
-            grace *= 2;
+            extra_wait *= 2;
             let mut again = self.propose(key, vote.clone(), ends, |at| blocked_servers.contains(&at));
-            again.gather(ends.min(BootInstant::now() + grace), |replies| {
+            again.gather(ends.min(BootInstant::now() + extra_wait), |replies| {
                 blocked_servers.iter().all(|at| replies[*at].is_some())
             })?;
             for (old, new) in votes.replies.iter_mut().zip(again.replies).filter(|(_, new)| matches!(new, Some(Ok(_))))
@@ -131,7 +134,8 @@ impl WorkerPool {
         }
     }
 
-    /// The second half of a try that `began` and `ends` then. `None` if a rival was faster.
+    /// Writes the token and the full lease to all servers after a won vote. `began` and `ends` are the start and the
+    /// deadline of the try. Returns `None` if a rival was faster.
     fn write_back(
         &self,
         key: &Key,
@@ -143,18 +147,21 @@ impl WorkerPool {
     ) -> StoreResult<Option<AcquireResult>> {
         let (token, broadcast) = contender.write_back(request, proposed, BootInstant::now());
         let mut round = self.propose(key, broadcast, ends, |_| true);
-        let grace = SCHEDULING + round.sent.since(began) * 2;
-        let Some(RenewResult::Renewed { left_ms, .. }) = round.decide(grace, tally::renewal)? else { return Ok(None) };
+        let extra_wait = SCHEDULING + round.sent.since(began) * 2;
+        let Some(RenewResult::Renewed { left_ms, .. }) = round.decide(extra_wait, tally::renewal)? else {
+            return Ok(None);
+        };
         contender.leased(round.sent, request.ttl_ms);
         if !request.process {
-            // `acquire` exits next. A server that has not answered at all may be frozen, and adds at most an eighth.
+            // `acquire` exits next, so wait for the remaining servers. A server that has never replied may be frozen,
+            // and gets only an eighth of the time spent so far.
             round.gather(BootInstant::now() + BootInstant::now().since(began) / 8, |_| false)?;
             round.settle(|state| if state.connection.is_up { straggler_timeout(state) } else { Duration::ZERO })?;
         }
         Ok(Some(AcquireResult::Granted { number: token, left_ms }))
     }
 
-    /// The refusal of the server `at`, without votes and on this host's clock.
+    /// Returns the `Busy` reply of the server at index `at`, with votes removed and times on this host's clock.
     fn busy(&self, at: usize, votes: &Round<'_, OpResult>) -> Option<AcquireResult> {
         let Some(Ok(OpResult::Ask(AcquireResult::Busy { count, holders: all }))) = &votes.replies[at] else {
             return None;
@@ -168,8 +175,8 @@ impl WorkerPool {
         Some(AcquireResult::Busy { count: count.saturating_sub(all.len() - holders.len()), holders })
     }
 
-    /// Renews on a majority. After a wake-up it waits for the others too: so far, only one may have the revocation
-    /// mark.
+    /// Renews on a majority. After a wake-up it also waits for the other servers, since a revocation may have reached
+    /// only one server so far.
     pub(in crate::store::quorum) fn renew(
         &self,
         key: &Key,
@@ -178,7 +185,7 @@ impl WorkerPool {
         was_woken: bool,
         deadline: BootInstant,
     ) -> StoreResult<RenewResult> {
-        // Without its token, a renewal restores nothing.
+        // A renewal without a token cannot restore the claim on a server that lacks it, so detect such servers.
         let is_missing = |replies: &tally::Replies<OpResult>| {
             renew.number.is_none()
                 && tally::successes(replies).any(|result| *result == OpResult::Renew(RenewResult::Gone))
@@ -194,7 +201,7 @@ impl WorkerPool {
         }
         let was_split = is_split(&round.replies);
         if was_split {
-            // The claim may have had a bare majority, of which a server has failed.
+            // The claim may have had a bare majority, of which a server has failed. Restore it on the other servers.
             round = self.restore_copies(key, renew, contender, deadline)?.unwrap_or(round);
         }
         round.decide(deadline.left(), tally::renewal)?;
@@ -204,7 +211,8 @@ impl WorkerPool {
         let renewal = tally::renewal(&round.replies).ok_or_else(|| round.failure())?;
         if let RenewResult::Renewed { .. } = renewal {
             contender.leased(round.sent, renew.ttl_ms);
-            // Now even a server that sits out takes the claim. The lease is renewed whether or not this works.
+            // With the lease confirmed, even a just restarted server accepts the claim, so restore the missing copies.
+            // The renewal succeeds whether or not this works.
             if (was_split || is_missing(&round.replies))
                 && let Ok(Some(mut copies)) = self.restore_copies(key, renew, contender, deadline)
             {
@@ -214,8 +222,8 @@ impl WorkerPool {
         Ok(renewal)
     }
 
-    /// Renews a claim as its owner would, with its token, so that the servers that lack it take it. An acquired claim
-    /// has no owner to do that. `None` if no majority can have the claim.
+    /// Renews a claim with its token, as its owner would, which restores it on the servers that lack it. A claim from
+    /// `acquire` has no running owner to do that. Returns `None` if no majority can have the claim.
     fn restore_copies(
         &self,
         key: &Key,
@@ -230,9 +238,9 @@ impl WorkerPool {
         }))
     }
 
-    /// Releases, finishes or revokes a claim. The process may exit next, and a copy left on a minority would stand for
-    /// a ttl. So the request is at least written to each server that may have one; for an `is_own` claim those are
-    /// known.
+    /// Releases, finishes or revokes a claim. The process may exit next, and a copy left on a minority would last for a
+    /// ttl. So the request is at least written to each server that may have a copy. If the claim `is_own`, those
+    /// servers are known.
     pub(super) fn end(
         &self,
         key: &Key,
@@ -259,7 +267,7 @@ impl WorkerPool {
         })?;
         let unconfirmed: Vec<_> = (0..self.workers.len()).filter(|at| may_hold(&self.workers[*at].state())).collect();
         if !unconfirmed.is_empty() && !matches!(op, Op::Condemn { .. }) {
-            // Overdue from the start, it is written behind the unanswered requests and awaits no reply.
+            // Resend with an expired deadline: the request is written after the unanswered ones, and awaits no reply.
             for at in &unconfirmed {
                 self.workers[*at].interrupt();
             }
