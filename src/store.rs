@@ -1,7 +1,8 @@
-//! The stores, and the arguments and results of their requests. `backend` has the traits that each implements.
+//! The stores, and the arguments and results of their requests. `backend` has the traits that every store implements.
 //!
-//! An `Err` never means *no*: "held by another" and "gone" are results. After [`StoreError::Indeterminate`] the
-//! operation may or may not have happened. Every operation may be repeated with the same claim id.
+//! An `Err` never means that the lock was denied: "held by another claim" and "gone" are `Ok` results. After
+//! [`StoreError::Indeterminate`] the operation may or may not have happened. Every operation may be retried with the
+//! same claim id.
 //!
 //! Each store has a folder, with the same file for the same role: `url` parses its URL, `client` talks to the server,
 //! `layout` says what is stored, `ops` acquires, renews and releases, `wait` wakes waiters, `inspect` reads the status
@@ -68,35 +69,36 @@ pub struct Options {
     pub log: Retention,
     /// The file to read the password from at each login, if the URL has none.
     pub password_file: Option<PathBuf>,
-    /// The files for TLS, where the URL names none.
+    /// The TLS certificate and key files to use if the URL names none.
     pub tls: TlsFiles,
-    /// A hint to add if a login without a password is refused.
+    /// A hint to add to the error if a login without a password is refused.
     pub login_hint: Option<String>,
     /// How many replicas must have a grant or a renewal; fewer is [`StoreError::NotReplicated`].
     pub replicas: u32,
 }
 
-/// What an operation has shown of a store's recovery from a loss of data.
+/// How an operation was affected by the store's recovery from data loss.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recovery {
-    /// It failed because holders get to reclaim their locks first. That time belongs to `--store-timeout`.
+    /// The operation failed during the grace in which holders reclaim their locks. Counts against `--store-timeout`.
     Grace,
-    /// It failed because restarted servers of a quorum have no vote yet. That time belongs to `--wait`.
+    /// The operation failed because restarted servers of a quorum may not vote yet. Counts against `--wait`.
     SitOut,
-    /// It put back a claim that was lost, and somebody else may have held the key meanwhile.
+    /// The operation restored a lost claim, and another claim may have held the key meanwhile.
     UnprovenReclaim,
-    /// An earlier renewal had put the claim back. Its reply, which told whether that was proven, was never read.
+    /// An earlier renewal restored the claim, but its reply was never read. So it is unknown whether another claim held
+    /// the key meanwhile.
     UnseenReclaim,
 }
 
-/// The further arguments of an operation on one server of a quorum.
+/// The extra arguments of an operation that is sent to one server of a quorum.
 #[derive(Clone, Debug, Default)]
 pub struct Ballot {
     /// The number of the claim's attempt, or 0 outside one. Within an attempt an acquire is a vote, a renewal writes
     /// the token back, and a release undoes the vote.
     pub attempt: u32,
-    /// A server that started less than this long ago declines.
+    /// The minimum uptime for voting: a server that started more recently declines the request.
     pub sit_out: Duration,
     /// How long the claim has waited, for the log.
     pub waited: Duration,
@@ -116,6 +118,6 @@ pub struct ConnectionState {
     pub clock: Option<(u64, BootInstant)>,
     /// An estimate of the store's clock now, in milliseconds since 1970, for display.
     pub now_ms: u64,
-    /// The length of the lease in the result of the last acquire, if the server may change it.
+    /// The lease length that the last acquire was granted, for stores whose server may change the requested ttl.
     pub ttl: Option<Duration>,
 }

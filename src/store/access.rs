@@ -1,4 +1,4 @@
-//! How a server is trusted and logged in to: the settings beyond [`Options`], and the source of the password.
+//! The login and TLS verification settings that [`Options`] lacks, and the source of the password.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,19 +11,19 @@ use crate::net::password_command::{PasswordCommand, PasswordFetcher};
 use crate::net::reread::Rereader;
 use crate::net::tls::TlsChecks;
 
-/// Settings that travel with a parsed URL, to every connection that is made from it.
+/// Login, TLS and timeout settings that apply to every connection made from a parsed URL.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Access {
     pub(crate) password_command: Option<PasswordCommand>,
     pub(crate) tls: TlsChecks,
-    /// The login of the store's own client.
+    /// The login from the environment variables of `etcdctl` or `consul`, used if rlock has no login configured.
     pub(crate) fallback: Login,
-    /// `--store-timeout`, for a store that goes on without a part that stays silent.
+    /// `--store-timeout`, which limits how long the local store waits for an unresponsive mirror.
     pub(crate) store_timeout: Option<Duration>,
 }
 
 impl Access {
-    /// These settings, and those of `defaults` where there is none.
+    /// Returns `defaults`, overridden by any password command and TLS checks that are set in `self`.
     pub(super) fn or(&self, defaults: &Self) -> Self {
         let password_command = self.password_command.clone().or(defaults.password_command.clone());
         Self { password_command, tls: self.tls.or(&defaults.tls), ..defaults.clone() }
@@ -33,7 +33,7 @@ impl Access {
 /// Where the password for each login comes from.
 pub(super) enum PasswordSource {
     None,
-    /// The password, and where it is written.
+    /// A literal password, and a description of its source for error messages.
     Fixed(String, &'static str),
     File(PathBuf, Rereader<String>),
     Command(PasswordFetcher),
@@ -49,7 +49,7 @@ impl PasswordSource {
         }
     }
 
-    /// The password as it is now. If the store `has_answered`, a file or a command that fails is expected to recover.
+    /// Returns the current password. Once the store `has_answered`, a failing file or command is a transient error.
     pub(super) fn read(&mut self, has_answered: bool, deadline: BootInstant) -> StoreResult<Option<String>> {
         let password = match self {
             Self::None => return Ok(None),
@@ -60,14 +60,14 @@ impl PasswordSource {
         password.map(Some).map_err(|err| policy::file_error(&err, has_answered))
     }
 
-    /// Call it when the server has refused the password, so that the next login waits for a new one.
+    /// Discards the password command's cached output after a refused login, so the next login waits for a new password.
     pub(super) fn refused(&mut self) {
         if let Self::Command(fetcher) = self {
             fetcher.forget();
         }
     }
 
-    /// What to check after a refused login.
+    /// Describes the password's source, for the message about a refused login.
     pub(super) fn name(&self) -> &'static str {
         match self {
             Self::Fixed(_, name) => name,

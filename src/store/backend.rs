@@ -1,8 +1,8 @@
 //! The interface between the lock and its stores.
 //!
-//! No method has a default, so the compiler finds what a store or a wrapper has left out. A request returns by its
-//! `deadline`, or sooner with [`StoreError::Cancelled`](super::StoreError::Cancelled). Only the caller's
-//! [patience](crate::net::patience) lets it take longer.
+//! Almost no method has a default, so the compiler finds what a store or a wrapper has left out. A request returns by
+//! its `deadline`, or sooner with [`StoreError::Cancelled`](super::StoreError::Cancelled). Only the caller's [extended
+//! wait](crate::net::extended_wait) lets it take longer.
 
 use std::os::fd::BorrowedFd;
 use std::time::Duration;
@@ -17,17 +17,17 @@ use crate::key::Key;
 use crate::net::extended_wait::Scout;
 use crate::once::JobRecord;
 
-/// Keeps the claims on each key: those that hold it under a lease, and those that wait for it.
+/// A store's lock operations. They manage each key's holders, which have leases, and its waiters.
 pub(crate) trait Locking: Send {
-    /// The name for messages and reports, without secrets.
+    /// Returns the store's name for messages and reports, without secrets.
     fn name(&self) -> String;
 
     fn features(&self) -> Features;
 
     fn connection(&self) -> ConnectionState;
 
-    /// What tries another connection beside an overdue request. That is about the last of `keys`, and delays the
-    /// renewals of the others. `None` for a store without connections.
+    /// Returns a scout, which probes the store on a second connection while a request is overdue. The overdue request
+    /// is for the last of `keys`, and delays the renewals of the other keys. `None` for a store without connections.
     fn scout(&self, keys: &[&Key]) -> Option<Scout>;
 
     /// Acquires, renews, releases, finishes or revokes a claim.
@@ -50,48 +50,49 @@ pub(crate) trait Locking: Send {
     /// Removes another program's lock if it still equals `shown`. Returns false if it has changed.
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool>;
 
-    /// Finds out what puts locks at risk. Fails if the store as a whole cannot be reached.
+    /// Runs the checks of `doctor` for risks to locks. Fails if the store as a whole cannot be reached.
     fn diagnose(&mut self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<DoctorReport>;
 
-    /// Returns, once, a warning that no [`Outcome`] has carried: the store works, but less well than it could.
+    /// Takes a pending warning about degraded operation that no [`Outcome`] has reported yet.
     fn take_warning(&mut self) -> Option<String>;
 
-    /// No request is due for a while. A store gives up what would keep others waiting meanwhile. Most have nothing.
+    /// Frees any resources that other clients may be waiting for. Called when no request is due for a while.
     fn go_idle(&mut self) {}
 }
 
-/// Keeps the past of each key. Reading it needs no write permission.
+/// Access to each key's log and `--once` records. Reading them needs no write permission.
 pub(crate) trait Records {
-    /// For each of at most 64 keys, the totals and the `newest` entries of its log, and as many minor ones. A run whose
-    /// lease has expired counts as lost, even if no operation has noticed that yet. A key that cannot be read together
-    /// with the others gets as much time again.
+    /// Reads the logs of at most 64 keys: the totals, the `newest` entries, and up to `newest` minor entries. A run
+    /// whose lease has expired counts as lost, even if no operation has noticed that yet. A key that cannot be read in
+    /// bulk gets a new timeout of the same length.
     fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>>;
 
-    /// The record with this stored ID, for a run. One that cannot be read is an error.
+    /// Reads the `--once` record with this stored ID on behalf of a run. An unreadable record is an error.
     fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<JobRecord>>;
 
-    /// Stores `offer` unless the key has a higher record for its ID, and returns the one that it has now. Unlike the
-    /// log, this is never best effort.
+    /// Stores `offer` unless the key has a higher-ranked record for its ID, and returns the record that is now stored.
+    /// Unlike a write to the log, this is never best effort.
     fn offer_once(&mut self, key: &Key, offer: &JobRecord, deadline: BootInstant) -> StoreResult<JobRecord>;
 
     /// The key's records of `--once`, in any order.
     fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>>;
 
-    /// The same for a run, which may have other rights and another route than `inspect`.
+    /// Like [`Self::once_records`], but for a run, whose permissions and routing may differ from those of `inspect`.
     fn list_once(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
         self.once_records(key, deadline)
     }
 
-    /// What became of `claim`; `None` if the store knows no more than the log and the key's status say.
+    /// Finds out how `claim` ended. Returns `None` if the store knows no more than the log and the key's status show.
     fn trace(&mut self, claim: PastClaim<'_>, deadline: BootInstant) -> StoreResult<Option<ClaimOutcome>>;
 }
 
-/// A whole store. Each thread opens its own.
+/// The complete interface of a store. Each thread opens its own instance.
 pub(crate) trait Backend: Locking + Records + Transfers {
-    /// Calls `visit` with each key in any order, and with progress. If a key comes twice, the later status counts.
+    /// Calls `visit` with each matching key, in any order, and with progress updates. If a key is reported twice, the
+    /// later status wins.
     fn search(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()>;
 
-    /// What delays or refuses runs on `key`, beyond its status and its records of `--once`.
+    /// Returns the conditions that delay or refuse runs on `key`, other than its claims and its `--once` records.
     fn obstacles(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<Obstacle>>;
 
     fn batches(&mut self) -> Option<&mut dyn Batches>;
@@ -107,47 +108,49 @@ pub(crate) trait Backend: Locking + Records + Transfers {
 
 /// Sends several renewals and releases in one round trip.
 pub(crate) trait Batches {
-    /// Keeps their order. An error applies to all. One without an outcome was not carried out, and must be sent alone.
+    /// Applies the requests in order. An `Err` applies to the whole batch. A request whose outcome is `None` was not
+    /// executed, and must be sent alone.
     fn apply_all(&mut self, batch: &[OpRequest<'_>], deadline: BootInstant) -> StoreResult<Vec<Option<Outcome>>>;
 }
 
-/// Learns from the kernel when a claim's processes are dead. Each of them keeps a copy of a descriptor, and the claim
-/// ends when the last copy closes. Without one, only the lease counts.
+/// Detects through the kernel that a claim's processes are dead. Each process keeps a copy of a descriptor, and the
+/// claim ends when the last copy closes. A claim without a descriptor relies on its lease alone.
 pub(crate) trait Liveness {
-    /// The descriptor of a new claim. Call it before the keeper is forked.
+    /// Creates the descriptor that keeps a new claim alive. Must be called before the keeper is forked.
     fn register(&mut self, id: ClaimId) -> Option<BorrowedFd<'_>>;
 
-    /// The descriptor of a claim that this process adopts.
+    /// Opens a descriptor with which this process keeps an adopted claim alive.
     fn register_adopter(&mut self, id: ClaimId) -> Option<BorrowedFd<'_>>;
 }
 
-/// May lose locks, and lets its clients put them back.
+/// A store that may lose locks in a restart or failover, and lets its clients restore them.
 pub(crate) trait Recovers {
-    /// Sets how long a server that has just started or been promoted grants nothing new. Until then it is zero.
+    /// Sets how long a server that has just started or been promoted grants no new lock. The default is zero.
     fn set_grace(&mut self, grace: Duration);
 
-    /// Sets whether an answer counts only with evidence that it came from the current master. Until then it does.
+    /// Sets whether a reply is accepted only with evidence that it came from the current master. The default is true.
     fn set_confirms(&mut self, confirms: bool);
 
-    /// Stops waiting for the lost holders of `key`, and keeps waiters from putting back any that they have seen so far.
+    /// Stops waiting for the lost holders of `key`, and keeps waiters from restoring the holders they have seen so far.
     fn forget_lost(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<()>;
 }
 
-/// Can replace the record of a key that it cannot read.
+/// A store that can detect and replace a key's unreadable state file.
 pub(crate) trait Repairs {
-    /// Whether `key` has such a record. [`Locking::remove_foreign`] takes [`Foreign::damaged_record`] for it.
+    /// Whether the state file of `key` is unreadable. To replace it, pass [`Foreign::damaged_record`] to
+    /// [`Locking::remove_foreign`].
     fn is_damaged(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<bool>;
 
-    /// Fails as a run would if the key's records of `--once` or its highest build cannot be read.
+    /// Checks that the key's `--once` records and highest build are readable. Returns the error that a run would get.
     fn check_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<()>;
 }
 
-/// Can be one server of a quorum.
+/// A store that can act as one server of a quorum.
 pub(crate) trait Voter {
-    /// Like [`Locking::apply`]. A server that has no vote yet fails with [`Recovery::SitOut`].
+    /// Applies `op` as part of a quorum. A recently restarted server fails with [`Recovery::SitOut`].
     fn vote(&mut self, key: &Key, op: &Op, ballot: &Ballot, deadline: BootInstant) -> Outcome;
 
-    /// The least time for which the server of `key` has been up; `None` if it does not tell.
+    /// Returns a lower bound on the uptime of the server of `key`, or `None` if the server does not report it.
     fn uptime(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Option<Duration>>;
 }
 
@@ -156,10 +159,10 @@ pub(crate) trait Voter {
 pub(crate) struct OpRequest<'a> {
     pub(crate) key: &'a Key,
     pub(crate) op: &'a Op,
-    /// An entry with a result for the key's log, which an acquire adds only if the key is busy. Best effort.
+    /// A log entry with the run's result, written on a best-effort basis. An acquire logs it only if the key is busy.
     pub(crate) note: Option<&'a LogEntry>,
     pub(crate) intent: Intent,
-    /// The ttl stands in for a long one.
+    /// Whether the request has a short provisional ttl, which is later extended to the full ttl.
     pub(crate) is_provisional: bool,
 }
 
@@ -168,14 +171,14 @@ impl<'a> OpRequest<'a> {
         Self { key, op, note: None, intent: Intent::Other, is_provisional: false }
     }
 
-    /// The request of the claim's owner, which has the `summary` of its run once that is over.
+    /// Creates a request from the claim's owner. `summary` is the run's final log entry, once the run has ended.
     pub(crate) fn of_owner(key: &'a Key, op: &'a Op, summary: Option<&'a LogEntry>) -> Self {
         let intent = if summary.is_some() { Intent::EndOfRun } else { Intent::Other };
         Self { note: summary, intent, ..Self::new(key, op) }
     }
 }
 
-/// Why a claim is ended. `release` and `force-release` send the same operations.
+/// Why a claim is ended. The operation does not show this, since `release` and `force-release` send the same ones.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Intent {
     EndOfRun,
@@ -185,11 +188,11 @@ pub(crate) enum Intent {
     Other,
 }
 
-/// All that comes of an [`OpRequest`].
+/// The result of an [`OpRequest`], with the connection state, hints and warning that came with it.
 #[derive(Clone)]
 pub(crate) struct Outcome<T = OpResult> {
     pub(crate) result: StoreResult<T>,
-    /// The connection afterwards, and the ttl that the server has granted.
+    /// The connection state after the request, including the ttl that the server granted.
     pub(crate) connection: ConnectionState,
     pub(crate) detail: Option<Detail>,
     pub(crate) recovery: Option<Recovery>,
@@ -197,10 +200,10 @@ pub(crate) struct Outcome<T = OpResult> {
     pub(crate) warning: Option<String>,
 }
 
-/// What an outcome means for the time of the claim's next requests.
+/// A hint from the store about the timing of the claim's next requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pace {
-    /// The server is up, but takes no further client. A claim that has been queued waits on for its `--wait`.
+    /// The server is up, but at its client limit. A claim that has been queued keeps waiting until `--wait` runs out.
     Full,
     /// The grace is longer than `--recovery-grace`, so `--store-timeout` was not chosen to cover it.
     LongGrace,
@@ -213,7 +216,7 @@ impl<T> Outcome<T> {
         Self { result, connection, detail: None, recovery: None, pace: None, warning: None }
     }
 
-    /// The `result` that `store` has just reached, with its connection and its warning.
+    /// Wraps `result` with the current connection state of `store`, and takes the store's pending warning.
     pub(crate) fn of(result: StoreResult<T>, store: &mut (impl Locking + ?Sized)) -> Self {
         Self { warning: store.take_warning(), ..Self::new(result, store.connection()) }
     }
@@ -224,20 +227,20 @@ impl<T> Outcome<T> {
     }
 }
 
-/// A claim that no longer holds.
+/// A claim that no longer holds its key.
 #[derive(Clone, Copy)]
 pub(crate) struct PastClaim<'a> {
     pub(crate) key: &'a Key,
     pub(crate) id: ClaimId,
-    /// Its limit and token, if this host acquired it and has not released it.
+    /// The claim's limit and token, if this host acquired the claim and has not released it.
     pub(crate) grant: Option<(Limit, u64)>,
 }
 
-/// What a search looks for.
+/// The parameters of a search for keys.
 #[derive(Clone, Copy)]
 pub(crate) struct Query<'a> {
     pub(crate) scope: Scope,
-    /// A glob.
+    /// A glob that keys must match. `None` matches every key.
     pub(crate) pattern: Option<&'a str>,
     pub(crate) request_timeout: Duration,
 }
@@ -245,16 +248,16 @@ pub(crate) struct Query<'a> {
 /// Which keys a search reports.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scope {
-    /// Those that are held or waited for.
+    /// Keys that have a holder or a waiter.
     InUse,
-    /// Like `InUse`, and every key with a log that another program holds.
+    /// Like `InUse`, plus every key that has a log and is held by another program.
     InUseOrBlocked,
-    /// Like `InUse`, and the keys of other programs. Where those may be any data, they come as [`Found::Other`].
+    /// Like `InUse`, plus other programs' keys. Keys that may be arbitrary data are reported as [`Found::Other`].
     InUseOrOther,
-    /// Those that have a log. Their statuses are empty.
+    /// Keys that have a log. They are reported with an empty status.
     Logged,
     Either,
-    /// Those that may have a log, records of `--once` or a build. Their statuses are empty.
+    /// Keys that may have a log, `--once` records or a build number. They are reported with an empty status.
     Recorded,
 }
 
@@ -267,7 +270,7 @@ impl Scope {
         matches!(self, Self::Logged | Self::Either | Self::Recorded)
     }
 
-    /// Whether another program's lock counts on any key that has a log.
+    /// Whether the search must check every key that has a log for another program's lock.
     pub(super) fn has_blocked_jobs(self) -> bool {
         matches!(self, Self::InUseOrBlocked | Self::Either)
     }
@@ -284,7 +287,7 @@ pub(crate) enum Found {
     Progress(u64, Option<u64>),
 }
 
-/// A key that exists, and has not been inspected. Keys that never expire sort first.
+/// Another program's key, which a search has found but not inspected. Keys that never expire sort first.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct OtherKey {
     pub(crate) expires: bool,
@@ -292,9 +295,9 @@ pub(crate) struct OtherKey {
 }
 
 impl OtherKey {
-    /// A search reports only the first so many, and one more to show that it has left some out.
+    /// The limit on other programs' keys in a search. One extra key is reported to show that the list was truncated.
     pub(crate) const MOST: usize = 10_000;
 }
 
-/// Takes the results of a search, until it returns false.
+/// A callback for each result of a search. Returning false stops the search.
 pub(crate) type Visit<'a> = &'a mut dyn FnMut(Found) -> bool;

@@ -1,4 +1,4 @@
-//! What a store can do, and why it refuses what it cannot.
+//! The lock features that a store supports, and the error messages for unsupported requests.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use crate::claim::Limit;
 use crate::text::short;
 use crate::timing;
 
-/// What a store can do.
+/// The lock features that a store supports.
 #[derive(Clone, Copy, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "independent capabilities")]
 pub struct Capabilities {
@@ -29,7 +29,7 @@ pub struct Capabilities {
     pub remembers: bool,
     /// Whether `--wait-replicas` works.
     pub replicas: bool,
-    /// Whether its locks exclude other hosts.
+    /// Whether the store's locks exclude runs on other hosts.
     pub other_hosts: bool,
 }
 
@@ -38,11 +38,11 @@ pub struct Capabilities {
 pub enum Limits {
     /// One holder only.
     Exclusive,
-    /// One holder, or any number.
+    /// Exclusive locks, and shared locks with any number of holders.
     ExclusiveAndShared,
-    /// One holder, or a number on which all holders agree.
+    /// Exclusive locks, and permits if all holders agree on their number.
     ExclusiveAndPermits,
-    /// Every limit.
+    /// Exclusive locks, shared locks and permits.
     Any,
 }
 
@@ -50,9 +50,9 @@ pub enum Limits {
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OptionSupport {
-    /// Whether holders get slots.
+    /// Whether the holders of permits get slot numbers.
     pub slots: bool,
-    /// Whether a waiter can displace others.
+    /// Whether a waiter can displace other waiters, for `--supersede`.
     pub supersede: bool,
     /// Whether a waiter can go to the head of the queue.
     pub next: bool,
@@ -61,20 +61,20 @@ pub struct OptionSupport {
 /// What a subcommand needs from a store.
 #[derive(Clone, Copy, Debug)]
 pub enum Requirement {
-    /// To hold a claim.
+    /// The subcommand takes a lock with these parameters.
     Claim {
-        /// Its limit.
+        /// How many claims may hold the key at once.
         limit: Limit,
-        /// Its lease.
+        /// The length of the lease.
         ttl: Duration,
-        /// Whether it outlives its process.
+        /// Whether the claim outlives the process that acquired it.
         detached: bool,
-        /// How many replicas must have it.
+        /// How many replicas must acknowledge the claim.
         replicas: u32,
     },
-    /// To revoke a claim, which makes its holder stop.
+    /// The subcommand revokes a claim, which makes its holder stop.
     Condemn,
-    /// To count the waiters.
+    /// The subcommand counts the waiters, for `--max-queue`.
     Queue,
 }
 

@@ -11,13 +11,13 @@ use crate::key::Key;
 use crate::text::{short, short_ms};
 use crate::timing;
 
-/// A clock this far off is not synchronised: NTP steps a clock that is 128 ms off, and this is eight times as much.
+/// The offset above which a clock counts as unsynchronised: eight times the 128 ms at which NTP steps a clock.
 pub(super) const UNSYNCHRONISED_MS: u64 = 1000;
 
-/// The name under which it is accepted that a store does not reveal enough to be judged.
+/// The `--accept` value that tolerates a store which reveals too little for a full diagnosis.
 pub(crate) const INCOMPLETE: &str = "incomplete";
 
-/// What `--accept` takes: that, and the name of every check.
+/// The valid values of `--accept`: [`INCOMPLETE`] and the name of every check.
 pub(crate) const CHECKS: &str = "alarm backup clients clock commands compaction config damage directory disk eviction \
     failover_time fsync health incomplete independence keys layout lock-delay maintenance members memory min_replicas \
     partition permissions persistence publication quorum reachability recovery redundancy replica_clock replication \
@@ -26,25 +26,26 @@ pub(crate) const CHECKS: &str = "alarm backup clients clock commands compaction 
 /// How many servers are diagnosed at once; each takes a thread and a descriptor.
 const AT_ONCE: usize = 16;
 
-/// The use that a store is diagnosed for.
+/// The parameters of a diagnosis, which describe how jobs will use the store.
 #[derive(Clone, Debug)]
 pub struct DoctorRequest {
     /// A key that jobs lock, if the user named one. It is never changed.
     pub key: Option<Key>,
-    /// A key that no job locks.
+    /// A key for trial operations, which no job locks.
     pub scratch: Key,
     /// A fresh claim, for a trial on the scratch key.
     pub id: ClaimId,
     /// The lease that jobs take.
     pub ttl: Duration,
-    /// Their time between the first signal and KILL.
+    /// The jobs' kill delay: the time between the first signal and KILL.
     pub grace: Duration,
     /// For one server of a quorum: how long it has no vote after a restart.
     pub sit_out: Option<Duration>,
 }
 
 impl DoctorRequest {
-    /// The shortest round ttl, in seconds, that survives this outage. A longer ttl may bring a longer `--kill-after`.
+    /// Returns the shortest ttl in seconds, a multiple of 10, with which a holder survives an outage of `outage_ms`.
+    /// Takes into account that the default kill delay grows with the ttl.
     pub(crate) fn ttl_surviving(&self, outage_ms: u64) -> Option<u64> {
         let survived = |ttl| timing::survived_outage(ttl, self.grace.max(timing::grace(ttl)), None);
         (10..=timing::GREATEST_TTL.as_secs())
@@ -58,40 +59,40 @@ impl DoctorRequest {
 pub struct DoctorReport {
     /// Every server or directory of the store.
     pub nodes: Vec<ServerReport>,
-    /// What is wrong, or worth knowing.
+    /// The problems and notes that the checks have produced.
     pub findings: Vec<Finding>,
-    /// Why the store cannot be called safe even without findings: something essential could not be seen.
+    /// The error that prevented an essential check. If set, the store cannot be called safe even without findings.
     pub blind: Option<StoreError>,
 }
 
 /// What is known about one server or directory.
 #[derive(Clone, Debug, Default)]
 pub struct ServerReport {
-    /// Its name, without secrets.
+    /// The name of the server or directory, without secrets.
     pub name: String,
-    /// The typical time of a request; `None` if it did not answer.
+    /// The typical duration of a request; `None` if the server did not answer.
     pub round_trip: Option<Duration>,
-    /// Its wall clock against this host's.
+    /// The offset of the server's wall clock from this host's.
     pub clock: Option<Offset>,
     /// Named facts, in the order of display. The name of a size ends in `_bytes`. Texts are not escaped.
     pub facts: Vec<(&'static str, serde_json::Value)>,
-    /// What it depends on. Nodes with an equal entry fail together.
+    /// Identifiers of the node's process, data set and machine. Nodes with an equal entry fail together.
     pub ties: BTreeMap<Tie, String>,
 }
 
-/// What two nodes may have in common, the closest first.
+/// A dependency that two nodes may share, and that makes them fail together. The strongest sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Tie {
-    /// They are one server under two names.
+    /// The two nodes are one server under two names.
     Process,
-    /// One replicates the other.
+    /// One node replicates the other.
     Data,
-    /// They are on one machine, or behind one proxy.
+    /// The two nodes are on one machine, or behind one proxy.
     Machine,
 }
 
 impl Tie {
-    /// Completes "they share …".
+    /// Describes the shared dependency, to complete the sentence "the servers share …".
     pub fn phrase(self) -> &'static str {
         match self {
             Self::Process => "one process",
@@ -104,48 +105,48 @@ impl Tie {
 /// How far a clock is ahead of this host's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Offset {
-    /// The estimate; negative if it is behind.
+    /// The estimated offset; negative if the other clock is behind this host's.
     pub ahead_ms: i64,
-    /// The most that the estimate can be wrong by.
+    /// The maximum error of the estimated offset.
     pub error_ms: u64,
 }
 
 impl Offset {
-    /// The least that the two clocks differ by, in milliseconds.
+    /// Returns the minimum difference between the two clocks in milliseconds, allowing for measurement error.
     pub fn apart_ms(self, other: Self) -> u64 {
         self.ahead_ms.abs_diff(other.ahead_ms).saturating_sub(self.error_ms.saturating_add(other.error_ms))
     }
 }
 
-/// Something that is wrong, or worth knowing. Its texts are not escaped.
+/// A problem or a note that `doctor` reports. Its texts are not escaped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     /// The name of the check, for scripts: `eviction`.
     pub check: &'static str,
-    /// Whether locks are at risk; otherwise it is a note.
+    /// Whether locks are at risk. Otherwise the finding is only a note.
     pub is_problem: bool,
-    /// The nodes that it is about; none for the store as a whole.
+    /// The names of the affected nodes; empty if the finding is about the whole store.
     pub nodes: Vec<String>,
     /// What was found.
     pub what: String,
-    /// Why it matters for a lock.
+    /// Why the finding matters for a lock.
     pub why: &'static str,
-    /// How to fix it.
+    /// Advice on how to fix the problem.
     pub fix: String,
 }
 
 impl Finding {
-    /// A risk to locks.
+    /// Creates a finding that puts locks at risk.
     pub fn problem(check: &'static str, what: impl Into<String>, why: &'static str, fix: impl Into<String>) -> Self {
         Self { check, is_problem: true, nodes: Vec::new(), what: what.into(), why, fix: fix.into() }
     }
 
-    /// Something to know, which leaves the exit code alone.
+    /// Creates an informational finding, which does not affect the exit code.
     pub fn note(check: &'static str, what: impl Into<String>, why: &'static str, fix: impl Into<String>) -> Self {
         Self { is_problem: false, ..Self::problem(check, what, why, fix) }
     }
 
-    /// The same finding, about `node` too.
+    /// Adds `node` to the nodes that the finding is about.
     #[must_use]
     pub fn on(mut self, node: &str) -> Self {
         self.nodes.push(node.to_owned());
@@ -154,7 +155,7 @@ impl Finding {
 }
 
 impl DoctorReport {
-    /// Adds the result for the node `name`. Its failure is a finding, since the rest of the store works.
+    /// Merges in the report of the node `name`. An error becomes a finding, since the rest of the store works.
     pub fn add(&mut self, name: String, result: Result<Self, &StoreError>) {
         match result {
             Ok(other) => {
@@ -203,7 +204,7 @@ fn clock(node: &ServerReport) -> Option<Finding> {
     Some(Finding::problem("clock", what, why, fix).on(&node.name))
 }
 
-/// Diagnoses several nodes side by side, so that silent ones do not add up. Without threads it takes them in turn.
+/// Diagnoses nodes in parallel, so that their timeouts do not add up. Runs sequentially if no thread can be started.
 pub(super) fn in_parallel<N: Sync, T: Send>(nodes: &[N], diagnose: impl Fn(&N) -> T + Sync) -> Vec<T> {
     let mut results = Vec::new();
     for nodes in nodes.chunks(AT_ONCE) {
@@ -218,7 +219,7 @@ pub(super) fn in_parallel<N: Sync, T: Send>(nodes: &[N], diagnose: impl Fn(&N) -
     results
 }
 
-/// Diagnoses any store by taking the scratch key, with a claim that a `process` backs or not, and releasing it.
+/// Tests a store by acquiring and releasing the scratch key. `process` is whether the claim is tied to a process.
 pub(super) fn trial(
     store: &mut impl Locking,
     request: &DoctorRequest,
@@ -230,7 +231,7 @@ pub(super) fn trial(
     })
 }
 
-/// [`trial`] of the store `name`, which `apply` sends operations to.
+/// Like [`trial`], but sends the operations through `apply`. `name` is the store's name in the report.
 pub(crate) fn trial_by(
     name: String,
     request: &DoctorRequest,
@@ -242,7 +243,7 @@ pub(crate) fn trial_by(
     let ttl_ms = ms(request.ttl);
     let acquire = AcquireRequest { id, limit: Limit::EXCLUSIVE, ttl_ms, process, wait: false, record: String::new() };
     apply(&Op::Ask(acquire), BootInstant::now() + request_timeout)?;
-    // The acquire also had to connect.
+    // Time only the release, because the acquire also had to connect.
     let start = BootInstant::now();
     apply(&Op::Drop { id, ttl_ms }, start + request_timeout)?;
     let node = ServerReport { name, round_trip: Some(BootInstant::now().since(start)), ..ServerReport::default() };

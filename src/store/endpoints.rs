@@ -30,7 +30,7 @@ pub struct Endpoints {
     pub user: Option<String>,
     /// The URL's password.
     pub password: Option<String>,
-    /// The files that the URL names, if connections are encrypted.
+    /// The TLS files that the URL names; `None` if connections are not encrypted.
     pub tls: Option<TlsFiles>,
     /// The path as written: empty, or from its first slash.
     pub path: String,
@@ -97,8 +97,8 @@ impl Endpoints {
         }
     }
 
-    /// Checks that a client's variables are for this cluster: its address `variable` is unset, or the addresses `named`
-    /// in it include a member. The error says why not, and what to do.
+    /// Checks that the environment of `etcdctl` or `consul` refers to this cluster: the address `variable` is unset, or
+    /// the addresses `named` in it include a member. The error describes the mismatch and its fix.
     pub(super) fn check_named(&self, variable: &str, named: &[Self]) -> Result<(), String> {
         let servers: Vec<_> = named.iter().flat_map(Self::servers).collect();
         if own_client::path(variable).is_none() || self.servers().iter().any(|server| server.is_among(&servers)) {
@@ -112,7 +112,7 @@ impl Endpoints {
         Err(format!("{variable} names {what}: {advice}, or unset it"))
     }
 
-    /// A client for these members.
+    /// Creates an HTTP client for the cluster's members.
     pub fn client(&self, options: &Options, cancel: &Cancel) -> HttpClient {
         match &self.socket {
             Some(path) => HttpClient::on_socket(path, cancel),
@@ -128,21 +128,22 @@ impl Endpoints {
         PasswordSource::new(self.password.as_deref(), options, &self.access, cancel)
     }
 
-    /// See [`BackendUrl::tls_access`](super::BackendUrl::tls_access).
+    /// Returns the access settings if the URL uses TLS. See [`BackendUrl::tls_access`](super::BackendUrl::tls_access).
     pub(super) fn tls_access(&self) -> Vec<Access> {
         self.tls.iter().map(|_| self.access.clone()).collect()
     }
 
-    /// See [`BackendUrl::with_access`](super::BackendUrl::with_access).
+    /// Fills in missing settings from `defaults`. See [`BackendUrl::with_access`](super::BackendUrl::with_access).
     pub(super) fn with_access(&self, defaults: &Access) -> Self {
         let mut access = self.access.or(defaults);
         let user = self.user.clone().or(access.fallback.user.clone());
-        // One user's password is not sent in another's name.
+        // Never send the password from the environment if the URL names a different user.
         access.fallback.password.take_if(|_| access.fallback.user.is_some() && access.fallback.user != user);
         Self { user, access, ..self.clone() }
     }
 
-    /// The URL's password, or else the file's. If the store `has_answered`, an unreadable file is being rewritten.
+    /// Returns the URL's password, or else reads the password file. Once the store `has_answered`, an unreadable file
+    /// is a transient error, since it is probably being rewritten.
     pub fn password(&self, options: &Options, has_answered: bool) -> StoreResult<Option<String>> {
         match (&self.password, &options.password_file) {
             (None, Some(path)) => {

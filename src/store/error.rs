@@ -1,4 +1,4 @@
-//! Why a request to a store has no result.
+//! The error type of store requests.
 
 use std::fmt;
 use std::io;
@@ -25,15 +25,15 @@ pub enum StoreError {
     Refused(String),
     /// The store cannot do what was requested.
     Config(String),
-    /// The cancel fired before there was a result.
+    /// The request was cancelled before it had a result.
     Cancelled,
 }
 
 impl StoreError {
-    /// Is in the text of an error about a command that the server lacks.
+    /// The text that identifies an error about a command that the server lacks.
     pub(crate) const LACKS_COMMAND: &str = "have it enabled under its own name";
 
-    /// Begins the text of an error about an answer that may have come from a replaced master or primary.
+    /// The prefix of an error about a reply that may have come from a replaced master or primary.
     pub(crate) const UNCONFIRMED: &str = "cannot confirm the";
 
     /// Whether a retry may succeed.
@@ -45,7 +45,7 @@ impl StoreError {
         self.to_string().starts_with(Self::UNCONFIRMED)
     }
 
-    /// How rlock ends if this error is final.
+    /// Returns rlock's exit code for this error, if no retry follows.
     pub fn code(&self) -> ExitKind {
         match self {
             Self::Indeterminate(_) | Self::Unavailable(_) | Self::NotReplicated(_) => ExitKind::Unavailable,

@@ -1,4 +1,4 @@
-//! The one description of what a store can do. Its refusals and the manual's table come from it.
+//! The single description of a store's features. Errors for unsupported options and the manual's table derive from it.
 
 use super::{Capabilities, Lack, OptionSupport, Requirement};
 
@@ -6,9 +6,9 @@ pub(crate) struct Features {
     pub(crate) locks: Capabilities,
     pub(crate) options: OptionSupport,
     pub(crate) log: LogKind,
-    /// It must be dropped before the process ends, or its server logs an error.
+    /// Whether the store must be dropped before the process exits, because its server otherwise logs an error.
     pub(crate) logs_out: bool,
-    /// The store's own words for what it lacks, with the way out. They never decide what is refused.
+    /// Store-specific error messages for unsupported features. They change only the wording, never what is refused.
     pub(crate) reasons: Vec<(Lack, String)>,
 }
 
@@ -17,12 +17,12 @@ pub(crate) struct Features {
 pub(crate) enum LogKind {
     None,
     WithLocks,
-    /// Under permissions of their own.
+    /// Stored apart from the locks, with separate permissions.
     Separate,
 }
 
 impl Features {
-    /// Those of a store that has only `locks`.
+    /// Returns the features of a store that supports only `locks`, with no claim options and no log.
     pub(super) fn of(locks: Capabilities) -> Self {
         Self { locks, options: OptionSupport::default(), log: LogKind::None, logs_out: false, reasons: Vec::new() }
     }

@@ -5,17 +5,18 @@ pub(crate) fn selects(pattern: Option<&str>, key: &str) -> bool {
     pattern.is_none_or(|pattern| matches(pattern.as_bytes(), key.as_bytes()))
 }
 
-/// Whether `name` is meant as a pattern.
+/// Whether `name` contains a glob wildcard.
 pub(crate) fn has_wildcard(name: &str) -> bool {
     name.contains(['*', '?', '['])
 }
 
-/// What all keys that `pattern` selects begin with.
+/// Returns the part of `pattern` before its first special character. Every matching key has this prefix.
 pub(crate) fn literal_prefix(pattern: Option<&str>) -> &str {
     pattern.and_then(|pattern| pattern.split(['*', '?', '[', '\\']).next()).unwrap_or_default()
 }
 
-/// A glob that a server matches cheaply and byte by byte. It selects every name that begins with a match of `pattern`.
+/// Returns a simpler glob for prefiltering on a server, which matches byte by byte. It selects at least every name that
+/// begins with a match of `pattern`.
 pub(crate) fn coarse(pattern: Option<&str>) -> String {
     let plain = pattern.and_then(|pattern| pattern.split(['[', '\\']).next()).unwrap_or_default();
     let longest_part = plain.split(['*', '?']).skip(1).max_by_key(|part| part.len()).unwrap_or_default();
@@ -70,7 +71,7 @@ fn matches_characters(mut glob: &[char], mut text: &[char]) -> bool {
                 glob = rest;
                 continue;
             }
-            Some(_) if !text.is_empty() => one(glob, text),
+            Some(_) if !text.is_empty() => match_one(glob, text),
             None if text.is_empty() => return true,
             Some(_) | None => None,
         };
@@ -87,7 +88,7 @@ fn matches_characters(mut glob: &[char], mut text: &[char]) -> bool {
 }
 
 /// Matches the glob's first element against the start of the text, and returns the rest of both.
-fn one<'a, 'b>(glob: &'a [char], text: &'b [char]) -> Option<(&'a [char], &'b [char])> {
+fn match_one<'a, 'b>(glob: &'a [char], text: &'b [char]) -> Option<(&'a [char], &'b [char])> {
     let (first, after) = text.split_first()?;
     match glob {
         ['?', rest @ ..] => Some((rest, after)),
@@ -127,18 +128,18 @@ mod tests {
     use super::*;
 
     /// A brute-force reference implementation.
-    fn slowly(glob: &[char], text: &[char]) -> bool {
+    fn brute_force(glob: &[char], text: &[char]) -> bool {
         match glob {
             [] => text.is_empty(),
-            ['*', rest @ ..] => (0..=text.len()).any(|taken| slowly(rest, &text[taken..])),
-            _ => !text.is_empty() && one(glob, text).is_some_and(|(glob, text)| slowly(glob, text)),
+            ['*', rest @ ..] => (0..=text.len()).any(|taken| brute_force(rest, &text[taken..])),
+            _ => !text.is_empty() && match_one(glob, text).is_some_and(|(glob, text)| brute_force(glob, text)),
         }
     }
 
     proptest! {
         #[test]
         fn any_glob_agrees_with_brute_force(glob in r"[abé鍵*?\[\]\\^-]{0,9}", text in "[abé鍵^-]{0,7}", plain: String, noise: Vec<u8>) {
-            let expected = slowly(&characters(glob.as_bytes()), &characters(text.as_bytes()));
+            let expected = brute_force(&characters(glob.as_bytes()), &characters(text.as_bytes()));
             prop_assert_eq!(matches(glob.as_bytes(), text.as_bytes()), expected);
             let escaped: String = plain.chars().flat_map(|character| ['\\', character]).collect();
             prop_assert!(matches(escaped.as_bytes(), plain.as_bytes()) && matches(b"*", &noise));

@@ -6,19 +6,19 @@ use std::path::PathBuf;
 
 use crate::net::tls::{TlsChecks, TlsFiles, is_server_name};
 
-/// What such a client would log in with. It serves where rlock has no setting of its own.
+/// The login and TLS settings from the variables of `etcdctl` or `consul`. rlock's own settings take precedence.
 #[derive(Clone, Debug, Default)]
 pub struct ClientSettings {
     pub(crate) login: Login,
     pub(crate) password_file: Option<PathBuf>,
     pub(crate) files: TlsFiles,
     pub(crate) checks: TlsChecks,
-    /// For the message about a failed login: which variables are for another store.
+    /// A hint for a failed login, which names the variables that were ignored because they are for another store.
     pub(crate) left_out: Option<String>,
 }
 
 impl ClientSettings {
-    /// No settings, since the `variables` are for another store.
+    /// Returns empty settings, with a hint that the `variables` were ignored because they are for another store.
     pub(super) fn without(variables: &[&str], why: &str) -> Self {
         let set: Vec<_> = variables.iter().copied().filter(|name| path(name).is_some()).collect();
         let left_out = (!set.is_empty()).then(|| format!("rlock left out {}, since {why}", set.join(", ")));
@@ -40,7 +40,7 @@ impl fmt::Debug for Login {
     }
 }
 
-/// Those clients take an empty variable for an unset one.
+/// Reads the environment variable `name` as a path. An empty value counts as unset, as in `etcdctl` and `consul`.
 pub(super) fn path(name: &str) -> Option<PathBuf> {
     env::var_os(name).filter(|value| !value.is_empty()).map(Into::into)
 }
@@ -50,7 +50,7 @@ pub(super) fn text(name: &str) -> Result<Option<String>, String> {
     path(name).map(text).transpose().map_err(|_| format!("{name} is not valid UTF-8; write it in UTF-8"))
 }
 
-/// A switch, in the words that Go takes.
+/// Reads the environment variable `name` as a boolean, in the spellings that Go accepts.
 pub(super) fn switch(name: &str) -> Result<Option<bool>, String> {
     match text(name)?.map(|word| word.to_ascii_lowercase()).as_deref() {
         None => Ok(None),
@@ -67,8 +67,8 @@ pub(super) fn server_name(name: &str) -> Result<Option<String>, String> {
     }
 }
 
-/// The hosts of a list of addresses such as `https://a:2379,b:2379`, and whether they ask for TLS, if they say. The
-/// error completes a sentence that begins with the variable's name.
+/// Parses addresses such as `https://a:2379,b:2379`. Returns the hosts, and whether TLS is used (`None` without a
+/// scheme). The error completes a sentence that begins with the variable's name.
 pub(super) fn hosts(addresses: &str) -> Result<(String, Option<bool>), &'static str> {
     let mut hosts = Vec::new();
     let mut is_tls = None;

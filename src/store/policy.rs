@@ -1,4 +1,4 @@
-//! Decisions that every store makes alike.
+//! The error classification, messages and helpers that all stores share.
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
@@ -29,8 +29,8 @@ pub(super) fn transient_once_answered(
     }
 }
 
-/// A scout that `open`s a client and `ask`s the store something harmless. The wait goes on only while the store is
-/// silent or declines: after any other error, a new try of the request finds out more.
+/// Creates a scout that `open`s a second client and sends the harmless request `ask`. The wait for the overdue request
+/// continues only while the store is silent or unavailable: after any other error, a retry reveals more.
 pub(super) fn scout<C: 'static>(
     open: impl Fn(&Cancel) -> C + Sync + 'static,
     ask: impl Fn(&mut C, BootInstant) -> StoreResult<()> + Clone + Sync + 'static,
@@ -83,7 +83,7 @@ pub(super) fn result_beside(newer: &Foreign, op: &Op) -> OpResult {
     }
 }
 
-/// The error for a request that is put off while `left` of the grace remains.
+/// Returns the error for a request that is declined during the recovery grace, of which `left` remains.
 pub(super) fn in_grace(name: &impl Display, left: Duration) -> StoreError {
     let why = "has just started, been promoted or lost data, so holders get to reclaim their locks first";
     let hint = "--recovery-grace, which must fit in --store-timeout";
@@ -98,12 +98,12 @@ pub(super) fn check_subcommands(subcommands: &[String], known: &[&str]) -> Resul
     Err(ExitKind::Usage.error(format!("--for `{unknown}` is not a subcommand that uses a store; give any of {known}")))
 }
 
-/// For the end of the message about a missing login: which settings were left out.
+/// Returns a suffix for the message about a missing login, which names the settings that were ignored.
 pub(super) fn login_hint(options: &Options) -> String {
     options.login_hint.as_ref().map(|hint| format!("; {hint}")).unwrap_or_default()
 }
 
-/// For the end of the message about a refused login: what the user may have overlooked in the password.
+/// Returns a suffix for the message about a refused login, which points out stray characters in the password.
 pub(super) fn password_hint(password: Option<&str>) -> String {
     password.and_then(text::stray).map(|what| format!("; the password {what}")).unwrap_or_default()
 }
@@ -129,7 +129,7 @@ pub(super) fn has_ended(held: &Entry) -> bool {
     !held.process && !metadata::is_acquired(&held.record)
 }
 
-/// Whether work that takes this many bytes may begin. An allocation that fails would end the process, which may hold a
+/// Whether this many bytes can be allocated. Check first: a failed allocation aborts the process, which may hold a
 /// lock.
 pub(super) fn has_memory(bytes: usize) -> bool {
     std::hint::black_box(&mut Vec::<u8>::new()).try_reserve_exact(bytes).is_ok()

@@ -7,11 +7,11 @@ use super::{StoreResult, policy};
 use crate::claim::{ClaimId, Entry};
 use crate::history::LogEntry;
 
-/// A [`KeyStatus`], with what that released type has no field for.
+/// A [`KeyStatus`] with extra fields, which cannot be added to that released type.
 #[derive(Clone, Default)]
 pub(crate) struct Inspection {
     pub(crate) status: KeyStatus,
-    /// How many wait, in a store that can count but not list them.
+    /// The number of waiters, in a store that can count but not list them.
     pub(crate) unlisted_waiters: Option<usize>,
 }
 
@@ -34,7 +34,7 @@ impl Deref for Inspection {
 pub struct KeyStatus {
     /// The holders whose leases have not expired.
     pub holders: Vec<Entry>,
-    /// How many further holders there are.
+    /// The number of holders that are not listed in `holders`.
     pub more: usize,
     /// The waiters whose heartbeats have not expired, oldest first.
     pub queue: Vec<Entry>,
@@ -50,7 +50,7 @@ pub struct KeyStatus {
     pub foreign: Option<Foreign>,
     /// Other programs' waiters, oldest first: the position among all waiters, from 1, and a description.
     pub foreign_queue: Vec<(usize, String)>,
-    /// What only this kind of store has, for `inspect -v`: a name of at most 7 letters, and a text.
+    /// Store-specific details for `inspect -v`: a name of at most 7 letters, and a text.
     pub facts: Vec<(String, String)>,
     /// The store's clock, in milliseconds since 1970.
     pub now_ms: u64,
@@ -61,7 +61,7 @@ pub struct KeyStatus {
 }
 
 impl KeyStatus {
-    /// The same holders at a later `now_ms` of the store's clock.
+    /// Returns this status advanced to a later `now_ms` of the store's clock, with the same holders.
     #[must_use]
     pub fn at(&self, now_ms: u64) -> Self {
         let mut later = Self { now_ms, ..self.clone() };
@@ -78,7 +78,7 @@ impl KeyStatus {
         self.foreign.as_ref().map_or(last, |foreign| foreign.left.and(foreign.left.max(last)))
     }
 
-    /// Takes out a wait for lost holders, which blocks the key but shows no other holder.
+    /// Removes and returns the foreign lock if it only represents a wait for lost holders, rather than a real holder.
     pub(crate) fn take_recovery(&mut self) -> Option<Foreign> {
         self.foreign.take_if(|found| found.kind == Foreign::RECOVERY)
     }
@@ -106,54 +106,54 @@ impl KeyStatus {
     }
 }
 
-/// What delays or refuses runs on a key, although it is no lock.
+/// A condition other than a lock that delays or refuses runs on a key.
 pub(crate) enum Obstacle {
     /// The server has just started or been promoted, and grants nothing new for this much longer.
     Grace(Duration),
-    /// The same, counted from the next request.
+    /// A recovery grace of this length will begin with the next request.
     PendingGrace(Duration),
-    /// Too few servers of a quorum have a vote, for this much longer.
+    /// Restarted servers keep a majority of the quorum from voting for this much longer.
     SitOut(Duration),
-    /// The record of the highest build that has held the key, and how much longer it is kept; `None` for ever.
+    /// The metadata of the highest build that has held the key, and how much longer it is kept (`None`: for ever).
     Build(String, Option<Duration>),
 }
 
-/// What became of a claim that no longer holds.
+/// How a claim ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClaimOutcome {
-    /// `rlock release` has ended it.
+    /// `rlock release` has ended the claim.
     Released,
-    /// It expired.
+    /// The claim's lease expired.
     Expired {
-        /// Whether somebody got the key afterwards who could not have held beside it.
+        /// Whether the key was afterwards granted to a conflicting claim.
         was_overtaken: bool,
     },
-    /// What its expiry would have left is missing, most likely because of a later grant.
+    /// The store has no trace of how the claim ended, most likely because of a later grant.
     Untraced,
 }
 
 /// A value that another program, or a newer rlock, has stored at the key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Foreign {
-    /// Its type in the store: `string`, `hash`, `list`, …
+    /// The value's type in the store: `string`, `hash`, `list`, …
     pub kind: String,
     /// A description: "another program's string", "a newer rlock's lock".
     pub what: String,
     /// The part of the value to display, unescaped; empty if it was not read.
     pub value: Vec<u8>,
-    /// Time until it expires; `None` if it never does.
+    /// Time until the value expires; `None` if it never does.
     pub left: Option<Duration>,
     /// A snapshot that the store compares before removing the value; empty if the value cannot be removed.
     pub seen: Vec<Vec<u8>>,
 }
 
 impl Foreign {
-    /// The kind of a wait that the store itself imposes, and nobody can renew.
+    /// The `kind` of a lock delay that the store itself imposes, and that nobody can renew.
     pub const DELAY: &str = "delay";
-    /// The kind of a wait for holders that the store has lost.
+    /// The `kind` of a placeholder that blocks the key while the store waits for lost holders to reclaim it.
     pub(crate) const RECOVERY: &str = "recovery";
 
-    /// Stands for the unknown holders of a key whose record cannot be read.
+    /// Returns a placeholder for the unknown holders of a key whose state file cannot be read.
     pub(crate) fn damaged_record() -> Self {
         let what = "a damaged record".into();
         Self { kind: "record".into(), what, value: Vec::new(), left: None, seen: vec![Vec::new()] }
@@ -161,7 +161,7 @@ impl Foreign {
 }
 
 impl Obstacle {
-    /// The record of the highest build, if this is that.
+    /// Returns the metadata of the highest build, or `None` for any other obstacle.
     pub(super) fn into_build(self) -> Option<String> {
         if let Self::Build(record, _) = self { Some(record) } else { None }
     }

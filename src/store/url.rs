@@ -1,4 +1,4 @@
-//! What the URL of any store can say without asking a server.
+//! The interface of a parsed store URL. None of its methods contacts a server.
 
 use std::ffi::OsString;
 use std::fmt;
@@ -15,7 +15,7 @@ use crate::net::tls::TlsFiles;
 
 /// A parsed URL of one kind of store. `Display` names the store for messages; neither it nor `Debug` shows a secret.
 ///
-/// Only what most stores lack has a default. Nothing that decides where a secret goes has one.
+/// Only methods that most stores do not need have a default. Methods that decide where a secret goes never do.
 pub(crate) trait BackendUrl: fmt::Debug + fmt::Display + Send + Sync {
     /// Opens the store, which connects at its first request. `cancel` ends its requests and waits.
     fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Backend>;
@@ -42,28 +42,29 @@ pub(crate) trait BackendUrl: fmt::Debug + fmt::Display + Send + Sync {
     /// The files that the URL names, for each server or group of servers that is reached over TLS.
     fn tls(&self) -> Vec<TlsFiles>;
 
-    /// Likewise, its other settings for each server or group of servers that is reached over TLS.
+    /// The URL's access settings, for each server or group of servers that is reached over TLS.
     fn tls_access(&self) -> Vec<Access>;
 
     /// The same URL, with `defaults` where it has no setting of its own; `None` if the store has no server.
     fn with_access(&self, defaults: &Access) -> Option<Arc<dyn BackendUrl>>;
 
-    /// What the variables of the store's own client say. The error is a sentence about one of them.
+    /// Reads the environment variables of the store's own client, such as `etcdctl`. The error names a bad variable.
     fn client_settings(&self) -> Result<ClientSettings, String> {
         Ok(ClientSettings::default())
     }
 
-    /// The variables that such a client gives a command that runs under these claims, each with its token.
+    /// Returns the environment variables that the store's own client would set for a command under these claims. Each
+    /// claim comes with its token.
     fn command_variables(&self, _claims: &[(&Key, ClaimId, u64)]) -> Vec<(String, String)> {
         Vec::new()
     }
 
-    /// What to say before a `command` starts that would harm the store itself.
+    /// Returns a warning to print before `command` starts, if the command would harm the store itself.
     fn warning_about(&self, _command: &[OsString]) -> Option<String> {
         None
     }
 
-    /// What to check once retries have ended in `error`, unless the error's text says so.
+    /// Returns troubleshooting advice for an `error` that retries did not fix, unless its text already has advice.
     fn advice(&self, error: &StoreError) -> Option<&'static str>;
 
     /// If an outage restarts the store's leases: how long one of `ttl` can block its key once the store has recovered.
