@@ -36,8 +36,9 @@ pub struct Cli {
 pub enum TaskArgs {
     /// Run a command while holding the lock.
     ///
-    /// Waits for the lock unless -n is given, runs the command, and releases the lock. The command keeps its stdin, stdout,
-    /// stderr, terminal and exit code. Its environment gains RLOCK_KEY, RLOCK_TOKEN and others; see rlock-hosts(7).
+    /// Waits for the lock unless -n is given, runs the command, and releases the lock. By default, the command keeps
+    /// its stdin, stdout, stderr, terminal and exit code. Its environment gains RLOCK_KEY, RLOCK_TOKEN and others; see
+    /// rlock-configuration(7).
     ///
     /// If the lease cannot be renewed, or rlock is killed, the command is dead before the lock passes on; see
     /// rlock-guarantees(7). A run inside another run on the same key starts at once; see rlock-locks(7).
