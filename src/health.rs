@@ -106,7 +106,7 @@ impl<'a> Health<'a> {
 
     /// The jobs that are neither retired nor replaced.
     pub(crate) fn jobs(&self) -> impl Iterator<Item = (Line, &Job)> {
-        self.jobs.iter().filter(|(_, job)| job.is_judged())
+        self.jobs.iter().filter(|(_, job)| job.is_monitored())
     }
 
     /// Whether one more job would evict a scheduled job from the key's totals.

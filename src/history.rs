@@ -17,7 +17,7 @@ pub(crate) mod due;
 pub(crate) mod expectation;
 pub(crate) mod jobs;
 mod join;
-mod mended;
+mod resolution;
 mod span;
 pub(crate) mod timetable;
 mod totals;
@@ -28,9 +28,9 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-pub(crate) use self::dismissal::Ends;
+pub(crate) use self::dismissal::RetiredItems;
 use self::due::Due;
-pub(crate) use self::mended::Mended;
+pub(crate) use self::resolution::ResolutionTimes;
 pub(crate) use self::span::Span;
 pub use self::totals::{BUCKETS_MS, Histogram, Totals};
 use crate::claim::{ClaimId, Entry, Limit, metadata};
@@ -314,8 +314,8 @@ impl LogEntry {
         self.field(RELEASED_BY)
     }
 
-    pub(crate) fn with_released_by(self, record: Option<String>) -> Self {
-        self.with_field(RELEASED_BY, record)
+    pub(crate) fn with_released_by(self, metadata: Option<String>) -> Self {
+        self.with_field(RELEASED_BY, metadata)
     }
 
     /// The end of a failed command's stderr. It is stored only with the kept failures, which bounds its cost.

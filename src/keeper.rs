@@ -127,7 +127,7 @@ pub enum KeeperEvent {
 /// A message to the keeper.
 #[derive(Debug, Serialize, Deserialize)]
 enum Instruction {
-    /// Start the command. The string names the lock in the keeper's messages; see [`Keeper::speaking_of`].
+    /// Start the command. The string names the lock in the keeper's messages; see [`Keeper::with_subject`].
     Spawn(Environment, Option<String>),
     /// The deadlines in shared memory have changed.
     Reload,
@@ -198,7 +198,7 @@ impl Keeper {
     }
 
     /// Lets the keeper print why it ends the command if rlock cannot. `subject` names the lock in that message.
-    pub(crate) fn speaking_of(self, subject: String) -> Self {
+    pub(crate) fn with_subject(self, subject: String) -> Self {
         Self { subject: Some(subject), ..self }
     }
 

@@ -58,7 +58,7 @@ pub(crate) use run::cli_shell;
 use sources::Sources;
 pub(crate) use store::other_url_hint;
 pub use table::file_keys;
-pub(crate) use table::takers_of;
+pub(crate) use table::subcommands_using;
 pub(crate) use timetable::Configured;
 
 /// The minimum timeout for reading a file at startup. `--store-timeout` alone may be too short for a busy disk.

@@ -41,7 +41,7 @@ pub(crate) use self::backend::{
     Backend, Batches, Found, Intent, Liveness, Locking, OpRequest, OtherKey, Outcome, Pace, PastClaim, Query, Records,
     Recovers, Repairs, Scope, Visit, Voter,
 };
-use self::capabilities::Lack;
+use self::capabilities::MissingFeature;
 #[doc(hidden)]
 pub use self::capabilities::OptionSupport;
 pub use self::capabilities::{Capabilities, Limits, Requirement};

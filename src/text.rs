@@ -88,7 +88,7 @@ pub fn cut(text: &str, most: usize) -> &str {
 }
 
 /// Like [`cut`], but a text that is too long ends in an ellipsis, which counts towards `most`.
-pub(crate) fn cut_marked(text: &str, most: usize) -> String {
+pub(crate) fn cut_with_ellipsis(text: &str, most: usize) -> String {
     if text.len() <= most {
         return text.to_owned();
     }
@@ -278,7 +278,7 @@ mod tests {
         assert_eq!(shown("\x1b\x1b\x1b", 2), r"\x1b\x1b…");
         assert_eq!(cut("aüb", 2), "a");
         assert_eq!(cut("aüb", 9), "aüb");
-        assert_eq!([6, 5, 4, 2].map(|most| cut_marked("aübcd", most)), ["aübcd", "a…", "a…", ""]);
+        assert_eq!([6, 5, 4, 2].map(|most| cut_with_ellipsis("aübcd", most)), ["aübcd", "a…", "a…", ""]);
         assert_eq!([6, 4].map(|most| abridged("aübcde", most)), ["aübcde", "aü…de"]);
     }
 

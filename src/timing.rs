@@ -32,8 +32,7 @@ pub(crate) fn is_full_lease(left: Duration, ttl: Duration) -> bool {
 pub(crate) const BUILD_KEPT_FOR: Duration = Duration::from_secs(400 * 24 * 60 * 60);
 
 /// How long a waiter has to confirm a grant made by another claim's operation, capped at its ttl. A dead waiter delays
-/// the next by this much, and a waiter paused for longer loses its place (of 2,300 waiters paused for about a second,
-/// 19 did at 2 s, 12 at 3 s and 2 at 5 s).
+/// the next by this much, and a waiter paused for longer loses its place.
 pub const WINDOW: Duration = Duration::from_secs(3);
 
 /// The total timeout of the release that ends a wait. It is short, so that rlock does not seem to ignore `--wait`.
@@ -226,7 +225,7 @@ pub fn greatest_grace(ttl: Duration) -> Duration {
 
 /// The kill delay for a lease of `ttl`, which may be an adopted claim's: `chosen` capped for that ttl, or else the
 /// default.
-pub(crate) fn grace_within(ttl: Duration, chosen: Option<Duration>) -> Duration {
+pub(crate) fn kill_delay_within(ttl: Duration, chosen: Option<Duration>) -> Duration {
     chosen.map_or(grace(ttl), |chosen| chosen.min(greatest_grace(ttl)))
 }
 
@@ -242,8 +241,8 @@ pub fn renew_every(ttl: Duration) -> Duration {
 
 /// The longest outage of the store that a command with few processes always survives. At worst the outage begins as a
 /// renewal is sent, and ends just after a try was lost.
-pub fn survived_outage(ttl: Duration, grace: Duration, round_trip: Option<Duration>) -> Duration {
-    ttl.saturating_sub(renew_every(ttl) + try_limit(ttl, round_trip, false) + grace + slack(ttl, 0) + margin(ttl))
+pub fn survived_outage(ttl: Duration, kill_delay: Duration, round_trip: Option<Duration>) -> Duration {
+    ttl.saturating_sub(renew_every(ttl) + try_limit(ttl, round_trip, false) + kill_delay + slack(ttl, 0) + margin(ttl))
 }
 
 /// The timeout of one try to renew: max(ttl/15, 100 ms), at most 2 s. At ttl 30 s and 2 % message loss that needlessly

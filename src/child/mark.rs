@@ -70,13 +70,13 @@ impl Mark {
         byte_locks::lock(descriptor, self.0)
     }
 
-    pub(crate) fn end_asking(self, descriptor: impl AsFd) {
+    pub(crate) fn end_acquiring(self, descriptor: impl AsFd) {
         byte_locks::unlock(descriptor, self.0 + ACQUIRING);
     }
 
     pub(crate) fn remove(self, descriptor: impl AsFd) {
         byte_locks::unlock(&descriptor, self.0);
-        self.end_asking(descriptor);
+        self.end_acquiring(descriptor);
     }
 
     /// Whether `descriptor` is a copy of the descriptor that has this mark.

@@ -12,7 +12,7 @@ use serde::Deserialize as _;
 use serde_json::{Map, Value};
 
 use super::options::{ClaimOptions, EarlierBuilds};
-use crate::text::cut_marked;
+use crate::text::cut_with_ellipsis;
 
 /// The maximum length of a claim's metadata, in bytes.
 pub const LONGEST_RECORD: usize = 1024;
@@ -122,7 +122,7 @@ impl OwnerMembers {
     }
 
     /// Encodes `options` and the owner as a claim's metadata.
-    pub(crate) fn to_record(&self, options: ClaimOptions) -> String {
+    pub(crate) fn to_metadata(&self, options: ClaimOptions) -> String {
         let reserved = if options == ClaimOptions::default() { 0 } else { LONGEST_OPTIONS };
         options.applied_to(&self.members_within(LONGEST_RECORD - reserved))
     }
@@ -139,7 +139,7 @@ impl OwnerMembers {
     }
 
     fn members(&self, most: usize) -> String {
-        let text = |text: &Option<String>| text.as_deref().map(|text| cut_marked(text, most));
+        let text = |text: &Option<String>| text.as_deref().map(|text| cut_with_ellipsis(text, most));
         // Keys are listed whole or not at all; each also takes two quotes and a comma.
         let fits = |room: &mut usize, key: &String| {
             *room = room.checked_sub(key.len() + 3)?;

@@ -50,20 +50,20 @@ impl Transaction<'_> {
         None
     }
 
-    /// Removes the waiters that claim `id` supersedes. `record` is that claim's metadata.
-    pub(super) fn displace(&mut self, id: ClaimId, record: &str) {
-        let options = ClaimOptions::of(record);
+    /// Removes the waiters that claim `id` supersedes. `metadata` is that claim's metadata.
+    pub(super) fn displace(&mut self, id: ClaimId, metadata: &str) {
+        let options = ClaimOptions::of(metadata);
         let is_earlier = |it: &mut Displaced| options.goes_by_arrival() && it.successor.is_empty() && it.claim != id;
         let arrivals: Vec<_> = self.memory.displaced.extract_if(.., is_earlier).collect();
         for arrival in arrivals {
-            self.set_successor(arrival.claim, record, arrival.until_ms);
+            self.set_successor(arrival.claim, metadata, arrival.until_ms);
         }
         let is_older = |waiter: &mut Entry| options.displaces(ClaimOptions::of(&waiter.record));
         let waiters: Vec<_> = self.state.queue.extract_if(.., is_older).collect();
         for waiter in waiters {
             let until_ms = self.now_ms() + waiter.ttl_ms + TOMBSTONE_MS;
             self.upsert_tombstone(waiter.id, until_ms, false);
-            self.set_successor(waiter.id, record, until_ms);
+            self.set_successor(waiter.id, metadata, until_ms);
             self.displaced.push(waiter.id);
         }
     }

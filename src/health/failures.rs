@@ -35,7 +35,7 @@ impl Health<'_> {
     }
 
     /// The job's latest one-off failure on a host, after which only other hosts have succeeded.
-    pub(crate) fn mended_failure(&self, job: &Job) -> Option<LogEntry> {
+    pub(crate) fn resolved_failure(&self, job: &Job) -> Option<LogEntry> {
         let single = self.failed_hosts(job).filter(|(_, is_repeated)| !is_repeated).map(|(run, _)| run);
         single.filter(|run| Some(run.at_ms) < job.success_ms()).max_by_key(|run| run.at_ms)
     }

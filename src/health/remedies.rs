@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{Deadline, Failure, Health, Problem, host_of};
 use crate::claim::ClaimId;
 use crate::history::jobs::Line;
-use crate::history::{Ends, LogEntry, LogEvent};
+use crate::history::{LogEntry, LogEvent, RetiredItems};
 use crate::settings::RetireTarget;
 
 pub(crate) enum Remedy {
@@ -75,16 +75,16 @@ impl Health<'_> {
     }
 
     /// The jobs and failures that `retire` clears for `target`. Both lists are empty if the whole key is retired.
-    pub(crate) fn ends(&self, target: &RetireTarget) -> Ends {
+    pub(crate) fn ends(&self, target: &RetireTarget) -> RetiredItems {
         let RetireTarget { job, host } = target;
         let stored = self.stored_failures();
         let lost = ids(stored.iter().chain(self.log.totals.kept_failures()).filter(|run| run.event == LogEvent::Lost));
         if target.is_whole_key() {
-            return Ends { lost, ..Ends::default() };
+            return RetiredItems { lost, ..RetiredItems::default() };
         }
         let is_of_job = |line: &Line| job.as_ref().is_none_or(|job| job == line.name() || *job == line.label());
         let is_on_host = |run: &LogEntry| host.as_ref().is_none_or(|host| *host == host_of(run).unwrap_or_default());
-        Ends {
+        RetiredItems {
             jobs: self.jobs().map(|(line, _)| line).filter(|line| host.is_none() && is_of_job(line)).collect(),
             failures: ids(stored.iter().filter(|run| is_on_host(run) && is_of_job(&self.line_of(run)))),
             lost,

@@ -13,7 +13,7 @@ const DISMISSED: &str = "dismissed";
 /// The jobs and failures that a log entry of `rlock retire` clears.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Ends {
+pub(crate) struct RetiredItems {
     pub(crate) jobs: Vec<Line>,
     /// The claims of the failed runs.
     pub(crate) failures: Vec<ClaimId>,
@@ -25,13 +25,13 @@ pub(crate) struct Ends {
 }
 
 impl LogEntry {
-    /// Creates the entry that retires a whole key. `record` is the caller's metadata, and `id` an unused claim id.
-    pub(crate) fn retirement(id: ClaimId, record: String) -> Self {
-        Self { event: LogEvent::Other(RETIRED.into()), id: Some(id), record, ..Self::default() }
+    /// Creates the entry that retires a whole key. `metadata` is the caller's metadata, and `id` an unused claim id.
+    pub(crate) fn retirement(id: ClaimId, metadata: String) -> Self {
+        Self { event: LogEvent::Other(RETIRED.into()), id: Some(id), record: metadata, ..Self::default() }
     }
 
-    pub(crate) fn dismissal(id: ClaimId, record: String) -> Self {
-        Self { event: LogEvent::Other(DISMISSED.into()), ..Self::retirement(id, record) }
+    pub(crate) fn dismissal(id: ClaimId, metadata: String) -> Self {
+        Self { event: LogEvent::Other(DISMISSED.into()), ..Self::retirement(id, metadata) }
     }
 
     pub(crate) fn is_retirement(&self) -> bool {
@@ -42,11 +42,11 @@ impl LogEntry {
         matches!(&self.event, LogEvent::Other(name) if name == DISMISSED)
     }
 
-    pub(crate) fn ends(&self) -> Ends {
+    pub(crate) fn ends(&self) -> RetiredItems {
         self.field(ENDS).unwrap_or_default()
     }
 
-    pub(crate) fn with_ends(self, ends: &Ends) -> Self {
+    pub(crate) fn with_ends(self, ends: &RetiredItems) -> Self {
         let is_empty = ends.jobs.is_empty() && ends.failures.is_empty() && ends.lost.is_empty();
         self.with_field(ENDS, (!is_empty).then_some(ends))
     }

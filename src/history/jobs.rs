@@ -65,7 +65,7 @@ impl Jobs {
             }
         }
         let known = self.entry_of(&run.line);
-        if let Some(entry) = known.clone().filter(|entry| self.0[entry].is_judged()) {
+        if let Some(entry) = known.clone().filter(|entry| self.0[entry].is_monitored()) {
             return Place::Own(entry);
         }
         let successor = self.0.iter_mut().find(|(entry, job)| job.is_successor_of(name_in(entry), run));
@@ -94,19 +94,19 @@ impl Jobs {
 
     /// The entries of the monitored jobs with the run's name, or else of the same job from before it had a `--name`.
     fn of_same_job(&self, run: &Run<'_>) -> Vec<String> {
-        let named = self.judged(run, run.line.name());
+        let named = self.monitored(run, run.line.name());
         if named.is_empty() { self.before_name(run) } else { named }
     }
 
     fn before_name(&self, run: &Run<'_>) -> Vec<String> {
-        run.name_before().map(|name| self.judged(run, name)).unwrap_or_default()
+        run.name_before().map(|name| self.monitored(run, name)).unwrap_or_default()
     }
 
     /// The entries of the monitored jobs called `name`. Unless the user gave that name, the command must match the
     /// run's too.
-    fn judged(&self, run: &Run<'_>, name: &str) -> Vec<String> {
+    fn monitored(&self, run: &Run<'_>, name: &str) -> Vec<String> {
         let is_same = |job: &Job| run.owner.once_name.as_deref() == Some(name) || job.is_command_of(run);
-        let found = self.0.iter().filter(|(entry, job)| name_in(entry) == name && job.is_judged() && is_same(job));
+        let found = self.0.iter().filter(|(entry, job)| name_in(entry) == name && job.is_monitored() && is_same(job));
         found.map(|(entry, _)| entry.clone()).collect()
     }
 
@@ -155,7 +155,7 @@ impl Jobs {
     /// The map key of the job with `line`. If 0.4.0 has left several, a monitored job is preferred.
     fn entry_of(&self, line: &Line) -> Option<String> {
         let matches = |entry: &str, job: &Job| line_of(entry, job).matches(line);
-        self.find(|entry, job| job.is_judged() && matches(entry, job)).or_else(|| self.find(matches))
+        self.find(|entry, job| job.is_monitored() && matches(entry, job)).or_else(|| self.find(matches))
     }
 
     fn line(&self, entry: &str) -> Line {
@@ -214,8 +214,8 @@ mod tests {
         jobs.add(&LogEntry { at_ms, record, ..LogEntry::finished(ExitKind::Ok, 0) }, true);
     }
 
-    fn judged(jobs: &Jobs) -> Vec<String> {
-        jobs.iter().filter(|(_, job)| job.is_judged()).map(|(line, _)| line.label()).collect()
+    fn monitored(jobs: &Jobs) -> Vec<String> {
+        jobs.iter().filter(|(_, job)| job.is_monitored()).map(|(line, _)| line.label()).collect()
     }
 
     #[test]
@@ -224,9 +224,9 @@ mod tests {
             r#"{"":{"at_ms":1,"timetable":1,"args":1,"replaced":true},"\t2":{"at_ms":2,"timetable":2,"args":2}}"#;
         let mut jobs = serde_json::from_str(stored).unwrap();
         run(&mut jobs, 3, 2, 2);
-        assert_eq!(judged(&jobs), ["@2"]);
+        assert_eq!(monitored(&jobs), ["@2"]);
         run(&mut jobs, 4, 1, 1);
-        assert_eq!(judged(&jobs), ["@1", "@2"]);
+        assert_eq!(monitored(&jobs), ["@1", "@2"]);
     }
 
     #[test]
@@ -238,7 +238,7 @@ mod tests {
                     format!(r#""pid":1,"expect_ms":{every_ms},"due_ms":9,"timetable":{number},"args":{number}"#);
                 jobs.add(&LogEntry { record, ..LogEntry::finished(ExitKind::Ok, 0) }, true);
             }
-            assert_eq!(judged(&jobs), lines);
+            assert_eq!(monitored(&jobs), lines);
         }
     }
 
@@ -252,7 +252,7 @@ mod tests {
             }
             run(&mut emptied, 4, 2, second_command);
             for servers in [[&emptied, &whole, &whole], [&whole, &whole, &emptied]] {
-                let mut lines = judged(&Jobs::of_quorum(servers.into_iter(), 2));
+                let mut lines = monitored(&Jobs::of_quorum(servers.into_iter(), 2));
                 lines.sort();
                 assert_eq!(lines, ["@1", "@2"]);
             }

@@ -166,7 +166,7 @@ mod tests {
         let far = Deadlines { signal_at: Some(at(0)), kill_at: BootInstant::at(Duration::MAX) };
         assert!(unpack(pack(far)).unwrap().kill_at > at(500_000_000_000));
         let same = Deadlines { signal_at: Some(at(7)), kill_at: at(7) };
-        assert_eq!(unpack(pack(same)).unwrap().signal_at, None, "without a grace there is only KILL");
+        assert_eq!(unpack(pack(same)).unwrap().signal_at, None, "without a kill delay there is only KILL");
     }
 
     #[test]

@@ -304,7 +304,7 @@ impl LeaseConfig {
     #[must_use]
     pub fn with_ttl(self, ttl: Duration) -> Self {
         let chosen = Some(self.grace).filter(|grace| *grace != timing::grace(self.ttl));
-        Self { ttl, grace: timing::grace_within(ttl, chosen), ..self }
+        Self { ttl, grace: timing::kill_delay_within(ttl, chosen), ..self }
     }
 
     fn deadline(&self, sent: BootInstant, left: Duration) -> BootInstant {

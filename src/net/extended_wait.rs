@@ -107,7 +107,7 @@ impl ExtendedWait {
         (!self.is_over.get()).then_some(if self.was_needed.get() { if_slow } else { usual })
     }
 
-    fn outwait(&self, awaited: &Awaited<'_>) -> Woken {
+    fn keep_waiting(&self, awaited: &OverdueReply<'_>) -> Woken {
         let Some(until) = self.until() else { return Woken::Late };
         // After a slow reply the operation's deadline has passed, so give each later reply a full try's timeout before
         // starting a scout.
@@ -146,7 +146,7 @@ impl Loan {
         in_mode(loan.map_or(Mode::Off, Mode::Borrowed), work)
     }
 
-    fn outwait(&self, awaited: &Awaited<'_>) -> Woken {
+    fn keep_waiting(&self, awaited: &OverdueReply<'_>) -> Woken {
         let mut woken = Woken::Late;
         while woken == Woken::Late && self.0.strong_count() > 0 {
             woken = awaited.until(BootInstant::now() + SHORT_WAIT);
@@ -156,7 +156,7 @@ impl Loan {
 }
 
 /// A reply that has not come by its deadline.
-pub(crate) struct Awaited<'a> {
+pub(crate) struct OverdueReply<'a> {
     /// The descriptor that becomes readable when the reply arrives.
     pub(crate) fd: &'a dyn AsFd,
     pub(crate) cancel: &'a Cancel,
@@ -166,17 +166,17 @@ pub(crate) struct Awaited<'a> {
     pub(crate) peer: Option<SocketAddr>,
 }
 
-impl Awaited<'_> {
+impl OverdueReply<'_> {
     fn until(&self, deadline: BootInstant) -> Woken {
         poll::wait(&[(self.fd, PollFlags::POLLIN)], self.cancel, deadline)
     }
 
     /// Keeps waiting for the overdue reply, for as long as this thread's extended wait allows.
-    pub(crate) fn outwait(&self) -> Woken {
+    pub(crate) fn keep_waiting(&self) -> Woken {
         match MODE.with_borrow(Mode::clone) {
             Mode::Off => Woken::Late,
-            Mode::Own(extended_wait) => extended_wait.outwait(self),
-            Mode::Borrowed(loan) => loan.outwait(self),
+            Mode::Own(extended_wait) => extended_wait.keep_waiting(self),
+            Mode::Borrowed(loan) => loan.keep_waiting(self),
         }
     }
 }

@@ -13,7 +13,7 @@ use nix::poll::PollFlags;
 use socket2::{SockAddr, Socket};
 
 use super::cancel::Cancel;
-use super::extended_wait::Awaited;
+use super::extended_wait::OverdueReply;
 pub(crate) use super::poll::Abort;
 use super::poll::{self, Woken};
 use super::tls::{TlsFailure, TlsSession};
@@ -134,8 +134,8 @@ impl Stream {
         let mut woken = poll::wait(&[(&self.socket, events)], &self.cancel, self.deadline);
         if woken == Woken::Late && events == PollFlags::POLLIN && !self.is_listening {
             let peer = self.peer_address().and_then(|address| address.as_socket());
-            woken =
-                Awaited { fd: &self.socket, cancel: &self.cancel, since, has_begun: self.has_received, peer }.outwait();
+            woken = OverdueReply { fd: &self.socket, cancel: &self.cancel, since, has_begun: self.has_received, peer }
+                .keep_waiting();
         }
         self.has_received |= woken == Woken::Ready && events == PollFlags::POLLIN;
         self.has_answered |= self.has_received;

@@ -79,7 +79,7 @@ pub(crate) enum Request {
 }
 
 impl Request {
-    pub(crate) fn is_about_mark(&self) -> bool {
+    pub(crate) fn is_about_warning(&self) -> bool {
         match self {
             Self::Read(id) => is_warning_record(id),
             Self::Offer(record) => is_warning_record(&record.id),

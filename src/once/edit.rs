@@ -2,6 +2,7 @@
 //!
 //! At its first run, an edited line of a crontab looks the same as a second line. So the run starts, whatever another
 //! schedule has done. The one exception: a new cron expression does not catch up a time before it was installed.
+//! A schedule that the job has had before is not new. A login that may not list records sees no other schedule.
 
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};

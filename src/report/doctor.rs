@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::table::aligned;
 use crate::clock::{ms, us};
-use crate::settings::takers_of;
+use crate::settings::subcommands_using;
 use crate::store::doctor::{DoctorReport, Finding, INCOMPLETE, ServerReport};
 use crate::text::{short_ms, shown, size};
 use crate::timing;
@@ -105,12 +105,12 @@ pub struct TimelineView {
 }
 
 impl TimelineView {
-    /// Computes the timeline for a command with few processes. `grace` is the kill delay.
-    pub fn new(ttl: Duration, grace: Duration, round_trip: Option<Duration>) -> Self {
+    /// Computes the timeline for a command with few processes.
+    pub fn new(ttl: Duration, kill_delay: Duration, round_trip: Option<Duration>) -> Self {
         let kill = ttl.saturating_sub(timing::margin(ttl) + timing::slack(ttl, 0));
         let renew = timing::renew_every(ttl);
-        let signal = kill.saturating_sub(grace);
-        let outage = timing::survived_outage(ttl, grace, round_trip);
+        let signal = kill.saturating_sub(kill_delay);
+        let outage = timing::survived_outage(ttl, kill_delay, round_trip);
         Self { renew_ms: ms(renew), signal_ms: ms(signal), kill_ms: ms(kill), free_ms: ms(ttl), outage_ms: ms(outage) }
     }
 
@@ -149,8 +149,12 @@ impl DoctorView {
     }
 
     pub(crate) fn with_settings(self, settings: &[[String; 3]]) -> Self {
-        let view =
-            |[name, value, source]: [String; 3]| SettingView { subcommands: takers_of(&name), name, value, source };
+        let view = |[name, value, source]: [String; 3]| SettingView {
+            subcommands: subcommands_using(&name),
+            name,
+            value,
+            source,
+        };
         let settings = settings.iter().cloned().map(view);
         Self { settings: settings.collect(), ..self }
     }

@@ -145,14 +145,14 @@ impl Owner {
     }
 
     /// Returns the metadata of a claim with this owner and these `options`.
-    pub(crate) fn to_record(&self, options: ClaimOptions) -> String {
-        self.stored().to_record(options)
+    pub(crate) fn to_metadata(&self, options: ClaimOptions) -> String {
+        self.stored().to_metadata(options)
     }
 
     /// Parses a claim's metadata, ignoring unknown and malformed fields.
-    pub fn from_members(record: &str) -> Self {
-        let Some(stored) = OwnerMembers::of(record) else { return Self::default() };
-        let ClaimOptions { slot, supersede, build, earlier_builds, next, .. } = ClaimOptions::of(record);
+    pub fn from_members(metadata: &str) -> Self {
+        let Some(stored) = OwnerMembers::of(metadata) else { return Self::default() };
+        let ClaimOptions { slot, supersede, build, earlier_builds, next, .. } = ClaimOptions::of(metadata);
         Self {
             slot,
             supersede,
@@ -352,7 +352,7 @@ mod tests {
             let earlier_builds = crate::claim::EarlierBuilds::Replaced;
             let slot = Some(u32::MAX);
             let longest = ClaimOptions { wants_slot: true, slot, supersede: true, build, earlier_builds, next: true };
-            prop_assert!(owner.to_record(longest).len() <= LONGEST_RECORD);
+            prop_assert!(owner.to_metadata(longest).len() <= LONGEST_RECORD);
             let members = owner.to_members();
             prop_assert!(members.len() <= LONGEST_RECORD);
             let back = Owner::from_members(&members);
@@ -363,8 +363,8 @@ mod tests {
         }
 
         #[test]
-        fn no_record_is_too_strange(record: String) {
-            let shown = Owner::from_members(&record).shown();
+        fn no_record_is_too_strange(metadata: String) {
+            let shown = Owner::from_members(&metadata).shown();
             prop_assert!(!shown.chars().any(char::is_control));
         }
     }

@@ -161,7 +161,9 @@ impl Admission {
             self.plan_after_answer(now);
         }
         match (query, answer, &mut self.config.attempt) {
-            (Query::Once(request), Err(_), Some(attempt)) if request.is_about_mark() => attempt.forgo_marks(),
+            (Query::Once(request), Err(_), Some(attempt)) if request.is_about_warning() => {
+                attempt.disable_warning_records();
+            }
             (_, Err(error), _) if error != StoreError::Cancelled => return self.on_error(error, now),
             (_, Ok(Answer::Successor(None)), _) => self.announced += 1,
             (_, Ok(Answer::Successor(successor)), _) => self.successor = successor,

@@ -25,8 +25,8 @@ pub(super) fn prepare(context: &RunContext<'_>) {
 }
 
 /// Builds the log entry of a killed run. It has no exit code, since only rlock's parent learns how rlock ended.
-fn lost(record: String) -> LogEntry {
-    LogEntry { record, code: None, ..LogEntry::finished(ExitKind::Lost, 0) }
+fn lost(metadata: String) -> LogEntry {
+    LogEntry { record: metadata, code: None, ..LogEntry::finished(ExitKind::Lost, 0) }
 }
 
 /// Logs and releases the claims of the killed rlock process `pid`. Runs in the keeper, on its copy of the context, once
@@ -52,7 +52,7 @@ pub(super) fn release(context: &RunContext<'_>, pid: u32, started: Option<BootIn
     let deadline = BootInstant::now() + timing::BRIEF_RELEASE;
     let lost = LogEntry {
         held_ms: Some(started.map_or(0, |at| ms(BootInstant::now().since(at)))),
-        ..lost(Owner { pid: Some(pid), ..Owner::here(context.run) }.to_record(context.options))
+        ..lost(Owner { pid: Some(pid), ..Owner::here(context.run) }.to_metadata(context.options))
     };
     for (member, info) in owned.into_iter().rev() {
         let id = member.claim;

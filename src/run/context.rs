@@ -130,7 +130,7 @@ impl<'a> RunContext<'a> {
 
     /// Returns the metadata of the run's claims at `level`. Only the configured store gets the slot and queue options.
     pub(super) fn metadata(&self, level: Level) -> String {
-        self.owner.to_record(if level == Level::Configured { self.options } else { ClaimOptions::default() })
+        self.owner.to_metadata(if level == Level::Configured { self.options } else { ClaimOptions::default() })
     }
 
     /// Returns the description of this run's job that is stored in its `--once` records.

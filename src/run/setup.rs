@@ -126,7 +126,7 @@ pub(super) fn start(
         None => fork(),
     };
     context.kept_stderr = kept_stderr;
-    let keeper = keeper?.speaking_of(ticked(run.keys[0].as_str()));
+    let keeper = keeper?.with_subject(ticked(run.keys[0].as_str()));
     let timer = timer()?;
     warn_of_command(context, reporter);
     let mut lock = start_workers(context, reporter, stores)?;

@@ -77,7 +77,7 @@ impl Supervisor {
     /// Sets the time between the first signal and KILL. Call it after [`Input::Ttl`], before the grant or renewal.
     pub(super) fn set_kill_delay(&mut self, kill_delay: Duration) {
         self.kill_delay = kill_delay;
-        self.policy.plan.grace = timing::grace_within(self.policy.plan.ttl, Some(kill_delay));
+        self.policy.plan.grace = timing::kill_delay_within(self.policy.plan.ttl, Some(kill_delay));
     }
 
     /// The lease, once granted.

@@ -254,7 +254,7 @@ pub(super) fn nearest(name: &str) -> Option<&'static Spec> {
 }
 
 /// Returns which of `run`, `hold` and `acquire` use the setting `name`.
-pub(crate) fn takers_of(name: &str) -> Vec<&'static str> {
+pub(crate) fn subcommands_using(name: &str) -> Vec<&'static str> {
     let subcommands = [(Run, "run"), (Hold, "hold"), (Acquire, "acquire")].into_iter();
     subcommands.filter(|(group, _)| named(name).is_some_and(|it| it.is_used_by(*group))).map(|(_, word)| word).collect()
 }

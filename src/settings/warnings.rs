@@ -63,9 +63,10 @@ fn about_unused(cli: &Cli, sources: &Sources) -> Option<String> {
     };
     let is_named = |level| cli.global.verbose || level == Level::Key && io::stderr().is_terminal();
     // `expect` and `overdue-after` in the key's own table are not unused: `status` applies them to a `hold`.
-    let is_judged = |name| subcommand == "hold" && [table::EXPECT.name(), table::OVERDUE_AFTER.name()].contains(&name);
+    let is_monitored =
+        |name| subcommand == "hold" && [table::EXPECT.name(), table::OVERDUE_AFTER.name()].contains(&name);
     let unused = sources.unused(&unusable).filter(|(_, value)| is_named(value.level()));
-    let unused = unused.filter(|(name, value)| value.level() != Level::Key || !is_judged(*name));
+    let unused = unused.filter(|(name, value)| value.level() != Level::Key || !is_monitored(*name));
     let (names, places): (Vec<_>, Vec<_>) =
         unused.map(|(name, value)| (name, format!("`{name}` ({})", value.place()))).unzip();
     let advice = format!("use `rlock run` for that, or silence this with --unset {}", names.join(","));

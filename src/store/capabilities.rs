@@ -80,7 +80,7 @@ pub enum Requirement {
 
 /// The part of a [`Requirement`] that a store cannot meet.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Lack {
+pub(crate) enum MissingFeature {
     Queue,
     Revocation,
     Shared,
@@ -108,34 +108,38 @@ impl Capabilities {
     /// Why the store cannot meet `requirement`, and what to do instead; `None` if it can.
     pub fn refusal(&self, requirement: Requirement) -> Option<String> {
         Some(match self.lacks(requirement).first()? {
-            Lack::Queue => "this store has no queue to count; omit --max-queue".into(),
-            Lack::Revocation => "this store cannot stop a holder; wait for the lease to end, or give --now".into(),
-            Lack::Shared => "shared locks are not supported; omit --shared".into(),
-            Lack::Permits => "permits are not supported; omit --permits".into(),
-            Lack::ShortTtl => format!("leases under {} are not supported; give a longer --ttl", short(self.least_ttl)),
-            Lack::LongTtl => {
+            MissingFeature::Queue => "this store has no queue to count; omit --max-queue".into(),
+            MissingFeature::Revocation => {
+                "this store cannot stop a holder; wait for the lease to end, or give --now".into()
+            }
+            MissingFeature::Shared => "shared locks are not supported; omit --shared".into(),
+            MissingFeature::Permits => "permits are not supported; omit --permits".into(),
+            MissingFeature::ShortTtl => {
+                format!("leases under {} are not supported; give a longer --ttl", short(self.least_ttl))
+            }
+            MissingFeature::LongTtl => {
                 format!("leases over {} are not supported; give a shorter --ttl", short(self.greatest_ttl))
             }
-            Lack::Detached => {
+            MissingFeature::Detached => {
                 "a claim cannot outlive its process in this store; use `run` without --hold-at-least".into()
             }
-            Lack::Replicas => "this store has no replicas to wait for; omit --wait-replicas".into(),
+            MissingFeature::Replicas => "this store has no replicas to wait for; omit --wait-replicas".into(),
         })
     }
 
-    pub(super) fn lacks(&self, requirement: Requirement) -> Vec<Lack> {
+    pub(super) fn lacks(&self, requirement: Requirement) -> Vec<MissingFeature> {
         let has_shared = matches!(self.limits, Limits::Any | Limits::ExclusiveAndShared);
         let has_permits = matches!(self.limits, Limits::Any | Limits::ExclusiveAndPermits);
         let checks = match requirement {
-            Requirement::Queue => vec![(Lack::Queue, !self.ordered)],
-            Requirement::Condemn => vec![(Lack::Revocation, !self.condemn)],
+            Requirement::Queue => vec![(MissingFeature::Queue, !self.ordered)],
+            Requirement::Condemn => vec![(MissingFeature::Revocation, !self.condemn)],
             Requirement::Claim { limit, ttl, detached, replicas } => vec![
-                (Lack::Shared, limit == Limit::SHARED && !has_shared),
-                (Lack::Permits, u32::from(limit) > 1 && !has_permits),
-                (Lack::ShortTtl, ttl < self.least_ttl),
-                (Lack::LongTtl, ttl > self.greatest_ttl),
-                (Lack::Detached, detached && !self.detached),
-                (Lack::Replicas, replicas > 0 && !self.replicas),
+                (MissingFeature::Shared, limit == Limit::SHARED && !has_shared),
+                (MissingFeature::Permits, u32::from(limit) > 1 && !has_permits),
+                (MissingFeature::ShortTtl, ttl < self.least_ttl),
+                (MissingFeature::LongTtl, ttl > self.greatest_ttl),
+                (MissingFeature::Detached, detached && !self.detached),
+                (MissingFeature::Replicas, replicas > 0 && !self.replicas),
             ],
         };
         checks.into_iter().filter_map(|(lack, applies)| applies.then_some(lack)).collect()

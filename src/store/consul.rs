@@ -29,8 +29,8 @@ use self::wait::BlockingQuery;
 use self::wait::queue::{POLL_INTERVAL, QueuePlace};
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
-    Capabilities, ConnectionState, Features, Foreign, Inspection, Lack, Limits, Locking, OpRequest, Options, Outcome,
-    StoreResult,
+    Capabilities, ConnectionState, Features, Foreign, Inspection, Limits, Locking, MissingFeature, OpRequest, Options,
+    Outcome, StoreResult,
 };
 use crate::claim::{AcquireResult, ClaimId, Limit};
 use crate::clock::{BootInstant, wall_ms};
@@ -116,7 +116,10 @@ impl Locking for Consul {
         };
         let why = "leases over 1m are not supported, since the key passes 1m after the holder's agent leaves; give a \
                    shorter --ttl, or ?node= (see: man rlock-consul)";
-        Features { reasons: Vec::from_iter(is_limited.then(|| (Lack::LongTtl, why.into()))), ..Features::of(locks) }
+        Features {
+            reasons: Vec::from_iter(is_limited.then(|| (MissingFeature::LongTtl, why.into()))),
+            ..Features::of(locks)
+        }
     }
 
     fn connection(&self) -> ConnectionState {

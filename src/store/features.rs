@@ -1,6 +1,6 @@
 //! The single description of a store's features. Errors for unsupported options and the manual's table derive from it.
 
-use super::{Capabilities, Lack, OptionSupport, Requirement};
+use super::{Capabilities, MissingFeature, OptionSupport, Requirement};
 
 pub(crate) struct Features {
     pub(crate) locks: Capabilities,
@@ -9,7 +9,7 @@ pub(crate) struct Features {
     /// Whether the store must be dropped before the process exits, because its server otherwise logs an error.
     pub(crate) logs_out: bool,
     /// Store-specific error messages for unsupported features. They change only the wording, never what is refused.
-    pub(crate) reasons: Vec<(Lack, String)>,
+    pub(crate) reasons: Vec<(MissingFeature, String)>,
 }
 
 /// Where a store keeps the logs, and the records of `--once`.

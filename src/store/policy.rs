@@ -69,7 +69,7 @@ pub(super) fn file_error(error: &io::Error, has_answered: bool) -> StoreError {
 
 /// The result of `op` on a key that a `newer` rlock holds. Nothing can be written, so there is no queue: every waiter
 /// polls as if it were the first.
-pub(super) fn result_beside(newer: &Foreign, op: &Op) -> OpResult {
+pub(super) fn result_if_held_by(newer: &Foreign, op: &Op) -> OpResult {
     let lapse_ms = newer.left.map(ms);
     let holders = Vec::new();
     match op {

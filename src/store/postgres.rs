@@ -32,8 +32,8 @@ pub(crate) use self::url::PostgresUrl;
 use self::wait::Place;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
-    Capabilities, ConnectionState, Features, Foreign, Inspection, Lack, Locking, OpRequest, OptionSupport, Outcome,
-    Pace, Recovers, StoreResult,
+    Capabilities, ConnectionState, Features, Foreign, Inspection, Locking, MissingFeature, OpRequest, OptionSupport,
+    Outcome, Pace, Recovers, StoreResult,
 };
 use crate::claim::{ClaimId, Entry};
 use crate::clock::BootInstant;
@@ -77,7 +77,7 @@ impl Locking for Postgres {
         Features {
             options: OptionSupport { slots: true, supersede: true, next: true },
             logs_out: true,
-            reasons: vec![(Lack::Replicas, replicas.into())],
+            reasons: vec![(MissingFeature::Replicas, replicas.into())],
             ..Features::of(locks)
         }
     }

@@ -175,5 +175,5 @@ pub(crate) trait OwnBuilds {
 
     /// Imports a build if it is higher than the stored build.
     /// See [`Transfers::merge_build`](super::transfer::Transfers::merge_build).
-    fn merge_build(&mut self, key: &Key, record: &str, deadline: BootInstant) -> StoreResult<()>;
+    fn merge_build(&mut self, key: &Key, metadata: &str, deadline: BootInstant) -> StoreResult<()>;
 }

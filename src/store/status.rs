@@ -154,7 +154,7 @@ impl Foreign {
     pub(crate) const RECOVERY: &str = "recovery";
 
     /// Returns a placeholder for the unknown holders of a key whose state file cannot be read.
-    pub(crate) fn damaged_record() -> Self {
+    pub(crate) fn damaged_state_file() -> Self {
         let what = "a damaged record".into();
         Self { kind: "record".into(), what, value: Vec::new(), left: None, seen: vec![Vec::new()] }
     }

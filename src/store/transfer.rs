@@ -29,8 +29,8 @@ pub(crate) trait Transfers {
     /// Merges `records` into the key's `--once` records, by the rules of [`once::merge`](crate::once::merge).
     fn merge_once(&mut self, key: &Key, records: &[JobRecord], deadline: BootInstant) -> StoreResult<()>;
 
-    /// Stores the build in the claim metadata `record` if it [`is_higher`]. Only for a store that has `--supersede`.
-    fn merge_build(&mut self, key: &Key, record: &str, deadline: BootInstant) -> StoreResult<()>;
+    /// Stores the build in the claim metadata `metadata` if it [`is_higher`]. Only for a store that has `--supersede`.
+    fn merge_build(&mut self, key: &Key, metadata: &str, deadline: BootInstant) -> StoreResult<()>;
 
     /// Merges `totals` into the totals of the key's log, using [`Totals::merge`].
     fn merge_totals(&mut self, key: &Key, totals: &Totals, deadline: BootInstant) -> StoreResult<()>;
@@ -39,7 +39,7 @@ pub(crate) trait Transfers {
     fn has_clock_tokens(&self) -> bool;
 }
 
-/// Whether the claim metadata `record` has a higher build number than the `stored` metadata.
-pub(super) fn is_higher(record: &str, stored: Option<&str>) -> bool {
-    ClaimOptions::of(record).build > stored.and_then(|stored| ClaimOptions::of(stored).build)
+/// Whether the claim metadata `metadata` has a higher build number than the `stored` metadata.
+pub(super) fn is_higher(metadata: &str, stored: Option<&str>) -> bool {
+    ClaimOptions::of(metadata).build > stored.and_then(|stored| ClaimOptions::of(stored).build)
 }

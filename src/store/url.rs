@@ -45,7 +45,7 @@ pub(crate) trait BackendUrl: fmt::Debug + fmt::Display + Send + Sync {
     /// The URL's access settings, for each server or group of servers that is reached over TLS.
     fn tls_access(&self) -> Vec<Access>;
 
-    /// The same URL, with `defaults` where it has no setting of its own; `None` if the store has no server.
+    /// The same URL, with `defaults` where it has no setting of its own; `None` if the store uses no such settings.
     fn with_access(&self, defaults: &Access) -> Option<Arc<dyn BackendUrl>>;
 
     /// Reads the environment variables of the store's own client, such as `etcdctl`. The error names a bad variable.

@@ -25,8 +25,8 @@ use self::ops::NOT_DETACHED;
 pub use self::url::ZkUrl;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
-    Capabilities, ConnectionState, Features, Foreign, Inspection, Lack, Limits, Locking, OpRequest, Options, Outcome,
-    StoreResult,
+    Capabilities, ConnectionState, Features, Foreign, Inspection, Limits, Locking, MissingFeature, OpRequest, Options,
+    Outcome, StoreResult,
 };
 use crate::claim::ClaimId;
 use crate::clock::{BootInstant, wall_ms};
@@ -102,7 +102,8 @@ impl Locking for Zk {
             other_hosts: true,
         };
         let no_replicas = "a majority has every grant anyway; omit --wait-replicas";
-        let reasons = vec![(Lack::Detached, NOT_DETACHED.into()), (Lack::Replicas, no_replicas.into())];
+        let reasons =
+            vec![(MissingFeature::Detached, NOT_DETACHED.into()), (MissingFeature::Replicas, no_replicas.into())];
         Features { reasons, ..Features::of(locks) }
     }
 

@@ -23,7 +23,7 @@ use crate::registry;
 use crate::report::{ForceReleaseNotice, ForeignView, HolderView, KeyView, Notice, Owner, ServerView, and_more};
 use crate::settings::{ForceReleaseSettings, Settings};
 use crate::store::{Foreign, Inspection, KeyStatus, Requirement, StoreError};
-use crate::text::{cut_marked, escape, shown};
+use crate::text::{cut_with_ellipsis, escape, shown};
 
 /// How many bytes of `--reason` are kept.
 const LONGEST_REASON: usize = 256;
@@ -251,7 +251,7 @@ impl<'a> Removal<'a> {
         LogEntry {
             result: Some(RunResult::ForceReleased),
             by: Some(Owner::this_process(self.force.label.clone()).to_members()),
-            reason: self.force.reason.as_deref().map(|reason| cut_marked(reason, LONGEST_REASON)),
+            reason: self.force.reason.as_deref().map(|reason| cut_with_ellipsis(reason, LONGEST_REASON)),
             ..entry
         }
     }
@@ -324,7 +324,7 @@ fn inspect_even_if_damaged(client: &mut Client<'_>, key: &Key) -> anyhow::Result
     client.request(|store, deadline| match store.inspect(key, deadline) {
         Err(error @ StoreError::Config(_)) => {
             let is_damaged = store.repairs().map_or(Ok(false), |store| store.is_damaged(key, deadline))?;
-            let damaged = KeyStatus { foreign: Some(Foreign::damaged_record()), ..KeyStatus::default() };
+            let damaged = KeyStatus { foreign: Some(Foreign::damaged_state_file()), ..KeyStatus::default() };
             if is_damaged { Ok(damaged.into()) } else { Err(error) }
         }
         status => status,

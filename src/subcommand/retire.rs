@@ -7,7 +7,7 @@ use super::jobs;
 use crate::claim::Op;
 use crate::exit::{Exit, ExitKind};
 use crate::health::{Health, JobState, host_of};
-use crate::history::{Ends, LogEntry};
+use crate::history::{LogEntry, RetiredItems};
 use crate::key::Key;
 use crate::report::job::{RECENT_ENTRIES, health};
 use crate::report::{Notice, Owner, ticked};
@@ -68,7 +68,7 @@ fn retire_one(client: &mut Client<'_>, key: &Key, settings: &Settings) -> anyhow
     Ok((!is_retired).then(|| "it has just run again, or this user cannot write its log".into()))
 }
 
-fn is_nothing(ends: &Ends) -> bool {
+fn is_nothing(ends: &RetiredItems) -> bool {
     ends.jobs.is_empty() && ends.failures.is_empty()
 }
 

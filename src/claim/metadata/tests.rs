@@ -46,7 +46,7 @@ fn released_record(owner: &Owner, options: ClaimOptions) -> String {
 }
 
 fn released_members(owner: &Owner, most: usize) -> String {
-    let text = |text: &Option<String>| text.as_deref().map(|text| cut_marked(text, most));
+    let text = |text: &Option<String>| text.as_deref().map(|text| cut_with_ellipsis(text, most));
     let fits = |room: &mut usize, key: &String| {
         *room = room.checked_sub(key.len() + 3)?;
         Some(key.clone())
@@ -107,8 +107,8 @@ proptest! {
     fn the_bytes_are_those_of_the_release(owner in owners(ANY_TEXT), options in options()) {
         let plain = released_record(&owner, ClaimOptions::default());
         prop_assert_eq!(&owner.to_members(), &plain);
-        prop_assert_eq!(owner.to_record(ClaimOptions::default()), plain);
-        prop_assert_eq!(owner.to_record(options), released_record(&owner, options));
+        prop_assert_eq!(owner.to_metadata(ClaimOptions::default()), plain);
+        prop_assert_eq!(owner.to_metadata(options), released_record(&owner, options));
     }
 
     #[test]
@@ -116,7 +116,7 @@ proptest! {
         // Every owner that rlock describes has a pid.
         let owner = Owner { pid: Some(1), ..owner };
         prop_assert_eq!(&Owner::from_members(&owner.to_members()), &owner);
-        let record = owner.to_record(options);
+        let record = owner.to_metadata(options);
         prop_assert_eq!(expect_ms(&record), owner.expect_ms);
         prop_assert_eq!(due_ms(&record), owner.due_ms);
         prop_assert_eq!(pause_at_most_ms(&record), owner.pause_at_most_ms);

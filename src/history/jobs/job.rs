@@ -122,7 +122,7 @@ impl Job {
     pub(super) fn is_successor_of(&self, name: &str, run: &Run<'_>) -> bool {
         let is_same = run.owner.once_name.is_some() || self.is_command_of(run);
         let is_close = name == run.line.name() || self.line(name).has_schedule_of(&run.line);
-        self.is_judged() && self.has_replaced(&run.line) && is_same && is_close
+        self.is_monitored() && self.has_replaced(&run.line) && is_same && is_close
     }
 
     /// Flags this job as replaced if `run` comes from 0.4.0, which treated a new job with the same period as an edit.
@@ -237,14 +237,14 @@ impl Job {
     /// The job's eviction rank on a key with too many jobs, lowest first. Jobs with an expectation stay longest, then
     /// failed jobs.
     pub(super) fn importance(&self) -> (bool, bool, u64) {
-        (self.is_judged() && self.expected.every_ms > 0, self.failure.is_some(), self.at_ms)
+        (self.is_monitored() && self.expected.every_ms > 0, self.failure.is_some(), self.at_ms)
     }
 
     pub(crate) fn at_ms(&self) -> u64 {
         self.at_ms
     }
 
-    pub(crate) fn is_judged(&self) -> bool {
+    pub(crate) fn is_monitored(&self) -> bool {
         !self.replaced
     }
 

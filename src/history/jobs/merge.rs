@@ -40,8 +40,9 @@ impl Jobs {
         for (line, job) in theirs {
             let is_edited = |entry: &str, own: &Job| {
                 let own_line = line_of(entry, own);
-                let is_same =
-                    own.is_judged() && job.is_judged() && (line.given_name().is_some() || own.has_command_of(job));
+                let is_same = own.is_monitored()
+                    && job.is_monitored()
+                    && (line.given_name().is_some() || own.has_command_of(job));
                 own_line.name() == line.name() && (is_same || own.has_replaced(&line) || job.has_replaced(&own_line))
             };
             let entry =

@@ -6,7 +6,7 @@ use std::thread;
 
 use nix::poll::PollFlags;
 
-use super::{Awaited, WaitLimits};
+use super::{OverdueReply, WaitLimits};
 use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
@@ -33,7 +33,12 @@ pub(crate) fn overdue_peer() -> Option<SocketAddr> {
 }
 
 /// Waits for the overdue reply until the scout's probe succeeds. Gives up at once if the scout cannot be started.
-pub(super) fn wait_while_probing(awaited: &Awaited<'_>, limits: WaitLimits, scout: &Scout, report: &Report) -> Woken {
+pub(super) fn wait_while_probing(
+    awaited: &OverdueReply<'_>,
+    limits: WaitLimits,
+    scout: &Scout,
+    report: &Report,
+) -> Woken {
     let has_memory = std::hint::black_box(&mut Vec::<u8>::new()).try_reserve_exact(MEMORY).is_ok();
     let (true, Ok(over)) = (has_memory, Cancel::new()) else { return Woken::Late };
     let peer = awaited.peer;

@@ -42,7 +42,7 @@ fn a_late_reply_counts_while_the_scout_gets_none() {
 }
 
 #[test]
-fn a_scout_that_is_answered_ends_the_patience() {
+fn a_scout_that_is_answered_ends_the_wait() {
     let (mut stream, _peer) = overdue(&Cancel::new().unwrap());
     extended_wait(LONG, Ok(()), || {}).during(|| {
         assert_eq!(with_half(|| read(&mut stream)), Err(Some(Abort::Late)));
@@ -52,7 +52,7 @@ fn a_scout_that_is_answered_ends_the_patience() {
 }
 
 #[test]
-fn patience_ends_at_its_time_and_on_a_cancel() {
+fn the_wait_ends_at_its_time_and_on_a_cancel() {
     let cancel = Cancel::new().unwrap();
     let (mut stream, _peer) = overdue(&cancel);
     let silent = || Err("silent".into());

@@ -20,7 +20,7 @@ impl Attempt {
     }
 
     /// Stops using warning records after the store has failed on one. The run continues, and prints all its warnings.
-    pub(crate) fn forgo_marks(&mut self) {
+    pub(crate) fn disable_warning_records(&mut self) {
         self.is_tick = false;
     }
 

@@ -71,7 +71,7 @@ pub(super) fn remarks(health: &Health<'_>, state: JobState, log: &History) -> Ve
             missed.map(|(missed_ms, resumed_ms)| {
                 format!("missed {}, succeeded {}", minute(missed_ms), minute(resumed_ms))
             }),
-            health.mended_failure(job).map(|run| format!("earlier {}", describe(&run, log))),
+            health.resolved_failure(job).map(|run| format!("earlier {}", describe(&run, log))),
             behind.map(|host| {
                 format!(
                     "{host} still ran its earlier schedule or name (if that is another job, give it its own --name)"

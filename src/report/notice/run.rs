@@ -160,9 +160,9 @@ fn lost_too_often(on_lost: Option<OnLost>) -> String {
 
 fn overran(run: &RunSettings) -> String {
     let most = short(run.max_runtime.unwrap_or_default());
-    let grace = short(run.grace);
+    let kill_delay = short(run.grace);
     let signal = signal::name(run.signal);
-    format!("the command has run for {most} (--max-runtime); it gets {signal}, and KILL after {grace}")
+    format!("the command has run for {most} (--max-runtime); it gets {signal}, and KILL after {kill_delay}")
 }
 
 /// Formats an upper bound, rounded up to whole seconds. [`short`] would round it down.

@@ -62,7 +62,7 @@ impl World {
     }
 
     fn answer(&mut self, attempt: &mut Attempt, request: Request, tick: &mut Tick) {
-        let is_warning_record = request.is_about_mark();
+        let is_warning_record = request.is_about_warning();
         match request {
             Request::Read(id) => attempt.on_record(0, id.clone(), self.records.get(&id).cloned()),
             Request::Offer(offer) => {

@@ -117,16 +117,23 @@ impl Owner {
             next: job.next,
         };
         let once = job.id.map(|id| id.to_string());
-        report::Owner { pid: self.index.try_into().ok(), once, ..report::Owner::default() }.to_record(options)
+        report::Owner { pid: self.index.try_into().ok(), once, ..report::Owner::default() }.to_metadata(options)
     }
 
     fn limit(&self) -> Limit {
         Limit::of(if self.run.job.role == Role::Permit { 2 } else { 1 })
     }
 
-    fn renewal(&self, record: String) -> Op {
+    fn renewal(&self, metadata: String) -> Op {
         let id = claim(self.adopted.unwrap_or(self.index));
-        Op::Renew(RenewRequest { id, limit: self.limit(), ttl_ms: TTL_MS, process: true, number: None, record })
+        Op::Renew(RenewRequest {
+            id,
+            limit: self.limit(),
+            ttl_ms: TTL_MS,
+            process: true,
+            number: None,
+            record: metadata,
+        })
     }
 
     fn note(&self, world: &World) -> JobNote {

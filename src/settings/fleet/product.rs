@@ -95,7 +95,7 @@ impl<'a> Product<'a> {
             since_ms: now,
             until_ms: now + TTL,
             ttl_ms: TTL,
-            record: owner.to_record(run.claim_options()),
+            record: owner.to_metadata(run.claim_options()),
         };
         let attempt = run.once.as_ref().zip(run.invocation.clone()).map(|(once, mut invocation)| {
             invocation.ambiguities.extend(run.period_doubt.clone().map(Ambiguity::OtherPeriod));

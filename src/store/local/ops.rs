@@ -138,7 +138,7 @@ impl Local {
         note: Option<&LogEntry>,
         claim: &mut ClaimState,
     ) -> OpResult {
-        let result = policy::result_beside(&newer.foreign, op);
+        let result = policy::result_if_held_by(&newer.foreign, op);
         self.log(key_dir, key, history::entries(op, &result, note, &[], 0));
         fifos.remove((claim.fifo.is_some() && ends_claim(op, &result)).then(|| op.id()));
         claim.forget_position();
@@ -171,7 +171,7 @@ impl Local {
         let (state_file, fifos) = self.read(&key_dir, Access::Write)?;
         let token = match self.decode_unless_damaged(&key_dir, &state_file, Some(key), &fifos)? {
             Ok(Decoded::Foreign(NewerState { token, foreign, .. })) if foreign.seen == shown.seen => token,
-            Err(_) if *shown == Foreign::damaged_record() => 0,
+            Err(_) if *shown == Foreign::damaged_state_file() => 0,
             _ => return Ok(false),
         };
         self.write(&key_dir, state_file, &Saved::new(&host, key.as_str(), token), false).map(|()| true)

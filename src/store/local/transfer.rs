@@ -25,8 +25,8 @@ impl Transfers for Local {
         self.retry_if_full(key, deadline, |store| store.import_once(key, records, deadline))
     }
 
-    fn merge_build(&mut self, key: &Key, record: &str, deadline: BootInstant) -> StoreResult<()> {
-        self.retry_if_full(key, deadline, |store| store.import_build(key, record, deadline))
+    fn merge_build(&mut self, key: &Key, metadata: &str, deadline: BootInstant) -> StoreResult<()> {
+        self.retry_if_full(key, deadline, |store| store.import_build(key, metadata, deadline))
     }
 
     fn merge_totals(&mut self, key: &Key, totals: &Totals, deadline: BootInstant) -> StoreResult<()> {

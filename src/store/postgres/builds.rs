@@ -19,13 +19,13 @@ impl OwnBuilds for Postgres {
         self.read_keys(&statement, deadline)
     }
 
-    fn merge_build(&mut self, key: &Key, record: &str, deadline: BootInstant) -> StoreResult<()> {
+    fn merge_build(&mut self, key: &Key, metadata: &str, deadline: BootInstant) -> StoreResult<()> {
         loop {
             let snapshot = self.prepared_snapshot(key, None, 0, deadline)?;
             let mut header = snapshot.header.clone();
             let stored =
-                header.memory.highest.replace(HighestBuild { record: record.into(), at_ms: snapshot.now_ms() });
-            if !is_higher(record, stored.map(|stored| stored.record).as_deref()) {
+                header.memory.highest.replace(HighestBuild { record: metadata.into(), at_ms: snapshot.now_ms() });
+            if !is_higher(metadata, stored.map(|stored| stored.record).as_deref()) {
                 return Ok(());
             }
             let plan = Plan::of_header(&snapshot, header, new_version()?);

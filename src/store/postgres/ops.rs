@@ -60,7 +60,7 @@ impl Postgres {
                 return Err(StoreError::ProcessLimit("out of memory for the store's requests (see ulimit -v)".into()));
             }
             if let Some(newer) = &snapshot.newer {
-                return Ok(Outcome::of(Ok(policy::result_beside(newer, op)), self));
+                return Ok(Outcome::of(Ok(policy::result_if_held_by(newer, op)), self));
             }
             let grace = self.grace_for(&snapshot, deadline)?;
             let Some(mut decision) = recovery::decide(&snapshot, op, known_lease.as_ref(), grace, BootInstant::now())

@@ -12,7 +12,7 @@ use crate::clock::{self, BootInstant};
 use crate::history::LogEntry;
 use crate::key::Key;
 use crate::net::extended_wait;
-use crate::store::{Ballot, Lack, Locking as _, OpRequest, Recovery, Requirement, StoreError, StoreResult};
+use crate::store::{Ballot, Locking as _, MissingFeature, OpRequest, Recovery, Requirement, StoreError, StoreResult};
 use crate::text::short;
 use crate::timing;
 
@@ -92,14 +92,14 @@ impl Quorum {
     }
 
     /// Returns the error messages that explain why a quorum supports neither permits nor leases over its maximum ttl.
-    pub(super) fn reasons(&self) -> Vec<(Lack, String)> {
+    pub(super) fn reasons(&self) -> Vec<(MissingFeature, String)> {
         let permits = "permits are not supported on a quorum, since different majorities would together admit too many \
                        holders; omit --permits, or use one server";
-        let mut reasons = vec![(Lack::Permits, permits.into())];
+        let mut reasons = vec![(MissingFeature::Permits, permits.into())];
         if let Some(most) = self.url.max_ttl.map(short) {
             let why = format!("leases over {most} are not supported, since a restarted server sits out only that long");
             let advice = "give a shorter --ttl, or raise ?quorum-max-ttl= in the URL on every host";
-            reasons.push((Lack::LongTtl, format!("{why}; {advice}")));
+            reasons.push((MissingFeature::LongTtl, format!("{why}; {advice}")));
         }
         reasons
     }

@@ -12,7 +12,7 @@ use super::worker::{Delivery, JobKind, Worker, WorkerJob, WorkerState};
 use super::{Quorum, health};
 use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
-use crate::net::extended_wait::{Awaited, Loan};
+use crate::net::extended_wait::{Loan, OverdueReply};
 use crate::net::poll::{self, Woken};
 use crate::store::{Backend, BackendUrl, Options, Outcome, Recovery, StoreError, StoreResult};
 
@@ -186,14 +186,14 @@ impl<T> Round<'_, T> {
     pub(super) fn gather_majority(&mut self) -> StoreResult<()> {
         let is_decided = |replies: &Replies<T>| tally::has_majority(replies) || tally::has_majority_failed(replies);
         while !self.gather(self.deadline, is_decided)? && self.lender.is_some() {
-            let awaited = Awaited {
+            let awaited = OverdueReply {
                 fd: &self.pool.reply_ready,
                 cancel: &self.pool.cancel,
                 since: self.sent,
                 has_begun: false,
                 peer: None,
             };
-            match awaited.outwait() {
+            match awaited.keep_waiting() {
                 Woken::Ready => {}
                 Woken::Late => self.lender = None,
                 Woken::Cancelled => return Err(StoreError::Cancelled),

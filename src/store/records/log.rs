@@ -23,7 +23,7 @@ pub(super) use self::stream::{Part, Stream};
 use super::envelope::Content;
 use crate::claim::{ClaimId, Entry};
 use crate::clock::ms;
-use crate::history::{History, LogEntry, LogEvent, Mended, Totals, keep_newest};
+use crate::history::{History, LogEntry, LogEvent, ResolutionTimes, Totals, keep_newest};
 
 /// The compacted state of a log: its totals, its open runs and its latest entries.
 #[derive(Default, Serialize, Deserialize)]
@@ -42,7 +42,7 @@ pub(super) struct Head {
     ended: BTreeSet<ClaimId>,
     /// The events in this log that resolve failures in the version 1 log.
     #[serde(default)]
-    mended: Mended,
+    mended: ResolutionTimes,
     /// How many entries have ever been added, which is also the next entry's sequence number.
     count: u64,
     /// The log's entries in two streams with separate limits: major entries, and minor entries such as skips.

@@ -153,10 +153,10 @@ impl<S: RecordStore> Recorded<S> {
         outcome
     }
 
-    fn announce(&mut self, request: OpRequest<'_>, record: &str, deadline: BootInstant) -> Outcome {
+    fn announce(&mut self, request: OpRequest<'_>, metadata: &str, deadline: BootInstant) -> Outcome {
         let mut outcome = self.store.apply(request, deadline);
         if matches!(outcome.result, Ok(OpResult::Renew(RenewResult::Renewed { .. }))) {
-            match supersede::announce(&mut self.store, request.key, record, deadline) {
+            match supersede::announce(&mut self.store, request.key, metadata, deadline) {
                 Ok(successor) => outcome.detail = successor.map(Detail::Superseded),
                 Err(error) => outcome.result = Err(error),
             }
@@ -292,8 +292,8 @@ fn tidies(id: ClaimId) -> bool {
     id.bits().is_multiple_of(TIDY_EVERY)
 }
 
-fn entry(event: LogEvent, id: ClaimId, limit: Limit, token: Option<u64>, record: &str) -> LogEntry {
-    LogEntry { event, id: Some(id), limit: Some(limit), token, record: record.into(), ..LogEntry::default() }
+fn entry(event: LogEvent, id: ClaimId, limit: Limit, token: Option<u64>, metadata: &str) -> LogEntry {
+    LogEntry { event, id: Some(id), limit: Some(limit), token, record: metadata.into(), ..LogEntry::default() }
 }
 
 impl<S: RecordStore> Locking for Recorded<S> {
@@ -415,10 +415,10 @@ impl<S: RecordStore> Transfers for Recorded<S> {
         once::merge(&mut self.store, key, records, deadline)
     }
 
-    fn merge_build(&mut self, key: &Key, record: &str, deadline: BootInstant) -> StoreResult<()> {
+    fn merge_build(&mut self, key: &Key, metadata: &str, deadline: BootInstant) -> StoreResult<()> {
         match self.store.own_builds() {
-            Some(builds) => builds.merge_build(key, record, deadline),
-            None => supersede::merge(&mut self.store, key, record, deadline),
+            Some(builds) => builds.merge_build(key, metadata, deadline),
+            None => supersede::merge(&mut self.store, key, metadata, deadline),
         }
     }
 

@@ -38,13 +38,13 @@ impl Content for SupersedeState {
     const VERSION: u32 = 1;
 }
 
-fn is_like(record: &str, other: &str) -> bool {
-    ClaimOptions::of(record).goes_by_arrival() == ClaimOptions::of(other).goes_by_arrival()
+fn is_like(metadata: &str, other: &str) -> bool {
+    ClaimOptions::of(metadata).goes_by_arrival() == ClaimOptions::of(other).goes_by_arrival()
 }
 
 impl SupersedeState {
-    fn last_like(&self, record: &str) -> Option<&ClaimMetadata> {
-        self.last.iter().chain(&self.unlike).find(|(_, other)| is_like(record, other))
+    fn last_like(&self, metadata: &str) -> Option<&ClaimMetadata> {
+        self.last.iter().chain(&self.unlike).find(|(_, other)| is_like(metadata, other))
     }
 
     fn enter(&mut self, request: &AcquireRequest) {
@@ -154,12 +154,12 @@ pub(super) fn contend(
     })
 }
 
-/// Stores the build in the claim metadata `record` as the highest, or returns the higher build to yield to.
-pub(super) fn announce(store: &mut impl RecordStore, key: &Key, record: &str, deadline: BootInstant) -> Successor {
+/// Stores the build in the claim metadata `metadata` as the highest, or returns the higher build to yield to.
+pub(super) fn announce(store: &mut impl RecordStore, key: &Key, metadata: &str, deadline: BootInstant) -> Successor {
     update(store, key, deadline, |_, state| {
-        let higher = state.higher_than(ClaimOptions::of(record));
+        let higher = state.higher_than(ClaimOptions::of(metadata));
         if higher.is_none() {
-            state.highest = Some(record.into());
+            state.highest = Some(metadata.into());
         }
         Ok(higher)
     })
@@ -167,10 +167,10 @@ pub(super) fn announce(store: &mut impl RecordStore, key: &Key, record: &str, de
 
 /// Imports a build if it is higher than the stored build.
 /// See [`Transfers::merge_build`](crate::store::transfer::Transfers::merge_build).
-pub(super) fn merge(store: &mut impl RecordStore, key: &Key, record: &str, deadline: BootInstant) -> StoreResult<()> {
+pub(super) fn merge(store: &mut impl RecordStore, key: &Key, metadata: &str, deadline: BootInstant) -> StoreResult<()> {
     let merged = update(store, key, deadline, |_, state| {
-        if is_higher(record, state.highest.as_deref()) {
-            state.highest = Some(record.into());
+        if is_higher(metadata, state.highest.as_deref()) {
+            state.highest = Some(metadata.into());
         }
         Ok(None)
     });

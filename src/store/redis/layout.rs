@@ -144,7 +144,7 @@ mod tests {
         Key::parse(text).expect("a key")
     }
 
-    fn entry(record: &str) -> Entry {
+    fn entry(metadata: &str) -> Entry {
         Entry {
             id: ClaimId::from_bits(0xab),
             limit: Limit::EXCLUSIVE,
@@ -153,7 +153,7 @@ mod tests {
             since_ms: 1_700_000_000_000,
             until_ms: 1_700_000_030_000,
             ttl_ms: 30_000,
-            record: record.to_owned(),
+            record: metadata.to_owned(),
         }
     }
 

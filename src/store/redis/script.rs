@@ -144,8 +144,8 @@ impl Call {
         self
     }
 
-    fn with_claim(self, limit: Limit, process: bool, record: &str) -> Self {
-        self.with(&u32::from(limit)).with(&u8::from(process)).with(&record)
+    fn with_claim(self, limit: Limit, process: bool, metadata: &str) -> Self {
+        self.with(&u32::from(limit)).with(&u8::from(process)).with(&metadata)
     }
 }
 

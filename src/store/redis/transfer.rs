@@ -60,15 +60,15 @@ impl Client {
         })
     }
 
-    pub(super) fn merge_build(&mut self, key: &Key, record: &str, deadline: BootInstant) -> StoreResult<()> {
+    pub(super) fn merge_build(&mut self, key: &Key, metadata: &str, deadline: BootInstant) -> StoreResult<()> {
         self.update(key, &[BUILD_KEY], deadline, |client| {
             let [stored] = client.read_sides(key, &[on_side("GET", key, BUILD_KEY)], deadline)?;
             let change = json!({
                 "reads": [{"command": ["GET", FIRST], "reply": text(&stored)}],
-                "writes": [["SET", FIRST, format!(",{record}")]],
+                "writes": [["SET", FIRST, format!(",{metadata}")]],
                 "expiry": ["PEXPIRE", FIRST, ms(timing::BUILD_KEPT_FOR).to_string()],
             });
-            Ok(is_higher(record, build_in(&stored).as_deref()).then_some(change))
+            Ok(is_higher(metadata, build_in(&stored).as_deref()).then_some(change))
         })
     }
 

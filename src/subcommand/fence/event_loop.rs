@@ -49,7 +49,7 @@ impl<'a> EventLoop<'a> {
         let at_entry = signals.at_entry();
         let keep = vec![state.descriptor()];
         let spec = Spec { program: program.clone(), at_entry, signal: libc::SIGTERM, keep, pause: None };
-        let keeper = Keeper::fork(spec)?.speaking_of(state.name());
+        let keeper = Keeper::fork(spec)?.with_subject(state.name());
         keeper.wait_ready()?;
         // Set no deadline, so that if rlock dies, the keeper holds the lock until even unkillable processes have ended.
         keeper.set_deadlines(None, Some(BootInstant::NEVER));

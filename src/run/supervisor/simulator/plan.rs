@@ -236,7 +236,7 @@ impl Plan {
 
     fn owner(random: &mut Random, kind: Kind, key: usize, limit: u32, ttl: u64, span: Time) -> Spec {
         let ttl = Duration::from_secs(ttl);
-        let grace = match random.below(4) {
+        let kill_delay = match random.below(4) {
             0 => timing::greatest_grace(ttl),
             1 => Duration::from_millis(random.below(500)),
             _ => timing::grace(ttl),
@@ -273,7 +273,7 @@ impl Plan {
             key,
             limit,
             options: ClaimOptions::default(),
-            lease: Lease { ttl, grace, on_lost },
+            lease: Lease { ttl, grace: kill_delay, on_lost },
             wait,
             store_timeout: Duration::from_secs(random.pick(&[30, 30, 8, 120])),
             clock: clock(random, ahead),

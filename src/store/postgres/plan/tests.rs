@@ -80,7 +80,7 @@ proptest! {
     #![proptest_config(crate::testing::scaled_cases(256))]
 
     #[test]
-    fn an_excerpt_has_the_effect_of_the_whole_state(steps in steps()) {
+    fn a_snapshot_has_the_effect_of_the_whole_state(steps in steps()) {
         let mut tables = Snapshot { epoch: Some(0), ..Snapshot::default() };
         let mut whole = State::default();
         let mut memory = Memory::default();

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::OpenRun;
 use crate::claim::ClaimId;
-use crate::history::{History, LogEntry, LogEvent, Mended, RunResult, Totals};
+use crate::history::{History, LogEntry, LogEvent, ResolutionTimes, RunResult, Totals};
 use crate::store::records::envelope::Content;
 
 #[derive(Default, Serialize, Deserialize)]
@@ -69,7 +69,7 @@ impl OldLog {
 
     /// Converts this log into a history, without expired entries and without the failures that the
     /// new log has resolved.
-    pub(super) fn into_history(mut self, mended: Mended, now_ms: u64) -> History {
+    pub(super) fn into_history(mut self, mended: ResolutionTimes, now_ms: u64) -> History {
         mended.apply_to(&mut self.totals);
         let oldest_ms = now_ms.saturating_sub(self.age_ms);
         self.entries.retain(|entry| entry.at_ms >= oldest_ms);

@@ -189,7 +189,7 @@ local function admit(e, waits)
 end
 
 local function acquire(entry, waits)
-  if own_mark then
+  if own_tombstone then
     return superseded(options.successor())
   end
   local held = find(id)
@@ -219,8 +219,8 @@ function operations.ask()
 end
 
 function operations.renew()
-  if own_mark then
-    return { own_mark == 'condemned' and 'condemned' or 'gone', now }
+  if own_tombstone then
+    return { own_tombstone == 'condemned' and 'condemned' or 'gone', now }
   end
   local held = find(id)
   local given = tonumber(ARGV[7])
@@ -261,7 +261,7 @@ end
 
 function operations.drop()
   -- Discard a grant's unread wake-up, but keep a revocation's: the holder still needs it.
-  if own_mark ~= 'condemned' then
+  if own_tombstone ~= 'condemned' then
     redis.call('DEL', WAKE)
   end
   local reply = remove()
@@ -271,13 +271,13 @@ end
 
 function operations.finish()
   local held = find(id)
-  if not held or own_mark == 'condemned' then
+  if not held or own_tombstone == 'condemned' then
     remove()
     serve()
-    return { own_mark == 'condemned' and 'condemned' or 'gone', now }
+    return { own_tombstone == 'condemned' and 'condemned' or 'gone', now }
   end
   local ends = now + tonumber(ARGV[4])
-  if own_mark then
+  if own_tombstone then
     -- A repeated finish: the first reply was lost, or this request was delayed.
     ends = math.min(ends, held.ends)
   else
@@ -297,14 +297,14 @@ function operations.condemn()
   local reply = nil
   if held and held.process then
     reply = { 'marked', now, held.ends - now }
-    mark(held.ends + math.max(ttl - held.ttl, 0) + TOMBSTONE, true)
+    put_tombstone(held.ends + math.max(ttl - held.ttl, 0) + TOMBSTONE, true)
     log.event(now, 'condemned', held, 'held_ms', now - held.since)
     wake(id, 'condemned')
   elseif held or redis.call('ZSCORE', QUEUE, id) then
     remove()
     reply = { 'dropped', now }
   else
-    mark(now + ttl + TOMBSTONE, true)
+    put_tombstone(now + ttl + TOMBSTONE, true)
     reply = { 'unknown', now }
   end
   serve()

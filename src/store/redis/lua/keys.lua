@@ -162,7 +162,7 @@ redis.call('ZREMRANGEBYSCORE', GONE, '-inf', int(now))
 -- When the claim's tombstone and its revocation expire, as they were before this operation.
 local released_until = redis.call('ZSCORE', GONE, id)
 local revoked_until = redis.call('ZSCORE', GONE, 'c:' .. id)
-local own_mark = released_until and 'dropped' or revoked_until and 'condemned'
+local own_tombstone = released_until and 'dropped' or revoked_until and 'condemned'
 
 -- Makes a sorted set that is scored by expiry last as long as its last member.
 local function expire_with_last(key)
@@ -172,7 +172,7 @@ end
 
 -- Stores the claim's tombstone or revocation. A tombstone replaces a revocation, never the reverse; neither is ever
 -- shortened.
-local function mark(ends, is_revoked)
+local function put_tombstone(ends, is_revoked)
   ends = math.max(ends, tonumber(released_until or 0), tonumber(revoked_until or 0))
   if revoked_until then
     redis.call('ZREM', GONE, 'c:' .. id)
@@ -184,5 +184,5 @@ end
 -- Transaction::add_tombstone in claim.rs: the tombstone of a claim that `ends`, and could have held until `reach`.
 local function add_tombstone(ends, reach)
   local is_brief = ttl == 0 and redis.call('ZCARD', GONE) >= MANY_TOMBSTONES
-  mark((is_brief and ends or math.max(ends, reach)) + TOMBSTONE, false)
+  put_tombstone((is_brief and ends or math.max(ends, reach)) + TOMBSTONE, false)
 end

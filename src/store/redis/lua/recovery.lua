@@ -318,7 +318,7 @@ do
       return
     end
     -- A missing queue place shows data loss only within the grant window. Later, the client may have missed a grant.
-    local is_loss = now - SEEN < math.min(ttl, WINDOW) and not (own_mark or find(id) or redis.call('ZSCORE', QUEUE, id))
+    local is_loss = now - SEEN < math.min(ttl, WINDOW) and not (own_tombstone or find(id) or redis.call('ZSCORE', QUEUE, id))
     local longest = 0
     for _, e in ipairs(holders) do
       is_loss = restore_seen(e, has_forgotten) or is_loss
@@ -350,7 +350,7 @@ do
     end
     if holders[1] and KIND ~= 'own' then
       restore_from_waiter(holders)
-    elseif holders[1] and own_mark ~= 'dropped' then
+    elseif holders[1] and own_tombstone ~= 'dropped' then
       restore_own(holders[1])
     end
     -- An acquire request without a lease of its own confirms a grant, and reclaims nothing. Other requests may be an
@@ -379,7 +379,7 @@ do
     if name == 'ask' and is_refused and fits(tonumber(ARGV[4])) then
       return server.grace_left()
     end
-    local may_be_restored = name == 'renew' and status == 'gone' and not own_mark and not find(id)
+    local may_be_restored = name == 'renew' and status == 'gone' and not own_tombstone and not find(id)
       and options.may_take_back(options.of(new_entry().tail).slot)
     if may_be_restored and (tonumber(ARGV[7]) or last_token) >= last_token and fits(tonumber(ARGV[4])) then
       return math.max(server.grace_left(), recovery.blocked_left())

@@ -80,7 +80,7 @@ local of_try = {}
 -- here.
 function of_try.ask(held)
   local e = new_entry()
-  if own_mark then
+  if own_tombstone then
     return { 'gone', now }
   elseif held then
     return { 'granted', now, int(held.token), ttl }
@@ -100,7 +100,7 @@ function of_try.renew(held)
   local e = held or new_entry()
   local given = tonumber(ARGV[7])
   local is_overtaken = e.limit == 1 and given < (held and last_token or last_token + 1)
-  if own_mark or step > 2 * try or is_overtaken then
+  if own_tombstone or step > 2 * try or is_overtaken then
     return { 'gone', now }
   end
   evict_votes(e.limit)
@@ -123,7 +123,7 @@ end
 
 -- Undoes a failed try. Leaves no tombstone, since the claim retries. Never removes a holder that has no STEP key.
 function of_try.drop(held)
-  if step <= 2 * try and (step > 0 or not held) and not own_mark then
+  if step <= 2 * try and (step > 0 or not held) and not own_tombstone then
     redis.call('SET', STEP, int(2 * try + 1), 'PX', TOMBSTONE)
     if held then
       remove_holder(held)

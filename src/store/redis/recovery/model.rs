@@ -208,15 +208,15 @@ impl Script<'_> {
         self.keys.marker_until_ms.is_none() && strictest.allows(holders.len() + 1)
     }
 
-    /// Returns the current holder of the slot named in the claim metadata `record`.
-    fn slot_holder(&self, record: &str) -> Option<Entry> {
-        let slot = ClaimOptions::of(record).slot.filter(|_| !self.has(Flaw::SlotIgnored))?;
+    /// Returns the current holder of the slot named in the claim metadata `metadata`.
+    fn slot_holder(&self, metadata: &str) -> Option<Entry> {
+        let slot = ClaimOptions::of(metadata).slot.filter(|_| !self.has(Flaw::SlotIgnored))?;
         self.keys.state.holders.iter().find(|held| ClaimOptions::of(&held.record).slot == Some(slot)).cloned()
     }
 
-    fn may_take_back(&self, record: &str) -> bool {
-        let last = ClaimOptions::of(record).slot.and_then(|slot| self.keys.memory.slots.get(&slot));
-        last.is_none_or(|last| *last == self.id) && self.slot_holder(record).is_none()
+    fn may_take_back(&self, metadata: &str) -> bool {
+        let last = ClaimOptions::of(metadata).slot.and_then(|slot| self.keys.memory.slots.get(&slot));
+        last.is_none_or(|last| *last == self.id) && self.slot_holder(metadata).is_none()
     }
 
     fn pin(&mut self, role: Role, entry: &Entry) {

@@ -151,8 +151,8 @@ impl Transfers for Router {
         self.confirm_record(deadline)
     }
 
-    fn merge_build(&mut self, key: &Key, record: &str, deadline: BootInstant) -> StoreResult<()> {
-        self.route(key, deadline, |node| node.client.merge_build(key, record, deadline))?;
+    fn merge_build(&mut self, key: &Key, metadata: &str, deadline: BootInstant) -> StoreResult<()> {
+        self.route(key, deadline, |node| node.client.merge_build(key, metadata, deadline))?;
         self.confirm_record(deadline)
     }
 

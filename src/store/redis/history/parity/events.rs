@@ -10,7 +10,7 @@ use crate::claim::{ClaimId, ClaimOptions, Entry, Limit};
 use crate::exit::ExitKind;
 use crate::history::due::Due;
 use crate::history::timetable::Timetable;
-use crate::history::{ALREADY_DONE, BUCKETS_MS, Cause, Ends, LogEntry, LogEvent, RunResult};
+use crate::history::{ALREADY_DONE, BUCKETS_MS, Cause, LogEntry, LogEvent, RetiredItems, RunResult};
 use crate::once::period::Period;
 use crate::once::schedule::Schedule;
 use crate::report::Owner;
@@ -187,7 +187,7 @@ impl Events {
             since_ms: self.now_ms,
             until_ms: self.now_ms + self.duration_ms(),
             ttl_ms: 30_000,
-            record: self.owner().to_record(options),
+            record: self.owner().to_metadata(options),
         }
     }
 
@@ -254,7 +254,8 @@ impl Events {
     fn dismissal(&mut self) -> LogEntry {
         let jobs = Vec::from_iter(self.random.one_in(2).then(|| self.random.pick(&self.notes).line()));
         let recent = self.notes.iter().rev().take(self.random.pick(&[1, 3, 40]));
-        let ends = Ends { jobs, failures: recent.filter_map(|note| note.id).collect(), ..Ends::default() };
+        let ends =
+            RetiredItems { jobs, failures: recent.filter_map(|note| note.id).collect(), ..RetiredItems::default() };
         LogEntry::dismissal(self.id(), self.owner().to_members()).with_ends(&ends)
     }
 

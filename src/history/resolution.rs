@@ -9,13 +9,13 @@ use crate::claim::Limit;
 /// The times of the last shared release, other release and retirement, in milliseconds since 1970; 0 for never.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Mended {
+pub(crate) struct ResolutionTimes {
     reader_release: u64,
     writer_release: u64,
     retirement: u64,
 }
 
-impl Mended {
+impl ResolutionTimes {
     /// Notes the time of `entry` if it is a release or a retirement.
     pub(crate) fn add(&mut self, entry: &LogEntry) {
         let latest_ms = match entry.result {
