@@ -1,4 +1,4 @@
-//! How often a job should succeed. Runs state this in their metadata, and the totals keep the latest value.
+//! How often a job should succeed. Runs state this in their metadata, and the key's run counters keep the latest value.
 //!
 //! `store/redis/lua/jobs.lua` has the same rule.
 

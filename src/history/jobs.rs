@@ -20,7 +20,7 @@ use self::line::SHARED;
 use self::run::Run;
 use super::LogEntry;
 
-/// The most jobs that a key's totals keep. `MOST_HOSTS` is the most hosts kept per job.
+/// The most jobs whose state the store keeps for one key. `MOST_HOSTS` is the most hosts kept per job.
 pub(crate) const MOST_JOBS: usize = 32;
 const MOST_HOSTS: usize = 8;
 
@@ -31,8 +31,8 @@ const MOST_HOSTS: usize = 8;
 pub(crate) struct Jobs(BTreeMap<String, Job>);
 
 impl Jobs {
-    /// Applies a finished run or a holder's grant, and returns the lines of the jobs that it counts for. `has_result`
-    /// is whether the run has ended, was not skipped, and was not overtaken by a later run.
+    /// Applies a finished run or a holder's grant, and returns the names and schedules of the jobs that it counts for.
+    /// `has_result` is whether the run has ended, was not skipped, and was not overtaken by a later run.
     pub(crate) fn add(&mut self, entry: &LogEntry, has_result: bool) -> Vec<Line> {
         let Some(run) = Run::of(entry).filter(|_| !entry.cannot_succeed()) else { return Vec::new() };
         let (own, by_hand) = match self.place(&run) {
@@ -60,7 +60,8 @@ impl Jobs {
         if !run.line.is_scheduled() {
             let entries = self.of_same_job(run);
             if entries.iter().any(|entry| self.line(entry).is_scheduled()) || run.line.name() == SHARED {
-                // A backfill counts for no job: work for a past period says nothing about the current period.
+                // A run whose `--once` ID names a past period counts for no job: it says nothing about the current
+                // period.
                 return Place::ByHand(if run.owner.backfill { Vec::new() } else { entries });
             }
         }
@@ -92,7 +93,7 @@ impl Jobs {
         Place::Own(self.insert(run.line.name(), job.unwrap_or_default()))
     }
 
-    /// The entries of the monitored jobs with the run's name, or else of the same job from before it had a `--name`.
+    /// The map keys of the monitored jobs with the run's name, or else of the same job from before it had a `--name`.
     fn of_same_job(&self, run: &Run<'_>) -> Vec<String> {
         let named = self.monitored(run, run.line.name());
         if named.is_empty() { self.before_name(run) } else { named }
@@ -102,7 +103,7 @@ impl Jobs {
         run.name_before().map(|name| self.monitored(run, name)).unwrap_or_default()
     }
 
-    /// The entries of the monitored jobs called `name`. Unless the user gave that name, the command must match the
+    /// The map keys of the monitored jobs called `name`. Unless the user gave that name, the command must match the
     /// run's too.
     fn monitored(&self, run: &Run<'_>, name: &str) -> Vec<String> {
         let is_same = |job: &Job| run.owner.once_name.as_deref() == Some(name) || job.is_command_of(run);
@@ -110,8 +111,8 @@ impl Jobs {
         found.map(|(entry, _)| entry.clone()).collect()
     }
 
-    /// The entry of the job whose line the run's line replaces. Only a line that `is_new` replaces another schedule. If
-    /// the job has several schedules, the edited one is unknown, so all stay.
+    /// The map key of the job that the run renames or reschedules. Another schedule is replaced only if the run's name
+    /// and schedule are unknown so far (`is_new`). If the job has several, the edited one is unknown, so all stay.
     fn predecessor(&self, run: &Run<'_>, is_new: bool) -> Option<String> {
         let renamed = self.before_name(run).into_iter().find(|entry| self.line(entry).has_schedule_of(&run.line));
         let (mut scheduled, mut others): (Vec<_>, Vec<_>) =
@@ -119,7 +120,7 @@ impl Jobs {
         renamed.or(if is_new && scheduled.len() == 1 { scheduled.pop() } else { others.pop() })
     }
 
-    /// Removes the job from `entry`, and returns it moved to the run's name and schedule.
+    /// Removes the job with the map key `entry`, and returns it changed to the run's name and schedule.
     fn take_over(&mut self, entry: &str, run: &Run<'_>) -> Job {
         let mut job = self.0.remove(entry).unwrap_or_default();
         let old = line_of(entry, &job);
@@ -152,7 +153,8 @@ impl Jobs {
         self.0.iter().find(|(entry, job)| is_wanted(entry, job)).map(|(entry, _)| entry.clone())
     }
 
-    /// The map key of the job with `line`. If 0.4.0 has left several, a monitored job is preferred.
+    /// The map key of the job with the name and schedule in `line`. If 0.4.0 has left several, a monitored job is
+    /// preferred.
     fn entry_of(&self, line: &Line) -> Option<String> {
         let matches = |entry: &str, job: &Job| line_of(entry, job).matches(line);
         self.find(|entry, job| job.is_monitored() && matches(entry, job)).or_else(|| self.find(matches))

@@ -32,7 +32,7 @@ impl History {
 }
 
 impl Earlier {
-    /// Advances the snapshot past `entry`.
+    /// Returns the number of skips so far and the time of the last run, updated to include `entry`.
     fn after(self, entry: &LogEntry) -> Self {
         match entry.earlier() {
             Some(before) => Self { skips: before.skips, run_ms: entry.at_ms },

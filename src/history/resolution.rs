@@ -1,12 +1,13 @@
-//! Tracks the events that resolve a failure in another log of the same key but, unlike a success, leave no trace in the
-//! totals.
+//! Tracks a key's releases and retirements. They can resolve a failure in another log of the same key but, unlike a
+//! success, leave no trace in the key's run counters.
 
 use serde::{Deserialize, Serialize};
 
 use super::{LogEntry, RunResult, Totals};
 use crate::claim::Limit;
 
-/// The times of the last shared release, other release and retirement, in milliseconds since 1970; 0 for never.
+/// When a shared lock on the key was last released, when any other lock was, and when the key was last retired. The
+/// times are milliseconds since 1970; 0 for never.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct ResolutionTimes {
@@ -27,7 +28,7 @@ impl ResolutionTimes {
         *latest_ms = entry.at_ms.max(*latest_ms);
     }
 
-    /// Removes the resolved failures from the totals of the `other` log.
+    /// Removes from `other`, the run counters of another log, the failures that a release or retirement has resolved.
     pub(crate) fn apply_to(self, other: &mut Totals) {
         let mut failures = other.failures();
         failures.retain(|failure| !self.ends(failure));

@@ -13,7 +13,7 @@ pub(crate) struct Span {
     pub(crate) skips: Skips,
     /// How many runs other than skips were trimmed from the log; 0 if all of them ended before the span.
     pub(crate) cut_runs: u64,
-    /// How many skips may belong to the span, but are not among `skips`.
+    /// How many more skips may have happened in this part of the log, beyond those counted in `skips`.
     pub(crate) cut_skips: u64,
 }
 
@@ -59,7 +59,8 @@ impl History {
         known.filter(|at_ms| *at_ms > 0).unwrap_or(oldest_ms)
     }
 
-    /// Counts the skips in the time that `entries` cover. From their first run on, the totals give the exact number.
+    /// Counts the skips in the time that `entries` cover. From their first run on, the key's run counters give the
+    /// exact number.
     fn skips_among(&self, entries: &[LogEntry]) -> Skips {
         let first_run = entries.iter().enumerate().find_map(|(at, entry)| Some((at, entry.earlier()?)));
         let Some((at, earlier)) = first_run else { return count_skips(entries) };

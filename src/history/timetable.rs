@@ -11,8 +11,8 @@ use crate::clock::ms;
 use crate::once::period::Period;
 use crate::once::schedule::ON_TIME;
 
-/// Without `--overdue-after`, a job that starts within `ON_TIME` is overdue after this time. A job that starts later
-/// is probably not started by its own expression.
+/// How long after its scheduled time a job is overdue without `--overdue-after`. It applies only to a job that starts
+/// within `ON_TIME`: a later one is probably not started by the cron expression of its `--expect`.
 const USUAL_LIMIT: Duration = Duration::from_secs(3600);
 /// How early a scheduler may fire if it follows another host's clock.
 const EARLY_MS: u64 = 5000;
@@ -95,8 +95,8 @@ impl Timetable {
         Some(launched_ms.saturating_add(ms(self.overdue_after?)))
     }
 
-    /// Computes the job's position in the timetable after a run with these times. `granted_ms` is `None` if the command
-    /// did not start.
+    /// Computes when the job is next due and overdue, after a run with these times. `granted_ms` is `None` if the
+    /// command did not start.
     pub(crate) fn due(&self, launched_ms: u64, granted_ms: Option<u64>, ended_ms: u64) -> Option<Due> {
         let (period_ms, end_ms) = self.around(launched_ms)?;
         let next_ms = if self.is_once { end_ms } else { self.around(ended_ms)?.1.max(end_ms) };

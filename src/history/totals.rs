@@ -1,4 +1,4 @@
-//! The totals of all runs of a key. `store/redis/lua/log.lua` keeps the same totals on Redis.
+//! A key's *totals*: counters and job state over all its runs. `store/redis/lua/log.lua` keeps the same on Redis.
 //!
 //! A run counts twice only if it was counted as lost, and its command then turns out to have ended by itself: after a
 //! pause, or because the release came late. Such a success hides no failure of a later run. A step's failure is
@@ -22,9 +22,10 @@ use crate::claim::{ClaimId, Limit, metadata};
 
 /// The upper bounds of a [`Histogram`]'s buckets: 0.1 s, 1 s, 10 s, 1, 5 and 15 minutes, 1, 4 and 24 hours.
 pub const BUCKETS_MS: [u64; 9] = [100, 1000, 10_000, 60_000, 300_000, 900_000, 3_600_000, 14_400_000, 86_400_000];
-/// The maximum length in bytes of a claim list in [`Totals`]: 32 claims, each as 12 digits and a space.
+/// The maximum length in bytes of the list of finished claims, and of lost claims, in [`Totals`]: 32 claims, each as 12
+/// digits and a space.
 const REMEMBERED: usize = 32 * 13;
-/// How many dismissed failures the totals remember.
+/// How many of the failures that users have dismissed are remembered for each key.
 const MOST_DISMISSED: usize = 32;
 
 /// A distribution of durations.
@@ -71,7 +72,7 @@ impl Histogram {
 pub struct Totals {
     /// When the last successful run ended, in milliseconds since 1970.
     pub last_success_ms: Option<u64>,
-    /// For how many milliseconds after the last run the totals are kept, at least.
+    /// For how many milliseconds after the last run these counters are kept, at least.
     pub kept_ms: Option<u64>,
     /// The number of runs by result, without those that were already done.
     pub runs: BTreeMap<RunResult, u64>,
@@ -95,9 +96,9 @@ pub struct Totals {
     reader_failure: Option<String>,
     /// The log entry of the last failed writer (a run without a shared lock), until a writer succeeds.
     writer_failure: Option<String>,
-    /// The tags of the latest claims that finished, to detect duplicate `finished` entries.
+    /// The shortened ids of the latest claims that finished, to detect duplicate `finished` entries.
     finished: String,
-    /// The tags of the latest claims that expired or were revoked, and have not finished since.
+    /// The shortened ids of the latest claims that expired or were revoked, and have not finished since.
     lost: String,
     /// The last failures, oldest first. Redis has them in a stream of their own.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -118,7 +119,7 @@ pub struct Totals {
     pub(crate) last_hold_ms: Option<[u64; 2]>,
     #[serde(skip_serializing_if = "is_default")]
     jobs: Jobs,
-    /// The value of `last_success_ms` when `jobs` was last updated. A mismatch shows that an earlier release has left
+    /// The value of `last_success_ms` when `jobs` was last updated. A mismatch shows that an older rlock has left
     /// `jobs` stale.
     #[serde(skip_serializing_if = "Option::is_none")]
     jobs_success_ms: Option<u64>,
@@ -194,7 +195,7 @@ impl Totals {
         let tag = tag(id);
         let is_finished = entry.event == LogEvent::Finished;
         let was_lost = self.lost.contains(&tag);
-        // A restored claim looks open again, but it has already been counted as lost.
+        // Do not count a claim as still running if it was counted as lost, even if the store has restored it since.
         let is_open = is_open && !was_lost;
         let remember = |list: &mut String| *list = tag.chars().chain(list.chars()).take(REMEMBERED).collect();
         if is_finished && self.finished.contains(&tag) {
@@ -271,7 +272,7 @@ impl Totals {
         if self.are_jobs_current() { mem::take(&mut self.jobs) } else { Jobs::default() }
     }
 
-    /// The jobs; `None` if they are stale because an earlier release has since counted a success or a retirement.
+    /// The key's jobs; `None` if an older rlock has since counted a success or a retirement without updating them.
     pub(crate) fn current_jobs(&self) -> Option<&Jobs> {
         self.are_jobs_current().then_some(&self.jobs)
     }
@@ -285,7 +286,7 @@ impl Totals {
         self.jobs_success_ms = self.last_success_ms;
     }
 
-    /// The snapshot of the totals to store in the next run's entry.
+    /// The number of skips so far and the time of the last run, to store in the next run's log entry.
     pub(super) fn earlier(&self) -> Earlier {
         Earlier { skips: self.skips(), run_ms: self.last_run_ms.unwrap_or(0) }
     }
@@ -373,7 +374,7 @@ impl Totals {
         self
     }
 
-    /// The failures that no success has followed, oldest first: at most a reader's and a writer's.
+    /// The failures that no success has followed, oldest first: at most one of a shared run and one of any other.
     pub(crate) fn failures(&self) -> Vec<LogEntry> {
         let texts = [&self.reader_failure, &self.writer_failure].into_iter().flatten();
         let mut failures: Vec<LogEntry> = texts.filter_map(|text| serde_json::from_str(text).ok()).collect();
@@ -381,14 +382,15 @@ impl Totals {
         // preceding run, in case the clock was set back.
         let latest_ms = |failure: &LogEntry| failure.at_ms.max(failure.earlier().unwrap_or_default().run_ms);
         failures.retain(|failure| Some(latest_ms(failure)) >= self.last_success_ms);
-        // Drop failures that an earlier release has kept from before the retirement.
+        // Drop failures that an older rlock has kept from before the key was retired.
         failures.retain(|failure| !self.expected.retired || failure.at_ms > self.expected.at_ms);
         failures.retain(|failure| !self.is_dismissed(failure));
         failures.sort_by_key(|failure| failure.at_ms);
         failures
     }
 
-    /// Recovers from `entries` the unresolved failures that version 0.1 counted but did not store in the totals.
+    /// Recovers from `entries` the unresolved failures that version 0.1 counted but did not store in the key's run
+    /// counters.
     pub(crate) fn adopt_failures(&mut self, entries: &[LogEntry]) {
         let mut failures = self.failures();
         let is_new = |entry: &&LogEntry| Some(entry.at_ms) > self.last_success_ms.max(self.reader_success_ms);
@@ -403,7 +405,7 @@ impl Totals {
         self.set_failures(&failures);
     }
 
-    /// Replaces the unresolved failures with the last reader's and the last writer's entry in `failures`.
+    /// Replaces the unresolved failures with at most two of `failures`: the last shared run and the last other run.
     pub(crate) fn set_failures(&mut self, failures: &[LogEntry]) {
         self.reader_failure = None;
         self.writer_failure = None;
@@ -422,8 +424,8 @@ impl Totals {
         self.expected.overdue_at_ms(self.last_success_ms)
     }
 
-    /// How long to keep the totals after the last run: `usual`, or longer if a run is open, a success is expected or a
-    /// failure is unresolved.
+    /// How long to keep these counters after the last run: `usual`, or longer if a run is in progress, a success is
+    /// expected or a failure is unresolved.
     pub(crate) fn kept_for(&self, usual: Duration, has_open_run: bool) -> Duration {
         let every = Duration::from_millis(self.expected.every_ms);
         let is_awaited = has_open_run || !every.is_zero() || self.last_failure_ms().is_some();

@@ -17,10 +17,10 @@ const MOST_LINES: usize = 8;
 pub(super) struct Edits {
     /// The job's former names and schedules, oldest first.
     lines: Vec<Line>,
-    /// When each host first ran the job's current line.
+    /// When each host first ran the job under its current name and schedule.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     hosts: BTreeMap<String, u64>,
-    /// The last host that ran a replaced line and has not run the current line, with the time of that run.
+    /// The last host that ran the job under a former name or schedule but never the current one, and when it did.
     #[serde(skip_serializing_if = "Option::is_none")]
     behind: Option<(String, u64)>,
 }
@@ -36,7 +36,7 @@ impl Edits {
         self.lines.iter().any(|replaced| replaced.matches(line))
     }
 
-    /// Notes that the run's host uses the job's current line.
+    /// Notes that the run's host uses the job's current name and schedule.
     pub(super) fn on_present(&mut self, run: &Run<'_>) {
         let host = run.host();
         self.behind.take_if(|(behind, _)| *behind == host);
@@ -46,8 +46,8 @@ impl Edits {
         }
     }
 
-    /// Handles a run of a replaced line. Returns true, and stops treating the line as replaced, if the host ran the
-    /// current line first and so has both.
+    /// Handles a run under a former name or schedule of the job. If the host ran the current one first, its crontab has
+    /// both: then this returns true, and no longer treats the former one as replaced.
     pub(super) fn on_replaced(&mut self, run: &Run<'_>) -> bool {
         let Some(since_ms) = self.hosts.get(&run.host()) else {
             self.behind = Some((run.host(), run.entry.at_ms));

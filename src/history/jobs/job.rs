@@ -1,4 +1,4 @@
-//! What the totals keep of one job under one schedule: when it is due, and how its runs have ended on each host.
+//! What the store keeps of one job under one schedule: when it is due, and how its runs have ended on each host.
 
 mod merge;
 
@@ -24,7 +24,8 @@ const REMEMBERED_MS: u64 = 7 * 24 * 3_600_000;
 pub(crate) struct Job {
     /// When the job's last run or skip ended, or when the job was retired.
     at_ms: u64,
-    /// The timetable's checksum. This field and the next six come from the metadata of the line's latest run.
+    /// The checksum of the scheduled times. This field and the next six come from the metadata of the latest run with
+    /// this name and schedule.
     #[serde(skip_serializing_if = "Option::is_none")]
     timetable: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -39,7 +40,7 @@ pub(crate) struct Job {
     cmd: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     args: Option<u64>,
-    /// Whether the job is no longer monitored, because it is retired or 0.4.0 treated another job as its successor.
+    /// Whether the job is no longer monitored, because it is retired or rlock 0.4.0 took another job to replace it.
     #[serde(skip_serializing_if = "is_default")]
     replaced: bool,
     #[serde(skip_serializing_if = "is_default")]
@@ -65,7 +66,7 @@ pub(crate) struct Job {
     /// The first scheduled time in the job's latest series of missed periods.
     #[serde(skip_serializing_if = "Option::is_none")]
     missed_ms: Option<u64>,
-    /// When the first success after `missed_ms` ended.
+    /// When the first success after the job's latest series of missed periods ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     resumed_ms: Option<u64>,
     /// The hosts whose last run has failed.
@@ -118,7 +119,7 @@ impl Job {
         self.edits.has(line)
     }
 
-    /// Whether this job, called `name`, has replaced the run's line. The run must share the job's name or its schedule.
+    /// Whether the run uses a former name or schedule of this job, now called `name`. One of the two must still match.
     pub(super) fn is_successor_of(&self, name: &str, run: &Run<'_>) -> bool {
         let is_same = run.owner.once_name.is_some() || self.is_command_of(run);
         let is_close = name == run.line.name() || self.line(name).has_schedule_of(&run.line);
@@ -135,12 +136,12 @@ impl Job {
             is_of_0_4 && run.owner.expect_ms == Some(self.expected.every_ms) && (are_unnamed || is_renamed);
     }
 
-    /// Handles a run of a replaced line, and returns whether both lines are in use. See [`Edits::on_replaced`].
+    /// Handles a run under a former name or schedule, and returns whether its host uses the current one as well.
     pub(super) fn on_replaced_line(&mut self, run: &Run<'_>) -> bool {
         self.edits.on_replaced(run)
     }
 
-    /// Moves the job from its `old` line to a `new` one. Its successes and failures stay.
+    /// Changes the job's name and schedule from `old` to `new`. Its successes and failures stay.
     pub(super) fn edit(&mut self, old: Line, new: &Line) {
         // Keep the deadline if only the `--expect` interval changes: every success counts for it, so a job has just one
         // interval.
@@ -268,7 +269,7 @@ impl Job {
         self.expected
     }
 
-    /// Returns the job's position in its timetable, and `first_limit_ms` if it still applies. A manual success, or a
+    /// Returns when the job is next due and, if no run has got the key yet, when it is overdue. A manual success, or a
     /// `hold` that ended at `hold_ms`, satisfies every scheduled time before it.
     pub(crate) fn due(&self, hold_ms: Option<u64>) -> (Option<Due>, Option<u64>) {
         let since_ms = self.due.map_or(self.expected.at_ms, Due::next_ms);
@@ -285,7 +286,7 @@ impl Job {
         self.missed_ms.zip(self.resumed_ms)
     }
 
-    /// A host that recently ran an outdated line of the job, and has not run the current line.
+    /// A host that recently ran the job under a former name or schedule, and has not used the current one.
     pub(crate) fn host_behind(&self, now_ms: u64) -> Option<&str> {
         self.edits.behind().filter(|(_, at_ms)| self.remembers(*at_ms, now_ms)).map(|(host, _)| host.as_str())
     }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::history::timetable::Timetable;
 use crate::once::period::Period;
 
-/// The job name for unnamed runs with a shared lock, so that a reader's success never counts for a writer.
+/// The job name for unnamed runs with a shared lock, so that their successes never count for the key's other runs.
 pub(super) const SHARED: &str = "shared runs";
 
 /// A job's name and optional schedule, as on a crontab line. The schedule is a timetable or the interval of `--expect`.
@@ -29,7 +29,7 @@ impl Line {
         Self { name, timetable, schedule, every_ms: every_ms.filter(|ms| *ms > 0 && timetable.is_none()) }
     }
 
-    /// Creates the line for a job that a table in the config file describes.
+    /// Builds the name and schedule of a job that a table in the config file describes.
     pub(crate) fn of_table(name: String, timetable: Option<&Timetable>, every_ms: u64) -> Self {
         Self::new(name, timetable.map(|it| it.checksum().into()), timetable.map(Timetable::schedule), Some(every_ms))
     }
@@ -63,8 +63,8 @@ impl Line {
         self.schedule.as_deref()
     }
 
-    /// Whether both lines have the same schedule, by checksum (which ignores spelling) or by text (which ignores the
-    /// time zone).
+    /// Whether `self` and `other` have the same schedule, by checksum (which ignores spelling) or by text (which
+    /// ignores the time zone).
     pub(super) fn has_schedule_of(&self, other: &Self) -> bool {
         (self.timetable, self.every_ms) == (other.timetable, other.every_ms)
             || self.schedule.is_some() && self.schedule == other.schedule

@@ -35,7 +35,7 @@ impl Jobs {
     fn merge(&mut self, other: &Self, combine: fn(&Job, &Job) -> Job) -> BTreeSet<String> {
         let mut paired = BTreeSet::new();
         let mut theirs: Vec<_> = other.iter().collect();
-        // Pair equal lines first, and then those that an edit may have changed.
+        // First pair the jobs with equal names and schedules, and then those whose schedule may have been edited.
         theirs.sort_by_cached_key(|(line, _)| self.entry_of(line).is_none());
         for (line, job) in theirs {
             let is_edited = |entry: &str, own: &Job| {

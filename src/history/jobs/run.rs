@@ -12,11 +12,12 @@ pub(super) struct Run<'a> {
 }
 
 impl<'a> Run<'a> {
-    /// Extracts the run's owner and line from `entry`; `None` if its metadata cannot be parsed.
+    /// Extracts the run's metadata, job name and schedule from `entry`; `None` if the metadata cannot be parsed.
     pub(super) fn of(entry: &'a LogEntry) -> Option<Self> {
         let owner = OwnerMembers::of(&entry.record)?;
         let name = owner.once_name.clone().unwrap_or_else(|| default_name(entry).into());
-        // 0.3.0 gives only the length of the next period, which does not identify a schedule.
+        // Ignore the interval from a run of rlock 0.3.0 that has a due time: it is only the length of the next period,
+        // which does not identify a schedule.
         let every_ms = owner.expect_ms.filter(|_| owner.due_ms.is_none());
         let line = Line::new(name, owner.timetable, owner.schedule.clone(), every_ms);
         Some(Self { entry, owner, line })

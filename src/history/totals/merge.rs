@@ -1,5 +1,5 @@
-//! Merges the totals that two stores have of one key. They may have counted the same runs, so nothing is added up: the
-//! higher counter and the newer value win.
+//! Merges the run counters that two stores have of one key. They may have counted the same runs, so nothing is added
+//! up: the higher counter and the newer value win.
 
 use std::cmp::max_by_key;
 
@@ -47,7 +47,8 @@ impl Totals {
         }
     }
 
-    /// The time of the last success. Ignores a reader's success if the other store `has_writer`.
+    /// The time of the last success. `None` if this store has seen only shared runs while the other store has seen a
+    /// run that is not shared (`has_writer`).
     fn success_ms(&self, has_writer: bool) -> Option<u64> {
         self.last_success_ms.filter(|_| self.has_writer || !has_writer)
     }
@@ -70,15 +71,15 @@ impl Totals {
         self.retired_ms.max(self.expected.retired.then_some(self.expected.at_ms))
     }
 
-    /// Whether these totals have dismissed `failure`, or a later failure that had replaced it among the `open`
-    /// failures.
+    /// Whether a user has dismissed `failure` in this store, or a later failure that had taken its place among the
+    /// unresolved failures in `open`.
     fn has_dismissed(&self, failure: &LogEntry, open: &[LogEntry]) -> bool {
         let is_among = |all: &[LogEntry]| all.iter().any(|it| it.is_same_end(failure));
         let has_later = self.dismissed.values().any(|at_ms| *at_ms > failure.at_ms);
         self.is_dismissed(failure) || has_later && is_among(&self.failed) && !is_among(open)
     }
 
-    /// The failures that nothing in the `other` totals has resolved.
+    /// The failures in this store that no success, retirement or other event in the `other` store has resolved.
     fn failures_beside(&self, other: &Self) -> Vec<LogEntry> {
         let theirs = other.failures();
         let has_ended = |failure: &LogEntry| {
@@ -97,8 +98,8 @@ impl Totals {
             .collect()
     }
 
-    /// The jobs that are still current given `other`, where a retirement or an earlier release's success may have made
-    /// them stale.
+    /// The jobs to keep in a merge with `other`. A retirement there, or a success that an older rlock counted for no
+    /// particular job, makes the jobs from before it stale.
     fn jobs_beside(&self, other: &Self) -> Jobs {
         let unknown_success_ms = other.success_ms(true).filter(|_| other.jobs().next().is_none());
         let mut jobs = self.current_jobs().cloned().unwrap_or_default();

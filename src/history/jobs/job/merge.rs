@@ -49,7 +49,7 @@ impl Job {
     }
 
     /// The failed hosts that remain after a merge with `other`. A later success there may have been on any host, so it
-    /// clears `repeated`.
+    /// clears `repeated`, the flag that blames a failure on its host.
     fn hosts_beside(&self, other: &Self) -> impl Iterator<Item = (String, FailedHost)> {
         self.hosts.iter().filter_map(|(name, host)| {
             let may_be_resolved = other.success_ms > self.success_ms.max(Some(host.at_ms));
