@@ -46,7 +46,7 @@ pub use crate::compat::in_keeper::*;
 /// When the command's tree must be stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Deadlines {
-    /// When the first signal is due; `None` with `--on-lost kill`, or once it has been sent.
+    /// When the first signal to the command is due; `None` with `--on-lost kill`, or once it has been sent.
     pub signal_at: Option<BootInstant>,
     /// When KILL is due.
     pub kill_at: BootInstant,
@@ -67,10 +67,11 @@ pub struct Spec {
     pub at_entry: AtEntry,
     /// The signal that asks the command to stop before KILL (`--signal`).
     pub signal: i32,
-    /// Descriptors that the keeper holds open until it exits, after the tree. Their close-on-exec flags still apply.
+    /// Descriptors that the keeper holds open until it exits, after the command's processes. Their close-on-exec flags
+    /// still apply.
     pub keep: Vec<RawFd>,
-    /// The settings of `--on-lost pause`. If set, the first signal is SIGSTOP, and KILL is due only if the tree has not
-    /// stopped.
+    /// The settings of `--on-lost pause`. If set, the command's processes get SIGSTOP instead of `--signal`, and KILL
+    /// only if they do not stop.
     pub pause: Option<PauseSpec>,
 }
 
@@ -96,29 +97,29 @@ pub enum KeeperEvent {
     },
     /// The command could not be started. See [`Program::not_started`].
     NotStarted {
-        /// The cause. ETIME means that the first deadline had already passed.
+        /// The cause. ETIME means that the lease was so near its end that the command was already due to be stopped.
         errno: i32,
     },
-    /// The first process was stopped.
+    /// The command's first process was stopped.
     Stopped {
         /// The signal that stopped the process.
         signal: i32,
     },
-    /// The first process was resumed.
+    /// The command's first process was resumed.
     Continued,
-    /// The first process exited or was killed.
+    /// The command's first process exited or was killed.
     Ended(ChildStatus),
-    /// The first deadline passed: the keeper has sent the first signal to the whole tree.
+    /// The lease is running out: the keeper has sent `--signal` to the command's whole process tree.
     Signalled {
         /// The processes that the keeper is not permitted to signal.
         left: Vec<Survivor>,
     },
-    /// The second deadline passed: the keeper has killed the whole tree.
+    /// The deadline for KILL has passed: the keeper has killed the command's whole process tree.
     Killed {
-        /// Up to 16 survivors. The event is repeated when they change.
+        /// Up to 16 processes that have survived KILL. The event is repeated when they change.
         left: Vec<Survivor>,
     },
-    /// The tree was paused or resumed, or cannot be paused.
+    /// The command's process tree was paused or resumed, or cannot be paused.
     Pause(PauseEvent),
     /// The keeper has died. This is the last event; rlock must now kill [`Keeper::tree`] itself.
     Gone,
@@ -129,7 +130,7 @@ pub enum KeeperEvent {
 enum Instruction {
     /// Start the command. The string names the lock in the keeper's messages; see [`Keeper::with_subject`].
     Spawn(Environment, Option<String>),
-    /// The deadlines in shared memory have changed.
+    /// The deadlines for signalling and killing the command in shared memory have changed.
     Reload,
     /// rlock has finished, and the keeper must exit.
     Done,
@@ -140,15 +141,16 @@ enum Instruction {
 pub struct Keeper {
     pid: Pid,
     socket: OwnedFd,
-    /// A pipe that closes when the keeper dies and then resumes us if we are stopped: only we can still kill the tree.
+    /// A pipe that closes when the keeper dies and then resumes us if we are stopped: only we can still kill the
+    /// command's process tree.
     _liveness_pipe: OwnedFd,
     shared: SharedState,
-    /// The script that `hold` guards in place of a command.
+    /// The shell script that called `rlock hold`, which the keeper guards in place of a command.
     script: Option<Script>,
     subject: Option<String>,
     /// The command's first process, once it has started.
     first: Option<Pid>,
-    /// The first process is dead.
+    /// The command's first process is dead.
     has_ended: bool,
     /// This process's children outside the command's tree, as of when the keeper was last seen alive: the children that
     /// it was started with, and their orphans.
@@ -159,14 +161,15 @@ pub struct Keeper {
 }
 
 impl Keeper {
-    /// Forks the keeper and makes this process a subreaper, to inherit the tree if the keeper dies. Call it after
-    /// [`crate::signal::Signals::block_all`] and [`sys::take_fd`], before any other thread or any connection exists.
+    /// Forks the keeper and makes this process a subreaper, to inherit the command's process tree if the keeper dies.
+    /// Call it after [`crate::signal::Signals::block_all`] and [`sys::take_fd`], before any other thread or any
+    /// connection exists.
     pub fn fork(spec: Spec) -> Result<Self, Error> {
         Self::fork_with(spec, None, &|_| ())
     }
 
     /// Like [`Keeper::fork`], but if rlock dies, the keeper calls `release` once all of the command's work is over.
-    /// With a `script`, the keeper starts no command, and reports a first process that exits at once.
+    /// With the `script` that called `rlock hold`, the keeper starts nothing, and reports a command that exits at once.
     pub(crate) fn fork_with(spec: Spec, script: Option<Script>, release: Release<'_>) -> Result<Self, Error> {
         check_proc()?;
         sys::reaper::become_subreaper().map_err(cannot_start)?;
@@ -228,9 +231,9 @@ impl Keeper {
         sent
     }
 
-    /// Sets or clears the deadlines, and the end of the lease: if rlock dies, a keeper that cannot kill the whole tree
-    /// stays until then. Never blocks, and the latest values win however long the keeper was stopped. Once rlock has
-    /// sent the first signal itself, `signal_at` must be `None`.
+    /// Sets or clears the deadlines for stopping the command, and the end of the lease: if rlock dies, a keeper that
+    /// cannot kill the whole process tree stays until then. Never blocks, and the latest values win however long the
+    /// keeper was stopped. Once rlock has sent `--signal` itself, `signal_at` must be `None`.
     pub fn set_deadlines(&self, deadlines: Option<Deadlines>, ends_at: Option<BootInstant>) {
         self.shared.set_lease_end(ends_at);
         // Do not wake a keeper that has no command yet: it reads the deadlines before it starts the command.
@@ -247,7 +250,7 @@ impl Keeper {
 
     /// Sends SIGCONT: a stopped keeper would report neither the command's start nor its exit.
     pub fn resume(&self) {
-        // Fails only if the keeper is dead.
+        // Ignore the error: sending SIGCONT fails only if the keeper is dead.
         let _ = sys::kill(self.pid, libc::SIGCONT);
     }
 
@@ -283,18 +286,19 @@ impl Keeper {
     /// Tells the keeper to exit, and returns its pid for [`reap_exited`]. The command's first process dies if it is
     /// still running; its other processes live on.
     pub fn done(self) -> Pid {
-        // Fails only if the keeper is dead.
+        // Ignore the error: sending fails only if the keeper is dead.
         let _ = send(&self.socket, &Instruction::Done);
         self.resume();
         self.pid
     }
 
-    /// Closes the socket, so that the keeper takes over. The keeper prints nothing, since rlock has printed the reason.
+    /// Closes the socket to the keeper, which then kills the command. The keeper prints nothing, since rlock has
+    /// printed the reason.
     pub(crate) fn leave(self) {
         self.shared.set_left();
     }
 
-    /// Whether the keeper has paused the whole tree. Unlike an event, the answer cannot be stale.
+    /// Whether the keeper has paused the command's whole process tree. Unlike an event, the answer cannot be stale.
     pub fn has_paused(&self) -> bool {
         self.shared.is_paused()
     }
@@ -304,12 +308,12 @@ impl Keeper {
         self.shared.is_cut_short()
     }
 
-    /// Returns true if rlock must send the first signal for a lost lease, in which case the keeper will not send it.
+    /// Returns true if rlock must send `--signal` for a lost lease, in which case the keeper will not send it.
     pub(crate) fn take_first_signal(&self) -> bool {
         self.shared.take_first_signal()
     }
 
-    /// The time by which the keeper had sent KILL to the whole tree; `None` if it has killed nothing.
+    /// The time by which the keeper had sent KILL to the command's whole process tree; `None` if it has killed nothing.
     pub(crate) fn killed_at(&self) -> Option<BootInstant> {
         self.shared.killed_at().map(|at| at.min(BootInstant::now()))
     }
@@ -348,7 +352,8 @@ impl Keeper {
         self.tree().count(known_zombie)
     }
 
-    /// Whether a quick check finds a live process of the command or script. The check can miss a process.
+    /// Whether a quick check finds a live process of the command or of the script that called `rlock hold`. The check
+    /// can miss a process.
     pub(crate) fn sees_live_process(&self) -> bool {
         self.script.as_ref().map_or_else(|| proc::has_live_child(self.pid), Script::wants_lock)
     }

@@ -1,4 +1,5 @@
-//! `--on-lost pause` in the keeper: instead of killing the tree when the lease runs out, stop it until a renewal.
+//! `--on-lost pause` in the keeper: instead of killing the command's process tree when the lease runs out, stop it
+//! until a renewal.
 //!
 //! `rule` decides when the tree stops, runs or dies. `driver` carries that out with [`crate::child::Freezer`], which
 //! knows how to stop a tree and nothing about leases.
@@ -21,7 +22,7 @@ pub const PAUSED_MODE: u32 = 0o700;
 /// The keeper's configuration for pausing.
 #[derive(Clone, Debug)]
 pub struct PauseSpec {
-    /// The longest pause before the tree is killed (`--pause-at-most`).
+    /// The longest pause before the command's process tree is killed (`--pause-at-most`).
     pub at_most: Duration,
     /// The run's claim files. The keeper sets their mode to [`PAUSED_MODE`] during a pause, so that `inspect` sees the
     /// pause even if rlock is stopped.
@@ -31,10 +32,10 @@ pub struct PauseSpec {
 /// A change in a pause. Instants are times since boot, because rlock may read them much later.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PauseEvent {
-    /// The whole tree has stopped. The value is the instant at which the pause was due.
+    /// The command's whole process tree has stopped. The value is the instant at which the pause was due.
     Paused(Duration),
-    /// The tree was continued at this instant.
+    /// The command's process tree was continued at this instant.
     Resumed(Duration),
-    /// This process prevents the pause. The tree will be killed unless the lease is renewed first.
+    /// This process prevents the pause. The command's process tree will be killed unless the lease is renewed first.
     Failed(PauseBlocker),
 }

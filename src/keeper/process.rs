@@ -34,7 +34,7 @@ const KILL_ROUND_GAP: Duration = Duration::from_millis(100);
 /// late.
 const NEAR_DEADLINE: Duration = Duration::from_millis(200);
 
-/// The timer's repeat interval after its deadline.
+/// How often the timer that wakes the keeper fires again once its deadline has passed.
 const REPEAT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Runs the keeper in the forked child. Never returns, so nothing inherited from rlock is dropped.
@@ -91,21 +91,23 @@ struct KeeperProcess {
     first: Option<FirstProcess>,
     spawned_at: Option<BootInstant>,
     is_first_stopped: bool,
-    /// Whether remote work may survive the kill: the tree had a client such as ssh, or was too large to check.
+    /// Whether remote work may survive the kill: the command's process tree had a client such as ssh, or was too large
+    /// to check.
     may_work_elsewhere: bool,
-    /// Whether the last periodic survey found a remote client such as ssh. `survey_at` is when the next survey is due.
+    /// Whether the last periodic scan of the command's processes found a remote client such as ssh. `survey_at` is when
+    /// the next scan is due.
     had_client: bool,
     survey_at: Option<BootInstant>,
     tree: Tree,
     /// rlock is dead.
     is_orphaned: bool,
     has_signalled: bool,
-    /// How long the tree needs to die, as counted at our first signal.
+    /// How long killing the command's processes will take, as estimated when the keeper sent them `--signal`.
     time_to_die: Duration,
     kill: KillState,
-    /// The driver that pauses and resumes the tree; `None` without `--on-lost pause`.
+    /// The driver that pauses and resumes the command's process tree; `None` without `--on-lost pause`.
     pause: Option<PauseDriver>,
-    /// The survivors last reported to rlock.
+    /// The processes that have survived KILL, as last reported to rlock.
     reported: Vec<Survivor>,
     unsent: VecDeque<KeeperEvent>,
 }
@@ -113,7 +115,7 @@ struct KeeperProcess {
 #[derive(PartialEq, Eq)]
 enum KillState {
     NotDue,
-    /// The tree is being killed. Contains the survivors of the previous round, if there was one.
+    /// The command's processes are being killed. Contains those that survived the previous round, if there was one.
     InProgress(Option<Vec<Survivor>>),
     Done,
 }
@@ -128,7 +130,7 @@ impl KeeperProcess {
     ) -> Option<Self> {
         let prepared = prepare();
         let ready = prepared.as_ref().map(|_| ()).map_err(|errno| *errno as i32);
-        // rlock proceeds on this message, so every source of wake-ups must be set up by now.
+        // Tell rlock that the keeper is ready. rlock then proceeds, so every source of wake-ups must be set up by now.
         send(&socket, &ready).ok()?;
         let (signals, timer) = prepared.ok()?;
         Some(Self {
@@ -164,14 +166,15 @@ impl KeeperProcess {
         loop {
             // Read messages first: rlock may be done, or may have moved the deadlines.
             self.read_instructions();
-            // Reap paused threads and check the first process before reaping orphans: rlock is waiting for its status.
+            // Reap paused threads and check the command's first process before reaping orphans: rlock is waiting for
+            // its status.
             if let Some(pause) = &mut self.pause {
                 pause.reap(&self.tree);
             }
             self.check_exec();
             self.check_first();
             if self.must_resume_rlock() {
-                // Fails only if rlock is dead.
+                // Resume rlock. This fails only if rlock is dead.
                 let _ = sys::kill(self.rlock, libc::SIGCONT);
             }
             self.reap_orphans();
@@ -186,8 +189,8 @@ impl KeeperProcess {
         }
     }
 
-    /// Releases the claims of a dead rlock and exits, once the tree is empty. If remote work may still be running, the
-    /// lease is left to expire instead.
+    /// Releases the claims of a dead rlock and exits, once the command's process tree is empty. If remote work may
+    /// still be running, the lease is left to expire instead.
     fn exit_after(&mut self, release: Release<'_>) -> ! {
         self.announcer.close();
         if !self.may_work_elsewhere && !self.shared.lease_left().is_zero() {
@@ -256,8 +259,8 @@ impl KeeperProcess {
             Ok(Some((_, Change::Exited(code)))) => ChildStatus::Code(code),
             Ok(Some((_, Change::Killed(signal)))) => ChildStatus::Signal(signal),
             Ok(_) => return,
-            // Exit if waitid fails, so that rlock kills the tree. Otherwise we would never see the command's exit, and
-            // the key would be held for ever.
+            // Exit if waitid fails, so that rlock kills the process tree. Otherwise we would never see the command's
+            // exit, and the key would be held for ever.
             Err(_) => sys::exit_now(ExitKind::Software.number().into()),
         };
         // Usually the command exits and leaves no process. Publish that, so that rlock need not scan /proc.
@@ -278,8 +281,9 @@ impl KeeperProcess {
         self.shared.is_suspended() && !self.is_first_stopped && !has_acted && !self.is_orphaned
     }
 
-    /// Returns the deadlines that rlock has published. If the keeper had to send the first signal, KILL moves earlier
-    /// by the time that the tree needs to die: rlock is then no longer measuring the tree, which may have grown.
+    /// Returns the deadlines that rlock has published. If the keeper had to send `--signal`, KILL moves earlier by the
+    /// time that the command's process tree needs to die: rlock is then no longer measuring the tree, which may have
+    /// grown.
     fn deadlines(&self) -> Option<Deadlines> {
         let deadlines = self.shared.deadlines()?;
         let earlier = if deadlines.signal_at.is_some() { self.time_to_die } else { Duration::ZERO };
@@ -303,7 +307,8 @@ impl KeeperProcess {
         let is_due = |at: BootInstant| now >= at + timing::KEEPER_LATER;
         let is_signal_due = !self.has_signalled && deadlines.and_then(|due| due.signal_at).is_some_and(is_due);
         let is_kill_due = self.kill == KillState::NotDue && deadlines.is_some_and(|due| is_due(due.kill_at));
-        // Once rlock is dead, do another round even if the tree was already killed, then exit.
+        // Once rlock is dead, do another round of KILL even if the command's process tree was already killed, then
+        // exit.
         if is_kill_due || (self.is_orphaned && !matches!(self.kill, KillState::InProgress(_))) {
             self.kill = KillState::InProgress(None);
         }
@@ -315,7 +320,8 @@ impl KeeperProcess {
         }
     }
 
-    /// With `--on-lost pause`, stops or continues the tree as the deadlines demand, or decides to kill it.
+    /// With `--on-lost pause`, stops or continues the command's process tree as the deadlines demand, or decides to
+    /// kill it.
     fn drive_pause(&mut self, deadlines: Deadlines) {
         let Some(pause) = &mut self.pause else { return };
         match pause.next_step(deadlines) {
@@ -369,8 +375,8 @@ impl KeeperProcess {
         Some(signal_at.unwrap_or(deadlines.kill_at) + timing::KEEPER_LATER)
     }
 
-    /// Sets the timer for the next deadline. The timer repeats while there is work to do, so a SIGSTOP only delays us.
-    /// Past its deadline it is reset at every call, because a stop may have used up its backup timers.
+    /// Sets the timer that wakes the keeper at the next deadline. It repeats while there is work to do, so a SIGSTOP
+    /// only delays us. Past the deadline every call resets it, because a SIGSTOP may have discarded its signals.
     fn arm_timer(&mut self) {
         let next = match self.kill {
             KillState::NotDue => self.next_wake_up(),
@@ -421,7 +427,7 @@ impl KeeperProcess {
 }
 
 /// Becomes a subreaper, blocks all signals and reads the two that wake us. rlock's death and the timer both send
-/// SIGCONT: otherwise nothing would kill the tree if the keeper were stopped together with rlock.
+/// SIGCONT: otherwise nothing would kill the command's process tree if the keeper were stopped together with rlock.
 fn prepare() -> Result<(SignalReader, ResumeTimer), Errno> {
     // Rename the keeper, so that `pkill rlock` misses it. If either call fails, all other protection still works.
     let _ = sys::process::set_name(super::NAME);

@@ -43,12 +43,13 @@ impl SharedState {
         self.instant(LEASE_END).map(BootInstant::left).unwrap_or_default()
     }
 
-    /// Publishes the time by which the keeper had sent KILL to the whole tree.
+    /// Publishes the time by which the keeper had sent KILL to the command's whole process tree.
     pub(super) fn set_killed_at(self, at: BootInstant) {
         self.0[KILLED_AT].store(whole_ms(at), Ordering::SeqCst);
     }
 
-    /// Clears the placeholder kill time, which remains if the first round of KILL found no process.
+    /// Resets the published time of the kill to "nothing killed" if it is still the placeholder from before the first
+    /// round of KILL, which then found no process.
     pub(super) fn end_first_kill(self) {
         let _ = self.0[KILLED_AT].compare_exchange(whole_ms(BootInstant::NEVER), 0, Ordering::SeqCst, Ordering::SeqCst);
     }
@@ -70,7 +71,7 @@ impl SharedState {
         self.0[IS_PAUSED].load(Ordering::SeqCst) != 0
     }
 
-    /// Publishes that the tree has no live process. That is final, since no process is left to fork.
+    /// Publishes that the command's process tree has no live process. That is final, since no process is left to fork.
     pub(super) fn set_empty(self) {
         self.0[IS_EMPTY].store(1, Ordering::SeqCst);
     }
@@ -97,13 +98,13 @@ impl SharedState {
         self.0[IS_CUT_SHORT].load(Ordering::SeqCst) != 0
     }
 
-    /// Returns true only to the first caller, which must send the first signal for a lost lease. Many programs take a
-    /// second TERM as a request to exit at once.
+    /// Returns true only to the first caller, which must send `--signal` for a lost lease. Many programs take a second
+    /// TERM as a request to exit at once.
     pub(super) fn take_first_signal(self) -> bool {
         self.0[IS_SIGNALLED].swap(1, Ordering::SeqCst) == 0
     }
 
-    /// Publishes that rlock closes its socket on purpose, and has already printed the reason.
+    /// Publishes that rlock closes its socket to the keeper on purpose, and has already printed why the command ends.
     pub(super) fn set_left(self) {
         self.0[IS_LEFT].store(1, Ordering::SeqCst);
     }
@@ -129,8 +130,8 @@ const KILL_DELAY_MAX: u64 = (1 << KILL_DELAY_BITS) - 1;
 /// The latest KILL time that can be packed, in milliseconds since boot: 39 bits hold 17 years.
 const KILL_MAX: u64 = (1 << (64 - KILL_DELAY_BITS)) - 1;
 
-/// Packs both deadlines into one word, so that updates are atomic. The result is never 0, which means no deadlines. A
-/// kill delay of 0 means no first signal.
+/// Packs the deadlines for `--signal` and KILL into one word, so that updates are atomic. The result is never 0, which
+/// means no deadlines. A kill delay of 0 means that only KILL is sent.
 fn pack(deadlines: Deadlines) -> u64 {
     let kill = whole_ms(deadlines.kill_at).clamp(1, KILL_MAX);
     let kill_delay = deadlines.signal_at.map_or(0, |at| kill.saturating_sub(whole_ms(at)).min(KILL_DELAY_MAX));

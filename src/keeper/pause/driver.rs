@@ -1,4 +1,4 @@
-//! Carries out what the [`PauseRule`] decides, and publishes whether the tree is paused.
+//! Carries out what the [`PauseRule`] decides, and publishes whether the command's process tree is paused.
 
 use std::os::fd::RawFd;
 
@@ -9,7 +9,7 @@ use crate::keeper::shared::SharedState;
 use crate::keeper::{Deadlines, NAME};
 use crate::sys;
 
-/// The mode of a claim file while its run is not paused.
+/// The permission bits of a claim's lock file while its run is not paused.
 const RUNNING_MODE: u32 = 0o600;
 
 /// The keeper's state under `--on-lost pause`.
@@ -18,7 +18,7 @@ pub(in crate::keeper) struct PauseDriver {
     freezer: Freezer,
     shared: SharedState,
     claim_files: Vec<RawFd>,
-    /// Whether the whole tree has stopped, and that was reported to rlock.
+    /// Whether the command's whole process tree has stopped, and that was reported to rlock.
     is_paused: bool,
 }
 
@@ -33,7 +33,7 @@ impl PauseDriver {
         }
     }
 
-    /// Decides whether the tree must now run, stop or be killed.
+    /// Decides whether the command's process tree must now run, stop or be killed.
     pub(in crate::keeper) fn next_step(&mut self, deadlines: Deadlines) -> PauseStep {
         self.rule.next(deadlines, BootInstant::now())
     }
@@ -43,7 +43,8 @@ impl PauseDriver {
         self.rule.next_at(deadlines)
     }
 
-    /// Stops the tree, for a pause that was due at `since`. Returns the event to send to rlock, if any.
+    /// Stops the command's process tree, for a pause that was due at `since`. Returns the event to send to rlock, if
+    /// any.
     pub(in crate::keeper) fn stop(
         &mut self,
         tree: &Tree,
@@ -59,8 +60,8 @@ impl PauseDriver {
             let is_newly_paused = self.is_paused && !was_paused;
             return is_newly_paused.then_some(PauseEvent::Paused(since.since_boot()));
         }
-        // The pause has failed. Leave the kill to the next step, which rereads the deadlines: after a renewal the tree
-        // may run.
+        // The pause has failed. Leave the kill to the next step, which rereads the deadlines: after a renewal the
+        // command's process tree may run.
         self.shared.set_paused(false);
         // Report no failure if the lease was renewed during the scan: rlock forwards a SIGCONT right after a renewal.
         if self.shared.deadlines().is_some_and(|renewed| renewed.signal_at > Some(BootInstant::now())) {

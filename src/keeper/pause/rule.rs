@@ -1,4 +1,4 @@
-//! When the keeper pauses, resumes or kills a tree under `--on-lost pause`, as a pure state machine.
+//! When the keeper pauses, resumes or kills a process tree under `--on-lost pause`, as a pure state machine.
 //!
 //! The keeper alone stops and continues, so a stop cannot race with a continue. It takes no commands, which could be
 //! stale: **the tree may run exactly while the first deadline in shared memory lies ahead**.
@@ -12,38 +12,38 @@ use crate::clock::BootInstant;
 use crate::keeper::Deadlines;
 use crate::timing;
 
-/// The time between scans of a tree that is stopping.
+/// The time between scans of a process tree that is stopping.
 const SCAN_WHILE_STOPPING: Duration = Duration::from_millis(2);
-/// The time between scans of a tree that has stopped. SIGCHLD reports a continued first process at once.
+/// The time between scans of a process tree that has stopped. SIGCHLD reports a continued first process at once.
 const SCAN_WHILE_STOPPED: Duration = Duration::from_millis(50);
 
-/// What the keeper must do to the tree.
+/// What the keeper must do to the command's process tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PauseStep {
-    /// Let the tree run, continuing it if necessary.
+    /// Let the command's process tree run, continuing it if necessary.
     Run,
     /// Stop whatever runs and call [`PauseRule::saw`]. The pause was due at this instant.
     Stop(BootInstant),
-    /// Leave the tree as it is.
+    /// Leave the command's process tree as it is.
     Wait,
-    /// Kill the tree.
+    /// Kill the command's process tree.
     Kill,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum PauseState {
     Running,
-    /// The tree is stopping or stopped. It is killed if any process still runs at `deadline`.
+    /// The command's process tree is stopping or stopped. It is killed if any process still runs at `deadline`.
     Pausing {
         since: BootInstant,
         deadline: BootInstant,
         scan_at: BootInstant,
     },
-    /// The pause has failed, so the tree is treated as with `--on-lost kill`.
+    /// The pause has failed, so the command's process tree is treated as with `--on-lost kill`.
     Failed,
 }
 
-/// The state machine that decides when the keeper pauses, resumes or kills the tree.
+/// The state machine that decides when the keeper pauses, resumes or kills the command's process tree.
 #[derive(Clone, Copy, Debug)]
 pub struct PauseRule {
     at_most: Duration,
@@ -51,12 +51,12 @@ pub struct PauseRule {
 }
 
 impl PauseRule {
-    /// The rule for a tree that runs, and may be paused for `at_most` at a time.
+    /// The rule for a process tree that runs, and may be paused for `at_most` at a time.
     pub fn new(at_most: Duration) -> Self {
         Self { at_most, state: PauseState::Running }
     }
 
-    /// Advances the state to `now`, and returns what the keeper must do to the tree.
+    /// Advances the state to `now`, and returns what the keeper must do to the command's process tree.
     pub fn next(&mut self, Deadlines { signal_at, kill_at }: Deadlines, now: BootInstant) -> PauseStep {
         let is_due = |at: BootInstant| now >= at + timing::KEEPER_LATER;
         match (signal_at, self.state) {
@@ -64,7 +64,7 @@ impl PauseRule {
                 self.state = PauseState::Running;
                 PauseStep::Run
             }
-            // Without `signal_at`, the lease is lost for good, so only KILL remains.
+            // Without a time to pause at (`signal_at`), the lease is lost for good, so only KILL remains.
             (None, _) | (_, PauseState::Failed) if is_due(kill_at) => PauseStep::Kill,
             (None, _) | (_, PauseState::Failed) => PauseStep::Wait,
             (Some(since), PauseState::Running) => {
@@ -79,11 +79,13 @@ impl PauseRule {
         }
     }
 
-    /// Takes the result of a scan of the tree that ran from `began` to `now`. Returns false if the pause has failed.
+    /// Takes the result of a scan of the command's process tree that ran from `began` to `now`. Returns false if the
+    /// pause has failed.
     pub fn saw(&mut self, status: &FreezeStatus, began: BootInstant, now: BootInstant) -> bool {
         let PauseState::Pausing { since, deadline, scan_at } = &mut self.state else { return false };
         let scan_time = now.since(began);
-        // Space the scans so that they use at most half of a CPU while the tree is stopping, and a tenth afterwards.
+        // Space the scans so that they use at most half of a CPU while the command's process tree is stopping, and a
+        // tenth afterwards.
         match status {
             FreezeStatus::Halted => {
                 let gap = SCAN_WHILE_STOPPED.max(scan_time * 9);

@@ -8,7 +8,7 @@ use nix::unistd::{Pid, dup2_stderr};
 use crate::child::Script;
 use crate::child::script_stderr::{Announcement, StderrWatch};
 
-/// How long a blocked stderr may delay the release.
+/// How long a blocked stderr may delay the keeper's release of the lock.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Prints at most one line on stderr, to explain why the keeper ends the command.
@@ -24,7 +24,7 @@ impl Announcer {
         Self { subject: None, script, stderr: StderrWatch::new(), announcement: None }
     }
 
-    /// Sets the lock's name for the message. With `None`, nothing is printed.
+    /// Sets the lock's name for the message that says why the keeper ends the command. With `None`, nothing is printed.
     pub(super) fn set_subject(&mut self, subject: Option<String>) {
         self.subject = subject;
     }

@@ -1,4 +1,4 @@
-//! Signals and kills the tree when rlock has not.
+//! Signals and kills the command's process tree when rlock has not.
 //!
 //! After rlock's death, the keeper lets the lease expire instead of releasing it if the tree had a remote client such
 //! as ssh, or was too large to check. If the whole process group was killed, the keeper has only its periodic survey,
@@ -16,12 +16,12 @@ use crate::timing;
 
 /// How long one round of killing lasts before messages are read again.
 const KILL_ROUND: Duration = Duration::from_millis(200);
-/// After rlock's death, how long the tree may be scanned for remote clients and relays before it is killed.
+/// After rlock's death, how long the command's processes may be scanned for the likes of ssh and sudo before the kill.
 const LONGEST_SURVEY: Duration = Duration::from_millis(500);
 pub(super) const SURVEY_EVERY: Duration = Duration::from_secs(1);
-/// The minimum time for a relay such as sudo to forward TERM, out of the 75 ms left when we kill at the deadline.
+/// The minimum time for a wrapper such as sudo to forward TERM, out of the 75 ms left when we kill at the deadline.
 const LEAST_RELAY_TIME: Duration = Duration::from_millis(50);
-/// How many survivors are reported.
+/// The most processes that are reported to rlock as having survived KILL.
 const MAX_SURVIVORS: usize = 16;
 
 impl KeeperProcess {
@@ -30,7 +30,7 @@ impl KeeperProcess {
     }
 
     /// If a process is alive, publishes that the keeper is ending the command. Call it before signalling: rlock may
-    /// find the tree empty before it reads our event.
+    /// find the process tree empty before it reads our event.
     fn note_cut_short(&mut self) {
         if self.has_live_process() {
             self.announce_cut();
@@ -39,7 +39,8 @@ impl KeeperProcess {
 
     pub(super) fn announce_cut(&mut self) {
         self.shared.set_cut_short();
-        // Print the reason only if rlock cannot. rlock prints it if it is running, or was stopped by Ctrl-Z.
+        // Print why the command is ended only if rlock cannot. rlock prints it if it is running, or was stopped by
+        // Ctrl-Z.
         if self.is_orphaned && !self.shared.is_left() {
             self.announcer.print_killed(self.rlock);
         } else if !self.is_orphaned && !self.shared.is_suspended() && proc::is_stopped(self.rlock) {
@@ -60,8 +61,8 @@ impl KeeperProcess {
         }
     }
 
-    /// Checks the tree periodically for a remote client such as ssh. After a KILL to the whole process group, rlock
-    /// included, the client could no longer be found.
+    /// Checks the command's process tree periodically for a remote client such as ssh. After a KILL to the whole
+    /// process group, rlock included, the client could no longer be found.
     pub(super) fn watch_for_client(&mut self) {
         if self.survey_at.is_some_and(|at| BootInstant::now() >= at) {
             self.survey_at = Some(BootInstant::now() + SURVEY_EVERY);
@@ -72,8 +73,8 @@ impl KeeperProcess {
         }
     }
 
-    /// How long the tree may be scanned before the kill. Zero while rlock lives: there is then no time to spare, and no
-    /// release to decide on.
+    /// How long the command's processes may be scanned for the likes of ssh before the kill. Zero while rlock lives:
+    /// there is then no time to spare, and the keeper need not decide whether to release the lock.
     fn survey_time(&self) -> Duration {
         let left = self.deadlines().map_or(self.shared.lease_left(), |deadlines| deadlines.kill_at.left());
         if self.is_orphaned { LONGEST_SURVEY.min(left / 4) } else { Duration::ZERO }
@@ -91,7 +92,8 @@ impl KeeperProcess {
                 shared.set_killed_at(at);
             }
         };
-        // Publish a placeholder kill time now: rlock may find the tree empty before the first pass is over.
+        // Publish a placeholder for the time of the kill now: rlock may find all processes dead before the first pass
+        // of KILL is over.
         on_sent(BootInstant::NEVER);
         let spare = self.survey_time().max(LEAST_RELAY_TIME);
         let survivors = self.tree.kill_surveyed(&survey, spare, BootInstant::now() + KILL_ROUND, &on_sent);

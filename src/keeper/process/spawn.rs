@@ -54,10 +54,10 @@ impl KeeperProcess {
         Ok(())
     }
 
-    /// Starts guarding a `hold` script. The keeper reports its own pid as the first process, which is safe because it
-    /// blocks all forwarded signals.
+    /// Starts guarding the script that called `rlock hold`. The keeper reports its own pid as the command's, which is
+    /// safe because it blocks all forwarded signals.
     fn guard_script(&mut self) {
-        // `setsid` fails only for a process group leader.
+        // Start a new session. Ignore the error: `setsid` fails only for a process group leader.
         let _ = setsid();
         self.begin_guarding(&[]);
         self.first = Some(FirstProcess { pid: getpid(), state: FirstState::Ended });
@@ -67,7 +67,7 @@ impl KeeperProcess {
 
     fn begin_guarding(&mut self, keep: &[RawFd]) {
         // Use real-time priority if permitted. With 20 busy processes per CPU, it cuts the wake-up latency to 0.1 ms
-        // from up to 75 ms, which is all the time that a killed tree has.
+        // from up to 75 ms, which is all the time that a killed process tree has.
         let _ = sys::raise_priority();
         self.spawned_at = Some(BootInstant::now());
         self.survey_at = (!self.shared.lease_left().is_zero()).then(|| BootInstant::now() + SURVEY_EVERY);
@@ -86,7 +86,7 @@ impl KeeperProcess {
         let null = OpenOptions::new().read(true).write(true).open("/dev/null");
         // Without /dev/null, any descriptor that no other process waits on can replace the standard streams.
         let placeholder = null.as_ref().map_or(self.signals.as_fd(), AsFd::as_fd);
-        // `dup2` fails only for a closed descriptor.
+        // Ignore errors: `dup2` fails only for a closed descriptor.
         let _ = dup2_stdin(placeholder);
         let _ = dup2_stdout(placeholder);
         if !self.announcer.needs_stderr() {
@@ -94,7 +94,7 @@ impl KeeperProcess {
         }
     }
 
-    /// Reports the result of the first process's exec, once it is known.
+    /// Reports the result of the command's exec, once it is known.
     pub(super) fn check_exec(&mut self) {
         let Some(FirstProcess { pid, state: FirstState::Starting(reader) }) = &self.first else { return };
         let mut errno = [0; size_of::<i32>()];
