@@ -47,11 +47,12 @@ const ABANDONED: Duration = timing::GREATEST_TTL.saturating_mul(2);
 /// How long an adopter waits for an owner that is trying to close its claim files, which takes microseconds.
 const ENTER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The first byte of an open claim file. `CLOSING` replaces it once `rlock release` may have ended the claim.
+/// The first byte of a claim file that admits adopters. `CLOSING` replaces it once `rlock release` may have ended the
+/// claim.
 const OPEN: u8 = b'{';
 const CLOSING: u8 = b'!';
 
-/// The content of an open claim file: what a nested run needs to adopt the claim.
+/// The content of a claim file that admits adopters: what a nested run needs to adopt the claim.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ClaimInfo {
     /// The store's name.
@@ -66,7 +67,7 @@ pub struct ClaimInfo {
     pub number: u64,
     /// Whether `rlock acquire` made the claim, in which case no process owns it.
     pub acquired: bool,
-    /// The claim's metadata, present only if the owner may pause.
+    /// The claim's metadata, present only if the run that owns the claim has `--on-lost pause`.
     pub record: Option<String>,
 }
 
@@ -80,7 +81,7 @@ pub struct ClaimFile {
 }
 
 impl ClaimFile {
-    /// Creates a claim's file, closed and locked shared. If that is impossible, the claim cannot be adopted.
+    /// Creates a claim's file with a shared lock, admitting no adopters yet. On failure the claim cannot be adopted.
     pub fn create(id: ClaimId) -> Option<Self> {
         let claim_file = FOLDERS.into_iter().find_map(|folder| Self::create_in(folder, id))?;
         claim_file.lock(libc::F_RDLCK).then_some(claim_file)
@@ -103,7 +104,8 @@ impl ClaimFile {
         let first = Self::open_at(in_memory.clone(), &mut OpenOptions::new()).or_else(|| Self::deleted(&in_memory));
         let second = || Self::open_at(on_disk, &mut OpenOptions::new());
         match first {
-            // Only claims of `acquire` have a spare copy, so skip the disk lookup for a run's claim.
+            // Only claims of `acquire` have a spare copy of their file in `/tmp`, so skip the disk lookup for a run's
+            // claim.
             Some(first) if first.info().is_some_and(|info| !info.acquired) => Some(first),
             Some(first) => Some(Self { spare: second().map(Box::new), ..first }),
             None => second(),
@@ -130,12 +132,12 @@ impl ClaimFile {
         (stat.is_file() && stat.uid() == geteuid().as_raw()).then_some(Self { file, path, spare: None })
     }
 
-    /// This file, and its spare if that was found.
+    /// This file, and its spare copy in `/tmp` if that was found.
     fn files(&self) -> impl Iterator<Item = &File> {
         iter::once(&self.file).chain(self.spare.as_ref().map(|spare| &spare.file))
     }
 
-    /// The descriptors that carry the locks on this file and its spare copy.
+    /// The descriptors that carry the locks on this file and its spare copy in `/tmp`.
     pub(crate) fn descriptors(&self) -> impl Iterator<Item = RawFd> {
         self.files().map(AsRawFd::as_raw_fd)
     }
@@ -153,7 +155,7 @@ impl ClaimFile {
         fs::read_dir(FOLDERS[0]).into_iter().flatten().flatten().filter_map(|entry| Some((claim_of(&entry)?, entry)))
     }
 
-    /// Returns this user's non-empty claim files, unlocked and without their spare copies.
+    /// Returns this user's non-empty claim files, unlocked and without their spare copies in `/tmp`.
     pub(super) fn all_written() -> impl Iterator<Item = (ClaimId, Self)> {
         let written = Self::list().filter(|(_, entry)| entry.metadata().is_ok_and(|stat| stat.len() > 0));
         written.filter_map(|(id, entry)| Some((id, Self::open_at(entry.path(), &mut OpenOptions::new())?)))
@@ -175,13 +177,13 @@ impl ClaimFile {
         self.file.write_all_at(&serde_json::to_vec(content)?, 0)
     }
 
-    /// The claim info; `None` if the claim file is closed.
+    /// Reads what a nested run needs to adopt the claim; `None` if the file admits no adopters.
     pub fn info(&self) -> Option<ClaimInfo> {
         let is_spare_open = self.spare.as_ref().is_none_or(|spare| spare.info().is_some());
         serde_json::from_slice(&self.text()?).ok().filter(|_| is_spare_open)
     }
 
-    /// The claim info of a claim file that is open or closing.
+    /// Reads the claim's description from the file, even if `rlock release` has begun to keep adopters out.
     pub(crate) fn kept_info(&self) -> Option<ClaimInfo> {
         let mut text = self.text()?;
         *text.first_mut()? = OPEN;
@@ -206,8 +208,8 @@ impl ClaimFile {
         self.files().try_for_each(|file| file.write_all_at(&[CLOSING], 0).or_else(|_| file.set_len(0)))
     }
 
-    /// Undoes [`Self::begin_closing`]. No release may be in flight. Best effort: a file left closing only prevents
-    /// adoption.
+    /// Admits adopters again after [`Self::begin_closing`]. No release may be in flight. Best effort: a failure only
+    /// prevents adoption.
     pub(crate) fn reopen(&self) {
         if self.kept_info().is_some() {
             let _ = self.file.write_all_at(&[OPEN], 0);
@@ -215,8 +217,8 @@ impl ClaimFile {
         self.spare.iter().for_each(|spare| spare.reopen());
     }
 
-    /// Empties the file and removes its spare copy, once the store has confirmed the release. Best effort: the next
-    /// `release` would only repeat the request.
+    /// Empties the file and removes its spare copy in `/tmp`, once the store has confirmed the release. Best effort:
+    /// the next `release` would only repeat the request.
     pub(crate) fn finish_closing(&self) {
         let _ = self.empty();
         self.spare.iter().for_each(|spare| spare.remove());
@@ -226,7 +228,8 @@ impl ClaimFile {
         self.files().try_for_each(|file| file.set_len(0))
     }
 
-    /// Locks the claim file as an adopter and returns the claim info. If the file is closed, drop this value.
+    /// Takes a shared lock on the file and reads what is needed to adopt the claim. On `None` the file admits no
+    /// adopters: drop this value.
     pub fn enter(&self) -> Option<ClaimInfo> {
         let deadline = BootInstant::now() + ENTER_TIMEOUT;
         while !self.lock(libc::F_RDLCK) {
@@ -248,8 +251,8 @@ impl ClaimFile {
         self.lock(libc::F_WRLCK)
     }
 
-    /// Closes all of `claim_files`, or none if one has an adopter: that adopter may yet nest a run on another of the
-    /// keys.
+    /// Closes all of `claim_files` to new adopters, or none if one has an adopter: that adopter may yet nest a run on
+    /// another of the keys.
     pub fn close_all(claim_files: &[&Self]) -> bool {
         if !Self::lock_all(claim_files) {
             return false;
@@ -264,7 +267,7 @@ impl ClaimFile {
             if !is_locked {
                 claim_files[..locked].iter().for_each(|earlier| earlier.downgrade());
                 if claim_file.spare.is_some() {
-                    // The main file may have been locked before the lock on its spare copy failed.
+                    // Undo the exclusive lock even on the file that failed: perhaps only its copy in `/tmp` refused it.
                     claim_file.downgrade();
                 }
                 return false;
@@ -280,13 +283,13 @@ impl ClaimFile {
         self.lock(if is_owner { libc::F_RDLCK } else { libc::F_UNLCK });
     }
 
-    /// Protects the claim file from the sweep for another lease. Best effort: a missing claim file only prevents
-    /// adoption.
+    /// Updates the file's modification time, so that it is not deleted as abandoned during the next lease. Best effort:
+    /// a missing claim file only prevents adoption.
     pub fn touch(&self) {
         self.keep_for(Duration::ZERO);
     }
 
-    /// Updates the modification time so that the sweep keeps the file for the remaining `lease`.
+    /// Updates the modification time so that the file is not deleted as abandoned during the remaining `lease`.
     pub(crate) fn keep_for(&self, lease: Duration) {
         let date = SystemTime::now() + lease.min(timing::GREATEST_ACQUIRED_TTL).saturating_sub(timing::GREATEST_TTL);
         let former = self.file.metadata().and_then(|stat| stat.modified());
@@ -294,7 +297,7 @@ impl ClaimFile {
         self.spare.iter().for_each(|spare| spare.keep_for(lease));
     }
 
-    /// Deletes the file and its spare copy. Best effort: a later sweep removes leftovers.
+    /// Deletes the file and its spare copy in `/tmp`. Best effort: a later run removes abandoned files.
     pub fn remove(&self) {
         let _ = fs::remove_file(&self.path);
         self.spare.iter().for_each(|spare| spare.remove());
@@ -400,7 +403,7 @@ mod tests {
         closing.begin_closing().unwrap();
         assert!(closed(folder.path(), "a").enter().is_none());
         assert_eq!(closing.kept_info().unwrap().number, 7);
-        // Every version treats a claim file as open only if it parses as `ClaimInfo`.
+        // Every version of rlock adopts a claim only if its file parses as `ClaimInfo`.
         assert!(serde_json::from_slice::<ClaimInfo>(&fs::read(&closing.path).unwrap()).is_err());
         closing.reopen();
         assert_eq!(fs::read(&closing.path).unwrap(), before);

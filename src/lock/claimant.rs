@@ -57,7 +57,7 @@ pub struct ClaimConfig {
 /// A request to the store, about the claim's key.
 #[derive(Clone, Debug)]
 pub enum Request {
-    /// An operation of the locking rule.
+    /// An operation on the lock, such as acquiring, renewing or releasing it.
     Op(Op),
     /// Inspect the key.
     Look,
@@ -90,7 +90,7 @@ pub enum ClaimAction {
 
 #[derive(Debug)]
 enum Phase {
-    /// Earlier members of the lock set must be granted first.
+    /// The run's earlier claims, on other keys or stores, must be granted first.
     Pending,
     Acquiring,
     InspectingHolders {
@@ -119,18 +119,19 @@ pub struct Claimant {
     config: ClaimConfig,
     adoption: Option<Adoption>,
     phase: Phase,
-    /// Whether acquire requests are suspended until the precheck ends. See [`Self::held_back`].
+    /// Whether acquire requests are suspended until the `--once` check has decided whether the run needs the lock. See
+    /// [`Self::held_back`].
     is_held_back: bool,
     /// The ttl to extend the lease to, while the claim has only a short provisional lease.
     full_ttl: Option<Duration>,
     /// The exit code to log if the key is busy.
     busy_code: u8,
     token: Option<u64>,
-    /// The slot or successor that the store reported for the last acquire request.
+    /// The claim's slot, or the claim that superseded it, as the store reported for the last acquire request.
     detail: Option<Detail>,
     /// The claimant sleeps until this instant before its next action.
     not_before: BootInstant,
-    /// The recovery state that the store reported, kept for the next call of [`Self::on_response`].
+    /// How the store's recovery from data loss affected the last request, kept for [`Self::on_response`].
     recovery: Option<Recovery>,
     tries: AcquireSchedule,
     requests: Requests,
@@ -203,22 +204,22 @@ impl Claimant {
         }
     }
 
-    /// Sets the recovery state that came with a response. Call it just before [`Claimant::on_response`].
+    /// Notes how the store's recovery from data loss affected a request. Call it just before [`Claimant::on_response`].
     #[doc(hidden)]
     pub fn recovering(&mut self, recovery: Option<Recovery>) {
         self.recovery = recovery;
     }
 
-    /// Sets the slot or successor that came with a response. Call it just before [`Claimant::on_response`].
+    /// Sets the slot or superseding claim that came with a response. Call it just before [`Claimant::on_response`].
     #[doc(hidden)]
     pub fn note_detail(&mut self, detail: Option<Detail>) {
-        // Ignore details after the grant: a command keeps the slot that it was started with.
+        // Ignore a slot that is reported after the grant: a command keeps the slot that it was started with.
         if matches!(self.phase, Phase::Acquiring) {
             self.detail = detail;
         }
     }
 
-    /// The claim's slot once it is granted, or its successor once it is superseded.
+    /// The claim's slot once it is granted, or the metadata of the claim that has superseded it.
     #[doc(hidden)]
     pub fn detail(&self) -> Option<&Detail> {
         self.detail.as_ref()
@@ -232,7 +233,7 @@ impl Claimant {
         }
     }
 
-    /// Handles the response to the request sent at `sent`. `rest` is the store's refresh interval.
+    /// Handles the response to the request sent at `sent`. `rest` gives the time until a waiter repeats its request.
     pub fn on_response(
         &mut self,
         (sent, now): (BootInstant, BootInstant),
@@ -287,8 +288,8 @@ impl Claimant {
             Err(_) if is_acquiring => self.not_before = listened_to.min(now + timing::LONGEST_REFRESH),
             // If the store cannot deliver wake-ups, sleep until the next renewal, which also reveals a revocation.
             Err(error) if !error.is_transient() => self.not_before = self.schedule.due(),
-            // Renew soon after losing the listener: a wake-up may be lost, or the server may have restarted without its
-            // data.
+            // Renew soon after losing the connection for wake-ups: a wake-up may be lost, or the server may have
+            // restarted without its data.
             Err(_) => {
                 self.schedule.listener_lost(now);
                 self.not_before = self.schedule.due();

@@ -1,4 +1,5 @@
-//! The main thread's side of the workers: feeds their events to the lock set, and delivers its commands.
+//! The main thread's link to the worker threads that talk to the stores: passes their events to the state machine of
+//! the run's claims, and its orders back.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -29,20 +30,20 @@ pub(crate) struct WorkerSpec {
     pub(crate) claims: Vec<WorkerClaim>,
 }
 
-/// A lock set and the workers that serve it.
+/// A run's claims, and the worker threads that send their requests to the stores.
 pub(crate) struct LockHandle {
     lock_set: LockSet,
     workers: Vec<WorkerHandle>,
     inbox: Receiver<WorkerMessage>,
     notifier: Cancel,
-    /// The reply to the last query, until it is taken.
+    /// The reply to the last `--once` or `--supersede` query, until it is taken.
     answer: Option<StoreResult<Answer>>,
     overdue: Option<StoreError>,
     slowness: Slowness,
     unproven_reclaims: u64,
     removal: Option<Box<LogEntry>>,
     details: BTreeMap<MemberId, Detail>,
-    /// The lock set's unread events.
+    /// The unread events of the run's claims.
     unread: VecDeque<(MemberId, ClaimEvent)>,
     is_over: bool,
     awaits_logout: bool,
@@ -63,12 +64,12 @@ impl WorkerHandle {
     }
 }
 
-/// A worker has panicked.
+/// A thread that talks to a store has panicked.
 #[derive(Debug)]
 pub(crate) struct ThreadGone;
 
 impl LockHandle {
-    /// Starts one worker for each spec; their claims are the members of `lock_set`. `notifier` fires on an event.
+    /// Starts one worker thread for each spec; their claims make up `lock_set`. `notifier` fires on an event.
     pub(crate) fn start(lock_set: LockSet, specs: Vec<WorkerSpec>, notifier: Cancel) -> io::Result<Self> {
         let (messages, inbox) = channel();
         let awaits_logout = specs.iter().any(|spec| spec.store.features().logs_out);
@@ -98,7 +99,7 @@ impl LockHandle {
         })
     }
 
-    /// Sets the log entry that the members' final requests carry. Only the first call has an effect.
+    /// Sets the log entry that the claims' final requests carry. Only the first call has an effect.
     pub(crate) fn set_log_entry(&self, log_entry: &LogEntry) {
         self.workers.iter().for_each(|worker| worker.send(WorkerCommand::Ended(Box::new(log_entry.clone()))));
     }
@@ -108,12 +109,12 @@ impl LockHandle {
         self.unproven_reclaims
     }
 
-    /// The log entry that says who removed a member from its queue, if the store has one.
+    /// The log entry that says who removed a claim from its queue, if the store has one.
     pub(crate) fn removal(&self) -> Option<&LogEntry> {
         self.removal.as_deref()
     }
 
-    /// The slot of a member that holds, or the successor of one that was superseded.
+    /// The slot of the claim `member` if it holds, or the metadata of the claim that has superseded it.
     pub(crate) fn detail(&self, member: MemberId) -> Option<Detail> {
         self.details.get(&member).cloned()
     }
@@ -129,13 +130,13 @@ impl LockHandle {
         self.wake_all();
     }
 
-    /// Whether the store has confirmed every extension that [`Self::extend`] requested.
+    /// Whether the store has confirmed every longer ttl that [`Self::extend`] requested.
     pub(crate) fn is_extended(&self) -> bool {
         self.lock_set.is_extended()
     }
 
-    /// Passes the precheck's result to the members that wait for it. [`PrecheckResult::OnlyLog`] takes effect only with
-    /// their final command.
+    /// Passes the result of the `--once` check to the claims that wait for it. [`PrecheckResult::OnlyLog`] takes effect
+    /// only with the order that ends them.
     pub(crate) fn finish_precheck(&self, precheck: PrecheckResult) {
         self.send_to_each(|| MemberCommand::FinishPrecheck(precheck));
         if precheck != PrecheckResult::OnlyLog {
@@ -155,7 +156,7 @@ impl LockHandle {
         }
     }
 
-    /// The shortest ttl in force, if every member holds.
+    /// The shortest ttl in force, if every claim holds.
     pub(crate) fn ttl(&self) -> Option<Duration> {
         self.lock_set.ttl()
     }
@@ -166,28 +167,28 @@ impl LockHandle {
         self.workers.iter().for_each(|worker| worker.send(WorkerCommand::InUse));
     }
 
-    /// The members' fencing tokens, in the order of their ids. Complete once the set is granted.
+    /// The claims' fencing tokens, in the order of their ids. Complete once the set is granted.
     pub(crate) fn tokens(&self) -> Vec<u64> {
         self.lock_set.tokens()
     }
 
-    /// Whether every member that held has had its release answered.
+    /// Whether every claim that held has had its release answered.
     pub(crate) fn has_released_all(&self) -> bool {
         self.lock_set.has_released_all()
     }
 
-    /// Sends every member its final command.
+    /// Sends each of the run's claims the order that ends it.
     pub(crate) fn send_to_all(&mut self, command: ClaimCommand) {
         let actions = self.lock_set.on_command(command);
         self.perform(actions);
     }
 
-    /// Sends a command to some members.
+    /// Sends an order to some of the run's claims.
     pub(crate) fn send_to(&mut self, members: impl IntoIterator<Item = MemberId>, command: ClaimCommand) {
         self.perform(members.into_iter().map(|member| LockSetAction::Order(member.index(), command)).collect());
     }
 
-    /// Asks the worker of `member` to send `query` for that member's key.
+    /// Asks the worker thread of the claim `member` to send a `--once` or `--supersede` query for that claim's key.
     pub(crate) fn query(&self, member: MemberId, query: Query) {
         if let Some(worker) = self.workers.iter().find(|worker| worker.members.contains(&member)) {
             worker.send(WorkerCommand::Member(member, MemberCommand::Query(Box::new(query))));
@@ -195,23 +196,24 @@ impl LockHandle {
         }
     }
 
-    /// Takes the reply to the last query, if [`Self::next`] has received it.
+    /// Takes the reply to the last `--once` or `--supersede` query, if [`Self::next`] has received it.
     pub(crate) fn take_answer(&mut self) -> Option<StoreResult<Answer>> {
         self.answer.take()
     }
 
-    /// Takes the error that explains an overdue query, if [`Self::next`] has received it. The query is still in flight.
+    /// Takes the error that explains an overdue `--once` or `--supersede` query, if [`Self::next`] has received it. The
+    /// query is still in flight.
     pub(crate) fn take_overdue(&mut self) -> Option<StoreError> {
         self.overdue.take()
     }
 
-    /// Tells every member to leave the queue or release, and waits for that until `deadline`.
+    /// Tells every claim to leave the queue or release, and waits for that until `deadline`.
     pub(crate) fn give_up(&mut self, deadline: BootInstant) {
         self.send_to_all(ClaimCommand::Release { by: deadline, keep_until: None });
         while self.next_until(Some(deadline)).is_some() {}
     }
 
-    /// The next event and the member that it concerns, if there is any. Nothing follows an error or a final event.
+    /// The next event and the claim that it concerns, if there is any. Nothing follows an error or a final event.
     pub(crate) fn next(&mut self) -> Option<Result<(MemberId, ClaimEvent), ThreadGone>> {
         self.next_until(None)
     }

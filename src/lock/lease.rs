@@ -22,10 +22,10 @@ pub use crate::compat::in_lease::*;
 /// What to do when the lease is about to be lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnLost {
-    /// Send the first signal, and KILL after the kill delay.
+    /// Send `--signal`, and KILL after the kill delay.
     Terminate,
-    /// The keeper stops the tree until the lease is renewed, for at most this long. A confirmed loss kills a paused
-    /// tree, and terminates a running one.
+    /// The keeper stops the command's process tree until the lease is renewed, for at most this long. A confirmed loss
+    /// kills a paused tree, and terminates a running one.
     Pause(Duration),
     /// KILL at once.
     Kill,
@@ -45,7 +45,7 @@ impl OnLost {
 pub struct LeaseConfig {
     /// How long a renewal lasts.
     pub ttl: Duration,
-    /// The kill delay: the time between the first signal and KILL.
+    /// The kill delay: the time between `--signal` and KILL.
     pub grace: Duration,
     /// What to do when the lease is about to be lost.
     pub on_lost: OnLost,
@@ -72,9 +72,9 @@ pub enum LeaseAction {
         /// When the `--on-lost` action is due.
         ends: BootInstant,
     },
-    /// Send the first signal to the whole process tree.
+    /// Send `--signal` to the whole process tree.
     Signal(Loss),
-    /// The tree must be killed unless the keeper has paused it by now.
+    /// The command's process tree must be killed unless the keeper has paused it by now.
     CheckPause,
     /// Send KILL to the whole process tree.
     Kill(Loss),
@@ -85,9 +85,9 @@ pub enum LeaseAction {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LeaseState {
     Held,
-    /// The tree must not run. A renewal in time leads back to `Held`.
+    /// The command must stay paused (`--on-lost pause`). A renewal in time leads back to `Held`.
     Paused(Pause),
-    /// The first signal was sent, so the loss is final.
+    /// `--signal` was sent, so the loss is final.
     Signalled {
         loss: Loss,
         kill_at: BootInstant,
@@ -153,7 +153,7 @@ impl Lease {
         self.config = config;
     }
 
-    /// Whether the keeper may have paused the tree, so that nothing must continue it.
+    /// Whether the keeper may have paused the command's process tree, so that nothing must continue it.
     pub fn is_paused(&self, now: BootInstant) -> bool {
         match self.state {
             LeaseState::Held => self.config.on_lost.pause_at_most().is_some() && now >= self.first_due(),
@@ -175,7 +175,7 @@ impl Lease {
         resumes
     }
 
-    /// Records the number of processes and threads in the tree. A larger tree must be killed earlier.
+    /// Records the number of processes and threads in the command's process tree. A larger tree must be killed earlier.
     pub fn counted(&mut self, tasks: usize) {
         self.tasks = tasks;
         let latest = self.kill_by_deadline();
@@ -208,7 +208,8 @@ impl Lease {
                 OnLost::Terminate if now < self.kill_by_deadline() => Some(self.signal(Loss::Late, now)),
                 OnLost::Terminate | OnLost::Kill => Some(self.finish_with(LeaseAction::Kill(Loss::Late))),
                 OnLost::Pause(at_most) => {
-                    // Give the keeper time to pause the tree: after a suspend it has only just woken up too.
+                    // Give the keeper time to pause the command's process tree: after a suspend it has only just woken
+                    // up too.
                     let check_at = self.kill_by_deadline().max(now + timing::slack(timing::LEAST_TTL, self.tasks));
                     self.state = LeaseState::Paused(Pause::new(check_at, self.first_due() + at_most));
                     self.due(now)
@@ -261,8 +262,8 @@ impl Lease {
         }
     }
 
-    /// When to warn that the lease is at risk: five sixths of the way from the last renewal to the first signal. With a
-    /// 30 s ttl that is at 20 s, when renewals have been failing for 10 s and 4 s are left.
+    /// When to warn that the lease is at risk: five sixths of the way from the last renewal to the `--on-lost` action.
+    /// With a 30 s ttl that is at 20 s, when renewals have been failing for 10 s and 4 s are left.
     fn risk_at(&self) -> BootInstant {
         let first_due = self.first_due();
         first_due.before(first_due.since(self.sent) / 6)
@@ -279,13 +280,13 @@ impl Lease {
     fn kill_by_deadline(&self) -> BootInstant {
         let LeaseConfig { ttl, on_lost, .. } = self.config;
         let slack = timing::slack(ttl, self.tasks);
-        // `--on-lost kill` has no kill delay, so a large tree can use that time to be killed earlier.
+        // `--on-lost kill` has no kill delay, so a large process tree can use that time to be killed earlier.
         let spare = if on_lost == OnLost::Kill { timing::grace(ttl) } else { Duration::ZERO };
         self.deadline.before(timing::time_to_die(self.tasks).clamp(slack, slack + spare))
     }
 
-    /// Returns the first signal, and schedules KILL after the kill delay, or sooner if the deadline requires. Later
-    /// renewals do not cancel it.
+    /// Returns the action that sends `--signal`, and schedules KILL after the kill delay, or sooner if the deadline
+    /// requires. Later renewals do not cancel it.
     fn signal(&mut self, loss: Loss, now: BootInstant) -> LeaseAction {
         let kill_at = (now + self.config.grace).min(self.kill_by_deadline().max(now));
         self.state = LeaseState::Signalled { loss, kill_at };

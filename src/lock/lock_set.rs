@@ -19,9 +19,9 @@ pub use crate::compat::in_lock_set::*;
 /// An action that the caller must carry out for a lock set.
 #[derive(Debug)]
 pub enum LockSetAction {
-    /// Send this member a command.
+    /// Send this claim a command.
     Order(usize, ClaimCommand),
-    /// Pass this event, which concerns this member, to the rest of the run.
+    /// Pass this event, which concerns this claim, to the rest of the run.
     Tell(usize, ClaimEvent),
 }
 
@@ -35,7 +35,7 @@ enum MemberState {
     Over,
 }
 
-/// A member's lease: when its last answered request was `sent`, and how much of the lease was `left`.
+/// A claim's lease: when its last answered request was `sent`, and how much of the lease was `left`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Grant {
     token: u64,
@@ -45,7 +45,7 @@ struct Grant {
 }
 
 impl Grant {
-    /// Converts the grant to a lease of the shorter `ttl` with the same deadline. Adopted members may have other ttls.
+    /// Converts the grant to a lease of the shorter `ttl` with the same deadline. Adopted claims may have other ttls.
     fn as_lease_of(self, ttl: Duration) -> Self {
         let extra_margin = timing::margin(self.ttl).saturating_sub(timing::margin(ttl));
         let end = (self.sent + self.left.min(self.ttl)).before(extra_margin);
@@ -58,31 +58,31 @@ impl Grant {
 #[derive(Debug)]
 pub struct LockSet {
     members: Vec<MemberState>,
-    /// The members in the order of acquiring.
+    /// The claims in the order of acquiring.
     acquire_order: Vec<usize>,
-    /// The number of leading members (the local claims of `--local-first`) that are released only after all others.
+    /// The number of leading claims (the local claims of `--local-first`) that are released only after all others.
     first_level: usize,
-    /// When an overdue renewal first delayed the start although every member held.
+    /// When an overdue renewal first delayed the command's start although every claim held.
     delayed_since: Option<BootInstant>,
-    /// How long a held member's store may be silent while later members wait.
+    /// How long a held claim's store may be silent while later claims wait.
     store_timeout: Duration,
-    /// Why the lock set gave up, and because of which member.
+    /// Why the lock set gave up, and because of which claim.
     failure: Option<(usize, AcquireFailure)>,
     /// Whether the grant has been reported to the rest of the run.
     is_granted: bool,
     is_lost: bool,
-    /// Whether the members have been ordered to give up or release.
+    /// Whether the claims have been ordered to give up or release.
     is_ending: bool,
-    /// The worst result of a release so far, with the index of its member.
+    /// The worst result of a release so far, with the index of its claim.
     release: (usize, Release),
     /// Warnings that are reported only once the set is granted.
     deferred: Vec<LockSetAction>,
-    /// The full ttl of each member whose provisional lease is still being extended.
+    /// The full ttl of each claim whose short initial lease is still being extended.
     extensions: HashMap<usize, Duration>,
 }
 
 impl LockSet {
-    /// A lock set of `count` members, named by their indices, which are also the order of acquiring unless
+    /// A lock set of `count` claims, named by their indices, which are also the order of acquiring unless
     /// [`Self::sorted_by`] changes it. The first is already acquiring.
     pub fn of(count: usize, store_timeout: Duration) -> Self {
         let mut members = vec![MemberState::Pending; count];
@@ -103,14 +103,14 @@ impl LockSet {
         }
     }
 
-    /// Declares the first `count` members to be the local claims of `--local-first`. They are released last, or the
+    /// Declares the first `count` claims to be the local claims of `--local-first`. They are released last, or the
     /// host's next waiter would find this run in its way on the server, and `--hold-at-least` does not keep them.
     #[must_use]
     pub fn with_first_level(self, count: usize) -> Self {
         Self { first_level: count, ..self }
     }
 
-    /// Orders the members by `key`, with a key's local claim before its remote claim. Acquiring all local claims first
+    /// Orders the claims by `key`, with a key's local claim before its remote claim. Acquiring all local claims first
     /// would deadlock with a run that holds `a` and then nests a `--local-first` run on `b`.
     #[must_use]
     pub fn sorted_by<K: Ord>(mut self, key: impl Fn(usize) -> K) -> Self {
@@ -119,28 +119,28 @@ impl LockSet {
         self
     }
 
-    /// The member that acquires without waiting for [`ClaimCommand::Ask`].
+    /// The claim that acquires without waiting for [`ClaimCommand::Ask`].
     pub fn first(&self) -> usize {
         self.acquire_order[0]
     }
 
-    /// Whether every member that held has had its release answered.
+    /// Whether every claim that held has had its release answered.
     pub fn has_released_all(&self) -> bool {
         !self.members.iter().any(|member| matches!(member, MemberState::Held(_)))
             && !matches!(self.release.1, Release::Unanswered(_))
     }
 
-    /// The members' fencing tokens. Complete once the set is granted.
+    /// The claims' fencing tokens. Complete once the set is granted.
     pub fn tokens(&self) -> Vec<u64> {
         self.grants().map(|grant| grant.token).collect()
     }
 
-    /// The shortest ttl in force, if every member holds.
+    /// The shortest ttl in force, if every claim holds.
     pub(super) fn ttl(&self) -> Option<Duration> {
         self.lease().map(|lease| lease.ttl)
     }
 
-    /// Notes that the member at `index` has been ordered to renew with the longer `ttl`.
+    /// Notes that the claim at `index` has been ordered to renew with the longer `ttl`.
     pub(super) fn expect_extension(&mut self, index: usize, ttl: Duration) {
         self.extensions.insert(index, ttl);
     }
@@ -149,7 +149,7 @@ impl LockSet {
         self.extensions.is_empty()
     }
 
-    /// Handles an event of the member at `index`, and returns the resulting actions.
+    /// Handles an event of the claim at `index`, and returns the resulting actions.
     pub fn on_event(&mut self, index: usize, event: ClaimEvent, now: BootInstant) -> Vec<LockSetAction> {
         match (event, self.members[index]) {
             (ClaimEvent::Granted { number: token, sent, left, ttl }, _) => {
@@ -207,12 +207,12 @@ impl LockSet {
         }
     }
 
-    /// Passes the run's command to the members, last first. After [`ClaimCommand::Leave`], held members send no more
-    /// events.
+    /// Passes the main thread's order to the claims, last first. After [`ClaimCommand::Leave`], held claims send no
+    /// more events.
     pub fn on_command(&mut self, command: ClaimCommand) -> Vec<LockSetAction> {
         self.is_ending = true;
         for member in &mut self.members {
-            // End the members that will send no final event. A member that is acquiring reports its own end.
+            // End the claims that will send no final event. A claim that is acquiring reports its own end.
             if *member == MemberState::Pending || command == ClaimCommand::Leave && *member != MemberState::Acquiring {
                 *member = MemberState::Over;
             }
@@ -223,8 +223,8 @@ impl LockSet {
         (self.first_level..self.members.len()).rev().map(|index| LockSetAction::Order(index, command)).collect()
     }
 
-    /// Announces the grant if every member holds. The other leases must be as fresh as a single claim's would be, so an
-    /// overdue renewal delays the start.
+    /// Reports the grant to the run if all its claims hold. The leases that were granted earlier must be as fresh as a
+    /// single claim's would be, so an overdue renewal delays the command's start.
     fn start(&mut self, index: usize, now: BootInstant) -> Vec<LockSetAction> {
         let is_fresh = |grant: &Grant| now.since(grant.sent) < timing::renew_every(grant.ttl);
         let is_ready = |(other, member): (usize, &MemberState)| match member {
@@ -243,8 +243,8 @@ impl LockSet {
         mem::take(&mut self.deferred)
     }
 
-    /// Delays the start for an overdue renewal, and gives up after `--store-timeout`. If a slow store renews keys one
-    /// by one, some renewal may always be overdue.
+    /// Delays the command's start for an overdue renewal, and gives up after `--store-timeout`. If a slow store renews
+    /// keys one by one, some renewal may always be overdue.
     fn delay(&mut self, index: usize, now: BootInstant) -> Vec<LockSetAction> {
         let after = now.since(*self.delayed_since.get_or_insert(now));
         if after < self.store_timeout {
@@ -258,7 +258,7 @@ impl LockSet {
         self.members.iter().filter_map(|member| if let MemberState::Held(grant) = member { Some(*grant) } else { None })
     }
 
-    /// The lease that ends first, in terms of the shortest ttl; `None` unless every member holds.
+    /// The lease that ends first, in terms of the shortest ttl; `None` unless every claim holds.
     fn lease(&self) -> Option<Grant> {
         if self.grants().count() < self.members.len() {
             return None;
@@ -278,8 +278,8 @@ impl LockSet {
         self.members[first..].iter().all(|member| *member == MemberState::Over)
     }
 
-    /// Called after a member's final event. Releases the local claims once all others have ended, and then reports the
-    /// end of the set.
+    /// Called after a claim's final event. Releases the local claims of `--local-first` once all others have ended, and
+    /// then reports the end of the set.
     fn finish_if_over(&mut self, now: BootInstant) -> Vec<LockSetAction> {
         if !self.is_over_from(self.first_level) {
             return Vec::new();
@@ -299,7 +299,7 @@ impl LockSet {
     }
 }
 
-/// Ranks releases; the lock set reports the worst.
+/// Ranks the results of releases, so that a run with several claims can report the worst.
 fn severity(release: &Release) -> u8 {
     match release {
         Release::Done => 0,

@@ -1,6 +1,6 @@
-//! The identifier of one claim in a lock set.
+//! The identifier of one of the claims that a run holds together.
 
-/// A member's position in the run's list of members, which is also its index in the
+/// A claim's position in the run's list of claims, which is also its index in the
 /// [`LockSet`](super::lock_set::LockSet).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct MemberId(usize);

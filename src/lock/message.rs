@@ -12,7 +12,7 @@ use crate::timing;
 #[doc(hidden)]
 pub use crate::compat::in_message::*;
 
-/// How long a release may take after the deadline.
+/// How long a release may take once the deadline for its retries has passed.
 const LATE_RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A command from the main thread to a claimant.
@@ -83,7 +83,7 @@ pub enum AcquireFailure {
     QueueFull { held: Box<KeyStatus>, waiting: usize },
     /// Somebody removed this claim from the queue.
     Removed,
-    /// One key of a lock set was lost during the wait for another.
+    /// One of the run's keys was lost during the wait for another.
     Lost(Loss, Option<Box<KeyStatus>>),
     /// An enclosing claim holds the key and cannot be adopted.
     HeldAround,

@@ -8,10 +8,10 @@ use crate::claim::ClaimId;
 use crate::clock::{self, BootInstant};
 use crate::keeper::PAUSED_MODE;
 
-/// The deadlines of a lease whose tree must not run.
+/// The deadlines that apply while `--on-lost pause` keeps the command from running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Pause {
-    /// When the keeper must have stopped the tree; `None` once that was checked.
+    /// When the keeper must have stopped the command's process tree; `None` once that was checked.
     check_at: Option<BootInstant>,
     /// When `--pause-at-most` expires.
     kill_at: BootInstant,
@@ -19,9 +19,9 @@ pub(super) struct Pause {
 
 /// The action that is due for a paused lease.
 pub(super) enum PauseAction {
-    /// Check that the keeper has stopped the tree.
+    /// Check that the keeper has stopped the command's process tree.
     Check,
-    /// Kill the tree, because the pause has lasted too long.
+    /// Kill the command's process tree, because the pause has lasted too long.
     Kill,
 }
 
@@ -30,7 +30,7 @@ impl Pause {
         Self { check_at: Some(check_at), kill_at }
     }
 
-    /// Returns the action that is due at `now`. The check is returned only once.
+    /// Returns the action that is due at `now`. The check that the command has stopped is returned only once.
     pub(super) fn due(&mut self, now: BootInstant) -> Option<PauseAction> {
         if now >= self.kill_at {
             return Some(PauseAction::Kill);

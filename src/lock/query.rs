@@ -1,4 +1,4 @@
-//! The requests about a key that decide whether a run has anything to do.
+//! The requests of `--once` and `--supersede`, which decide whether a run has anything to do.
 
 use crate::claim::{Detail, OpResult, RenewResult};
 use crate::clock::BootInstant;
@@ -11,7 +11,7 @@ use crate::store::{Backend, StoreError, StoreResult};
 #[expect(clippy::large_enum_variant, reason = "a run has one at a time")]
 pub(crate) enum Query {
     Once(Request),
-    /// Announces that the build named in this claim metadata is about to start.
+    /// Tells the store that the `--supersede` build in this claim metadata is about to start.
     Announce(String),
 }
 
@@ -37,7 +37,8 @@ impl Answer {
             Request::Read(id) => Self::Record(store.read_once(key, id, deadline)?),
             Request::Offer(record) => Self::Record(Some(store.offer_once(key, record, deadline)?)),
             Request::List => Self::Records(match store.list_once(key, deadline) {
-                // Treat a denied listing as empty: earlier releases ran the job without this permission.
+                // Treat a denied listing of `--once` records as empty: older versions ran the job without this
+                // permission.
                 Err(StoreError::Refused(_) | StoreError::Config(_)) => Vec::new(),
                 records => records?,
             }),
@@ -55,7 +56,8 @@ impl Answer {
         })
     }
 
-    /// Reads the `result` of an announcement; `None` if the claim does not hold.
+    /// Reads from the store's reply whether a build that is about to start is superseded; `None` if the claim does not
+    /// hold.
     pub(crate) fn of_announcement(result: &OpResult, detail: Option<Detail>) -> Option<Self> {
         let successor = if let Some(Detail::Superseded(metadata)) = detail { Some(metadata) } else { None };
         matches!(result, OpResult::Renew(RenewResult::Renewed { .. })).then_some(Self::Successor(successor))

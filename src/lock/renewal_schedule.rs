@@ -60,8 +60,8 @@ impl RenewalSchedule {
         self.due = self.due.min(now);
     }
 
-    /// The listener was lost, so a revocation may have been missed: renew soon, but at least a second after the last
-    /// renewal. Failing tries keep their backoff.
+    /// Brings the next renewal forward when the store's wake-ups may not arrive, since a revocation could be missed. It
+    /// stays at least a second after the last renewal, and failing tries keep their backoff.
     pub(super) fn listener_lost(&mut self, now: BootInstant) {
         if self.backoff == timing::FIRST_PAUSE {
             let soon = (now + timing::FIRST_PAUSE).max(self.sent + timing::REFRESH);

@@ -16,8 +16,8 @@ use crate::timing;
 
 const FORMAT: u8 = 1;
 
-/// The content of the step's own claim file. It does not parse as claim info, so every version treats the file as
-/// closed.
+/// The content of the step's own claim file. It does not parse as claim info, so no version of rlock adopts a claim
+/// through it.
 #[derive(Serialize, Deserialize)]
 struct RunningStep {
     /// The version of the format.

@@ -24,7 +24,7 @@ use crate::{suggestion, timing};
 /// How many recent log entries are searched to find out who revoked a claim.
 const RECENT_ENTRIES: usize = 64;
 
-/// A member of the lock set, as its worker knows it.
+/// One of the run's claims, as the thread that talks to its store knows it.
 pub(crate) struct WorkerClaim {
     pub(crate) member: MemberId,
     pub(crate) key: Key,
@@ -33,27 +33,27 @@ pub(crate) struct WorkerClaim {
 
 /// A message from the main thread to a worker.
 pub(super) enum WorkerCommand {
-    /// A command for one member. The worker acts on it when it is next interrupted.
+    /// A command for one claim. The worker acts on it when it is next interrupted.
     Member(MemberId, MemberCommand),
     /// The user's command is starting.
     InUse,
-    /// The run's final log entry, to send with the members' last requests. Only the first such message counts.
+    /// The run's final log entry, to send with the claims' last requests. Only the first such message counts.
     Ended(Box<LogEntry>),
 }
 
-/// A command from the main thread to one member of the lock set.
+/// An order from the main thread to one of the run's claims.
 pub(super) enum MemberCommand {
     Claim(ClaimCommand),
-    /// Send this query for the member's key, without retries.
+    /// Send this `--once` or `--supersede` query for the claim's key, without retries.
     Query(Box<Query>),
     FinishPrecheck(PrecheckResult),
-    /// Renew the member's claim now, with this longer ttl.
+    /// Renew the claim now, with this longer ttl.
     Extend(Duration),
 }
 
 /// What a worker has to do next.
 enum WorkerAction {
-    /// Send the query for the key of the claim at this index.
+    /// Send the `--once` or `--supersede` query for the key of the claim at this index.
     Query(usize, Box<Query>),
     /// Send the request of the claim at this index, with this deadline.
     Send(usize, Request, BootInstant),
@@ -79,7 +79,7 @@ pub(super) struct StoreWorker {
     undelivered: Vec<(MemberId, MemberCommand)>,
     is_in_use: bool,
     summary: Option<Box<LogEntry>>,
-    /// The query to send next, and the index of its claim.
+    /// The `--once` or `--supersede` query to send next, and the index of its claim.
     query: Option<(usize, Box<Query>)>,
     /// The channel to the main thread. Dropped after `store`, so its closing shows that the store has logged out.
     outbox: Outbox,
@@ -90,16 +90,16 @@ pub(super) enum WorkerMessage {
     Event {
         member: MemberId,
         event: ClaimEvent,
-        /// The member's slot or successor. Set only on the event that ends its wait.
+        /// The claim's slot, or the claim that superseded it. Set only on the event that ends its wait.
         detail: Option<Detail>,
     },
-    /// The log entry that says who removed a member from its queue.
+    /// The log entry that says who removed a claim from its queue.
     Removed(Box<LogEntry>),
     /// A claim was reclaimed although somebody else may have held its key meanwhile.
     UnprovenReclaim,
     /// The response to [`MemberCommand::Query`].
     Answered(StoreResult<Answer>),
-    /// The reply to a query is overdue, for this reason.
+    /// The reply to a `--once` or `--supersede` query is overdue, for this reason.
     Overdue(StoreError),
     Panicked,
 }
@@ -320,8 +320,8 @@ impl StoreWorker {
         }
     }
 
-    /// Announces the build in `metadata`, which the claimant sees as an ordinary renewal. `None` if the claim does not
-    /// hold.
+    /// Tells the store that the `--supersede` build in `metadata` is about to start, by a request that also renews the
+    /// lease. `None` if the claim does not hold.
     fn announce(&mut self, at: usize, metadata: String, deadline: BootInstant) -> Option<StoreResult<Answer>> {
         let op = self.claims[at].claimant.announcement(metadata)?;
         let sent = BootInstant::now();
@@ -356,7 +356,7 @@ impl StoreWorker {
         }
     }
 
-    /// Empties the channel, and returns whether the main thread is gone.
+    /// Reads all pending messages from the main thread, and returns whether that thread is gone.
     fn read_commands(&mut self) -> bool {
         loop {
             match self.commands.try_recv() {
@@ -382,7 +382,7 @@ impl StoreWorker {
             if let Some(at) = self.claims.iter().position(|claim| claim.member == member) {
                 self.deliver(at, command, now);
             }
-            // Restart the round, so that claims are released in reverse.
+            // Restart the round-robin over the claims, so that they are released from last to first.
             self.last = 0;
         }
         self.post_events();
@@ -394,7 +394,8 @@ impl StoreWorker {
             MemberCommand::FinishPrecheck(precheck) => self.claims[at].claimant.finish_precheck(precheck, now),
             MemberCommand::Extend(ttl) => self.claims[at].claimant.extend(ttl, now),
             MemberCommand::Claim(command) => {
-                // Drop the pending query, so that a run that is ending does not use up one of its `--attempts`.
+                // Drop the pending `--once` or `--supersede` query, so that a run that is ending does not use up one of
+                // its `--attempts`.
                 if matches!(command, ClaimCommand::Release { .. } | ClaimCommand::Leave) {
                     self.query = None;
                 }
@@ -468,7 +469,8 @@ mod tests {
         }
     }
 
-    /// Runs three claims for `turns`. Returns the senders, and how often each claim reported silence.
+    /// Runs three claims for `turns` against a store that always fails with `error`. Returns the claim id of each
+    /// request sent, and how often each claim reported that the store gave no usable reply.
     fn after(turns: usize, error: StoreError) -> (Vec<ClaimId>, [usize; 3]) {
         let sent = Arc::new(Mutex::new(Vec::new()));
         let claim = |at: u8| {

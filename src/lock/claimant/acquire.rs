@@ -57,7 +57,8 @@ impl Claimant {
                 self.tries.reset_store_timeout(now);
                 self.note_holders(now, connection, count, holders, AfterInspect::Leave);
             }
-            // Send a release even now: the claim may have been revoked after a grant whose reply was lost.
+            // Send a release although the store reports the claim as gone: it may have been revoked after a grant whose
+            // reply was lost.
             AcquireResult::Gone => {
                 self.requests.note_queued();
                 self.leave(AcquireFailure::Removed, now);
@@ -124,8 +125,8 @@ impl Claimant {
         self.not_before = self.schedule.due().min(now + timing::LISTEN_AFTER);
     }
 
-    /// Doubles the provisional ttl after a grant that arrived too late. Otherwise raising `--ttl` would not help with a
-    /// slow store.
+    /// Doubles the short ttl that the claim starts with, after a grant that arrived too late. Otherwise raising `--ttl`
+    /// would not help with a slow store.
     fn lengthen_provisional_ttl(&mut self, now: BootInstant) {
         let Some(full) = self.full_ttl.filter(|full| self.is_provisional() && self.ttl() < *full) else { return };
         let doubled = self.ttl() * 2;

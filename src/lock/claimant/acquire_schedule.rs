@@ -11,8 +11,8 @@ use crate::lock::message::{AcquireFailure, ClaimEvent};
 use crate::store::{ConnectionState, Pace, Recovery, StoreError};
 use crate::timing;
 
-/// The number of late grants in a row after which the claim gives up. A stall of this host explains one or two; more
-/// mean a slow network.
+/// The number of grants in a row that arrive too late to be used, after which the claim gives up. A stall of this host
+/// explains one or two; more mean a slow network.
 const MOST_LATE_GRANTS: u32 = 5;
 
 /// Decides when one claim sends its next acquire request, and when it times out.
@@ -31,7 +31,8 @@ pub(super) struct AcquireSchedule {
     /// The timeout for the next try: twice the duration of the last try, answered or not. A store still processes
     /// abandoned requests, so many waiters that retry faster than it replies would get no reply at all.
     next_limit: Duration,
-    /// The timeout of the next precheck query. It doubles with each query, so that a slow store can reply in time.
+    /// The timeout of the next `--once` query before acquiring. It doubles with each query, so that a slow store can
+    /// reply in time.
     query_limit: Duration,
     /// Whether the store has ever reported that the key is held.
     was_busy: bool,
@@ -39,8 +40,8 @@ pub(super) struct AcquireSchedule {
     is_in_grace: bool,
     /// When acquire requests began to fail because restarted servers of a quorum may not vote yet.
     sit_out_since: Option<BootInstant>,
-    /// When the store last deferred the claim because it was full or in a long recovery grace. Neither counts as an
-    /// outage.
+    /// When the store last deferred the claim because it was at its connection limit or in a long recovery grace.
+    /// Neither counts as an outage.
     deferred_at: BootInstant,
     pace: Option<Pace>,
     /// How many grants arrived too late to be used.
@@ -124,8 +125,8 @@ impl AcquireSchedule {
         self.listen_until = None;
     }
 
-    /// Suspends `--wait` during a recovery grace, and a waiter's `--store-timeout` while restarted servers may not
-    /// vote.
+    /// Suspends `--wait` during a recovery grace, and a waiter's `--store-timeout` while restarted servers of a quorum
+    /// do not count towards its majority yet.
     pub(super) fn note_recovery(&mut self, recovery: Option<Recovery>, now: BootInstant) {
         self.is_in_grace = recovery == Some(Recovery::Grace);
         if recovery == Some(Recovery::SitOut) && self.may_wait {
@@ -134,8 +135,8 @@ impl AcquireSchedule {
         }
     }
 
-    /// Stores the pacing hint of a reply. Restarts `--store-timeout` if the store is only full or in a long recovery
-    /// grace.
+    /// Stores a reply's hint about when to send the next request. Restarts `--store-timeout` if the store is only at
+    /// its connection limit, or in a grace that is longer than `--recovery-grace`.
     pub(super) fn note_pace(&mut self, pace: Option<Pace>, now: BootInstant) {
         self.pace = pace;
         if self.waits_for_room() || pace == Some(Pace::LongGrace) {
@@ -164,7 +165,7 @@ impl AcquireSchedule {
         if now >= self.store_timeout_at() {
             return Some(silent());
         }
-        // A later member of a lock set sends one request even if `--wait` has run out before its turn.
+        // Each of a run's later claims sends one request even if `--wait` has run out before its turn.
         if !self.may_wait || !has_requested || now < self.wait_ends_at()? {
             return None;
         }
@@ -187,7 +188,7 @@ impl AcquireSchedule {
         if self.may_wait && may_be_queued { self.within_wait(deadline) } else { deadline }
     }
 
-    /// Returns the timeout for a precheck query, and doubles it for the next query.
+    /// Returns the timeout for a `--once` query before acquiring, and doubles it for the next query.
     pub(super) fn begin_query(&mut self) -> Duration {
         let limit = self.query_limit;
         self.query_limit = timing::backoff(limit, timing::LONGEST_WAITERS_TRY);
@@ -199,7 +200,8 @@ impl AcquireSchedule {
         self.next_limit = timing::backoff(took, timing::LONGEST_WAITERS_TRY);
     }
 
-    /// Notes that the claim is queued, and returns when to repeat the request. `rest` is the store's refresh interval.
+    /// Notes that the claim is queued, and returns when to repeat the request. `rest` is the store's usual time between
+    /// repeats.
     pub(super) fn queued(&mut self, now: BootInstant, rest: Duration) -> BootInstant {
         self.responded_at = now;
         self.was_busy = true;
@@ -238,7 +240,7 @@ impl AcquireSchedule {
         let shown = if is_wait { self.wait_ends_at().unwrap_or(now) } else { until };
         let silent = ClaimEvent::Silent { error: error.to_string(), since, until: shown };
         self.last_error = error;
-        // Retry a server at its connection limit no more often than a queued waiter refreshes.
+        // Retry a server at its connection limit no more often than a queued waiter repeats its request.
         let pause = if self.waits_for_room() { timing::REFRESH.min(self.store_timeout / 2) } else { self.backoff };
         let next = (sent + pause).min(until);
         let not_before = if self.may_wait { self.within_wait(next) } else { next };

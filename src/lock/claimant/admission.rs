@@ -19,7 +19,7 @@ pub(crate) enum PrecheckResult {
 }
 
 impl Claimant {
-    /// If `is_held_back`, makes the claimant send nothing until [`Self::finish_precheck`] is called.
+    /// If `is_held_back`, makes the claimant send nothing until [`Self::finish_precheck`] ends the `--once` check.
     pub(crate) fn held_back(self, is_held_back: bool) -> Self {
         Self { is_held_back, ..self }
     }
@@ -34,7 +34,8 @@ impl Claimant {
         self.tries.reset_store_timeout(now);
     }
 
-    /// Returns the timeout for a query. Under the lock it is a renewal's timeout, since the query may delay a renewal.
+    /// Returns the timeout for a `--once` or `--supersede` query. Under the lock it is a renewal's timeout, since the
+    /// query may delay a renewal.
     pub(in crate::lock) fn begin_query(&mut self, connection: &ConnectionState) -> Duration {
         if !self.is_held_back {
             return self.try_limit(connection);
@@ -42,7 +43,8 @@ impl Claimant {
         self.tries.begin_query()
     }
 
-    /// Builds the renewal that announces the build number in `metadata`; `None` unless the claim holds.
+    /// Returns the renewal that tells the store that the `--supersede` build in `metadata` is about to start; `None`
+    /// unless the claim holds.
     pub(in crate::lock) fn announcement(&self, metadata: String) -> Option<Op> {
         let Phase::Holding { token } = self.phase else { return None };
         Some(Op::Renew(RenewRequest { number: None, record: metadata, ..self.renew_request(token) }))

@@ -16,15 +16,15 @@ pub struct Adoption {
     pub number: u64,
     /// The ttl of the enclosing claim, which the adopter uses instead of its own.
     pub ttl_ms: u64,
-    /// Whether a running process owns the claim. If so, the adopter must not listen, or it could consume the owner's
-    /// wake-up.
+    /// Whether a running process owns the claim. If so, the adopter must not listen for the store's wake-ups, or it
+    /// could consume one meant for that process.
     pub has_owner: bool,
     /// Whether the enclosing claim covers what this run requests. If it does not and still holds, the run is refused.
     pub is_enough: bool,
 }
 
 impl Adoption {
-    /// Whether the owner has restored the claim after the store lost its data, or still can because the key is
+    /// Whether the enclosing run has restored its claim after the store lost its data, or still can because the key is
     /// untouched.
     pub(super) fn may_be_restored(&self, status: &KeyStatus) -> bool {
         let is_untouched = status.is_unknown() && status.number == 0;
@@ -40,7 +40,8 @@ impl Claimant {
         Self { adoption, ..self }
     }
 
-    /// Treats a missing claim as a failed renewal, to give its owner time to restore it. The deadline still applies.
+    /// Treats an adopted claim that the store has lost as a failed renewal, to give the enclosing run time to restore
+    /// it. The lease's deadline still applies.
     pub(super) fn await_restore(&mut self, adoption: Adoption, sent: BootInstant, now: BootInstant) {
         self.phase = Phase::Holding { token: adoption.number };
         self.schedule.try_failed(sent, now);
@@ -60,7 +61,8 @@ impl Claimant {
                 self.fail(AcquireFailure::HeldAround);
             }
             (Some(adoption), RenewResult::Renewed { left_ms, .. }) => {
-                // Accept a shorter ttl from the server silently: the owner has already warned about it.
+                // Accept a shorter ttl from the server silently: the process that acquired the adopted claim has
+                // already warned about it.
                 let ttl_ms = connection.ttl.map_or(adoption.ttl_ms, |granted| ms(granted).min(adoption.ttl_ms));
                 self.adoption = Some(Adoption { ttl_ms, ..adoption });
                 self.granted((sent, now), connection, adoption.number, left_ms);

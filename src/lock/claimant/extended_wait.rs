@@ -53,12 +53,13 @@ impl Claimant {
             (WaitLimits { until, first_try, longest_try: timing::LONGEST_WAITERS_TRY }, silent)
         };
         match (&self.phase, request_kind) {
-            // A query may outlast the lease, because a `--once` success is still worth storing then.
+            // The wait for a `--once` or `--supersede` reply may outlast the lease, because a `--once` success is still
+            // worth storing then.
             (Phase::Holding { .. }, RequestKind::Query) => {
                 Some((holder(self.kill_due_at().max(now + self.config.store_timeout)), Overdue::NotRenewed))
             }
             (Phase::Holding { .. }, _) => Some((holder(self.kill_due_at()), Overdue::NotRenewed)),
-            // Ignore `--wait` here: the main thread enforces the deadline of its own queries.
+            // Ignore `--wait` here: the main thread enforces the deadline of its `--once` queries.
             (Phase::Acquiring | Phase::Pending, RequestKind::Query) => Some(waiter(now + self.config.store_timeout)),
             (Phase::Acquiring | Phase::InspectingHolders { .. }, RequestKind::Request) => {
                 Some(waiter(self.tries.gives_up_at()))

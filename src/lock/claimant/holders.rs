@@ -8,12 +8,13 @@ use crate::lock::message::AcquireFailure;
 use crate::store::{ConnectionState, KeyStatus};
 use crate::timing;
 
-/// How often a foreign holder is inspected again, since it may have changed.
+/// How often a key that another program holds is inspected again, since its holder may have changed.
 const INSPECT_EVERY: Duration = Duration::from_secs(10);
-/// How often a foreign holder is inspected after [`timing::LONG_WAIT`]. On Redis an inspection takes a dozen commands.
+/// How often a key that another program holds is inspected after [`timing::LONG_WAIT`]. On Redis an inspection takes a
+/// dozen commands.
 const INSPECT_IN_LONG_WAIT: Duration = Duration::from_secs(60);
 
-/// The step after inspecting the holders.
+/// What a claim does after it has inspected the key's holders.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum AfterInspect {
     /// Keep waiting at this position, and repeat the request at `until`.
@@ -27,7 +28,7 @@ pub(super) enum AfterInspect {
 pub(super) struct Holders {
     /// The current holders.
     held: KeyStatus,
-    /// When a foreign holder was last inspected.
+    /// When the key was last inspected because a program other than rlock holds it.
     inspected_at: Option<BootInstant>,
     /// Whether the main thread has asked for the full list of holders.
     lists_all: bool,
@@ -56,7 +57,7 @@ impl Holders {
     }
 
     /// Records the holders, and returns whether they need an inspection. The result of an acquire request does not
-    /// describe a foreign holder, and its position may count dead waiters behind a live one.
+    /// describe another program's lock, and its queue position may count dead waiters behind a live one.
     pub(super) fn note(
         &mut self,
         now: BootInstant,

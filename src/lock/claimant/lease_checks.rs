@@ -7,7 +7,7 @@ use crate::lock::message::ClaimEvent;
 use crate::store::ConnectionState;
 use crate::timing;
 
-/// How many round trips are sampled.
+/// How many round trips are timed to decide whether the store is too slow for the ttl.
 const ROUND_TRIP_SAMPLES: usize = 3;
 
 /// The round-trip times and clock readings from the replies to one holder.
@@ -26,7 +26,7 @@ impl LeaseChecks {
 
     /// Warns of a store too slow for the ttl. The fastest sample counts, since a busy host can delay any one reply.
     pub(super) fn round_trips(&mut self, connection: &ConnectionState, ttl: Duration) -> Option<ClaimEvent> {
-        // A failed try yields no sample.
+        // Stop once enough round trips are timed, and do not time a failed request.
         if self.round_trips.len() == ROUND_TRIP_SAMPLES || !connection.is_up {
             return None;
         }
@@ -47,7 +47,7 @@ impl LeaseChecks {
         sent: BootInstant,
         ttl: Duration,
     ) -> Option<ClaimEvent> {
-        // Ignore a clock reading from before that try was sent: a failed try leaves a stale reading.
+        // Ignore a reading of the store's clock from before `sent`: a failed request leaves a stale reading.
         let (now_ms, received) = connection.clock.filter(|(_, received)| *received >= sent)?;
         let jump = self.clock.observe(sent, received, now_ms, timing::margin(ttl));
         jump.map(ClaimEvent::ClockJumped)

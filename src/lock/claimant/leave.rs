@@ -71,7 +71,7 @@ impl Claimant {
         leaving.is_unconfirmed |= error.as_ref().is_some_and(StoreError::is_unconfirmed);
         let next = now + leaving.pause;
         match error {
-            // If a command interrupts the release, send it once more.
+            // If a message from the main thread interrupts the release, send it once more.
             Some(StoreError::Cancelled) if !leaving.was_interrupted => leaving.was_interrupted = true,
             Some(error) if error.is_transient() && leaving.is_unconfirmed && next < leaving.retry_until => {
                 let until = leaving.retry_until;

@@ -8,7 +8,8 @@ use crate::history::{Cause, LogEntry};
 use crate::lock::message::AcquireFailure;
 
 impl Claimant {
-    /// Sets how many waiters the claim will queue behind, and the exit code to log if it is not obtained.
+    /// Sets the most waiters that the claim will queue behind (`--max-queue`), and the exit code to log if it is not
+    /// obtained.
     #[must_use]
     pub fn when_busy(mut self, max_queue: Option<usize>, busy_code: u8) -> Self {
         self.holders.set_max_queue(max_queue);

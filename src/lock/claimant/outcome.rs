@@ -20,7 +20,8 @@ impl Claimant {
     ) -> bool {
         let Outcome { mut result, connection, detail, recovery, pace, .. } = outcome;
         let lacks_proof = matches!(recovery, Some(Recovery::UnprovenReclaim | Recovery::UnseenReclaim));
-        // Never start a command on an unproven reclaim of an expired lease: the store may have forgotten a newer token.
+        // Never start a command on an expired lease that was reclaimed without proof that nobody else held the key: the
+        // store may have forgotten a newer token.
         let is_refused = lacks_proof && self.has_expired(sent) && !is_in_use;
         if is_refused {
             result = Ok(Response::Said(OpResult::Renew(RenewResult::Gone)));

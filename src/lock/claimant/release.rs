@@ -54,7 +54,8 @@ impl Claimant {
         response: StoreResult<Response>,
     ) {
         let Phase::Releasing { deadline, may_be_done, keep_until, lease_ends } = &mut self.phase else { return };
-        // A retried finish succeeds until the lease ends, but a retried release no longer finds the claim.
+        // A retried request to keep the key until `keep_until` succeeds until the lease ends, but a retried plain
+        // release no longer finds the claim.
         let release = match response {
             Ok(Response::Said(OpResult::Renew(RenewResult::Renewed { left_ms, .. }))) => {
                 Release::Kept { until_ms: connection.now_ms + left_ms }

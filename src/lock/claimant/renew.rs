@@ -20,9 +20,9 @@ impl Claimant {
             let try_ends = self.schedule.begin_try(now, self.try_limit(connection));
             return ClaimAction::Send(Request::Op(Op::Renew(self.renew_request(token))), try_ends);
         }
-        // Renew more often where wake-ups are unreliable: they reach only one of a claim's processes, and never a claim
-        // without a process. While the connection is down they may be lost, and a restarted server may have lost the
-        // claim.
+        // Renew more often where the store's wake-ups are unreliable: they reach only one of a claim's processes, and
+        // never a claim of `rlock acquire`. While the connection is down they may be lost, and a restarted server may
+        // have lost the claim.
         if self.adoption.is_some() || !self.config.ask.process || !connection.is_up {
             self.schedule.listener_lost(now);
         }
@@ -45,7 +45,7 @@ impl Claimant {
         }
     }
 
-    /// Makes the configured ttl provisional if `full_ttl` is given. [`Self::extend`] later switches to the full ttl.
+    /// If `full_ttl` is given, uses the configured ttl only at first, until [`Self::extend`] switches to the full ttl.
     pub(crate) fn provisional(self, full_ttl: Option<Duration>) -> Self {
         Self { full_ttl, ..self }
     }
@@ -54,7 +54,7 @@ impl Claimant {
         self.full_ttl.is_some() && self.adoption.is_none()
     }
 
-    /// Replaces the provisional ttl with `ttl`, and renews at once.
+    /// Replaces the short initial ttl with `ttl`, and renews at once.
     pub(in crate::lock) fn extend(&mut self, ttl: Duration, now: BootInstant) {
         self.full_ttl = None;
         self.config.ask.ttl_ms = ms(ttl);
@@ -70,7 +70,8 @@ impl Claimant {
         let AcquireRequest { limit, process, .. } = self.config.ask;
         let process = process && self.adoption.is_none_or(|adoption| adoption.is_enough);
         let token = self.adoption.is_none().then_some(token);
-        // Strip `--supersede` from an adopter's renewal, or the store would treat it as the announcement of a build.
+        // Strip `--supersede` from an adopter's renewal, or the store would take it to mean that the build is about to
+        // start.
         let record = if token.is_some() { self.metadata() } else { without_supersede(&self.metadata()) };
         RenewRequest { id: self.id(), limit, ttl_ms: ms(self.ttl()), process, number: token, record }
     }

@@ -21,8 +21,8 @@ impl Requests {
         self.may_be_queued
     }
 
-    /// The ttl to send with a release: `ttl_ms` if the tombstone must outlast a failed request that may still arrive,
-    /// otherwise 0.
+    /// The ttl to send with a release: `ttl_ms` if the store must remember the release, so as to refuse a failed
+    /// request that may still arrive, otherwise 0.
     pub(super) fn tombstone_ms(&self, ttl_ms: u64) -> u64 {
         if self.has_failed { ttl_ms } else { 0 }
     }
@@ -46,7 +46,8 @@ impl Requests {
     }
 
     pub(super) fn note_acquire_error(&mut self, error: &StoreError) {
-        // A cancelled request may have reached the store too, even if it was cancelled for another claim's command.
+        // A cancelled request may have reached the store too, even if it was cancelled only to deliver a message to
+        // another claim.
         self.may_be_queued |=
             matches!(error, StoreError::Cancelled | StoreError::NotReplicated(_) | StoreError::Indeterminate(_));
     }

@@ -1,10 +1,10 @@
-//! Simulates runs that claim several keys, each on its own store, using the real lock set, claimants and rule. Runs are
-//! exclusive, shared or permits; some take their host's local level first; some adopt the claims of a run with another
-//! ttl, whose claim file is modelled. Messages are lost, stores freeze, runs are killed and claims are revoked.
+//! Simulates runs that claim several keys, each on its own store, using the real lock set, claimants and locking rule.
+//! Runs are exclusive, shared or permits; some use `--local-first`; some adopt the claims of a run with another ttl,
+//! whose claim file is modelled. Messages are lost, stores freeze, runs are killed and claims are revoked.
 //!
 //! The invariants: a running command holds every key of its set; no start exceeds a limit; tokens grow on every key; a
-//! command starts with over half its lease left; a set that loses a member before the start ends promptly; every set
-//! ends. Without faults, a run is at the server only while it holds its local level, and nothing is left behind.
+//! command starts with over half its lease left; a set that loses a claim before the start ends promptly; every set
+//! ends. Without faults, a run is at the server only while it holds its local claims, and nothing is left behind.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,41 +23,41 @@ const KEYS: usize = 4;
 const HOSTS: usize = 2;
 /// The number of simulated stores, one per key: first the server's keys, then each host's local keys.
 const STORES: usize = KEYS * (1 + HOSTS);
-/// The limits that a world's runs pick from; 0 is shared.
+/// The lists of holder limits that a simulation's runs pick from: 1 is exclusive, 0 is shared, and more means permits.
 const MIXTURES: [&[u32]; 5] = [&[1], &[1, 1, 2, 3, 0, 0], &[2, 3], &[1, 0, 0], &[1, 2]];
 const STORE_TIMEOUT: Duration = Duration::from_secs(20);
 const RUNS: usize = 40;
-/// How long a set may outlive a lost member, in milliseconds; a release takes up to 3 s.
+/// How long a run may go on after losing one of its claims, in milliseconds; a release takes up to 3 s.
 const SOON: u64 = 4000;
 /// More turns than this mean a livelock: at 15 ms each, enough for 100 commands of 9 s in a row.
 const MAX_TURNS: u64 = 60_000;
 
-/// A bug planted between the lock set and its run.
+/// A bug that the simulator injects into a run's handling of its claims, to show that its checks catch it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Bug {
-    /// The latest member's deadline counts instead of the earliest.
+    /// The latest of the claims' deadlines counts instead of the earliest.
     LastDeadline,
-    /// The command starts at the first member's grant.
+    /// The command starts at the first claim's grant.
     StartsWithOne,
     /// The other keys are kept when one is not obtained.
     OthersKept,
-    /// A member's loss is ignored while another member still waits.
+    /// A claim's loss is ignored while another claim still waits.
     LossIgnored,
-    /// The command starts however old the others' leases are.
+    /// The command starts however old the leases on its earlier keys are.
     StaleStart,
     /// Keys are taken in the order in which they were named.
     Unsorted,
-    /// Only the first member asks with the run's limit; the others are shared.
+    /// Only the run's first claim has the run's limit on holders; the others ask for shared locks.
     LimitOfFirstOnly,
-    /// Every key gets the first member's token.
+    /// Every key gets the first claim's token.
     TokenOfFirst,
-    /// Both levels are released at once.
+    /// The local claims of `--local-first` are released together with those on the server, instead of after them.
     LevelsTogether,
     /// All local keys are taken before the first key on the server.
     LevelByLevel,
     /// An adopter counts on a lease of its own ttl.
     OwnTtl,
-    /// An owner releases while its adopters run.
+    /// A run releases its claim while nested runs that adopted it are still running.
     NoLingering,
 }
 
@@ -66,21 +66,21 @@ type Counts = BTreeMap<&'static str, u64>;
 
 /// One simulated call of `rlock run`.
 struct Run {
-    /// Each member's store and claimant; the first `first_level` are local.
+    /// Each claim's store and claimant; the first `first_level` are local.
     members: Vec<(usize, Claimant)>,
     first_level: usize,
     limit: u32,
     ttl: Duration,
     /// The run whose command started this one.
     outer: Option<usize>,
-    /// The ttl and the members' tokens that the grant announced.
+    /// The ttl and the claims' tokens that the grant announced.
     granted_ttl: Duration,
     tokens: Vec<u64>,
     lock_set: LockSet,
     /// The deadline of the run's lease; `None` until the set is granted.
     deadline: Option<BootInstant>,
     work_until: BootInstant,
-    /// Each member's own deadline; only the planted bugs use these.
+    /// Each claim's own deadline; only the planted bugs use these.
     deadlines: Vec<BootInstant>,
     lost_at: Option<u64>,
     is_lost: bool,
@@ -269,7 +269,7 @@ impl World {
         self.carry_out(one, actions)
     }
 
-    /// One turn of a run: its main thread first, then one step for each member.
+    /// One turn of a run: its main thread first, then one step for each claim.
     fn act(&mut self, one: usize) -> Result<(), String> {
         let now = at(self.now_ms);
         self.release_if_due(one)?;

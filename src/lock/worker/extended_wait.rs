@@ -7,7 +7,8 @@ use crate::net::extended_wait::{ExtendedWait, WaitLimits};
 use crate::store::StoreError;
 
 impl StoreWorker {
-    /// Builds the extended wait for a request of the claims at `indices`; `None` unless each of these claims allows it.
+    /// Prepares to wait past the timeout for a reply to the claims at `indices`; `None` unless each of these claims
+    /// allows it.
     pub(super) fn extended_wait(&self, request_kind: RequestKind, indices: &[usize]) -> Option<ExtendedWait> {
         let now = BootInstant::now();
         let connection = self.store.connection();
