@@ -29,12 +29,12 @@ impl Cancel {
         is_readable(self.as_fd(), PollTimeout::ZERO)
     }
 
-    /// Resets the cancel, so that new requests can run.
+    /// Resets the cancellation flag, so that new requests can run.
     pub fn clear(&self) {
         self.0.clear();
     }
 
-    /// Runs `work`, during which a pending signal fires the cancel.
+    /// Runs `work`, during which a pending signal fires this cancellation flag.
     #[doc(hidden)]
     #[deprecated(note = "read the signals on another thread, and call `fire`")]
     pub fn on_signals<T>(&self, signals: Arc<RawSignalReader>, work: impl FnOnce() -> T) -> T {
@@ -50,7 +50,7 @@ impl Cancel {
         });
         let result = work();
         drop(working);
-        // The watcher cannot panic.
+        // Ignore the result: the thread that watches for signals cannot panic.
         let _ = watcher.join();
         result
     }

@@ -25,22 +25,24 @@ use super::cancel::Cancel;
 use super::poll::{self, Woken};
 use crate::clock::BootInstant;
 
-/// The minimum wait for a reply before a second connection is tried. Also how often a [`Loan`] is checked for its end.
+/// The minimum wait for a reply before a second connection is tried. Also how often a thread that waits on another's
+/// behalf checks whether it still should.
 const SHORT_WAIT: Duration = Duration::from_millis(100);
 
 /// How long an overdue reply is awaited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct WaitLimits {
     pub(crate) until: BootInstant,
-    /// The timeout of the first probe on the scout's connection. It doubles up to `longest_try`.
+    /// The timeout of the first probe of the store on a second connection. It doubles up to `longest_try`.
     pub(crate) first_try: Duration,
     pub(crate) longest_try: Duration,
 }
 
-/// Two deadlines for the current step: the usual deadline, and the deadline once the store has proved to be slow.
+/// When to stop waiting for an overdue reply: usually, and once the store has proved to be slow.
 type StepDeadlines = (BootInstant, BootInstant);
 
-/// Lets one store operation wait for replies past their deadline, while a scout checks whether the store is just slow.
+/// Lets one store operation wait for replies past their deadline, while a second connection checks whether the store is
+/// just slow.
 pub(crate) struct ExtendedWait {
     /// The store's name.
     name: String,
@@ -51,7 +53,7 @@ pub(crate) struct ExtendedWait {
     is_over: Cell<bool>,
     /// Whether a reply has arrived after its deadline.
     was_needed: Cell<bool>,
-    /// How long the current reply has been arriving in pieces, with gaps too short for a scout to start.
+    /// How long the current reply has been arriving in pieces, with gaps too short for a second connection to be tried.
     trickled: Cell<Duration>,
 }
 
@@ -97,7 +99,7 @@ impl ExtendedWait {
         }
     }
 
-    /// Runs `work`, and applies this extended wait to the replies that the current thread awaits in it.
+    /// Runs `work`, in which the current thread keeps waiting for overdue replies within this value's limits.
     pub(crate) fn during<T>(self, work: impl FnOnce() -> T) -> T {
         in_mode(Mode::Own(Rc::new(self)), work)
     }
@@ -110,7 +112,7 @@ impl ExtendedWait {
     fn keep_waiting(&self, awaited: &OverdueReply<'_>) -> Woken {
         let Some(until) = self.until() else { return Woken::Late };
         // After a slow reply the operation's deadline has passed, so give each later reply a full try's timeout before
-        // starting a scout.
+        // probing the store on a second connection.
         let head_start = if self.was_needed.get() { self.limits.first_try } else { SHORT_WAIT };
         let began = BootInstant::now();
         let mut woken = awaited.until(until.min(awaited.since + head_start));
@@ -135,7 +137,7 @@ impl ExtendedWait {
 }
 
 impl Loan {
-    /// Creates a loan that lasts as long as `lender`; `None` unless this thread has an extended wait with time left.
+    /// Lets another thread wait for overdue replies while `lender` lives; `None` unless this thread may still do so.
     pub(crate) fn of(lender: &Arc<()>) -> Option<Self> {
         let until = own()?.until()?;
         (!until.left().is_zero()).then(|| Self(Arc::downgrade(lender)))
@@ -171,7 +173,7 @@ impl OverdueReply<'_> {
         poll::wait(&[(self.fd, PollFlags::POLLIN)], self.cancel, deadline)
     }
 
-    /// Keeps waiting for the overdue reply, for as long as this thread's extended wait allows.
+    /// Keeps waiting for the overdue reply, for as long as this thread's `ExtendedWait` allows.
     pub(crate) fn keep_waiting(&self) -> Woken {
         match MODE.with_borrow(Mode::clone) {
             Mode::Off => Woken::Late,
@@ -199,18 +201,18 @@ pub(crate) fn was_needed() -> bool {
     own().is_some_and(|extended_wait| extended_wait.was_needed.get())
 }
 
-/// Runs `work` without any extended wait, for requests whose timeout is itself a useful result.
+/// Runs `work` without waiting for overdue replies, for requests whose timeout is itself a useful result.
 pub(crate) fn without<T>(work: impl FnOnce() -> T) -> T {
     in_mode(Mode::Off, work)
 }
 
-/// Runs `work` with half of the remaining extended wait, which leaves time to send later requests to a frozen store. A
-/// store that has proved to be merely slow gets the full time.
+/// Runs `work` with half of the time that remains for overdue replies, which leaves time to send later requests to a
+/// frozen store. A store that has proved to be merely slow gets the full time.
 pub(crate) fn with_half<T>(work: impl FnOnce() -> T) -> T {
     with_deadlines(|(usual, if_slow)| (usual.before(usual.left() / 2), if_slow), work)
 }
 
-/// Runs `work` with the extended wait capped at `end`, however slow the store is.
+/// Runs `work` with the wait for overdue replies capped at `end`, however slow the store is.
 pub(crate) fn ending_at<T>(end: BootInstant, work: impl FnOnce() -> T) -> T {
     with_deadlines(|(usual, if_slow)| (usual.min(end), if_slow.min(end)), work)
 }
@@ -223,7 +225,8 @@ fn with_deadlines<T>(shorten: impl FnOnce(StepDeadlines) -> StepDeadlines, work:
     result
 }
 
-/// Ends the extended wait, unless the store has already replied late. Call it when only best-effort requests remain.
+/// Stops waiting for overdue replies, unless the store has already replied late. Call it when only best-effort requests
+/// remain.
 pub(crate) fn end_unless_needed() {
     if let Some(extended_wait) = own().filter(|extended_wait| !extended_wait.was_needed.get()) {
         extended_wait.is_over.set(true);

@@ -37,7 +37,7 @@ pub struct HttpRequest<'a> {
 /// Why there is no response.
 #[derive(Debug)]
 pub struct HttpError {
-    /// The host and port of the member that was tried last.
+    /// The host and port of the cluster member that was tried last.
     pub member: String,
     /// Whether the request may have reached the server.
     pub is_sent: bool,
@@ -58,7 +58,8 @@ struct Origin {
     dialer: Dialer,
 }
 
-/// Sends requests to one member until that fails, and then to the next. It never repeats a request that was sent.
+/// Sends requests to one server of a cluster until that fails, and then to the next. It never repeats a request that
+/// was sent.
 pub struct HttpClient {
     /// The cluster's members, with the member in use first.
     members: Vec<Origin>,
@@ -116,7 +117,7 @@ impl HttpClient {
         self.members.rotate_left(1);
     }
 
-    /// The host and port of the member in use.
+    /// The host and port of the cluster member in use.
     pub(crate) fn member(&self) -> &str {
         &self.members[0].authority
     }
@@ -150,7 +151,8 @@ impl HttpClient {
             let stream = self.connect(deadline)?;
             return self.send(stream, request, deadline).map_err(|err| self.failed(err, true));
         }
-        // Do not switch members if this fails: a member that refuses new connections may still serve the open one.
+        // Do not switch to another cluster member if this fails: a member that refuses new connections may still serve
+        // the open one.
         let exchange =
             extended_wait::without(|| self.dial(deadline)).and_then(|stream| self.send(stream, request, deadline));
         exchange.map_err(|cause| HttpError { member: self.members[0].authority.clone(), is_sent: true, cause })
@@ -163,8 +165,8 @@ impl HttpClient {
         Ok(Exchange { stream, member, decoder: Decoder::default() })
     }
 
-    /// Connects to the first member that accepts, trying each once. An unresponsive member uses up the time, and is
-    /// tried last next time.
+    /// Connects to the first cluster member that accepts, trying each once. An unresponsive member uses up the time,
+    /// and is tried last next time.
     fn connect(&mut self, deadline: BootInstant) -> Result<Stream, HttpError> {
         let mut untried = self.members.len();
         loop {
@@ -187,7 +189,7 @@ impl HttpClient {
         Ok(stream)
     }
 
-    /// Builds the error for a failed request, and switches to the next member unless the request was cancelled.
+    /// Builds the error for a failed request, and switches to the next cluster member unless the request was cancelled.
     fn failed(&mut self, cause: io::Error, is_sent: bool) -> HttpError {
         let member = self.members[0].authority.clone();
         if Abort::of(&cause) != Some(Abort::Cancelled) {

@@ -1,7 +1,7 @@
 //! Loads what a new connection needs from a source that can hang: a file, the password command or the resolver.
 //!
-//! All clients of a process share each source. So a source that hangs costs one thread, and new clients, such as a
-//! scout or the client of a new master, can fall back on its last good value.
+//! All clients of a process share each source. So a source that hangs costs one thread, and new clients, such as one
+//! that probes a slow store or connects to a new master, can fall back on its last good value.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -14,7 +14,8 @@ use super::cancel::Cancel;
 use super::poll::Abort;
 use crate::clock::BootInstant;
 
-/// How long to wait for a new value when the last good value is available as a fallback.
+/// How long to wait for a file, the password command or the resolver when the last good value is available as a
+/// fallback.
 const WAIT_WITH_FALLBACK: Duration = Duration::from_millis(250);
 /// How long a value that was loaded too late for one connection stays usable for the next.
 const FRESH: Duration = Duration::from_secs(10);
@@ -22,7 +23,8 @@ const FRESH: Duration = Duration::from_secs(10);
 /// The shared state of each file, password command and host name that a client loads from, by name.
 static SOURCES: Mutex<BTreeMap<String, Weak<dyn Any + Send + Sync>>> = Mutex::new(BTreeMap::new());
 
-/// One load, which yields its result and the time at which it ended.
+/// One background read of a file, the password command or the resolver, which yields its result and the time at which
+/// it ended.
 type Load<T> = Background<(io::Result<T>, BootInstant)>;
 
 struct Source<T> {

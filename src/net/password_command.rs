@@ -22,7 +22,8 @@ exec >/dev/null
 read -r _
 kill -9 "-$$""#;
 const SEPARATOR: u8 = 0o36;
-/// The most bytes that the wrapper script appends to the output: the exit code and its two separators.
+/// The most bytes that the shell script around `--password-command` appends to the output: the exit code and its two
+/// separators.
 const LONGEST_EXIT_CODE: usize = 5;
 /// The prefix of the errors of a failed or slow password command. It identifies their source, for which the public
 /// `StoreError` has no field.
@@ -90,7 +91,8 @@ impl PasswordCommand {
         let never = Cancel::new().map_err(|error| not_started(&error))?;
         let mut child = shell.spawn().map_err(|error| not_started(&error))?;
         let password = child.stdout.take().map_or(Err("has no output".into()), |out| self.read(out, &never));
-        // `wait` closes the wrapper's stdin, which ends it. It fails if the main thread has reaped the child first.
+        // `wait` closes the stdin of the shell around the password command, which ends that shell. It fails if the main
+        // thread has reaped the child first.
         let _ = child.wait();
         password.map_err(|what| format!("{SUBJECT} {what}; {BY_HAND}").into())
     }
@@ -118,7 +120,8 @@ fn not_started(error: &io::Error) -> LoadError {
     }
 }
 
-/// Parses the wrapper script's `output` into a password or an error; `None` while the output is incomplete.
+/// Parses the `output` of the shell script around `--password-command` into a password or an error; `None` while the
+/// output is incomplete.
 fn password_in(output: &[u8]) -> Option<Result<String, String>> {
     if output.len() as u64 > LONGEST_PASSWORD + LONGEST_EXIT_CODE as u64 {
         return Some(Err(format!("prints more than {LONGEST_PASSWORD} bytes")));

@@ -1,4 +1,4 @@
-//! Polls descriptors with a deadline and a cancel.
+//! Polls descriptors with a deadline and a cancellation flag.
 
 use std::os::fd::AsFd;
 use std::time::Duration;
@@ -18,7 +18,7 @@ const SLICE: Duration = Duration::from_millis(500);
 pub enum Woken {
     /// A descriptor is ready, or reports an error or a hang-up.
     Ready,
-    /// The cancel has fired. It is not cleared.
+    /// The wait was cancelled. The cancellation flag stays set.
     Cancelled,
     /// The deadline has passed.
     Late,

@@ -27,7 +27,7 @@ pub(crate) fn ready(fds: &[(&dyn AsFd, PollFlags)], cancel: &Cancel, deadline: B
     }
 }
 
-/// A connection with a deadline and a cancel.
+/// A connection whose reads and writes end at a deadline, or when another thread cancels them.
 pub(crate) struct Stream {
     socket: Socket,
     /// The TLS session, if any. It is in a `RefCell` because checking for unread data has to decrypt that data.

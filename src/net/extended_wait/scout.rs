@@ -12,8 +12,8 @@ use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
 use crate::timing;
 
-/// The bytes that must be available to start a scout, for its stack and client. A failed allocation would abort the
-/// process, which may hold a lock.
+/// The bytes that must be available to start the thread that probes the store, for its stack and client. A failed
+/// allocation would abort the process, which may hold a lock.
 const MEMORY: usize = 4 << 20;
 
 /// Probes the store once, with a deadline. Returns `Ok` if the overdue request should be resent, or else the reason.
@@ -27,12 +27,14 @@ thread_local! {
     static OVERDUE_PEER: Cell<Option<SocketAddr>> = const { Cell::new(None) };
 }
 
-/// On a scout's thread, returns the address whose reply is overdue, so that other addresses can be tried first.
+/// On the thread that probes the store, returns the address whose reply is overdue, so that other addresses can be
+/// tried first.
 pub(crate) fn overdue_peer() -> Option<SocketAddr> {
     OVERDUE_PEER.get()
 }
 
-/// Waits for the overdue reply until the scout's probe succeeds. Gives up at once if the scout cannot be started.
+/// Waits for the overdue reply until a probe of the store on a second connection succeeds. Gives up at once if the
+/// probing thread cannot be started.
 pub(super) fn wait_while_probing(
     awaited: &OverdueReply<'_>,
     limits: WaitLimits,

@@ -18,7 +18,8 @@ fn read(stream: &mut Stream) -> Result<usize, Option<Abort>> {
     stream.read(&mut [0]).map_err(|error| Abort::of(&error))
 }
 
-/// Creates an extended wait of `time` whose probes return `found`. Calls `on_report` for each report of a late reply.
+/// Allows `time` for overdue replies, while probes of the store return `found`. Calls `on_report` for each report of a
+/// late reply.
 fn extended_wait(time: Duration, found: Result<(), String>, on_report: impl Fn() + Sync + 'static) -> ExtendedWait {
     let limits = WaitLimits { until: BootInstant::now() + time, first_try: SHORT_WAIT, longest_try: SHORT_WAIT };
     let scout = move |_: &Cancel| -> Probe {
