@@ -98,7 +98,7 @@ impl TlsFiles {
     }
 }
 
-/// The content of a client's files.
+/// The certificates and key that were read from a TLS client's PEM files.
 #[derive(Clone)]
 struct Loaded {
     /// The trusted certificates; `None` if any certificate is accepted.

@@ -16,7 +16,8 @@ pub(crate) struct TlsChecks {
     pub(crate) accepts_any_name: bool,
     pub(crate) needs_tls13: bool,
     pub(crate) omits_sni: bool,
-    /// Further names to accept in the certificate. A server that another server has announced may use the URL's names.
+    /// Further names to accept in the certificate. A server whose address rlock has learnt from another server may
+    /// present a certificate for a host in the store's URL.
     pub(crate) aliases: Vec<String>,
     /// A hint to append to handshake errors: which settings were not applied, and why.
     pub(crate) left_out: Option<String>,
@@ -39,8 +40,8 @@ impl TlsChecks {
         if is_repeated { Err(format!("has `{name}` twice; remove one")) } else { Ok(true) }
     }
 
-    /// Keeps a default from turning verification off if `files` names a CA. `files` must come from the same source as
-    /// these settings.
+    /// Turns certificate verification on if `files` names a CA and `tls-insecure` is unset, so that no default can turn
+    /// it off. `files` must come from the same source as these settings, such as the same URL.
     pub(crate) fn verify_if_ca(&mut self, files: &TlsFiles) {
         if files.ca.is_some() {
             self.is_insecure.get_or_insert(false);

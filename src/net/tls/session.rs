@@ -1,4 +1,4 @@
-//! One TLS session over a non-blocking socket. Nothing here waits: `WouldBlock` leaves that to the stream.
+//! One TLS session over a non-blocking socket. Nothing here waits: on `WouldBlock`, the caller waits for the socket.
 
 use std::io::{self, Read, Write};
 
