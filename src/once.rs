@@ -53,7 +53,8 @@ pub struct Once {
 pub struct OnceRecord {
     /// The version of the format.
     pub rlock: u8,
-    /// The ID of the work, followed by the job's name and keys where they are needed.
+    /// The `--once` ID, followed by the job's `--name` and a digest of its keys where these are needed to tell jobs
+    /// apart.
     pub id: String,
     /// How many times `--again` has reset the ID.
     pub round: u32,
@@ -72,8 +73,8 @@ pub struct OnceRecord {
     pub keep_ms: u64,
 }
 
-/// A [`OnceRecord`] with a note that identifies its job. 0.2.0 ignores the note, and drops it when it rewrites a
-/// record.
+/// A [`OnceRecord`] with a description of the job that wrote it. rlock 0.2.0 ignores the description, and drops it when
+/// it rewrites a record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct JobRecord {
     #[serde(flatten)]
@@ -114,16 +115,18 @@ impl JobRecord {
         (self.round, self.attempts, self.done)
     }
 
-    /// Whether this offered record replaces the `stored` record. A repeated offer does, so that it is flushed again.
+    /// Whether a store should write this record over `stored`. A retry of the same write does, so that it is flushed
+    /// again.
     pub(crate) fn replaces(&self, stored: &Self) -> bool {
         let is_repeated = self.rank() == stored.rank() && self.claim == stored.claim;
-        // Reject a start that is based on a stale read. The exception is a copy (`at_ms` is set), which must replace
-        // the unfinished starts that it has overtaken elsewhere.
+        // Reject an attempt's start if its run had not seen `stored`. But a copy of an existing record, which has
+        // `at_ms` set, must still replace an unfinished attempt that it has already overtaken elsewhere.
         let is_outdated = self.has_missed(stored) && (stored.done || self.at_ms == 0);
         is_repeated || self.rank() > stored.rank() && !is_outdated
     }
 
-    /// Whether this record is a start that was based on an older record than `other`.
+    /// Whether this record is an unfinished attempt whose run had not seen `other`, but only an earlier state of the
+    /// ID.
     pub(crate) fn has_missed(&self, other: &Self) -> bool {
         !self.done && self.job.as_ref().is_some_and(|job| other.rank() > job.after)
     }
@@ -152,8 +155,8 @@ impl JobRecord {
     }
 }
 
-/// Returns the highest-ranking record of each job and ID, oldest first, without warning records. A job can have both
-/// the common record and an outdated separate record.
+/// Returns the most advanced record of each job and ID, oldest first: a job can have two, with and without its keys in
+/// the ID. Omits the records that only note a printed warning.
 pub(crate) fn current(mut records: Vec<JobRecord>) -> Vec<JobRecord> {
     let identity = |record: &JobRecord| {
         let stored = StoredId::parse(&record.id);

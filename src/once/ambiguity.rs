@@ -37,7 +37,7 @@ pub(crate) enum Ambiguity {
         other_id: String,
         next: DateTime,
     },
-    /// This ID of another schedule is done, but does not count, so the command runs.
+    /// The job succeeded for this ID under another `--once-per` schedule. That does not count, so the command runs.
     NotCounted(String),
     /// A warning about the options, which applies whether or not the command runs.
     Setting(String),
@@ -96,7 +96,7 @@ impl WarningRecord {
             attempts: 1,
             claim,
             host: host.into(),
-            // Backdate the record: earlier releases show the newest record as the job's last success.
+            // Backdate this record of a warning, or older rlock versions would show it as the job's last success.
             at_ms: 1,
             keep_ms: now_ms.saturating_add(remembered_ms),
         };

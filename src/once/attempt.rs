@@ -23,7 +23,7 @@ use crate::clock::ms;
 /// One run's attempt at an ID.
 #[derive(Debug)]
 pub(crate) struct Attempt {
-    /// The `--once` settings, with the stored ID of the common record as `id`.
+    /// The `--once` settings. Their `id` is in its stored form, which includes any `--name` but not the job's keys.
     once: Once,
     note: JobNote,
     host: String,
@@ -33,7 +33,7 @@ pub(crate) struct Attempt {
     invocation: Option<Invocation>,
     /// Whether a scheduler started the run, in which case only new warnings are printed.
     is_tick: bool,
-    /// The warning records that existed when this run first read them, by stored ID.
+    /// The store's records of warnings that other runs have already printed, by record ID.
     warnings_found: BTreeMap<String, JobRecord>,
     has_listed: bool,
     prior_record: Option<PriorRecord>,
@@ -44,7 +44,7 @@ struct KeyState {
     /// The run's own claim, which names the attempt even if the run has adopted another.
     claim: ClaimId,
     adopted: Option<ClaimId>,
-    /// How the job spells this key. See [`JobNote::spelling`].
+    /// How the job writes this key, on a store that takes `/a/b` and `a/b` for the same key.
     spelling: Option<String>,
     /// The store's last answer for each stored ID.
     answers: BTreeMap<String, Option<JobRecord>>,
@@ -132,7 +132,7 @@ impl Attempt {
         Self { invocation: Some(invocation), is_tick, ..self }
     }
 
-    /// Sets how the job spells each key, to be stored in that key's record.
+    /// Sets how the job writes each key, such as `/a/b` or `a/b`, to be stored in that key's `--once` record.
     pub(crate) fn spelled(mut self, spellings: impl Iterator<Item = Option<String>>) -> Self {
         for (key, spelling) in self.keys.iter_mut().zip(spellings) {
             key.spelling = spelling;
@@ -140,7 +140,7 @@ impl Attempt {
         self
     }
 
-    /// Handles the store's reply to a read or an offer on the key at `index`.
+    /// Notes the `record` that the store holds under `id` after a read or write on the key at `index`.
     pub(crate) fn on_record(&mut self, index: usize, id: String, record: Option<JobRecord>) {
         let answers = &mut self.keys[index].answers;
         if is_warning_record(&id) && !answers.contains_key(&id) {
@@ -204,8 +204,8 @@ impl Attempt {
         StoredId { keys: Some(&job.keys), ..StoredId::parse(&self.once.id) }.to_string()
     }
 
-    /// Whether `record` belongs to a job with this run's keys. `None` for a record of 0.2.0, which counts for every
-    /// job.
+    /// Whether `record` belongs to a job with this run's keys. `None` if rlock 0.2.0 wrote it: such a record names no
+    /// keys, and counts for every job.
     fn is_own(&self, record: &JobRecord) -> Option<bool> {
         Some(record.job.as_ref()?.keys == self.note.keys)
     }
@@ -221,7 +221,8 @@ impl Attempt {
         })
     }
 
-    /// This job's record on `key`: the common or the separate record, whichever ranks higher.
+    /// This job's `--once` record on `key`. It may be stored under the plain ID or under an ID that also names the
+    /// job's keys. If both exist, the more advanced one counts.
     fn record_on<'a>(&self, key: &'a KeyState) -> Option<&'a JobRecord> {
         let common = key.record(&self.once.id).filter(|common| self.is_own(common) != Some(false));
         key.record(&self.separate_id(&self.note)).into_iter().chain(common).max_by_key(|record| record.rank())
@@ -265,7 +266,7 @@ impl Attempt {
         None
     }
 
-    /// The next record to offer in order to count a start on `key`.
+    /// Returns the next record to write so that the store counts this attempt on `key`.
     fn start(&self, key: &KeyState) -> JobRecord {
         let earlier = self.record_on(key);
         let (round, attempts) = match earlier {
@@ -285,7 +286,8 @@ impl Attempt {
             keep_ms: ms(self.once.keep),
         };
         if let Some(others) = key.record(&self.once.id).filter(|common| Some(*common) != earlier) {
-            // Outrank the other job's record. The round also distinguishes the two if 0.2.0 drops their job notes.
+            // Use a higher `round` than the other job's record of this ID, so that the store prefers ours. That also
+            // tells the two apart if rlock 0.2.0 drops their `job` fields.
             record.round = round.max(others.round.saturating_add(1));
             if others.done {
                 record.id = self.separate_id(&self.note);
@@ -300,24 +302,24 @@ impl Attempt {
         }
     }
 
-    /// Returns the separate copy of another job's `common` record, if it must still be saved before this job overwrites
-    /// the original.
+    /// Returns a backup of another job's record `common`, which this job is about to overwrite. The backup's ID names
+    /// that job's keys. `None` if no backup is needed.
     fn missing_copy(&self, key: &KeyState, common: &JobRecord) -> Option<JobRecord> {
         let mut copy = common.clone();
         copy.record.id = self.separate_id(common.job.as_ref()?);
-        // Let the copy replace any older separate record of the other job.
+        // Base this backup of the other job's record on its latest state, so that it replaces any older backup.
         copy.job.as_mut()?.after = common.rank();
         let is_kept = key.record(&copy.id).is_some_and(|kept| kept.rank() >= copy.rank());
         (!is_kept).then_some(copy)
     }
 
-    /// The number of this attempt, from 1. `None` if the run is part of an enclosing run's attempt, or was not
-    /// admitted.
+    /// The number of this attempt, from 1. `None` if the run is part of an enclosing run's attempt, or `--once` has not
+    /// let it start.
     pub(crate) fn number(&self) -> Option<u32> {
         self.started().map(|(_, record)| record.attempts).min()
     }
 
-    /// The next success record to offer after the command has succeeded, with its key's index; `None` once all are
+    /// Returns the next record to write after the command has succeeded, with its key's index; `None` once all are
     /// written.
     pub(crate) fn success(&self) -> Option<(usize, JobRecord)> {
         let (index, started) = self.started().find(|(_, record)| !record.done)?;
@@ -325,8 +327,8 @@ impl Attempt {
         Some((index, JobRecord { record, job: started.job.clone() }))
     }
 
-    /// Whether a newer attempt that has not succeeded kept this success from being stored. Call it after offering the
-    /// successes.
+    /// Whether a newer attempt that has not succeeded kept this run's success from being stored. Call it after sending
+    /// the success to the store for every key.
     pub(crate) fn is_overtaken(&self) -> bool {
         self.records().filter(|(_, record)| record.done).count() < self.keys.len()
     }

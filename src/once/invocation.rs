@@ -13,7 +13,7 @@ use super::period::Interval;
 /// Common `date` formats for timestamps in a command line. Each format is listed before any format that is a part of
 /// it.
 const CLOCK_FORMS: [&str; 9] = ["%s", "%F", "%Y%m%d", "%T", "%H-%M-%S", "%H%M%S", "%R", "%H-%M", "%H%M"];
-/// How many seconds before rlock's start the shell may have read the clock.
+/// How many seconds before rlock's start the shell may have expanded a `$(date)` in the command line.
 const LONGEST_LAUNCH_SECS: i64 = 2;
 
 #[derive(Clone, Debug, PartialEq)]

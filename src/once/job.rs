@@ -23,7 +23,7 @@ const BEFORE_KEYS: &str = "\tkeys=";
 pub(crate) struct StoredId<'a> {
     pub(crate) id: &'a str,
     pub(crate) name: Option<&'a str>,
-    /// The digest of the job's keys, if the record is stored separately from that of a job with other keys.
+    /// The digest of the job's keys. It is present only if a job with other keys uses the same ID on this key.
     pub(crate) keys: Option<&'a str>,
 }
 
@@ -63,8 +63,8 @@ pub(crate) struct JobNote {
     pub(crate) cmd: String,
     /// A checksum of the program's path and arguments, short because they may be secret.
     pub(super) args: u16,
-    /// The rank of the record that the attempt read under this ID before writing. It lets the store reject a stale
-    /// start.
+    /// The `round`, `attempts` and `done` of the record that the run read before writing this one. With them, the store
+    /// rejects an attempt whose run has missed a newer record.
     pub(crate) after: (u32, u32, bool),
     /// The enclosing claim that the attempt adopted, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -75,7 +75,7 @@ pub(crate) struct JobNote {
     /// When the `--once-per` period ends, in milliseconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) ends_ms: Option<u64>,
-    /// When the run began, by the clock that chose the period. Only 0.4.0 reads it.
+    /// When the run began, by the clock that chose its `--once-per` period. Only rlock 0.4.0 reads it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) began_ms: Option<u64>,
     /// The checksum of the command line without the current date and time, if it contains them.
@@ -93,13 +93,13 @@ pub(crate) struct JobNote {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum JobMatch {
     Same,
-    /// The record has the same program but other arguments, or 0.2.0 wrote it.
+    /// The record has the same program as the run but other arguments, or is from rlock 0.2.0, which stored neither.
     Unsure,
     Other,
 }
 
 impl JobNote {
-    /// Creates the note of a job. `keys` must be sorted.
+    /// Describes a job for its `--once` records. `keys` must be sorted.
     pub(crate) fn new(keys: &[Key], cmd: &str, args: &[&[u8]], begins_ms: Option<u64>) -> Self {
         Self {
             v: FORMAT,

@@ -1,18 +1,19 @@
 //! Merges imported `--once` records into a key's records. No clock, no I/O.
 //!
-//! Two stores count rounds and attempts independently, so the rank alone would let three failures undo a success.
+//! Two stores count attempts independently. Simply keeping the record with more attempts, as a store does, would let
+//! three failures in one undo a success in the other.
 
 use std::collections::BTreeMap;
 
 use super::JobRecord;
 use super::job::StoredId;
 
-/// Merges `imported` into `stored`, and returns all records, oldest first. No stored record falls in rank or changes
-/// its ID.
+/// Merges `imported` into `stored`, and returns all records, oldest first. No stored record changes its ID, or goes
+/// back to an earlier attempt number.
 pub(crate) fn merged(stored: &[JobRecord], imported: &[JobRecord]) -> Vec<JobRecord> {
     let mut by_id: BTreeMap<_, _> = stored.iter().map(|record| (record.id.clone(), record.clone())).collect();
     let mut imported = imported.to_vec();
-    // Sort by ID, so that a common record is merged before the separate records of the same ID.
+    // Sort by ID, so that a plain `--once` ID is merged before its variants that also name a job's keys.
     imported.sort_by(|a, b| a.id.cmp(&b.id));
     for mut new in imported {
         new.record.id = place_of(&new, &by_id);
@@ -23,7 +24,8 @@ pub(crate) fn merged(stored: &[JobRecord], imported: &[JobRecord]) -> Vec<JobRec
     all
 }
 
-/// The stored ID, common or separate, under which the record's job will look for it. See `attempt.rs`.
+/// Returns the ID under which the record's job will look for it: the plain `--once` ID, plus a digest of the job's keys
+/// if another job has the plain ID in `by_id`.
 fn place_of(record: &JobRecord, by_id: &BTreeMap<String, JobRecord>) -> String {
     let id = StoredId::parse(&record.id);
     let common = StoredId { keys: None, ..id }.to_string();
@@ -45,7 +47,7 @@ fn winner(old: &JobRecord, new: &JobRecord) -> JobRecord {
         (false, false) => new.rank() > old.rank(),
     };
     let mut winner = if is_new_better { new.clone() } else { old.clone() };
-    // Never lower the rank: on a quorum, a server that missed the import must not outrank the merged record.
+    // Never go below the counters of `old`, or a quorum would prefer the record of a server that missed the import.
     (winner.record.round, winner.record.attempts, _) = winner.rank().max(old.rank());
     winner
 }

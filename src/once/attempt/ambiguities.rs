@@ -19,12 +19,14 @@ impl Attempt {
         self.all_ambiguities(refused).filter(is_new).collect()
     }
 
-    /// Stops using warning records after the store has failed on one. The run continues, and prints all its warnings.
+    /// Stops tracking in the store which warnings were already printed, after such a request has failed. The run
+    /// continues, and prints all its warnings.
     pub(crate) fn disable_warning_records(&mut self) {
         self.is_tick = false;
     }
 
-    /// Returns the next read or write of a warning record, or the decision's `last` step once all are stored.
+    /// Returns the next request that notes this run's warnings in the store, so that later runs do not repeat them.
+    /// Once all are noted, returns `last`, the decision to run or skip.
     pub(super) fn after_warning_records(&self, last: Step) -> Step {
         let refused = match &last {
             Step::Refuse(_, record) => Some(record),

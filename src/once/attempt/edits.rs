@@ -23,14 +23,14 @@ impl Attempt {
         self.has_listed = true;
     }
 
-    /// Like [`Self::inherit`], but copies only a success: without the lock, another schedule's last attempt may still
-    /// be running.
+    /// Like [`Self::inherit`], which copies the job's record from another `--once-per` schedule, but copies only a
+    /// success. Without the lock, that schedule's last attempt may still be running.
     pub(super) fn inherit_before_lock(&self) -> Option<Step> {
         self.inherit().filter(|_| self.prior_record.as_ref().is_none_or(|prior_record| prior_record.record.done))
     }
 
-    /// The next request needed to copy another schedule's record, if it counts for this period, to each key without a
-    /// record.
+    /// Returns the next request that copies the job's record from another `--once-per` schedule to each key without a
+    /// record, if that record counts for this period.
     pub(super) fn inherit(&self) -> Option<Step> {
         if !self.has_listed {
             return self.list_if_new().map(|request| Step::Ask(0, request));
@@ -40,8 +40,8 @@ impl Attempt {
         Some(Step::Ask(index, Request::Offer(self.copy(original, &self.keys[index]))))
     }
 
-    /// Requests the key's records if the schedule may be new. A list may have 1,100 records, so the previous period's
-    /// record is read first.
+    /// Requests all records of the key if the job's `--once-per` schedule may have changed. There may be 1,100, so it
+    /// first looks for the previous period's record, which would rule that out.
     fn list_if_new(&self) -> Option<Request> {
         let cadence = self.cadence().filter(|_| self.records().next().is_none())?;
         let id = StoredId { id: &cadence.previous()?.id, ..StoredId::parse(&self.once.id) }.to_string();
@@ -52,7 +52,8 @@ impl Attempt {
         }
     }
 
-    /// Copies a success without counting an attempt, so that a concurrent start outranks it.
+    /// Copies `original`, a record of another `--once-per` schedule, to this period's ID. A copied success has zero
+    /// attempts, so that the store prefers an attempt that starts concurrently.
     fn copy(&self, original: &JobRecord, key: &KeyState) -> JobRecord {
         let is_taken = key.record(&self.once.id).is_some();
         let record = OnceRecord {

@@ -110,7 +110,8 @@ fn a_success_comes_too_late_once_another_attempt_has_begun() {
 }
 
 proptest! {
-    /// Also checks that a success reaches the common record of each key, which is all that 0.2.0 reads.
+    /// Jobs with overlapping keys count their attempts separately. Each key also shows a success under the plain
+    /// `--once` ID, which is all that rlock 0.2.0 reads.
     #[test]
     fn each_job_has_its_own_attempts_and_the_last_release_sees_its_success(turns: [(u8, bool); 12]) {
         let mut store = Store::default();
