@@ -56,7 +56,7 @@ pub use view::{ForeignView, HolderView, KeyView, WaiterView};
 #[doc(hidden)]
 pub use crate::compat::in_report::*;
 
-/// How long the search for a hint may delay the exit.
+/// How long rlock may delay its exit to check a failed program for Windows line endings.
 const HINT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Runs `work`, which may block for ever, on a thread that is abandoned after `limit`.

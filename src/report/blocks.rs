@@ -79,8 +79,8 @@ impl Blocks<'_> {
         suggestion::command(&format!("run --key={} {options}", quoted(self.key)), &[]) + " -- COMMAND"
     }
 
-    /// Describes the key's holder, or else its first waiter. `by_hand` is the command that deletes a foreign value
-    /// which rlock will not remove.
+    /// Describes the key's holder, or else its first waiter. `by_hand` is the command to suggest for deleting another
+    /// program's value that rlock will not remove.
     pub(crate) fn lock(&self, by_hand: Option<String>) -> Option<BlockView> {
         let status = self.status;
         let force = |options: &str| Some(suggestion::command(&format!("force-release{options}"), &[self.key]));

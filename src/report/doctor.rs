@@ -44,13 +44,13 @@ pub struct DoctorView {
 
 #[derive(Serialize)]
 struct NodeView {
-    /// The node, without secrets.
+    /// The server or directory, without secrets.
     name: String,
     /// The time of a request in microseconds; null if the node did not answer.
     round_trip_us: Option<u64>,
     /// How far its clock is ahead of this host's; negative if behind.
     clock_ahead_ms: Option<i64>,
-    /// What it revealed, such as flavour, version, role and appendonly; unknown facts are absent.
+    /// What the server revealed, such as flavour, version, role and appendonly; unknown facts are absent.
     facts: FactsView,
 }
 
@@ -92,20 +92,20 @@ struct FindingView {
 #[derive(Serialize)]
 #[expect(clippy::struct_field_names, reason = "JSON names end in their unit")]
 pub struct TimelineView {
-    /// When the next renewal is due.
+    /// The time from the last successful renewal until the next is due.
     renew_ms: u64,
-    /// When the command gets the first signal.
+    /// The time from the last successful renewal until the command gets the first signal.
     signal_ms: u64,
-    /// When it gets KILL.
+    /// The time from the last successful renewal until the command gets KILL.
     kill_ms: u64,
-    /// When the key is free: the ttl.
+    /// The time from the last successful renewal until the key is free: the ttl.
     free_ms: u64,
     /// The longest outage of the store that never disturbs a command.
     outage_ms: u64,
 }
 
 impl TimelineView {
-    /// Computes the timeline for a command with few processes.
+    /// Computes when a command with few processes is signalled and killed if its lease is no longer renewed.
     pub fn new(ttl: Duration, kill_delay: Duration, round_trip: Option<Duration>) -> Self {
         let kill = ttl.saturating_sub(timing::margin(ttl) + timing::slack(ttl, 0));
         let renew = timing::renew_every(ttl);
@@ -129,7 +129,7 @@ impl TimelineView {
     }
 }
 
-/// Formats a duration to a tenth of a second, since the events of a timeline are that close.
+/// Formats a duration to a tenth of a second, since the first signal, KILL and a lease's end can be that close.
 fn tenths(time_ms: u64) -> String {
     let all = (time_ms + 50) / 100;
     let fraction = if all.is_multiple_of(10) { String::new() } else { format!(".{}", all % 10) };
@@ -188,7 +188,8 @@ impl DoctorView {
         problems.map(|finding| finding.check).chain(is_blind.then_some(INCOMPLETE)).collect()
     }
 
-    /// The nodes, the timeline if wanted, the findings and the verdict, as paragraphs.
+    /// Formats the output of `doctor`: the servers, what happens when renewals fail if `with_timeline` is set, the
+    /// findings and the verdict.
     pub fn text(&self, with_timeline: bool) -> String {
         let verdict = match self.findings.iter().filter(|finding| finding.severity == "problem").count() {
             0 => "No problems".into(),

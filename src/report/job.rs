@@ -13,7 +13,7 @@ use crate::history::{History, LogEntry, LogEvent, RECENT_RUNS, RunResult, word};
 use crate::settings::Configured;
 use crate::text::{instant, local_time, short_ms, shown};
 
-/// How many log entries cover the recent runs, unless those runs have steps.
+/// How many log entries to read for the RECENT column of `status`. Runs with steps may need more.
 pub(crate) const RECENT_ENTRIES: usize = 4 * RECENT_RUNS;
 
 #[derive(Clone, Debug, Serialize)]
@@ -22,29 +22,29 @@ pub(crate) struct JobView {
     v: u8,
     /// The key.
     pub(crate) key: String,
-    /// One of the states below.
+    /// The job's state, such as ok or failing.
     pub(crate) state: JobState,
-    /// Whether that is a problem.
+    /// Whether the job's state is a problem.
     pub(crate) problem: bool,
-    /// The reason, as a message.
+    /// The reason for the job's state, as a message.
     pub(crate) detail: String,
     /// When a run last succeeded.
     last_success_at: Option<String>,
-    /// The time since then.
+    /// The time since the last success.
     pub(crate) last_success_age_ms: Option<u64>,
     /// Where and how a run has failed, unless a success has followed.
     pub(crate) failure: Option<String>,
-    /// The time since then.
+    /// The time since the run in `failure` failed.
     pub(crate) last_failure_age_ms: Option<u64>,
     /// How often the job should succeed.
     pub(crate) expect_ms: Option<u64>,
-    /// When it is overdue without another success.
+    /// When the job becomes overdue without another success.
     due_at: Option<String>,
     /// The results of the last ten runs that the log has, oldest first and without skips.
     pub(crate) recent: Vec<RunResult>,
     /// The number of holders whose run has not ended.
     pub(crate) holders: usize,
-    /// The time since the grant of the oldest.
+    /// How long the oldest holder whose run has not ended has held the key.
     pub(crate) held_ms: Option<u64>,
     /// The number of waiters, as far as the store counts them.
     pub(crate) waiters: usize,
@@ -61,7 +61,8 @@ pub(crate) struct JobView {
 /// A job's values for the metrics. Times are milliseconds since 1970.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Gauges {
-    /// The part of the detail that explains the state. For a problem, it does not change as time passes.
+    /// The part of the DETAIL column of `status` that explains the job's state. For a problem, it does not change as
+    /// time passes.
     pub(crate) reason: String,
     /// Whether the key's log was read.
     pub(crate) has_log: bool,
@@ -171,8 +172,8 @@ fn recent(log: &History) -> Vec<&LogEntry> {
     runs.split_off(runs.len().saturating_sub(RECENT_RUNS))
 }
 
-/// Returns the recent runs' results, merged from the log and the totals. The log may have lost older runs, and the
-/// totals lack the runs that an earlier release counted.
+/// Returns the recent runs' results, merged from the log and from the list kept with the key's run counters. The log
+/// may have lost older runs, and that list lacks the runs of older rlock versions.
 fn recent_results(log: &History) -> Vec<RunResult> {
     let logged = recent(log);
     let older = &log.totals.recent[..log.totals.recent.len().saturating_sub(logged.len())];

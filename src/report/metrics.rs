@@ -92,7 +92,7 @@ fn quoted(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n"))
 }
 
-/// Formats the state and totals of `keys` as Prometheus metrics.
+/// Formats the state and run counters of `keys` as Prometheus metrics.
 pub fn of_keys(keys: &[(KeyView, Totals)], has_log: bool) -> String {
     let job = |(view, totals): &(KeyView, Totals)| {
         let log = History { entries: Vec::new(), totals: totals.clone(), now_ms: wall_ms() };

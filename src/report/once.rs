@@ -11,13 +11,13 @@ use crate::text::{instant, shown};
 pub struct OnceView {
     /// The ID.
     pub id: String,
-    /// How often it was started.
+    /// How often the command was started under this ID.
     pub attempts: u32,
     /// The host of the last attempt.
     pub host: String,
-    /// When that succeeded, or else when it began, by the store's clock.
+    /// When the last attempt succeeded, or else when it began, by the store's clock.
     pub recorded_at: String,
-    /// Whether it has a success.
+    /// Whether the ID has a success.
     pub done: bool,
     /// The job's --name.
     pub name: Option<String>,

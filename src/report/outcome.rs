@@ -24,7 +24,7 @@ use crate::text::{instant, safe_json};
 /// How long writing the report may take.
 const LIMIT: Duration = Duration::from_secs(2);
 
-/// The report. Fields are only ever added.
+/// The JSON that `--report` writes about a run. Fields are only ever added.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
     /// The format version.
@@ -47,9 +47,9 @@ pub struct Report {
     pub signal: Option<i32>,
     /// The key; the first in sorted order if there are several.
     pub key: String,
-    /// This run's claim on that key.
+    /// This run's claim on its first key.
     pub claim: Option<ClaimId>,
-    /// Its fencing token, if the lock is exclusive.
+    /// The first key's fencing token, if the lock is exclusive.
     pub token: Option<u64>,
     /// How many may hold at once; 1 is exclusive, 0 shared.
     pub limit: u32,
@@ -69,7 +69,7 @@ pub struct Report {
     pub unproven_reclaims: u64,
     /// How often the command was paused (--on-lost pause).
     pub pauses: u64,
-    /// How long it was paused in all.
+    /// How long the command was paused in all.
     pub paused_ms: u64,
     /// How many processes of the command were left running.
     pub left_running: usize,
@@ -103,7 +103,7 @@ pub struct ClaimView {
     pub token: Option<u64>,
     /// The slot, with --permits.
     pub slot: Option<u32>,
-    /// Whether the claim is an enclosing one.
+    /// Whether the run has adopted an existing claim instead of making its own.
     pub adopted: bool,
 }
 

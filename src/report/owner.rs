@@ -26,7 +26,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_millis(300);
 /// How much of a name is shown.
 const MOST_SHOWN: usize = 64;
 
-/// The owner of a claim. Any field may be missing in another version's record.
+/// The process that made a claim, as the claim's metadata describes it. Another rlock version may omit any field.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[expect(clippy::struct_excessive_bools, reason = "independent options")]
 pub struct Owner {
@@ -42,7 +42,7 @@ pub struct Owner {
     pub label: Option<String>,
     /// Whether `rlock acquire` made the claim.
     pub acquired: bool,
-    /// The keys that are taken together, as many as the record has room for; empty for a single key.
+    /// The keys that are taken together, as many as fit into the claim; empty for a single key.
     pub set: Vec<String>,
     /// How many keys are taken together; 0 for a single key.
     pub set_size: usize,
@@ -54,26 +54,26 @@ pub struct Owner {
     pub once_name: Option<String>,
     /// With --permits, the holder's slot, if the store has slots.
     pub slot: Option<u32>,
-    /// Whether it has --supersede.
+    /// Whether the run has --supersede.
     pub supersede: bool,
     /// The N of --supersede=N.
     pub build: Option<u64>,
-    /// Whether it has --again beside --supersede.
+    /// Whether the run has both --again and --supersede.
     pub again: bool,
-    /// Whether it has --next.
+    /// Whether the run has --next.
     pub next: bool,
     /// How often its job should succeed, by --expect or --once-per.
     pub expect_ms: Option<u64>,
-    /// When the job's next period ends, if it is expected by a timetable.
+    /// When the job's next period ends, if the job is expected to succeed on a schedule.
     #[serde(skip)]
     pub due_ms: Option<u64>,
-    /// A checksum of the job's timetable.
+    /// A checksum of the schedule on which the job is expected to succeed.
     #[serde(skip)]
     pub timetable: Option<u64>,
-    /// The timetable's cron expression or period.
+    /// The cron expression or period by which the job is expected to succeed.
     #[serde(skip)]
     pub schedule: Option<String>,
-    /// The timetable's zone, as a POSIX rule.
+    /// The time zone of the job's schedule, as a POSIX rule.
     #[serde(skip)]
     pub zone: Option<String>,
     /// The run's `--overdue-after`.
@@ -132,7 +132,7 @@ impl Owner {
         }
     }
 
-    /// Like [`Self::here`], for a process without a claim.
+    /// Describes this process when it has no claim, such as for the log entry of `force-release`.
     pub fn this_process(label: Option<String>) -> Self {
         let host = gethostname().ok().map(|host| lossy(&host));
         Self { host, pid: Some(std::process::id()), user: Some(user()), label, ..Self::default() }

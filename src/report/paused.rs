@@ -46,7 +46,7 @@ impl PausedView {
         .collect()
     }
 
-    /// The runs that could still resume, going by the `log` of a free key.
+    /// Finds the runs that `--on-lost pause` may have paused and that could still resume, from the `log` of a free key.
     pub fn in_log(log: &[LogEntry], status: &KeyStatus) -> Vec<Self> {
         let is_open =
             |entry: &&LogEntry| matches!(entry.event, LogEvent::Acquired | LogEvent::Restored | LogEvent::Lost);

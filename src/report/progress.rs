@@ -22,7 +22,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 pub struct WaitProgress {
     latest: Option<Latest>,
     lines: QueueLines,
-    /// When the last line about a silent store was printed.
+    /// When rlock last printed that the store is not answering.
     silence_logged: Option<BootInstant>,
     was_live: bool,
 }
@@ -98,7 +98,8 @@ impl WaitProgress {
                 let notice = |is_live| Notice::Queued { key, held, position: *position, waited, is_live };
                 let is_frozen = is_frozen(held);
                 let is_endless = is_frozen || held.foreign.as_ref().is_some_and(|foreign| foreign.left.is_none());
-                // A wait behind a freeze, or a lock that never expires, gets a permanent line even on a terminal.
+                // Behind a freeze or a lock that never expires, print a message that stays, even on a terminal, where
+                // progress is otherwise redrawn in place.
                 let at_once = is_endless && !lines.logged_endless && (is_live || is_frozen || lines.logged.is_none());
                 let holder = held.holders.first().map(|holder| holder.id);
                 if at_once || !is_live && lines.is_due(waited, holder, is_endless) {
@@ -119,12 +120,12 @@ fn is_frozen(held: &KeyStatus) -> bool {
     held.holders.first().filter(is_long).is_some_and(|holder| Owner::from_members(&holder.record).acquired)
 }
 
-/// The permanent lines printed about the queue so far.
+/// Tracks the "waiting" messages printed so far, other than those redrawn in place, to decide when the next is due.
 #[derive(Debug, Default)]
 struct QueueLines {
     /// The interval of `--wait-log`; `None` for the default schedule.
     interval: Option<Duration>,
-    /// How far into the wait the last line came. On the default schedule, the first counts as printed at the start.
+    /// How far into the wait the last progress message came. Without `--wait-log`, the first counts as printed at 0.
     logged: Option<Duration>,
     holder: Option<ClaimId>,
     logged_endless: bool,

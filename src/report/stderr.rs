@@ -17,7 +17,7 @@ use crate::text::{escape, fitted};
 /// How many lines are buffered while stderr blocks; further ones are dropped.
 const MOST_PENDING: usize = 1000;
 
-/// A cheap handle to the writer; clones share it.
+/// A cheap handle to the thread that writes notices to stderr. Clones share the thread.
 #[derive(Clone)]
 pub struct Logger {
     output: Output,
@@ -53,12 +53,12 @@ impl Logger {
         self.output
     }
 
-    /// Whether stderr is a terminal that could show a live line.
+    /// Whether stderr is a terminal on which a progress line could be redrawn in place.
     pub fn has_terminal(&self) -> bool {
         has_terminal()
     }
 
-    /// Whether a live line can be shown now. A background job does not own the terminal's last line.
+    /// Whether a progress line can be redrawn in place now: stderr is a terminal, and rlock is in its foreground.
     pub fn can_be_live(&self) -> bool {
         has_terminal() && tcgetpgrp(std::io::stderr()).is_ok_and(|front| front == getpgrp())
     }
@@ -83,7 +83,7 @@ impl Logger {
         }
     }
 
-    /// Holds lines back from now on, because a full-screen program would wipe them.
+    /// Buffers further messages until `resume`, because a full-screen command would wipe them from the terminal.
     pub fn hold(&self) {
         self.writer.submit(Job::Hold);
     }
@@ -93,7 +93,7 @@ impl Logger {
         self.writer.submit(Job::Resume(terminal));
     }
 
-    /// Waits at most `within` for all lines to be written, and removes the live line.
+    /// Waits at most `within` for all messages to be written, and erases the progress line from the terminal.
     pub fn finish(&self, within: Duration) {
         if !self.writer.has_begun() {
             return;
@@ -124,7 +124,7 @@ impl Writer {
             self.pending.fetch_sub(1, Ordering::Relaxed);
             return;
         }
-        // Without a thread, write here even if stderr blocks: the keeper guards the deadline.
+        // Without the writer thread, write directly. If stderr blocks, the keeper still stops the command in time.
         if let Err(unsent) = self.jobs.send(job) {
             self.pending.fetch_sub(1, Ordering::Relaxed);
             LineWriter::on_stderr().perform(unsent.0);
@@ -164,7 +164,7 @@ const PREFIX: &str = "rlock: ";
 /// scrollback if it is cleared from the top left corner.
 const WIPE: &str = "\r\x1b[K\x1b[C\x1b[J\r";
 
-/// Writes lines, and remembers whether a live line is on the screen.
+/// Writes messages, and remembers whether the screen shows a progress line that must be erased first.
 struct LineWriter<W> {
     to: W,
     columns: fn() -> usize,
@@ -197,7 +197,7 @@ impl<W: Write> LineWriter<W> {
             Job::Live(line) => self.live(&line),
             Job::Flush(done) => {
                 self.clear();
-                // The caller may have timed out.
+                // Ignore a failed send: the thread that waits for this flush may have timed out.
                 let _ = done.send(());
             }
         }
@@ -209,8 +209,8 @@ impl<W: Write> LineWriter<W> {
         self.is_live = false;
     }
 
-    /// Draws the live line, and returns the cursor to its start, so that any rows wrapped by a resize lie below the
-    /// cursor. Auto-wrap is off in case the terminal measures widths differently.
+    /// Redraws the progress line, and returns the cursor to its start, so that any rows wrapped by a resize lie below
+    /// the cursor. Auto-wrap is off in case the terminal measures widths differently.
     fn live(&mut self, line: &str) {
         let line = self.painted(&fitted(&(PREFIX.to_owned() + &escape(line)), (self.columns)()));
         self.write(&format!("\x1b[?7l{line}\x1b[?7h\r"));

@@ -46,9 +46,9 @@ pub struct KeyView {
     /// From `inspect`: the last ID that --once has done, with its `id`, `name`, `done`, `attempts`, `host`, `cmd`,
     /// `key_count` and `recorded_at`.
     pub done: Option<OnceView>,
-    /// From `inspect`: likewise a later ID that was started and has no success.
+    /// From `inspect`: an ID of --once that was started after `done` and has no success, with the same fields.
     pub started: Option<OnceView>,
-    /// From `inspect -v`: likewise every ID on record, oldest first.
+    /// From `inspect -v`: every ID of --once on record, oldest first, with the fields of `done`.
     pub ids: Vec<OnceView>,
     /// Another program's lock on the key, or a wait that the store imposes: the `kind` is then delay or recovery.
     pub foreign: Option<ForeignView>,
@@ -79,7 +79,7 @@ pub struct HolderView {
     pub token: Option<u64>,
     /// How many claims may hold at once, this one included; 0 is no limit.
     pub limit: u32,
-    /// The limit as a word: exclusive, shared or permits.
+    /// The kind of lock: exclusive, shared or permits.
     pub kind: &'static str,
     /// When the claim was granted.
     pub since_at: String,
@@ -87,7 +87,7 @@ pub struct HolderView {
     pub held_ms: u64,
     /// Time until the lease expires.
     pub left_ms: u64,
-    /// When that is, unless it is renewed.
+    /// When the lease expires, unless it is renewed.
     pub until_at: String,
     /// The length of the lease.
     pub ttl_ms: u64,
@@ -97,9 +97,9 @@ pub struct HolderView {
     pub not_renewed_ms: Option<u64>,
     /// Whether `force-release` has revoked the claim, which tells the holder to stop.
     pub condemned: bool,
-    /// From `inspect`: who revoked it, if the log says.
+    /// From `inspect`: who revoked the claim with `force-release`, if the log says.
     pub revoked_by: Option<Owner>,
-    /// From `inspect`: the text of their --reason.
+    /// From `inspect`: the --reason of the `force-release` that revoked the claim.
     pub reason: Option<String>,
     /// Whether a running process owns the claim.
     pub process: bool,
@@ -117,9 +117,9 @@ pub struct WaiterView {
     pub position: usize,
     /// The claim.
     pub claim: ClaimId,
-    /// The limit that it asks for; 0 is no limit.
+    /// How many holders at once the waiter allows; 0 is no limit.
     pub limit: u32,
-    /// The limit as a word: exclusive, shared or permits.
+    /// The kind of lock that the waiter asks for: exclusive, shared or permits.
     pub kind: &'static str,
     /// When the claim joined the queue.
     pub since_at: String,
@@ -133,11 +133,11 @@ pub struct WaiterView {
 /// Another program's lock.
 #[derive(Clone, Debug, Serialize)]
 pub struct ForeignView {
-    /// Its type in the store.
+    /// The data type of the other program's lock in the store.
     pub kind: String,
-    /// A description.
+    /// A description of the other program's lock.
     pub what: String,
-    /// The beginning of its value, escaped.
+    /// The beginning of the value that the other program has stored, escaped.
     pub value: String,
     /// Time until it expires; null if it never does.
     pub left_ms: Option<u64>,
@@ -151,7 +151,7 @@ pub struct ForeignView {
 pub struct ForeignWaiterView {
     /// The position in the queue, from 1.
     pub position: usize,
-    /// A description.
+    /// A description of the other program's waiter.
     pub what: String,
 }
 
@@ -160,9 +160,11 @@ impl HolderView {
     pub fn new(entry: &Entry, is_revoked: bool, now_ms: u64) -> Self {
         let ttl = Duration::from_millis(entry.ttl_ms);
         let owner = Owner::from_members(&entry.record);
-        // Nothing renews a revoked claim or one without a process; an acquired one has no schedule.
+        // Only an unrevoked claim that a running rlock owns has a renewal interval. A claim of `rlock acquire` is
+        // renewed at no fixed times.
         let every = (entry.process && !is_revoked && !owner.acquired).then(|| timing::renew_every(ttl));
-        // Date the last renewal no earlier than the grant: an unconfirmed grant lasts only the grant window, not a ttl.
+        // Estimate the last renewal as one ttl before the expiry, but not before the grant: after a hand-over, the
+        // lease is shorter than a ttl until the new holder confirms it.
         let renewed_ms = entry.until_ms.saturating_sub(entry.ttl_ms).max(entry.since_ms);
         let since = Duration::from_millis(now_ms.saturating_sub(renewed_ms));
         let is_late = |every: &Duration| since > *every + timing::try_limit(ttl, None, true);
@@ -254,7 +256,7 @@ impl ForeignView {
         self.what.contains("another program's").then_some("this may be data, and not a lock")
     }
 
-    /// Builds the view of `foreign`, with its texts escaped and truncated.
+    /// Builds the view of another program's lock, with its texts escaped and truncated.
     pub fn new(foreign: &Foreign) -> Self {
         Self {
             kind: shown(&foreign.kind, MOST_SHOWN),

@@ -22,9 +22,9 @@ const NAME: &str = "run_last_failure_timestamp_seconds";
 const HELP: &str = "When a run last failed; 0 if a success has followed.";
 /// The prefix of a comment line in the metrics file, from which later steps of a claim learn that a step failed.
 const FAILED_STEP: &str = "# A step has failed under claim ";
-/// How many bytes of the old file are read: several times its size with the maximum number of keys.
+/// How many bytes of the previous `--metrics` file are read: several times its size with the maximum number of keys.
 const LONGEST: u64 = 4 << 20;
-/// How often to try to lock the directory. Another run holds that lock for about a millisecond.
+/// How often to try to lock the `--metrics` file's directory. Another run holds that lock for about a millisecond.
 const LOCK_TRIES: usize = 100;
 const LOCK_PAUSE: Duration = Duration::from_millis(2);
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b':');

@@ -48,7 +48,7 @@ pub(super) fn queued(key: &str, held: &KeyStatus, position: usize, waited: Durat
     format!("{}; waiting{waited}{position}", is_held(key, held))
 }
 
-/// Formats "KEY is held by …", and adds how a foreign holder's lock ends.
+/// Formats "KEY is held by …". For another program's lock, adds how that lock ends.
 fn is_held(key: &str, held: &KeyStatus) -> String {
     let end = match held.foreign.as_ref().map(|foreign| foreign.left) {
         _ if held

@@ -9,7 +9,7 @@ use crate::store::KeyStatus;
 use crate::suggestion;
 use crate::text::short_ms;
 
-/// Why a wait for a key that is held around this rlock could never end.
+/// Why waiting for a key could never end, when a run or script that encloses this run holds it.
 #[derive(Clone, Copy)]
 #[expect(missing_docs, reason = "each case is described by its text below")]
 pub enum Deadlock {

@@ -41,7 +41,8 @@ pub enum ForceReleaseNotice<'a> {
         waited: Duration,
         not_renewed: bool,
     },
-    /// A run has adopted this `acquire` claim, and its claim file is not accessible, so the run may still be active.
+    /// A run has adopted this `acquire` claim and may still be active: rlock cannot reach the local file that would
+    /// tell.
     Adopted,
     Interrupted {
         told: bool,

@@ -84,7 +84,7 @@ fn state(record: &OnceRecord) -> String {
 }
 
 impl Ambiguity {
-    /// Returns the explanation, worded to follow "but". The text about a setting stands alone.
+    /// Returns the warning's text, worded to follow "but". Only the text of a `Setting` is a message of its own.
     pub(crate) fn text(&self) -> String {
         // Advise `--name` only for a different job: under a new name no ID is done, so the same job would repeat.
         let advice = "if this is the same job, change nothing; if it is a different job, give it --name NAME";

@@ -44,7 +44,8 @@ fn hosts<'a>(cells: impl Iterator<Item = &'a str>) -> BTreeSet<&'a str> {
     cells.filter_map(|cell| Some(&cell[host_in(cell)?])).collect()
 }
 
-/// Locates the host in `user@host pid N`, where the user may contain `@`. `None` for a heading or a foreign lock.
+/// Locates the host in `user@host pid N`, where the user may contain `@`. `None` for a heading or another program's
+/// lock.
 fn host_in(cell: &str) -> Option<Range<usize>> {
     let end = cell.find(" pid ")?;
     Some(cell[..end].rfind('@')? + 1..end)
