@@ -108,7 +108,7 @@ enum WaitResult {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Goal {
     Grant,
-    /// Every provisional lease has been extended to the full ttl. The field is when the extension was requested.
+    /// Every key's short initial lease has been extended to the full ttl. The field is when that was requested.
     FullLease(BootInstant),
 }
 

@@ -15,15 +15,16 @@ use crate::once::attempt::{Attempt, Request, Step};
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
-/// The total time limit of one check, as a multiple of `--store-timeout`. It applies even if every query gets a reply.
+/// The total time limit of one `--once` or `--supersede=N` check, as a multiple of `--store-timeout`. It applies even
+/// if every query gets a reply.
 const MOST_TIMEOUTS: u32 = 4;
 
-/// The next step for the event loop. Each `usize` is an index into the run's keys.
+/// What the event loop must do next for `--once` or `--supersede=N`. Each `usize` is an index into the run's keys.
 #[derive(Debug)]
 pub(super) enum AdmissionAction {
     /// Send this query to the store, and pass the reply to [`Admission::on_answer`].
     Send(usize, Query),
-    /// The check before the lock has passed: request the lock.
+    /// Request the lock: the `--once` check that precedes it has found no reason to skip the run.
     Clear(PrecheckResult),
     /// Start the command. The field is the attempt's number under `--once`.
     Admit(Option<u32>),
@@ -35,12 +36,13 @@ pub(super) enum AdmissionAction {
     Await(usize, JobRecord),
     /// Give up: `--wait` has expired while another attempt is still running.
     Busy(usize, JobRecord),
-    /// The check failed or timed out. The fields are the store's last error and the time spent.
+    /// The `--once` or `--supersede=N` check failed or timed out. The fields are the store's last error and the time
+    /// spent.
     Undecided(StoreError, Duration),
     Recorded,
     /// The store has refused the success, because another attempt has begun.
     Overtaken,
-    /// The store has not confirmed the success.
+    /// The store has not confirmed that it recorded the `--once` ID as done.
     Unconfirmed(StoreError),
 }
 
@@ -53,7 +55,7 @@ pub(super) enum Phase {
     Idle,
 }
 
-/// The options of a run that its [`Admission`] needs.
+/// The options of a run that the checks of `--once` and `--supersede=N` need.
 pub(super) struct AdmissionConfig {
     /// The state machine of `--once`; `None` without that option.
     pub(super) attempt: Option<Attempt>,
@@ -74,9 +76,9 @@ pub(super) struct Admission {
     /// The claim metadata of a higher build that has superseded this run.
     successor: Option<String>,
     has_awaited: bool,
-    /// When the current phase began.
+    /// When the current `--once` or `--supersede=N` check, or the recording of a success, began.
     began: BootInstant,
-    /// When the current phase times out.
+    /// When the current `--once` or `--supersede=N` check, or the recording of a success, times out.
     deadline: BootInstant,
     /// The query in flight, with the index of its key.
     sent: Option<(usize, Query)>,
@@ -88,7 +90,7 @@ pub(super) struct Admission {
 }
 
 impl Admission {
-    /// Creates an admission that begins `phase` at the instant `at`.
+    /// Creates the state machine that checks `--once` and `--supersede=N`. It begins `phase` at the instant `at`.
     pub(super) fn new(config: AdmissionConfig, phase: Phase, at: BootInstant) -> Self {
         Self {
             phase,
@@ -133,12 +135,12 @@ impl Admission {
         }
     }
 
-    /// Moves the current phase's deadline to `deadline`, if that is earlier.
+    /// Makes the pending store queries of `--once` or `--supersede=N` give up by `deadline` at the latest.
     pub(super) fn hurry(&mut self, deadline: BootInstant) {
         self.deadline = self.deadline.min(deadline);
     }
 
-    /// Cancels the current phase, because the run is ending for another reason.
+    /// Cancels the store queries of `--once` or `--supersede=N`, because the run is ending for another reason.
     pub(super) fn abandon(&mut self) {
         self.phase = Phase::Idle;
     }
@@ -217,8 +219,8 @@ impl Admission {
     }
 
     fn limit_retries(&mut self) -> (String, BootInstant, BootInstant) {
-        // `--wait` also limits the retries before the lock, as for an acquire request. It does not if it is zero, or if
-        // the store has replied and only the reply's confirmation is missing.
+        // `--wait` also limits the retries of the `--once` check before the lock. It does not if it is zero, or if the
+        // store has replied and has only failed to confirm that the data is safely stored.
         let (began, wait) = self.config.wait;
         let wait = wait.filter(|_| !self.last_error.is_unconfirmed());
         if let Some(wait) = wait.filter(|wait| self.phase == Phase::BeforeLock && !wait.is_zero()) {
@@ -257,8 +259,8 @@ impl Admission {
         wait.is_some_and(|wait| now >= began + wait)
     }
 
-    /// Restarts the check at `at`, while waiting for another attempt. That wait does not count towards
-    /// `--store-timeout`. The build is announced again, since a higher build may have started meanwhile.
+    /// Restarts the `--once` check at `at`, while waiting for another attempt. That wait does not count towards
+    /// `--store-timeout`. The build of `--supersede=N` is sent again, since a higher build may have started meanwhile.
     fn start_over(&mut self, at: BootInstant) {
         self.config.attempt.iter_mut().for_each(Attempt::resume);
         self.has_awaited = true;

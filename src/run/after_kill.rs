@@ -32,7 +32,7 @@ fn lost(metadata: String) -> LogEntry {
 /// Logs and releases the claims of the killed rlock process `pid`. Runs in the keeper, on its copy of the context, once
 /// the process tree is empty. Claims that cannot be released quickly are left to expire.
 pub(super) fn release(context: &RunContext<'_>, pid: u32, started: Option<BootInstant>) {
-    // Select the claims that this run was granted itself: only their claim files are open.
+    // Select the claims that this run was granted, rather than adopted: only their local files describe a grant.
     let members = context.members.configured();
     let owned: Vec<_> = members.filter_map(|member| Some((member, member.claim_file.as_ref()?.info()?))).collect();
     let Ok(cancel) = Cancel::new() else { return };
@@ -56,7 +56,8 @@ pub(super) fn release(context: &RunContext<'_>, pid: u32, started: Option<BootIn
     };
     for (member, info) in owned.into_iter().rev() {
         let id = member.claim;
-        // Pass the claim's ttl, so that the tombstone outlasts any renewal still in flight.
+        // Pass the claim's ttl, so that the store remembers the release long enough to refuse a renewal still in
+        // flight.
         let ttl_ms = info.ttl_ms;
         let op = match started.zip(context.run.hold_at_least).map(|(at, least)| ms((at + least).left())) {
             Some(left_ms @ 1..) => Op::Finish { id, left_ms, ttl_ms },

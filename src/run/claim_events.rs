@@ -1,5 +1,5 @@
-//! Applies the events of the lock set to the run's state, has them reported, and turns them into the supervisor's
-//! inputs.
+//! Handles the events of a run's claims, such as grants and losses: updates the run's state, has them reported, and
+//! turns them into inputs for the state machine in `supervisor`.
 
 use super::context::RunContext;
 use super::events::Input;
@@ -90,8 +90,8 @@ fn apply(
     None
 }
 
-/// Requests a key's full list of holders, once per member, if the run is nested. A holder missing from the truncated
-/// list could be an enclosing claim, which would mean a deadlock.
+/// Requests a key's full list of holders, once, after the store has sent a truncated list. Only a nested run does so:
+/// an omitted holder could be an enclosing run, which would mean a deadlock.
 fn list_all_holders(context: &mut RunContext<'_>, lock: &mut LockHandle, member: MemberId) {
     if context.last_crowded != Some(member) && context.enclosing.is_nested() {
         lock.send_to([member], ClaimCommand::ListHolders);

@@ -23,7 +23,7 @@ struct AcquiredView<'a> {
     key: &'a str,
     /// The first key's fencing token, if the lock is exclusive.
     token: Option<u64>,
-    /// Its slot, with --permits.
+    /// The first key's slot, with --permits.
     slot: Option<u32>,
     /// The store, without secrets.
     store: &'a str,

@@ -38,24 +38,24 @@ pub(super) struct RunContext<'a> {
     pub(super) owner: Owner,
     /// The claim options (slots, `--supersede`, `--next`), limited to those that the store supports.
     pub(super) options: ClaimOptions,
-    /// The ttl in force. It differs from `--ttl` under an adopted claim or a provisional lease.
+    /// The ttl in force. It differs from `--ttl` under an adopted claim, or until a short initial lease is extended.
     pub(super) ttl: Duration,
     /// Some claims are requested for [`timing::PROVISIONAL_TTL`], and extended later.
     pub(super) is_provisional: bool,
-    /// The full ttl, once the extension of a provisional lease was requested. It may be in force even without a reply.
+    /// The full ttl, once the run has asked to extend its short initial lease. It may be in force even without a reply.
     pub(super) requested_ttl: Option<Duration>,
     /// When the wait for the key began, after any `--jitter`.
     pub(super) began: BootInstant,
-    /// The last member whose list of holders was truncated in the reply to an acquire request.
+    /// The last of the run's claims for which the store replied with a truncated list of the key's holders.
     pub(super) last_crowded: Option<MemberId>,
-    /// Whether the store workers were started, so that a request may have reached the store.
+    /// Whether the threads that talk to the store were started, so that a request may have reached it.
     pub(super) has_workers: bool,
     /// The result of the `--once` check before the lock; `None` while that check is pending.
     pub(super) precheck: Option<PrecheckResult>,
     pub(super) granted: Option<BootInstant>,
     /// The keeper was told to start the command, which may run from then on.
     pub(super) is_spawned: bool,
-    /// The keeper confirmed the start.
+    /// Whether the keeper has confirmed that the command started.
     pub(super) is_started: bool,
     /// When the command ended, or the run ended without starting it.
     pub(super) ended: Option<BootInstant>,
@@ -116,19 +116,20 @@ impl<'a> RunContext<'a> {
         }
     }
 
-    /// Whether member `id` first gets a short provisional lease. For `acquire`, all keys do. For a run, only the last
-    /// does: the others need their full leases, to outlast an outage while the run waits for the last.
+    /// Whether the claim `id` starts with a short lease that is extended later. For `acquire`, all do. For a run, only
+    /// the last does: the others need their full leases, to outlast an outage while the run waits for the last.
     pub(super) fn begins_provisionally(&self, id: MemberId) -> bool {
         self.is_provisional && (self.run.command.is_none() || self.members.own_ids().last() == Some(id))
     }
 
-    /// Fills in the owner, and sets the start of the wait to `delay` from now.
+    /// Describes this process for its claims' metadata, and sets the wait for the lock to begin after `delay`.
     pub(super) fn begin_wait(&mut self, delay: Duration) {
         self.owner = Owner::here(self.run);
         self.began = BootInstant::now() + delay;
     }
 
-    /// Returns the metadata of the run's claims at `level`. Only the configured store gets the slot and queue options.
+    /// Returns the metadata of the run's claims in the configured store or in that of `--local-first`, as `level` says.
+    /// Only the former gets the slot and queue options.
     pub(super) fn metadata(&self, level: Level) -> String {
         self.owner.to_metadata(if level == Level::Configured { self.options } else { ClaimOptions::default() })
     }
@@ -140,7 +141,7 @@ impl<'a> RunContext<'a> {
             .on(invocation, &args)
     }
 
-    /// Stores each member's slot number, taken from the `detail` of its grant.
+    /// Stores the `--permits` slot of each of the run's claims, taken from the `detail` of its grant.
     pub(super) fn note_slots(&mut self, detail: impl Fn(MemberId) -> Option<Detail>) {
         for id in self.members.ids().filter(|_| self.options.wants_slot) {
             let member = &mut self.members[id];
@@ -152,7 +153,7 @@ impl<'a> RunContext<'a> {
         }
     }
 
-    /// Handles the grant of all keys: stores the `tokens` and `ttl`, and opens the claim files to adopters.
+    /// Handles the grant of all keys: stores the `tokens` and `ttl`, and lets nested runs adopt the claims.
     pub(super) fn on_granted(&mut self, tokens: Vec<u64>, ttl: Duration) {
         let store = self.settings.store.url.name();
         let record = self.owner.pause_at_most_ms.map(|_| self.owner.to_members());
@@ -169,7 +170,7 @@ impl<'a> RunContext<'a> {
         self.granted = Some(BootInstant::now());
     }
 
-    /// Returns the kind of deadlock if a holder of `member`'s key is itself waiting for this run to end.
+    /// Returns the kind of deadlock if a holder of the key that the claim `member` waits for is waiting for this run.
     pub(super) fn find_deadlock(&self, member: MemberId, status: &KeyStatus) -> Option<Deadlock> {
         if !self.run.reenter || self.work.meets_own_lock_as_busy(self.run) {
             return None;
@@ -301,8 +302,9 @@ impl<'a> RunContext<'a> {
         environment
     }
 
-    /// Removes the run's closed claim files at exit, and refreshes adopted ones. The files stay if the claims may still
-    /// hold: a closed file shows a nested run that waiting will not deadlock.
+    /// At exit, removes the local files through which nested runs adopted this run's claims, and touches those of
+    /// claims that it adopted. If the claims may still hold, their files stay, to show a nested run that waiting is no
+    /// deadlock.
     pub(super) fn clean_up(&self) {
         if !self.may_still_hold {
             self.members.remove_closed_files();

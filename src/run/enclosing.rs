@@ -15,7 +15,7 @@ use crate::once::attempt::Presence;
 use crate::once::job::StoredId;
 use crate::report::{Deadlock, Owner};
 
-/// An enclosing claim that this run intends to adopt, with its claim file locked.
+/// An enclosing claim that this run intends to adopt. A lock on the claim's local file keeps it from being released.
 pub(super) struct OuterClaim {
     pub(super) id: ClaimId,
     pub(super) info: ClaimInfo,
@@ -26,8 +26,8 @@ pub(super) struct OuterClaim {
 pub(super) struct Enclosing {
     /// The claims listed in `RLOCK_CLAIM`.
     inherited: ClaimList,
-    /// The inherited claims that had a claim file at the start, and whether it was open. A later check could miss a
-    /// file whose owner has released since the store named it as a holder.
+    /// The inherited claims that had a local file when this run began, and whether each could be adopted. A later check
+    /// could miss a file whose owner has released since the store named it as a holder.
     in_reach: BTreeMap<ClaimId, bool>,
     /// The pids of the enclosing rlock processes. Looked up lazily, since most runs do not need them.
     runs: OnceCell<Vec<Pid>>,
@@ -44,8 +44,8 @@ impl Enclosing {
         self.runs.get_or_init(inherited::enclosing_runs)
     }
 
-    /// Locks the claim file of the innermost inherited claim on `key`, in order to adopt it. Prefers a claim in
-    /// `store`, but falls back to any other, since one server can have several names.
+    /// Prepares to adopt the innermost inherited claim on `key`, by locking its local file against a release. Prefers a
+    /// claim in `store`, but falls back to any other, since one server can have several names.
     pub(super) fn enter(&self, key: &Key, store: &str) -> Option<OuterClaim> {
         let mut entered = Vec::new();
         for id in self.inherited.on(key) {
@@ -63,7 +63,7 @@ impl Enclosing {
         ClaimList(self.inherited.0.iter().filter(|(id, _)| self.in_reach.get(id) != Some(&false)).cloned().collect())
     }
 
-    /// Whether an inherited claim on `key` was open to adopters at the start.
+    /// Whether an inherited claim on `key` could be adopted when this run began.
     pub(super) fn holds(&self, key: &Key) -> bool {
         self.inherited.on(key).any(|id| self.in_reach.get(&id) == Some(&true))
     }
@@ -90,7 +90,8 @@ impl Enclosing {
         if !is_beside && here.host.as_ref() != Some(&record.host) {
             return None;
         }
-        // A live adopter keeps its own claim file locked, so a missing or unlocked file means that the attempt is over.
+        // A run that has adopted a claim keeps a local file locked. If that is missing or unlocked, its attempt is
+        // over.
         if ClaimFile::find(record.claim).is_none_or(ClaimFile::is_vacant) {
             return Some(Presence::Over);
         }
@@ -117,21 +118,21 @@ impl Enclosing {
     pub(super) fn deadlock(&self, key: &Key, holder: &Entry, here: &Owner) -> Option<Deadlock> {
         let owner = Owner::from_members(&holder.record);
         if self.inherited.on(key).any(|id| id == holder.id) {
-            // An accessible claim file means no deadlock: the claim was not adopted, so it is being released or
-            // revoked.
+            // An inherited claim deadlocks only if this run cannot reach the local file needed to adopt it. If it could
+            // and still waits, the claim is being released or revoked.
             let is_stuck = (holder.process || owner.acquired) && !self.in_reach.contains_key(&holder.id);
             return is_stuck.then_some(Deadlock::OutOfReach);
         }
         let owner_pid = if !owner.acquired && owner.host == here.host { owner.pid } else { None };
         self.runs().iter().find_map(|run| {
             let pid = u32::try_from(run.as_raw()).ok()?;
-            // The metadata names only the claim's owner, so recognise an adopter by its use of the claim file.
+            // The metadata names only the run that made the claim. One that adopted it has the claim's local file open.
             let holds = holder.process && (owner_pid == Some(pid) || ClaimFile::is_used_by(holder.id, *run));
             (holds && !self.is_releasing(*run, key)).then_some(Deadlock::NotInherited { pid })
         })
     }
 
-    /// Whether the enclosing `run` is releasing `key`: its claim file is closed or gone. Its `--local-first` claim,
+    /// Whether the enclosing `run` is releasing `key`, going by its claim's local file. Its `--local-first` claim,
     /// which nobody inherits, then ends next, so waiting for that claim is no deadlock.
     fn is_releasing(&self, run: Pid, key: &Key) -> bool {
         self.inherited.on(key).filter(|id| self.in_reach.contains_key(id)).any(|id| {

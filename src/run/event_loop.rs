@@ -77,7 +77,7 @@ pub(super) struct EventLoop<'a, 'b> {
     is_hurried: bool,
     planned_release: Option<PlannedRelease>,
     is_releasing: bool,
-    /// When the running command's tree is counted next.
+    /// When to count the command's processes next. The more there are, the earlier KILL must be sent.
     count_at: Option<BootInstant>,
     /// When the lost lease expired, for detecting a late KILL. A later renewal does not change it.
     lost_lease_end: Option<BootInstant>,
@@ -225,7 +225,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
                     continue;
                 }
                 KeeperEvent::Ended(status) => {
-                    // A signal to the whole group may have ended the command while rlock's copy is still unread.
+                    // Read signals first: one sent to the whole process group may be what ended the command.
                     self.read_signals();
                     self.resources.job.first = None;
                     Input::Ended(self.context.on_command_ended(status))
@@ -270,8 +270,8 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         self.plan_count();
     }
 
-    /// Schedules the next count of the process tree. None is scheduled past the deadline, when the command is dead,
-    /// paused or under `--on-lost warn`. The next renewal then restarts the counts.
+    /// Schedules the next count of the command's processes. Counting stops once the lease has run out, since the
+    /// command is then dead, paused or under `--on-lost warn`. The next renewal restarts it.
     fn plan_count(&mut self) {
         let left = self.deadline().map(BootInstant::left).unwrap_or_default();
         let is_needed = !left.is_zero() && self.keeper().is_some();
@@ -391,8 +391,8 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     }
 
     fn keeper_gone(&mut self) -> Input {
-        // Scan for a remote client three times: the dying keeper and first process can each hide their children from
-        // one scan.
+        // Look three times for a client such as ssh among the command's processes: as they die, the keeper and the
+        // command's first process can each hide their children from one scan.
         for _ in 0..3 {
             self.note_client();
         }
@@ -442,7 +442,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     }
 
     /// Warns if KILL was sent only after the lease had expired. Skips a paused command, which did no work by then, and
-    /// a hidden process, which never got KILL.
+    /// a process that rlock cannot see in `/proc`, which never got KILL.
     fn check_late_kill(&mut self) {
         let (Some(killed_at), Some(end)) = (self.resources.job.killed_at(), self.lost_lease_end) else { return };
         let is_exempt = self.context.run.on_lost == OnLost::Warn
@@ -463,15 +463,15 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         Input::Killed { all: survivors.is_empty() }
     }
 
-    /// Informs the supervisor if the keeper has stopped the tree. Call it after finding that processes have ended. The
-    /// keeper's own event would be too late: it follows the first process's exit, which leads straight to the release.
+    /// Checks whether the keeper has stopped the command, and if so treats the lease as lost. Call it after finding
+    /// that processes have ended: the keeper's own message would arrive only after the release has begun.
     fn notice_cut_short(&mut self) {
         if self.context.outcome != ExitKind::Lost && self.keeper().is_some_and(Keeper::has_cut_short) {
             self.feed(Input::KeeperActed);
         }
     }
 
-    /// Closes the claim files and releases, unless an adopter runs.
+    /// Bars nested runs from adopting the claims, and releases them. Returns `Adopted` instead if such a run is active.
     fn release(&mut self, keep_until: Option<BootInstant>) -> Option<Input> {
         let is_closed = self.context.members.close_files();
         if !is_closed {

@@ -24,11 +24,11 @@ pub struct Policy {
     pub max_runtime: Option<Duration>,
     /// How long after the command's start the key is kept, if the command ends sooner.
     pub hold_at_least: Option<Duration>,
-    /// Whether the key is held until the whole tree has ended.
+    /// Whether the key is held until all of the command's descendants have ended (`--hold-tree`).
     pub hold_tree: bool,
 }
 
-/// An event that the supervisor reacts to.
+/// An event for the `Supervisor`, the state machine that decides what a run does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Input {
     /// Time has passed; perhaps much, after a stop or a suspend.
@@ -36,14 +36,14 @@ pub enum Input {
     /// rlock received a signal.
     Signal {
         number: i32,
-        /// The terminal sent it to the whole process group.
+        /// Whether the terminal sent the signal to the whole process group.
         from_terminal: bool,
-        /// The command's first process sent it.
+        /// Whether the command's first process sent the signal.
         from_command: bool,
     },
     /// rlock's parent has died (`--die-with-parent`) or its CI job has ended, and the command is to get this signal.
     ParentDied(i32),
-    /// The ttl of the grant or renewal that follows. It differs from `--ttl` under an adopted or provisional lease.
+    /// The ttl of the next grant or renewal. It differs from `--ttl` for an adopted claim or a short initial lease.
     Ttl(Duration),
     /// The key was granted. The request was sent at `sent`, and the reply gave `left` as the remaining lease.
     Granted { sent: BootInstant, left: Duration },
@@ -59,7 +59,7 @@ pub enum Input {
     Lost(Loss),
     /// The release is over, whether or not it succeeded.
     Released,
-    /// Nothing was released, because an adopter is still running.
+    /// Nothing was released, because a run that has adopted the claim is still active.
     Adopted,
     /// The worker thread is gone, so nothing renews the lease.
     ThreadGone,
@@ -69,17 +69,17 @@ pub enum Input {
     NotStarted(u8),
     /// The command was stopped by this signal.
     Stopped(i32),
-    /// The first process ended.
+    /// The command's first process ended.
     Ended(ChildStatus),
-    /// The keeper signalled or killed the tree because rlock was late.
+    /// The keeper signalled or killed the command's processes, because rlock had not done so by the lease's deadline.
     KeeperActed,
-    /// The keeper has not paused the tree in time.
+    /// The keeper has not paused the command's processes in time for `--on-lost pause`.
     NotPaused,
     /// The keeper is gone.
     KeeperGone,
-    /// This many processes of the tree remain.
+    /// This many of the command's processes remain.
     Survivors(usize),
-    /// The tree was killed; `all` is false if some processes survived.
+    /// The command's processes were killed; `all` is false if some survived.
     Killed { all: bool },
 }
 
@@ -90,21 +90,21 @@ pub enum Action {
     GiveUp,
     /// Have the keeper start the command; [`Input::Started`] or [`Input::NotStarted`] follows.
     Spawn,
-    /// Set the deadlines at which the keeper signals and kills the tree if rlock does not.
+    /// Set the deadlines at which the keeper signals and kills the command's processes if rlock does not.
     ArmKeeper(Option<Deadlines>),
-    /// Find out whether the keeper has paused the tree; if not, [`Input::NotPaused`] follows.
+    /// Find out whether the keeper has paused the command's processes; if not, [`Input::NotPaused`] follows.
     CheckPause,
     /// Log that a paused command cannot act on this signal.
     SaySignalInPause(i32),
-    /// Send the signal to the first process.
+    /// Send the signal to the command's first process.
     Forward(i32),
-    /// Send the signal, then CONT, to the whole tree.
+    /// Send the signal, then CONT, to the command and all its descendants.
     SignalTree(i32),
-    /// Kill the tree until it is empty or the deadline `by` has passed; [`Input::Killed`] follows.
+    /// Kill the command's processes until none is left or the deadline `by` has passed; [`Input::Killed`] follows.
     KillTree { by: BootInstant },
     /// Count the remaining processes; [`Input::Survivors`] follows.
     CountSurvivors,
-    /// Like [`Action::CountSurvivors`], unless a quick check finds a live process; then nothing follows.
+    /// Count the command's remaining processes, unless a quick check finds one alive; then no input follows.
     CheckTree,
     /// Log that `--hold-tree` waits for this many processes.
     SayHoldingTree(usize),
@@ -120,11 +120,11 @@ pub enum Action {
     SayOverrun,
     /// Log that some processes survived KILL, and that the key stays held until they end.
     SayOutlived,
-    /// Log that this signal ends the adopters, since the exit status, which is the command's, will not show it.
+    /// Log that this signal ends the runs that adopted the claim, since the command's exit status will not show it.
     SayAdoptersStopped(i32),
-    /// Log that the claim is left to an adopter outside the tree.
+    /// Log that the claim stays held for a run that has adopted it and is no descendant of the command.
     SayLeftToAdopter,
-    /// Log when the lease ends, then stop with the signal that stopped the command, which the shell will name.
+    /// Log when the lease ends, then suspend rlock with the signal that suspended the command, so the shell reports it.
     StopSelf(i32),
     /// Dismiss the keeper and release the key, or keep it until this instant; [`Input::Released`] or
     /// [`Input::Adopted`] follows.

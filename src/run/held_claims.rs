@@ -10,7 +10,8 @@ use crate::lock::message::ClaimCommand;
 pub(crate) struct HeldClaims {
     lock: LockHandle,
     references: ClaimList,
-    /// The claims that are still being renewed, each with its unlocked claim file.
+    /// The claims that are still being renewed, each with the local file that shows whether `release` has ended it. The
+    /// files are not locked.
     renewed: Vec<(MemberId, Option<ClaimFile>)>,
 }
 

@@ -1,7 +1,7 @@
-//! `rlock hold`: a run in the background, which guards the script that has called it instead of a command.
+//! `rlock hold`: a run in the background, which guards the shell script that has called it instead of a command.
 //!
-//! The process that the script waits for marks the descriptor, forks that run, and exits once the run has the lock.
-//! To the supervisor, the script is a tree that `--hold-tree` waits for.
+//! The script passes a file descriptor, as to flock. The foreground process tags it with a byte lock, forks the run,
+//! and exits once the run has the lock. The run waits for the script as `--hold-tree` waits for a command's processes.
 
 mod descriptor;
 mod earlier;
@@ -49,12 +49,12 @@ const UNLOCK_WAIT: Duration = Duration::from_secs(60);
 /// The result of a `hold` request.
 enum Answer {
     Granted,
-    /// The descriptor has the lock from another `hold`.
+    /// An earlier or concurrent `rlock hold` on the same file descriptor already has the lock.
     Kept,
     NotGranted(Exit),
 }
 
-/// A `hold` that the script is waiting for.
+/// One call of `rlock hold`, in the foreground process that the calling shell script waits for.
 struct Request<'a> {
     settings: &'a Settings,
     run: RunSettings,
@@ -74,7 +74,7 @@ pub(crate) fn hold(settings: &Settings, run: &RunSettings, format: Option<Format
     if !matches!(answer, Ok(Answer::Granted)) {
         let descriptor = &request.descriptor;
         descriptor.unmark();
-        // Wait for the background process to exit, since the script may retry at once.
+        // After a failed `hold`, wait for its background process to exit, since the shell script may retry at once.
         wait_until(timing::BRIEF_RELEASE, || !descriptor.mark.is_served(descriptor));
     }
     Ok(match answer? {
@@ -91,7 +91,8 @@ impl Request<'_> {
         let adopted = self.convert_or_adopt();
         await_releases(&self.run);
         let origin = self.descriptor.origin();
-        // If no ancestor has the descriptor, it was opened for this command alone, so watch the parent instead.
+        // If no ancestor has the file descriptor given to `hold`, it was opened for this call alone. Then watch the
+        // parent process to learn whether the lock is still wanted.
         let script = if origin.callers.is_empty() { origin.ancestors.last().copied() } else { None };
         let callers = origin.callers.clone();
         let is_wanted =
@@ -111,14 +112,15 @@ impl Request<'_> {
         EarlierHold::all(&self.descriptor.other_marks(), &self.run, &self.settings.store.url.name())
     }
 
-    /// Whether earlier holds on the descriptor already satisfy this request. Never with `--format`, since only a new
-    /// background process can print the claims.
+    /// Whether earlier calls of `hold` on the same file descriptor already have the requested locks. Never with
+    /// `--format`, since only a new background process can print the claims.
     fn is_kept(&self) -> bool {
         let earlier = self.earlier_holds();
         self.format.is_none() && self.run.keys.iter().all(|key| earlier.iter().any(|it| it.satisfies(&self.run, key)))
     }
 
-    /// Ends the earlier holds whose lock mode this request changes, and returns the other holds' claims for adoption.
+    /// Releases the locks of earlier `hold` calls on this file descriptor that are now wanted in another mode, such as
+    /// shared instead of exclusive. Returns the other calls' claims for adoption.
     fn convert_or_adopt(&self) -> ClaimList {
         let (converted, others): (Vec<_>, Vec<_>) =
             self.earlier_holds().into_iter().partition(|hold| hold.is_converted_by(&self.run));
@@ -129,8 +131,8 @@ impl Request<'_> {
         ClaimList::default().with(others.iter().chain(&self.shared_holds_around()).flat_map(EarlierHold::references))
     }
 
-    /// Returns the shared holds on inherited descriptors that a shared request can adopt. Queueing again could deadlock
-    /// behind a writer that waits for this script.
+    /// Returns the shared locks of earlier `hold` calls on inherited file descriptors, which a shared request can
+    /// adopt. Queueing again could deadlock behind an exclusive waiter that waits for the calling shell script.
     fn shared_holds_around(&self) -> Vec<EarlierHold> {
         let marks = if self.run.limit == Limit::SHARED { Mark::all_inherited() } else { Vec::new() };
         let mut holds = EarlierHold::all(&marks, &self.run, &self.settings.store.url.name());
@@ -196,7 +198,7 @@ impl Request<'_> {
     }
 }
 
-/// Acquires the lock and supervises the script, in the forked child.
+/// Acquires the lock and guards the shell script that called `hold`. It runs in the forked child.
 fn run_in_background(settings: &Settings, run: &RunSettings, start: Start, adopted: ClaimList) -> ! {
     background::exit_after(settings, || {
         let work = Work::Script(ScriptLink::new(start).map_err(|error| cannot_start(&error))?);
@@ -237,8 +239,8 @@ fn wait_until(limit: Duration, mut is_done: impl FnMut() -> bool) -> bool {
     true
 }
 
-/// `hold --unlock`: ends the descriptor's locks on `keys`, or all of them, and waits for the releases. As under flock, a
-/// `hold` that is still waiting waits on.
+/// Runs `hold --unlock`: ends the locks tied to `fd` on `keys`, or all of them, and waits for the releases. As under
+/// flock, a `hold` that is still waiting waits on.
 pub(crate) fn unlock(fd: RawFd, keys: &[Key], wait: Option<Duration>) -> Result<Exit, Error> {
     let descriptor = descriptor::take(fd)?;
     let granted = Mark::granted_on(Descriptor::own(fd));
@@ -249,7 +251,8 @@ pub(crate) fn unlock(fd: RawFd, keys: &[Key], wait: Option<Duration>) -> Result<
         let text = format!("descriptor {fd} has no lock on that key; to release its other locks, omit -k");
         return Err(ExitKind::Usage.error(text));
     }
-    // A mark that has vanished is no lost lock: a concurrent `hold -u` removes the mark before the lock ends.
+    // A lock counts as lost only if its background process has let go while `fd` still has its mark, the byte lock that
+    // `hold` set. A concurrent `hold -u` removes the mark before the lock ends.
     let was_held = marks.iter().all(|mark| mark.is_served(&descriptor) || !mark.is_at(Descriptor::own(fd)));
     for mark in &marks {
         mark.remove(&descriptor);

@@ -60,7 +60,8 @@ impl Job {
         if received.signal == libc::SIGCONT {
             let has_resumed = take(&mut self.has_resumed);
             let is_from_keeper = keeper.is_some_and(|keeper| received.sender == Some(keeper.pid()));
-            // Do not forward SIGCONT if the command was resumed first, or by the same signal.
+            // Do not forward SIGCONT if the command is already running: it resumed before rlock, or got the same
+            // signal.
             if is_from_keeper || has_resumed && !self.is_first_stopped(supervisor) {
                 return None;
             }
@@ -96,17 +97,17 @@ impl Job {
     }
 
     fn is_first_stopped(&self, supervisor: &Supervisor) -> bool {
-        // Count a paused process as stopped, since a pause hides its earlier state.
+        // A command paused by `--on-lost pause` counts as suspended, since the pause hides whether it already was.
         self.first.is_some_and(|first| proc::is_stopped(first) || supervisor.is_paused(BootInstant::now()))
     }
 
-    /// Sends the signal to the whole tree. Returns false if it gave up, to leave time for a KILL that is due at `kill_at`.
+    /// Signals all of the command's processes. Returns false if it gave up, to leave time for a KILL due at `kill_at`.
     pub(crate) fn signal_tree(&self, number: i32, kill_at: Option<BootInstant>) -> bool {
         let Some(tree) = self.keeper.as_ref().map(Keeper::tree) else { return true };
         tree.signal_before(number, kill_at.unwrap_or(BootInstant::NEVER)).is_some()
     }
 
-    /// Kills the tree until it is empty or `deadline` has passed, and returns the survivors.
+    /// Kills the command's processes until none is left or `deadline` has passed, and returns the survivors.
     pub(crate) fn kill_tree(&self, deadline: BootInstant) -> Vec<Survivor> {
         let Some(tree) = self.keeper.as_ref().map(Keeper::tree) else { return Vec::new() };
         let is_first_kill = self.killed_at.get().is_none();
@@ -129,12 +130,12 @@ impl Job {
         }
     }
 
-    /// When rlock or the keeper first finished sending KILL to the whole tree, if either did.
+    /// When rlock or the keeper first finished sending KILL to all of the command's processes, if either did.
     pub(crate) fn killed_at(&self) -> Option<BootInstant> {
         self.keeper.as_ref()?.killed_at().into_iter().chain(self.killed_at.get()).min()
     }
 
-    /// The number of live processes in the tree.
+    /// The number of the command's live processes, including descendants.
     pub(crate) fn count(&self) -> usize {
         self.keeper.as_ref().map_or(0, Keeper::count)
     }
@@ -146,7 +147,7 @@ impl Job {
         }
     }
 
-    /// Lets a keeper that was not dismissed take over.
+    /// Leaves the command's remaining processes to the keeper, unless the keeper was already told to exit.
     pub(crate) fn leave_to_keeper(&mut self) {
         if let Some(keeper) = self.keeper.take() {
             keeper.leave();

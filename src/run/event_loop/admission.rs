@@ -1,5 +1,5 @@
-//! Drives the [`Admission`]: the checks before the lock and before the start, and the recording of a success between
-//! the command's end and the release.
+//! Drives the store queries of `--once` and `--supersede=N`: the checks before the lock and before the command's start,
+//! and the recording of a success between the command's end and the release.
 
 use std::env;
 use std::io::{self, IsTerminal as _};
@@ -52,8 +52,8 @@ impl EventLoop<'_, '_> {
         }
     }
 
-    /// Defers the command's start if a check or a lease extension must come first. Call it before passing the grant to
-    /// the supervisor.
+    /// Defers the command's start if a `--once` or `--supersede=N` check, or a lease extension, must come first. Call
+    /// it before passing the grant to the `Supervisor`, which would start the command.
     pub(super) fn check_under_lock(&mut self) {
         if self.context.run.once.is_some() || self.context.run.build.is_some() {
             self.supervisor.defer_start();
@@ -74,8 +74,8 @@ impl EventLoop<'_, '_> {
         has_succeeded && admission.begin_recording(BootInstant::now(), deadline)
     }
 
-    /// Cancels the admission, and lets a run that never requested its lock log its end. Call it before the claims get
-    /// their final command.
+    /// Cancels the checks of `--once` and `--supersede=N`, and lets a run that never requested its lock log its end.
+    /// Call it before the claims are released or given up.
     pub(super) fn end_admission(&mut self) {
         self.admission.iter_mut().for_each(Admission::abandon);
         let context = &self.context;
@@ -111,8 +111,8 @@ impl EventLoop<'_, '_> {
         }
     }
 
-    /// Sends `query` for the key at `index`. A probe is answered locally if possible, since the store does not know
-    /// which runs have adopted a claim.
+    /// Sends `query` for the key at `index`. Whether another `--once` attempt is still running is answered locally if
+    /// possible, since the store does not know which runs have adopted a claim.
     fn send_query(&mut self, index: usize, query: Query) {
         let RunContext { members, enclosing, owner, .. } = &self.context;
         let member = members.of_key(index);

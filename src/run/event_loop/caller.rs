@@ -16,11 +16,11 @@ impl EventLoop<'_, '_> {
         }
         self.resources.parent = None;
         self.resources.ci_job = None;
-        // Check the script first: if it ended together with its CI job, it does not count as stopped.
+        // First check the shell script that called `hold`: if it ended with its CI job, it does not count as stopped.
         self.check_script();
         // Read signals first: a signal to the whole process group may be what killed the caller.
         self.read_signals();
-        // Nobody waits for a release that outlasts its CI job, so that release keeps its retries.
+        // Cut retries short, except for a release in progress when the CI job ends: nobody waits for that release.
         if is_parent_dead || !self.is_releasing {
             self.hurry();
         }

@@ -22,7 +22,8 @@ impl EventLoop<'_, '_> {
         self.context.is_provisional && self.context.members.own_ids().next().is_some()
     }
 
-    /// Starts the command, or first requests the full ttl if the lease is provisional. Call it once all checks pass.
+    /// Starts the command, or first extends a short initial lease to the full ttl. Call it once any checks of `--once`
+    /// and `--supersede=N` have passed.
     pub(super) fn extend_and_start(&mut self) {
         if !self.has_provisional_lease() {
             return self.start();
@@ -50,7 +51,7 @@ impl EventLoop<'_, '_> {
         }
     }
 
-    /// When to stop waiting for the extension and start the command anyway.
+    /// When to stop waiting for the lease to be extended to the full ttl, and start the command anyway.
     pub(super) fn extension_ends_at(&self) -> Option<BootInstant> {
         if let Some(Extension::Requested { start_at }) = self.extension { Some(start_at) } else { None }
     }

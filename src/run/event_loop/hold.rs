@@ -16,8 +16,8 @@ const NO_CALLER: &str = "no calling script of this user has the descriptor, so t
                          open the descriptor before it, as in: exec 9>/run/lock/NAME";
 
 impl EventLoop<'_, '_> {
-    /// Lets a script continue, now that the keeper guards its lock. For a command, only reports that `count` of its
-    /// processes still keep the lock.
+    /// For `rlock hold`, lets the calling shell script continue, now that the keeper guards its lock. For
+    /// `--hold-tree`, only reports that `count` of the command's processes still keep the lock.
     pub(super) fn begin_holding_tree(&mut self, count: usize) {
         let Work::Script(link) = &self.context.work else { return self.log(RunNotice::HoldingTree(count)) };
         match link.script.callers().last() {
@@ -55,7 +55,8 @@ impl EventLoop<'_, '_> {
         }
     }
 
-    /// When to call [`Self::check_script`] during the release, while the supervisor schedules no ticks.
+    /// When to check next on the shell script that called `rlock hold`. It is set only during the release, when no
+    /// other periodic timer wakes the loop.
     pub(super) fn check_script_at(&self) -> Option<BootInstant> {
         let Work::Script(link) = &self.context.work else { return None };
         (self.is_releasing && self.context.is_started).then_some(link.check_stderr_at)
@@ -68,7 +69,8 @@ impl EventLoop<'_, '_> {
         }
     }
 
-    /// Lets `hold -u` return without waiting for the adopters of a shared lock, which are ordinary readers.
+    /// Lets `hold --unlock` of a shared lock return without waiting for the runs that have adopted it. They count as
+    /// ordinary shared holders.
     pub(super) fn leave_to_readers(&self) {
         if let Some(script) = self.context.work.script().filter(|_| self.context.run.limit == Limit::SHARED) {
             script.leave_to_readers();

@@ -1,4 +1,5 @@
-//! The script's descriptor: marks it, and refuses one with which the script could not be guarded.
+//! The file descriptor that a shell script passes to `rlock hold`. It is tagged with a byte lock, so that its copies
+//! can be found, or refused if rlock could not follow the script by it.
 
 use std::fs::File;
 use std::iter;
@@ -16,7 +17,7 @@ use crate::run::setup;
 use crate::sys::descriptors::{Depth, Descriptor};
 use crate::sys::{self, proc};
 
-/// Our copy of the script's descriptor.
+/// A copy of the file descriptor that a shell script passed to `rlock hold`, with the byte lock that identifies it.
 pub(super) struct MarkedDescriptor {
     number: RawFd,
     copy: OwnedFd,
@@ -69,7 +70,7 @@ impl MarkedDescriptor {
         self.mark.remove(self);
     }
 
-    /// The marks of the descriptor's other holds.
+    /// Returns the byte locks with which other calls of `rlock hold` have tagged this file descriptor.
     pub(super) fn other_marks(&self) -> Vec<Mark> {
         Mark::all_on(Descriptor::own(self.number)).into_iter().filter(|mark| *mark != self.mark).collect()
     }
@@ -87,7 +88,8 @@ impl MarkedDescriptor {
             || self.mark.is_in(process.pid, Depth::All)
     }
 
-    /// Reopens the file for the background process, and takes the byte lock that shows that the mark is being served.
+    /// Reopens this descriptor's file for the background process of `hold`, and locks a byte in it to show other
+    /// processes that this `hold` is active.
     pub(super) fn reopen_to_serve(&self) -> Result<File, Error> {
         let failed = |error| ExitKind::Os.error(format!("cannot open the file of descriptor {}: {error}", self.number));
         let file = Descriptor::own(self.number).reopen().map_err(failed)?;

@@ -1,4 +1,5 @@
-//! The locks that the descriptor has from an earlier `hold`. As under flock, a second request keeps or converts them.
+//! The locks that earlier calls of `rlock hold` have tied to a shell script's file descriptor. As under flock, a second
+//! call keeps them or changes their mode.
 
 use nix::unistd::Pid;
 
@@ -9,14 +10,15 @@ use crate::key::Key;
 use crate::lock::claim_file::{ClaimFile, ClaimInfo};
 use crate::settings::RunSettings;
 
-/// An earlier hold that has one of the wanted keys.
+/// An earlier call of `rlock hold` that still has one of the keys that this call wants.
 pub(super) struct EarlierHold {
     pub(super) mark: Mark,
     claims: Vec<(ClaimId, ClaimInfo)>,
 }
 
 impl EarlierHold {
-    /// Finds the holds that have set one of the `marks`, and hold a key of `run` in `store`.
+    /// Finds the earlier `rlock hold` calls that have a key of `run` in `store`. Each call tags its file descriptor
+    /// with a byte lock, and only those in `marks` count.
     pub(super) fn all(marks: &[Mark], run: &RunSettings, store: &str) -> Vec<Self> {
         if marks.is_empty() {
             return Vec::new();
@@ -57,7 +59,8 @@ impl EarlierHold {
     }
 }
 
-/// Whether a hold that has set one of the `marks` wants a key of `run`, and has no claim so far.
+/// Whether another `rlock hold` is still waiting for a key of `run`. Each call tags its file descriptor with a byte
+/// lock, and only those in `marks` count.
 pub(super) fn is_any_asking(marks: &[Mark], run: &RunSettings) -> bool {
     let has_mark = |pid: &Pid| Mark::served_by(*pid).is_some_and(|mark| marks.contains(&mark));
     register::holds_of(&run.keys).into_iter().filter(has_mark).any(|pid| claims_of(pid).next().is_none())

@@ -17,8 +17,8 @@ use crate::sys::proc;
 /// The number of bits in the kernel's largest pid.
 const PID_BITS: u32 = 22;
 
-/// Registers this process under `keys` for as long as the returned file is open. If registering fails, a run that
-/// directly follows the script may find the key busy.
+/// Lets other runs on this host find this `hold` process by its `keys`, while the returned file is open. If that fails,
+/// a run that directly follows the calling shell script does not await the release, and may find the key busy.
 pub(in crate::run) fn enter(keys: &[Key]) -> Option<File> {
     let directory = proc::common_directory().ok()?;
     for key in keys {
@@ -27,7 +27,7 @@ pub(in crate::run) fn enter(keys: &[Key]) -> Option<File> {
     Some(directory)
 }
 
-/// The processes that are listed under any of `keys`, or under a key with the same hash.
+/// Returns this host's `rlock hold` processes for any of `keys`, or for a key with the same hash.
 pub(super) fn holds_of(keys: &[Key]) -> Vec<Pid> {
     let Ok(directory) = proc::common_directory() else { return Vec::new() };
     let mut ranges: Vec<_> = keys.iter().map(bytes_of).collect();
