@@ -1,5 +1,5 @@
-//! Reads the trees of many keys in a few transactions. Consul hides what the ACL token may not read, so an empty tree
-//! proves nothing.
+//! Reads the Consul entries under many keys in a few transactions. Consul hides what the ACL token may not read, so an
+//! empty result proves nothing.
 
 use std::collections::BTreeMap;
 

@@ -36,7 +36,7 @@ pub(super) enum Commit<T = Subtree> {
     Done(T),
     /// A condition failed, because another client changed the keys first.
     Conflict,
-    /// A lock delay is running on these keys.
+    /// These keys are under a lock delay: Consul refuses to lock them for a while after their holder's session ended.
     Delayed(Vec<String>),
     NoSession,
 }
@@ -76,7 +76,7 @@ pub(super) struct Client {
     pub(super) throttle: Throttle,
     /// Whether requests are for a holder, and so retry quickly after HTTP 429 instead of backing off.
     pub(super) is_urgent: bool,
-    /// The ACL token may not use or register [`sessions::NODE`].
+    /// The ACL token may not use or register [`sessions::NODE`], the catalog node that rlock adds for its sessions.
     pub(super) is_node_denied: bool,
 }
 
@@ -99,8 +99,8 @@ impl Client {
         }
     }
 
-    /// Returns a scout, which probes the store starting at the next agent.
-    /// The probe is an attempt to lock `key` that always fails, but is as slow as any write.
+    /// Returns a prober that checks on its own connection whether Consul answers, starting at the URL's next agent. It
+    /// sends an attempt to lock `key` that always fails, but is as slow as any write.
     pub(super) fn scout(&self, key: String) -> Scout {
         let url = self.url.clone();
         let options = self.options.clone();
@@ -309,7 +309,7 @@ impl Client {
         ops: &[KvOp],
         deadline: BootInstant,
     ) -> StoreResult<Commit> {
-        // A transaction cannot read the root.
+        // A transaction cannot read the empty prefix, so read the keys that begin with `.lock` instead.
         let prefix = if prefix.is_empty() { LOCK.into() } else { prefix };
         let read = KvOp::new("get-tree", &prefix);
         let written = ops.iter().filter(|op| op.has_result()).count();

@@ -110,7 +110,8 @@ fn snapshot(tree: &Subtree, session: &str) -> Vec<Vec<u8>> {
     vec![session.into(), index.to_be_bytes().into()]
 }
 
-/// The running lock delay, if the ACL token may test for one.
+/// Reports a running lock delay, in which Consul blocks the key after its holder's session ended. Returns `None` if
+/// there is none, or if the ACL token may not test for one.
 fn lock_delay(client: &mut Client, tree: &Subtree, deadline: BootInstant) -> StoreResult<Option<Foreign>> {
     match client.delayed(&tree.abandoned(), deadline) {
         Ok(keys) if !keys.is_empty() => Ok(Some(Foreign {

@@ -33,7 +33,8 @@ pub(super) const MOST_OPS: usize = 64;
 /// Each takes up to 3 of a transaction's 64 operations: 3 × 16 + 9 < 64.
 pub(super) const MOST_SWEPT: usize = 16;
 
-/// Returns the name of the tombstone that `rlock release` leaves for the ttl and a minute, so that it can be repeated.
+/// Returns the Consul key which shows that `rlock release` has ended claim `id`. It stays for the ttl and a minute, so
+/// that the release can be repeated.
 pub(super) fn tombstone_key(dir: &str, id: ClaimId) -> String {
     format!("{dir}.released-{id}")
 }
@@ -247,7 +248,7 @@ impl Subtree {
         self.holder_infos.iter().filter(move |holder| sessions.contains(&&holder.session))
     }
 
-    /// The keys that dead sessions had locked, on which a lock delay may be running.
+    /// The keys that dead sessions had locked. Consul may still refuse to lock them, until its lock delay is over.
     pub(super) fn abandoned(&self) -> Vec<String> {
         if self.permits.is_none() {
             return self.lock().iter().filter(|lock| lock.session.is_empty()).map(|lock| lock.key.clone()).collect();
@@ -263,12 +264,13 @@ impl Subtree {
         ids.find(|id| self.pair(&self.holder_key(*id)).is_some_and(|own| own.modify_index == ended))
     }
 
-    /// Returns the sessions that `.lock` still lists, although they have ended or withdrawn.
+    /// Returns the sessions that `.lock` still lists, although they have ended or given up their permit.
     fn dead(&self) -> impl Iterator<Item = &String> {
         self.listed.iter().filter(move |session| is_session_id(session) && !self.is_alive(session))
     }
 
-    /// Whether a claim with `limit` may hold. A dead holder counts while its key is among the `delayed`.
+    /// Whether a claim with `limit` may hold. A dead holder still takes a place while its key is in `delayed`, the keys
+    /// that Consul's lock delay blocks.
     pub(super) fn admission(&self, limit: Limit, now_ms: u64, delayed: &[String]) -> Admission {
         let lingering = self.listed.iter().filter(|session| delayed.contains(&self.contender_key(session)));
         let others: Vec<_> = self.sessions(now_ms).chain(lingering).cloned().collect();
@@ -286,8 +288,8 @@ impl Subtree {
         self.lock().map_or_else(|| KvOp::new("check-not-exists", &self.lock_key()), KvPair::unchanged)
     }
 
-    /// Returns a transaction that grants the key to `holder` beside `others`, and removes stale holders.
-    /// It fails on a lock delay among the first [`MOST_SWEPT`] abandoned keys; the caller must have tested the rest.
+    /// Returns a transaction that grants the key to `holder` beside `others`, and removes stale holders. It fails on a
+    /// lock delay among the first [`MOST_SWEPT`] keys of dead sessions; the caller must have tested the rest.
     pub(super) fn admit(&self, holder: &HolderInfo, others: &[String]) -> Vec<KvOp> {
         let mut ops = vec![self.guard()];
         // Lock and delete each dead holder's key, since Consul enforces a lock delay only on locking that same key.

@@ -20,9 +20,9 @@ use crate::store::{Access, Backend, BackendUrl, ClientSettings, Options, StoreEr
 use crate::text::{decode, short, shown};
 use crate::timing;
 
-/// The lock delay of `consul lock`.
+/// The lock delay of `consul lock`: how long a key stays blocked after its holder's session has ended.
 const USUAL_DELAY: Duration = Duration::from_secs(15);
-/// The longest lock delay that Consul honours.
+/// The longest time for which Consul blocks a key after its holder's session has ended (its "lock delay").
 pub(super) const LONGEST_DELAY: Duration = Duration::from_secs(60);
 /// The default of the servers' `session_ttl_min`.
 const LEAST_TTL: Duration = Duration::from_secs(10);
@@ -91,7 +91,8 @@ impl ConsulUrl {
         named.filter_map(|(name, value)| Some(parameter(name, value.as_ref()?))).collect()
     }
 
-    /// Whether a lease over [`LONGEST_DELAY`] would be unsafe. A URL that chooses a lock delay accepts that risk.
+    /// Whether a lease over [`LONGEST_DELAY`] would be unsafe, since Consul blocks the key of an ended session no
+    /// longer than that. A URL that chooses a lock delay accepts that risk.
     pub(super) fn limits_ttl(&self) -> bool {
         self.node.is_none() && self.lock_delay.is_none()
     }

@@ -20,14 +20,15 @@ const OVERDUE: Duration = Duration::from_secs(35);
 /// The most blocking queries at once, since each takes one of the 200 connections that an agent allows a host.
 /// Further claims learn of changes when they renew.
 const MOST_QUERIES: usize = 16;
-/// The shortest wait in which a waiter joins the queue. A request that timed out would close the connection.
+/// A waiter with less time left than this does not join the queue: the request to join could time out, which would
+/// close the connection.
 const SHORTEST_QUEUED_WAIT: Duration = Duration::from_millis(250);
 
 /// A read that Consul answers when something has changed.
 pub(super) struct BlockingQuery {
     exchange: Exchange,
     prefix: String,
-    /// Whether the query watches the ticket of the waiter ahead, instead of the lock.
+    /// Whether the query watches the queue entry of the waiter ahead, instead of the lock.
     is_on_ticket: bool,
     began: BootInstant,
 }

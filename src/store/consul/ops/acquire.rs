@@ -12,8 +12,8 @@ use crate::text::shown;
 use crate::timing;
 
 /// A waiter renews its session at an age of the ttl divided by this. `GRANT_AGE` applies before a run's grant, and
-/// `DETACHED_AGE` before a grant to `acquire`. At the default ttl a hand-over needs no renewal: 30/6 + 2 s
-/// asleep < 30/4.
+/// `DETACHED_AGE` before a grant to `rlock acquire`. At the default ttl a hand-over needs no renewal: 30/6 + 2 s asleep
+/// < 30/4.
 const WAITER_AGE: u32 = 6;
 const GRANT_AGE: u32 = 4;
 const DETACHED_AGE: u32 = 15;
@@ -43,8 +43,8 @@ impl Operation<'_> {
         let mut current = None;
         let mut losses = 0;
         if self.state.has_unanswered_request {
-            // Check whether the unanswered request was granted.
-            // Do so without a write, or the retry would be slower still.
+            // Check whether an earlier acquire request, which got no reply, was granted. Do so without a write, or this
+            // retry would be even slower than that request.
             let fresh = self.new_holder(request)?;
             let tree = self.read()?;
             if let Some(held) = self.own(&tree).filter(|held| held.session == fresh.session && !held.revoked) {
@@ -160,7 +160,8 @@ impl Operation<'_> {
             return self.end_session().map(|()| AcquireResult::Busy { count, holders });
         }
         self.state.awaits = Some(request.limit);
-        // Choose when to poll: no wake-up follows a lock delay or a finished claim, and the session must be renewed.
+        // Choose when to poll: the session must be renewed, and nothing wakes a waiter when Consul's lock delay or a
+        // holder's `--hold-at-least` ends.
         let is_delayed =
             self.state.queue.ahead.is_none() && tree.admission(request.limit, now_ms, &[]) != Admission::Full;
         let renewal = timing::renew_every(Duration::from_millis(request.ttl_ms));

@@ -26,7 +26,7 @@ impl Operation<'_> {
                 has_left = self.leave(&tree, &holder, tree.withdraw(&holder).into())?;
             }
             if has_left {
-                // Remove killed waiters' tickets, which outlive their sessions.
+                // Remove killed waiters' queue entries, which outlive their sessions.
                 // A run that has waited has already done so.
                 if self.state.last_wait.is_none() {
                     self.client.is_urgent = false;
@@ -55,8 +55,8 @@ impl Operation<'_> {
         self.end_session().map(|()| RenewResult::Gone)
     }
 
-    /// Flags a holder as revoked, or removes it if it has no process.
-    /// An unknown claim is never restored, so needs no flag.
+    /// Flags a holder as revoked, or removes it if it has no process to stop, as after `rlock acquire`. An unknown
+    /// claim is never restored, so needs no flag.
     pub(super) fn revoke(&mut self) -> StoreResult<RevokeResult> {
         while let Some((holder, tree)) = self.find()? {
             let left_ms = holder.claim.ttl_ms.saturating_mul(TTLS_TO_EXPIRY.into());
@@ -105,8 +105,8 @@ impl Operation<'_> {
         Ok(())
     }
 
-    /// Returns the operation that writes a tombstone, which expires with a session of its own.
-    /// Returns `None` if that session is refused, so that the release still works.
+    /// Returns the operation that notes the claim as released, in a key that expires with a session of its own. Returns
+    /// `None` if that session is refused, so that the release still works.
     fn tombstone_op(&mut self, holder: &HolderInfo) -> StoreResult<Option<KvOp>> {
         let ttl = (Duration::from_millis(holder.claim.ttl_ms) + timing::TOMBSTONE).min(timing::GREATEST_TTL);
         let tombstone = tombstone_key(&self.dir, self.id);

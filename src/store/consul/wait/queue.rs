@@ -17,13 +17,13 @@ use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
 /// The time between a waiter's acquire requests. A dead waiter delays the next by this and one try, which must stay
-/// within the grant window: 2 + 0.6 < 3 s.
+/// within the 3 s that rlock allows for such a delay: 2 + 0.6 < 3 s.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// From this queue position on, a waiter sleeps for [`ROUND_TRIPS`] round trips if that exceeds its usual interval.
 const CROWD: usize = 16;
 /// The poll interval far back in the queue, in round trips. Each hundred waiters there have one request in flight.
 const ROUND_TRIPS: u32 = 100;
-/// The time allowed for the last acquire request of a wait on a fast server.
+/// The least time before the end of a wait at which a waiter sends its last acquire request.
 const LEAST_LEAD: Duration = Duration::from_millis(250);
 /// The most requests that a grant takes: two reads, a renewal and a transaction.
 const GRANT_REQUESTS: u32 = 4;
@@ -33,13 +33,14 @@ pub(crate) fn ticket_prefix(client: &Client, dir: &str) -> String {
     format!("{stem}.rlock-waiter-")
 }
 
-/// Reads a key's waiter tickets as `(ended, live)`, by the state of their sessions. Each list is oldest first.
+/// Reads the queue entries of a key's waiters as `(ended, live)`, by the state of their sessions.
+/// Each list is oldest first.
 fn tickets(client: &mut Client, dir: &str, deadline: BootInstant) -> StoreResult<(Vec<KvPair>, Vec<KvPair>)> {
     let prefix = ticket_prefix(client, dir);
     Ok(tickets_among(client.get(&format!("kv/{prefix}"), "recurse", deadline)?.unwrap_or_default(), &prefix))
 }
 
-/// Picks the waiter tickets out of `all`, and splits them into `(ended, live)`, each oldest first.
+/// Picks the waiters' queue entries out of `all`, and splits them into `(ended, live)`, each oldest first.
 pub(crate) fn tickets_among(mut all: Vec<KvPair>, prefix: &str) -> (Vec<KvPair>, Vec<KvPair>) {
     all.retain(|pair| pair.key.strip_prefix(prefix).is_some_and(is_session_id));
     all.retain(|pair| pair.flags == 0 && pair.bytes().is_empty());
@@ -59,30 +60,30 @@ pub(crate) fn remove_ended_tickets(client: &mut Client, dir: &str, deadline: Boo
     remove(client, &ended, deadline)
 }
 
-/// How many waiters have a ticket.
+/// Counts the live waiters that have an entry in the queue of the lock under `dir`.
 pub(crate) fn count_waiters(client: &mut Client, dir: &str, deadline: BootInstant) -> StoreResult<usize> {
     tickets(client, dir, deadline).map(|(_, live)| live.len())
 }
 
-/// A waiter's ticket, and its place in the wake-up queue.
+/// A waiter's entry and position in the queue that decides whom a release wakes.
 #[derive(Default)]
 pub(crate) struct QueuePlace {
-    /// The name of the waiter's ticket. The ticket is known to exist only if `is_stored`.
+    /// The Consul key that stands for this waiter in the queue. It is known to exist only if `is_stored`.
     ticket: Option<String>,
     is_stored: bool,
-    /// The ACL token may not write tickets, so this waiter watches the lock.
+    /// The ACL token may not write queue entries, so this waiter watches the lock instead of the waiter ahead.
     is_refused: bool,
-    /// Whether a waiter with nobody `ahead` may assume that it is first.
-    /// Cleared after a lost race, to list the queue again.
+    /// Whether a waiter with nobody `ahead` may assume that it is first. Cleared after losing a race for the key, to
+    /// list the queue again.
     pub(crate) is_settled: bool,
-    /// How many tickets were ahead of this waiter in the last listing. That number cannot grow.
+    /// How many waiters were ahead of this one when the queue was last read. That number cannot grow.
     position: Option<usize>,
-    /// The ticket to watch and its index; `None` for the first waiter.
+    /// The name and `ModifyIndex` of the queue entry just ahead, which this waiter watches; `None` if it is first.
     pub(crate) ahead: Option<(String, u64)>,
 }
 
 impl QueuePlace {
-    /// Joins the queue if `session` has no ticket, finds the ticket ahead, and removes the tickets of ended sessions.
+    /// Adds `session` to the queue if it is missing, finds the waiter ahead, and removes the entries of ended sessions.
     pub(crate) fn settle(
         &mut self,
         client: &mut Client,
@@ -108,15 +109,16 @@ impl QueuePlace {
         self.is_settled = true;
         self.position = live.iter().position(|pair| pair.key == own);
         if self.position.is_none() {
-            // A later waiter got the key and removed this waiter's ticket. The next call creates a new ticket.
+            // A later waiter got the key and removed this waiter's queue entry. The next call creates a new one.
             self.is_stored = false;
             self.is_settled = false;
         }
         remove(client, &ended, deadline)
     }
 
-    /// Updates the place from the current state of the ticket ahead, and returns whether its owner has stopped waiting.
-    /// A deleted ticket most likely means a grant, so this waiter assumes that it is first without another listing.
+    /// Updates the place from the current state of the queue entry `ahead`, and returns whether its waiter has stopped
+    /// waiting. A deleted entry most likely means a grant, so this waiter assumes that it is first without another
+    /// listing.
     pub(crate) fn advance(&mut self, ahead: Option<&KvPair>) -> bool {
         self.ahead = ahead.filter(|pair| !pair.session.is_empty()).map(|pair| (pair.key.clone(), pair.modify_index));
         self.is_settled = ahead.is_none();
@@ -144,8 +146,9 @@ impl QueuePlace {
         (self.ahead.is_some() && left > lead).then(|| until.before(lead.min(left / 2)))
     }
 
-    /// Returns the deletions for a grant's transaction: this waiter's ticket, and the ticket ahead, whose owner ignored
-    /// a free key and may be dead. Empty if the ticket is unconfirmed, since a forbidden deletion would fail the grant.
+    /// Returns the deletions for a grant's transaction: this waiter's queue entry, and that of the waiter ahead, who
+    /// ignored a free key and may be dead. Empty unless this waiter's entry is known to be stored, since a deletion
+    /// that the ACL forbids would fail the grant.
     pub(crate) fn removal(&self) -> Vec<KvOp> {
         if !self.is_stored {
             return Vec::new();
@@ -154,14 +157,15 @@ impl QueuePlace {
         self.ticket.iter().chain(ahead).map(|ticket| KvOp::new("delete", ticket)).collect()
     }
 
-    /// Resets the place after a grant that included [`Self::removal`]. Keeps an unconfirmed ticket's name for clean-up.
+    /// Resets the place after a grant that included [`Self::removal`]. If it is unknown whether this waiter's queue
+    /// entry was stored, keeps its name to delete it later.
     pub(crate) fn granted(&mut self) {
         let is_unconfirmed = !self.is_stored && !self.is_refused;
         let ticket = if is_unconfirmed { self.ticket.take() } else { None };
         *self = Self { ticket, ..Self::default() };
     }
 
-    /// Removes the ticket of a session that has ended. If that fails, the next waiter does it.
+    /// Removes this waiter's queue entry after its session has ended. If that fails, the next waiter does it.
     pub(crate) fn leave(self, client: &mut Client, deadline: BootInstant) {
         if !self.is_refused
             && let Some(ticket) = self.ticket
