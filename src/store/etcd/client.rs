@@ -106,7 +106,7 @@ impl Client {
         Self::new(endpoints, &self.options, &self.cancel)
     }
 
-    /// Returns a scout, which probes the cluster by reading `range`, starting at the next member.
+    /// Returns a prober that checks whether etcd answers by reading `range`, starting at the URL's next server.
     pub(super) fn scout(&self, range: Value) -> Scout {
         let endpoints = self.endpoints.clone();
         let options = self.options.clone();

@@ -100,7 +100,7 @@ impl Etcd {
         }))
     }
 
-    /// Queries the URL's hosts, and then the members that were not among them.
+    /// Reports the status of the URL's hosts, and then of the cluster's voting servers that were not among them.
     fn check_members(&self, voters: &[&Value], request_timeout: Duration) -> DoctorReport {
         let mut report = DoctorReport::default();
         let mut responded = Vec::<ResponseHeader>::new();
@@ -146,7 +146,8 @@ impl Etcd {
     fn check_lock(&mut self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<Option<Finding>> {
         let below = request.key.as_ref().and_then(|key| Key::parse(&format!("{key}/{}", request.scratch)).ok());
         let request = DoctorRequest { scratch: below.unwrap_or_else(|| request.scratch.clone()), ..request.clone() };
-        // Make the trial claim like a run's, so that it leaves no tombstone for `etcdctl lock` to wait for.
+        // Tie the trial claim to a process, like a run's. Otherwise its release would leave an etcd key behind, which
+        // `etcdctl lock` would wait for.
         match trial(self, &request, true, request_timeout) {
             Err(StoreError::Refused(refusal)) if self.client.endpoints.user.is_some() => {
                 let what = match &request.key {

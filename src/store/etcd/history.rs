@@ -11,8 +11,8 @@ use crate::key::Key;
 use crate::store::{ClaimOutcome, StoreError, StoreResult};
 use crate::timing;
 
-/// How many revisions a late release searches for other clients' grants.
-/// The server loads them for all keys at once: 50 MB at 5 kB each.
+/// How many revisions the release of an expired claim searches for other clients' grants. The server loads them for all
+/// keys at once: 50 MB at 5 kB each.
 const MOST_REVISIONS: i64 = 10_000;
 
 impl Etcd {
@@ -38,7 +38,8 @@ impl Etcd {
         deadline: BootInstant,
     ) -> StoreResult<Option<ClaimOutcome>> {
         match self.replay_outcome(key, id, grant, deadline) {
-            // Give up on tracing if the database is full: it refuses the sentinel write, and waiting would not help.
+            // A full database refuses the write that a replay of the history needs, and waiting would not help. So
+            // report that the claim's end is unknown.
             Err(StoreError::Unavailable(_)) => Ok(grant.map(|_| ClaimOutcome::Untraced)),
             verdict => verdict,
         }
@@ -94,8 +95,8 @@ impl Etcd {
             // The claim ended before the oldest revision that was replayed.
             return Ok(Some(ClaimOutcome::Untraced));
         }
-        // A release writes its tombstone before it deletes the ticket, so the tombstone exists at
-        // the deletion's revision.
+        // Tell a release from an expiry: a release leaves a note (a tombstone) before it deletes the claim's entry, so
+        // the note exists at the deletion's revision.
         let was_released = self.was_released(key, id, revision, deadline)?;
         Ok(Some(if was_released { ClaimOutcome::Released } else { ClaimOutcome::Expired { was_overtaken } }))
     }

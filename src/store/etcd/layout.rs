@@ -17,15 +17,15 @@ use super::client::api::{self, KeyValue, ResponseHeader};
 use crate::claim::{ClaimId, Entry, Limit, order};
 use crate::key::Key;
 
-/// The layout version in a ticket. A ticket with another version counts as another program's exclusive lock.
+/// The format version of a claim's etcd entry. An entry of another version counts as another program's exclusive lock.
 pub(super) const LAYOUT: u32 = 1;
 /// The prefix of everything that rlock stores outside a lock's key, such as records. No valid key contains it.
 pub(super) const ROOT: &str = ":rlock1:/";
-/// The value of a tombstone if the claim was revoked.
+/// The value of the etcd key that an ended claim leaves behind (its tombstone), if the claim was revoked.
 pub(super) const REVOKED: &[u8] = b"condemned";
-/// The value of a tombstone if the claim was released by its owner.
+/// The value of the etcd key that an ended claim leaves behind (its tombstone), after a normal release.
 pub(super) const RELEASED: &[u8] = b"released";
-/// The prefix of a receipt: the value that replaces a holder's ticket when it hands the key to the next waiter.
+/// The prefix of a receipt: the value that replaces a holder's etcd entry when it hands the key to the next waiter.
 const RECEIPT: &[u8] = b"rlock1:passed:";
 
 /// Derives a claim's first lease ID: 62 bits from the claim's id, plus a top bit that gives it 16 hex digits.
@@ -37,7 +37,7 @@ pub(super) fn ticket_name(key: &Key, id: ClaimId) -> Vec<u8> {
     format!("{}/{:x}", key.as_str(), first_lease(id)).into()
 }
 
-/// Returns the names that the claim's tombstone may have, with the preferred name first.
+/// Returns the possible names of the etcd key which shows that claim `id` has ended, the preferred name first.
 pub(super) fn tombstone_names(key: &Key, id: ClaimId) -> Vec<Vec<u8>> {
     let apart = key.as_str().contains('/').then(|| format!("{ROOT}gone/{id}/{key}"));
     apart.into_iter().chain([format!("{key}:rlock1:gone:{id}")]).map(Into::into).collect()
@@ -60,7 +60,7 @@ pub(super) fn claimed_key(name: &[u8]) -> Option<Key> {
     if is_lease { Key::parse(key).ok() } else { None }
 }
 
-/// Whether a claim has ended: `kv` was deleted, or was replaced by a hand-over receipt.
+/// Whether a claim has ended: `kv` was deleted, or was replaced by a note that the key went to the next waiter.
 pub(super) fn has_left(kv: &KeyValue) -> bool {
     kv.create_revision == 0 || kv.value.starts_with(RECEIPT)
 }
@@ -79,7 +79,8 @@ fn is_chosen_lease(name: &str) -> bool {
     is_hex(name) && name.len() >= 13 && name.contains(char::is_alphabetic)
 }
 
-/// The limit of a claim of Go's `recipes.RWMutex`, which is named after the nanoseconds since 1970.
+/// Returns shared or exclusive if `name` is a lock of Go's `recipes.RWMutex`: `read/` or `write/`, followed by the
+/// nanoseconds since 1970.
 fn read_write_limit(name: &str) -> Option<Limit> {
     match name.split_once('/').filter(|(_, time)| time.len() == 19 && time.parse::<u64>().is_ok())? {
         ("read", _) => Some(Limit::SHARED),
@@ -126,7 +127,7 @@ pub(super) fn snapshot(kv: &KeyValue) -> Vec<Vec<u8>> {
     vec![kv.key.clone(), kv.mod_revision.to_string().into()]
 }
 
-/// The stage of a claim's life, as stored in its ticket.
+/// The stage of a claim's life, as stored in its etcd entry.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum TicketState {
@@ -139,7 +140,7 @@ pub(super) enum TicketState {
     Finished,
 }
 
-/// The value of a ticket. Most fields are those of an [`Entry`].
+/// The JSON value of a claim's etcd entry. Most fields are those of an [`Entry`].
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct TicketValue {
     pub(super) rlock: u32,
@@ -147,20 +148,20 @@ pub(super) struct TicketValue {
     pub(super) limit: Limit,
     pub(super) state: TicketState,
     pub(super) process: bool,
-    /// The fencing token. In a granted ticket, 0 stands for the revision that writes this value.
+    /// The fencing token. In a granted claim, 0 stands for the revision that writes this value.
     #[serde(rename = "number")]
     pub(super) token: u64,
     /// When the claim was queued or granted, by the clock of its owner or the previous holder,
     /// since etcd stores no times.
     pub(super) since_ms: u64,
     pub(super) ttl_ms: u64,
-    /// The Raft term in which the lease may be kept alive. In any other term the ticket must move to a new lease.
+    /// The Raft term in which the lease may be kept alive. In any other term the claim must move to a new lease.
     pub(super) term: u64,
     pub(super) record: String,
-    /// Whether the claim's owner looks for its tombstone under [`ROOT`].
+    /// Whether the process that made the claim looks under [`ROOT`] for the key which shows that the claim has ended.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) sees_root: bool,
-    /// Fields written by a newer rlock, which are preserved when the ticket is rewritten.
+    /// Fields written by a newer rlock, which are preserved when this value is rewritten.
     #[serde(flatten)]
     pub(super) unknown: BTreeMap<String, Value>,
 }
@@ -170,7 +171,7 @@ pub(super) struct TicketValue {
 pub(super) struct Ticket {
     pub(super) name: Vec<u8>,
     pub(super) lease: i64,
-    /// The revision that created the ticket. Like `modified`, it is 0 until the ticket is stored.
+    /// The revision that created this etcd entry. Like `modified`, it is 0 until the entry is stored.
     pub(super) created: i64,
     pub(super) modified: i64,
     pub(super) claim: TicketValue,
@@ -180,7 +181,7 @@ impl Ticket {
     pub(super) fn parse(kv: &KeyValue) -> Option<Self> {
         let claim = serde_json::from_slice(&kv.value).ok().filter(|claim: &TicketValue| claim.rlock == LAYOUT)?;
         let ticket = Self { name: kv.key.clone(), lease: kv.lease, created: kv.create_revision, modified: 0, claim };
-        // Reject a ticket without a lease: it is a copy, by `make-mirror` for instance, and would never expire.
+        // Reject an entry without a lease: it is a copy, by `etcdctl make-mirror` for instance, and would never expire.
         (kv.lease != 0).then(|| ticket.written_at(kv.mod_revision))
     }
 
@@ -192,7 +193,7 @@ impl Ticket {
         self
     }
 
-    /// Returns this ticket attached to a newly granted `lease`.
+    /// Returns this claim's etcd entry attached to a newly granted `lease`.
     pub(super) fn on(mut self, lease: &api::LeaseResponse) -> Self {
         self.lease = lease.id;
         self.claim.ttl_ms = api::lease_ms(lease.ttl);
@@ -209,8 +210,8 @@ impl Ticket {
         Duration::from_millis(self.claim.ttl_ms)
     }
 
-    /// Returns the value that the previous holder writes to show that it has granted the key to
-    /// this version of the ticket.
+    /// Returns the value that the previous holder writes to show that it has granted the key to this version of this
+    /// waiter's etcd entry.
     pub(super) fn receipt(&self) -> Vec<u8> {
         [RECEIPT, format!("{}:{}", self.claim.id, self.modified).as_bytes()].concat()
     }
@@ -254,7 +255,7 @@ impl Listing {
         }
     }
 
-    /// The index and the ticket of a claim.
+    /// Returns the index of claim `id` in this list, and its parsed etcd entry.
     pub(super) fn find(&self, key: &Key, id: ClaimId) -> Option<(usize, Ticket)> {
         let name = ticket_name(key, id);
         let at = self.all.iter().position(|(kv, _)| kv.key == name)?;

@@ -25,8 +25,8 @@ impl Etcd {
         if !matches!(op, Op::Ask(_) | Op::Renew(_)) {
             let is_release = matches!(intent, Intent::EndOfRun | Intent::Release);
             self.claim_state(key, op.id()).tombstone_value = is_release.then_some(layout::RELEASED);
-            // Treat a skipped run as its claim's owner even if it requested nothing, or every skip
-            // would leave a tombstone.
+            // Treat a skipped run as its claim's creator even if it requested nothing. Otherwise every skip would leave
+            // an etcd key behind to show that the claim has ended.
             self.claim_state(key, op.id()).is_owner |=
                 intent == Intent::EndOfRun && note.is_some_and(LogEntry::is_skip);
         }
@@ -59,7 +59,7 @@ impl Etcd {
         held.map(|ticket| BootInstant::now() + timing::renew_every(ticket.ttl())).fold(deadline, BootInstant::min)
     }
 
-    /// The claim's ticket, and the header of the response.
+    /// Reads the claim's etcd entry, if any, and also returns the header of the response.
     fn read_ticket(
         &mut self,
         key: &Key,
@@ -70,13 +70,13 @@ impl Etcd {
         Ok((found.kvs.first().and_then(Ticket::parse).filter(|ticket| ticket.claim.id == id), found.header))
     }
 
-    /// Stores a changed ticket; `None` if somebody else has changed or deleted it since it was read.
+    /// Stores a claim's changed etcd entry; `None` if somebody else has changed or deleted it since it was read.
     fn rewrite(&mut self, ticket: &Ticket, deadline: BootInstant) -> StoreResult<Option<Ticket>> {
         let done = self.client.txn(&api::txn(&[ticket.is_unchanged()], &[ticket.put()], &[]), deadline)?;
         Ok(done.succeeded.then(|| ticket.clone().written_at(done.header.revision)))
     }
 
-    /// Deletes a ticket unless it has changed, and returns whether it did.
+    /// Deletes a claim's etcd entry unless it has changed, and returns whether it did.
     fn delete(&mut self, ticket: &Ticket, deadline: BootInstant) -> StoreResult<bool> {
         Ok(self.client.txn(&api::txn(&[ticket.is_unchanged()], &[api::delete(&ticket.name)], &[]), deadline)?.succeeded)
     }

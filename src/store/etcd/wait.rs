@@ -1,8 +1,9 @@
-//! Wake-ups. A waiter watches the tickets that block it, and a holder its own ticket; a claim without a watch polls.
-//! A waiter is woken when a blocking ticket is deleted, by a release or an expiry, or is replaced in a [`hand_over`].
+//! Wake-ups. A waiter watches the etcd entries that block it, and a holder its own entry; a claim without a watch
+//! polls. A waiter is woken when a blocking entry is deleted, by a release or an expiry, or is replaced in a
+//! [`hand_over`].
 //!
-//! A watch starts at the present, and a read then shows what happened before.
-//! A watch from a past revision could find it compacted, and waits up to 100 ms for the server to catch up.
+//! A watch starts at the present, and a read then shows what happened before. A watch from a past revision could find
+//! it compacted, and waits up to 100 ms for the server to catch up.
 
 mod hand_over;
 
@@ -34,7 +35,7 @@ const INTERVAL_PER_POSITION: Duration = Duration::from_millis(50);
 /// The watch or polling state by which one claim learns of changes.
 #[derive(Default)]
 pub(super) struct Watcher {
-    /// The names of the tickets that block this claim, by creation revision. Empty for a holder.
+    /// The etcd keys of the claims that block this claim, by creation revision. Empty for a holder.
     blockers: BTreeMap<i64, Vec<u8>>,
     watch: Option<Exchange>,
     /// When a claim without a watch next polls and tries to start a watch. `None` means at once.
@@ -54,7 +55,7 @@ impl Watcher {
         }
     }
 
-    /// Whether the claim was woken since the last call, and may be the oldest now.
+    /// Whether the claim was woken since the last call, and had only one claim blocking it, so may now be first.
     pub(super) fn take_wake_up(&mut self) -> bool {
         mem::take(&mut self.was_woken) && self.blockers.len() == 1
     }
@@ -71,7 +72,8 @@ impl Watcher {
         }
     }
 
-    /// Whether `kvs`, the content of the watched range, shows that a blocker has left or the holder has lost its grant.
+    /// Whether `kvs`, the content of the watched range, shows that a claim ahead of this waiter has left, or that this
+    /// holder has lost its grant.
     fn is_woken_by_state(&self, kvs: &[KeyValue]) -> bool {
         if self.blockers.is_empty() {
             return !kvs.iter().any(is_granted);
@@ -209,7 +211,8 @@ impl Etcd {
         let mut changes = response.events.iter().map(|event| &event.kv);
         watcher.event = changes.clone().find(|kv| watcher.is_woken_by_event(kv)).cloned();
         let is_woken = watcher.event.is_some();
-        // The blocker has just been granted the key, so this claim is next. Look up its successor while there is time.
+        // The claim ahead has just been granted the key, so this one is next. Look up the waiter behind this one while
+        // there is time, to hand the key over to it later.
         if !is_woken && !watcher.blockers.is_empty() && changes.any(is_granted) {
             self.find_successor(key, id, self.request_deadline(until)).inspect_err(|_| self.close_watches())?;
         }

@@ -22,14 +22,16 @@ const FRESH: u32 = 30;
 /// The longest ttl that a waiter uses for its lease, since a dead waiter keeps its place until that ends.
 /// With a longer ttl it waits on a short lease, at the price of two more requests in the hand-over.
 const LONGEST_WAITING_MS: u64 = 60_000;
-/// The lease of a waiter with a long ttl: the heartbeat of 10 s, less 2 s for etcd to notice an expiry.
+/// The lease of a waiter with a long ttl: the 10 s for which a silent waiter may stay queued,
+/// less 2 s for etcd to notice an expiry.
 const SHORT_WAITING_MS: u64 = 8_000;
 /// How often a non-waiting claim tries a write that requires no new keys under `KEY/` since its read.
 /// It then joins the queue instead, since an application may be adding data there all the time.
 const MOST_UNQUEUED_TRIES: u32 = 2;
 
-/// The transaction that stores a new ticket: as `holding` if nothing was created under the key after `admitted_at`, and
-/// otherwise as `waiting`. It reads the head of the list and, if the claim is not new, its ticket and its tombstones.
+/// Builds the transaction that stores a new claim: as `holding` if nothing was created under the key after revision
+/// `admitted_at`, and otherwise as `waiting`. It reads the head of the queue and, if the claim is not new, its entry
+/// and `tombstones`, the keys which show that it has ended.
 fn creation(
     key: &Key,
     (holding, waiting): (&Ticket, Option<&Ticket>),
@@ -110,16 +112,16 @@ impl Etcd {
         }
     }
 
-    /// Returns when the ticket's lease was renewed, if that is recent enough to skip a keep-alive.
-    /// A grant to a run accepts an older lease, since a run renews in time however little is left.
+    /// Returns when the claim's lease was renewed, if that is recent enough to skip a keep-alive. A grant to a run
+    /// accepts an older lease, since a run renews in time however little is left.
     fn recent_renewal(&mut self, key: &Key, ticket: &Ticket, is_grant_to_run: bool) -> Option<BootInstant> {
         let fresh = if is_grant_to_run { timing::renew_every(ticket.ttl()) } else { ticket.ttl() / FRESH };
         let (seen, renewed) = self.claim_state(key, ticket.claim.id).seen.as_ref()?;
         (seen.lease == ticket.lease && BootInstant::now().since(*renewed) < fresh).then_some(*renewed)
     }
 
-    /// Ensures that the claim has a ticket, and returns the key's claims, or `None` if the claim has a tombstone.
-    /// A non-waiting claim on a busy key may get no ticket. A waiter whose ticket has vanished queues again.
+    /// Ensures that the claim has an etcd entry, and returns the key's claims, or `None` if the claim has ended. A
+    /// non-waiting claim on a busy key may get no entry. A waiter whose entry has vanished queues again.
     fn find_place(
         &mut self,
         key: &Key,
@@ -150,7 +152,7 @@ impl Etcd {
         self.create_ticket(key, request, None, deadline)
     }
 
-    /// Confirms the grant if the ticket is the oldest, and reads the head of the list.
+    /// Stores the claim as granted if its entry `ticket` is the key's oldest, and reads the head of the queue.
     fn confirm_if_first(
         &mut self,
         key: &Key,
@@ -165,8 +167,8 @@ impl Etcd {
         Ok(head)
     }
 
-    /// Creates the claim's lease and ticket, and returns the key's claims, or `None` if the claim has ended.
-    /// `restored` is the token of a claim being restored, whose ticket is stored as queued.
+    /// Creates the claim's lease and etcd entry, and returns the key's claims, or `None` if the claim has ended.
+    /// `restored` is the token of a claim being restored, which is stored as queued.
     pub(super) fn create_ticket(
         &mut self,
         key: &Key,
@@ -177,7 +179,8 @@ impl Etcd {
         let queued = self.new_ticket(key, request, restored.unwrap_or(0), deadline)?;
         let mut holding = if restored.is_some() { queued.clone() } else { queued.clone().granted(wall_ms()) };
         let mut waiting = queued.clone();
-        // A provisional ttl stands in for a long ttl, so its claim also waits on the short lease.
+        // A provisional ttl is extended after the grant, so treat it as long: the claim waits on a short lease, to
+        // leave the queue soon if it dies.
         let may_be_provisional =
             self.is_provisional || !request.process && request.ttl_ms >= ms(timing::PROVISIONAL_TTL);
         if request.wait && (request.ttl_ms > LONGEST_WAITING_MS || may_be_provisional) {
@@ -207,11 +210,11 @@ impl Etcd {
             let listing = self.complete_listing(key, request, head, created, deadline)?;
             match listing.find(key, request.id) {
                 Some((_, ticket)) if ticket.lease == queued.lease => return Ok(Some(listing)),
-                // Somebody has overwritten the ticket.
+                // Somebody has overwritten the claim's etcd entry.
                 None if own.kvs.iter().any(|kv| Ticket::parse(kv).is_none_or(|found| found.claim.id != request.id)) => {
                     break None;
                 }
-                // The ticket was deleted between two reads, so retry.
+                // The claim's etcd entry was deleted between two reads, so retry.
                 None if may_wait => {}
                 None if listing.admits(request.limit) => admitted_at = listing.header.revision,
                 _ => break Some(listing),

@@ -37,8 +37,8 @@ pub(super) fn head(key: &Key, limit: Limit) -> Value {
 }
 
 impl Etcd {
-    /// Extends the queue's `head` with the entries needed to decide `request`.
-    /// `created` is the creation revision of the claim's ticket, or 0 if it is not stored.
+    /// Extends the queue's `head` with the entries needed to decide `request`. `created` is the creation revision of
+    /// the claim's etcd entry, or 0 if it is not stored.
     pub(super) fn complete_listing(
         &mut self,
         key: &Key,

@@ -9,8 +9,8 @@ use crate::store::etcd::layout::{self, REVOKED, Ticket, TicketState};
 use crate::store::etcd::{ClaimState, Etcd};
 
 impl Etcd {
-    /// Removes a claim.
-    /// An owner whose requests were all answered leaves no tombstone, since no request can arrive late.
+    /// Removes a claim, and leaves an etcd key (a tombstone) that keeps a late request from reviving it. Leaves none if
+    /// this process made the claim and all its requests were answered.
     pub(super) fn release(
         &mut self,
         key: &Key,
@@ -20,7 +20,8 @@ impl Etcd {
     ) -> StoreResult<ReleaseResult> {
         let name = layout::ticket_name(key, id);
         let &mut ClaimState { is_owner, has_unanswered_request, .. } = self.claim_state(key, id);
-        // Write the tombstone first, or the claim's owner would take its missing ticket for an expiry and queue again.
+        // Note in etcd that the claim has ended before deleting it. Otherwise the process that made it would take the
+        // deletion for an expiry and queue again.
         if !is_owner {
             self.write_tombstone(key, id, b"dropped", ttl_ms, deadline)?;
         }
@@ -55,8 +56,8 @@ impl Etcd {
         })
     }
 
-    /// Keeps the key for `left_ms` more, by moving the ticket to a new lease.
-    /// Its length is rounded up to whole seconds.
+    /// Keeps the key for `left_ms` more, for `--hold-at-least`, by moving the claim's entry to a new lease. Its length
+    /// is rounded up to whole seconds.
     pub(super) fn finish(
         &mut self,
         key: &Key,
@@ -84,8 +85,8 @@ impl Etcd {
         self.release(key, id, ttl_ms, deadline).map(|_| loss)
     }
 
-    /// Revokes a claim. Writes a tombstone, which outlasts the ticket, and flags the ticket, which wakes its holder.
-    /// A waiter or a claim without a process is deleted instead.
+    /// Revokes a claim: notes that in a separate etcd key, which outlasts the claim, and flags the claim's entry, which
+    /// wakes its holder. A waiter, or a claim with no process to stop, is deleted instead.
     pub(super) fn revoke(
         &mut self,
         key: &Key,

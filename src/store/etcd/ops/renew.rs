@@ -1,10 +1,10 @@
-//! The renewal: a linearizable read of the ticket, then a keep-alive.
+//! The renewal: a linearizable read of the claim's etcd entry, then a keep-alive.
 //!
 //! A keep-alive alone proves nothing: a deposed leader answers it too, and so does any leader if only the key was
 //! deleted. The read shows that the leader still led after the renewal began, and every later one restarts all leases.
 //!
-//! After an election the ticket moves to a new lease. In older versions of etcd, a leader that wakes from a stall
-//! revokes the leases that have expired on its own clock, although its successor has renewed them.
+//! After an election the entry moves to a new lease. In older versions of etcd, a leader that wakes from a stall
+//! revokes the leases that have expired on its own clock, although the new leader has renewed them.
 
 use crate::claim::metadata::may_pause;
 use crate::claim::{AcquireRequest, RenewRequest, RenewResult};
@@ -36,13 +36,13 @@ impl Etcd {
             let claim = &mut ticket.claim;
             match claim.state {
                 TicketState::Revoked => return Ok(RenewResult::Condemned),
-                // The token must match. Another token means that a delayed acquire has recreated the ticket.
+                // The token must match. Another token means that a delayed acquire has recreated the claim.
                 TicketState::Granted if request.number.is_none_or(|token| token == claim.token) => {}
                 _ => return Ok(RenewResult::Gone),
             }
             if request.ttl_ms > claim.ttl_ms {
-                // A lease cannot grow. Term 0 stops renewals of the old lease before a longer lease is granted;
-                // otherwise another process could renew the old lease to outlast the new.
+                // An etcd lease cannot grow. Storing Raft term 0 stops renewals of the old lease before a longer lease
+                // is granted; otherwise another process could renew the old lease to outlast the new.
                 claim.ttl_ms = request.ttl_ms;
                 claim.term = 0;
                 self.rewrite(&ticket, deadline)?;
@@ -59,8 +59,8 @@ impl Etcd {
         }
     }
 
-    /// Restarts a ticket's lease, or replaces it after an election.
-    /// `read` is the header of the read that returned the ticket. Returns `None` if the ticket must be read again.
+    /// Restarts a claim's lease, or replaces it after a leader election. `read` is the header of the read that returned
+    /// its entry `ticket`. Returns `None` if the entry must be read again.
     pub(super) fn refresh_lease(
         &mut self,
         mut ticket: Ticket,
@@ -76,7 +76,7 @@ impl Etcd {
     }
 
     /// Restores the expired claim of an `--on-lost pause` run if nobody has held the key since; otherwise returns why
-    /// it is lost. For any other run a missing ticket is final, since etcd loses no data by itself.
+    /// it is lost. For any other run a missing etcd entry is final, since etcd loses no data by itself.
     fn restore(
         &mut self,
         key: &Key,

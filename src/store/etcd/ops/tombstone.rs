@@ -15,14 +15,16 @@ use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
 impl Etcd {
-    /// Returns the claim's possible tombstone names, except names that this user was refused permission to read.
+    /// Returns the etcd keys that could show that the claim has ended,
+    /// except those that this user is known to lack access to.
     pub(super) fn visible_tombstones(&mut self, key: &Key, id: ClaimId) -> Vec<Vec<u8>> {
         let mut names = layout::tombstone_names(key, id);
         names.retain(|name| !self.claim_state(key, id).hidden_tombstones.contains(name));
         names
     }
 
-    /// Reads the value of the claim's tombstone at `revision`, or now for 0. Remembers the names that are forbidden.
+    /// Reads why the claim ended from the etcd key that it left behind, at `revision`, or now for 0. Remembers which of
+    /// that key's possible names this user may not read.
     pub(crate) fn read_tombstone(
         &mut self,
         key: &Key,
@@ -40,7 +42,8 @@ impl Etcd {
         Ok(value)
     }
 
-    /// Whether reading the claim's tombstones reveals a newly forbidden name, which could explain a refused request.
+    /// Reads the etcd keys that could show that the claim has ended. Returns whether one of them newly turns out to be
+    /// forbidden to this user, which could explain a refused request.
     pub(super) fn finds_hidden_tombstone(
         &mut self,
         key: &Key,
@@ -52,7 +55,7 @@ impl Etcd {
         Ok(self.claim_state(key, id).hidden_tombstones.len() > known)
     }
 
-    /// Leaves a tombstone, unless the claim has one.
+    /// Writes the etcd key that keeps an ended claim from coming back, unless it exists.
     pub(super) fn write_tombstone(
         &mut self,
         key: &Key,
@@ -66,11 +69,12 @@ impl Etcd {
         if ticket.as_ref().is_some_and(|ticket| !ticket.claim.sees_root) {
             names.retain(|name| !layout::is_under_root(name));
         }
-        // A release passes ttl 0, so use the ticket's ttl: a repeated `release` must still find the tombstone.
+        // A release passes ttl 0, so use the claim's ttl:
+        // a repeated `rlock release` must still find the note that the claim has ended.
         let ttl_ms = ticket.filter(|_| ttl_ms == 0).map_or(ttl_ms, |ticket| ticket.claim.ttl_ms);
         let lease = match self.client.grant_lease(0, ttl_ms.saturating_add(ms(timing::TOMBSTONE)), deadline) {
-            // Skip the tombstone on a full database, so that the release succeeds.
-            // A late acquire cannot be stored either.
+            // On a full database, release without noting that the claim has ended. The note only guards against a late
+            // acquire, which cannot be stored either.
             Err(StoreError::Unavailable(_)) if cause != REVOKED => return Ok(()),
             lease => lease?,
         };

@@ -1,10 +1,10 @@
 //! The hand-over in one write: an exclusive holder's release grants the key to its successor, the next in the list.
 //!
-//! If neither ticket has changed, one transaction sets the successor's ticket to granted and replaces the holder's with
-//! a *receipt*, which is not a claim. The successor watches the holder's ticket, so it learns from the receipt that it
-//! held at this revision, which is its token. Its lease still counts from its last keep-alive.
+//! If neither claim's etcd entry has changed, one transaction sets the successor's entry to granted and replaces the
+//! holder's with a *receipt*, which is not a claim. The successor watches the holder's entry, so it learns from the
+//! receipt that it held at this revision, which is its token. Its lease still counts from its last keep-alive.
 //!
-//! In any other case the holder's ticket is just deleted, and the next claim confirms its grant itself.
+//! In any other case the holder's entry is just deleted, and the next claim confirms its grant itself.
 
 use crate::claim::{AcquireRequest, AcquireResult, ClaimId};
 use crate::clock::{BootInstant, ms, wall_ms};
@@ -27,12 +27,14 @@ impl Etcd {
         Ok(())
     }
 
-    /// Releases the claim in favour of its successor and returns its ticket; `None` if nothing was done.
+    /// Releases the claim and grants the key to the next waiter in one write. Returns the released claim's entry, or
+    /// `None` if nothing was done.
     pub(crate) fn hand_over(&mut self, key: &Key, id: ClaimId, deadline: BootInstant) -> StoreResult<Option<Ticket>> {
         let state = self.claim_state(key, id);
         let own = state.seen.clone().map(|(own, _)| own);
         let own = own.filter(|own| own.claim.state == TicketState::Granted && own.claim.limit.is_exclusive());
-        // Never hand over to a queued ticket that has a token: it is being restored, which only its owner may decide.
+        // Never hand over to a waiter that has a token: it is an expired holder being restored,
+        // which only its own process may decide.
         let next = state.successor.take().as_ref().and_then(Ticket::parse);
         let next =
             next.filter(|next| next.claim.state == TicketState::Queued && next.claim.token == 0 && next.claim.process);
@@ -41,7 +43,8 @@ impl Etcd {
         let conditions = [own.is_unchanged(), next.is_unchanged()];
         let writes = [api::put(&own.name, &next.receipt(), own.lease), next.granted(wall_ms()).put()];
         match self.client.txn(&api::txn(&conditions, &writes, &[]), deadline) {
-            // Revoke the lease to delete the receipt, since other programs would wait for it.
+            // Revoke the old holder's lease to delete its entry, which now only tells of the hand-over. Other programs
+            // would wait for that entry.
             Ok(done) if done.succeeded => self.client.revoke_lease(own.lease, deadline).map(|()| Some(own)),
             // Fall back to a plain deletion after a conflict, or on a full database, which accepts only deletions.
             Ok(_) | Err(StoreError::Unavailable(_)) => Ok(None),
@@ -49,8 +52,8 @@ impl Etcd {
         }
     }
 
-    /// Returns a grant if the last watch event was this claim's hand-over receipt, and its lease is
-    /// not due for renewal.
+    /// Returns a grant if the last watch event shows that the holder handed the key to this claim, and this claim's
+    /// lease is not due for renewal.
     pub(crate) fn accept_hand_over(&mut self, key: &Key, request: &AcquireRequest) -> Option<AcquireResult> {
         let state = self.claim_state(key, request.id);
         let event = state.watcher.take_event()?;
