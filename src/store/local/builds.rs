@@ -29,14 +29,15 @@ struct Stored {
 
 /// The key's highest build as it was before an operation, to decide afterwards whether the synced file needs a write.
 pub(super) struct BuildUpdate {
-    /// The build in the synced file or its mirror.
+    /// The highest `--supersede` build in the files that keep it across a reboot.
     synced: Option<HighestBuild>,
-    /// The time of the highest build before the operation.
+    /// When the key's highest `--supersede` build was stored, as of before the operation; 0 if there was none.
     former_ms: u64,
 }
 
 impl BuildUpdate {
-    /// Copies the synced build into `memory` if it is more recent, as when a reboot has set the state file back.
+    /// Copies the highest `--supersede` build from its file on disk into `memory` if it is more recent, as when a
+    /// reboot has set the state file back.
     pub(super) fn merged_into(self, memory: &mut Memory) -> Self {
         memory.highest = later(self.synced.clone(), memory.highest.take());
         Self { former_ms: memory.highest.as_ref().map_or(0, |highest| highest.at_ms), ..self }
@@ -44,19 +45,21 @@ impl BuildUpdate {
 }
 
 impl Local {
-    /// Reads the key's highest build from the mirror. Must be called before the key's directory is locked.
+    /// Reads the key's highest build from the store's on-disk copy.
+    /// Must be called before the key's directory is locked.
     pub(super) fn mirrored_build(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Option<HighestBuild>> {
         let name = name_of(key);
         self.read_mirror(deadline, move |url, root| read(url, root, &name))
     }
 
-    /// Reads the key's build from the synced file and from the mirror, and returns the more recent.
+    /// Reads the key's highest `--supersede` build from the store and its on-disk copy, and returns the more recent.
     pub(super) fn synced_build(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Option<HighestBuild>> {
         let own = self.root(false)?.map(|root| read(&self.url, &root, &name_of(key))).transpose()?;
         Ok(later(self.mirrored_build(key, deadline)?, own.flatten()))
     }
 
-    /// Reads the synced build of a locked key before an operation. Uses the `mirrored` build if that is more recent.
+    /// Reads the file with a locked key's highest `--supersede` build before an operation. Uses `mirrored`, the build
+    /// in the store's on-disk copy, if that is more recent.
     pub(super) fn begin_build(&self, key_dir: &KeyDir, mirrored: Option<HighestBuild>) -> StoreResult<BuildUpdate> {
         Ok(BuildUpdate { synced: later(mirrored, read(&self.url, &key_dir.root, &key_dir.name)?), former_ms: 0 })
     }
@@ -87,8 +90,9 @@ impl Local {
         self.persist_build(key, deadline)
     }
 
-    /// Writes the highest build to the synced file if the file lacks it: before the build's command starts, or after an
-    /// earlier release has run the build. A full disk must not stop a deploy, so a failure is only a warning.
+    /// Writes the highest `--supersede` build to the key's build file if the file lacks it: before the build's command
+    /// starts, or after an older rlock has run the build. A full disk must not stop a deploy, so a failure is only a
+    /// warning.
     pub(super) fn finish_build(&mut self, key_dir: &KeyDir, update: Option<BuildUpdate>, memory: &Memory) {
         let (Some(BuildUpdate { synced, former_ms }), Some(highest)) = (update, &memory.highest) else { return };
         if synced.is_some_and(|synced| synced.record == highest.record) {
@@ -116,8 +120,8 @@ pub(super) fn has_build(op: &Op) -> bool {
     }
 }
 
-/// Whether a build may start its work after this `result`: a run starts after announcing its build, and `acquire` after
-/// its grant.
+/// Whether work under `--supersede=N` may start after this `result`. A run starts after the renewal that tells the
+/// store its build number, and `rlock acquire` after its grant.
 pub(super) fn admits_build(op: &Op, result: &OpResult) -> bool {
     let is_granted = matches!(result, OpResult::Ask(AcquireResult::Granted { .. }));
     has_build(op) && if let Op::Ask(request) = op { is_granted && !request.process } else { true }
@@ -128,7 +132,8 @@ pub(super) fn later(first: Option<HighestBuild>, second: Option<HighestBuild>) -
     first.into_iter().chain(second).max_by_key(|build| build.at_ms)
 }
 
-/// Encodes the more recent build from the file `name` in the store and in the mirror. Empty if neither file exists.
+/// Encodes the more recent build from the file `name` in the store and in its on-disk copy.
+/// Empty if neither file exists.
 pub(super) fn merged_text(
     (url, root): (&LocalUrl, &Root),
     (mirror_url, mirror): (&LocalUrl, &Root),

@@ -19,9 +19,9 @@ const MOST_WATCHED: usize = 32;
 /// The state of a claim between two of its operations.
 #[derive(Default)]
 pub(super) struct ClaimState {
-    /// The owner's end of the claim's FIFO, set once the claim is registered.
+    /// The FIFO that shows the claim to be alive and receives its wake-ups, if this process created it.
     pub(super) fifo: Option<OwnFifo>,
-    /// An adopter's end of the FIFO. It keeps the claim alive and is never read: wake-ups are for the owner.
+    /// The FIFO of an adopted claim, held open to keep it alive. It is never read: wake-ups are for its creator.
     pub(super) joined: Option<OwnedFd>,
     /// The last acquire request left the claim in the queue.
     is_waiting: bool,
@@ -50,8 +50,8 @@ impl ClaimState {
         saved.keep_until_us < Some(now_us) || saved.keep_until_us == self.own_keep_until_us
     }
 
-    /// Updates the state file's retention after an operation. Cancels the two days of retention once the only claim
-    /// that could pause `has_ended`.
+    /// Updates how long the state file is kept after an operation. A claim with `--on-lost pause` has it kept for two
+    /// days; that is cancelled once the only such claim `has_ended`.
     pub(super) fn track_pause(&mut self, saved: &mut Saved, is_only_pauser: bool, has_ended: bool) {
         if is_only_pauser && has_ended {
             saved.keep_until_us = None;
@@ -59,15 +59,15 @@ impl ClaimState {
         self.own_keep_until_us = if is_only_pauser { saved.keep_until_us } else { None };
     }
 
-    /// Resets the claim's queue state and backup, after a newer rlock has replaced the state file.
+    /// Resets the claim's queue state and its copy of the key's state, after a newer rlock has replaced the state file.
     pub(super) fn forget_position(&mut self) {
         self.is_waiting = false;
         self.watched = Vec::new();
         self.backup = None;
     }
 
-    /// Chooses the claims to watch after an acquire request, and updates the result: dead claims may have been expired
-    /// since.
+    /// Chooses the claims whose death a waiter watches for, and corrects its queue position in `result`: dead claims
+    /// may have been removed since that was computed.
     pub(super) fn note_result(&mut self, result: &mut AcquireResult, queued: Option<QueuePosition>, holders: &[Entry]) {
         self.watched.clear();
         self.is_waiting = matches!(result, AcquireResult::Waiting { .. });

@@ -2,7 +2,8 @@
 //!
 //! The first line has the size at which the file is next compacted, and the retention limits of its last writer. The
 //! second is a [`Snapshot`], and each further line an entry. A writer, which has the key's directory locked, only
-//! appends. Readers compute the totals, and take the lock only to see whether an unfinished run still holds the key.
+//! appends. Readers compute the key's run counters, and take the lock only to see whether an unfinished run still holds
+//! the key.
 //!
 //! Counting depends on the order of the entries, so they are appended before the next holder is woken. Compaction takes
 //! far longer than any operation, so it comes afterwards, and needs the lock only to replace the file.
@@ -43,12 +44,12 @@ const APPEND: OFlag = OFlag::O_RDWR.union(OFlag::O_APPEND);
 const HEAD: usize = 64;
 /// A file is compacted when it has doubled and grown by this many bytes, which is about 50 runs.
 const GROWTH: usize = 32 << 10;
-/// How many bytes of a file are read: more than three times the largest snapshot.
+/// How many bytes of a log file are read: more than three times the largest compacted log.
 const LONGEST: u64 = 64 << 20;
 /// How much memory a byte of a file may take once it is parsed and encoded again.
 const MEMORY_PER_BYTE: usize = 10;
 
-/// A parsed log: its entries, and the totals of its runs.
+/// A parsed log: its entries, and the key's run counters.
 #[derive(Default, Serialize, Deserialize)]
 struct Snapshot {
     key: String,
@@ -72,7 +73,7 @@ impl Snapshot {
         file.take(size).read_to_end(&mut bytes)?;
         let mut lines = bytes.split(|byte| *byte == b'\n');
         let mut log: Self = lines.nth(1).and_then(|line| serde_json::from_slice(line).ok()).unwrap_or_default();
-        // Version 0.2.0 does not store failures in the totals, so collect them from the entries.
+        // Version 0.2.0 does not store failures with the key's run counters, so collect them from the log entries.
         log.totals.keep_failures(&log.entries);
         lines.filter_map(|line| serde_json::from_slice(line).ok()).for_each(|entry| log.add(entry));
         let oldest_ms = wall_ms().saturating_sub(ms(retention.age));
@@ -140,7 +141,7 @@ impl FullLog {
     }
 }
 
-/// The entries for one operation at `now_ms` of the store's clock, in the order that the Redis script writes them.
+/// The log entries for one operation at `now_ms` of the store's clock, in the order that the Redis store writes them.
 pub(super) fn entries(
     op: &Op,
     result: &OpResult,
@@ -152,7 +153,7 @@ pub(super) fn entries(
     let note = if is_noted { note } else { None };
     let own = events.iter().position(|event| matches!(event.what, EventKind::Released | EventKind::Condemned));
     let (before, after) = events.split_at(own.unwrap_or(events.len()));
-    // Skip the revocation event if there is a note, which logs the same revocation and who requested it.
+    // Skip the revocation event if the caller gave a log entry, `note`, which has it too and says who requested it.
     let after = after.iter().filter(|event| event.what != EventKind::Condemned || note.is_none());
     let is_kept = matches!(op, Op::Finish { .. });
     // A run whose expired claim is restored at once is not over.
@@ -177,7 +178,7 @@ fn entry(Event { what: kind, entry }: &Event, is_kept: bool, now_ms: u64) -> Log
             held(LogEvent::Released, if is_kept && !entry.process { entry.until_ms } else { now_ms })
         }
         EventKind::Lost => {
-            // A waiter that missed its grant window may queue again: its run is not over.
+            // A waiter that did not confirm its grant in time may queue again: its run is not over.
             let missed = until(entry.until_ms) == Some(ms(timing::WINDOW)) && entry.ttl_ms > ms(timing::WINDOW);
             LogEntry { result: (!missed).then_some(RunResult::Lost), ..held(LogEvent::Lost, entry.until_ms) }
         }
@@ -272,8 +273,8 @@ pub(super) fn has_live_holder(key_dir: &KeyDir, fifos: &Fifos) -> bool {
     read_file(&key_dir.root, &key_dir.name).is_ok_and(|(log, _)| log.open.keys().any(|id| fifos.is_alive(*id)))
 }
 
-/// Reads the store's log `name` and merges it with `mirrored`. The caller must read the mirror first, so that entries
-/// appended between the two reads count as new.
+/// Reads the store's log `name` and merges it with `mirrored`, its on-disk copy. The caller must read the copy first,
+/// so that entries appended between the two reads count as new.
 fn read(url: &LocalUrl, name: &str, mirrored: Snapshot) -> StoreResult<Snapshot> {
     let own = url.open(false)?.map(|root| read_in(url, &root, name)).transpose()?;
     Ok(mirror::merged(mirrored, own.unwrap_or_default()))
@@ -292,8 +293,8 @@ fn read_in(url: &LocalUrl, root: &Root, name: &str) -> StoreResult<Snapshot> {
 }
 
 impl Local {
-    /// Reads a key's totals and `newest` log entries. Each read of the mirror has its own timeout, `allowed`, because
-    /// many keys share the `deadline`.
+    /// Reads a key's run counters and `newest` log entries. Each read of the store's on-disk copy has its own timeout,
+    /// `allowed`, because many keys share the `deadline`.
     pub(super) fn read_log(
         &mut self,
         key: &Key,

@@ -60,8 +60,8 @@ impl Local {
     }
 
     /// Retries `operation` for a while if the key's directory has no state file: somebody may be removing the
-    /// directory, or the first release may be creating it. Gives up before `deadline`, so the error is not taken for a
-    /// timeout.
+    /// directory, or rlock's first version may be creating it. Gives up before `deadline`, so the error is not taken
+    /// for a timeout.
     pub(super) fn retry_if_empty<T>(
         &mut self,
         deadline: BootInstant,
@@ -133,7 +133,8 @@ impl Local {
         saved.backlog = if state_file.frame.has_first_checksum { None } else { Some(backlog) };
         let ignored = state_file.ignored.as_ref().and_then(|frame| Saved::parse(&frame.text).ok());
         if let Some(ignored) = ignored.filter(Saved::is_valid) {
-            // Leave out this process's own claims: they were overtaken, and must find that they have lost the key.
+            // Merge in the holders that rlock's first version overlooked, except this process's own: the key was given
+            // away, and they must find that they have lost it.
             saved.merge(ignored, |id| self.claim_state(id).is_none());
         }
         let stored = shown(&saved.key, 40);

@@ -24,7 +24,8 @@ use crate::store::{Foreign, OpRequest, StoreResult, policy};
 
 /// One release in this many, chosen by its random claim id, also cleans up the store.
 const SWEEP_EVERY: u128 = 256;
-/// How long a compaction waits for the key's lock, and so delays the result: time for dozens of other operations.
+/// How long a log's compaction waits to lock the key's directory, and so delays an operation's result: time for dozens
+/// of other operations.
 const COMPACTION_WAIT: Duration = Duration::from_millis(10);
 
 impl Local {
@@ -178,10 +179,10 @@ impl Local {
     }
 }
 
-/// Removes or shortens the claim's tombstone where that is safe, since a tombstone keeps its key's directory on disk.
+/// Removes or shortens the note that claim `id` has ended, where that is safe: it keeps the key's directory on disk.
 fn trim_tombstone(saved: &mut Saved, id: ClaimId, has_ended_here: bool, note: Option<&LogEntry>, now_us: u64) {
     if has_ended_here {
-        // The owner's operations are sequential, so none can arrive after this one.
+        // This process made the claim and sends its operations in order, so no late one can revive the claim.
         saved.remove_tombstone(id);
     } else if note.is_some_and(|note| note.result == Some(RunResult::Released)) {
         // `rlock release` has waited for the adopters, so nobody is left who could restore the claim.
@@ -189,7 +190,7 @@ fn trim_tombstone(saved: &mut Saved, id: ClaimId, has_ended_here: bool, note: Op
     }
 }
 
-/// Adds to the locking rule's result the claim's position in the whole queue, or whether the state file was rebuilt.
+/// Adds to an operation's `result` the claim's position in the whole queue, or whether the state file was rebuilt.
 fn complete(
     result: &mut OpResult,
     claim: &mut ClaimState,
@@ -204,7 +205,7 @@ fn complete(
     }
 }
 
-/// Wakes the claims that an operation has revoked or displaced, and any claim but `id` that it has granted the key.
+/// Wakes the claims that an operation has revoked or superseded, and any claim but `id` that it has granted the key.
 fn wake_affected(fifos: &Fifos, events: Vec<Event>, displaced: Vec<ClaimId>, id: ClaimId) {
     for waiter in displaced {
         fifos.wake(waiter);
@@ -222,8 +223,8 @@ fn ends_claim(op: &Op, result: &OpResult) -> bool {
         || matches!(op, Op::Drop { .. } | Op::Finish { .. })
 }
 
-/// Whether the claim's FIFO can be removed after this result. A claim without a process needs its FIFO only to wait; if
-/// the FIFO stayed, the claim would look dead once an adopter had ended.
+/// Whether the claim's FIFO can be removed after this result. A claim that outlives its process, as with
+/// `rlock acquire`, needs its FIFO only to wait; if the FIFO stayed, the claim would look dead once a step had ended.
 fn is_done_with_fifo(op: &Op, result: &OpResult) -> bool {
     let is_granted = matches!(result, OpResult::Ask(AcquireResult::Granted { .. }));
     let has_no_process = matches!(op, Op::Ask(request) if !request.process);

@@ -21,7 +21,8 @@ use crate::text::{decode_path, quoted};
 
 /// Root's default store directory.
 const FOR_ROOT: &str = "/run/rlock";
-/// The mirror of root's default store. It is not `/var/lib/rlock`, which may be a store of its own.
+/// The directory that keeps the records of root's default store across a reboot. It is not `/var/lib/rlock`, which may
+/// be a store of its own.
 const MIRROR_FOR_ROOT: &str = "/var/lib/rlock-root";
 /// The default store directory of other users, relative to their home.
 const FOR_USER: &str = ".local/state/rlock";
@@ -97,8 +98,8 @@ impl LocalUrl {
         Ok(Self { path, ..Self::default() }.with_mirror())
     }
 
-    /// Adds the mirror if this is root's default directory, even if the URL spells out its path. The queue of
-    /// `--local-first` gets no mirror, since it has no records.
+    /// Adds the directory that keeps the records across a reboot, if this is root's default directory, even if the URL
+    /// spells out its path. The queue of `--local-first` gets none, since it has no records.
     fn with_mirror(self) -> Self {
         let is_roots = self.path == Path::new(FOR_ROOT) && geteuid().is_root() && !self.is_first_level;
         Self { mirror: is_roots.then(|| Box::new(Self { path: MIRROR_FOR_ROOT.into(), ..Self::default() })), ..self }

@@ -19,9 +19,11 @@ use crate::net::poll::Woken;
 use crate::store::StoreResult;
 use crate::timing;
 
-/// Each position in the queue adds this to the refresh interval, so that a long queue does not hog the directory lock.
+/// Each position in the queue adds this to the time between a waiter's requests,
+/// so that a long queue does not hog the directory lock.
 const REFRESH_PER_POSITION: Duration = Duration::from_millis(20);
-/// The maximum refresh interval. It is shorter than a waiter's heartbeat timeout, leaving time for the operation.
+/// The longest time between a waiter's requests. It leaves time for the request itself within the 10 s after which a
+/// silent waiter is dropped.
 const LONGEST_REFRESH: Duration = Duration::from_secs(6);
 
 impl Local {

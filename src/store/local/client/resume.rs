@@ -13,7 +13,8 @@ use super::path::FileId;
 use crate::clock;
 use crate::sys::{self, proc};
 
-/// The interval between searches for a stopped lock holder, across all waiters. Well within a grant window.
+/// The interval, across all waiters, between searches for a stopped process that has the key's directory locked. It is
+/// well within the 3 s that a waiter has to confirm a grant.
 const TURN: Duration = Duration::from_millis(500);
 
 /// Whether it is this waiter's turn to search for a stopped lock holder. `written` is the state file's mtime. The
@@ -25,7 +26,7 @@ pub(super) fn take_turn(dir: &OwnedFd, written: Option<(i64, i64)>) -> bool {
         Some((stat.st_mtime, stat.st_mtime_nsec)) > written && clock::wall().abs_diff(at) < TURN
     });
     if !is_taken {
-        // If the mtime cannot be set, the next waiter merely repeats the search.
+        // If the mtime cannot be set, the next waiter merely repeats the search for a stopped lock holder.
         let _ = futimens(dir, &TimeSpec::UTIME_NOW, &TimeSpec::UTIME_NOW);
     }
     !is_taken

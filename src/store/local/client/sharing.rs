@@ -117,7 +117,8 @@ impl Sharing {
         mkfifoat(parent, name, FILE_MODE)?;
         let open = || self.open_fifo(parent, name, OFlag::O_RDWR);
         let Self::Group(group) = self else {
-            // Keep the FIFO open even if the check fails: a FIFO without a reader means that the claim is dead.
+            // Keep the FIFO open even if checking its type and mode fails:
+            // a FIFO without a reader means that the claim is dead.
             return open().inspect(|fd| _ = check_private(fd, SFlag::S_IFIFO));
         };
         let fd = openat(parent, name, TRAVERSE - OFlag::O_DIRECTORY, Mode::empty())?;

@@ -14,11 +14,12 @@ const MOST_WAITERS: usize = 1 << 15;
 /// The part of a state file that describes its queue file.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(in crate::store::local) struct Backlog {
-    /// The slots in use, oldest waiter first: the start and the exclusive end of each run.
+    /// The queue file's blocks in use, oldest waiter first, as ranges with an exclusive end. A block has one waiter.
     runs: Vec<(usize, usize)>,
     /// The longest entry in bytes, to reserve room for all of them in the state file.
     longest: usize,
-    /// Some claim was queued by a store that had not registered it, so its owner may not know its slot.
+    /// Whether some waiter was queued by somebody other than its creator,
+    /// who then may not know where it is in the queue file.
     pub(super) has_strays: bool,
 }
 
@@ -31,7 +32,8 @@ impl Backlog {
         self.runs.is_empty()
     }
 
-    /// Whether the slot ranges are within the limits that rlock writes. Check this before calling any other method.
+    /// Whether the ranges of used queue file blocks are within the limits that rlock writes.
+    /// Check this before calling any other method.
     pub(super) fn is_valid(&self) -> bool {
         self.runs.iter().all(|&(start, end)| start < end && end <= ring(MOST_WAITERS)) && self.len() <= MOST_WAITERS
     }
@@ -41,13 +43,13 @@ impl Backlog {
         self.longest.saturating_add(16).saturating_mul(self.len())
     }
 
-    /// How many waiters are ahead of the one in `slot`; `None` if the slot is free.
+    /// How many waiters are ahead of the one in block `slot` of the queue file; `None` if that block is free.
     pub(super) fn index_of(&self, slot: usize) -> Option<usize> {
         let at = self.run_of(slot)?;
         Some(self.runs[..at].iter().map(|(start, end)| end - start).sum::<usize>() + slot - self.runs[at].0)
     }
 
-    /// The slot of the waiter that has `index` others ahead of it.
+    /// The block of the queue file with the waiter that has `index` others ahead of it.
     pub(super) fn slot_at(&self, index: usize) -> Option<usize> {
         self.runs.iter().flat_map(|&(start, end)| start..end).nth(index)
     }
@@ -57,8 +59,8 @@ impl Backlog {
         centres.into_iter().flat_map(|centre| centre.saturating_sub(reach)..self.len().min(centre + reach)).collect()
     }
 
-    /// The slot for a new waiter: the one after the last waiter's, or else the start of the largest free stretch.
-    /// `None` if the queue is full.
+    /// The queue file's block for a new waiter: the one after the last waiter's, or else the start of the largest free
+    /// stretch. `None` if the queue is full.
     pub(super) fn free_slot(&self) -> Option<usize> {
         if self.len() >= MOST_WAITERS {
             return None;
@@ -96,7 +98,8 @@ impl Backlog {
     }
 }
 
-/// Returns the size of the ring of slots for this many `waiters`. Over half stays free, which limits fragmentation.
+/// Returns how many blocks of the queue file are used as a ring buffer for this many `waiters`. Over half stays free,
+/// which limits fragmentation.
 fn ring(waiters: usize) -> usize {
     2 * waiters + 16
 }

@@ -1,4 +1,4 @@
-//! Reads a state file in the layout of a newer rlock, which counts as a foreign holder.
+//! Reads a state file in the layout of a newer rlock, which counts as another program's lock.
 //!
 //! A state file outlives its claims, so it has to say when it expires. Every later layout must therefore keep the
 //! directory lock, the two copies and their header, begin its text with an [`Envelope`], and read earlier layouts: once

@@ -31,12 +31,12 @@ const MOST_INLINE: usize = 4;
 /// How many waiters are loaded at first from each end of the queue: in a hand-over, one is granted and one stays.
 const FIRST_REACH: usize = 2;
 
-/// What a store knows about a claim's position. It saves searching the whole file for the claim.
+/// Where a claim is thought to be in the queue file. It saves searching the whole file for the claim.
 #[derive(Default)]
 pub(in crate::store::local) struct SlotHint {
-    /// Whether this store instance registered the claim, and so is normally the only instance to queue it.
+    /// Whether this store instance created the claim, and so is normally the only instance to queue it.
     pub(in crate::store::local) is_owner: bool,
-    /// Where the claim was last seen. The slot may have been reused since.
+    /// The block of the queue file where the claim was last seen. Another waiter may have reused it since.
     slot: Option<usize>,
 }
 
@@ -62,7 +62,8 @@ pub(in crate::store::local) fn is_long(saved: &Saved) -> bool {
     saved.backlog.as_ref().is_some_and(|backlog| !backlog.is_empty() || saved.state.queue.len() >= MOST_INLINE)
 }
 
-/// Runs `rule`, which may be repeated, for `op` and updates the queue file. The caller must then write `saved`.
+/// Runs `rule`, which applies `op` to the key's state, and updates the queue file. Repeats `rule` if too few waiters
+/// were loaded for it. The caller must then write `saved`.
 pub(in crate::store::local) fn apply<T>(
     key_dir: &KeyDir,
     saved: &mut Saved,
@@ -76,7 +77,8 @@ pub(in crate::store::local) fn apply<T>(
     let is_inline = front.contains(&id) || saved.has_holder(id);
     let is_located = is_inline || hint.is_owner && !backlog.has_strays;
     let own = hint.slot.and_then(|slot| backlog.index_of(slot));
-    // A confirmation or a renewal normally moves no waiter, and loading the first waiter is enough to verify that.
+    // Confirming a grant or renewing a lease normally moves no waiter,
+    // and loading the first waiter is enough to verify that.
     let is_extension = matches!(op, Op::Ask(_) | Op::Renew(_)) && saved.has_holder(id);
     let centres = [Some(0), own, (matches!(op, Op::Ask(_)) && !is_extension).then(|| backlog.len())];
     let mut reach = if is_extension { 1 } else { FIRST_REACH };
@@ -149,9 +151,9 @@ fn load(
     Ok(slots)
 }
 
-/// Writes each waiter of `saved`'s queue back to where it was loaded from: the state file (`front`) or one of `slots`.
-/// The locking rule keeps their order, and can add only the claim `id`: at the end, or among the waiters with the
-/// option `next`, who come first.
+/// Writes each waiter of `saved`'s queue back to where it was loaded from: the state file (`front`) or one of the queue
+/// file's `slots`. An operation keeps their order, and can add only the claim `id`: at the end, or among the waiters
+/// with the option `next`, who come first.
 fn store(
     key_dir: &KeyDir,
     saved: &mut Saved,
@@ -170,7 +172,8 @@ fn store(
         let file = key_dir.open(QUEUE, OFlag::O_WRONLY | OFlag::O_CREAT)?;
         file.write_all_at(&bytes, offset(slot)).map(|()| text.len()).map_err(|error| sys::errno_of(&error))
     };
-    // Choose a new waiter's slot before freeing any: freed slots stay in use until the state file is written.
+    // Choose a new waiter's block in the queue file before freeing any:
+    // freed blocks stay in use until the state file is written.
     let free = backlog.free_slot();
     let mut waiters = std::mem::take(&mut state.queue).into_iter().peekable();
     state.queue = iter::from_fn(|| waiters.next_if(|waiter| ClaimOptions::of(&waiter.record).next)).collect();

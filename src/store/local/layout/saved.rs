@@ -22,10 +22,10 @@ pub(in crate::store::local) struct Saved {
     pub(in crate::store::local) key: String,
     /// The wall-clock time at which the host booted, in microseconds, as computed when the state file was created.
     pub(super) origin_us: u64,
-    /// The key's token, holders, tombstones and first waiters. Further waiters are in the queue file.
+    /// The key's token, holders, recently ended claims and first waiters. Further waiters are in the queue file.
     pub(in crate::store::local) state: State,
-    /// The order of the waiters in the queue file. `None` while the key is shared with the first release, which has no
-    /// queue file and could not renew its lease in the later layout. All waiters then stay in the state file.
+    /// The order of the waiters in the queue file. `None` while the key is shared with rlock's first version, which has
+    /// no queue file and could not renew its lease in the later layout. All waiters then stay in the state file.
     pub(super) backlog: Option<Backlog>,
     #[serde(skip)]
     pub(super) extras: Extras,
@@ -70,8 +70,8 @@ impl Saved {
         self.extras.encode(self)
     }
 
-    /// Returns a backup without waiters and tombstones, if claim `id` holds exclusively. No other claim can change that
-    /// part of the state.
+    /// Returns the state without waiters and ended claims, to rebuild a damaged file, if claim `id` holds exclusively.
+    /// No other claim can change that part of the state.
     pub(in crate::store::local) fn into_backup(mut self, id: ClaimId) -> Option<Self> {
         self.state.queue = Vec::new();
         self.state.traces = Vec::new();
@@ -79,8 +79,9 @@ impl Saved {
         matches!(&self.state.holders[..], [held] if held.id == id && held.limit.is_exclusive()).then_some(self)
     }
 
-    /// Upgrades from the first release's layout once no claim but `own` holds the key or has yet to learn that it was
-    /// revoked. Waiters of that release are refused from then on; those that came before `own` have had their turn.
+    /// Upgrades the state file from the format of rlock's first version once no claim but `own` holds the key or has
+    /// yet to learn that it was revoked. Waiters of that version are refused from then on; those that came before `own`
+    /// have had their turn.
     pub(in crate::store::local) fn upgrade_if_alone(&mut self, own: Option<ClaimId>) {
         let holders = self.state.holders.iter().map(|held| held.id);
         let revoked = self.state.traces.iter().map(|tombstone| tombstone.id);
@@ -89,7 +90,8 @@ impl Saved {
         }
     }
 
-    /// Merges in a copy that the first release ignored: its last token, and the holders for which `is_kept` is true.
+    /// Merges in a copy of the state file that rlock's first version could not read: its last token, and the holders
+    /// for which `is_kept` is true.
     pub(super) fn merge(&mut self, ignored: Self, is_kept: impl Fn(ClaimId) -> bool) {
         self.state.number = self.state.number.max(ignored.state.number);
         if ignored.boot != self.boot {
@@ -128,7 +130,7 @@ impl Saved {
         holders.iter().chain(queue).find(|entry| entry.process && fifos.is_alive(entry.id))
     }
 
-    /// Runs the locking rule on the live claims. Also returns the claims that were found dead.
+    /// Applies `op` to the key's state, after expiring claims whose processes have died. Also returns those claims.
     pub(in crate::store::local) fn apply(&mut self, op: &Op, fifos: &Fifos, now_us: u64) -> (Applied, Vec<ClaimId>) {
         if let Op::Ask(AcquireRequest { record, .. }) | Op::Renew(RenewRequest { record, .. }) = op
             && may_pause(record)
@@ -146,7 +148,7 @@ impl Saved {
             expired.extend(self.state.queue.extract_if(.., is_dead_rival).map(|waiter| waiter.id));
         }
         let mut applied = self.memory.apply(&mut self.state, op, now_us);
-        // The locking rule may have granted the key to a dead process: repeat until the new holder is alive.
+        // The operation may have granted the key to a dead process: repeat until the new holder is alive.
         while applied.events.last().is_some_and(|event| event.what == EventKind::Served) {
             let dead = self.expire_dead(fifos, None, now_us);
             if dead.is_empty() {
@@ -185,15 +187,16 @@ impl Saved {
         expired
     }
 
-    /// Removes the tombstone of a claim whose last request was answered. Keeping it for a minute plus a ttl would grow
-    /// a busy key's state file, which every operation reads and writes, to hundreds of KiB.
+    /// Removes the note that claim `id` has ended, which is needless once its last request was answered. Keeping it for
+    /// a minute plus a ttl would grow a busy key's state file, which every operation reads and writes, to hundreds of
+    /// KiB.
     pub(in crate::store::local) fn remove_tombstone(&mut self, id: ClaimId) {
         let holds = self.has_holder(id);
         self.state.traces.retain(|tombstone| tombstone.id != id || holds);
         self.memory.displaced.retain(|displaced| displaced.claim != id);
     }
 
-    /// Makes the tombstone of a claim that no longer holds last a minute from `now_us` at most.
+    /// Limits the note that claim `id` has ended to a minute from `now_us`, unless the claim still holds the key.
     pub(in crate::store::local) fn shorten_tombstone(&mut self, id: ClaimId, now_us: u64) {
         let holds = self.has_holder(id);
         for tombstone in self.state.traces.iter_mut().filter(|tombstone| tombstone.id == id && !holds) {
@@ -201,7 +204,7 @@ impl Saved {
         }
     }
 
-    /// Removes the tombstones of claims whose leases would have ended by now. They only guard against late requests.
+    /// Forgets the ended claims whose leases would have expired by now. They are kept only to refuse late requests.
     pub(in crate::store::local) fn remove_spare_tombstones(&mut self, now_us: u64) {
         self.state.traces.retain(|tombstone| tombstone.until_ms > now_us / 1000 + ms(timing::TOMBSTONE));
     }
@@ -216,7 +219,7 @@ impl Saved {
     }
 }
 
-/// Whether `op` may displace waiters.
+/// Whether `op` is for a run with `--supersede`, and so may remove other waiters from the queue.
 pub(super) fn is_superseding(op: &Op) -> bool {
     matches!(op, Op::Ask(request) if ClaimOptions::of(&request.record).supersede)
         || matches!(op, Op::Renew(request) if request.is_announcement())

@@ -26,7 +26,7 @@ use crate::sys;
 const NAMES: [&str; 2] = ["a", "b"];
 /// The name of the queue file.
 pub(super) const QUEUE: &str = "queue";
-/// The layout of a state file that contains all its waiters. It is written with the first release's checksum.
+/// The layout of a state file that contains all its waiters. It is written with the checksum of rlock's first version.
 pub(super) const SELF_CONTAINED: u8 = 1;
 /// The layout of a state file that may have waiters in the queue file, and the latest that this version knows.
 pub(super) const WITH_QUEUE: u8 = 2;
@@ -45,7 +45,7 @@ pub(in crate::store::local) struct Frame {
     /// How many times the state file has been written; 0 if the frame is not intact.
     pub(super) generation: u64,
     pub(in crate::store::local) text: Vec<u8>,
-    /// Whether the frame has the first release's checksum, which the second release cannot read.
+    /// Whether this copy has the checksum of rlock's first version (3073d74), which the second (2b857de) cannot read.
     pub(super) has_first_checksum: bool,
 }
 
@@ -79,7 +79,8 @@ impl Frame {
                 bytes = read(end)?;
             }
             if let Some(text) = bytes.get(HEAD..end) {
-                // Reject trailing zeros: the first release's checksum misses a length that extends into the padding.
+                // Reject trailing zeros:
+                // the checksum of rlock's first version misses a length that extends into the padding.
                 let has_first_checksum =
                     layout == SELF_CONTAINED && !text.ends_with(&[0]) && first_checksum(generation, text) == sum;
                 if has_first_checksum || checksum(generation, text) == sum {
@@ -105,8 +106,8 @@ impl Frame {
         (self.is_newer() && !self.is_intact(), self.generation)
     }
 
-    /// Whether the first release wrote this copy without being able to read `other`. It then started again at
-    /// generation 1, so the generations say nothing.
+    /// Whether rlock's first version wrote this copy of the state file without being able to read `other`. It then
+    /// restarted the write counter `generation` at 1, so that does not show which copy is newer.
     fn ignores(&self, other: &Self) -> bool {
         self.has_first_checksum && other.layout == SELF_CONTAINED && !other.has_first_checksum
     }
@@ -118,7 +119,8 @@ pub(in crate::store::local) struct StateFile {
     /// The content of the current copy. `at` is the index of that copy.
     pub(super) frame: Frame,
     at: usize,
-    /// The other copy, if the first release could not read it and treated the key as free. Its holders may still run.
+    /// The state file's other copy, if rlock's first version could not read it and treated the key as free.
+    /// Its holders may still run.
     pub(super) ignored: Option<Frame>,
     /// The copies that exist, and their sizes in bytes.
     files: [Option<(File, u64)>; 2],
@@ -229,7 +231,7 @@ fn checksum(generation: u64, text: &[u8]) -> u64 {
     fnv1a([generation, text.len() as u64].into_iter().chain(words(text)))
 }
 
-/// The checksum of the first release.
+/// Computes a state file's checksum as rlock's first version did, without the text's length.
 fn first_checksum(generation: u64, text: &[u8]) -> u64 {
     fnv1a([generation].into_iter().chain(words(text)))
 }

@@ -1,8 +1,9 @@
-//! The writes to the mirror. Each copies what the store has at that moment, so it may be late or repeated.
+//! The writes to the store's on-disk copy. Each copies what the store has at that moment,
+//! so it may be late or repeated.
 
 use serde::{Deserialize, Serialize};
 
-/// A write to the mirror. `name` is the file name of a key.
+/// A write to the on-disk copy that keeps a store's records across a reboot. `name` is the file name of a key.
 #[derive(Serialize, Deserialize)]
 pub(in crate::store::local) enum Task {
     CopyLog {
@@ -16,7 +17,7 @@ pub(in crate::store::local) enum Task {
         name: String,
     },
     Sweep,
-    /// Touches the mirror's directory, because only a real write reveals a frozen disk.
+    /// Touches the directory of the store's on-disk copy, because only a real write reveals a frozen disk.
     Check,
 }
 

@@ -1,4 +1,4 @@
-//! Carries out a task in the mirror. Any step may block for as long as its disk stalls.
+//! Carries out a write to the store's on-disk copy. Any step may block for as long as its disk stalls.
 
 use std::fs::File;
 
@@ -18,14 +18,15 @@ use crate::store::local::{history, sweep};
 use crate::store::policy::fnv1a;
 use crate::sys;
 
-/// An empty file among the store's keys. A copier locks one byte of it for the key that it copies.
+/// An empty file among the store's keys. A process that copies a key's records to disk locks one byte of it.
 const COPY_LOCKS: &str = ".copying";
 
-/// Runs `task` on the mirror of the store at `url`. The error says why it failed or why its result is not durable.
+/// Runs `task` on the on-disk copy of the store at `url`.
+/// The error says why it failed or why its result is not durable.
 pub(super) fn perform(task: &Task, url: &LocalUrl, retention: Retention) -> Result<(), String> {
     let Some(mirror_url) = url.mirror.as_deref() else { return Ok(()) };
     let path = mirror_url.path.display();
-    // Strip the error's advice, since using another URL would not fix the mirror.
+    // Strip the error's advice, since using another URL would not fix the store's on-disk copy.
     let unusable = |error: StoreError| {
         format!("its copy cannot be used ({})", error.to_string().split("; ").next().unwrap_or_default())
     };
@@ -60,7 +61,8 @@ pub(super) fn perform(task: &Task, url: &LocalUrl, retention: Retention) -> Resu
     Ok(())
 }
 
-/// Takes the key's copy lock, waiting for other copiers. Without it, a slow copier could overwrite a newer copy.
+/// Waits for and takes the lock for copying a key's files to disk,
+/// so that a slow process cannot overwrite a newer copy.
 fn lock(root: &Root, name: &str) -> nix::Result<File> {
     let (file, _) = root.sharing.open_file(&root.create_dir(KEYS)?, COPY_LOCKS, OFlag::O_RDWR | OFlag::O_CREAT)?;
     sys::byte_locks::await_lock(&file, (fnv1a(name.bytes().map(u64::from)) >> 2).cast_signed())?;

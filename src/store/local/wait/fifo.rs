@@ -24,11 +24,12 @@ pub(in crate::store::local) enum Liveness {
     Dead,
     /// At least one process is alive. `poll` reports an error on the descriptor when the last one exits.
     Alive(OwnedFd),
-    /// The claim was never registered, or its FIFO was deleted: only its lease and heartbeat count.
+    /// The claim never had a FIFO, or it was deleted.
+    /// The claim counts as alive until its lease or its place in the queue expires.
     Unknown,
 }
 
-/// The owner's end of a claim's FIFO.
+/// A claim's FIFO, as opened by the process that made the claim. It shows the claim to be alive and receives wake-ups.
 pub(in crate::store::local) struct OwnFifo(pub(in crate::store::local) OwnedFd);
 
 impl OwnFifo {
@@ -56,7 +57,8 @@ pub(in crate::store::local) struct Fifos {
     root: Arc<Root>,
     /// The directory of the FIFOs, opened on first use. An acquire request for a free key never needs it.
     dir: OnceCell<OwnedFd>,
-    /// Caches the last claim that was found alive. If it dies during the operation, its watcher is still woken.
+    /// Caches the last claim that was found alive. If it dies during the operation,
+    /// the waiter behind it is still woken.
     alive: Cell<Option<ClaimId>>,
 }
 
@@ -104,7 +106,7 @@ impl Fifos {
         self.root.sharing.open_fifo(dir, &id.to_string(), OFlag::O_RDWR).ok()
     }
 
-    /// Wakes the owner of a claim.
+    /// Wakes the process that made claim `id`, by writing to the claim's FIFO.
     pub(in crate::store::local) fn wake(&self, id: ClaimId) {
         if let Liveness::Alive(fd) = self.liveness(id) {
             // If the FIFO is full, a wake-up is already pending.
@@ -116,7 +118,7 @@ impl Fifos {
     pub(in crate::store::local) fn remove(&self, ids: impl IntoIterator<Item = ClaimId>) {
         for id in ids {
             let Some(dir) = self.dir() else { return };
-            // Ignore errors: a claim without a process has no FIFO.
+            // Ignore errors: a claim that outlives its process, as with `rlock acquire`, has no FIFO.
             let _ = unlinkat(dir, id.to_string().as_str(), UnlinkatFlags::NoRemoveDir);
         }
     }
