@@ -19,7 +19,8 @@ pub struct Capabilities {
     /// Whether waiters are queued, woken and served in order. If not, they poll at position 0 and a key's status omits
     /// them.
     pub ordered: bool,
-    /// Whether a dead waiter delays the next by the grant window at most, rather than until its own lease ends.
+    /// Whether a dead waiter delays the next by at most the 3 s allowed for confirming a grant,
+    /// rather than until its own lease ends.
     pub grant_window: bool,
     /// Whether a claim can be revoked.
     pub condemn: bool,

@@ -42,7 +42,7 @@ const SCHEME_AND_PORT: (&str, u16) = ("etcd", 2379);
 /// Cached state of a claim. It only saves requests: any process can renew or release a claim without it.
 #[derive(Default)]
 struct ClaimState {
-    /// The claim's ticket as last seen, and an instant no later than the last renewal of its lease.
+    /// The claim's etcd entry as last seen, and an instant no later than the last renewal of its lease.
     seen: Option<(Ticket, BootInstant)>,
     /// Whether this process created the claim, and runs its command under it.
     is_owner: bool,
@@ -53,9 +53,9 @@ struct ClaimState {
     has_leased: bool,
     /// The last revision at which the claim is known to have held the key.
     held_at: i64,
-    /// Overrides the value of the claim's tombstone, whichever operation writes it.
+    /// Overrides the cause that is stored in the claim's tombstone, the etcd key which shows that it has ended.
     tombstone_value: Option<&'static [u8]>,
-    /// The claim's tombstone names that this user has been refused permission to read.
+    /// The etcd keys that could show that this claim has ended, but that this user was refused permission to read.
     hidden_tombstones: Vec<Vec<u8>>,
     /// The entry directly behind this claim in the queue, as last seen.
     successor: Option<api::KeyValue>,
@@ -65,7 +65,7 @@ struct ClaimState {
 
 struct Etcd {
     client: Client,
-    /// The cached state of each claim, by the name of its ticket.
+    /// The cached state of each claim, by the name of its etcd entry.
     claims: HashMap<Vec<u8>, ClaimState>,
     /// The lease length that the server actually granted. See [`ConnectionState::ttl`].
     ttl: Option<Duration>,

@@ -72,7 +72,7 @@ pub(crate) struct Local {
     /// The store's open directory, cached so that a short run resolves the path once and a hand-over not at all.
     /// Renewals, refreshes and inspections are less urgent: they resolve it again, which rechecks the ancestors.
     root: Option<Arc<Root>>,
-    /// The claims that this store has registered or run an operation for.
+    /// The claims that this store has created a FIFO or run an operation for.
     claims: Vec<(ClaimId, ClaimState)>,
     /// Wake-ups that [`Locking::wait`], which returns one at a time, has yet to report.
     pending: VecDeque<ClaimId>,
@@ -84,7 +84,7 @@ pub(crate) struct Local {
     warning: Option<String>,
     queued: QueuedThreads,
     copier: Copier,
-    /// A background read of the mirror that is still running after its deadline.
+    /// A background read of the store's on-disk copy that is still running after its deadline.
     mirror_reader: Option<Arc<Background<()>>>,
 }
 
