@@ -21,7 +21,8 @@ pub(super) enum KeptStderr {
 }
 
 impl KeptStderr {
-    /// Sets up the capture, which may fork a relay. Call it with all signals blocked, before any thread exists.
+    /// Sets up `--keep-stderr`, which may fork a process to forward the command's stderr. Call it with all signals
+    /// blocked, before any thread exists.
     pub(super) fn new() -> Result<Self, Error> {
         match readable_stderr() {
             Some(file) => Ok(Self::File(file.into(), 0)),
@@ -29,7 +30,7 @@ impl KeptStderr {
         }
     }
 
-    /// Calls `fork` with the streams that the command is to have.
+    /// Calls `fork` with stdout and stderr set up for the command to inherit under `--keep-stderr`.
     pub(super) fn with_streams<T>(&mut self, fork: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
         match self {
             Self::File(..) => fork(),

@@ -41,7 +41,7 @@ pub(super) fn write(context: &RunContext<'_>, summary: &LogEntry) {
     if store.features().log == LogKind::None {
         return;
     }
-    // Skip confirmation by replicas: waiting for a frozen replica would leave no time for the other keys.
+    // Do not ask the replicas to confirm who is master: a frozen replica would leave no time to log on the other keys.
     if let Some(store) = store.recovers() {
         store.set_confirms(false);
     }
@@ -77,7 +77,7 @@ fn unlogged<'a>(context: &'a RunContext<'_>, summary: &LogEntry) -> Vec<(&'a Key
         let keys = context.run.keys.iter().filter(|key| !context.enclosing.holds(key));
         return keys.filter_map(|key| Some((key, setup::new_claim_id().ok()?))).collect();
     }
-    // With `--local-first`, keep skips off the server, unless the server's `--once` records caused the skip.
+    // With `--local-first`, do not log a skip on the server, unless the server's `--once` records caused the skip.
     let has_first_level = context.members.ids_at(Level::LocalFirst).next().is_some();
     let is_local_skip = has_first_level && summary.is_skip() && context.precheck != Some(PrecheckResult::OnlyLog);
     let may_be_unlogged = context.members.len() > 1 || summary.is_failure() && !context.run.jitter.is_zero();

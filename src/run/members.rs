@@ -1,4 +1,4 @@
-//! The one list of a run's claims: each key in each store, with its claim file.
+//! The list of a run's claims: one for each key in each store, with the local file through which nested runs adopt it.
 
 use std::ops::{Index, IndexMut};
 use std::os::fd::{AsRawFd as _, RawFd};
@@ -22,7 +22,7 @@ pub(super) enum Level {
     Configured,
 }
 
-/// One key in one store.
+/// A run's claim on one key in one store.
 pub(super) struct Member {
     pub(super) key: Key,
     pub(super) level: Level,
@@ -31,7 +31,7 @@ pub(super) struct Member {
     pub(super) claim_file: Option<ClaimFile>,
     /// The enclosing claim to adopt. Cleared if the store does not know that claim.
     pub(super) outer: Option<OuterClaim>,
-    /// The fencing token, once the whole lock set holds.
+    /// The fencing token, once the run holds all its keys.
     pub(super) token: Option<u64>,
     /// The slot number after the grant, if the run has `--permits` and the store has slots.
     pub(super) slot: Option<u32>,
@@ -47,7 +47,7 @@ impl Member {
         self.outer.as_ref().map(|outer| outer.id)
     }
 
-    /// Leaves the enclosing claim, which turned out not to hold.
+    /// Gives up adopting the enclosing run's claim, which turned out not to hold the key.
     pub(super) fn leave_outer(&mut self) {
         if let Some(outer) = self.outer.take() {
             outer.claim_file.leave();
@@ -55,12 +55,13 @@ impl Member {
     }
 }
 
-/// The members of a run's lock set. Those of [`Level::LocalFirst`] come first, as [`LockSet`] requires.
+/// A run's claims, one for each key in each store. Those of `--local-first` come first, as [`LockSet`] requires.
 #[derive(Default)]
 pub(super) struct Members(Vec<Member>);
 
 impl Members {
-    /// Adds `member` as the last of its level. That renumbers later members, so use no id until all are added.
+    /// Adds a claim after the others in its store. That renumbers later claims, so use no `MemberId` until all are
+    /// added.
     pub(super) fn add(&mut self, member: Member) {
         let index = match member.level {
             Level::LocalFirst => self.ids_at(Level::LocalFirst).count(),
@@ -77,23 +78,23 @@ impl Members {
         (0..self.len()).map(MemberId::from_index)
     }
 
-    /// The members that have not adopted a claim.
+    /// Returns the claims that the run acquires itself instead of adopting them.
     pub(super) fn own_ids(&self) -> impl Iterator<Item = MemberId> {
         self.ids().filter(|id| self[*id].outer.is_none())
     }
 
-    /// The members of `level`.
+    /// Returns the run's claims in one store: the configured store, or that of `--local-first`.
     pub(super) fn ids_at(&self, level: Level) -> impl Iterator<Item = MemberId> {
         self.ids().filter(move |id| self[*id].level == level)
     }
 
-    /// The state machine that acquires the members in the order of their keys.
+    /// Returns the state machine that acquires the run's claims in the order of their keys.
     pub(super) fn lock_set(&self, store_timeout: Duration) -> LockSet {
         let first_level = self.ids_at(Level::LocalFirst).count();
         LockSet::of(self.len(), store_timeout).with_first_level(first_level).sorted_by(|index| &self.0[index].key)
     }
 
-    /// The member in the configured store for the key at `index`.
+    /// Returns the run's claim in the configured store for the key at `index`.
     pub(super) fn of_key(&self, index: usize) -> MemberId {
         MemberId::from_index(self.ids_at(Level::LocalFirst).count() + index)
     }
@@ -110,18 +111,19 @@ impl Members {
         self.0.iter().filter_map(|member| Some(&member.outer.as_ref()?.claim_file))
     }
 
-    /// The descriptors of all claim files, which must stay locked until the command's tree is dead.
+    /// The descriptors of the files through which claims are adopted. They must stay locked until all of the command's
+    /// processes are dead.
     pub(super) fn descriptors(&self) -> Vec<RawFd> {
         self.own_files().chain(self.outer_files()).flat_map(ClaimFile::descriptors).collect()
     }
 
-    /// The descriptors of the run's own claim files, on which the keeper flags a pause. `--local-first` claims have no
-    /// file.
+    /// The descriptors of the files through which nested runs adopt this run's claims. The keeper flags a pause of the
+    /// command on them. `--local-first` claims have no such file.
     pub(super) fn own_descriptors(&self) -> Vec<RawFd> {
         self.own_files().map(ClaimFile::as_raw_fd).collect()
     }
 
-    /// Records each member's token, and admits adopters to the run's own claims.
+    /// Stores each claim's token, and lets nested runs adopt the run's own claims from now on.
     pub(super) fn granted(&mut self, tokens: Vec<u64>, info: impl Fn(&Key, u64) -> ClaimInfo) {
         for (member, token) in self.0.iter_mut().zip(tokens) {
             member.token = Some(token);
@@ -134,22 +136,23 @@ impl Members {
         }
     }
 
-    /// Closes the claim files, after which the claims may be released. Returns false while an adopter runs.
+    /// Bars nested runs from adopting the run's claims, which may then be released. Returns false while a nested run
+    /// still uses one.
     pub(super) fn close_files(&self) -> bool {
         ClaimFile::close_all(&self.own_files().collect::<Vec<_>>())
     }
 
-    /// Deletes those of the run's own claim files that are closed.
+    /// Deletes the local files of those of the run's own claims that can no longer be adopted.
     pub(super) fn remove_closed_files(&self) {
         self.own_files().filter(|claim_file| claim_file.info().is_none()).for_each(ClaimFile::remove);
     }
 
-    /// Touches the files of adopted claims, so that the sweep of old claim files keeps them.
+    /// Touches the local files of adopted claims, so that the clean-up of old files keeps them.
     pub(super) fn touch_outer_files(&self) {
         self.outer_files().for_each(ClaimFile::touch);
     }
 
-    /// The claims as the report shows them. Only an exclusive `limit` has tokens.
+    /// Returns the claims as `--report` shows them. Only an exclusive `limit` has tokens.
     pub(super) fn views(&self, limit: Limit) -> Vec<ClaimView> {
         let view = |member: &Member| ClaimView {
             key: member.key.to_string(),

@@ -59,7 +59,7 @@ pub(crate) fn start(
     })
 }
 
-/// Leaves the step's session, and keeps no descriptor but stdout, stderr and `socket`. Stdin becomes /dev/null.
+/// Leaves the CI step's session, and keeps no descriptor but stdout, stderr and `socket`. Stdin becomes /dev/null.
 fn detach(socket: &UnixStream) -> io::Result<()> {
     sys::spawn::close_inherited(&[socket.as_raw_fd()]);
     setsid()?;
@@ -86,7 +86,8 @@ fn await_grant(
             }
         }
         if parent.as_ref().is_some_and(Parent::is_dead) {
-            // A renewer that ignores TERM gives up once this process has exited.
+            // Stop the background process that waits for the lock. If it ignores TERM, it gives up once this process
+            // has exited.
             sys::kill(renewer, libc::SIGTERM)?;
             return Ok(Exit::Signal(libc::SIGTERM));
         }

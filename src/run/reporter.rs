@@ -41,13 +41,13 @@ pub(super) struct Reporter {
     progress: WaitProgress,
     /// A warning to print when the run first has to wait.
     wait_warning: Option<String>,
-    /// The member that the latest event concerns; lines name its key.
+    /// Which of the run's claims the latest event concerns. Messages name its key.
     subject: MemberId,
-    /// The members whose last renewal failed, and why.
+    /// The claims whose last renewal failed, and why.
     renewal_errors: BTreeMap<MemberId, String>,
     /// The log entry that says who removed this run from a queue.
     removal: Option<LogEntry>,
-    /// When the current pause began.
+    /// When `--on-lost pause` paused the command, if it is paused now.
     paused_since: Option<BootInstant>,
     /// The terminal as it was before the command.
     terminal: Option<Terminal>,
@@ -88,7 +88,7 @@ impl Reporter {
         self.logger.log(&Notice::Run(self.key(context), notice));
     }
 
-    /// Logs `notice`, and records it in the report as the reason for the outcome.
+    /// Prints `notice`, and puts it in the `--report` as the reason for the outcome.
     pub(super) fn explain(&mut self, context: &RunContext<'_>, notice: RunNotice<'_>) {
         self.explain_with(&Notice::Run(self.key(context), notice));
     }
@@ -115,8 +115,8 @@ impl Reporter {
         self.logger.finish(EXIT_FLUSH_TIMEOUT);
     }
 
-    /// Makes `member` the subject of later messages, and updates the report's counters. Call it before reporting an
-    /// event.
+    /// Makes later messages name the key of the claim `member`, and updates the counters of `--report`. Call it before
+    /// reporting an event.
     pub(super) fn begin_event(&mut self, context: &RunContext<'_>, member: MemberId, unproven_reclaims: u64) {
         self.subject = member;
         self.report.unproven_reclaims = unproven_reclaims;
@@ -291,8 +291,8 @@ impl Reporter {
         }
     }
 
-    /// Whether the current event is from the configured store's first member. All members notice the same problems of
-    /// the store, so only the first warns.
+    /// Whether the current event concerns the run's first claim in the configured store. All claims notice the same
+    /// problems of the store, so only the first warns.
     fn is_first_in_store(&self, context: &RunContext<'_>) -> bool {
         context.members.ids_at(Level::Configured).next() == Some(self.subject)
     }
@@ -317,7 +317,7 @@ impl Reporter {
         }
     }
 
-    /// Makes a member whose renewal failed the subject, and returns its error.
+    /// Returns the error of a claim whose renewal failed, and makes later messages name that claim's key.
     fn select_failed_renewal(&mut self) -> Option<String> {
         let (member, error) = self.renewal_errors.first_key_value()?;
         self.subject = *member;
@@ -340,7 +340,8 @@ impl Reporter {
         let mut status = context.status_at_loss.clone().unwrap_or_default();
         let own = context.members[self.subject].claim_in_force();
         let is_given_up = self.report.unproven_reclaims > 0 && status.holders.iter().any(|holder| holder.id == own);
-        // Leave out the run's own claim, which is still listed if the worker has declined to reclaim it.
+        // Leave the run's own claim out of the reported holders. It is still listed if rlock has declined to reclaim
+        // it.
         status.holders.retain(|holder| holder.id != own);
         let notice = if let Some(notice) = self.lost_in_pause(context, loss, error.as_deref()) {
             RunNotice::Pause(notice)
@@ -353,7 +354,7 @@ impl Reporter {
         self.report.holder = status.holders.first().map(|other| HolderView::new(other, false, status.now_ms));
     }
 
-    /// Reports that the worker thread has ended, unless the command is over and that is expected.
+    /// Reports that the thread that talks to the store has ended, unless the command is over and that is expected.
     pub(super) fn thread_gone(&mut self, context: &RunContext<'_>) {
         if context.ended.is_none() {
             self.explain(context, RunNotice::ThreadGone { is_held: context.granted.is_some() });
@@ -397,7 +398,7 @@ impl Reporter {
 
 /// Messages about the command and its processes.
 impl Reporter {
-    /// Clears the live line before the command prints, and notes the state of the terminal.
+    /// Clears the progress line before the command prints, and saves the terminal's settings.
     pub(super) fn before_spawn(&mut self, context: &RunContext<'_>) {
         self.check_order(context);
         if self.logger.has_terminal() {
@@ -449,7 +450,7 @@ impl Reporter {
         if context.outcome == ExitKind::Lost { self.log(context, notice) } else { self.explain(context, notice) }
     }
 
-    /// Holds further lines back until a full-screen program is gone, since it would wipe them.
+    /// Holds rlock's messages back until a full-screen command has been killed, since it would wipe them.
     pub(super) fn before_kill(&mut self) {
         let Some(terminal) = self.terminal.take() else { return };
         if terminal.is_changed() {
@@ -502,7 +503,7 @@ impl Reporter {
         self.log(context, RunNotice::Outlived(&self.report.unkilled));
     }
 
-    /// Stops timing the pause and the hold, and restores the terminal if rlock has killed the command.
+    /// Notes how long the command was paused and the lock was held. Restores the terminal if rlock killed the command.
     pub(super) fn command_over(&mut self, context: &RunContext<'_>) {
         self.end_pause(BootInstant::now());
         if let Some(terminal) = self.to_restore.take() {
@@ -538,7 +539,7 @@ impl Reporter {
         self.log(context, RunNotice::Pause(notice));
     }
 
-    /// Adds the current pause to the report's total, and returns its length, or zero if there is none.
+    /// Adds the current pause of `--on-lost pause` to the total in `--report`. Returns its length, or zero if none.
     fn end_pause(&mut self, at: BootInstant) -> Duration {
         let length = self.paused_since.take().map(|since| at.since(since)).unwrap_or_default();
         self.report.paused_ms += ms(length);
@@ -554,7 +555,7 @@ impl Reporter {
         }
     }
 
-    /// Returns a specific notice if the pause has expired, or another run has held the key during it.
+    /// Returns a specific notice if `--on-lost pause` ran out of time, or another run held the key during the pause.
     fn lost_in_pause<'e>(
         &self,
         context: &RunContext<'_>,

@@ -16,9 +16,9 @@ use crate::clock::BootInstant;
 use crate::sys;
 use crate::sys::descriptors::Descriptor;
 
-/// The byte that ends the background process's "lock is held" message. No key contains it.
+/// The byte that ends the "lock is held" message from the background process of `hold`. No key contains it.
 pub(super) const HELD: u8 = 0;
-/// How often to check whether the script still uses the stderr that rlock inherited.
+/// How often `hold` checks whether the calling script still uses the stderr that rlock inherited.
 const CHECK_STDERR_EVERY: Duration = Duration::from_millis(500);
 
 /// The state that the foreground `hold` passes to its background process.
@@ -41,14 +41,15 @@ pub(super) struct ScriptLink {
 }
 
 impl ScriptLink {
-    /// Sets up the background process, and closes its inherited descriptors. They would keep a pipe's reader waiting,
-    /// or a file locked, for as long as this process lives.
+    /// Sets up the background process of `hold`, and closes its inherited descriptors. They would keep a pipe's reader
+    /// waiting, or a file locked, for as long as this process lives.
     pub(super) fn new(Start { origin, file, to_caller, format }: Start) -> io::Result<Self> {
         sys::spawn::close_inherited(&[file.as_raw_fd(), to_caller.as_raw_fd()]);
         dup2_stdin(&file)?;
         dup2_stdout(File::options().write(true).open("/dev/null")?)?;
         let stderr = Descriptor::own(libc::STDERR_FILENO);
-        // Replace stderr if it is a copy of the script's descriptor, which would keep the lock held for ever.
+        // Replace stderr if it is a copy of the descriptor given to `hold`. The lock lasts until every copy is closed,
+        // so it would be held for ever.
         if origin.mark.is_at(stderr) {
             stderr.reopen_to_append().map_or_else(|_| dup2_stderr(io::stdout()), dup2_stderr)?;
         }
@@ -76,27 +77,29 @@ impl ScriptLink {
         self.to_caller.take_if(is_closed).is_some()
     }
 
-    /// Lets the script go on, with `text` on its stdout, unless the lock has ended already.
+    /// Lets the script that called `hold` go on, with `text` on its stdout, unless the lock has ended already.
     pub(super) fn admit(&mut self, text: &str) {
         let Some(mut socket) = self.to_caller.take() else { return };
-        // Leave the session, so that the terminal's signals reach only the script. This fails only for a group leader.
+        // Leave the session, so that the terminal's signals reach only the script that called `hold`. This fails only
+        // for a group leader.
         let _ = setsid();
         let is_admitted = self.script.admit();
         if !is_admitted {
             return;
         }
-        // Ignore a write error: even if the caller is gone, the lock is held until the descriptor is closed.
+        // Ignore a write error: even if the foreground `hold` is gone, the lock lasts until the calling script closes
+        // the descriptor that it gave to `hold`.
         let _ = socket.set_nonblocking(false).and_then(|()| socket.write_all(&[text.as_bytes(), &[HELD]].concat()));
         let script = self.script.clone();
-        // This thread wakes the loop when the descriptor is closed. If it cannot start, the next periodic check
-        // notices.
+        // This thread wakes the event loop when the calling script closes the descriptor that it gave to `hold`. If the
+        // thread cannot start, the next periodic check notices.
         let _ = thread::Builder::new().name("descriptor".into()).spawn(move || {
             script.await_closing();
             sys::kill(Pid::this(), libc::SIGCHLD)
         });
     }
 
-    /// Periodically drops the inherited stderr if the script no longer uses it.
+    /// Periodically drops the inherited stderr if the script that called `hold` no longer uses it.
     pub(super) fn check_stderr(&mut self) {
         if BootInstant::now() >= self.check_stderr_at {
             self.check_stderr_at = BootInstant::now() + CHECK_STDERR_EVERY;
@@ -104,8 +107,8 @@ impl ScriptLink {
         }
     }
 
-    /// Returns, only once, the name and pid of an orphan such as ssh, which closes its descriptors but still keeps the
-    /// lock.
+    /// Returns, only once, the name and pid of an ssh or doas whose shell has died. Such a process keeps the lock of
+    /// `hold`, although it closes its inherited descriptors.
     pub(super) fn take_orphaned_closer(&mut self) -> Option<(String, Pid)> {
         let closer = self.script.orphaned_closer().filter(|_| !self.has_named_closer)?;
         self.has_named_closer = true;

@@ -1,4 +1,5 @@
-//! Everything up to the first request. The order matters: the keeper is forked before any thread or socket exists.
+//! Sets a run up, as far as its first request to the store. The order matters: the keeper is forked before any thread
+//! or socket exists.
 
 use std::os::fd::{AsRawFd as _, RawFd};
 use std::time::Duration;
@@ -40,7 +41,7 @@ const SETUP_RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
 const JOB_HAS_ENDED: &str = "the CI job has ended (--follow-job); not run; to run after the job, omit the option and \
                              set RLOCK_FOLLOW_JOB=false";
 
-/// A store that is ready for its worker.
+/// An opened store, ready to be handed to the thread that sends its requests.
 pub(super) struct OpenStore {
     level: Level,
     store: Box<dyn Backend>,
@@ -54,14 +55,14 @@ impl OpenStore {
         Ok(Self { level, store: open(&cancel)?, cancel })
     }
 
-    /// Whether short provisional leases are useful on this store. A lease tied to a session (ZooKeeper) cannot grow,
-    /// and a lease that ends with its process (the local store) blocks nobody.
+    /// Whether it helps on this store to start with a short lease, so that a run that dies early blocks the key only
+    /// briefly. A ZooKeeper lease cannot grow later, and a local lease ends with its process anyway.
     fn suits_provisional_leases(&mut self) -> bool {
         self.store.features().locks.detached && self.store.liveness().is_none()
     }
 
-    /// Creates a member with a new claim on `key`. If the store tracks live processes by a descriptor, adds it to
-    /// `keep`.
+    /// Creates a new claim on `key`. If the store detects a holder's death by the closing of a descriptor, adds that
+    /// descriptor to `keep`.
     fn new_member(&mut self, key: &Key, keep: &mut Vec<RawFd>) -> Result<Member, Error> {
         let claim = new_claim_id()?;
         keep.extend(self.store.liveness().and_then(|store| store.register(claim)).map(|fd| fd.as_raw_fd()));
@@ -88,7 +89,7 @@ pub(super) fn open(
     Ok(store)
 }
 
-/// Finds the command, forks the keeper and starts the workers, which acquire the keys.
+/// Finds the command, forks the keeper and starts the threads that acquire the keys.
 pub(super) fn start(
     context: &mut RunContext<'_>,
     reporter: &mut Reporter,
@@ -138,7 +139,8 @@ pub(super) fn start(
     Ok(Resources { program, signals, timer, job: Job::new(keeper), lock, parent, ci_job })
 }
 
-/// Prints the store's warning about the command, if any. Call it after the fork: a hung file read leaves a thread.
+/// Warns if the command would harm the store itself. Call it after forking the keeper: a hung file read leaves a thread
+/// behind.
 fn warn_of_command(context: &RunContext<'_>, reporter: &Reporter) {
     let words = match &context.run.command {
         Some(Command::Shell(line)) => std::slice::from_ref(line),
@@ -180,8 +182,8 @@ pub(super) fn create_members(
             keep.extend(fd.map(|fd| fd.as_raw_fd()));
         }
         member.claim_file = ClaimFile::create(member.claim);
-        // An adopter skips the host's queue, which may be waiting for the very claim that it adopts. So does a run that
-        // may deadlock, since only the server's list of holders reveals that.
+        // A run that adopts a claim skips the queue of `--local-first`, whose runs may be waiting for that very claim.
+        // So does a run that may deadlock, since only the server's list of holders reveals that.
         if run.local_first && member.outer.is_none() && !context.enclosing.may_deadlock(key) {
             local_keys.push(key);
         }
@@ -207,7 +209,7 @@ fn new_cancel() -> anyhow::Result<Cancel> {
     Cancel::new().context(ExitKind::Os.error("cannot open a descriptor (see ulimit -n)"))
 }
 
-/// Starts a worker for each store. One of them requests the first key.
+/// Starts a thread for each store, to send its requests. One of the threads requests the first key.
 pub(super) fn start_workers(
     context: &mut RunContext<'_>,
     reporter: &mut Reporter,

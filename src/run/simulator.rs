@@ -1,7 +1,8 @@
-//! Checks the invariants ("laws") of `kit::jobs`, with simulated time and stores.
+//! Checks the invariants of `--once` and `--supersede` in `kit::jobs`, with simulated time and stores.
 //!
-//! It runs the real admission, the real locking rule, and the records that etcd, ZooKeeper and Consul share. The
-//! claims' requests, the claim files and the commands are modelled. Other runs act between any two requests of a run.
+//! It runs the real checks of these options, the real locking rule, and the records that etcd, ZooKeeper and Consul
+//! share. The claims' requests, the claim files and the commands are modelled. Other runs act between any two requests
+//! of a run.
 //!
 //! ```sh
 //! RLOCK_SEEDS=100000 cargo test --lib run::simulator
@@ -52,7 +53,7 @@ struct World {
     now_ms: Cell<u64>,
     time: Cell<Time>,
     server: RefCell<Server>,
-    /// The simulated runs. A borrowed owner is in the middle of a request.
+    /// The simulated runs. A run's cell is borrowed while that run is in the middle of a request.
     owners: Vec<RefCell<Owner>>,
     /// The index of the running freeze whose claim new adopters use.
     lender: Cell<Option<usize>>,
@@ -79,7 +80,7 @@ impl World {
         self.time.get()
     }
 
-    /// Runs one step of the owner that is due first. Returns false if no owner is due by `latest_ms`.
+    /// Advances the simulated run that is due first. Returns false if no run is due by `latest_ms`.
     fn step(&self, latest_ms: u64) -> bool {
         let due = self.owners.iter().filter_map(|owner| Some((owner.try_borrow().ok()?.due_ms?, owner)));
         let Some((due_ms, owner)) = due.filter(|(at, _)| *at <= latest_ms).min_by_key(|(at, _)| *at) else {

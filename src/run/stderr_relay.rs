@@ -43,17 +43,18 @@ const ASK: u8 = b'?';
 const TAIL: u8 = b'>';
 const STAYS: u8 = b'+';
 
-/// rlock's handle to the relay process.
+/// rlock's handle to the process that forwards the command's stderr for `--keep-stderr`.
 pub(super) struct StderrRelay {
     pid: Pid,
     socket: OwnedFd,
-    /// The pipe's write end, until the keeper has inherited it.
+    /// The write end of the pipe for the command's stderr, until the keeper has inherited it.
     pipe: Option<OwnedFd>,
     is_asked: bool,
 }
 
 impl StderrRelay {
-    /// Starts the relay process. Call it with all signals blocked, before any thread exists.
+    /// Starts the process that forwards the command's stderr. Call it with all signals blocked, before any thread
+    /// exists.
     pub(super) fn fork() -> Result<Self, Error> {
         let (reader, writer) = sys::spawn::pipe(OFlag::O_CLOEXEC).map_err(cannot_start)?;
         fcntl(&reader, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).map_err(cannot_start)?;
@@ -128,7 +129,7 @@ impl StderrRelay {
     fn ask(&mut self) {
         if !self.is_asked {
             self.is_asked = true;
-            // Fails only if the relay is dead, which the next read shows.
+            // Ignore an error: it means that the process that forwards stderr is dead, which the next read shows.
             let _ = send_message(&self.socket, &[ASK]);
         }
     }
@@ -151,8 +152,8 @@ fn cannot_start(error: impl Into<io::Error>) -> Error {
     ExitKind::Os.error(format!("cannot start the process for --keep-stderr: {} (see ulimit -u and -n)", error.into()))
 }
 
-/// The state of the relay process. It reads only after writing everything, so a slow reader blocks the command just as
-/// it would without rlock.
+/// The state of the process that forwards the command's stderr. It reads only after writing everything, so a slow
+/// reader blocks the command just as it would without rlock.
 #[derive(Default)]
 struct Relay {
     /// The read end of the command's stderr; `None` after EOF, or once nobody reads the relay's stderr.
@@ -195,7 +196,7 @@ impl Relay {
         let is_watched = self.is_to_pipe && self.pipe.is_some();
         let reader = is_watched.then(|| PollFd::new(stderr.as_fd(), PollFlags::empty()));
         let mut fds: Vec<_> = data.into_iter().chain(socket).chain(reader).collect();
-        // On error, just loop again.
+        // Ignore a failed poll: the next iteration polls again.
         let _ = poll(&mut fds, PollTimeout::NONE);
         let is_ready = has_data && fds[0].any() == Some(true);
         let is_reader_gone = is_watched && fds.last().and_then(PollFd::any) == Some(true);

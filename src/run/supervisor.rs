@@ -21,7 +21,7 @@ use crate::exit::{Exit, ExitKind};
 use crate::lock::lease::{Lease, LeaseAction, Loss};
 use crate::{signal, timing};
 
-/// How often a tree that was signalled is counted.
+/// How often rlock counts the command's remaining processes after signalling them.
 const COUNT_EVERY: Duration = Duration::from_millis(10);
 /// How often survivors of KILL are killed again; they may live for hours.
 const KILL_EVERY: Duration = Duration::from_millis(100);
@@ -40,7 +40,7 @@ pub struct Supervisor {
     is_started: bool,
     /// Signals to forward once the command has started, or resumed.
     early_signals: Vec<i32>,
-    /// Whether the worker thread has died, so that no release can be sent.
+    /// Whether the thread that talks to the store has died, so that no release can be sent.
     skip_release: bool,
     /// Some process survived KILL, and rlock logged it.
     has_outlived: bool,
@@ -90,7 +90,7 @@ impl Supervisor {
         self.exit
     }
 
-    /// Whether a stop signal, or the death of rlock's parent, came while the command or its tree was running.
+    /// Whether a stop signal, or the death of rlock's parent, came while the command or its descendants were running.
     pub(super) fn was_told_to_stop(&self) -> bool {
         self.was_told_to_stop
     }
@@ -107,8 +107,8 @@ impl Supervisor {
         [lease, stage, self.overrun_at(), self.kill_at()].into_iter().flatten().min()
     }
 
-    /// When `--max-runtime` expires. It stops applying once the first process has ended, unless rlock waits for other
-    /// processes.
+    /// When `--max-runtime` expires. It stops applying once the command's first process has ended, unless rlock waits
+    /// for other processes.
     fn overrun_at(&self) -> Option<BootInstant> {
         let applies =
             matches!(self.stage, Stage::Starting | Stage::Running | Stage::Lingering { .. }) && !self.is_cut_short();
@@ -141,9 +141,9 @@ impl Supervisor {
 
     /// Handles `input` at `now`, and returns the actions to perform.
     pub fn next(&mut self, input: Input, now: BootInstant) -> Vec<Action> {
-        // Check the deadline first: after a stall the input may be stale. The keeper's events are exempt, as is
-        // anything read along with them: an end reported before the keeper's own signals happened in time. A tick
-        // follows them.
+        // Check the lease's deadline before handling the input, which may be stale after a stall. Skip the check for
+        // the keeper's events and anything read along with them: a command whose end is reported before the keeper's
+        // own signals has ended in time. An `Input::Tick` follows these events.
         match input {
             Input::Started
             | Input::NotStarted(_)
@@ -169,12 +169,13 @@ impl Supervisor {
                 self.policy.plan = self.policy.plan.with_ttl(ttl);
                 self.kill_delay = self.policy.plan.grace;
             }
-            // Retry the release only on a tick. Retrying before another input would enter `Releasing`, which ignores
-            // that input.
+            // Retry a postponed release only on a timer event. Retrying before another input would enter `Releasing`,
+            // which ignores that input.
             Input::Tick if matches!(self.stage, Stage::Lingering { retry_at } if now >= retry_at) => {
                 match self.stopping {
                     Some(_) => self.count(),
-                    // Do not release until the pause is confirmed: the keeper may have killed the adopters instead.
+                    // Do not release until `--on-lost pause` is known to have worked: the keeper may have killed the
+                    // nested runs instead of pausing them.
                     None if self.is_pause_unconfirmed() => self.linger(now),
                     None => self.release(),
                 }
@@ -199,7 +200,8 @@ impl Supervisor {
                 self.release();
             }
             Input::Ended(status) if matches!(self.stage, Stage::Starting | Stage::Running) => self.ended(status),
-            // The tree needs no second signal, but KILL must follow even if a renewal was in flight.
+            // The keeper has signalled the command because rlock was late. Send no second signal, but KILL must follow
+            // even if a renewal was in flight.
             Input::KeeperActed => {
                 self.mark_lost(Loss::Late).signalled = true;
                 self.lost(Loss::Late, now);
@@ -208,7 +210,7 @@ impl Supervisor {
             Input::KeeperGone => self.keeper_gone(now),
             Input::Survivors(count) => self.counted(count, now),
             Input::Killed { all } if self.stage == Stage::Killing => self.killed(all, now),
-            // Ignore a plain tick, and any input that no longer applies at this stage.
+            // Ignore a plain timer event, and any input that no longer applies at this stage.
             _ => {}
         }
     }
@@ -277,7 +279,8 @@ impl Supervisor {
     }
 
     fn tree_counted(&mut self, tasks: usize, now: BootInstant) {
-        // Leave the deadlines alone during a pause: moving them later would make the keeper resume the tree.
+        // Leave the lease's deadlines alone during `--on-lost pause`: later deadlines would make the keeper resume the
+        // command.
         let Some(lease) = self.lease.as_mut().filter(|lease| !lease.is_paused(now)) else { return };
         let before = lease.deadlines();
         lease.counted(tasks);
@@ -330,7 +333,7 @@ impl Supervisor {
         self.stopping.insert(stopping)
     }
 
-    /// Carries out the lease's `action`: a warning, a pause check, the first signal or KILL.
+    /// Carries out what the lease's timer asks for: a warning, a check that the command has paused, a signal or KILL.
     fn apply(&mut self, action: LeaseAction, now: BootInstant) {
         match action {
             LeaseAction::Warn(loss) => {
@@ -368,14 +371,15 @@ impl Supervisor {
         }
     }
 
-    /// Signals the whole tree now, and schedules KILL after the kill delay.
+    /// Signals all of the command's processes now, and schedules KILL after the kill delay.
     fn signal_tree(&mut self, cause: StopCause, number: i32, now: BootInstant) {
         self.stopping = Some(Stopping { cause, signalled: true, kill_at: Some(now + self.kill_delay) });
-        // Kill a paused tree at once: it would have to run without its lease to handle the signal.
+        // Kill a paused command at once: it would have to run without its lease to handle the signal.
         if self.is_paused(now) { self.kill(now) } else { self.actions.push(Action::SignalTree(number)) }
     }
 
-    /// Notes that the rest of the tree gets `number` once the first process has ended. The first cause stands.
+    /// Notes that the command's other processes get signal `number` once its first process has ended. Does nothing if a
+    /// stop is already planned.
     fn stop_later(&mut self, number: i32, kill_at: Option<BootInstant>) {
         self.stopping.get_or_insert(Stopping { cause: StopCause::Signal(number), signalled: false, kill_at });
     }
@@ -426,7 +430,8 @@ impl Supervisor {
             ChildStatus::Code(code) => self.exit = Exit::Code(u8::try_from(code).unwrap_or(u8::MAX)),
             ChildStatus::Signal(number) => {
                 self.exit = Exit::Signal(number);
-                // Stop the rest of the tree too: a process killed by a signal had no chance to end its children.
+                // Stop the command's other processes too: a process killed by a signal had no chance to end its
+                // children.
                 self.stop_later(libc::SIGTERM, None);
             }
         }
@@ -462,8 +467,8 @@ impl Supervisor {
 
     fn kill(&mut self, now: BootInstant) {
         self.stage = Stage::Killing;
-        // If the lease is lost, keep killing until the deadline. If it is held, take only ttl/10 of the ttl/3 or more
-        // that remains, because the loop reads no renewals meanwhile. Survivors are killed again later.
+        // If the lease is lost, keep killing until its deadline. If it is held, kill for only ttl/10 of the ttl/3 or
+        // more that remains, because rlock notices no renewals meanwhile. Survivors are killed again later.
         let ttl = self.policy.plan.ttl;
         let deadline = self.lease.as_ref().map_or(now, Lease::deadline);
         let kill_until = if self.is_lost() { deadline } else { now + ttl / 10 };
@@ -503,8 +508,8 @@ impl Supervisor {
         }
     }
 
-    /// Handles the death of the worker thread. Nothing renews any more, so the deadline ends the command and the lease
-    /// expires.
+    /// Handles the death of the thread that talks to the store. Nothing renews the lease any more, so the command is
+    /// stopped and the lease expires.
     fn thread_gone(&mut self) {
         self.skip_release = true;
         if matches!(self.stage, Stage::Acquiring | Stage::Deferred | Stage::Late { .. } | Stage::Releasing) {
@@ -529,8 +534,8 @@ impl Supervisor {
         self.actions.push(Action::Release { keep_until });
     }
 
-    /// Waits for the adopters before releasing. When stopping, exits instead: the tree is dead by now, so the adopters
-    /// are outside it and renew the lease themselves.
+    /// Postpones the release while other runs have adopted the claim. If the command was stopped, exits instead: its
+    /// processes are dead by now, so those runs are not among them and renew the lease themselves.
     fn linger(&mut self, now: BootInstant) {
         if self.stopping.is_none() {
             self.stage = Stage::Lingering { retry_at: now + timing::LINGER };

@@ -17,7 +17,7 @@ pub(super) enum Work {
 }
 
 impl Work {
-    /// The processes of the script, for the keeper and for messages on the script's stderr.
+    /// The processes of the script that called `hold`, for the keeper and for messages on that script's stderr.
     pub(super) fn script(&self) -> Option<&Script> {
         match self {
             Self::Command => None,
@@ -38,14 +38,14 @@ impl Work {
         matches!(self, Self::Command)
     }
 
-    /// Whether a lock held around this run counts as busy instead of a deadlock. As under flock, it does for a script
-    /// whose wait has a limit.
+    /// Whether a key that the run's own caller holds counts as busy instead of a deadlock. As under flock, it does for
+    /// a `hold` whose wait has a limit.
     pub(super) fn meets_own_lock_as_busy(&self, run: &RunSettings) -> bool {
         matches!(self, Self::Script(_)) && run.wait.is_some()
     }
 
-    /// Whether it is a usage error to request a key that the calling script holds. A command would wait for ever, or
-    /// hide the mistake in a skip. A refused `hold` would let its script go on without the lock.
+    /// Whether it is a usage error to request a key that the calling script has locked with `hold`. It is for a run
+    /// that would wait for ever or skip silently. It is not for a `hold`, whose script would go on without the lock.
     pub(super) fn is_refused_inside_hold(&self, run: &RunSettings) -> bool {
         matches!(self, Self::Command) && (run.wait.is_none() || run.busy_code == 0)
     }

@@ -21,7 +21,8 @@ impl Reporter {
         }
     }
 
-    /// Prints the ambiguities about settings as warnings, and returns the texts of the other ambiguities.
+    /// Takes the reasons why `--once` may skip or repeat a run against the user's intent. Prints those that concern
+    /// settings as warnings, and returns the texts of the others.
     fn warn_of_settings(&mut self, ambiguities: &[Ambiguity]) -> Vec<String> {
         self.progress.end();
         let (settings, others): (Vec<_>, Vec<_>) =
@@ -50,7 +51,7 @@ impl Reporter {
         // On a terminal, explain the skip even with `--skip`: somebody is probably trying a crontab line by hand.
         let quiet = self.logger.output().quiet;
         let is_watched = io::stderr().is_terminal() && (quiet < 2 || run.is_skip());
-        // With `--supersede`, explain the skip too, since another deploy may have replaced the recorded one.
+        // With `--supersede`, explain a skip for a finished ID too: another deploy may have replaced that ID's deploy.
         let is_deploy = run.supersede && quiet == 0;
         let notice = match record.done {
             _ if !ambiguities.is_empty() => OnceNotice::Doubted(record, &ambiguities),
@@ -87,7 +88,8 @@ impl Reporter {
         }
     }
 
-    /// Reports that the check before the start has failed with the error `last`, after trying for `after`.
+    /// Reports that the check of `--once` or `--supersede=N` has failed with the error `last`, after trying for
+    /// `after`.
     pub(in crate::run) fn undecided(&mut self, context: &RunContext<'_>, last: &StoreError, after: Duration) {
         self.progress.end();
         let advice = context.settings.store.url.backend().advice(last);

@@ -15,7 +15,7 @@ use crate::run::ending::Ending;
 const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Reporter {
-    /// Stops timing the wait or the hold, and returns the log entry of `ending` with the run's times and counts.
+    /// Returns the log entry of `ending`, with the run's counts and how long it has waited for or held the lock.
     pub(in crate::run) fn log_entry(&mut self, context: &RunContext<'_>, ending: &Ending) -> LogEntry {
         self.progress.end();
         self.end_hold(context);
@@ -45,7 +45,7 @@ impl Reporter {
         if let Some(why) = ending.why() {
             self.report.why = Some(why.into());
         }
-        // Copy the owner again, since an early error ends the run before `begin_wait` has copied it.
+        // Copy the run's identity into the report again, since an early error ends the run before `begin_wait` does so.
         self.report.who = Owner { slot: self.report.who.slot, ..context.owner.clone() };
         self.check_recorded(context);
         let summary = self.log_entry(context, ending);

@@ -1,4 +1,4 @@
-//! Checks the invariants of `kit::jobs::crontabs` against the real attempt, schedule and ambiguity code.
+//! Checks the invariants of `kit::jobs::crontabs` against the real code that decides on `--once-per` runs and warnings.
 
 use std::collections::BTreeMap;
 

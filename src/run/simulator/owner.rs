@@ -32,7 +32,7 @@ const NESTED: usize = 1000;
 #[derive(Clone, Copy, PartialEq)]
 enum Stage {
     Planned,
-    /// The innermost admission is deciding whether to run, or recording a success.
+    /// The run, or its nested run, is checking `--once` and `--supersede=N` or recording a success.
     Deciding,
     Acquiring,
     Working {
@@ -50,7 +50,7 @@ pub(super) struct Owner {
     /// A store client per key, since a real run has a different claim id on each key.
     stores: [Recorded<Client>; KEYS.len()],
     stage: Stage,
-    /// A stack: the run's own admission, and then its nested run's.
+    /// The checks of `--once` and `--supersede=N`, as a stack: the run's own, and then its nested run's.
     admissions: Vec<Admission>,
     waits_in_turn: bool,
     /// The index of the freeze whose claim this run has adopted.
@@ -140,7 +140,8 @@ impl Owner {
         JobNote::new(if world.has(Bug::KeysIgnored) { &[] } else { &self.keys }, self.run.job.program, &[], None)
     }
 
-    /// Starts an admission in `phase`. Once the command has started, the admission belongs to a nested run.
+    /// Starts the check of `--once` and `--supersede=N` in `phase`. Once the command has started, the check is that of
+    /// a nested run.
     fn begin(&mut self, world: &World, phase: Phase) {
         let job = &self.run.job;
         let is_nested = self.run.started.is_some();
@@ -215,7 +216,7 @@ impl Owner {
         }
     }
 
-    /// Simulates the claim-file check of whether the attempt in `record` is still running.
+    /// Simulates how a run finds out, from local lock files, whether the attempt in `record` is still running.
     fn presence(&self, world: &World, record: &JobRecord) -> Option<Presence> {
         if record.claim == claim(self.index) {
             return Some(if world.has(Bug::NestedRunRecords) { Presence::Over } else { Presence::Enclosing });

@@ -9,7 +9,8 @@ use crate::lock::lease::Loss;
 use crate::run::events::Action;
 use crate::signal;
 
-/// How often `--hold-tree` checks a tree that may live for days. A check reads about three files in /proc.
+/// How often `--hold-tree` checks the command's processes, which may live for days. A check reads about three files in
+/// /proc.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
 
 impl Supervisor {

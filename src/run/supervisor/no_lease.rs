@@ -40,7 +40,7 @@ impl Supervisor {
         mem::take(&mut self.actions)
     }
 
-    /// Kills the command's tree as if the keeper had died. Call it when the command can no longer be supervised.
+    /// Kills the command's processes as if the keeper had died. Call it when the command can no longer be supervised.
     pub(crate) fn abort(&mut self, now: BootInstant) -> Vec<Action> {
         self.keeper_gone(now);
         mem::take(&mut self.actions)

@@ -1,5 +1,5 @@
-//! The supervisor's part in `--on-lost pause`. Only the keeper stops and continues the tree; rlock kills it, and takes
-//! care not to continue it by accident.
+//! The supervisor's part in `--on-lost pause`. Only the keeper stops and continues the command; rlock kills it, and
+//! takes care not to continue it by accident.
 
 use super::{Action, Supervisor};
 use crate::clock::BootInstant;
@@ -12,12 +12,12 @@ impl Supervisor {
         self.stage.has_command() && self.lease.as_ref().is_some_and(|lease| lease.is_paused(now))
     }
 
-    /// Whether a pause has begun, and it is not known yet if the keeper could stop the tree.
+    /// Whether `--on-lost pause` has begun, and it is not known yet if the keeper could suspend the command.
     pub(super) fn is_pause_unconfirmed(&self) -> bool {
         self.lease.as_ref().is_some_and(Lease::awaits_pause_check) || self.actions.contains(&Action::CheckPause)
     }
 
-    /// Handles a signal that the pause [`intercepts`].
+    /// Handles a signal that cannot simply be forwarded while `--on-lost pause` has paused the command.
     pub(super) fn signalled_in_pause(&mut self, number: i32, now: BootInstant) {
         match number {
             libc::SIGCONT if self.policy.forward && !self.early_signals.contains(&number) => {
@@ -34,8 +34,8 @@ impl Supervisor {
     }
 }
 
-/// Whether a signal needs special handling during a pause. Other signals are forwarded, and stay pending until the
-/// command resumes.
+/// Whether a signal needs special handling during `--on-lost pause`. Other signals are forwarded, and stay pending
+/// until the command resumes.
 pub(super) fn intercepts(number: i32) -> bool {
     matches!(number, libc::SIGCONT | libc::SIGTSTP) || signal::is_stop(number)
 }

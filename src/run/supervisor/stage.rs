@@ -6,7 +6,7 @@ use crate::clock::BootInstant;
 pub(super) enum Stage {
     /// Waiting for the key.
     Acquiring,
-    /// The key is ours, and it is being decided whether the command is to run.
+    /// The key is held, and the check of `--once` or `--supersede=N` is deciding whether the command runs.
     Deferred,
     /// The key is ours, but too little of the lease remains: a renewal must arrive by `until`.
     Late { until: BootInstant },
@@ -14,11 +14,11 @@ pub(super) enum Stage {
     Starting,
     /// The command runs.
     Running,
-    /// The first process ended; the remaining processes are being counted.
+    /// The command's first process ended; the remaining processes are being counted.
     Counting,
     /// The remaining processes were signalled, or `--hold-tree` waits for them; they are counted again at `count_at`.
     Draining { count_at: BootInstant },
-    /// The tree is being killed.
+    /// The command's processes are being killed.
     Killing,
     /// Some processes survived KILL. The key stays held until they end; the next try is at `kill_at`.
     Outlived { kill_at: BootInstant },
@@ -40,10 +40,10 @@ impl Stage {
     }
 }
 
-/// Why the whole tree must end. A later case overrides an earlier one.
+/// Why all of the command's processes must end. A later variant overrides an earlier one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StopCause {
-    /// This stop signal arrived, or the first process died of a signal (then TERM).
+    /// This stop signal arrived. It is TERM if the cause is that the command's first process died of a signal.
     Signal(i32),
     /// `--max-runtime` expired.
     Overrun,
@@ -51,11 +51,11 @@ pub(super) enum StopCause {
     Lost,
 }
 
-/// The progress of stopping the whole tree, which must end before the key is released.
+/// The progress of stopping the command's processes, which must end before the key is released.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stopping {
     pub(super) cause: StopCause,
-    /// The whole tree has had its first signal.
+    /// Whether all of the command's processes have had the signal that precedes KILL.
     pub(super) signalled: bool,
     /// When KILL is due. After a loss the lease may demand it sooner.
     pub(super) kill_at: Option<BootInstant>,

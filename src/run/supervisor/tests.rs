@@ -182,7 +182,7 @@ fn a_signal_before_the_start_is_forwarded_after_it() {
 fn after_a_stop_signal_the_rest_of_the_tree_ends_before_the_release() {
     let mut run = running(OnLost::Terminate);
     assert_eq!(run.next(signal(TERM), at(1_000)), [Action::Forward(TERM)]);
-    // Renewals continue for as long as the first process takes.
+    // Renewals continue for as long as the command's first process takes to exit.
     assert_eq!(run.next(Input::Renewed { sent: at(20_000), left: TTL }, at(20_001)).len(), 1);
     assert_eq!(run.next(Input::Ended(ChildStatus::Signal(TERM)), at(21_000)), [Action::CountSurvivors]);
     assert_eq!(run.next(Input::Survivors(3), at(21_000)), [Action::SayTreeStopped(TERM), Action::SignalTree(TERM)]);
@@ -298,7 +298,7 @@ fn the_key_is_held_while_a_process_survives_kill() {
     assert_eq!(run.next(Input::Killed { all: false }, at(20_001)), []);
     assert_eq!(run.next(signal(TERM), at(20_002)), []);
     assert_eq!(run.next(Input::Ended(ChildStatus::Code(0)), at(20_003)), []);
-    // One empty scan proves nothing: it may have missed a child.
+    // One scan that finds no process is not enough to release the key: it may have missed a child.
     assert_eq!(run.next(Input::Tick, at(40_000)), [Action::KillTree { by: at(40_000) }]);
     assert_eq!(run.next(Input::Killed { all: true }, at(40_000)), [Action::CountSurvivors]);
     assert_eq!(run.next(Input::Survivors(1), at(40_000)), []);

@@ -7,13 +7,13 @@ const SEEDS: u64 = 1000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Bug {
-    /// The deadline counts from the reply instead of the request.
+    /// A run counts its lease from the store's reply instead of from its own request.
     DeadlineFromReply,
-    /// An unanswered request extends the deadline.
+    /// A run treats its lease as extended by a request that got no reply.
     DeadlineFromUnanswered,
-    /// A claim asks again after its release.
+    /// A claim requests the key again after its release.
     IdUsedAgain,
-    /// A wait ends without its release.
+    /// A run gives up waiting without releasing its claim.
     NoRelease,
     /// A release frees the key no matter who holds it.
     ReleaseOfAnybody,
@@ -27,11 +27,11 @@ pub(crate) enum Bug {
     RenewAfterRelease,
     /// The server wakes no waiter, and no waiter polls.
     NoWakeUp,
-    /// A release leaves no tombstone.
+    /// The store does not remember released claims, so a delayed request can bring one back.
     NoTombstone,
     /// A paused command is continued without a renewal.
     ResumeUnrenewed,
-    /// A claim that is restored does not get its slot back.
+    /// A claim that is restored after a data loss does not get its `--permits` slot number back.
     SlotNotRestored,
     /// The store does not remember who had a slot last.
     SlotUseForgotten,

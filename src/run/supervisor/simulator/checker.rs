@@ -1,5 +1,5 @@
 //! Checks the simulator's invariants ("laws"). It uses the true time, the server's state and what each command really
-//! does, never what an owner believes. The world calls the `on_` methods, and each `require` is one law.
+//! does, never what a run believes. The simulation calls the `on_` methods, and each `require` is one law.
 
 mod options;
 
@@ -12,9 +12,10 @@ use crate::claim::{ClaimOptions, Entry, Event, EventKind, Op, State};
 use crate::testing;
 use crate::testing::clock::{S, Time, seconds};
 
-/// How long a key may stay free with a live waiter: heartbeat + window + one refresh, plus 1 % for clock drift.
+/// How long a key may stay free with a live waiter: 10 s for dead waiters to expire, 3 s for a grant to one of them to
+/// lapse, and 1 s until the live waiter asks again, plus 1 % for clock drift.
 const MAX_IDLE: Time = 14 * S + 14 * S / 100;
-/// Extra time on top of [`MAX_IDLE`] if messages are lost, since all of one waiter's tries may fail.
+/// How much longer than [`MAX_IDLE`] a key may stay free if messages are lost: all of one waiter's tries may fail.
 const LOSS_ALLOWANCE: Time = 4 * S;
 
 #[derive(Default)]
@@ -35,9 +36,9 @@ pub(crate) struct Claim {
     /// The claim's order of arrival in the queue, and the time of that arrival.
     queued: Option<(u64, Time)>,
     granted: bool,
-    /// The store answered its own acquire request with a grant.
+    /// Whether the store has answered one of this claim's acquire requests with a grant.
     confirmed: bool,
-    /// Stopped, cut off, forced or signalled, so the fairness laws do not cover it.
+    /// Whether the run was stopped, cut off, force-released or signalled, so that the checks of fair queueing skip it.
     pub(crate) disturbed: bool,
     killed: bool,
     exited: bool,
@@ -67,11 +68,11 @@ struct Key {
     stored_token: u64,
     /// The last token that a command received.
     started_token: u64,
-    /// When the last confirmed holder left, or a waiter last died.
+    /// When a holder that had taken up its grant last left, or a waiter last died.
     free_since: Time,
     /// When a hand-over began that has not started a command yet.
     released_at: Option<Time>,
-    /// The highest build that has confirmed a grant since the store last lost its data.
+    /// The highest build that has taken up a grant since the store last lost its data.
     highest_build: Option<u64>,
     /// The claim that last ran with each slot, since the store last lost its data.
     slot_users: BTreeMap<u32, usize>,
@@ -93,7 +94,7 @@ pub(crate) struct Counts {
     pub(crate) revoked: u64,
     /// Waiters overtaken by a later arrival.
     pub(crate) passed: u64,
-    /// Live waiters that lost their place because the window or the heartbeat expired.
+    /// Live waiters that lost their place because they were too late to take up a grant or to repeat their request.
     pub(crate) missed: u64,
     /// The number of hand-overs, each from a release to the start of a waiter's command.
     pub(crate) hand_overs: u64,
@@ -103,7 +104,7 @@ pub(crate) struct Counts {
     pub(crate) excused: u64,
     pub(crate) held_ns: u64,
     pub(crate) requests: u64,
-    /// The requests before the first hand-over was complete.
+    /// The number of requests to the store before the first hand-over was complete.
     pub(crate) early_requests: u64,
     pub(crate) events: u64,
 }
@@ -138,7 +139,7 @@ pub(crate) struct Checker {
     pub(crate) now: Time,
     pub(crate) claims: Vec<Claim>,
     pub(crate) counts: Counts,
-    /// The first law that was broken.
+    /// The first invariant that was broken.
     pub(crate) broken: Option<String>,
     keys: Vec<Key>,
     /// No message is lost, so no waiter may be overtaken.
@@ -205,8 +206,8 @@ impl Checker {
             }
         }
         self.claims[by].release_arrived |= is_release;
-        // Exempt the claim again when `force-release --now` arrives: a restore may have cleared the flag since it was
-        // sent.
+        // Exempt the claim from the guarantees again when `force-release --now` reaches the server. Restoring the claim
+        // after a data loss may have cleared `exempt` while that request was in flight.
         self.claims[by].exempt |= is_release && self.claims[by].forced && !self.claims[by].release_sent;
         if matches!(op, Op::Ask(_)) && find(&state.queue, by).is_some() {
             self.last_rank += 1;
@@ -305,11 +306,11 @@ impl Checker {
 
     /// Checks at the end of the simulation that every run has ended and all server state expires.
     pub(crate) fn on_end(&mut self, server: &mut Server) {
-        // A day outlasts the longest lease and its tombstone.
+        // Advance a day, which outlasts the longest lease and the store's memory of ended claims.
         let end_us = server.clock.wall_us(self.now + 24 * 3600 * S);
         for state in &mut server.keys {
             state.at(end_us).serve();
-            // Advance another 10 s, since a waiter that was just granted the key still has its grant window.
+            // Advance another 10 s, since a waiter that was just granted the key still has time to take it up.
             state.at(end_us + 10_000_000).serve();
             let is_empty = state.holders.is_empty() && state.queue.is_empty() && state.traces.is_empty();
             self.require(is_empty, format_args!("something never expires: {state:?}"));
@@ -320,7 +321,7 @@ impl Checker {
     }
 }
 
-/// Checks of what the owners and their commands do.
+/// Checks of what the simulated runs and their commands do.
 impl Checker {
     pub(crate) fn on_send(&mut self, by: usize, op: &Op) {
         let is_reuse = self.claims[by].release_sent && matches!(op, Op::Ask(_) | Op::Renew(_));
@@ -328,7 +329,8 @@ impl Checker {
         self.claims[by].release_sent |= matches!(op, Op::Drop { .. });
     }
 
-    /// Checks that the `deadline` of owner `at` is no later than its lease's expiry on the server.
+    /// Checks that the `deadline` by which run `at` stops its command is no later than its lease's expiry on the
+    /// server.
     pub(crate) fn on_deadline(&mut self, at: usize, deadline: Time, server: &Server) {
         let Claim { key, exempt, release_sent, .. } = self.claims[at];
         let expiry = find(&server.keys[key].holders, at).map_or(0, |held| server.clock.when_wall_ms(held.until_ms));
@@ -419,7 +421,7 @@ impl Checker {
         }
         for (at, claim) in self.claims.iter_mut().enumerate() {
             claim.exempt |= find(&server.keys[claim.key].holders, at).is_some();
-            // The queue and the tombstones are lost too.
+            // The server also loses its queue, and its memory of which claims were released.
             claim.queued = None;
             claim.release_arrived = false;
         }

@@ -1,4 +1,4 @@
-//! An owner's keeper and command, and the faults that hit its processes.
+//! A simulated run's keeper and command, and the faults that hit its processes.
 
 use super::bug::Bug;
 use super::plan::LATE;
@@ -22,7 +22,7 @@ pub(crate) enum Command {
     Dead,
 }
 
-/// The state behind the keeper's decisions.
+/// The state of a simulated keeper.
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Keeper {
@@ -31,10 +31,10 @@ pub(crate) struct Keeper {
     pub(crate) has_signalled: bool,
     pub(crate) has_killed: bool,
     pub(crate) rule: Option<PauseRule>,
-    /// When the SIGSTOP that was sent takes effect.
+    /// When the SIGSTOP that `--on-lost pause` sent to the command takes effect.
     pub(crate) freezes_at: Option<Time>,
     pub(crate) is_paused: bool,
-    /// The instant that the timer is set to during a pause.
+    /// When the keeper's timer fires next during `--on-lost pause`.
     pub(crate) armed: Option<BootInstant>,
     /// What the command would have done had it not been paused.
     pub(crate) postponed: Vec<SimEvent>,

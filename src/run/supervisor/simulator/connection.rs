@@ -1,4 +1,4 @@
-//! The worker's side of the connection: what it waits for, and how each wait ends.
+//! A simulated run's side of its connection to the server: what it waits for, and how each wait ends.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ const LEAST_WAIT: Duration = Duration::from_millis(50);
 pub(crate) enum Call {
     Op(Op),
     Inspect,
-    /// BLPOP on the claim's wake list.
+    /// A wait for a wake-up, as with BLPOP on the claim's own Redis list.
     Listen(Duration),
 }
 
@@ -75,7 +75,7 @@ impl Connection {
 }
 
 impl Owner {
-    /// Tells the claimant how its wait ended. If the wait continues, returns its end instead.
+    /// Tells the claim's state machine how its wait ended. If the wait continues, returns when it will end instead.
     pub(crate) fn handle_result(&mut self, now: BootInstant, woken: Woken, is_blind: bool) -> Option<BootInstant> {
         let Some(claimant) = &mut self.claimant else { return None };
         let is_cancelled = matches!(woken, Woken::Failed(StoreError::Cancelled));

@@ -112,7 +112,7 @@ fn measure_a_thousand() {
             counts.missed,
             counts.commands,
         );
-        // Beside its release and its confirmation, a waiter may send 0.6 requests a second while half of the queue
+        // Besides taking up its grant and releasing, a waiter may send 0.6 requests a second while half of the queue
         // drains: three in all if a hand-over takes 3.3 ms.
         let most = 2.0 + 0.6 * seconds(counts.hand_over_ns) / float(more.unwrap_or(1)) / 2.0;
         assert!(lost_ppm > 0 || counts.missed == 0 && requests <= most, "{counts:?}");

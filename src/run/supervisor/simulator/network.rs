@@ -1,4 +1,4 @@
-//! Messages between an owner's worker and the server, and how they get lost, delayed or duplicated.
+//! Messages between a simulated run and the server, and how they get lost, delayed or duplicated.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use crate::claim::{AcquireResult, Applied, EventKind, Op, OpResult};
 use crate::store::StoreError;
 use crate::testing::clock::{MS, S, Time, nanos};
 
-/// The longest delay of a late or duplicated message; far shorter than a tombstone lasts.
+/// The longest delay of a late or duplicated message. The store remembers a released claim for far longer.
 const LATE: Time = 15 * S;
 /// The server checks BLPOP timeouts ten times a second.
 const TICK: Time = 100 * MS;
@@ -18,13 +18,13 @@ const TICK: Time = 100 * MS;
 #[derive(Clone, Debug)]
 pub(crate) struct Message {
     pub(crate) claim: usize,
-    /// The number of the worker's wait for the reply; `None` for a fire-and-forget request or an operator's.
+    /// The serial number of the sender's wait for the reply; `None` for a fire-and-forget request or an operator's.
     pub(crate) turn: Option<u64>,
     pub(crate) call: Call,
     pub(crate) sent: Time,
 }
 
-/// A worker's outstanding request.
+/// A request whose reply a simulated run is waiting for.
 pub(crate) struct PendingRequest {
     pub(crate) call: Call,
     /// When it reaches the server: empty if it is lost, `None` if it has not been sent yet.
@@ -65,7 +65,7 @@ impl World {
         arrivals
     }
 
-    /// Sends a request in the worker's current turn, dialling first if necessary.
+    /// Sends a request from the simulated run `owner`, connecting first if necessary.
     pub(crate) fn request(&mut self, owner: usize, call: Call, connected: bool) {
         let turn = self.owners[owner].turn;
         if let Call::Op(op) = &call {
@@ -109,8 +109,8 @@ impl World {
         }
     }
 
-    /// Handles a request whose reply the worker has given up on. An unanswered release is also sent on every earlier
-    /// unanswered connection.
+    /// Handles a request whose reply the simulated run has given up on. A release is then also sent on every earlier
+    /// connection that has an unanswered request.
     pub(crate) fn unanswered(&mut self, owner: usize, turn: u64) {
         let Some(PendingRequest { call, arrives }) = self.owners[owner].pending.take() else { return };
         let Some(arrives) = arrives.or_else(|| matches!(call, Call::Op(Op::Drop { .. })).then(Vec::new)) else {

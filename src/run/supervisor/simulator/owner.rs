@@ -1,4 +1,4 @@
-//! An owner: one simulated rlock process, with the real decisions of its main thread and its worker.
+//! One simulated rlock process, with the real decisions of its main thread and of the thread that talks to the store.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -28,11 +28,11 @@ pub(crate) struct Owner {
     pub(crate) claimant: Option<Claimant>,
     pub(crate) waits: Waits,
     pub(crate) connection: Connection,
-    /// Whether the main thread has interrupted the worker to deliver a command.
+    /// Whether the main thread has interrupted the thread that talks to the store, to give it an instruction.
     pub(crate) is_cancel_fired: bool,
     pub(crate) commands: VecDeque<ClaimCommand>,
     events: Vec<ClaimEvent>,
-    /// Counts the worker's waits, so that a wake-up for an earlier one is ignored.
+    /// Numbers the waits of the thread that talks to the store, so that a wake-up for an earlier wait is ignored.
     pub(crate) turn: u64,
     pub(crate) pending: Option<PendingRequest>,
     /// When the unanswered requests reach the server.
@@ -145,7 +145,7 @@ impl World {
         self.resume(owner, None);
     }
 
-    /// Ends the worker's wait, unless that turn is already over.
+    /// Ends the wait with the serial number `turn` in the simulated run `owner`, unless that wait is already over.
     pub(crate) fn wake(&mut self, owner: usize, turn: u64, woken: Woken) {
         if self.owners[owner].turn != turn || !self.owners[owner].rlock_lives {
             return;
@@ -237,7 +237,8 @@ impl World {
         self.after(0, SimEvent::Woken(owner, turn, Woken::Failed(StoreError::Cancelled)));
     }
 
-    /// Runs one iteration of the owner's main thread: checks the deadline, and then reads the worker's events.
+    /// Runs one iteration of a simulated run's main thread: checks the lease's deadline, and then reads the events from
+    /// the thread that talks to the store.
     pub(crate) fn main(&mut self, owner: usize) {
         if !self.owners[owner].rlock_lives || self.owners[owner].is_over {
             return;

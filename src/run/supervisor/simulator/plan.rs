@@ -1,4 +1,4 @@
-//! The script of one seed: when each owner starts, what it asks for, and which faults strike.
+//! The plan of one simulation: when each run starts, what it asks for, and which faults strike.
 
 use std::time::Duration;
 
@@ -9,18 +9,19 @@ use crate::lock::lease::{LeaseConfig as Lease, OnLost};
 use crate::testing::clock::{Clock, MS, S, Time, nanos};
 use crate::timing;
 
-/// The faults of a world, in addition to killed and signalled processes.
+/// The faults of a simulation, in addition to killed and signalled processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// No further faults, so the queue order and the hand-over bound are checked strictly.
+    /// No further faults, so the queue order and the time limit of a hand-over are checked strictly.
     Quiet,
     /// Messages are lost, delayed, duplicated and reordered.
     Lossy,
     /// rlock, or the whole machine, is stopped for a while; keepers are killed.
     Stopped,
-    /// The server freezes, restarts, loses its data; a replica takes over whose clock differs by less than the margin.
+    /// The server hangs, restarts or loses its data, or a replica takes over whose clock differs by less than rlock
+    /// allows for drift.
     Server,
-    /// Owners are cut off, one way or both.
+    /// Runs are cut off from the server, in one direction or both.
     Cut,
     All,
 }
@@ -54,9 +55,9 @@ pub(crate) struct Spec {
     pub(crate) work: Time,
     /// How long the command takes to exit on a signal; `None` if it ignores signals.
     pub(crate) exits_in: Option<Time>,
-    /// How long its descendants survive when a signal ends it.
+    /// How long the command's descendants survive when a signal ends the command.
     pub(crate) rest: Time,
-    /// How long it takes to die after KILL.
+    /// How long the command takes to die after KILL.
     pub(crate) dies_in: Time,
 }
 
@@ -70,7 +71,7 @@ pub(crate) struct Plan {
     pub(crate) lost_ppm: u64,
     pub(crate) late_ppm: u64,
     pub(crate) twice_ppm: u64,
-    /// For how long at most a worker awaits a reply after its try's timeout.
+    /// The longest that a run still waits for a reply after its request has timed out.
     pub(crate) extended_wait: Time,
     pub(crate) faults: Vec<(Time, Fault)>,
 }
@@ -94,7 +95,7 @@ impl Plan {
         if seed % 3 == 2 { plan.with_options(seed) } else { plan }
     }
 
-    /// Gives permits their slots, and has some owners supersede or go next.
+    /// Makes the runs with `--permits` ask for slots, and gives some runs `--supersede` or `--next`.
     pub(crate) fn with_options(mut self, seed: u64) -> Self {
         let random = &mut Random::new(seed ^ 3);
         for spec in &mut self.owners {
@@ -149,7 +150,7 @@ impl Plan {
         plan
     }
 
-    /// A plan in which twenty owners each hold their own key for an hour, on a lossy network.
+    /// A plan in which twenty runs each hold their own key for an hour, on a lossy network.
     pub(crate) fn steady(seed: u64, ttl_s: u64, lost_ppm: u64) -> Self {
         let mut plan = Self::of_kind(seed, Kind::Quiet, None);
         let mut spec = plan.owners[0].clone();
@@ -174,7 +175,7 @@ impl Plan {
         plan
     }
 
-    /// A plan in which a hundred owners each want the same key briefly, and one in twenty dies in the queue.
+    /// A plan in which a hundred runs each want the same key briefly, and one in twenty dies in the queue.
     pub(crate) fn crowd(seed: u64, lost_ppm: u64) -> Self {
         let mut plan = Self::steady(seed, 30, lost_ppm);
         let spec = plan.owners[0].clone();
@@ -191,7 +192,7 @@ impl Plan {
         plan
     }
 
-    /// Like `crowd`, but every other owner is paused once, for a median of one second.
+    /// Like `crowd`, in which a hundred runs want one key, but every other run is paused once, for a median of 1 s.
     pub(crate) fn paused_crowd(seed: u64, lost_ppm: u64) -> Self {
         let mut plan = Self::crowd(seed, lost_ppm);
         let random = &mut Random::new(seed ^ 1);
@@ -253,7 +254,7 @@ impl Plan {
             _ => None,
         };
         let stops = matches!(kind, Kind::Stopped | Kind::All);
-        // The time left for dying after KILL, even if rlock is late or the keeper has to step in.
+        // The time that the command has to die after KILL, even if rlock is late or the keeper has to step in.
         let most = timing::slack(ttl, 0).saturating_sub(timing::KEEPER_LATER);
         let most = nanos(most).saturating_sub(2 * LATE) / if stops { 2 } else { 1 };
         let ahead = random.below(1_000_000 * S);
@@ -285,7 +286,7 @@ impl Plan {
         }
     }
 
-    /// Adds the faults of this kind of world.
+    /// Adds random faults of the plan's `Kind`.
     fn disturb(&mut self, random: &mut Random, span: Time) {
         if self.has(Kind::Lossy) {
             self.lost_ppm = random.pick(&[1_000, 10_000, 20_000, 50_000]);
@@ -312,7 +313,7 @@ impl Plan {
         let stopped = self.has(Kind::Stopped);
         let cut = self.has(Kind::Cut);
         let deaths = random.pick(&[0, 5, 15, 50]);
-        // A host that runs many owners may die too, leaving a string of dead waiters.
+        // A host with many runs may die too, leaving a string of dead waiters.
         let host = random.one_in(4).then(|| (random.below(span + 3 * S), random.pick(&[30, 80])));
         for owner in 0..self.owners.len() {
             let spec = self.owners[owner].clone();
@@ -352,7 +353,7 @@ impl Plan {
 
     fn disturb_server(&mut self, random: &mut Random, span: Time) {
         if random.one_in(8) {
-            // Add an outage that is longer than most owners' store timeout.
+            // Add an outage that is longer than most runs' `--store-timeout`.
             self.faults.push((random.below(span), Fault::RestartServer { time: 60 * S, loses: false }));
         }
         for _ in 0..random.between(1, 4) {

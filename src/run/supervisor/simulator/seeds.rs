@@ -13,7 +13,7 @@ use crate::testing::clock::{S, seconds};
 /// How many seeds the full test tier simulates.
 const SEEDS: u64 = 4000;
 
-/// A seed that broke a law.
+/// A random seed whose simulation broke an invariant.
 #[derive(Debug)]
 pub(crate) struct Broken {
     pub(crate) seed: u64,
@@ -21,7 +21,7 @@ pub(crate) struct Broken {
     pub(crate) law: String,
 }
 
-/// Plays seeds on all cores. Returns the summed counts and the seeds that broke a law.
+/// Runs one simulation per seed, on all cores. Returns the summed counts and the seeds that broke an invariant.
 pub(crate) fn play(
     first: u64,
     seeds: u64,
@@ -31,7 +31,7 @@ pub(crate) fn play(
     let play_one = |seed| {
         let plan = plan(seed);
         let kind = plan.kind;
-        // Count a panic as a broken law, since it would crash rlock too.
+        // Count a panic as a broken invariant, since it would crash rlock too.
         let (counts, law) = catch_unwind(|| world::play(plan, seed, bug, false))
             .unwrap_or_else(|_| (Counts::default(), Some("something panicked".into())));
         (counts, law.map(|law| Broken { seed, kind, law }))
@@ -54,7 +54,7 @@ pub(crate) fn play(
     (total, broken)
 }
 
-/// The first seed that breaks a law whose message contains `law`.
+/// Returns the first seed that breaks an invariant whose message contains `law`.
 pub(crate) fn first_to_break(
     law: &str,
     seeds: u64,
@@ -92,7 +92,8 @@ fn the_laws_hold_with_the_seeds_that_once_failed() {
     }
 }
 
-/// A worker accepts a late reply until another connection gets one. Here replies may be later than a whole lease.
+/// rlock accepts a reply after its timeout, until another connection gets one. Here replies may take longer than a
+/// whole lease.
 #[test]
 fn the_laws_hold_however_late_a_reply_is_accepted() {
     let patient = |seed| Plan { extended_wait: 20 * S, late_ppm: 100_000, ..Plan::of(seed) };
@@ -102,7 +103,8 @@ fn the_laws_hold_however_late_a_reply_is_accepted() {
     assert!(first_to_break("later than its lease", SEEDS, Some(Bug::DeadlineFromReply), patient).is_some());
 }
 
-/// Tests the 14 s bound on a hand-over, which random plans rarely approach. A heartbeat of 20 s fails every seed.
+/// Tests the 14 s limit on a hand-over, which random plans rarely approach. Every seed fails if dead waiters stay
+/// queued for 20 s.
 #[test]
 #[ignore = "slow: takes 2 s"]
 fn the_next_waiter_gets_the_key_in_time_however_many_died() {
@@ -112,7 +114,8 @@ fn the_next_waiter_gets_the_key_in_time_however_many_died() {
     assert!(counts.longest_idle > 12 * S, "{counts:?}");
 }
 
-/// rlock assumes that the store's clock never steps and that replicas agree with it. The laws must notice otherwise.
+/// rlock assumes that the store's clock never jumps and that replicas agree with it. If that is false, the simulator
+/// must report a broken invariant.
 #[test]
 fn a_wrong_clock_breaks_the_laws() {
     // The clock is set forward an hour, or a replica that is a second ahead takes over.

@@ -1,4 +1,4 @@
-//! The server: the real locking rule for each key, its own clock, and the wake lists.
+//! The simulated server: the real locking logic for each key, its own clock, and the wake-ups of waiters.
 
 use super::bug::Bug;
 use crate::claim::{Applied, ClaimId, ClaimOptions, Memory, Op, State};
@@ -23,7 +23,7 @@ pub(crate) struct Server {
     bug: Option<Bug>,
     /// Per claim: when its undelivered wake-up expires.
     wake_ups: Vec<Option<Time>>,
-    /// Per claim: the turns blocked in BLPOP, oldest first. A dead connection still counts.
+    /// Per claim: the serial numbers of its waits that are blocked in BLPOP, oldest first, even on a dead connection.
     listeners: Vec<Vec<u64>>,
 }
 
@@ -64,7 +64,8 @@ impl Server {
         applied
     }
 
-    /// Pushes a wake-up for the claim `id`. Returns the claim and turn that receive it, if any is listening.
+    /// Pushes a wake-up for the claim `id`. If the claim is blocked in BLPOP, returns its index and the serial number
+    /// of that wait.
     pub(crate) fn wake(&mut self, now: Time, id: ClaimId) -> Option<(usize, u64)> {
         if self.bug == Some(Bug::NoWakeUp) {
             return None;

@@ -1,4 +1,4 @@
-//! One world: a queue of events, processed in time order until it is empty.
+//! One simulation: a queue of events, processed in time order until it is empty.
 
 use std::collections::BTreeMap;
 
@@ -19,11 +19,11 @@ use crate::testing::clock::{MS, Time, seconds};
 /// More events than this mean a livelock.
 const MAX_EVENTS: u64 = 5_000_000;
 
-/// A scheduled event. A `usize` is the owner's index, and a `u64` identifies one wait (turn) of its worker.
+/// A scheduled event. A `usize` is the index of a simulated run, and a `u64` is the serial number of one of its waits.
 #[derive(Debug)]
 pub(crate) enum SimEvent {
     Born(usize),
-    /// The worker's wait ends.
+    /// A run's wait for a reply, a wake-up or a timer ends.
     Woken(usize, u64, Woken),
     /// A connection is established.
     Dialled(usize, u64, Call),
@@ -31,7 +31,7 @@ pub(crate) enum SimEvent {
     Arrives(Message),
     /// A BLPOP times out (true) or its connection closes (false).
     Unlisten(usize, u64, bool),
-    /// The main thread checks the time and the worker's events.
+    /// A run's main thread checks the time, and the events from the thread that talks to the store.
     Main(usize),
     /// The main thread receives an input.
     Receives(usize, Input),
@@ -66,7 +66,7 @@ pub(crate) struct World {
     outages: u32,
 }
 
-/// Plays a plan to its end. Returns the counts and the first broken law.
+/// Simulates a plan to its end. Returns the counts and the first broken invariant.
 pub(crate) fn play(plan: Plan, seed: u64, bug: Option<Bug>, trace: bool) -> (Counts, Option<String>) {
     let owners: Vec<_> = plan.owners.iter().map(Owner::new).collect();
     let mut world = World {
@@ -175,8 +175,8 @@ impl World {
     fn outage(&mut self, health: Health, time: Time) {
         self.outages += 1;
         self.server.health = health;
-        // Allow for twice the outage. Until its first reply, a claimant's timeout equals the time already spent
-        // failing, so a request lost at the end of an outage doubles the delay.
+        // Let hand-overs be late by twice the outage. Until its first reply, a run's request timeout equals the time
+        // already spent failing, so a request lost at the end of an outage doubles the delay.
         self.checker.on_outage(self.now + 2 * time);
         self.after(time, SimEvent::ServerUp);
     }

@@ -1,4 +1,4 @@
-//! The laws of slots and of superseding.
+//! Checks the invariants of `--permits` slots and of `--supersede`.
 
 use std::collections::BTreeSet;
 
