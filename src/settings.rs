@@ -148,7 +148,7 @@ pub enum Task {
     List(Option<String>),
     /// Print the leases of these keys.
     Ttl {
-        /// The keys.
+        /// The keys whose remaining lease is printed.
         keys: Vec<Key>,
         /// Print plain milliseconds.
         ms: bool,
@@ -157,7 +157,7 @@ pub enum Task {
     Watch(Watched),
     /// Read the log.
     Monitor(Monitor),
-    /// Take keys away.
+    /// Take keys away from their holders.
     ForceRelease(ForceReleaseSettings),
     /// Hold the lock for the calling script, and print the claim if there is a format.
     Hold(Box<RunSettings>, Option<Format>),
@@ -195,7 +195,7 @@ pub struct DoctorSettings {
     pub ttl: Duration,
     /// The kill delay: the time between the first signal and KILL.
     pub grace: Duration,
-    /// Whether the lease's timeline is printed.
+    /// Whether `doctor` prints when a run would renew its lease, and stop its command if renewals failed.
     pub shows_timeline: bool,
     /// The checks whose findings do not count.
     pub accepted: Vec<String>,
@@ -203,7 +203,7 @@ pub struct DoctorSettings {
     pub in_force: Vec<[String; 3]>,
 }
 
-/// Where the report goes.
+/// Where the JSON of `--report` goes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReportTarget {
     /// Appended to this file.
@@ -234,9 +234,9 @@ pub struct ForceReleaseSettings {
     pub references: ClaimList,
     /// The text of `--reason`, which is shown to the holder and logged.
     pub reason: Option<String>,
-    /// A note shown next to the user.
+    /// The text of `--label`, which is shown next to the user who ran `force-release`.
     pub label: Option<String>,
-    /// Skip the confirmation.
+    /// Do not ask the user to confirm (`--yes`).
     pub yes: bool,
     /// Release without waiting for the holder to stop.
     pub now: bool,

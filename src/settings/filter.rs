@@ -1,4 +1,5 @@
-//! Extra filters for reports. The released variants of `Monitor` have fields for only one pattern and an age.
+//! Further key patterns, and a `--since` date, for the subcommands that read the log. The public `Monitor` has fields
+//! for only one pattern and an age.
 
 use std::iter;
 use std::time::Duration;

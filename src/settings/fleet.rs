@@ -2,8 +2,8 @@
 //! rlock must miss no alarm, raise no false alarm, drop no run, repeat no run under one schedule, and cause no cron
 //! mail except one warning per edit.
 //!
-//! The command line, the `--once` decision, the totals, `status` and the metrics are the real code (`product.rs`).
-//! Cron, the store and the commands are simulated. `model.rs` says what must happen.
+//! The command line, the `--once` decision, each key's run counters, `status` and the metrics are the real code
+//! (`product.rs`). Cron, the store and the commands are simulated. `model.rs` says what must happen.
 //!
 //! ```sh
 //! RLOCK_SEEDS=100 cargo test --lib settings::fleet -- --ignored
@@ -26,7 +26,7 @@ use self::model::{Obligation, Reason};
 use self::plan::Outages;
 use self::world::{Mismatch, Tally, World};
 
-/// The default for `RLOCK_SEEDS`.
+/// How many years are simulated, each with its own random seed, unless `RLOCK_SEEDS` is set.
 const SEEDS: u64 = 1;
 /// The number of seeds, each a simulated year, within which a planted bug must be caught.
 const SEEDS_PER_BUG: u64 = 5;

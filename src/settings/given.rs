@@ -25,7 +25,7 @@ impl<'a> Given<'a> {
         Self { text: text.as_ref(), name: name.into(), code: ExitKind::Usage }
     }
 
-    /// The value of `--name`, which clap may have taken from `RLOCK_NAME`.
+    /// Wraps the value of the global option `name`, which clap may have taken from the matching `RLOCK_*` variable.
     pub(super) fn global(name: &str, text: &'a impl AsRef<OsStr>, from_environment: bool) -> Self {
         if from_environment {
             return Self {

@@ -78,7 +78,7 @@ fn check_unset(name: &String) -> Result<(), Error> {
     Given::from_cli("--unset", name).parse(|name| table::named(name).filter(is_for_jobs), &why).map(drop)
 }
 
-/// Whether the options that are `given` override a table's `setting`.
+/// Whether the options that are `given` override `setting` in a key's config table.
 fn is_overridden(setting: &Spec, given: &[String]) -> bool {
     let is_given = |option: &&str| given.iter().any(|given| given == option);
     let mut rules = OVERRIDES.iter().filter(|(_, settings)| settings.iter().any(|it| it.name() == setting.name()));
@@ -112,8 +112,8 @@ fn for_keys(file: &File, keys: &[Key], counts: impl Fn(&Value) -> bool) -> Resul
             values.retain(|_, value| value.level() != Level::Top || !is_way_to_wait(value));
         }
         if !own.is_empty() && is_inside_run_on(key) {
-            // A nested run skips the key's tables, which the enclosing run has applied or unset. Keep `permits`, since
-            // the kind of lock must match, and drop the top-level values that the tables override.
+            // A nested run skips the key's config tables, which the enclosing run has applied or unset. Keep `permits`,
+            // since the kind of lock must match, and drop the top-level values that the tables override.
             values.retain(|name, _| !own.contains_key(name));
             own.retain(|name, _| *name == PERMITS.name());
         }
@@ -127,7 +127,7 @@ fn for_keys(file: &File, keys: &[Key], counts: impl Fn(&Value) -> bool) -> Resul
     Ok(values)
 }
 
-/// Fails if the tables of two keys disagree on a setting, or on how to wait.
+/// Fails if the config tables of two keys disagree on a setting, or on how to wait.
 fn check_agreement(file: &File, chosen: &[(&Key, Value)]) -> Result<(), Error> {
     let said = |value: &Value| format!("`{} = {}`", value.setting().name(), abridged(value.text(), 60));
     let mut setters = BTreeMap::new();

@@ -63,7 +63,7 @@ pub struct RunSettings {
     pub busy_code: u8,
     /// What happens when the lease is about to be lost.
     pub on_lost: OnLost,
-    /// The first signal of `OnLost::Terminate`.
+    /// The signal that precedes KILL when a lost lease stops the command (`OnLost::Terminate`).
     pub signal: i32,
     /// The kill delay: the time between the first signal and KILL.
     pub grace: Duration,
@@ -73,7 +73,7 @@ pub struct RunSettings {
     pub max_runtime: Option<Duration>,
     /// How long after the command's start the lock is kept, if the command ends sooner.
     pub hold_at_least: Option<Duration>,
-    /// Whether the lock is held until the command's whole tree has ended.
+    /// Whether the lock is held until the command and all its descendants have ended.
     pub hold_tree: bool,
     /// Whether the end of a failed command's stderr goes into the log.
     pub keep_stderr: bool,
@@ -91,7 +91,7 @@ pub struct RunSettings {
     pub jitter: Duration,
     /// A note shown next to the holder.
     pub label: Option<String>,
-    /// Where the report goes.
+    /// Where the JSON of `--report` goes.
     pub report: Option<ReportTarget>,
     /// Where the run's metrics go; `-` is stdout.
     pub metrics: Option<PathBuf>,
@@ -111,7 +111,7 @@ pub struct RunSettings {
     pub(crate) invocation: Option<Invocation>,
     /// How often the job should succeed.
     pub expect: Option<Duration>,
-    /// When the next period ends, in milliseconds since 1970, if `expect` comes from a timetable.
+    /// When the next period ends, in milliseconds since 1970, if `expect` comes from the job's schedule.
     pub next_period_ends_ms: Option<u64>,
     /// When the job should run.
     pub(crate) timetable: Option<Timetable>,

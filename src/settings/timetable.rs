@@ -19,11 +19,11 @@ use crate::once::period::Period;
 /// What this host's config file says about the health of a job.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Configured {
-    /// The longest time between two successes. With a timetable that is two periods.
+    /// The longest time allowed between two successes. For a job with a schedule, that is two periods.
     pub(crate) every: Option<Duration>,
     pub(crate) timetable: Option<Timetable>,
     pub(crate) warn_held: Option<Duration>,
-    /// The name and the schedule of the job that the key's table expects.
+    /// The name and the schedule of the job that the key's config table expects.
     pub(crate) line: Option<Line>,
     /// Whether a `hold` counts as a run of the expected job. False if the table has the run-only `once-per` or `name`.
     pub(crate) counts_holds: bool,
@@ -49,7 +49,7 @@ impl Configured {
     }
 }
 
-/// Sets the expected interval and the timetable of `run`. `started` is the wall clock at rlock's start.
+/// Sets the expected interval and the schedule of `run`. `started` is the wall clock at rlock's start.
 pub(super) fn resolve(
     args: &RunArgs,
     sources: &Sources,
@@ -70,8 +70,8 @@ pub(super) fn resolve(
     Ok(())
 }
 
-/// The duration of `--expect`, and the timetable. A duration replaces the timetable of `--once-per`, unless
-/// `--overdue-after` needs it.
+/// Returns the duration of `--expect`, and the schedule by which the job is due. A duration replaces the schedule of
+/// `--once-per`, unless `--overdue-after` needs that schedule.
 fn read(
     args: &RunArgs,
     sources: &Sources,
@@ -80,7 +80,7 @@ fn read(
 ) -> Result<(Option<Duration>, Option<Timetable>), Error> {
     let overdue_after = sources.value(table::OVERDUE_AFTER, args.overdue_after.as_ref())?;
     let once_per = sources.value(table::ONCE_PER, args.once_per.as_ref())?.filter(|_| args.once.is_none());
-    // Drop the unknown-zone warning if `--once-per` has it too, since that prints it only once per job.
+    // Drop the warning about an unknown time zone if `--once-per` will print it, which it does only once per job.
     let is_warned = once_per.as_ref().is_some_and(|period| !matches!(period, Period::Fixed(_)));
     let warnings = if is_warned { &mut Vec::new() } else { warnings };
     let mut in_zone = |new: fn(TimeZone, Period) -> Timetable, period: Period| {

@@ -29,7 +29,8 @@ pub(super) fn read(path: &Path, text: &str) -> Result<Sections, Error> {
     let first = Mistake::new(path, line, Intent::Unknown, why);
     let mut reader = Reader::new(path, &text, bad_lines);
     let sections = DeTable::parse(&text).ok().map(|table| reader.file(table.into_inner()));
-    // Fail if a bad line's placeholder was not found. It is then inside a value, such as a multi-line string.
+    // Each invalid line was replaced by a placeholder. Fail if one was not parsed as such: it is then inside a value,
+    // such as a multi-line string.
     sections.filter(|_| reader.bad_lines.is_empty()).ok_or_else(|| first.error())
 }
 

@@ -104,13 +104,13 @@ pub(super) struct Model<'a> {
     covered_until: u64,
     /// The launch time of the last run that succeeded or found its period done.
     done: u64,
-    /// The value of `done` for each crontab line, keyed by its options. It is 0 for a line that has started the command
-    /// but never succeeded.
+    /// For each crontab line, keyed by its options: the launch time of its last run that succeeded or found its period
+    /// done. It is 0 for a line that has started the command but never succeeded.
     done_by_line: BTreeMap<&'a str, u64>,
     /// The last failure that no success or retirement has followed, and its host.
     failure: Option<(End, usize)>,
-    /// The failure streaks by host, under two interpretations. The first uses the job's shortest interval, and forgets
-    /// old failures permanently.
+    /// Each host's failures since its last success, under two interpretations of how long `status` reports them. The
+    /// first uses the job's shortest interval, and forgets old failures permanently.
     streaks: [BTreeMap<usize, Streak>; 2],
     /// When a success last followed a missed period: first for a certain miss, then for a possible miss.
     missed: [Option<u64>; 2],
@@ -124,7 +124,7 @@ impl<'a> Model<'a> {
             self.note_done(line, launched);
         }
         if !self.is_retired {
-            // A skip does not put off the deadline of a first run that is still going.
+            // A skip does not put off the time at which a job becomes overdue while its first run is still going.
             let since = self.running.filter(|run| run.line.options == line.options).map_or(launched, Run::since);
             self.learn(Version { line, since }, is_done);
         }
@@ -189,7 +189,7 @@ impl<'a> Model<'a> {
         let Some((known, times)) = self.known.and_then(|known| Some((known, known.line.times()?))) else { return };
         let next_time = self.next_time(known);
         if run.launched >= times.next(next_time.unwrap_or(times.latest(known.since))) {
-            // A miss is uncertain before the first success, or across an edit of the schedule.
+            // It is uncertain whether a period was missed before the first success, or across an edit of the schedule.
             let is_certain = next_time.is_some() && known.line.options == run.line.options;
             self.missed = [Some(now).filter(|_| is_certain).or(self.missed[0]), Some(now)];
         }
@@ -201,7 +201,7 @@ impl<'a> Model<'a> {
         *self = Self { is_retired: true, was_retired: true, ..kept };
     }
 
-    /// Ends the retirement. Called when a run of any job on the key ends.
+    /// Undoes the effect of `rlock retire`. Called when a run of any job on the key ends.
     pub(super) fn on_revival(&mut self) {
         self.is_retired = false;
     }
@@ -224,7 +224,8 @@ impl<'a> Model<'a> {
         // A run that was still going when its crontab line was edited counts as a manual run of the new line.
         let by_hand = (is_lenient && launched < since && since < ended).then(|| times.next(ended));
         Some(match (self.next_time(version).or(by_hand), line.overdue_after) {
-            // A first run's deadline counts from when the job was set up, not from an earlier scheduled time.
+            // Before the first success, `--overdue-after` counts from when the job was set up, not from an earlier
+            // scheduled time.
             (None, Some(limit)) if is_lenient || self.known.is_none() => since + limit,
             (None, Some(limit)) => times.latest(since) + limit,
             // The first run's period is partial, so the job has until the end of the next period.
@@ -238,7 +239,7 @@ impl<'a> Model<'a> {
         })
     }
 
-    /// When a job that has started on time is overdue, unless it is running.
+    /// Returns the earlier time at which a cron job that last started on time becomes overdue, unless it is running.
     fn early_deadline(&self, version: Version<'_>, reading: Reading) -> Option<u64> {
         let Version { line, since } = version;
         let times = line.times().filter(|_| line.overdue_after.is_none() && line.has_cron())?;
@@ -246,7 +247,7 @@ impl<'a> Model<'a> {
         let Some(next_time) = self.next_time(version) else {
             return (is_strict && self.failure.is_some()).then_some(times.latest(since) + OVERDUE_AFTER + line.jitter);
         };
-        // Only the strict reading counts a punctual start under an earlier schedule.
+        // A punctual start under an earlier schedule brings the overdue time forward only under `Reading::Strict`.
         let (run, _) = self.success.filter(|(run, _)| is_strict || run.launched >= since)?;
         let scheduled = run.line.times()?.latest(run.launched);
         let first_start = self.starts[self.starts.partition_point(|start| *start < scheduled)];
@@ -300,7 +301,7 @@ impl<'a> Model<'a> {
         ]
     }
 
-    /// The hosts that the report has to name.
+    /// Returns the hosts that `status` must name as failing or stuck.
     pub(super) fn hosts_to_name(&self, now: u64) -> impl Iterator<Item = usize> {
         let reasons = self.obligations(now).into_iter().filter(|(obligation, _)| *obligation == Obligation::Must);
         reasons.filter_map(move |(_, reason)| match reason {
@@ -342,7 +343,7 @@ impl<'a> Model<'a> {
         let attempts = self.starts.iter().rev().take_while(|start| **start >= begins).count();
         let done = self.done_by_line.get(line.options.as_str());
         let is_catching_up = line.has_cron() && done.is_none() && launched > begins + PUNCTUAL;
-        // An edited line does not catch up on a period that a success of the old line covers.
+        // An edited crontab line does not catch up on a period that a success of the old line covers.
         let is_done = done.is_some_and(|done| *done >= begins) || is_catching_up && launched < self.covered_until;
         !is_done && line.attempts.is_none_or(|most| attempts < most)
     }

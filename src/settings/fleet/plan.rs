@@ -92,8 +92,8 @@ impl<'a> Plan<'a> {
     }
 }
 
-/// Generates a year of cron starts for `job`. An edit reaches all hosts at once. An old line is never restored, because
-/// rlock would take it for a second schedule.
+/// Generates a year of cron starts for `job`. A crontab edit reaches all hosts at once. An old line is never restored,
+/// because rlock would take it for a second schedule.
 fn ticks<'a>(index: usize, job: &'a Job, random: &mut Random) -> Vec<Tick<'a>> {
     let mut ticks = Vec::new();
     let mut since = BEGINNING;

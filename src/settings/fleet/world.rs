@@ -38,7 +38,7 @@ pub(super) struct Tally {
     pub(super) mismatches: BTreeMap<Mismatch, (u64, String)>,
     pub(super) ticks: u64,
     pub(super) looks: BTreeMap<Obligation, u64>,
-    /// How often each reason was the only cause of a problem.
+    /// How often each reason, such as a failure, was the only cause for `status` to report a problem.
     pub(super) reasons: BTreeMap<Reason, u64>,
 }
 
@@ -155,7 +155,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Checks the details of a report whose verdict is right.
+    /// Checks the details that `status` shows for a job, once its state is known to be right.
     fn read(&mut self, job: &JobView, reasons: usize) {
         let now = self.now;
         let hosts: Vec<_> = self.models.iter().flat_map(|model| model.hosts_to_name(now)).collect();
