@@ -95,8 +95,8 @@ pub enum Recovery {
 /// The extra arguments of an operation that is sent to one server of a quorum.
 #[derive(Clone, Debug, Default)]
 pub struct Ballot {
-    /// The number of the claim's attempt, or 0 outside one. Within an attempt an acquire is a vote, a renewal writes
-    /// the token back, and a release undoes the vote.
+    /// The number of the claim's try to win a majority, or 0 outside such a try. Within a try, an acquire asks for the
+    /// server's vote, a renewal stores the chosen token there, and a release undoes the vote.
     pub attempt: u32,
     /// The minimum uptime for voting: a server that started more recently declines the request.
     pub sit_out: Duration,

@@ -18,7 +18,7 @@ pub struct Access {
     pub(crate) tls: TlsChecks,
     /// The login from the environment variables of `etcdctl` or `consul`, used if rlock has no login configured.
     pub(crate) fallback: Login,
-    /// `--store-timeout`, which limits how long the local store waits for an unresponsive mirror.
+    /// `--store-timeout`, which limits how long the local store waits for the on-disk copy of its records.
     pub(crate) store_timeout: Option<Duration>,
 }
 

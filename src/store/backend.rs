@@ -62,16 +62,16 @@ pub(crate) trait Locking: Send {
 
 /// Access to each key's log and `--once` records. Reading them needs no write permission.
 pub(crate) trait Records {
-    /// Reads the logs of at most 64 keys: the totals, the `newest` entries, and up to `newest` minor entries. A run
-    /// whose lease has expired counts as lost, even if no operation has noticed that yet. A key that cannot be read in
-    /// bulk gets a new timeout of the same length.
+    /// Reads the logs of at most 64 keys: each key's run counters, its `newest` entries, and up to `newest` skips. A
+    /// run whose lease has expired counts as lost, even if no operation has noticed that yet. A key that cannot be read
+    /// in bulk gets a new timeout of the same length.
     fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>>;
 
     /// Reads the `--once` record with this stored ID on behalf of a run. An unreadable record is an error.
     fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<JobRecord>>;
 
-    /// Stores `offer` unless the key has a higher-ranked record for its ID, and returns the record that is now stored.
-    /// Unlike a write to the log, this is never best effort.
+    /// Stores `offer` unless the key has a more advanced `--once` record for its ID, such as a later attempt, and
+    /// returns the record that is now stored. Unlike a write to the log, this is never best effort.
     fn offer_once(&mut self, key: &Key, offer: &JobRecord, deadline: BootInstant) -> StoreResult<JobRecord>;
 
     /// The key's records of `--once`, in any order.
@@ -131,7 +131,8 @@ pub(crate) trait Recovers {
     /// Sets whether a reply is accepted only with evidence that it came from the current master. The default is true.
     fn set_confirms(&mut self, confirms: bool);
 
-    /// Stops waiting for the lost holders of `key`, and keeps waiters from restoring the holders they have seen so far.
+    /// Stops waiting for the holders of `key` that the store has lost in a restart or failover. Also keeps waiters from
+    /// restoring the holders that they have seen so far.
     fn forget_lost(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<()>;
 }
 
@@ -162,7 +163,8 @@ pub(crate) struct OpRequest<'a> {
     /// A log entry with the run's result, written on a best-effort basis. An acquire logs it only if the key is busy.
     pub(crate) note: Option<&'a LogEntry>,
     pub(crate) intent: Intent,
-    /// Whether the request has a short provisional ttl, which is later extended to the full ttl.
+    /// Whether the request has a short initial ttl, so that a run that dies early blocks the key only briefly. The
+    /// lease is later extended to the full ttl.
     pub(crate) is_provisional: bool,
 }
 
@@ -171,14 +173,15 @@ impl<'a> OpRequest<'a> {
         Self { key, op, note: None, intent: Intent::Other, is_provisional: false }
     }
 
-    /// Creates a request from the claim's owner. `summary` is the run's final log entry, once the run has ended.
+    /// Creates a request from the run that the claim belongs to. `summary` is the run's final log entry, once the run
+    /// has ended.
     pub(crate) fn of_owner(key: &'a Key, op: &'a Op, summary: Option<&'a LogEntry>) -> Self {
         let intent = if summary.is_some() { Intent::EndOfRun } else { Intent::Other };
         Self { note: summary, intent, ..Self::new(key, op) }
     }
 }
 
-/// Why a claim is ended. The operation does not show this, since `release` and `force-release` send the same ones.
+/// Why a claim is ended. The `Op` does not show this, since `release` and `force-release` send the same operations.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Intent {
     EndOfRun,
@@ -205,7 +208,7 @@ pub(crate) struct Outcome<T = OpResult> {
 pub(crate) enum Pace {
     /// The server is up, but at its client limit. A claim that has been queued keeps waiting until `--wait` runs out.
     Full,
-    /// The grace is longer than `--recovery-grace`, so `--store-timeout` was not chosen to cover it.
+    /// The store's grace is longer than this run's `--recovery-grace`, so `--store-timeout` was not chosen to cover it.
     LongGrace,
     /// The lease is to be renewed after this long, if that is sooner than usual.
     RenewAfter(Duration),
@@ -232,7 +235,7 @@ impl<T> Outcome<T> {
 pub(crate) struct PastClaim<'a> {
     pub(crate) key: &'a Key,
     pub(crate) id: ClaimId,
-    /// The claim's limit and token, if this host acquired the claim and has not released it.
+    /// The claim's limit on holders and its token, if it was taken on this host and has not been released here.
     pub(crate) grant: Option<(Limit, u64)>,
 }
 
