@@ -24,8 +24,8 @@ impl Zk {
         Ok(self.session.call_in_batches(&packets, READS, deadline)?.split_off(1))
     }
 
-    /// Lists the holders and waiters of each key.
-    /// Yields `None` for a key with another program's nodes, which may be data.
+    /// Lists the holders and waiters of each key. Yields `None` for a key with another program's nodes, since a listing
+    /// does not show whether those are locks or an application's data.
     fn queues(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<Vec<LockNode>>> {
         let recipe = self.session.url.recipe;
         let has_leases = recipe == Recipe::Semaphore;

@@ -1,4 +1,4 @@
-//! A ZooKeeper session, which survives reconnections and moves between members.
+//! A ZooKeeper session, which survives reconnections and moves between servers.
 
 mod connection;
 mod extension;
@@ -23,7 +23,7 @@ use crate::store::StoreError::{self, Cancelled, Config, Indeterminate, Refused, 
 use crate::store::access::PasswordSource;
 use crate::store::{Options, StoreResult, policy};
 
-/// Lists the members of an ensemble; empty on a standalone server.
+/// Lists the servers of an ensemble; empty on a standalone server.
 pub(super) const GET_CONFIG: Packet<'_> = Packet::GetData { path: "/zookeeper/config", watch: false };
 /// The session timeout to request in order to get the server's maximum.
 pub(super) const LONGEST_MS: i32 = i32::MAX;
@@ -35,7 +35,7 @@ pub(super) struct Session {
     pub(super) url: ZkUrl,
     pub(super) options: Options,
     pub(super) cancel: Cancel,
-    /// Hosts, ports and their dialers. The member in use comes first.
+    /// Hosts, ports and their dialers. The server in use comes first.
     members: Vec<(String, u16, Dialer)>,
     tls: Option<TlsClient>,
     login: Option<String>,
@@ -43,14 +43,14 @@ pub(super) struct Session {
     first_login: Option<String>,
     password: PasswordSource,
     pub(super) connection: Option<Connection>,
-    /// The last connection that timed out. Its member may still execute the requests sent on it.
+    /// The last connection that timed out. Its server may still execute the requests sent on it.
     abandoned: Option<Connection>,
     ticket: SessionTicket,
     /// The session timeout to request from the server.
     pub(super) requested_ms: i32,
     /// When the session was last created or resumed.
     resumed: BootInstant,
-    /// Whether the server runs alone, outside an ensemble. `None` until a member has replied.
+    /// Whether the server runs alone, outside an ensemble. `None` until a server has replied.
     is_standalone: Option<bool>,
     pub(super) round_trip: Option<Duration>,
     /// How long the last connection took to set up, from dialling until the session was open.
@@ -85,15 +85,15 @@ impl Session {
         }
     }
 
-    /// Returns a scout, which probes the ensemble by creating and closing a session, starting at the next member.
-    /// Creating a session needs the leader and a write.
+    /// Returns a probe that tests the ensemble by creating and closing a session, starting at the next server. Creating
+    /// a session needs the leader and a write.
     pub(super) fn scout(&self) -> Scout {
         let mut url = self.url.clone();
         url.endpoints.hosts = self.members.iter().map(|(host, port, _)| (host.clone(), *port)).collect();
         url.endpoints.hosts.rotate_left(1);
         let options = self.options.clone();
         let is_standalone = self.is_standalone;
-        // Request the shortest session timeout, in case the request to close the scout's session is lost.
+        // Request the shortest timeout for this test session, in case the request to close it is lost.
         let open = move |cancel: &Cancel| Self { requested_ms: 1, is_standalone, ..Self::new(&url, &options, cancel) };
         policy::scout(open, |session, deadline| {
             let connected = session.connect(deadline);
@@ -134,7 +134,7 @@ impl Session {
         }
     }
 
-    /// Leaves the member in use for the next one.
+    /// Drops the connection, and selects the ensemble's next server for the next connection.
     pub(super) fn next_member(&mut self) {
         self.connection = None;
         self.members[0].2.next_address();
@@ -147,7 +147,7 @@ impl Session {
         if self.is_standalone == Some(false) { self.round_trip.max(self.handshake) } else { self.round_trip }
     }
 
-    /// Connects if needed, trying each member once. This is the only place where a new session can begin.
+    /// Connects if needed, trying each server once. This is the only place where a new session can begin.
     pub(super) fn connect(&mut self, deadline: BootInstant) -> StoreResult<()> {
         if self.cancel.is_fired() {
             return Err(Cancelled);
@@ -176,7 +176,7 @@ impl Session {
         Ok(())
     }
 
-    /// Opens a connection to the member in use.
+    /// Opens a connection to the server in use.
     pub(super) fn dial(&mut self, deadline: BootInstant) -> io::Result<Stream> {
         let (host, _, dialer) = &mut self.members[0];
         let tls = self.tls.as_mut().map(|tls| tls.session(host, deadline)).transpose()?;
@@ -198,8 +198,8 @@ impl Session {
         self.round_trip = Some(BootInstant::now().since(sent));
         self.handshake = Some(BootInstant::now().since(dialed));
         if ticket.id == 0 {
-            // A deposed leader reports every newer session as expired, but cannot create sessions.
-            // So keep the old session's ticket until a new session has been created.
+            // Keep the old session's credentials until a new session has been created. A deposed leader reports every
+            // newer session as expired, but cannot create sessions.
             drop(connection);
             return if is_resuming {
                 self.open_session(SessionTicket::default(), deadline)
@@ -214,7 +214,7 @@ impl Session {
             self.first_login.clone_from(&self.login);
         }
         let logins = self.login.iter().chain(self.first_login.iter().filter(|_| self.first_login != self.login));
-        // Sync after resuming, since this member may not have seen what the session wrote through another member.
+        // Sync after resuming, since this server may not have seen what the session wrote through another server.
         let first = logins.map(|login| Packet::Auth(login)).chain(is_resuming.then_some(Packet::Sync));
         connection.send(&first.collect::<Vec<_>>(), deadline)?;
         self.connection = Some(connection);
@@ -275,7 +275,7 @@ impl Session {
             .inspect_err(|_| self.connection = None)
     }
 
-    /// Takes the node as it was after [`Self::post`], if that response has arrived.
+    /// Takes the response to the read of `path` that [`Self::post`] sent after its write, if it has arrived.
     pub(super) fn read_back(&mut self, path: &str) -> Option<Response> {
         self.connection.as_mut()?.read_back.remove(path)
     }
@@ -328,7 +328,7 @@ impl Session {
                 self.connection = None;
                 Indeterminate(format!("{url} has let the session expire"))
             }
-            // Any other code means that the session has moved or the member is overloaded, so reconnect.
+            // Any other code means that the session has moved or the server is overloaded, so reconnect.
             _ => {
                 self.connection = None;
                 Indeterminate(format!("{url} answered with error {code} for {path}"))
@@ -340,7 +340,7 @@ impl Session {
         Indeterminate(format!("{} closed the connection", self.url))
     }
 
-    /// Converts an I/O error into a `StoreError`, and switches to the next member unless the cause is a cancel.
+    /// Converts an I/O error into a `StoreError`, and switches to the next server unless the cause is a cancel.
     fn failed(&mut self, cause: io::Error) -> StoreError {
         if Abort::of(&cause) == Some(Abort::Cancelled) {
             return Cancelled;

@@ -1,4 +1,4 @@
-//! What `doctor` checks: each member, the size of the ensemble, the bounds of a session, and the permissions.
+//! What `doctor` checks: each server, the size of the ensemble, the bounds of a session, and the permissions.
 
 use std::io::{Read as _, Write as _};
 use std::time::Duration;
@@ -19,7 +19,7 @@ use crate::text::short;
 const LONGEST_STATUS: u64 = 4096;
 
 impl Zk {
-    /// Diagnoses all members in parallel, each with its own session.
+    /// Diagnoses all servers in parallel, each with its own session.
     pub(super) fn diagnosis(&self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<DoctorReport> {
         let Session { url, options, cancel, .. } = &self.session;
         let results = in_parallel(&url.endpoints.hosts, |host| {
@@ -53,7 +53,7 @@ impl Zk {
         url.endpoints.hosts = hosts;
         let mut store = Self::new(&url, options, cancel);
         store.session.connect(deadline).ok()?;
-        // Trying to create an ephemeral node makes a local session known to the other members, even if it is refused.
+        // Try to create an ephemeral node. Even if refused, that makes a server's local session known to the others.
         let _ = store.try_create("", deadline).ok()?;
         let id = store.session.id();
         let is_unknown = (0..moves).any(|_| {
@@ -65,7 +65,7 @@ impl Zk {
         is_unknown.then(|| Finding::problem("members", what, why, "name the members of one ensemble"))
     }
 
-    /// Diagnoses the single member that this client connects to. `named` is the number of hosts in the user's URL.
+    /// Diagnoses the single server that this client connects to. `named` is the number of hosts in the user's URL.
     fn diagnose_member(
         &mut self,
         request: &DoctorRequest,
@@ -98,7 +98,7 @@ impl Zk {
         facts.extend(voters.map(|voters| ("voters", voters.into())));
         facts.extend([("min_session_ms", ms(least).into()), ("max_session_ms", ms(most).into())]);
         let clock = match self.trial_lock(request, deadline) {
-            // Ignore a refusal of the scratch key if the user named a key, whose permissions were checked above.
+            // Ignore a refusal of the test lock if the user named a key, whose permissions were checked above.
             Err(StoreError::Refused(_)) if request.key.is_some() => None,
             clock => clock?,
         };
@@ -135,10 +135,10 @@ impl Zk {
         self.session.connect(deadline).map(|()| self.session.timeout())
     }
 
-    /// Acquires and releases the scratch key, to test the quorum and the permissions.
-    /// Returns the leader's clock offset.
+    /// Acquires and releases a test key, to check that the ensemble can commit writes and that this user may lock.
+    /// Returns the offset of the leader's clock from this host's.
     fn trial_lock(&mut self, request: &DoctorRequest, deadline: BootInstant) -> StoreResult<Option<Offset>> {
-        // Give each member's trial its own claim id, since the trials run in parallel.
+        // Give the test lock on each server its own claim id, since the servers are tested in parallel.
         let id = ClaimId::from_bits(request.id.bits() ^ u128::from(self.session.id()));
         let ttl_ms = ms(request.ttl);
         let before = wall_ms();
@@ -151,7 +151,7 @@ impl Zk {
         Ok(Some(Offset { ahead_ms: held.since_ms.wrapping_sub(before + error_ms).cast_signed(), error_ms }))
     }
 
-    /// The version and the role, if the member answers `srvr`, as it does by default.
+    /// Returns the server's version and role, if it answers ZooKeeper's status command `srvr`, as it does by default.
     fn status(&mut self, deadline: BootInstant) -> Vec<(&'static str, serde_json::Value)> {
         let mut text = String::new();
         // Ignore errors, since a partial reply to `srvr` is still useful.

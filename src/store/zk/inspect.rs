@@ -58,7 +58,8 @@ impl Zk {
             }
             status.facts.push(("node".into(), format!("{}, session {:#x}", name.path, node.stat.owner)));
         }
-        // Include this process's own token, so that an adopter does not wait for a lost claim to be restored.
+        // Count this process's own tokens towards the key's highest token. Otherwise a run that has adopted a claim
+        // would wait for that claim to be restored once it is lost.
         let own = self.claims.iter().filter(|((other, _), _)| other == key).filter_map(|(_, state)| state.data.token);
         status.number = status.holders.iter().map(|held| held.number).chain(own).max().unwrap_or(0);
         Some(status)

@@ -33,7 +33,8 @@ const TAGS: [(&str, Recipe, Limit, &str); 6] = [
 pub(super) enum Recipe {
     Mutex,
     ReadWrite,
-    /// Curator's semaphore. Curator takes a lease only while it is first in [`LOCKS`], so rlock holds by staying there.
+    /// The Curator library's semaphore. Its clients take a permit only while they are first in the queue under
+    /// [`LOCKS`], so rlock keeps them out by staying in that queue while it holds the key.
     Semaphore,
     Kazoo,
 }
@@ -61,8 +62,8 @@ impl Recipe {
         if self == Self::Semaphore { format!("{path}/{LOCKS}") } else { path.into() }
     }
 
-    /// Returns a claim's node name without its sequence number.
-    /// A permit looks exclusive to other clients, since they cannot count permits.
+    /// Returns a claim's node name without its sequence number. The name of a `--permits` claim looks exclusive to
+    /// other lock libraries, since they cannot count permits.
     pub(super) fn prefix(self, id: ClaimId, limit: Limit) -> String {
         let shown = if limit == Limit::SHARED { limit } else { Limit::EXCLUSIVE };
         let own = TAGS.iter().find(|tag| (tag.1, tag.2) == (self, shown) && self != Self::Semaphore);
@@ -112,7 +113,7 @@ impl LockNode {
         self.sequence < i32::MAX.unsigned_abs()
     }
 
-    /// The path of an adopter's node in `session`: the same claim at the same place in the queue.
+    /// Returns the path of the node that a run in `session` creates to adopt this claim, at the same queue position.
     pub(super) fn adopter_path(&self, session: u64) -> String {
         let (front, back) = self.path.rsplit_once("-rlock1.").unwrap_or_default();
         let tag_and_sequence = back.split_once('-').unwrap_or_default().1;
@@ -131,8 +132,8 @@ fn ends_with_word(front: &str, tag: &str) -> bool {
     front.strip_suffix(tag).is_some_and(|before| tag.starts_with('_') || !before.ends_with(char::is_alphanumeric))
 }
 
-/// Whether a part of a key has to be encoded, since some client could take it for a lock. Every release must agree on
-/// this, so it is wider than [`LockNode::parse`].
+/// Whether a path segment of a key must be encoded, since some client could take it for a lock node. All versions of
+/// rlock must agree on this, so it matches more names than [`LockNode::parse`].
 pub(super) fn is_reserved(name: &str) -> bool {
     split_sequence(name).is_some_and(|(front, _)| {
         TAGS.iter().any(|tag| front.ends_with(tag.0)) || front.starts_with("x-") && front.ends_with('-')
@@ -200,7 +201,7 @@ pub(super) struct Queue {
     adopters: Vec<LockNode>,
     /// How many of `nodes` hold.
     pub(super) holding: usize,
-    /// The layout of clients that use this key but do not see rlock's nodes.
+    /// The `?layout=` of other programs that lock this key, if it keeps them from seeing rlock's nodes.
     pub(super) other_layout: Option<Recipe>,
 }
 
@@ -236,7 +237,7 @@ impl Queue {
         self.nodes.iter().position(|node| node.id == Some(id))
     }
 
-    /// All nodes of a claim, the owner's first.
+    /// Returns the claim's original node first, and then the node of each run that has adopted the claim.
     pub(super) fn of(&self, id: ClaimId) -> impl Iterator<Item = &LockNode> {
         self.nodes.iter().chain(&self.adopters).filter(move |node| node.id == Some(id))
     }

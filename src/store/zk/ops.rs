@@ -33,8 +33,8 @@ impl ClaimState {
         }
     }
 
-    /// Updates the wake-ups for a lease of `timeout` from `extended`, and returns what was left
-    /// when the operation `began`.
+    /// Notes a renewed lease of `timeout` that counts from `extended`: sets the node to watch and when to renew.
+    /// Returns how much of the lease was left when the operation `began`.
     fn renewed(&mut self, timeout: Duration, (began, extended): (BootInstant, BootInstant)) -> RenewResult {
         self.watching = self.path.iter().cloned().collect();
         self.renew_at = (extended < began).then(|| extended + timing::renew_every(timeout));
@@ -124,7 +124,8 @@ impl Zk {
     ) -> StoreResult<(Queue, Vec<Response>)> {
         let recipe = self.session.url.recipe;
         let path = self.session.url.path(key);
-        // List the queue before the leases, because Curator takes its lease before it leaves the queue.
+        // List a Curator semaphore's queue before its holders, so as to miss no client: each creates its holder node
+        // before it leaves the queue.
         let parents =
             [Some(recipe.queue_path(&path)), (recipe == Recipe::Semaphore).then(|| format!("{path}/{LEASES}"))];
         let lists = parents.iter().flatten().map(|path| Packet::GetChildren { path, watch: false });
@@ -144,7 +145,8 @@ impl Zk {
         Ok((queue, responses))
     }
 
-    /// Removes persistent nodes, which are data, from the `names` below `parent`. Skips checking the `known` locks.
+    /// Removes persistent nodes from the `names` below `parent`, since they are an application's data and not locks.
+    /// The paths in `known` are locks, and are not checked again.
     fn leave_out_data(
         &mut self,
         parent: &str,

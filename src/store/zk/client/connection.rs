@@ -12,7 +12,7 @@ use crate::net::stream::{Abort, Stream};
 /// A text protocol's reply, read as a length, exceeds it.
 const LONGEST_FRAME: usize = 16 << 20;
 
-/// A connection to one member. A read can be resumed after a timeout or a cancel.
+/// A connection to one ZooKeeper server. A read can be resumed after a timeout or a cancel.
 pub(crate) struct Connection {
     stream: Stream,
     unread: Vec<u8>,
@@ -21,7 +21,7 @@ pub(crate) struct Connection {
     pub(crate) watched: BTreeSet<String>,
     /// Whether a write has succeeded on this connection.
     pub(crate) has_written: bool,
-    /// Whether the member is known to accept at least one more connection from this host.
+    /// Whether the server is known to accept at least one more connection from this host.
     pub(crate) leaves_room: bool,
     /// The paths of the unanswered reads from [`Self::post`], by request id. Their responses go to `read_back`.
     posted: BTreeMap<i32, String>,
@@ -104,7 +104,7 @@ impl Connection {
         }
     }
 
-    /// Takes the frames that have arrived. Fails if the member has closed the connection.
+    /// Takes the frames that have arrived. Fails if the server has closed the connection.
     pub(crate) fn drain(&mut self, deadline: BootInstant) -> io::Result<()> {
         while self.stream.is_stale() && BootInstant::now() < deadline {
             self.listen(deadline)?;

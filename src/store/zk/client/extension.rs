@@ -9,7 +9,7 @@
 //! On an ensemble, a run therefore replaces its connection three or four times per ttl, at the cost of a write each,
 //! also while it waits. A hand-over then takes only the release and one read, not counting rlock's log.
 //!
-//! A member limits the connections of each host.
+//! A server limits the connections of each host.
 //! So only a holder may keep the last free connection, and a run opens its new connection before it closes the old.
 
 use std::io::{Read as _, Write as _};
@@ -21,7 +21,8 @@ use crate::net::poll::{self, Abort};
 use crate::store::{StoreError, StoreResult, policy};
 use crate::timing;
 
-/// A holder's first backoff after failing to connect. Other runs occupy the last free connection only for milliseconds.
+/// A holder's first backoff after failing to connect. It is short because other runs occupy the last connection that
+/// the server allows this host only for milliseconds.
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
 const LONGEST_PAUSE: Duration = Duration::from_millis(32);
 
@@ -50,7 +51,8 @@ impl Session {
         Ok(if self.is_standalone == Some(true) { now } else { self.resumed })
     }
 
-    /// Whether the instant from [`Self::extend`] is certain without a further write, once a request is answered.
+    /// Whether any reply now proves that [`Self::extend`] has extended the session. On an ensemble, a write must first
+    /// succeed on this connection.
     pub(crate) fn is_proven(&self) -> bool {
         self.is_standalone == Some(true) || self.connection.as_ref().is_some_and(|connection| connection.has_written)
     }
@@ -66,7 +68,7 @@ impl Session {
                 }
                 return Ok(());
             };
-            // Out of time: drop the old connection too, since its member may be the one that hangs.
+            // Out of time: drop the old connection too, since its server may be the one that hangs.
             if deadline.left() <= pause {
                 return Err(error);
             }
@@ -74,8 +76,8 @@ impl Session {
                 self.connection = old;
                 return if self.connection.is_some() && error.is_transient() { Ok(()) } else { Err(error) };
             }
-            // After half the time, close the old connection to make room: other programs have taken
-            // the spare connection.
+            // After half the time, close the old connection to make room: other programs have used up the connections
+            // that the server allows this host.
             if BootInstant::now() > half_time && old.take().is_some() {
                 pause = FIRST_PAUSE;
             }
@@ -84,13 +86,13 @@ impl Session {
         }
     }
 
-    /// Fails unless the member would accept another connection from this host.
+    /// Fails unless the server would accept another connection from this host.
     /// A standalone server needs no check. A success is cached for the connection and its replacements.
     pub(crate) fn check_room(&mut self, deadline: BootInstant) -> StoreResult<()> {
         if self.is_standalone == Some(true) || self.connection.as_ref().is_some_and(|open| open.leaves_room) {
             return Ok(());
         }
-        // Probe with `ruok`: a member replies even if that command is disabled.
+        // Probe with `ruok`: a server replies even if that command is disabled.
         let answer = self.dial(deadline).and_then(|mut stream| {
             stream.write_all(b"ruok")?;
             stream.read_exact(&mut [0])

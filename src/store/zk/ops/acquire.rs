@@ -12,7 +12,7 @@ use crate::store::zk::layout::{LockNode, NodeData, Queue, Recipe, entry};
 use crate::store::zk::{ClaimState, Zk, acl, tree};
 use crate::store::{StoreError, StoreResult};
 
-/// How many holders a result describes.
+/// The most holders whose details are included in the result of an acquire request.
 const MOST_DESCRIBED: usize = 8;
 
 impl Zk {
@@ -34,7 +34,7 @@ impl Zk {
             })?;
         }
         if state.session != self.session.id() {
-            // Any earlier node has ended with its session: start over at the back.
+            // Start over at the back of the queue: any earlier node of this claim has ended with its session.
             let data =
                 NodeData { ttl_ms: ms(self.session.timeout()), record: request.record.clone(), ..NodeData::default() };
             *state = ClaimState { data, ..ClaimState::default() };
@@ -84,8 +84,8 @@ impl Zk {
         self.keep_waiting(&queue, at, state, deadline)
     }
 
-    /// Sets the watches of the waiter at index `at`, and returns its result.
-    /// If it occupies the host's last free connection, it disconnects and polls.
+    /// Sets the watches of the waiter at index `at`, and returns its position and the holders. If it occupies the last
+    /// connection that the server allows this host, it disconnects and polls instead.
     fn keep_waiting(
         &mut self,
         queue: &Queue,
@@ -102,9 +102,9 @@ impl Zk {
         Ok(AcquireResult::Waiting { position: at + 1 - queue.holding, lapse_ms, count: queue.holding, holders })
     }
 
-    /// Lists the key and reads the claim's node in one round trip. Returns the queue, and the node's `czxid` if it
-    /// exists. On a new connection it first sends the write that proves the lease, so that a later grant needs no
-    /// write.
+    /// Returns the key's queue, and the `czxid` of the claim's node if that exists, in one round trip. On a new
+    /// connection it first sends a write, which proves that the session was extended, so that a later grant need not
+    /// wait for one.
     fn revisit(
         &mut self,
         key: &Key,
@@ -124,7 +124,8 @@ impl Zk {
         Ok((queue, node.map(|node| node.stat.czxid)))
     }
 
-    /// Accepts a grant whose lease is already proven. Its write only dates the grant for `inspect`, so is not awaited.
+    /// Accepts a grant when the session is already known to be extended. The write to the claim's node only dates the
+    /// grant for `inspect`, so its reply is not awaited.
     fn accept_grant(
         &mut self,
         state: &mut ClaimState,
@@ -138,7 +139,7 @@ impl Zk {
     }
 
     /// Confirms that the claim's node was removed, by a write that must fail. A read is not proof: the session may have
-    /// just expired, or the member may be a deposed leader. Only a write's error comes from a majority.
+    /// just expired, or the server may be a deposed leader. Only a write's error comes from a majority.
     fn confirm_removal(&mut self, state: &ClaimState, deadline: BootInstant) -> StoreResult<AcquireResult> {
         let path = state.path.as_deref().unwrap_or_default();
         let [response] =

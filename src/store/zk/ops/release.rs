@@ -47,7 +47,8 @@ impl Zk {
         self.session.connect(deadline)?;
         let mut result = RevokeResult::Unknown;
         let mut is_flagged = false;
-        // Repeat until every listed node is flagged, since a renewal or an adopter may race with the writes.
+        // Repeat until all the claim's nodes are flagged as revoked: a renewal or a nested run may race with the
+        // writes.
         loop {
             let queue = self.list_queue(key, &[Packet::Sync], deadline)?.0;
             let was_flagged = is_flagged;
@@ -58,12 +59,12 @@ impl Zk {
                 let Some(node) = node else { continue };
                 let old = NodeData::of(&node);
                 let version = node.stat.version;
-                // Report a full ttl for a holder, since reading the revocation flag extends its session once more.
+                // Report a full ttl left for a holder: the renewal that finds it revoked still extends its session.
                 result = if is_waiter { RevokeResult::Dropped } else { RevokeResult::Marked { left_ms: old.ttl_ms } };
                 let data = &NodeData { revoked: true, ..old }.encode();
                 let packet = match (old.revoked, is_waiter && was_flagged) {
                     (false, _) => Packet::SetData { path, data, version },
-                    // Delete a claim that still waits after being flagged: it can no longer accept a grant.
+                    // Delete a claim that still waits after being flagged as revoked: it can no longer accept a grant.
                     (true, true) => Packet::Delete { path, version },
                     (true, false) => {
                         is_flagged = true;

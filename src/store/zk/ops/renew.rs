@@ -34,7 +34,7 @@ impl Zk {
         self.confirm(state, false, (began, extended), deadline)
     }
 
-    /// Proves a holder's lease by writing to its node, unless the node `is_new`, and watches the node.
+    /// Proves that a holder's session was extended by writing to its node, unless that `is_new`, and watches the node.
     /// The lease counts from `extended`, and the result has the time that was left when the operation `began`.
     pub(super) fn confirm(
         &mut self,
@@ -73,8 +73,9 @@ impl Zk {
         }
     }
 
-    /// Adopts a claim by creating a second node at its place in the queue, since an adopter cannot extend the owner's
-    /// session. The key then stays held if the owner dies. Returns `None` on success, and otherwise the refusal.
+    /// Adopts a claim by creating a second node at its place in the queue, since this run cannot extend the session of
+    /// the run that made the claim. The key then stays held if that run dies. Returns `None` on success, and otherwise
+    /// the refusal.
     fn adopt(
         &mut self,
         key: &Key,
