@@ -15,7 +15,8 @@ use crate::store::KeyStatus;
 pub(super) struct Acquired<'a> {
     pub(super) id: ClaimId,
     pub(super) key: &'a Key,
-    /// The claim file; `None` on another host, user or container.
+    /// The local file that runs lock while they adopt the claim. `None` if `acquire` ran on another host, as another
+    /// user or in another container.
     pub(super) file: Option<ClaimFile>,
 }
 
@@ -66,8 +67,8 @@ impl<'a> Acquired<'a> {
         }
     }
 
-    /// Reads the claim file. Returns `None` if there is no file, or once the store has answered a release from this
-    /// host.
+    /// Reads the claim's details from the local file that `acquire` left. Returns `None` if there is no file, or once
+    /// the store has answered a release from this host.
     pub(super) fn info(&self) -> Option<ClaimInfo> {
         self.file.as_ref().and_then(ClaimFile::kept_info)
     }

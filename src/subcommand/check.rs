@@ -43,7 +43,7 @@ struct CheckView {
     why: String,
     /// With --max-age or without thresholds, the time since the last success.
     last_success_age_ms: Option<u64>,
-    /// Likewise the time since the last failure, unless a success has followed.
+    /// With --max-age or without thresholds, the time since the last failure, unless a success has followed.
     last_failure_age_ms: Option<u64>,
     /// The time since the grant of the oldest holder whose run has not ended.
     held_ms: Option<u64>,
@@ -197,7 +197,7 @@ impl CheckView {
             Some(age) if age > ms(most) || ms(most) <= kept_ms => {
                 self.compare(&format!("last success {} ago", short_ms(age)), (age > ms(most)).then(|| short(most)));
             }
-            // Fail at once if `--max-age` exceeds the retention, instead of raising a false alarm weeks later.
+            // Fail at once if `--max-age` is longer than the log is kept, instead of raising a false alarm weeks later.
             _ if ms(most) > kept_ms => {
                 let advice = format!("set log-max-age to {} or more where the job runs", short(most));
                 self.add(
@@ -209,7 +209,8 @@ impl CheckView {
         }
     }
 
-    /// Mentions the last failure and any later shared success, without changing the exit code.
+    /// Mentions the last failure, and in a warning any `--shared` run that has succeeded since the last counted
+    /// success. Leaves the exit code unchanged.
     fn add_context(&mut self, log: &History, failure: Option<(u64, String)>) {
         if let Some((at_ms, how)) = failure {
             let age = log.now_ms.saturating_sub(at_ms);

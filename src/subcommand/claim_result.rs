@@ -15,7 +15,7 @@ enum Outcome {
     Renewed,
     /// The claim held the key, and was released.
     Released,
-    /// There was nothing to release, and no overlap is on record.
+    /// There was nothing to release, and nothing shows that another claim got the key too early.
     NotHeld,
     /// The lease had ended.
     Lost,

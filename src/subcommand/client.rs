@@ -168,7 +168,7 @@ impl<'a> Client<'a> {
         if self.store.recovers().is_none() {
             return Ok(());
         }
-        // The tombstone or revocation must last until a disconnected waiter returns.
+        // Make the store remember the claim's end for long: a disconnected waiter could return and restore the claim.
         let ttl_ms = ms(timing::GREATEST_TTL);
         self.apply(key, &if unused { Op::Drop { id, ttl_ms } } else { Op::Condemn { id, ttl_ms } }).map(drop)
     }

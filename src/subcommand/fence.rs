@@ -71,7 +71,8 @@ fn admit(
             return Err(ExitKind::Stale
                 .error(format!("token {token} is too old: {higher} waits for {}; not run", state.name())));
         }
-        // Lock the file before checking for survivors of an eviction, so that no other waiter starts while they live.
+        // Lock the state file even if processes that `--evict` killed are still alive, so that no other `fence` starts
+        // its command beside them.
         let is_admitted = state.try_admit(token)?;
         if is_admitted && !eviction.as_ref().is_some_and(Eviction::has_survivor) {
             break;

@@ -30,7 +30,7 @@ fn follow(settings: &Settings, mut claims: HeldClaims, job: &JobWatch) -> anyhow
     while job.kill_leftovers() {
         thread::sleep(ci::CHECK_EVERY);
     }
-    // Release before stopping the workers, which cache the password and TLS files.
+    // Release before stopping the threads that talk to the store, since they cache the password and TLS files.
     let result = release(settings, claims.references());
     claims.leave();
     result

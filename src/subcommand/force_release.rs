@@ -110,7 +110,7 @@ pub fn force_release(settings: &Settings, force: &ForceReleaseSettings) -> anyho
             Err(error) => worst = worst.max(client.failed("force-release", key, error)?.number()),
         }
     }
-    // An interrupted wait must report whether the holder was told to stop.
+    // Catch Ctrl-C before waiting for a holder, so that an interrupted wait can report whether it was told to stop.
     if !force.now && removals.iter().any(|removal| matches!(removal.target, Target::Holders(_)) && !removal.is_declined)
     {
         catch_sigint(&client.cancel)?;
@@ -261,7 +261,8 @@ impl<'a> Removal<'a> {
         if self.is_declined {
             return Ok((Verdict::LeftAlone, ForceReleaseNotice::Declined));
         }
-        // End the claims that the store has lost only with consent: `--yes`, or a target that shows rlock's own lock.
+        // End the claims that the store has lost, as in a failover, only with consent: the user gave `--yes`, or was
+        // shown that rlock's own claims hold or block the key.
         if self.force.yes || matches!(self.target, Target::Holders(_) | Target::Recovery) {
             self.end_lost(client)?;
         }
@@ -285,7 +286,7 @@ impl<'a> Removal<'a> {
         })
     }
 
-    /// Ends the targeted claims that the store has lost, which a waiter would otherwise restore.
+    /// Ends the targeted claims that the store has lost, as in a failover. A waiter would otherwise restore them.
     fn end_lost(&self, client: &mut Client<'_>) -> anyhow::Result<()> {
         let ended = match (self.claim, &self.target) {
             (Some(id), Target::Nothing) => client.end_if_lost(self.key, id, self.force.now),
@@ -295,7 +296,7 @@ impl<'a> Removal<'a> {
             _ => Ok(()),
         };
         match ended {
-            // Ignore a permission error: this extra step must not require more rights than removing the visible claims.
+            // Ignore a permission error: ending lost claims must not need more rights than removing the visible ones.
             Err(error) if ExitKind::of(&error) == ExitKind::Refused && self.target != Target::Recovery => Ok(()),
             ended => ended,
         }

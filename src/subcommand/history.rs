@@ -31,44 +31,44 @@ struct EntryView<'a> {
     /// acquired, finished, released, restored, lost, condemned, retired, dismissed for a `retire` with --job or --host,
     /// or step for a run under an `acquire`.
     event: &'a LogEvent,
-    /// What the run counts as, in the one entry that counts it; see rlock-monitoring(7).
+    /// What the run counts as, such as succeeded or failed. Only one entry of a run has it; see rlock-monitoring(7).
     result: Option<RunVerdict>,
-    /// What the outcome and the code leave unsaid, as in the report.
+    /// Why the run ended as it did, if the outcome and the exit code do not show that, as in the run's report.
     cause: Option<Cause>,
     /// The outcome of a finished run, as in its report; unproven if a claim was restored although another run may have
     /// held the key meanwhile.
     outcome: Option<&'a str>,
-    /// Its exit code.
+    /// The run's exit code.
     code: Option<u8>,
-    /// The command's own, if --success-codes has made `code` 0.
+    /// The command's own exit code, if --success-codes has made `code` 0.
     command_code: Option<u8>,
     /// The number of the signal that killed the command or ended the wait.
     signal: Option<i32>,
     /// With --keep-stderr, the end of what a failed command wrote there.
     stderr: Option<&'a str>,
-    /// The claim.
+    /// The id of the claim that the entry is about.
     claim: Option<ClaimId>,
-    /// Its fencing token, if it held exclusively.
+    /// The claim's fencing token, if it held the key exclusively.
     token: Option<u64>,
-    /// How many may hold at once; 1 is exclusive, 0 shared.
+    /// How many claims may hold the key at once; 1 is exclusive, 0 shared.
     limit: Option<u32>,
-    /// How long it held the key.
+    /// How long the claim held the key.
     held_ms: Option<u64>,
-    /// How long it waited.
+    /// How long the claim waited for the key.
     waited_ms: Option<u64>,
-    /// How often its lease was renewed.
+    /// How often the claim's lease was renewed.
     renewals: Option<u64>,
-    /// Who force-released it, with host, pid, user and label as below.
+    /// Who force-released the claim, with host, pid, user and label as below.
     by: Option<Owner>,
-    /// The text of their --reason.
+    /// The text of the --reason given to force-release.
     reason: Option<&'a str>,
-    /// Likewise who released it, if that was not where it was acquired.
+    /// Who released the claim, in the same form as `by`, if that was not where it was acquired.
     released_by: Option<Owner>,
     /// How long after the end of the lease the last KILL was sent, if it was late.
     killed_late_ms: Option<u64>,
     /// The fields that a newer rlock has added.
     unknown: BTreeMap<&'a str, &'a serde_json::Value>,
-    /// The claim's owner.
+    /// Who made the claim.
     #[serde(flatten)]
     owner: Owner,
 }

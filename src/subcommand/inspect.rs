@@ -46,8 +46,8 @@ fn read(client: &mut Client<'_>, key: &Key, is_partly_damaged: &mut bool) -> any
     Ok(full_view(client.store.as_mut(), client.settings, key, &inspection, client.logger.output().verbose, warn))
 }
 
-/// Builds the view of `key`, with the details that need further requests. Omits what cannot be read, and passes errors
-/// about `--once` records and obstacles to `warn`.
+/// Builds the view of `key`, with the details that need further requests, and omits what cannot be read. `warn` gets
+/// the errors from reading `--once` records and other conditions that block runs, such as a grace.
 pub(super) fn full_view(
     store: &mut dyn Backend,
     settings: &StoreSettings,

@@ -58,7 +58,8 @@ pub(super) fn read(
         return Err(ExitKind::Refused.error(why).into());
     }
     add_refused(client, &mut jobs, &mut damage, pattern, settings)?;
-    // Drop retired and unknown jobs. A job looks unknown if its first run began between the two searches.
+    // Drop retired jobs, and jobs of which nothing is known. A job looks unknown if its first run began between the
+    // search for held keys and the search for logs.
     jobs.retain(|job| job.state != JobState::Retired && !job.is_unknown());
     jobs.sort_by_key(|job| job.state);
     Ok((jobs, damage))
@@ -89,7 +90,7 @@ pub(super) fn add_refused(
         unseen.iter().filter_map(|name| Some(JobView::refused(name.as_str(), audit.configured(name).refusal?)));
     let (globs, keys): (Vec<_>, Vec<_>) = unseen.partition(|job| glob::has_wildcard(&job.key));
     jobs.extend(keys);
-    // List a misconfigured glob, which would affect new jobs, unless another row shows the same error.
+    // List a key pattern whose settings in the config file would fail new jobs, unless another row shows that error.
     for glob in globs {
         if jobs.iter().all(|job| job.gauges.reason != glob.gauges.reason) {
             jobs.push(glob);

@@ -1,5 +1,5 @@
-//! The runs that are paused on a key, which the store no longer lists once their leases have expired. `inspect` shows
-//! them, and `force-release` keeps them from resuming.
+//! The runs that `--on-lost pause` has paused, which the store no longer lists once their leases have expired.
+//! `inspect` shows them, and `force-release` keeps them from resuming.
 
 use std::slice;
 
@@ -11,7 +11,8 @@ use crate::report::{Owner, PausedView};
 use crate::store::{Backend, KeyStatus};
 use crate::timing;
 
-/// Returns the runs that are paused on `key` on this host. If the key is free, adds other hosts' runs from its log.
+/// Returns this host's runs on `key` that `--on-lost pause` has paused. If the key is free, adds other hosts' paused
+/// runs from its log.
 pub(super) fn paused(store: &mut dyn Backend, key: &Key, status: &KeyStatus) -> Vec<PausedView> {
     let mut runs = PausedView::here(key.as_str(), &store.name());
     if status.is_free() {
@@ -24,14 +25,15 @@ pub(super) fn paused(store: &mut dyn Backend, key: &Key, status: &KeyStatus) -> 
     runs
 }
 
-/// Returns the claim's ID, and for how many milliseconds it could still renew: its ttl, its longest pause and clock
-/// drift.
+/// Returns the claim id, and for how many milliseconds the claim could still renew: the sum of its ttl, its
+/// `--pause-at-most` and an allowance for clock drift.
 pub(super) fn renewable_for(held: &Entry) -> (ClaimId, u64) {
     let pause_ms = Owner::from_members(&held.record).pause_at_most_ms.unwrap_or(0).min(ms(timing::LONGEST_PAUSE));
     (held.id, held.ttl_ms + pause_ms + pause_ms / 100)
 }
 
-/// Counts paused runs whose leases have expired as the holders of a free key: they would take it again.
+/// Lists the runs that `--on-lost pause` has paused as the holders of a free key. Their leases have expired, but they
+/// would take the key again.
 pub(super) fn add_paused(status: &mut KeyStatus, paused: &[PausedView]) {
     if status.is_free() {
         status.holders.extend(paused.iter().map(|run| Entry {

@@ -39,7 +39,7 @@ pub fn release(settings: &Settings, claims: &ClaimList) -> anyhow::Result<Exit> 
     release_within(settings, claims, None)
 }
 
-/// Like [`release`], but exits 75 and releases nothing if an adopter is still running after `wait`.
+/// Like [`release`], but exits 75 and releases nothing if a run that has adopted a claim is still going after `wait`.
 pub(crate) fn release_within(settings: &Settings, claims: &ClaimList, wait: Option<Duration>) -> anyhow::Result<Exit> {
     let mut client = Client::open(settings)?;
     let (mut acquired, mut worst) = Acquired::select(claims, "release", &mut client)?;
@@ -99,7 +99,8 @@ impl Acquired<'_> {
         let mut status = client.inspect(self.key)?.status;
         status.take_recovery();
         running_step::log_killed(client.store.as_mut(), self.key, self.id);
-        // If the claim file is no longer open, an earlier release has sent its request, which may still take effect.
+        // Note whether the claim's local file still lets runs adopt it. If not, an earlier release has sent its
+        // request, which may still take effect.
         let was_open = self.file.as_ref().and_then(ClaimFile::info).is_some();
         if let Some(file) = &self.file {
             file.begin_closing().map_err(|error| {
@@ -117,7 +118,7 @@ impl Acquired<'_> {
         Ok(result)
     }
 
-    /// Releases a claim that still holds. If the request definitely failed, reopens the claim file for adoption.
+    /// Releases a claim that still holds. If the request definitely failed, lets runs adopt the claim again.
     fn release_held(
         &self,
         client: &mut Client<'_>,
@@ -127,13 +128,13 @@ impl Acquired<'_> {
     ) -> anyhow::Result<ClaimResult> {
         let id = self.id;
         let owner = Owner::from_members(&held.record);
-        // Release outright if no run can be using the claim: its file is locked here, or the acquiring host has
-        // rebooted.
+        // Release outright if no run can be using the claim: we have locked the local file that such a run would lock,
+        // or the host of the `acquire` has rebooted.
         let op = if self.file.is_some() || owner.boot.is_some_and(boot::is_over) {
             Some(Op::Drop { id, ttl_ms: 0 })
         } else {
-            // Without the claim file, a run could adopt the claim at any moment. So revoke it, which releases it only
-            // if no run has.
+            // Without a lock on the claim's local file, a run could adopt the claim at any moment. So revoke the claim,
+            // which releases it only if no run has adopted it.
             (!held.process).then_some(Op::Condemn { id, ttl_ms: 0 })
         };
         let result = Some(RunResult::Released);
@@ -143,7 +144,8 @@ impl Acquired<'_> {
         let log_entry =
             LogEntry { result, held_ms, outcome: Some("released".into()), ..LogEntry::about(LogEvent::Finished, held) }
                 .with_released_by(is_other.then(|| here.to_members()));
-        // Never reopen the claim file on a quorum: even if a majority refuses, a silent server may apply the release.
+        // On a quorum, never let runs adopt the claim again after a failed release: even if a majority refuses, a
+        // silent server may apply the release.
         let mut can_reopen = was_open && status.servers.is_empty();
         let response = op.map(|op| {
             client.request(|store, deadline| {
@@ -179,8 +181,8 @@ impl Acquired<'_> {
             Err(error) if matches!(ExitKind::of(&error), ExitKind::Refused | ExitKind::Config) => History::default(),
             log => log?,
         };
-        // An empty claim file means released, unless the log shows a loss: version 0.1 emptied it even if its release
-        // failed.
+        // Take the claim as released if its local file is empty, unless the log shows that it was lost: version 0.1
+        // emptied the file even if the release failed.
         if self.file.is_some() && info.is_none() && !log.totals.has_lost(self.id) {
             return Ok(ClaimResult::RELEASED_BEFORE);
         }
@@ -191,8 +193,8 @@ impl Acquired<'_> {
         let grant = info.as_ref().map(|info| (info.limit, info.number));
         let retraced =
             client.request(|store, deadline| store.trace(PastClaim { key: self.key, id: self.id, grant }, deadline))?;
-        // After an unanswered release, only the store knows whether it took effect. If its trace is inconclusive,
-        // assume that it did not.
+        // After an unanswered release, only the store knows whether it took effect. If the store has looked and cannot
+        // tell, assume that it did not.
         let unreleased = if was_open || retraced.is_some() { grant.map(|(limit, _)| limit) } else { None };
         let was_overtaken = match (retraced, expiry_of(&log, self.id, unreleased)) {
             (Some(ClaimOutcome::Released), _) => return Ok(ClaimResult::RELEASED_BEFORE),
@@ -216,7 +218,8 @@ impl Acquired<'_> {
         let (what, code) = if was_overtaken {
             (ClaimNotice::Overtaken(status, revocation), ExitKind::Lost)
         } else if retraced == Some(ClaimOutcome::Untraced) && revocation.is_none() && !has_later_grant(&log, self.id) {
-            // Assume the worst if the log does not explain the key's change: grants to other programs are not logged.
+            // Report the lease as lost if neither the store nor the log shows how the claim ended. Another program may
+            // have had the key, and its grants are not logged.
             (ClaimNotice::Untraced, ExitKind::Lost)
         } else {
             (ClaimNotice::Expired(revocation), ExitKind::Ok)
@@ -239,8 +242,8 @@ impl Acquired<'_> {
             .apply(OpRequest::of_owner(self.key, &op, Some(&log_entry)), BootInstant::now() + timing::LONGEST_TRY);
     }
 
-    /// Whether the store has a tombstone for the claim. Only an acquire request reveals that, so this sends a
-    /// non-waiting acquire and then a release, which leaves a new tombstone.
+    /// Whether the store still remembers that the claim has ended (a tombstone). Only an acquire request reveals that,
+    /// so this sends a non-waiting acquire and then a release, which leaves a new tombstone.
     fn has_tombstone(&self, client: &mut Client<'_>) -> anyhow::Result<bool> {
         let id = self.id;
         let ttl_ms = ms(timing::LEAST_TTL);

@@ -33,45 +33,45 @@ struct StatsView {
     v: u8,
     /// The key.
     key: String,
-    /// When the data begins.
+    /// The start of the time that these statistics cover.
     from_at: String,
-    /// The time since then.
+    /// The time since `from_at`.
     span_ms: u64,
     /// How many earlier runs the bounds of the log have removed; 0 if the log reaches back beyond --since.
     cut_off: u64,
-    /// The number of runs, which is the sum of the next seven.
+    /// The number of runs, which is the sum of the seven counts from `succeeded` to `already_done`.
     runs: u64,
-    /// Those whose command ran to its end and exited with 0.
+    /// The runs whose command ran to its end and exited with 0.
     succeeded: u64,
-    /// Those whose command failed, or that ended in an error or a signal.
+    /// The runs whose command failed, or that ended in an error or a signal.
     failed: u64,
-    /// Those that did not obtain the lock.
+    /// The runs that did not obtain the lock.
     busy: u64,
-    /// Those that lost their lease or were killed.
+    /// The runs that lost their lease or were killed.
     lost: u64,
-    /// Those that force-release stopped.
+    /// The runs that force-release stopped.
     force_released: u64,
-    /// Those that were released without an exit code, as after acquire.
+    /// The claims that were released without an exit code, as after `rlock acquire`.
     released: u64,
-    /// Those that --once found done.
+    /// The runs that were skipped because --once found their ID done.
     already_done: u64,
-    /// Those of `busy` that had waited in vain.
+    /// The runs whose wait for the lock timed out. They also count as `busy`.
     timeouts: u64,
-    /// When a run last succeeded, even if that was before the data begins.
+    /// When a run last succeeded, even if that was before the time that these statistics cover.
     last_success_at: Option<String>,
-    /// The time since then.
+    /// The time since the last success.
     last_success_age_ms: Option<u64>,
     /// When a run last failed, unless a success has followed.
     last_failure_at: Option<String>,
-    /// The time since then.
+    /// The time since the last failure, unless a success has followed.
     last_failure_age_ms: Option<u64>,
     /// How long the runs held the key: `p50_ms`, `p90_ms` and `max_ms`.
     held: Option<SpreadView>,
-    /// How long they waited, likewise.
+    /// How long the runs waited for the key: `p50_ms`, `p90_ms` and `max_ms`.
     waited: Option<SpreadView>,
-    /// For how long at least one of them held the key.
+    /// For how long at least one run held the key.
     held_total_ms: u64,
-    /// That as a part of `span_ms`, from 0 to 1.
+    /// The fraction of `span_ms` in which the key was held, from 0 to 1.
     held_share: f64,
 }
 
@@ -128,7 +128,7 @@ fn table(views: &[StatsView], width: Option<usize>) -> String {
 
 impl StatsView {
     fn new(key: &str, mut log: History, since_ms: u64) -> Self {
-        // Ignore the failures that were kept from trimmed runs, which would inflate the failure rate.
+        // Ignore old failures that are kept after their log entries are trimmed: they would inflate the failure rate.
         log.totals.forget_failures_before(u64::MAX);
         let span = log.span(since_ms);
         let is_covered = log.entries.iter().any(|entry| entry.at_ms < since_ms) && span.cut_runs == 0;

@@ -1,4 +1,5 @@
-//! `rlock export` and `rlock import`. Both stream a few keys at a time, except for the keys that `spelling` buffers.
+//! `rlock export` and `rlock import`. Both stream a few keys at a time, but an import buffers the keys of multi-key
+//! jobs if the two stores may spell them differently.
 
 mod export;
 mod file;

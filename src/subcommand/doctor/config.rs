@@ -23,7 +23,8 @@ pub(super) fn findings(audit: &Audit, store: &dyn Backend, known: Option<&str>) 
         if general.iter().any(|known| fix.ends_with(known)) {
             continue;
         }
-        // Remember the top level's error, which comes first, so that the tables that inherit it do not repeat it.
+        // Remember the error of the config file's top level, which comes first, so that it is not repeated for each
+        // job's table that inherits the setting.
         general.extend(name.is_none().then(|| fix.clone()));
         let whose = name.map_or("the config file".into(), |name| format!("the table of {}", ticked(name.as_str())));
         let what = format!("the store cannot provide the settings in {whose}");

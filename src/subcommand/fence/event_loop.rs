@@ -1,4 +1,5 @@
-//! The event loop of `fence`. The supervisor of `run` decides; there is no store, no lease and no report.
+//! The event loop of `rlock fence`. It supervises the command with the same state machine as `rlock run`, but has no
+//! store, no lease and no report.
 
 use std::os::fd::AsFd as _;
 use std::thread;
@@ -21,7 +22,7 @@ use crate::signal::Signals;
 
 /// The interval between tries to lock the state file.
 const RETRY_EVERY: Duration = Duration::from_millis(20);
-/// How often a running command is checked for its eviction.
+/// How often to check whether a `fence --evict` with a higher token wants the running command to stop.
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 /// The time before KILL for a stopped command's remaining processes, or for a start that hangs. It equals the default
 /// of `run --kill-after`.
@@ -103,7 +104,7 @@ impl<'a> EventLoop<'a> {
         self.job.reap_keeper(&self.signals, |deadline| await_signal(&self.signals, deadline.left()));
     }
 
-    /// Waits for a signal, an event from the keeper, or the supervisor's next tick.
+    /// Waits for a signal, an event from the keeper, or the next timed step in supervising the command.
     fn await_events(&mut self) {
         let left = self.supervisor.wake_at().map(BootInstant::left);
         let keeper = match &self.job.keeper {
@@ -167,7 +168,7 @@ impl<'a> EventLoop<'a> {
         self.perform_all(actions);
     }
 
-    /// Kills the tree, and ends with `error` once it is empty.
+    /// Kills all the command's processes, and ends the loop with `error` once they are dead.
     fn abort(&mut self, error: Error) {
         self.error = Some(error);
         let actions = self.supervisor.abort(BootInstant::now());
@@ -203,10 +204,10 @@ impl<'a> EventLoop<'a> {
             Action::SayTreeStopped(number) => self.logger.log(&Notice::Warning(&report::tree_stopped(number))),
             Action::KillTree { by: deadline } => self.kill_tree(deadline),
             Action::CountSurvivors | Action::CheckTree => self.feed(Input::Survivors(self.job.count())),
-            // The kernel releases the lock when the last descriptor closes.
+            // Report the release as done: the kernel unlocks the state file when its last descriptor closes.
             Action::GiveUp | Action::Release { .. } => self.feed(Input::Released),
             Action::Finish(exit) => self.exit = Some(exit),
-            // The other actions concern a lease or an option of `run`, or repeat the message of `kill_tree`.
+            // Ignore the other actions: they concern a lease or an option of `run`, or repeat what `kill_tree` prints.
             _ => {}
         }
     }

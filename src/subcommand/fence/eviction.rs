@@ -29,7 +29,7 @@ const FIRST_SCAN: Duration = Duration::from_secs(1);
 /// forever.
 const WITHOUT_REAL_FLOCK: [&str; 3] = ["NFS", "SMB", "CIFS"];
 
-/// Returns the token of an evicting waiter, if it is higher than `token`.
+/// Returns the token of a `fence --evict` that waits for the file `state`, if that is higher than `token`.
 pub(super) fn higher_than(token: u64, state: impl AsFd) -> Option<i64> {
     let token = i64::try_from(token).ok().filter(|token| *token < GREATEST_TOKEN)?;
     match byte_locks::find(state, token + 1..=GREATEST_TOKEN) {
@@ -38,7 +38,8 @@ pub(super) fn higher_than(token: u64, state: impl AsFd) -> Option<i64> {
     }
 }
 
-/// Returns the offset of the byte to lock for `token`. Fails if the token is too high, or `wait` too short to evict.
+/// Returns the offset of the state file's byte that `fence --evict` locks to announce `token`. Fails if the token is
+/// too high, or if `wait` is too short to stop the running command.
 pub(super) fn offset_of(token: u64, wait: Option<Duration>) -> Result<i64, Error> {
     // Reject a short wait, which could stop the earlier command and then time out without running the new one.
     if wait.is_some_and(|wait| wait < STOP_TIMEOUT + Duration::from_secs(1)) {
@@ -49,7 +50,7 @@ pub(super) fn offset_of(token: u64, wait: Option<Duration>) -> Result<i64, Error
     i64::try_from(token).ok().filter(|token| *token <= GREATEST_TOKEN).ok_or_else(too_high)
 }
 
-/// A waiter's request to evict lower tokens. Dropping it withdraws the request.
+/// The request of a waiting `fence --evict` that commands with a lower token stop. Dropping it withdraws the request.
 pub(super) struct Eviction {
     _lock: OwnedFd,
     token: u64,

@@ -46,7 +46,7 @@ pub(super) fn stop_and_wait<'a>(
     Ok((Verdict::Passed, ForceReleaseNotice::Passed { was, before: &removal.view.holders, now: Box::new(status) }))
 }
 
-/// Whether `held` comes from an `acquire` by another host or user, so that this process cannot see its runs end.
+/// Whether `held` comes from `rlock acquire` by another host or user, so that this process cannot see its steps end.
 fn is_acquired_elsewhere(held: &Entry) -> bool {
     Owner::from_members(&held.record).acquired && ClaimFile::find(held.id).is_none()
 }
@@ -85,8 +85,8 @@ fn wait(
         if end.left().is_zero() {
             return Ok(None);
         }
-        // The store cannot tell when the adopters of an acquired claim have ended, but a claim file here can.
-        // No new adopter can start: its renewal would find the claim revoked.
+        // Release a revoked claim of `rlock acquire` once its local lock file shows that all its steps have ended,
+        // which the store cannot tell. No new step can start: its renewal would find the claim revoked.
         for &Entry { id, ttl_ms, .. } in remaining.clone().filter(|held| Owner::from_members(&held.record).acquired) {
             if status.condemned.contains(&id) && ClaimFile::find(id).is_some_and(ClaimFile::is_vacant) {
                 client.apply(removal.key, &Op::Drop { id, ttl_ms })?;

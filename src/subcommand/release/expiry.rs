@@ -1,7 +1,7 @@
 //! What a key's log says about a claim that no longer holds. No I/O.
 //!
-//! The log is bounded. After a claim's entries are trimmed, the totals still list the key's last 32 lost claims, but
-//! not their limits. A host without the claim file then assumes that the claim was exclusive.
+//! The log is bounded. After a claim's entries are trimmed, the key's run counters still list its last 32 lost claims,
+//! but not whether they were exclusive. A host without the file that `acquire` left then assumes that the claim was.
 
 use std::collections::HashMap;
 
@@ -55,7 +55,7 @@ pub(super) fn expiry_of(log: &History, id: ClaimId, unreleased: Option<Limit>) -
     if log.cut_off() > 0 { Expiry::Released } else { Expiry::Unknown }
 }
 
-/// Replays the log as if the claim had gone on holding, and looks for a grant that the locking rule would have refused.
+/// Whether the log shows a grant that would have been refused if the claim `id` had gone on holding the key.
 fn has_conflicting_grant(log: &History, id: ClaimId, limit: Limit) -> bool {
     let granted = log.entries.iter().rposition(|entry| entry.id == Some(id) && entry.event == LogEvent::Acquired);
     let mut others = HashMap::new();

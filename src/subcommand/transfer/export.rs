@@ -1,4 +1,4 @@
-//! `rlock export`: prints a store's `--once` records, build numbers and job totals, for a move or a backup.
+//! `rlock export`: prints a store's `--once` records, build numbers and run counters, for a move or a backup.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal as _};
@@ -40,7 +40,7 @@ pub(crate) fn export(settings: &Settings, pattern: Option<&str>) -> anyhow::Resu
         Ok((search.recorded()?, search.held_as(Scope::InUse, |lock| holder_of(&lock))))
     })?;
     let (held, code) = match held {
-        // Continue after a permission error: the recently locked keys may all belong to other users.
+        // Export even if listing the held keys is not permitted: the recently locked keys may all be other users'.
         Err(error) if ExitKind::of(&error) == ExitKind::Refused => {
             client.logger.log(&Notice::Error(&error));
             (BTreeMap::new(), ExitKind::Refused)

@@ -35,7 +35,8 @@ pub(super) struct Exported {
     pub(super) work: Work,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) totals: Option<Totals>,
-    /// The highest token and the limits in the log's last entries, which an import compares with its store's.
+    /// The highest token in the key's recent log entries. An import warns if its store may issue lower tokens, or lacks
+    /// the kinds of lock in `limits`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) token: Option<u64>,
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]

@@ -4,7 +4,7 @@
 
 use std::io::{self, BufRead};
 
-/// The maximum length of a line in bytes: twice what the records and the totals of one key can take.
+/// The maximum length of an export's line in bytes: twice what the records and run counters of one key can take.
 pub(super) const LONGEST_LINE: usize = 4 << 20;
 /// The bytes skipped at the start of a line: byte order marks, and the DOS end-of-file character.
 const IGNORED_AT_START: &[u8] = b"\xef\xbb\xbf\xfe\xff\x1a";

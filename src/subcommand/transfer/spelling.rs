@@ -16,7 +16,7 @@ const UNKNOWN_SPELLING: &str = "the old store ignores a leading slash, but the n
 const MISSING_KEYS: &str = "the new store spells it differently, so a job that locks it with other keys would repeat its \
     work; import all keys of that job together";
 
-/// A key as the new store spells it, with its records and any warning for the user.
+/// An imported key as the new store spells it, such as `a/b` for `/a/b`, with its records and any warning for the user.
 pub(super) struct Respelled {
     pub(super) key: Key,
     pub(super) exported: Exported,
@@ -28,13 +28,13 @@ pub(super) struct Respelled {
 #[derive(Default)]
 pub(super) struct Respeller {
     held_back: Vec<Respelled>,
-    /// For each multi-key job's digest, a map from its keys' old spellings to their new spellings.
+    /// For each multi-key job, by the hash of its keys, a map from their names in the export to those in the new store.
     key_sets: BTreeMap<String, BTreeMap<Key, Key>>,
 }
 
 impl Respeller {
-    /// Respells a key. Returns `None` if it is buffered until `finish`. `canonical` gives the new store's spelling, if
-    /// that store has a canonical form.
+    /// Converts a key to the new store's spelling, such as `a/b` for `/a/b`. Returns `None` if the key is buffered
+    /// until `finish`. `canonical` gives that spelling, if the store has a canonical form.
     pub(super) fn add(
         &mut self,
         old_key: Key,
@@ -72,7 +72,7 @@ impl Respeller {
         None
     }
 
-    /// Returns the buffered keys, with the digests of their jobs updated.
+    /// Returns the buffered keys of multi-key jobs, after updating the hash of the job's keys in each `--once` record.
     pub(super) fn finish(&mut self) -> Vec<Respelled> {
         let mut all = mem::take(&mut self.held_back);
         for Respelled { exported, remark, is_changed, .. } in &mut all {
@@ -89,12 +89,12 @@ impl Respeller {
     }
 }
 
-/// The spellings that the key's jobs have recorded, oldest first.
+/// Returns how jobs spelled the key, such as `/a/b` for `a/b`, according to its `--once` records, oldest first.
 fn spellings_in(exported: &Exported) -> Vec<Key> {
     exported.work.once.iter().filter_map(|record| Key::parse(record.job.as_ref()?.spelling.as_ref()?).ok()).collect()
 }
 
-/// Rewrites a record's key digest, key count and ID for a job that locks `keys`.
+/// Rewrites a `--once` record for a job that locks `keys`: their count, and their hash, which its ID may also contain.
 fn set_keys(JobRecord { record, job }: &mut JobRecord, keys: &BTreeSet<&Key>) {
     let Some(job) = job else { return };
     job.keys = keys_digest(keys.iter().copied());

@@ -8,7 +8,7 @@ use crate::report::{Notice, and_more, ticked};
 use crate::subcommand::client::Client;
 use crate::subcommand::search::{PROGRESS_AFTER, PROGRESS_EVERY};
 
-/// How many keys a remark names, unless `--verbose` is given.
+/// How many of the affected keys a warning names, unless `--verbose` is given.
 const MOST_NAMED: usize = 5;
 
 pub(super) struct Tally {
@@ -49,7 +49,7 @@ impl Tally {
         self.remarks.entry(text).or_default().push(key.clone());
     }
 
-    /// Prints a line for each remark.
+    /// Prints each collected warning once, with the keys that it applies to.
     pub(super) fn report(&self, client: &Client<'_>) {
         let most = if client.logger.output().verbose { usize::MAX } else { MOST_NAMED };
         for (text, keys) in &self.remarks {
