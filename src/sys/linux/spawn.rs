@@ -15,7 +15,8 @@ use super::own_pids::OwnPids;
 use super::process::is_filtered;
 use crate::sys::{bit, exit_now, kill};
 
-/// How often the parent checks the deadline while it waits for the exec: a twentieth of the minimum kill slack.
+/// How often the parent checks its deadline while it waits for the child's exec: a twentieth of the 100 ms that are
+/// reserved at least for killing a command before its lease ends.
 const CHECK_INTERVAL_MS: u8 = 5;
 const SHELL: &CStr = c"/bin/sh";
 
@@ -77,7 +78,7 @@ pub(crate) fn fork_helper(name: &CStr, socket: &OwnedFd, work: impl FnOnce()) ->
     if pid != 0 {
         return Ok(Pid::from_raw(pid));
     }
-    // SAFETY: the child leaves through `exit_now`, so the inherited owners never run again.
+    // SAFETY: the child leaves through `exit_now`, so the values that own these descriptors are never used or dropped.
     unsafe {
         close_unlisted(&[socket.as_raw_fd()]);
         close_range(0, 2);
@@ -102,8 +103,8 @@ pub struct Launch {
     pub path: &'static CStr,
     /// The arguments, starting with the program's name.
     pub argv: Vec<&'static CStr>,
-    /// The environment, as `NAME=VALUE`. systemd's pid variables get the program's pid if they name the caller's
-    /// parent.
+    /// The environment, as `NAME=VALUE`. systemd's `LISTEN_PID` and `WATCHDOG_PID` are set to the program's pid if they
+    /// name the caller's parent.
     pub environment: Vec<&'static CStr>,
     /// The signal mask.
     pub mask: SigSet,
@@ -144,7 +145,7 @@ impl Launch {
                 return Ok((pid, false));
             }
             if fds[1].any() == Some(true) || is_late() {
-                // Fails only after the exec of a program that changed its user.
+                // Ignore the error: the kill fails only after the exec of a program that changed its user.
                 let _ = kill(pid, libc::SIGKILL);
                 return Ok((pid, true));
             }
@@ -209,7 +210,8 @@ fn exec(launch: &Launch, ExecArrays { argv, shell_argv, environment }: &ExecArra
 #[doc(hidden)]
 #[deprecated(note = "it closes descriptors that other values own; mark them close-on-exec instead")]
 pub fn close_all_but(keep: &[RawFd]) {
-    // SAFETY: not checked. The released signature is safe, so the caller must ensure that no closed descriptor is used.
+    // SAFETY: not checked. This function was published without `unsafe`, so its caller must ensure that no closed
+    // descriptor is used.
     unsafe { close_unlisted(keep) }
 }
 
@@ -217,7 +219,7 @@ pub fn close_all_but(keep: &[RawFd]) {
 /// that the child uses. Does nothing in any other process, where the owners of those descriptors are still at work.
 pub(crate) fn close_inherited(keep: &[RawFd]) {
     if IS_FORKED.load(Ordering::Relaxed) {
-        // SAFETY: the child leaves through `exit_now`, so the inherited owners never run again.
+        // SAFETY: the child leaves through `exit_now`, so the values that own these descriptors are never used again.
         unsafe { close_unlisted(keep) }
     }
 }
