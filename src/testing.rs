@@ -18,7 +18,7 @@ pub(crate) fn claim(id: ClaimId) -> usize {
     usize::from_str_radix(&id.to_string()[16..], 16).expect("a claim of ours")
 }
 
-/// [`kit::acquire_request`] with this crate's types.
+/// Returns an exclusive acquire request for the claim id `bits`: [`kit::acquire_request`] with this crate's types.
 pub(crate) fn acquire_request(bits: u128, wait: bool) -> AcquireRequest {
     let kit_request = kit::acquire_request(bits, wait);
     AcquireRequest {
@@ -31,7 +31,7 @@ pub(crate) fn acquire_request(bits: u128, wait: bool) -> AcquireRequest {
     }
 }
 
-/// [`kit::random_options`] with this crate's types.
+/// Returns random options for a claim: [`kit::random_options`] with this crate's types.
 pub(crate) fn random_options(random: &mut Random) -> ClaimOptions {
     ClaimOptions::of(&kit::random_options(random).applied_to(""))
 }

@@ -22,7 +22,7 @@ pub(crate) const GREATEST_ACQUIRED_TTL: Duration = Duration::from_secs(30 * 24 *
 /// more than twice as long. A run that dies before then blocks the key only this long.
 pub(crate) const PROVISIONAL_TTL: Duration = Duration::from_secs(30);
 
-/// Whether a renewal with `left` remaining got the full `ttl`, rather than the shorter provisional ttl.
+/// Whether a renewal with `left` remaining got the full `ttl`, not the shorter lease used until the command starts.
 pub(crate) fn is_full_lease(left: Duration, ttl: Duration) -> bool {
     left > ttl / 2
 }
@@ -42,25 +42,25 @@ pub const FINAL_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 /// BLPOP has to end first.
 pub const SIGNALLED_RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a run waits for its workers to log out. They await no reply, and only need to be scheduled.
+/// How long a run waits for its threads to log out of the store. They await no reply, and only need to be scheduled.
 pub(crate) const LOGOUT_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// How long a release is retried if rlock was asked to stop, or has no lease.
 pub(crate) const BRIEF_RELEASE: Duration = Duration::from_secs(3);
 
-/// How often a waiter repeats its acquire request. Shorter than the grant window, or a lost wake-up would cost the
-/// waiter its place (at 10 % message loss, 8,807 of 614,956 grants were missed with a longer refresh, and none with a
-/// shorter one).
+/// How often a waiter repeats its acquire request. Shorter than the 3 s it has to confirm a grant, or a lost wake-up
+/// would cost its place (at 10 % message loss, 8,807 of 614,956 grants were missed with a longer interval, and none
+/// with a shorter one).
 pub const REFRESH: Duration = Duration::from_secs(1);
 
-/// The refresh interval far back in the queue. With an overdue wake-up reply and a retry on a new connection, 600 ms
-/// each, it still fits in the grant window: 1.7 + 1.2 < 3 s.
+/// How often a waiter far back in the queue repeats its request. With an overdue wake-up reply and a retry on a new
+/// connection, 600 ms each, that still fits in the time to confirm a grant: 1.7 + 1.2 < 3 s.
 pub const LONGEST_REFRESH: Duration = Duration::from_millis(1700);
 
 /// How long the waiter at `position` (1 is the head) sleeps before it repeats its request. Waiters further back poll
 /// less often, or a thousand of them would dominate the traffic. None sleeps much past the next lease expiry, `expiry`:
-/// if a dead waiter was granted the key, the next live one sends its request when that window ends. Those requests are
-/// staggered by a millisecond per position, several times what a server needs for one.
+/// if a dead waiter was granted the key, the next live one sends its request when that grant expires. Those requests
+/// are staggered by a millisecond per position, several times what a server needs for one.
 pub fn rest(position: usize, expiry: Option<Duration>) -> Duration {
     let behind = u32::try_from(position.saturating_sub(1)).unwrap_or(u32::MAX);
     let each = |ms| Duration::from_millis(ms).saturating_mul(behind);
@@ -68,43 +68,45 @@ pub fn rest(position: usize, expiry: Option<Duration>) -> Duration {
     expiry.map_or(refresh, |expiry| refresh.min(expiry + each(1)))
 }
 
-/// The last queue position whose waiter refreshes within the grant window.
+/// The last queue position whose waiter polls often enough to confirm a grant in time even if its wake-up is lost.
 pub const NEAR: usize = 100;
 
-/// The refresh interval at the back of a very long queue: half of [`HEARTBEAT`].
+/// How often a waiter at the back of a very long queue repeats its request: half of [`HEARTBEAT`], the time after which
+/// a silent waiter is dropped.
 pub const CROWD_REFRESH: Duration = Duration::from_secs(5);
 
-/// The refresh interval of a waiter that gets wake-ups: [`LONGEST_REFRESH`], or 75 commands a minute including the
-/// BLPOPs. Each position behind [`NEAR`] adds 10 ms. So a lost wake-up costs a waiter its place only if the queue
-/// advances faster than one position per 10 ms.
+/// The time between the requests of a waiter that the store wakes at its grant: [`LONGEST_REFRESH`], or 75 Redis
+/// commands a minute including the BLPOPs. Each position behind [`NEAR`] adds 10 ms. So a lost wake-up costs a waiter
+/// its place only if the queue advances faster than one position per 10 ms.
 pub fn rest_in_crowd(position: usize, expiry: Option<Duration>) -> Duration {
     let behind = u32::try_from(position.saturating_sub(NEAR)).unwrap_or(u32::MAX);
     let refresh = LONGEST_REFRESH.saturating_add(Duration::from_millis(10).saturating_mul(behind));
     until_expiry(refresh.min(CROWD_REFRESH), position, expiry)
 }
 
-/// After this long, a waiter on Redis asks less often. Servers are shared, and some bill by the command.
+/// After this long, a waiter on Redis repeats its request less often. Servers are shared, and some bill by the command.
 pub(crate) const LONG_WAIT: Duration = Duration::from_secs(30);
 
-/// The refresh interval after [`LONG_WAIT`]: 19 commands a minute. It leaves 3.5 s of [`HEARTBEAT`] for an outage.
+/// The time between a waiter's requests once it has waited for [`LONG_WAIT`]: 19 Redis commands a minute. A silent
+/// waiter is dropped after [`HEARTBEAT`], so this leaves 3.5 s for an outage.
 const LONG_WAIT_REFRESH: Duration = Duration::from_millis(6500);
 
-/// The refresh interval of a waiter after [`LONG_WAIT`]. It exceeds the grant window, so the store must also wake the
-/// next waiters at each grant, in case the granted waiter is dead.
+/// The time between a waiter's requests once it has waited for [`LONG_WAIT`]. It exceeds the time to confirm a grant,
+/// so the store must also wake the next waiters at each grant, in case the granted waiter is dead.
 pub(crate) fn rest_in_long_wait(position: usize, expiry: Option<Duration>) -> Duration {
     until_expiry(LONG_WAIT_REFRESH, position, expiry)
 }
 
-/// Shortens `refresh` to end just after the next lease `expiry`. Waiters are staggered by `position` over one
-/// [`REFRESH`], which keeps the bound stated at [`HEARTBEAT`].
+/// Shortens a waiter's sleep, `refresh`, to end just after the next lease `expiry`. Waiters are staggered by `position`
+/// over only one [`REFRESH`], so that dead waiters delay a live one by at most the 14 s derived at [`HEARTBEAT`].
 fn until_expiry(refresh: Duration, position: usize, expiry: Option<Duration>) -> Duration {
     let delay = Duration::from_millis(position.saturating_sub(1) as u64 % 1000);
     expiry.map_or(refresh, |expiry| refresh.min(expiry + delay))
 }
 
-/// A waiter whose wait for a wake-up ends at least this long after its last request refreshes at once. It would
-/// otherwise miss wake-ups for the last 0.11 s of each 1.7 s, which adds 0.11/1.7 × 55 ms = 3.6 ms to the mean
-/// hand-over.
+/// A waiter whose wait for a wake-up ends at least this long after its last acquire request repeats that at once. It
+/// would otherwise miss wake-ups for the last 0.11 s of each 1.7 s between requests, which adds 0.11/1.7 × 55 ms = 3.6
+/// ms to the mean hand-over.
 pub const EARLY_REFRESH: Duration = Duration::from_millis(750);
 
 /// How often the first waiter polls a key held by a program that sends no wake-ups: every 20 to 100 ms, 17 times a
@@ -114,7 +116,8 @@ pub fn poll_interval(random: u8) -> Duration {
     Duration::from_millis(20 + 80 * u64::from(random) / 255)
 }
 
-/// The factor by which [`poll_interval`] grows after [`LONG_WAIT`], giving two polls a second.
+/// The factor by which a waiter for another program's lock lengthens its [`poll_interval`] after [`LONG_WAIT`], giving
+/// two polls a second.
 pub(crate) const SLOWER_POLLS: u32 = 8;
 
 /// A holder's longest single wait for a wake-up. A connection that died silently is detected after this long, rather
@@ -126,23 +129,24 @@ pub const LONGEST_LISTEN: Duration = Duration::from_secs(10);
 pub const LISTEN_AFTER: Duration = Duration::from_millis(100);
 
 /// How long a waiter stays queued after its last request. However many waiters died, the next live one gets the key
-/// within heartbeat + window + the head's refresh = 14 s, since waiters with a longer refresh also send a request when
-/// a lease expires.
+/// within 14 s: this time, 3 s for an unconfirmed grant to expire, and 1 s until its next request. Waiters that poll
+/// less often also send a request when a lease expires.
 pub const HEARTBEAT: Duration = Duration::from_secs(10);
 
-/// How long a tombstone outlives the lease: longer than any plausible message delay. An even later message costs a ttl
-/// of waiting, never safety.
+/// How long past its lease a store remembers an ended claim, so that a delayed request cannot revive it. This exceeds
+/// any plausible message delay. An even later message costs a ttl of waiting, never safety.
 pub const TOMBSTONE: Duration = Duration::from_secs(60);
 
-/// The maximum timeout of one try, whatever the ttl. A reply may still count after it: see `net/extended_wait.rs`.
+/// The maximum timeout of one try of a request to the store, whatever the ttl. A later reply may still be accepted: see
+/// `net/extended_wait.rs`.
 pub const LONGEST_TRY: Duration = Duration::from_secs(2);
 
-/// The maximum timeout of a waiter's try: a try longer than the grant window could not confirm a grant. Without the
-/// cap, one slow reply would make the next timeout up to eight times as long. A waiter keeps its place through an
-/// outage of heartbeat − rest − try − backoff = 10 − 1.7 − 3 − 0.6 = 4.7 s, or 7.1 s on a fast network.
+/// The maximum timeout of a waiter's request: a longer one could not confirm a grant in time. Without the cap, one slow
+/// reply would make the next timeout up to eight times as long. A silent waiter is dropped after 10 s, so it survives
+/// an outage of 10 s − sleep − timeout − backoff = 10 − 1.7 − 3 − 0.6 = 4.7 s, or 7.1 s on a fast network.
 pub const LONGEST_WAITERS_TRY: Duration = WINDOW;
 
-/// The backoff after a failed try. It doubles up to the timeout of a try.
+/// The first backoff after a failed request to the store. It doubles up to the timeout of one request.
 pub const FIRST_PAUSE: Duration = Duration::from_millis(50);
 /// The longest backoff for a request that belongs to no lease.
 pub(crate) const LONGEST_BACKOFF: Duration = Duration::from_secs(1);
@@ -157,8 +161,8 @@ pub(crate) const HOLDER_CHECK: Duration = Duration::from_secs(1);
 /// 1 s to spare.
 pub(crate) const RECOVERY_GRACE: Duration = Duration::from_secs(3);
 
-/// How often an owner checks whether its adopters have ended. A check costs one system call per key, and delays the
-/// release by at most this long.
+/// How often a run checks whether the nested runs that adopted its claim have ended. A check costs one system call per
+/// key, and delays the release by at most this long.
 pub const LINGER: Duration = Duration::from_millis(25);
 
 /// The backoff or timeout to use after `last`: twice as long, at most `longest`.
@@ -166,14 +170,14 @@ pub fn backoff(last: Duration, longest: Duration) -> Duration {
     last.saturating_mul(2).min(longest)
 }
 
-/// How long before the lease's end the deadline falls: ttl/100 for 1 % of clock drift, plus 2 ms for the resolution of
-/// the store's clock (1 ms of expiry precision, 1 ms of rounding). The Redlock page counts drift the same way.
+/// How long before the lease's end the command must be dead: ttl/100 for 1 % of clock drift, plus 2 ms for the store's
+/// clock (1 ms of expiry precision, 1 ms of rounding). The Redlock page counts drift the same way.
 pub fn margin(ttl: Duration) -> Duration {
     ttl / 100 + Duration::from_millis(2)
 }
 
-/// How long before the deadline KILL is sent, so that the tree is dead in time. At 50 ms, 5 of 329,104 trees were late;
-/// at 100 ms, none. Each of the tree's `tasks` (processes and threads) adds [`DYING`], up to ttl/[`MOST_SLACK`] in all.
+/// How long before the command's process tree must be dead KILL is sent. At 50 ms, 5 of 329,104 trees died late; at 100
+/// ms, none. Each of the tree's `tasks` (processes and threads) adds [`DYING`], up to ttl/[`MOST_SLACK`] in all.
 pub fn slack(ttl: Duration, tasks: usize) -> Duration {
     let least = (ttl / 100).max(Duration::from_millis(100));
     least + time_to_die(tasks).min((ttl / MOST_SLACK).saturating_sub(least))
@@ -184,9 +188,9 @@ pub(crate) fn time_to_die(tasks: usize) -> Duration {
     DYING.saturating_mul(u32::try_from(tasks).unwrap_or(u32::MAX))
 }
 
-/// The interval between counts of the process tree, with `left` of the lease remaining. A fork takes longer than
-/// [`DYING`], so processes created in a quarter of that time can be killed in the rest. A lease that is renewed on time
-/// gets two counts per renewal.
+/// How often the command's processes are counted to estimate the time to kill them, with `left` of the lease remaining.
+/// A fork takes longer than a kill ([`DYING`]), so processes created in a quarter of `left` can be killed in the rest.
+/// A lease that is renewed on time gets two counts per renewal.
 pub(crate) fn count_every(left: Duration) -> Duration {
     (left / 4).max(COUNTING * 2)
 }
@@ -198,18 +202,18 @@ pub const DYING: Duration = Duration::from_micros(50);
 /// time slice of about 5 ms.
 pub(crate) const BUSY_WEIGHT: usize = 100;
 
-/// [`slack`] is at most the ttl divided by this, which leaves time to renew: kill delay + renewal interval + one try +
-/// margin + slack = 1/3 + 1/3 + 1/15 + 1/100 + 1/6 < 1.
+/// The time reserved for killing the command, [`slack`], is at most the ttl divided by this. That leaves time to renew:
+/// kill delay + renewal interval + one try + clock drift margin + slack = 1/3 + 1/3 + 1/15 + 1/100 + 1/6 < 1.
 pub const MOST_SLACK: u32 = 6;
 
-/// Counting the tree's processes and threads stops here: 100,000 × [`DYING`] = 5 s of slack.
+/// Counting the command's processes and threads stops here: 100,000 × [`DYING`] = 5 s reserved for killing them.
 pub const MOST_TASKS: usize = 100_000;
 
 /// The time limit for counting a process tree: 3 % of the shortest renewal interval.
 pub const COUNTING: Duration = Duration::from_millis(20);
 
-/// How much later than rlock the keeper acts, so that it acts only if rlock fails to. This leaves a killed tree 75 ms
-/// of the minimum slack of 100 ms; at 50 ms, 5 of 329,104 trees were late.
+/// How much later than rlock the keeper stops the command, so that it acts only if rlock fails to. This leaves 75 ms of
+/// the minimum of 100 ms reserved for killing the command; with 50 ms, 5 of 329,104 process trees died late.
 pub const KEEPER_LATER: Duration = Duration::from_millis(25);
 
 /// The default `--kill-after`: ttl/6, at most 5 s. It trades time for a clean shutdown against time to renew.
@@ -217,8 +221,8 @@ pub fn grace(ttl: Duration) -> Duration {
     (ttl / 6).min(Duration::from_secs(5))
 }
 
-/// The longest kill delay when the lease is being lost. Above ttl/3, a single late renewal would trigger the first
-/// signal.
+/// The longest kill delay (`--kill-after`) when the lease is being lost. Above ttl/3, a single late renewal would make
+/// rlock tell the command to stop.
 pub fn greatest_grace(ttl: Duration) -> Duration {
     ttl / 3
 }
@@ -229,12 +233,13 @@ pub(crate) fn kill_delay_within(ttl: Duration, chosen: Option<Duration>) -> Dura
     chosen.map_or(grace(ttl), |chosen| chosen.min(greatest_grace(ttl)))
 }
 
-/// The maximum `--pause-at-most`. Stores remember a key's last token for longer, so a paused claim still finds out that
-/// it was overtaken.
+/// The maximum `--pause-at-most`. Stores remember a key's last token for longer, so a run that was paused during an
+/// outage still finds out if another has had the key.
 pub const LONGEST_PAUSE: Duration = GREATEST_TTL;
 
 /// The renewal interval: ttl/3, as in other lock libraries (ttl/2 needlessly loses ten times as many leases). An outage
-/// shorter than 2/3 ttl − kill delay − slack − margin − one try goes unnoticed (12.4 s at 30 s).
+/// goes unnoticed if it is shorter than 2/3 ttl minus the time for one try, clock drift and stopping the command (12.4
+/// s at a ttl of 30 s).
 pub fn renew_every(ttl: Duration) -> Duration {
     ttl / 3
 }
@@ -254,9 +259,9 @@ pub fn try_limit(ttl: Duration, round_trip: Option<Duration>, connected: bool) -
     by_ttl.max(by_round_trips(round_trip, connected).min(renew_every(ttl)))
 }
 
-/// The timeout of a waiter's try, and how overdue a wake-up reply may be: window/5, because a dead connection that lost
-/// the wake-up loses the refresh too (at 5 % message loss, 122 of 12,651 places were lost with 2 s, and none of 15,014
-/// with 0.6 s). At most [`LONGEST_WAITERS_TRY`].
+/// The timeout of a waiter's request, and how overdue a wake-up reply may be: a fifth of the time to confirm a grant,
+/// because a dead connection that lost the wake-up loses the next request too. At 5 % message loss, 122 of 12,651
+/// places in the queue were lost with 2 s, and none of 15,014 with 0.6 s. At most [`LONGEST_WAITERS_TRY`].
 pub fn waiter_try_limit(round_trip: Option<Duration>, connected: bool) -> Duration {
     (WINDOW / 5).max(by_round_trips(round_trip, connected)).min(LONGEST_WAITERS_TRY)
 }
