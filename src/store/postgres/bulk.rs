@@ -21,7 +21,8 @@ impl Postgres {
             Some(status_of(snapshot))
         };
         let statuses: Option<Vec<_>> = rows.chunk_by(|_, row| row.text(0) != "clock").map(decode).collect();
-        // One damaged row discards every status: it may sort before its key's clock row, so its key is unknown.
+        // One damaged row discards every status: it may sort before the row that starts its key's
+        // group, so its key is unknown.
         let mut statuses = statuses.into_iter().flatten();
         Ok(keys.iter().map(|_| statuses.next()).collect())
     }

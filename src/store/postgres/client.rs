@@ -174,7 +174,8 @@ impl Client {
             return Err(StoreError::Cancelled);
         }
         self.connection.take_if(|connection| connection.drain(deadline).is_err());
-        // Keep a connection with a pending reply only in an extended wait, whose scout would notice that it is dead.
+        // Keep a connection with a pending reply only if this request may wait past its deadline, since only then does
+        // a second client probe the server and notice that the connection is dead.
         self.connection
             .take_if(|connection| connection.has_pending_reply() && extended_wait::latest(deadline) == deadline);
         if self.connection.is_none() {

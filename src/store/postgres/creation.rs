@@ -44,7 +44,8 @@ pub(super) fn publications(schema: &Schema) -> String {
     )
 }
 
-/// Returns the SQL that begins each request. It selects a row with the format version and a row with the origin.
+/// Returns the SQL that begins each request. It selects a row with the format version, and a row with the tables'
+/// origin: a fingerprint of their oids, which a restore changes.
 ///
 /// It aborts the request by a division by zero if the format differs, or while a restore has yet to add a primary key,
 /// which new rows could make fail. Aurora keeps unlogged tables through a failover, so there the origin includes the
@@ -62,10 +63,10 @@ pub(super) fn check(schema: &Schema) -> String {
     )
 }
 
-/// Returns SQL that stores the `origin`, and begins an epoch if none exists or if the origin changed and `is_loss`.
-/// An epoch dated in the future is restarted, since the clock was set back.
+/// Returns SQL that stores `origin`, the tables' fingerprint, and sets the start of the grace to now if it is unset, or
+/// if the origin changed and `is_loss`. A start in the future is reset too, since the clock was set back.
 ///
-/// It also adds the format row to a schema-only copy, which 0.3.0 would otherwise refuse.
+/// It also adds the format version to a schema-only copy of the tables, which rlock 0.3.0 would otherwise refuse.
 pub(super) fn begin_epoch(schema: &Schema, origin: Origin, is_loss: bool) -> String {
     let [indexes, constraints] = [origin.indexes, origin.constraints].map(Option::unwrap_or_default);
     format!(
@@ -86,7 +87,7 @@ fn format_row(schema: &Schema) -> String {
 }
 
 /// Returns the SQL with which a run creates the tables.
-/// With `need_grace` it inserts no epoch, so the first request begins an epoch and its grace.
+/// With `need_grace` it leaves `rlock_epoch` empty, as a crash does, so the first request starts a grace.
 pub(super) fn by_run(schema: &Schema, need_grace: bool) -> String {
     let epoch = if need_grace { String::new() } else { first_epoch(schema) };
     create_if_missing(schema, "", &format!("{epoch}\n    {};\n    {}", format_row(schema), owners_rights(schema)))

@@ -156,8 +156,8 @@ fn verification(client: &Client) -> Option<Finding> {
     (!is_verified).then(|| Finding { is_problem: !address.is_loopback(), ..finding })
 }
 
-/// Notes PgBouncer's default retry delay whenever there is a pooler, since only its administrator
-/// can read its settings.
+/// Returns a note on how long PgBouncer by default refuses clients after an outage. Every pooler gets the note, since
+/// only its administrator can read its settings.
 fn pooler(client: &Client) -> Option<Finding> {
     let what = "after a restart or a failover, PgBouncer by default refuses all clients for 15s";
     let why = "a holder with a ttl under 30s can lose its lease in that time, and the grace lasts at least 18s";

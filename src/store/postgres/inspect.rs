@@ -11,7 +11,8 @@ use crate::key::Key;
 use crate::store::{Foreign, Found, KeyStatus, Obstacle, Query, StoreError, StoreResult, Visit, bulk, glob};
 use crate::timing;
 
-/// Adds a row of [`sql::snapshot`] to `snapshot`. The clock row must come first. Returns `None` if the row is damaged.
+/// Adds a row of [`sql::snapshot`] to `snapshot`. The row with the server's time must come first.
+/// Returns `None` if the row is damaged.
 pub(super) fn add(snapshot: &mut Snapshot, row: &Row) -> Option<()> {
     let number = row.parse(2).ok()?;
     let value = row.bytes(5).ok()?;
@@ -64,7 +65,7 @@ impl Postgres {
         waiter_limit: usize,
         deadline: BootInstant,
     ) -> StoreResult<Option<Snapshot>> {
-        // An operation that adds a tombstone also reads the oldest tombstones, to delete any that have expired.
+        // An operation that ends a claim also reads the oldest rows of ended claims, to delete any that have expired.
         let with_ended = matches!(op, Some(Op::Drop { .. } | Op::Finish { .. } | Op::Condemn { .. }));
         let statement = sql::snapshot(self.schema(), key, op.map(Op::id), waiter_limit, with_ended);
         let Some(rows) = self.client.read(&statement, deadline)? else { return Ok(None) };

@@ -18,8 +18,8 @@ use crate::claim::{ClaimId, ClaimOptions, Entry, Memory, State, Tombstone};
 use crate::store::Foreign;
 
 pub(super) const FORMAT: u32 = 1;
-/// The names of the two rows in `rlock_records` whose versions store the [`Origin`].
-/// They are in no folder, so no listing finds them.
+/// The names of the two rows in `rlock_records` whose versions store the [`Origin`], a fingerprint of the tables that
+/// reveals a restore. They are in no folder, so no listing finds them.
 pub(super) const INDEX_ORIGIN: &str = "origin";
 pub(super) const CONSTRAINT_ORIGIN: &str = "origin2";
 /// Stored numbers and versions are below this, so that their sums fit in a `bigint`.
@@ -56,8 +56,8 @@ impl Schema {
 /// Identifies one incarnation of the tables by the oids of their primary keys. A restore changes both numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Origin {
-    /// The sum of the indexes' oids, which `REINDEX CONCURRENTLY` changes too.
-    /// 0.4.0 stores only this sum, and 0.3.0 no origin at all.
+    /// The sum of the oids of the tables' primary key indexes. A restore changes it, but so does
+    /// `REINDEX CONCURRENTLY`. rlock 0.4.0 stores only this sum, and 0.3.0 none at all.
     pub(super) indexes: Option<u64>,
     /// The sum of the primary key constraints' oids.
     pub(super) constraints: Option<u64>,
@@ -68,7 +68,7 @@ impl Origin {
         self != Self::default()
     }
 
-    /// Whether the tables have been replaced since they had this origin, given their `present` origin.
+    /// Whether the tables have been replaced since their oids had this fingerprint, given the `present` fingerprint.
     pub(super) fn is_replaced_by(self, present: Self) -> bool {
         self.is_known() && self.indexes != present.indexes && self.constraints != present.constraints
     }
@@ -88,7 +88,8 @@ pub(super) struct Claim {
     pub(super) holds: Option<Entry>,
     pub(super) waits: Option<Entry>,
     pub(super) mark: Option<Tombstone>,
-    /// The epoch in which the claim last got a lease.
+    /// When the server's latest grace had begun, as of the claim's last grant or renewal.
+    /// It differs from the current value if a crash, a promotion or a restore has happened since.
     pub(super) epoch: u64,
 }
 
@@ -128,14 +129,14 @@ pub(super) struct ClaimRow {
     pub(super) claim: Claim,
 }
 
-/// Some of a key's rows at one instant: all holders, the first waiters and tombstones, and the requesting claim.
+/// Some of a key's rows at one instant: all holders, the first waiters and ended claims, and the requesting claim.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Snapshot {
     pub(super) now_us: u64,
-    /// When the current epoch began, in ms.
-    /// `None` after a crash, a promotion or a restore, until a run begins an epoch.
+    /// The time since which the server has lost no data, in ms. The grace counts from then.
+    /// `None` after a crash, a promotion or a restore, until a run stores a new time.
     pub(super) epoch: Option<u64>,
-    /// The origin stored in the tables, which differs from their actual origin after a restore.
+    /// The fingerprint of the tables' oids that is stored in them. After a restore it differs from the actual oids.
     pub(super) origin: Origin,
     pub(super) version: u64,
     pub(super) header: Header,

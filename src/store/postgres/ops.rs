@@ -22,7 +22,7 @@ const WAITER_LIMIT_FACTOR: usize = 8;
 const SWEEP_EVERY: u128 = 32;
 /// The free memory in bytes that an acquire requires. With less, a run could get its lock and be unable to release it.
 const WORKING_MEMORY: usize = 512 << 10;
-/// A sentinel version for a lease renewed without tables.
+/// The placeholder row version of a claim that was renewed without a write, while a restore replaced the tables.
 /// Real versions are odd, so the first poll that finds the tables sees a change and wakes the claim.
 const UNSTORED: u64 = 2;
 
@@ -119,7 +119,7 @@ impl Postgres {
         Outcome { recovery: Some(Recovery::Grace), pace, ..Outcome::of(Err(error), self) }
     }
 
-    /// Reads a snapshot of `key`, first creating the tables or beginning an epoch if needed.
+    /// Reads a snapshot of `key`. First creates missing tables, or starts the grace after a possible loss of data.
     pub(super) fn prepared_snapshot(
         &mut self,
         key: &Key,

@@ -48,7 +48,7 @@ pub(super) struct Conditions {
 #[derive(Debug)]
 pub(super) struct Plan {
     pub(super) conditions: Conditions,
-    /// The key's new version and header, if they are to be written.
+    /// The new version and content of the key's own row in `rlock_keys`, if it is to be written.
     pub(super) header: Option<(u64, Header)>,
     pub(super) puts: Vec<Put>,
     /// The claim rows to delete, each only if it still has the given version.
@@ -79,7 +79,7 @@ fn needs_whole_queue(snapshot: &Snapshot, op: &Op) -> bool {
 }
 
 impl Plan {
-    /// Returns a plan that changes only the key's header, and no claim.
+    /// Returns a plan that only writes `header` to the key's own row, and changes no claim.
     pub(super) fn of_header(snapshot: &Snapshot, header: Header, version: u64) -> Self {
         let epoch = snapshot.epoch.unwrap_or(0);
         Self {
@@ -96,8 +96,8 @@ impl Plan {
     pub(super) fn of(snapshot: &Snapshot, op: &Op, decision: &Decision, version: u64) -> Self {
         let Decision { state, header, applied, .. } = decision;
         let (puts, gone) = difference(snapshot, op, state, version);
-        // Only deleting a holder or this claim is a condition: many runs may race to delete an
-        // expired waiter or tombstone.
+        // The commit requires a deleted row to be unchanged only if it is a holder's or this claim's: many runs may
+        // race to delete an expired waiter or an ended claim.
         let removed = gone.iter().filter(|row| row.claim.holds.is_some() || row.id == op.id()).map(|row| row.id);
         let version_of = |id| (id, snapshot.row(id).map_or(ABSENT, |row| row.version));
 

@@ -43,7 +43,8 @@ fn read_flag(schema: &Schema, until_ms: u64) -> String {
     format!("SELECT 1 FROM {schema}.rlock_keys WHERE key = '' AND kept_until_ms > {until_ms}")
 }
 
-/// Returns SQL that sets the pooler flag. It locks the flag's row only if the flag is due for renewal.
+/// Returns SQL that sets the flag which tells all runs that a holder may be behind a pooler.
+/// It locks the flag's row only if the flag is due for renewal.
 fn write_flag(schema: &Schema, now_ms: u64) -> String {
     let until_ms = now_ms + ms(FLAG_KEPT_FOR);
     let fresh = read_flag(schema, until_ms - ms(FLAG_RENEWED_AFTER));
@@ -65,7 +66,8 @@ impl Postgres {
         Ok(if is_pooled { LEAST_GRACE } else { self.grace })
     }
 
-    /// If `op` got a lease through a pooler, appends the pooler flag to `commit`, and returns when to renew the lease.
+    /// If `op` got a lease through a pooler, appends SQL to `commit` that tells all runs that a pooler is in use.
+    /// Returns when to renew the lease, so that it outlasts the time in which a pooler refuses clients.
     pub(super) fn protect_lease(&self, commit: &mut String, op: &Op, result: &OpResult, now_ms: u64) -> Option<Pace> {
         let ttl = leased_ttl(op, result).filter(|_| self.client.is_pooled())?;
         commit.push_str("; ");

@@ -95,7 +95,7 @@ fn grants(applied: &Applied) -> bool {
 
 /// Returns the state with the holder `own` restored for `left`, or `None` if it is present, has ended or was replaced.
 ///
-/// Conflicting holders from an earlier epoch are evicted, since their release may have been lost.
+/// Conflicting holders from before the last crash or promotion are evicted, since their release may have been lost.
 /// An evicted holder that is still running reclaims its lock in turn.
 fn with_reclaimed(snapshot: &Snapshot, own: &Entry, left: Duration) -> Option<State> {
     let now_ms = snapshot.now_ms();
@@ -117,7 +117,7 @@ fn with_reclaimed(snapshot: &Snapshot, own: &Entry, left: Duration) -> Option<St
         return None;
     }
     while order::holding(state.holders.iter().chain([own]).map(|held| held.limit)) <= state.holders.len() {
-        // Evict claims without a process last, since nothing would reclaim them.
+        // Evict claims that no process renews, such as those of `rlock acquire`, last: nothing would reclaim them.
         let old = state
             .holders
             .iter()

@@ -20,7 +20,7 @@ pub(super) const NOW_US: &str = "(extract(epoch FROM clock_timestamp()) * 100000
 pub(super) const ALL: usize = i32::MAX as usize;
 const WAITS: &str = "role IN ('next', 'waiter')";
 const HOLDS: &str = "role = 'holder'";
-/// The most keys that one sweep deletes.
+/// The most unused keys that one clean-up deletes.
 const SWEPT: usize = 1000;
 
 pub(super) fn bytes(value: &[u8]) -> String {

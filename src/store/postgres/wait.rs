@@ -19,7 +19,7 @@ const NEAR: usize = 8;
 const PER_POSITION: Duration = Duration::from_millis(20);
 /// The longest time between a waiter's refreshes. It leaves 4 s to log in before the waiter's place expires.
 const LONGEST_REST: Duration = Duration::from_secs(6);
-/// In a stalled queue, the poll interval per position is the length of the stall divided by this.
+/// In a stalled queue, a waiter's poll interval is its position times the length of the stall, divided by this.
 const POLL_SHARE: u32 = 50;
 /// The poll interval if each poll needs a new login. A holder still notices a failover within the grace.
 const POLL_WITH_LOGIN: Duration = Duration::from_secs(2);
@@ -52,8 +52,8 @@ fn count(positions: usize) -> u32 {
     u32::try_from(positions).unwrap_or(u32::MAX)
 }
 
-/// Returns the time between a waiter's refreshes. Far back in the queue it exceeds the grant window, which is safe
-/// because the waiters ahead take nearly as long to wake.
+/// Returns how often a waiter refreshes its place in the queue. Far back, that exceeds the time in which a waiter must
+/// take up a grant, which is safe because the waiters ahead take nearly as long to wake.
 pub(super) fn rest(position: usize, next_expiry: Option<Duration>) -> Duration {
     if position <= NEAR {
         timing::rest(position, next_expiry)
@@ -108,8 +108,8 @@ impl Postgres {
                 }
                 continue;
             }
-            // A holder polls even while it listens, to notice a failover within the grace.
-            // A waiter's refresh is enough.
+            // A holder polls even while it listens for notifications, to notice a failover within the grace.
+            // A waiter that listens need not poll, since it regularly refreshes its place in the queue.
             let now = BootInstant::now();
             let next_poll = |(key, id): &(&Key, ClaimId)| match self.place(key, *id) {
                 Some(_) if self.client.is_listening(&ids) => until,

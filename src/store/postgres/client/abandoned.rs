@@ -34,7 +34,7 @@ impl Login {
     }
 }
 
-/// The abandoned logins of a client and its scouts. Clones share them.
+/// The logins that rlock has given up, but that a server may still be working on. Clones share the list.
 #[derive(Clone, Default)]
 pub(super) struct AbandonedLogins(Arc<Mutex<Vec<Login>>>);
 

@@ -17,7 +17,7 @@ use crate::timing;
 const FIRST_PROBE_AFTER: Duration = timing::REFRESH;
 /// The time between probes of the pooler. They are repeated because a busy pool can make a probe fail.
 const PROBE_EVERY: Duration = Duration::from_secs(30);
-/// The timeout of a probe, in addition to its round trips. A full pool never replies to a probe.
+/// The timeout of a probe for the pooler's mode, in addition to its round trips. A full pool never replies to a probe.
 const LEAST_TIMEOUT: Duration = Duration::from_millis(500);
 const PROBE_ROUND_TRIPS: u32 = 10;
 
@@ -41,7 +41,7 @@ impl Client {
         self.is_pooled() && !self.pooling.is_by_transaction
     }
 
-    /// Closes the connection if it may keep others waiting.
+    /// Closes the connection if it may keep a pooler's other clients waiting.
     pub(in crate::store::postgres) fn make_room(&mut self) {
         if self.may_block_others() {
             self.disconnect();

@@ -14,7 +14,8 @@ const HELD_UP: &str = "SELECT 1 FROM pg_stat_activity WHERE application_name = c
     AND query_start < clock_timestamp() - interval '50 ms' LIMIT 1";
 
 impl Client {
-    /// Returns a scout, which probes the store on its own connection, starting at the URL's next host.
+    /// Returns a probe that tests the store while a request is overdue. It uses its own connection, and starts at the
+    /// URL's next host.
     pub(in crate::store::postgres) fn scout(&self) -> Scout {
         let mut url = self.url.clone();
         url.hosts.rotate_left(self.connector.current + 1);

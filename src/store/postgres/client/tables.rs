@@ -26,12 +26,13 @@ impl Tables {
         self.are_unusable
     }
 
-    /// Whether the tables were restored, and so may lack granted locks. `recorded` is the origin stored in them.
+    /// Whether the tables were restored from a dump, and so may lack granted locks.
+    /// `recorded` is the fingerprint of their oids that is stored in them.
     pub(in crate::store::postgres) fn are_restored(&self, recorded: Origin) -> bool {
         if recorded.is_known() { recorded.is_replaced_by(self.origin) } else { self.were_replaced }
     }
 
-    /// Whether `recorded`, the origin stored in the tables, matches their actual origin.
+    /// Whether `recorded`, the fingerprint of oids stored in the tables, matches their actual oids.
     pub(in crate::store::postgres) fn have_origin(&self, recorded: Origin) -> bool {
         recorded == self.origin
     }
@@ -83,7 +84,8 @@ impl Client {
         self.rows_of(reply).map(drop)
     }
 
-    /// If `snapshot` shows new tables, finds a session that must regain its privileges before their first epoch begins.
+    /// If `snapshot` shows new tables, finds a session that lacks the privileges to reclaim its lock in them.
+    /// The grace must not begin before that session has regained them.
     pub(in crate::store::postgres) fn blocker_of_epoch(
         &mut self,
         snapshot: &Snapshot,
@@ -93,7 +95,8 @@ impl Client {
         Ok(if are_new { self.catalog(deadline)?.locked_out_session() } else { None })
     }
 
-    /// Stores the tables' origin, and begins an epoch if the last request's `snapshot` has no epoch.
+    /// Stores the fingerprint of the tables' oids, and starts the grace if the last request's `snapshot` shows a crash,
+    /// a promotion or a restore.
     pub(in crate::store::postgres) fn begin_epoch(
         &mut self,
         snapshot: &Snapshot,

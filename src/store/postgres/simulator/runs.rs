@@ -65,7 +65,7 @@ impl Run {
     pub(super) fn connect_at(&mut self, at_ms: u64) {
         self.acts_at_ms = if self.phase == Phase::Paused { self.acts_at_ms.max(at_ms) } else { at_ms };
         self.renews_at_ms = 0;
-        // End a force-released run: if the promotion lost that release, the run and its successor could both reclaim.
+        // End a force-released run: if the promotion lost that release, it and the next holder could both reclaim.
         if self.phase == Phase::Idle {
             self.phase = Phase::Over;
         }

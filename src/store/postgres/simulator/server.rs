@@ -112,7 +112,8 @@ impl Server {
         Ok(())
     }
 
-    /// Checks that a claim's first renewal on a new primary reports any reclaim, as unproven if the grace is over.
+    /// Checks that a renewal which reclaims a lost lock reports that. After the grace it must also report that another
+    /// run may have held the key meanwhile.
     fn check_proof(&mut self, op: &Op, decision: &Decision, is_in_grace: bool) -> Verdict {
         let OpResult::Renew(RenewResult::Renewed { restored, .. }) = decision.applied.result else { return Ok(()) };
         if self.holders().iter().any(|held| held.id == op.id()) {
