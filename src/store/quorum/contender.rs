@@ -19,7 +19,8 @@ pub struct Contender {
     sit_out: Duration,
     began: BootInstant,
     tries: u32,
-    /// The greatest token written back so far. A server may still have it, and would refuse a smaller one.
+    /// The greatest token that this claim has sent to the servers. One may still have it, and would
+    /// refuse a smaller one.
     token: u64,
     /// Until when a majority is known to have the claim.
     deadline: BootInstant,
@@ -31,8 +32,8 @@ impl Contender {
         Self { sit_out, began, tries: 0, token: 0, deadline: began }
     }
 
-    /// Begins a try, and returns the request for votes. A vote has a short lease, because it blocks its server until it
-    /// expires if the undo is lost.
+    /// Begins a try for the key, and returns the request for votes. A vote reserves the key on one server. Its lease is
+    /// short, because it blocks that server until it expires if the request to withdraw it is lost.
     pub fn vote(&mut self, request: &AcquireRequest, round_trip: Duration) -> Broadcast {
         self.tries += 1;
         let ttl_ms = ms(round_trip * 20).max(50).min(request.ttl_ms);
@@ -48,8 +49,8 @@ impl Contender {
         (self.token, (Op::Renew(renew), Ballot { waited: now.since(self.began), ..self.ballot() }))
     }
 
-    /// Returns the request that undoes a failed try. Returns `None` while an earlier grant is valid, because an acquire
-    /// request must never shorten a lease.
+    /// Returns the request that removes the claim from the servers after a failed try for a majority.
+    /// Returns `None` while an earlier grant is valid, because an acquire request must never shorten a lease.
     pub fn undo(&self, request: &AcquireRequest, now: BootInstant) -> Option<Broadcast> {
         let ballot = Ballot { attempt: self.tries, ..Ballot::default() };
         (!self.holds(now)).then_some((Op::Drop { id: request.id, ttl_ms: request.ttl_ms }, ballot))
@@ -91,8 +92,8 @@ impl Contender {
     }
 }
 
-/// Returns the deadline of a try that begins at `now`. A try is shorter than any lease (2 s), so between two of its
-/// replies no rival can be granted, expire on some servers and be restored on others.
+/// Returns the deadline of a try for a majority that begins at `now`. A try is shorter than any lease (2 s), so between
+/// two of its replies no rival can be granted, expire on some servers and be restored on others.
 pub fn try_ends(now: BootInstant) -> BootInstant {
     (now + timing::LEAST_TTL).before(timing::margin(timing::LEAST_TTL))
 }

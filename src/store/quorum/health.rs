@@ -21,7 +21,7 @@ pub(super) struct ServerHealth {
     is_reported: bool,
 }
 
-/// The failures since the last answer.
+/// A server's failed requests since its last answer.
 #[derive(Debug)]
 struct FailureStreak {
     since: BootInstant,

@@ -128,8 +128,8 @@ fn collate(logs: &[&History], now_ms: u64) -> Vec<Vec<LogEntry>> {
     order.iter().filter_map(|id| copies.remove(id)).collect()
 }
 
-/// Merges the servers' totals. A server can miss runs, so each counter is the highest of any server. Losses need a
-/// majority instead, because a server that misses a release counts a loss.
+/// Merges the servers' run counters for a key. A server can miss runs, so each counter is the highest of any server.
+/// Lost leases need a majority instead, because a server that misses a release counts a loss.
 fn totals(logs: &[&History], majority: usize, now_ms: u64) -> Totals {
     let fullest = logs.iter().map(|log| &log.totals).max_by_key(|totals| (totals.waited.count, totals.count()));
     let mut totals = fullest.cloned().unwrap_or_default();
@@ -146,7 +146,8 @@ fn totals(logs: &[&History], majority: usize, now_ms: u64) -> Totals {
     let latest = |time_of: &dyn Fn(&Totals) -> Option<u64>| {
         logs.iter().filter_map(|log| Some(shift(time_of(&log.totals)?, log, now_ms))).max()
     };
-    // Skip the last success of a server that has forgotten the key's writers, since it counts shared runs too.
+    // Ignore the last success on a server that has forgotten the key's non-shared runs, since it counts the successes of
+    // `--shared` runs too.
     let has_writer = totals.has_writer;
     totals.last_success_ms = latest(&|own| if own.has_writer == has_writer { own.last_success_ms } else { None });
     totals.reader_success_ms = latest(&|own| own.reader_success_ms);

@@ -22,8 +22,8 @@ impl WorkerPool {
         self.query_all(deadline, move |store, deadline| Ok(store.inspect(&key, deadline)?.status)).map(merge::status)
     }
 
-    /// Probes the servers for a scout, and fails only if a majority is silent. An immediate refusal is no failure,
-    /// since that server may still serve an existing connection.
+    /// Probes the servers while another request is overdue, and fails only if a majority is silent. An immediate
+    /// refusal is no failure, since that server may still serve an existing connection.
     pub(super) fn probe(&self, key: &Key, deadline: BootInstant) -> StoreResult<()> {
         let key = key.clone();
         let inspect = move |store: &mut dyn Backend, deadline| store.inspect(&key, deadline).map(drop);
@@ -59,7 +59,7 @@ impl Quorum {
             store.search(Query { scope, pattern: pattern.as_deref(), request_timeout }, &mut |event| match event {
                 Found::Progress(searched, all) => progress.send((searched, all)).is_ok(),
                 Found::Other(other) => other_sender.send(other).is_ok(),
-                // Redis reports what it cannot read as a foreign value.
+                // Ignore this case: a Redis store reports a value that it cannot read as another program's lock.
                 Found::Damaged(..) => true,
                 Found::Key(key, inspection) => {
                     found.insert(key, inspection.status);
@@ -95,7 +95,7 @@ impl Quorum {
             });
             let mut status = merge::status(views.collect());
             // Inspect the key if the servers disagree: it may have changed between their searches, and a search misses
-            // a key that has only a foreign value.
+            // a key that has only another program's value.
             if !status.is_free() && status.servers.iter().flat_map(|(_, view)| view).any(KeyStatus::is_free) {
                 status = pool.inspect(key, BootInstant::now() + request_timeout)?;
             }

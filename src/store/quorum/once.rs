@@ -9,9 +9,9 @@ use crate::once::JobRecord;
 use crate::once::ambiguity::is_warning_record;
 use crate::store::{Backend, StoreResult};
 
-/// Returns the winning record among the servers' `records` for one ID. On equal rank, a rival's record beats the
-/// `offer`. Warning records are ordered by claim id instead: both runs must pick the same winner, or neither would
-/// warn.
+/// Returns the most advanced of the servers' `--once` records for one ID. In a tie, a rival's record beats this run's
+/// `offer`. Records that decide which run prints a warning are ordered by claim id instead: both runs must pick the
+/// same winner, or neither would warn.
 fn highest<'a>(records: &'a [JobRecord], offer: Option<&JobRecord>) -> Option<&'a JobRecord> {
     let standing = records.iter().filter(|record| !records.iter().any(|other| other.done && record.has_missed(other)));
     standing.max_by_key(|record| {
@@ -40,8 +40,8 @@ impl Quorum {
         Ok(Some(highest.clone()))
     }
 
-    /// Sends `offer` to all servers, and returns the highest record of any server. The result is `offer` only if every
-    /// server that replied has accepted it.
+    /// Asks all servers to store the `--once` record `offer`, and returns the ID's most advanced record on any server.
+    /// The result is `offer` only if every server that replied has accepted it.
     pub(super) fn offer(&mut self, key: &Key, offer: &JobRecord, deadline: BootInstant) -> StoreResult<JobRecord> {
         let answers = self.offer_to_all(key, offer, deadline)?;
         let highest = highest(&answers, Some(offer)).unwrap_or(offer);
@@ -59,7 +59,7 @@ impl Quorum {
         Ok(servers.into_iter().filter_map(|(_, answer)| answer.ok()).collect())
     }
 
-    /// The highest record of each ID, among those that `list` finds on each server.
+    /// Returns the most advanced `--once` record of each ID, among those that `list` finds on each server.
     pub(super) fn read_once_records(
         &mut self,
         key: &Key,

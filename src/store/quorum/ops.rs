@@ -73,8 +73,8 @@ impl Quorum {
                 AcquireResult::Waiting { position: 0, lapse_ms, count, holders }
             }
             busy @ AcquireResult::Busy { .. } => {
-                // No single server knows that the overall result is busy, so send the log entry with an undo. Best
-                // effort.
+                // No single server knows that the overall result is busy, so send the log entry with a request that
+                // withdraws the claim. This is a best effort.
                 if note.is_some()
                     && let Some((undo, ballot)) = contender.undo(request, BootInstant::now())
                 {

@@ -23,7 +23,7 @@ const HEAP_PER_SERVER: usize = 256 * 1024;
 /// trips, assumed to be 60 ms each.
 pub(super) const STRAGGLER: Duration = Duration::from_millis(250);
 
-/// The workers, in the order of the servers.
+/// The worker threads of a quorum, one for each server, in the servers' order.
 pub(super) struct WorkerPool {
     pub(super) workers: Vec<Arc<Worker>>,
     pub(super) names: Vec<String>,
@@ -52,7 +52,7 @@ impl WorkerPool {
         for url in servers {
             pool.workers.push(Worker::start(url.as_ref(), options)?);
         }
-        // The stacks may have used up a memory limit. Fail now, instead of aborting while the command runs.
+        // The threads' stacks may have used up a memory limit. Fail now, instead of aborting while the command runs.
         let mut headroom = Vec::<u8>::new();
         headroom.try_reserve_exact(servers.len() * HEAP_PER_SERVER).map_err(|_| nix::errno::Errno::ENOMEM)?;
         std::hint::black_box(headroom);

@@ -52,7 +52,8 @@ pub(super) fn is_vote(entry: &Entry) -> bool {
     entry.ttl_ms == 0
 }
 
-/// Whether a vote was refused for a holder or a foreign value, rather than for another vote.
+/// Whether a server refused the key because of a holder or another program's value, rather than because a rival has
+/// briefly reserved it while trying for a majority.
 pub(super) fn is_blocked(result: &OpResult) -> bool {
     matches!(result, OpResult::Ask(AcquireResult::Busy { holders, .. }) if holders.is_empty() || !holders.iter().all(is_vote))
 }
@@ -82,8 +83,8 @@ pub fn election(replies: &Replies<OpResult>) -> Option<Election> {
     }
 }
 
-/// Counts the replies to a write-back, a renewal or a finish. Returns `None` unless a majority agrees. A revocation on
-/// a single server is enough, since it was meant for all servers.
+/// Combines the replies to a request that sets a claim's lease. Returns `None` unless a majority agrees. A revocation
+/// on a single server is enough, since it was meant for all servers.
 pub fn renewal(replies: &Replies<OpResult>) -> Option<RenewResult> {
     let count = |wanted| successes(replies).filter(|result| **result == OpResult::Renew(wanted)).count();
     let leases = successes(replies).filter_map(|result| match result {
@@ -154,7 +155,8 @@ mod tests {
     use super::*;
     use crate::claim::{ClaimId, Limit};
 
-    /// Builds replies from a letter for each server. `.` is outstanding, `x` down, `!` refuses the login, `y` sits out.
+    /// Builds replies from a letter for each server: `.` is outstanding, `x` is down, `!` refuses the login, and `y`
+    /// may not vote yet after a restart.
     fn replies(letters: &str) -> Vec<Option<StoreResult<OpResult>>> {
         let busy = |ttl_ms| {
             let id = ClaimId::from_bits(1);

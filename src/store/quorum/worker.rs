@@ -15,11 +15,11 @@ use crate::store::{Backend, BackendUrl, ConnectionState, Options, Outcome, Pace,
 pub(super) enum JobKind {
     /// Waits for wake-ups. Any later job interrupts it.
     Listen,
-    /// Asks for a vote.
+    /// Asks the server to vote for a claim, by briefly reserving the key for it.
     Vote(ClaimId),
-    /// Writes back or renews a claim, which may leave a full lease on the server.
+    /// Stores a claim that has won a majority, or renews it. Either may leave a full lease on the server.
     Lease(ClaimId),
-    /// Undoes a failed try, and discards the claim's queued vote and lease jobs.
+    /// Withdraws a claim after a failed try for a majority, and discards its queued requests for a vote or a lease.
     Undo(ClaimId),
     /// Ends a claim, and discards its obsolete jobs. Runs even when overdue, to follow any unanswered requests.
     Release(ClaimId),
@@ -104,7 +104,7 @@ impl Worker {
         self.has_work.notify_one();
     }
 
-    /// Ends the current job, and makes the queued ones overdue.
+    /// Aborts the worker's current request, and sets the deadlines of its queued requests to now.
     pub(super) fn interrupt(&self) {
         let mut state = self.state();
         state.queue.iter_mut().for_each(|job| job.deadline = BootInstant::now());

@@ -153,15 +153,16 @@ impl WorkerPool {
         };
         contender.leased(round.sent, request.ttl_ms);
         if !request.process {
-            // `acquire` exits next, so wait for the remaining servers. A server that has never replied may be frozen,
-            // and gets only an eighth of the time spent so far.
+            // `rlock acquire` exits next, so wait for the remaining servers. A server that has never replied may be
+            // frozen, and gets only an eighth of the time spent so far.
             round.gather(BootInstant::now() + BootInstant::now().since(began) / 8, |_| false)?;
             round.settle(|state| if state.connection.is_up { straggler_timeout(state) } else { Duration::ZERO })?;
         }
         Ok(Some(AcquireResult::Granted { number: token, left_ms }))
     }
 
-    /// Returns the `Busy` reply of the server at index `at`, with votes removed and times on this host's clock.
+    /// Returns the `Busy` reply of the server at index `at`, with times on this host's clock.
+    /// Omits claims that have only reserved the key while they try for a majority.
     fn busy(&self, at: usize, votes: &Round<'_, OpResult>) -> Option<AcquireResult> {
         let Some(Ok(OpResult::Ask(AcquireResult::Busy { count, holders: all }))) = &votes.replies[at] else {
             return None;
@@ -222,8 +223,8 @@ impl WorkerPool {
         Ok(renewal)
     }
 
-    /// Renews a claim with its token, as its owner would, which restores it on the servers that lack it. A claim from
-    /// `acquire` has no running owner to do that. Returns `None` if no majority can have the claim.
+    /// Renews a claim with its token, which restores it on the servers that lack it. A claim from `rlock acquire` has
+    /// no running process to do that. Returns `None` if no majority can have the claim.
     fn restore_copies(
         &self,
         key: &Key,
