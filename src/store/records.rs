@@ -97,10 +97,10 @@ pub(crate) trait RecordStore: Locking {
     /// Applies up to [`MOST_AT_ONCE`] changes atomically. Returns false, and changes nothing, on a version conflict.
     fn commit(&mut self, changes: &[Change], deadline: BootInstant) -> StoreResult<bool>;
 
-    /// Lists the leaf names that have the prefix `start`, in order. The name of a subfolder may end in a slash.
+    /// Lists the last components of the record names with the prefix `start`, in order. A subfolder may end in a slash.
     fn list_records(&mut self, start: &RecordName, deadline: BootInstant) -> StoreResult<Vec<String>>;
 
-    /// Lists a page of the leaf names that sort after `after` in its folder, and returns whether more follow.
+    /// Lists a page of the names that sort after `after` within its folder, and returns whether more follow.
     fn list_after(&mut self, after: &RecordName, deadline: BootInstant) -> StoreResult<(Vec<String>, bool)> {
         let mut leaves = self.list_records(&after.sibling(String::new()), deadline)?;
         leaves.retain(|leaf| *leaf > after.leaf);
@@ -121,7 +121,7 @@ pub(crate) trait RecordStore: Locking {
     /// The clock of the server that has answered.
     fn clock(&self) -> ServerClock;
 
-    /// Whether the server may be an agent on this host, and so share the host's clock.
+    /// Whether the server may be a Consul agent on this host, and so share the host's clock.
     fn may_share_clock(&self) -> bool;
 
     /// [`Backend::search`](super::Backend::search) for the keys that are in use.

@@ -14,7 +14,7 @@ use crate::key::Key;
 use crate::store::StoreResult;
 use crate::store::bulk::BulkValues;
 
-/// Each key's log head and version 1 log, by the key's canonical spelling.
+/// Each key's compacted log and its log in the old format, by the key's canonical spelling.
 type Logs = BTreeMap<String, (Head, OldLog)>;
 
 /// Reads the histories of `keys` in bulk. See [`Records::history`](crate::store::Records::history).
@@ -28,7 +28,7 @@ pub(super) fn histories(
     let names: Vec<_> = keys.iter().map(|key| spelling(store, key)).collect();
     let mut logs = read_logs(store, &names, deadline)?;
     let missing = missing_runs(store, keys, &mut logs, deadline)?;
-    // Reread the logs with missing runs: a run may have ended between reading its log and reading the holders.
+    // Reread each log with a run that seems lost: it may have ended between reading its log and reading the holders.
     logs.retain(|name, _| !missing.contains_key(name));
     logs.extend(read_logs(store, &missing.keys().cloned().collect::<Vec<_>>(), deadline)?);
     let mut parts = read_parts(store, &mut logs, newest, deadline)?;
@@ -62,7 +62,7 @@ fn read_logs(store: &mut impl RecordStore, names: &[String], deadline: BootInsta
     Ok(logs)
 }
 
-/// Returns, by key, the runs that are open in the log but no longer hold.
+/// Returns, by key, the runs that no longer hold although their end is not logged.
 /// Removes a key from `logs` if its holders could not be read.
 fn missing_runs(
     store: &mut impl RecordStore,
@@ -122,7 +122,7 @@ fn read_parts(
     Ok(parts)
 }
 
-/// Keeps the `found` records whose leaf is `wanted`, and gives them their full names in the folder of `start`.
+/// Keeps the `found` records whose short name is `wanted`, and gives them their full names in the folder of `start`.
 fn named(start: &RecordName, found: Vec<(String, Record)>, wanted: impl Fn(&str) -> bool) -> Vec<(RecordName, Record)> {
     found.into_iter().filter(|(leaf, _)| wanted(leaf)).map(|(leaf, record)| (start.sibling(leaf), record)).collect()
 }

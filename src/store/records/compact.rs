@@ -14,15 +14,15 @@ use crate::history::{Retention, Totals};
 use crate::key::Key;
 use crate::store::{StoreError, StoreResult};
 
-/// The fewest appended items for which compacting a log is worth rewriting its head.
+/// How many records must have been appended to a log before compacting it is worth the write.
 const LEAST_ITEMS: usize = 16;
-/// The most items compacted in one transaction. The rest of the transaction is reserved for the head, and for the parts
-/// that each of the two streams writes and deletes.
+/// The most appended log records that one transaction compacts. The rest of the transaction is reserved for writing the
+/// log's summary record, and for writing and deleting batches of older entries.
 const MOST_ITEMS: usize = MOST_AT_ONCE - 1 - 2 * (MOST_WRITTEN + MOST_DELETED);
 const MOST_WRITTEN: usize = 4;
 const MOST_DELETED: usize = 5;
 
-/// Compacts the log of `key` if it has enough items.
+/// Compacts the log of `key` if enough records have been appended to it.
 pub(super) fn compact(store: &mut impl RecordStore, key: &Key, deadline: BootInstant) -> StoreResult<()> {
     let log = StoredLog::read(store, &spelling(store, key), MOST_ITEMS, deadline)?;
     compact_read(store, key, log, deadline)
@@ -56,8 +56,8 @@ fn compact_read(store: &mut impl RecordStore, key: &Key, mut log: StoredLog, dea
     Ok(())
 }
 
-/// Merges imported `totals` into the log's head.
-/// Compacts all items first, since an older run that was counted afterwards would set the totals back.
+/// Merges the imported run counters `totals` into the log of `key`.
+/// Compacts the whole log first, since an older run that was counted afterwards would set them back.
 pub(super) fn merge(
     store: &mut impl RecordStore,
     key: &Key,
@@ -86,7 +86,7 @@ pub(super) fn merge(
     }
 }
 
-/// Returns the changes that delete the log parts beyond the retention limits, and write newly filled parts.
+/// Returns the changes that delete batches of log entries beyond the retention limits, and write newly filled batches.
 fn move_parts(
     store: &mut impl RecordStore,
     key: &str,
@@ -108,7 +108,8 @@ fn move_parts(
         }
         for (leaf, part) in std::iter::from_fn(|| stream.seal(at, most)).take(MOST_WRITTEN) {
             let name = RecordName::in_parts(key, &leaf);
-            // The part may already exist if the log's head was deleted by hand, so read its version.
+            // This batch of entries may already exist if the log's summary record was deleted by
+            // hand, so read its version.
             let version = store.read_record(&name, deadline)?.version;
             changes.push(Change::put(name, version, envelope::encode(&part, None)));
         }

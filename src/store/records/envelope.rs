@@ -21,7 +21,7 @@ const MOST_COMMAS: usize = 500_000;
 /// The bytes of memory that a JSON object or list may take once parsed. `PER_COMMA` is the same for each member.
 const PER_OBJECT: usize = 1024;
 const PER_COMMA: usize = 64;
-/// The fastest compression level that still finds long repetitions, such as an owner's description.
+/// The fastest compression level that still finds long repetitions, such as a claim's metadata.
 const LEVEL: u8 = 2;
 /// Twice the memory, in bytes, that the compressor and a few dozen log entries need.
 pub(super) const WORKING_MEMORY: usize = 1 << 20;
@@ -58,7 +58,7 @@ impl Unreadable {
 #[derive(Serialize, Deserialize)]
 struct Envelope {
     rlock: u32,
-    /// When a sweep may delete the record.
+    /// The time after which the record may be deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
     expires_ms: Option<u64>,
     deflated: String,

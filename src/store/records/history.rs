@@ -13,7 +13,7 @@ use crate::history::{History, keep_newest};
 use crate::key::Key;
 use crate::store::{Found, Inspection, Query, Scope, StoreResult, Visit, glob};
 
-/// The head of a log, and what has been appended to it.
+/// A key's log as it is stored: a compacted summary, and the records that runs have appended since.
 #[derive(Default)]
 pub(super) struct StoredLog {
     pub(super) head: Head,
@@ -25,7 +25,8 @@ pub(super) struct StoredLog {
 }
 
 impl StoredLog {
-    /// Reads a log's head and its `most` oldest items. Starts over if a concurrent compaction deletes an item.
+    /// Reads a log's compacted summary, and the `most` oldest records appended since.
+    /// Starts over if a concurrent compaction deletes one of them.
     pub(super) fn read(
         store: &mut impl RecordStore,
         key: &str,
@@ -36,7 +37,7 @@ impl StoredLog {
         Ok(Self { unread, ..Self::decode(store, records)? })
     }
 
-    /// Decodes a log from `records`: its head, and its items from oldest to newest.
+    /// Decodes a log from `records`: its compacted summary, and then the appended records from oldest to newest.
     pub(super) fn decode(store: &impl RecordStore, records: Vec<(RecordName, Record)>) -> StoreResult<Self> {
         let mut log = Self::default();
         for (name, record) in records {
@@ -52,7 +53,7 @@ impl StoredLog {
         Ok(log)
     }
 
-    /// Adds the items to the head, and returns the changes that delete them.
+    /// Folds the appended records into the log's summary, and returns the changes that delete them.
     pub(super) fn count(&mut self, old: &OldLog) -> Vec<Change> {
         let mut deletions = Vec::new();
         for (item, deletion) in self.items.drain(..) {
@@ -107,7 +108,8 @@ pub(super) fn history(
     Ok(join(store, (head, old), parts, &missing, newest))
 }
 
-/// Merges the current and version 1 logs, and keeps the `newest` entries. Open runs in `missing` count as lost.
+/// Merges a key's logs in the current and the old format, and keeps the `newest` entries.
+/// The runs in `missing` no longer hold the key, and count as lost unless their end is logged.
 pub(super) fn join(
     store: &impl RecordStore,
     (head, old): (Head, OldLog),

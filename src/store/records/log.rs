@@ -25,18 +25,18 @@ use crate::claim::{ClaimId, Entry};
 use crate::clock::ms;
 use crate::history::{History, LogEntry, LogEvent, ResolutionTimes, Totals, keep_newest};
 
-/// The compacted state of a log: its totals, its open runs and its latest entries.
+/// The compacted state of a key's log: its run counters, the runs whose end is not logged, and its latest entries.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Head {
     /// The retention limits of the last writer.
     pub(super) bounds: Bounds,
     /// An earlier, shorter age limit, so that expired entries stay expired when a writer raises the limit.
     former_age: FormerAge,
-    /// The latest time of any item.
+    /// The time of the latest addition to the log.
     last_ms: u64,
     totals: Totals,
     open: BTreeMap<ClaimId, OpenRun>,
-    /// The open runs that did not hold when the head was stored.
+    /// The runs that no longer held the key at the last compaction, although their end was not logged.
     missing: BTreeSet<ClaimId>,
     /// The runs that began in the version 1 log, and ended in this log.
     ended: BTreeSet<ClaimId>,
@@ -69,8 +69,8 @@ impl FormerAge {
 }
 
 impl Head {
-    /// Folds `item` into the head, idempotently.
-    /// A claim may begin in the `old` log and end in this log, or the reverse.
+    /// Folds `item`, which a run has appended, into the log's compacted state. Doing so twice changes nothing.
+    /// A claim may begin in `old`, the log in the old format, and end in this log, or the reverse.
     pub(super) fn add(&mut self, item: &Item, old: &OldLog) {
         if self.last_ms > 0 && self.bounds.age_ms < item.bounds.age_ms {
             let latest = FormerAge { age_ms: self.bounds.age_ms, until_ms: item.at_ms() };
@@ -87,7 +87,8 @@ impl Head {
         let id =
             item.release.map(|release| release.id).or(note.filter(|note| !note.is_step()).and_then(|note| note.id));
         let run = id.and_then(|id| self.take_open(id, item.at_ms(), old));
-        // Skip a reported loss unless its run is open: it was already inferred, or the claim's command never began.
+        // Skip a reported loss of a lease unless the log shows its run as in progress: the loss was already inferred,
+        // or the claim's command never began.
         if let Some(note) = note.filter(|note| note.event != LogEvent::Lost || run.is_some()) {
             self.count_run(note.clone(), run.is_some());
         }
@@ -97,7 +98,8 @@ impl Head {
         }
     }
 
-    /// Merges imported `totals`, and returns whether anything changed. A new log gets the retention limits `bounds`.
+    /// Merges the imported run counters `totals`, and returns whether anything changed.
+    /// A new log gets the retention limits `bounds`.
     pub(super) fn merge(&mut self, totals: &Totals, bounds: Bounds, now_ms: u64) -> bool {
         if self.last_ms == 0 {
             self.bounds = bounds;
@@ -140,8 +142,8 @@ impl Head {
         if is_repeated || self.totals.has_finished(id) || self.recent().any(|entry| *entry == run.grant) {
             return;
         }
-        // Close the open runs that conflict with this grant.
-        // A grant may be logged late, so spare runs with a higher token.
+        // End the runs that the log shows as in progress, but that conflict with this grant.
+        // A grant may be logged late, so leave runs with a higher token alone.
         let is_in_the_way = |other: &OpenRun| other.is_exclusive() || run.is_exclusive();
         let has_vanished = |other: &OpenRun| other.grant.token <= run.grant.token && is_in_the_way(other);
         let vanished = self.open.iter().filter(|(other, open)| **other != id && has_vanished(open));
@@ -154,7 +156,8 @@ impl Head {
         self.push(run.grant.clone());
     }
 
-    /// Ends an open run that was found at `at_ms` to hold no longer. It counts as lost unless `old` has its result.
+    /// Logs the end of a run that was found at `at_ms` to hold no longer.
+    /// It counts as lost unless `old`, the log in the old format, has its result.
     fn close(&mut self, id: ClaimId, at_ms: u64, old: &OldLog) {
         let Some(run) = self.take_open(id, at_ms, old) else { return };
         let loss = run.loss(at_ms);
@@ -174,8 +177,8 @@ impl Head {
         !self.open.is_empty()
     }
 
-    /// Compares the open runs with the key's `holders`, which must be read after all items. A run that is not a holder
-    /// may have just appended its end, so it counts as lost only if it is still open at the next call.
+    /// Compares the runs whose end is not logged with the key's `holders`, which must be read after the log. A run that
+    /// is not a holder may have just appended its end, so it counts as lost only if the next call finds the same.
     pub(super) fn settle(&mut self, holders: &[Entry], now_ms: u64, old: &OldLog) {
         let mut missing: BTreeSet<_> = self.open.keys().copied().collect();
         for held in holders {
@@ -196,7 +199,8 @@ impl Head {
         }
     }
 
-    /// Returns, for each stream, the names of the parts that contain its `newest` entries.
+    /// Returns the names of the stored batches with the log's `newest` entries: one set for major entries, and one for
+    /// minor entries such as skips.
     pub(super) fn parts_with(&self, newest: usize) -> impl Iterator<Item = BTreeSet<String>> {
         let streams = self.streams.iter().zip(self.bounds.of_streams()).enumerate();
         streams.map(move |(at, (stream, most))| stream.leaves(at, most.min(newest)).collect())
@@ -218,7 +222,8 @@ impl Head {
         oldest_ms
     }
 
-    /// Merges this head, its `parts` and the `old` log into one history. Open runs in `missing` count as lost.
+    /// Merges this compacted log, its older entries in `parts` and the log in the `old` format into one history.
+    /// The runs in `missing` no longer hold the key, and count as lost unless their end is logged.
     pub(super) fn into_history(
         mut self,
         parts: Vec<Part>,
@@ -235,7 +240,8 @@ impl Head {
         numbered.retain(|(_, entry)| entry.at_ms >= oldest_ms);
         numbered.sort_by_key(|(number, _)| *number);
         let entries: Vec<_> = numbered.into_iter().map(|(_, entry)| entry).collect();
-        // Rebuild `mended` from the entries, since release 0.3.0 drops that field when it stores the head.
+        // Rebuild `mended`, the times at which failures were resolved, since rlock 0.3.0 drops it
+        // when it compacts the log.
         for entry in &entries {
             self.mended.add(entry);
         }

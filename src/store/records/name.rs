@@ -22,7 +22,8 @@ const PARTS: &str = "log2-parts";
 pub(super) const OLD_LOG: &str = "log";
 pub(super) const ONCE: &str = "once";
 pub(super) const SUPERSEDE: &str = "supersede";
-/// The leaf name of a log's head. It sorts before the items, so the head is read first.
+/// The name of a log's compacted summary within the log's folder. It sorts before the appended
+/// records, so it is read first.
 pub(super) const HEAD: &str = "head";
 pub(super) const ITEM: char = 'i';
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-');
@@ -80,7 +81,7 @@ fn escaped(text: &str) -> String {
     utf8_percent_encode(text, ESCAPED).to_string().replace('%', "_")
 }
 
-/// Unescapes a leaf name into its key. Returns `None` if no key has this leaf name.
+/// Unescapes the last component of a record's name into its key. Returns `None` if no key is escaped that way.
 pub(super) fn key_of(leaf: &str) -> Option<Key> {
     let leaf = leaf.strip_suffix('/').unwrap_or(leaf);
     let key = Key::parse(&decode(&leaf.replace('_', "%"))?).ok()?;

@@ -12,9 +12,10 @@ use crate::once::{self, JobRecord, KEPT_FOR, KEPT_RECORDS};
 use crate::store::{StoreResult, policy};
 
 const PARTS: usize = 16;
-/// How many IDs each part keeps (125): twice its average share, which is eight standard deviations above the average.
+/// How many `--once` IDs are kept (125) in each of the records over which a key's IDs are spread by hash.
+/// That is twice the average share, or eight standard deviations above it.
 const KEPT_IN_PART: usize = 2 * KEPT_RECORDS / PARTS;
-/// Parts per write, limited by Consul's transaction size.
+/// How many records of `--once` IDs one request writes, limited by Consul's transaction size.
 const WRITTEN_TOGETHER: usize = 4;
 
 impl Content for Vec<JobRecord> {
@@ -72,7 +73,7 @@ pub(super) fn offer(
     }
 }
 
-/// Reads the existing parts of a key's `--once` records, by leaf name.
+/// Reads the existing records over which a key's `--once` IDs are spread, by the last component of their names.
 fn read_parts(
     store: &mut impl RecordStore,
     key: &Key,

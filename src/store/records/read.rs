@@ -35,12 +35,12 @@ pub(super) fn content<T: Content + Default>(
     content.map_err(|why| why.error(&store.name(), &store.record_path(name)))
 }
 
-/// Sorts a log's records: the head first, and then from oldest to newest.
+/// Sorts a log's records: its compacted summary first, and then the others from oldest to newest.
 pub(super) fn sort_by_age(records: &mut [(RecordName, Record)]) {
     records.sort_by_key(|(name, record)| (name.leaf != HEAD, record.created));
 }
 
-/// Reads all records with the prefix `start` whose leaf is `wanted`.
+/// Reads all records with the prefix `start` whose name's last component is `wanted`.
 pub(super) fn read_all(
     store: &mut impl RecordStore,
     start: &RecordName,
@@ -50,7 +50,7 @@ pub(super) fn read_all(
     Ok(read_oldest(store, start, wanted, usize::MAX, deadline)?.0)
 }
 
-/// Reads any head and the `most` oldest `wanted` records with the prefix `start`, and counts the records left out.
+/// Reads the `most` oldest `wanted` records with the prefix `start`, plus any log summary, and counts those left out.
 /// A listing shows no ages, so all records are read, in batches. Starts over if a record is deleted meanwhile.
 pub(super) fn read_oldest(
     store: &mut impl RecordStore,

@@ -108,7 +108,7 @@ impl<S: RecordStore> Recorded<S> {
         supersede::highest_build(&mut self.store, key, deadline).map(Vec::from_iter)
     }
 
-    /// Sends an acquire request, and returns `Gone` if the claim is superseded. The claim's owner then releases it.
+    /// Sends an acquire request, and returns `Gone` if the claim is superseded. The claim's run then releases it.
     fn contend(&mut self, request: OpRequest<'_>, acquire: &AcquireRequest, deadline: BootInstant) -> Outcome {
         let options = ClaimOptions::of(&acquire.record);
         if !options.supersede || self.store_supersedes() {
@@ -231,7 +231,7 @@ impl<S: RecordStore> Recorded<S> {
                     let limit = timing::LONGEST_TRY.min(Duration::from_millis(acquire.ttl_ms) / GRANT_SHARE);
                     let deadline = self.log_deadline(deadline, BootInstant::now() + limit);
                     claim.writer.flush(&mut self.store, deadline);
-                    // Compact at a grant too, since a key's claims may never log their end.
+                    // Compact the log at a grant too, since a key's claims may never log their end.
                     if claim.writer.has_logged() && tidies(acquire.id) {
                         let _ = compact::compact(&mut self.store, key, deadline);
                     }
@@ -363,7 +363,7 @@ impl<S: RecordStore> Locking for Recorded<S> {
 
     fn refresh_interval(&self, position: usize, next_expiry: Option<Duration>) -> Duration {
         let rest = self.store.refresh_interval(position, next_expiry);
-        // A `--supersede` waiter must refresh often, since nothing wakes it when it is displaced.
+        // A `--supersede` waiter must ask the store often, since nothing wakes it when a newer run supersedes it.
         if self.arrivals.is_empty() { rest } else { rest.min(timing::REFRESH) }
     }
 

@@ -25,9 +25,10 @@ type ClaimMetadata = (ClaimId, String);
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 struct SupersedeState {
-    /// The superseding claim that registered last. A waiter of 0.2.0 yields unless it is this claim.
+    /// The `--supersede` claim that registered last as the key's newest. A waiter of rlock 0.2.0
+    /// gives up unless it is this claim.
     last: Option<ClaimMetadata>,
-    /// The latest claim of the other kind: with a build number if `last` has no number, and the reverse.
+    /// The latest `--supersede` claim with a build number if `last` has none, or without a number if `last` has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     unlike: Option<ClaimMetadata>,
     /// The claim metadata of the highest build that has held the key.
@@ -60,7 +61,7 @@ impl SupersedeState {
 /// The metadata of the newer claim to yield to, if any.
 pub(super) type Successor = StoreResult<Option<String>>;
 
-/// Reads a key's `--supersede` record, lets `decide` change it or name a successor, and stores it.
+/// Reads a key's `--supersede` record, lets `decide` change it or name a newer claim to yield to, and stores it.
 /// Retries on a conflict.
 fn update<S: RecordStore>(
     store: &mut S,
@@ -90,14 +91,15 @@ fn update<S: RecordStore>(
 pub(super) enum Arrival {
     #[default]
     New,
-    /// Not yet registered. Holds the claim that was newest at the first read; any other claim seen later is newer.
+    /// The claim is not yet in the key's `--supersede` record. Holds the claim that the record named when this claim
+    /// first read it; any other claim seen there later is newer.
     After(Option<ClaimId>),
     Entered,
 }
 
 impl Arrival {
-    /// Returns a newer claim to yield to, or else registers this claim if it `may_enter`. A waiter registers before it
-    /// joins the queue, so that both orders agree. A claim that does not wait registers only once it holds.
+    /// Returns a newer `--supersede` claim to yield to, or else stores this claim as the newest if it `may_enter`.
+    /// A waiter does so before it queues, so that both orders agree. A claim that does not wait does so once it holds.
     pub(super) fn contend(
         &mut self,
         store: &mut impl RecordStore,

@@ -16,16 +16,17 @@ use super::{Change, MOST_AT_ONCE, RecordName, RecordStore, compact};
 use crate::clock::BootInstant;
 use crate::store::{StoreError, StoreResult};
 
-/// How long a sweep may delay a run's exit. `LAST_REQUEST` of that time is reserved for saving the sweep's progress.
+/// How long deleting expired records may delay a run's exit. `LAST_REQUEST` of that is reserved for
+/// saving the progress.
 const TIMEOUT: Duration = Duration::from_secs(3);
 const LAST_REQUEST: Duration = Duration::from_millis(500);
 /// A sweep moves on to the next folder once it has found nothing to delete for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(100);
-/// The free memory without which a sweep is skipped: enough to list 100,000 names, or read a batch
-/// of the largest records.
+/// The free memory without which expired records are not deleted: enough to list 100,000 names, or read a batch of the
+/// largest records.
 const MEMORY: usize = 64 << 20;
 
-/// For each folder, the last leaf that was visited.
+/// Where the search for expired records resumes: for each folder, the last name that was visited.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Progress(BTreeMap<String, String>);
 
@@ -110,7 +111,7 @@ impl<S: RecordStore> Sweep<'_, S> {
         Ok(!deletions.is_empty() && self.store.commit(&deletions, self.deadline)?)
     }
 
-    /// Whether `name` is a version 1 log whose key also has a current log, so that its totals are still needed.
+    /// Whether `name` is a version 1 log whose key also has a current log, so that its run counters are still needed.
     fn is_continued(&mut self, name: &RecordName) -> StoreResult<bool> {
         let Some(key) = name::key_of(&name.leaf).filter(|_| name.folder == OLD_LOG) else { return Ok(false) };
         Ok(!self.store.list_records(&RecordName::in_log(key.as_str(), ""), self.deadline)?.is_empty())

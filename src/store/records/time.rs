@@ -15,9 +15,10 @@ use crate::clock::{BootInstant, ms, wall_ms};
 use crate::store::StoreResult;
 
 const HOUR_MS: u64 = 3_600_000;
-/// How far an agent's clock may be ahead of the confirmed time and still be accepted at once.
+/// How far a Consul agent's clock may be ahead of the last trusted time in the store, and still be accepted at once.
 const LONGEST_LEAP_MS: u64 = 24 * HOUR_MS;
-/// How long a larger leap of the clock must go uncontradicted before it is accepted as a sign that the store was idle.
+/// How long a leap of a Consul agent's clock by over a day must go uncontradicted by other agents, before it is
+/// accepted as a sign that the store was idle.
 const LEAP_ACCEPTED_AFTER_MS: u64 = 7 * 24 * HOUR_MS;
 
 /// The store's time in milliseconds since 1970, for a log entry or a record of `--once`.

@@ -39,7 +39,7 @@ pub(in crate::store::records) struct Release {
     pub(in crate::store::records) kept_ms: u64,
 }
 
-/// A [`Retention`] as it is stored.
+/// A log's limits on the number and age of its entries: a [`Retention`] as it is stored.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::store::records) struct Bounds {
     entries: usize,
@@ -52,7 +52,8 @@ impl From<Retention> for Bounds {
     }
 }
 
-/// The limits of an item that stores no bounds. They are part of the format, whatever the options default to.
+/// The retention limits of an appended log record that stores none. They are part of the format,
+/// whatever the options default to.
 impl Default for Bounds {
     fn default() -> Self {
         Self { entries: 64, age_ms: 7 * 86_400_000 }
@@ -64,7 +65,7 @@ impl Bounds {
         Retention { entries: self.entries, age: Duration::from_millis(self.age_ms) }
     }
 
-    /// Returns the maximum numbers of major and of minor log entries.
+    /// Returns how many major entries a log keeps, and how many minor entries, such as skips.
     pub(in crate::store::records) fn of_streams(self) -> [usize; 2] {
         [self.entries, self.entries.min(MOST_MINOR_ENTRIES)]
     }

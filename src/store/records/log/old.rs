@@ -55,7 +55,7 @@ impl OldLog {
         self.totals.has_finished(id).then_some(RunResult::Released)
     }
 
-    /// Counts each open run among `ids` as lost.
+    /// Counts each run among `ids` as lost, unless its end is logged.
     pub(super) fn close<'a>(&mut self, ids: impl Iterator<Item = &'a ClaimId>, now_ms: u64) {
         let runs = ids.filter_map(|id| self.open.remove(id));
         let mut losses: Vec<_> = runs.map(|run| run.loss(run.until_ms.min(now_ms))).collect();

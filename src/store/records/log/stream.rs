@@ -1,14 +1,15 @@
-//! A log's major or minor entries. The latest are in the head, and older entries in immutable records called parts.
+//! One of a log's two streams of entries: minor entries such as skips, or all others.
+//! The latest entries are in the log's summary record, and older entries in immutable batches called parts.
 
 use serde::{Deserialize, Serialize};
 
 use crate::history::LogEntry;
 use crate::store::records::envelope::Content;
 
-/// How many entries a part has.
+/// How many older log entries are stored together in one record.
 const PART: usize = 32;
 
-/// A batch of log entries, each with a sequence number that orders it across both streams.
+/// A batch of log entries, each with a sequence number that orders it within the whole log.
 #[derive(Default, Serialize, Deserialize)]
 pub(in crate::store::records) struct Part(pub(super) Vec<(u64, LogEntry)>);
 
@@ -18,13 +19,13 @@ impl Content for Part {
 
 #[derive(Default, Serialize, Deserialize)]
 pub(in crate::store::records) struct Stream {
-    /// The number of the stream's oldest stored part. The parts are numbered `first..next`.
+    /// The number of the oldest stored batch of log entries. The batches are numbered `first..next`.
     first: u32,
     next: u32,
     recent: Part,
 }
 
-/// The name of a part of the stream at `index`.
+/// The record name of batch `number` of a log's entries. `index` is 1 for minor entries such as skips, and otherwise 0.
 fn leaf(index: usize, number: u32) -> String {
     format!("{index}-{number:08x}")
 }
@@ -42,13 +43,14 @@ impl Stream {
         self.recent.0.retain(|(_, entry)| entry.at_ms >= oldest_ms);
     }
 
-    /// The number of the oldest part that has any of the `newest` entries.
+    /// The number of the oldest stored batch that has any of the `newest` log entries.
     fn first_of(&self, newest: usize) -> u32 {
         let count = newest.saturating_sub(self.recent.0.len()).div_ceil(PART);
         self.next.saturating_sub(count.try_into().unwrap_or(u32::MAX)).max(self.first)
     }
 
-    /// The names of the parts that have any of the `newest` entries. The stream is at `index` in its head.
+    /// The names of the stored batches that have any of the `newest` log entries.
+    /// `index` is 1 for the stream of minor entries such as skips, and otherwise 0.
     pub(in crate::store::records) fn leaves(&self, index: usize, newest: usize) -> impl Iterator<Item = String> {
         (self.first_of(newest)..self.next).map(move |number| leaf(index, number))
     }
@@ -65,10 +67,10 @@ impl Stream {
         is_spare
     }
 
-    /// Takes a full part out of the head, and returns it with its name.
+    /// Takes a full batch out of the log's recent entries, and returns it with the name under which to store it.
     pub(in crate::store::records) fn seal(&mut self, index: usize, most: usize) -> Option<(String, Part)> {
         let entries = &mut self.recent.0;
-        // Trim the head's entries only if no parts are stored, since trimming would otherwise leave a gap.
+        // Trim the recent entries only if no batches of older entries are stored, since that would leave a gap.
         if self.first == self.next {
             entries.drain(..entries.len().saturating_sub(most));
         }
