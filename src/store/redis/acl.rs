@@ -1,9 +1,9 @@
 //! The smallest ACL rule for each subcommand.
 //!
-//! Locks work without the optional permissions. `+info` enables the recovery grace, pins, and `--once` records that a
-//! `volatile` policy cannot evict; only a quorum whose servers sit out after a restart requires it. With `+evalsha`,
-//! `inspect` sees that a promotion's grace is over. With the permissions of `inspect`, `run` can report who took a lock
-//! that it lost.
+//! Locks work without the optional permissions. `+info` enables the recovery grace, and copies of claims and `--once`
+//! records that a `volatile` policy cannot evict; only a quorum whose servers may not vote after a restart requires it.
+//! With `+evalsha`, `inspect` sees that a promotion's grace is over. With the permissions of `inspect`, `run` can
+//! report who took a lock that it lost.
 
 pub(super) mod rights;
 
@@ -19,7 +19,7 @@ const HISTORY: &str = "time get xrevrange";
 /// The commands that read another program's hash, such as a Redisson lock. A hash must be read before it is removed.
 const FOREIGN_HASH: &str = "object|encoding hgetall";
 
-/// The command with which the script detects a restart, a promotion and the eviction policy.
+/// The command with which rlock's Lua script detects a restart, a promotion and the eviction policy.
 pub(super) const INFO: &str = "info";
 /// The commands that subscribe to a key's changes. Only Redis 6.0 checks the permission for HELLO.
 pub(super) const TRACKING: &str = "hello client|tracking";
@@ -105,7 +105,8 @@ pub(super) fn command(
     Ok(format!("ACL SETUSER {} {} {}", quoted(user.unwrap_or("USER")), glob_rule(glob), grants(names)))
 }
 
-/// Returns the optional commands that speed up confirming a master, given the `routing` commands that discover it.
+/// Returns the optional commands that speed up the check that a server is still the master, given the `routing`
+/// commands that discover the master.
 pub(super) fn for_confirmation(routing: &str) -> &'static [&'static str] {
     match routing {
         rights::ROLE => &["wait"],
@@ -120,7 +121,7 @@ pub(super) fn grants<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
     names.into_iter().map(rule).collect::<Vec<_>>().join(" ")
 }
 
-/// The commands that subcommands other than `doctor` need, and that the script does not call.
+/// The Redis commands that subcommands other than `doctor` need, and that rlock's Lua script does not call.
 pub(super) fn outside_script() -> Vec<&'static str> {
     let names = needed_by(|name| name != "doctor").into_iter();
     names.filter(|name| !SCRIPT.split_whitespace().any(|called| called == *name)).collect()

@@ -1,4 +1,5 @@
-//! How long a server has been up, whatever its wall clock has done. `lua/vote.lua` reads the same two sources.
+//! How long a server has been up, whatever its wall clock has done. Like `lua/vote.lua`, this uses jemalloc's
+//! statistics and a stored earlier reading.
 
 use std::time::Duration;
 
@@ -6,7 +7,7 @@ use redis::{Cmd, Value, cmd};
 
 use super::client::reply::text;
 
-/// The name of the side key in which the script stores the server's uptime.
+/// The name of the helper key in which rlock's Lua script stores the server's uptime.
 pub(super) const AGE_KEY: &str = "age";
 
 /// Returns the command that reads the allocator's statistics, which include a monotonic uptime.
@@ -19,7 +20,8 @@ pub(super) fn steady(reply: &Value) -> Option<Duration> {
     text(reply)?.lines().find_map(|line| line.strip_prefix("uptime: ")?.parse().ok()).map(Duration::from_nanos)
 }
 
-/// Computes the uptime at `now_ms` from the side key's `value`. Returns `None` if the value is for another `run_id`.
+/// Computes the server's uptime at `now_ms` from `value`, an earlier reading that rlock's Lua script has stored.
+/// Returns `None` if the reading is for another `run_id`, and so from before a restart.
 pub(super) fn stored(value: &str, run_id: &str, now_ms: u64) -> Option<Duration> {
     let (age_ms, at_ms) = value.strip_prefix(run_id)?.strip_prefix(' ')?.split_once(' ')?;
     Some(Duration::from_millis(now_ms.saturating_sub(at_ms.parse().ok()?).saturating_add(age_ms.parse().ok()?)))

@@ -97,7 +97,8 @@ impl Claims {
         // Keep polling often if only other waiters block this claim: no wake-up reports that they have died.
         let limit = holders.iter().map(|held| held.limit).fold(request.limit, Limit::stricter);
         let is_behind_holders = position == 1 || !limit.allows(count + 1);
-        // A waiter that is shown more holders than the rest must poll often, to report their loss within the grace.
+        // The first waiters are told of more holders than the others. Such a waiter must poll often, to report those
+        // holders within the grace if the server loses them.
         let is_idle = is_behind_holders && !is_recovering && holders.len() <= SEEN_BY_ALL;
         let kept = before.filter(|before| is_idle && position <= before.position);
         let idle_since = kept.map_or(answered, |before| before.idle_since);

@@ -46,12 +46,12 @@ enum Membership {
     Importing,
 }
 
-/// How a key is watched.
+/// How the client learns that a key has changed: by `CLIENT TRACKING`, or by polling.
 pub(super) enum Watch {
     Unset,
     /// The server pushes changes on this connection. The next read waits until the given instant.
     Tracking(Connection, BootInstant),
-    /// Tracking is unavailable: an old server, a proxy, or a user without the permission.
+    /// The key is polled, since an old server, a proxy or a missing permission rules out `CLIENT TRACKING`.
     Polling,
 }
 
@@ -283,7 +283,7 @@ impl Client {
         })
     }
 
-    /// Runs `send` on `connection`, then keeps, parks or closes the connection according to the result.
+    /// Runs `send` on `connection`. By the result, the connection is reused, set aside for a late reply, or closed.
     fn request_on<T>(
         &mut self,
         mut connection: Connection,
@@ -322,8 +322,8 @@ impl Client {
         result
     }
 
-    /// Inspects keys, of which `what` names the first. A closed connection may mean that a proxy rejects the read mode,
-    /// or that the server or connection was killed. Both modes are always correct, so just switch after any close.
+    /// Inspects keys, of which `what` names the first, in a MULTI or in a Lua script. Switches to the other way after
+    /// any closed connection: a proxy may reject this way, and both are correct if the cause was a kill instead.
     pub(super) fn read_keys<T>(
         &mut self,
         what: (Purpose, Option<&Key>),
@@ -345,8 +345,8 @@ impl Client {
         let has_answered = self.connector.has_answered;
         let mode = self.mode;
         let reply = once(self);
-        // After a mode switch, retry at once if the peer has replied before: it is a proxy, or the connection was
-        // killed. Otherwise the caller backs off.
+        // After a switch between MULTI and Lua reads, retry at once if the peer has replied before: it is a proxy, or
+        // the connection was killed. Otherwise the caller backs off.
         if reply.is_err() && has_answered && self.mode != mode { once(self) } else { reply }
     }
 
@@ -424,7 +424,8 @@ impl Client {
         self.listener = None;
     }
 
-    /// Opens a tracking connection. Falls back to polling on any error, including too many connections.
+    /// Opens a `CLIENT TRACKING` connection, on which the server reports changes of keys.
+    /// Falls back to polling on any error, including too many connections.
     pub(super) fn tracking(&mut self, until: BootInstant) -> StoreResult<Watch> {
         let mut connection = match self.connector.connect(until) {
             Ok(connection) => connection,
@@ -438,12 +439,12 @@ impl Client {
         }
     }
 
-    /// Whether the tracker is closed, and not known to be unavailable.
+    /// Whether no `CLIENT TRACKING` connection is open, and that feature is not known to be unavailable.
     pub(super) fn may_open_tracker(&self) -> bool {
         matches!(self.tracker, Watch::Unset)
     }
 
-    /// Replaces the listener with a tracking connection.
+    /// Replaces a holder's connection for wake-ups with one on which `CLIENT TRACKING` reports changes of keys.
     pub(super) fn open_tracker(&mut self, until: BootInstant) -> StoreResult<()> {
         self.listener = None;
         self.tracker = self.tracking(until)?;
@@ -462,7 +463,7 @@ impl Client {
         self.connector.context(Some(key), Purpose::Watch).explain(err, aborted)
     }
 
-    /// Lets tracking be tried again after a failed wait, since the same transient error may have disabled it.
+    /// Lets `CLIENT TRACKING` be tried again after a failed wait, since the same transient error may have disabled it.
     pub(super) fn retry_tracking(&mut self) {
         if matches!(self.tracker, Watch::Polling) {
             self.tracker = Watch::Unset;

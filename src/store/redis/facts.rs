@@ -14,7 +14,8 @@ pub(super) struct ServerFacts {
     scans_closed: u32,
     /// The server has refused one BLPOP for several hash slots.
     is_sharded: bool,
-    /// Whether the script has reported cluster mode since the router last checked. The node may be behind a proxy.
+    /// Whether rlock's Lua script has reported cluster mode since this flag was last read.
+    /// The cluster node may be behind a proxy.
     is_in_cluster_mode: bool,
     /// The server turned out to be older than Redis 6.0.
     is_old: bool,

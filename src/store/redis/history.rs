@@ -62,7 +62,7 @@ fn exchange(connection: &mut Connection, mode: ReadMode, keys: &[Key], most: usi
     let reads = |key| {
         let [open, totals, log, minor, failed] = LOG_KEYS.map(|name| side_key(key, name));
         let newest = |stream| cmd("XREVRANGE").arg(stream).arg(&["+", "-", "COUNT"]).arg(most.max(LEAST)).clone();
-        // Read the open runs before the log, so that a run that ends in between is not reported as lost.
+        // Read the runs in progress before the log, so that a run that ends in between is not reported as lost.
         let open = cmd("HVALS").arg(open).clone();
         let failed = cmd("XREVRANGE").arg(failed).arg(&["+", "-", "COUNT"]).arg(KEPT_FAILURES.min(most.max(1))).clone();
         (key, vec![cmd("TIME"), open, cmd("GET").arg(totals).clone(), newest(log), newest(minor), failed])
@@ -76,7 +76,8 @@ fn exchange(connection: &mut Connection, mode: ReadMode, keys: &[Key], most: usi
 
 fn decode(replies: &[Value], most: usize) -> RedisResult<History> {
     let [time, open, totals, log, minor, failed] = replies else { return Err(malformed()) };
-    // Ignore an error for `open`: the ACL suggested by 0.1 lacks HVALS. A lost run then shows after the next operation.
+    // Ignore an error in reading the runs in progress: the ACL suggested by rlock 0.1 lacks HVALS.
+    // A lost run then shows after the key's next operation.
     for reply in [time, totals, log, minor, failed] {
         if let Value::ServerError(err) = reply {
             return Err(err.clone().into());
@@ -97,7 +98,7 @@ fn decode(replies: &[Value], most: usize) -> RedisResult<History> {
     Ok(history)
 }
 
-/// Parses the `stored` totals, and adds the failures from the stream `failed`, which lists the newest first.
+/// Parses a key's `stored` run counters, and adds the failures from the stream `failed`, which lists the newest first.
 pub(super) fn totals(stored: &Value, failed: &Value) -> Totals {
     let mut totals: Totals = text(stored).and_then(|json| serde_json::from_str(&json).ok()).unwrap_or_default();
     totals.keep_failures(&items(failed).iter().rev().filter_map(entry).map(|(_, it)| it).collect::<Vec<_>>());

@@ -1,4 +1,4 @@
-//! Inspects keys with plain reads, several keys per exchange. A foreign value is read only if it is small.
+//! Inspects keys with plain reads, several keys per exchange. Another program's value is read only if it is small.
 
 mod awaited;
 pub(super) mod foreign;
@@ -35,8 +35,8 @@ impl Client {
     }
 }
 
-/// Returns one result per key; an error reply (such as NOPERM) affects only its key. Switches `mode` if only the other
-/// one is accepted.
+/// Returns the status of each key; an error reply (such as NOPERM) affects only its key.
+/// Switches `mode` between MULTI and Lua reads if the server accepts only the other way.
 pub(super) fn statuses(
     connection: &mut Connection,
     mode: &mut ReadMode,
@@ -109,7 +109,7 @@ fn snapshot_without_multi(connection: &mut Connection, key: &Key) -> RedisResult
     let mut read = connection.pipeline(&reads)?;
     for _ in 0..MOST_READS {
         let before = std::mem::replace(&mut read, connection.pipeline(&reads)?);
-        // Ignore TIME and PTTL.
+        // Compare the two reads without the replies to TIME and PTTL, which change by themselves.
         if before[1] == read[1] && before[3..] == read[3..] {
             break;
         }
@@ -197,7 +197,7 @@ fn decode(key: &Key, values: &[Value]) -> RedisResult<KeyStatus> {
     Ok(status)
 }
 
-/// Completes `statuses` with further reads: which holders are revoked, and what a foreign non-string value is.
+/// Completes `statuses` with further reads: which holders are revoked, and what another program's non-string value is.
 fn add_details(
     connection: &mut Connection,
     mode: ReadMode,
@@ -247,8 +247,8 @@ pub(super) fn now(value: &Value) -> Option<u64> {
     seconds.checked_mul(1000)?.checked_add(micros % MICROS_PER_SECOND / 1000)
 }
 
-/// Whether a TIME reply came from Envoy, which puts all microseconds since 1970 into the second field. Envoy routes
-/// side keys by their own names, so plain reads may miss them.
+/// Whether a TIME reply came from Envoy, which puts all microseconds since 1970 into the second field. Envoy routes a
+/// lock's helper keys, such as its queue, by their own names, so plain reads may miss them.
 pub(super) fn is_time_of_proxy(value: &Value) -> bool {
     time_parts(value).is_some_and(|[_, micros]| micros >= MICROS_PER_SECOND)
 }

@@ -3,7 +3,7 @@
 use crate::key::Key;
 use crate::text::{escape, quoted};
 
-/// The commands that the script calls. A test compares this list with the script.
+/// The Redis commands that rlock's Lua script calls. A test compares this list with the script.
 pub(in crate::store::redis) const SCRIPT: &str = "del get hdel hget hlen hset hvals pexpire pexpireat pttl rpush set strlen time type \
                                  xadd xtrim zadd zcard zrange zrank zrem zremrangebyscore zrevrange zscore";
 const CALLS: &str = "eval evalsha blpop";
@@ -29,7 +29,7 @@ pub(in crate::store::redis) enum Purpose {
     Change,
     /// To wait for a wake-up.
     Wait,
-    /// To check whether a foreign lock is gone.
+    /// To check whether another program's lock is gone.
     Watch,
     /// To wait until replicas acknowledge a change.
     Replicate,
@@ -39,9 +39,9 @@ pub(in crate::store::redis) enum Purpose {
     History,
     /// To diagnose the server.
     Diagnose,
-    /// To remove a foreign value.
+    /// To remove another program's lock.
     Remove,
-    /// To wake the waiters of a foreign lock that was removed.
+    /// To wake another program's waiters after its lock was removed.
     Wake,
     /// To find keys and inspect them.
     List,
@@ -70,12 +70,13 @@ pub(in crate::store::redis) fn rule(user: &str, key: Option<&Key>, purpose: Purp
     format!("ACL SETUSER {user} {keys} +{}", commands.replace(' ', " +"))
 }
 
-/// The rules that allow a key and its side keys. Quoted, because a shell would expand `~job` and `*`.
+/// The ACL rules that allow a key and rlock's helper keys for it. Quoted, because a shell would expand `~job` and `*`.
 pub(in crate::store::redis) fn key_rules(key: &Key) -> String {
     format!("'~{0}' '~{0}:rlock1:*'", pattern(key.as_str()))
 }
 
-/// The rules that allow the keys that match `glob`, and their side keys. `glob` must be safe in single quotes.
+/// The ACL rules that allow the keys that match `glob`, and rlock's helper keys for them.
+/// `glob` must be safe in single quotes.
 pub(super) fn glob_rule(glob: &str) -> String {
     if glob.ends_with('*') { format!("'~{glob}'") } else { format!("'~{glob}' '~{glob}:rlock1:*'") }
 }

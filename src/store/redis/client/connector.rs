@@ -52,7 +52,7 @@ pub(super) struct Connector {
     options: Options,
     dialer: Dialer,
     tls: Option<TlsClient>,
-    /// Whether the TLS probe was sent; `None` until the server accepts a connection.
+    /// Whether the server was probed to see if it expects TLS; `None` until it accepts a connection.
     probed: Option<bool>,
     /// The password sent at the last login.
     password: Option<String>,

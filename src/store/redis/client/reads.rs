@@ -1,4 +1,4 @@
-//! Reads a key and its side keys atomically.
+//! Atomically reads a key and the helper keys that rlock keeps for it, such as its queue.
 
 use std::collections::BTreeSet;
 
@@ -7,8 +7,8 @@ use redis::{Arg, Cmd, RedisError, RedisResult, Value, cmd};
 use super::connection::Connection;
 use crate::key::Key;
 
-/// Runs a list of reads. KEYS: the key, then its side keys. ARGV: for each read, its argument count and then its
-/// arguments.
+/// A Lua script that runs a list of reads. KEYS: the lock's key, then its helper keys, such as its queue.
+/// ARGV: for each read, its argument count and then its arguments.
 const READ: &str = "
 local answers = {}
 local at = 1
@@ -29,8 +29,8 @@ pub(in crate::store::redis) enum ReadMode {
     /// The reads run in a MULTI transaction.
     #[default]
     Multi,
-    /// The reads run in a Lua script. A proxy may reject MULTI and keyless commands (TIME), or route a side key away
-    /// from the key's server, where the script keeps it. But it must forward scripts, or locking would not work at all.
+    /// The reads run in a Lua script. A proxy may reject MULTI and keyless commands (TIME), or look for a lock's helper
+    /// keys on the wrong server. But it must forward scripts, or locking would not work at all.
     Script,
 }
 
@@ -39,8 +39,8 @@ impl ReadMode {
         if self == Self::Multi { Self::Script } else { Self::Multi }
     }
 
-    /// Whether to try the other mode after this result. Proxies reject commands with their own error codes; the
-    /// server's standard errors would recur in the other mode.
+    /// Whether to switch between MULTI and Lua reads after this result. Proxies reject commands with their own error
+    /// codes; the server's standard errors would recur after a switch.
     pub(in crate::store::redis) fn is_refused<T>(self, result: &RedisResult<T>) -> bool {
         let Err(err) = result else { return false };
         match self {

@@ -7,18 +7,18 @@ use crate::key::Key;
 use crate::net::stream::Abort;
 use crate::store::{StoreError, StoreResult};
 
-/// How many unanswered connections are kept: the newest and the oldest. Closing the others cancels their requests if
-/// the server has deferred them. Otherwise the tombstone of the release makes them harmless.
+/// How many connections with an unanswered request are kept: the newest and the oldest. Closing the others cancels
+/// their requests if the server has deferred them. Otherwise they are harmless, as the server remembers a release.
 const MOST_UNANSWERED: usize = 2;
 
-/// The connections, newest first, each with its request's key.
+/// The connections whose last request got no reply, newest first, each with that request's key.
 #[derive(Default)]
 pub(super) struct Unanswered(Vec<(Option<Key>, Connection)>);
 
 impl Unanswered {
     /// Keeps a connection whose request about `key` was aborted.
     pub(super) fn park(&mut self, key: Option<&Key>, connection: Connection) {
-        // After a timeout, drop parked connections that were closed (they cannot carry a release) or answered (they
+        // After a timeout, drop the kept connections that were closed (they cannot carry a release) or answered (they
         // need no release). After a cancel, keep them: the release follows, and may have no other usable connection.
         if connection.aborted() == Some(Abort::Late) {
             self.0.retain(|(_, connection)| !connection.is_stale());
@@ -58,7 +58,7 @@ impl Unanswered {
         Ok(None)
     }
 
-    /// Sends `request` on every parked connection whose request may concern `key`, and closes those connections.
+    /// Sends `request` on every connection whose unanswered request may concern `key`, and closes those connections.
     pub(super) fn post_and_close(&mut self, key: &Key, request: &[u8]) {
         for (_, connection) in self.0.extract_if(.., |(about, _)| about.as_ref().is_none_or(|about| about == key)) {
             connection.post_and_close(request);

@@ -21,7 +21,7 @@ pub(in crate::store::redis) struct Usage<'a> {
     pub(in crate::store::redis) user: Option<String>,
     /// The value of `--wait-replicas`.
     pub(in crate::store::redis) replicas: u32,
-    /// Whether masters are confirmed. An explicit `--wait-replicas 0` turns that off.
+    /// Whether runs check that the server that replied is still the master. `--wait-replicas 0` turns that off.
     pub(in crate::store::redis) confirms: bool,
     /// The value of `--recovery-grace`.
     pub(in crate::store::redis) recovery_grace: Duration,
@@ -237,8 +237,8 @@ impl Survey {
         let what = format!("{} of the maxmemory of {} is left", size(left), size(most));
         let why = "a full server evicts keys or refuses writes";
         let finding = Finding::problem("memory", what, why, "raise maxmemory, or remove data");
-        // With pinned locks, low memory is only a note: a cache is meant to be full. The trial write detects a server
-        // that has nothing left to evict.
+        // If locks have copies that cannot be evicted, low memory is only a note: a cache is meant to be full.
+        // The test write of `doctor` detects a server that has nothing left to evict.
         (left <= most / RESERVE).then_some(Finding { is_problem: !self.has_pins(usage), ..finding })
     }
 

@@ -41,7 +41,8 @@ macro_rules! why {
 }
 
 impl Survey {
-    /// Whether the recovery grace and eviction pins work on this server. A quorum relies on its other servers instead.
+    /// Whether the grace and the eviction-proof copies of claims work on this server.
+    /// A quorum relies on its other servers instead.
     fn recovers(&self, usage: &Usage<'_>) -> bool {
         usage.request.sit_out.is_none() && self.script_info.is_none()
     }
@@ -228,7 +229,7 @@ impl Survey {
     }
 }
 
-/// The finding about a quorum's server on which the script cannot read the uptime.
+/// The finding about a quorum's server on which rlock's Lua script cannot read the uptime.
 fn no_uptime(obstacle: Obstacle, usage: &Usage<'_>) -> Finding {
     let fix = match obstacle {
         Obstacle::Lacking => "use another server or, if all sync every write, add ?quorum-max-ttl=0 to a URL".into(),

@@ -25,7 +25,7 @@ impl Survey {
         Some(Finding::problem("min_replicas", what, why, fix))
     }
 
-    /// Returns a finding if commands that speed up confirming a master are missing or denied.
+    /// Returns a finding about missing or denied commands that speed up the check that a server is still the master.
     pub(super) fn confirmation(&self, usage: &Usage<'_>) -> Option<Finding> {
         let names: Vec<_> = self.confirmation_obstacles.keys().copied().collect();
         let fix = match self.confirmation_obstacles.values().next()? {

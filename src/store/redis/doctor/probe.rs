@@ -1,4 +1,4 @@
-//! Finds out which commands a server lacks or denies, by trying them on a side key that no lock uses.
+//! Finds out which commands a server lacks or denies, by trying them on a scratch key that no lock uses.
 
 use redis::{Cmd, RedisError, RedisResult, Value, cmd};
 
@@ -35,7 +35,7 @@ pub(super) fn sample(name: &str, key: &Key) -> Cmd {
     command
 }
 
-/// Tries every command that the script calls, and returns the errors.
+/// Tries every Redis command that rlock's Lua script calls, and returns the errors.
 pub(super) fn script_commands(connection: &mut Connection, key: &Key) -> RedisResult<Vec<(&'static str, RedisError)>> {
     let mut names: Vec<_> = SCRIPT.split_whitespace().collect();
     // SET goes first, so that the other writes fail with WRONGTYPE. DEL and the expiry commands go last: if SET is
@@ -48,8 +48,8 @@ pub(super) fn script_commands(connection: &mut Connection, key: &Key) -> RedisRe
     Ok(names.into_iter().zip(replies).filter_map(|(name, reply)| Some((name, reply.extract_error().err()?))).collect())
 }
 
-/// Replaces a missing-command or permission error from the script with an error that names every affected command. The
-/// server names at most the first. Other errors are returned unchanged, without a request.
+/// Replaces a missing-command or permission error from rlock's Lua script with an error that names every affected
+/// command. The server names at most the first. Other errors are returned unchanged, without a request.
 pub(in crate::store::redis) fn name_missing(connection: &mut Connection, key: &Key, err: RedisError) -> RedisError {
     let is_from_script = err.detail().is_some_and(|text| text.contains("user_script"));
     let obstacle = if is_from_script { errors::obstacle(&err) } else { None };

@@ -34,11 +34,11 @@ pub(in crate::store::redis) struct Survey {
     pub(in crate::store::redis) lacks_wait: bool,
     /// What keeps a script from calling INFO. Behind a proxy, that may differ from a plain call.
     pub(in crate::store::redis) script_info: Option<Obstacle>,
-    /// What keeps a connection from tracking keys.
+    /// Why `CLIENT TRACKING`, which reports changes of keys, cannot be used.
     pub(in crate::store::redis) tracking: Option<Obstacle>,
     /// The server's uptime on a monotonic clock. Read only for a quorum.
     pub(in crate::store::redis) steady_age: Option<Result<Duration, Obstacle>>,
-    /// The missing or denied commands that would speed up confirming a master.
+    /// The missing or denied commands that would speed up the check that a server is still the master.
     pub(in crate::store::redis) confirmation_obstacles: BTreeMap<&'static str, Obstacle>,
     /// The commands that cannot be used.
     pub(in crate::store::redis) obstacles: BTreeMap<&'static str, Obstacle>,

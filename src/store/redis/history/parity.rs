@@ -1,7 +1,7 @@
-//! On random runs, the script and [`Totals`] keep the same totals and log the same entries.
+//! Tests that on random runs, rlock's Lua script and [`Totals`] keep the same run counters and log the same entries.
 //!
-//! The script runs on a real server, without the locking rule and on the test's clock. The totals are compared whole
-//! after each event, so a new member needs no change here.
+//! The script runs on a real server, without the locking rule and on the test's clock. The counters are compared whole
+//! after each event, so a new field needs no change here.
 //!
 //! ```sh
 //! RLOCK_SEEDS=10000 cargo test --lib history::parity -- --ignored
@@ -27,16 +27,16 @@ use crate::store::redis::layout::{LOG_KEYS, side_key};
 use crate::store::redis::script::Call;
 
 const SOURCE: &str = concat!(include_str!("../lua/jobs.lua"), include_str!("../lua/log.lua"));
-/// The default for `RLOCK_SEEDS`.
+/// How many random seeds are tested unless `RLOCK_SEEDS` is set.
 const SEEDS: u64 = 100;
 /// The number of events generated per seed.
 const EVENTS: usize = 100;
 /// A retention large enough that no log entry is trimmed.
 const RETENTION: Retention = Retention { entries: EVENTS, age: Duration::from_secs(390 * 86_400) };
-/// The tolerance when comparing the totals' TTL, which counts down in real time between writes.
+/// The tolerance when comparing the TTL of the key's run counters, which counts down in real time between writes.
 const SLACK_MS: u64 = 600_000;
 
-/// Lua code that drives the log in place of the rest of the script. Returns the totals and their TTL.
+/// Lua code that logs one event, in place of rlock's locking code. Returns the key's run counters and their TTL.
 const DRIVER: &str = "
 local id, now_us, what, limit, token, held_ms, record = ARGV[2], tonumber(ARGV[4]), unpack(ARGV, 5)
 local now = math.floor(now_us / 1000)
@@ -105,7 +105,7 @@ impl Script {
         call.command("EVALSHA", &self.sha1)
     }
 
-    /// Runs `events` through the script. Returns the totals and their TTL after each event.
+    /// Runs `events` through the Lua logging code. Returns the key's run counters and their TTL after each event.
     fn play(&mut self, events: &[(u64, Event)]) -> Vec<(String, u64)> {
         let mut pipe = redis::pipe();
         pipe.cmd("FLUSHDB").ignore();
@@ -151,7 +151,7 @@ fn events(seed: u64) -> Vec<(u64, Event)> {
     Events::new(seed).take(EVENTS).collect()
 }
 
-/// Converts `totals` to JSON for comparison, without the recent failures, which Redis keeps in a separate stream.
+/// Converts a key's run counters to JSON for comparison, without the recent failures, which Redis keeps separately.
 fn comparable(totals: &Totals) -> Value {
     let mut totals = totals.clone();
     totals.forget_failures_before(u64::MAX);

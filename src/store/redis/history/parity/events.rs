@@ -24,7 +24,7 @@ const HOSTS: [&str; 12] =
 const NAMES: [&str; 3] = ["dump", "4", "a \"b\", ü\\/"];
 /// A sentinel value that generates more job names than a key keeps.
 const MANY: &str = "many";
-/// A sentinel value that gives every run the same job name, to reach the per-job limits on hosts and edits.
+/// A special name that gives every run the same job name, to reach the per-job limits on hosts and schedule changes.
 const ONLY: &str = "only";
 /// A label that would be read as further JSON members if it were not escaped.
 const LABEL: &str = r#"","host":"x","once_name":"y","expect_ms":7,"due_ms":7,"cmd":"rlock hold"#;
@@ -51,7 +51,7 @@ impl Event {
 pub(super) struct Events {
     random: Random,
     now_ms: u64,
-    /// The limits that this seed's runs are drawn from. A small pool, here and below, makes each value recur often.
+    /// The holder limits that this seed's runs choose from. A small pool, here and below, makes each value recur often.
     limits: &'static [u32],
     programs: &'static [&'static str],
     hosts: &'static [&'static str],
