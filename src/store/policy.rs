@@ -29,8 +29,9 @@ pub(super) fn transient_once_answered(
     }
 }
 
-/// Creates a scout that `open`s a second client and sends the harmless request `ask`. The wait for the overdue request
-/// continues only while the store is silent or unavailable: after any other error, a retry reveals more.
+/// Creates a probe that tests the store while a request is overdue: it `open`s a second client and sends the harmless
+/// request `ask`. The wait for the overdue request continues only while the store is silent or unavailable: after any
+/// other error, a retry reveals more.
 pub(super) fn scout<C: 'static>(
     open: impl Fn(&Cancel) -> C + Sync + 'static,
     ask: impl Fn(&mut C, BootInstant) -> StoreResult<()> + Clone + Sync + 'static,
@@ -108,7 +109,7 @@ pub(super) fn password_hint(password: Option<&str>) -> String {
     password.and_then(text::stray).map(|what| format!("; the password {what}")).unwrap_or_default()
 }
 
-/// Whether the holder's lease has expired by `now_ms`, and its owner cannot be paused any more.
+/// Whether the holder's lease has expired by `now_ms`, and its run can no longer be merely paused and resume.
 pub(super) fn is_lost(held: &Entry, now_ms: u64) -> bool {
     lost_at_ms(held) <= now_ms
 }
