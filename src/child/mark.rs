@@ -15,22 +15,24 @@ use crate::sys::byte_locks::{self, Found};
 use crate::sys::descriptors::{Depth, Descriptor};
 use crate::sys::proc::{self, Stat};
 
-/// The high bits of every mark's offset, which distinguish marks from other programs' locks. The three lowest bits stay
-/// zero, so that the kernel never merges the locks of neighbouring marks.
+/// The high bits of the offset at which `hold` locks a byte of a script's file. They tell its byte locks from other
+/// programs'. The three lowest bits stay zero, so that the kernel never merges neighbouring locks.
 const PATTERN: i64 = 0x726c << 48;
 const RANDOM_BITS: i64 = (1 << 48) - 8;
-/// The distance from the mark to the byte that the background rlock locks while it works for the script.
+/// `hold` identifies a script's descriptor by locking a byte of its file. This many bytes further on, its background
+/// process locks another byte to show that it still works for the script.
 const SERVED: i64 = 2;
-/// The distance from the mark to the byte that the background rlock locks while it keeps a shared lock only for other
-/// readers.
+/// `hold` identifies a script's descriptor by locking a byte of its file. This many bytes further on, its background
+/// process locks another byte while it keeps a shared lock only for the runs that have adopted it.
 const LEFT_TO_READERS: i64 = 4;
-/// The distance from the mark to the byte that the script's descriptor locks while `hold` is still acquiring.
+/// `hold` identifies a script's descriptor by locking a byte of its file. This many bytes further on, the same
+/// descriptor locks another byte until `hold` has got its keys.
 const ACQUIRING: i64 = 6;
-/// The background rlock locks the byte at this offset plus a pid to show that it holds its keys for that process, even
-/// if the mark is gone.
+/// The background process of `hold` locks the script's file at this offset plus a pid, to show that it keeps its keys
+/// while that process lives, even if the script's descriptor is closed.
 const FOLLOWED: i64 = 0x726d << 48;
 
-/// A byte lock that identifies a script's descriptor and its copies. The value is the offset of the locked byte.
+/// A one-byte file lock that identifies the descriptor given to `hold`, and its copies. The value is the byte's offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mark(i64);
 
@@ -43,23 +45,23 @@ impl Mark {
         (offset & !RANDOM_BITS == PATTERN).then_some(Self(offset))
     }
 
-    /// Returns all marks that are set on `descriptor`.
+    /// Returns the byte locks that calls of `hold` have set on `descriptor` to identify it.
     pub(crate) fn all_on(descriptor: Descriptor) -> Vec<Self> {
         descriptor.locked_bytes().into_iter().filter_map(Self::at).collect()
     }
 
-    /// Returns the marks on `descriptor` whose `hold` has finished acquiring its lock.
+    /// Returns the byte locks by which calls of `hold` identify `descriptor`, for the calls that have got their keys.
     pub(crate) fn granted_on(descriptor: Descriptor) -> Vec<Self> {
         let bytes = descriptor.locked_bytes();
         bytes.iter().copied().filter_map(Self::at).filter(|mark| !bytes.contains(&(mark.0 + ACQUIRING))).collect()
     }
 
-    /// The marks of all of this process's descriptors.
+    /// Returns the identifying byte locks that calls of `hold` have set on any of this process's descriptors.
     pub(crate) fn all_inherited() -> Vec<Self> {
         Descriptor::all_of(Pid::this()).flat_map(Self::all_on).collect()
     }
 
-    /// If `pid` is the background process of a `hold`, returns the mark of that hold.
+    /// If `pid` is the background process of a `hold`, returns the byte lock that identifies its script's descriptor.
     pub(crate) fn served_by(pid: Pid) -> Option<Self> {
         let stdin = Descriptor { pid, number: libc::STDIN_FILENO };
         stdin.locked_bytes().into_iter().find_map(|offset| Self::at(offset - SERVED))
@@ -79,17 +81,17 @@ impl Mark {
         self.end_acquiring(descriptor);
     }
 
-    /// Whether `descriptor` is a copy of the descriptor that has this mark.
+    /// Whether `descriptor` has this byte lock, and so is a copy of the descriptor given to `hold`.
     pub(crate) fn is_at(self, descriptor: Descriptor) -> bool {
         descriptor.has_path() && Self::all_on(descriptor).contains(&self)
     }
 
-    /// Whether `pid` has a copy of the marked descriptor open.
+    /// Whether `pid` has a copy of the descriptor given to `hold`, among the descriptors that `depth` selects.
     pub(crate) fn is_in(self, pid: Pid, depth: Depth) -> bool {
         depth.descriptors_of(pid).any(|descriptor| self.is_at(descriptor))
     }
 
-    /// Whether the hold cannot end before this process does, so that waiting for its lock would deadlock.
+    /// Whether this `rlock hold` lasts until the current process ends, so that waiting for its keys would deadlock.
     ///
     /// The script can unlock earlier only if it started this process with `&`. An ignored SIGINT identifies that case.
     pub(crate) fn awaits_this_process(self) -> bool {
@@ -99,12 +101,12 @@ impl Mark {
         !ignores_int(Pid::this()) || ignores_int(script)
     }
 
-    /// Whether any process still has the marked descriptor open. `file` is a separate description of the same file.
+    /// Whether any process still has the descriptor given to `hold`. `file` is the same file, opened separately.
     pub(crate) fn exists(self, file: impl AsFd) -> bool {
         let find = || byte_locks::find(&file, self.0..=self.0);
         match find() {
-            // A wider lock hides the mark, so search /proc while that lock lasts. It is usually the brief lock of
-            // `await_removal`.
+            // A file lock on a wider range hides `hold`'s one-byte lock, so look for that in /proc meanwhile. The wider
+            // lock is usually the brief one of `await_removal`.
             Found::Unknown => {
                 let mut pids = proc::all_pids().take_while(|_| find() == Found::Unknown);
                 pids.any(|pid| self.is_in(pid, Depth::All)) || matches!(find(), Found::Byte(_))
@@ -113,7 +115,7 @@ impl Mark {
         }
     }
 
-    /// Blocks until the mark is removed. Returns at once if the marked descriptor is read-only.
+    /// Blocks until this byte lock is gone. Returns at once if the descriptor given to `hold` is read-only.
     pub(crate) fn await_removal(self, file: impl AsFd) {
         byte_locks::await_unlock(file, self.0);
     }
@@ -126,19 +128,20 @@ impl Mark {
         byte_locks::unlock(file, self.0 + SERVED);
     }
 
-    /// Flags that the shared lock is now kept only for other readers, so that `hold -u` does not wait for them.
+    /// Tells `hold -u` not to wait: the shared lock is now kept only for the runs that have adopted it.
     pub(crate) fn leave_to_readers(self, file: impl AsFd) {
         let _ = byte_locks::lock(file, self.0 + LEFT_TO_READERS);
     }
 
-    /// Whether `hold -u` must keep waiting: the lock is not released yet, and is not merely kept for other readers.
+    /// Whether `hold -u` must keep waiting: the lock is neither released, nor a shared lock that is kept only for the
+    /// runs that have adopted it.
     pub(crate) fn is_awaited(self, descriptor: impl AsFd) -> bool {
         let offset = self.0 + LEFT_TO_READERS;
         self.is_served(&descriptor) && byte_locks::find(descriptor, offset..=offset) != Found::Byte(offset)
     }
 
-    /// Whether a background rlock still works for this mark. `descriptor` may be any descriptor of the marked file
-    /// except that rlock's own.
+    /// Whether the `hold` that set this byte lock still has a background process that works for the script.
+    /// `descriptor` may be any descriptor of the locked file except that process's own.
     pub(crate) fn is_served(self, descriptor: impl AsFd) -> bool {
         match byte_locks::find(descriptor, self.0 + SERVED..=self.0 + SERVED) {
             Found::Unknown => proc::all_pids().any(|pid| Self::served_by(pid) == Some(self)),
@@ -147,13 +150,14 @@ impl Mark {
     }
 }
 
-/// Publishes, as a byte lock on `file`, that the hold lasts as long as `pid`. If this fails, the next `hold -n` only
-/// takes longer to give up.
+/// Publishes, as a byte lock on `file`, that `hold` keeps its keys as long as `pid` lives. If this fails, the next
+/// `hold -n` only takes longer to give up.
 pub(super) fn follow(file: impl AsFd, pid: Pid) {
     let _ = byte_locks::lock(file, FOLLOWED + i64::from(pid.as_raw()));
 }
 
-/// Whether the background rlock with this `stdin` keeps its lock for a live process, as published by [`follow`].
+/// Whether the background process of a `hold`, which has this `stdin`, has published that it keeps its keys for a
+/// process that is still alive, such as ssh.
 pub(crate) fn is_following(stdin: Descriptor) -> bool {
     let mut pids = stdin.locked_bytes().into_iter().filter_map(|offset| i32::try_from(offset - FOLLOWED).ok());
     pids.any(|pid| !proc::is_exiting(Pid::from_raw(pid)))

@@ -12,15 +12,15 @@ use crate::sys::descriptors::Descriptor;
 use crate::sys::proc;
 use crate::text::escape;
 
-/// How long writing a message may delay the signal that it announces. The message goes first, because a dead script's
-/// stderr can no longer be opened.
+/// How long a signal to a `hold` script may wait for the message that announces it. The message goes first, because a
+/// dead script's stderr can no longer be opened.
 const BEFORE_SIGNAL: Duration = Duration::from_millis(10);
 
 /// A message that is being written to stderr on a separate thread, since the write may block.
 pub(crate) struct Announcement(Receiver<()>);
 
 impl Announcement {
-    /// Writes `line` to the script's current stderr if that differs from our stderr, and to our stderr if `is_for_own`.
+    /// Writes `line` to the `hold` script's current stderr if that differs from ours, and to ours if `is_for_own`.
     pub(crate) fn make(line: &str, script: Option<&Script>, is_for_own: bool) -> Self {
         let theirs = script.and_then(other_stderr);
         let line = format!("rlock: {}\n", escape(line));
@@ -55,10 +55,10 @@ fn other_stderr(script: &Script) -> Option<Descriptor> {
     (theirs.target()? != Descriptor::own(libc::STDERR_FILENO).target()?).then_some(theirs)
 }
 
-/// Closes our stderr, if it is a pipe or socket, once the script has closed it. Otherwise we would delay the reader's
-/// end of file.
+/// Closes our stderr, if it is a pipe or socket, once the script that called `hold` has closed its copy. Otherwise we
+/// would delay the reader's end of file.
 pub(crate) struct StderrWatch {
-    /// Whether the script had our stderr open at the last check.
+    /// Whether the script that called `hold` had our stderr open at the last check.
     was_shared: bool,
 }
 
@@ -76,7 +76,7 @@ impl StderrWatch {
             proc::hides_descriptors(caller.pid)
                 || Descriptor::all_of(caller.pid).any(|fd| fd.target().as_ref() == Some(&pipe) && fd.is_for_writing())
         });
-        // Keep stderr for one more check after the script has ended, since the release may print a message.
+        // Keep stderr for one more check after the `hold` script has ended: releasing the lock may print a message.
         let is_kept = is_shared || self.was_shared && !script.wants_lock();
         self.was_shared = is_shared;
         if !is_kept {

@@ -4,7 +4,7 @@
 
 use std::ffi::OsStr;
 
-/// Shell built-ins that only set up the environment, and are skipped in the search for the program.
+/// Shell built-ins that only set up the environment, and are skipped in the search for a `-c` line's program.
 const SETUP_COMMANDS: [&str; 8] = ["cd", "set", "export", "unset", "umask", "ulimit", ".", "source"];
 /// Shell words that begin a compound command, or otherwise name no program.
 const RESERVED: [&str; 9] = ["if", "for", "while", "until", "case", "eval", "trap", "function", "select"];

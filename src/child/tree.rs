@@ -26,7 +26,7 @@ use crate::{sys, timing};
 
 /// A tree of up to this many processes is small enough to check one by one.
 const SMALL_TREE: usize = 32;
-/// How often one scan lists the root's children, to catch processes that were orphaned meanwhile.
+/// How many times a scan of a process tree may start from the root, to catch processes that were orphaned meanwhile.
 const MAX_PASSES: u32 = 4;
 /// How many zombies are found with `waitid` before switching to a list of all children.
 const MAX_BY_WAITID: usize = 4;
@@ -66,15 +66,15 @@ impl SurvivalReason {
     }
 }
 
-/// The result of the latest scan, compared with the scan before.
+/// The result of the latest scan of a process tree, compared with the scan before.
 #[derive(Default)]
 struct ScanHistory {
-    /// The zombies; `None` before the first scan.
+    /// The zombies that the latest scan of the process tree found; `None` before the first scan.
     dead: Option<HashSet<Pid>>,
     alive: HashSet<Pid>,
-    /// The scan cannot have missed a process.
+    /// Whether the latest scan of the process tree cannot have missed a process.
     is_complete: bool,
-    /// The scan found no new live process.
+    /// Whether the latest scan of the process tree found no new live process.
     is_settled: bool,
 }
 
@@ -82,13 +82,13 @@ struct ScanHistory {
 #[derive(Clone, Debug)]
 pub struct Tree {
     root: Pid,
-    /// The child of the root whose descendants form the tree while it lives. See [`Tree::through`].
+    /// A child of the root process. While it lives, only its descendants belong to the tree.
     through: Option<Pid>,
     /// Processes that are excluded from the tree, along with their descendants.
     except: Vec<Pid>,
     /// Children that are never reaped, so that their pids cannot be reused.
     kept: Vec<Pid>,
-    /// The `hold` script whose processes take the place of the root's descendants.
+    /// The script that called `rlock hold`. If set, the tree consists of its processes, not of `root`'s descendants.
     script: Option<Script>,
 }
 
@@ -98,7 +98,7 @@ impl Tree {
         Self { root, through: None, except: Vec::new(), kept: Vec::new(), script: None }
     }
 
-    /// If `script` is given, makes the tree consist of that script's processes instead. Such a tree cannot be paused.
+    /// If a `hold` script is given, makes the tree consist of its processes instead. Such a tree cannot be paused.
     #[must_use]
     pub(crate) fn or_script(self, script: Option<&Script>) -> Self {
         Self { script: script.cloned(), ..self }
@@ -215,7 +215,7 @@ impl Tree {
         survivors
     }
 
-    /// Whether [`Tree::reap`] may find a zombie, assuming that we are the root.
+    /// Whether this process has a dead child for [`Tree::reap`] to collect.
     pub fn has_dead(&self) -> bool {
         matches!(sys::wait_child(None, WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT), Ok(Some(_)))
     }
@@ -250,7 +250,7 @@ impl Tree {
         let mut is_listed = true;
         let lists = Children::new(listed_children);
         let mut listed = self.listed([]);
-        // A process whose parent died during one pass is a child of the root in the next.
+        // Walk the tree repeatedly: a process whose parent died during one pass is a child of the root in the next.
         for _ in 0..passes {
             let before = signalled.len();
             for root in self.roots() {
@@ -274,14 +274,14 @@ impl Tree {
         (signalled, is_listed)
     }
 
-    /// Returns the processes at which a walk starts: `through` if set, then the root unless `through` is alive. That
-    /// check is lazy, so that a tree which the root inherits during the walk is not missed.
+    /// Returns where a walk of the tree starts: at the root's child `through` if set, then at the root unless that
+    /// child is alive. That check is lazy, so that orphans which the root inherits during the walk are not missed.
     fn roots(&self) -> impl Iterator<Item = Pid> {
         let root = iter::once_with(|| self.through.is_none_or(is_exiting).then_some(self.root));
         self.through.into_iter().chain(root.flatten())
     }
 
-    /// Returns a listing of `members` and the tree's roots.
+    /// Returns the set of `members` and of the processes at which a walk of the tree starts.
     fn listed(&self, members: impl IntoIterator<Item = Pid>) -> TreeListing {
         TreeListing::of(members.into_iter().chain(self.through).chain([self.root]))
     }
@@ -289,7 +289,7 @@ impl Tree {
     /// Estimates the cost of killing the tree, in processes and threads. A busy process adds as many as could be killed
     /// during its time slice.
     ///
-    /// The time limit starts at `due`, when the count should have begun: if we were scheduled late, KILL will be too.
+    /// Counting has a time limit, which runs from its planned start `due`: if we were scheduled late, KILL will be too.
     pub(crate) fn workload(&self, due: BootInstant) -> usize {
         let weight = |stat: Stat| stat.threads as usize + if stat.is_running() { timing::BUSY_WEIGHT } else { 0 };
         self.sum(timing::MOST_TASKS, due + timing::COUNTING, weight)

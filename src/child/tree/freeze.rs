@@ -79,7 +79,8 @@ impl Freezer {
             return FreezeStatus::Halted;
         }
         let is_late = || deadline.is_some_and(|deadline| BootInstant::now() >= deadline);
-        // Stop parents first for a third of the time. The rest remains for the children of a parent that stops slowly.
+        // Stop parents before their children only for a third of the time until `deadline`. The rest remains for the
+        // children of a parent that stops slowly.
         self.parents_first_until = match (deadline, self.parents_first_until) {
             (None, _) => None,
             (Some(deadline), None) => Some(BootInstant::now() + deadline.left() / 3),
@@ -192,7 +193,8 @@ impl Freezer {
             // Ignore errors: the process may have been killed meanwhile.
             let _ = sys::kill(pid, libc::SIGCONT);
         }
-        // Detach parents first, so that they read the pause's SIGCHLD before the SIGCHLD of an exit is merged into it.
+        // Detach ptrace from parents first, so that they read the SIGCHLD that pausing their child caused before the
+        // SIGCHLD of its exit is merged into it.
         for (_, thread) in self.threads.drain(..) {
             if !self.pinned.contains(&thread) {
                 continue;
@@ -226,7 +228,7 @@ impl Freezer {
     }
 }
 
-/// The process as a blocker, if its mere presence in the tree rules out a pause.
+/// Describes `pid` if it rules out pausing its process tree: we may not signal it, or it is a nested run's keeper.
 fn as_blocker(pid: Pid, why: SurvivalReason, keeper_name: &CStr) -> Option<PauseBlocker> {
     match why {
         SurvivalReason::NotPermitted => Some(PauseBlocker::of(pid, BlockReason::NotPermitted)),

@@ -29,7 +29,7 @@ const SCAN_GAP: Duration = Duration::from_millis(1);
 const EXIT_TIME_PER_TASK: Duration = Duration::from_micros(25);
 /// How many processes of a large tree are checked to estimate whether it has died.
 const SAMPLE_SIZE: usize = 16;
-/// How many bulk kills in a row may fail to shrink the tree.
+/// How many quick rounds of KILL in a row may fail to shrink a large process tree before thorough scans take over.
 const MAX_FUTILE_ROUNDS: u32 = 4;
 /// The longest that a relay such as sudo gets to forward TERM to its child.
 const RELAY_TIME: Duration = Duration::from_millis(500);
@@ -39,7 +39,7 @@ const SEARCH_TIME: Duration = Duration::from_secs(1);
 /// One attempt to kill a tree.
 struct KillAttempt<'a> {
     tree: &'a Tree,
-    /// The processes that were sent KILL. `last_at` is when the latest was, in the current pass.
+    /// The processes that have been sent KILL. `last_at` is the time of the latest KILL in this pass over the tree.
     killed: HashSet<Pid>,
     last_at: Option<BootInstant>,
     on_sent: &'a dyn Fn(BootInstant),
@@ -52,8 +52,9 @@ impl Tree {
         self.kill_surveyed(&Survey::default(), Duration::ZERO, deadline, &|_| ())
     }
 
-    /// Like [`Tree::kill`], but first sends TERM to the `survey`'s relays, such as sudo, and gives them up to `spare`
-    /// to forward it. After each pass that kills new processes, calls `on_sent` with the time of the last KILL.
+    /// Like [`Tree::kill`], but first sends TERM to each parent, such as sudo, of a process that we may not signal, and
+    /// allows up to `spare` to forward it. After each pass that kills new processes, calls `on_sent` with the time of
+    /// the last KILL.
     pub(crate) fn kill_surveyed(
         &self,
         survey: &Survey,
@@ -83,7 +84,7 @@ impl KillAttempt<'_> {
             let handle = ProcessHandle::open(*relay);
             if !spared.contains(relay) && sys::proc::parent_of(*behind) == Some(*relay) {
                 spared.push(*relay);
-                // Signalling fails only if the relay process is already gone.
+                // Ignore errors: they only mean that the process that should forward TERM, such as sudo, is gone.
                 let _ = handle.kill(libc::SIGTERM).and_then(|()| handle.kill(libc::SIGCONT));
             }
         }
@@ -125,7 +126,7 @@ impl KillAttempt<'_> {
         let lists = Children::new(children_of_first_thread);
         let mut listed = self.tree.listed([]);
         let mut found = Vec::new();
-        // A process whose parent died during one pass is a child of the root in the next.
+        // Walk the tree repeatedly: a process whose parent died during one pass is a child of the root in the next.
         for _ in 0..MAX_PASSES {
             let before = found.len();
             let roots: Vec<_> = self.tree.roots().collect();
@@ -157,7 +158,7 @@ impl KillAttempt<'_> {
                 break;
             }
         }
-        // From here on we only watch, and must not starve the dying processes.
+        // Return to normal priority now that KILL is sent, so as not to starve the dying processes of CPU time.
         sys::restore_priority();
         self.end_pass();
         found

@@ -57,12 +57,12 @@ impl TreeListing {
         proc::parent_of(pid).is_none_or(|parent| self.contains(parent))
     }
 
-    /// Sends `signal` to a member. Returns why the process may still be there, or `None` if it is gone.
+    /// Sends `signal` to a process of the tree. Returns why it may still be there, or `None` if it is gone.
     pub(super) fn send(&self, pid: Pid, signal: i32) -> Option<SurvivalReason> {
         if signal == 0 {
             return super::send(pid, signal);
         }
-        // Open the pidfd before the membership check: if the pid is reused afterwards, the signal reaches nobody.
+        // Open the pidfd before checking that `pid` is in the tree: if it is reused later, the signal reaches nobody.
         let handle = ProcessHandle::open(pid);
         if !self.is_member(pid) {
             return None;

@@ -1,10 +1,10 @@
-//! The processes that `rlock hold` guards: those that have the marked descriptor, and their descendants.
+//! The processes that `rlock hold` guards: those that have the descriptor that it was given, and their descendants.
 //!
-//! From the first signal on, a process remains a member even if it closes the descriptor or is orphaned.
+//! Once rlock begins to stop them, a process stays in this set even if it closes the descriptor or is orphaned.
 //!
-//! Before that, a watch list tracks the members that their descriptors do not identify: ssh, doas, and processes with
-//! hidden descriptors. It holds 64 processes. rlock checks each caller's newest child every 50 ms, and 32 descendants
-//! every second. An orphaned ssh keeps the lock if it was the newest child of a sleeping shell at the last check.
+//! Before that, a watch list tracks up to 64 processes that their descriptors do not identify: ssh, doas, and those
+//! with hidden descriptors. rlock checks each calling shell's newest child every 50 ms, and 32 descendants every
+//! second. An orphaned ssh keeps the lock if it was the newest child of a sleeping shell at the last check.
 
 mod memory;
 mod search;
@@ -32,11 +32,11 @@ const CLOSERS: [&str; 2] = ["ssh", "doas"];
 #[derive(Clone, Debug)]
 pub(crate) struct Origin {
     pub(crate) mark: Mark,
-    /// The descriptor's number in `hold`, and probably in all of the script's processes.
+    /// The number of the descriptor given to `hold`, which is probably the same in all the calling script's processes.
     pub(crate) number: RawFd,
     /// The ancestors of the `hold` process, outermost first.
     pub(crate) ancestors: Vec<Process>,
-    /// The ancestors of `hold` that had the descriptor open.
+    /// The ancestors of `hold` that had a copy of the descriptor that it was given.
     pub(crate) callers: Vec<Process>,
 }
 
@@ -44,7 +44,7 @@ pub(crate) struct Origin {
 #[derive(Clone, Debug)]
 pub(crate) struct Script {
     origin: Origin,
-    /// Our own open file description of the file behind the script's descriptor.
+    /// The file behind the descriptor given to `hold`, opened separately so that it is no copy of that descriptor.
     file: Arc<File>,
     rlock: Process,
     memory: SharedMemory,
@@ -60,7 +60,7 @@ impl Script {
         &self.file
     }
 
-    /// The callers of `hold` that had the descriptor, outermost first.
+    /// The ancestors of `hold` that had a copy of the descriptor that it was given, outermost first.
     pub(crate) fn callers(&self) -> &[Process] {
         &self.origin.callers
     }
@@ -75,7 +75,7 @@ impl Script {
         matches!(self.memory.stage(), Stage::Running | Stage::Stopping)
     }
 
-    /// Blocks until the last copy of the script's descriptor is closed. May return early.
+    /// Blocks until the last copy of the descriptor given to `hold` is closed. May return early.
     pub(crate) fn await_closing(&self) {
         self.origin.mark.await_removal(&self.file);
     }
@@ -91,8 +91,8 @@ impl Script {
             || self.orphaned_closer().is_some_and(|closer| self.follows(closer))
     }
 
-    /// Whether `process` is a program such as ssh that closes its descriptors. If so, publishes that the lock lasts as
-    /// long as `process`. The script's shell can become such a program, since it may exec its last command.
+    /// Whether `process` is a program such as ssh that closes inherited descriptors. If so, shows other rlocks that
+    /// this `hold` lasts as long as `process`. The calling shell can become such a program by an exec.
     fn follows(&self, process: Process) -> bool {
         let is_closer = process.stat().is_some_and(|stat| is_closer(&stat));
         if is_closer {
@@ -118,7 +118,8 @@ impl Script {
         self.rlock.stat().map(|stat| stat.parent).or_else(|| proc::parent_of(Pid::this()))
     }
 
-    /// Updates the watch list from the commands that the script's shells are running now. Costs a few reads of /proc.
+    /// Updates which of the `hold` script's current commands are tracked by pid, because they close or hide their
+    /// descriptors. Costs a few reads of /proc.
     pub(crate) fn watch_commands(&self) {
         let callers = self.callers().iter().filter(|caller| caller.stat().is_some());
         let commands = callers.filter_map(|caller| Process::of(newest_child(caller.pid)?));
@@ -127,8 +128,8 @@ impl Script {
         }
     }
 
-    /// Puts `member` on the watch list if its descriptors would not identify it once it is orphaned. ssh and doas are
-    /// listed only while their shell waits for them, since a background tunnel may run for ever.
+    /// Tracks `member` by pid if, once orphaned, its descriptors would not show that it belongs to the `hold` script.
+    /// ssh and doas are tracked only while their shell waits for them, since a background tunnel may run for ever.
     fn watch(&self, member: Process) {
         let Some(stat) = member.stat() else { return self.memory.unwatch(member) };
         if !is_closer(&stat) {
@@ -154,7 +155,7 @@ impl Script {
         self.origin.mark.end_serving(&self.file);
     }
 
-    /// Notifies `hold -u` that the shared lock is kept only for other readers.
+    /// Tells `hold -u` not to wait: the shared lock is now kept only for the runs that have adopted it.
     pub(crate) fn leave_to_readers(&self) {
         self.origin.mark.leave_to_readers(&self.file);
     }
@@ -165,7 +166,8 @@ impl Script {
         self.memory.begin_stop()
     }
 
-    /// Whether `caller` is still under the lock: it has the descriptor, hides its descriptors, or is ssh or doas.
+    /// Whether `caller` is still under the lock: it has the descriptor given to `hold`, hides its descriptors, or is
+    /// ssh or doas, which close theirs.
     fn is_inside(&self, caller: Process) -> bool {
         let Origin { mark, number, .. } = self.origin;
         mark.is_at(Descriptor { pid: caller.pid, number })
@@ -184,7 +186,8 @@ impl Script {
             let Some(session) = caller.stat().filter(|_| caller.is_spared()).map(|stat| stat.session) else {
                 return vec![caller];
             };
-            // Count only children in the caller's session, since PID 1 also inherits the orphans of other sessions.
+            // Take only children in the same session for commands of the process that called `hold`: it may be PID 1,
+            // which also inherits the orphans of other sessions.
             let is_command =
                 |child: &Process| *child > self.rlock && child.stat().is_some_and(|it| it.session == session);
             proc::children_of(caller.pid).into_iter().filter_map(Process::of).filter(is_command).collect()
@@ -229,7 +232,7 @@ impl Script {
         Some(survivors)
     }
 
-    /// Sends KILL to all but the `spared`, and returns the processes that were alive.
+    /// Sends KILL to the `hold` script's processes except the pids in `spared`, and returns those that were alive.
     pub(super) fn kill(&self, spared: &[Pid]) -> Vec<(Pid, SurvivalReason)> {
         let mut alive = Vec::new();
         let is_admitted = self.begin_stop();
@@ -248,13 +251,13 @@ impl Script {
         alive
     }
 
-    /// Whether the descriptor is open, and not in a spared caller such as an interactive shell. If no process of the
-    /// script was found, an unknown process must then have it.
+    /// Whether the descriptor given to `hold` is still open, and not in an ancestor that rlock never kills, such as an
+    /// interactive shell. If no process of the script was found, an unknown process must then have it.
     fn is_unexplained(&self) -> bool {
         !self.spared().any(|caller| self.origin.mark.is_in(caller.pid, Depth::All)) && self.has_descriptor()
     }
 
-    /// Whether anything is left for which the lock must be held.
+    /// Whether the script that called `hold` has any process left that needs the lock.
     pub(crate) fn is_alive(&self) -> bool {
         match self.memory.stage() {
             Stage::Waiting | Stage::Running => self.wants_lock(),

@@ -12,7 +12,7 @@ use crate::sys;
 
 /// The size of the shared memory, in words. Each tracked process takes one word, and unused pages cost nothing.
 const WORDS: usize = 1 << 17;
-/// The most processes on the watch list at a time.
+/// How many processes of a `hold` script can be tracked by pid because they close or hide their descriptors.
 const MOST_WATCHED: usize = 64;
 /// The bits that the kernel's highest pid needs. The rest of a packed word is the process's start time.
 const PID_BITS: u32 = 22;
@@ -28,7 +28,7 @@ pub(super) enum Stage {
     Stopping,
 }
 
-// The flags in `SharedMemory::state`.
+// The flags in `SharedMemory::state`: the `hold` script may run under the lock, and rlock has begun to stop it.
 const ADMITTED: u64 = 1;
 const STOPPING: u64 = 2;
 
@@ -62,12 +62,13 @@ impl SharedMemory {
         self.state.compare_exchange(0, ADMITTED, SeqCst, SeqCst).is_ok()
     }
 
-    /// Sets the stopping flag. Returns whether the script had begun to run under the lock.
+    /// Notes that the `hold` script is being stopped. Returns whether it had begun to run under the lock.
     pub(super) fn begin_stop(self) -> bool {
         self.state.fetch_or(STOPPING, SeqCst) & ADMITTED != 0
     }
 
-    /// Notes that a search of every descriptor on the host found nothing. It can take seconds, and is not repeated.
+    /// Notes that reading every descriptor on the host found no further process of the `hold` script. That search can
+    /// take seconds, and is not repeated.
     pub(super) fn set_searched_all(self) {
         self.has_searched_all.store(1, SeqCst);
     }
@@ -76,7 +77,8 @@ impl SharedMemory {
         self.has_searched_all.load(SeqCst) != 0
     }
 
-    /// Adds `process` to the watch list, if there is room. The entries of dead processes are reused.
+    /// Tracks a `process` of the `hold` script that closes or hides its descriptors, if the list has room. The entries
+    /// of dead processes are reused.
     pub(super) fn watch(self, process: Process) {
         if self.watched().any(|watched| watched == process) {
             return;
@@ -93,12 +95,12 @@ impl SharedMemory {
         }
     }
 
-    /// Returns the processes on the watch list, some of which may be dead.
+    /// Returns the `hold` script's processes that are tracked because they close or hide descriptors. Some may be dead.
     pub(super) fn watched(self) -> impl Iterator<Item = Process> {
         self.watched.iter().filter_map(read)
     }
 
-    /// Adds `process` permanently to the script's known members.
+    /// Notes that `process` belongs to the `hold` script for good, even if it closes its descriptors or is orphaned.
     pub(super) fn remember(self, process: Process) {
         let index = usize::try_from(self.remembered_count.fetch_add(1, SeqCst)).unwrap_or(usize::MAX);
         if let Some(word) = self.remembered.get(index) {

@@ -24,12 +24,12 @@ use crate::clock::BootInstant;
 use crate::sys::descriptors::{Depth, Descriptor};
 use crate::sys::proc;
 
-/// How a candidate process might be related to the script.
+/// How a process that may belong to a `hold` script is related to that script.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Relation {
     Orphan,
     BelowOrphan,
-    /// A child of one of the script's ancestors, which has itself closed the descriptor or is exempt from the kill.
+    /// A child of an ancestor of `hold`. That ancestor has closed the descriptor given to `hold`, or is never killed.
     Sibling,
 }
 
@@ -38,7 +38,8 @@ enum Relation {
 pub(super) struct Search<'a> {
     script: &'a Script,
     deadline: BootInstant,
-    /// The path that every copy of the descriptor links to in /proc. A link is quicker to read than the locks.
+    /// The path that copies of the descriptor given to `hold` link to in /proc. It is compared first, because a link is
+    /// quicker to read than the file lock that identifies a copy.
     path: Option<PathBuf>,
     family: Family,
     remembered: BTreeSet<Process>,
@@ -68,12 +69,13 @@ impl<'a> Search<'a> {
     }
 
     pub(super) fn for_all(mut self) -> Option<()> {
-        // List the candidates before signalling, or the signal would also hit the commands of a trap that it triggers.
+        // List the processes that may belong to the `hold` script before signalling any, or the signal would also hit
+        // the commands of a shell trap that it triggers.
         let candidates = self.candidates();
         self.add(self.script.known())?;
         self.add_orphans(candidates)?;
-        // Put off the host-wide search while killable members live. Once they are dead, an open descriptor shows that
-        // there are other processes.
+        // Put off searching the whole host while processes that we have found and can kill are alive. Once they are
+        // dead, the descriptor given to `hold` stays open only if there are others.
         let may_die = |member: &Process| member.send(0) == Some(SurvivalReason::NotDead);
         if self.family.members.iter().any(may_die) { Some(()) } else { self.add_others() }
     }
@@ -115,7 +117,7 @@ impl<'a> Search<'a> {
         BootInstant::now() >= self.deadline || !self.script.has_descriptor()
     }
 
-    /// Whether `pid` has the script's descriptor at its usual number, or among the descriptors that `depth` selects.
+    /// Whether `pid` has the descriptor given to `hold`, at its original number or among those that `depth` selects.
     fn has_descriptor(&self, pid: Pid, depth: Option<Depth>) -> bool {
         let Origin { mark, number, .. } = self.script.origin;
         let others = depth.into_iter().flat_map(|depth| depth.descriptors_of(pid));
@@ -123,7 +125,8 @@ impl<'a> Search<'a> {
         descriptors.any(|descriptor| descriptor.target() == self.path && mark.is_at(descriptor))
     }
 
-    /// Returns the processes that may belong to the script: the children of its reaper and of its ancestors.
+    /// Returns the processes that may belong to the `hold` script: the children of its ancestors, and of the process
+    /// that inherits its orphans.
     fn candidates(&self) -> VecDeque<(Pid, Relation)> {
         let reaper = self.script.reaper();
         let ancestors = self.script.origin.ancestors.iter().filter(|it| it.stat().is_some()).map(|it| it.pid);
@@ -136,8 +139,8 @@ impl<'a> Search<'a> {
         candidates
     }
 
-    /// Adds the candidates that have the descriptor. An orphan that is younger than the script may have moved it, or
-    /// have left it to a descendant.
+    /// Adds the `pending` processes that have the descriptor given to `hold`. For an orphan that is younger than the
+    /// calling script, also tries other descriptor numbers and its descendants.
     fn add_orphans(&mut self, mut pending: VecDeque<(Pid, Relation)>) -> Option<()> {
         let began = self.script.callers().first().unwrap_or(&self.script.rlock).started;
         while let Some((pid, relation)) = pending.pop_front().filter(|_| !self.is_over()) {
@@ -155,7 +158,7 @@ impl<'a> Search<'a> {
         Some(())
     }
 
-    /// Adds the processes of the whole host that have the descriptor.
+    /// Searches the whole host for further processes that have the descriptor given to `hold`, and adds them.
     fn add_others(&mut self) -> Option<()> {
         if !self.script.is_unexplained() {
             return Some(());
