@@ -34,7 +34,7 @@ pub(super) fn runner() -> Option<Process> {
         return Process::of(worker);
     }
     let starter = proc::parent_of(first_started_with(TEMP)?)?;
-    // Give up if the parent's environment is unreadable: a process such as sudo may be part of the step.
+    // Do not take `starter` for the CI runner if its environment is unreadable: it may be a sudo within the step.
     proc::was_started_with(starter, TEMP, &env::var_os(TEMP)?)?;
     Process::of(starter)
 }
@@ -65,7 +65,8 @@ impl GitHubJob {
             .filter(|directory| directory.is_dir() && access(directory, AccessFlags::W_OK).is_ok())
             .ok_or("RUNNER_TEMP names no directory that this user can write to")?;
         let runner = runner().ok_or("the runner's process is out of sight, as from a container")?;
-        // Accept only a tracking id that the runner has set. Workflows set other values to keep their daemons alive.
+        // Accept `RUNNER_TRACKING_ID`, by which the runner finds a job's processes to kill, only if the runner has set
+        // it. Workflows set other values to keep their daemons alive.
         let is_runners = |id: &OsString| is_worker(runner.pid) && id.as_encoded_bytes().starts_with(b"github_");
         Ok(Self { runner, directory, tracking_id: env::var_os(TRACKING_ID).filter(is_runners) })
     }
@@ -87,12 +88,12 @@ impl GitHubJob {
     }
 }
 
-/// Starts an idle process that keeps the tracking id. The socket closes when the runner kills that process.
+/// Starts an idle process for GitHub's runner to kill at the end of the job. The returned socket closes when it dies.
 fn start_sentinel() -> io::Result<UnixStream> {
     let (ours, theirs) = UnixStream::pair()?;
     let theirs = OwnedFd::from(theirs);
     sys::spawn::fork_helper(SENTINEL_NAME, &theirs, || {
-        // The read returns when rlock has exited.
+        // Idle until rlock exits, which closes the other end of the socket.
         let _ = nix::unistd::read(&theirs, &mut [0]);
     })?;
     ours.set_nonblocking(true)?;
@@ -108,8 +109,8 @@ pub(crate) struct JobWatch {
 }
 
 impl JobWatch {
-    /// Whether the job has ended: the runner is dead, or has cleaned up. On GitHub's runner a clean-up must both kill
-    /// the sentinel process and delete the marker file, since a step could do either.
+    /// Whether the CI job has ended: the runner is dead, or has cleaned up. GitHub's runner must have both killed our
+    /// idle helper process and deleted our temporary file, since a step could do either.
     pub(crate) fn has_ended(&self) -> bool {
         let may_be_cleaning_up = match self.sentinel.as_ref() {
             Some(mut socket) => socket.read(&mut [0]).is_ok(),

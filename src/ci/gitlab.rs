@@ -16,7 +16,8 @@ pub(super) const VARIABLE: &str = "GITLAB_CI";
 pub(super) fn shells() -> Vec<Pid> {
     let Some(command) = first_started_with(VARIABLE).and_then(Stat::of) else { return Vec::new() };
     let parent = Stat::of(command.parent).filter(|parent| parent.session == command.session);
-    // Use the subshell's process group if possible: the command may have its own, as under `timeout`.
+    // The GitLab job's outer shell leads a process group. Take that group from the subshell that runs the job's lines
+    // if possible: the command may have a group of its own, as under `timeout`.
     let mut shells = match parent {
         Some(subshell) if subshell.is_fork() => vec![subshell.group],
         Some(_) => vec![command.group, command.parent],
