@@ -44,9 +44,9 @@ const HEARTBEAT_MS: u64 = timing::HEARTBEAT.as_secs() * 1000;
 const TOMBSTONE_MS: u64 = timing::TOMBSTONE.as_secs() * 1000;
 const WINDOW_MS: u64 = timing::WINDOW.as_secs() * 1000;
 
-/// Once a key has this many tombstones, a claim that its owner released cleanly keeps its tombstone for just a minute.
-/// A key therefore has at most this many, those of the last minute, and those of claims that were forced out or had a
-/// request go unanswered. Otherwise ten runs a second with a ttl of a day would leave 10 × 86,460 = 864,600.
+/// A tombstone keeps delayed requests from reviving an ended claim. Once a key has this many, that of a clean release
+/// lasts just a minute. So a key has at most this many, plus those of the last minute and of claims that were forced
+/// out or had a request go unanswered. Otherwise ten runs a second with a ttl of a day would leave 864,600.
 pub const MANY_TRACES: usize = 64;
 
 /// What remains of a released or revoked claim, to keep a delayed request from reviving it.
@@ -54,7 +54,7 @@ pub const MANY_TRACES: usize = 64;
 pub struct Tombstone {
     /// The claim that was released or revoked.
     pub id: ClaimId,
-    /// When the tombstone expires.
+    /// When the store may forget that the claim was released or revoked.
     pub until_ms: u64,
     /// True if the claim was revoked and can no longer renew; false if it was released and is gone for good.
     pub condemned: bool,
@@ -69,7 +69,7 @@ pub struct State {
     pub holders: Vec<Entry>,
     /// The waiters, oldest first.
     pub queue: Vec<Entry>,
-    /// The tombstones of released and revoked claims.
+    /// The released and revoked claims, which are remembered so that delayed requests cannot revive them.
     pub traces: Vec<Tombstone>,
 }
 
@@ -89,7 +89,7 @@ pub enum EventKind {
     Acquired,
     /// The claim was granted during another claim's operation, and needs a wake-up.
     Served,
-    /// The claim was released, or finished for `--hold-at-least`. After a finish, the entry carries the new expiry.
+    /// The claim was released. If `--hold-at-least` delays the release, the event's entry carries the new expiry.
     Released,
     /// A renewal restored a claim that the store had lost.
     Restored,
@@ -100,8 +100,8 @@ pub enum EventKind {
 }
 
 impl State {
-    /// Starts an operation at `now_us`, in microseconds of the store's clock. The transaction has an empty [`Memory`],
-    /// so stores use [`Memory::apply`] instead.
+    /// Starts an operation at `now_us`, in microseconds of the store's clock. The transaction knows nothing of past
+    /// slots and builds, so stores use [`Memory::apply`] instead.
     pub fn at(&mut self, now_us: u64) -> Transaction<'_> {
         let memory = Memory::default();
         Transaction { state: self, memory, now_us, events: Vec::new(), detail: None, displaced: Vec::new() }
@@ -115,7 +115,7 @@ pub struct Transaction<'a> {
     now_us: u64,
     /// The events that the operation caused, in order.
     pub events: Vec<Event>,
-    /// The claim's slot or successor, to be returned in [`Applied`].
+    /// The claim's `--permits` slot, or the claim that superseded it, to be returned with the operation's result.
     detail: Option<Detail>,
     displaced: Vec<ClaimId>,
 }
@@ -188,7 +188,7 @@ impl Transaction<'_> {
         let since_ms = self.now_ms();
         let entry =
             Entry { id, limit, process, number: 0, since_ms, until_ms: since_ms + HEARTBEAT_MS, ttl_ms, record };
-        // A superseded claim that rejoins the queue with `--again` displaces nobody.
+        // A superseded claim that rejoins the queue with `--again` supersedes no other waiter.
         if options.supersede && self.successor_of(id).is_none() {
             self.displace(id, &entry.record);
         }
@@ -197,7 +197,7 @@ impl Transaction<'_> {
         } else {
             self.state.queue.insert(self.waiters_before(options), entry);
         }
-        // Serve the queue again: a displaced waiter may have blocked the waiters behind it.
+        // Try again to grant the key to waiters: one that was just superseded may have blocked those behind it.
         self.serve();
     }
 
@@ -256,8 +256,7 @@ impl Transaction<'_> {
     }
 
     /// Releases a claim: removes the holder or waiter. `ttl_ms` is the lease that a delayed request of this claim could
-    /// still obtain. An owner with no request in flight that will send no more passes 0, as it does for a finish or a
-    /// revocation.
+    /// still obtain. An owner with no request in flight that will send no more passes 0, as to `finish` and `revoke`.
     pub fn release(&mut self, id: ClaimId, ttl_ms: u64) -> ReleaseResult {
         self.serve();
         let result = self.remove(id, ttl_ms);
@@ -278,7 +277,7 @@ impl Transaction<'_> {
         };
         let mut end = self.now_ms() + left_ms;
         let held = &mut self.state.holders[at];
-        // A holder with a tombstone has already finished: the first reply was lost, or this request was delayed.
+        // If the holder is already noted as released, this request is a retry after a lost reply, or was delayed.
         let is_repeated = revoked.is_some();
         if is_repeated {
             end = end.min(held.until_ms);
@@ -295,8 +294,8 @@ impl Transaction<'_> {
         RenewResult::Renewed { left_ms: end - self.now_ms(), restored: false }
     }
 
-    /// Revokes a claim, so that it can no longer renew. The revocation must outlast `ttl_ms`: the claim's lease as the
-    /// caller saw it, plus the time that it may pause.
+    /// Revokes a claim, so that it can no longer renew. The store must remember that for longer than `ttl_ms`: the
+    /// claim's lease as the caller saw it, plus its `--pause-at-most`.
     pub fn revoke(&mut self, id: ClaimId, ttl_ms: u64) -> RevokeResult {
         self.serve();
         let now = self.now_ms();
@@ -321,8 +320,9 @@ impl Transaction<'_> {
         result
     }
 
-    /// Caps expiries in case the clock was set back: at one ttl from now for a holder with a process, and one heartbeat
-    /// for a waiter. No owner relies on more. A holder without a process keeps its expiry.
+    /// Caps expiries in case the clock was set back: at one ttl from now for a holder that a running rlock renews, and
+    /// at `HEARTBEAT_MS` for a waiter. No run relies on more. Other holders, as from `rlock acquire`, keep their
+    /// expiry.
     fn shorten(&mut self) {
         let now = self.now_ms();
         for held in self.state.holders.iter_mut().filter(|held| held.process) {
@@ -333,7 +333,8 @@ impl Transaction<'_> {
         }
     }
 
-    /// Removes expired entries and, while the first waiter may hold, grants it the key for the grant window.
+    /// Removes expired entries, and grants the key to waiters in order while they may hold. Each gets only a short
+    /// lease, within which it must confirm the grant.
     pub fn serve(&mut self) {
         self.shorten();
         let now = self.now_ms();
@@ -400,15 +401,15 @@ impl Transaction<'_> {
         result
     }
 
-    /// Adds the tombstone of a claim that ends at `end_ms` and could have held until `reach_ms`. A holder that was
-    /// forced out may try to renew until then. After a clean release, the tombstone only serves to recognise a repeated
-    /// `release`.
+    /// Remembers that claim `id` ends at `end_ms`, to refuse its later requests. A holder that was forced out may try
+    /// to renew until `reach_ms`. After a clean release, this only serves to recognise a repeated `release`.
     fn add_tombstone(&mut self, id: ClaimId, ttl_ms: u64, end_ms: u64, reach_ms: u64) {
         let is_brief = ttl_ms == 0 && self.state.traces.len() >= MANY_TRACES;
         self.upsert_tombstone(id, if is_brief { end_ms } else { end_ms.max(reach_ms) } + TOMBSTONE_MS, false);
     }
 
-    /// Adds or extends the tombstone of claim `id`. A release overrides a revocation, never the reverse.
+    /// Remembers until at least `until_ms` that claim `id` was released or revoked. A release overrides a revocation,
+    /// never the reverse.
     fn upsert_tombstone(&mut self, id: ClaimId, until_ms: u64, revoked: bool) {
         if let Some(tombstone) = self.state.traces.iter_mut().find(|tombstone| tombstone.id == id) {
             tombstone.until_ms = tombstone.until_ms.max(until_ms);

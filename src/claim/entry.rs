@@ -106,18 +106,18 @@ pub struct Entry {
     pub id: ClaimId,
     /// The most holders that the claim allows, itself included.
     pub limit: Limit,
-    /// Whether a process backs the claim and will stop its command if the claim is revoked.
+    /// Whether a running rlock renews the claim, and will stop its command if the claim is revoked.
     pub process: bool,
     /// The claim's token: the key's last token at the grant (a fencing token, if exclusive); 0 while waiting.
     pub number: u64,
     /// When the claim was granted or, for a waiter, queued.
     pub since_ms: u64,
-    /// When the lease or, for a waiter, the heartbeat expires.
+    /// When a holder's lease expires, or when a waiter loses its place unless it asks again.
     pub until_ms: u64,
     /// The requested lease.
     pub ttl_ms: u64,
-    /// The claim's metadata: its options, if any, and a description of its owner. Every store preserves it verbatim. A
-    /// field that older versions must not ignore needs a new layout number.
+    /// The claim's metadata: its options, if any, and a description of its owner. Every store preserves it verbatim.
+    /// Adding a field that older releases must not ignore needs a new version number for the stored format.
     pub record: String,
 }
 

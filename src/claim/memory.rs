@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{ClaimId, ClaimOptions, Entry, Event, Op, OpResult, State, counts_at_grant};
 
-/// The part of a key's state that only claims with [`ClaimOptions`] use.
+/// The part of a key's state that only slots and `--supersede` need.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Memory {
@@ -14,8 +14,8 @@ pub struct Memory {
     pub slots: BTreeMap<u32, ClaimId>,
     /// The highest build that has held the key.
     pub highest: Option<HighestBuild>,
-    /// The displaced waiters, kept as long as their tombstones, and the recent claims that supersede by order of
-    /// arrival.
+    /// The waiters that `--supersede` has recently removed from the queue. Also the recent claims with `--supersede`
+    /// but no build number, which the next such claim supersedes even if they have lost their place in the queue.
     pub displaced: Vec<Displaced>,
 }
 
@@ -28,14 +28,14 @@ pub struct HighestBuild {
     pub at_ms: u64,
 }
 
-/// A waiter that a newer claim with `--supersede` has displaced, or may displace.
+/// A waiter that a newer claim with `--supersede` has removed from the queue, or may yet supersede.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Displaced {
     /// The waiter's claim id.
     pub claim: ClaimId,
-    /// When this entry expires.
+    /// When the store forgets this `--supersede` waiter, and which claim superseded it.
     pub until_ms: u64,
-    /// The metadata of the claim that displaced the waiter; empty if no claim has yet.
+    /// The metadata of the claim that superseded the waiter; empty if no claim has yet.
     pub successor: String,
 }
 
@@ -44,7 +44,7 @@ pub struct Displaced {
 pub enum Detail {
     /// The claim holds the key with this slot number.
     Slot(u32),
-    /// The claim was removed, or its build announcement refused, in favour of the claim with this metadata.
+    /// The claim was removed, or may not start its command, because the claim with this metadata supersedes it.
     Superseded(String),
 }
 
@@ -53,16 +53,16 @@ pub enum Detail {
 pub struct Applied {
     /// The operation's result.
     pub result: OpResult,
-    /// The claim's slot or successor, if any.
+    /// The claim's `--permits` slot, or the claim that superseded it, if any.
     pub detail: Option<Detail>,
     /// The events that the operation caused, in order.
     pub events: Vec<Event>,
-    /// The waiters that the operation displaced. Each needs a wake-up.
+    /// The waiters that the operation removed from the queue for `--supersede`. Each must be woken to learn that.
     pub displaced: Vec<ClaimId>,
 }
 
 impl Memory {
-    /// Applies `op` to the key with this memory and `state`, at `now_us` of the store's clock.
+    /// Applies `op` to a key's `state` and to its past slots and builds in `self`, at `now_us` of the store's clock.
     pub fn apply(&mut self, state: &mut State, op: &Op, now_us: u64) -> Applied {
         let mut transaction = state.at(now_us);
         transaction.memory = std::mem::take(self);

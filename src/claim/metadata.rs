@@ -17,8 +17,8 @@ use crate::text::cut_with_ellipsis;
 /// The maximum length of a claim's metadata, in bytes.
 pub const LONGEST_RECORD: usize = 1024;
 
-/// The metadata field that says how long a claim's owner may pause. A store must keep the key's last token for that
-/// long.
+/// The metadata field that says how long `--on-lost pause` may pause the claim's command. A store must keep the key's
+/// last token for that long.
 pub const PAUSE_MEMBER: &str = "pause_at_most_ms";
 
 /// The most bytes that a claim's options add to its metadata.
@@ -116,7 +116,7 @@ impl OwnerMembers {
         })
     }
 
-    /// Encodes the owner as metadata without options.
+    /// Encodes these details of a claim's owner as the claim's metadata, without options such as `--supersede`.
     pub(crate) fn to_members(&self) -> String {
         self.members_within(LONGEST_RECORD)
     }
@@ -140,7 +140,7 @@ impl OwnerMembers {
 
     fn members(&self, most: usize) -> String {
         let text = |text: &Option<String>| text.as_deref().map(|text| cut_with_ellipsis(text, most));
-        // Keys are listed whole or not at all; each also takes two quotes and a comma.
+        // List each of the run's keys whole or not at all. In JSON, each also takes two quotes and a comma.
         let fits = |room: &mut usize, key: &String| {
             *room = room.checked_sub(key.len() + 3)?;
             Some(key.clone())
@@ -230,8 +230,8 @@ pub(crate) fn without_supersede(metadata: &str) -> String {
     ClaimOptions { wants_slot, slot, next, ..ClaimOptions::default() }.applied_to(metadata)
 }
 
-/// Whether the claim has a build number that takes effect at the grant. A run with `--once` may still be skipped, so
-/// its build takes effect only when it is announced.
+/// Whether the claim has a build number that the store records as the highest at the grant. A run with `--once` may
+/// still be skipped, so its build is recorded only when it tells the store that its command is about to start.
 pub(crate) fn counts_at_grant(metadata: &str) -> bool {
     let options = ClaimOptions::of(metadata);
     options.build.is_some() && !(options.earlier_builds.count() && has(metadata, ONCE))
@@ -260,7 +260,7 @@ pub(crate) fn expect_ms(metadata: &str) -> Option<u64> {
     number_in(metadata, EXPECT_MS)
 }
 
-/// The end of the job's next period, if it has a timetable.
+/// Reads from a claim's `metadata` when its job's next period ends, if the job has a schedule.
 pub(crate) fn due_ms(metadata: &str) -> Option<u64> {
     number_in(metadata, DUE_MS)
 }
@@ -270,12 +270,12 @@ pub(crate) fn is_acquired(metadata: &str) -> bool {
     member(metadata, ACQUIRED).is_some()
 }
 
-/// Whether the claim's owner may pause, and so may come back after its lease has expired.
+/// Whether the claim's run has `--on-lost pause`, and so may come back after its lease has expired.
 pub(crate) fn may_pause(metadata: &str) -> bool {
     member(metadata, PAUSE_MEMBER).is_some()
 }
 
-/// How long the owner may pause.
+/// Reads from a claim's `metadata` how long `--on-lost pause` may keep its command paused.
 pub(crate) fn pause_at_most_ms(metadata: &str) -> Option<u64> {
     member(metadata, PAUSE_MEMBER)?.as_u64()
 }

@@ -12,7 +12,7 @@ pub struct AcquireRequest {
     pub limit: Limit,
     /// The requested lease.
     pub ttl_ms: u64,
-    /// Whether a process backs the claim.
+    /// Whether a running rlock will renew the claim, and stop its command if the claim is revoked.
     pub process: bool,
     /// Whether to queue if the key cannot be granted at once.
     pub wait: bool,
@@ -38,14 +38,14 @@ pub enum AcquireResult {
         lapse_ms: Option<u64>,
         /// The number of holders.
         count: usize,
-        /// The holders, or the first few of many; empty if the key holds a foreign value.
+        /// The holders, or the first few of many; empty if another program has stored a value under the key.
         holders: Vec<Entry>,
     },
     /// The key is unavailable and the claim was not queued.
     Busy {
         /// The number of holders.
         count: usize,
-        /// The holders, or the first few of many; empty if a foreign value or only waiters are in the way.
+        /// The holders, or the first few of many; empty if another program's value or only waiters are in the way.
         holders: Vec<Entry>,
     },
     /// Somebody removed this claim.
@@ -61,16 +61,17 @@ pub struct RenewRequest {
     pub limit: Limit,
     /// The requested lease.
     pub ttl_ms: u64,
-    /// Whether a process backs the claim; once set, it stays set.
+    /// Whether a running rlock will stop its command if the claim is revoked. A renewal can set this, but not clear it.
     pub process: bool,
-    /// The token to restore the claim with; an adopter passes `None`.
+    /// The token with which to restore the claim if the store has lost it. A run that adopted the claim passes `None`.
     pub number: Option<u64>,
     /// The claim's metadata, in case the claim must be restored.
     pub record: String,
 }
 
 impl RenewRequest {
-    /// Whether this renewal announces that a build is about to start. Such a renewal has a build number and no token.
+    /// Whether this renewal tells the store that a `--supersede=N` run is about to start its command, so that N is
+    /// recorded as the highest build. Such a renewal has a build number and no token.
     pub(crate) fn is_announcement(&self) -> bool {
         self.number.is_none() && ClaimOptions::of(&self.record).build.is_some()
     }
@@ -111,7 +112,7 @@ pub enum RevokeResult {
         /// The remaining lease.
         left_ms: u64,
     },
-    /// The claim was a waiter or had no process, so it was released at once.
+    /// The claim was released at once: it was a waiter, or a holder with no running rlock that must stop a command.
     Dropped,
     /// The store does not currently know the claim; the revocation is stored anyway.
     Unknown,
@@ -128,23 +129,26 @@ pub enum Op {
     Drop {
         /// The claim to release.
         id: ClaimId,
-        /// The lease that a delayed request could still obtain; 0 from an owner with no request in flight.
+        /// The lease that a delayed request of the claim could still obtain, and so how long the store must refuse such
+        /// requests. The claim's owner passes 0 if it has no request in flight.
         ttl_ms: u64,
     },
     /// Release after a delay. See [`crate::claim::Transaction::finish`].
     Finish {
-        /// The claim to finish.
+        /// The claim to release after a delay.
         id: ClaimId,
         /// Time until the lease should expire.
         left_ms: u64,
-        /// The lease that a delayed request could still obtain; 0 from an owner with no request in flight.
+        /// The lease that a delayed request of the claim could still obtain, and so how long the store must refuse such
+        /// requests. The claim's owner passes 0 if it has no request in flight.
         ttl_ms: u64,
     },
     /// Revoke. See [`crate::claim::Transaction::revoke`].
     Condemn {
         /// The claim to revoke.
         id: ClaimId,
-        /// The claim's lease as the caller saw it, plus the time that it may pause; 0 from its owner.
+        /// How long the store must remember the revocation: the claim's lease as the caller saw it, plus its
+        /// `--pause-at-most`. The claim's own run passes 0.
         ttl_ms: u64,
     },
 }
@@ -167,7 +171,7 @@ impl Op {
 pub enum OpResult {
     /// The result of an acquire request.
     Ask(AcquireResult),
-    /// The result of a renewal or a finish.
+    /// The result of a renewal, or of a release that `--hold-at-least` delays.
     Renew(RenewResult),
     /// The result of a release.
     Drop(ReleaseResult),

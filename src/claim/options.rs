@@ -3,11 +3,11 @@
 /// The options of one claim. `metadata.rs` reads and writes their stored form.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClaimOptions {
-    /// Whether the claim gets a slot with its grant.
+    /// Whether the claim's grant comes with a slot: a number from 1 to `--permits` that no other holder has.
     pub wants_slot: bool,
-    /// The assigned slot, from 1.
+    /// The claim's number among the holders of a key with `--permits N`, from 1 to N, once it is assigned.
     pub slot: Option<u32>,
-    /// Whether the claim displaces older waiters that have this option too.
+    /// Whether the claim has `--supersede`, and so removes from the queue older waiters that have it too.
     pub supersede: bool,
     /// The build number of `--supersede=N`. A claim with a higher number supersedes this claim.
     pub build: Option<u64>,
@@ -28,7 +28,7 @@ pub enum EarlierBuilds {
 }
 
 impl EarlierBuilds {
-    /// Returns the policy for a run with or without `--again`.
+    /// Returns how a run treats earlier build numbers: with `--again` it replaces them, or else a higher one wins.
     pub fn of(again: bool) -> Self {
         if again { Self::Replaced } else { Self::Count }
     }
@@ -47,12 +47,12 @@ impl ClaimOptions {
         self.build.is_some() && self.build < Self::of(other).build
     }
 
-    /// Whether the claim supersedes by order of arrival, without a build number.
+    /// Whether the claim has `--supersede` without a build number, so that the waiter that arrived last wins.
     pub(crate) fn goes_by_arrival(self) -> bool {
         self.supersede && self.build.is_none()
     }
 
-    /// Whether this claim displaces an earlier `waiter`. Claims with and without build numbers never displace each
+    /// Whether this claim supersedes an earlier `waiter`. Claims with and without build numbers never supersede each
     /// other.
     pub(crate) fn displaces(self, waiter: Self) -> bool {
         let is_newer = if waiter.goes_by_arrival() { self.goes_by_arrival() } else { waiter.build < self.build };

@@ -5,8 +5,8 @@
 
 use super::Limit;
 
-/// Counts the holders in a list of entries with these limits: the longest prefix whose length is within each of its
-/// limits.
+/// Counts how many of a key's claims hold it, given the number of holders that each allows, oldest claim first. The
+/// holders are the longest prefix whose length is within each of its limits.
 pub fn holding(limits: impl IntoIterator<Item = Limit>) -> usize {
     let mut strictest = Limit::SHARED;
     let mut count = 0;
@@ -20,14 +20,14 @@ pub fn holding(limits: impl IntoIterator<Item = Limit>) -> usize {
     count
 }
 
-/// The indices of the entries that the last entry must watch: a minimal set, one of which must leave before it can
-/// hold. Empty if it holds. The nearest entries are chosen, so that a release wakes few waiters.
+/// Given how many holders each claim on a key allows, returns the indices of the fewest claims of which one must leave
+/// before the last can hold. Empty if it holds. The nearest claims are chosen, so that a release wakes few waiters.
 pub fn blockers(limits: &[Limit]) -> Vec<usize> {
     let strictest = limits.iter().copied().fold(Limit::SHARED, Limit::stricter);
     if strictest.allows(limits.len()) {
         return Vec::new();
     }
-    // An entry with a limit of N and any N others cannot all hold.
+    // Pick the claim that allows the fewest holders, N, and N others, counting the last claim: they cannot all hold.
     let last = limits.len() - 1;
     let strict = limits.iter().rposition(|limit| *limit == strictest).filter(|at| *at != last);
     let others = (0..last).rev().filter(|at| Some(*at) != strict);

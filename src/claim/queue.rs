@@ -13,7 +13,7 @@ impl Transaction<'_> {
         self.state.queue.iter().take_while(|waiter| !options.next || ClaimOptions::of(&waiter.record).next).count()
     }
 
-    /// The metadata of a claim that supersedes `request`, whose own claim is not queued.
+    /// Returns the metadata of a claim that supersedes the claim of `request`, which must not be in the queue yet.
     pub(super) fn newer_than(&self, request: &AcquireRequest) -> Option<String> {
         let options = ClaimOptions::of(&request.record);
         if !options.supersede || !options.earlier_builds.count() {
@@ -23,14 +23,15 @@ impl Transaction<'_> {
             return self.successor_of(request.id);
         }
         let waiters = self.state.queue.iter().filter(|waiter| waiter.until_ms > self.now_ms());
-        // Check the holders too: a holder's build enters `memory` only once it has confirmed its grant.
+        // Look for higher builds among the holders too: a waiter that was handed the key has its build recorded only at
+        // its next request.
         let rivals = waiters.chain(&self.state.holders).filter(|other| options.is_below(&other.record));
         let highest = rivals.max_by_key(|other| (ClaimOptions::of(&other.record).build, other.id));
         highest.map(|other| other.record.as_str()).or(self.memory.higher_than(options)).map(Into::into)
     }
 
-    /// Remembers the arrival of a superseding claim without a build number, so that a later claim supersedes it even if
-    /// it has lost its place.
+    /// Remembers a claim that has `--supersede` without a build number, so that a later claim supersedes it even if it
+    /// has lost its place in the queue.
     pub(super) fn note_arrival(&mut self, request: &AcquireRequest) {
         let id = request.id;
         if ClaimOptions::of(&request.record).goes_by_arrival() {
@@ -39,7 +40,8 @@ impl Transaction<'_> {
         }
     }
 
-    /// Makes the announced build the highest, or returns the metadata of a higher build.
+    /// Records the build of a `--supersede=N` run that is about to start its command as the key's highest. If a higher
+    /// build is on record, returns that build's metadata instead.
     pub(super) fn announce(&mut self, request: &RenewRequest) -> Option<String> {
         if let Some(higher) = self.memory.higher_than(ClaimOptions::of(&request.record)) {
             return Some(higher.into());
@@ -73,7 +75,7 @@ impl Transaction<'_> {
         self.memory.displaced.push(Displaced { claim, until_ms, successor: successor.into() });
     }
 
-    /// The metadata of the claim that has displaced claim `id`.
+    /// The metadata of the claim that has superseded claim `id`.
     pub(super) fn successor_of(&self, id: ClaimId) -> Option<String> {
         let displaced = self.memory.displaced.iter().filter(|it| it.claim == id && !it.successor.is_empty());
         displaced.max_by_key(|it| (it.until_ms, &it.successor)).map(|it| it.successor.clone())

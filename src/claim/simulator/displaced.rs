@@ -1,8 +1,9 @@
-//! How long the rule remembers who has displaced a waiter.
+//! Tests how long a store remembers which claim has superseded a waiter.
 
 use crate::claim::{AcquireRequest, Memory, Op, State};
 
-/// A waiter can be displaced twice if its tombstone is lost, and the second one ends earlier if the clock is set back.
+/// A waiter can be superseded twice if the store loses its tombstone, the note that it was removed. The second
+/// tombstone expires before the first if the clock was set back.
 #[test]
 fn a_waiter_that_is_displaced_again_is_remembered_as_long_as_its_new_tombstone() {
     let superseding = |claim| {

@@ -14,7 +14,7 @@ use crate::testing::{claim, id};
 const TTL_MS: u64 = 6_000;
 const START_MS: u64 = 1_000_000_000;
 
-/// How many more times each kind of event may occur in a history.
+/// How many more times each kind of event may occur in one simulated sequence of events.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Budget {
     acquires: u8,
@@ -41,7 +41,7 @@ enum Phase {
     Holding,
     /// The client knows that its lease is lost. The command may run until the deadline.
     Lost,
-    /// The command has ended and the finish is sent; it may be retried.
+    /// The command has ended, and the delayed release of `--hold-at-least` is sent. It may be retried.
     Finished,
     /// The command has ended and the release is sent.
     Done,
@@ -53,10 +53,10 @@ struct Client {
     wait: bool,
     process: bool,
     phase: Phase,
-    /// The client's deadline: send time + min(left, ttl).
+    /// Until when the client trusts its lease: the time of its request plus the lease in the reply, at most one ttl.
     until_ms: u64,
     token: u64,
-    /// Whether the claim was forced out or evicted, so that its lease is no longer guaranteed.
+    /// Whether an operator removed the claim or the store lost it, so that its lease is no longer guaranteed.
     forced: bool,
 }
 
@@ -83,7 +83,7 @@ struct World {
 }
 
 impl World {
-    /// A copy of this world with one unit less of a budget; `None` if that budget is used up.
+    /// Copies this simulated state, allowing one event fewer of the kind that `budget` selects; `None` if none is left.
     fn spend(&self, budget: impl FnOnce(&mut Budget) -> &mut u8) -> Option<Self> {
         let mut left = self.budget.clone();
         let count = budget(&mut left);
@@ -91,7 +91,7 @@ impl World {
         Some(Self { budget: left, ..self.clone() })
     }
 
-    /// A hash that is equal for equivalent worlds, to avoid exploring a world twice.
+    /// A hash that is equal for equivalent states of the simulation, to avoid exploring a state twice.
     fn fingerprint(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         (self.now_ms, &self.clients, &self.in_flight, &self.budget, self.store.number).hash(&mut hasher);
@@ -107,7 +107,7 @@ impl World {
         hasher.finish()
     }
 
-    /// Every possible next world with a label, or the violated invariant.
+    /// Returns every state that the simulation can reach in one event, with a label, or else the violated invariant.
     fn next(&self) -> Result<Vec<(String, Self)>, String> {
         let mut all = vec![];
         for client in 0..self.clients.len() {
@@ -120,7 +120,7 @@ impl World {
                 }
                 if let Some(mut world) = sending.spend(|budget| &mut budget.late) {
                     world.in_flight.push(request.clone());
-                    // Sort the requests, so that worlds that differ only in the order of sending are equal.
+                    // Sort the requests, so that simulated states that differ only in the order of sending are equal.
                     world.in_flight.sort_by_cached_key(|request| format!("{request:?}"));
                     all.push((format!("{request:?} is late"), world));
                 }
@@ -152,7 +152,7 @@ impl World {
         Ok(all)
     }
 
-    /// The operations that the client's phase allows.
+    /// The operations that the simulated `client` may send next.
     fn ops(&self, client: usize) -> impl Iterator<Item = Op> {
         let Client { phase, wait, until_ms, limit, process, token, .. } = self.clients[client];
         let id = id(client);
@@ -181,13 +181,13 @@ impl World {
         Some(world)
     }
 
-    /// Adds the worlds in which an operator revokes or removes the client's claim.
+    /// Adds to `all` the simulated states that follow if an operator revokes or removes the client's claim.
     fn operator(&self, client: usize, all: &mut Vec<(String, Self)>) -> Result<(), String> {
         let id = id(client);
         let ttl_ms = TTL_MS;
         let request = |op| Request { client, op, sent_ms: self.now_ms };
         if let Some(mut world) = self.spend(|budget| &mut budget.revocations) {
-            // Revoking a claim that has no process removes it.
+            // Revoking a claim that no running rlock renews removes it at once, so it counts as forced out.
             world.clients[client].forced |= self.store.holders.iter().any(|held| held.id == id && !held.process);
             all.push((format!("{client} is revoked"), world.deliver(&request(Op::Condemn { id, ttl_ms }), false)?));
         }
@@ -244,7 +244,7 @@ impl World {
     }
 }
 
-/// Visits every reachable world.
+/// Checks every state that the simulated `clients` and store can reach with the events that `budget` allows.
 fn explore(clients: &[Client], mut budget: Budget) {
     let more = u8::try_from(kit::env_number("RLOCK_EXPLORE").unwrap_or(0)).expect("a small number");
     let Budget { acquires, renews, releases, finishes, revocations, forces, evictions, late, lost, .. } = &mut budget;

@@ -134,7 +134,7 @@ fn a_tombstone_outlives_a_lease_of_an_hour() {
         assert_eq!(store.renews(A, token), RenewResult::Gone);
         assert_eq!(store.acquires(A, true), AcquireResult::Gone);
     }
-    // The released lease is longer than the ttl that the release states.
+    // A released claim must be refused for its whole lease, even if the release request states a shorter ttl.
     let mut store = Store::with(Limit::EXCLUSIVE, HOUR);
     let token = store.granted(A);
     store.ttl_ms = 2_000;

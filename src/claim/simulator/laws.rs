@@ -19,7 +19,7 @@ pub(crate) fn broken(old: &State, new: &State, op: &Op, now_ms: u64) -> Option<&
     laws.into_iter().find(|(_, kept)| !kept).map(|(law, _)| law)
 }
 
-/// The entry's limit as a count; shared is unbounded.
+/// How many holders the claim allows; unbounded for a shared lock.
 fn capacity(entry: &Entry) -> usize {
     match u32::from(entry.limit) {
         0 => usize::MAX,
@@ -129,8 +129,8 @@ fn tokens_grow(old: &State, new: &State, op: &Op) -> bool {
     new.number >= old.number && kept && given && due
 }
 
-/// Checks that tombstones last until they expire and keep their claims out, and that a release never reverts to a
-/// revocation.
+/// Checks that tombstones, the notes of released and revoked claims, last until they expire and keep those claims from
+/// returning, and that a release never reverts to a revocation.
 fn tombstones_persist(old: &State, new: &State, now_ms: u64) -> bool {
     let persist = old.traces.iter().filter(|before| before.until_ms > now_ms).all(|before| {
         tombstone(new, before.id)
@@ -142,7 +142,7 @@ fn tombstones_persist(old: &State, new: &State, now_ms: u64) -> bool {
     persist && out && held
 }
 
-/// Checks that removing or ending a claim leaves a tombstone that outlives the known lease by a minute.
+/// Checks that the store remembers a released or revoked claim for at least a minute beyond its lease.
 fn tombstones_are_left(old: &State, new: &State, op: &Op, now_ms: u64) -> bool {
     let by = op.id();
     let lease = find(&old.holders, by).map_or(0, |held| held.until_ms).max(now_ms);

@@ -120,7 +120,7 @@ let before = state.clone();
         }
     }
 
-    /// Repeating an operation at the same instant changes only a tombstone's expiry, so retrying is safe.
+    /// Retrying is safe: repeating an operation at the same instant changes only how long an ended claim is remembered.
     #[test]
     fn repeating_changes_nothing(moves in moves()) {
         let mut state = State::default();
