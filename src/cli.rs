@@ -113,7 +113,7 @@ fn long_name(id: &str) -> Option<String> {
     }
 }
 
-/// Why parsing ended without a task, and the text to print.
+/// Why parsing the command line gave no subcommand to run, and the text to print.
 #[derive(Debug)]
 pub enum ParseExit {
     /// Help or the version was requested: print to stdout and exit 0.

@@ -110,7 +110,8 @@ fn options(cli: &Command) -> impl Iterator<Item = &Arg> {
     cli.get_subcommands().chain([cli]).flat_map(Command::get_arguments)
 }
 
-/// Returns the long options of all subcommands. `acquire` has no `--skip`, but would still misread `-skip`.
+/// Returns the long options of all subcommands, to catch those typed with one dash. Even `acquire`, which has no
+/// `--skip`, would read `-skip` as `-s -k ip`.
 fn long_names(cli: &Command) -> impl Iterator<Item = &str> {
     options(cli).filter_map(Arg::get_long_and_visible_aliases).flatten().chain(["version"])
 }

@@ -31,7 +31,7 @@ const STORE: &[&str] = &[
     "tls_server_name",
     "tls_insecure",
 ];
-/// The options that take effect when a claim is changed: they are sent with the request.
+/// The global options that are sent to the store with each request that changes a claim.
 const WRITING: &[&str] = &["recovery_grace", "log_entries", "log_max_age"];
 
 /// A heading, or `None` for clap's "Options", and the ids of the options below it.

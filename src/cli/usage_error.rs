@@ -109,7 +109,8 @@ pub(super) fn explain(error: &clap::Error, help: &str) -> ParseExit {
         }
         _ => {}
     }
-    // clap's tip to put the word after `--` is right for a key, but in `run` it would pass an option to the command.
+    // Keep clap's tip to put an unknown `-word` after `--` only where it may be a key. In `run`, following the tip
+    // would pass an option to the command.
     let takes_key =
         ["status", "retire", "history", "stats", "check", "metrics", "inspect", "list", "ttl", "force-release"]
             .iter()
@@ -118,7 +119,7 @@ pub(super) fn explain(error: &clap::Error, help: &str) -> ParseExit {
     let end = trailers[..if takes_key { 2 } else { 3 }].iter().filter_map(|trailer| text.find(trailer)).min();
     let message = text[..end.unwrap_or(text.len())].trim_start_matches("error: ").replace("\n  tip: ", "; ");
     let line = message.split_whitespace().collect::<Vec<_>>().join(" ").replace(" ; ", "; ");
-    // clap blames the option when its environment variable is empty.
+    // Name an empty `RLOCK_CONFIG` as the mistake, since clap's message blames `--config`.
     if line.contains("'--config <FILE>'") && std::env::var_os("RLOCK_CONFIG").is_some_and(|path| path.is_empty()) {
         return ParseExit::Config(
             "RLOCK_CONFIG is empty; give a file, or unset it to use /etc/rlock/config.toml".into(),
