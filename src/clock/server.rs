@@ -26,7 +26,7 @@ impl ServerClock {
     /// Notes the time `server_ms` from a reply that arrived at `now`. That time may be behind by up to `lag`.
     pub(crate) fn note(&mut self, server_ms: u64, lag: Duration, now: BootInstant) {
         let new = Reading { at: now, earliest_ms: server_ms, latest_ms: server_ms.saturating_add(ms(lag) + 1) };
-        // Keep the old reading if the new reading agrees with it, so that rounding never makes the time go back.
+        // Keep the old estimate of the server's time if this reply agrees, so that rounding never makes it go back.
         let agrees = |(earliest_ms, latest_ms)| earliest_ms <= new.latest_ms && new.earliest_ms <= latest_ms;
         if !self.0.is_some_and(|old| agrees(old.range_at(now))) {
             self.0 = Some(new);
