@@ -94,7 +94,7 @@ impl Records for FromStore {
     }
 }
 
-/// Export and import always fail, since only runs use a library user's own store.
+/// `export` and `import` always fail on a store that a library user has implemented, since only runs use such a store.
 impl Transfers for FromStore {
     fn read_work(&mut self, _: &Key, _: BootInstant) -> StoreResult<Work> {
         Err(no_transfers())
@@ -147,7 +147,7 @@ impl Backend for FromStore {
     }
 
     fn recovers(&mut self) -> Option<&mut dyn Recovers> {
-        // Recovery needs no support here: the caller that opened the store has already set its recovery grace.
+        // Offer no way to set the recovery grace: the library user who opened the store has already set it.
         None
     }
 

@@ -32,9 +32,9 @@ impl StoreSettings {
 }
 
 impl KeyView {
-    /// The view of `key` with this `status`.
+    /// Describes `key`, with the holders and waiters in `status`, for output.
     pub fn new(key: &str, store: &str, status: &KeyStatus) -> Self {
-        // `KeyStatus` has no field for the number of unlisted waiters, so read it from the facts.
+        // Some stores count waiters without listing them. `KeyStatus` has that count only among its free-form `facts`.
         let count = status.facts.iter().find(|(name, _)| name == "waiters");
         let unlisted_waiters = count.and_then(|(_, count)| count.parse().ok());
         Self::of(key, store, &Inspection { status: status.clone(), unlisted_waiters })

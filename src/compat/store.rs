@@ -103,7 +103,7 @@ pub trait Store: Send {
     /// Removes another program's lock if it still equals `shown`. Returns false if it has changed.
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool>;
 
-    /// Like [`Self::obey`], and adds the entry `note`, which has a result, to the key's log in the same request.
+    /// Applies `op` like [`Self::obey`], and in the same request adds `note`, a run's result, to the key's log.
     ///
     /// For an acquire it is added only if the key is busy. Best effort: a log that cannot be written is no error.
     fn obey_noted(
@@ -139,8 +139,8 @@ pub trait Store: Send {
         false
     }
 
-    /// Stores the `--once` record `offer`, unless the key has a higher record for the same ID. Returns the record that
-    /// is now stored. Unlike a log write, this is never best effort.
+    /// Stores the `--once` record `offer`, unless the key has a more advanced one for the same ID, such as that of a
+    /// later attempt. Returns the record that is now stored. Unlike a log write, this is never best effort.
     fn offer_once(&mut self, _key: &Key, _offer: &OnceRecord, _deadline: BootInstant) -> StoreResult<OnceRecord> {
         Err(StoreError::Config(format!("{} keeps no records of --once; use Redis or a local store", self.name())))
     }
@@ -150,8 +150,8 @@ pub trait Store: Send {
         Ok(Vec::new())
     }
 
-    /// Reads the log of each of at most 16 keys: its totals, its `newest` entries, and as many minor entries (skips). A
-    /// run whose lease has expired counts as lost, even if no operation has noticed that yet. Needs no write
+    /// Reads the log of each of at most 16 keys: its run counters, its `newest` entries, and as many entries of skips.
+    /// A run whose lease has expired counts as lost, even if no operation has noticed that yet. Needs no write
     /// permission.
     fn history(&mut self, _keys: &[Key], _newest: usize, _deadline: BootInstant) -> StoreResult<Vec<History>> {
         Err(StoreError::Config(format!("{} keeps no log; give your runs --report or --metrics", self.name())))

@@ -88,7 +88,7 @@ pub trait StoreUrl: fmt::Debug + fmt::Display + Send + Sync {
         Err(ExitKind::Config.error(format!("{self} has no ACL that rlock prints; name a Redis server with --url")))
     }
 
-    /// A shell command that deletes a foreign key which rlock will not remove.
+    /// A shell command with which the user can delete another program's key that rlock will not remove.
     fn removal_command(&self, _key: &Key, _options: &Options) -> Option<String> {
         None
     }

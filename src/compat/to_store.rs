@@ -47,7 +47,7 @@ impl ToStore {
                 true
             }
             Found::Key(key, found) => on_event(SearchEvent::Key(Box::new(Listed { key, look: found.status }))),
-            // Skip uninspected keys: no search method of `Store` asks for them.
+            // Skip keys that were found by name only, without their status: no search of `Store` asks for them.
             Found::Other(_) => true,
             Found::Progress(searched, all) => on_event(SearchEvent::Searched(searched, all)),
         })?;
@@ -55,7 +55,8 @@ impl ToStore {
     }
 }
 
-/// Builds a backend request. The intent is inferred from the log entry `note`, since [`Store`] has no parameter for it.
+/// Builds a backend request. Whether it comes from `force-release`, `release` or the end of a run is inferred from the
+/// log entry `note`, since [`Store`] has no parameter for that.
 fn request<'a>(key: &'a Key, op: &'a Op, note: Option<&'a LogEntry>) -> OpRequest<'a> {
     let intent = match note {
         Some(LogEntry { event: LogEvent::Condemned, .. }) => Intent::ForceRelease,
