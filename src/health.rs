@@ -74,11 +74,11 @@ impl Problem<'_> {
 pub(crate) struct Health<'a> {
     log: &'a History,
     configured: &'a Configured,
-    /// The grants of the runs and holds that have the key, oldest first.
+    /// The log entries of the grants to each `run` and `hold` that has the key now, oldest first.
     runs: Vec<LogEntry>,
     /// Whether an `acquire` or another program has the key.
     is_held: bool,
-    /// The stored jobs, updated with the metadata of the current holders.
+    /// The store's records of the key's jobs, updated with what the current holders' metadata says about their jobs.
     jobs: Jobs,
     /// The names and schedules of the jobs that are running now.
     running: Vec<Line>,
@@ -104,12 +104,12 @@ impl<'a> Health<'a> {
         Self { log, configured, runs: grants, is_held, jobs, running }
     }
 
-    /// The jobs that are neither retired nor replaced.
+    /// The key's jobs that are still monitored, each with its name and schedule.
     pub(crate) fn jobs(&self) -> impl Iterator<Item = (Line, &Job)> {
         self.jobs.iter().filter(|(_, job)| job.is_monitored())
     }
 
-    /// Whether one more job would evict a scheduled job from the key's totals.
+    /// Whether the key has as many scheduled jobs as the store tracks, so that one more job would evict one of them.
     pub(crate) fn is_full(&self) -> bool {
         self.jobs().filter(|(line, _)| line.is_scheduled()).count() >= MOST_JOBS
     }
@@ -154,8 +154,8 @@ impl<'a> Health<'a> {
         }
     }
 
-    /// The error that keeps every run from starting. A ttl that is valid only for `acquire` counts if a run or a `hold`
-    /// would use it.
+    /// The configuration error that keeps every run on the key from starting. A configured ttl that is valid only for
+    /// `rlock acquire` is such an error if a `run` or a `hold` would use it.
     fn refusal(&self) -> Option<&Error> {
         let totals = &self.log.totals;
         let needs_ttl = if self.jobs().next().is_some() {
@@ -172,7 +172,7 @@ impl<'a> Health<'a> {
         (self.log.now_ms.saturating_sub(grant.at_ms) > most_ms).then_some(Problem::Stuck(grant, most_ms))
     }
 
-    /// Whether this host's config file expects `line`.
+    /// Whether this host's config file expects the job with the name and schedule in `line`.
     fn is_configured(&self, line: &Line) -> bool {
         self.configured.line.as_ref().is_some_and(|configured| configured.matches(line))
     }

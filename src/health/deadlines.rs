@@ -64,7 +64,7 @@ impl Health<'_> {
         })
     }
 
-    /// The deadline that the config file sets for a holder that states no expectation itself.
+    /// When the current holder's job is overdue according to the config file, if the holder states no expectation.
     fn deadline_of_holder(&self) -> Option<Deadline> {
         let grant = self.runs.first()?;
         let every_ms = ms(self.configured.every?);
@@ -74,7 +74,8 @@ impl Health<'_> {
         Some(Deadline { host: host_of(grant), every_ms, overdue_at_ms, ..Deadline::default() })
     }
 
-    /// The deadline that the config file sets for a free key. A `hold` cannot succeed, so it is only expected to run.
+    /// When the job of a key that nobody holds is overdue according to the config file. A `hold` never counts as a
+    /// success, so it is only expected to run.
     fn deadline_of_table(&self) -> Option<Deadline> {
         let Self { log, configured, .. } = self;
         let expected = Expectation { every_ms: ms(configured.every?), ..Expectation::default() };

@@ -40,12 +40,12 @@ impl Health<'_> {
         single.filter(|run| Some(run.at_ms) < job.success_ms()).max_by_key(|run| run.at_ms)
     }
 
-    /// Every failure that the totals have for the key, a job or a host.
+    /// Every failed run that the store keeps on record for the key as a whole, for one of its jobs or for a host.
     pub(super) fn stored_failures(&self) -> Vec<LogEntry> {
         [self.log.totals.failures(), self.jobs.failures()].concat()
     }
 
-    /// The name and schedule of the job that stores `failure`, or else those in the failed run's own metadata.
+    /// The name and schedule of the job whose record lists `failure`, or else those in the failed run's own metadata.
     pub(super) fn line_of(&self, failure: &LogEntry) -> Line {
         let keeper = self.jobs().find(|(_, job)| job.failures().any(|kept| kept.id == failure.id));
         keeper.map_or_else(|| failure.line(), |(line, _)| line)

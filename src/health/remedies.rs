@@ -48,7 +48,8 @@ impl Health<'_> {
         }
     }
 
-    /// Whether the config file would go on expecting `line` after its retirement, since the key expects nothing else.
+    /// Whether the job that `line` names would still be expected after `rlock retire`: the config file expects it, and
+    /// that expectation applies when the key has no other scheduled job.
     pub(crate) fn is_kept_by_table(&self, line: &Line) -> bool {
         self.is_configured(line) && self.jobs().all(|(other, _)| !other.is_scheduled() || other.matches(line))
     }
@@ -63,7 +64,7 @@ impl Health<'_> {
         self.lines().iter().any(|other| !other.matches(line))
     }
 
-    /// The shortest value of `retire --job` that selects only `line`.
+    /// The shortest value of `retire --job` that selects only the job with the name and schedule in `line`.
     fn label(&self, line: &Line) -> String {
         let has_namesake = self.lines().iter().any(|other| other.name() == line.name() && !other.matches(line));
         if line.name().is_empty() || has_namesake { line.label() } else { line.name().into() }
