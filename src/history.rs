@@ -43,15 +43,15 @@ pub const MOST_ENTRIES: usize = 10_000;
 pub(crate) const MOST_MINOR_ENTRIES: usize = 500;
 /// How many of its last failures a log keeps, however many entries follow them.
 pub(crate) const KEPT_FAILURES: usize = 20;
-/// The number of recent runs whose results the totals keep, regardless of age.
+/// How many of a key's latest run results the store keeps for the RECENT column of `status`, regardless of age.
 pub(crate) const RECENT_RUNS: usize = 10;
-/// The minimum time that the totals are kept after the last run, if a success is expected or a failure is unresolved.
+/// How long at least a key's run counters outlive its last run, if a success is expected or a failure is unresolved.
 pub(crate) const FAILURE_KEPT_FOR: Duration = DAY.saturating_mul(400);
 /// The outcome of a run that found its ID done.
 pub(crate) const ALREADY_DONE: &str = "already_done";
 /// The event name of a step: a run that has adopted the claim of an `acquire`.
 const STEP: &str = "step";
-/// The names of rlock's own fields in [`LogEntry::unknown`].
+/// The names of log entry fields that were added after `LogEntry` was released, and so live in [`LogEntry::unknown`].
 const CAUSE: &str = "cause";
 const COMMAND_CODE: &str = "command_code";
 const DUE: &str = "due";
@@ -65,7 +65,7 @@ const STDERR: &str = "stderr";
 /// How much of a log is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
-    /// The number of entries; 0 turns the log and the totals off.
+    /// How many entries a key's log keeps; 0 turns off both the log and the key's run counters.
     pub entries: usize,
     /// The age at which an entry is removed.
     pub age: Duration,
@@ -78,7 +78,7 @@ impl Default for Retention {
 }
 
 impl Retention {
-    /// How long the totals outlive the last run: at least 45 days, so that a monthly job can be checked.
+    /// How long a key's run counters outlive its last run: at least 45 days, so that a monthly job can be checked.
     pub fn of_totals(self) -> Duration {
         self.age.max(45 * DAY)
     }
@@ -106,7 +106,7 @@ pub enum LogEvent {
     Other(String),
 }
 
-/// The result under which a run is counted in the totals.
+/// How a run ended. The store counts each key's runs by this result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RunResult {
@@ -132,7 +132,7 @@ pub enum RunResult {
 pub enum RunVerdict {
     /// `--once` found its ID done.
     AlreadyDone,
-    /// The stored result of a run that was not already done.
+    /// The stored result of any run that was not skipped for a done `--once` ID.
     #[serde(untagged)]
     Result(RunResult),
 }
@@ -177,8 +177,8 @@ pub(crate) struct Skips {
     pub(crate) already_done: u64,
 }
 
-/// A snapshot of the totals just before a run. Readers use it to work out what was trimmed from the log, and how many
-/// skips followed.
+/// A snapshot of a key's run counters just before a run. Readers use it to work out what was trimmed from the log, and
+/// how many skips followed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 struct Earlier {
@@ -207,7 +207,7 @@ pub struct LogEntry {
     /// The token of the claim's grant.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<u64>,
-    /// How long the claim held the key. In a client's note, `None` means that it never did.
+    /// How long the claim held the key. In an entry that a client sends to the store, `None` means that it never did.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub held_ms: Option<u64>,
     /// How long the claim waited for the key.
@@ -239,7 +239,7 @@ pub struct LogEntry {
 }
 
 impl LogEntry {
-    /// The outcome of a reclaim before which somebody else may have held the key.
+    /// The outcome logged when a holder reclaims a lock that the store lost, and another may have held it meanwhile.
     pub(crate) const UNPROVEN: &str = "unproven";
 
     /// An entry about `claim`, without durations.
@@ -318,7 +318,7 @@ impl LogEntry {
         self.with_field(RELEASED_BY, metadata)
     }
 
-    /// The end of a failed command's stderr. It is stored only with the kept failures, which bounds its cost.
+    /// The end of a failed command's stderr, for `--keep-stderr`. To save space, only a key's last failures keep it.
     pub(crate) fn stderr(&self) -> Option<&str> {
         self.field(STDERR)
     }
@@ -327,7 +327,7 @@ impl LogEntry {
         self.with_field(STDERR, text)
     }
 
-    /// The job's position in its timetable after this run.
+    /// When the job is next due and overdue, as of the end of this run.
     fn due(&self) -> Option<Due> {
         self.field(DUE)
     }
@@ -336,7 +336,7 @@ impl LogEntry {
         self.with_field(DUE, due)
     }
 
-    /// The snapshot of the totals before this run. The store sets it on every counted run except skips.
+    /// The key's run counters just before this run. The store adds them to the entry of every counted run except skips.
     fn earlier(&self) -> Option<Earlier> {
         self.field(EARLIER)
     }
@@ -455,14 +455,14 @@ pub(crate) fn keep_newest(entries: &mut Vec<LogEntry>, mut most_major: usize, mu
 pub struct History {
     /// The entries, oldest first.
     pub entries: Vec<LogEntry>,
-    /// The totals of all runs, including runs whose entries were trimmed.
+    /// The key's run counters and last results, which also cover runs whose entries were trimmed from the log.
     pub totals: Totals,
     /// The store's clock, in milliseconds since 1970.
     pub now_ms: u64,
 }
 
 impl History {
-    /// How many runs are in the totals but no longer among the entries.
+    /// How many of the runs that the store has counted for the key have been trimmed from its log.
     pub fn cut_off(&self) -> u64 {
         let kept = self.entries.iter().filter(|entry| entry.result.is_some()).count();
         self.totals.count().saturating_sub(kept as u64)

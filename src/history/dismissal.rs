@@ -17,8 +17,8 @@ pub(crate) struct RetiredItems {
     pub(crate) jobs: Vec<Line>,
     /// The claims of the failed runs.
     pub(crate) failures: Vec<ClaimId>,
-    /// The runs that the user was shown as lost. The store logs any of these losses that it has not yet, before this
-    /// entry.
+    /// The runs whose leases `rlock retire` saw as lost. If the store has not logged such a loss yet, it does so before
+    /// it logs the retirement.
     pub(crate) lost: Vec<ClaimId>,
     /// The value of `retire --host`, which `rlock history` shows.
     pub(crate) host: Option<String>,
@@ -51,7 +51,7 @@ impl LogEntry {
         self.with_field(ENDS, (!is_empty).then_some(ends))
     }
 
-    /// The lost runs that this `retire` entry lists, but `totals` has not counted yet.
+    /// The runs that this `retire` entry lists as having lost their lease, but the key's run counters still lack.
     pub(crate) fn uncounted_losses(&self, totals: &Totals) -> Vec<ClaimId> {
         self.ends().lost.into_iter().filter(|id| !totals.has_lost(*id)).collect()
     }

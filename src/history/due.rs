@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::is_default;
 
-/// A job's position in its timetable, which a run logs at its end and the totals keep. Times are milliseconds since
-/// 1970.
+/// When a scheduled job is next due and overdue. A run logs this at its end, and the store keeps it with the key's run
+/// counters. Times are milliseconds since 1970.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Due {
@@ -29,24 +29,27 @@ pub(crate) struct Due {
 }
 
 impl Due {
-    /// Returns the state after the first run under this timetable. `is_done` is whether that run's period has a
+    /// Returns when the job is due after its first run on this schedule. `is_done` is whether that run's period has a
     /// success.
     pub(super) fn first(self, is_done: bool) -> Self {
         if is_done { self } else { Self { next_ms: self.period_ms, next_end_ms: None, ..self } }
     }
 
-    /// Returns the state after a later run that logged `new`. `is_done` is whether that run's period has a success.
+    /// Returns when the job is due after a later run that logged `new`. `is_done` is whether that run's period has a
+    /// success.
     pub(super) fn followed_by(self, new: Self, is_done: bool) -> Self {
         if self.timetable != new.timetable {
             return new.first(is_done);
         }
-        // Keep the limit from a punctual start in the same period: a late retry or a skip must not clear it.
+        // Keep the delay after which the job is overdue, if a punctual run in the same period has set it: a late retry
+        // or a skip must not clear it.
         let earlier_limit = self.after_ms.filter(|_| self.period_ms == new.period_ms);
         let Self { next_ms, next_end_ms, .. } = if is_done { new } else { self };
         Self { next_ms, next_end_ms, after_ms: new.after_ms.or(earlier_limit), ..new }
     }
 
-    /// Advances to the period `next_ms..end_ms`, treating all earlier periods as done. The overdue limit stays.
+    /// Makes the job next due in the period `next_ms..end_ms`, treating all earlier periods as done. The delay after
+    /// which it is overdue stays the same.
     pub(super) fn moved_to(self, (next_ms, end_ms): (u64, u64)) -> Self {
         Self { next_ms, next_end_ms: Some(end_ms), ..self }
     }
