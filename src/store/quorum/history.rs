@@ -146,7 +146,7 @@ fn totals(logs: &[&History], majority: usize, now_ms: u64) -> Totals {
     let latest = |time_of: &dyn Fn(&Totals) -> Option<u64>| {
         logs.iter().filter_map(|log| Some(shift(time_of(&log.totals)?, log, now_ms))).max()
     };
-    // Ignore the last success on a server that has forgotten the key's non-shared runs, since it counts the successes of
+    // Skip the last success on a server that has forgotten the key's non-shared runs, since it counts the successes of
     // `--shared` runs too.
     let has_writer = totals.has_writer;
     totals.last_success_ms = latest(&|own| if own.has_writer == has_writer { own.last_success_ms } else { None });
