@@ -47,7 +47,7 @@ impl ToStore {
                 true
             }
             Found::Key(key, found) => on_event(SearchEvent::Key(Box::new(Listed { key, look: found.status }))),
-            // Skip keys that were found by name only, without their status: no search of `Store` asks for them.
+            // Skip the keys of other programs, which `list --all` shows: no search of `Store` asks for them.
             Found::Other(_) => true,
             Found::Progress(searched, all) => on_event(SearchEvent::Searched(searched, all)),
         })?;
