@@ -15,24 +15,25 @@
 use crate::claim::{ClaimId, Entry, Limit};
 use crate::key::Key;
 
-/// The placeholder value of the lock's key while its holders are in the side key `holders`.
+/// The placeholder value of the lock's key while its holders are in the separate hash `holders`.
 pub const MARKER: &str = r#"{"rlock":1,"holders":"aside"}"#;
-/// A string of more bytes than this is foreign, and is not read.
+/// A stored string of more bytes than this counts as another program's value, and is not read.
 pub const LONGEST_VALUE: usize = 4096;
 /// The largest integer that both Lua and Rust represent exactly.
 const GREATEST: u64 = (1 << 53) - 1;
-/// The extra side keys of a script call that takes part in recovery.
+/// The name suffixes of the extra Redis keys that the Lua script needs to restore holders after a data loss.
 pub(super) const RECOVERY_KEYS: [&str; 5] = ["awaited", "pins", "promoted", "created", "cleared"];
 
-/// The side keys of a log. Each may outlive the others.
+/// The name suffixes of the Redis keys that make up a lock's log. Each may outlive the others.
 pub(super) const LOG_KEYS: [&str; 5] = ["log-open", "log-totals", "log", "log-minor", "log-failed"];
 
-/// The side key with the records of `--once`.
+/// The name suffix of the Redis key that has a lock's `--once` records.
 pub(super) const ONCE_KEY: &str = "once";
-/// The side key with the metadata of the claim that had the highest build number.
+/// The name suffix of the Redis key that has the metadata of the claim with the highest `--supersede` build.
 pub(super) const BUILD_KEY: &str = "build";
 
-/// The side key `name` of `key`, in the same cluster slot.
+/// Returns the name of a *side key*: a helper key that stores the part `name` of the lock `key`, such as its queue. It
+/// is in the same hash slot as `key`.
 pub fn side_key(key: &Key, name: &str) -> String {
     match key.hash_tag() {
         Some(_) => format!("{key}:rlock1:{name}"),
@@ -45,7 +46,7 @@ pub fn wake_key(key: &Key, id: ClaimId) -> String {
     side_key(key, &format!("wake:{id}"))
 }
 
-/// Returns the key whose side key `name` is `side`. The inverse of [`side_key`].
+/// Returns the lock whose part `name`, such as `queue`, is stored in the Redis key `side`. Inverts [`side_key`].
 pub fn key_of(side: &str, name: &str) -> Option<Key> {
     // Try every position of `:rlock1:`, including overlapping matches: a key may end in `:rlock1`.
     let ends = (0..side.len()).filter(|at| side.as_bytes()[*at..].starts_with(b":rlock1:"));
@@ -106,7 +107,7 @@ pub(super) fn digits(text: &str) -> Option<u64> {
 pub enum Stored {
     /// One exclusive holder.
     Holder(Box<Entry>),
-    /// The holders are in the side key `holders`.
+    /// The key has only a placeholder, and its holders are in the separate hash `holders`.
     Aside,
     /// A newer rlock's lock, in an unknown layout.
     Newer,
@@ -115,7 +116,7 @@ pub enum Stored {
 }
 
 impl Stored {
-    /// Classifies `value`.
+    /// Tells whether `value`, the string at a lock's key, is this rlock's, a newer rlock's or another program's.
     pub fn of(value: &[u8]) -> Self {
         if value.len() > LONGEST_VALUE {
             return Self::Foreign;

@@ -56,7 +56,7 @@ fn is_sidekiq_digest(name: &str, value: &[u8]) -> bool {
     name.starts_with(SIDEKIQ) && value.len() == 24
 }
 
-/// The holder in `ADDED:TIME@HOST:ID`, or in `HOST_PID_ID`.
+/// Extracts the holder from another program's lock value of the form `ADDED:TIME@HOST:ID` or `HOST_PID_ID`.
 fn holder(value: &str) -> Option<String> {
     if let Some((_, rest)) = value.strip_prefix("ADDED:").and_then(|rest| rest.split_once('@')) {
         return rest.split(':').next().map(Into::into);

@@ -24,7 +24,7 @@ use crate::store::{OpRequest, Outcome, StoreError, StoreResult, policy};
 use crate::text::short_ms;
 use crate::timing;
 
-/// The script's decoded reply: recovery information, the result and any detail.
+/// The Lua script's decoded reply: recovery information, the result, and any assigned slot or superseding claim.
 type Reply = StoreResult<(Envelope, ScriptReply, Option<Detail>)>;
 
 impl Redis {
@@ -72,7 +72,7 @@ impl Redis {
         Outcome { detail, recovery, ..Outcome::new(result, self.connection()) }
     }
 
-    /// Wakes the claims that the script could not wake, because the server forbids undeclared keys. Best effort.
+    /// Wakes the claims that the Lua script could not wake, because the server forbids undeclared keys. Best effort.
     fn wake_missed(&mut self, key: &Key, envelope: &Envelope, deadline: BootInstant) {
         let wake = |id: &ClaimId| {
             let list = wake_key(key, *id);
@@ -112,7 +112,8 @@ impl Redis {
         Ok(self.witnesses.with(key, |witnesses| witnesses.on_reply(op, sent, reply.now_ms, envelope, reply.said)))
     }
 
-    /// Runs the script, and retries if the request was deferred for a promotion's grace that has passed on another key.
+    /// Runs the Lua lock script. If a promotion's grace defers the request but has already passed on another key, ends
+    /// that grace on this key too, and retries.
     fn call_with_shared_grace(&mut self, key: &Key, op: &Op, call: &Call, deadline: BootInstant) -> StoreResult<Value> {
         let value = self.call(key, op, call, deadline)?;
         let Some(promotion) = Promotion::in_reply(&value) else { return Ok(value) };
@@ -124,7 +125,7 @@ impl Redis {
         if has_ended { self.call(key, op, call, deadline) } else { Ok(value) }
     }
 
-    /// Runs the script.
+    /// Runs the Lua lock script by its digest, or sends its text if the server has not cached it.
     fn call(&mut self, key: &Key, op: &Op, call: &Call, deadline: BootInstant) -> StoreResult<Value> {
         self.client.await_overdue_pop(op, deadline)?;
         let first = if self.client.is_importing() { call.for_importing() } else { call.by_name() };

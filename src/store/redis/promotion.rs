@@ -36,7 +36,8 @@ impl Promotion {
         replid.bytes().all(|byte| byte.is_ascii_hexdigit()).then(|| Self { replid: replid.into(), is_over })
     }
 
-    /// Parses the promotion, if any, that follows the [`Envelope`](super::recovery::Envelope) in the script's reply.
+    /// Parses the promotion, if any, that follows the [`Envelope`](super::recovery::Envelope) in the Lua script's
+    /// reply.
     pub(super) fn in_reply(reply: &Value) -> Option<Self> {
         let [Value::Array(_), .., replid, Value::Int(left_ms)] = items(reply) else { return None };
         Self::new(&text(replid)?, *left_ms == 0)
@@ -47,7 +48,7 @@ impl Promotion {
         format!("local HISTORY = '{}'\nlocal GRACE = {}\n{body}", self.replid, ms(grace))
     }
 
-    /// The call that returns 1 if some client has seen `grace` pass.
+    /// Builds the `EVALSHA` command that returns 1 if some client has seen `grace` pass since this promotion.
     pub(super) fn lookup(&self, grace: Duration, keys: &[&str]) -> Cmd {
         let mut name = String::new();
         for byte in digest(&SHA1_FOR_LEGACY_USE_ONLY, self.script(grace).as_bytes()).as_ref() {

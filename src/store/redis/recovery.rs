@@ -40,14 +40,14 @@ use crate::store::Recovery;
 pub(super) const SEEN_BY_ALL: usize = 8;
 /// The most arguments of an operation, its name included.
 const MOST_ARGS: usize = 7;
-/// A claim that has to be reclaimed without proof this many times in a row is given up: two holders may be taking
-/// turns.
+/// A claim is given up after this many reclaims in a row without proof that nobody else held the key meanwhile, because
+/// two holders may be taking the key from each other.
 const MOST_UNPROVEN: u32 = 5;
-/// The time after which the count of unproven reclaims resets. Holders check their key every second, so any rival has
-/// noticed the claim by then.
+/// The time after which a further reclaim no longer counts as "in a row" towards giving the claim up. Holders check
+/// their key every second, so any rival has noticed the claim by then.
 const SETTLED: Duration = Duration::from_millis(2500);
 
-/// Whose view a [`Witness`] is.
+/// Whether a client's memory of a key's holders is that of a holder or of a waiter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WitnessKind {
     /// A holder's view of its own entry.
@@ -72,8 +72,8 @@ pub struct Witness {
 }
 
 impl Call {
-    /// Makes a call from [`Call::of`] take part in recovery; its reply then comes in an
-    /// [`Envelope`]. At least `least_left` of the server's `grace` remains.
+    /// Makes this Lua call first restore any lost holders in `witness`, the holders that the client last saw. Its reply
+    /// then comes in an [`Envelope`]. At least `least_left` of the server's `grace` remains.
     #[must_use]
     pub fn recovering(mut self, key: &Key, grace: Duration, least_left: Duration, witness: Option<&Witness>) -> Self {
         self.keys.extend(RECOVERY_KEYS.map(|name| side_key(key, name)));
@@ -104,7 +104,7 @@ pub enum Reclaim {
     Unproven,
 }
 
-/// The recovery information that the script adds to an operation's reply.
+/// The recovery information that the Lua script adds to an operation's reply.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Envelope {
     /// If not zero, the refusal in the reply is not final: it is due to a recovery that lasts this long at most.
@@ -113,16 +113,17 @@ pub struct Envelope {
     pub awaited_ms: u64,
     /// Whether the operation restored the client's lost claim.
     pub reclaim: Reclaim,
-    /// Whether the key's claims are pinned against eviction.
+    /// Whether the server keeps copies of the key's claims without a TTL, which a `volatile-*` policy cannot evict.
     pub has_pins: bool,
     /// The client's entry, if the operation gave it a lease.
     pub own: Option<Entry>,
-    /// The claims that the script could not wake.
+    /// The claims that the Lua script could not wake.
     pub unwoken: Vec<ClaimId>,
 }
 
 impl Envelope {
-    /// Splits a reply into its envelope and the operation's reply. Any other value is passed on as it is.
+    /// Splits the Lua script's reply into its recovery information and the operation's own reply. Any other value is
+    /// passed on as it is.
     pub fn open(reply: &Value) -> (Self, &Value) {
         // The trailing fields are read elsewhere: the server's mode, and two about a recent promotion.
         let [inner, tag, Value::Int(put_off), Value::Int(awaited), Value::Int(reclaim), pins, own, unwoken, ..] =
@@ -149,7 +150,7 @@ impl Envelope {
         (envelope, inner)
     }
 
-    /// Whether the script's `reply` says that the server is in cluster mode.
+    /// Whether the Lua script's `reply` says that the server is in cluster mode.
     pub(super) fn is_from_cluster(reply: &Value) -> bool {
         items(reply).get(8).and_then(text).as_deref() == Some("cluster")
     }
@@ -164,22 +165,23 @@ struct ClaimWitness {
     witness: Witness,
     /// For a holder: the end of its lease.
     ends: Option<BootInstant>,
-    /// When the claim was last reclaimed without proof, and how many times in a row.
+    /// When the claim was last reclaimed without proof that nobody else had held the key, and how many times in a row.
     unproven: Option<(BootInstant, u32)>,
 }
 
-/// A claim's witness state before a request, for rolling back an unconfirmed reply.
+/// What a claim knew of its key's holders before a request. It is restored if the reply cannot be shown to come from
+/// the current master.
 #[derive(Debug)]
 pub(super) struct Snapshot(ClaimId, Option<ClaimWitness>);
 
 impl Witnesses {
-    /// The witness for a request of claim `id` that is sent at `now`.
+    /// Returns the holders that claim `id` last saw, to send with a request. `None` once its own lease has ended.
     pub fn of(&self, id: ClaimId, now: BootInstant) -> Option<&Witness> {
         self.0.get(&id).filter(|known| known.ends.is_none_or(|ends| now < ends)).map(|known| &known.witness)
     }
 
-    /// Whether an owner's renewal shows that its claim expired and was restored unnoticed: the entry's start time
-    /// differs from the start time in the last reply.
+    /// Whether a renewal by the run that acquired a claim shows that the claim expired and was restored unnoticed: the
+    /// entry's start time differs from the start time in the last reply.
     pub(super) fn has_missed_reclaim(&self, op: &Op, envelope: &Envelope, result: &OpResult) -> bool {
         let is_owner = matches!(op, Op::Renew(request) if request.number.is_some());
         let was_stored = matches!(result, OpResult::Renew(RenewResult::Renewed { restored: false, .. }));
@@ -193,7 +195,7 @@ impl Witnesses {
         Snapshot(id, self.0.get(&id).cloned())
     }
 
-    /// Rolls the claim's witness back to the snapshot, discarding what later replies showed.
+    /// Resets what a claim knows of its key's holders to the snapshot, discarding what later replies showed.
     pub(super) fn restore(&mut self, Snapshot(id, known): Snapshot) {
         self.0.remove(&id);
         self.0.extend(known.map(|known| (id, known)));
@@ -255,7 +257,7 @@ impl Witnesses {
     }
 }
 
-/// Witnesses stored per key, because a library user may use one claim id on several keys.
+/// The holders that each claim last saw, stored per key because a library user may use one claim id on several keys.
 #[derive(Default)]
 pub(super) struct WitnessesByKey(HashMap<Key, Witnesses>);
 
@@ -264,7 +266,7 @@ impl WitnessesByKey {
         self.0.get(key)?.of(op.id(), sent)
     }
 
-    /// Runs `action` on the witnesses of `key`, then removes the key's map entry if it is empty.
+    /// Runs `action` on what this client has seen of the holders of `key`, then removes the key's map entry if empty.
     pub(super) fn with<T>(&mut self, key: &Key, action: impl FnOnce(&mut Witnesses) -> T) -> T {
         let witnesses = self.0.entry(key.clone()).or_default();
         let result = action(witnesses);

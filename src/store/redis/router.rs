@@ -69,8 +69,8 @@ struct Router {
     trust: Trust,
     /// The last operation was an acquire request, and was held back from a master that is being replaced.
     is_failing_over: bool,
-    /// Whether to query every sentinel instead of a majority. Set for a claim without a process, which could not
-    /// reclaim a grant that a failover loses.
+    /// Whether to query every sentinel instead of a majority. Set for a claim like that of `rlock acquire`, which has
+    /// no process to reclaim a grant that a failover loses.
     queries_all: bool,
     /// Whether a reply is accepted only with evidence that it came from the current master.
     confirms: bool,
@@ -86,7 +86,7 @@ enum Trust {
     Usual,
     /// Refresh the topology, because a request has failed.
     Suspect,
-    /// Skip the refresh: the last refresh was so slow that it may have caused the request to fail.
+    /// Do not refresh the topology: the last refresh was so slow that it may have caused the request to fail.
     Blind,
 }
 
@@ -118,12 +118,12 @@ impl Router {
     }
 
     /// Whether holders ask every second who the master is. In a cluster that takes a new connection each time, and is
-    /// needed only for a lease that a successor might lack.
+    /// needed only for a lease that a promoted replica might lack.
     fn follows_master(&self) -> bool {
         self.deployment.service.is_some() || self.memory.has_unreplicated_lease()
     }
 
-    /// The client of the master at `endpoint`, which becomes the most recent.
+    /// Returns the client of the master at `endpoint`, and moves it to the front of `nodes` as the most recently used.
     fn node(&mut self, endpoint: &Endpoint) -> &mut Redis {
         // Move the witnesses (the holders that each claim last saw) to the selected master.
         let witnesses = self.nodes.first_mut().map(|node| mem::take(&mut node.witnesses));
@@ -149,7 +149,7 @@ impl Router {
         Ok(self.discovery.insert(discovery))
     }
 
-    /// Asks for the topology, and adopts it unless its epoch is below `least_epoch`.
+    /// Asks where the masters are. Ignores a reply whose epoch, Sentinel's failover counter, is below `least_epoch`.
     fn refresh(&mut self, least_epoch: u64, deadline: BootInstant) -> StoreResult<()> {
         let queries_all = self.queries_all;
         let cancel = self.cancel.clone();
@@ -161,8 +161,8 @@ impl Router {
         let found = found?;
         if found.epoch >= least_epoch {
             let new = found.masters();
-            // Keep the most recent node even if it was replaced, but disconnect it. Its successor inherits its
-            // round-trip estimate.
+            // Keep the most recently used node even if it is no longer a master, but disconnect it. The new master's
+            // client inherits its round-trip estimate.
             let is_master = |node: &Redis| new.contains(&node.client.url().endpoint);
             let others = self.nodes.split_off(self.nodes.len().min(1));
             if let Some(node) = self.nodes.first_mut().filter(|node| !is_master(node)) {
@@ -183,7 +183,7 @@ impl Router {
             let checked = if trust == Trust::Blind || deadline.left().is_zero() {
                 Ok(())
             } else if trust == Trust::Suspect || self.nodes.iter().any(is_lost) {
-                // Accept any epoch here: sentinels that were set up again restart at 0.
+                // Accept any value of Sentinel's failover counter: sentinels that were set up again restart it at 0.
                 self.refresh(0, BootInstant::now() + deadline.left() / 2)
             } else if self.follows_master() && BootInstant::now().since(self.checked) > TOPOLOGY_TTL {
                 self.refresh(self.topology.epoch, BootInstant::now() + LONGEST_CHECK.min(deadline.left() / 3))

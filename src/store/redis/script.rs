@@ -36,12 +36,12 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/claim.lua"),
     include_str!("lua/vote.lua")
 );
-/// The script's digest for `EVALSHA`. A test checks it against a server.
+/// The Lua lock script's digest for `EVALSHA`. A test checks it against a server.
 pub const SHA1: &str = "5be4584251444dac91e1bb7ffa76311628e6b717";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 
-/// The key and all its side keys, except the claims' wake lists.
+/// Returns the names of all Redis keys of the lock `key`, except the lists that receive its claims' wake-ups.
 pub(super) fn lock_keys(key: &Key) -> impl Iterator<Item = String> {
     let id = ClaimId::from_bits(0);
     let keys = Call::of(key, &Op::Drop { id, ttl_ms: 0 }).keys;
@@ -156,7 +156,7 @@ impl fmt::Display for Call {
     }
 }
 
-/// A decoded reply of the script.
+/// A decoded reply of the Lua lock script.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScriptReply {
     /// The result of the operation.

@@ -20,7 +20,7 @@ use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
 const SOURCE: &str = include_str!("lua/merge.lua");
-/// The index of the first side key in the script's KEYS.
+/// The index in the KEYS of `merge.lua` of the first Redis key to merge into. The lock's own key comes before it.
 const FIRST: u8 = 2;
 const SECOND: u8 = 3;
 
@@ -72,8 +72,8 @@ impl Client {
         })
     }
 
-    /// Merges `imported` into the stored totals and failures. Only the totals are checked for concurrent changes,
-    /// because every new failure changes them too.
+    /// Merges `imported` into the key's run counters and failures. Only the counters are checked for concurrent
+    /// changes, because every new failure changes them too.
     pub(super) fn merge_totals(
         &mut self,
         key: &Key,
@@ -118,7 +118,8 @@ impl Client {
         Ok(())
     }
 
-    /// Reads side keys, in a script if the user may run scripts, since a proxy may send a plain read to another shard.
+    /// Reads the helper keys stored beside the lock `key`, in a Lua script if the user may run scripts, since a proxy
+    /// may send a plain read to another shard.
     fn read_sides<const N: usize>(
         &mut self,
         key: &Key,
@@ -144,7 +145,7 @@ impl Client {
     }
 }
 
-/// The commands that store the totals and their failures as `lua/log.lua` does.
+/// The commands that store a key's run counters and last failures as `lua/log.lua` does.
 fn writes_of(mut totals: Totals, retention: Retention) -> Vec<Json> {
     let failures = totals.kept_failures().to_vec();
     totals.forget_failures_before(u64::MAX);

@@ -91,7 +91,7 @@ impl Redis {
                 return if due.is_some() { Ok(due) } else { sleep(&self.cancel, until).map(|()| None) };
             }
             let block = if holds { rest.min(timing::HOLDER_CHECK) } else { rest };
-            // Holders use a short timeout, to notice a silent server while there is time to reclaim on its successor.
+            // Holders use a short timeout, to notice a silent server while there is time to reclaim on the new master.
             let deadline = if holds { until.min(self.check_ends()) } else { until };
             if let Some(woken) = self.pop(claims, holds, block, deadline)? {
                 return Ok(Some(woken));

@@ -14,8 +14,8 @@ use crate::store::redis::layout::side_key;
 use crate::store::redis::script;
 use crate::store::{Foreign, KeyStatus, StoreResult};
 
-/// The script that stops waiting for lost holders. KEYS: the key, `awaited` and `cleared`. As in `keys.lua`, the first
-/// write needs no memory.
+/// The Lua script that ends a key's wait for lost holders to reclaim it. KEYS: the key, `awaited` and `cleared`. Its
+/// first write needs no memory, so that Redis runs the rest even when out of memory.
 const FORGET: &str = "
 local DAY = 86400000
 redis.call('DEL', KEYS[2])
@@ -23,8 +23,8 @@ local clock = redis.call('TIME')
 redis.call('SET', KEYS[3], string.format('%.0f', clock[1] * 1000 + math.floor(clock[2] / 1000)), 'PX', DAY)
 ";
 
-/// Returns a status that shows the key as blocked by recovery, if an awaited claim is missing from its holders.
-/// `awaited` lists claim ids with their expiries.
+/// Returns a placeholder lock if the key is blocked because the server waits for a lost holder to reclaim it. `awaited`
+/// lists the ids of the claims waited for, with their expiries.
 pub(super) fn blocker(awaited: &Value, status: &KeyStatus) -> Option<Foreign> {
     let mut claims = Vec::new();
     let mut left_ms = 0;

@@ -1,4 +1,4 @@
-//! Foreign values at a key: describes one, and removes it if it is unchanged.
+//! Describes a value that another program has stored at a key, and removes it if it is unchanged.
 
 use redis::{RedisResult, Value, cmd};
 
@@ -124,7 +124,7 @@ fn bytes(value: &Value) -> Option<&[u8]> {
     if let Value::BulkString(bytes) = value { Some(bytes) } else { None }
 }
 
-/// If the hash is small, records it for display and for [`remove`]. Returns a guess at its library.
+/// Guesses which lock library wrote a hash. Copies a small hash into `found`, for display and for [`remove`].
 fn hash(key: &Key, parts: &[&[u8]], found: &mut Foreign) -> Option<String> {
     let mut pairs: Vec<_> = parts.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect();
     pairs.sort_unstable();
@@ -136,7 +136,7 @@ fn hash(key: &Key, parts: &[&[u8]], found: &mut Foreign) -> Option<String> {
     HashLock::of(key, &pairs).map(|lock| lock.to_string())
 }
 
-/// If the sorted set is a whole lock, records it for [`remove`]. Returns a guess at its library.
+/// Guesses which lock library wrote a sorted set. Copies a small, whole lock into `found`, for [`remove`].
 fn sorted_set(key: &Key, members: &[&[u8]], found: &mut Foreign) -> Option<String> {
     if let Some(part) = libraries::part_in_sorted_set(key, members) {
         return Some(part.into());

@@ -1,4 +1,4 @@
-//! Reads the grace of `server.lua` and the highest build of `options.lua`, without starting or changing either.
+//! Reads a key's remaining grace and its highest `--supersede` build, without starting or changing either.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -33,7 +33,8 @@ impl Info {
         Some((now_ms / 1000 + 1).saturating_sub(self.field("uptime_in_seconds")?).saturating_mul(1000))
     }
 
-    /// Parses the start of a key's grace from its side key `promoted`. Returns `None` for another replication id.
+    /// Parses when a key's grace began from `stored`, the value of its helper key `promoted`. Returns `None` if the
+    /// value is from another promotion.
     fn promoted_ms(&self, stored: &str) -> Option<u64> {
         stored.strip_prefix(&self.field::<String>("master_replid")?)?.trim().parse().ok()
     }

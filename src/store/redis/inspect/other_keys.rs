@@ -31,7 +31,7 @@ pub(super) struct OtherKeys {
 }
 
 impl OtherKeys {
-    /// Adds the scanned `names` that match `pattern` and are not side keys.
+    /// Adds the scanned `names` that match `pattern`, except for the helper keys that are stored beside a lock.
     pub(super) fn add(
         &mut self,
         client: &mut Client,

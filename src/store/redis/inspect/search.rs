@@ -1,4 +1,5 @@
-//! Scans one server for keys that are in use or have a log. It finds rlock's own keys by their side keys.
+//! Scans one server for keys that are in use or have a log. It recognises rlock's locks by the helper keys stored
+//! beside them, whose names contain `:rlock1:`.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -110,7 +111,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Calls `each` for the keys whose side keys are among `names`. Returns false if `each` ends the search.
+    /// Calls `each` for the locks that the scanned Redis `names` belong to. Returns false if `each` ends the search.
     fn report(&mut self, store: &mut Redis, names: &[Vec<u8>], each: Visit<'_>) -> StoreResult<bool> {
         let mut candidates = if self.wanted.has_keys_in_use() { self.keys_with(&["token"], names) } else { Vec::new() };
         if self.wanted.has_blocked_jobs() {
@@ -133,7 +134,7 @@ impl<'a> Search<'a> {
         Ok(logged.into_iter().all(|key| each(Found::Key(key, Inspection::default()))))
     }
 
-    /// The keys that match the pattern, and have one of these `sides` among `names`.
+    /// Returns the matching locks that have a helper key among `names`, of a kind in `sides`, such as `token`.
     fn keys_with(&self, sides: &[&str], names: &[Vec<u8>]) -> Vec<Key> {
         let names = names.iter().filter_map(|name| str::from_utf8(name).ok());
         let keys = names.filter_map(|name| sides.iter().find_map(|side| key_of(name, side)));
@@ -167,8 +168,8 @@ impl<'a> Search<'a> {
     }
 }
 
-/// One SCAN: returns the next cursor and the names found. A dying server also closes connections, so a repeated close
-/// counts against SCAN only if the connection worked just before.
+/// Sends one SCAN, and returns the next cursor and the names found. A repeated disconnect is taken to mean that SCAN is
+/// refused only if the connection worked just before, since a dying server also disconnects.
 fn scan(store: &mut Redis, cursor: &str, glob: &str, step: Duration) -> StoreResult<(String, Vec<Vec<u8>>)> {
     let was_closed = store.facts.has_closed_on_scan();
     let mut is_closed = false;

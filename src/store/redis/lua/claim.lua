@@ -51,7 +51,7 @@ local function serve()
   local held = nth(BY_END, 1)
   while held and held.ends <= now do
     remove_holder(held)
-    -- A finished claim was logged when it finished.
+    -- Log the expiry as a loss, unless the claim was only kept after its command ended, which was logged then.
     if not redis.call('ZSCORE', GONE, held.id) then
       log.event(now, 'lost', held, 'held_ms', held.ends - held.since)
     end
@@ -177,7 +177,7 @@ local function admit(e, waits)
   else
     enqueue(e, own.next)
   end
-  -- Serve the queue, because a displaced waiter may have blocked others.
+  -- Serve the queue, because a superseded waiter may have blocked others.
   if has_displaced then
     serve()
   end
@@ -278,7 +278,8 @@ function operations.finish()
   end
   local ends = now + tonumber(ARGV[4])
   if own_tombstone then
-    -- A repeated finish: the first reply was lost, or this request was delayed.
+    -- A repeated request to keep the key after the command must not extend the lease. It comes if the first reply was
+    -- lost, or this request was delayed.
     ends = math.min(ends, held.ends)
   else
     log.event(now, 'released', held, 'held_ms', ends - held.since)
@@ -311,9 +312,9 @@ function operations.condemn()
   return reply
 end
 
--- Wakes waiters if a lease may end before their next poll: a shortened lease, or the grant window of a claim that may
--- be dead. Only long waits poll less often than the window. Wakes three, since they may be dead too; after three
--- windows, dead waiters have nearly expired.
+-- Wakes waiters if a lease may end before their next poll: a shortened lease, or the brief first lease (WINDOW) of a
+-- waiter that may be dead. Only long waits poll less often than WINDOW. Wakes three, since they may be dead too; after
+-- three such leases, dead waiters have nearly expired.
 local function alert_waiters(is_cut_short)
   if not (has_queue and (has_served or is_cut_short)) then
     return

@@ -10,8 +10,8 @@ local foreign = false
 local changed = false
 local last_token = stored_token()
 
--- The index lists the side hash in four orders, one after the other, so that no operation reads every holder. All
--- scores are 0, which sorts the members as text: one digit for the order, 16 for the value, then the claim.
+-- The sorted set INDEX lists the holders in four orders, one after the other, so that no operation reads every holder.
+-- All scores are 0, which sorts the members as text: one digit for the order, 16 for the value, then the claim.
 local BY_END = 1
 local BY_LIMIT = 2
 local BY_AGE = 3
@@ -60,7 +60,8 @@ local function find(claim_id)
   end
 end
 
--- The holder at position `at` (1 to `count`) of `order`; nil if nobody holds, or the key turns out to be foreign.
+-- The holder at position `at` (1 to `count`) of `order`; nil if nobody holds, or the key turns out to contain another
+-- program's value or an unreadable one.
 local function nth(order, at)
   if sole or count == 0 then
     return sole
@@ -85,7 +86,7 @@ local function put_holder(e)
     count = 1
     return
   elseif count == 0 then
-    -- Delete stale side keys that have outlived the lock's key.
+    -- Delete any stale hash of holders and its index, which may have outlived the lock's key.
     redis.call('DEL', HOLDERS, INDEX)
   elseif e.indexed then
     redis.call('ZREM', INDEX, unpack(e.indexed))
@@ -108,7 +109,8 @@ end
 
 local function load()
   count = sole and 1 or value == MARKER and redis.call('HLEN', HOLDERS) or 0
-  -- MARKER without its hash of holders counts as foreign too, and blocks the key until it expires.
+  -- A key without readable holders counts as another program's, and blocks until it expires. That includes rlock's own
+  -- placeholder if the hash of holders is lost.
   foreign = kind ~= 'none' and count == 0
   if value == MARKER and redis.call('ZCARD', INDEX) ~= ORDERS * count then
     reindex()
@@ -122,7 +124,8 @@ local function save()
     -- Set the value and a TTL together, so that the lock expires even if the script fails here.
     redis.call('SET', KEY, value, 'PX', int(math.max(last.ends - now, 1)))
     if redis.call('PEXPIREAT', KEY, int(last.ends)) == 0 then
-      -- The clock was set back just now. Before 7.2, PX counts from the new time but is judged by the script's start.
+      -- Set the key again: it expired at once, because the clock was set back just now. Before Redis 7.2, PX counts
+      -- from the new time but is judged by the script's start.
       redis.call('SET', KEY, value)
       redis.call('PEXPIREAT', KEY, int(last.ends))
     end

@@ -94,7 +94,8 @@ local function load_jobs()
     end
   end
 
-  -- Handles a run with a replaced name or schedule. Returns true for a separate job. Mirrors Edits::on_replaced.
+  -- Handles a run that uses a former name or schedule of `job`. Returns true if it is a separate job, because its host
+  -- had already switched to the new pair. Mirrors Edits::on_replaced.
   local function on_replaced(job, run)
     local edits = job.edits
     local since_ms = edits.hosts and edits.hosts[run.host]
@@ -246,7 +247,7 @@ local function load_jobs()
     return old.job
   end
 
-  -- Flags the jobs that a run of rlock 0.4 replaces. Mirrors Job::keep_replaced_for_0_4.
+  -- Flags the jobs that a run of rlock 0.4 seems to rename or reschedule. Mirrors Job::keep_replaced_for_0_4.
   local function keep_replaced_for_0_4(judged, run)
     local is_of_0_4 = run.line.timetable and not run.line.schedule
     for _, it in ipairs(judged) do

@@ -93,11 +93,11 @@ local sole = value and parse(value) or nil
 
 local function stored_token()
   local last_token = tonumber(redis.call('GET', TOKEN) or 0) or 0
-  -- rlock writes no token outside this range. The next grant falls back on the clock.
+  -- Treat a token that rlock cannot have written as 0. The next grant then takes its token from the clock.
   return last_token >= 0 and last_token < GREATEST and last_token or 0
 end
 
--- Entries that outlived their queue are stale.
+-- Delete the waiters' entries if they have outlived the queue that orders them.
 if not has_queue then
   redis.call('DEL', WAITERS)
 end
@@ -181,7 +181,8 @@ local function put_tombstone(ends, is_revoked)
   expire_with_last(GONE)
 end
 
--- Transaction::add_tombstone in claim.rs: the tombstone of a claim that `ends`, and could have held until `reach`.
+-- Stores the tombstone that keeps late requests from reviving a claim that `ends`, and could have held until `reach`.
+-- Mirrors Transaction::add_tombstone.
 local function add_tombstone(ends, reach)
   local is_brief = ttl == 0 and redis.call('ZCARD', GONE) >= MANY_TOMBSTONES
   put_tombstone((is_brief and ends or math.max(ends, reach)) + TOMBSTONE, false)

@@ -1,7 +1,8 @@
 -- The log of a lock, as history.rs describes it.
 --
 -- It takes the first four arguments and leaves the others to keys.lua: the most entries, their greatest age in
--- milliseconds, that of the totals, and the note (JSON that starts with its result), which may be empty.
+-- milliseconds, that of the key's run counters, and an entry to append (JSON that starts with its result), which may be
+-- empty.
 --
 -- LOG is a stream whose entries have one field of JSON, MINOR the same for minor entries, and FAILED for copies of the
 -- last failures. TOTALS is JSON. OPEN has a copy of each holder whose run is not counted yet: the key itself expires with
@@ -15,7 +16,7 @@ do
   local MINOR = KEYS[12]
   local FAILED = KEYS[13]
   local MOST, AGE, TOTALS_AGE, NOTE, OPERATION, CLAIM = unpack(ARGV, 1, 6)
-  -- A renewal may restore its expired claim, so that run is not over yet.
+  -- The id of the claim being renewed, if any. It is not counted as lost on expiry, since the renewal may restore it.
   local RENEWING = OPERATION == 'renew' and CLAIM
   local BUCKETS = { 100, 1000, 10000, 60000, 300000, 900000, 3600000, 14400000, 86400000 }
   local REMEMBERED = 32 * 13
@@ -29,7 +30,8 @@ do
   local id_ms, sequence
   local jobs
 
-  -- An entry's id is the time to the microsecond, and then a count, so that a reader can merge the two streams.
+  -- Sets the time for new log entries. Their ids have it to the microsecond, and then a count, so that a reader can
+  -- merge the log's streams in order.
   function log.set_clock(now_us)
     id_ms = math.floor(now_us / 1000)
     sequence = now_us % 1000 * 1000
@@ -64,7 +66,7 @@ do
   end
 
   local function write_totals(totals)
-    -- Keep the totals longer if the job is monitored or failing. Mirrors Totals::kept_for.
+    -- Keep the key's run counters longer if the job is monitored or failing. Mirrors Totals::kept_for.
     local every = totals.expected and totals.expected.every_ms or 0
     local is_awaited = every > 0 or totals.reader_failure or totals.writer_failure
     local age = is_awaited and string.format('%.0f', LONGEST_AGE + every) or TOTALS_AGE
@@ -97,7 +99,7 @@ do
     return totals.jobs_success_ms == totals.last_success_ms and not is_retired(totals) and totals.jobs or {}
   end
 
-  -- Stores the per-job state in the totals. Mirrors Totals::set_jobs.
+  -- Stores the per-job state beside the key's run counters in `totals`. Mirrors Totals::set_jobs.
   local function set_jobs(totals, all)
     totals.jobs = next(all) and all
     totals.jobs_success_ms = totals.last_success_ms
@@ -250,12 +252,13 @@ do
     totals.writer_failure = if_kept(totals.writer_failure)
   end
 
-  -- Adds an entry to the totals and the log, as text because cjson would round its token. Mirrors Totals::add.
+  -- Adds an entry to the key's run counters and the log, as text because cjson would round its token. Mirrors
+  -- Totals::add.
   local function count_run(json, now)
     jobs = jobs or load_jobs()
     local entry = cjson.decode(json)
     local totals = read_totals()
-    -- Split off `stderr`, the last member. Only the stream of failures keeps it.
+    -- Split off `stderr`, the entry's last JSON field. Only the stream of failures keeps it.
     local stderr_at = entry.stderr and string.find(json, ',"stderr":"', 1, true)
     local stderr = stderr_at and string.sub(json, stderr_at) or '}'
     local has_failed
@@ -292,7 +295,8 @@ do
     end
   end
 
-  -- Chooses the main or the minor stream for an event of the holder `e`. Mirrors LogEntry::is_minor.
+  -- Chooses the log stream for an event of the holder `e`: the main stream, or a shorter one for the grants and
+  -- releases of runs that may yet skip. Mirrors LogEntry::is_minor.
   local function stream_of(event, e)
     local function has(member)
       return string.find(e.tail, ',"' .. member .. '":', 1, true)
@@ -339,7 +343,7 @@ do
     redis.call('PEXPIRE', OPEN, LONGEST_AGE)
   end
 
-  -- Forgets the open run of a holder whose grant was undone.
+  -- Forgets a holder whose grant was undone, so that its run is not later logged as lost.
   function log.forget(id)
     redis.call('HDEL', OPEN, id)
   end

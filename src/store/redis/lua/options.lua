@@ -3,9 +3,9 @@
 -- them.
 --
 -- SLOTS is a hash from each slot to the last claim that had it. BUILD has the metadata of the highest build that has
--- held. DISPLACED is a sorted set, scored by expiry, of a displaced waiter's id followed by the metadata of its
--- successor. A claim ordered by arrival is listed by id alone until it has a successor. Metadata keeps its leading
--- comma.
+-- held. DISPLACED is a sorted set, scored by expiry, of a superseded waiter's id followed by the metadata of the claim
+-- that superseded it. A claim with `--supersede` but no build is listed by id alone until a later arrival supersedes
+-- it. Metadata keeps its leading comma.
 
 local options = {}
 do
@@ -156,8 +156,7 @@ do
     return not other.again and (other.by_arrival and own.by_arrival or other.build and other.build < (own.build or 0))
   end
 
-  -- Removes the older waiters in favour of the client's claim, whose metadata is `tail`. Returns whether there were
-  -- any.
+  -- Removes the waiters superseded by the client's claim, whose metadata is `tail`. Returns whether there were any.
   function options.displace(tail)
     local own = options.of(tail)
     local arrivals = own.by_arrival and redis.call('ZRANGE', DISPLACED, '0', '-1', 'WITHSCORES') or {}
@@ -194,7 +193,7 @@ do
     options.displace(tail)
   end
 
-  -- The metadata of the claim that has displaced the client's.
+  -- Returns the metadata of the claim that has superseded the client's claim, if any.
   function options.successor()
     local all = redis.call('ZREVRANGE', DISPLACED, '0', '-1', 'WITHSCORES')
     for at = 1, #all, 2 do

@@ -10,7 +10,7 @@ do
     return since ~= nil
   end
 
-  -- Whether the pins existed at `time` already, so that no flush has happened since.
+  -- Whether the eviction-proof copies of the claims existed at `time` already, so that no flush has happened since.
   function pins.date_from(time)
     return since ~= nil and since <= time
   end
@@ -30,7 +30,7 @@ do
     end
   end
 
-  -- Removes the expired claims, and returns the holders among the others, the latest first.
+  -- Removes the eviction-proof copies of expired claims, and returns the holders among the rest, the latest first.
   function pins.prune()
     local holders = {}
     for _, text in ipairs(since and redis.call('HVALS', PINS) or {}) do

@@ -1,6 +1,6 @@
 
--- Puts back the holders that the server has lost, from the pins and from the client's witness. recovery.rs describes
--- how.
+-- Puts back the holders that the server has lost, from their eviction-proof copies (pins.lua) and from what the client
+-- last saw. recovery.rs describes how.
 --
 -- AWAITED is a sorted set of holders that others have seen and that have not been heard from since the loss, scored by
 -- the end of their leases. One that is put back keeps its own place, like any holder. Only a member without an entry
@@ -58,7 +58,8 @@ do
     end
   end
 
-  -- Prunes AWAITED. Returns the longest remaining wait for any holder, and for any holder without an entry.
+  -- Prunes AWAITED, the lost holders that have yet to reclaim. Returns the longest remaining wait for any holder, and
+  -- for any holder without an entry.
   local function awaited_left()
     local all = may_await and redis.call('ZRANGE', AWAITED, '0', '-1', 'WITHSCORES') or {}
     local left = 0
@@ -166,7 +167,7 @@ do
 
   local function restore_pinned()
     for _, e in ipairs(pins.prune()) do
-      -- Version 0.1 ends a claim without removing its pin.
+      -- Discard the eviction-proof copy of a claim that has ended: rlock 0.1 ends a claim without removing the copy.
       if is_overtaken(e) or has_tombstone(e.id) and not e.is_kept then
         pins.remove(e.id)
       else
@@ -182,7 +183,7 @@ do
     local held = find(id)
     -- The server may have gone back to an earlier grant to this claim, with another slot.
     local is_held = held and (held.since >= e.since or options.of(held.tail).slot == options.of(e.tail).slot)
-    -- A request that was delayed beyond the lease finds an ordinary expiry.
+    -- Restore nothing if the lease is still stored, or has simply expired while this request was delayed.
     if e.ends <= now or is_held and held.ends >= e.ends then
       return
     elseif is_held and held.ends > now then
@@ -224,7 +225,7 @@ do
     end
     if served then
       remove_holder(served)
-      -- Await the client too: if this request was delayed, it is already using the grant.
+      -- Keep the key reserved for the client too: if this request was delayed, it is already using the withdrawn grant.
       await(id, served.ends)
     end
     return true
@@ -247,7 +248,7 @@ do
     return has_tombstone(e.id) or not e.process and redis.call('ZSCORE', GONE, 'c:' .. e.id) or was_cleared()
   end
 
-  -- Awaits a holder that the client saw, if it is missing for no ordinary reason. Returns whether it is.
+  -- Restores a holder that the client saw, or waits for it to reclaim, if a data loss removed it. Returns true if so.
   local function restore_seen(e, has_forgotten)
     local is_running = e.ends > latest_time() and (has_forgotten or now - SEEN < TOMBSTONE)
     if not (is_running or has_forgotten) or is_accounted_for(e) or is_released(e) then
@@ -283,7 +284,8 @@ do
       -- Do not await a holder whose slot has gone to a later grant.
       return true
     end
-    -- A restored claim without a process never reclaims. Await it only for a grace, in which others may displace it.
+    -- A restored claim without a process, as after `rlock acquire`, never reclaims. Wait for it only for a grace, in
+    -- which others may displace it.
     if is_running and not e.process and find(e.id) then
       ends = math.min(ends, end_of_grace())
     end
@@ -313,11 +315,13 @@ do
     if last_token < oldest.token and find(oldest.id) then
       keep_token(oldest.token)
     end
-    -- Ignore the witness if the pins predate it and nothing was rolled back: the pins cover evictions.
+    -- Ignore what the waiter saw if the eviction-proof copies of the claims are older and nothing was rolled back:
+    -- those copies already restore evicted holders.
     if pins.date_from(SEEN) and not has_gone_back and server.began() <= SEEN then
       return
     end
-    -- A missing queue place shows data loss only within the grant window. Later, the client may have missed a grant.
+    -- A waiter's missing queue place shows data loss only while a grant to it would still be stored. Later, it may just
+    -- have missed its grant.
     local is_loss = now - SEEN < math.min(ttl, WINDOW) and not (own_tombstone or find(id) or redis.call('ZSCORE', QUEUE, id))
     local longest = 0
     for _, e in ipairs(holders) do
@@ -325,13 +329,14 @@ do
       longest = math.max(longest, e.ttl)
     end
     if is_loss and TOTAL > #holders and KIND ~= 'recovering' and not was_cleared() then
-      -- Also wait a whole grace: unrelated tombstones can satisfy the count too soon.
+      -- Block the key for a whole grace, and also until as many claims as the waiter counted hold or have ended.
+      -- Unrelated tombstones could satisfy that count alone too soon.
       await('hash', end_of_grace())
       await('count:' .. TOTAL, now + longest)
     end
   end
 
-  -- Restores lost holders from the pins and the witness. Runs before every operation.
+  -- Restores lost holders from their eviction-proof copies and from what the client saw. Runs before every operation.
   function recovery.restore(name)
     if not AWAITED then
       return
@@ -343,7 +348,7 @@ do
       restore_pinned()
     end
     local holders = {}
-    -- Fast path: skip the witness if the key holds exactly the entry that its holder remembers.
+    -- Fast path: restore nothing if the key holds exactly the entry that its holder remembers.
     local is_intact = KIND == 'own' and sole and sole.text == ARGV[14]
     for at = 1, is_intact and 0 or SHOWN do
       holders[#holders + 1] = parse(ARGV[13 + at])
@@ -353,8 +358,8 @@ do
     elseif holders[1] and own_tombstone ~= 'dropped' then
       restore_own(holders[1])
     end
-    -- An acquire request without a lease of its own confirms a grant, and reclaims nothing. Other requests may be an
-    -- operator's.
+    -- Only a renewal, or a request that reports its own lease, counts as a reclaim. Any other acquire request just
+    -- takes up a grant, and the remaining requests may be an operator's.
     local is_holder = KIND == 'own' or name == 'renew'
     if awaited_left() > 0 and (is_holder or name == 'ask') and redis.call('ZSCORE', AWAITED, id) and find(id) then
       redis.call('ZREM', AWAITED, id)

@@ -1,9 +1,10 @@
 
--- What INFO says about this server. If the user may not call it, there is no grace and nothing is pinned.
+-- What INFO says about this server. If the user may not call it, there is no grace and no guard against eviction.
 
 local server = {}
 do
-  -- The least rate of writes that is assumed, in bytes a second, and by how much the real one may have fallen since.
+  -- A promotion's age is estimated from the bytes written since. The assumed write rate is RATE_MARGIN times the
+  -- current rate, which may have fallen, and at least LEAST_RATE bytes a second.
   local LEAST_RATE = 100000
   local RATE_MARGIN = 4
   local sections = {}

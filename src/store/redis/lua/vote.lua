@@ -18,7 +18,7 @@ local function steady_age()
   return ns and math.floor(tonumber(ns) / 1000000)
 end
 
--- Returns the server's uptime, cached in a side key. The wall clock decides when to reread it, and never lowers it.
+-- Returns the server's uptime, cached in a Redis key. The wall clock decides when to reread it, and never lowers it.
 local function age_of(run, uptime)
   local AGE = KEYS[#KEYS - 1]
   local seen, age, at = string.match(redis.call('GET', AGE) or '', '^(%x+) (%d+) (%d+)$')
@@ -60,7 +60,8 @@ function log.event(at, event, e, ...)
   end
 end
 
--- Removes other claims' votes to make room for the winner, which would otherwise hold only a bare majority.
+-- Removes other claims' brief reservations to make room for the claim that won the quorum's vote, which would otherwise
+-- hold only a bare majority of the servers.
 local function evict_votes(limit)
   for at = may_hold(limit) and 0 or count, 1, -1 do
     local e = nth(BY_END, at)
@@ -76,8 +77,8 @@ end
 
 local of_try = {}
 
--- Votes, and proposes a token. The key's last token stays, or a failed try would keep the holder from being restored
--- here.
+-- Votes for a claim by reserving the key briefly on this server, and proposes a token. The key's last token stays, or a
+-- try that wins no majority would keep the real holder from being restored here.
 function of_try.ask(held)
   local e = new_entry()
   if own_tombstone then
@@ -95,7 +96,8 @@ function of_try.ask(held)
   return { 'granted', now, int(e.limit == 1 and math.max(last_token + 1, now_us) or last_token), ttl }
 end
 
--- Stores the winning try's token and full lease. Exclusion and token order depend only on this step, not on the vote.
+-- Stores the token and full lease of a claim that a majority of the quorum has voted for. Exclusion and token order
+-- depend only on this step, not on the vote.
 function of_try.renew(held)
   local e = held or new_entry()
   local given = tonumber(ARGV[7])
@@ -121,7 +123,8 @@ function of_try.renew(held)
   return { 'renewed', now, e.ends - now, 0 }
 end
 
--- Undoes a failed try. Leaves no tombstone, since the claim retries. Never removes a holder that has no STEP key.
+-- Undoes a try that won no majority of the quorum. Leaves no tombstone, since the claim retries. Never removes a holder
+-- whose tries are over, which a missing STEP key shows.
 function of_try.drop(held)
   if step <= 2 * try and (step > 0 or not held) and not own_tombstone then
     redis.call('SET', STEP, int(2 * try + 1), 'PX', TOMBSTONE)
@@ -142,7 +145,8 @@ return apply(name, function()
   if try > 0 then
     return of_try[name](held)
   end
-  -- Disable any late undo once the tries are over: a renewal may rely on an entry that a failed try left.
+  -- Once the claim has stopped trying for a majority, keep a delayed undo of a failed try from removing its entry: a
+  -- renewal may rely on that entry.
   redis.call('DEL', STEP)
   if name == 'renew' and not held and ARGV[7] ~= '' then
     evict_votes(tonumber(ARGV[4]))

@@ -14,19 +14,19 @@ use crate::store::redis::acl::rights::Purpose;
 use crate::store::redis::script::Call;
 use crate::store::redis::{Redis, layout};
 
-/// One release in this many, chosen by its random claim id, also sweeps.
+/// One release in this many, chosen by its random claim id, also removes copies of claims that killed runs left behind.
 const SWEEP_EVERY: u128 = 16;
-/// How many of the server's keys one sweep scans, from a random place. If one run in a hundred is killed and its key
-/// never used again, the pins settle at 1/100 × 16/1000 of all keys.
+/// How many keys one sweep scans, from a random place, for the eviction-proof copies of claims. If one run in a hundred
+/// is killed and its key never used again, such leftovers settle at 1/100 × 16/1000 of all keys.
 const SCANNED: usize = 1000;
-/// How many keys' pins one sweep examines.
+/// The most locks from which one sweep removes the copies of claims that killed runs left behind.
 const MOST_EXAMINED: usize = 16;
-/// How long a sweep may delay the exit.
+/// How long the cleanup of killed runs' leftovers may delay rlock's exit.
 const TIME_LIMIT: Duration = Duration::from_millis(100);
 
 impl Redis {
-    /// Occasionally removes abandoned pins, after claim `id` was released from a key with pins. Best effort: the user
-    /// may not be allowed to SCAN.
+    /// Occasionally removes the eviction-proof copies of claims that killed runs left behind. Called after claim `id`
+    /// was released from a key with such copies. Best effort: the user may not be allowed to SCAN.
     pub(super) fn sweep_sometimes(&mut self, id: ClaimId, deadline: BootInstant) {
         if id.bits().is_multiple_of(SWEEP_EVERY) {
             let _ = self.sweep(id, deadline.min(BootInstant::now() + TIME_LIMIT));
@@ -41,12 +41,13 @@ impl Redis {
         }
         names.sort();
         names.dedup();
-        // Begin at a random key, or the pins of live claims could hide the others for ever.
+        // Begin at a random key: only a few are examined, so keys in use could otherwise hide abandoned keys for ever.
         let first = usize::try_from((id.bits() / SWEEP_EVERY) % names.len().max(1) as u128).unwrap_or_default();
         names.rotate_left(first);
         let keys = names.iter().filter_map(|name| layout::key_of(str::from_utf8(name).ok()?, "pins"));
         for key in keys.take(MOST_EXAMINED) {
-            // Repeat the release on this key: every operation removes expired pins, and this release affects no claim.
+            // Repeat the release on this key. It affects no claim here, but like every operation it removes the
+            // eviction-proof copies of expired claims.
             let call = Call::of(&key, &Op::Drop { id, ttl_ms: 0 }).logging(self.retention, None);
             let command = call.recovering(&key, self.grace.length(), Duration::ZERO, None).by_name();
             self.client

@@ -18,7 +18,7 @@ const MOST_SHOWN: usize = 8;
 /// How many holders a reply shows to the first two waiters.
 const MOST_WITNESSED: usize = 100;
 
-/// A member of the side key `awaited`.
+/// What a key waits for after the server has lost its holders: an element of the sorted set `awaited`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Awaited {
     Claim(ClaimId),
@@ -68,17 +68,17 @@ pub(crate) enum Flaw {
     TombstonesIgnored,
     /// A holder that has expired counts as missing.
     ExpiryIsLoss,
-    /// A holder's entry is extended after every loss, not only the first.
+    /// A waiter that restores a lost holder extends its lease after every data loss, not only after the first.
     AlwaysExtended,
-    /// A holder is taken not to have renewed since the waiter saw it.
+    /// A waiter restores a lost holder with the lease that it last saw, although the holder may have renewed since.
     NeverExtended,
-    /// A reclaim displaces nobody.
+    /// A holder that reclaims its lost lock removes no stale holder to make room.
     NoRoomMade,
-    /// A reclaim is always called proven.
+    /// Every reclaim is reported as if nobody else could have held the key meanwhile.
     AlwaysProven,
     /// A holder is put back although another has its slot.
     SlotIgnored,
-    /// A holder that was put back blocks the places of others too.
+    /// A holder that a waiter has restored blocks the whole key, instead of only its own permit.
     AwaitedBlocksAll,
     /// Lost holders with unknown ids are awaited for a whole ttl instead of the grace.
     UnnamedOutlastGrace,
@@ -86,7 +86,7 @@ pub(crate) enum Flaw {
     RevocationIgnored,
 }
 
-/// The server at the time of a request, and the client's grace.
+/// The server's clock and settings at the time of a request, and the length of grace that the client asks for.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Conditions {
     pub(crate) now_us: u64,
@@ -105,9 +105,9 @@ pub(crate) struct Keys {
     pub(crate) state: State,
     pub(crate) memory: Memory,
     pub(crate) has_token: bool,
-    /// When the token key was created again after being absent (the side key `created`).
+    /// When the Redis key with the lock's last token was created again after being absent. Stored as `created`.
     pub(crate) token_created_ms: Option<u64>,
-    /// The time of the last `force-release --now` (the side key `cleared`).
+    /// The time of the last `force-release --now`. Holders that a waiter saw before then are not restored.
     pub(crate) cleared_ms: Option<u64>,
     /// When the key's `MARKER` placeholder expires, if the hash of holders was lost.
     pub(crate) marker_until_ms: Option<u64>,
@@ -169,7 +169,7 @@ impl Keys {
     }
 }
 
-/// One run of the script. The methods have the names of the Lua functions.
+/// One run of the modelled Lua script. The methods have the names of the Lua functions.
 struct Script<'a> {
     keys: &'a mut Keys,
     conditions: Conditions,
@@ -646,7 +646,8 @@ impl Script<'_> {
         applied
     }
 
-    /// Updates the pins to match the locking rule's changes. `role` is set if the client was stored as a holder.
+    /// Updates the eviction-proof copies of the claims after an operation. `role` is set if the client was stored as a
+    /// holder.
     fn follow_with_pins(&mut self, before: &State, events: &[Event], role: Option<Role>) {
         if !self.conditions.is_volatile {
             return;

@@ -49,7 +49,7 @@ use crate::store::{OpRequest, StoreError, StoreResult};
 /// The round-trip time above which WAIT is pipelined with `INFO replication`, to save a round trip.
 const SLOW: Duration = Duration::from_secs(1);
 
-/// A request whose answer may need confirming, and what its claim knew before it.
+/// A request whose reply may have to be confirmed as the current master's, and the holders that its claim knew before.
 pub(super) struct Pending<'a> {
     request: OpRequest<'a>,
     sent: BootInstant,
@@ -57,7 +57,8 @@ pub(super) struct Pending<'a> {
 }
 
 impl Router {
-    /// Saves the claim's witness and the time, for confirming the reply later. Call before sending `request`.
+    /// Saves the time and the holders that the claim knows, in case the reply to `request` comes from a replaced
+    /// master. Call before sending `request`.
     pub(super) fn pending<'a>(&mut self, request: OpRequest<'a>) -> Pending<'a> {
         let before = self.with_witnesses(request.key, |witnesses| witnesses.snapshot(request.op.id()));
         Pending { request, sent: BootInstant::now(), before }
@@ -73,7 +74,7 @@ impl Router {
         self.confirmed_with(pending, answer, &mut None, deadline)
     }
 
-    /// Like [`Self::confirmed`], but caches the `verdict`, so that a batch of replies needs only one confirmation.
+    /// Confirms that `answer` came from the current master. Caches the `verdict`, so that a batch is checked only once.
     pub(super) fn confirmed_with(
         &mut self,
         Pending { request, sent, before }: Pending<'_>,
@@ -83,7 +84,7 @@ impl Router {
     ) -> StoreResult<OpResult> {
         let OpRequest { key, op, .. } = request;
         let Ok(answer) = answer else {
-            // Roll back the witness: the server may have sent a reply that `--wait-replicas` then rejected.
+            // Forget any holders just learnt: the server may have sent a reply that `--wait-replicas` then rejected.
             self.with_witnesses(key, |witnesses| witnesses.restore(before));
             return answer;
         };
@@ -101,8 +102,8 @@ impl Router {
         self.with_witnesses(key, |witnesses| kind.settle(answer, verdict.clone(), witnesses, before))
     }
 
-    /// Forgets the unconfirmed replies of the claims in `batch`. Call before sending it: a batch shares one verdict,
-    /// but evidence from one claim's earlier try does not apply to the others.
+    /// Forgets earlier replies to the claims in `batch` that were not confirmed as the current master's. Call before
+    /// sending it: a batch is confirmed as a whole, but evidence from one claim's try does not apply to the others.
     pub(super) fn forget_unconfirmed(&mut self, batch: &[OpRequest<'_>]) {
         for request in batch {
             self.memory.forget_unconfirmed(Some(request.op.id()));
@@ -114,7 +115,7 @@ impl Router {
         self.confirm(None, ReplyKind::Record, BootInstant::now(), deadline).map(drop)
     }
 
-    /// Runs `action` on the witnesses of `key`, which the most recently used node keeps.
+    /// Runs `action` on what this client has seen of the holders of `key`, which the most recently used node keeps.
     fn with_witnesses<T>(&mut self, key: &Key, action: impl FnOnce(&mut Witnesses) -> T) -> T {
         match self.nodes.first_mut() {
             Some(node) => node.witnesses.with(key, action),
@@ -122,7 +123,8 @@ impl Router {
         }
     }
 
-    /// Confirms the last reply of the most recently used node. Returns how much to subtract from a lease in that reply.
+    /// Confirms that the node used last was still the master when it replied. Returns how much to subtract from a lease
+    /// in that reply.
     fn confirm(
         &mut self,
         subject: Subject,
@@ -219,7 +221,7 @@ impl Router {
         }
     }
 
-    /// Returns how many live replicas `master` lists for itself in CLUSTER SLOTS. It must be the most recent node.
+    /// Returns how many live replicas `master` lists for itself in CLUSTER SLOTS. It must be the node used last.
     fn own_count_of_replicas(&mut self, master: &Endpoint, deadline: BootInstant) -> StoreResult<usize> {
         let slots = self.nodes[0].client.after_write(cmd("CLUSTER").arg("SLOTS"), deadline)?;
         Ok(slots.map_or(0, |slots| Topology::of_cluster(&slots, master).replicas_of(master)))

@@ -115,8 +115,8 @@ impl Router {
         self.is_direct.then_some(reply)
     }
 
-    /// Switches to cluster routing if the script has reported cluster mode and there are several masters. A node that
-    /// has the key sends no redirect, but only its cluster can confirm that it is still a master.
+    /// Switches to cluster routing if the Lua script has reported cluster mode and there are several masters. A node
+    /// that has the key sends no redirect, but only its cluster can confirm that it is still a master.
     fn seek_cluster(&mut self, deadline: BootInstant) -> StoreResult<()> {
         if !self.nodes[0].facts.take_cluster_mode() || !self.confirms || self.has_sought_cluster {
             return Ok(());

@@ -1,5 +1,4 @@
-//! Asks sentinels or cluster nodes where the masters are. Requests overlap, so a silent server costs only its head
-//! start.
+//! Asks sentinels or cluster nodes where the masters are. Requests overlap, so a silent server delays only briefly.
 
 use std::collections::HashMap;
 use std::sync::mpsc::channel;
@@ -27,7 +26,7 @@ use crate::store::{Options, StoreError, StoreResult};
 const HEAD_START: Duration = Duration::from_millis(10);
 /// How long after the first sentinel's answer to wait for a majority.
 const STRAGGLERS: Duration = Duration::from_millis(100);
-/// How often the store's cancel is checked: a channel cannot be polled together with it.
+/// How often a wait for replies checks for cancellation, since a channel and a `Cancel` cannot be polled together.
 const CANCEL_CHECK: Duration = Duration::from_millis(5);
 
 /// A request to one server.
@@ -41,7 +40,7 @@ pub(super) struct Discovery {
     options: Options,
     /// The sentinels or cluster nodes, in the order in which they are queried.
     peers: Vec<Client>,
-    /// The configuration epoch of the last topology returned.
+    /// Sentinel's failover counter (`config-epoch`) in the last topology returned.
     epoch: u64,
     /// The number of sentinels in the last topology returned.
     sentinels: usize,
@@ -81,7 +80,7 @@ impl Discovery {
         let query = |peer: &mut Client| query_topology(peer, &deployment, accounted_for, deadline);
         let (mut views, errors) =
             self.query_peers(wanted, (STRAGGLERS, &|views| !views.is_empty()), &query, cancel, deadline);
-        // Without a majority, ignore views from older epochs, which could name a replaced master.
+        // Without a majority, ignore views from before the last known failover, which could name a replaced master.
         if views.len() < needed {
             views.retain(|view| view.epoch >= self.epoch);
         }
@@ -110,7 +109,8 @@ impl Discovery {
 
     /// Returns the views of the first `needed` servers on which `ask` succeeds.
     ///
-    /// After a rejection, unresponsive servers get only half of the time, which leaves time for a retry to succeed.
+    /// Once a server has disputed the master (`has_rejected`), unresponsive servers get only half of the time, which
+    /// leaves time for a retry to succeed.
     pub(super) fn poll(
         &mut self,
         needed: usize,

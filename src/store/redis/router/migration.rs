@@ -15,8 +15,8 @@ use crate::store::redis::acl::rights::Purpose;
 use crate::store::redis::{Redis, script};
 
 impl Router {
-    /// Runs `send` on `master`, or on the node to which the whole lock has migrated. Any other redirect is left in the
-    /// most recent node.
+    /// Runs `send` on `master`, or on the node to which the whole lock has migrated. Any other redirect stays in the
+    /// client of the node used last, for the caller to follow.
     pub(super) fn try_at<T>(
         &mut self,
         master: &Endpoint,

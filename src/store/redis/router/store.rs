@@ -51,7 +51,8 @@ impl Locking for Router {
         let refusal = self.memory.refusal(request.op.id()).filter(|_| is_acquire);
         let pending = self.pending(request);
         let result = self.route_request(request.key, is_acquire, deadline, |node| {
-            // Reuse an unconfirmed "busy" reply while its connection is up: only that connection can confirm it.
+            // Reuse an earlier "busy" reply that is not yet shown to come from the current master, while its connection
+            // is up: only that connection can show it.
             if let Some((master, refusal)) = &refusal
                 && node.client.url().endpoint == *master
                 && node.connection().is_up
@@ -66,7 +67,8 @@ impl Locking for Router {
         });
         let is_answered = result.is_ok();
         let result = self.confirmed(pending, result, deadline);
-        // Treat an unconfirmed acquire like a failover: its time counts against `--store-timeout`, not `--wait`.
+        // Treat an acquire reply that may be a replaced master's like a failover: its time counts against
+        // `--store-timeout`, not `--wait`.
         let is_failing_over = mem::take(&mut self.is_failing_over) || is_acquire && is_answered && result.is_err();
         let recovery = recovery.or(is_failing_over.then_some(Recovery::Grace));
         Outcome { detail, recovery, pace, ..Outcome::of(result, self) }

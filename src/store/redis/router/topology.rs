@@ -13,7 +13,7 @@ use crate::store::redis::client::reply::{items, text};
 /// The number of hash slots in every cluster.
 const SLOTS: u16 = 16_384;
 
-/// The hash slot of `key` and its side keys: the CRC-16/XMODEM of its hash tag, or else of its name.
+/// The hash slot of `key` and the lock's other Redis keys: the CRC-16/XMODEM of its hash tag, or else of its name.
 pub(super) fn slot(key: &Key) -> u16 {
     let shift = |crc: u16, _| if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 };
     let hashed = key.hash_tag().unwrap_or(key.as_str());

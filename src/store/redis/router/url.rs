@@ -165,7 +165,8 @@ impl Deployment {
         if self.service.is_some() { ROLE } else { CLUSTER }
     }
 
-    /// The options for the seeds. Sentinels have their own login, and never get the data servers' password.
+    /// The options for the servers that the URL names. Sentinels have their own login, and never get the data servers'
+    /// password.
     pub(super) fn seed_options(&self, options: &Options) -> Options {
         if self.service.is_none() {
             return options.clone();

@@ -16,7 +16,7 @@ use crate::store::redis::wait::sleep;
 use crate::store::{StoreError, StoreResult};
 use crate::timing::HOLDER_CHECK;
 
-/// How often the other slots are polled: the most that the notice of a `force-release` is delayed.
+/// How often holders outside the hash slot of the BLPOP are polled, and so how late they may notice a `force-release`.
 const POLL: Duration = Duration::from_millis(500);
 /// How long to sleep when BLPOP fails because its slot is migrating.
 const MIGRATING: Duration = Duration::from_millis(200);

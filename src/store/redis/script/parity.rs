@@ -25,7 +25,7 @@ const FEW_OPERATIONS: u64 = 6_000;
 /// The number of operations in the long test, enough for every kind of reply to occur.
 const OPERATIONS: u64 = 100_000;
 /// The kinds of reply: 4 to an acquire request, 4 to a renewal (with "restored"), 3 to a release, 3 to a revocation,
-/// and the 2 details.
+/// and 2 for the extra data: a slot, or a superseding claim.
 const KINDS: usize = 16;
 /// After this many operations the server is flushed and new limits are drawn.
 const ROUND_LENGTH: u64 = 2_000;
@@ -57,7 +57,8 @@ fn the_locking_rule_and_the_script_agree_at_length() {
     compare(kit::seed(), OPERATIONS);
 }
 
-/// Compares the script with the locking rule on random operations. `RLOCK_OPS` overrides the number of operations.
+/// Compares the Lua script with the Rust locking rule on random operations. `RLOCK_OPS` overrides the number of
+/// operations.
 fn compare(seed: u64, operations: u64) {
     let operations = kit::env_number("RLOCK_OPS").unwrap_or(operations);
     println!("RLOCK_SEED={seed}");
@@ -193,7 +194,7 @@ impl Comparison {
             .with(&(self.now_us / 1_000_000))
             .with(&(self.now_us % 1_000_000));
         commands.push(timed.command("EVALSHA", &self.scripts[0]));
-        // Prune expired members of `displaced` before comparing: the script does so only when it adds a member.
+        // Prune expired entries from the set of superseded waiters: the Lua script does so only when it adds one.
         commands.push(Cmd::zrembyscore(side("displaced"), "-inf", self.now_us / 1000));
         let mut ids = self.models[model].ids();
         ids.extend(step.fresh.iter().filter(|id| !ids.contains(id)).copied().collect::<Vec<_>>());
@@ -259,7 +260,8 @@ impl Comparison {
     }
 }
 
-/// A foreign value expires by the server's real clock: accepts a `lapse_ms` that is close to the expected one.
+/// Sets the time until expiry in `result` to the expected time if the two are close and another program's value blocks
+/// the key. Such a value expires by the server's real clock, not the test's.
 fn by_the_tests_clock(result: &mut OpResult, expected: &OpResult, real_ms: u64, now_ms: u64, foreign: bool) {
     if let OpResult::Ask(AcquireResult::Waiting { lapse_ms: Some(lapse), .. }) = result
         && let OpResult::Ask(AcquireResult::Waiting { lapse_ms: Some(right), .. }) = expected

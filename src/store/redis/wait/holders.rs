@@ -26,7 +26,8 @@ use crate::timing::HOLDER_CHECK;
 /// which are notified of each other's renewals.
 const AFTER_OTHERS_CHANGES: Duration = Duration::from_millis(500);
 
-/// The idle time after which a check uses the main connection (every other check), so that the server keeps it open.
+/// The idle time after which a holder reads its key on the main connection instead of the `CLIENT TRACKING` connection,
+/// so that the server keeps it open. That is every other read.
 const LONGEST_IDLE: Duration = Duration::from_millis(1500);
 
 /// A read that shows whether a claim is still stored.
@@ -35,7 +36,7 @@ struct PresenceRead {
     /// The expected end of the lease. An earlier stored end means that a waiter or a rollback restored an old lease.
     until_ms: u64,
     command: Cmd,
-    /// Whether the read expects the `MARKER` placeholder instead of the claim's entry.
+    /// Whether the read expects the placeholder that a key with shared holders contains, instead of the claim's entry.
     is_of_marker: bool,
 }
 
@@ -96,8 +97,8 @@ impl Redis {
         sleep(&self.cancel, until).map(|()| None)
     }
 
-    /// Returns a holder that was woken or is missing. While the server tracks the keys, one read is enough, and the two
-    /// connections take turns.
+    /// Returns a holder that was woken or is missing. While the server tracks the keys, one read is enough, and the
+    /// main and the `CLIENT TRACKING` connection take turns.
     fn check_holders(
         &mut self,
         claims: &[(&Key, ClaimId)],

@@ -48,7 +48,8 @@ impl Redis {
                 return Ok(Some(*woken));
             }
             let key_left = u64::try_from(key_left).ok().map(Duration::from_millis);
-            // Only a grant wakes this waiter, and a new grant sets the key's TTL to at most the grant window.
+            // Only a grant wakes this waiter, and a new grant sets the key's TTL to at most the short time that a
+            // waiter has to take it up.
             let may_be_granted = key_left.is_some_and(|left| left <= timing::WINDOW);
             let is_check_due = may_be_granted && !reads_wake_lists;
             reads_wake_lists = may_be_granted || claims.len() > 1 || matches!(self.watch, Watch::Tracking(..));
@@ -60,8 +61,8 @@ impl Redis {
         }
     }
 
-    /// Returns the PTTL of each of `names`, which belong to `key`. The script calls PTTL too, so no extra permission is
-    /// needed.
+    /// Returns the PTTL of each of `names`, which belong to `key`. The Lua lock script calls PTTL too, so no extra
+    /// permission is needed.
     fn read_expiries(&mut self, key: &Key, names: &[String], until: BootInstant) -> StoreResult<Vec<i64>> {
         let mut reads = redis::pipe();
         for name in names {

@@ -1,5 +1,5 @@
-//! A simulated rlock process: the real claimant and witnesses, wired as in `store/redis/ops.rs` and
-//! `store/redis/wait/holders.rs`. Its command may run until the deadline, and stops instantly when signalled.
+//! A simulated rlock process: the real claim state machine and its memory of holders, wired as in `store/redis/ops.rs`
+//! and `store/redis/wait/holders.rs`. Its command may run until the deadline, and stops instantly when signalled.
 
 use std::time::Duration;
 
@@ -81,7 +81,7 @@ impl World {
         ConnectionState { round_trip, is_up: self.clients[client].epoch != 0, now_ms, ..ConnectionState::default() }
     }
 
-    /// Handles the claimant's events, and starts its next action.
+    /// Handles the events of the client's claim state machine, and starts its next action.
     fn proceed(&mut self, client: usize) {
         for event in self.clients[client].claimant.as_mut().map(Claimant::take_events).unwrap_or_default() {
             self.handle_event(client, &event);
@@ -252,7 +252,8 @@ impl World {
             (Command::Runs, Role::Acquires) => {
                 self.end_command(client, false);
                 let id = testing::id(client);
-                // On another host, `release` has no claim file, and revokes.
+                // Let every other client run `rlock release` on another host, where it lacks the claim's file and so
+                // revokes the claim.
                 let is_same_host = client.is_multiple_of(2);
                 let op = Some(if is_same_host { Op::Drop { id, ttl_ms: 0 } } else { Op::Condemn { id, ttl_ms: 0 } });
                 self.send(Message { client, turn: 0, op, witness: None, sent: self.now, epoch: self.epoch });

@@ -68,20 +68,20 @@ struct Claim {
     has_ended: bool,
     /// The times at which the server has lost data since the claim's last lease.
     losses: Vec<Time>,
-    /// Whether all `losses` were evictions under a volatile policy, which pins protect against.
+    /// Whether all `losses` were evictions under a `volatile-*` policy, which the claim's copy without a TTL survives.
     is_pinned: bool,
-    /// Until when the claim may hold, according to witnesses that have reached the server since the last loss.
+    /// Until when the claim may hold, according to what clients have told the server since the last data loss.
     named_until: Time,
     disturbed_until: Time,
     /// The claims that were granted this claim's place while it was missing, each with the reason that is tolerated.
     passed_over: Vec<(usize, &'static str)>,
-    /// How many entries of `passed_over` precede the claim's last unproven reclaim, which warned the client of them.
+    /// How many entries of `passed_over` the client was warned of, by a reclaim that reported a possible overlap.
     told_of: usize,
     /// Whether a conflicting command has started since the claim's last lease.
     has_met_rival: bool,
     /// The send and arrival times of the claim's newest request that has reached the server.
     latest: (Time, Time),
-    /// How many of the claim's reclaims were unproven.
+    /// How many of the claim's reclaims lacked proof that nobody else had held the key meanwhile.
     unproven: u32,
 }
 
@@ -98,7 +98,8 @@ pub(super) struct Laws {
     flushed_at: Option<Time>,
     /// When the server came up after the last restart or failover.
     up_at: Option<Time>,
-    /// When the side key `awaited` was last evicted. From then on, a restored holder looks like a renewed holder.
+    /// When `awaited`, the set of lost holders that have yet to reclaim, was last evicted. From then on, a restored
+    /// holder looks like a renewed holder.
     awaited_evicted_at: Option<Time>,
     last_token: u64,
     overlap_since: Option<Time>,
@@ -170,7 +171,7 @@ fn is_stored(keys: &Keys, at: usize) -> bool {
 
 /// Checks of what the server does.
 impl Laws {
-    /// Notes what the request and its witness reveal, just before `op` runs on `keys`.
+    /// Notes the request's timing and the holders that its client reports, just before `op` runs on `keys`.
     pub(super) fn on_request(&mut self, keys: &Keys, message: &Message, op: &Op) {
         // Note the holders first: a promoted replica may have a holder that this request displaces.
         self.progress.note_holders(CLOCK.wall_us(self.now) / 1000, &keys.state.holders);
@@ -190,7 +191,8 @@ impl Laws {
         for seen in holders {
             let at = testing::claim(seen.id);
             let mut until = CLOCK.when_wall_ms(seen.until_ms);
-            // The holder may have renewed since. A loss is evident if the lease that was seen lasts, or after a flush.
+            // Allow for a renewal since the client saw this holder, if the holder was evidently lost: it is missing
+            // although the lease that was seen still lasts, or after a flush.
             let is_evident = !is_stored(keys, at) && (self.now < until || is_flushed);
             if is_evident && seen.process {
                 until = until.max(self.now + self.claims[at].ttl - MS);
@@ -223,7 +225,8 @@ impl Laws {
             _ => {}
         }
         if let (Op::Renew(renew), OpResult::Renew(RenewResult::Renewed { .. })) = (op, result) {
-            // A paused claim with token 0 cannot tell a token that was lost from one that was never raised.
+            // Check that the holder was warned of any overlap. A paused claim with token 0 is excused, since it cannot
+            // tell a token that was lost from one that was never raised.
             self.check_told(by, envelope.reclaim, renew.number == Some(0) && message.witness.is_none());
         }
         if let OpResult::Ask(AcquireResult::Granted { left_ms, .. })
@@ -241,7 +244,7 @@ impl Laws {
         self.require(waited <= self.grace + S, format_args!("{by} is not served within the grace"));
     }
 
-    /// Notes a grant, and flags each missing holder whose place it takes, if an exemption covers that holder.
+    /// Notes a grant, and flags each missing holder whose place it takes, if that overlap is of a tolerated kind.
     fn note_grant(&mut self, keys: &Keys, granted: &Entry) {
         let by = testing::claim(granted.id);
         let slot = ClaimOptions::of(&granted.record).slot;
@@ -266,7 +269,7 @@ impl Laws {
         let claim = &self.claims[at];
         let lost_at = *claim.losses.last()?;
         let is_in_grace = self.up_at.is_some_and(|up_at| self.now < up_at + self.grace);
-        // To a waiter, a kept claim that is evicted without its tombstone looks released.
+        // To a waiter, a claim kept by `--hold-at-least` looks released if it is evicted while its tombstone stays.
         let has_tombstone = keys.state.traces.iter().any(|trace| trace.id == testing::id(at));
         if is_in_grace || claim.is_pinned || self.now < claim.named_until && !has_tombstone {
             None
@@ -356,7 +359,8 @@ impl Laws {
 
 /// Checks of what the clients do.
 impl Laws {
-    /// Checks that a client reports a successful renewal as lost only after five unproven reclaims.
+    /// Checks that a client reports a successful renewal as lost only after five reclaims that may have overlapped
+    /// another holder.
     pub(super) fn on_result(&mut self, at: usize, result: &OpResult, reported: &OpResult) {
         let gone = OpResult::Renew(RenewResult::Gone);
         if *reported == gone && *result != gone {
@@ -408,7 +412,7 @@ impl Laws {
         self.claims[at].acts_until = deadline;
         let now = self.now;
         let able = self.those(|_, claim| now < claim.acts_until && claim.has_process && claim.disturbed_until < now);
-        // Ignore overlaps during a grace, where reclaims count as proven and so no holder gives up.
+        // Ignore overlaps during a grace, where reclaims are assumed to be safe and so no holder gives up.
         let is_down = self.up_at.is_some_and(|up_at| now < up_at + self.grace + S);
         let since = self.overlap_since.unwrap_or(now);
         self.overlap_since = (!self.may_coexist(&able) && !is_down).then_some(since);

@@ -32,7 +32,7 @@ impl Progress {
         self.heard.clear();
     }
 
-    /// Extends the latest possible lease end of each of `holders`, which the server stores or a witness reports.
+    /// Extends the latest possible lease end of each of `holders`, which the server stores or a client reports.
     pub(super) fn note_holders(&mut self, now_ms: u64, holders: &[Entry]) {
         for held in holders {
             let renewed_until_ms = if held.process { now_ms + held.ttl_ms } else { 0 };
@@ -78,7 +78,8 @@ impl Progress {
         0
     }
 
-    /// Extends the possible lease of every claim stored since `witness` was taken, as it only counts some holders.
+    /// Extends the possible lease of every claim stored since a waiter saw the holders in `witness`. Any of those
+    /// claims may be among the holders that the waiter only counted and cannot name.
     fn note_counted(&mut self, now_ms: u64, witness: &Witness) {
         let longest_ms = witness.holders.iter().map(|seen| seen.ttl_ms).max().unwrap_or_default();
         for (id, until_ms) in &mut self.may_hold_until_ms {

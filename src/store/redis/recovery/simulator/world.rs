@@ -26,7 +26,7 @@ pub(super) enum Bug {
     Server(Flaw),
     /// A holder never checks its key, and notices a loss only when it renews.
     NoCheck,
-    /// A holder reclaims without proof as often as it can.
+    /// A holder keeps reclaiming its lock without limit, although another run may have held it in between.
     NeverGivesUp,
 }
 

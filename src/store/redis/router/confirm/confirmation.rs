@@ -20,19 +20,20 @@ use crate::store::redis::client::errors::Obstacle;
 use crate::store::redis::replicas::{Probe, Replication};
 use crate::timing;
 
-/// The lower bound on the wait for replicas before voters are queried. The wait is a tenth of the remaining time. A
-/// slower replica counts in a later round.
+/// The shortest wait for replicas to acknowledge a write, before the sentinels or other masters are asked instead. The
+/// wait is a tenth of the remaining time. A slower replica counts when the check is repeated.
 pub(super) const MIN_REPLICA_WAIT: Duration = Duration::from_millis(100);
 const MAX_REPLICA_WAIT: Duration = Duration::from_secs(1);
-/// The delay before querying voters again, while they wait for the master's next ping reply.
+/// The delay before the sentinels or other masters are asked again, while they wait for the master's next ping reply.
 const PAUSE: Duration = Duration::from_millis(200);
-/// The minimum time for a confirmation, since the caller's deadline covers only one request. Enough to wait for the
-/// replicas, probe them and query the voters.
+/// The minimum time for confirming that a reply came from the current master, since the caller's deadline covers only
+/// one request. Enough to wait for the replicas, probe them and ask the sentinels or other masters.
 const LEAST_TIME: Duration = Duration::from_millis(400);
-/// The round trips allowed for a confirmation: two to the master, and enough to log in to another server and query it.
+/// The round trips allowed for confirming that a server is still the master: two to that server, and enough to log in
+/// to another server and query it.
 const ROUND_TRIPS: u32 = 8;
 
-/// The reply to confirm, and what the client knows about the server that sent it.
+/// A reply to confirm as the current master's, and what the client knows about the server that sent it.
 #[derive(Debug)]
 pub(super) struct Case {
     pub(super) subject: Subject,
@@ -71,7 +72,8 @@ pub(super) enum Step {
     },
     AskVoters(Question),
     Pause(Duration),
-    /// The final verdict. `Ok` has the time to subtract from the reply's lease if the evidence is for an earlier try.
+    /// The verdict on whether the reply came from the current master. `Ok` has the time to subtract from the reply's
+    /// lease if the evidence is for an earlier try of the request.
     Done(Result<Duration, Rejection>),
 }
 
@@ -82,21 +84,23 @@ pub(super) enum StepResult {
     Counted(usize),
     Acknowledged(Result<usize, Obstacle>),
     Probed(Vec<Probe>),
-    /// The voters' verdict. If enough confirm the master, `Ok` has the number of replicas that they consider alive.
+    /// The verdict of the sentinels or other masters. If enough confirm the master, `Ok` has the number of replicas
+    /// that they consider alive.
     Voted(Result<usize, Rejection>),
     Paused,
 }
 
-/// The evidence gathered since the master last listed its replicas.
+/// The evidence that a server is still the master, gathered since it last listed its replicas.
 #[derive(Debug, Default)]
 struct Round {
     listed: Option<Replication>,
     acknowledged: usize,
     probes: Option<Vec<Probe>>,
-    /// The replication offset being confirmed. Its request was sent `excess` before the current request.
+    /// The replication offset that the replicas must reach. It belongs to a try sent `excess` before the current try.
     offset: u64,
     excess: Duration,
-    /// Whether the voters' last contact with the master is unknown, so that probes must show the replicas to be dead.
+    /// Whether this client must probe the lagging replicas to show that they are dead, because it cannot read when the
+    /// sentinels or other masters last heard from the master.
     needs_probes: bool,
     trusts_silence: bool,
 }
@@ -104,24 +108,24 @@ struct Round {
 #[derive(Debug)]
 pub(super) struct Confirmation {
     case: Case,
-    /// The master's replication offset at this confirmation's first INFO.
+    /// The master's replication offset in the first INFO after the reply that is being checked.
     offset: Option<u64>,
     round: Round,
     /// Whether the replicas answered the last probe.
     were_in_reach: Option<bool>,
     is_wait_denied: bool,
     has_blind_voters: bool,
-    /// Whether a round has ended without confirming the reply.
+    /// Whether a first attempt to show that the reply came from the current master has failed.
     is_delayed: bool,
 }
 
 impl Confirmation {
-    /// Starts a confirmation. The first step is [`Step::ListReplicas`].
+    /// Starts to confirm that a reply came from the current master. The first step is [`Step::ListReplicas`].
     pub(super) fn new(mut case: Case, memory: &mut Memory, now: BootInstant) -> Self {
         let needed = (case.round_trip * ROUND_TRIPS).clamp(LEAST_TIME, timing::LONGEST_TRY);
         case.deadline = case.deadline.max(now + needed);
-        // Reuse an earlier try's evidence only for the same master and kind of reply. Never reuse it for a waiter,
-        // whose next reply may show other holders.
+        // Reuse an earlier try's evidence that the server is still the master only for the same server and kind of
+        // reply. Never reuse it for a waiter, whose next reply may show other holders.
         let is_repeated =
             |unconfirmed: &Unconfirmed| unconfirmed.master == case.master && unconfirmed.kind == case.kind;
         if case.kind == ReplyKind::Holders || !memory.unconfirmed(case.subject).is_some_and(is_repeated) {
@@ -143,14 +147,14 @@ impl Confirmation {
         self.case.deadline
     }
 
-    /// Returns the missing permissions that have delayed this confirmation.
+    /// Returns the missing ACL permissions that have delayed this check that the server is still the master.
     pub(super) fn missing_permissions(&self) -> Vec<&'static str> {
         let lacks_nodes = self.has_blind_voters && self.case.is_cluster;
         let all = [(self.is_wait_denied, "wait"), (lacks_nodes, "cluster|nodes")];
         all.into_iter().filter(|(is_missing, _)| *is_missing && self.is_delayed).map(|(_, name)| name).collect()
     }
 
-    /// Whether the last round assumed that a replica was dead only because this client's probe timed out too.
+    /// Whether a replica that is silent to its master was assumed dead only because this client's probe timed out too.
     pub(super) fn has_trusted_silence(&self) -> bool {
         self.round.trusts_silence
     }
@@ -213,8 +217,8 @@ impl Confirmation {
         let has_all = self.copies(self.offset.unwrap_or(0)) >= self.responsive();
         // Without WAIT, probe the replicas: that shows their offsets up to a second sooner than the master's INFO.
         let stands_in_for_wait = reply.is_err() && !has_all;
-        // In a cluster, a holder probes the replicas once while they are healthy. A later timeout is evidence only if
-        // they were reachable before.
+        // In a cluster, a holder probes the replicas once while they are healthy. A later timeout suggests that they
+        // are dead only if they were reachable before.
         let is_first_look = self.case.is_cluster
             && self.case.kind == ReplyKind::Renewal
             && has_all
@@ -223,7 +227,7 @@ impl Confirmation {
         probe.unwrap_or_else(|| self.evaluate(memory, now))
     }
 
-    /// Confirms the answer if all replicas have it, and otherwise asks the voters.
+    /// Accepts the master's reply if all replicas have its write, and otherwise asks the sentinels or other masters.
     fn evaluate(&mut self, memory: &mut Memory, now: BootInstant) -> Step {
         let unconfirmed = self.tracked_try(memory, now);
         let offset = self.offset.unwrap_or(0);
@@ -257,8 +261,8 @@ impl Confirmation {
         })
     }
 
-    /// Returns the try to gather evidence for. Keeps the first unconfirmed try, unless the replicas have that try's
-    /// write but not the current write, and its lease may have expired since.
+    /// Returns which try of a repeated request to confirm as handled by the current master. Keeps the first, unless the
+    /// replicas have that try's write but not the current write, and its lease may have expired since.
     fn tracked_try(&self, memory: &mut Memory, now: BootInstant) -> Unconfirmed {
         let is_spent = |unconfirmed: &Unconfirmed| {
             let is_answered = self.responsive() > 0 && self.copies(unconfirmed.offset) >= self.responsive();
@@ -283,7 +287,8 @@ impl Confirmation {
         }
     }
 
-    /// Returns the minimum silence among connected replicas that lack the write, or `None` if no replica lacks it.
+    /// Returns the shortest time for which a connected replica has owed its master an acknowledgement, or `None` if no
+    /// replica lacks the write.
     fn silence(&self, unconfirmed: &Unconfirmed, unconfirmed_for: Duration) -> Option<Duration> {
         let replicas = &self.round.listed.as_ref()?.replicas;
         if self.copies(self.round.offset) < self.responsive() {
@@ -317,7 +322,8 @@ impl Confirmation {
         if rejection == Rejection::CannotTell && !self.round.needs_probes {
             self.has_blind_voters = true;
             self.round.needs_probes = true;
-            // Probe again: only a probe between two replies of the voters shows that the client was not partitioned.
+            // Probe the replicas again: only a probe between two replies of the sentinels or other masters shows that
+            // the client itself was not cut off.
             let were_in_reach = memory.replicas(self.replid()).are_in_reach;
             let may_be_dead = self.round.probes.is_none() || self.are_others_dead(were_in_reach);
             if let Some(probe) = self.probe(now).filter(|_| may_be_dead) {
@@ -325,19 +331,20 @@ impl Confirmation {
             }
         }
         self.is_delayed = true;
-        // Not every caller retries, so wait here for the voters' next ping to the master while there is time.
+        // While there is time, wait for the sentinels or other masters to ping the master: not every caller retries.
         let has_time = self.case.deadline.since(now) >= PAUSE * 2 + self.case.reply_margin;
         if has_time && rejection != Rejection::NamesAnother { Step::Pause(PAUSE) } else { Step::Done(Err(rejection)) }
     }
 
-    /// Accepts the reply and updates `memory`. `alive` is the voters' count of live replicas, or 0 without a vote.
+    /// Accepts the reply as the current master's, and updates `memory`. `alive` is how many live replicas the sentinels
+    /// or other masters see, or 0 if they were not asked.
     fn confirm(&self, alive: usize, memory: &mut Memory) -> Step {
         let listed = self.round.listed.as_ref();
         memory.forget_unconfirmed(self.case.subject);
         memory.replicas(self.replid()).connected = listed.map(|listed| listed.connected);
         if let Some(id) = self.case.subject {
             let is_lease = matches!(self.case.kind, ReplyKind::Grant | ReplyKind::Renewal);
-            // Count every replica still connected to the master: it may return even if voters consider it dead.
+            // Count every replica still connected to the master: it may return even if other servers consider it dead.
             let alive = alive.max(self.case.known);
             let candidates = listed.filter(|it| it.feeds_replicas()).map_or(0, |it| it.connected.max(alive));
             let is_lacked = self.copies(self.round.offset) < candidates;

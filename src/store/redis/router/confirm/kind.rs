@@ -1,4 +1,4 @@
-//! Classifies the replies that need confirming, and applies the verdict to them. No I/O.
+//! Decides which replies must be confirmed as coming from the current master, and applies the result. No I/O.
 //!
 //! An unconfirmed reply is treated as lost. It does not allow a run to start, to reclaim, to restore another holder, or
 //! to move a deadline.
@@ -14,7 +14,7 @@ use crate::store::{StoreError, StoreResult};
 pub(in crate::store::redis::router) enum ReplyKind {
     /// A lease that no command runs under yet.
     Grant,
-    /// The lease of a running command, which is stopped if the confirmation takes too long.
+    /// The lease of a running command, which is stopped if confirming the master takes too long.
     Renewal,
     /// A waiter has been shown holders that it would put back after a failover.
     Holders,
@@ -22,14 +22,16 @@ pub(in crate::store::redis::router) enum ReplyKind {
     Busy(OpResult),
     /// The claim was superseded or removed.
     Gone,
-    /// A release. It needs confirming even if the claim never held, because it carries the run's log entry.
+    /// A release. It must reach the current master even if the claim never held, because it carries the run's log
+    /// entry.
     Release,
     /// A read or write of a record, such as a `--once` ID.
     Record,
 }
 
 impl ReplyKind {
-    /// Classifies `answer`. Returns `None` if it needs no confirming: it is always safe to wait or to stop a command.
+    /// Classifies `answer`. Returns `None` if it need not come from the current master: it is always safe to wait or to
+    /// stop a command.
     pub(super) fn of(op: &Op, answer: &OpResult, shows_new_holders: bool) -> Option<Self> {
         let is_running = matches!(op, Op::Renew(request) if request.process && !request.is_announcement());
         match answer {
@@ -45,8 +47,8 @@ impl ReplyKind {
         }
     }
 
-    /// Applies `verdict` to `answer`. On success, shortens any lease by the verdict's duration. On failure, rolls back
-    /// the witness and returns the error, except that a waiter keeps waiting.
+    /// Applies the `verdict` on whether `answer` came from the current master. If so, shortens any lease by the given
+    /// duration. If not, forgets the holders that it showed and returns the error, except that a waiter keeps waiting.
     pub(super) fn settle(
         &self,
         mut answer: OpResult,

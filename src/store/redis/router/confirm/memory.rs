@@ -1,4 +1,4 @@
-//! What a client keeps from one confirmation for the next. No I/O.
+//! What a client remembers between its checks that a reply came from the current master. No I/O.
 
 use std::collections::HashMap;
 use std::mem;
@@ -15,7 +15,7 @@ const WARNING_THRESHOLD: Duration = Duration::from_secs(1);
 /// What a request is about: a claim's id, or `None` for a record such as a `--once` ID.
 pub(super) type Subject = Option<ClaimId>;
 
-/// A reply that is not confirmed yet. Kept so that evidence gathered since then counts for the request's retry.
+/// A reply not yet shown to come from the current master. Kept so that evidence since then counts for a retry.
 #[derive(Clone, Debug)]
 pub(super) struct Unconfirmed {
     pub(super) master: Endpoint,
@@ -29,10 +29,11 @@ pub(super) struct Unconfirmed {
     pub(super) connected: usize,
 }
 
-/// What earlier confirmations have shown of a master's replicas.
+/// What a client has learnt of a master's replicas while checking that it is still the master.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ReplicaFacts {
-    /// How many replicas were connected at the last successful confirmation, which accounted for any missing replicas.
+    /// How many replicas were connected when the server was last confirmed as the master. Replicas that were already
+    /// missing then are no sign of a new partition.
     pub(super) connected: Option<usize>,
     /// Whether this client could reach the replicas while they were in sync; `None` until they have been probed.
     pub(super) are_in_reach: Option<bool>,
@@ -50,7 +51,7 @@ pub(in crate::store::redis::router) struct Memory {
 }
 
 impl Memory {
-    /// Returns the unconfirmed "busy" reply to claim `id`, if any, and the master that sent it.
+    /// Returns any "busy" reply to claim `id` that is not yet shown to come from the current master, and its sender.
     pub(in crate::store::redis::router) fn refusal(&self, id: ClaimId) -> Option<(Endpoint, OpResult)> {
         match self.unconfirmed.get(&Some(id))? {
             Unconfirmed { master, kind: ReplyKind::Busy(answer), .. } => Some((master.clone(), answer.clone())),

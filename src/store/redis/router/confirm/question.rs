@@ -15,15 +15,15 @@ const SENTINEL_PING: Duration = Duration::from_millis(1200);
 /// The silence after which a sentinel counts as retired. Needed because sentinels never forget each other.
 const RETIRED_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Why a voter does not confirm the master, the most serious reason first.
+/// Why a sentinel or another master does not confirm that a server is still the master, the most serious reason first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Rejection {
     NamesAnother,
     NoContact,
-    /// The voter may be in a minority partition together with the master.
+    /// The sentinel that was asked may be in a minority partition together with the master.
     InMinority,
     NoPingYet,
-    /// The user is not permitted to read when the voter last heard from the master.
+    /// The user is not permitted to read when the sentinel or cluster node last heard from the master.
     CannotTell,
 }
 
@@ -38,21 +38,23 @@ impl fmt::Display for Rejection {
     }
 }
 
-/// The state of a master whose answer is to be confirmed.
+/// The state of a master's replicas, against which the views of sentinels or other masters are checked for a partition.
 #[derive(Debug)]
 pub(super) struct Question {
-    /// The minimum silence among connected replicas that lack the write, or `None` if no replica lacks it.
+    /// The shortest time for which a connected replica has owed its master an acknowledgement, or `None` if no replica
+    /// lacks the write.
     pub(super) silence: Option<Duration>,
-    /// The replicas that are connected or were probed, or `None` if unchanged since the last confirmation. Any other
-    /// replica has been missing for at least `unconfirmed_for`.
+    /// The replicas that are connected or were probed, or `None` if unchanged since the server was last confirmed as
+    /// the master. Any other replica has been missing for at least `unconfirmed_for`.
     pub(super) accounted_for: Option<Vec<Endpoint>>,
     pub(super) unconfirmed_for: Duration,
 }
 
 impl Question {
-    /// Checks whether a voter's `view` confirms the master. `named` is the number of voters in the URL.
+    /// Checks whether the `view` of a sentinel or another master confirms that the server is still the master. `named`
+    /// is how many such servers the URL names.
     pub(super) fn judge(&self, view: &View, named: usize) -> Result<(), Rejection> {
-        // A replica that the voter sees but the master has lost is alive, so the master may be partitioned.
+        // Look for a replica that is alive in `view` but lost to the master: the master may then be partitioned.
         let lacks_one =
             |all: &Vec<_>| all.len() < view.replicas || view.replica_endpoints.iter().any(|it| !all.contains(it));
         let is_one_cut_off = self.accounted_for.as_ref().is_some_and(lacks_one);
@@ -86,8 +88,8 @@ fn is_in_minority(view: &View, silence: Option<Duration>) -> bool {
 }
 
 /// Returns how many of `all` sentinels must confirm the master. Half is enough, since it leaves no majority for a
-/// failover. Capped at the `named` sentinels of the URL, as the client may reach no others; each voter's contact with
-/// its peers is then checked instead.
+/// failover. Capped at the `named` sentinels of the URL, as the client may reach no others; each sentinel's contact
+/// with its peers is then checked instead.
 pub(super) fn sentinels_needed(all: usize, named: usize) -> usize {
     all.max(named).div_ceil(2).min(named)
 }

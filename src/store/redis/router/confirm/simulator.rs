@@ -1,7 +1,8 @@
 //! Simulates one key under Sentinel or in a cluster, through a partition, a promotion and a heal.
 //!
-//! Real are the claimant with its decision on a reclaim, the witnesses, and the confirmation of a master. Each server
-//! runs `recovery/model.rs`. Replication, voters, elections and a client's search for the master are modelled.
+//! The real code runs the claim state machine with its decision on a reclaim, its memory of holders, and the
+//! confirmation of a master. Each server runs `recovery/model.rs`. Replication, voters, elections and a client's search
+//! for the master are modelled.
 //!
 //! ```sh
 //! RLOCK_SEEDS=100000 cargo test --lib simulator::the_laws_hold_through

@@ -16,11 +16,13 @@ use crate::store::redis::router::discovery::{Discovery, query_topology, sentinel
 use crate::store::redis::router::topology::Topology;
 use crate::store::{StoreError, StoreResult};
 
-/// The voters' count of live replicas, or the most serious rejection and the name of its voter.
+/// What the sentinels or other masters say of a master: its number of live replicas, or the most serious reason to
+/// doubt it and the name of the server that gave it.
 type Vote = Result<usize, (Rejection, String)>;
 
 impl Router {
-    /// Asks the voters to confirm `master`. The outer error means a cancel, or too few replies and no rejection.
+    /// Asks the sentinels or other masters whether `master` is still the master. The outer error means a cancel, or too
+    /// few replies and no rejection.
     pub(super) fn ask_voters(
         &mut self,
         master: &Endpoint,
@@ -69,8 +71,8 @@ impl Router {
     }
 }
 
-/// Leaves the replicas that are down out of a voter's `topology`, and adds its last contact with `master`, as far as
-/// the user is permitted to read them.
+/// Removes the replicas that are down from the `topology` reported by `peer`, a sentinel or cluster node, and adds that
+/// peer's last contact with `master`, as far as the user is permitted to read them.
 fn add_contacts(
     topology: &mut Topology,
     peer: &mut Client,

@@ -117,7 +117,8 @@ impl KeyModel {
         let previous = self.state.clone();
         let (op, Applied { result, detail, events, displaced }) = self.operation(self.choose(rng), now_us, rng);
         let mut fresh = self.wake(&previous, &op, &events, displaced, now);
-        // A finish logs the future end of its lease at once; on a revoked claim it is a release.
+        // `Op::Finish` keeps the key after the command, and logs the lease's future end at once. On a revoked claim it
+        // is a plain release.
         let finished = matches!((&op, &result), (Op::Finish { .. }, OpResult::Renew(RenewResult::Renewed { .. })));
         fresh.extend(self.alert(op.id(), &events, now, finished));
         let seen = self.seen(&events, now, finished);
@@ -234,7 +235,7 @@ impl KeyModel {
     }
 }
 
-/// A reply as the script sends it: at most eight holders, and no foreign one.
+/// Trims a reply to what the Lua script sends: at most eight holders, and none that stands for another program's value.
 fn shown(mut result: OpResult) -> OpResult {
     if let OpResult::Ask(AcquireResult::Busy { count, holders } | AcquireResult::Waiting { count, holders, .. }) =
         &mut result

@@ -7,7 +7,7 @@ use crate::claim::{ClaimId, Entry, Limit, MANY_TRACES, State, Tombstone};
 use crate::key::Key;
 use crate::store::redis::script;
 
-/// Represents a foreign value among the model's holders.
+/// Represents another program's value among the model's holders.
 pub(crate) const FOREIGN: ClaimId = ClaimId::from_bits(u128::MAX);
 /// The expiry of a value without a TTL.
 pub(crate) const NEVER: u64 = 1 << 53;
@@ -23,7 +23,7 @@ pub(crate) enum Interference {
     Hash,
     /// Other claims leave nearly [`MANY_TRACES`] tombstones, with this expiry.
     Tombstones(u64),
-    /// Deletes the side key of this name.
+    /// Deletes the Redis key that stores this part of the lock, such as `queue`.
     Evict(&'static str),
 }
 
@@ -70,7 +70,8 @@ impl Interference {
             Self::Tombstones(until_ms) => {
                 *tombstones = other_claims().map(|id| Tombstone { id, until_ms, condemned: false }).collect();
             }
-            // An exclusive holder is stored in the key itself. Other holders leave only `MARKER`, which is now foreign.
+            // An exclusive holder is stored in the key itself. Other holders leave only a placeholder there, which now
+            // counts as another program's value.
             Self::Evict("holders") if holders.iter().any(|held| held.limit.is_exclusive()) => {}
             Self::Evict("holders") => {
                 *holders = Vec::from_iter(holders.iter().map(|it| it.until_ms).max().map(foreign));

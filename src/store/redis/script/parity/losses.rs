@@ -1,7 +1,8 @@
-//! On random histories with losses of data, `recovery/model.rs` and the script give the same replies and leave the same
-//! keys.
+//! On random histories with losses of data, `recovery/model.rs` and the Lua script give the same replies and leave the
+//! same keys.
 //!
-//! The test supplies the script's clock and what INFO says. Requests are repeated late, with the witnesses they had.
+//! The test supplies the script's clock and what INFO says. Requests are repeated late, with the holders that their
+//! clients knew at first.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,7 +27,7 @@ const OPERATIONS: u64 = 15_000;
 /// The operations on one key, in one pipeline.
 const ROUND_LENGTH: u64 = 150;
 const CLIENTS: usize = 14;
-/// The names of the side keys. The first seven are the side keys that [`readback::READ_STATE`] takes.
+/// The name suffixes of the Redis keys that store a lock's state. [`readback::READ_STATE`] takes the first seven.
 const SIDES: [&str; 14] = [
     "queue",
     "waiters",
@@ -83,7 +84,7 @@ fn the_model_of_recovery_and_the_script_agree() {
     assert!(operations < OPERATIONS || counts.values().all(|count| *count > 0), "RLOCK_SEED={seed}: {counts:?}");
 }
 
-/// The script, with the text of INFO and the clock in its last three arguments.
+/// The Lua lock script, with the text of INFO and the clock in its last three arguments.
 fn script_with_fake_clock() -> String {
     let changes = [
         ("redis.call('TIME')", "{ ARGV[#ARGV - 1], ARGV[#ARGV] }"),
@@ -130,7 +131,7 @@ struct Turn {
     keys: Keys,
 }
 
-/// How many replies a turn has: the operation's, the inspection's, and those about `awaited`, `pins` and `created`.
+/// How many pipeline replies each tested operation has: its own, and those of the reads of the lock's state after it.
 const REPLIES: usize = 7;
 
 impl<'a> Round<'a> {
@@ -273,10 +274,10 @@ impl<'a> Round<'a> {
             93..98 => Op::Finish { id, left_ms: self.random.pick(&[0, 500, 40_000]), ttl_ms: reach_ms },
             _ => Op::Condemn { id, ttl_ms: reach_ms },
         };
-        // Sometimes omit the witness, as in a request from another process.
+        // Sometimes omit the holders that the client last saw, as in a request from another process.
         let is_known = self.random.percent(92);
         let mut witness = if is_known { self.witnesses.of(id, self.boot()).cloned() } else { None };
-        // Sometimes truncate the witness, as if there were too many holders to list.
+        // Sometimes truncate the holders that the client last saw, as if there were too many to list.
         if let Some(witness) = witness.as_mut().filter(|_| self.random.one_in(10)) {
             witness.holders.truncate(1);
         }
@@ -342,7 +343,7 @@ impl Turn {
             memory,
             has_token: readback.listed,
             token_created_ms: redis::from_redis_value(replies[6].clone()).unwrap(),
-            // Copy `cleared` from the model, because the script never writes it.
+            // Copy the time of the last `force-release --now` from the model, because the Lua script never writes it.
             cleared_ms: self.keys.cleared_ms,
             marker_until_ms: foreign.then(|| self.keys.marker_until_ms.unwrap_or_default()),
             awaited: awaited(&replies[2]),

@@ -7,9 +7,9 @@ use redis::Value;
 use crate::claim::{ClaimId, Displaced, Entry, HighestBuild, Memory, Tombstone};
 use crate::store::redis::script::{self, Stored};
 
-/// Reads all of one key's state atomically. KEYS: the key, its seven side keys, then wake lists. ARGV: 1 for each wake
-/// list to consume, as a woken client would. It keeps keys from expiring in real time, and empties the log so that the
-/// next inspection sees only the next operation's entries.
+/// Reads all of one key's state atomically. KEYS: the key, the lock's seven other Redis keys, then wake lists. ARGV: 1
+/// for each wake list to consume, as a woken client would. It keeps keys from expiring in real time, and empties the
+/// log so that the next inspection sees only the next operation's entries.
 pub(crate) const READ_STATE: &str = r"
 local day, ends, wakes = 86400000, {}, {}
 for i = 1, 8 do ends[i] = expiry(KEYS[i]) end
@@ -137,7 +137,7 @@ fn memory((slots, build, displaced, slots_end, displaced_end): MemoryReply) -> R
     }))
 }
 
-/// Normalises `memory` for comparison: sorts it, and clears the timestamp that the script keeps as a TTL.
+/// Normalises `memory` for comparison: sorts it, and clears the timestamp that the Lua script keeps as a TTL.
 pub(crate) fn canonical(mut memory: Memory) -> Memory {
     memory.highest.iter_mut().for_each(|highest| highest.at_ms = 0);
     memory.displaced.sort_by_key(|it| (it.claim, it.successor.clone()));

@@ -1,4 +1,5 @@
-//! A simulated rlock process: the real claimant, witnesses and confirmation, wired as in `store/redis/router`.
+//! A simulated rlock process. It runs the real code for claims, for remembering holders and for confirming the master,
+//! wired as in `store/redis/router`.
 
 mod command;
 
@@ -33,7 +34,7 @@ pub(super) enum Resume {
     Replied(StoreResult<StepResult>),
 }
 
-/// An answer that is being confirmed.
+/// A reply that is held back until it is shown to come from the current master.
 struct Confirming {
     confirmation: Confirmation,
     kind: ReplyKind,
@@ -47,7 +48,7 @@ pub(super) struct Client {
     command: Command,
     witnesses: Witnesses,
     memory: Memory,
-    /// The master and its replicas, as a voter has last named them.
+    /// The master and its replicas, as a sentinel or cluster node has last named them.
     topology: Option<(usize, Vec<usize>)>,
     is_suspicious: bool,
     /// A generation counter for the client's waits, used to ignore events from an earlier wait.
@@ -125,7 +126,7 @@ impl World {
         self.resume_at(self.servers.now + self.servers.plan.round_trip, run, resume);
     }
 
-    /// Handles the claimant's events, and starts its next action.
+    /// Handles the events of the run's claim state machine, and starts its next action.
     fn proceed(&mut self, run: usize) {
         self.clients[run].turn += 1;
         for event in self.clients[run].claimant.as_mut().map(Claimant::take_events).unwrap_or_default() {
@@ -146,7 +147,7 @@ impl World {
         }
     }
 
-    /// Refreshes the client's topology if needed, using the newest view among the reachable voters.
+    /// Refreshes the client's topology if needed, using the newest view among the reachable sentinels or masters.
     fn locate(&mut self, run: usize) {
         let is_unreplicated =
             self.clients[run].memory.has_unreplicated_lease() && !self.has(Bug::RenewalNeedsNoContact);
@@ -252,7 +253,7 @@ impl World {
         }
     }
 
-    /// Carries out a step of the confirmation.
+    /// Carries out one step of the check that a reply came from the current master.
     fn perform(&mut self, run: usize, step: Step) {
         self.trace(format_args!("  {step:?}"));
         let master = self.clients[run].master();
@@ -302,7 +303,8 @@ impl World {
         }
     }
 
-    /// Simulates a vote. Returns its result (`None` if too few voters reply and none rejects) and its duration in ms.
+    /// Simulates asking the sentinels or other masters to confirm the master. Returns the result (`None` if too few
+    /// reply and none objects) and the time taken in ms.
     fn ask_voters(&mut self, run: usize, mut question: Question, deadline: u64) -> (Option<StepResult>, u64) {
         let plan = &self.servers.plan;
         let client = &self.clients[run];
@@ -363,7 +365,7 @@ impl World {
         kind.settle(answer, verdict, &mut client.witnesses, before)
     }
 
-    /// Gives the claimant the result of its request.
+    /// Gives the run's claim state machine the result of its request.
     fn conclude(&mut self, run: usize, result: StoreResult<Response>) {
         let outcome = Outcome { recovery: self.clients[run].recovery, ..Outcome::new(result, self.connection(run)) };
         let is_in_use = self.clients[run].is_running() || self.has(Bug::AnyReclaimStarts);

@@ -53,7 +53,7 @@ pub(super) struct Plan {
     /// Each server's side of the partition, the master first.
     pub(super) servers: Vec<Side>,
     pub(super) voters: Vec<Side>,
-    /// How many of the voters the URL names.
+    /// How many of the sentinels, or of the cluster's other masters, the URL names.
     pub(super) named: usize,
     pub(super) may_wait: bool,
     pub(super) may_read_contact: bool,

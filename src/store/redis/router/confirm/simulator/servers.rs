@@ -1,4 +1,4 @@
-//! A master, its replicas and its voters. Server 0 is the first master.
+//! Simulates a master, its replicas, and the sentinels or other masters that watch it. Server 0 is the first master.
 
 use std::time::Duration;
 
@@ -83,7 +83,7 @@ pub(super) struct Servers {
     /// The first master's stale view of replicas that left it during the partition.
     departed: Vec<(usize, Server)>,
     election_ends: Option<u64>,
-    /// The successor, and when it was promoted.
+    /// The index of the replica that became the new master, and when it was promoted.
     promoted: Option<(usize, u64)>,
     /// How long other servers take to start replicating from the new master once they can reach it.
     follow_after: u64,
@@ -352,7 +352,8 @@ impl Servers {
         }
     }
 
-    /// The master that a voter names, and the replicas that it lists. A cluster leaves out those that have failed.
+    /// The master that the sentinel or cluster node `voter` names, and the replicas that it lists. A cluster leaves out
+    /// those that have failed.
     pub(super) fn topology(&self, voter: usize) -> (usize, Vec<usize>) {
         let Voter { master, to_servers, .. } = &self.voters[voter];
         let has_failed = |server: usize| to_servers[server].contact(self.plan.timeout, self.now).is_suspect;

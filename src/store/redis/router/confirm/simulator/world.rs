@@ -21,20 +21,20 @@ const BOOTED_FOR: Duration = Duration::from_secs(1000);
 /// A planted bug that the invariants must catch. Each is injected by altering the input of the real code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Bug {
-    /// A claim keeps the witness of a grant that was not confirmed.
+    /// A claim remembers a grant that may have come from a replaced master, and later reclaims it.
     UnconfirmedGrantIsReclaimed,
-    /// A waiter remembers holders from an unconfirmed reply, and later restores them.
+    /// A waiter remembers holders from a reply that may be a replaced master's, and later restores them.
     UnconfirmedHolderIsPutBack,
-    /// In a cluster, voters confirm a renewal until they suspect the master, and the holder never looks for a new
-    /// master.
+    /// In a cluster, the other masters confirm a renewal until they suspect the master, and the holder never looks for
+    /// a new master.
     RenewalNeedsNoContact,
-    /// The evidence for an earlier try confirms the whole lease of a later one.
+    /// A retry gets its whole lease, although the server was shown to be the master only as of an earlier try.
     EarlierEvidenceCounts,
     /// A replica that the client cannot reach counts as dead.
     AnySilenceIsDeath,
     /// A sentinel confirms the master without contact with its peers, even if the URL omits those peers.
     LoneSentinelVouches,
-    /// A command may start after a reclaim without proof.
+    /// A command may start after a reclaim without proof that nobody else held the key meanwhile.
     AnyReclaimStarts,
     ReplicasAreNotProbed,
 }
