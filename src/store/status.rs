@@ -78,7 +78,7 @@ impl KeyStatus {
         self.foreign.as_ref().map_or(last, |foreign| foreign.left.and(foreign.left.max(last)))
     }
 
-    /// Removes and returns the foreign lock if it only represents a wait for lost holders, rather than a real holder.
+    /// Removes and returns `foreign` if it stands for a wait for lost holders, rather than another program's lock.
     pub(crate) fn take_recovery(&mut self) -> Option<Foreign> {
         self.foreign.take_if(|found| found.kind == Foreign::RECOVERY)
     }

@@ -32,7 +32,7 @@ pub(crate) trait Transfers {
     /// Stores the build in the claim metadata `metadata` if it [`is_higher`]. Only for a store that has `--supersede`.
     fn merge_build(&mut self, key: &Key, metadata: &str, deadline: BootInstant) -> StoreResult<()>;
 
-    /// Merges `totals` into the totals of the key's log, using [`Totals::merge`].
+    /// Merges the imported run counters and job states in `totals` into those of `key`, using [`Totals::merge`].
     fn merge_totals(&mut self, key: &Key, totals: &Totals, deadline: BootInstant) -> StoreResult<()>;
 
     /// Whether a token is at least the store's time in microseconds. Otherwise tokens count the store's writes.

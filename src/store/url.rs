@@ -77,7 +77,7 @@ pub(crate) trait BackendUrl: fmt::Debug + fmt::Display + Send + Sync {
         Err(ExitKind::Config.error(format!("{self} has no ACL that rlock prints; name Redis or PostgreSQL with --url")))
     }
 
-    /// A shell command that deletes a foreign key which rlock will not remove.
+    /// A shell command that deletes another program's value at the key, for when rlock will not remove it.
     fn removal_command(&self, _key: &Key, _options: &Options) -> Option<String> {
         None
     }
