@@ -43,6 +43,7 @@ impl Promotion {
         Self::new(&text(replid)?, *left_ms == 0)
     }
 
+    /// Builds the Lua script to cache. Releases find it by its digest, so never change its text, not even a comment.
     fn script(&self, grace: Duration) -> String {
         let body = include_str!("lua/promotion.lua");
         format!("local HISTORY = '{}'\nlocal GRACE = {}\n{body}", self.replid, ms(grace))
@@ -99,5 +100,17 @@ impl Grace {
             let caching = cmd("EVAL").arg(promotion.script(self.length)).arg(1).arg(key.as_str()).clone();
             client.follow_up(key, &[caching], deadline);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_script_has_the_digest_that_releases_look_up() {
+        let lookup = Promotion::new("ab", true).unwrap().lookup(Duration::from_secs(3), &[]);
+        let sent = String::from_utf8(lookup.get_packed_command()).unwrap();
+        assert!(sent.contains("3120e36bf3b0d0a06987b012fbd38d3e3d440462"), "{sent}");
     }
 }

@@ -5,7 +5,7 @@
 local WEEK = 604800000
 local PROMOTED = KEYS[2]
 
--- Start with a write that needs no memory, so that Redis runs the rest even when out of memory.
+-- As in keys.lua, the first write needs no memory.
 if PROMOTED and redis.call('PEXPIRE', PROMOTED, WEEK) == 1 then
   local clock = redis.call('TIME')
   local began = clock[1] * 1000 + math.floor(clock[2] / 1000) - GRACE
