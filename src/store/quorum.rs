@@ -10,7 +10,7 @@
 //! 3. *Undo*, otherwise, and a random pause. The number of the try keeps a late undo from removing a later grant.
 //!
 //! A server that started less than the longest lease ago may have forgotten a lease, so it *sits out*: it takes no part
-//! in a try. Its uptime comes from jemalloc, which no step of the clock affects.
+//! in a try. Its uptime comes from jemalloc, which no step of the clock affects, or else from its wall clock.
 //!
 //! There is no queue: servers that saw the waiters in different orders would each serve a different waiter, for ever.
 //! Waiters poll at least every second instead. There are no permits: with two permits on each of three servers, three

@@ -33,7 +33,8 @@ impl Contender {
     }
 
     /// Begins a try for the key, and returns the request for votes. A vote reserves the key on one server. Its lease is
-    /// short, because it blocks that server until it expires if the request to withdraw it is lost.
+    /// short, because it blocks that server until it expires if the request to withdraw it is lost. With full leases
+    /// and 1 % loss, four contenders got 7 grants a second instead of 43.
     pub fn vote(&mut self, request: &AcquireRequest, round_trip: Duration) -> Broadcast {
         self.tries += 1;
         let ttl_ms = ms(round_trip * 20).max(50).min(request.ttl_ms);

@@ -60,7 +60,8 @@ fn merge(logs: &[&History], servers: usize, newest: usize) -> History {
         (copies.len() >= least).then(|| LogEntry { result, ..copies[0].clone() })
     });
     let mut entries: Vec<_> = entries.collect();
-    // Servers truncate their logs at different places, so keep no more entries than the longest log has.
+    // Servers truncate their logs at different places. If all have truncated, keep no more entries than the longest log
+    // has.
     let are_cut = logs.iter().all(|log| log.cut_off() > 0);
     let kept = |is_minor| {
         let length = |log: &&History| log.entries.iter().filter(|entry| entry.is_minor() == is_minor).count();

@@ -120,7 +120,8 @@ impl WorkerPool {
     }
 
     /// Returns the time in which a majority replies, if it has been measured. If too few servers work, returns the
-    /// slowest server's time, since any server may be needed. A server that has never replied counts as `unmeasured`.
+    /// slowest server's time, since any server may be needed, and a distant one never replies within a timeout that
+    /// suits the near ones. A server that has never replied counts as `unmeasured`.
     pub(super) fn round_trip(&self, unmeasured: Duration) -> Option<Duration> {
         let states = || self.workers.iter().map(|worker| worker.state());
         let mut all: Vec<_> =

@@ -5,7 +5,7 @@
 //! a new connection to leave the queue at once; otherwise its place expires.
 //!
 //! A dead waiter keeps its place for up to 10 s, and until then blocks even a shared run behind it. If its turn comes
-//! in that time, it delays the others by 3 s. Several dead waiters together cost at most 13 s.
+//! in that time, it delays the others by 3 s. Several dead waiters together cost at most 14 s.
 //!
 //! A queued waiter that then hits `maxclients` keeps waiting for its `--wait`, though it may lose its place. Over TLS
 //! the server gives no reason for the refusal, so `--store-timeout` applies.

@@ -5,8 +5,9 @@
 //! Without `+wait`, the client queries the replicas itself. If it cannot reach them, each confirmation waits up to a
 //! second for their report to the master.
 //!
-//! Without `+cluster|nodes`, a replica whose port is closed counts as dead. After a replica falls silent, runs wait for
-//! up to 23 s as they start or end, which covers a `cluster-node-timeout` up to the default.
+//! Without `+cluster|nodes`, a replica whose port is closed counts as dead if the master has lost it too. After a
+//! replica falls silent, runs wait for up to 23 s as they start or end, which covers a `cluster-node-timeout` up to the
+//! default.
 //!
 //! Without `+info`, the sentinels or masters are trusted until they notice a partition, and grants until then can be
 //! lost. Without `+info` or `+cluster|slots`, a plain `redis://` URL gets no confirmation from its cluster.

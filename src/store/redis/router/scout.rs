@@ -44,7 +44,8 @@ impl Router {
         policy::scout(open, move |(router, keys), deadline| {
             let result = router.probe_master(&keys[0], deadline);
             keys.rotate_left(1);
-            // Count a quick refusal as success if the client has a spare connection, which the server may still serve.
+            // Count a quick refusal as success if the client may have a spare connection, which the server may still
+            // serve.
             if may_have_spare && !deadline.left().is_zero() { Ok(()) } else { result }
         })
     }

@@ -42,7 +42,8 @@ impl Zk {
         Ok(dropped.map_or(ReleaseResult::Unknown, if holds { ReleaseResult::Held } else { ReleaseResult::Waited }))
     }
 
-    /// Sets the revocation flag in the data of the claim's nodes, which makes the next renewal's write fail.
+    /// Sets the revocation flag in the data of the claim's nodes, which makes the next renewal's write fail. The flag
+    /// disappears with the nodes.
     pub(super) fn revoke(&mut self, key: &Key, id: ClaimId, deadline: BootInstant) -> StoreResult<RevokeResult> {
         self.session.connect(deadline)?;
         let mut result = RevokeResult::Unknown;

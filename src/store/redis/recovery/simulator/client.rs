@@ -252,7 +252,7 @@ impl World {
             (Command::Runs, Role::Acquires) => {
                 self.end_command(client, false);
                 let id = testing::id(client);
-                // Let every other client run `rlock release` on another host, where it lacks the claim's file and so
+                // Let every second client run `rlock release` on another host, where it lacks the claim's file and so
                 // revokes the claim.
                 let is_same_host = client.is_multiple_of(2);
                 let op = Some(if is_same_host { Op::Drop { id, ttl_ms: 0 } } else { Op::Condemn { id, ttl_ms: 0 } });

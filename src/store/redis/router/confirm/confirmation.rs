@@ -21,7 +21,7 @@ use crate::store::redis::replicas::{Probe, Replication};
 use crate::timing;
 
 /// The shortest wait for replicas to acknowledge a write, before the sentinels or other masters are asked instead. The
-/// wait is a tenth of the remaining time. A slower replica counts when the check is repeated.
+/// wait is a tenth of the remaining time, up to `MAX_REPLICA_WAIT`. A slower replica counts when the check is repeated.
 pub(super) const MIN_REPLICA_WAIT: Duration = Duration::from_millis(100);
 const MAX_REPLICA_WAIT: Duration = Duration::from_secs(1);
 /// The delay before the sentinels or other masters are asked again, while they wait for the master's next ping reply.

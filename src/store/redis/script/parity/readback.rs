@@ -7,9 +7,9 @@ use redis::Value;
 use crate::claim::{ClaimId, Displaced, Entry, HighestBuild, Memory, Tombstone};
 use crate::store::redis::script::{self, Stored};
 
-/// Reads all of one key's state atomically. KEYS: the key, the lock's seven other Redis keys, then wake lists. ARGV: 1
-/// for each wake list to consume, as a woken client would. It keeps keys from expiring in real time, and empties the
-/// log so that the next inspection sees only the next operation's entries.
+/// Reads all of one key's state atomically. KEYS: the key, seven of its helper keys, then wake lists. ARGV: 1 for each
+/// wake list to consume, as a woken client would. It keeps keys from expiring in real time, and empties the log so that
+/// the next inspection sees only the next operation's entries.
 pub(crate) const READ_STATE: &str = r"
 local day, ends, wakes = 86400000, {}, {}
 for i = 1, 8 do ends[i] = expiry(KEYS[i]) end
