@@ -16,7 +16,8 @@ use crate::net::tls::TlsChecks;
 pub struct Access {
     pub(crate) password_command: Option<PasswordCommand>,
     pub(crate) tls: TlsChecks,
-    /// The login from the environment variables of `etcdctl` or `consul`, used if rlock has no login configured.
+    /// The login from the settings of the store's own client (`etcdctl`, `consul` or libpq), used if rlock has no login
+    /// configured.
     pub(crate) fallback: Login,
     /// `--store-timeout`, which limits how long the local store waits for the on-disk copy of its records.
     pub(crate) store_timeout: Option<Duration>,

@@ -62,9 +62,9 @@ pub(crate) trait Locking: Send {
 
 /// Access to each key's log and `--once` records. Reading them needs no write permission.
 pub(crate) trait Records {
-    /// Reads the logs of at most 64 keys: each key's run counters, its `newest` entries, and up to `newest` skips. A
-    /// run whose lease has expired counts as lost, even if no operation has noticed that yet. A key that cannot be read
-    /// in bulk gets a new timeout of the same length.
+    /// Reads the logs of at most 64 keys: each key's run counters, its `newest` entries, and as many minor entries,
+    /// such as skips. A run whose lease has expired counts as lost, even if no operation has noticed that yet. A key
+    /// that cannot be read in bulk gets a new timeout of the same length.
     fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>>;
 
     /// Reads the `--once` record with this stored ID on behalf of a run. An unreadable record is an error.

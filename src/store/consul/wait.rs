@@ -108,7 +108,8 @@ impl Consul {
     }
 
     /// Reads the reply to the claim's blocking query, and returns whether to wake the claim. A holder is woken if it
-    /// must stop. A waiter is woken if the key has room, if it has become first, or if it has missed a hand-over.
+    /// must stop. A waiter is woken if the key has room, if it has become first, or if it has missed a hand-over and
+    /// must find its place in the queue again.
     fn is_woken(&mut self, claim: &(Key, ClaimId), until: BootInstant) -> StoreResult<bool> {
         let state = self.claims.entry(claim.clone()).or_default();
         let Some(mut query) = state.query.take() else { return Ok(false) };

@@ -28,7 +28,8 @@ pub(super) const RELEASED: &[u8] = b"released";
 /// The prefix of a receipt: the value that replaces a holder's etcd entry when it hands the key to the next waiter.
 const RECEIPT: &[u8] = b"rlock1:passed:";
 
-/// Derives a claim's first lease ID: 62 bits from the claim's id, plus a top bit that gives it 16 hex digits.
+/// Derives a claim's first lease ID: 62 bits from the claim's id, plus 2^62 so that it is positive and has 16 hex
+/// digits.
 pub(super) fn first_lease(id: ClaimId) -> i64 {
     i64::try_from(((id.bits() >> 64) ^ id.bits()) % (1 << 62) + (1 << 62)).unwrap_or(i64::MAX)
 }

@@ -23,7 +23,8 @@ use crate::net::http::{self, Exchange};
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
-/// The most watches for holders, since each takes a connection. A waiter is exempt: a run waits for one key at a time.
+/// A holder gets no watch once this many are open, since each takes a connection. A waiter is exempt: a run waits for
+/// one key at a time.
 const MOST_WATCHES: usize = 3;
 /// How often a waiter checks that its watch has no unread event. An event read over two intervals after the last check
 /// may be stale, as when rlock was stopped, and is only a hint. 2 × 250 ms is within an acquire's 600 ms timeout.

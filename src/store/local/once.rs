@@ -66,6 +66,7 @@ impl Local {
     }
 
     /// Reads the record for `id`. Parses only that ID's line, since most runs find their ID done and need no other.
+    /// Writing a record parses all lines.
     pub(super) fn read_once_record(
         &mut self,
         key: &Key,

@@ -22,7 +22,8 @@ pub(super) fn record(row: &Row) -> StoreResult<Record> {
 }
 
 impl Postgres {
-    /// Scans up to `most` names of `folder` in the range `between`. Returns their distinct leaves, and the name count.
+    /// Lists the direct children of `folder`, from the first `most` record names in the range `between`. All records in
+    /// a subfolder yield one child, `SUBFOLDER/`. Also returns how many record names were scanned.
     fn leaves(
         &mut self,
         folder: &str,

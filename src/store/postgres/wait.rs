@@ -19,7 +19,8 @@ const NEAR: usize = 8;
 const PER_POSITION: Duration = Duration::from_millis(20);
 /// The longest time between a waiter's refreshes. It leaves 4 s to log in before the waiter's place expires.
 const LONGEST_REST: Duration = Duration::from_secs(6);
-/// In a stalled queue, a waiter's poll interval is its position times the length of the stall, divided by this.
+/// In a stalled queue, a waiter's poll interval is its position times the length of the stall, divided by this. It
+/// never exceeds [`timing::REFRESH`].
 const POLL_SHARE: u32 = 50;
 /// The poll interval if each poll needs a new login. A holder still notices a failover within the grace.
 const POLL_WITH_LOGIN: Duration = Duration::from_secs(2);

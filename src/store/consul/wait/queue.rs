@@ -23,7 +23,8 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const CROWD: usize = 16;
 /// The poll interval far back in the queue, in round trips. Each hundred waiters there have one request in flight.
 const ROUND_TRIPS: u32 = 100;
-/// The least time before the end of a wait at which a waiter sends its last acquire request.
+/// How long before the end of a wait a waiter sends its last acquire request, if the server is fast. A short wait uses
+/// half of its time instead.
 const LEAST_LEAD: Duration = Duration::from_millis(250);
 /// The most requests that a grant takes: two reads, a renewal and a transaction.
 const GRANT_REQUESTS: u32 = 4;

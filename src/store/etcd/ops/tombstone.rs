@@ -69,8 +69,8 @@ impl Etcd {
         if ticket.as_ref().is_some_and(|ticket| !ticket.claim.sees_root) {
             names.retain(|name| !layout::is_under_root(name));
         }
-        // A release passes ttl 0, so use the claim's ttl:
-        // a repeated `rlock release` must still find the note that the claim has ended.
+        // If the caller names no ttl, use the claim's: a repeated `rlock release` must still find the note that the
+        // claim has ended.
         let ttl_ms = ticket.filter(|_| ttl_ms == 0).map_or(ttl_ms, |ticket| ticket.claim.ttl_ms);
         let lease = match self.client.grant_lease(0, ttl_ms.saturating_add(ms(timing::TOMBSTONE)), deadline) {
             // On a full database, release without noting that the claim has ended. The note only guards against a late

@@ -118,7 +118,8 @@ impl Fifos {
     pub(in crate::store::local) fn remove(&self, ids: impl IntoIterator<Item = ClaimId>) {
         for id in ids {
             let Some(dir) = self.dir() else { return };
-            // Ignore errors: a claim that outlives its process, as with `rlock acquire`, has no FIFO.
+            // Ignore errors: a claim that outlives its process, as with `rlock acquire`, has a FIFO only while it
+            // waits.
             let _ = unlinkat(dir, id.to_string().as_str(), UnlinkatFlags::NoRemoveDir);
         }
     }

@@ -202,7 +202,8 @@ impl Connection {
     fn cancel_request(&self) -> Option<()> {
         let sent = self.pending?;
         let cancel = Cancel::new().ok()?;
-        // Never cancel a request that is about to finish: a pooler might cancel its next client's request instead.
+        // Give a young request time to finish: if it ends while the cancel is on its way, a pooler may cancel its next
+        // client's request instead.
         let is_answered = ready(&[(&self.stream, PollFlags::POLLIN)], &cancel, sent + CANCEL_AFTER) == Ok(true);
         if is_answered || self.stream.is_stale() || self.received > 0 {
             return None;
