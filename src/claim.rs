@@ -44,9 +44,9 @@ const HEARTBEAT_MS: u64 = timing::HEARTBEAT.as_secs() * 1000;
 const TOMBSTONE_MS: u64 = timing::TOMBSTONE.as_secs() * 1000;
 const WINDOW_MS: u64 = timing::WINDOW.as_secs() * 1000;
 
-/// A tombstone keeps delayed requests from reviving an ended claim. Once a key has this many, that of a clean release
-/// lasts just a minute. So a key has at most this many, plus those of the last minute and of claims that were forced
-/// out or had a request go unanswered. Otherwise ten runs a second with a ttl of a day would leave 864,600.
+/// A tombstone keeps delayed requests from reviving an ended claim. Once a key has this many, that of a claim that its
+/// owner ended lasts just a minute. So a key has at most this many, plus those of the last minute and of claims that
+/// were forced out or had a request go unanswered. Otherwise ten runs a second with a ttl of a day would leave 864,600.
 pub const MANY_TRACES: usize = 64;
 
 /// What remains of a released or revoked claim, to keep a delayed request from reviving it.
@@ -402,7 +402,8 @@ impl Transaction<'_> {
     }
 
     /// Remembers that claim `id` ends at `end_ms`, to refuse its later requests. A holder that was forced out may try
-    /// to renew until `reach_ms`. After a clean release, this only serves to recognise a repeated `release`.
+    /// to renew until `reach_ms`. If the owner left by itself, remembering that long only serves to recognise a
+    /// repeated `release`.
     fn add_tombstone(&mut self, id: ClaimId, ttl_ms: u64, end_ms: u64, reach_ms: u64) {
         let is_brief = ttl_ms == 0 && self.state.traces.len() >= MANY_TRACES;
         self.upsert_tombstone(id, if is_brief { end_ms } else { end_ms.max(reach_ms) } + TOMBSTONE_MS, false);

@@ -19,7 +19,7 @@ pub const GREATEST_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 pub(crate) const GREATEST_ACQUIRED_TTL: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 
 /// The lease that a run takes until it starts its command, and `acquire` until it has printed its claim, if `--ttl` is
-/// more than twice as long. A run that dies before then blocks the key only this long.
+/// more than twice as long. A run that dies or hangs before then blocks the key only this long.
 pub(crate) const PROVISIONAL_TTL: Duration = Duration::from_secs(30);
 
 /// Whether a renewal with `left` remaining got the full `ttl`, not the shorter lease used until the command starts.
@@ -32,7 +32,8 @@ pub(crate) fn is_full_lease(left: Duration, ttl: Duration) -> bool {
 pub(crate) const BUILD_KEPT_FOR: Duration = Duration::from_secs(400 * 24 * 60 * 60);
 
 /// How long a waiter has to confirm a grant made by another claim's operation, capped at its ttl. A dead waiter delays
-/// the next by this much, and a waiter paused for longer loses its place.
+/// the next by this much, and a waiter paused for longer loses its place (of 2,300 waiters paused for about a second,
+/// 19 did at 2 s, 12 at 3 s and 2 at 5 s).
 pub const WINDOW: Duration = Duration::from_secs(3);
 
 /// The total timeout of the release that ends a wait. It is short, so that rlock does not seem to ignore `--wait`.
@@ -105,8 +106,8 @@ fn until_expiry(refresh: Duration, position: usize, expiry: Option<Duration>) ->
 }
 
 /// A waiter whose wait for a wake-up ends at least this long after its last acquire request repeats that at once. It
-/// would otherwise miss wake-ups for the last 0.11 s of each 1.7 s between requests, which adds 0.11/1.7 × 55 ms = 3.6
-/// ms to the mean hand-over.
+/// would otherwise miss wake-ups for the last 0.11 s of each 1.7 s between requests, which adds 0.11/1.7 × 55 ms =
+/// 3.6 ms to the mean hand-over.
 pub const EARLY_REFRESH: Duration = Duration::from_millis(750);
 
 /// How often the first waiter polls a key held by a program that sends no wake-ups: every 20 to 100 ms, 17 times a
@@ -176,8 +177,9 @@ pub fn margin(ttl: Duration) -> Duration {
     ttl / 100 + Duration::from_millis(2)
 }
 
-/// How long before the command's process tree must be dead KILL is sent. At 50 ms, 5 of 329,104 trees died late; at 100
-/// ms, none. Each of the tree's `tasks` (processes and threads) adds [`DYING`], up to ttl/[`MOST_SLACK`] in all.
+/// The time reserved between KILL and the moment when the command's process tree must be dead. At 50 ms, 5 of 329,104
+/// trees died late; at 100 ms, none. Each of the tree's `tasks` (processes and threads) adds [`DYING`], up to
+/// ttl/[`MOST_SLACK`] in all.
 pub fn slack(ttl: Duration, tasks: usize) -> Duration {
     let least = (ttl / 100).max(Duration::from_millis(100));
     least + time_to_die(tasks).min((ttl / MOST_SLACK).saturating_sub(least))
@@ -238,8 +240,8 @@ pub(crate) fn kill_delay_within(ttl: Duration, chosen: Option<Duration>) -> Dura
 pub const LONGEST_PAUSE: Duration = GREATEST_TTL;
 
 /// The renewal interval: ttl/3, as in other lock libraries (ttl/2 needlessly loses ten times as many leases). An outage
-/// goes unnoticed if it is shorter than 2/3 ttl minus the time for one try, clock drift and stopping the command (12.4
-/// s at a ttl of 30 s).
+/// goes unnoticed if it is shorter than 2/3 ttl minus the time for one try, clock drift and stopping the command
+/// (12.4 s at a ttl of 30 s).
 pub fn renew_every(ttl: Duration) -> Duration {
     ttl / 3
 }

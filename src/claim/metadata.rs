@@ -231,7 +231,8 @@ pub(crate) fn without_supersede(metadata: &str) -> String {
 }
 
 /// Whether the claim has a build number that the store records as the highest at the grant. A run with `--once` may
-/// still be skipped, so its build is recorded only when it tells the store that its command is about to start.
+/// still be skipped, so its build is recorded only when it tells the store that its command is about to start, unless
+/// it has `--again` too.
 pub(crate) fn counts_at_grant(metadata: &str) -> bool {
     let options = ClaimOptions::of(metadata);
     options.build.is_some() && !(options.earlier_builds.count() && has(metadata, ONCE))

@@ -150,9 +150,9 @@ pub trait Store: Send {
         Ok(Vec::new())
     }
 
-    /// Reads the log of each of at most 16 keys: its run counters, its `newest` entries, and as many entries of skips.
-    /// A run whose lease has expired counts as lost, even if no operation has noticed that yet. Needs no write
-    /// permission.
+    /// Reads the log of each of at most 16 keys: its run counters, its `newest` entries, and as many entries of skips
+    /// and of the grants and releases that may belong to them. A run whose lease has expired counts as lost, even if no
+    /// operation has noticed that yet. Needs no write permission.
     fn history(&mut self, _keys: &[Key], _newest: usize, _deadline: BootInstant) -> StoreResult<Vec<History>> {
         Err(StoreError::Config(format!("{} keeps no log; give your runs --report or --metrics", self.name())))
     }

@@ -21,8 +21,8 @@ pub(super) struct Acquired<'a> {
 }
 
 impl<'a> Acquired<'a> {
-    /// Returns the claims that `acquire` made, and the highest exit code so far. Reports and omits a claim that cannot
-    /// be inspected or is in another store (78). Skips the claims of runs, which `RLOCK_CLAIM` also lists.
+    /// Returns the claims that `acquire` made, and the highest exit code of those that it reports and omits: they
+    /// cannot be inspected, or are in another store (78). Skips the claims of runs, which `RLOCK_CLAIM` also lists.
     ///
     /// Fails with 64 if all claims belong to runs, or if a claim names the wrong key.
     pub(super) fn select(

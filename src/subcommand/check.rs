@@ -210,7 +210,7 @@ impl CheckView {
     }
 
     /// Mentions the last failure, and in a warning any `--shared` run that has succeeded since the last counted
-    /// success. Leaves the exit code unchanged.
+    /// success. Leaves the exit code unchanged: a failure is no alarm while a success is recent enough.
     fn add_context(&mut self, log: &History, failure: Option<(u64, String)>) {
         if let Some((at_ms, how)) = failure {
             let age = log.now_ms.saturating_sub(at_ms);

@@ -129,7 +129,7 @@ impl Acquired<'_> {
         let id = self.id;
         let owner = Owner::from_members(&held.record);
         // Release outright if no run can be using the claim: we have locked the local file that such a run would lock,
-        // or the host of the `acquire` has rebooted.
+        // or the host of the `acquire` has rebooted. Only a run in the same boot can adopt the claim.
         let op = if self.file.is_some() || owner.boot.is_some_and(boot::is_over) {
             Some(Op::Drop { id, ttl_ms: 0 })
         } else {

@@ -53,7 +53,8 @@ struct Client {
     wait: bool,
     process: bool,
     phase: Phase,
-    /// Until when the client trusts its lease: the time of its request plus the lease in the reply, at most one ttl.
+    /// Until when the client trusts its lease: the time at which it sent its request plus the lease in the reply, at
+    /// most one ttl.
     until_ms: u64,
     token: u64,
     /// Whether an operator removed the claim or the store lost it, so that its lease is no longer guaranteed.

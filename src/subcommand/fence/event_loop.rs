@@ -52,7 +52,8 @@ impl<'a> EventLoop<'a> {
         let spec = Spec { program: program.clone(), at_entry, signal: libc::SIGTERM, keep, pause: None };
         let keeper = Keeper::fork(spec)?.with_subject(state.name());
         keeper.wait_ready()?;
-        // Set no deadline, so that if rlock dies, the keeper holds the lock until even unkillable processes have ended.
+        // Give the keeper a lease that never ends. If rlock dies, it then holds the lock until even the processes that
+        // it may not kill have ended.
         keeper.set_deadlines(None, Some(BootInstant::NEVER));
         Ok(Self {
             program,

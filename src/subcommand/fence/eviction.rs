@@ -106,7 +106,8 @@ impl Eviction {
     }
 
     fn kill_holders(&mut self) {
-        // Never signal a keeper. It exits by itself, and until then keeps the file locked for unkillable processes.
+        // Never signal a keeper. It exits by itself, and until then keeps the file locked for processes that we may not
+        // kill.
         let send = |process: Process, signal| {
             if process.stat().is_some_and(|stat| !proc::is_keeper_name(&stat.comm)) {
                 process.send(signal);

@@ -313,7 +313,8 @@ fn deleted(path: &Path) -> PathBuf {
 /// are read only if a [`Depth::Shallow`] search finds no holder.
 pub(crate) fn lock_holders(fd: RawFd) -> Vec<Pid> {
     let Ok(file) = fs::metadata(Descriptor::own(fd).link()) else { return Vec::new() };
-    // Compare inodes, since paths differ between containers. Check the lock first, because a `stat` can hang.
+    // Compare inodes, since another container may have another file at the same path. Check the lock first, because a
+    // `stat` can hang.
     let is_locked = |other: Descriptor| {
         other.has_path()
             && other.locks().iter().any(|line| locked_byte(line).is_none() && locked_inode(line) == Some(file.ino()))

@@ -20,7 +20,7 @@ const PID_BITS: u32 = 22;
 /// The stage of a `hold` script's life under its lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// The script is still waiting for the lock, and is never signalled.
+    /// The script is still waiting for the lock, and is not signalled in this stage.
     Waiting,
     Running,
     /// The lock ended before the script was allowed to continue.

@@ -48,9 +48,9 @@ pub(super) struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    /// Creates a search that calls `on_found` for each process before listing its children, and `act` once the whole
-    /// subtree is listed. `act` goes oldest first: a shell must be signalled before its command, or it would start the
-    /// next command.
+    /// Creates a search that calls `on_found` for each process before listing its children, and `act` once all
+    /// processes found with it are listed. `act` goes oldest first: a shell must be signalled before its command, or it
+    /// would start the next command.
     pub(super) fn new(
         script: &'a Script,
         deadline: BootInstant,
