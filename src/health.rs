@@ -17,7 +17,7 @@ use crate::history::jobs::{Job, Jobs, Line, MOST_JOBS};
 use crate::history::{History, LogEntry};
 use crate::settings::Configured;
 
-/// How far in the future a success may be dated, since clocks differ a little across a quorum or a failover.
+/// How far ahead of the store's clock a success may be dated: clocks differ a little across a quorum or a failover.
 pub(crate) const MOST_AHEAD_MS: u64 = 60_000;
 
 /// The state of a job, ordered worst first.

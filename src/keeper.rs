@@ -169,7 +169,8 @@ impl Keeper {
     }
 
     /// Like [`Keeper::fork`], but if rlock dies, the keeper calls `release` once all of the command's work is over.
-    /// With the `script` that called `rlock hold`, the keeper starts nothing, and reports a command that exits at once.
+    /// With the `script` that called `rlock hold`, the keeper starts nothing, and reports a command that has exited at
+    /// once and left the script running.
     pub(crate) fn fork_with(spec: Spec, script: Option<Script>, release: Release<'_>) -> Result<Self, Error> {
         check_proc()?;
         sys::reaper::become_subreaper().map_err(cannot_start)?;

@@ -1,5 +1,5 @@
-//! Tracks a key's releases and retirements. They can resolve a failure in another log of the same key but, unlike a
-//! success, leave no trace in the key's run counters.
+//! Tracks when a key was last released or retired. Like a success, these events can resolve a failure in another log of
+//! the same key, but joining the two logs' totals does not take them into account.
 
 use serde::{Deserialize, Serialize};
 

@@ -12,7 +12,7 @@ use crate::once::period::Period;
 use crate::once::schedule::ON_TIME;
 
 /// How long after its scheduled time a job is overdue without `--overdue-after`. It applies only to a job that starts
-/// within `ON_TIME`: a later one is probably not started by the cron expression of its `--expect`.
+/// within `ON_TIME`: a later one is probably not started by the cron expression that rlock was given.
 const USUAL_LIMIT: Duration = Duration::from_secs(3600);
 /// How early a scheduler may fire if it follows another host's clock.
 const EARLY_MS: u64 = 5000;

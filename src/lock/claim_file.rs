@@ -217,8 +217,8 @@ impl ClaimFile {
         self.spare.iter().for_each(|spare| spare.reopen());
     }
 
-    /// Empties the file and removes its spare copy in `/tmp`, once the store has confirmed the release. Best effort:
-    /// the next `release` would only repeat the request.
+    /// Empties the file and removes its spare copy in `/tmp`, once the store has answered the release. Best effort: the
+    /// next `release` would only repeat the request.
     pub(crate) fn finish_closing(&self) {
         let _ = self.empty();
         self.spare.iter().for_each(|spare| spare.remove());

@@ -297,8 +297,8 @@ impl Claimant {
         }
     }
 
-    /// Handles an interruption of the current request or wait. `command` is `None` if no command is meant for this
-    /// claim.
+    /// Called when the main thread has interrupted the worker's request or wait. Applies the main thread's order to
+    /// this claim, such as to release or renew. With `None`, the claim carries on with what it was doing.
     pub fn interrupted(&mut self, command: Option<ClaimCommand>, now: BootInstant) {
         let is_delayed = matches!(self.phase, Phase::Acquiring) && !self.requests.has_requested();
         let Some(command) = command else {

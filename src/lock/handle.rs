@@ -74,7 +74,7 @@ impl LockHandle {
         let (messages, inbox) = channel();
         let awaits_logout = specs.iter().any(|spec| spec.store.features().logs_out);
         let mut workers = Vec::new();
-        // Start the worker that acquires first last, so that a failure to spawn a thread comes before any request.
+        // Spawn in reverse order of acquiring, so that a failure to spawn a thread comes before any request.
         for WorkerSpec { store, cancel, claims } in specs.into_iter().rev() {
             let members = claims.iter().map(|claim| claim.member).collect();
             let outbox = Outbox { messages: messages.clone(), notifier: notifier.clone() };

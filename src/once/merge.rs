@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use super::JobRecord;
 use super::job::StoredId;
 
-/// Merges `imported` into `stored`, and returns all records, oldest first. No stored record changes its ID, or goes
-/// back to an earlier attempt number.
+/// Merges `imported` into `stored`, and returns all records, oldest first. No stored record changes its ID, or falls in
+/// [`JobRecord::rank`], the order that decides which of two records a store keeps.
 pub(crate) fn merged(stored: &[JobRecord], imported: &[JobRecord]) -> Vec<JobRecord> {
     let mut by_id: BTreeMap<_, _> = stored.iter().map(|record| (record.id.clone(), record.clone())).collect();
     let mut imported = imported.to_vec();

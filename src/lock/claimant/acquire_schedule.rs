@@ -135,8 +135,8 @@ impl AcquireSchedule {
         }
     }
 
-    /// Stores a reply's hint about when to send the next request. Restarts `--store-timeout` if the store is only at
-    /// its connection limit, or in a grace that is longer than `--recovery-grace`.
+    /// Stores a reply's hint about when to send the next request. Restarts `--store-timeout` if a claim that has queued
+    /// finds the store at its connection limit, or if the store is in a grace longer than `--recovery-grace`.
     pub(super) fn note_pace(&mut self, pace: Option<Pace>, now: BootInstant) {
         self.pace = pace;
         if self.waits_for_room() || pace == Some(Pace::LongGrace) {

@@ -1,7 +1,7 @@
 //! Decides how long to keep waiting for a reply after its try has timed out.
 //!
-//! A holder waits for as long as its lease lasts. Before the grant and during a release, `--store-timeout` is the
-//! limit.
+//! A holder waits until its command is due to be killed, and a release until its retry deadline. An acquire request
+//! waits until `--store-timeout` or `--wait` expires.
 
 use super::{Claimant, Phase};
 use crate::clock::BootInstant;

@@ -78,7 +78,8 @@ impl Decoder {
         Ok(())
     }
 
-    /// Parses one part, and returns its length and what follows; `None` if that takes more bytes.
+    /// Parses the piece of the response that `self.next` expects, such as the headers or a chunk. Returns the number of
+    /// bytes consumed and the next parser state; `None` if more bytes are needed or the response is complete.
     fn step(&mut self) -> io::Result<Option<(usize, Framing)>> {
         let bytes = &self.unparsed[..];
         let mut copy = |most: usize| {
