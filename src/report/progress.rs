@@ -11,7 +11,7 @@ use crate::claim::{ClaimId, Entry};
 use crate::clock::{BootInstant, ms};
 use crate::store::KeyStatus;
 
-/// The delay before the first progress line. A shorter wait is not reported.
+/// The delay before the first progress line. A shorter wait is reported only behind a freeze or an endless lock.
 const FIRST: Duration = Duration::from_secs(1);
 /// The remaining lease above which a claim of `acquire` counts as a freeze.
 const FREEZE: Duration = Duration::from_secs(60 * 60);

@@ -133,7 +133,8 @@ impl Enclosing {
     }
 
     /// Whether the enclosing `run` is releasing `key`, going by its claim's local file. Its `--local-first` claim,
-    /// which nobody inherits, then ends next, so waiting for that claim is no deadlock.
+    /// which nobody inherits, then ends next, so waiting for that claim is no deadlock. A missing file counts too:
+    /// `run` may have removed it, or exited, since the store named it as a holder.
     fn is_releasing(&self, run: Pid, key: &Key) -> bool {
         self.inherited.on(key).filter(|id| self.in_reach.contains_key(id)).any(|id| {
             let is_its_own = ClaimFile::is_used_by(id, run);

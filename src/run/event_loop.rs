@@ -496,8 +496,8 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         None
     }
 
-    /// Sends the planned release. It is retried while the lease lasts, within `--store-timeout`. A slow store gets the
-    /// whole timeout, since a run whose end is not logged counts as lost.
+    /// Sends the planned release. It is retried within `--store-timeout`, for as long as the lease would block the key.
+    /// A slow store gets the whole timeout, since a run whose end is not logged counts as lost.
     fn send_release(&mut self) {
         let Some(PlannedRelease { mut retry_until, keep_until }) = self.planned_release.take() else { return };
         let now = BootInstant::now();

@@ -77,7 +77,8 @@ impl Job {
         child::signal(self.first?, number)
     }
 
-    /// Stops rlock along with the command, unless the command was resumed meanwhile. Returns whether rlock stopped.
+    /// Suspends rlock along with the command, unless the command was resumed meanwhile. Blocks until rlock is resumed,
+    /// and returns whether it was suspended.
     pub(crate) fn suspend(&mut self, number: i32, supervisor: &Supervisor, before_stop: impl FnOnce()) -> bool {
         self.mark_suspended(self.first.is_some());
         let is_due = self.first.is_none() || self.is_first_stopped(supervisor);

@@ -361,7 +361,8 @@ impl Reporter {
         }
     }
 
-    /// Reports the result of the release, unless the lease was lost. A failure only warns, and keeps the exit status.
+    /// Reports the result of the release, unless the lease was lost or the command never started. A failure only warns,
+    /// and keeps the exit status.
     pub(super) fn released(&mut self, context: &RunContext<'_>, release: &Release) {
         self.progress.end();
         if context.outcome == ExitKind::Lost || !context.is_started {

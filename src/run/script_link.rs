@@ -49,7 +49,7 @@ impl ScriptLink {
         dup2_stdout(File::options().write(true).open("/dev/null")?)?;
         let stderr = Descriptor::own(libc::STDERR_FILENO);
         // Replace stderr if it is a copy of the descriptor given to `hold`. The lock lasts until every copy is closed,
-        // so it would be held for ever.
+        // so keeping this one would hold it for ever.
         if origin.mark.is_at(stderr) {
             stderr.reopen_to_append().map_or_else(|_| dup2_stderr(io::stdout()), dup2_stderr)?;
         }

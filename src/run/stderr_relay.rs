@@ -104,8 +104,8 @@ impl StderrRelay {
         (!is_flushed).then_some(self)
     }
 
-    /// Waits until a slow reader has taken all output. Otherwise the next program's output could come first, or a
-    /// container's exit could kill the relay. Call it last, since a signal may end rlock here.
+    /// Waits, for at most `limit`, until a slow reader has taken all output. Otherwise the next program's output could
+    /// come first, or a container's exit could kill the relay. Call it last, since a signal may end rlock here.
     pub(super) fn wait_for_reader(self, limit: Option<Duration>) {
         // Unblocking fails only for an invalid signal set.
         let _ = SigSet::from_iter([SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP]).thread_unblock();

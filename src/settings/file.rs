@@ -1,5 +1,5 @@
 //! The config file: TOML keyed by long option names. An error is stored with its table, so it affects only that table's
-//! jobs.
+//! jobs. An error at the top level, or one whose table is unknown, affects all jobs.
 
 mod reader;
 mod section;

@@ -63,7 +63,7 @@ pub struct RunSettings {
     pub busy_code: u8,
     /// What happens when the lease is about to be lost.
     pub on_lost: OnLost,
-    /// The signal that precedes KILL when a lost lease stops the command (`OnLost::Terminate`).
+    /// The signal that precedes KILL when a lost lease or `--max-runtime` stops the command.
     pub signal: i32,
     /// The kill delay: the time between the first signal and KILL.
     pub grace: Duration,

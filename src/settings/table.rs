@@ -54,7 +54,7 @@ settings! {
     HOLD_AT_LEAST: Duration = "hold-at-least", Duration, r#""50s""#, Either, RUN_HOLD, |it| it.up_to(DAY);
     HOLD_TREE: () = "hold-tree", Switch, "true", Either, RUN_HOLD, |_| Ok(());
     JITTER: Duration = "jitter", Duration, r#""10s""#, Either, RUN_HOLD, |it| it.up_to(DAY);
-    // Not for the subcommands that take, renew or release locks: scripts rely on their output format.
+    // Not for `run`, `hold`, `acquire`, `renew` or `release`: scripts rely on their output format.
     JSON: () = "json", Switch, "true", Top, &[Doctor, Other], |_| Ok(());
     KEEP_STDERR: () = "keep-stderr", Switch, "true", Either, RUN, |_| Ok(());
     KILL_AFTER: Duration = "kill-after", Duration, r#""5s""#, Either, RUN_HOLD, |it| it.up_to(YEAR);

@@ -6,7 +6,8 @@ use crate::clock::BootInstant;
 pub(super) enum Stage {
     /// Waiting for the key.
     Acquiring,
-    /// The key is held, and the check of `--once` or `--supersede=N` is deciding whether the command runs.
+    /// The key is held, but the command's start waits for the check of `--once` or `--supersede=N`, or for a short
+    /// initial lease to be extended.
     Deferred,
     /// The key is ours, but too little of the lease remains: a renewal must arrive by `until`.
     Late { until: BootInstant },

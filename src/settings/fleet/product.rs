@@ -25,7 +25,7 @@ use crate::store::KeyStatus;
 
 pub(super) const TTL: u64 = 30 * SECOND;
 const PROGRAM: &str = "work";
-/// The number of log entries kept. They affect only the DETAIL column of `status`, not the job's state.
+/// The number of log entries kept. They affect only the details that `status` shows, not the job's state.
 const ENTRIES: usize = 2;
 
 /// One rlock process.

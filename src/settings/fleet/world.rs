@@ -155,7 +155,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Checks the details that `status` shows for a job, once its state is known to be right.
+    /// Checks the details that `status` shows for a job, once it is known to be right about whether there is a problem.
     fn read(&mut self, job: &JobView, reasons: usize) {
         let now = self.now;
         let hosts: Vec<_> = self.models.iter().flat_map(|model| model.hosts_to_name(now)).collect();

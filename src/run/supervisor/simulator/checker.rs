@@ -215,7 +215,7 @@ impl Checker {
         }
     }
 
-    /// Checks, after any reply about `key`, that every running command's claim is still a holder.
+    /// Checks, after any reply about `key`, that every running command's claim is still a holder, unless it is exempt.
     pub(crate) fn on_reply(&mut self, state: &State, key: usize) {
         for at in 0..self.claims.len() {
             let claim = &self.claims[at];
