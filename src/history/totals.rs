@@ -375,7 +375,7 @@ impl Totals {
     }
 
     /// The key's unresolved failures, oldest first. There are at most two: the latest among runs that took a shared
-    /// lock (`--shared`), and the latest among all other runs.
+    /// lock, and the latest among all other runs.
     pub(crate) fn failures(&self) -> Vec<LogEntry> {
         let texts = [&self.reader_failure, &self.writer_failure].into_iter().flatten();
         let mut failures: Vec<LogEntry> = texts.filter_map(|text| serde_json::from_str(text).ok()).collect();
