@@ -46,6 +46,13 @@ pub(crate) enum JobState {
     Retired,
 }
 
+impl JobState {
+    /// Whether the state needs an operator's attention, and makes `status` exit 1.
+    pub(crate) fn is_problem(self) -> bool {
+        self <= Self::Missing
+    }
+}
+
 /// A problem with a job that needs an operator's attention.
 pub(crate) enum Problem<'a> {
     Misconfigured(&'a Error),
@@ -137,6 +144,11 @@ impl<'a> Health<'a> {
         }
         let is_retired = problems.is_empty() && self.activity() == JobState::Retired;
         self.refusal().filter(|_| !is_retired).map(Problem::Misconfigured).into_iter().chain(problems).collect()
+    }
+
+    /// The key's state: that of the worst of its `problems`, or else its activity.
+    pub(crate) fn state(&self, problems: &[Problem<'_>]) -> JobState {
+        problems.first().map_or_else(|| self.activity(), Problem::state)
     }
 
     /// The state that the key has if there is no problem.

@@ -8,7 +8,7 @@ use super::failure::{MOST_SHOWN, describe, host};
 use super::{HolderView, KeyView, and_more};
 use crate::claim::Limit;
 use crate::exit::Error;
-use crate::health::{Health, JobState, Problem};
+use crate::health::{Health, JobState};
 use crate::history::{History, LogEntry, LogEvent, RECENT_RUNS, RunResult, word};
 use crate::settings::Configured;
 use crate::text::{instant, local_time, short_ms, shown};
@@ -80,7 +80,7 @@ impl JobView {
         let failures = health.failures();
         let deadlines = health.deadlines();
         let deadline = deadlines.first();
-        let state = problems.first().map_or(health.activity(), Problem::state);
+        let state = health.state(&problems);
         let holder = lock.and_then(|lock| in_use(lock, log));
         let (reason, host) = match (problems.first(), &holder) {
             (Some(problem), _) => detail::cause(problem, log),
@@ -109,7 +109,7 @@ impl JobView {
             v: 1,
             key: key.into(),
             state,
-            problem: state <= JobState::Missing,
+            problem: state.is_problem(),
             detail: details.join("; "),
             last_success_at: totals.last_success_ms.map(instant),
             last_success_age_ms: log.last_success_age_ms(),
