@@ -21,13 +21,13 @@ pub struct Global {
     ///
     /// Redis and Valkey are redis[s]://[USER@]HOST[:PORT][/DB] or unix:///PATH[?db=N&user=USER]. Redis Sentinel is
     /// redis[s]+sentinel://[USER@]HOST,HOST,HOST/SERVICE[/DB], and Redis Cluster is
-    /// redis[s]+cluster://[USER@]HOST,HOST; see rlock-redis(7), rlock-redis-failover(7) and rlock-redis-hosted(7).
+    /// redis[s]+cluster://[USER@]HOST,HOST; see rlock-redis(7) and rlock-redis-failover(7).
     ///
     /// PostgreSQL is postgres://[USER@]HOST[:PORT]/DATABASE, with the parameters and variables of psql; see
     /// rlock-postgres(7).
     ///
     /// etcd is etcd[s]://HOST,HOST,HOST, ZooKeeper is zk[s]://HOST,HOST,HOST[/CHROOT], and Consul is consul[s]://HOST;
-    /// see rlock-etcd(7), rlock-zookeeper(7) and rlock-consul(7). In these schemes, the s means TLS. If the URL is only
+    /// see rlock-etcd-zookeeper-consul(7). In these schemes, the s means TLS. If the URL is only
     /// etcd: or consul:, rlock takes the address from ETCDCTL_ENDPOINTS or CONSUL_HTTP_ADDR. Where rlock has no setting
     /// of its own for the login or for TLS, it uses the variables of etcdctl and consul. If those variables name the
     /// address of another store, rlock ignores them.
@@ -35,14 +35,14 @@ pub struct Global {
     /// local: is a per-user directory on this host: /run/rlock for root, ~/.local/state/rlock for everyone else. If no
     /// store is configured, rlock uses this directory and prints a notice; RLOCK_URL=local: silences the notice. If the
     /// directory of local:/PATH belongs to root and has mode 2770, the members of its group share the locks: see
-    /// rlock-local(7).
+    /// "The local store" in rlock-stores(7).
     ///
     /// Put a password in RLOCK_URL or the config file (SCHEME://USER:PASSWORD@HOST), or use --password-file. This option
     /// rejects passwords, because every user of the host can read a command line.
     ///
     /// For a quorum of 3, 5 or more independent Redis servers, repeat --url, or put spaces between the URLs. After a
     /// server starts, its vote does not count for 5 minutes. To change this time, add ?quorum-max-ttl=DUR to a URL; see
-    /// rlock-redis-quorum(7).
+    /// "A quorum of Redis servers" in rlock-redis-failover(7).
     #[arg(long, global = true, value_name = "URL", value_hint = ValueHint::Other, env = "RLOCK_URL", hide_env_values = true, action = ArgAction::Append)]
     pub url: Option<OsString>,
     /// Whether the URL came from the environment.
@@ -73,7 +73,7 @@ pub struct Global {
     /// The server may have lost locks, and their holders get this long to reclaim them. The time counts against
     /// --store-timeout, not --wait. It can be from 0 to 24h. If it is as long as the longest ttl in use, even a holder
     /// that cannot reach the server is safe. On PostgreSQL with a pooler, any time other than 0 is raised to at least
-    /// 18s. See rlock-redis-recovery(7).
+    /// 18s. See "When Redis loses a lock" in rlock-redis-failover(7).
     #[arg(long, global = true, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true, env = "RLOCK_RECOVERY_GRACE", hide_env_values = true)]
     pub recovery_grace: Option<String>,
     /// Whether the grace came from the environment.
@@ -85,7 +85,7 @@ pub struct Global {
     /// Get the password from this shell line for each login
     ///
     /// Use this for short-lived tokens. The password command has no terminal and no input, and rlock never shows its
-    /// output. If it runs for longer than --store-timeout, rlock kills it. See rlock-logins(7).
+    /// output. If it runs for longer than --store-timeout, rlock kills it. See "Passwords" in rlock-stores(7).
     #[arg(long, global = true, value_name = "CMD", value_hint = ValueHint::CommandString)]
     pub password_command: Option<OsString>,
     /// For TLS, trust only the CAs or server certificates in this PEM file

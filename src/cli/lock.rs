@@ -48,7 +48,8 @@ pub struct LockArgs {
     ///
     /// A displaced run exits 75 at once, and names the run that replaces it. Holders, and waiters without this option,
     /// are never displaced. If a run with a higher N waits for the key, holds it or has held it, this run exits 75 too.
-    /// If two runs have equal numbers, or only one of them has a number, both stay in the queue. See rlock-queues(7).
+    /// If two runs have equal numbers, or only one of them has a number, both stay in the queue. See "The newest deploy
+    /// wins" in rlock-locks(7).
     #[arg(long, value_name = "N", num_args = 0..=1, require_equals = true, value_hint = ValueHint::Other)]
     pub supersede: Option<Option<String>>,
     /// Go to the head of the queue, behind only earlier waiters that have this option too

@@ -89,7 +89,8 @@ pub struct RunArgs {
     /// Kill a command that has been paused for this long, 1s to 24h [default: 1h]
     ///
     /// With --on-lost pause, the command resumes when the store answers again, unless another run has taken the lock.
-    /// The command's connections and transactions stay open meanwhile; see rlock-pausing(7).
+    /// The command's connections and transactions stay open meanwhile; see "Pausing during an outage" in
+    /// rlock-fencing(7).
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub pause_at_most: Option<String>,
     /// The signal that --on-lost terminate sends first [default: TERM]

@@ -70,7 +70,7 @@ pub enum TaskArgs {
     ///
     /// Every acquired claim in CLAIM is released. So in a script, passing RLOCK_CLAIM releases the caller's locks too.
     ///
-    /// Within one script, `rlock hold` needs no release. See rlock-steps(7).
+    /// Within one script, `rlock hold` needs no release. See "A lock across separate steps" in rlock-ci(7).
     Release(ReleaseArgs),
     /// Show who holds a key and who is waiting for it.
     ///

@@ -13,7 +13,7 @@ pub(crate) enum TransferArgs {
     ///
     /// Prints a line of JSON for each key: the IDs that --once has recorded, the highest build, and what `rlock status`
     /// knows of its jobs. Locks, tokens and most log entries are not exported. It needs only the right to read. See
-    /// rlock-changing-stores(7).
+    /// "Moving to another store" in rlock-stores(7).
     #[command(after_long_help = AFTER_EXPORT)]
     Export {
         /// Include only these keys, or the keys that match these globs: * ? [a-z]
@@ -23,7 +23,7 @@ pub(crate) enum TransferArgs {
     /// Merge an export into a store.
     ///
     /// If the store has a newer record or a higher build, the import keeps it. So you can repeat an import, run it again
-    /// after it was killed, and import the exports of several stores. See rlock-changing-stores(7).
+    /// after it was killed, and import the exports of several stores. See "Moving to another store" in rlock-stores(7).
     #[command(after_long_help = AFTER_IMPORT)]
     Import {
         /// The files that `rlock export` has written; - or no file means stdin

@@ -9,11 +9,11 @@ use strsim::damerau_levenshtein;
 use super::{Cli, ParseExit};
 use crate::text::quoted;
 
-/// The man pages of section 7.
+/// The man pages of section 7, and their aliases.
 const TOPICS: &str = "\
-    changing-stores ci configuration consul cron etcd exit-codes fencing guarantees guide hosts input install local \
-    locks logins migrating monitoring once pausing postgres queues redis redis-failover redis-hosted redis-quorum \
-    redis-recovery remote scripts steps stores terms troubleshooting upgrading zookeeper";
+    changing-stores ci configuration consul cron etcd etcd-zookeeper-consul exit-codes fencing guarantees guide hosts \
+    input install local locks logins migrating monitoring once pausing postgres queues redis redis-failover \
+    redis-hosted redis-quorum redis-recovery remote scripts steps stores terms troubleshooting upgrading zookeeper";
 
 /// Returns the subcommand of up to four letters that is one typo away from the first argument. clap's own similarity
 /// measure is too strict for short names.
@@ -179,7 +179,7 @@ fn synonym_hint(word: &str) -> Option<&'static str> {
             "`rlock run -k KEY -- COMMAND` locks for one command, and `rlock acquire -k KEY` for several"
         }
         "freeze" | "unfreeze" | "thaw" => {
-            "`rlock acquire --next` freezes a key, and `rlock release` ends that (man rlock-queues)"
+            "`rlock acquire --next` freezes a key, and `rlock release` ends that (man rlock-locks, A freeze)"
         }
         "log" | "logs" => "`rlock history KEY` shows the log of a key",
         "extend" | "refresh" => "`rlock renew CLAIM` extends a lease",

@@ -84,5 +84,6 @@ pub fn revoked_by(entry: &LogEntry) -> Option<String> {
 
 /// Returns the warning that remote work may continue after a `client` such as ssh is stopped.
 pub(super) fn may_go_on(client: &str) -> String {
-    format!("the work that {client} has started may go on without the lock (see: man rlock-remote)")
+    let manual = "man rlock-fencing, Work that runs elsewhere";
+    format!("the work that {client} has started may go on without the lock (see: {manual})")
 }

@@ -85,7 +85,7 @@ pub(super) fn check_ca_is_used(global: &Global, url: &Url) -> Result<(), Error> 
 /// Refuses the option `name` on the command line if `url` is not encrypted, or overrides it for every server.
 fn check_use(given: &Given<'_>, name: &str, url: &Url, is_overridden: bool) -> Result<(), Error> {
     let why = if url.backend().tls().is_empty() {
-        format!("{} is not encrypted; use a URL with TLS (see: man rlock-logins)", url.name())
+        format!("{} is not encrypted; use a URL with TLS (see: man rlock-stores, TLS)", url.name())
     } else {
         format!("the URL has its own `{name}`; remove one of them")
     };

@@ -19,7 +19,13 @@ fn resolves(path: &str, target: &str) -> bool {
     if !root(file).exists() {
         return false;
     }
-    wanted.is_empty() || prose(&read(file)).iter().filter_map(|(_, line)| heading(line)).any(|h| anchor(h) == wanted)
+    wanted.is_empty() || heading_at(file, wanted).is_some()
+}
+
+/// The heading of the page at `path` that has the anchor `wanted`.
+pub(super) fn heading_at(path: &str, wanted: &str) -> Option<String> {
+    let page = read(path);
+    prose(&page).iter().filter_map(|(_, line)| heading(line)).find(|it| anchor(it) == wanted).map(str::to_owned)
 }
 
 #[test]

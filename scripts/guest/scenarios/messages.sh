@@ -8,6 +8,6 @@ boot_1() {
 
     exits 124 "--max-runtime stops systemd-run" \
         rlock run -k job:a --max-runtime 5s -- systemd-run --quiet --wait --unit work sleep 600
-    printed 'systemd-run.*rlock-remote' "rlock warns that its work may go on"
+    printed 'systemd-run.*rlock-fencing' "rlock warns that its work may go on"
     exits 0 "the work does go on" systemctl is-active work
 }

@@ -45,7 +45,8 @@ impl PauseNotice<'_> {
                     BlockReason::StoppedByOther => "was stopped by somebody else, who could continue it",
                     BlockReason::Runs => "does not stop, or was continued",
                 };
-                format!("the command cannot be paused: pid {pid} ({}) {why} (see: man rlock-pausing)", escape(comm))
+                let name = escape(comm);
+                format!("the command cannot be paused: pid {pid} ({name}) {why} (see: man rlock-fencing, Pausing)")
             }
             Self::Signal(libc::SIGTSTP) => "Ctrl-Z is ignored while the command is paused; Ctrl-C ends the run".into(),
             Self::Signal(number) => {

@@ -42,7 +42,8 @@ fn work_in_the_background_is_mentioned_but_an_agent_is_not() {
 
 #[test]
 fn a_client_that_is_cut_short_is_named() {
-    const SAID: &str = "the work that ssh has started may go on without the lock (see: man rlock-remote)";
+    const SAID: &str =
+        "the work that ssh has started may go on without the lock (see: man rlock-fencing, Work that runs elsewhere)";
     let client = "./ssh -c 'echo $$ > pid; sleep 100; :'";
     for (fault, before) in [("term", "true; "), ("keeper", "true; "), ("force", "true; "), ("force", "")] {
         let fixture = Fixture::new();

@@ -8,6 +8,7 @@ use std::fmt::Write as _;
 use super::see_also;
 use crate::docs::features::{STORES_PAGE, stores_page};
 use crate::docs::help::{EXIT_CODES_PAGE, exit_codes_page};
+use crate::docs::links::heading_at;
 use crate::docs::markdown::{cells, links};
 use crate::docs::{files_in, read};
 
@@ -185,6 +186,12 @@ fn tagged_paragraph(header: &[String], row: &[String]) -> String {
     format!("{tag}\n\n> {}\n\n", lines.join("\\\n> "))
 }
 
+/// The words that name the section of the page at `path` to which `target` leads, as in `"TLS" in `.
+fn section_of(path: &str, target: &str) -> String {
+    let heading = target.split_once('#').and_then(|(_, anchor)| heading_at(path, anchor));
+    heading.map(|heading| format!("\"{heading}\" in ")).unwrap_or_default()
+}
+
 /// Follows the text of each link with the man page or the file of the repository that it leads to.
 fn spell_out_links(source: &str, line: &str) -> String {
     let mut out = line.to_owned();
@@ -192,7 +199,7 @@ fn spell_out_links(source: &str, line: &str) -> String {
         let text = link.text;
         let path = linked_file(source, link.target).filter(|path| path != text);
         let spelled = path.map_or(text.to_owned(), |path| match man_name_of(&path) {
-            Some(name) => format!("{text} (see **{name}**(7))"),
+            Some(name) => format!("{text} (see {}**{name}**(7))", section_of(&path, link.target)),
             None => format!("{text} (see {path})"),
         });
         out = out.replace(&format!("[{text}]({})", link.target), &spelled);
