@@ -37,7 +37,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The Lua lock script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "26724fcb266d1312b4a75b9283d7cc9e9f07cc25";
+pub const SHA1: &str = "db18ce10f82a07f9904fce6dd4dfee4b0ed4fab1";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 

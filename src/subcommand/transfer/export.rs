@@ -18,7 +18,8 @@ use crate::subcommand::damage::why_damaged;
 use crate::subcommand::search::search;
 use crate::text::instant;
 
-const REFUSED: &str = "this user may not read the records (-v says why); give a pattern, or more rights (see: man rlock-stores, A backup)";
+const REFUSED: &str = "this user may not read the records (-v says why); give a pattern, or more rights \
+                       (see: man rlock-stores, A backup)";
 
 struct Export<'a> {
     client: Client<'a>,

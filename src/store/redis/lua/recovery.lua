@@ -322,7 +322,8 @@ do
     end
     -- A waiter's missing queue place shows data loss only while a grant to it would still be stored. Later, it may just
     -- have missed its grant.
-    local is_loss = now - SEEN < math.min(ttl, WINDOW) and not (own_tombstone or find(id) or redis.call('ZSCORE', QUEUE, id))
+    local is_loss = now - SEEN < math.min(ttl, WINDOW)
+      and not (own_tombstone or find(id) or redis.call('ZSCORE', QUEUE, id))
     local longest = 0
     for _, e in ipairs(holders) do
       is_loss = restore_seen(e, has_forgotten) or is_loss
