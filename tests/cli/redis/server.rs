@@ -302,8 +302,11 @@ fn wait_is_sent_only_on_the_connection_that_got_the_grant() {
     let is_grant = |answer: &[u8]| answer.windows(7).any(|word| word == b"granted");
     let filter = move |reply: &[u8]| if is_grant(reply) { Fate::PassAndClose } else { Fate::Pass };
     let proxy = Proxy::on_replies(fixture.server().port(), filter);
-    let args = ["-q", "--wait-replicas", "1", "--store-timeout", "2s", "--", "touch", "ran"];
-    fixture.run("job", &args).env("RLOCK_URL", proxy.url()).done().assert_message(69, &["closed", "not run"]);
+    // The message has the last try's error, so a stall must not make that try time out.
+    let clocks = kit::Clocks::new();
+    let args = ["-q", "--wait-replicas", "1", "--store-timeout", "0.14", "--", "touch", "ran"];
+    let run = clocks.slow(fixture.run("job", &args).env("RLOCK_URL", proxy.url()));
+    run.done().assert_message(69, &["closed", "not run"]);
     assert!(!fixture.path("ran").exists());
     replica.thaw();
 }
