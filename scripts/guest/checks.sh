@@ -78,7 +78,7 @@ install_examples() {
 
 # block PAGE HEADING: the first code block under that heading of the installed manual.
 block() {
-    sed -n "/^#* $2\$/,\$p" "$DOCS/docs/$1" | awk '/^```/ { if (inside++) exit; next } inside' | grep .
+    sed -n "/^#* $2\$/,\$p" "$DOCS/docs/$1" | awk '/^```/ { fences++; next } fences == 1' | grep .
 }
 
 # The example's config file names the Redis at db1, which is this host.

@@ -25,16 +25,21 @@ boot_1() {
     exits 0 "KillMode=mixed without -u leaves the lease, as the manual says" rlock ttl job:sync
     redis-cli flushall >/dev/null
 
+    # systemd sends a second TERM once the main process has died, so check the senders instead of counting.
     program report.sh <<'END'
-trap 'echo TERM >>/srv/work/signals' TERM
-touch /srv/work/started
-until [ -e /srv/work/signals ]; do sleep 1; done
-sleep 2
-rlock ttl job:sync && echo held >>/srv/work/signals
+exec perl -MPOSIX -e '
+    open my $log, ">", "/srv/work/signals";
+    my $note_sender = sub { syswrite $log, "TERM from $_[1]{pid}\n" };
+    sigaction SIGTERM, POSIX::SigAction->new($note_sender, POSIX::SigSet->new, SA_SIGINFO);
+    open my $started, ">", "/srv/work/started";
+    sleep 1 until -s $log;
+    sleep 1 for 1 .. 3;
+    syswrite $log, "held\n" if system("rlock ttl job:sync") == 0'
 END
     systemctl start --no-block default
     await "the script starts" 60 test -e /srv/work/started
     systemctl stop default
-    prints '^TERM.held$' "a stop sends one TERM, and the lock lasts until the work has ended" cat /srv/work/signals
+    prints '^(TERM from 1.)+held$' "only systemd sends TERM, and the lock lasts until the work has ended" \
+        cat /srv/work/signals
     exits 1 "a stop frees the key at once" rlock ttl job:sync
 }
