@@ -126,6 +126,10 @@ fn monitored_jobs<P: TestStore>(fixture: &Fixture<P>, facts: &mut Facts) {
     let _stuck = started(fixture, typed(fixture, "run -k stuck --ttl 1h --warn-held 0.1"));
     until("the job is stuck", || !typed(fixture, "status stuck").done().status.success());
     facts.add_output(fixture, "status stuck");
+    typed(fixture, "run -k named --name first --expect day false").done().code(1);
+    facts.add_output(fixture, "status named");
+    output(fixture, "retire --job first named");
+    facts.add_output(fixture, "history named");
     output(fixture, "retire watched:failing");
     facts.add_output(fixture, "history watched:failing");
 }

@@ -10,7 +10,9 @@ use serde_json::Value;
 use crate::upgrade::Build::Present;
 use crate::upgrade::snapshot::{Snapshot, renumbered};
 use crate::upgrade::stored::Stored as _;
-use crate::upgrade::stored::local::{Checksum, FIFTH, FIRST, FOURTH, RecordCopy, SECOND, THIRD, edited, write_files};
+use crate::upgrade::stored::local::{
+    Checksum, FIFTH, FIRST, FOURTH, RecordCopy, SECOND, SIXTH, THIRD, edited, write_files,
+};
 
 const OF_FIRST_RELEASE: (&str, Checksum) = ("rlock1", Checksum::First);
 const LAYOUT_2: (&str, Checksum) = ("rlock2", Checksum::Second);
@@ -83,7 +85,7 @@ fn a_revoked_holder_of_the_first_release_can_still_read_the_record() {
 
 #[test]
 fn after_a_reboot_the_unchanged_bytes_of_each_release_give_their_last_token() {
-    for text in [FIRST, SECOND, THIRD, FOURTH, FIFTH] {
+    for text in [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH] {
         let snapshot = Snapshot::parse(text);
         let fixture = Fixture::<Directory>::new();
         write_files(&fixture.store.path(), &snapshot, |_, text| text.to_owned());

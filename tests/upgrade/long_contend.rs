@@ -5,7 +5,7 @@ use std::thread;
 use kit::{Cluster, ConsulPrefix, Directory, Etcd, Fixture, Postgres, Quorum, Redis, Sentinel, TestStore, ZooKeeper};
 use nix::sys::signal::Signal;
 
-use crate::upgrade::Build::{self, Fifth, First, Fourth, Present, Second, Third};
+use crate::upgrade::Build::{self, Fifth, First, Fourth, Present, Second, Sixth, Third};
 
 const ROUNDS: usize = 10;
 /// Together more than a local record has room for, so that the queue file is used.
@@ -52,6 +52,12 @@ fn upgrade<P: TestStore>(release: Build, store: &str) {
         if release >= Fifth {
             transfer(&fixture, one, other);
         }
+        if release >= Sixth {
+            named_jobs(&fixture, one, other);
+        }
+    }
+    if release >= Sixth && fixture.capabilities().detached {
+        same_boot(&fixture, release);
     }
     if release == Second && fixture.options().next {
         queue_options(&fixture, release);
@@ -232,6 +238,27 @@ fn monitoring(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
     assert!(!retired.contains("failing") && !retired.contains("expected"), "{retired}");
 }
 
+/// `other` tells apart two jobs that `one` has named, and retires the job that has failed.
+fn named_jobs(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
+    let key = format!("named-{}", one.name());
+    one.run(fixture, &format!("-k {key} --expect day --name prune"), "false").done().code(1);
+    one.run(fixture, &format!("-k {key} --expect week --name backup"), "true").done().code(0);
+    assert!(other.on(fixture, &format!("status {key}")).done().code(1).stdout.contains("prune"));
+    other.on(fixture, &format!("retire --job prune {key}")).done().code(0);
+    assert!(one.on(fixture, &format!("status {key}")).done().code(0).stdout.contains("expected"));
+}
+
+/// Both builds store the same digests of the machine and its boot, by which `release` recognises a reboot.
+fn same_boot(fixture: &Fixture<impl TestStore>, release: Build) {
+    let [old, new] = [release, Present].map(|build| {
+        let key = format!("booted-{}", build.name());
+        build.on(fixture, &format!("acquire -k {key}")).done().code(0);
+        let record: serde_json::Value = serde_json::from_str(&fixture.held(&key).record).unwrap();
+        ["machine", "boot"].map(|name| record[name].as_u64())
+    });
+    assert_eq!(old, new);
+}
+
 /// `other` imports what `one` has exported.
 fn transfer(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
     let old = Fixture::<Directory>::new();
@@ -330,15 +357,15 @@ macro_rules! on {
 }
 
 on! {
-    local: Directory, [First, Second, Third, Fourth, Fifth];
-    redis: Redis, [First, Second, Third, Fourth, Fifth];
-    sentinel: Sentinel, [Second, Third, Fourth, Fifth];
-    cluster: Cluster, [Second, Third, Fourth, Fifth];
-    quorum: Quorum<3>, [Second, Third, Fourth, Fifth];
-    postgres: Postgres, [Fourth, Fifth];
-    etcd: Etcd, [Second, Third, Fourth, Fifth];
-    zookeeper: ZooKeeper, [Second, Third, Fourth, Fifth];
-    consul: ConsulPrefix, [Second, Third, Fourth, Fifth];
+    local: Directory, [First, Second, Third, Fourth, Fifth, Sixth];
+    redis: Redis, [First, Second, Third, Fourth, Fifth, Sixth];
+    sentinel: Sentinel, [Second, Third, Fourth, Fifth, Sixth];
+    cluster: Cluster, [Second, Third, Fourth, Fifth, Sixth];
+    quorum: Quorum<3>, [Second, Third, Fourth, Fifth, Sixth];
+    postgres: Postgres, [Fourth, Fifth, Sixth];
+    etcd: Etcd, [Second, Third, Fourth, Fifth, Sixth];
+    zookeeper: ZooKeeper, [Second, Third, Fourth, Fifth, Sixth];
+    consul: ConsulPrefix, [Second, Third, Fourth, Fifth, Sixth];
 }
 
 #[test]
@@ -361,7 +388,7 @@ fn all_builds_take_turns_in_one_directory() {
     fixture.go();
     holder.done().is(0, "");
     tokens.extend(waiters.into_iter().map(|waiter| waiter.done().code(0).stdout.trim().parse::<u64>().unwrap()));
-    tokens.extend([Second, Third, Fourth, Fifth, Present].map(|build| build.token(&fixture, "job")));
+    tokens.extend([Second, Third, Fourth, Fifth, Sixth, Present].map(|build| build.token(&fixture, "job")));
     First.on(&fixture, "run -k job true").done().assert_message(78, &[REFUSAL]);
     assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
 }
@@ -369,7 +396,8 @@ fn all_builds_take_turns_in_one_directory() {
 #[test]
 #[ignore = "long: runs the releases, which scripts/upgrades.sh builds"]
 fn redis_is_flushed_and_a_waiter_of_one_build_protects_a_holder_of_the_other() {
-    for (one, other) in [Third, Fourth, Fifth].into_iter().flat_map(|release| [(release, Present), (Present, release)])
+    for (one, other) in
+        [Third, Fourth, Fifth, Sixth].into_iter().flat_map(|release| [(release, Present), (Present, release)])
     {
         let fixture = Fixture::single();
         fixture.fifo("go");

@@ -22,11 +22,12 @@ enum Build {
     Third,
     Fourth,
     Fifth,
+    Sixth,
     Present,
 }
 
 /// The release whose fixtures `scripts/upgrades.sh --capture` writes.
-const LATEST: Build = Build::Fifth;
+const LATEST: Build = Build::Sixth;
 
 impl Build {
     fn name(self) -> &'static str {
@@ -36,6 +37,7 @@ impl Build {
             Self::Third => "4c7f1f7",
             Self::Fourth => "6ddf7f6",
             Self::Fifth => "0effb77",
+            Self::Sixth => "a0ee2a31",
             Self::Present => "present",
         }
     }

@@ -15,6 +15,7 @@ mod records;
 mod recovery;
 mod redis;
 mod schedules;
+mod steps;
 mod zk;
 
 use std::collections::BTreeMap;
@@ -148,7 +149,6 @@ fn totals(build: Build, fixture: &Fixture<impl TestStore>, key: &str) -> String 
 
 /// Whether `now` has all of `then`. It may have further members.
 fn covers(now: &Value, then: &Value, tokens: &Tokens) -> bool {
-    const ADVICE: &str = "to dismiss it: ";
     match (now, then) {
         (Value::Array(now), Value::Array(then)) => {
             now.len() == then.len() && now.iter().zip(then).all(|(now, then)| covers(now, then, tokens))
@@ -157,19 +157,20 @@ fn covers(now: &Value, then: &Value, tokens: &Tokens) -> bool {
             let token = if name == "token" { then.as_u64().and_then(|token| tokens.get(&token)) } else { None };
             token.map_or_else(|| covers(&now[name], then, tokens), |token| now[name] == *token)
         }),
-        // Until 0.4.0, no advice followed a failure.
-        (Value::String(now), Value::String(_)) if now.split("; ").any(|part| part.starts_with(ADVICE)) => covers(
-            &now.split("; ").filter(|part| !part.starts_with(ADVICE)).collect::<Vec<_>>().join("; ").into(),
-            then,
-            tokens,
-        ),
         // 0.3.0 has stored who did that, but did not show it here.
         (Value::String(now), Value::String(then)) if then.ends_with("force-released on localhost") => now
             .split_once(" by root@localhost pid ")
             .is_some_and(|(start, _)| without_times(start) == without_times(then)),
-        (Value::String(now), Value::String(then)) => without_times(now) == without_times(then),
+        (Value::String(now), Value::String(then)) => {
+            without_times(&without_advice(now)) == without_times(&without_advice(then))
+        }
         _ => now == then,
     }
+}
+
+/// A text without the command that dismisses a failure. That command is not stored, and names the present store.
+fn without_advice(text: &str) -> String {
+    text.split("; ").filter(|part| !part.starts_with("to dismiss it: ")).collect::<Vec<_>>().join("; ")
 }
 
 /// The words of a text, without its times if it tells an age or the time left.
@@ -210,6 +211,9 @@ fn check<P: Stored>(text: &str) -> Fixture<P> {
     }
     if snapshot.all("inspect").any(|section| section.words[1] == "once") {
         options::check(&fixture);
+    }
+    if snapshot.mentions("slashed") {
+        assert_eq!(Present.run(&fixture, "-k /slashed --once done", "echo ran").done().code(0).stdout, "");
     }
     let listed = fixture.keys();
     for section in snapshot.all("inspect") {
@@ -410,6 +414,47 @@ fn the_zookeeper_nodes_of_the_fifth_release_are_read_whole() {
 #[ignore = "needs Consul"]
 fn the_consul_keys_of_the_fifth_release_are_read_whole() {
     check::<ConsulPrefix>(include_str!("fixtures/0effb77-consul.txt"));
+}
+
+#[test]
+fn the_directory_of_the_sixth_release_is_read_whole() {
+    check::<Directory>(local::SIXTH);
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn the_redis_keys_of_the_sixth_release_are_read_whole() {
+    check::<Servers<1>>(include_str!("fixtures/a0ee2a31-redis.txt"));
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn the_quorum_of_the_sixth_release_is_read_whole() {
+    check::<Servers<3>>(include_str!("fixtures/a0ee2a31-quorum.txt"));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn the_postgres_tables_of_the_sixth_release_are_read_whole() {
+    check::<Database>(include_str!("fixtures/a0ee2a31-postgres.txt"));
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn the_etcd_keys_of_the_sixth_release_are_read_whole() {
+    check::<Etcd>(include_str!("fixtures/a0ee2a31-etcd.txt"));
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn the_zookeeper_nodes_of_the_sixth_release_are_read_whole() {
+    check::<ZooKeeper>(include_str!("fixtures/a0ee2a31-zk.txt"));
+}
+
+#[test]
+#[ignore = "needs Consul"]
+fn the_consul_keys_of_the_sixth_release_are_read_whole() {
+    check::<ConsulPrefix>(include_str!("fixtures/a0ee2a31-consul.txt"));
 }
 
 #[test]

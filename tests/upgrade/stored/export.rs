@@ -22,6 +22,13 @@ fn the_export_of_each_store_is_imported_whole() {
         include_str!("../fixtures/0effb77-etcd.txt"),
         include_str!("../fixtures/0effb77-zk.txt"),
         include_str!("../fixtures/0effb77-consul.txt"),
+        local::SIXTH,
+        include_str!("../fixtures/a0ee2a31-redis.txt"),
+        include_str!("../fixtures/a0ee2a31-quorum.txt"),
+        include_str!("../fixtures/a0ee2a31-postgres.txt"),
+        include_str!("../fixtures/a0ee2a31-etcd.txt"),
+        include_str!("../fixtures/a0ee2a31-zk.txt"),
+        include_str!("../fixtures/a0ee2a31-consul.txt"),
     ] {
         let snapshot = Snapshot::parse(text);
         let fixture = Fixture::<Directory>::new();
@@ -34,6 +41,9 @@ fn the_export_of_each_store_is_imported_whole() {
         assert_eq!(run("-k once --once done").code(0).stdout, "");
         run("-k once --once failed --attempts 1").code(75);
         assert!(then(Present.on(&fixture, "status failing")).code(1).stdout.contains("disk full"));
+        if snapshot.mentions("slashed") {
+            assert_eq!(run("-k /slashed --once done").code(0).stdout, "");
+        }
         // A quorum and Consul have no builds.
         if snapshot.all("inspect").any(|section| section.words[1] == "built") {
             run("-k built --supersede=6").assert_message(75, &["by build 7"]);

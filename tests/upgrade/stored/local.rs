@@ -3,6 +3,7 @@
 use std::fs::{self, DirBuilder, File};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use kit::{Directory, Fixture, TestStore as _};
 use nix::fcntl::{Flock, FlockArg};
@@ -17,6 +18,7 @@ pub(crate) const SECOND: &str = include_str!("../fixtures/2b857de-local.txt");
 pub(crate) const THIRD: &str = include_str!("../fixtures/4c7f1f7-local.txt");
 pub(crate) const FOURTH: &str = include_str!("../fixtures/6ddf7f6-local.txt");
 pub(crate) const FIFTH: &str = include_str!("../fixtures/0effb77-local.txt");
+pub(crate) const SIXTH: &str = include_str!("../fixtures/a0ee2a31-local.txt");
 
 /// The size of a slot in the queue file.
 const SLOT: usize = 4096;
@@ -132,8 +134,14 @@ fn boot_id() -> String {
     fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap().trim().to_owned()
 }
 
-fn claim_file(claim: &str) -> String {
+pub(super) fn claim_file(claim: &str) -> String {
     format!("/dev/shm/rlock-{}-{claim}", boot_id())
+}
+
+/// The ID of a claim that no other test has. The name of a claim file is the same for the whole host.
+pub(super) fn unused_claim() -> String {
+    static COUNT: AtomicU32 = AtomicU32::new(0);
+    format!("{:016x}{:08x}{:08x}", wall_ms(), std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed))
 }
 
 #[test]
@@ -142,15 +150,15 @@ fn the_claim_file_of_each_release_admits_a_step() {
     admits_a_step(THIRD);
     admits_a_step(FOURTH);
     admits_a_step(FIFTH);
+    admits_a_step(SIXTH);
 }
 
 fn admits_a_step(text: &str) {
     let snapshot = Snapshot::parse(text);
     let fixture = Fixture::<Directory>::new();
     fixture.store.load(&snapshot);
-    // The name of a claim file is the same for the whole host, so it needs a claim that no other test has.
     let section = snapshot.get(&["gate"]);
-    let claim = format!("{:032x}", u128::from(wall_ms()) << 32 | u128::from(std::process::id()));
+    let claim = unused_claim();
     kit::record::rewrite(&fixture.store.path().join("keys/step"), |json| json.replace(&section.words[1], &claim));
     fixture.secret("gate", &section.text.replace(STORE, &fixture.url()));
     let file = claim_file(&claim);

@@ -24,7 +24,12 @@ fn mirror(fixture: &Fixture<Directory>) -> PathBuf {
 #[test]
 #[ignore = "needs root"]
 fn roots_copy_keeps_records_builds_and_failures() {
-    let snapshot = Snapshot::parse(include_str!("../fixtures/0effb77-mirror.txt"));
+    check(include_str!("../fixtures/0effb77-mirror.txt"));
+    check(include_str!("../fixtures/a0ee2a31-mirror.txt"));
+}
+
+fn check(text: &str) {
+    let snapshot = Snapshot::parse(text);
     let fixture = Fixture::<Directory>::new();
     write_files(&mirror(&fixture), &snapshot, |_, text| text.to_owned());
     let clocks = Clocks::new();

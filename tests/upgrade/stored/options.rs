@@ -10,6 +10,8 @@ use crate::upgrade::LATEST;
 pub(super) fn run_jobs(fixture: &Fixture<impl TestStore>, runs: &mut Vec<Running>) -> Vec<&'static str> {
     let mut keys = vec!["once"];
     LATEST.on(fixture, "run -k once --once done true").done().code(0);
+    // ZooKeeper and Consul drop the slash from the key, and keep it in the record.
+    LATEST.on(fixture, "run -k /slashed --once done true").done().code(0);
     LATEST.on(fixture, "run -k once --once failed false").done().code(1);
     if fixture.options().slots {
         runs.push(start(fixture, "-k slots --permits 2"));

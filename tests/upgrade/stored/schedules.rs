@@ -11,14 +11,16 @@ use crate::upgrade::Build::Present;
 use crate::upgrade::LATEST;
 use crate::upgrade::snapshot::Snapshot;
 
-const KEYS: [&str; 4] = ["each-day", "nightly", "edited", "two-jobs"];
+const KEYS: [&str; 7] = ["each-day", "nightly", "edited", "two-jobs", "abroad", "one-retired", "dismissed"];
+const BERLIN: &str = "CET-1CEST,M3.5.0,M10.5.0/3";
 const DAY_MS: u64 = 24 * 3_600_000;
 
 /// Runs the latest release with its host's clock set to the store's, which may be far behind during a capture.
 fn run_release(fixture: &Fixture<impl TestStore>, clocks: &Clocks, line: &str) -> Done {
     let words = pasted(line);
     let args: Vec<_> = words.iter().map(String::as_str).collect();
-    clocks.at(fixture.inspect("job").now_ms, LATEST.with(fixture, &args)).done()
+    let zone = if line.contains("-k abroad") { BERLIN } else { "UTC0" };
+    clocks.at(fixture.inspect("job").now_ms, LATEST.with(fixture, &args).env("TZ", zone)).done()
 }
 
 /// The logs are so short that the local store moves the schedules into its totals.
@@ -32,9 +34,16 @@ pub(super) fn run_jobs(fixture: &Fixture<impl TestStore>) {
         ("-k edited --expect '0 4 * * *'", "true", 0),
         ("-k two-jobs --once-per week --once-name first", "false", 1),
         ("-k two-jobs --once-per week --once-name second", "true", 0),
+        ("-k abroad --expect '0 3 * * *' --name backup", "true", 0),
+        ("-k one-retired --expect day --name backup", "true", 0),
+        ("-k one-retired --expect week --name prune", "false", 1),
+        ("-k dismissed --expect day", "true", 0),
+        ("-k dismissed --expect day", "false", 1),
     ] {
         run_release(fixture, &clocks, &format!("run --log-entries 1 {options} {command}")).code(code);
     }
+    run_release(fixture, &clocks, "retire --job prune one-retired").code(0);
+    run_release(fixture, &clocks, "retire --host localhost dismissed").code(0);
 }
 
 /// Adds a section `schedule KEY` with the status of each job.
@@ -54,8 +63,9 @@ pub(super) fn check(fixture: &Fixture<impl Stored>, snapshot: &Snapshot) {
         fixture.store.set_clock(now_ms);
         clocks.at(now_ms, Present.with(fixture, &["status", "--json", key])).done().json().remove(0)
     };
-    for key in KEYS {
-        let mut then: Value = serde_json::from_str(&snapshot.get(&["schedule", key]).text).unwrap();
+    for section in snapshot.all("schedule") {
+        let key = &section.words[1];
+        let mut then: Value = serde_json::from_str(&section.text).unwrap();
         // Each server of a quorum has its own time of a success.
         then.as_object_mut().unwrap().remove("last_success_at");
         let now = status_at(snapshot.at_ms(), key);
@@ -73,10 +83,12 @@ fn check_on<P: Stored>(text: &str) {
 
 #[test]
 fn the_schedules_in_a_directory_are_judged_as_before() {
-    let snapshot = Snapshot::parse(local::FIFTH);
-    let fixture = Fixture::<Directory>::new();
-    local::write_files(&fixture.store.path(), &snapshot, |_, text| text.to_owned());
-    check(&fixture, &snapshot);
+    for text in [local::FIFTH, local::SIXTH] {
+        let snapshot = Snapshot::parse(text);
+        let fixture = Fixture::<Directory>::new();
+        local::write_files(&fixture.store.path(), &snapshot, |_, text| text.to_owned());
+        check(&fixture, &snapshot);
+    }
 }
 
 #[test]
@@ -84,10 +96,13 @@ fn the_schedules_in_a_directory_are_judged_as_before() {
 fn the_schedules_on_redis_and_a_quorum_are_judged_as_before() {
     check_on::<Servers<1>>(include_str!("../fixtures/0effb77-redis.txt"));
     check_on::<Servers<3>>(include_str!("../fixtures/0effb77-quorum.txt"));
+    check_on::<Servers<1>>(include_str!("../fixtures/a0ee2a31-redis.txt"));
+    check_on::<Servers<3>>(include_str!("../fixtures/a0ee2a31-quorum.txt"));
 }
 
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn the_schedules_on_postgres_are_judged_as_before() {
     check_on::<Database>(include_str!("../fixtures/0effb77-postgres.txt"));
+    check_on::<Database>(include_str!("../fixtures/a0ee2a31-postgres.txt"));
 }
