@@ -220,6 +220,7 @@ scripts/kvrocks.sh >/dev/null
 if [[ $mode == --rest ]]; then
     scripts/tool.sh act >/dev/null
     scripts/libraries.sh >/dev/null
+    scripts/pgbouncer.sh >/dev/null
 fi
 scripts/tool.sh actionlint >/dev/null
 scripts/tool.sh kubernetes-server >/dev/null

@@ -43,8 +43,11 @@ pub const FINAL_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 /// BLPOP has to end first.
 pub const SIGNALLED_RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a run waits for its threads to log out of the store. They await no reply, and only need to be scheduled.
-pub(crate) const LOGOUT_TIMEOUT: Duration = Duration::from_millis(250);
+/// How long a client that is closed may take to log in again and cancel a request that it has given up.
+pub(crate) const LAST_CANCEL_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long a run waits for its threads to log out of the store. They await no reply but that of a last cancel.
+pub(crate) const LOGOUT_TIMEOUT: Duration = LAST_CANCEL_TIMEOUT.saturating_add(Duration::from_millis(250));
 
 /// How long a release is retried if rlock was asked to stop, or has no lease.
 pub(crate) const BRIEF_RELEASE: Duration = Duration::from_secs(3);

@@ -1,19 +1,15 @@
 //! A real Apache Kvrocks.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 
+use crate::process::installed_by;
 use crate::{Killed, free_port, until};
 
 /// It is installed at its first use.
-static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scripts/kvrocks.sh");
-    let done = Command::new(script).stderr(Stdio::inherit()).output().unwrap();
-    assert!(done.status.success(), "scripts/kvrocks.sh cannot install Kvrocks");
-    Path::new(String::from_utf8(done.stdout).unwrap().trim_end()).join("kvrocks")
-});
+static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| installed_by("kvrocks.sh").join("kvrocks"));
 
 /// One server, killed on drop.
 pub struct Kvrocks {

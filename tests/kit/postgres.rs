@@ -6,11 +6,12 @@ use std::os::unix::fs::chown;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError, Weak};
 
 use nix::sys::signal::Signal;
 use nix::unistd::{User, geteuid};
 
+use crate::process::installed_by;
 use crate::{Certificates, Cmd, Killed, TestStore, free_port, signal_family, until};
 
 /// No test crashes the host, and a shared disk can take longer than a short lease's try.
@@ -19,6 +20,10 @@ const SETTINGS: &str =
 /// `app` owns the database `app`, and needs no password.
 const ACCESS: &str =
     "local all,replication all trust\nhost all,replication app,postgres all trust\nhost all all all md5\n";
+const HOSTS_POOLER: &str = "/usr/sbin/pgbouncer";
+
+/// It is built at its first use.
+static CURRENT_POOLER: LazyLock<PathBuf> = LazyLock::new(|| installed_by("pgbouncer.sh").join("pgbouncer"));
 
 pub fn postgres_program(name: &str) -> PathBuf {
     let debians = || Some(fs::read_dir("/usr/lib/postgresql").ok()?.flatten().map(|it| it.path()).max()?.join("bin"));
@@ -162,6 +167,18 @@ impl PgServer {
 
     /// With further lines of configuration.
     pub fn pooler_with(&self, lines: &str) -> (Killed, u16) {
+        self.pooler_of(Path::new(HOSTS_POOLER), lines)
+    }
+
+    /// The PgBouncer of Debian 13, whichever the host has.
+    pub fn current_pooler_with(&self, lines: &str) -> (Killed, u16) {
+        // The user postgres may be unable to enter the project's directory.
+        let program = self.dir.path().join("pgbouncer");
+        crate::copied(CURRENT_POOLER.to_str().unwrap(), &program);
+        self.pooler_of(&program, lines)
+    }
+
+    fn pooler_of(&self, program: &Path, lines: &str) -> (Killed, u16) {
         let dir = self.dir.path();
         let port = free_port();
         let config = format!(
@@ -175,7 +192,7 @@ impl PgServer {
         {
             fs::write(dir.join(format!("{name}{port}")), text).unwrap();
         }
-        let mut command = unprivileged(Path::new("/usr/sbin/pgbouncer"), dir, &["-q", &format!("config{port}")]);
+        let mut command = unprivileged(program, dir, &["-q", &format!("config{port}")]);
         let pooler = Killed(command.0.spawn().unwrap());
         until("PgBouncer listens", || TcpStream::connect(("127.0.0.1", port)).is_ok());
         (pooler, port)

@@ -52,6 +52,14 @@ pub fn binary() -> PathBuf {
         .map_or_else(beside_us, PathBuf::from)
 }
 
+/// Runs a script of `scripts/` that installs a server, and returns the directory that it prints.
+pub(crate) fn installed_by(script: &str) -> PathBuf {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scripts").join(script);
+    let done = Command::new(path).stderr(Stdio::inherit()).output().unwrap();
+    assert!(done.status.success(), "scripts/{script} has failed");
+    String::from_utf8(done.stdout).unwrap().trim_end().into()
+}
+
 /// A process that is killed on drop.
 pub struct Killed(pub Child);
 

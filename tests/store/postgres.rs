@@ -6,6 +6,7 @@ mod neighbours;
 mod pooler;
 mod restore_steps;
 mod restores;
+mod route;
 mod session;
 mod stalls;
 mod tables;
@@ -32,7 +33,7 @@ fn acl(fixture: &Fixture, url: &str) -> String {
 
 /// How many of rlock's connections meet this condition.
 fn connections(server: &PgServer, condition: &str) -> usize {
-    let query = format!("SELECT count(*) FROM pg_stat_activity WHERE application_name = 'rlock' AND {condition}");
+    let query = format!("SELECT count(*) FROM pg_stat_activity WHERE application_name = 'rlock' AND ({condition})");
     server.sql(&query).parse().unwrap()
 }
 

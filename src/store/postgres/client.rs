@@ -8,6 +8,7 @@ mod login;
 mod pooling;
 mod scout;
 mod tables;
+mod unfinished;
 
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use self::connector::Connector;
 use self::errors::Failure;
 use self::pooling::Pooling;
 use self::tables::Tables;
+use self::unfinished::Unfinished;
 use super::{PostgresUrl, creation, sql};
 use crate::claim::ClaimId;
 use crate::clock::{BootInstant, ServerClock, ms, wall_ms};
@@ -41,6 +43,7 @@ pub(super) struct Client {
     connector: Connector,
     connection: Option<Connection>,
     pooling: Pooling,
+    unfinished: Unfinished,
     /// How long the last read took. Writes are timed separately, since they may wait for a disk and a standby.
     read_time: Option<Duration>,
     write_time: Duration,
@@ -61,6 +64,7 @@ impl Client {
             cancel: cancel.clone(),
             connection: None,
             pooling: Pooling::default(),
+            unfinished: Unfinished::new(),
             read_time: None,
             write_time: Duration::ZERO,
             guess: Duration::ZERO,
@@ -184,7 +188,15 @@ impl Client {
             if deadline.left().is_zero() && self.connector.has_reached {
                 self.note_timeout(began);
             }
-            self.connection = Some(connection?);
+            let mut connection = connection?;
+            if let Err(failure) = self.unfinished.cancel(self.connector.current, &mut connection, deadline) {
+                let error = failure.of_login(&self.connector.name(), "");
+                if error != StoreError::Cancelled {
+                    self.leave_host();
+                }
+                return Err(error);
+            }
+            self.connection = Some(connection);
         }
         Ok(())
     }
@@ -198,13 +210,19 @@ impl Client {
 
     fn exchange(&mut self, statements: &str, writes: bool, deadline: BootInstant) -> StoreResult<Reply> {
         let timeout_ms = ms(extended_wait::latest(deadline).left() + SERVER_TIMEOUT_MARGIN).min(i32::MAX as u64);
-        let settings = format!("{SETTINGS}; {}", sql::set_local("statement_timeout", timeout_ms));
+        let timeout = sql::set_local("statement_timeout", timeout_ms);
+        let settings = format!("{SETTINGS}; {timeout} {}", self.unfinished.tag());
+        // A direct connection cancels its own request when it is closed.
+        if !self.connection().is_some_and(|connection| connection.is_direct) {
+            self.unfinished.add(self.connector.current);
+        }
         let sent = BootInstant::now();
         let reply = self.with_connection(writes, |connection| connection.request(&settings, statements, deadline));
         if reply.is_err() && deadline.left().is_zero() {
             self.note_timeout(sent);
         }
         let reply = reply?;
+        self.unfinished.remove(self.connector.current);
         let now = BootInstant::now();
         if writes {
             self.write_time = now.since(sent);

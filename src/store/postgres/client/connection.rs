@@ -81,6 +81,7 @@ pub(in crate::store::postgres) struct Connection {
     pending: Option<BootInstant>,
     /// How long the quickest request has taken, up to [`LONGEST_GUESS`].
     round_trip: Duration,
+    /// Whether a reply has shown that there is no pooler in between.
     pub(in crate::store::postgres) is_direct: bool,
     /// The ID of the server process that replied last. `has_moved` is set if that ID has ever changed.
     pub(super) backend: Option<i32>,
@@ -197,13 +198,12 @@ impl Connection {
         }
     }
 
-    /// Cancels the pending request, as a best effort.
+    /// Cancels the pending request if the connection is known to be direct, as a best effort.
     /// Closing the connection is not enough: a server process that waits for a lock or a standby does not notice.
     fn cancel_request(&self) -> Option<()> {
-        let sent = self.pending?;
+        let sent = self.pending.filter(|_| self.is_direct)?;
         let cancel = Cancel::new().ok()?;
-        // Give a young request time to finish: if it ends while the cancel is on its way, a pooler may cancel its next
-        // client's request instead.
+        // Give a young request time to finish, since the server logs a cancel as an error.
         let is_answered = ready(&[(&self.stream, PollFlags::POLLIN)], &cancel, sent + CANCEL_AFTER) == Ok(true);
         if is_answered || self.stream.is_stale() || self.received > 0 {
             return None;
@@ -212,10 +212,7 @@ impl Connection {
         let mut stream = Dialer::new(Endpoint::of_peer(&self.stream)?, cancel).dial(deadline).ok()?;
         let mut message = BytesMut::new();
         frontend::cancel_request(self.pid?, self.secret, &mut message);
-        stream.write_all(&message).ok()?;
-        // Wait for a pooler to hang up: it forwards the cancel request only while both connections are open.
-        stream.listen_until(if self.is_direct { BootInstant::now() } else { deadline });
-        stream.read(&mut [0]).ok().map(drop)
+        stream.write_all(&message).ok()
     }
 
     /// Reads the messages that have already arrived, such as notifications. Fails if the server closed the connection.

@@ -65,6 +65,16 @@ impl Connector {
         }
     }
 
+    /// Returns a connector to the URL's host at index `host`, which `cancel` interrupts. It reuses the last password.
+    pub(super) fn reopened(&self, host: usize, options: &Options, cancel: &Cancel) -> Self {
+        Self {
+            current: host,
+            kept_password: self.kept_password.clone(),
+            abandoned: self.abandoned.clone(),
+            ..Self::new(&self.url, options, cancel)
+        }
+    }
+
     pub(super) fn name(&self) -> String {
         self.url.name_of(&self.url.hosts[self.current..=self.current])
     }

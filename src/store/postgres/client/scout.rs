@@ -9,7 +9,9 @@ use crate::net::stream::Abort;
 use crate::store::{StoreResult, policy};
 
 /// A query for any commit of rlock's that is stuck on a standby or a disk. A retried commit would be stuck too.
-const HELD_UP: &str = "SELECT 1 FROM pg_stat_activity WHERE application_name = current_setting('application_name') \
+/// Only the login's own role may see what its sessions wait for.
+const HELD_UP: &str = "SET LOCAL ROLE NONE; \
+    SELECT 1 FROM pg_stat_activity WHERE application_name = current_setting('application_name') \
     AND lower(wait_event) IN ('syncrep', 'walsync', 'walwrite') \
     AND query_start < clock_timestamp() - interval '50 ms' LIMIT 1";
 
@@ -34,7 +36,10 @@ impl Client {
             // Pause after a probe that found a stuck commit, since each new probe costs the server a login.
             self.sleep(BootInstant::now() + deadline.left() / 2)?;
         }
-        if self.on_primary(HELD_UP, false, deadline)?.rows.is_empty() {
+        let reply = self.on_primary(HELD_UP, false, deadline);
+        // A probe waits for no lock and no commit, so it ends without a cancel.
+        self.unfinished.clear();
+        if reply?.rows.is_empty() {
             return Ok(());
         }
         *was_held_up = true;
