@@ -20,7 +20,7 @@ Runs tests that \`cargo test\` reports as ignored, because they are slow or need
   --help      print this help
 
 It needs root on Debian, and micromamba. It installs some 40 Debian packages, and Consul and other tools under target.
---rest also installs act, and lock libraries from PyPI, npm and Maven Central.
+--rest also builds a current PgBouncer, and installs act and lock libraries from PyPI, npm and Maven Central.
 --long also needs Go, Maven, pip and the git history. A test that lacks what it needs fails. The logs are kept in $logs.
 
 To run single tests, use cargo: cargo test --test integration -- --include-ignored cli::local::fence::

@@ -5,6 +5,7 @@ pub(crate) mod mark;
 pub(crate) mod script_stderr;
 pub(crate) mod shell_line;
 pub(crate) mod shell_syntax;
+pub(crate) mod simple_commands;
 mod tree;
 
 use std::ffi::{OsStr, OsString};

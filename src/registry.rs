@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::claim::{ClaimOptions, Limit};
 use crate::exit::{Error, ExitKind};
 use crate::store::etcd::EtcdUrl;
-use crate::store::postgres::PostgresUrl;
+use crate::store::postgres::{Dialect, PostgresUrl};
 use crate::store::redis::Deployment;
 use crate::store::{Access, Backend, BackendUrl, LogKind, Requirement, consul, local, quorum, redis, zk};
 
@@ -35,6 +35,10 @@ const STORES: &[(&[&str], Parse)] = &[
     (&["redis+cluster://", "valkey+cluster://"], |rest| Deployment::parse_cluster(rest, false).map(Url::new)),
     (&["rediss+cluster://", "valkeys+cluster://"], |rest| Deployment::parse_cluster(rest, true).map(Url::new)),
     (&["postgres://", "postgresql://"], |rest| PostgresUrl::parse(rest).map(Url::new)),
+    // The schemes of Symfony and golang-migrate.
+    (&["pgsql://", "pdo-pgsql://", "pgx://", "pgx4://", "pgx5://"], |rest| PostgresUrl::parse(rest).map(Url::new)),
+    (&["postgresql+"], |rest| PostgresUrl::parse_as(after_driver(rest)?, Dialect::SqlAlchemy).map(Url::new)),
+    (&["ecto://"], |rest| PostgresUrl::parse_as(rest, Dialect::Ecto).map(Url::new)),
     (&["etcd://"], |rest| EtcdUrl::parse(rest, false).map(Url::new)),
     (&["etcds://"], |rest| EtcdUrl::parse(rest, true).map(Url::new)),
     (&["etcd:"], |rest| EtcdUrl::parse_bare(only_query(rest)?, false).map(Url::new)),
@@ -132,6 +136,12 @@ fn only_query(rest: &str) -> Result<&str, String> {
     } else {
         Err(format!("has no `//` after its scheme; {FORMS}"))
     }
+}
+
+/// Skips the name of a driver and the `://`, in a scheme such as `postgresql+asyncpg://`.
+fn after_driver(rest: &str) -> Result<&str, String> {
+    let after_name = rest.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || c == '_');
+    after_name.strip_prefix("://").ok_or_else(|| format!("has no known scheme; {FORMS}"))
 }
 
 /// Expands a bare URL such as `etcd:` with its address from the environment, so that it means the same anywhere.

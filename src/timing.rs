@@ -12,6 +12,9 @@ pub use crate::compat::in_timing::*;
 /// The minimum `--ttl`. In simulation, pauses of rlock itself caused 368 late kills at 1 s, 58 at 2 s and none at 5 s.
 pub const LEAST_TTL: Duration = Duration::from_secs(2);
 
+/// The default `--ttl`.
+pub(crate) const DEFAULT_TTL: Duration = Duration::from_secs(30);
+
 /// The maximum `--ttl` of `run`: a day. A longer lease is in effect a lock that never expires.
 pub const GREATEST_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 

@@ -36,7 +36,7 @@ fn program(mut line: &str) -> Option<&str> {
 }
 
 /// Returns the length of the first shell word; `None` if it is missing or uses syntax that is not parsed here.
-fn word_length(line: &str) -> Option<usize> {
+pub(super) fn word_length(line: &str) -> Option<usize> {
     let mut quote = None;
     for (at, c) in line.char_indices() {
         match (quote, c) {

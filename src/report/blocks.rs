@@ -112,7 +112,7 @@ impl Blocks<'_> {
     pub(crate) fn obstacle(&self, obstacle: &Obstacle) -> BlockView {
         let grace = |left| {
             let reason =
-                "new runs: the server has just started or been promoted, and lost holders may still run".into();
+                "new runs: the server has just started, been promoted or lost data, and holders may still run".into();
             self.view(BlockKind::Grace, reason, Some(left), Some(self.run_with("--recovery-grace=0")))
         };
         match obstacle {

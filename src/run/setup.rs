@@ -15,7 +15,7 @@ use super::kept_stderr::KeptStderr;
 use super::members::{Level, Member};
 use super::parent::Parent;
 use super::reporter::Reporter;
-use crate::child::Program;
+use crate::child::{Program, simple_commands};
 use crate::ci::JobProcesses;
 use crate::claim::{AcquireRequest, ClaimId};
 use crate::clock::{BootInstant, ms};
@@ -142,12 +142,13 @@ pub(super) fn start(
 /// Warns if the command would harm the store itself. Call it after forking the keeper: a hung file read leaves a thread
 /// behind.
 fn warn_of_command(context: &RunContext<'_>, reporter: &Reporter) {
-    let words = match &context.run.command {
-        Some(Command::Shell(line)) => std::slice::from_ref(line),
-        Some(Command::Argv(args)) => args,
-        _ => &[],
+    let commands = match &context.run.command {
+        Some(Command::Shell(line)) => simple_commands::of_line(line.to_str().unwrap_or_default()),
+        Some(Command::Argv(args)) => simple_commands::of_arguments(args),
+        _ => Vec::new(),
     };
-    if let Some(warning) = context.settings.store.url.backend().warning_about(words) {
+    let store = context.settings.store.url.backend();
+    if let Some(warning) = commands.iter().find_map(|it| store.warning_about(&it.words, it.input.as_deref())) {
         reporter.warning(&warning);
     }
 }

@@ -21,7 +21,6 @@ use crate::store::Requirement;
 use crate::timing;
 
 const DEFAULT_PAUSE: Duration = Duration::from_secs(60 * 60);
-const DEFAULT_TTL: Duration = Duration::from_secs(30);
 /// The maximum number of keys in one run. It keeps `RLOCK_CLAIM` within the kernel's 128 KiB for one variable:
 /// 64 × (34 + 3 × 512) bytes are 98 KiB.
 const MOST_KEYS: usize = 64;
@@ -234,7 +233,7 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result
 }
 
 pub(super) fn acquire(args: &AcquireArgs, json: bool, sources: &Sources) -> Result<Task, Error> {
-    let ttl = sources.value(table::TTL, args.ttl.as_ref())?.unwrap_or(DEFAULT_TTL);
+    let ttl = sources.value(table::TTL, args.ttl.as_ref())?.unwrap_or(timing::DEFAULT_TTL);
     let lock = RunSettings { die_with_parent: args.die_with_parent, ..lock(&args.lock, ttl, false, sources)? };
     Ok(Task::Acquire(Box::new(lock), args.format.unwrap_or(if json { Format::Json } else { Format::Word })))
 }
@@ -242,7 +241,7 @@ pub(super) fn acquire(args: &AcquireArgs, json: bool, sources: &Sources) -> Resu
 /// Resolves the ttl for `run` and `hold`, whose maximum is lower than that of `acquire`.
 pub(super) fn ttl(on_cli: Option<&String>, sources: &Sources) -> Result<Duration, Error> {
     let range = timing::LEAST_TTL..=timing::GREATEST_TTL;
-    sources.get(table::TTL, on_cli).map_or(Ok(DEFAULT_TTL), |given| given.duration(&range))
+    sources.get(table::TTL, on_cli).map_or(Ok(timing::DEFAULT_TTL), |given| given.duration(&range))
 }
 
 pub(super) fn run(

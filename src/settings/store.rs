@@ -20,6 +20,8 @@ use crate::text::stray;
 use crate::timing;
 
 const DEFAULT_STORE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How the URLs of PostgreSQL begin in the frameworks whose `DATABASE_URL` rlock takes.
+const POSTGRES_SCHEMES: [&str; 4] = ["postgres", "pg", "pdo-pgsql", "ecto"];
 /// The maximum length of the store's URL in bytes: enough for a quorum with an access token in each URL.
 const LONGEST_URL: usize = 32 << 10;
 
@@ -153,7 +155,8 @@ fn may_have_secret(url: &str) -> bool {
 pub(crate) fn other_url_hint() -> String {
     let urls = [("REDIS_URL", r#""$REDIS_URL""#), ("ETCDCTL_ENDPOINTS", "etcd:"), ("CONSUL_HTTP_ADDR", "consul:")];
     let set = urls.into_iter().filter(|(name, _)| env::var_os(name).is_some_and(|url| !url.is_empty()));
-    let is_postgres = env::var("DATABASE_URL").is_ok_and(|url| url.starts_with("postgres"));
+    let is_postgres =
+        env::var("DATABASE_URL").is_ok_and(|url| POSTGRES_SCHEMES.iter().any(|start| url.starts_with(start)));
     let set = set.chain(is_postgres.then_some(("DATABASE_URL", r#""$DATABASE_URL""#)));
     let hints: Vec<_> =
         set.map(|(name, url)| format!("; {name} is set, but is used only with RLOCK_URL={url}")).collect();

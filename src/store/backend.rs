@@ -128,6 +128,10 @@ pub(crate) trait Recovers {
     /// Sets how long a server that has just started or been promoted grants no new lock. The default is zero.
     fn set_grace(&mut self, grace: Duration);
 
+    /// Says that this client keeps no lease alive, so that no run waits for it after a loss of data. Call it before the
+    /// first request.
+    fn hold_no_lease(&mut self) {}
+
     /// Sets whether a reply is accepted only with evidence that it came from the current master. The default is true.
     fn set_confirms(&mut self, confirms: bool);
 

@@ -11,6 +11,8 @@ mod catalog;
 mod client;
 mod creation;
 mod doctor;
+mod first_seen;
+mod grace;
 mod inspect;
 mod layout;
 mod ops;
@@ -28,7 +30,7 @@ use std::time::Duration;
 
 use self::client::Client;
 use self::recovery::KnownLease;
-pub(crate) use self::url::PostgresUrl;
+pub(crate) use self::url::{Dialect, PostgresUrl};
 use self::wait::Place;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
@@ -130,6 +132,10 @@ impl Locking for Postgres {
 impl Recovers for Postgres {
     fn set_grace(&mut self, grace: Duration) {
         self.grace = grace;
+    }
+
+    fn hold_no_lease(&mut self) {
+        self.client = self.client.without_lease();
     }
 
     /// Does nothing: the server's synchronous standbys already confirm that the primary is current.

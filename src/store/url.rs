@@ -1,6 +1,5 @@
 //! The interface of a parsed store URL. None of its methods contacts a server.
 
-use std::ffi::OsString;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,8 +58,9 @@ pub(crate) trait BackendUrl: fmt::Debug + fmt::Display + Send + Sync {
         Vec::new()
     }
 
-    /// Returns a warning to print before `command` starts, if the command would harm the store itself.
-    fn warning_about(&self, _command: &[OsString]) -> Option<String> {
+    /// Returns a warning to print before a command starts, if the command of these `words` would harm the store itself.
+    /// `input` is the file that its stdin comes from.
+    fn warning_about(&self, _words: &[String], _input: Option<&str>) -> Option<String> {
         None
     }
 

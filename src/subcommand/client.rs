@@ -60,7 +60,10 @@ impl<'a> Client<'a> {
         for warning in settings.warnings() {
             logger.log(&Notice::Warning(warning));
         }
-        let store = settings.store.open_backend(&cancel);
+        let mut store = settings.store.open_backend(&cancel);
+        if let Some(store) = store.recovers() {
+            store.hold_no_lease();
+        }
         Self {
             store,
             settings: &settings.store,

@@ -55,6 +55,8 @@ const NOT_RUN: &[(&str, &[&str])] = &[
     ("docs/stores/postgres.md", &["Rights"]),
     ("docs/stores/etcd-zookeeper-consul.md", &["Permissions"]),
     ("docs/stores/etcd-zookeeper-consul.md", &["Sessions and the lock delay", "Access"]),
+    // Run by tests/store/postgres/backups.rs.
+    ("docs/stores/postgres.md", &["Restoring a whole database"]),
     // Run by scripts/guest.sh.
     ("docs/jobs/cron.md", &["A cron job at shutdown"]),
     // Run by no test.

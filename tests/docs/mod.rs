@@ -15,7 +15,7 @@ mod help;
 mod install;
 mod links;
 mod man;
-mod markdown;
+pub(crate) mod markdown;
 mod remote;
 mod stores;
 mod tidy;
@@ -29,7 +29,7 @@ fn root(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
 }
 
-fn read(path: &str) -> String {
+pub(crate) fn read(path: &str) -> String {
     fs::read_to_string(root(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 

@@ -1,9 +1,11 @@
 //! What only PostgreSQL has: libpq's URLs, roles, poolers and standbys.
 
+mod backups;
 mod failover;
 mod guest;
 mod neighbours;
 mod pooler;
+mod restore_rights;
 mod restore_steps;
 mod restores;
 mod route;

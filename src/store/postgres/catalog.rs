@@ -7,8 +7,9 @@ use serde::Deserialize;
 
 use super::creation::{self, OTHER_SESSIONS, TABLES};
 use super::layout::Schema;
+use super::url::HOLDER_NAME;
 use crate::store::StoreError::{self, Config, Unavailable};
-use crate::text::shown;
+use crate::text::{short, shown};
 
 /// How long dropped tables must be missing before rlock recreates them, since a restore may be about to begin.
 const LEAST_ABSENCE: Duration = Duration::from_secs(2);
@@ -35,7 +36,8 @@ pub(super) struct Catalog {
     is_shared: bool,
     /// The other sessions of psql and `pg_restore`. Nothing shows whether one of them is in the middle of a restore.
     restorers: Vec<Session>,
-    /// The other sessions of rlock whose roles cannot read all of rlock's tables in any schema.
+    /// The other sessions of runs that cannot read all of rlock's tables in any schema. Nothing shows which role a
+    /// session has set, so each role that its login may set counts.
     locked_out: Vec<Session>,
 }
 
@@ -62,11 +64,12 @@ impl Catalog {
                EXISTS (SELECT FROM pg_tables WHERE schemaname !~ '^(pg_|information_schema$)' \
                  AND tablename NOT IN ({names})) AS is_shared, \
                ARRAY({sessions} AND application_name IN ('psql', 'pg_restore')) AS restorers, \
-               ARRAY({sessions} AND application_name = 'rlock' \
-                 AND NOT EXISTS (SELECT FROM pg_class WHERE relname IN ({names}) \
-                   AND has_schema_privilege(usesysid, relnamespace, 'USAGE') \
-                   AND has_table_privilege(usesysid, oid, 'SELECT') \
-                   GROUP BY relnamespace HAVING count(*) = {})) AS locked_out) facts",
+               ARRAY({sessions} AND application_name = '{HOLDER_NAME}' \
+                 AND NOT EXISTS (SELECT FROM pg_roles r, pg_class c WHERE relname IN ({names}) \
+                   AND pg_has_role(usesysid, r.oid, 'MEMBER') \
+                   AND has_schema_privilege(r.oid, relnamespace, 'USAGE') \
+                   AND has_table_privilege(r.oid, c.oid, 'SELECT') \
+                   GROUP BY r.oid, relnamespace HAVING count(*) = {})) AS locked_out) facts",
             creation::namespace(schema),
             creation::publications(schema),
             TABLES.len()
@@ -96,12 +99,16 @@ impl Catalog {
     }
 
     /// Finds a session that may hold a lock, but lacks the privileges to reclaim it in the new tables.
-    /// This happens because a restore grants privileges last.
-    pub(super) fn locked_out_session(&self) -> Option<Blocker> {
+    /// This happens because a restore grants privileges last. Runs wait for the session for the time `left` at most.
+    pub(super) fn locked_out_session(&self, left: Duration) -> Option<Blocker> {
         let Session { role, pid, .. } = self.locked_out.first()?;
         let role = shown(role.as_deref().unwrap_or_default(), 64);
         Some(Blocker {
-            what: format!("rlock's tables are new, and the role {role} (server process {pid}) may not use them yet"),
+            what: format!(
+                "rlock's tables are new, and the role {role} (server process {pid}) may not use them yet, so nothing \
+                 is granted for up to {}",
+                short(left)
+            ),
             fix: "let the restore finish, give that role its rights back, or end that session if it holds no lock",
         })
     }

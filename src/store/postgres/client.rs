@@ -16,6 +16,7 @@ pub(super) use self::connection::Row;
 use self::connection::{Connection, Reply};
 use self::connector::Connector;
 use self::errors::Failure;
+pub(super) use self::errors::as_outage;
 use self::pooling::Pooling;
 use self::tables::Tables;
 use self::unfinished::Unfinished;
@@ -72,6 +73,11 @@ impl Client {
             tables: Tables::default(),
             last_reading: None,
         }
+    }
+
+    /// A new client whose sessions no run takes for a holder's.
+    pub(super) fn without_lease(&self) -> Self {
+        Self::new(self.url.without_lease(), &self.options, &self.cancel)
     }
 
     /// A client for each of the URL's hosts.

@@ -3,8 +3,9 @@
 //! A restore changes the [`Origin`] of the tables. Two rows store the origin, and are dumped with the rest.
 //! If they differ from the actual origin, the tables have been restored to an earlier state.
 
+use super::first_seen::{self, FirstSeen};
 use super::layout::{CONSTRAINT_ORIGIN, FORMAT, INDEX_ORIGIN, Origin, Schema};
-use super::sql::{NOW_US, list};
+use super::sql::{NOW_US, bytes, list};
 
 pub(super) const TABLES: [&str; 5] = ["rlock_format", "rlock_epoch", "rlock_keys", "rlock_claims", "rlock_records"];
 /// The sequence behind `rlock_records.created`. `pg_dump` needs permission to read it, as well as the tables.
@@ -45,7 +46,8 @@ pub(super) fn publications(schema: &Schema) -> String {
 }
 
 /// Returns the SQL that begins each request. It selects a row with the format version, and a row with the tables'
-/// origin: a fingerprint of their oids, which a restore changes.
+/// origin: a fingerprint of their oids, which a restore changes. That row ends with the plain sum of the constraints'
+/// oids.
 ///
 /// It aborts the request by a division by zero if the format differs, or while a restore has yet to add a primary key,
 /// which new rows could make fail. Aurora keeps unlogged tables through a failover, so there the origin includes the
@@ -53,7 +55,8 @@ pub(super) fn publications(schema: &Schema) -> String {
 pub(super) fn check(schema: &Schema) -> String {
     let format = format!("SELECT coalesce(max(version), {FORMAT}) FROM {schema}.rlock_format");
     format!(
-        "{format}; SELECT indexes + started, constraints + started, 1 / (keys = {} AND ({format}) = {FORMAT})::int \
+        "{format}; SELECT indexes + started, constraints + started, constraints, \
+           1 / (keys = {} AND ({format}) = {FORMAT})::int \
          FROM (SELECT sum(conindid::bigint) AS indexes, sum(oid::bigint) AS constraints, count(*) AS keys, \
              CASE WHEN to_regproc('aurora_version') IS NULL THEN 0 \
                ELSE (extract(epoch FROM pg_postmaster_start_time()) * 1000)::bigint END AS started \
@@ -79,6 +82,23 @@ pub(super) fn begin_epoch(schema: &Schema, origin: Origin, is_loss: bool) -> Str
            WHERE stored.began_ms > {NOW_US} / 1000 OR {is_loss} AND EXISTS (TABLE moved); \
          DO $$ BEGIN IF has_table_privilege('{schema}.rlock_format', 'INSERT') THEN {}; END IF; END $$",
         format_row(schema)
+    )
+}
+
+/// Returns SQL that makes the tables look restored again, so that the grace begins anew.
+pub(super) fn forget_origin(schema: &Schema) -> String {
+    format!("UPDATE {schema}.rlock_records SET version = 0 WHERE name IN ('{INDEX_ORIGIN}', '{CONSTRAINT_ORIGIN}')")
+}
+
+/// Returns SQL that replaces the row `before` with `after`, unless another run has changed it meanwhile.
+pub(super) fn store_first_seen(schema: &Schema, before: Option<FirstSeen>, after: FirstSeen) -> String {
+    format!(
+        "INSERT INTO {schema}.rlock_records AS stored (name, version, value) VALUES ('{}', '{}', {}) \
+         ON CONFLICT (name) DO UPDATE SET version = excluded.version, value = excluded.value WHERE stored.version = '{}'",
+        first_seen::RECORD,
+        after.version(),
+        bytes(&after.value()),
+        before.map_or(0, FirstSeen::version)
     )
 }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::client::Row;
+use super::first_seen::{self, FirstSeen};
 use super::layout::{CONSTRAINT_ORIGIN, Claim, ClaimRow, Header, INDEX_ORIGIN, NUMBER_LIMIT, Snapshot};
 use super::{Postgres, recovery, sql};
 use crate::claim::{ClaimId, Op, State};
@@ -21,6 +22,7 @@ pub(super) fn add(snapshot: &mut Snapshot, row: &Row) -> Option<()> {
         "epoch" => snapshot.epoch = Some(number).filter(|began_ms| *began_ms <= snapshot.now_ms()),
         INDEX_ORIGIN => snapshot.origin.indexes = Some(number),
         CONSTRAINT_ORIGIN => snapshot.origin.constraints = Some(number),
+        first_seen::RECORD => snapshot.first_seen = Some(FirstSeen::parse(number, &value)),
         "key" => {
             snapshot.version = number;
             snapshot.header = serde_json::from_slice(&value).ok().filter(|it: &Header| it.token < NUMBER_LIMIT)?;

@@ -5,15 +5,17 @@
 //! | `rlock_format` | the version of this layout |
 //! | `rlock_keys` | each key, with its [`Header`]; every write to the key locks it |
 //! | `rlock_claims` | each holder, waiter and tombstone, with its [`Claim`] |
-//! | `rlock_records` | each record of the log and of `--once`, and the origin of the tables |
+//! | `rlock_records` | each record of the log and of `--once`, and the origin and age of the tables |
 //! | `rlock_epoch` | the time since which the server has lost nothing; a crash or promotion empties an unlogged table |
 //!
 //! Versions are random, since a counter would repeat itself after a promotion.
 
 use std::fmt;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::first_seen::FirstSeen;
 use crate::claim::{ClaimId, ClaimOptions, Entry, Memory, State, Tombstone};
 use crate::store::Foreign;
 
@@ -138,6 +140,8 @@ pub(super) struct Snapshot {
     pub(super) epoch: Option<u64>,
     /// The fingerprint of the tables' oids that is stored in them. After a restore it differs from the actual oids.
     pub(super) origin: Origin,
+    /// The stored time at which a run first saw the tables. After a restore it belongs to the earlier tables.
+    pub(super) first_seen: Option<FirstSeen>,
     pub(super) version: u64,
     pub(super) header: Header,
     pub(super) rows: Vec<ClaimRow>,
@@ -147,6 +151,11 @@ pub(super) struct Snapshot {
 impl Snapshot {
     pub(super) fn now_ms(&self) -> u64 {
         self.now_us / 1000
+    }
+
+    /// How long the server has lost no data.
+    pub(super) fn epoch_age(&self) -> Duration {
+        Duration::from_millis(self.now_ms() - self.epoch.unwrap_or(self.now_ms()))
     }
 
     pub(super) fn row(&self, id: ClaimId) -> Option<&ClaimRow> {

@@ -6,13 +6,13 @@ use super::layout::{NUMBER_LIMIT, Snapshot};
 use super::plan::{self, Plan};
 use super::recovery::{self, Decision, KnownLease};
 use super::wait::Place;
-use super::{ClaimState, Postgres, sql};
+use super::{ClaimState, Postgres, client, creation, sql};
 use crate::claim::{AcquireResult, ClaimId, Entry, EventKind, Op, OpResult, RenewResult};
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;
 use crate::net::extended_wait;
 use crate::store::records::ABSENT;
-use crate::store::{Outcome, Pace, Recovery, StoreError, StoreResult, policy};
+use crate::store::{Outcome, StoreError, StoreResult, policy};
 
 /// How many waiters an operation reads at first. A hand-over needs two: the new holder and the waiter behind it.
 /// If the limit is too low, it is multiplied by `WAITER_LIMIT_FACTOR`.
@@ -43,9 +43,18 @@ impl Postgres {
     pub(super) fn operate(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<Outcome> {
         let sent = BootInstant::now();
         self.operate_on_tables(key, op, deadline).or_else(|error| {
-            let renewed = self.renew_without_tables(key, op, sent).ok_or(error)?;
+            let renewed = self.renew_without_tables(key, op, sent).ok_or_else(|| self.outage_once_queued(op, error))?;
             Ok(Outcome::of(Ok(renewed), self))
         })
+    }
+
+    /// Makes the errors that a restore causes transient for a run that already waits or holds, and so has had its rights.
+    fn outage_once_queued(&self, op: &Op, error: StoreError) -> StoreError {
+        match error {
+            _ if self.claims.is_empty() || !matches!(op, Op::Ask(_)) => error,
+            StoreError::Config(why) if self.client.tables.are_unusable() => StoreError::Unavailable(why),
+            _ => client::as_outage(error),
+        }
     }
 
     fn operate_on_tables(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<Outcome> {
@@ -65,7 +74,7 @@ impl Postgres {
             let grace = self.grace_for(&snapshot, deadline)?;
             let Some(mut decision) = recovery::decide(&snapshot, op, known_lease.as_ref(), grace, BootInstant::now())
             else {
-                return Ok(self.defer(&snapshot, grace));
+                return self.defer(&snapshot, grace, deadline);
             };
             if !plan::has_enough_waiters(&snapshot, op, waiter_limit, &decision.state) {
                 waiter_limit = waiter_limit.saturating_mul(WAITER_LIMIT_FACTOR).min(sql::ALL);
@@ -109,16 +118,6 @@ impl Postgres {
         Some(OpResult::Renew(RenewResult::Renewed { left_ms: request.ttl_ms, restored: false }))
     }
 
-    /// The outcome of an operation that has to wait for the end of the `grace`.
-    fn defer(&mut self, snapshot: &Snapshot, grace: Duration) -> Outcome {
-        // Free the pooler's connection, since holders need connections to reclaim their locks.
-        self.client.make_room();
-        let error =
-            policy::in_grace(&format!("{} has new tables, or", self.client.url), recovery::grace_left(snapshot, grace));
-        let pace = (grace > self.grace).then_some(Pace::LongGrace);
-        Outcome { recovery: Some(Recovery::Grace), pace, ..Outcome::of(Err(error), self) }
-    }
-
     /// Reads a snapshot of `key`. First creates missing tables, or starts the grace after a possible loss of data.
     pub(super) fn prepared_snapshot(
         &mut self,
@@ -128,12 +127,19 @@ impl Postgres {
         deadline: BootInstant,
     ) -> StoreResult<Snapshot> {
         loop {
-            match self.snapshot(key, op, waiter_limit, deadline)? {
-                Some(snapshot) if snapshot.epoch.is_some() && self.client.tables.have_origin(snapshot.origin) => {
-                    return Ok(snapshot);
-                }
-                Some(snapshot) => self.client.begin_epoch(&snapshot, deadline)?,
-                None => self.client.create_tables(deadline)?,
+            let Some(snapshot) = self.snapshot(key, op, waiter_limit, deadline)? else {
+                self.client.create_tables(deadline)?;
+                continue;
+            };
+            let first_seen = self.client.tables.first_seen(&snapshot);
+            let is_stored = snapshot.first_seen == Some(first_seen);
+            if !is_stored {
+                self.client
+                    .write(&creation::store_first_seen(self.schema(), snapshot.first_seen, first_seen), deadline)?;
+            } else if snapshot.epoch.is_some() && self.client.tables.have_origin(snapshot.origin) {
+                return Ok(snapshot);
+            } else {
+                self.client.begin_epoch(&snapshot, deadline)?;
             }
         }
     }

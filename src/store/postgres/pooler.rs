@@ -56,7 +56,7 @@ fn write_flag(schema: &Schema, now_ms: u64) -> String {
 
 impl Postgres {
     /// Returns the recovery grace, lengthened if a holder may be behind a pooler. A grace of zero stays zero.
-    pub(super) fn grace_for(&mut self, snapshot: &Snapshot, deadline: BootInstant) -> StoreResult<Duration> {
+    pub(super) fn grace_with_pooler(&mut self, snapshot: &Snapshot, deadline: BootInstant) -> StoreResult<Duration> {
         if self.grace.is_zero() || self.grace >= LEAST_GRACE || recovery::grace_left(snapshot, LEAST_GRACE).is_zero() {
             return Ok(self.grace);
         }

@@ -33,8 +33,7 @@ pub(super) struct Decision {
 }
 
 pub(super) fn grace_left(snapshot: &Snapshot, grace: Duration) -> Duration {
-    let now_ms = snapshot.now_ms();
-    grace.saturating_sub(Duration::from_millis(now_ms - snapshot.epoch.unwrap_or(now_ms)))
+    grace.saturating_sub(snapshot.epoch_age())
 }
 
 /// Applies the locking rule. `None` if the operation has to wait for the end of the `grace`.

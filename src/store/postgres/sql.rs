@@ -10,6 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use postgres_protocol::escape::escape_literal;
 use serde::Serialize;
 
+use super::first_seen::RECORD as FIRST_SEEN;
 use super::layout::{CONSTRAINT_ORIGIN, INDEX_ORIGIN, Schema};
 use super::plan::{Conditions, Plan, Put};
 use crate::claim::{ClaimId, MANY_TRACES};
@@ -94,8 +95,8 @@ pub(super) fn snapshot(
            UNION (SELECT * FROM claims WHERE role = 'ended' ORDER BY until_ms LIMIT {ended}) \
            UNION ALL SELECT 'key', '', version, 0, kept_until_ms, value FROM {schema}.rlock_keys WHERE key = {key} \
            UNION ALL SELECT 'epoch', '', began_ms, 0, 0, '' FROM {schema}.rlock_epoch \
-           UNION ALL SELECT name, '', version, 0, 0, '' FROM {schema}.rlock_records \
-             WHERE name IN ('{INDEX_ORIGIN}', '{CONSTRAINT_ORIGIN}') \
+           UNION ALL SELECT name, '', version, 0, 0, value FROM {schema}.rlock_records \
+             WHERE name IN ('{INDEX_ORIGIN}', '{CONSTRAINT_ORIGIN}', '{FIRST_SEEN}') \
            UNION ALL SELECT 'clock', '', {NOW_US}, 0, 0, '' \
          ) excerpt ORDER BY role COLLATE \"C\", arrival"
     )

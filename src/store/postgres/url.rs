@@ -1,10 +1,10 @@
 //! The URL `postgres://[user[:password]@][host[:port],…][/database][?name=value&…]`, as libpq understands it.
 
+mod frameworks;
 mod parameters;
 pub(super) mod passfile;
 pub(super) mod security;
 
-use std::ffi::OsString;
 use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -14,6 +14,7 @@ use std::time::Duration;
 use nix::unistd::{User, geteuid};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
+pub(crate) use self::frameworks::Dialect;
 use self::parameters::Parameters;
 use self::security::{Security, SslMode};
 use super::client::Client;
@@ -31,6 +32,10 @@ use crate::store::records::Recorded;
 use crate::store::{Access, Backend, BackendUrl, Options, StoreError};
 use crate::text::short;
 
+/// The default `application_name` of a run. Other runs take a session of this name for a possible holder.
+pub(super) const HOLDER_NAME: &str = "rlock";
+/// The default `application_name` of the subcommands that keep no lease alive.
+const TOOL_NAME: &str = "rlock-tool";
 const PORT: u16 = 5432;
 const MOST_HOSTS: usize = 32;
 /// The maximum length of a host name in bytes, as in DNS.
@@ -85,7 +90,12 @@ pub(crate) struct PostgresUrl {
 impl PostgresUrl {
     /// Parses the part after the scheme. The error completes the sentence "the URL …".
     pub(crate) fn parse(rest: &str) -> Result<Self, String> {
-        let given = Parameters::of_url(rest)?;
+        Self::parse_as(rest, Dialect::Libpq)
+    }
+
+    /// Like [`Self::parse`], for the scheme of a framework.
+    pub(crate) fn parse_as(rest: &str, dialect: Dialect) -> Result<Self, String> {
+        let given = Parameters::of_url(rest, dialect)?;
         read_within(LOOKUP_TIMEOUT, move || Self::completed(given)).ok_or_else(|| {
             format!(
                 "needs psql's files in the home directory, which were not read in {}; {HUNG}",
@@ -117,9 +127,15 @@ impl PostgresUrl {
             passfile: given.get("passfile").map_or_else(|| home.join(".pgpass"), Into::into),
             security: Security::of(&given, &home.join(".postgresql"))?,
             access: Access { fallback: Login { user: None, password: fallback }, ..Access::default() },
-            application: given.get("application_name").unwrap_or("rlock").into(),
+            application: given.get("application_name").unwrap_or(HOLDER_NAME).into(),
             server_options: given.get("options").map(Into::into),
         })
+    }
+
+    /// Returns this URL with an `application_name` that no run takes for a holder's.
+    pub(super) fn without_lease(&self) -> Self {
+        let application = if self.application == HOLDER_NAME { TOOL_NAME } else { &self.application };
+        Self { application: application.into(), ..self.clone() }
     }
 
     pub(super) fn startup_parameters(&self) -> impl Iterator<Item = (&str, &str)> {
@@ -240,8 +256,8 @@ impl BackendUrl for PostgresUrl {
         Some(Arc::new(Self { access, ..self.clone() }))
     }
 
-    fn warning_about(&self, command: &[OsString]) -> Option<String> {
-        restore_warning::about(self, command)
+    fn warning_about(&self, words: &[String], input: Option<&str>) -> Option<String> {
+        restore_warning::about(self, words, input)
     }
 
     fn advice(&self, error: &StoreError) -> Option<&'static str> {

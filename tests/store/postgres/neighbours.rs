@@ -152,4 +152,5 @@ fn hosted_failovers_are_allowed_for() {
     assert_eq!(epoch(&fixture), before);
     fixture.store.crash_and_restart();
     assert_ne!(epoch(&fixture), before);
+    assert!(!fixture.rlock(["inspect", "--recovery-grace=1ms", "job"]).done().stdout.contains("grace"));
 }

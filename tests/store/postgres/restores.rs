@@ -209,3 +209,23 @@ fn doctor_advises_dumps_without_the_tables_only_in_a_shared_database() {
     assert!(advice("").contains("pg_dump -N rlock"));
     assert!(advice("?rlock-schema=public").contains("pg_dump -T 'public.rlock_*'"));
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn each_command_of_a_line_is_judged_by_its_own_words() {
+    let fixture = used("");
+    // It only has the name.
+    fixture.through("ln", &["-s", "/bin/true", "dropdb"]).done().code(0);
+    for (line, is_warned_of) in [
+        ("./dropdb app && rm -f x", true),
+        ("set -e; ./dropdb \"${DATABASE}\" > log", true),
+        ("./dropdb -U app staging", false),
+        ("./dropdb staging && echo createdb -T app staging", false),
+        ("export PGPORT=1; ./dropdb app", false),
+    ] {
+        for options in ["-c", "-- sh -c"] {
+            let run = as_owner(&fixture, &format!(r#"DATABASE=app "$R" run -k job {options} '{line}'"#));
+            assert_eq!(run.done().code(0).stderr.contains("cannot drop"), is_warned_of, "{line}");
+        }
+    }
+}

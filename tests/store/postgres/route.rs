@@ -57,8 +57,8 @@ macro_rules! on_every_route {
             super::on_every_route!(@ $test, direct, None);
             super::on_every_route!(@ $test, session, Some((PgServer::pooler_with, "session")));
             super::on_every_route!(@ $test, transaction, Some((PgServer::pooler_with, "transaction")));
-            super::on_every_route!(@ $test, current_session, Some((PgServer::current_pooler_with, "session")));
-            super::on_every_route!(@ $test, current_transaction, Some((PgServer::current_pooler_with, "transaction")));
+            super::on_every_route!(@ $test, newer_session, Some((PgServer::current_pooler_with, "session")));
+            super::on_every_route!(@ $test, newer_transaction, Some((PgServer::current_pooler_with, "transaction")));
         }
     )*};
 }

@@ -168,6 +168,45 @@ fn the_parameters_of_providers_lead_to_the_same_locks() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
+fn the_urls_of_frameworks_lead_to_the_same_locks() {
+    let (fixture, certificates) = encrypted();
+    fixture.rlock(["acquire", "-k", "job", "--ttl=1h"]).done().code(0);
+    let ca = format!("sslrootcert={}", certificates.path("ca.pem"));
+    // The role `onlytls` is refused without TLS, and `notls` with it.
+    for (start, query, code) in [
+        ("postgresql://secure", "serverVersion=16&charset=utf8", 75),
+        ("pgsql://secure", "serverVersion=16.0.0", 75),
+        ("pdo-pgsql://secure", "dbname_suffix=_test", 78),
+        ("postgresql://secure", "serverVerison=16", 78),
+        ("postgresql+psycopg2://secure", "", 75),
+        ("postgresql+asyncpg://onlytls", "ssl=require&prepared_statement_cache_size=0", 75),
+        ("postgresql+asyncpg://notls", "ssl=require", 77),
+        ("postgresql+asyncpg://secure", "ssl=verify-full", 78),
+        ("postgresql+asyncpg://secure", &format!("ssl=verify-full&{ca}"), 75),
+        ("postgresql+asyncpg://secure", "sslmode=verify-full&ssl=disable", 78),
+        ("postgresql+asyncpg://secure", "ssl=always", 78),
+        ("postgresql+asyncpg://secure", "direct_tls=true", 78),
+        ("postgresql+psycopg://secure", "host=127.0.0.2&host=127.0.0.1", 78),
+        ("postgresql+psycopg://secure", "host=127.0.0.1:1", 78),
+        ("postgresql+pg8000://secure", "unix_sock=/none", 78),
+        ("ecto://secure", "pool_size=10&timeout=15000", 75),
+        ("ecto://secure", "ssl=true", 78),
+        ("ecto://secure", &format!("ssl=true&{ca}"), 75),
+        ("ecto://onlytls", "sslmode=require&ssl=true", 75),
+        ("ecto://onlytls", "ssl=false", 77),
+        ("ecto://secure", "socket_dir=/none", 78),
+        ("postgres://secure", "sslmode=disable&search_path=shop,public&x-migrations-table=versions", 75),
+        ("pgx5://secure", "x-multi-statement=true&x-statement-timeout=9", 75),
+        ("postgres://secure", "x-tls-ca=ca.pem", 78),
+    ] {
+        let url = format!("{start}:secret@127.0.0.1:{}/app?{query}", fixture.store.port);
+        let done = fixture.run("job", &["-n", "true"]).env("RLOCK_URL", &url).env("HOME", fixture.dir.path()).done();
+        assert!(done.status.code() == Some(code) && !done.stderr.contains("secret"), "{url}: {done:?}");
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
 fn the_options_of_rlock_log_in_and_verify() {
     let (fixture, own) = encrypted();
     let url = fixture.url().replace("app@", "secure@");

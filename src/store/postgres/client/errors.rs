@@ -20,6 +20,7 @@ pub(super) const READ_ONLY: &str = "25006";
 pub(super) const NOT_ADMITTED: &str = "28000";
 pub(super) const DENIED: &str = "42501";
 const TOO_MANY_CONNECTIONS: &str = "53300";
+const ASK_FOR_RIGHTS: &str = "have an administrator run the SQL that `rlock doctor --acl '*'` prints";
 
 /// Phrases that identify a pooler's permanent login errors. Poolers use the same SQLSTATE for all errors.
 const POOLER_REFUSALS: [&str; 5] =
@@ -69,7 +70,7 @@ impl ServerError {
         if self.code == DENIED && self.says(&["row-level security"]) {
             Refused(format!("{text}; disable that on rlock's tables, since it could hide a holder"))
         } else if self.code == DENIED {
-            Refused(format!("{text}; have an administrator run the SQL that `rlock doctor --acl '*'` prints"))
+            Refused(format!("{text}; {ASK_FOR_RIGHTS}"))
         } else if self.is_in(&["0A", "22", "23", "3F", "42"]) {
             Config(format!("{text}; rlock needs PostgreSQL 14 or later, and its tables as it has made them"))
         } else {
@@ -158,6 +159,19 @@ impl Failure {
             Self::NoPassword => Refused(format!("{name} wants a password; {advice}")),
             Self::Own(error) => error,
         }
+    }
+}
+
+/// Turns a refusal for missing privileges into a transient error, since a restore grants privileges last.
+pub(in crate::store::postgres) fn as_outage(error: StoreError) -> StoreError {
+    match &error {
+        Refused(text) if text.ends_with(ASK_FOR_RIGHTS) => {
+            let cause = text.trim_end_matches(ASK_FOR_RIGHTS);
+            Unavailable(format!(
+                "{cause}a restore gives the rights back at its end; if none is running, {ASK_FOR_RIGHTS}"
+            ))
+        }
+        _ => error,
     }
 }
 

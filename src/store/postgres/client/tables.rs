@@ -5,6 +5,7 @@ use super::{Client, Row, errors};
 use crate::clock::BootInstant;
 use crate::store::postgres::catalog::{Blocker, Catalog};
 use crate::store::postgres::creation;
+use crate::store::postgres::first_seen::FirstSeen;
 use crate::store::postgres::layout::{FORMAT, Origin, Snapshot};
 use crate::store::{StoreError, StoreResult};
 
@@ -15,6 +16,8 @@ const OF_CHANGED_TABLES: [&str; 3] = [errors::NO_TABLE, "22012", "42P10"];
 #[derive(Default)]
 pub(in crate::store::postgres) struct Tables {
     origin: Origin,
+    /// The sum of the constraints' oids. Unlike the origin, it stays the same when an Aurora server starts.
+    constraints: u64,
     were_replaced: bool,
     are_unusable: bool,
     missing_since: Option<BootInstant>,
@@ -35,6 +38,12 @@ impl Tables {
     /// Whether `recorded`, the fingerprint of oids stored in the tables, matches their actual oids.
     pub(in crate::store::postgres) fn have_origin(&self, recorded: Origin) -> bool {
         recorded == self.origin
+    }
+
+    /// When a run first saw the tables of the last request's `snapshot`. That is now, unless the snapshot says otherwise.
+    pub(in crate::store::postgres) fn first_seen(&self, snapshot: &Snapshot) -> FirstSeen {
+        let is_restored = self.are_restored(snapshot.origin);
+        FirstSeen::updated(snapshot.first_seen, self.constraints, is_restored, snapshot.now_ms())
     }
 
     pub(super) fn begin_request(&mut self) {
@@ -92,7 +101,24 @@ impl Client {
         deadline: BootInstant,
     ) -> StoreResult<Option<Blocker>> {
         let are_new = snapshot.epoch.is_none() && !self.tables.have_origin(snapshot.origin);
-        Ok(if are_new { self.catalog(deadline)?.locked_out_session() } else { None })
+        if are_new { self.locked_out_session(snapshot, deadline) } else { Ok(None) }
+    }
+
+    fn locked_out_session(&mut self, snapshot: &Snapshot, deadline: BootInstant) -> StoreResult<Option<Blocker>> {
+        let left = self.tables.first_seen(snapshot).wait_for_rights_left(snapshot.now_ms());
+        Ok(if left.is_zero() { None } else { self.catalog(deadline)?.locked_out_session(left) })
+    }
+
+    /// Fails if a session has turned up that is locked out of restored tables, and makes the grace wait for it.
+    /// The first look can miss a holder whose pooled connection another client has just used.
+    pub(in crate::store::postgres) fn check_rights_again(
+        &mut self,
+        snapshot: &Snapshot,
+        deadline: BootInstant,
+    ) -> StoreResult<()> {
+        let Some(blocker) = self.locked_out_session(snapshot, deadline)? else { return Ok(()) };
+        self.write(&creation::forget_origin(&self.url.schema), deadline)?;
+        Err(blocker.error(&self.url))
     }
 
     /// Stores the fingerprint of the tables' oids, and starts the grace if the last request's `snapshot` shows a crash,
@@ -118,6 +144,7 @@ impl Client {
         }
         if let Some(origin) = reply.rows.get(1) {
             self.tables.note_origin(Origin { indexes: Some(origin.parse(0)?), constraints: Some(origin.parse(1)?) });
+            self.tables.constraints = origin.parse(2)?;
         }
         match reply.error.as_ref().map(|error| error.code.as_str()) {
             Some(errors::NO_TABLE) if reply.rows.is_empty() => return Ok(None),
@@ -133,6 +160,8 @@ impl Client {
             }
             _ => {}
         }
-        Ok(Some(self.rows_of(reply)?.into_iter().skip(2).collect()))
+        let rows = self.rows_of(reply);
+        let rows = if self.tables.were_replaced { rows.map_err(errors::as_outage) } else { rows };
+        Ok(Some(rows?.into_iter().skip(2).collect()))
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use super::Dialect;
 use crate::file::read_text;
 use crate::net::url::{pairs, unknown};
 use crate::store::own_client;
@@ -64,7 +65,7 @@ fn decoded(text: &str) -> Result<String, String> {
 }
 
 impl Parameters {
-    pub(super) fn of_url(rest: &str) -> Result<Self, String> {
+    pub(super) fn of_url(rest: &str, dialect: Dialect) -> Result<Self, String> {
         let (login, rest) = rest.split_once('@').filter(|(login, _)| !login.contains('/')).unwrap_or(("", rest));
         let (user, password) = login.split_once(':').unwrap_or((login, ""));
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
@@ -76,14 +77,16 @@ impl Parameters {
         let (hosts, ports): (Vec<_>, Vec<_>) = authority.split(',').map(host_and_port).collect::<Result<_, _>>()?;
         let [hosts, ports] = [hosts, ports].map(|list| list.join(","));
         let fields = [("user", user), ("password", password), ("host", &hosts), ("port", &ports), ("dbname", database)];
+        let decoded_pair = |(name, value)| Ok::<_, String>((decoded(name)?, decoded(value)?));
+        let fields = fields.into_iter().filter(|(_, value)| !value.is_empty()).map(decoded_pair);
+        let fields: Vec<_> = fields.collect::<Result<_, _>>()?;
+        let query = dialect.translate(pairs(query).map(decoded_pair).collect::<Result<_, _>>()?)?;
         let mut all = Self::default();
-        for (name, value) in fields.into_iter().filter(|(_, value)| !value.is_empty()).chain(pairs(query)) {
-            let (name, value) = if (name, value) == ("ssl", "true") { ("sslmode", "require") } else { (name, value) };
-            let name = decoded(name)?;
+        for (name, value) in fields.into_iter().chain(query) {
             if !is_known(&name) {
                 return Err(unknown(&name));
             }
-            all.0.insert(name, (decoded(value)?, None));
+            all.0.insert(name, (value, None));
         }
         Ok(all)
     }
@@ -184,7 +187,7 @@ mod tests {
         #[test]
         fn any_text_survives_in_any_part(text in "[^\0]{1,20}") {
             let it = utf8_percent_encode(&text, NON_ALPHANUMERIC);
-            let given = Parameters::of_url(&format!("{it}:{it}@[::1]:7,b/{it}?options={it}")).unwrap();
+            let given = Parameters::of_url(&format!("{it}:{it}@[::1]:7,b/{it}?options={it}"), Dialect::Libpq).unwrap();
             prop_assert_eq!(["user", "password", "dbname", "options"].map(|name| given.get(name)), [Some(&*text); 4]);
             prop_assert_eq!([given.get("host"), given.get("port")], [Some("::1,b"), Some("7,")]);
         }

@@ -1,0 +1,58 @@
+//! What Symfony, `SQLAlchemy`, Ecto and golang-migrate add to libpq's URLs.
+
+/// The parameters that affect neither the server's address, the database nor TLS. `search_path` is the application's;
+/// if it moved the locks, two URLs of one database would not exclude each other.
+const IGNORED: &str = "charset persistent serverVersion \
+    async_fallback command_timeout prepared_statement_cache_size \
+    idle_interval pool_count pool_size prepare queue_interval queue_target timeout \
+    search_path x-lock-strategy x-lock-table x-migrations-table x-migrations-table-quoted x-multi-statement \
+    x-multi-statement-max-size x-statement-timeout";
+
+/// Whose meaning a URL has where a framework differs from libpq.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Dialect {
+    Libpq,
+    /// A repeated `host` is a list of hosts, where libpq takes only the last.
+    SqlAlchemy,
+    /// `ssl=true` verifies the server, where libpq only encrypts.
+    Ecto,
+}
+
+impl Dialect {
+    /// Rewrites the decoded `parameters` of a URL's query as libpq's. The error completes the sentence "the URL …".
+    pub(super) fn translate(self, mut parameters: Vec<(String, String)>) -> Result<Vec<(String, String)>, String> {
+        parameters.retain(|(name, _)| !IGNORED.split(' ').any(|ignored| ignored == name));
+        let values = |wanted| parameters.iter().filter(move |(name, _)| name == wanted).map(|(_, value)| value.clone());
+        let has_port = |host: String| host.matches(':').count() == 1 && !host.starts_with(['/', '@']);
+        if self == Self::SqlAlchemy && (values("host").count() > 1 || values("host").any(has_port)) {
+            return Err(
+                "lists hosts or their ports in `host=`; write postgres://USER@HOST:PORT,HOST:PORT/DATABASE".into()
+            );
+        }
+        let sslmode = values("sslmode").next_back();
+        for (name, value) in parameters.iter_mut().filter(|(name, _)| name == "ssl") {
+            *name = "sslmode".into();
+            *value = self.mode_of_ssl(value, sslmode.as_deref())?;
+        }
+        Ok(parameters)
+    }
+
+    /// Returns the `sslmode` for the parameter `ssl`, beside which the URL may have an `sslmode`.
+    fn mode_of_ssl(self, ssl: &str, sslmode: Option<&str>) -> Result<String, String> {
+        let mode = match (ssl, self) {
+            ("true", Self::Ecto) => {
+                sslmode.filter(|mode| ["require", "verify-ca"].contains(mode)).unwrap_or("verify-full")
+            }
+            // As in libpq, the later of the two parameters counts.
+            ("true", Self::Libpq) => return Ok("require".into()),
+            ("true", _) => "require",
+            ("false", _) => "disable",
+            // asyncpg takes the values of `sslmode`.
+            _ => ssl,
+        };
+        if sslmode.is_some_and(|sslmode| sslmode != mode) {
+            return Err("has values for ssl and sslmode that differ; remove one of them".into());
+        }
+        Ok(mode.into())
+    }
+}

@@ -1,0 +1,58 @@
+//! What the manual advises for backups.
+
+use kit::until;
+
+use super::{as_owner, used};
+use crate::docs::markdown::blocks;
+
+/// Stands in for a cron that starts a finished job again and again.
+const CRON: &str = r#"until test -e stop; do "$R" run -q -k job --once v1 echo ran; echo >> ticks; done"#;
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_restore_under_another_name_keeps_the_runs_out() {
+    let fixture = used("");
+    let server = &fixture.store;
+    server.sql("ALTER ROLE app CREATEDB; CREATE USER jobs; GRANT jobs TO app");
+    server.sql("CREATE DATABASE locks OWNER app");
+    let url = format!("postgres://app@127.0.0.1:{}/locks", server.port);
+    fixture.run("job", &["--url", &url, "--once=v1", "echo", "ran"]).done().code(0);
+    as_owner(&fixture, "pg_dump -Fc locks > locks.dump; dropdb --force locks").done().code(0);
+
+    let cron = fixture.through("sh", &["-c", CRON]).env("RLOCK_URL", &url).start();
+    let tick = || {
+        let before = fixture.lines("ticks").len();
+        until("a whole run has passed", || fixture.lines("ticks").len() > before + 1);
+    };
+    let page = blocks(&crate::docs::read("docs/stores/postgres.md"));
+    let procedure = page.iter().find(|block| block.heading == "Restoring a whole database").unwrap();
+    for line in procedure.text.lines() {
+        tick();
+        as_owner(&fixture, line).done().code(0);
+    }
+    tick();
+    fixture.write("stop", "");
+    assert_eq!(cron.done().stdout, "");
+    fixture.run("job", &["--url", &url, "-q", "--once=v1", "echo", "ran"]).done().is(0, "");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_migration_needs_again_after_a_restore() {
+    let fixture = used("");
+    let migrate = |options: &str, statement: &str| {
+        as_owner(&fixture, &format!(r#""$R" run -q -k job:migrate {options} -- psql -qc '{statement}'"#))
+            .done()
+            .code(0);
+    };
+    let v7 = |options| migrate(options, "ALTER TABLE orders ADD total int");
+    let has_total = || fixture.store.sql("SELECT count(*) FROM pg_attribute WHERE attname = 'total'") == "1";
+    migrate("--once v6", "CREATE TABLE orders ()");
+    as_owner(&fixture, "pg_dump -Fc -N rlock app > dump").done().code(0);
+    v7("--once v7");
+    as_owner(&fixture, "pg_restore --clean -d app dump").done().code(0);
+    v7("--once v7");
+    assert!(!has_total());
+    v7("--once v7 --again");
+    assert!(has_total());
+}
