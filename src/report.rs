@@ -16,6 +16,7 @@ mod owner;
 mod paused;
 mod phrases;
 mod progress;
+pub(crate) mod related_keys;
 mod screen;
 mod servers;
 mod stderr;

@@ -9,6 +9,7 @@ mod expected;
 mod file;
 mod filter;
 mod follow_job;
+mod foreign_name;
 mod given;
 pub(crate) mod hold;
 mod jobs;

@@ -27,6 +27,7 @@ pub(crate) mod postgres;
 pub mod quorum;
 pub(crate) mod records;
 pub mod redis;
+mod shared_keys;
 mod status;
 pub(crate) mod transfer;
 mod url;
@@ -49,8 +50,9 @@ pub use self::error::{StoreError, StoreResult};
 pub(crate) use self::features::{Features, LogKind};
 #[doc(hidden)]
 pub use self::own_client::ClientSettings;
+pub(crate) use self::shared_keys::{RelatedKey, Relation, SharesKeys, Unsearched};
+pub(crate) use self::status::{Certainty, Inspection, Obstacle};
 pub use self::status::{ClaimOutcome, Foreign, KeyStatus};
-pub(crate) use self::status::{Inspection, Obstacle};
 pub(crate) use self::url::BackendUrl;
 pub use crate::claim::metadata::{LONGEST_RECORD, PAUSE_MEMBER};
 use crate::clock::BootInstant;

@@ -14,7 +14,7 @@ use crate::registry::{self, Url};
 use crate::report::KeyView;
 use crate::run::run_in;
 use crate::settings::{RunSettings, Settings, StoreSettings};
-use crate::store::{Inspection, KeyStatus, Requirement};
+use crate::store::{Certainty, Inspection, KeyStatus, Requirement};
 
 impl Tree {
     /// Counts processes and threads quickly, up to `limit`. Returns `limit` if a large tree is not fully counted by the
@@ -37,7 +37,8 @@ impl KeyView {
         // Some stores count waiters without listing them. `KeyStatus` has that count only among its free-form `facts`.
         let count = status.facts.iter().find(|(name, _)| name == "waiters");
         let unlisted_waiters = count.and_then(|(_, count)| count.parse().ok());
-        Self::of(key, store, &Inspection { status: status.clone(), unlisted_waiters })
+        // Nor does it say how sure the store was of another program's lock.
+        Self::of(key, store, &Inspection { status: status.clone(), unlisted_waiters, certainty: Certainty::MayBeData })
     }
 }
 

@@ -172,7 +172,7 @@ impl<T: Released> StoreUrl for T {
     }
 
     fn removal_command(&self, key: &Key, options: &Options) -> Option<String> {
-        self.url().removal_command(key, options)
+        self.url().removal_command(key.as_str(), options)
     }
 }
 

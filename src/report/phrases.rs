@@ -68,7 +68,7 @@ pub(super) fn held_by(held: &KeyStatus) -> String {
     )
 }
 
-/// Describes another program's lock, as in `probably a redis-py lock (string), 21s left`.
+/// Describes another program's lock, as in `a Laravel job lock (string), 21s left`.
 pub(super) fn foreign(Foreign { what, kind, left, .. }: &Foreign) -> String {
     let what = shown(what, MOST_SHOWN);
     let kind = shown(kind, MOST_SHOWN);

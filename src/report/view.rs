@@ -8,11 +8,12 @@ use serde::Serialize;
 
 use super::blocks::BlockView;
 use super::phrases::{self, MOST_SHOWN, and_more, kind, kind_name};
+use super::related_keys::CAUTION;
 use super::servers::ServerView;
 use super::{OnceView, Owner, PausedView};
 use crate::claim::{ClaimId, Entry, Limit};
 use crate::clock::ms;
-use crate::store::{Foreign, Inspection};
+use crate::store::{Certainty, Foreign, Inspection};
 use crate::text::{escape, instant, short_ms, shown, shown_bytes};
 use crate::timing;
 
@@ -68,6 +69,8 @@ pub struct KeyView {
     whose: Option<String>,
     #[serde(skip)]
     is_unordered: bool,
+    #[serde(skip)]
+    certainty: Certainty,
 }
 
 /// A claim that holds.
@@ -251,11 +254,6 @@ impl HolderView {
 }
 
 impl ForeignView {
-    /// Returns a warning that the value may be data, if the store did not recognise it as a known library's lock.
-    pub(crate) fn caution(&self) -> Option<&'static str> {
-        self.what.contains("another program's").then_some("this may be data, and not a lock")
-    }
-
     /// Builds the view of another program's lock, with its texts escaped and truncated.
     pub fn new(foreign: &Foreign) -> Self {
         Self {
@@ -316,6 +314,7 @@ impl KeyView {
             failure: None,
             whose: status.whose.clone(),
             is_unordered: status.is_unordered,
+            certainty: status.certainty,
         }
     }
 
@@ -349,8 +348,8 @@ impl KeyView {
             if !foreign.value.is_empty() {
                 line("value", &foreign.value);
             }
-            if let Some(caution) = foreign.caution() {
-                line("caution", caution);
+            if self.certainty == Certainty::MayBeData {
+                line("caution", CAUTION);
             }
         }
         if self.is_unordered && !self.free {

@@ -13,8 +13,8 @@ use super::monitoring::LONGEST_PATTERN;
 use super::sources::Sources;
 use super::values::{key, keys};
 use super::{
-    DoctorSettings, Output, RetireTarget, Settings, Task, Watched, claims, duration, follow_job, hold, jobs,
-    monitoring, run, store, table, warnings,
+    DoctorSettings, Output, RetireTarget, Settings, Task, Watched, claims, duration, follow_job, foreign_name, hold,
+    jobs, monitoring, run, store, table, warnings,
 };
 use crate::cli::{Cli, DoctorArgs, TaskArgs, TransferArgs};
 use crate::exit::{Error, ExitKind};
@@ -47,6 +47,9 @@ pub(super) fn resolve(cli: &Cli, file: File, started: Duration) -> Result<(Setti
         verbose: cli.global.verbose || sources.is_on(table::VERBOSE),
     };
     let mut input_warnings = Vec::new();
+    if let Ok(store) = &store {
+        foreign_name::refuse_unusable(&cli.task, store)?;
+    }
     let mut task = task(cli, sources, started, &mut input_warnings)?;
     follow_job::resolve(&cli.task, &mut task, &mut input_warnings)?;
     let filter = Filter::of(&cli.task, started)?;

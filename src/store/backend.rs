@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::transfer::Transfers;
-use super::{Ballot, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Obstacle, Recovery, StoreResult};
+use super::{
+    Ballot, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Obstacle, Recovery, SharesKeys, StoreResult,
+};
 use crate::claim::{ClaimId, Detail, Limit, Op, OpResult};
 use crate::clock::BootInstant;
 use crate::history::{History, LogEntry};
@@ -104,6 +106,10 @@ pub(crate) trait Backend: Locking + Records + Transfers {
     fn repairs(&mut self) -> Option<&mut dyn Repairs>;
 
     fn voter(&mut self) -> Option<&mut dyn Voter>;
+
+    fn shares_keys(&mut self) -> Option<&mut dyn SharesKeys> {
+        None
+    }
 }
 
 /// Sends several renewals and releases in one round trip.

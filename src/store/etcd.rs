@@ -27,8 +27,8 @@ use self::wait::Watcher;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::endpoints::Endpoints;
 use super::{
-    Capabilities, ConnectionState, Features, Foreign, Inspection, Limits, Locking, OpRequest, Options, Outcome,
-    StoreResult,
+    Capabilities, Certainty, ConnectionState, Features, Foreign, Inspection, Limits, Locking, OpRequest, Options,
+    Outcome, StoreResult,
 };
 use crate::claim::ClaimId;
 use crate::clock::{self, BootInstant};
@@ -142,7 +142,10 @@ impl Locking for Etcd {
     }
 
     fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Inspection> {
-        self.key_status(key, deadline).map(Inspection::from)
+        let status = self.key_status(key, deadline)?;
+        // A key that rlock would not remove has content of its own.
+        let may_be_data = status.foreign.as_ref().is_some_and(|found| found.seen.is_empty());
+        Ok(Inspection { certainty: if may_be_data { Certainty::MayBeData } else { Certainty::Known }, ..status.into() })
     }
 
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {

@@ -24,6 +24,7 @@ mod inspect;
 mod once;
 mod ops;
 mod pool;
+mod related;
 pub mod tally;
 mod transfer;
 mod url;
@@ -41,7 +42,7 @@ use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
     Backend, Batches, Capabilities, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Limits, Liveness,
     Locking, LogKind, Obstacle, OpRequest, Options, Outcome, Pace, PastClaim, Query, Records, Recovers, Repairs,
-    StoreResult, Visit, Voter, policy,
+    SharesKeys, StoreResult, Visit, Voter, policy,
 };
 use crate::claim::ClaimId;
 use crate::clock::{self, BootInstant};
@@ -137,7 +138,7 @@ impl Locking for Quorum {
     }
 
     fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Inspection> {
-        self.pool()?.inspect(key, deadline).map(Inspection::from)
+        self.pool()?.inspect(key, deadline)
     }
 
     fn diagnose(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
@@ -214,5 +215,9 @@ impl Backend for Quorum {
 
     fn voter(&mut self) -> Option<&mut dyn Voter> {
         None
+    }
+
+    fn shares_keys(&mut self) -> Option<&mut dyn SharesKeys> {
+        Some(self)
     }
 }

@@ -13,11 +13,24 @@ pub(crate) struct Inspection {
     pub(crate) status: KeyStatus,
     /// The number of waiters, in a store that can count but not list them.
     pub(crate) unlisted_waiters: Option<usize>,
+    /// How sure the store is that `status.foreign` is a lock.
+    pub(crate) certainty: Certainty,
+}
+
+/// How sure a store is that another program's value is a lock.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Certainty {
+    /// The value is rlock's own, or takes part in the store's protocol for locks.
+    #[default]
+    Known,
+    /// The value has the name or the structure of a library's lock.
+    Recognised,
+    MayBeData,
 }
 
 impl From<KeyStatus> for Inspection {
     fn from(status: KeyStatus) -> Self {
-        Self { status, unlisted_waiters: None }
+        Self { status, unlisted_waiters: None, certainty: Certainty::Known }
     }
 }
 

@@ -77,8 +77,8 @@ pub(crate) trait BackendUrl: fmt::Debug + fmt::Display + Send + Sync {
         Err(ExitKind::Config.error(format!("{self} has no ACL that rlock prints; name Redis or PostgreSQL with --url")))
     }
 
-    /// A shell command that deletes another program's value at the key, for when rlock will not remove it.
-    fn removal_command(&self, _key: &Key, _options: &Options) -> Option<String> {
+    /// A shell command that deletes another program's value at the key `name`, for when rlock will not remove it.
+    fn removal_command(&self, _name: &str, _options: &Options) -> Option<String> {
         None
     }
 }

@@ -11,7 +11,7 @@ use crate::history::{History, LogEntry};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
-use crate::report::{self, ClaimNotice, KeyView, Logger, Notice, Screen};
+use crate::report::{self, ClaimNotice, KeyView, Logger, Notice, Screen, related_keys};
 use crate::settings::{Filter, Settings, StoreSettings};
 use crate::store::StoreError::Cancelled;
 use crate::store::{Backend, Inspection, Intent, OpRequest, StoreResult, glob};
@@ -204,12 +204,15 @@ impl<'a> Client<'a> {
     }
 
     /// Suggests why keys are unexpectedly free. Returns exit code 1 if any is free, otherwise 0.
-    pub(super) fn explain_free(&self, views: &[KeyView]) -> Exit {
+    pub(super) fn explain_free(&mut self, views: &[KeyView]) -> Exit {
         if !views.iter().any(|view| view.free) {
             return ExitKind::Ok.exit();
         }
         self.note_default_store();
         views.iter().filter(|view| view.free && view.queue.is_empty()).for_each(|view| self.hint_at_list(&view.key));
+        if views.iter().any(|view| view.free && view.token.is_none()) {
+            self.note_unsearched();
+        }
         ExitKind::No.exit()
     }
 
@@ -238,11 +241,25 @@ impl<'a> Client<'a> {
         self.log_if_terminal(&format!("{what} in {}", self.store.name()));
     }
 
+    /// Tells a user at a terminal, whose search came up empty, where it has not looked. Best effort.
+    pub(super) fn note_unsearched(&mut self) {
+        if self.prints_to_terminal()
+            && let Some(store) = self.store.shares_keys()
+            && let Ok(places) = store.unsearched(BootInstant::now() + timing::LONGEST_TRY)
+        {
+            related_keys::unsearched(&places).for_each(|text| self.logger.log(&Notice::Warning(&text)));
+        }
+    }
+
     /// Logs `text` only if a table would go to a terminal.
     pub(super) fn log_if_terminal(&self, text: &str) {
-        if Screen::width().is_some() && !self.logger.output().json {
+        if self.prints_to_terminal() {
             self.logger.log(&Notice::Warning(text));
         }
+    }
+
+    fn prints_to_terminal(&self) -> bool {
+        Screen::width().is_some() && !self.logger.output().json
     }
 
     /// Suggests `rlock list --all` if a free key looks like a glob.

@@ -20,9 +20,10 @@ use crate::exit::{Error, Exit, ExitKind};
 use crate::history::{LogEntry, LogEvent, RunResult};
 use crate::key::Key;
 use crate::registry;
+use crate::report::related_keys::{self, CAUTION};
 use crate::report::{ForceReleaseNotice, ForeignView, HolderView, KeyView, Notice, Owner, ServerView, and_more};
 use crate::settings::{ForceReleaseSettings, Settings};
-use crate::store::{Foreign, Inspection, KeyStatus, Requirement, StoreError};
+use crate::store::{Certainty, Foreign, Inspection, KeyStatus, RelatedKey, Requirement, StoreError};
 use crate::text::{cut_with_ellipsis, escape, shown};
 
 /// How many bytes of `--reason` are kept.
@@ -144,6 +145,11 @@ pub fn force_release(settings: &Settings, force: &ForceReleaseSettings) -> anyho
         } else {
             client.logger.log(&removal.notice(why));
         }
+        match &removal.target {
+            Target::Foreign(found) if outcome == Verdict::ForeignRemoved => removal.note_left(&mut client, found),
+            Target::Nothing if removal.view.token.is_none() => client.note_unsearched(),
+            _ => {}
+        }
         worst = worst.max(code);
     }
     Ok(Exit::Code(worst))
@@ -156,6 +162,10 @@ struct Removal<'a> {
     /// The claim given with `--claim`.
     claim: Option<ClaimId>,
     target: Target,
+    /// How sure the store is that another program's value at the key is a lock.
+    certainty: Certainty,
+    /// The further keys that go with another program's lock.
+    further: Vec<RelatedKey>,
     view: KeyView,
     seen: BootInstant,
     /// The key as it appears in messages.
@@ -193,14 +203,24 @@ impl<'a> Removal<'a> {
                 let more = and_more(more.len());
                 (first.line() + &more, first.past() + &more)
             }
+            ([], Some(foreign)) if status.certainty == Certainty::MayBeData => {
+                (format!("{} ({CAUTION})", foreign.line), foreign.what.clone())
+            }
             ([], Some(foreign)) => (foreign.line.clone(), foreign.what.clone()),
             ([], None) => (String::new(), String::new()),
+        };
+        let target = target(&status, claim);
+        let further = match &target {
+            Target::Foreign(found) if force.now => foreign::going_with(client, key, found)?,
+            _ => Vec::new(),
         };
         let mut removal = Self {
             key,
             force,
             claim,
-            target: target(&status, claim),
+            target,
+            certainty: status.certainty,
+            further,
             view,
             seen: BootInstant::now(),
             name,
@@ -209,13 +229,13 @@ impl<'a> Removal<'a> {
             is_declined: false,
         };
         if !force.yes {
-            removal.is_declined = !removal.confirm()?;
+            removal.is_declined = !removal.confirm(client)?;
         }
         Ok(removal)
     }
 
     /// Returns true if the user agrees or nothing needs confirming. Fails with 64 if there is no terminal.
-    fn confirm(&self) -> Result<bool, Error> {
+    fn confirm(&self, client: &mut Client<'_>) -> Result<bool, Error> {
         let question = match &self.target {
             Target::Waiter(_) => "Remove it from the queue?",
             Target::Holders(targets) if !may_run(targets) => "Free the key?",
@@ -225,12 +245,14 @@ impl<'a> Removal<'a> {
             Target::Foreign(found) if self.force.now && !found.seen.is_empty() => "Remove it, whatever it protects?",
             Target::Foreign(_) | Target::Recovery | Target::Nothing | Target::Another => return Ok(true),
         };
-        let caution = self.view.foreign.as_ref().and_then(ForeignView::caution).map(|text| format!("; {text}"));
+        let further = related_keys::removed(&self.further).map(|names| format!("; with it would go {names}"));
         let state = match &self.target {
             Target::Waiter(waiter) => format!("claim {} waits for `{}`", waiter.id, self.name),
-            _ => format!("`{}` is held by {}{}", self.name, self.is, caution.unwrap_or_default()),
+            _ => format!("`{}` is held by {}{}", self.name, self.is, further.unwrap_or_default()),
         };
-        let answer = prompt(&format!("rlock: {}\n{question} [y/N] ", escape(&state)))
+        let log = foreign::where_logged(client, self.key).filter(|_| self.is_unused_by_rlock());
+        let log = log.map(|line| line + "\n").unwrap_or_default();
+        let answer = prompt(&format!("rlock: {}\n{log}{question} [y/N] ", escape(&state)))
             .ok_or_else(|| ExitKind::Usage.error(format!("{state}; no terminal to confirm on: give --yes")))?;
         Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
     }
@@ -262,8 +284,9 @@ impl<'a> Removal<'a> {
             return Ok((Verdict::LeftAlone, ForceReleaseNotice::Declined));
         }
         // End the claims that the store has lost, as in a failover, only with consent: the user gave `--yes`, or was
-        // shown that rlock's own claims hold or block the key.
-        if self.force.yes || matches!(self.target, Target::Holders(_) | Target::Recovery) {
+        // shown that rlock's own claims hold or block the key. That leaves a key behind, so spare an application's keys.
+        if self.force.yes && !self.is_unused_by_rlock() || matches!(self.target, Target::Holders(_) | Target::Recovery)
+        {
             self.end_lost(client)?;
         }
         Ok(match &self.target {

@@ -109,6 +109,7 @@ pub fn history(settings: &Settings, keys: &[Key], selection: Selection) -> anyho
     } else if keys.is_empty() {
         client.note_default_store();
         client.note_nothing_found("no key has entries");
+        client.note_unsearched();
     }
     Ok(damage.report(&client.logger, ExitKind::Ok.exit()))
 }

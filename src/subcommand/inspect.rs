@@ -26,7 +26,8 @@ pub fn inspect(settings: &Settings, keys: &[Key]) -> anyhow::Result<Exit> {
     let mut is_partly_damaged = false;
     let (views, damage) = Damage::read_each(keys, why_damaged, |key| read(&mut client, key, &mut is_partly_damaged))?;
     client.print(&views, || blocks(&views, Screen::width()))?;
-    let exit = damage.report(&client.logger, client.explain_free(&views));
+    let exit = client.explain_free(&views);
+    let exit = damage.report(&client.logger, exit);
     Ok(if is_partly_damaged { ExitKind::Config.exit() } else { exit })
 }
 
@@ -71,7 +72,7 @@ pub(super) fn full_view(
         view.ids = records.iter().map(OnceView::new).collect();
     }
     let blocks = Blocks { key: key.as_str(), status };
-    view.blocks.extend(blocks.lock(settings.url.backend().removal_command(key, &settings.options)));
+    view.blocks.extend(blocks.lock(settings.url.backend().removal_command(key.as_str(), &settings.options)));
     view.blocks.extend(obstacles.iter().map(|obstacle| blocks.obstacle(obstacle)));
     view.blocks.extend([true, false].into_iter().filter_map(|done| blocks.once(&records, done)));
     view

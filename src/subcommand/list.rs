@@ -58,6 +58,7 @@ pub fn list(settings: &Settings, pattern: Option<&str>) -> anyhow::Result<Exit> 
         client.note_default_store();
         if client.store.features().locks.other_hosts {
             client.log_if_terminal(&nothing_in_use(pattern, &format!(" in {}", client.store.name())));
+            client.note_unsearched();
         } else {
             // Omit the hint about `--all`: a local store has no locks of other programs.
             client.note_nothing_found(&no_key_in_use(pattern));
@@ -132,6 +133,7 @@ fn list_all_as<T>(
             format!(" (try: {})", search_all(Some(pattern)))
         };
         client.log_if_terminal(&format!("nothing to show for {} in {}{advice}", ticked(pattern), client.store.name()));
+        client.note_unsearched();
     }
     if is_cut {
         let text = format!("more than {} keys match, and the rest is left out; narrow the pattern", OtherKey::MOST);

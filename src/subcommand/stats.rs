@@ -102,6 +102,7 @@ pub fn stats(settings: &Settings, pattern: Option<&str>, since: Option<Duration>
         if !damage.has_match(pattern) && !views.iter().any(|view| glob::selects(pattern, &view.key)) {
             let which = pattern.map(|pattern| format!(" that matches {}", ticked(pattern))).unwrap_or_default();
             client.note_nothing_found(&format!("no key{which} has a log"));
+            client.note_unsearched();
         }
     }
     Ok(damage.report(&client.logger, ExitKind::Ok.exit()))

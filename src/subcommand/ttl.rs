@@ -45,7 +45,8 @@ pub fn ttl(settings: &Settings, keys: &[Key], ms: bool) -> anyhow::Result<Exit> 
         servers: &k.servers,
     });
     client.print(json, || text(&views, keys.len(), ms))?;
-    Ok(damage.report(&client.logger, client.explain_free(&views)))
+    let exit = client.explain_free(&views);
+    Ok(damage.report(&client.logger, exit))
 }
 
 /// Formats the time left: a bare value if one key was `asked` for, or else a table, even if only one key was readable.

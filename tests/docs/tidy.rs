@@ -84,7 +84,7 @@ fn layer(module: &str) -> usize {
 
 /// The store that a module belongs to. No store may use another.
 fn store_of(module: &str) -> Option<&str> {
-    const SHARED: [&str; 15] = [
+    const SHARED: [&str; 16] = [
         "access",
         "backend",
         "bulk",
@@ -97,6 +97,7 @@ fn store_of(module: &str) -> Option<&str> {
         "own_client",
         "policy",
         "records",
+        "shared_keys",
         "status",
         "transfer",
         "url",

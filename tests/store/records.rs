@@ -33,7 +33,7 @@ fn counts<P: OtherClient, const N: usize>(fixture: &Fixture<P>, names: [&str; N]
 fn records<P: OtherClient>(fixture: &Fixture<P>) -> BTreeMap<String, String> {
     let all = fixture.store.read().into_iter().filter(|(_, value)| !value.is_empty());
     let records = all.filter_map(|(path, value)| Some((path.strip_prefix(P::RECORDS)?.to_owned(), value)));
-    records.filter(|(name, _)| !name.starts_with("state/")).collect()
+    records.filter(|(name, _)| !name.starts_with("state/") && name != "first-seen").collect()
 }
 
 /// Ends a claim on the key `tidy` whose id makes it sweep, for a limited time.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::child::remote_client;
 use crate::claim::ClaimId;
 use crate::report::phrases::{MOST_SHOWN, and_more, inspect_hint, may_go_on, ticked};
+use crate::report::related_keys::CAUTION;
 use crate::report::{HolderView, Owner};
 use crate::store::KeyStatus;
 use crate::text::{short, short_ms, shown};
@@ -67,6 +68,13 @@ pub enum ForceReleaseNotice<'a> {
     AcquiredPassedAtOnce {
         was: &'a str,
     },
+    /// A key of another program was deleted. `further` names what went with it, and `is_back` says that it exists again.
+    KeyRemoved {
+        was: &'a str,
+        may_be_data: bool,
+        further: Option<String>,
+        is_back: bool,
+    },
 }
 
 impl ForceReleaseNotice<'_> {
@@ -90,6 +98,13 @@ impl ForceReleaseNotice<'_> {
                 format!(
                     "{key} was held by {was}; removed; a waiter has taken over, or a second holder remains ({hint})"
                 )
+            }
+            Self::KeyRemoved { was, may_be_data, ref further, is_back } => {
+                let what =
+                    if may_be_data { format!("which was {was}; {CAUTION}") } else { format!("which looks like {was}") };
+                let further = further.as_ref().map(|names| format!("; also removed {names}")).unwrap_or_default();
+                let back = if is_back { format!("; the key is in use again ({hint})") } else { String::new() };
+                format!("removed {key}, {what}{further}{back}")
             }
             Self::Changed => format!("{key} has changed since it was shown; left alone ({hint})"),
             Self::WaiterRemoved(id) => format!("claim {id} waited for {key}; removed"),

@@ -12,7 +12,7 @@ use super::wait::queue;
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
 use crate::store::bulk::BulkValues;
-use crate::store::{Foreign, Found, Inspection, KeyStatus, StoreError, StoreResult, Visit, bulk, glob};
+use crate::store::{Certainty, Foreign, Found, Inspection, KeyStatus, StoreError, StoreResult, Visit, bulk, glob};
 use crate::text::{short, short_ms, shown};
 
 /// How much of a key's name is shown, in characters.
@@ -83,7 +83,8 @@ fn status_of(client: &mut Client, tree: &Subtree, known: Known, deadline: BootIn
         }
     }
     status.facts.extend(unlisted_waiters.map(|count| ("waiters".into(), count.to_string())));
-    Ok(Inspection { status, unlisted_waiters })
+    let certainty = if tree.has_foreign_value() { Certainty::MayBeData } else { Certainty::Known };
+    Ok(Inspection { status, unlisted_waiters, certainty })
 }
 
 /// Describes another program's session. `more` counts further foreign holders. `info` is `None` if the ACL hides it.

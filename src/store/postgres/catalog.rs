@@ -7,10 +7,11 @@ use serde::Deserialize;
 
 use super::creation::{self, OTHER_SESSIONS, TABLES};
 use super::layout::Schema;
-use super::url::HOLDER_NAME;
 use crate::store::StoreError::{self, Config, Unavailable};
 use crate::text::{short, shown};
 
+/// The default `application_name` of a run. Other runs take a session of this name for a possible holder.
+pub(super) const HOLDER_NAME: &str = "rlock";
 /// How long dropped tables must be missing before rlock recreates them, since a restore may be about to begin.
 const LEAST_ABSENCE: Duration = Duration::from_secs(2);
 

@@ -17,6 +17,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 pub(crate) use self::frameworks::Dialect;
 use self::parameters::Parameters;
 use self::security::{Security, SslMode};
+use super::catalog::HOLDER_NAME;
 use super::client::Client;
 use super::layout::Schema;
 use super::{Postgres, acl, restore_warning};
@@ -32,8 +33,6 @@ use crate::store::records::Recorded;
 use crate::store::{Access, Backend, BackendUrl, Options, StoreError};
 use crate::text::short;
 
-/// The default `application_name` of a run. Other runs take a session of this name for a possible holder.
-pub(super) const HOLDER_NAME: &str = "rlock";
 /// The default `application_name` of the subcommands that keep no lease alive.
 const TOOL_NAME: &str = "rlock-tool";
 const PORT: u16 = 5432;

@@ -11,15 +11,19 @@ use super::worker::JobKind;
 use super::{Quorum, tally};
 use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::store::{Backend, Found, KeyStatus, Obstacle, Query, StoreResult, Visit};
+use crate::store::{Backend, Found, Inspection, KeyStatus, Obstacle, Query, StoreResult, Visit};
 
 /// How often a search reports its progress.
 const PROGRESS_EVERY: Duration = Duration::from_millis(50);
 
 impl WorkerPool {
-    pub(super) fn inspect(&self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
+    pub(super) fn inspect(&self, key: &Key, deadline: BootInstant) -> StoreResult<Inspection> {
         let key = key.clone();
-        self.query_all(deadline, move |store, deadline| Ok(store.inspect(&key, deadline)?.status)).map(merge::status)
+        let servers = self.query_all(deadline, move |store, deadline| store.inspect(&key, deadline))?;
+        let statuses = servers.iter().map(|(name, found)| (name.clone(), found.clone().map(|found| found.status)));
+        let status = merge::status(statuses.collect());
+        let source = servers.iter().flat_map(|(_, found)| found).find(|found| found.foreign == status.foreign);
+        Ok(Inspection { certainty: source.map(|found| found.certainty).unwrap_or_default(), ..status.into() })
     }
 
     /// Probes the servers while another request is overdue, and fails only if a majority is silent. An immediate
@@ -97,7 +101,7 @@ impl Quorum {
             // Inspect the key if the servers disagree: it may have changed between their searches, and a search misses
             // a key that has only another program's value.
             if !status.is_free() && status.servers.iter().flat_map(|(_, view)| view).any(KeyStatus::is_free) {
-                status = pool.inspect(key, BootInstant::now() + request_timeout)?;
+                status = pool.inspect(key, BootInstant::now() + request_timeout)?.status;
             }
             if !scope.has_logged_keys() && status.is_free() {
                 continue;

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use super::Quorum;
 use crate::exit::Error;
-use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::servers::Server;
 use crate::net::tls::TlsFiles;
@@ -127,7 +126,7 @@ impl BackendUrl for QuorumUrl {
         Ok(lines?.into_iter().map(|line| line + steady_age).collect::<Vec<_>>().join("\n"))
     }
 
-    fn removal_command(&self, key: &Key, options: &Options) -> Option<String> {
+    fn removal_command(&self, key: &str, options: &Options) -> Option<String> {
         let each: Option<Vec<_>> = self.servers.iter().map(|url| url.removal_command(key, options)).collect();
         each.map(|each| each.join("; "))
     }

@@ -15,6 +15,7 @@ mod doctor;
 mod foreign;
 mod logs;
 mod migration;
+mod related;
 mod scout;
 mod search;
 mod store;
@@ -75,6 +76,8 @@ struct Router {
     /// Whether a reply is accepted only with evidence that it came from the current master.
     confirms: bool,
     memory: Memory,
+    /// A key that matched the last search, but was left out as a library's bookkeeping.
+    unlisted_side_key: Option<String>,
     /// The masters that were used, the most recent first.
     nodes: Vec<Redis>,
 }
@@ -108,6 +111,7 @@ impl Router {
             is_failing_over: false,
             queries_all: false,
             confirms: true,
+            unlisted_side_key: None,
             memory: Memory::default(),
             nodes: Vec::new(),
         }

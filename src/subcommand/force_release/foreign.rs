@@ -1,4 +1,4 @@
-//! Removes another program's lock, and logs that.
+//! Removes another program's lock and the further keys that the user was shown, logs that, and says what stays.
 
 use std::collections::BTreeSet;
 use std::iter;
@@ -6,11 +6,37 @@ use std::iter;
 use super::{Explained, Removal, Verdict};
 use crate::claim::Op;
 use crate::history::{LogEntry, LogEvent, word};
+use crate::key::Key;
 use crate::report::job::RECENT_ENTRIES;
-use crate::report::{ForceReleaseNotice, Notice, Owner, ticked};
+use crate::report::{ForceReleaseNotice, Notice, Owner, related_keys, ticked};
 use crate::run::new_claim_id;
-use crate::store::{Foreign, OpRequest, StoreError};
+use crate::store::{Certainty, Foreign, OpRequest, RelatedKey, Relation, StoreError};
 use crate::subcommand::client::Client;
+use crate::text::escape;
+
+/// Returns the keys that are named after the lock `found` at `key`.
+fn related(client: &mut Client<'_>, key: &Key, found: &Foreign) -> anyhow::Result<Vec<RelatedKey>> {
+    client.request(|store, deadline| {
+        store.shares_keys().map_or(Ok(Vec::new()), |store| store.related_keys(key, found, deadline))
+    })
+}
+
+/// Returns the further keys that go, wholly or in part, with the lock `found` at `key`.
+pub(super) fn going_with(client: &mut Client<'_>, key: &Key, found: &Foreign) -> anyhow::Result<Vec<RelatedKey>> {
+    let mut keys = related(client, key, found)?;
+    keys.retain(|related| matches!(related.relation, Relation::Part | Relation::Index));
+    Ok(keys)
+}
+
+/// Returns the line of the prompt that says where the removal will be logged, if that is among the application's keys.
+pub(super) fn where_logged(client: &mut Client<'_>, key: &Key) -> Option<String> {
+    (client.settings.options.log.entries > 0 && client.store.shares_keys().is_some()).then(|| {
+        format!(
+            "The log goes into keys that begin with `{}:rlock1:`, unless you give --log-entries 0.",
+            escape(key.as_str())
+        )
+    })
+}
 
 impl Removal<'_> {
     pub(super) fn remove_foreign(&self, client: &mut Client<'_>, found: &Foreign) -> anyhow::Result<Explained<'_>> {
@@ -20,7 +46,7 @@ impl Removal<'_> {
             return Ok((Verdict::LeftAlone, ForceReleaseNotice::Foreign { is, is_removable }));
         }
         if !is_removable {
-            let by_hand = client.settings.url.backend().removal_command(key, &client.settings.options);
+            let by_hand = client.settings.url.backend().removal_command(key.as_str(), &client.settings.options);
             return Ok((Verdict::LeftAlone, ForceReleaseNotice::Unremovable { is, by_hand }));
         }
         // An unanswered attempt may have removed the lock, in which case the retry finds nothing.
@@ -31,21 +57,76 @@ impl Removal<'_> {
             reply
         })?;
         // Deduplicate the warnings, since each server of a quorum reports its own copy.
-        let left_undone: BTreeSet<_> = iter::from_fn(|| client.store.take_warning()).collect();
-        if removed || is_unsure && client.inspect(key)?.foreign.is_none() {
-            let not_logged = self.log_removal(client).err().map(|why| format!("the removal is not on record: {why}"));
-            for warning in left_undone.into_iter().chain(not_logged) {
-                client.logger.log(&Notice::Warning(&format!("{}: {warning}", ticked(key.as_str()))));
-            }
-            let has_more = !self.view.holders.is_empty() || client.inspect(key).is_ok_and(|now| now.foreign.is_some());
-            let notice = if has_more {
-                ForceReleaseNotice::ForeignRemovedFirst { was }
-            } else {
-                ForceReleaseNotice::ForeignRemoved { was }
-            };
-            return Ok((Verdict::ForeignRemoved, notice));
+        let mut left_undone: BTreeSet<_> = iter::from_fn(|| client.store.take_warning()).collect();
+        if !(removed || is_unsure && client.inspect(key)?.foreign.is_none()) {
+            return Ok((Verdict::LeftAlone, ForceReleaseNotice::Changed));
         }
-        Ok((Verdict::LeftAlone, ForceReleaseNotice::Changed))
+        let further = self.remove_further(client, found, &mut left_undone);
+        let not_logged = self.log_removal(client).err().map(|why| format!("the removal is not on record: {why}"));
+        for warning in left_undone.into_iter().chain(not_logged) {
+            client.logger.log(&Notice::Warning(&format!("{}: {warning}", ticked(key.as_str()))));
+        }
+        let has_more = !self.view.holders.is_empty() || client.inspect(key).is_ok_and(|now| now.foreign.is_some());
+        let notice = match self.certainty {
+            Certainty::Known if has_more => ForceReleaseNotice::ForeignRemovedFirst { was },
+            Certainty::Known => ForceReleaseNotice::ForeignRemoved { was },
+            certainty => ForceReleaseNotice::KeyRemoved {
+                was,
+                may_be_data: certainty == Certainty::MayBeData,
+                further: related_keys::removed(&further),
+                is_back: has_more,
+            },
+        };
+        Ok((Verdict::ForeignRemoved, notice))
+    }
+
+    /// Removes the further keys that the user was shown, and returns those that went. Adds each error to `warnings`.
+    fn remove_further(
+        &self,
+        client: &mut Client<'_>,
+        found: &Foreign,
+        warnings: &mut BTreeSet<String>,
+    ) -> Vec<RelatedKey> {
+        let mut gone = Vec::new();
+        for further in &self.further {
+            // An unanswered attempt may have removed it.
+            let mut is_unsure = false;
+            let removed = client.request(|store, deadline| {
+                let Some(store) = store.shares_keys() else { return Ok(false) };
+                let reply = store.remove_related(self.key, found, &further.name, deadline);
+                is_unsure |= matches!(reply, Err(StoreError::Indeterminate(_)));
+                reply
+            });
+            let is_there = |keys: Vec<RelatedKey>| keys.iter().any(|key| key.name == further.name);
+            match removed {
+                Ok(true) => gone.push(further.clone()),
+                Ok(false) if is_unsure && !related(client, self.key, found).is_ok_and(is_there) => {
+                    gone.push(further.clone());
+                }
+                Ok(false) => {}
+                Err(error) => _ = warnings.insert(format!("cannot clear `{}`: {error}", escape(&further.name))),
+            }
+        }
+        gone
+    }
+
+    /// Names the keys that stay beside the removed lock `found`.
+    pub(super) fn note_left(&self, client: &mut Client<'_>, found: &Foreign) {
+        if self.certainty == Certainty::Known {
+            return;
+        }
+        let sentences: Vec<_> = match related(client, self.key, found) {
+            Ok(keys) => related_keys::left(&keys, self.is_unused_by_rlock()).collect(),
+            Err(error) => vec![format!("cannot tell which keys stay beside it: {error}")],
+        };
+        for sentence in sentences {
+            client.logger.log(&Notice::Warning(&format!("{}: {sentence}", ticked(self.key.as_str()))));
+        }
+    }
+
+    /// Whether the key has another program's value, and nothing shows that a run has ever used it.
+    pub(super) fn is_unused_by_rlock(&self) -> bool {
+        self.certainty != Certainty::Known && self.view.token.is_none() && self.view.queue.is_empty()
     }
 
     /// Logs the removal by sending the entry with the release of an unused claim ID, so that no run counts as failed.

@@ -29,7 +29,8 @@ fn recovers(fixture: &Fixture<impl TestStore>, line: &str, library: &str, is_wai
     let explained = fixture.rlock(["inspect", key]).done().code(0).stdout;
     let advice = explained.lines().find_map(|line| line.strip_prefix("  clear   rlock ")).unwrap();
     assert!(!fixture.path("second").exists());
-    fixture.rlock(pasted(&format!("{advice} --yes"))).done().assert_message(0, &[library, "; removed"]);
+    let said = fixture.rlock(pasted(&format!("{advice} --yes"))).done().code(0).stderr;
+    assert!(said.lines().any(|line| line.starts_with("rlock: removed ") && line.contains(library)), "{said}");
 
     fixture.written("second");
     assert!(fixture.rlock(["history", key]).done().code(0).stdout.contains("foreign_removed, by "));
@@ -50,8 +51,8 @@ fn redlock_from_npm_on_a_quorum() {
     let servers = fixture.store.servers();
     let ports: Vec<_> = servers.iter().map(|server| server.port().to_string()).collect();
     let line = format!(r#"NODE_PATH="$LIB/node_modules" node "$APP/invoices.js" {}"#, ports.join(","));
-    // One random value in 32 has the form of redis-py's.
-    recovers(&fixture, &line, "probably a ", || servers[0].calls("exists") > 2);
+    // Nothing but the shape of its value marks such a lock.
+    recovers(&fixture, &line, "another program's string", || servers[0].calls("exists") > 2);
 }
 
 /// Redisson tries once more after it has subscribed, and then sleeps.

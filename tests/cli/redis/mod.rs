@@ -1,6 +1,7 @@
 //! On Redis: one server, or the deployment that `RLOCK_DEPLOYMENT` names.
 
 mod applications;
+mod bystanders;
 mod failed_releases;
 mod followed_jobs;
 mod foreign_keys;

@@ -411,8 +411,8 @@ fn run_and_inspect_describe_a_foreign_key_alike() {
     let force = format!("rlock force-release --now --url {}", rlock::text::quoted(&fixture.url()));
     let ends = |key: &str| format!(": it never expires; only its program or `{force} {key}` frees it");
     for (key, what, ends) in [
-        ("timed", "probably a redis-py lock (string), 9m", renewed.to_owned()),
-        ("endless", "probably a redis-py lock (string), no expiry", ends("endless")),
+        ("timed", "another program's string, 9m", renewed.to_owned()),
+        ("endless", "another program's string, no expiry", ends("endless")),
         (
             "a b",
             "another program's list with 1 element, no expiry",

@@ -4,7 +4,7 @@ use kit::{Cluster, Done, Quorum, Sentinel, Server, TestStore, pasted};
 use serde_json::json;
 
 use super::Fixture;
-use crate::cli::support::tmux::Terminal;
+use crate::cli::support::tmux::{Terminal, raw};
 
 const CLIENT: &str = "7d1b3f0e-8f0a-4e5b-9d53-0a5a1c1f2b3c";
 const JOB_ID: &str = "0123456789abcdef01234567";
@@ -25,6 +25,14 @@ fn alone(lines: &[&str]) -> Fixture {
     let server = Server::start();
     send(std::slice::from_ref(&server), lines);
     Fixture::on(server)
+}
+
+/// Asserts that the first message reports a removal, without a warning, and returns that message.
+#[track_caller]
+fn removal(done: Done) -> String {
+    let said = done.code(0).stderr;
+    assert!(said.starts_with("rlock: removed `"), "{said}");
+    said.lines().next().unwrap().into()
 }
 
 fn keys(done: &Done) -> Vec<String> {
@@ -49,7 +57,8 @@ fn finds_and_clears(fixture: &kit::Fixture<impl TestStore>, servers: &[Server]) 
 
     typed(fixture, "force-release --now -y ?:mail").assert_message(64, &["nothing was freed", "list --all"]);
     for key in ["a:mail", "lock:mail", "z:mail"] {
-        typed(fixture, &format!("force-release --now -y --reason=stuck {key}")).assert_only_message(0, "; removed");
+        let said = removal(typed(fixture, &format!("force-release --now -y --reason=stuck {key}")));
+        assert_eq!(said.contains("may be data"), key != "z:mail", "{said}");
         let [entry] = &typed(fixture, &format!("history --json {key}")).json()[..] else { panic!("{key}") };
         assert_eq!(
             [&entry["event"], &entry["reason"], &entry["result"]],
@@ -152,10 +161,10 @@ fn the_advised_rights_suffice_and_missing_ones_are_named() {
 
     grant(&as_app("doctor --acl app:* --for force-release").stdout);
     let said = as_app("force-release --now -y app:mail").code(0).stderr;
-    assert!(said.contains("were not woken") && said.contains("; removed"), "{said}");
+    assert!(said.contains("were not woken") && said.contains("removed `app:mail`"), "{said}");
     grant(said[said.find("ACL SETUSER").unwrap()..].lines().next().unwrap());
     send(std::slice::from_ref(fixture.server()), &[&redisson]);
-    as_app("force-release --now -y app:mail").assert_only_message(0, "; removed");
+    removal(as_app("force-release --now -y app:mail"));
 }
 
 #[test]
@@ -169,13 +178,20 @@ fn the_rest_of_a_release_is_done_or_named() {
         &format!("HSET fair {CLIENT}:7 1"),
         &format!("RPUSH redisson_lock_queue:{{fair}} {CLIENT}:8"),
         "SET permits 0",
+        "SET uniquejobs:ab:INFO {}",
+        &format!("ZADD symfony-read 9 {}=", "A".repeat(43)),
+        &format!("ZADD dotnet 9 web1_12_{}", "a".repeat(32)),
         &format!("ZADD semaphore:mail 9 {CLIENT}"),
     ]);
     let clear = |key: &str| typed(&fixture, &format!("force-release --now -y {key}")).code(0);
-    clear("uniquejobs:ab:LOCKED").assert_only_message(0, &format!("held by job {JOB_ID}; removed"));
+    let said = clear("uniquejobs:ab:LOCKED").stderr;
+    let further = format!("by job {JOB_ID}; also removed `uniquejobs:ab` and its entry in `uniquejobs:digests`\n");
+    assert!(said.contains(&further) && said.contains("left beside it: `uniquejobs:ab:INFO` (no expiry)"), "{said}");
     assert_eq!(fixture.redis::<Vec<String>>(&["ZRANGE", "uniquejobs:digests", "0", "-1"]), ["uniquejobs:other"]);
-    clear("symfony").assert_only_message(0, "Symfony lock; removed");
-    clear("semaphore:mail").assert_only_message(0, "redis-semaphore semaphore; removed");
+    assert_eq!(removal(clear("symfony")), "rlock: removed `symfony`, which looks like a Symfony lock");
+    assert!(removal(clear("semaphore:mail")).ends_with("a redis-semaphore semaphore"));
+    // These have no mark of their own.
+    assert!(["symfony-read", "dotnet"].into_iter().all(|key| removal(clear(key)).contains("may be data")));
     assert!(clear("fair").stderr.contains("the first waiter of this fair lock seems to be gone"));
     assert!(clear("permits").stderr.contains("must set up the permits again"));
     typed(&fixture, "list --all *").is(0, "");
@@ -210,8 +226,136 @@ fn a_user_with_only_the_category_read_finds_and_inspects_a_lock() {
 #[test]
 #[ignore = "needs Redis"]
 fn data_is_not_passed_off_as_a_lock() {
-    let fixture = alone(&["SET bull:mail:id 7", "HSET bull:mail:1 data x", "SET bull:mail:1:lock x"]);
-    assert_eq!(keys(&typed(&fixture, "list --all --json *mail*")), ["bull:mail:1:lock"]);
+    let fixture = alone(&[
+        "SET bull:mail:id 7",
+        "HSET bull:mail:1 data x",
+        "SET bull:mail:1:lock x",
+        "SET bull:mail:de:digest 1",
+    ]);
+    assert_eq!(keys(&typed(&fixture, "list --all --json *mail*")), ["bull:mail:1:lock", "bull:mail:de:digest"]);
     let has_caution = |key: &str| typed(&fixture, &format!("inspect {key}")).stdout.contains("may be data");
     assert_eq!(["bull:mail:id", "bull:mail:1", "bull:mail:1:lock"].map(has_caution), [true, true, false]);
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn no_value_spares_a_key_the_caution() {
+    let jwt = "eyJhbGciOiJIUzI1NiIsInR5cCI6IkpXVCJ9.e30.c2ln";
+    let fixture = alone(&[]);
+    for value in [jwt, &"3f".repeat(20), &"3f".repeat(16), "1798761600", "ChristopherSmith", CLIENT] {
+        fixture.redis::<()>(&["SET", "session:7", value]);
+        let shown = typed(&fixture, "inspect session:7").stdout;
+        let [asked, advised, removed] = ["--now", "--yes", "--now --yes --json"].map(|options| {
+            let done = fixture.rlock(pasted(&format!("force-release {options} session:7"))).under(&["setsid"]).done();
+            done.stdout + &done.stderr
+        });
+        for said in [shown, asked, advised, removed] {
+            assert!(said.contains("may be data") && said.contains("another program's"), "{value}: {said}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn a_name_that_ends_like_a_lock_takes_no_other_key_with_it() {
+    let fixture = alone(&["HSET order:42 customer alice", &format!("HSET order:42:LOCKED {JOB_ID} 1")]);
+    typed(&fixture, "force-release --now --yes --log-entries 0 order:42:LOCKED").assert_only_message(0, "may be data");
+    assert_eq!(fixture.redis::<Vec<String>>(&["KEYS", "*"]), ["order:42"]);
+
+    let _holder = fixture.holder("uniquejobs:ab", &["sleep", "600"]);
+    fixture.redis::<()>(&["HSET", "uniquejobs:ab:LOCKED", JOB_ID, "1"]);
+    let said = typed(&fixture, "force-release --now --yes uniquejobs:ab:LOCKED").code(0).stderr;
+    assert!(said.contains("left beside it: `uniquejobs:ab` (") && !said.contains("also removed"), "{said}");
+    typed(&fixture, "run -n -k uniquejobs:ab true").code(75);
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn a_job_of_sidekiq_is_woken_whatever_the_prefix_of_its_lock() {
+    let fixture = alone(&[]);
+    for digest in ["uniquejobs:ab".into(), format!("shop:{}:RUN", "3f".repeat(16)), format!("shop:{}", "3f".repeat(32))]
+    {
+        fixture.redis::<()>(&["HSET", &format!("{digest}:LOCKED"), JOB_ID, "1"]);
+        fixture.redis::<()>(&["SET", &digest, JOB_ID]);
+        let mut connection = fixture.server().connect();
+        let mut pop = redis::cmd("BRPOPLPUSH");
+        pop.arg(format!("{digest}:QUEUED")).arg(format!("{digest}:PRIMED")).arg(60);
+        let waiter = std::thread::spawn(move || pop.query::<Option<String>>(&mut connection));
+        kit::until("the job waits", || fixture.redis::<String>(&["INFO", "clients"]).contains("blocked_clients:1"));
+        let said = removal(typed(&fixture, &format!("force-release --now -y {digest}:LOCKED")));
+        assert!(said.ends_with(&format!("also removed `{digest}`")), "{said}");
+        assert_eq!(waiter.join().unwrap().unwrap().as_deref(), Some("1"));
+    }
+}
+
+#[test]
+#[ignore = "needs Redis and tmux"]
+fn only_the_further_keys_at_the_prompt_go_and_only_if_they_are_unchanged() {
+    let lock = format!("HSET uniquejobs:ab:LOCKED {JOB_ID} 1");
+    let fixture = alone(&[&lock, &format!("SET uniquejobs:ab {JOB_ID}")]);
+    let terminal = Terminal::open(&fixture);
+    terminal.line("$R force-release --now uniquejobs:ab:LOCKED 2> said; echo rc=$?");
+    terminal.shows("[y/N]");
+    let asked = terminal.screen().replace(['\n', ' '], "");
+    assert!(asked.contains("withitwouldgo`uniquejobs:ab`") && asked.contains("--log-entries0"), "{asked}");
+    send(
+        std::slice::from_ref(fixture.server()),
+        &["SET uniquejobs:ab other", "ZADD uniquejobs:digests 1 uniquejobs:ab"],
+    );
+    terminal.line("y");
+    terminal.shows("rc=0");
+    let said = fixture.written("said");
+    assert!(said.contains("it: `uniquejobs:ab` (no expiry)") && said.contains("its entry in `uniquejobs:digests` (no"));
+    assert_eq!(fixture.redis::<i64>(&["EXISTS", "uniquejobs:ab", "uniquejobs:digests"]), 2);
+}
+
+fn names_its_own_keys(fixture: &kit::Fixture<impl TestStore>, servers: &[Server]) {
+    let all = || servers.iter().flat_map(|server| server.query::<Vec<String>>(&["KEYS", "*"])).collect::<Vec<_>>();
+    send(servers, &["SET :1:invoice-sync x"]);
+    typed(fixture, "force-release --now -y --log-entries 0 :1:invoice-sync").assert_only_message(0, "removed");
+    assert_eq!(all(), [""; 0]);
+    send(servers, &["SET :1:invoice-sync x"]);
+    let said = typed(fixture, "force-release --now -y :1:invoice-sync").code(0).stderr;
+    assert!(said.contains("(44d") && said.contains("--log-entries 0"), "{said}");
+    assert!(!all().is_empty() && all().iter().all(|name| said.contains(&format!("`{name}` ("))), "{:?}: {said}", all());
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn the_result_names_the_keys_that_rlock_leaves() {
+    on_each_deployment!(names_its_own_keys);
+}
+
+#[test]
+#[ignore = "needs Redis and tmux"]
+fn an_empty_search_says_where_it_has_not_looked() {
+    let fixture = alone(&["SET bull:mail:id 7", "ACL SETUSER reader on >pw ~* +@read"]);
+    fixture.redis::<()>(&["SET", "invoice-sync", "x"]);
+    fixture.redis::<()>(&["MOVE", "invoice-sync", "1"]);
+    let said = |line: &str, code| raw(&fixture, line, code).replace(['\r', '\n', ' '], "");
+    for (line, code) in
+        [("list --all '*invoice*'", 0), ("list", 0), ("inspect invoice-sync", 1), ("force-release x", 0)]
+    {
+        assert!(said(&format!("$R {line}"), code).contains("database1haskeystoo"), "{line}");
+    }
+    assert!(said("$R list --all '*mail*'", 0).contains("bull:mail:id"));
+    assert!(said("RLOCK_URL=$RLOCK_URL/1 $R list --all '*none*'", 0).contains("database0haskeystoo"));
+    let reader = fixture.url().replace("://", "://reader:pw@");
+    assert!(
+        said(&format!("RLOCK_URL={reader} $R list --all '*invoice*'"), 0).contains("otherdatabaseswerenotsearched")
+    );
+    typed(&fixture, "list --all *invoice*").is(0, "");
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn a_name_that_rlock_cannot_use_gets_a_line_for_redis_cli() {
+    let name = "qo_tasks.report_opts-{}";
+    let fixture = alone(&[]);
+    for subcommand in ["inspect", "ttl", "force-release --now -y"] {
+        fixture.redis::<()>(&["SET", name, "x"]);
+        let said = typed(&fixture, &format!("{subcommand} {name}")).code(64).stderr;
+        fixture.through("sh", &["-c", said.split_once("remove it with: ").unwrap().1]).done().is(0, "1\n");
+    }
+    typed(&fixture, &format!("run -k {name} true")).assert_message(64, &["write `{tag}`"]);
 }

@@ -196,7 +196,7 @@ fn a_removal_with_a_late_reply_is_reported_as_done() {
     typed.write_all(b"y\n").unwrap();
     shows("trying for another");
     server.0.thaw();
-    shows("`s` was held by another program's string; removed");
+    shows("removed `s`, which was another program's string");
     assert_eq!(child.wait().unwrap().code(), Some(0));
     assert_eq!(server.cli(&["EXISTS", "s"]), "0");
 }
@@ -262,8 +262,8 @@ fn a_foreign_key_is_removed_only_with_now() {
     assert_eq!(server.cli(&["EXISTS", "s", "l"]), "2");
     server.rlock(&["force-release", "s", "--now"]).assert_only_message(64, "give --yes");
     server
-        .rlock(&["force-release", "s", "-y", "--now"])
-        .assert_only_message(0, "`s` was held by another program's string");
+        .rlock(&["force-release", "s", "-y", "--now", "--log-entries=0"])
+        .assert_only_message(0, "removed `s`, which was another program's string");
     assert_eq!(server.cli(&["EXISTS", "s", "l"]), "1");
 }
 

@@ -20,6 +20,9 @@ wait $!
 rlock retire job:all
 ";
 
+/// A prompt with its answer.
+const CONFIRMED: &str = "[y/N] y";
+
 /// The steps of a section, in order.
 pub(crate) fn of(section: &Section) -> Result<Vec<Step>, String> {
     let mut steps = Vec::new();
@@ -71,6 +74,9 @@ pub(crate) fn console(block: &Block) -> Step {
         let command = match line.split_once("$ ") {
             // What it says depends on the grace, which the host turns off.
             Some(("", command)) if command.contains("doctor") => format!("env -u RLOCK_RECOVERY_GRACE {command}"),
+            Some(("", command)) if command.contains("force-release") && block.text.contains(CONFIRMED) => {
+                confirmed(command)
+            }
             Some(("", command)) => command.to_owned(),
             Some(("web2", command)) => format!("unshare --uts sh -c {}", quoted(&format!("hostname web2; {command}"))),
             _ => continue,
@@ -87,6 +93,15 @@ pub(crate) fn console(block: &Block) -> Step {
         let out = masked(out);
         if shows(&page, &out) { Ok(()) } else { Err(format!("the page says otherwise:\n{page}--- but it is\n{out}")) }
     })
+}
+
+/// A script that runs `command` at a terminal, and answers its prompt. The result follows the prompt unwrapped.
+fn confirmed(command: &str) -> String {
+    let command = quoted(&format!("{command} > result 2>&1"));
+    format!(
+        ": > screen; {{ retry grep -q y/N screen; echo y; retry test -s result; }} | script -qec {command} /dev/null > screen\n\
+         tr -d '\\r' < screen; cat result"
+    )
 }
 
 fn quoted(text: &str) -> String {

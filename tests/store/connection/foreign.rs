@@ -19,8 +19,13 @@ fn every_type_is_recognised() {
     let long = "x".repeat(5000);
     let wide = "w".repeat(100);
     for (name, command, kind, what) in [
-        ("a1", &["SET", "a1", "2b8fd0a6c3f611ee8a6a0242ac120002", "PX", "60000"][..], "string", "redis-py"),
-        ("a2", &["SET", "a2", "AAAAAAAAAAAAAAAAAAAAAA=="], "string", "redsync"),
+        (
+            "a1",
+            &["SET", "a1", "2b8fd0a6c3f611ee8a6a0242ac120002", "PX", "60000"][..],
+            "string",
+            "another program's string",
+        ),
+        ("qo_a2", &["SET", "qo_a2", "1764536400"], "string", "celery-once"),
         ("a3", &["SET", "a3", ""], "string", "another program's string"),
         ("a4", &["SET", "a4", r#"{"rlock":2,"more":true}"#], "string", "newer rlock"),
         ("a5", &["SET", "a5", &long], "string", "5000 bytes"),

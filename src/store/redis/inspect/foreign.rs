@@ -107,12 +107,12 @@ pub(super) fn describe(connection: &mut Connection, mode: ReadMode, key: &Key, f
     };
     let content = read(connection, mode, &[(key, fetch)])?;
     let parts: Vec<&[u8]> = content.iter().flat_map(items).filter_map(bytes).collect();
-    let guess = match found.kind.as_str() {
+    let library = match found.kind.as_str() {
         "hash" => hash(key, &parts, found),
         "zset" => sorted_set(key, &parts, found),
         _ => None,
     };
-    found.what = guess.unwrap_or_else(|| match replies.first() {
+    found.what = library.unwrap_or_else(|| match replies.first() {
         Some(Value::Int(1)) => format!("{noun} with 1 {one}"),
         Some(Value::Int(count)) => format!("{noun} with {count} {many}"),
         _ => format!("{noun} with some {many}"),
@@ -124,9 +124,9 @@ fn bytes(value: &Value) -> Option<&[u8]> {
     if let Value::BulkString(bytes) = value { Some(bytes) } else { None }
 }
 
-/// Guesses which lock library wrote a hash. Copies a small hash into `found`, for display and for [`remove`].
+/// Names the lock library that wrote a hash, if any. Copies a small hash into `found`, for display and for [`remove`].
 fn hash(key: &Key, parts: &[&[u8]], found: &mut Foreign) -> Option<String> {
-    let mut pairs: Vec<_> = parts.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect();
+    let mut pairs = libraries::pairs(parts);
     pairs.sort_unstable();
     let shown = pairs.iter().map(|(field, value)| [*field, b"=", *value].concat()).collect::<Vec<_>>().join(&b' ');
     if shown.len() < LONGEST_VALUE {
@@ -136,14 +136,11 @@ fn hash(key: &Key, parts: &[&[u8]], found: &mut Foreign) -> Option<String> {
     HashLock::of(key, &pairs).map(|lock| lock.to_string())
 }
 
-/// Guesses which lock library wrote a sorted set. Copies a small, whole lock into `found`, for [`remove`].
+/// Names the lock library that wrote a sorted set, if any. Copies a small set that may be a lock into `found`, for
+/// [`remove`].
 fn sorted_set(key: &Key, members: &[&[u8]], found: &mut Foreign) -> Option<String> {
-    if let Some(part) = libraries::part_in_sorted_set(key, members) {
-        return Some(part.into());
-    }
-    let lock = libraries::of_sorted_set(key, members)?;
-    if members.len() <= MOST_MEMBERS {
+    if members.len() <= MOST_MEMBERS && libraries::may_be_lock(key, members) {
         found.seen = members.iter().map(|member| member.to_vec()).collect();
     }
-    Some(lock.into())
+    libraries::sorted_set_lock(key, members).map(Into::into)
 }

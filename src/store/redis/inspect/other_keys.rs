@@ -12,6 +12,7 @@ use crate::store::redis::client::Client;
 use crate::store::redis::client::reads::read;
 use crate::store::redis::libraries;
 use crate::store::{OtherKey, StoreError, StoreResult, glob};
+use crate::suggestion;
 use crate::text::shown_bytes;
 
 /// How many expiries one request reads.
@@ -27,7 +28,9 @@ pub(super) struct OtherKeys {
     /// Why this user may not read one of the keys.
     refusal: Option<StoreError>,
     /// The first matching name that is not a valid rlock key, for the warning.
-    invalid_name: Option<String>,
+    invalid_name: Option<Vec<u8>>,
+    /// The first matching key that a library keeps beside its locks.
+    side_key: Option<String>,
 }
 
 impl OtherKeys {
@@ -63,12 +66,16 @@ impl OtherKeys {
 
     fn select(&mut self, pattern: Option<&str>, name: &[u8]) -> Option<Key> {
         let text = String::from_utf8_lossy(name);
-        if text.contains(":rlock1:") || libraries::is_side_key(&text) || !glob::selects(pattern, &text) {
+        if text.contains(":rlock1:") || !glob::selects(pattern, &text) {
+            return None;
+        }
+        if libraries::is_side_key(&text) {
+            self.side_key.get_or_insert_with(|| text.into());
             return None;
         }
         let key = str::from_utf8(name).ok().and_then(|name| Key::parse(name).ok());
         if key.is_none() {
-            self.invalid_name.get_or_insert_with(|| shown_bytes(name, MOST_SHOWN));
+            self.invalid_name.get_or_insert_with(|| name.into());
         }
         key
     }
@@ -80,6 +87,10 @@ impl OtherKeys {
         }
     }
 
+    pub(super) fn side_key(&self) -> Option<String> {
+        self.side_key.clone()
+    }
+
     pub(super) fn refusal(&self) -> Option<StoreError> {
         self.refusal.clone()
     }
@@ -87,7 +98,14 @@ impl OtherKeys {
     /// Returns a warning if matching keys were skipped for an invalid name or a missing permission.
     pub(super) fn warning(&self) -> Option<String> {
         let invalid = self.invalid_name.iter().map(|name| {
-            format!("rlock cannot use the names of some matching keys, such as `{name}`; use redis-cli for those")
+            // A command line can carry neither a NUL nor, for rlock, invalid UTF-8.
+            let typed = str::from_utf8(name).ok().filter(|name| name.len() <= MOST_SHOWN && !name.contains('\0'));
+            let line = typed.map(|name| format!(" (for the line, see: {})", suggestion::command("inspect", &[name])));
+            format!(
+                "rlock cannot use the names of some matching keys, such as `{}`; use redis-cli for those{}",
+                shown_bytes(name, MOST_SHOWN),
+                line.unwrap_or_default()
+            )
         });
         let refused = self.refusal.iter().map(|why| format!("some matching keys are left out: {why}"));
         invalid.chain(refused).reduce(|first, second| format!("{first}; {second}"))

@@ -65,6 +65,11 @@ impl<'a> Search<'a> {
         self.others.warning()
     }
 
+    /// Returns a matching key that is not reported because a library keeps it beside its locks.
+    pub(in crate::store::redis) fn side_key(&self) -> Option<String> {
+        self.others.side_key()
+    }
+
     /// Reports the keys of other programs. Fails if this user could read none of the keys that were found.
     pub(in crate::store::redis) fn finish(self, each: Visit<'_>) -> StoreResult<()> {
         let refused = self.refused.or_else(|| self.others.refusal());

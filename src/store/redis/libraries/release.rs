@@ -1,39 +1,47 @@
-//! What a library's own release does besides deleting its key. No I/O.
+//! What a library's own release does besides deleting its key, and which further keys belong to its lock. No I/O.
 
-use super::{HashLock, NUMBER, by_format, is_sidekiq_digest, is_uuid};
+use std::time::Duration;
+
+use super::{HashLock, JOB_ID_LENGTH, SIDEKIQ, is_hex, is_number, is_sidekiq_digest, is_uuid, pairs, string_lock};
 use crate::key::Key;
 use crate::store::Foreign;
 
-/// A step of a library's release after its key is deleted. Every step is harmless if the lock is held again by then.
+/// The sorted sets in which sidekiq-unique-jobs lists its locks, whatever their prefix.
+const SIDEKIQ_INDEXES: [&str; 2] = ["uniquejobs:digests", "uniquejobs:expiring_digests"];
+const PERMITS_ARE_LOST: &str = "if it was a semaphore, its program must set up the permits again";
+
+/// A step that wakes a library's waiters after its key is deleted. No step changes a key that exists, so a step may
+/// follow from a guess.
 pub(in crate::store::redis) enum FollowUp {
     /// Publish `message` on each channel.
     Publish { channels: Vec<String>, message: String },
     /// Wake Redisson's waiters on `channel`. If the lock is fair, they are in the list `queue`, and have own channels.
     Redisson { channel: String, queue: String },
-    /// Push to the list on which the waiters of python-redis-lock sleep.
-    Signal(Key),
-    /// Remove the other keys of this digest of sidekiq-unique-jobs, and wake its next job.
-    Sidekiq(String),
+    /// Create the `list` on which waiters sleep, with an element that expires after `lasts`. With `only_if_free`, do so
+    /// only if the lock is not held again, since a waiter that is woken in vain gives up.
+    Signal { list: Key, lasts: Duration, only_if_free: bool },
     /// rlock cannot complete the release, and prints this warning instead.
     Unsupported(&'static str),
 }
-
-const PERMITS_ARE_LOST: &str = "if it was a semaphore, its program must set up the permits again";
 
 impl FollowUp {
     /// Returns the steps to take after `removed` was deleted from `key`. Empty for libraries whose waiters poll.
     pub(in crate::store::redis) fn after(key: &Key, removed: &Foreign) -> Vec<Self> {
         match removed.kind.as_str() {
-            "hash" => Self::after_hash(key, &removed.seen).into_iter().collect(),
+            "hash" => Self::after_hash(key, removed).into_iter().collect(),
             "string" => Self::after_string(key.as_str(), &removed.value),
             _ => Vec::new(),
         }
     }
 
-    fn after_hash(key: &Key, content: &[Vec<u8>]) -> Option<Self> {
-        let pairs: Vec<_> = content.chunks_exact(2).map(|pair| (&pair[0][..], &pair[1][..])).collect();
-        let tagged = if key.hash_tag().is_some() { key.to_string() } else { format!("{{{key}}}") };
-        Some(match HashLock::of(key, &pairs)? {
+    fn after_hash(key: &Key, removed: &Foreign) -> Option<Self> {
+        if let Some(digest) = sidekiq_digest(key, removed) {
+            let list = Key::parse(&format!("{digest}:QUEUED")).ok()?;
+            return Some(Self::Signal { list, lasts: Duration::from_secs(5), only_if_free: true });
+        }
+        let content: Vec<_> = removed.seen.iter().map(Vec::as_slice).collect();
+        let tagged = tagged(key);
+        Some(match HashLock::of(key, &pairs(&content))? {
             HashLock::Redisson { .. } | HashLock::RedissonMulti => Self::Redisson {
                 channel: format!("redisson_lock__channel:{tagged}"),
                 queue: format!("redisson_lock_queue:{tagged}"),
@@ -42,7 +50,7 @@ impl FollowUp {
             HashLock::RedissonReadWrite { .. } => {
                 Self::Publish { channels: vec![format!("redisson_rwlock:{tagged}")], message: "1".into() }
             }
-            HashLock::Sidekiq { digest, .. } => Self::Sidekiq(digest.into()),
+            HashLock::Sidekiq { .. } => return None,
             HashLock::RedisSemaphore => Self::Unsupported(PERMITS_ARE_LOST),
         })
     }
@@ -52,17 +60,64 @@ impl FollowUp {
         let limits = [
             (is_sidekiq_digest(name, value), "the lock itself is the key that ends in :LOCKED, so remove that too"),
             (name.starts_with("rueidislock:"), "rueidislock has several keys for one lock, so remove the others too"),
-            (by_format(value) == NUMBER, PERMITS_ARE_LOST),
+            (is_number(value) && string_lock(name, value).is_none(), PERMITS_ARE_LOST),
         ];
         let mut all: Vec<_> =
             limits.into_iter().filter(|(fits, _)| *fits).map(|(_, text)| Self::Unsupported(text)).collect();
-        let signal = name.strip_prefix("lock:").and_then(|rest| Key::parse(&format!("lock-signal:{rest}")).ok());
-        all.extend(signal.map(Self::Signal));
+        // The list of python-redis-lock.
+        let list = name.strip_prefix("lock:").and_then(|rest| Key::parse(&format!("lock-signal:{rest}")).ok());
+        all.extend(list.map(|list| Self::Signal { list, lasts: Duration::from_secs(1), only_if_free: false }));
         if str::from_utf8(value).is_ok_and(is_uuid) {
             all.push(Self::Publish { channels: spring_channels(name), message: name.into() });
         }
         all
     }
+}
+
+/// What shows that a further key belongs to a lock, and so may be removed with it.
+#[derive(Clone)]
+pub(in crate::store::redis) enum Evidence {
+    /// The key is a string with one of these values.
+    Value(Vec<Vec<u8>>),
+    /// The key is a sorted set with this member. Only the member belongs to the lock.
+    Member(String),
+    /// Only the key's name fits, so it is never removed.
+    None,
+}
+
+/// Returns the further keys that the library of the lock `found` at `key` may keep for it.
+pub(in crate::store::redis) fn related(key: &Key, found: &Foreign) -> Vec<(Key, Evidence)> {
+    let mut names = Vec::new();
+    if let Some(digest) = sidekiq_digest(key, found) {
+        names.push((digest.into(), Evidence::Value(found.seen.iter().step_by(2).cloned().collect())));
+        names.extend(SIDEKIQ_INDEXES.map(|index| (index.into(), Evidence::Member(digest.into()))));
+        names.extend([":INFO", ":PRIMED"].map(|end| (format!("{digest}{end}"), Evidence::None)));
+    }
+    for follow_up in FollowUp::after(key, found) {
+        match follow_up {
+            FollowUp::Signal { list, .. } => names.push((list.to_string(), Evidence::None)),
+            FollowUp::Redisson { queue, .. } => {
+                let others = ["timeout", "token"].map(|part| format!("redisson_lock_{part}:{}", tagged(key)));
+                names.extend([queue].into_iter().chain(others).map(|name| (name, Evidence::None)));
+            }
+            FollowUp::Publish { .. } | FollowUp::Unsupported(_) => {}
+        }
+    }
+    names.into_iter().filter_map(|(name, evidence)| Some((Key::parse(&name).ok()?, evidence))).collect()
+}
+
+/// If `found` may be a lock of sidekiq-unique-jobs, returns its key without `:LOCKED`. An application can choose the
+/// prefix, which the library follows with a hash of the job.
+fn sidekiq_digest<'a>(key: &'a Key, found: &Foreign) -> Option<&'a str> {
+    let digest = key.as_str().strip_suffix(":LOCKED").filter(|_| found.kind == "hash")?;
+    let hash = digest.strip_suffix(":RUN").unwrap_or(digest).rsplit(':').next()?.as_bytes();
+    let has_job = found.seen.first()?.len() == JOB_ID_LENGTH;
+    (digest.contains(SIDEKIQ) || has_job && (is_hex(hash, 32) || is_hex(hash, 64))).then_some(digest)
+}
+
+/// Returns `key` as Redisson writes it into the names of a lock's other keys.
+fn tagged(key: &Key) -> String {
+    if key.hash_tag().is_some() { key.to_string() } else { format!("{{{key}}}") }
 }
 
 /// Returns every unlock channel that old or new Spring versions may use for the key `name`. Spring's registry name may

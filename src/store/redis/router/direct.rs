@@ -12,7 +12,6 @@ use super::topology::Topology;
 use super::url::Deployment;
 use crate::clock::BootInstant;
 use crate::exit::Error;
-use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::password_command;
 use crate::net::servers::Server;
@@ -72,8 +71,8 @@ impl BackendUrl for RedisUrl {
         self.acl_command("", pattern, subcommands, options)
     }
 
-    fn removal_command(&self, key: &Key, options: &Options) -> Option<String> {
-        Some(format!("{} DEL {}", self.redis_cli(options), quoted(key.as_str())))
+    fn removal_command(&self, key: &str, options: &Options) -> Option<String> {
+        Some(format!("{} DEL {}", self.redis_cli(options), quoted(key)))
     }
 }
 

@@ -1,9 +1,9 @@
-//! Removes another program's lock, and does the rest of what its library's release would do.
+//! Removes another program's lock, and wakes its library's waiters.
 
 use redis::{RedisResult, Value, cmd};
 
 use super::Router;
-use crate::clock::BootInstant;
+use crate::clock::{BootInstant, ms};
 use crate::key::Key;
 use crate::store::redis::acl::rights::Purpose;
 use crate::store::redis::client::connection::Connection;
@@ -13,24 +13,16 @@ use crate::store::{Foreign, StoreResult};
 /// How many waiters of a Redisson fair lock are woken. The first alone is not enough, since it may be dead.
 const MOST_WOKEN: usize = 100;
 
-/// The script that wakes a python-redis-lock waiter, with a list element that lasts a second. KEYS: the list.
+/// The script that wakes a waiter that sleeps on a missing list. KEYS: the list, and then any lock that must be free.
+/// ARGV: for how many milliseconds the list lasts.
 const SIGNAL: &str = "
-if redis.call('TYPE', KEYS[1]).ok == 'none' then
-  redis.call('RPUSH', KEYS[1], 1)
-  redis.call('PEXPIRE', KEYS[1], 1000)
+for _, key in ipairs(KEYS) do
+  if redis.call('TYPE', key).ok ~= 'none' then
+    return
+  end
 end
-";
-
-/// The script that cleans up after a sidekiq-unique-jobs lock and wakes the next job, unless the lock is held again.
-const SIDEKIQ: &str = "
-local lock, digest, info, primed, queued, index, expiring_index = unpack(KEYS)
-if redis.call('TYPE', lock).ok == 'none' then
-  redis.call('DEL', digest, info, primed)
-  redis.call('ZREM', index, digest)
-  redis.call('ZREM', expiring_index, digest)
-  redis.call('RPUSH', queued, 1)
-  redis.call('PEXPIRE', queued, 5000)
-end
+redis.call('RPUSH', KEYS[1], 1)
+redis.call('PEXPIRE', KEYS[1], ARGV[1])
 ";
 
 const NOT_WOKEN: &str = "any waiters that listen for its release were not woken, so restart them if they hang";
@@ -38,12 +30,12 @@ const DEAD_WAITER: &str = "the first waiter of this fair lock seems to be gone, 
                            wait times out";
 
 impl Router {
-    /// Removes the lock if it still equals `shown`, and completes its library's release. Warns of steps that fail.
+    /// Removes the lock if it still equals `shown`, and wakes its library's waiters. Warns of steps that fail.
     pub(super) fn release_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
         let is_removed = self.route(key, deadline, |node| node.client.remove_if_unchanged(key, shown, deadline))?;
         // Run the follow-ups even if nothing was removed: an earlier try may have removed the key and lost its reply.
         for follow_up in FollowUp::after(key, shown) {
-            let routed_by = if let FollowUp::Signal(list) = &follow_up { list } else { key };
+            let routed_by = if let FollowUp::Signal { list, .. } = &follow_up { list } else { key };
             let result = self.route(routed_by, deadline, |node| {
                 node.client.request((Purpose::Wake, Some(routed_by)), deadline, |connection| {
                     perform(connection, key, &follow_up)
@@ -72,12 +64,9 @@ fn perform(connection: &mut Connection, key: &Key, follow_up: &FollowUp) -> Redi
             let is_heard = publish(connection, &channels, "0")?;
             return Ok((!waiters.is_empty() && !is_heard).then_some(DEAD_WAITER));
         }
-        FollowUp::Signal(list) => cmd("EVAL").arg(SIGNAL).arg(1).arg(list.as_str()).exec(connection)?,
-        FollowUp::Sidekiq(digest) => {
-            let mut keys = vec![key.to_string()];
-            keys.extend(["", ":INFO", ":PRIMED", ":QUEUED"].map(|end| format!("{digest}{end}")));
-            keys.extend(["uniquejobs:digests", "uniquejobs:expiring_digests"].map(String::from));
-            cmd("EVAL").arg(SIDEKIQ).arg(keys.len()).arg(keys).exec(connection)?;
+        FollowUp::Signal { list, lasts, only_if_free } => {
+            let keys: Vec<_> = [list].into_iter().chain(only_if_free.then_some(key)).map(Key::as_str).collect();
+            cmd("EVAL").arg(SIGNAL).arg(keys.len()).arg(keys).arg(ms(*lasts)).exec(connection)?;
         }
         FollowUp::Unsupported(remark) => return Ok(Some(remark)),
     }

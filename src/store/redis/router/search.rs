@@ -45,6 +45,7 @@ impl Router {
         if let Some(warning) = search.warning() {
             self.warn(&warning);
         }
+        self.unlisted_side_key = search.side_key();
         search.finish(each)
     }
 

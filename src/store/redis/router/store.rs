@@ -11,13 +11,13 @@ use crate::key::Key;
 use crate::net::extended_wait::Scout;
 use crate::once::JobRecord;
 use crate::store::doctor::{DoctorReport, DoctorRequest};
-use crate::store::redis::Redis;
 use crate::store::redis::history::history;
+use crate::store::redis::{Redis, libraries};
 use crate::store::transfer::{Transfers, Work};
 use crate::store::{
     Backend, Ballot, Batches, Capabilities, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Liveness,
     Locking, LogKind, Obstacle, OpRequest, OptionSupport, Outcome, PastClaim, Query, Records, Recovers, Recovery,
-    Repairs, StoreError, StoreResult, Visit, Voter,
+    Repairs, SharesKeys, StoreError, StoreResult, Visit, Voter,
 };
 use crate::timing;
 
@@ -91,7 +91,9 @@ impl Locking for Router {
     }
 
     fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Inspection> {
-        self.route(key, deadline, |node| node.client.inspect(key, deadline)).map(Inspection::from)
+        let status = self.route(key, deadline, |node| node.client.inspect(key, deadline))?;
+        let certainty = status.foreign.as_ref().map(|found| libraries::certainty(key, found)).unwrap_or_default();
+        Ok(Inspection { certainty, ..status.into() })
     }
 
     fn diagnose(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
@@ -194,6 +196,10 @@ impl Backend for Router {
     }
 
     fn voter(&mut self) -> Option<&mut dyn Voter> {
+        Some(self)
+    }
+
+    fn shares_keys(&mut self) -> Option<&mut dyn SharesKeys> {
         Some(self)
     }
 }

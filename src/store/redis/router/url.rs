@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use super::Router;
 use crate::exit::Error;
-use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::dial::Endpoint;
 use crate::net::servers::Server;
@@ -234,8 +233,8 @@ impl BackendUrl for Deployment {
         self.data.acl_command(self.commands(), pattern, subcommands, options)
     }
 
-    fn removal_command(&self, key: &Key, options: &Options) -> Option<String> {
-        let key = quoted(key.as_str());
+    fn removal_command(&self, key: &str, options: &Options) -> Option<String> {
+        let key = quoted(key);
         let Some(service) = &self.service else {
             return Some(format!("{} -c DEL {key}", self.seeds[0].redis_cli(options)));
         };
