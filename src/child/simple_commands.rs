@@ -33,8 +33,8 @@ pub(crate) fn of_arguments(arguments: &[OsString]) -> Vec<SimpleCommand> {
     }
 }
 
-/// Returns the commands of `line` up to the first that needs a shell to understand it, or that may change the meaning of
-/// the later commands, as `cd` does.
+/// Returns the commands of `line` up to the first that needs a shell to understand it, or that may change the meaning
+/// of the later commands, as `cd` does.
 pub(crate) fn of_line(line: &str) -> Vec<SimpleCommand> {
     let line = &without_braces(line);
     // A name that also occurs without a `$` may be assigned or read in the line.

@@ -72,8 +72,9 @@ pub struct Global {
     ///
     /// The server may have lost locks, and their holders get this long to reclaim them. The time counts against
     /// --store-timeout, not --wait. It can be from 0 to 24h. If it is as long as the longest ttl in use, even a holder
-    /// that cannot reach the server is safe. On PostgreSQL with a pooler, any time other than 0 is raised to at least
-    /// 18s. See "When Redis loses a lock" in rlock-redis-failover(7).
+    /// that cannot reach the server is safe. On PostgreSQL, any time other than 0 is raised to at least 18s with a
+    /// pooler, and to 30s after a restore; such a grace does not count against --store-timeout. See "When Redis loses a
+    /// lock" in rlock-redis-failover(7).
     #[arg(long, global = true, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true, env = "RLOCK_RECOVERY_GRACE", hide_env_values = true)]
     pub recovery_grace: Option<String>,
     /// Whether the grace came from the environment.

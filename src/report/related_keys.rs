@@ -7,9 +7,9 @@ use crate::text::{escape, short};
 /// The warning about a value that nothing shows to be a lock.
 pub(crate) const CAUTION: &str = "this may be data, and not a lock";
 
-/// Names what is removed from these keys, as in "`a` and its entry in `b`". Returns `None` if there are no keys.
+/// Names what is removed from these keys, as in "`a` and the lock's entry in `b`". Returns `None` if there are no keys.
 pub(crate) fn removed(keys: &[RelatedKey]) -> Option<String> {
-    let part = |key: &RelatedKey| if key.relation == Relation::Index { "its entry in " } else { "" };
+    let part = |key: &RelatedKey| if key.relation == Relation::Index { "the lock's entry in " } else { "" };
     listed(keys.iter().map(|key| format!("{}`{}`", part(key), escape(&key.name))))
 }
 
@@ -18,7 +18,7 @@ pub(crate) fn removed(keys: &[RelatedKey]) -> Option<String> {
 pub(crate) fn left(keys: &[RelatedKey], is_only_removal: bool) -> impl Iterator<Item = String> {
     let with_time = |key: &RelatedKey| {
         let time = key.left.map_or("no expiry".into(), |left| format!("{} left", short(left)));
-        let part = if key.relation == Relation::Index { "its entry in " } else { "" };
+        let part = if key.relation == Relation::Index { "the lock's entry in " } else { "" };
         format!("{part}`{}` ({time})", escape(&key.name))
     };
     let of = |is_own| listed(keys.iter().filter(|key| (key.relation == Relation::Own) == is_own).map(with_time));
@@ -35,9 +35,12 @@ pub(crate) fn left(keys: &[RelatedKey], is_only_removal: bool) -> impl Iterator<
 pub(crate) fn unsearched(places: &Unsearched) -> impl Iterator<Item = String> {
     let databases = match places.databases.as_deref() {
         None => Some("the server's other databases were not searched; to search one, put its number in the URL".into()),
-        Some([one]) => Some(format!("database {one} has keys too, and was not searched; put its number in the URL")),
-        Some(all) => listed(all.iter().map(u32::to_string))
-            .map(|all| format!("databases {all} have keys too, and were not searched; put one's number in the URL")),
+        Some([one]) => {
+            Some(format!("database {one} has keys too, and was not searched; to search it, put its number in the URL"))
+        }
+        Some(all) => listed(all.iter().map(u32::to_string)).map(|all| {
+            format!("databases {all} have keys too, and were not searched; to search one, put its number in the URL")
+        }),
     };
     let side_key = places.side_key.as_ref().map(|name| {
         let inspect = suggestion::command("inspect", &[name]);

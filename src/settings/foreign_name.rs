@@ -4,10 +4,8 @@ use super::StoreSettings;
 use crate::cli::TaskArgs;
 use crate::exit::{Error, ExitKind};
 use crate::key::Key;
+use crate::store::OtherKey;
 use crate::text::shown;
-
-/// The longest name for which a command is printed, in bytes.
-const LONGEST_NAME: usize = 1024;
 
 /// Fails with 64 if `task` looks at or removes such a key, and the store has a command of its own to delete it.
 pub(super) fn refuse_unusable(task: &TaskArgs, store: &StoreSettings) -> Result<(), Error> {
@@ -16,14 +14,14 @@ pub(super) fn refuse_unusable(task: &TaskArgs, store: &StoreSettings) -> Result<
         TaskArgs::ForceRelease(args) => &args.keys,
         _ => return Ok(()),
     };
-    let may_be_foreign = |name: &&str| (1..=LONGEST_NAME).contains(&name.len()) && !name.contains(":rlock1:");
+    let may_be_foreign = |name: &&str| (1..=OtherKey::LONGEST_NAME).contains(&name.len()) && !name.contains(":rlock1:");
     let refusal = |name: &str| {
         let why = Key::parse(name).err()?;
         // Leave out the advice to write the key differently.
         let fault = why.split(';').next()?;
         let command = store.url.backend().removal_command(name, &store.options)?;
         Some(format!(
-            "rlock cannot use the key `{}`, which {fault}; if it is another program's lock, and not data, remove it \
+            "the key `{}` {fault}, so rlock cannot use it; if it is another program's lock, and not data, remove it \
              with: {command}",
             shown(name, 40)
         ))

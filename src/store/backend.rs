@@ -310,6 +310,8 @@ pub(crate) struct OtherKey {
 impl OtherKey {
     /// The limit on other programs' keys in a search. One extra key is reported to show that the list was truncated.
     pub(crate) const MOST: usize = 10_000;
+    /// The longest name, in bytes, for which rlock prints a command although the name is not a valid key.
+    pub(crate) const LONGEST_NAME: usize = 4096;
 }
 
 /// A callback for each result of a search. Returning false stops the search.

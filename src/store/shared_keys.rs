@@ -8,11 +8,17 @@ use crate::key::Key;
 
 /// Finds the keys beside another program's lock, and the places that a search has left out.
 pub(crate) trait SharesKeys {
-    /// Returns the existing keys that are named after the lock `shown` at `key`, as far as this user may read them.
-    fn related_keys(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<Vec<RelatedKey>>;
+    /// Returns the existing keys that are named after `key`, as far as this user may read them: those of rlock, and
+    /// those of the library whose lock is `shown`.
+    fn related_keys(
+        &mut self,
+        key: &Key,
+        shown: Option<&Foreign>,
+        deadline: BootInstant,
+    ) -> StoreResult<Vec<RelatedKey>>;
 
-    /// Removes what belongs to the lock `shown` from the related key `name`. Returns false if that key's content does not
-    /// show that, or if `key` is in use.
+    /// Removes what belongs to the lock `shown` from the related key `name`. Returns false if that key's content does
+    /// not show that, or if `key` is in use.
     fn remove_related(&mut self, key: &Key, shown: &Foreign, name: &str, deadline: BootInstant) -> StoreResult<bool>;
 
     /// Returns where the last search or inspection has not looked.

@@ -244,6 +244,7 @@ impl<'a> Client<'a> {
     /// Tells a user at a terminal, whose search came up empty, where it has not looked. Best effort.
     pub(super) fn note_unsearched(&mut self) {
         if self.prints_to_terminal()
+            && self.logger.output().quiet == 0
             && let Some(store) = self.store.shares_keys()
             && let Ok(places) = store.unsearched(BootInstant::now() + timing::LONGEST_TRY)
         {

@@ -145,11 +145,7 @@ pub fn force_release(settings: &Settings, force: &ForceReleaseSettings) -> anyho
         } else {
             client.logger.log(&removal.notice(why));
         }
-        match &removal.target {
-            Target::Foreign(found) if outcome == Verdict::ForeignRemoved => removal.note_left(&mut client, found),
-            Target::Nothing if removal.view.token.is_none() => client.note_unsearched(),
-            _ => {}
-        }
+        removal.note_other_keys(&mut client, outcome);
         worst = worst.max(code);
     }
     Ok(Exit::Code(worst))
@@ -284,7 +280,8 @@ impl<'a> Removal<'a> {
             return Ok((Verdict::LeftAlone, ForceReleaseNotice::Declined));
         }
         // End the claims that the store has lost, as in a failover, only with consent: the user gave `--yes`, or was
-        // shown that rlock's own claims hold or block the key. That leaves a key behind, so spare an application's keys.
+        // shown that rlock's own claims hold or block the key. Doing so writes a side key, so skip it for a key that
+        // only an application uses.
         if self.force.yes && !self.is_unused_by_rlock() || matches!(self.target, Target::Holders(_) | Target::Recovery)
         {
             self.end_lost(client)?;

@@ -10,6 +10,7 @@ use crate::report::{HolderView, Owner};
 use crate::store::KeyStatus;
 use crate::text::{short, short_ms, shown};
 
+const STILL_HELD: &str = "a waiter has taken over, or a second holder remains";
 const STEPS_GO_ON: &str = "the holder's steps are not stopped, except those under `rlock run`";
 
 /// A progress or result message of `force-release`. The fields `is` and `was` describe the current and former holder.
@@ -68,7 +69,8 @@ pub enum ForceReleaseNotice<'a> {
     AcquiredPassedAtOnce {
         was: &'a str,
     },
-    /// A key of another program was deleted. `further` names what went with it, and `is_back` says that it exists again.
+    /// A key of another program was deleted. `further` names what went with it, and `is_back` says that the key exists
+    /// again.
     KeyRemoved {
         was: &'a str,
         may_be_data: bool,
@@ -94,17 +96,10 @@ impl ForceReleaseNotice<'_> {
                 format!("{key} is held by {is}, which rlock does not remove; left alone{by_hand}")
             }
             Self::ForeignRemoved { was } => format!("{key} was held by {was}; removed"),
-            Self::ForeignRemovedFirst { was } => {
-                format!(
-                    "{key} was held by {was}; removed; a waiter has taken over, or a second holder remains ({hint})"
-                )
-            }
+            Self::ForeignRemovedFirst { was } => format!("{key} was held by {was}; removed; {STILL_HELD} ({hint})"),
             Self::KeyRemoved { was, may_be_data, ref further, is_back } => {
-                let what =
-                    if may_be_data { format!("which was {was}; {CAUTION}") } else { format!("which looks like {was}") };
-                let further = further.as_ref().map(|names| format!("; also removed {names}")).unwrap_or_default();
                 let back = if is_back { format!("; the key is in use again ({hint})") } else { String::new() };
-                format!("removed {key}, {what}{further}{back}")
+                removal(&key, was, may_be_data, further.as_deref()) + &back
             }
             Self::Changed => format!("{key} has changed since it was shown; left alone ({hint})"),
             Self::WaiterRemoved(id) => format!("claim {id} waited for {key}; removed"),
@@ -145,6 +140,13 @@ impl ForceReleaseNotice<'_> {
             ),
         }
     }
+}
+
+/// Says that the `key` of another program is gone, what it `was`, and which `further` keys went with it.
+fn removal(key: &str, was: &str, may_be_data: bool, further: Option<&str>) -> String {
+    let what = if may_be_data { format!("which was {was}; {CAUTION}") } else { format!("which looks like {was}") };
+    let further = further.map(|names| format!("; also removed {names}")).unwrap_or_default();
+    format!("removed {key}, {what}{further}")
 }
 
 fn successor(before: &[HolderView], status: &KeyStatus) -> String {

@@ -85,6 +85,10 @@ impl Catalog {
         self.tables > 0
     }
 
+    pub(super) fn has_pg_restore(&self) -> bool {
+        self.restorers.iter().any(|session| session.program == "pg_restore")
+    }
+
     pub(super) fn is_whole(&self) -> bool {
         self.primary_keys == TABLES.len()
     }

@@ -32,6 +32,10 @@ use crate::store::{ConnectionState, Options, StoreError, StoreResult};
 /// They are local to the transaction, because a pooler would otherwise leak them to other clients.
 const SETTINGS: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = on; \
     SET LOCAL row_security = off; SET LOCAL search_path = pg_catalog; SET LOCAL client_min_messages = warning";
+/// Makes the server end a request soon after its connection is closed. Only some systems accept this setting.
+const WATCH_CONNECTION: &str = "SELECT WHERE CASE \
+    WHEN version() LIKE '%linux%' AND current_setting('client_connection_check_interval', true) IS NOT NULL \
+    THEN set_config('client_connection_check_interval', '100', true) IS NULL END";
 /// How much `statement_timeout` exceeds the client's timeout. This keeps most timeouts out of the server's log.
 const SERVER_TIMEOUT_MARGIN: Duration = Duration::from_millis(500);
 /// The upper limit for a round-trip estimate that is based only on timeouts.
@@ -194,15 +198,8 @@ impl Client {
             if deadline.left().is_zero() && self.connector.has_reached {
                 self.note_timeout(began);
             }
-            let mut connection = connection?;
-            if let Err(failure) = self.unfinished.cancel(self.connector.current, &mut connection, deadline) {
-                let error = failure.of_login(&self.connector.name(), "");
-                if error != StoreError::Cancelled {
-                    self.leave_host();
-                }
-                return Err(error);
-            }
-            self.connection = Some(connection);
+            self.connection = Some(connection?);
+            self.cancel_unfinished(deadline)?;
         }
         Ok(())
     }
@@ -217,9 +214,10 @@ impl Client {
     fn exchange(&mut self, statements: &str, writes: bool, deadline: BootInstant) -> StoreResult<Reply> {
         let timeout_ms = ms(extended_wait::latest(deadline).left() + SERVER_TIMEOUT_MARGIN).min(i32::MAX as u64);
         let timeout = sql::set_local("statement_timeout", timeout_ms);
-        let settings = format!("{SETTINGS}; {timeout} {}", self.unfinished.tag());
+        let mut settings = format!("{SETTINGS}; {timeout}");
         // A direct connection cancels its own request when it is closed.
         if !self.connection().is_some_and(|connection| connection.is_direct) {
+            settings = format!("{settings}; {WATCH_CONNECTION} {}", self.unfinished.tag());
             self.unfinished.add(self.connector.current);
         }
         let sent = BootInstant::now();

@@ -13,6 +13,8 @@ pub(super) const SEQUENCE: &str = "rlock_records_created_seq";
 pub(super) const DATABASE_OWNER: &str = "(SELECT datdba FROM pg_database WHERE datname = current_database())";
 pub(super) const OTHER_SESSIONS: &str =
     "pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()";
+const SUBSCRIPTIONS: &str =
+    "SELECT FROM pg_subscription JOIN pg_database d ON d.oid = subdbid WHERE datname = current_database()";
 
 /// Returns an SQL expression for the schema's oid, which is NULL if the schema is missing.
 pub(super) fn namespace(schema: &Schema) -> String {
@@ -94,7 +96,8 @@ pub(super) fn forget_origin(schema: &Schema) -> String {
 pub(super) fn store_first_seen(schema: &Schema, before: Option<FirstSeen>, after: FirstSeen) -> String {
     format!(
         "INSERT INTO {schema}.rlock_records AS stored (name, version, value) VALUES ('{}', '{}', {}) \
-         ON CONFLICT (name) DO UPDATE SET version = excluded.version, value = excluded.value WHERE stored.version = '{}'",
+         ON CONFLICT (name) DO UPDATE SET version = excluded.version, value = excluded.value \
+           WHERE stored.version = '{}'",
         first_seen::RECORD,
         after.version(),
         bytes(&after.value()),
@@ -116,7 +119,7 @@ pub(super) fn by_run(schema: &Schema, need_grace: bool) -> String {
 /// Returns the SQL with which an administrator creates the tables.
 /// Where possible the database's owner owns them, and so can restore them.
 ///
-/// A replication subscriber gets no format row, which would conflict with the row copied from the publisher.
+/// A replication subscriber gets no format row and no record, which would conflict with those copied from the publisher.
 pub(super) fn by_administrator(schema: &Schema) -> String {
     let before = format!(
         "
@@ -137,12 +140,15 @@ pub(super) fn by_administrator(schema: &Schema) -> String {
         publications(schema).replace('\n', "\n  "),
         namespace(schema)
     );
-    let after =
-        format!("{}\n    PERFORM set_config('role', current_setting('rlock.role'), true);", first_epoch(schema));
+    let after = format!(
+        "{}\n    {}\n    PERFORM set_config('role', current_setting('rlock.role'), true);",
+        first_epoch(schema),
+        first_seen_row(schema)
+    );
     format!(
         "{};
 DO $$ BEGIN
-  IF NOT EXISTS (SELECT FROM pg_subscription JOIN pg_database d ON d.oid = subdbid WHERE datname = current_database()) THEN
+  IF NOT EXISTS ({SUBSCRIPTIONS}) THEN
     {};
   END IF;
   {}
@@ -150,6 +156,21 @@ END $$;",
         create_if_missing(schema, &before, &after),
         format_row(schema),
         owners_rights(schema).replace("\n  ", "\n")
+    )
+}
+
+/// Returns SQL that stores the [`FirstSeen`] of new tables, so that a dump from before the first run shows its restore.
+fn first_seen_row(schema: &Schema) -> String {
+    format!(
+        "INSERT INTO {schema}.rlock_records (name, version, value) SELECT '{}',
+      {NOW_US} / 1000,
+      convert_to(json_build_object('constraints', sum(oid::bigint), 'is_restored', false)::text, 'UTF8')
+      FROM pg_constraint WHERE contype = 'p' AND conrelid IN (
+        {})
+      HAVING NOT EXISTS (
+        {SUBSCRIPTIONS});",
+        first_seen::RECORD,
+        existing(schema)
     )
 }
 

@@ -36,6 +36,7 @@ struct Survey {
     is_read_only: bool,
     fsync: bool,
     autovacuum: bool,
+    track_activities: bool,
     synchronous_names: String,
     /// The names of the connected replication clients that are not known to lag.
     receivers: Vec<String>,
@@ -57,6 +58,7 @@ fn survey_statement(schema: &Schema) -> String {
            pg_postmaster_start_time() AS started, \
            pg_is_in_recovery() AS is_standby, current_setting('transaction_read_only')::bool AS is_read_only, \
            current_setting('fsync')::bool AS fsync, current_setting('autovacuum')::bool AS autovacuum, \
+           current_setting('track_activities')::bool AS track_activities, \
            current_setting('synchronous_standby_names') AS synchronous_names, \
            ARRAY(SELECT application_name FROM pg_stat_replication \
              WHERE coalesce(state = 'streaming', application_name <> 'pg_basebackup')) AS receivers, \
@@ -99,7 +101,8 @@ pub(super) fn diagnose(
     for mut host in client.for_each_host() {
         match examine(&mut host, BootInstant::now() + request_timeout) {
             Ok((survey, node)) => {
-                let findings = verification(&host).into_iter().chain(pooler(&host)).chain(session_mode(&mut host));
+                let findings = verification(&host).into_iter().chain(pooler(&host)).chain(untracked(&host, &survey));
+                let findings = findings.chain(session_mode(&mut host));
                 report.findings.extend(findings.map(|finding| finding.on(&node.name)));
                 surveys.push((survey, node.name.clone()));
                 report.nodes.push(node);
@@ -163,6 +166,14 @@ fn pooler(client: &Client) -> Option<Finding> {
     let why = "a holder with a ttl under 30s can lose its lease in that time, and the grace lasts at least 18s";
     let fix = "set its server_login_retry = 1, or else keep --ttl at 30s or more";
     (!client.connection()?.is_direct).then(|| Finding::note("failover_time", what, why, fix))
+}
+
+/// Notes that rlock cannot find its own requests behind a pooler, and so cannot cancel them.
+fn untracked(client: &Client, survey: &Survey) -> Option<Finding> {
+    let what = "track_activities is off, and there is a pooler";
+    let why = "while a synchronous standby is away, each run that gives up leaves a connection waiting for it";
+    let finding = Finding::note("clients", what, why, "set track_activities = on");
+    (client.is_pooled() && !survey.track_activities).then_some(finding)
 }
 
 fn publication(catalog: &Catalog) -> Option<Finding> {

@@ -1,8 +1,8 @@
 //! How long runs wait after the tables have been replaced. No clock, no I/O.
 //!
 //! A restore grants privileges last, so a holder may be locked out of tables that other roles can already use. Such a
-//! holder cannot renew, and its lease ends at most one ttl after the tables became complete. Both waits therefore count
-//! from when a run first saw the complete tables.
+//! holder cannot renew, and its lease ends at most one ttl after the tables became complete. So the time at which a run
+//! first saw the complete tables is stored.
 
 use std::time::Duration;
 
@@ -62,19 +62,27 @@ impl FirstSeen {
         serde_json::to_vec(&self.tables).unwrap_or_default()
     }
 
-    /// How much of the grace after a restore is left at `now_ms`.
-    pub(super) fn grace_left(self, now_ms: u64) -> Duration {
-        if self.tables.is_restored { self.left_of(RESTORE_GRACE, now_ms) } else { Duration::ZERO }
+    /// Whether this stored row shows that the tables whose oids add up to `constraints` were restored.
+    pub(super) fn shows_restore(self, constraints: u64) -> bool {
+        self.tables.is_restored || self.tables.constraints != constraints
+    }
+
+    /// How much of the grace after a restore is left at `now_ms`. It begins anew with each `epoch`, and so with each
+    /// sight of a session that is locked out, but ends with the wait for rights.
+    pub(super) fn grace_left(self, epoch: Option<u64>, now_ms: u64) -> Duration {
+        let began_ms = epoch.unwrap_or(now_ms).max(self.at_ms);
+        let left = left_of(RESTORE_GRACE, began_ms, now_ms).min(self.wait_for_rights_left(now_ms));
+        if self.tables.is_restored { left } else { Duration::ZERO }
     }
 
     /// How much longer than `now_ms` runs wait for a session's privileges.
     pub(super) fn wait_for_rights_left(self, now_ms: u64) -> Duration {
-        self.left_of(LONGEST_WAIT_FOR_RIGHTS, now_ms)
+        left_of(LONGEST_WAIT_FOR_RIGHTS, self.at_ms, now_ms)
     }
+}
 
-    fn left_of(self, whole: Duration, now_ms: u64) -> Duration {
-        whole.saturating_sub(Duration::from_millis(now_ms.saturating_sub(self.at_ms)))
-    }
+fn left_of(whole: Duration, began_ms: u64, now_ms: u64) -> Duration {
+    whole.saturating_sub(Duration::from_millis(now_ms.saturating_sub(began_ms)))
 }
 
 #[cfg(test)]
@@ -88,12 +96,13 @@ mod tests {
     #[test]
     fn only_tables_that_replace_others_have_the_long_grace() {
         let first = FirstSeen::updated(None, 7, false, HOUR_MS);
-        assert_eq!(first.grace_left(HOUR_MS), Duration::ZERO);
+        assert_eq!(first.grace_left(None, HOUR_MS), Duration::ZERO);
         // On Aurora, every start of the server looks like a restore to the older records.
         assert_eq!(FirstSeen::updated(Some(first), 7, true, 2 * HOUR_MS), first);
         for restored in [FirstSeen::updated(Some(first), 8, false, HOUR_MS), FirstSeen::updated(None, 8, true, HOUR_MS)]
         {
-            assert_eq!(restored.grace_left(HOUR_MS + 1000), Duration::from_secs(29));
+            let left = |epoch, after_s: u64| restored.grace_left(epoch, HOUR_MS + after_s * 1000).as_secs();
+            assert_eq!([left(Some(0), 1), left(Some(HOUR_MS + 60_000), 61), left(None, 590)], [29, 29, 10]);
             assert_eq!(FirstSeen::updated(Some(restored), 8, false, 2 * HOUR_MS), restored);
         }
     }
@@ -104,7 +113,7 @@ mod tests {
             for value in [&value, r#"{"constraints":7,"is_restored":true}"#] {
                 let seen = FirstSeen::updated(Some(FirstSeen::parse(version, value.as_bytes())), 7, false, now_ms);
                 prop_assert_eq!(FirstSeen::parse(seen.version(), &seen.value()), seen);
-                prop_assert!(seen.grace_left(now_ms + 30_000).is_zero());
+                prop_assert!(seen.grace_left(Some(now_ms), now_ms + 30_000).is_zero());
                 prop_assert!(seen.wait_for_rights_left(now_ms + 600_000).is_zero());
             }
         }

@@ -9,8 +9,8 @@ use crate::store::{Outcome, Pace, Recovery, StoreError, StoreResult, policy};
 use crate::text::short;
 
 impl Postgres {
-    /// Returns the length of the grace, counted from the epoch of `snapshot`. It is `--recovery-grace`, or longer behind
-    /// a pooler and after a restore. A grace of zero stays zero.
+    /// Returns the length of the grace, counted from the epoch of `snapshot`. It is `--recovery-grace`, or longer
+    /// behind a pooler and after a restore. A grace of zero stays zero.
     pub(super) fn grace_for(&mut self, snapshot: &Snapshot, deadline: BootInstant) -> StoreResult<Duration> {
         let left = self.restore_grace_left(snapshot);
         let usual = self.grace_with_pooler(snapshot, deadline)?;
@@ -18,7 +18,7 @@ impl Postgres {
     }
 
     fn restore_grace_left(&self, snapshot: &Snapshot) -> Duration {
-        let left = self.client.tables.first_seen(snapshot).grace_left(snapshot.now_ms());
+        let left = self.client.tables.first_seen(snapshot).grace_left(snapshot.epoch, snapshot.now_ms());
         if self.grace.is_zero() { Duration::ZERO } else { left }
     }
 
@@ -30,16 +30,20 @@ impl Postgres {
         deadline: BootInstant,
     ) -> StoreResult<Outcome> {
         let left = recovery::grace_left(snapshot, grace);
-        let error = if self.restore_grace_left(snapshot).is_zero() {
-            policy::in_grace(&format!("{} has new tables, or", self.client.url), left)
-        } else {
+        let is_restored = !self.restore_grace_left(snapshot).is_zero();
+        if is_restored {
             self.client.check_rights_again(snapshot, deadline)?;
-            StoreError::Unavailable(format!(
-                "{}: rlock's tables have been restored or replaced, so holders get to reclaim their locks first, for \
-                 another {} (if no job can be running, give --recovery-grace 0)",
-                self.client.url,
-                short(left)
-            ))
+        }
+        let name = &self.client.url;
+        let first = format!("so holders get to reclaim their locks first, for another {}", short(left));
+        let error = if is_restored {
+            let hint = "if no job can be running, give --recovery-grace 0";
+            StoreError::Unavailable(format!("{name}: rlock's tables have been restored or replaced, {first} ({hint})"))
+        } else if grace > self.grace {
+            let why = "has new tables, or has just started, been promoted or lost data";
+            StoreError::Unavailable(format!("{name} {why}, {first} (the grace behind a pooler)"))
+        } else {
+            policy::in_grace(&format!("{name} has new tables, or"), left)
         };
         // Free the pooler's connection, since holders need connections to reclaim their locks.
         self.client.make_room();

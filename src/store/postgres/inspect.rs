@@ -81,7 +81,9 @@ impl Postgres {
                 ))
             })?;
         }
-        snapshot.epoch.take_if(|_| self.client.tables.are_restored(snapshot.origin));
+        if self.client.tables.are_restored(&snapshot) {
+            snapshot.epoch = None;
+        }
         Ok(Some(snapshot))
     }
 

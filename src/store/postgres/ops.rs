@@ -6,7 +6,7 @@ use super::layout::{NUMBER_LIMIT, Snapshot};
 use super::plan::{self, Plan};
 use super::recovery::{self, Decision, KnownLease};
 use super::wait::Place;
-use super::{ClaimState, Postgres, client, creation, sql};
+use super::{ClaimState, Postgres, client, sql};
 use crate::claim::{AcquireResult, ClaimId, Entry, EventKind, Op, OpResult, RenewResult};
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;
@@ -48,7 +48,7 @@ impl Postgres {
         })
     }
 
-    /// Makes the errors that a restore causes transient for a run that already waits or holds, and so has had its rights.
+    /// Makes the errors of a restore transient for a run that already waits or holds, and so has had its rights.
     fn outage_once_queued(&self, op: &Op, error: StoreError) -> StoreError {
         match error {
             _ if self.claims.is_empty() || !matches!(op, Op::Ask(_)) => error,
@@ -131,11 +131,8 @@ impl Postgres {
                 self.client.create_tables(deadline)?;
                 continue;
             };
-            let first_seen = self.client.tables.first_seen(&snapshot);
-            let is_stored = snapshot.first_seen == Some(first_seen);
-            if !is_stored {
-                self.client
-                    .write(&creation::store_first_seen(self.schema(), snapshot.first_seen, first_seen), deadline)?;
+            if snapshot.first_seen != Some(self.client.tables.first_seen(&snapshot)) {
+                self.client.store_first_seen(&snapshot, deadline)?;
             } else if snapshot.epoch.is_some() && self.client.tables.have_origin(snapshot.origin) {
                 return Ok(snapshot);
             } else {

@@ -56,6 +56,10 @@ fn warning(call: &Call, store: &PostgresUrl) -> Option<String> {
 
 /// Returns the server and the database that the call acts on.
 fn target(call: &Call) -> Option<PostgresUrl> {
+    // A connection string there names another server.
+    if call.value("maintenance-db").is_some_and(|name| name.contains(['=', ':'])) {
+        return None;
+    }
     let database = call.database().unwrap_or_default();
     let names = [("host", "host"), ("port", "port"), ("username", "user")];
     let mut parameters: Vec<_> = names.iter().filter_map(|(option, name)| Some((*name, call.value(option)?))).collect();
@@ -116,6 +120,10 @@ mod tests {
             ("dropdb -h db1 -p 5432 --force app", ""),
             ("dropdb -h db1 -p 5432 -U app staging", ""),
             ("dropdb -h db1 -p 5432 --maintenance-db app staging", ""),
+            ("dropdb -h db1 -p 5432 --maintenance-db=postgres app", "cannot drop"),
+            ("dropdb -h db1 -p 5432 --maintenance-db=host=db2 app", ""),
+            ("nice timeout 60 env A=1 dropdb -h db1 -p 5432 app", "cannot drop"),
+            ("env -i dropdb -h db1 -p 5432 app", ""),
             ("dropdb -h db2 -p 5432 app", ""),
             ("dropdb -h db1 -p 5433 app", ""),
             ("echo dropdb -h db1 -p 5432 app", ""),
@@ -143,7 +151,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_call_about_another_database_is_warned_of(rest in "( -[-efhpUé]{0,2}| [é=:/']{1,3}| app| postgres://){0,6}") {
+        fn no_other_database_is_warned_of(rest in "( -[-efhpUé]{0,2}| [é=:/']{1,3}| app| postgres://){0,6}") {
             prop_assert_eq!(warning(&format!("dropdb -hdb1 -p5432 other{rest}")), None);
         }
     }

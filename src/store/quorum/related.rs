@@ -22,11 +22,16 @@ impl Quorum {
 }
 
 impl SharesKeys for Quorum {
-    fn related_keys(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<Vec<RelatedKey>> {
+    fn related_keys(
+        &mut self,
+        key: &Key,
+        shown: Option<&Foreign>,
+        deadline: BootInstant,
+    ) -> StoreResult<Vec<RelatedKey>> {
         let key = key.clone();
-        let shown = shown.clone();
+        let shown = shown.cloned();
         let mut all =
-            self.ask_all(deadline, move |store, deadline| store.related_keys(&key, &shown, deadline))?.concat();
+            self.ask_all(deadline, move |store, deadline| store.related_keys(&key, shown.as_ref(), deadline))?.concat();
         let mut names = BTreeSet::new();
         all.retain(|related| names.insert(related.name.clone()));
         Ok(all)

@@ -60,7 +60,7 @@ fn string_lock(name: &str, value: &[u8]) -> Option<&'static str> {
     let locks = [
         (name.contains("framework/schedule-"), "a Laravel scheduler lock"),
         (is_job_lock, "a Laravel job lock"),
-        (name.starts_with("qo_"), "a celery-once lock"),
+        (name.starts_with("qo_") && (is_hex(value, 32) || is_number(value)), "a celery-once lock"),
         (name.starts_with("SINGLETONLOCK_"), "a celery-singleton lock"),
         (name == "redbeat::lock", "a Celery RedBeat lock"),
         (name.starts_with("bull:") && name.ends_with(":lock"), "a Bull or BullMQ job lock"),
@@ -94,7 +94,6 @@ pub(super) enum HashLock<'a> {
     RedissonReadWrite { mode: &'a [u8], client: &'a str },
     RedissonMulti,
     Sidekiq { job: &'a str },
-    RedisSemaphore,
 }
 
 impl<'a> HashLock<'a> {
@@ -106,8 +105,6 @@ impl<'a> HashLock<'a> {
             Some(Self::RedissonMulti)
         } else if key.as_str().contains(SIDEKIQ) && key.as_str().ends_with(":LOCKED") {
             Some(Self::Sidekiq { job })
-        } else if key.as_str().ends_with(":GRABBED") {
-            Some(Self::RedisSemaphore)
         } else {
             Self::of_redisson(pairs)
         }
@@ -149,7 +146,6 @@ impl fmt::Display for HashLock<'_> {
             }
             Self::RedissonMulti => f.write_str("a Redisson multi-lock"),
             Self::Sidekiq { job } => write!(f, "a sidekiq-unique-jobs lock, held by job {job}"),
-            Self::RedisSemaphore => f.write_str("a redis-semaphore semaphore"),
         }
     }
 }
@@ -228,6 +224,8 @@ mod tests {
         for line in [
             "string lock:account:7 1",
             "string k ID",
+            "string qo_settings dark",
+            "hash coupon:7:GRABBED alice 1",
             "hash order:42:LOCKED 507f1f77bcf86cd799439011 1",
             "hash k ID:name alice",
             "hash k ID:7 1 total 1",
@@ -243,7 +241,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_value_makes_a_string_a_lock(value in "[0-9]{1,12}|[0-9a-f]{32,40}|[A-Za-z0-9+=_-]{16,44}|ADDED:.{0,9}@.{0,9}") {
+        fn no_value_makes_a_lock(value in "[0-9]{1,12}|[0-9a-f]{32,40}|[A-Za-z0-9+=_-]{16,44}|ADDED:.{0,9}@.{0,9}") {
             let what = of_string(&Key::parse("session:7").unwrap(), value.as_bytes());
             prop_assert!(what.starts_with("another program's") && !what.contains("lock"), "{what}");
         }

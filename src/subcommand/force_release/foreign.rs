@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::iter;
 
-use super::{Explained, Removal, Verdict};
+use super::{Explained, Removal, Target, Verdict};
 use crate::claim::Op;
 use crate::history::{LogEntry, LogEvent, word};
 use crate::key::Key;
@@ -14,8 +14,8 @@ use crate::store::{Certainty, Foreign, OpRequest, RelatedKey, Relation, StoreErr
 use crate::subcommand::client::Client;
 use crate::text::escape;
 
-/// Returns the keys that are named after the lock `found` at `key`.
-fn related(client: &mut Client<'_>, key: &Key, found: &Foreign) -> anyhow::Result<Vec<RelatedKey>> {
+/// Returns the keys that are named after `key`, with those of the library whose lock was `found` there.
+fn related(client: &mut Client<'_>, key: &Key, found: Option<&Foreign>) -> anyhow::Result<Vec<RelatedKey>> {
     client.request(|store, deadline| {
         store.shares_keys().map_or(Ok(Vec::new()), |store| store.related_keys(key, found, deadline))
     })
@@ -23,7 +23,7 @@ fn related(client: &mut Client<'_>, key: &Key, found: &Foreign) -> anyhow::Resul
 
 /// Returns the further keys that go, wholly or in part, with the lock `found` at `key`.
 pub(super) fn going_with(client: &mut Client<'_>, key: &Key, found: &Foreign) -> anyhow::Result<Vec<RelatedKey>> {
-    let mut keys = related(client, key, found)?;
+    let mut keys = related(client, key, Some(found))?;
     keys.retain(|related| matches!(related.relation, Relation::Part | Relation::Index));
     Ok(keys)
 }
@@ -100,7 +100,7 @@ impl Removal<'_> {
             let is_there = |keys: Vec<RelatedKey>| keys.iter().any(|key| key.name == further.name);
             match removed {
                 Ok(true) => gone.push(further.clone()),
-                Ok(false) if is_unsure && !related(client, self.key, found).is_ok_and(is_there) => {
+                Ok(false) if is_unsure && !related(client, self.key, Some(found)).is_ok_and(is_there) => {
                     gone.push(further.clone());
                 }
                 Ok(false) => {}
@@ -110,11 +110,25 @@ impl Removal<'_> {
         gone
     }
 
-    /// Names the keys that stay beside the removed lock `found`.
-    pub(super) fn note_left(&self, client: &mut Client<'_>, found: &Foreign) {
-        if self.certainty == Certainty::Known {
-            return;
+    /// Says what the `outcome` leaves among other programs' keys, and where a missing key may be instead.
+    pub(super) fn note_other_keys(&self, client: &mut Client<'_>, outcome: Verdict) {
+        match &self.target {
+            Target::Foreign(found) if outcome == Verdict::ForeignRemoved && self.certainty != Certainty::Known => {
+                self.note_left(client, Some(found));
+            }
+            Target::Nothing if self.view.token.is_none() => {
+                // These options leave a note for any holder that the store has lost.
+                if self.force.now && self.force.yes {
+                    self.note_left(client, None);
+                }
+                client.note_unsearched();
+            }
+            _ => {}
         }
+    }
+
+    /// Names the keys that stay beside the key, from which the lock `found`, if any, was removed.
+    fn note_left(&self, client: &mut Client<'_>, found: Option<&Foreign>) {
         let sentences: Vec<_> = match related(client, self.key, found) {
             Ok(keys) => related_keys::left(&keys, self.is_unused_by_rlock()).collect(),
             Err(error) => vec![format!("cannot tell which keys stay beside it: {error}")],

@@ -72,7 +72,7 @@ fn play(fixture: &Fixture, seed: u64) -> usize {
     for name in before.keys().chain(after.keys()).filter(|name| before.get(*name) != after.get(*name)) {
         // A key that existed may only go with the lock. A new key must expire.
         let (place, is_allowed) = match (before.get(name), after.get(name)) {
-            (Some((_, expired)), Some((_, expires))) => (result, expired == expires && name.ends_with("digests")),
+            (Some((_, did_expire)), Some((_, expires))) => (result, did_expire == expires && name.ends_with("digests")),
             (Some(_), None) => (result, name == key || stem != "order:42" && name == stem),
             (None, new) => (&*said, new.is_some_and(|(_, expires)| *expires)),
         };

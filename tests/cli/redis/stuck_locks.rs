@@ -185,7 +185,8 @@ fn the_rest_of_a_release_is_done_or_named() {
     ]);
     let clear = |key: &str| typed(&fixture, &format!("force-release --now -y {key}")).code(0);
     let said = clear("uniquejobs:ab:LOCKED").stderr;
-    let further = format!("by job {JOB_ID}; also removed `uniquejobs:ab` and its entry in `uniquejobs:digests`\n");
+    let further =
+        format!("by job {JOB_ID}; also removed `uniquejobs:ab` and the lock's entry in `uniquejobs:digests`\n");
     assert!(said.contains(&further) && said.contains("left beside it: `uniquejobs:ab:INFO` (no expiry)"), "{said}");
     assert_eq!(fixture.redis::<Vec<String>>(&["ZRANGE", "uniquejobs:digests", "0", "-1"]), ["uniquejobs:other"]);
     assert_eq!(removal(clear("symfony")), "rlock: removed `symfony`, which looks like a Symfony lock");
@@ -305,7 +306,10 @@ fn only_the_further_keys_at_the_prompt_go_and_only_if_they_are_unchanged() {
     terminal.line("y");
     terminal.shows("rc=0");
     let said = fixture.written("said");
-    assert!(said.contains("it: `uniquejobs:ab` (no expiry)") && said.contains("its entry in `uniquejobs:digests` (no"));
+    assert!(
+        said.contains("it: `uniquejobs:ab` (no expiry)")
+            && said.contains("the lock's entry in `uniquejobs:digests` (no")
+    );
     assert_eq!(fixture.redis::<i64>(&["EXISTS", "uniquejobs:ab", "uniquejobs:digests"]), 2);
 }
 
@@ -358,4 +362,35 @@ fn a_name_that_rlock_cannot_use_gets_a_line_for_redis_cli() {
         fixture.through("sh", &["-c", said.split_once("remove it with: ").unwrap().1]).done().is(0, "1\n");
     }
     typed(&fixture, &format!("run -k {name} true")).assert_message(64, &["write `{tag}`"]);
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn the_key_that_a_mistyped_removal_leaves_is_named() {
+    let fixture = alone(&[]);
+    let said = typed(&fixture, "force-release --now --yes :1:invoice-snyc").code(0).stderr;
+    let [left] = &fixture.redis::<Vec<String>>(&["KEYS", "*"])[..] else { panic!("{said}") };
+    assert!(said.contains("was not held") && said.contains(&format!("`{left}` (")), "{said}");
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn a_wake_up_keeps_no_new_job_of_sidekiq_out() {
+    let fixture =
+        alone(&[&format!("HSET uniquejobs:ab:LOCKED {JOB_ID} 1"), "SET uniquejobs:ab 507f1f77bcf86cd799439011"]);
+    removal(typed(&fixture, "force-release --now --yes uniquejobs:ab:LOCKED"));
+    assert!(fixture.redis::<i64>(&["PTTL", "uniquejobs:ab:QUEUED"]) <= 100);
+    assert_eq!(fixture.redis::<i64>(&["EXISTS", "uniquejobs:ab"]), 1);
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn in_a_cluster_no_key_of_another_slot_is_promised_to_go() {
+    let fixture = kit::Fixture::<Cluster>::new();
+    let lines = [format!("HSET uniquejobs:ab:LOCKED {JOB_ID} 1"), format!("SET uniquejobs:ab {JOB_ID}")];
+    send(fixture.store.servers(), &[&lines[0], &lines[1]]);
+    let asked = fixture.rlock(["force-release", "--now", "uniquejobs:ab:LOCKED"]).under(&["setsid"]).done().code(64);
+    assert!(!asked.stderr.contains("would go"), "{asked:?}");
+    let said = typed(&fixture, "force-release --now --yes uniquejobs:ab:LOCKED").code(0).stderr;
+    assert!(said.contains("left beside it: `uniquejobs:ab` (") && !said.contains("cannot clear"), "{said}");
 }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use kit::{Killed, postgres_url};
+use kit::{Killed, postgres_url, until};
+use rlock::claim::RenewResult;
 use rlock::store::StoreError;
 
 use super::session::Session;
@@ -32,13 +33,12 @@ fn pooled(fixture: &Fixture, mode: &str) -> (Killed, String) {
     (pooler, other_role(port))
 }
 
-fn outlasts_a_holder_that_it_cannot_recognise(url_of: fn(&Fixture) -> (Option<Killed>, String)) {
-    let fixture = dumped();
-    let (_pooler, url) = url_of(&fixture);
-    let holder = fixture.run("job", &["-c", "echo $$ > pid; exec sleep 600"]).env("RLOCK_URL", &url).start();
+/// The holder at `url` loses its rights in a restore. A newcomer with this `timeout` must find its command dead.
+fn outlasts_the_holder(fixture: &Fixture, url: &str, timeout: &str) {
+    let holder = fixture.run("job", &["-c", "echo $$ > pid; exec sleep 600"]).env("RLOCK_URL", url).start();
     fixture.written("pid");
-    as_owner(&fixture, RESTORE).done().code(0);
-    let newcomer = fixture.run("job", &["-n", "--store-timeout=10s", "-c", "! kill -0 $(cat pid) 2>/dev/null"]);
+    as_owner(fixture, RESTORE).done().code(0);
+    let newcomer = fixture.run("job", &["-n", timeout, "-c", "! kill -0 $(cat pid) 2>/dev/null"]);
     let said = newcomer.with_default_grace().done().code(0).stderr;
     assert!(said.contains("have been restored"), "{said}");
     holder.done().code(79);
@@ -47,20 +47,18 @@ fn outlasts_a_holder_that_it_cannot_recognise(url_of: fn(&Fixture) -> (Option<Ki
 #[test]
 #[ignore = "slow: needs PostgreSQL, and outlasts a default lease"]
 fn a_holder_of_another_name_is_dead_before_its_lock_passes_on() {
-    outlasts_a_holder_that_it_cannot_recognise(|fixture| {
-        (None, other_role(fixture.store.port) + "?application_name=shop")
-    });
+    let fixture = dumped();
+    let url = other_role(fixture.store.port) + "?application_name=shop";
+    outlasts_the_holder(&fixture, &url, "--store-timeout=10s");
 }
 
 #[test]
 #[ignore = "slow: needs PostgreSQL and PgBouncer, and outlasts a default lease"]
 fn a_holder_behind_a_pooler_is_dead_before_its_lock_passes_on() {
-    outlasts_a_holder_that_it_cannot_recognise(|fixture| {
-        // The pooler keeps no connection for a client that has left.
-        let (pooler, port) =
-            fixture.store.pooler_with("pool_mode = session\nserver_reset_query = SET application_name = ''");
-        (Some(pooler), other_role(port))
-    });
+    let fixture = dumped();
+    let (_pooler, url) = pooled(&fixture, "session");
+    // The newcomer sees this holder, and its wait for a session counts against the timeout.
+    outlasts_the_holder(&fixture, &url, "--store-timeout=60s");
 }
 
 #[test]
@@ -127,6 +125,59 @@ fn a_reader_on_a_holders_pooled_connection_does_not_hide_it() {
     expect!(newcomer.try_acquire("job", 2), Err(StoreError::Unavailable(why)) if why.contains("the role secure"));
     // The grace has not begun, so even a run without one waits.
     fixture.run("job", &["--store-timeout=2s", "true"]).done().code(69);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn each_sight_of_a_locked_out_session_begins_the_whole_grace_anew() {
+    let fixture = dumped();
+    let [mut holder] = runs(&other_role(fixture.store.port));
+    holder.acquire("job", 1);
+    as_owner(&fixture, RESTORE).done().code(0);
+    let [mut newcomer] = runs(&fixture.url());
+    newcomer.set_recovery_grace(Duration::from_millis(1));
+    newcomer.try_acquire("job", 2).unwrap_err();
+    fixture.store.sql("UPDATE rlock.rlock_records SET version = version - 60000 WHERE name = 'first-seen'");
+    drop(holder);
+    until("the session has ended", || connections(&fixture.store, "usename = 'secure'") == 0);
+    expect!(newcomer.try_acquire("job", 2), Err(StoreError::Unavailable(why)) if why.contains("have been restored"));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL and PgBouncer; slow: 10 s"]
+fn a_holder_that_is_locked_out_stays_in_sight_in_session_mode() {
+    let fixture = dumped();
+    let (_pooler, url) = pooled(&fixture, "session");
+    let _holder = fixture.run("job", &["--ttl=5m", "-c", "echo > began; exec sleep 600"]).env("RLOCK_URL", url).start();
+    fixture.written("began");
+    let is_in_sight = || connections(&fixture.store, "usename = 'secure'") == 1;
+    until("it leaves the pool to others", || !is_in_sight());
+    as_owner(&fixture, RESTORE).done().code(0);
+    until("it stays connected", || kit::within(Duration::from_secs(3), || !is_in_sight()).is_none());
+    let newcomer = fixture.run("job", &["--store-timeout=3s", "true"]).done();
+    assert!(newcomer.code(69).stderr.contains("the role secure"));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_dump_from_before_the_first_run_shows_its_restore() {
+    // The SQL of 0.5.0 stored nothing, so only a connected pg_restore shows it.
+    for is_of_0_5_0 in [false, true] {
+        let fixture = Fixture::new();
+        fixture.store.sql(&acl(&fixture, &fixture.url()));
+        if is_of_0_5_0 {
+            fixture.store.sql("TRUNCATE rlock.rlock_records");
+        }
+        as_owner(&fixture, "pg_dump -Fc app > dump").done().code(0);
+        let [mut holder, mut newcomer] = runs(&fixture.url());
+        holder.acquire("job", 1);
+        as_owner(&fixture, RESTORE).done().code(0);
+        let mut restore = Session::open(&fixture.store, if is_of_0_5_0 { "pg_restore" } else { "shop" });
+        restore.run("SELECT");
+        newcomer.set_recovery_grace(Duration::from_millis(1));
+        expect!(newcomer.try_acquire("job", 2), Err(StoreError::Unavailable(why)) if why.contains("been restored"));
+        expect!(holder.try_renew("job", 1), Ok(RenewResult::Renewed { restored: true, .. }));
+    }
 }
 
 #[test]

@@ -27,6 +27,7 @@ fn most(count: impl Fn() -> usize) -> usize {
 
 on_every_route! {
     runs_leave_no_request_waiting_for_a_locked_table,
+    requests_that_the_server_does_not_track_do_not_pile_up,
     a_run_that_is_stopped_cancels_its_request,
     logins_that_hang_do_not_pile_up,
     neither_the_log_nor_another_key_costs_a_lease,
@@ -52,6 +53,13 @@ fn runs_leave_no_request_waiting_for_a_locked_table(route: &Route) {
     for run in [holder, waiter, newcomer] {
         run.done().code(0);
     }
+}
+
+fn requests_that_the_server_does_not_track_do_not_pile_up(route: &Route) {
+    let Route { fixture, url, .. } = route;
+    fixture.store.set("track_activities", "off");
+    assert_eq!(super::doctor(fixture, url).stdout.contains("track_activities"), route.is_pooled());
+    runs_leave_no_request_waiting_for_a_locked_table(route);
 }
 
 fn a_run_that_is_stopped_cancels_its_request(route: &Route) {

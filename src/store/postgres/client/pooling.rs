@@ -51,7 +51,8 @@ impl Client {
     /// Closes the idle connection if it may block the pooler's other clients, once a probe has failed to rule that out.
     /// For a claim that idles repeatedly; [`Self::make_room`] closes without probing.
     pub(in crate::store::postgres) fn pause(&mut self) {
-        if !self.may_block_others() {
+        // A run that is locked out of restored tables stays connected, since other runs wait only for sessions they see.
+        if !self.may_block_others() || self.tables.is_locked_out() {
             return;
         }
         let now = BootInstant::now();

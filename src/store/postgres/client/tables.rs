@@ -20,6 +20,7 @@ pub(in crate::store::postgres) struct Tables {
     constraints: u64,
     were_replaced: bool,
     are_unusable: bool,
+    is_locked_out: bool,
     missing_since: Option<BootInstant>,
 }
 
@@ -29,10 +30,18 @@ impl Tables {
         self.are_unusable
     }
 
-    /// Whether the tables were restored from a dump, and so may lack granted locks.
-    /// `recorded` is the fingerprint of their oids that is stored in them.
-    pub(in crate::store::postgres) fn are_restored(&self, recorded: Origin) -> bool {
-        if recorded.is_known() { recorded.is_replaced_by(self.origin) } else { self.were_replaced }
+    /// Whether the tables of the last request's `snapshot` were restored from a dump, and so may lack granted locks.
+    pub(in crate::store::postgres) fn are_restored(&self, snapshot: &Snapshot) -> bool {
+        if snapshot.origin.is_known() {
+            snapshot.origin.is_replaced_by(self.origin)
+        } else {
+            self.were_replaced || snapshot.first_seen.is_some_and(|stored| stored.shows_restore(self.constraints))
+        }
+    }
+
+    /// Whether the last request was refused for missing privileges.
+    pub(super) fn is_locked_out(&self) -> bool {
+        self.is_locked_out
     }
 
     /// Whether `recorded`, the fingerprint of oids stored in the tables, matches their actual oids.
@@ -40,14 +49,15 @@ impl Tables {
         recorded == self.origin
     }
 
-    /// When a run first saw the tables of the last request's `snapshot`. That is now, unless the snapshot says otherwise.
+    /// When a run first saw the tables of the last request's `snapshot`. That is now, unless a time is stored.
     pub(in crate::store::postgres) fn first_seen(&self, snapshot: &Snapshot) -> FirstSeen {
-        let is_restored = self.are_restored(snapshot.origin);
+        let is_restored = self.are_restored(snapshot);
         FirstSeen::updated(snapshot.first_seen, self.constraints, is_restored, snapshot.now_ms())
     }
 
     pub(super) fn begin_request(&mut self) {
         self.are_unusable = false;
+        self.is_locked_out = false;
     }
 
     fn note_origin(&mut self, origin: Origin) {
@@ -121,6 +131,20 @@ impl Client {
         Err(blocker.error(&self.url))
     }
 
+    /// Stores when the tables of the last request's `snapshot` were first seen.
+    pub(in crate::store::postgres) fn store_first_seen(
+        &mut self,
+        snapshot: &Snapshot,
+        deadline: BootInstant,
+    ) -> StoreResult<()> {
+        // A dump from before the first run may have no row that would show a restore.
+        if snapshot.first_seen.is_none() && !snapshot.origin.is_known() {
+            self.tables.were_replaced |= self.catalog(deadline)?.has_pg_restore();
+        }
+        let first_seen = self.tables.first_seen(snapshot);
+        self.write(&creation::store_first_seen(&self.url.schema, snapshot.first_seen, first_seen), deadline).map(drop)
+    }
+
     /// Stores the fingerprint of the tables' oids, and starts the grace if the last request's `snapshot` shows a crash,
     /// a promotion or a restore.
     pub(in crate::store::postgres) fn begin_epoch(
@@ -128,7 +152,7 @@ impl Client {
         snapshot: &Snapshot,
         deadline: BootInstant,
     ) -> StoreResult<()> {
-        let is_loss = self.tables.are_restored(snapshot.origin);
+        let is_loss = self.tables.are_restored(snapshot);
         if let Some(blocker) = self.blocker_of_epoch(snapshot, deadline)? {
             self.tables.are_unusable = true;
             return Err(blocker.error(&self.url));
@@ -160,6 +184,7 @@ impl Client {
             }
             _ => {}
         }
+        self.tables.is_locked_out = reply.error.as_ref().is_some_and(|error| error.code == errors::DENIED);
         let rows = self.rows_of(reply);
         let rows = if self.tables.were_replaced { rows.map_err(errors::as_outage) } else { rows };
         Ok(Some(rows?.into_iter().skip(2).collect()))

@@ -2,6 +2,8 @@
 
 /// The options that all three programs have. Each is `LETTER,NAME` or `NAME`, followed by `=` if it takes a value.
 const COMMON_OPTIONS: &str = "h,host= p,port= U,username= w,no-password W,password";
+/// The programs that, without options, run their arguments on the same host and with the same variables.
+const WRAPPERS: [&str; 5] = ["env", "nice", "nohup", "time", "timeout"];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Program {
@@ -23,7 +25,7 @@ impl Program {
     /// The options whose effect on a DROP is known. Those that select a part of a dump are not among them.
     fn options(self) -> impl Iterator<Item = &'static str> {
         let own = match self {
-            Self::Dropdb => "e,echo f,force i,interactive if-exists",
+            Self::Dropdb => "e,echo f,force i,interactive if-exists maintenance-db=",
             Self::PgRestore => {
                 "d,dbname= c,clean C,create e,exit-on-error F,format= j,jobs= O,no-owner v,verbose x,no-privileges \
                  1,single-transaction if-exists no-acl no-comments role="
@@ -54,11 +56,16 @@ pub(super) struct Call {
 }
 
 impl Call {
-    /// Parses `words`, which may begin with assignments. `input` is the file that stdin comes from.
+    /// Parses `words`, which may begin with assignments and wrappers. `input` is the file that stdin comes from.
     pub(super) fn parse(words: &[String], input: Option<&str>) -> Option<Self> {
         // Any other variable of libpq may choose another server.
-        let is_harmless = |word: &&str| word.contains('=') && (!word.starts_with("PG") || word.starts_with("PGPASS"));
-        let mut words = words.iter().map(String::as_str).skip_while(is_harmless);
+        let is_harmless = |word: &str| word.contains('=') && (!word.starts_with("PG") || word.starts_with("PGPASS"));
+        let mut words = words.iter().map(String::as_str).peekable();
+        while let Some(word) = words.next_if(|word| is_harmless(word) || WRAPPERS.contains(word)) {
+            if word == "timeout" {
+                words.next_if(|limit| !limit.starts_with('-'))?;
+            }
+        }
         let program = Program::named(words.next().filter(|word| !word.contains('='))?)?;
         let mut call = Self { program, options: Vec::new(), operand: None, input: input.map(Into::into) };
         while let Some(word) = words.next() {

@@ -1,5 +1,7 @@
 //! What Symfony, `SQLAlchemy`, Ecto and golang-migrate add to libpq's URLs.
 
+use super::security::MODES;
+
 /// The parameters that affect neither the server's address, the database nor TLS. `search_path` is the application's;
 /// if it moved the locks, two URLs of one database would not exclude each other.
 const IGNORED: &str = "charset persistent serverVersion \
@@ -7,6 +9,8 @@ const IGNORED: &str = "charset persistent serverVersion \
     idle_interval pool_count pool_size prepare queue_interval queue_target timeout \
     search_path x-lock-strategy x-lock-table x-migrations-table x-migrations-table-quoted x-multi-statement \
     x-multi-statement-max-size x-statement-timeout";
+/// The parameters with which Ecto and pg8000 name a Unix socket.
+const SOCKETS: [&str; 3] = ["socket", "socket_dir", "unix_sock"];
 
 /// Whose meaning a URL has where a framework differs from libpq.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -29,6 +33,9 @@ impl Dialect {
                 "lists hosts or their ports in `host=`; write postgres://USER@HOST:PORT,HOST:PORT/DATABASE".into()
             );
         }
+        if SOCKETS.into_iter().any(|name| values(name).next().is_some()) {
+            return Err("names a socket as only its framework does; write ?host=DIRECTORY&port=PORT instead".into());
+        }
         let sslmode = values("sslmode").next_back();
         for (name, value) in parameters.iter_mut().filter(|(name, _)| name == "ssl") {
             *name = "sslmode".into();
@@ -48,7 +55,8 @@ impl Dialect {
             ("true", _) => "require",
             ("false", _) => "disable",
             // asyncpg takes the values of `sslmode`.
-            _ => ssl,
+            _ if MODES.iter().any(|(mode, _)| *mode == ssl) => ssl,
+            _ => return Err("has a value for ssl that rlock cannot use; give true, false or a value of sslmode".into()),
         };
         if sslmode.is_some_and(|sslmode| sslmode != mode) {
             return Err("has values for ssl and sslmode that differ; remove one of them".into());

@@ -15,7 +15,7 @@ pub(in crate::store::postgres) enum SslMode {
     VerifyFull,
 }
 
-const MODES: [(&str, SslMode); 6] = [
+pub(super) const MODES: [(&str, SslMode); 6] = [
     ("disable", SslMode::Disable),
     ("allow", SslMode::Allow),
     ("prefer", SslMode::Prefer),

@@ -99,8 +99,10 @@ impl OtherKeys {
     pub(super) fn warning(&self) -> Option<String> {
         let invalid = self.invalid_name.iter().map(|name| {
             // A command line can carry neither a NUL nor, for rlock, invalid UTF-8.
-            let typed = str::from_utf8(name).ok().filter(|name| name.len() <= MOST_SHOWN && !name.contains('\0'));
-            let line = typed.map(|name| format!(" (for the line, see: {})", suggestion::command("inspect", &[name])));
+            let typed =
+                str::from_utf8(name).ok().filter(|name| name.len() <= OtherKey::LONGEST_NAME && !name.contains('\0'));
+            let line =
+                typed.map(|name| format!(" (to get its command, run: {})", suggestion::command("inspect", &[name])));
             format!(
                 "rlock cannot use the names of some matching keys, such as `{}`; use redis-cli for those{}",
                 shown_bytes(name, MOST_SHOWN),

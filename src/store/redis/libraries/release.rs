@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use super::{HashLock, JOB_ID_LENGTH, SIDEKIQ, is_hex, is_number, is_sidekiq_digest, is_uuid, pairs, string_lock};
+use super::{HashLock, JOB_ID_LENGTH, SIDEKIQ, is_hex, is_number, is_sidekiq_digest, is_uuid, pairs};
 use crate::key::Key;
 use crate::store::Foreign;
 
 /// The sorted sets in which sidekiq-unique-jobs lists its locks, whatever their prefix.
 const SIDEKIQ_INDEXES: [&str; 2] = ["uniquejobs:digests", "uniquejobs:expiring_digests"];
+const UNIX_TIME_DIGITS: usize = 10;
 const PERMITS_ARE_LOST: &str = "if it was a semaphore, its program must set up the permits again";
 
 /// A step that wakes a library's waiters after its key is deleted. No step changes a key that exists, so a step may
@@ -37,7 +38,12 @@ impl FollowUp {
     fn after_hash(key: &Key, removed: &Foreign) -> Option<Self> {
         if let Some(digest) = sidekiq_digest(key, removed) {
             let list = Key::parse(&format!("{digest}:QUEUED")).ok()?;
-            return Some(Self::Signal { list, lasts: Duration::from_secs(5), only_if_free: true });
+            // The element counts against the lock's limit, and so may keep new jobs out for as long as it lasts.
+            return Some(Self::Signal { list, lasts: Duration::from_millis(100), only_if_free: true });
+        }
+        // The name under which redis-semaphore keeps the permits that are in use.
+        if key.as_str().ends_with(":GRABBED") {
+            return Some(Self::Unsupported(PERMITS_ARE_LOST));
         }
         let content: Vec<_> = removed.seen.iter().map(Vec::as_slice).collect();
         let tagged = tagged(key);
@@ -51,7 +57,6 @@ impl FollowUp {
                 Self::Publish { channels: vec![format!("redisson_rwlock:{tagged}")], message: "1".into() }
             }
             HashLock::Sidekiq { .. } => return None,
-            HashLock::RedisSemaphore => Self::Unsupported(PERMITS_ARE_LOST),
         })
     }
 
@@ -60,7 +65,7 @@ impl FollowUp {
         let limits = [
             (is_sidekiq_digest(name, value), "the lock itself is the key that ends in :LOCKED, so remove that too"),
             (name.starts_with("rueidislock:"), "rueidislock has several keys for one lock, so remove the others too"),
-            (is_number(value) && string_lock(name, value).is_none(), PERMITS_ARE_LOST),
+            (may_count_permits(name, value), PERMITS_ARE_LOST),
         ];
         let mut all: Vec<_> =
             limits.into_iter().filter(|(fits, _)| *fits).map(|(_, text)| Self::Unsupported(text)).collect();
@@ -72,6 +77,11 @@ impl FollowUp {
         }
         all
     }
+}
+
+/// Whether this string is a number that is neither a Unix time nor `BullMQ`'s.
+fn may_count_permits(name: &str, value: &[u8]) -> bool {
+    is_number(value) && value.len() < UNIX_TIME_DIGITS && !name.starts_with("bull:")
 }
 
 /// What shows that a further key belongs to a lock, and so may be removed with it.

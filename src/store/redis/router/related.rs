@@ -5,6 +5,7 @@ use std::time::Duration;
 use redis::{Cmd, Value, cmd};
 
 use super::Router;
+use super::topology::slot;
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::store::redis::acl::rights::Purpose;
@@ -33,9 +34,14 @@ return 0
 const MOST_READ: usize = 256;
 
 impl SharesKeys for Router {
-    fn related_keys(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<Vec<RelatedKey>> {
+    fn related_keys(
+        &mut self,
+        key: &Key,
+        shown: Option<&Foreign>,
+        deadline: BootInstant,
+    ) -> StoreResult<Vec<RelatedKey>> {
         let mut found = Vec::new();
-        for (name, evidence) in release::related(key, shown) {
+        for (name, evidence) in shown.map(|shown| release::related(key, shown)).unwrap_or_default() {
             let content = match &evidence {
                 Evidence::Value(_) => Some(cmd("GETRANGE").arg(name.as_str()).arg(0).arg(MOST_READ).clone()),
                 Evidence::Member(member) => Some(cmd("ZSCORE").arg(name.as_str()).arg(member).clone()),
@@ -48,6 +54,9 @@ impl SharesKeys for Router {
                 (Evidence::Member(_), _) => continue,
                 _ => Relation::Namesake,
             };
+            // No script can check the lock and change a key of another slot in one step.
+            let is_elsewhere = self.is_cluster() && slot(&name) != slot(key);
+            let relation = if is_elsewhere { Relation::Namesake } else { relation };
             found.extend(replies.first().and_then(|reply| existing(name.to_string(), relation, reply)));
         }
         let own: Vec<_> = script::lock_keys(key).filter(|name| name != key.as_str()).collect();
