@@ -245,7 +245,7 @@ fn named_jobs(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
     one.run(fixture, &format!("-k {key} --expect week --name backup"), "true").done().code(0);
     assert!(other.on(fixture, &format!("status {key}")).done().code(1).stdout.contains("prune"));
     other.on(fixture, &format!("retire --job prune {key}")).done().code(0);
-    assert!(one.on(fixture, &format!("status {key}")).done().code(0).stdout.contains("expected"));
+    assert!(one.on(fixture, &format!("status {key}")).done().code(0).stdout.contains("backup: next due"));
 }
 
 /// Both builds store the same digests of the machine and its boot, by which `release` recognises a reboot.

@@ -119,7 +119,7 @@ pub(super) fn by_run(schema: &Schema, need_grace: bool) -> String {
 /// Returns the SQL with which an administrator creates the tables.
 /// Where possible the database's owner owns them, and so can restore them.
 ///
-/// A replication subscriber gets no format row and no record, which would conflict with those copied from the publisher.
+/// A replication subscriber gets no format row and no record, which would conflict with the publisher's.
 pub(super) fn by_administrator(schema: &Schema) -> String {
     let before = format!(
         "
