@@ -103,9 +103,9 @@ fn all_but_list_works_through_a_twemproxy() {
     for words in ["a=b", "another program's list with 1 element", "value   a\n"] {
         assert!(shown.contains(words), "{words}: {shown}");
     }
-    rlock(&["force-release", "--yes", "--now", "hash"])
-        .done()
-        .assert_message(0, &["another program's hash", "removed"]);
+    let said = rlock(&["force-release", "--yes", "--now", "hash"]).done().code(0).stderr;
+    assert!(said.starts_with("rlock: removed `hash`, which was another program's hash"), "{said}");
+    assert!(said.lines().count() == 2 && said.contains("`hash:rlock1:log:{hash}`"), "{said}");
 }
 
 /// twemproxy routes a direct request for a side key by that key's own name.
