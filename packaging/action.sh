@@ -19,12 +19,22 @@ has_rlock() {
     return 1
 }
 
-# Prints nothing for an action that is used by its path, since that has no repository.
+# Prints the action's repository, or nothing for an action that is used by its path. GitHub's runner unpacks an action in
+# _actions/OWNER/NAME/REF. Inside another composite action, its github.action_repository names that outer action.
+repository() {
+    if [[ ${ACT-} ]]; then
+        echo "$ACTION_REPOSITORY"
+    elif [[ $GITHUB_ACTION_PATH =~ /_actions/([^/]+/[^/]+)/ ]]; then
+        echo "${BASH_REMATCH[1]}"
+    fi
+}
+
 default_archive() {
-    local version
-    [[ $ACTION_REPOSITORY ]] || return 0
+    local repository version
+    repository=$(repository)
+    [[ $repository ]] || return 0
     version=$(sed -n '/^version = /{s/.*"\(.*\)".*/\1/p;q}' "$checkout/Cargo.toml")
-    echo "$GITHUB_SERVER_URL/$ACTION_REPOSITORY/releases/download/v$version/rlock-$version-$(uname -m)-unknown-linux-musl.tar.gz"
+    echo "$GITHUB_SERVER_URL/$repository/releases/download/v$version/rlock-$version-$(uname -m)-unknown-linux-musl.tar.gz"
 }
 
 # usage: fetch URL|PATH FILE
@@ -70,6 +80,16 @@ install_rlock() {
     echo "$work/bin" >>"$GITHUB_PATH"
 }
 
+# Prints the claims that this step has added to RLOCK_CLAIM.
+own_claims() {
+    local IFS=, all claim own=()
+    read -ra all < <(sed -n 's/^RLOCK_CLAIM=//p' "$GITHUB_ENV" | tail -n 1)
+    for claim in "${all[@]}"; do
+        [[ ,${RLOCK_CLAIM-}, == *",$claim,"* ]] || own+=("$claim")
+    done
+    echo "${own[*]}"
+}
+
 [[ $(uname -s) == Linux ]] || die "rlock runs only on Linux; give this job a Linux runner"
 keys=()
 while IFS= read -r key; do
@@ -77,5 +97,9 @@ while IFS= read -r key; do
 done <<<"$INPUT_KEY"
 ((${#keys[@]})) || die "the input key is empty; give the key to lock"
 has_rlock || install_rlock
-exec rlock acquire --follow-job "${keys[@]}" ${INPUT_WAIT:+"--wait=$INPUT_WAIT"} --format env \
-    --label "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/actions/runs/$GITHUB_RUN_ID" >>"$GITHUB_ENV"
+# A cancel signals only this shell, which would ignore INT while it has a command in the foreground.
+trap 'exit 130' INT
+rlock acquire --follow-job --die-with-parent "${keys[@]}" ${INPUT_WAIT:+"--wait=$INPUT_WAIT"} ${INPUT_TTL:+"--ttl=$INPUT_TTL"} \
+    --format env --label "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/actions/runs/$GITHUB_RUN_ID" >>"$GITHUB_ENV" &
+wait $!
+echo "claim=$(own_claims)" >>"$GITHUB_OUTPUT"

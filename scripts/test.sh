@@ -30,6 +30,7 @@ END
 # The ignored tests of the program `integration` that --ci runs.
 CI_TESTS='^(docs|interface|upgrade|store::suite|cli::redis::lost_lease)::'
 CI_TESTS+='|^faults::(failover|killed|late_requests|partition|recovery|server_faults)::'
+CI_TESTS+='|^cli::subcommands::follow_(containers|sudo)::'
 # Among those, this one builds rlock twice more.
 BUILDS=::the_readme_builds_and_installs_from_a_checkout
 # A build would starve the tests beside it.

@@ -3,12 +3,16 @@
 mod github;
 mod gitlab;
 mod inherited;
+mod job_id;
+mod kubernetes;
 
+use std::env;
 use std::time::Duration;
 
 pub(crate) use self::github::{GitHubJob, JobWatch};
 pub(crate) use self::gitlab::is_under_su;
 use self::inherited::{is_on, lineage};
+pub(crate) use self::job_id::is_in_job;
 use crate::child::Process;
 
 /// How often rlock checks whether the CI job has ended.
@@ -36,24 +40,51 @@ impl System {
     }
 }
 
-/// Processes that live as long as a CI job. The job has ended when any of them has.
+/// Whether the CI runner says that this host or container is thrown away after the job.
+pub(crate) fn is_disposable() -> bool {
+    is_on("CI_DISPOSABLE_ENVIRONMENT") || env::var_os("RUNNER_ENVIRONMENT").is_some_and(|kind| kind == "github-hosted")
+}
+
+/// Whether this process descends from a runner of GitHub Actions.
+pub(crate) fn is_github_step() -> bool {
+    github::runner().is_some()
+}
+
+/// The processes whose end shows that a CI job is over or cancelled.
 #[derive(Clone, Debug)]
-pub(crate) struct JobProcesses(Vec<Option<Process>>);
+pub(crate) struct JobProcesses {
+    /// The processes that live as long as the job. `None` stands for a process that has already ended.
+    lifelong: Vec<Option<Process>>,
+    /// The command of the job that has started rlock, such as a script. A cancel may signal nothing below it.
+    caller: Option<Process>,
+}
 
 impl JobProcesses {
-    /// Returns the shells that run the GitLab job; `None` if they are not visible in /proc.
+    /// Returns the processes of the GitLab job; `None` if its shell is not visible in /proc.
     pub(crate) fn of_gitlab() -> Option<Self> {
+        if let Some(shell) = kubernetes::shell_above() {
+            return Some(Self { lifelong: vec![Process::of(shell)], caller: gitlab::caller_below(shell) });
+        }
+        if let Some(scripts) = kubernetes::scripts_directory() {
+            return Some(Self { lifelong: vec![kubernetes::shell_of_orphan(&scripts)], caller: None });
+        }
         let shells = gitlab::shells();
-        (!shells.is_empty()).then(|| Self(shells.into_iter().map(Process::of).collect()))
+        let caller = gitlab::caller_below(*shells.first()?);
+        Some(Self { lifelong: shells.into_iter().map(Process::of).collect(), caller })
     }
 
     /// Returns GitHub's runner if it is this process's parent. On a cancel, the runner signals only its direct child.
     pub(crate) fn of_github_step() -> Option<Self> {
         let runner = github::runner().filter(|runner| lineage().nth(1) == Some(runner.pid))?;
-        Some(Self(vec![Some(runner)]))
+        Some(Self { lifelong: vec![Some(runner)], caller: None })
     }
 
     pub(crate) fn has_ended(&self) -> bool {
-        self.0.iter().any(|process| process.and_then(Process::stat).is_none())
+        self.lifelong.iter().any(|process| process.and_then(Process::stat).is_none())
+    }
+
+    /// Whether the job's command that started rlock has ended. The job's shell may notice a cancel much later.
+    pub(crate) fn has_caller_ended(&self) -> bool {
+        self.caller.is_some_and(|caller| caller.stat().is_none())
     }
 }

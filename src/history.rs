@@ -17,6 +17,7 @@ pub(crate) mod due;
 pub(crate) mod expectation;
 pub(crate) mod jobs;
 mod join;
+mod outlived;
 mod resolution;
 mod span;
 pub(crate) mod timetable;

@@ -75,6 +75,17 @@ pub struct Spec {
     pub pause: Option<PauseSpec>,
 }
 
+/// What the keeper does beyond its [`Spec`], which is a released type and cannot grow.
+#[derive(Default)]
+pub(crate) struct Duties {
+    /// The script that called `rlock hold`. The keeper then starts nothing, and reports a command that has exited at
+    /// once and left the script running.
+    pub(crate) script: Option<Script>,
+    /// Whether a TERM to the keeper cancels a command that has not started. GitLab's Docker executor signals the newest
+    /// process first, and rlock only seconds later.
+    pub(crate) cancels_on_term: bool,
+}
+
 /// A callback that releases the claims after rlock has died. Its argument is the command's start time, if it started.
 pub(crate) type Release<'a> = &'a dyn Fn(Option<BootInstant>);
 
@@ -98,6 +109,7 @@ pub enum KeeperEvent {
     /// The command could not be started. See [`Program::not_started`].
     NotStarted {
         /// The cause. ETIME means that the lease was so near its end that the command was already due to be stopped.
+        /// ECANCELED means that a TERM has cancelled the start, which rlock may not have requested yet.
         errno: i32,
     },
     /// The command's first process was stopped.
@@ -165,13 +177,11 @@ impl Keeper {
     /// Call it after [`crate::signal::Signals::block_all`] and [`sys::take_fd`], before any other thread or any
     /// connection exists.
     pub fn fork(spec: Spec) -> Result<Self, Error> {
-        Self::fork_with(spec, None, &|_| ())
+        Self::fork_with(spec, Duties::default(), &|_| ())
     }
 
     /// Like [`Keeper::fork`], but if rlock dies, the keeper calls `release` once all of the command's work is over.
-    /// With the `script` that called `rlock hold`, the keeper starts nothing, and reports a command that has exited at
-    /// once and left the script running.
-    pub(crate) fn fork_with(spec: Spec, script: Option<Script>, release: Release<'_>) -> Result<Self, Error> {
+    pub(crate) fn fork_with(spec: Spec, duties: Duties, release: Release<'_>) -> Result<Self, Error> {
         check_proc()?;
         sys::reaper::become_subreaper().map_err(cannot_start)?;
         let (ours, theirs) = sys::socket::message_pair().map_err(cannot_start)?;
@@ -181,7 +191,7 @@ impl Keeper {
         let Some(pid) = sys::fork().map_err(cannot_start)? else {
             drop(ours);
             drop(our_pipe);
-            process::run(spec, script, theirs, their_pipe, shared, release);
+            process::run(spec, duties, theirs, their_pipe, shared, release);
         };
         drop(theirs);
         drop(their_pipe);
@@ -191,7 +201,7 @@ impl Keeper {
             socket: ours,
             _liveness_pipe: our_pipe,
             shared,
-            script,
+            script: duties.script,
             subject: None,
             first: None,
             has_ended: false,

@@ -22,6 +22,7 @@ pub(crate) mod job;
 mod kept_stderr;
 mod late_log;
 mod members;
+mod own_job;
 mod parent;
 pub(crate) mod renewer;
 mod reporter;

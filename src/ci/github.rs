@@ -14,8 +14,9 @@ use std::{env, path};
 
 use nix::unistd::{AccessFlags, Pid, access};
 
-use super::inherited::{first_started_with, is_on, lineage};
-use crate::child::Process;
+use super::inherited::{first_started_with, is_on, lineage, means_on};
+use super::job_id;
+use crate::child::{Process, SurvivalReason, Survivor};
 use crate::claim::ClaimId;
 use crate::sys;
 use crate::sys::proc::{self, Stat};
@@ -39,13 +40,22 @@ pub(super) fn runner() -> Option<Process> {
     Process::of(starter)
 }
 
-fn is_worker(pid: Pid) -> bool {
+pub(super) fn is_worker(pid: Pid) -> bool {
     Stat::of(pid).is_some_and(|stat| stat.comm == WORKER)
+}
+
+/// Returns the directory that the runner empties at the end of the job, given a reader of a step's variables. Under act
+/// it is that of `GITHUB_ENV`: steps may empty `RUNNER_TEMP`, and act gives no second sign that the job has ended.
+pub(super) fn directory_in(variable: impl Fn(&str) -> Option<OsString>) -> Option<OsString> {
+    let is_act = variable("ACT").is_some_and(|value| means_on(&value));
+    let file = if is_act { variable("GITHUB_ENV") } else { None };
+    file.and_then(|file| Some(Path::new(&file).parent()?.into())).or_else(|| variable(TEMP))
 }
 
 /// A GitHub Actions job whose end rlock can detect.
 #[derive(Clone, Debug)]
 pub(crate) struct GitHubJob {
+    id: u64,
     runner: Process,
     /// A directory that the runner empties at the end of the job.
     directory: PathBuf,
@@ -56,11 +66,7 @@ pub(crate) struct GitHubJob {
 impl GitHubJob {
     /// Returns the job that this process runs in, or the reason why rlock cannot follow it.
     pub(crate) fn find() -> Result<Self, &'static str> {
-        // Under `act`, use the directory of GITHUB_ENV: steps may empty RUNNER_TEMP, and `act` gives no second sign
-        // that the job has ended.
-        let of_act = env::var_os("GITHUB_ENV").filter(|_| is_on("ACT"));
-        let directory = of_act.and_then(|file| Some(Path::new(&file).parent()?.into())).or_else(|| env::var_os(TEMP));
-        let directory = directory
+        let directory = directory_in(|name| env::var_os(name))
             .and_then(|directory| path::absolute(directory).ok())
             .filter(|directory| directory.is_dir() && access(directory, AccessFlags::W_OK).is_ok())
             .ok_or("RUNNER_TEMP names no directory that this user can write to")?;
@@ -68,7 +74,14 @@ impl GitHubJob {
         // Accept `RUNNER_TRACKING_ID`, by which the runner finds a job's processes to kill, only if the runner has set
         // it. Workflows set other values to keep their daemons alive.
         let is_runners = |id: &OsString| is_worker(runner.pid) && id.as_encoded_bytes().starts_with(b"github_");
-        Ok(Self { runner, directory, tracking_id: env::var_os(TRACKING_ID).filter(is_runners) })
+        let step = lineage().find(|pid| proc::parent_of(*pid) == Some(runner.pid));
+        let id = step.and_then(job_id::of_step).unwrap_or_default();
+        Ok(Self { id, runner, directory, tracking_id: env::var_os(TRACKING_ID).filter(is_runners) })
+    }
+
+    /// The number by which the job's steps recognise its claims.
+    pub(crate) fn id(&self) -> u64 {
+        self.id
     }
 
     /// Whether the runner is `act` without `--rm`, which may keep a failed job's files and so hide the job's end.
@@ -119,16 +132,18 @@ impl JobWatch {
         self.job.runner.stat().is_none() || may_be_cleaning_up && matches!(fs::exists(&self.marker), Ok(false))
     }
 
-    /// Kills the job's processes, which a runner that has died cannot do. Returns whether there were any.
-    pub(crate) fn kill_leftovers(&self) -> bool {
-        let Some(id) = &self.job.tracking_id else { return false };
+    /// Kills the job's processes, which a runner that has died cannot do. Returns those that were still alive.
+    pub(crate) fn kill_leftovers(&self) -> Vec<Survivor> {
+        let Some(id) = &self.job.tracking_id else { return Vec::new() };
         let is_tracked = |process: &Process| proc::was_started_with(process.pid, TRACKING_ID, id) == Some(true);
-        // Do not kill a keeper: it exits by itself after killing its command.
-        let is_keeper = |process: &Process| process.stat().is_some_and(|stat| proc::is_keeper_name(&stat.comm));
         let leftovers: Vec<_> = proc::all_pids().filter_map(Process::of).filter(is_tracked).collect();
-        for process in leftovers.iter().filter(|process| !is_keeper(process)) {
-            process.send(libc::SIGKILL);
-        }
-        !leftovers.is_empty()
+        leftovers.into_iter().map(kill).collect()
     }
+}
+
+/// Sends KILL, except to a keeper, which exits by itself after killing its command.
+fn kill(process: Process) -> Survivor {
+    let comm = process.stat().map_or("?".into(), |stat| stat.comm);
+    let why = if proc::is_keeper_name(&comm) { None } else { process.send(libc::SIGKILL) };
+    Survivor { pid: process.pid.as_raw(), comm, why: why.unwrap_or(SurvivalReason::NotDead) }
 }

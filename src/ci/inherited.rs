@@ -1,5 +1,6 @@
 //! What this process has inherited: its variables and its ancestors.
 
+use std::ffi::OsStr;
 use std::{env, iter};
 
 use nix::unistd::Pid;
@@ -7,12 +8,20 @@ use nix::unistd::Pid;
 use crate::sys::proc;
 
 pub(super) fn is_on(variable: &str) -> bool {
-    env::var_os(variable).is_some_and(|value| !["", "0", "false"].iter().any(|off| value.eq_ignore_ascii_case(off)))
+    env::var_os(variable).is_some_and(|value| means_on(&value))
+}
+
+pub(super) fn means_on(value: &OsStr) -> bool {
+    !["", "0", "false"].iter().any(|off| value.eq_ignore_ascii_case(off))
 }
 
 /// This process, and then its ancestors in this PID namespace.
 pub(super) fn lineage() -> impl Iterator<Item = Pid> {
-    iter::successors(Some(Pid::this()), |pid| proc::parent_of(*pid).filter(|parent| parent.as_raw() > 0))
+    lineage_of(Pid::this())
+}
+
+pub(super) fn lineage_of(pid: Pid) -> impl Iterator<Item = Pid> {
+    iter::successors(Some(pid), |pid| proc::parent_of(*pid).filter(|parent| parent.as_raw() > 0))
 }
 
 /// Returns the oldest of this process and its ancestors that was started with our value of `variable`.

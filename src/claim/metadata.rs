@@ -50,6 +50,7 @@ const WARN_HELD_MS: &str = "warn_held_ms";
 const ACQUIRED: &str = "acquired";
 const MACHINE: &str = "machine";
 const BOOT: &str = "boot";
+const CI_JOB: &str = "ci_job";
 const ONCE: &str = "once";
 const ONCE_NAME: &str = "once_name";
 const SET: &str = "set";
@@ -76,6 +77,7 @@ pub(crate) struct OwnerMembers {
     pub(crate) warn_held_ms: Option<u64>,
     pub(crate) acquired: bool,
     pub(crate) boot: Option<(u64, u64)>,
+    pub(crate) ci_job: Option<u64>,
     pub(crate) pause_at_most_ms: Option<u64>,
     pub(crate) once: Option<String>,
     pub(crate) once_name: Option<String>,
@@ -108,6 +110,7 @@ impl OwnerMembers {
             warn_held_ms: number(WARN_HELD_MS),
             acquired: members.get(ACQUIRED) == Some(&Value::Bool(true)),
             boot: number(MACHINE).zip(number(BOOT)),
+            ci_job: number(CI_JOB),
             pause_at_most_ms: number(PAUSE_MEMBER),
             once: text(ONCE),
             once_name: text(ONCE_NAME),
@@ -166,6 +169,7 @@ impl OwnerMembers {
             (ACQUIRED, self.acquired.then_some(Value::Bool(true))),
             (MACHINE, self.boot.map(|(machine, _)| machine.into())),
             (BOOT, self.boot.map(|(_, boot)| boot.into())),
+            (CI_JOB, self.ci_job.map(Value::from)),
             (PAUSE_MEMBER, self.pause_at_most_ms.map(Value::from)),
             (ONCE, text(&self.once).map(Value::from)),
             (ONCE_NAME, text(&self.once_name).map(Value::from)),

@@ -18,7 +18,8 @@ use nix::unistd::{Pid, getpid, getppid};
 use self::announcer::Announcer;
 use super::pause::PauseDriver;
 use super::{
-    Deadlines, Environment, Incoming, Instruction, KeeperEvent, PauseStep, Release, SharedState, Spec, receive, send,
+    Deadlines, Duties, Environment, Incoming, Instruction, KeeperEvent, PauseStep, Release, SharedState, Spec, receive,
+    send,
 };
 use crate::child::{ChildStatus, Script, Survivor, Tree};
 use crate::clock::{BootInstant, poll_timeout};
@@ -40,15 +41,15 @@ const REPEAT_INTERVAL: Duration = Duration::from_millis(50);
 /// Runs the keeper in the forked child. Never returns, so nothing inherited from rlock is dropped.
 pub(super) fn run(
     spec: Spec,
-    script: Option<Script>,
+    duties: Duties,
     socket: OwnedFd,
     liveness_pipe: OwnedFd,
     shared: SharedState,
     release: Release<'_>,
 ) -> ! {
-    let tree = Tree::below(getpid()).or_script(script.as_ref());
+    let tree = Tree::below(getpid()).or_script(duties.script.as_ref());
     let outcome =
-        catch_unwind(AssertUnwindSafe(|| match KeeperProcess::new(spec, script, socket, liveness_pipe, shared) {
+        catch_unwind(AssertUnwindSafe(|| match KeeperProcess::new(spec, duties, socket, liveness_pipe, shared) {
             Some(keeper) => keeper.event_loop(release),
             None => sys::exit_now(ExitKind::Os.number().into()),
         }));
@@ -88,6 +89,8 @@ struct KeeperProcess {
     armed_for: Option<BootInstant>,
     /// A pending request to start the command.
     to_spawn: Option<Environment>,
+    /// A TERM has cancelled the start of the command.
+    is_cancelled: bool,
     first: Option<FirstProcess>,
     spawned_at: Option<BootInstant>,
     is_first_stopped: bool,
@@ -123,12 +126,12 @@ enum KillState {
 impl KeeperProcess {
     fn new(
         spec: Spec,
-        script: Option<Script>,
+        Duties { script, cancels_on_term }: Duties,
         socket: OwnedFd,
         liveness_pipe: OwnedFd,
         shared: SharedState,
     ) -> Option<Self> {
-        let prepared = prepare();
+        let prepared = prepare(cancels_on_term);
         let ready = prepared.as_ref().map(|_| ()).map_err(|errno| *errno as i32);
         // Tell rlock that the keeper is ready. rlock then proceeds, so every source of wake-ups must be set up by now.
         send(&socket, &ready).ok()?;
@@ -145,6 +148,7 @@ impl KeeperProcess {
             timer,
             armed_for: None,
             to_spawn: None,
+            is_cancelled: false,
             first: None,
             spawned_at: None,
             is_first_stopped: false,
@@ -221,7 +225,8 @@ impl KeeperProcess {
         }
         // Spawn only now: if we were stopped, rlock may since have finished or died, or a deadline may have passed.
         let Some(environment) = self.to_spawn.take() else { return };
-        if self.is_orphaned {
+        self.read_signals();
+        if self.is_orphaned || self.is_cancelled {
             return;
         }
         if let Err(errno) = self.spawn(&environment) {
@@ -409,7 +414,7 @@ impl KeeperProcess {
         timeout
     }
 
-    fn wait(&self) {
+    fn wait(&mut self) {
         let timeout = self.timeout().map_or(PollTimeout::NONE, poll_timeout);
         let writable = if self.unsent.is_empty() { PollFlags::empty() } else { PollFlags::POLLOUT };
         let mut fds = vec![PollFd::new(self.signals.as_fd(), PollFlags::POLLIN)];
@@ -421,14 +426,23 @@ impl KeeperProcess {
         }
         // On error, just loop again.
         let _ = poll(&mut fds, timeout);
-        // The signals are only wake-ups: every iteration checks everything.
-        while self.signals.read().is_some() {}
+        self.read_signals();
+    }
+
+    /// Reads the pending signals. All but TERM are only wake-ups, since every iteration checks everything.
+    fn read_signals(&mut self) {
+        while let Some(received) = self.signals.read() {
+            if received.signal == libc::SIGTERM && self.first.is_none() && !self.is_cancelled {
+                self.is_cancelled = true;
+                self.emit(KeeperEvent::NotStarted { errno: libc::ECANCELED });
+            }
+        }
     }
 }
 
-/// Becomes a subreaper, blocks all signals and reads the two that wake us. rlock's death and the timer both send
+/// Becomes a subreaper, blocks all signals and reads those that wake us. rlock's death and the timer both send
 /// SIGCONT: otherwise nothing would kill the command's process tree if the keeper were stopped together with rlock.
-fn prepare() -> Result<(SignalReader, ResumeTimer), Errno> {
+fn prepare(reads_term: bool) -> Result<(SignalReader, ResumeTimer), Errno> {
     // Rename the keeper, so that `pkill rlock` misses it. If either call fails, all other protection still works.
     let _ = sys::process::set_name(super::NAME);
     let _ = proc::set_command_line(super::NAME);
@@ -436,7 +450,8 @@ fn prepare() -> Result<(SignalReader, ResumeTimer), Errno> {
     sys::reaper::signal_on_parent_death(Signal::SIGCONT)?;
     // Blocked signals stay pending for us to read even if they were ignored at entry.
     SigSet::all().thread_block()?;
-    let wake_ups = sys::signal_set(sys::bit(libc::SIGCHLD) | sys::bit(libc::SIGCONT));
+    let term = if reads_term { sys::bit(libc::SIGTERM) } else { 0 };
+    let wake_ups = sys::signal_set(sys::bit(libc::SIGCHLD) | sys::bit(libc::SIGCONT) | term);
     let signals = SignalReader::new(&wake_ups)?;
     let timer = ResumeTimer::new()?;
     Ok((signals, timer))

@@ -31,6 +31,6 @@ pub(crate) fn is_over((machine, boot): (u64, u64)) -> bool {
 }
 
 /// Hashes `parts` to 46 bits, a number small enough for the Lua scripts on Redis to keep exactly.
-fn digest_of(parts: &[&[u8]]) -> u64 {
+pub(crate) fn digest_of(parts: &[&[u8]]) -> u64 {
     u64::from_be_bytes(digest(parts.iter().copied())) >> 18
 }

@@ -112,6 +112,11 @@ impl ClaimFile {
         }
     }
 
+    /// Whether any user has created the claim's file on this host.
+    pub(crate) fn exists(id: ClaimId) -> bool {
+        FOLDERS.iter().any(|folder| Path::new(folder).join(file_name(id)).exists())
+    }
+
     /// Reopens the deleted file that was at `path`, if a keeper still has it open.
     fn deleted(path: &Path) -> Option<Self> {
         proc::keepers_links_to(path).find_map(|link| {

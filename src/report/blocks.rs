@@ -106,7 +106,8 @@ impl Blocks<'_> {
     fn release(&self) -> Option<String> {
         let [held] = &self.status.holders[..] else { return None };
         let claim = ClaimList(vec![(held.id, Key::parse(self.key).ok()?)]).to_string();
-        (Owner::from_members(&held.record).acquired && !held.process).then(|| suggestion::command("release", &[&claim]))
+        (Owner::from_members(&held.record).is_unattended() && !held.process)
+            .then(|| suggestion::command("release", &[&claim]))
     }
 
     pub(crate) fn obstacle(&self, obstacle: &Obstacle) -> BlockView {

@@ -5,13 +5,14 @@ mod detail;
 use serde::Serialize;
 
 use super::failure::{MOST_SHOWN, describe, host};
+use super::phrases::FOLLOWED;
 use super::{HolderView, KeyView, and_more};
 use crate::claim::Limit;
 use crate::exit::Error;
 use crate::health::{Health, JobState};
 use crate::history::{History, LogEntry, LogEvent, RECENT_RUNS, RunResult, word};
 use crate::settings::Configured;
-use crate::text::{instant, local_time, short_ms, shown};
+use crate::text::{escape, instant, local_time, short_ms, shown};
 
 /// How many log entries to read for the RECENT column of `status`. Runs with steps may need more.
 pub(crate) const RECENT_ENTRIES: usize = 4 * RECENT_RUNS;
@@ -194,7 +195,9 @@ fn in_use(lock: &KeyView, log: &History) -> Option<String> {
                 .label
                 .as_ref()
                 .map_or_else(|| format!("acquired on {}", host(holder.who.clone())), |label| shown(label, MOST_SHOWN));
-            format!("{who}, until {}", minute(log.now_ms.saturating_add(holder.left_ms)))
+            let until = format!("until {}", minute(log.now_ms.saturating_add(holder.left_ms)));
+            let end = if holder.is_followed() { FOLLOWED } else { &until };
+            format!("{who}, {}", log.why_outlived(&holder.who.to_members()).map_or(end.into(), escape))
         }
         (Some(holder), _) => running(holder, lock.holders.len(), log),
         (None, foreign) => foreign.as_ref()?.what.clone(),

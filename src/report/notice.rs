@@ -25,7 +25,7 @@ use crate::clock::ms;
 use crate::settings::{self, DEFAULT_PATH};
 use crate::store::{KeyStatus, StoreError};
 use crate::text::{local_time, local_zone, short};
-use crate::{suggestion, timing};
+use crate::{ci, suggestion, timing};
 
 /// When a notice is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -161,6 +161,11 @@ impl fmt::Display for Notice<'_> {
                 format!("internal error at {place}: {what}; please report it where you got rlock")
             }
             Self::Warning(text) => text.into(),
+            Self::Unconfigured(store) if ci::is_disposable() => format!(
+                "no store is configured, and this runner is thrown away after the job, so a lock in {store} excludes no \
+                 other job; set RLOCK_URL to a server{}",
+                settings::other_url_hint()
+            ),
             Self::Unconfigured(store) => format!(
                 "no store is configured: locking on this host only, in {store}; name a server, or silence this with \
                  RLOCK_URL=local: or url = \"local:\" in {DEFAULT_PATH}{}",

@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use super::within;
 use crate::child::shell_line;
+use crate::ci::GitHubJob;
 use crate::claim::ClaimOptions;
 use crate::claim::metadata::{ACQUIRE, HOLD, OwnerMembers};
 use crate::history::timetable::Timetable;
@@ -97,6 +98,9 @@ pub struct Owner {
     /// For `acquire`: digests of its host's identity and of that host's boot id.
     #[serde(skip)]
     pub boot: Option<(u64, u64)>,
+    /// For `acquire --follow-job`: a number that identifies the CI job on its host.
+    #[serde(skip)]
+    pub ci_job: Option<u64>,
 }
 
 impl Owner {
@@ -108,6 +112,7 @@ impl Owner {
             cmd: Some(run.command.as_ref().map_or(ACQUIRE.into(), program)),
             acquired: run.command.is_none(),
             boot: run.command.is_none().then(boot::present).flatten(),
+            ci_job: run.github_job.as_ref().map(GitHubJob::id),
             pause_at_most_ms: run.on_lost.pause_at_most().map(crate::clock::ms),
             once: run.once.as_ref().map(|once| once.id.clone()),
             once_name: run.once_name.clone(),
@@ -177,6 +182,7 @@ impl Owner {
             warn_held_ms: stored.warn_held_ms,
             acquired: stored.acquired,
             boot: stored.boot,
+            ci_job: stored.ci_job,
             pause_at_most_ms: stored.pause_at_most_ms,
             once: stored.once,
             once_name: stored.once_name,
@@ -193,6 +199,11 @@ impl Owner {
     /// Like [`Self::shown`], but without truncating the fields.
     pub(super) fn in_full(&self) -> String {
         self.shown_up_to(usize::MAX)
+    }
+
+    /// Whether the claim is from an `acquire` that has left no process to renew it.
+    pub(crate) fn is_unattended(&self) -> bool {
+        self.acquired && self.ci_job.is_none()
     }
 
     /// The ID of `--once` with the job's name, not escaped.
@@ -234,6 +245,7 @@ impl Owner {
             warn_held_ms: self.warn_held_ms,
             acquired: self.acquired,
             boot: self.boot,
+            ci_job: self.ci_job,
             pause_at_most_ms: self.pause_at_most_ms,
             once: self.once.clone(),
             once_name: self.once_name.clone(),

@@ -13,6 +13,8 @@ pub(super) const MOST_SHOWN: usize = 120;
 pub(super) const MOST_NAMED: usize = 5;
 /// The reason given for a late renewal when the store reported no error.
 pub(super) const STARVED: &str = "this process was stopped or starved of CPU";
+/// How long the lock of `acquire --follow-job` lasts.
+pub(super) const FOLLOWED: &str = "renewed until its CI job ends";
 
 /// A key in backticks, escaped and cut.
 pub fn ticked(key: &str) -> String {
@@ -60,8 +62,11 @@ pub(super) fn held_by(held: &KeyStatus) -> String {
     }
     let limit = held.holders.iter().fold(first.limit, |limit, holder| limit.stricter(holder.limit));
     let kind = if limit.is_exclusive() { String::new() } else { format!(" ({})", kind(limit)) };
-    // Show the expiry time of an `acquire` lease, which is normally not renewed automatically.
-    let until = if owner.acquired { format!(", until {}", instant(first.until_ms)) } else { String::new() };
+    let until = match owner.ci_job {
+        Some(_) => format!(", {FOLLOWED}"),
+        None if owner.acquired => format!(", until {}", instant(first.until_ms)),
+        None => String::new(),
+    };
     format!(
         "held by {name} for {}, lease {left} left{until}{more}{kind}",
         short_ms(held.now_ms.saturating_sub(first.since_ms))

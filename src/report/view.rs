@@ -104,6 +104,8 @@ pub struct HolderView {
     pub revoked_by: Option<Owner>,
     /// From `inspect`: the --reason of the `force-release` that revoked the claim.
     pub reason: Option<String>,
+    /// From `inspect`: why the lock of a CI job is still held although the job has ended.
+    pub outlived: Option<String>,
     /// Whether a running process owns the claim.
     pub process: bool,
     /// Whether the run has ended, and only --hold-at-least keeps the key.
@@ -163,9 +165,9 @@ impl HolderView {
     pub fn new(entry: &Entry, is_revoked: bool, now_ms: u64) -> Self {
         let ttl = Duration::from_millis(entry.ttl_ms);
         let owner = Owner::from_members(&entry.record);
-        // Only an unrevoked claim that a running rlock owns has a renewal interval. A claim of `rlock acquire` is
-        // renewed at no fixed times.
-        let every = (entry.process && !is_revoked && !owner.acquired).then(|| timing::renew_every(ttl));
+        // A claim of a plain `rlock acquire` is renewed at no fixed times.
+        let has_renewer = entry.process && !owner.acquired || owner.ci_job.is_some();
+        let every = (has_renewer && !is_revoked).then(|| timing::renew_every(ttl));
         // Estimate the last renewal as one ttl before the expiry, but not before the grant: after a hand-over, the
         // lease is shorter than a ttl until the new holder confirms it.
         let renewed_ms = entry.until_ms.saturating_sub(entry.ttl_ms).max(entry.since_ms);
@@ -186,10 +188,16 @@ impl HolderView {
             condemned: is_revoked,
             revoked_by: None,
             reason: None,
+            outlived: None,
             process: entry.process,
             ended: !entry.process && !owner.acquired,
             who: owner,
         }
+    }
+
+    /// Whether `acquire --follow-job` has made the claim, and renews it on time.
+    pub(super) fn is_followed(&self) -> bool {
+        self.who.ci_job.is_some() && !self.condemned && self.not_renewed_ms.is_none()
     }
 
     /// Describes a former holder, as in `backup@db1 pid 4121 (pg_dump) for 12m`.
@@ -221,7 +229,11 @@ impl HolderView {
         let told = if self.condemned { "; told to stop" } else { "" };
         let late = self.late("; ");
         line("lease", &format!("{} left of {}{told}{late}", short_ms(self.left_ms), short_ms(self.ttl_ms)));
-        if self.who.acquired {
+        if let Some(why) = &self.outlived {
+            line("stuck", &escape(why));
+        } else if self.is_followed() {
+            line("renewed", "until its CI job ends");
+        } else if self.who.acquired {
             line("until", &self.until_at);
         }
         if let Some(by) = &self.revoked_by {

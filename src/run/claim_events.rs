@@ -4,12 +4,14 @@
 use super::context::RunContext;
 use super::events::Input;
 use super::reporter::Reporter;
+use crate::ci;
 use crate::claim::Detail;
 use crate::exit::{Exit, ExitKind};
 use crate::history::Cause;
 use crate::lock::handle::LockHandle;
 use crate::lock::member::MemberId;
 use crate::lock::message::{AcquireFailure, ClaimCommand, ClaimEvent, Release};
+use crate::report::RunNotice;
 use crate::store::KeyStatus;
 
 /// Processes the pending events of `lock` until one yields an input for the supervisor, and returns that input.
@@ -90,10 +92,10 @@ fn apply(
     None
 }
 
-/// Requests a key's full list of holders, once, after the store has sent a truncated list. Only a nested run does so:
-/// an omitted holder could be an enclosing run, which would mean a deadlock.
+/// Requests a key's full list of holders, once, after the store has sent a truncated list. Only a nested run or a step
+/// on GitHub does so: an omitted holder could be an enclosing run or the step's job, which would mean a deadlock.
 fn list_all_holders(context: &mut RunContext<'_>, lock: &mut LockHandle, member: MemberId) {
-    if context.last_crowded != Some(member) && context.enclosing.is_nested() {
+    if context.last_crowded != Some(member) && (context.enclosing.is_nested() || ci::is_github_step()) {
         lock.send_to([member], ClaimCommand::ListHolders);
     }
     context.last_crowded = Some(member);
@@ -110,6 +112,9 @@ fn not_obtained(
         detect_deadlock(context, reporter, member, held);
         if is_deadlocked(context) {
             return ExitKind::Usage.exit();
+        }
+        if context.own_jobs_lock(member, held).is_some() {
+            reporter.log(context, RunNotice::HeldByOwnJob);
         }
     }
     let exit = context.on_not_obtained(&failure);

@@ -7,6 +7,7 @@ use nix::unistd::Pid;
 use super::enclosing::{Enclosing, OuterClaim};
 use super::kept_stderr::KeptStderr;
 use super::members::{Level, Members};
+use super::own_job;
 use super::work::Work;
 use crate::child::ChildStatus;
 use crate::child::mark::Mark;
@@ -180,7 +181,15 @@ impl<'a> RunContext<'a> {
         if is_refused && status.holders.iter().any(|holder| self.is_inside_hold(holder)) {
             return Some(Deadlock::InsideHold);
         }
-        status.holders.iter().find_map(|holder| self.enclosing.deadlock(key, holder, &self.owner))
+        let enclosing = status.holders.iter().find_map(|holder| self.enclosing.deadlock(key, holder, &self.owner));
+        if enclosing.is_none() && self.run.wait.is_none() { self.own_jobs_lock(member, status) } else { enclosing }
+    }
+
+    /// Returns the kind of deadlock if the claim `member` waits for the lock of this run's CI job. If `RLOCK_CLAIM` has
+    /// a holder's claim and the run waits nonetheless, that claim is ending.
+    pub(super) fn own_jobs_lock(&self, member: MemberId, status: &KeyStatus) -> Option<Deadlock> {
+        let is_inherited = status.holders.iter().any(|holder| self.enclosing.has(&self.members[member].key, holder.id));
+        if self.run.reenter && !is_inherited { own_job::deadlock(self.run, status) } else { None }
     }
 
     /// Whether `holder` is the `hold` of a script that waits for this run.

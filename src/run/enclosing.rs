@@ -68,6 +68,11 @@ impl Enclosing {
         self.inherited.on(key).any(|id| self.in_reach.get(&id) == Some(&true))
     }
 
+    /// Whether `RLOCK_CLAIM` lists the claim `id` on `key`.
+    pub(super) fn has(&self, key: &Key, id: ClaimId) -> bool {
+        self.inherited.on(key).any(|inherited| inherited == id)
+    }
+
     /// Whether a run around this one uses claim `id`.
     fn is_inside_user_of(&self, id: ClaimId) -> bool {
         self.runs().iter().any(|run| ClaimFile::is_used_by(id, *run))
@@ -117,7 +122,7 @@ impl Enclosing {
     /// this run.
     pub(super) fn deadlock(&self, key: &Key, holder: &Entry, here: &Owner) -> Option<Deadlock> {
         let owner = Owner::from_members(&holder.record);
-        if self.inherited.on(key).any(|id| id == holder.id) {
+        if self.has(key, holder.id) {
             // An inherited claim deadlocks only if this run cannot reach the local file needed to adopt it. If it could
             // and still waits, the claim is being released or revoked.
             let is_stuck = (holder.process || owner.acquired) && !self.in_reach.contains_key(&holder.id);

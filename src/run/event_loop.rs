@@ -217,6 +217,10 @@ impl<'a, 'b> EventLoop<'a, 'b> {
                     self.plan_count();
                     Input::Started
                 }
+                KeeperEvent::NotStarted { errno: libc::ECANCELED } => {
+                    self.cancel_start();
+                    continue;
+                }
                 KeeperEvent::NotStarted { errno } => self.not_started(errno),
                 KeeperEvent::Stopped { signal } => Input::Stopped(signal),
                 KeeperEvent::Continued => continue,

@@ -20,7 +20,7 @@ use crate::ci::JobProcesses;
 use crate::claim::{AcquireRequest, ClaimId};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, ExitKind};
-use crate::keeper::{Keeper, PauseSpec, Spec};
+use crate::keeper::{Duties, Keeper, PauseSpec, Spec};
 use crate::key::Key;
 use crate::lock::claim_file::ClaimFile;
 use crate::lock::claimant::{Adoption, ClaimConfig, Claimant};
@@ -121,7 +121,8 @@ pub(super) fn start(
     let is_kept = run.keep_stderr && context.settings.store.options.log.entries > 0;
     let mut kept_stderr = is_kept.then(KeptStderr::new).transpose()?;
     let pid = std::process::id();
-    let fork = || Keeper::fork_with(spec, script, &|started| after_kill::release(context, pid, started));
+    let duties = Duties { script, cancels_on_term: ci_job.is_some() };
+    let fork = || Keeper::fork_with(spec, duties, &|started| after_kill::release(context, pid, started));
     let keeper = match &mut kept_stderr {
         Some(kept) => kept.with_streams(fork),
         None => fork(),

@@ -18,6 +18,8 @@ pub(super) struct Acquired<'a> {
     /// The local file that runs lock while they adopt the claim. `None` if `acquire` ran on another host, as another
     /// user or in another container.
     pub(super) file: Option<ClaimFile>,
+    /// Who acquired the claim; `None` if it no longer holds.
+    pub(super) owner: Option<Owner>,
 }
 
 impl<'a> Acquired<'a> {
@@ -37,7 +39,7 @@ impl<'a> Acquired<'a> {
         let mut worst = ExitKind::Ok.number();
         for &(id, ref key) in &claims.0 {
             registry::require_detached(client.store.as_ref())?;
-            let claim = Self { id, key, file: ClaimFile::find(id) };
+            let mut claim = Self { id, key, file: ClaimFile::find(id), owner: None };
             let info = claim.info();
             if info.as_ref().is_some_and(|info| !info.acquired) {
                 continue;
@@ -49,8 +51,9 @@ impl<'a> Acquired<'a> {
                     continue;
                 }
             };
-            match (claim.entry(&status), &info) {
-                (Some(held), _) if !Owner::from_members(&held.record).acquired => {}
+            claim.owner = claim.entry(&status).map(|held| Owner::from_members(&held.record));
+            match (&claim.owner, &info) {
+                (Some(owner), _) if !owner.acquired => {}
                 (None, Some(info)) if info.key != key.as_str() => return refuse(key, ClaimNotice::OtherKey),
                 (None, Some(ClaimInfo { store, .. })) if *store != client.store.name() => {
                     let result = claim.report(client, ClaimNotice::OtherStore { store }, ExitKind::Config);

@@ -65,6 +65,15 @@ impl ClaimResult {
         Self::success(Outcome::Renewed, Some(left_ms))
     }
 
+    pub(super) fn is_released(&self) -> bool {
+        matches!(self.outcome, Outcome::Released)
+    }
+
+    /// Logs `what` about `key` as a warning that goes with a release.
+    pub(super) fn released_despite(client: &Client<'_>, key: &Key, what: ClaimNotice<'_>) -> Self {
+        Self { outcome: Outcome::Released, ..Self::explained(client, key, what, ExitKind::Ok) }
+    }
+
     /// Logs `what` about `key` as the reason for `code`.
     pub(super) fn explained(client: &Client<'_>, key: &Key, what: ClaimNotice<'_>, code: ExitKind) -> Self {
         let notice = Notice::Claim(key.as_str(), what);

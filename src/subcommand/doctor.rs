@@ -45,7 +45,11 @@ pub fn doctor(settings: &Settings, doctor: &DoctorSettings) -> anyhow::Result<Ex
         diagnosis.findings.push(Finding::problem("settings", what, "every run exits 78", refusal));
     }
     if settings.store.unconfigured {
-        let why = "locks exclude only this user's commands on this host";
+        let why = if crate::ci::is_disposable() {
+            "this runner is thrown away after the job, so a lock excludes no other job"
+        } else {
+            "locks exclude only this user's commands on this host"
+        };
         let hint = other_url_hint();
         let fix = format!("set RLOCK_URL, or url in {DEFAULT_PATH}: to a server, or to local: if that is enough{hint}");
         diagnosis.findings.push(Finding::problem("settings", "no store is configured", why, fix));

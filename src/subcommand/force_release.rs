@@ -234,6 +234,9 @@ impl<'a> Removal<'a> {
     fn confirm(&self, client: &mut Client<'_>) -> Result<bool, Error> {
         let question = match &self.target {
             Target::Waiter(_) => "Remove it from the queue?",
+            Target::Holders(targets) if targets.iter().any(follows_job) => {
+                "Free the key, while the steps of the CI job may go on?"
+            }
             Target::Holders(targets) if !may_run(targets) => "Free the key?",
             Target::Holders(_) if self.force.now => "Pass the key on at once, while the command may still run?",
             Target::Holders(_) => "Stop the command and free the key?",
@@ -357,6 +360,10 @@ fn passed_at_once<'a>(was: &'a str, targets: &[Entry]) -> ForceReleaseNotice<'a>
         return ForceReleaseNotice::AcquiredPassedAtOnce { was };
     }
     ForceReleaseNotice::PassedAtOnce { was, may_run: may_run(targets) }
+}
+
+fn follows_job(held: &Entry) -> bool {
+    Owner::from_members(&held.record).ci_job.is_some()
 }
 
 /// Whether any target still has a command. `--hold-at-least` keeps a key after its command has exited.

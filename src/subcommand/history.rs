@@ -29,7 +29,7 @@ struct EntryView<'a> {
     /// When the entry was written, by the store's clock.
     logged_at: String,
     /// acquired, finished, released, restored, lost, condemned, retired, dismissed for a `retire` with --job or --host,
-    /// or step for a run under an `acquire`.
+    /// step for a run under an `acquire`, or outlived if a process keeps the lock of a CI job that has ended.
     event: &'a LogEvent,
     /// What the run counts as, such as succeeded or failed. Only one entry of a run has it; see rlock-monitoring(7).
     result: Option<RunVerdict>,
@@ -60,7 +60,7 @@ struct EntryView<'a> {
     renewals: Option<u64>,
     /// Who force-released the claim, with host, pid, user and label as below.
     by: Option<Owner>,
-    /// The text of the --reason given to force-release.
+    /// The text of the --reason given to force-release, or the description of the event outlived.
     reason: Option<&'a str>,
     /// Who released the claim, in the same form as `by`, if that was not where it was acquired.
     released_by: Option<Owner>,

@@ -59,7 +59,7 @@ pub(super) fn full_view(
 ) -> KeyView {
     let mut view = KeyView::of(key.as_str(), &store.name(), status);
     view.paused = paused(store, key, status);
-    add_revocations(store, key, &mut view);
+    add_from_log(store, key, &mut view);
     if view.free {
         view.failure = last_failure(store, key);
     }
@@ -115,13 +115,15 @@ fn last_failure(store: &mut dyn Backend, key: &Key) -> Option<String> {
     Some(format!("{} ago: {}", short_ms(age_ms), job::failure(&log)?))
 }
 
-/// Adds who has told a holder to stop, and why, if the log can be read.
-fn add_revocations(store: &mut dyn Backend, key: &Key, view: &mut KeyView) {
-    if !view.holders.iter().any(|holder| holder.condemned) {
+/// Adds who has told a holder to stop and why, and why a lock outlives its CI job, if the log can be read.
+fn add_from_log(store: &mut dyn Backend, key: &Key, view: &mut KeyView) {
+    if !view.holders.iter().any(|holder| holder.condemned || holder.who.ci_job.is_some()) {
         return;
     }
     let logs = store.history(slice::from_ref(key), MOST_ENTRIES, BootInstant::now() + timing::LONGEST_TRY);
     for holder in &mut view.holders {
+        let metadata = holder.who.to_members();
+        holder.outlived = logs.iter().flatten().find_map(|log| log.why_outlived(&metadata)).map(Into::into);
         if let Some(entry) = logs.iter().flatten().find_map(|log| log.revocation(holder.claim)) {
             holder.revoked_by = entry.by.as_deref().map(Owner::from_members);
             holder.reason.clone_from(&entry.reason);

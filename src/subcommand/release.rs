@@ -12,6 +12,7 @@
 //! been trimmed. Without a log either, it exits 79 on etcd and Consul whenever the key is held.
 
 mod expiry;
+mod followed;
 
 use std::time::Duration;
 
@@ -51,6 +52,7 @@ pub(crate) fn release_within(settings: &Settings, claims: &ClaimList, wait: Opti
         return Ok(Exit::Code(result.finish(&client, claim.key, claim.id)));
     }
     let is_vacant = wait_for_adopters(&client, &acquired, wait)?;
+    let mut released = Vec::new();
     for claim in &acquired {
         let result = if is_vacant {
             claim.release(&mut client).or_else(|error| ClaimResult::failed(&mut client, "release", claim.key, error))?
@@ -58,8 +60,10 @@ pub(crate) fn release_within(settings: &Settings, claims: &ClaimList, wait: Opti
             let by = claim.file.as_ref().and_then(|file| file.descriptors().find_map(locking_processes));
             claim.report(&client, ClaimNotice::InUse { by: by.as_deref() }, ExitKind::Busy)
         };
+        released.extend(result.is_released().then_some(claim));
         worst = worst.max(result.finish(&client, claim.key, claim.id));
     }
+    followed::name_separate_locks(&client, &released);
     Ok(Exit::Code(worst))
 }
 
@@ -140,7 +144,8 @@ impl Acquired<'_> {
         let result = Some(RunResult::Released);
         let held_ms = Some(status.now_ms.saturating_sub(held.since_ms));
         let here = Owner::this_process(None);
-        let is_other = (&here.host, &here.user) != (&owner.host, &owner.user) || self.file.is_none();
+        let is_outside_job = followed::is_outside_job(self, &owner);
+        let is_other = (&here.host, &here.user) != (&owner.host, &owner.user) || self.file.is_none() || is_outside_job;
         let log_entry =
             LogEntry { result, held_ms, outcome: Some("released".into()), ..LogEntry::about(LogEvent::Finished, held) }
                 .with_released_by(is_other.then(|| here.to_members()));
@@ -163,6 +168,9 @@ impl Acquired<'_> {
             None | Some(OpResult::Condemn(RevokeResult::Marked { .. })) => {
                 let left_ms = held.until_ms.saturating_sub(status.now_ms);
                 self.report(client, ClaimNotice::AdoptedElsewhere { who: &owner, left_ms }, ExitKind::Busy)
+            }
+            Some(_) if is_outside_job => {
+                ClaimResult::released_despite(client, self.key, ClaimNotice::OutsideJob(&owner))
             }
             Some(_) => ClaimResult::RELEASED,
         })

@@ -41,7 +41,10 @@ const NOT_RUN: &[(&str, &[&str])] = &[
         &[
             "GitHub Actions",
             "The action",
+            "Releasing one of several locks",
             "One step",
+            "A store behind a tunnel",
+            "A step under sudo",
             "GitLab CI",
             "Several lines",
             "Installing rlock on a runner",

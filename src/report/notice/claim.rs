@@ -18,6 +18,9 @@ pub enum Deadlock {
     OutOfReach,
     AcquiredAgain,
     InsideHold,
+    OwnJob,
+    OwnJobAsOtherUser,
+    OwnJobAgain,
 }
 
 impl Deadlock {
@@ -45,6 +48,14 @@ impl Deadlock {
                  or give --no-reenter to wait anyway"
                     .into()
             }
+            Self::OwnJob => own_job(
+                "the claim is not in RLOCK_CLAIM, so give each `rlock acquire --format env >> \"$GITHUB_ENV\"` a step \
+                 of its own before this step",
+            ),
+            Self::OwnJobAsOtherUser => own_job(
+                "another user (sudo?) cannot adopt the claim, so lock either the job or this command, but not both",
+            ),
+            Self::OwnJobAgain => own_job("leave this key out of the second `acquire`"),
             Self::AcquiredAgain => {
                 "is already held by a claim in RLOCK_CLAIM, so a wait might never end; use that claim \
                  (rlock run, rlock renew), or give --no-reenter to wait anyway"
@@ -52,6 +63,13 @@ impl Deadlock {
             }
         }
     }
+}
+
+fn own_job(advice: &str) -> String {
+    format!(
+        "is held by this CI job itself, so the wait would never end; not run: {advice}, or give --no-reenter to wait \
+         anyway"
+    )
 }
 
 /// What `renew` or `release` found, or why they or `force-release` failed for a key.
@@ -95,6 +113,8 @@ pub enum ClaimNotice<'a> {
         subcommand: &'a str,
         why: &'a str,
     },
+    /// The claim of this owner followed a CI job, and was released from outside that job.
+    OutsideJob(&'a Owner),
 }
 
 impl ClaimNotice<'_> {
@@ -143,6 +163,10 @@ impl ClaimNotice<'_> {
                  database, give that as --url"
             ),
             Self::Failed { subcommand, why } => format!("{subcommand} failed: {why}"),
+            Self::OutsideJob(who) => format!(
+                "released, but the CI job of {} may still be running, now without the lock; cancel that job if so",
+                who.in_full()
+            ),
             Self::Expired(None) => {
                 format!(
                     "the claim had expired, or was force-released or lost by the store, but no conflicting grant is on record; {LONGER}"

@@ -55,6 +55,8 @@ pub enum RunNotice<'a> {
     LeftInBackground,
     AdopterCannotExpect,
     JobEnded(Option<i32>),
+    CallerEnded,
+    HeldByOwnJob,
 }
 
 impl RunNotice<'_> {
@@ -107,6 +109,8 @@ impl RunNotice<'_> {
             Self::LeftInBackground => LEFT_IN_BACKGROUND.into(),
             Self::ParentDied(signal) => stopped_because(PARENT_DIED, signal),
             Self::JobEnded(signal) => stopped_because("the CI job has ended (--follow-job)", signal),
+            Self::CallerEnded => CALLER_ENDED.into(),
+            Self::HeldByOwnJob => HELD_BY_OWN_JOB.into(),
             Self::Kept { until_ms } => format!("kept until {}, as --hold-at-least asks", instant(until_ms)),
             Self::WasNotHeld { keep } => was_not_held(keep, hint),
             Self::NotReleased { keep, error, left } => {
@@ -200,6 +204,10 @@ fn was_not_held(keep: bool, hint: &str) -> String {
     format!("the lock was no longer held at its release; another may have run{also} ({hint})")
 }
 
+const CALLER_ENDED: &str = "the CI job's command that started rlock has ended (--follow-job); not run; if that was no \
+                            cancel, start rlock with nohup";
+const HELD_BY_OWN_JOB: &str =
+    "this CI job itself has the lock, but its claim is not in RLOCK_CLAIM (see: man rlock-ci, A job's own lock)";
 const PARENT_DIED: &str = "the process that started rlock has died (--die-with-parent)";
 
 fn stopped_because(cause: &str, signal: Option<i32>) -> String {

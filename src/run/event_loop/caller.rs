@@ -12,7 +12,7 @@ impl EventLoop<'_, '_> {
     pub(super) fn check_caller(&mut self) {
         let is_parent_dead = self.resources.parent.as_ref().is_some_and(Parent::is_dead);
         if !is_parent_dead && !self.resources.ci_job.as_ref().is_some_and(JobProcesses::has_ended) {
-            return;
+            return self.check_jobs_command();
         }
         self.resources.parent = None;
         self.resources.ci_job = None;
@@ -25,6 +25,23 @@ impl EventLoop<'_, '_> {
             self.hurry();
         }
         self.feed(Input::ParentDied(Parent::death_signal()));
+    }
+
+    /// Ends the wait if the CI job's command that started rlock has ended. A running command goes on, since a script
+    /// may leave it running on purpose.
+    fn check_jobs_command(&mut self) {
+        if self.supervisor.is_waiting() && self.resources.ci_job.as_ref().is_some_and(JobProcesses::has_caller_ended) {
+            self.log(RunNotice::CallerEnded);
+            self.cancel_start();
+        }
+    }
+
+    /// Ends the run as TERM ends a wait. The keeper must not have been told to start the command, or must have refused.
+    pub(super) fn cancel_start(&mut self) {
+        self.context.is_spawned = false;
+        self.hurry();
+        let actions = self.supervisor.cancel_start();
+        self.perform_all(actions);
     }
 
     /// When [`Self::check_caller`] is due. A parent's death needs no timer, since it causes a signal.

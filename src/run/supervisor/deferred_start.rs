@@ -1,4 +1,4 @@
-//! Defers the command's start after the grant, until a check such as that of `--once` has passed.
+//! Defers the command's start after the grant, until a check such as that of `--once` has passed, or cancels it.
 
 use std::mem;
 
@@ -39,6 +39,19 @@ impl Supervisor {
         }
         mem::take(&mut self.actions)
     }
+
+    /// Whether the run may still start its command, and has not told the keeper to do so.
+    pub(in crate::run) fn is_waiting(&self) -> bool {
+        matches!(self.stage, Stage::Acquiring | Stage::Deferred | Stage::Late { .. })
+    }
+
+    /// Ends the run by TERM. The caller knows that the command has not started and never will.
+    pub(in crate::run) fn cancel_start(&mut self) -> Vec<Action> {
+        if matches!(self.stage, Stage::Late { .. } | Stage::Starting) {
+            self.stage = Stage::Deferred;
+        }
+        self.decline(Exit::Signal(libc::SIGTERM))
+    }
 }
 
 #[cfg(test)]
@@ -64,6 +77,25 @@ mod tests {
         assert_eq!(run.next(Input::Renewed { sent: at(10_000), left: TTL }, at(10_001)), []);
         assert_eq!(run.admit(at(40_000)), []);
         assert!(run.next(Input::Renewed { sent: at(40_000), left: TTL }, at(40_001)).contains(&Action::Spawn));
+    }
+
+    #[test]
+    fn a_cancel_frees_the_key_only_before_the_start() {
+        let after_admission = |at_ms| {
+            let mut run = deferred();
+            run.admit(at(at_ms));
+            run
+        };
+        let waiting = (run(OnLost::Terminate), Action::GiveUp);
+        let granted = [deferred(), after_admission(2), after_admission(40_000)].map(|run| (run, RELEASE));
+        for (mut run, action) in granted.into_iter().chain([waiting]) {
+            assert_eq!(run.cancel_start(), [action]);
+            assert_eq!(run.next(Input::Granted { sent: at(40_000), left: TTL }, at(40_001)), []);
+            assert_eq!(run.exit(), Exit::Signal(libc::SIGTERM));
+        }
+        let mut running = after_admission(2);
+        running.next(Input::Started, at(3));
+        assert_eq!(running.cancel_start(), []);
     }
 
     #[test]

@@ -112,6 +112,7 @@ fn details(entry: &LogEntry, owner: &Owner) -> String {
         .flatten()
         .chain(ends.jobs.iter().map(|line| format!("job {}", line.label())))
         .chain(ends.host.map(|host| format!("failures on {host}")))
+        .chain(entry.why_outlived().map(Into::into))
         .chain(unknown)
         .collect();
     shown(&details.join(", "), 500)
@@ -122,7 +123,7 @@ fn details(entry: &LogEntry, owner: &Owner) -> String {
 fn why_unreported(entry: &LogEntry, owner: &Owner) -> Option<&'static str> {
     match (&entry.outcome, entry.code) {
         (Some(outcome), None) if entry.is_step() && *outcome == word(RunResult::Lost) => Some("its rlock was killed"),
-        _ if entry.result != Some(RunResult::Lost) || owner.acquired => None,
+        _ if entry.result != Some(RunResult::Lost) || owner.is_unattended() => None,
         (None, _) => Some("its rlock was killed, stopped or cut off"),
         (Some(_), None) => Some("its rlock was killed"),
         (Some(_), Some(_)) => None,

@@ -67,7 +67,7 @@ fn holder_of(lock: &KeyView) -> Option<String> {
     let holder = lock.oldest_running().or(lock.holders.first())?;
     let who = holder.who.shown();
     let end = instant(wall_ms().saturating_add(holder.left_ms));
-    Some(if holder.who.acquired {
+    Some(if holder.who.is_unattended() {
         format!("{who} keeps it until {end}; locks do not move, so take any freeze again in the new store")
     } else if holder.ended {
         format!("{who} keeps it until {end} (--hold-at-least); locks do not move, so the job may run again sooner")

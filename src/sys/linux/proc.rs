@@ -1,9 +1,10 @@
 //! What /proc shows: the state, parent, children and open files of processes, and the boot id.
 
 use std::collections::HashMap;
-use std::ffi::{CStr, OsStr};
+use std::ffi::{CStr, OsStr, OsString};
 use std::io::{Read as _, Seek as _, SeekFrom, Write as _};
 use std::os::fd::RawFd;
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
@@ -35,6 +36,17 @@ pub(crate) fn is_ours() -> bool {
 pub(crate) fn shows_only_processes() -> bool {
     let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
     mounts.lines().any(|line| line.contains(" /proc proc ") && line.contains("subset=pid"))
+}
+
+/// The mount points that this process sees. White space and backslashes in them stay escaped.
+pub(crate) fn mount_points() -> Vec<PathBuf> {
+    let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
+    mounts.lines().filter_map(|line| Some(line.split(' ').nth(1)?.into())).collect()
+}
+
+/// The name of this process's PID namespace, which is unique on this host.
+pub(crate) fn pid_namespace() -> Option<PathBuf> {
+    fs::read_link("/proc/self/ns/pid").ok()
 }
 
 /// Replaces this process's command line, which `pkill -f` and `pidof` match, with as much of `title` as fits.
@@ -345,6 +357,13 @@ pub(crate) fn arguments_of(pid: Pid) -> Vec<String> {
 pub(crate) fn was_started_with(pid: Pid, name: &str, value: &OsStr) -> Option<bool> {
     let wanted = [name.as_bytes(), b"=", value.as_encoded_bytes()].concat();
     Some(fs::read(format!("/proc/{pid}/environ")).ok()?.split(|byte| *byte == 0).any(|entry| entry == wanted))
+}
+
+/// The value that a variable had when the process called exec. `None` if it was unset, or cannot be read.
+pub(crate) fn variable_of(pid: Pid, name: &str) -> Option<OsString> {
+    let all = fs::read(format!("/proc/{pid}/environ")).ok()?;
+    let value = all.split(|byte| *byte == 0).find_map(|entry| entry.strip_prefix(name.as_bytes())?.strip_prefix(b"="));
+    Some(OsStr::from_bytes(value?).into())
 }
 
 /// The holder in a `lock:` line of fdinfo, if that is a flock on `inode`.

@@ -54,3 +54,19 @@ fn a_cancel_or_the_death_of_the_runner_ends_the_wait_and_the_lock() {
         }
     }
 }
+
+#[test]
+#[ignore = "needs root, iproute2 and micromamba"]
+fn the_output_of_the_action_releases_only_its_own_lock() {
+    let fixture = project("rlock ttl job:db > /dev/null || echo free >> log");
+    act(&fixture, &workflow(&["a"], &manual::example("jobs/ci.md", "Releasing one of several locks"))).done().code(0);
+    assert_eq!(fixture.lines("log"), ["./migrate.sh", "./deploy.sh", "free"]);
+}
+
+#[test]
+#[ignore = "needs root, iproute2 and micromamba"]
+fn each_job_recognises_only_its_own_lock() {
+    let fixture = project("RLOCK_CLAIM= rlock run -k job:deploy true; echo $? >> codes; sleep 0.3");
+    act(&fixture, &workflow(&["a", "b"], &manual::example("jobs/ci.md", "The action"))).done().code(0);
+    assert_eq!(fixture.lines("codes"), ["64"; 4]);
+}

@@ -1,9 +1,10 @@
-//! The renewer of `acquire --follow-job` when it has to log in again.
+//! The renewer of `acquire --follow-job` when it has to log in again, or loses its way to the store.
 
-use kit::Server;
+use kit::{Proxy, Server, until};
 
 use super::Fixture;
 use crate::cli::support::github_job::GitHubJob;
+use crate::cli::support::manual;
 
 #[test]
 #[ignore = "needs Redis"]
@@ -20,5 +21,29 @@ fn a_deleted_password_stops_neither_a_reclaim_nor_the_release() {
         assert_eq!(fixture.held("job").id, claim);
         job.finish();
         fixture.freed("job");
+    }
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn the_manuals_last_step_releases_before_the_tunnel_ends() {
+    let example =
+        manual::example("jobs/ci.md", "A store behind a tunnel").replace("--follow-job", "--follow-job --ttl 6s");
+    let steps: Vec<_> = example.lines().filter_map(|line| line.strip_prefix("  - run: ")).collect();
+    for (steps, result) in [(&steps[..], "released"), (&steps[..steps.len() - 1], "lost")] {
+        let fixture = Fixture::on(Server::start());
+        let tunnel = Proxy::before(fixture.server().port());
+        fixture.write("tunnel", format!("#!/bin/sh\necho RLOCK_URL={} >> \"$GITHUB_ENV\"\n", tunnel.url()));
+        let mut job = GitHubJob::start(&fixture, "a");
+        job.step("install tunnel open-tunnel.sh; ln -s /bin/true deploy.sh", 0);
+        for step in steps {
+            assert_eq!(job.step(step, 0), "");
+        }
+        tunnel.refuse();
+        tunnel.close();
+        job.finish();
+        let log = || fixture.rlock(["history", "--json", "job:deploy"]).done().json();
+        let end = until("the end is logged", || log().into_iter().find(|entry| entry["result"].is_string()));
+        assert_eq!(end["result"], result);
     }
 }

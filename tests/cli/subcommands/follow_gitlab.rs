@@ -1,6 +1,9 @@
 //! `--follow-job` in the shells that GitLab's runner starts.
 
+use std::os::unix::process::CommandExt as _;
+
 use kit::{Running, is_alive, until};
+use nix::sys::signal::Signal;
 
 use super::Fixture;
 use crate::cli::support::manual;
@@ -92,6 +95,29 @@ fn a_job_that_is_not_cancelled_is_silent_and_healthy() {
         fixture.freed("job:deploy");
         fixture.rlock(["status", "-q"]).done().is(0, "");
     }
+}
+
+#[test]
+fn a_term_to_the_keeper_ends_only_the_wait_of_a_followed_run() {
+    let fixture = Fixture::new();
+    let run = |options: &[&str]| {
+        let mut run = fixture.run("job", options).env("GITLAB_CI", "true");
+        run.0.process_group(0);
+        run.start()
+    };
+    let holder = run(&["--follow-job", "-c", "echo yes > began; until [ -e end ]; do sleep 0.02; done"]);
+    fixture.written("began");
+    let plain = run(&["-q", "echo", "plain"]);
+    let followed = run(&["-q", "--follow-job", "--report=report", "echo", "followed"]);
+    fixture.waiting("job", 2);
+    for run in [&holder, &plain, &followed] {
+        kit::send(&run.keeper(), Signal::SIGTERM);
+    }
+    fixture.write("end", "");
+    holder.done().is(0, "");
+    plain.done().is(0, "plain\n");
+    assert_eq!(followed.done().died(Signal::SIGTERM).stdout, "");
+    assert_eq!(fixture.reports("report")[0]["outcome"], "interrupted");
 }
 
 #[test]
