@@ -13,7 +13,7 @@ pub(crate) use self::remedies::Remedy;
 use crate::claim::metadata::{self, OwnerMembers};
 use crate::clock::ms;
 use crate::exit::Error;
-use crate::history::jobs::{Job, Jobs, Line, MOST_JOBS};
+use crate::history::jobs::{Job, JobSchedule, Jobs, MOST_JOBS};
 use crate::history::{History, LogEntry};
 use crate::settings::Configured;
 
@@ -88,7 +88,7 @@ pub(crate) struct Health<'a> {
     /// The store's records of the key's jobs, updated with what the current holders' metadata says about their jobs.
     jobs: Jobs,
     /// The names and schedules of the jobs that are running now.
-    running: Vec<Line>,
+    running: Vec<JobSchedule>,
 }
 
 impl<'a> Health<'a> {
@@ -112,7 +112,7 @@ impl<'a> Health<'a> {
     }
 
     /// The key's jobs that are still monitored, each with its name and schedule.
-    pub(crate) fn jobs(&self) -> impl Iterator<Item = (Line, &Job)> {
+    pub(crate) fn jobs(&self) -> impl Iterator<Item = (JobSchedule, &Job)> {
         self.jobs.iter().filter(|(_, job)| job.is_monitored())
     }
 
@@ -125,7 +125,7 @@ impl<'a> Health<'a> {
     pub(crate) fn has_stray_success(&self) -> bool {
         let last_ms = self.jobs().filter_map(|(_, job)| job.success_ms()).max();
         let mut credited = self.jobs().filter(|(_, job)| job.success_ms() == last_ms);
-        last_ms.is_some() && self.jobs().count() > 1 && credited.all(|(line, _)| line == Line::default())
+        last_ms.is_some() && self.jobs().count() > 1 && credited.all(|(line, _)| line == JobSchedule::default())
     }
 
     /// Returns the key's problems, worst first.
@@ -143,7 +143,8 @@ impl<'a> Health<'a> {
             problems.extend(deadlines.into_iter().filter(|it| *now_ms > it.overdue_at_ms).map(Problem::Overdue));
         }
         let is_retired = problems.is_empty() && self.activity() == JobState::Retired;
-        self.refusal().filter(|_| !is_retired).map(Problem::Misconfigured).into_iter().chain(problems).collect()
+        let refusal = if is_retired { None } else { self.refusal() };
+        refusal.map(Problem::Misconfigured).into_iter().chain(problems).collect()
     }
 
     /// The key's state: that of the worst of its `problems`, or else its activity.
@@ -175,7 +176,8 @@ impl<'a> Health<'a> {
         } else {
             self.configured.every.is_some() || totals.last_success_ms.is_some() || totals.last_hold_ms.is_some()
         };
-        self.configured.refusal.as_ref().or(self.configured.ttl_refusal.as_ref().filter(|_| needs_ttl))
+        let ttl_refusal = if needs_ttl { self.configured.ttl_refusal.as_ref() } else { None };
+        self.configured.refusal.as_ref().or(ttl_refusal)
     }
 
     fn stuck<'b>(&self, grant: &'b LogEntry) -> Option<Problem<'b>> {
@@ -185,7 +187,7 @@ impl<'a> Health<'a> {
     }
 
     /// Whether this host's config file expects the job with the name and schedule in `line`.
-    fn is_configured(&self, line: &Line) -> bool {
+    fn is_configured(&self, line: &JobSchedule) -> bool {
         self.configured.line.as_ref().is_some_and(|configured| configured.matches(line))
     }
 }

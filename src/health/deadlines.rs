@@ -5,13 +5,13 @@ use crate::claim::metadata;
 use crate::clock::ms;
 use crate::history::due::Due;
 use crate::history::expectation::Expectation;
-use crate::history::jobs::{Job, Line};
+use crate::history::jobs::{Job, JobSchedule};
 
 /// When one job must next succeed. Times are milliseconds since 1970.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Deadline {
     /// The job's name and schedule; `None` if the expectation comes only from the config file or an earlier release.
-    pub(crate) line: Option<Line>,
+    pub(crate) line: Option<JobSchedule>,
     /// The host of the job's last run.
     pub(crate) host: Option<String>,
     pub(crate) every_ms: u64,
@@ -48,14 +48,14 @@ impl Health<'_> {
         all
     }
 
-    fn deadline_of(&self, line: Line, job: &Job) -> Option<Deadline> {
+    fn deadline_of(&self, line: JobSchedule, job: &Job) -> Option<Deadline> {
         let counts_holds = self.configured.counts_holds && self.is_configured(&line);
-        let hold_ms = self.log.totals.last_hold_ms.filter(|_| counts_holds).map(|[_, ended_ms]| ended_ms);
+        let hold_ms = if counts_holds { self.log.totals.last_hold_ms.map(|[_, ended_ms]| ended_ms) } else { None };
         let is_running =
             self.running.contains(&line) || counts_holds && self.runs.iter().any(|run| metadata::is_hold(&run.record));
         let (due, first_limit_ms) = job.due(hold_ms);
         let usual = Deadline::new(job.expected(), job.success_ms().max(hold_ms), due, is_running)?;
-        let holder = self.runs.first().filter(|_| is_running).and_then(host_of);
+        let holder = if is_running { self.runs.first().and_then(host_of) } else { None };
         Some(Deadline {
             line: Some(line),
             host: job.host().map(Into::into).or(holder),
@@ -80,11 +80,13 @@ impl Health<'_> {
         let Self { log, configured, .. } = self;
         let expected = Expectation { every_ms: ms(configured.every?), ..Expectation::default() };
         let success_ms = log.totals.last_success_ms;
-        let (began_ms, ended_ms) =
-            match log.totals.last_hold_ms.filter(|_| configured.counts_holds || success_ms.is_none()) {
-                Some([began_ms, ended_ms]) if Some(ended_ms) > success_ms => (Some(began_ms), Some(ended_ms)),
-                _ => (None, success_ms),
-            };
+        let counts_holds = configured.counts_holds || success_ms.is_none();
+        let (began_ms, ended_ms) = match log.totals.last_hold_ms {
+            Some([began_ms, ended_ms]) if counts_holds && Some(ended_ms) > success_ms => {
+                (Some(began_ms), Some(ended_ms))
+            }
+            _ => (None, success_ms),
+        };
         let due = ended_ms.and_then(|end| configured.timetable.as_ref()?.due(began_ms.unwrap_or(end), began_ms, end));
         Deadline::new(expected, ended_ms, due, false)
     }

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 
 use super::Health;
 use crate::history::LogEntry;
-use crate::history::jobs::{Job, Line};
+use crate::history::jobs::{Job, JobSchedule};
 
 pub(crate) struct Failure {
     pub(crate) run: Box<LogEntry>,
-    pub(crate) line: Line,
+    pub(crate) line: JobSchedule,
     /// Whether the failure is specific to its host: the job has since succeeded on another host.
     pub(crate) is_of_host: bool,
 }
@@ -46,7 +46,7 @@ impl Health<'_> {
     }
 
     /// The name and schedule of the job whose record lists `failure`, or else those in the failed run's own metadata.
-    pub(super) fn line_of(&self, failure: &LogEntry) -> Line {
+    pub(super) fn line_of(&self, failure: &LogEntry) -> JobSchedule {
         let keeper = self.jobs().find(|(_, job)| job.failures().any(|kept| kept.id == failure.id));
         keeper.map_or_else(|| failure.line(), |(line, _)| line)
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Deadline, Failure, Health, Problem, host_of};
 use crate::claim::ClaimId;
-use crate::history::jobs::Line;
+use crate::history::jobs::JobSchedule;
 use crate::history::{LogEntry, LogEvent, RetiredItems};
 use crate::settings::RetireTarget;
 
@@ -50,22 +50,22 @@ impl Health<'_> {
 
     /// Whether the job that `line` names would still be expected after `rlock retire`: the config file expects it, and
     /// that expectation applies when the key has no other scheduled job.
-    pub(crate) fn is_kept_by_table(&self, line: &Line) -> bool {
+    pub(crate) fn is_kept_by_table(&self, line: &JobSchedule) -> bool {
         self.is_configured(line) && self.jobs().all(|(other, _)| !other.is_scheduled() || other.matches(line))
     }
 
     /// The names and schedules of the key's jobs, and of the failures that belong to no job.
-    fn lines(&self) -> Vec<Line> {
+    fn lines(&self) -> Vec<JobSchedule> {
         let of_failures = self.log.totals.failures().into_iter().map(|failure| self.line_of(&failure));
         self.jobs().map(|(line, _)| line).chain(of_failures).collect()
     }
 
-    fn has_others(&self, line: &Line) -> bool {
+    fn has_others(&self, line: &JobSchedule) -> bool {
         self.lines().iter().any(|other| !other.matches(line))
     }
 
     /// The shortest value of `retire --job` that selects only the job with the name and schedule in `line`.
-    fn label(&self, line: &Line) -> String {
+    fn label(&self, line: &JobSchedule) -> String {
         let has_namesake = self.lines().iter().any(|other| other.name() == line.name() && !other.matches(line));
         if line.name().is_empty() || has_namesake { line.label() } else { line.name().into() }
     }
@@ -83,7 +83,7 @@ impl Health<'_> {
         if target.is_whole_key() {
             return RetiredItems { lost, ..RetiredItems::default() };
         }
-        let is_of_job = |line: &Line| job.as_ref().is_none_or(|job| job == line.name() || *job == line.label());
+        let is_of_job = |line: &JobSchedule| job.as_ref().is_none_or(|job| job == line.name() || *job == line.label());
         let is_on_host = |run: &LogEntry| host.as_ref().is_none_or(|host| *host == host_of(run).unwrap_or_default());
         RetiredItems {
             jobs: self.jobs().map(|(line, _)| line).filter(|line| host.is_none() && is_of_job(line)).collect(),

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::jobs::Line;
+use super::jobs::JobSchedule;
 use super::{ENDS, LogEntry, LogEvent, Totals};
 use crate::claim::ClaimId;
 
@@ -14,7 +14,7 @@ const DISMISSED: &str = "dismissed";
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct RetiredItems {
-    pub(crate) jobs: Vec<Line>,
+    pub(crate) jobs: Vec<JobSchedule>,
     /// The claims of the failed runs.
     pub(crate) failures: Vec<ClaimId>,
     /// The runs whose leases `rlock retire` saw as lost. If the store has not logged such a loss yet, it does so before

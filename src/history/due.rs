@@ -43,7 +43,7 @@ impl Due {
         }
         // Keep the delay after which the job is overdue, if a punctual run in the same period has set it: a late retry
         // or a skip must not clear it.
-        let earlier_limit = self.after_ms.filter(|_| self.period_ms == new.period_ms);
+        let earlier_limit = if self.period_ms == new.period_ms { self.after_ms } else { None };
         let Self { next_ms, next_end_ms, .. } = if is_done { new } else { self };
         Self { next_ms, next_end_ms, after_ms: new.after_ms.or(earlier_limit), ..new }
     }

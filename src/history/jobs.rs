@@ -1,30 +1,31 @@
 //! Decides which of a key's jobs a run belongs to. `store/redis/lua/jobs.lua` has the same rules.
 //!
-//! Each [`Line`] (a job's name and schedule) has an entry. Two lines are of *the same job* if they have the same name,
+//! Each [`JobSchedule`] (a job's name and schedule) has a slot. Two lines are of *the same job* if they have the same name,
 //! or else no name and the same command. A new line replaces the only line of the same job. A run without a schedule,
 //! or with a replaced one, counts as a manual run.
 
 mod edits;
 mod job;
-mod line;
 mod merge;
+mod relation;
 mod run;
+mod schedule;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::job::Job;
-pub(crate) use self::line::Line;
-use self::line::SHARED;
+use self::relation::Relation;
 use self::run::Run;
+pub(crate) use self::schedule::JobSchedule;
 use super::LogEntry;
 
 /// The most jobs whose state the store keeps for one key. `MOST_HOSTS` is the most hosts kept per job.
 pub(crate) const MOST_JOBS: usize = 32;
 const MOST_HOSTS: usize = 8;
 
-/// A key's jobs. Each map key, called an *entry*, is the job's name, plus a tab and a number if the name is already in
+/// A key's jobs. Each map key, called a *slot*, is the job's name, plus a tab and a number if the name is already in
 /// use.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -33,11 +34,14 @@ pub(crate) struct Jobs(BTreeMap<String, Job>);
 impl Jobs {
     /// Applies a finished run or a holder's grant, and returns the names and schedules of the jobs that it counts for.
     /// `has_result` is whether the run has ended, was not skipped, and was not overtaken by a later run.
-    pub(crate) fn add(&mut self, entry: &LogEntry, has_result: bool) -> Vec<Line> {
-        let Some(run) = Run::of(entry).filter(|_| !entry.cannot_succeed()) else { return Vec::new() };
-        let (own, by_hand) = match self.place(&run) {
-            Place::Own(entry) => (Some(entry), Vec::new()),
-            Place::ByHand(entries) => (None, entries),
+    pub(crate) fn add(&mut self, entry: &LogEntry, has_result: bool) -> Vec<JobSchedule> {
+        if entry.cannot_succeed() {
+            return Vec::new();
+        }
+        let Some(run) = Run::of(entry) else { return Vec::new() };
+        let (own, by_hand) = match self.apply(self.relation(&run), &run) {
+            Place::Own(slot) => (Some(slot), Vec::new()),
+            Place::ByHand(slots) => (None, slots),
         };
         let mut lines = Vec::new();
         for (at, job) in &mut self.0 {
@@ -56,116 +60,77 @@ impl Jobs {
         lines
     }
 
-    fn place(&mut self, run: &Run<'_>) -> Place {
-        if !run.line.is_scheduled() {
-            let entries = self.of_same_job(run);
-            if entries.iter().any(|entry| self.line(entry).is_scheduled()) || run.line.name() == SHARED {
-                // A run whose `--once` ID names a past period counts for no job: it says nothing about the current
-                // period.
-                return Place::ByHand(if run.owner.backfill { Vec::new() } else { entries });
+    /// Changes the map as the `relation` of `run` demands, and returns the jobs that the run counts for.
+    fn apply(&mut self, relation: Relation, run: &Run<'_>) -> Place {
+        let job = match relation {
+            Relation::Known(slot) => return Place::Own(slot),
+            Relation::Manual(slots) => return Place::ByHand(slots),
+            Relation::Behind(slot) => {
+                self.0.entry(slot.clone()).and_modify(|job| job.note_host_behind(run));
+                return Place::ByHand(vec![slot]);
             }
-        }
-        let known = self.entry_of(&run.line);
-        if let Some(entry) = known.clone().filter(|entry| self.0[entry].is_monitored()) {
-            return Place::Own(entry);
-        }
-        let successor = self.0.iter_mut().find(|(entry, job)| job.is_successor_of(name_in(entry), run));
-        let is_new = successor.is_none() && known.is_none();
-        if let Some((entry, job)) = successor {
-            let is_second_line = job.on_replaced_line(run);
-            if !is_second_line {
-                return Place::ByHand(vec![entry.clone()]);
+            Relation::Edited(slot) => self.take_over(&slot, run),
+            Relation::Returned { retired, successor, predecessor } => {
+                if let Some(slot) = successor {
+                    self.0.entry(slot).and_modify(|job| job.forget_replaced(&run.line));
+                }
+                self.0.retain(|slot, _| Some(slot) != retired.as_ref());
+                predecessor.map(|slot| self.take_over(&slot, run)).unwrap_or_default()
             }
-        } else if let Some(entry) = &known {
-            let job = &self.0[entry];
-            if !job.is_retired() {
-                return Place::Own(entry.clone());
-            } else if run.entry.is_skip() || run.entry.result.is_none() && run.entry.at_ms < job.at_ms() {
-                // Neither a skip nor a holder that began before the retirement brings the job back.
-                return Place::ByHand(Vec::new());
+            Relation::New => {
+                self.0.iter_mut().for_each(|(slot, old)| old.keep_replaced_for_0_4(name_in(slot), run));
+                Job::default()
             }
-        }
-        self.0.retain(|entry, _| Some(entry) != known.as_ref());
-        let job = self.predecessor(run, is_new).map(|entry| self.take_over(&entry, run));
-        if is_new && job.is_none() {
-            self.0.iter_mut().for_each(|(entry, old)| old.keep_replaced_for_0_4(name_in(entry), run));
-        }
-        Place::Own(self.insert(run.line.name(), job.unwrap_or_default()))
+        };
+        Place::Own(self.insert(run.line.name(), job))
     }
 
-    /// The map keys of the monitored jobs with the run's name, or else of the same job from before it had a `--name`.
-    fn of_same_job(&self, run: &Run<'_>) -> Vec<String> {
-        let named = self.monitored(run, run.line.name());
-        if named.is_empty() { self.before_name(run) } else { named }
-    }
-
-    fn before_name(&self, run: &Run<'_>) -> Vec<String> {
-        run.name_before().map(|name| self.monitored(run, name)).unwrap_or_default()
-    }
-
-    /// The map keys of the monitored jobs called `name`. Unless the user gave that name, the command must match the
-    /// run's too.
-    fn monitored(&self, run: &Run<'_>, name: &str) -> Vec<String> {
-        let is_same = |job: &Job| run.owner.once_name.as_deref() == Some(name) || job.is_command_of(run);
-        let found = self.0.iter().filter(|(entry, job)| name_in(entry) == name && job.is_monitored() && is_same(job));
-        found.map(|(entry, _)| entry.clone()).collect()
-    }
-
-    /// The map key of the job that the run renames or reschedules. Another schedule is replaced only if the run's name
-    /// and schedule are unknown so far (`is_new`). If the job has several, the edited one is unknown, so all stay.
-    fn predecessor(&self, run: &Run<'_>, is_new: bool) -> Option<String> {
-        let renamed = self.before_name(run).into_iter().find(|entry| self.line(entry).has_schedule_of(&run.line));
-        let (mut scheduled, mut others): (Vec<_>, Vec<_>) =
-            self.of_same_job(run).into_iter().partition(|entry| self.line(entry).is_scheduled());
-        renamed.or(if is_new && scheduled.len() == 1 { scheduled.pop() } else { others.pop() })
-    }
-
-    /// Removes the job with the map key `entry`, and returns it changed to the run's name and schedule.
-    fn take_over(&mut self, entry: &str, run: &Run<'_>) -> Job {
-        let mut job = self.0.remove(entry).unwrap_or_default();
-        let old = line_of(entry, &job);
+    /// Removes the job with the slot `slot`, and returns it changed to the run's name and schedule.
+    fn take_over(&mut self, slot: &str, run: &Run<'_>) -> Job {
+        let mut job = self.0.remove(slot).unwrap_or_default();
+        let old = line_of(slot, &job);
         if old.name() != run.line.name() {
-            self.0.insert(entry.into(), Job::retired(&old, run.entry.at_ms));
+            self.0.insert(slot.into(), Job::retired(&old, run.entry.at_ms));
         }
         job.edit(old, &run.line);
         job
     }
 
-    /// Adds a job, evicting the least important job if the map is full, and returns its map key.
+    /// Adds a job, evicting the least important job if the map is full, and returns its slot.
     fn insert(&mut self, name: &str, job: Job) -> String {
         make_room(&mut self.0, MOST_JOBS, Job::importance);
-        let mut entry = name.to_owned();
+        let mut slot = name.to_owned();
         let mut number = 0;
-        while self.0.contains_key(&entry) {
+        while self.0.contains_key(&slot) {
             number += 1;
-            entry = format!("{name}\t{number}");
+            slot = format!("{name}\t{number}");
         }
-        self.0.insert(entry.clone(), job);
-        entry
+        self.0.insert(slot.clone(), job);
+        slot
     }
 
-    pub(super) fn retire(&mut self, line: &Line, at_ms: u64) {
-        self.0.retain(|entry, job| !line_of(entry, job).matches(line));
+    pub(super) fn retire(&mut self, line: &JobSchedule, at_ms: u64) {
+        self.0.retain(|slot, job| !line_of(slot, job).matches(line));
         self.insert(line.name(), Job::retired(line, at_ms));
     }
 
     fn find(&self, is_wanted: impl Fn(&str, &Job) -> bool) -> Option<String> {
-        self.0.iter().find(|(entry, job)| is_wanted(entry, job)).map(|(entry, _)| entry.clone())
+        self.0.iter().find(|(slot, job)| is_wanted(slot, job)).map(|(slot, _)| slot.clone())
     }
 
-    /// The map key of the job with the name and schedule in `line`. If 0.4.0 has left several, a monitored job is
+    /// The slot of the job with the name and schedule in `line`. If 0.4.0 has left several, a monitored job is
     /// preferred.
-    fn entry_of(&self, line: &Line) -> Option<String> {
-        let matches = |entry: &str, job: &Job| line_of(entry, job).matches(line);
-        self.find(|entry, job| job.is_monitored() && matches(entry, job)).or_else(|| self.find(matches))
+    fn slot_of(&self, line: &JobSchedule) -> Option<String> {
+        let matches = |slot: &str, job: &Job| line_of(slot, job).matches(line);
+        self.find(|slot, job| job.is_monitored() && matches(slot, job)).or_else(|| self.find(matches))
     }
 
-    fn line(&self, entry: &str) -> Line {
-        line_of(entry, &self.0[entry])
+    fn line(&self, slot: &str) -> JobSchedule {
+        line_of(slot, &self.0[slot])
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (Line, &Job)> {
-        self.0.iter().map(|(entry, job)| (line_of(entry, job), job))
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (JobSchedule, &Job)> {
+        self.0.iter().map(|(slot, job)| (line_of(slot, job), job))
     }
 
     /// The failures of all jobs and hosts.
@@ -180,25 +145,27 @@ impl Jobs {
     }
 }
 
-/// The jobs that a run counts for, by their map keys.
+/// The jobs that a run counts for, by their slots.
 enum Place {
     /// The job with the run's own name and schedule.
     Own(String),
     ByHand(Vec<String>),
 }
 
-fn name_in(entry: &str) -> &str {
-    entry.split_once('\t').map_or(entry, |(name, _)| name)
+fn name_in(slot: &str) -> &str {
+    slot.split_once('\t').map_or(slot, |(name, _)| name)
 }
 
-fn line_of(entry: &str, job: &Job) -> Line {
-    job.line(name_in(entry))
+fn line_of(slot: &str, job: &Job) -> JobSchedule {
+    job.line(name_in(slot))
 }
 
 /// Removes the item with the lowest `rank` if `all` has `most` items or more.
 pub(super) fn make_room<K: Clone + Ord, T, R: Ord>(all: &mut BTreeMap<K, T>, most: usize, rank: impl Fn(&T) -> R) {
-    let least = all.iter().min_by_key(|(_, item)| rank(item)).map(|(name, _)| name.clone());
-    if let Some(name) = least.filter(|_| all.len() >= most) {
+    if all.len() < most {
+        return;
+    }
+    if let Some(name) = all.iter().min_by_key(|(_, item)| rank(item)).map(|(name, _)| name.clone()) {
         all.remove(&name);
     }
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::expectation::Expectation;
-use super::jobs::{Job, Jobs, Line, make_room};
+use super::jobs::{Job, JobSchedule, Jobs, make_room};
 use super::{
     Cause, Earlier, FAILURE_KEPT_FOR, KEPT_FAILURES, LogEntry, LogEvent, RECENT_RUNS, RunResult, RunVerdict, STDERR,
     Skips, is_default,
@@ -277,7 +277,7 @@ impl Totals {
         self.are_jobs_current().then_some(&self.jobs)
     }
 
-    pub(crate) fn jobs(&self) -> impl Iterator<Item = (Line, &Job)> {
+    pub(crate) fn jobs(&self) -> impl Iterator<Item = (JobSchedule, &Job)> {
         self.current_jobs().into_iter().flat_map(Jobs::iter)
     }
 

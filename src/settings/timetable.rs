@@ -12,7 +12,7 @@ use super::{RunSettings, table};
 use crate::cli::{LockArgs, RunArgs};
 use crate::clock::ms;
 use crate::exit::{Error, ExitKind};
-use crate::history::jobs::Line;
+use crate::history::jobs::JobSchedule;
 use crate::history::timetable::Timetable;
 use crate::once::period::Period;
 
@@ -24,7 +24,7 @@ pub(crate) struct Configured {
     pub(crate) timetable: Option<Timetable>,
     pub(crate) warn_held: Option<Duration>,
     /// The name and the schedule of the job that the key's config table expects.
-    pub(crate) line: Option<Line>,
+    pub(crate) line: Option<JobSchedule>,
     /// Whether a `hold` counts as a run of the expected job. False if the table has the run-only `once-per` or `name`.
     pub(crate) counts_holds: bool,
     /// The config error with which a run without options would fail.
@@ -44,7 +44,7 @@ impl Configured {
         let every = every.or_else(|| timetable.as_ref()?.longest_gap(ms(now)));
         let name = sources.value_in_file(table::NAME).ok().flatten();
         let counts_holds = name.is_none() && sources.in_file(table::ONCE_PER).is_none();
-        let line = every.map(|every| Line::of_table(name.unwrap_or_default(), timetable.as_ref(), ms(every)));
+        let line = every.map(|every| JobSchedule::of_table(name.unwrap_or_default(), timetable.as_ref(), ms(every)));
         Self { every, timetable, warn_held, line, counts_holds, ..Self::default() }
     }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::run::Run;
-use super::{Line, MOST_HOSTS, make_room};
+use super::{JobSchedule, MOST_HOSTS, make_room};
 
 const MOST_LINES: usize = 8;
 
@@ -16,7 +16,7 @@ const MOST_LINES: usize = 8;
 #[serde(default)]
 pub(super) struct Edits {
     /// The job's former names and schedules, oldest first.
-    lines: Vec<Line>,
+    lines: Vec<JobSchedule>,
     /// When each host first ran the job under its current name and schedule.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     hosts: BTreeMap<String, u64>,
@@ -26,13 +26,13 @@ pub(super) struct Edits {
 }
 
 impl Edits {
-    pub(super) fn add(&mut self, replaced: Line) {
+    pub(super) fn add(&mut self, replaced: JobSchedule) {
         self.lines.push(replaced);
         self.lines.drain(..self.lines.len().saturating_sub(MOST_LINES));
         self.hosts.clear();
     }
 
-    pub(super) fn has(&self, line: &Line) -> bool {
+    pub(super) fn has(&self, line: &JobSchedule) -> bool {
         self.lines.iter().any(|replaced| replaced.matches(line))
     }
 
@@ -46,21 +46,24 @@ impl Edits {
         }
     }
 
-    /// Handles a run under a former name or schedule of the job. If the host ran the current one first, its crontab has
-    /// both: then this returns true, and no longer treats the former one as replaced.
-    pub(super) fn on_replaced(&mut self, run: &Run<'_>) -> bool {
-        let Some(since_ms) = self.hosts.get(&run.host()) else {
+    /// Whether the run's host had used the job's current name and schedule before the run began.
+    pub(super) fn has_reached(&self, run: &Run<'_>) -> bool {
+        self.hosts.get(&run.host()).is_some_and(|since_ms| run.began_ms() >= *since_ms)
+    }
+
+    /// Notes the host of a run under a former name or schedule, unless that host has used the current one.
+    pub(super) fn note_behind(&mut self, run: &Run<'_>) {
+        if !self.hosts.contains_key(&run.host()) {
             self.behind = Some((run.host(), run.entry.at_ms));
-            return false;
-        };
-        if run.began_ms() < *since_ms {
-            return false;
         }
-        self.lines.retain(|replaced| !replaced.matches(&run.line));
+    }
+
+    /// Stops treating `line` as replaced.
+    pub(super) fn forget(&mut self, line: &JobSchedule) {
+        self.lines.retain(|replaced| !replaced.matches(line));
         if self.lines.is_empty() {
             *self = Self::default();
         }
-        true
     }
 
     pub(super) fn behind(&self) -> Option<&(String, u64)> {

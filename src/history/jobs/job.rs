@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::edits::Edits;
 use super::run::Run;
-use super::{Line, MOST_HOSTS, make_room};
+use super::{JobSchedule, MOST_HOSTS, make_room};
 use crate::history::due::Due;
 use crate::history::expectation::Expectation;
 use crate::history::timetable::Timetable;
@@ -86,7 +86,7 @@ struct FailedHost {
 
 impl Job {
     /// Creates the placeholder for a retired job. If the job were deleted, an import or a skip would bring it back.
-    pub(super) fn retired(line: &Line, at_ms: u64) -> Self {
+    pub(super) fn retired(line: &JobSchedule, at_ms: u64) -> Self {
         Self {
             at_ms,
             timetable: line.timetable(),
@@ -97,8 +97,8 @@ impl Job {
         }
     }
 
-    pub(super) fn line(&self, name: &str) -> Line {
-        Line::new(name.into(), self.timetable, self.schedule.clone(), Some(self.expected.every_ms))
+    pub(super) fn line(&self, name: &str) -> JobSchedule {
+        JobSchedule::new(name.into(), self.timetable, self.schedule.clone(), Some(self.expected.every_ms))
     }
 
     pub(super) fn is_command_of(&self, run: &Run<'_>) -> bool {
@@ -115,7 +115,7 @@ impl Job {
         self.args.zip(args).map_or(self.cmd.as_ref() == cmd, |(own, other)| own == other)
     }
 
-    pub(super) fn has_replaced(&self, line: &Line) -> bool {
+    pub(super) fn has_replaced(&self, line: &JobSchedule) -> bool {
         self.edits.has(line)
     }
 
@@ -136,13 +136,21 @@ impl Job {
             is_of_0_4 && run.owner.expect_ms == Some(self.expected.every_ms) && (are_unnamed || is_renamed);
     }
 
-    /// Handles a run under a former name or schedule, and returns whether its host uses the current one as well.
-    pub(super) fn on_replaced_line(&mut self, run: &Run<'_>) -> bool {
-        self.edits.on_replaced(run)
+    /// Whether the host of a `run` under a former name or schedule had already used the current one, and so has both.
+    pub(super) fn is_edited_on_host_of(&self, run: &Run<'_>) -> bool {
+        self.edits.has_reached(run)
+    }
+
+    pub(super) fn note_host_behind(&mut self, run: &Run<'_>) {
+        self.edits.note_behind(run);
+    }
+
+    pub(super) fn forget_replaced(&mut self, line: &JobSchedule) {
+        self.edits.forget(line);
     }
 
     /// Changes the job's name and schedule from `old` to `new`. Its successes and failures stay.
-    pub(super) fn edit(&mut self, old: Line, new: &Line) {
+    pub(super) fn edit(&mut self, old: JobSchedule, new: &JobSchedule) {
         // Keep the deadline if only the `--expect` interval changes: every success counts for it, so a job has just one
         // interval.
         let keeps_deadline = old.has_schedule_of(new) || old.is_interval() && new.is_interval();
@@ -198,7 +206,7 @@ impl Job {
             self.due = Some(self.due.map_or(new.first(is_done), |old| old.followed_by(new, is_done)));
         }
         let first_limit_ms = self.first_limit_ms.into_iter().chain(owner.overdue_ms).min();
-        self.first_limit_ms = first_limit_ms.filter(|_| self.due.is_none() && !is_done);
+        self.first_limit_ms = if self.due.is_none() && !is_done { first_limit_ms } else { None };
     }
 
     /// Updates the job's successes and failures with the result of a run that was not skipped.

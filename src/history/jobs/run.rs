@@ -1,6 +1,6 @@
 //! What a log entry says about the job of its run.
 
-use super::line::{Line, SHARED};
+use super::schedule::{JobSchedule, SHARED};
 use crate::claim::Limit;
 use crate::claim::metadata::OwnerMembers;
 use crate::history::LogEntry;
@@ -8,7 +8,7 @@ use crate::history::LogEntry;
 pub(super) struct Run<'a> {
     pub(super) entry: &'a LogEntry,
     pub(super) owner: OwnerMembers,
-    pub(super) line: Line,
+    pub(super) line: JobSchedule,
 }
 
 impl<'a> Run<'a> {
@@ -18,8 +18,8 @@ impl<'a> Run<'a> {
         let name = owner.once_name.clone().unwrap_or_else(|| default_name(entry).into());
         // Ignore the interval from a run of rlock 0.3.0 that has a due time: it is only the length of the next period,
         // which does not identify a schedule.
-        let every_ms = owner.expect_ms.filter(|_| owner.due_ms.is_none());
-        let line = Line::new(name, owner.timetable, owner.schedule.clone(), every_ms);
+        let every_ms = if owner.due_ms.is_none() { owner.expect_ms } else { None };
+        let line = JobSchedule::new(name, owner.timetable, owner.schedule.clone(), every_ms);
         Some(Self { entry, owner, line })
     }
 
@@ -44,7 +44,7 @@ fn default_name(entry: &LogEntry) -> &'static str {
 
 impl LogEntry {
     /// The name and the schedule that the run has stated.
-    pub(crate) fn line(&self) -> Line {
+    pub(crate) fn line(&self) -> JobSchedule {
         Run::of(self).map(|run| run.line).unwrap_or_default()
     }
 }

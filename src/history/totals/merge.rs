@@ -50,7 +50,7 @@ impl Totals {
     /// The time of the last success. `None` if this store has seen only shared runs while the other store has seen a
     /// run that is not shared (`has_writer`).
     fn success_ms(&self, has_writer: bool) -> Option<u64> {
-        self.last_success_ms.filter(|_| self.has_writer || !has_writer)
+        if self.has_writer || !has_writer { self.last_success_ms } else { None }
     }
 
     /// Keeps the later value of each timestamp.
@@ -86,9 +86,9 @@ impl Totals {
             let ends = [
                 other.success_ms(self.has_writer),
                 other.last_retirement_ms(),
-                other.reader_success_ms.filter(|_| failure.limit == Some(Limit::SHARED)),
+                if failure.limit == Some(Limit::SHARED) { other.reader_success_ms } else { None },
                 // Any later run may have resolved a failed step, `acquire` or `hold`, which leaves no other trace.
-                other.last_run_ms.filter(|_| failure.is_step() || failure.cannot_succeed()),
+                if failure.is_step() || failure.cannot_succeed() { other.last_run_ms } else { None },
             ];
             ends.iter().any(|end_ms| *end_ms > Some(failure.at_ms)) && !theirs.iter().any(|it| it.is_same_end(failure))
         };
@@ -101,7 +101,7 @@ impl Totals {
     /// The jobs to keep in a merge with `other`. A retirement there, or a success that an older rlock counted for no
     /// particular job, makes the jobs from before it stale.
     fn jobs_beside(&self, other: &Self) -> Jobs {
-        let unknown_success_ms = other.success_ms(true).filter(|_| other.jobs().next().is_none());
+        let unknown_success_ms = if other.jobs().next().is_none() { other.success_ms(true) } else { None };
         let mut jobs = self.current_jobs().cloned().unwrap_or_default();
         let theirs = other.jobs.failures();
         jobs.retain_failures(|failure| !other.has_dismissed(failure, &theirs));

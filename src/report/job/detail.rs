@@ -3,7 +3,7 @@
 use super::{dated_ahead, minute};
 use crate::health::{Deadline, Failure, Health, JobState, Problem, Remedy, host_of};
 use crate::history::History;
-use crate::history::jobs::{Line, MOST_JOBS};
+use crate::history::jobs::{JobSchedule, MOST_JOBS};
 use crate::report::Owner;
 use crate::report::failure::{MOST_SHOWN, describe, host};
 use crate::settings::RetireTarget;
@@ -90,6 +90,6 @@ pub(super) fn remarks(health: &Health<'_>, state: JobState, log: &History) -> Ve
 }
 
 /// Prefixes `text` with the job's `--name`, if it has one.
-fn named(line: &Line, text: &str) -> String {
+fn named(line: &JobSchedule, text: &str) -> String {
     line.given_name().map_or(text.into(), |name| format!("{}: {text}", shown(name, MOST_SHOWN)))
 }

@@ -32,7 +32,7 @@ impl Job {
             host: last_run.host.clone(),
             success_ms,
             by_hand_ms: self.by_hand_ms.max(other.by_hand_ms),
-            failure: failed.failure.clone().filter(|_| failed.failed_ms() >= success_ms),
+            failure: if failed.failed_ms() >= success_ms { failed.failure.clone() } else { None },
             missed_ms: resumed.missed_ms,
             resumed_ms: resumed.resumed_ms,
             hosts: hosts.into_iter().collect(),

@@ -48,7 +48,7 @@ local function load_jobs()
     return { at_ms = now, every_ms = every, due_ms = due or math.min(now + every, old_due or math.huge) }
   end
 
-  -- Builds a job's identity: its name and schedule. Mirrors Line::new.
+  -- Builds a job's identity: its name and schedule. Mirrors JobSchedule::new.
   local function new_line(name, stated, every_ms)
     every_ms = not stated.timetable and every_ms ~= 0 and every_ms or nil
     return { name = name, timetable = stated.timetable, schedule = text(stated.schedule), every_ms = every_ms }
@@ -95,7 +95,7 @@ local function load_jobs()
   end
 
   -- Handles a run that uses a former name or schedule of `job`. Returns true if it is a separate job, because its host
-  -- had already switched to the new pair. Mirrors Edits::on_replaced.
+  -- had already switched to the new pair. Mirrors Edits::has_reached, note_behind and forget.
   local function on_replaced(job, run)
     local edits = job.edits
     local since_ms = edits.hosts and edits.hosts[run.host]
@@ -233,7 +233,7 @@ local function load_jobs()
     all[entry] = job
   end
 
-  -- Selects the jobs with `name` and, unless the run gave that name, the run's command. Mirrors Jobs::judged.
+  -- Selects the jobs with `name` and, unless the run gave that name, the run's command. Mirrors Jobs::monitored.
   local function with_name(judged, run, name)
     return filter(judged, function(it)
       return it.line.name == name and (name == run.given_name or is_command_of(it.job, run))
@@ -257,7 +257,8 @@ local function load_jobs()
     end
   end
 
-  -- Returns the jobs that the run counts for, and whether it has their name and schedule. Mirrors Jobs::place.
+  -- Returns the jobs that the run counts for, and whether it has their name and schedule. Mirrors Jobs::relation
+  -- and Jobs::apply.
   local function place(all, run)
     local function is_own(line) return matches(line, run.line) end
     local function has_own(it) return is_own(it.line) end

@@ -11,7 +11,7 @@ pub(super) const SHARED: &str = "shared runs";
 /// A job's name and optional schedule, as on a crontab line. The schedule is a timetable or the interval of `--expect`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Line {
+pub(crate) struct JobSchedule {
     /// The job's name; empty for an unnamed job.
     name: String,
     /// The checksum of the scheduled times.
@@ -24,7 +24,7 @@ pub(crate) struct Line {
     every_ms: Option<u64>,
 }
 
-impl Line {
+impl JobSchedule {
     pub(super) fn new(name: String, timetable: Option<u64>, schedule: Option<String>, every_ms: Option<u64>) -> Self {
         Self { name, timetable, schedule, every_ms: every_ms.filter(|ms| *ms > 0 && timetable.is_none()) }
     }

@@ -1,0 +1,91 @@
+//! Decides how a run relates to the jobs that a key already has. It changes nothing.
+
+use super::run::Run;
+use super::schedule::SHARED;
+use super::{Job, Jobs, name_in};
+
+/// How a run relates to a key's jobs. Each string is the slot of a job.
+pub(super) enum Relation {
+    /// The run has the name and schedule of this job.
+    Known(String),
+    /// The run leaves all expectations alone, and counts for these jobs.
+    Manual(Vec<String>),
+    /// The run has a former name or schedule of this job, and began before the edit reached its host.
+    Behind(String),
+    /// The run renames or reschedules this job.
+    Edited(String),
+    /// The run brings back a name and schedule that were retired, or that an edit seemed to have replaced.
+    Returned {
+        /// The placeholder of the retired job.
+        retired: Option<String>,
+        /// The job that seemed to have replaced the run's job.
+        successor: Option<String>,
+        /// The job whose successes and failures the run's job takes over.
+        predecessor: Option<String>,
+    },
+    New,
+}
+
+impl Jobs {
+    pub(super) fn relation(&self, run: &Run<'_>) -> Relation {
+        if let Some(slots) = self.run_by_hand(run) {
+            return Relation::Manual(slots);
+        }
+        let known = self.slot_of(&run.line);
+        let successor = self.find(|slot, job| job.is_successor_of(name_in(slot), run));
+        match (known, successor) {
+            (Some(slot), _) if self.0[&slot].is_monitored() => Relation::Known(slot),
+            (_, Some(slot)) if !self.0[&slot].is_edited_on_host_of(run) => Relation::Behind(slot),
+            (Some(slot), None) if !self.0[&slot].is_retired() => Relation::Known(slot),
+            (Some(slot), None) if !revives(run, &self.0[&slot]) => Relation::Manual(Vec::new()),
+            (None, None) => self.predecessor(run, true).map_or(Relation::New, Relation::Edited),
+            (retired, successor) => {
+                Relation::Returned { retired, successor, predecessor: self.predecessor(run, false) }
+            }
+        }
+    }
+
+    /// The jobs that `run` counts for, if it is a manual run: it has no schedule, and its job has one or is shared.
+    fn run_by_hand(&self, run: &Run<'_>) -> Option<Vec<String>> {
+        if run.line.is_scheduled() {
+            return None;
+        }
+        let slots = self.of_same_job(run);
+        let is_manual = slots.iter().any(|slot| self.line(slot).is_scheduled()) || run.line.name() == SHARED;
+        // A run whose `--once` ID names a past period says nothing about the current period.
+        is_manual.then(|| if run.owner.backfill { Vec::new() } else { slots })
+    }
+
+    /// The slots of the monitored jobs with the run's name, or else of the same job from before it had a `--name`.
+    fn of_same_job(&self, run: &Run<'_>) -> Vec<String> {
+        let named = self.monitored(run, run.line.name());
+        if named.is_empty() { self.before_name(run) } else { named }
+    }
+
+    fn before_name(&self, run: &Run<'_>) -> Vec<String> {
+        run.name_before().map(|name| self.monitored(run, name)).unwrap_or_default()
+    }
+
+    /// The slots of the monitored jobs called `name`. Unless the user gave that name, the command must match the
+    /// run's too.
+    fn monitored(&self, run: &Run<'_>, name: &str) -> Vec<String> {
+        let is_same = |job: &Job| run.owner.once_name.as_deref() == Some(name) || job.is_command_of(run);
+        let found = self.0.iter().filter(|(slot, job)| name_in(slot) == name && job.is_monitored() && is_same(job));
+        found.map(|(slot, _)| slot.clone()).collect()
+    }
+
+    /// The slot of the job that the run renames or reschedules. Another schedule is replaced only if the run's name
+    /// and schedule are unknown so far (`is_new`). If the job has several, the edited one is unknown, so all stay.
+    fn predecessor(&self, run: &Run<'_>, is_new: bool) -> Option<String> {
+        let renamed = self.before_name(run).into_iter().find(|slot| self.line(slot).has_schedule_of(&run.line));
+        let (mut scheduled, mut others): (Vec<_>, Vec<_>) =
+            self.of_same_job(run).into_iter().partition(|slot| self.line(slot).is_scheduled());
+        renamed.or(if is_new && scheduled.len() == 1 { scheduled.pop() } else { others.pop() })
+    }
+}
+
+/// Whether `run` brings a `retired` job back. A skip does not, nor does a holder that began before the retirement.
+fn revives(run: &Run<'_>, retired: &Job) -> bool {
+    let is_earlier_holder = run.entry.result.is_none() && run.entry.at_ms < retired.at_ms();
+    !run.entry.is_skip() && !is_earlier_holder
+}
