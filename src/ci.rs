@@ -10,7 +10,7 @@ use std::env;
 use std::time::Duration;
 
 pub(crate) use self::github::{GitHubJob, JobWatch};
-pub(crate) use self::gitlab::is_under_su;
+pub(crate) use self::gitlab::{is_of_gitlab, is_under_su};
 use self::inherited::{is_on, lineage};
 pub(crate) use self::job_id::is_in_job;
 use crate::child::Process;

@@ -5,10 +5,10 @@
 
 use nix::unistd::{Pid, getsid};
 
-use super::inherited::{first_started_with, is_on, lineage};
+use super::inherited::{first_started_with, is_on, lineage, means_on};
 use crate::child::Process;
 use crate::sys;
-use crate::sys::proc::Stat;
+use crate::sys::proc::{self, Stat};
 
 /// GitLab sets this variable in every job.
 pub(super) const VARIABLE: &str = "GITLAB_CI";
@@ -52,4 +52,9 @@ fn is_hidden(pid: Pid) -> bool {
 /// Whether this is a GitLab job that runs under su, where cancelling the job sends rlock no signal.
 pub(crate) fn is_under_su() -> bool {
     is_on(VARIABLE) && lineage().filter_map(Stat::of).any(|ancestor| ancestor.comm == "su")
+}
+
+/// Whether a GitLab job has started the process `pid`.
+pub(crate) fn is_of_gitlab(pid: Pid) -> bool {
+    proc::variable_of(pid, VARIABLE).is_some_and(|value| means_on(&value))
 }

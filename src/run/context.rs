@@ -11,6 +11,7 @@ use super::own_job;
 use super::work::Work;
 use crate::child::ChildStatus;
 use crate::child::mark::Mark;
+use crate::ci;
 use crate::claim::{ClaimId, ClaimOptions, Detail, Entry};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, Exit, ExitKind};
@@ -196,7 +197,10 @@ impl<'a> RunContext<'a> {
     fn is_inside_hold(&self, holder: &Entry) -> bool {
         let owner = Owner::from_members(&holder.record);
         let pid = owner.pid.filter(|_| owner.host == self.owner.host).and_then(|pid| pid.try_into().ok());
-        pid.map(Pid::from_raw).and_then(Mark::served_by).is_some_and(Mark::awaits_this_process)
+        let Some(pid) = pid.map(Pid::from_raw) else { return false };
+        // Elsewhere than in a CI job, a process that has closed the descriptor waits, as it does under flock.
+        Mark::served_by(pid)
+            .is_some_and(|mark| mark.awaits_this_process(self.run.wait.is_none() && ci::is_of_gitlab(pid)))
     }
 
     /// Sets the outcome of a wait that ended without the key, and returns the exit.

@@ -21,7 +21,7 @@ pub(super) fn deadlock(run: &RunSettings, status: &KeyStatus) -> Option<Deadlock
         return None;
     }
     Some(if strictest != held {
-        Deadlock::Upgrade { held, wanted: run.limit }
+        Deadlock::OwnJobIsLaxer
     } else if run.command.is_none() {
         Deadlock::OwnJobAgain
     } else if own.iter().any(|holder| ClaimFile::find(holder.id).is_some()) {

@@ -21,6 +21,7 @@ pub enum Deadlock {
     OwnJob,
     OwnJobAsOtherUser,
     OwnJobAgain,
+    OwnJobIsLaxer,
 }
 
 impl Deadlock {
@@ -50,11 +51,14 @@ impl Deadlock {
             }
             Self::OwnJob => own_job(
                 "the claim is not in RLOCK_CLAIM, so give each `rlock acquire --format env >> \"$GITHUB_ENV\"` a step \
-                 of its own before this step",
+                 of its own before this step, and let sudo keep that variable",
             ),
             Self::OwnJobAsOtherUser => own_job(
                 "another user (sudo?) cannot adopt the claim, so lock either the job or this command, but not both",
             ),
+            Self::OwnJobIsLaxer => {
+                own_job("this lock is stricter than the job's, so ask for it in the job's `acquire`")
+            }
             Self::OwnJobAgain => own_job("leave this key out of the second `acquire`"),
             Self::AcquiredAgain => {
                 "is already held by a claim in RLOCK_CLAIM, so a wait might never end; use that claim \

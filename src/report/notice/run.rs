@@ -205,7 +205,7 @@ fn was_not_held(keep: bool, hint: &str) -> String {
 }
 
 const CALLER_ENDED: &str = "the CI job's command that started rlock has ended (--follow-job); not run; if that was no \
-                            cancel, start rlock with nohup";
+                            cancel, put nohup directly before rlock";
 const HELD_BY_OWN_JOB: &str =
     "this CI job itself has the lock, but its claim is not in RLOCK_CLAIM (see: man rlock-ci, A job's own lock)";
 const PARENT_DIED: &str = "the process that started rlock has died (--die-with-parent)";
