@@ -409,6 +409,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand retire" -l tls-key -d 'The c
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand retire" -l dismiss -d 'Dismiss the failures and missed runs so far, of all jobs or of --job, and expect the next run'
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -s h -l help -d 'Print help'
 complete -c rlock -n "__rlock_in_options fence" -l state -d 'The file that records the highest token seen, one per key; created if missing' -r -F

@@ -3,16 +3,14 @@
 mod github;
 mod gitlab;
 mod inherited;
-mod job_id;
 mod kubernetes;
 
 use std::env;
 use std::time::Duration;
 
-pub(crate) use self::github::{GitHubJob, JobWatch};
+pub(crate) use self::github::{GitHubJob, JobWatch, is_in_job};
 pub(crate) use self::gitlab::{is_of_gitlab, is_under_su};
 use self::inherited::{is_on, lineage};
-pub(crate) use self::job_id::is_in_job;
 use crate::child::Process;
 
 /// How often rlock checks whether the CI job has ended.

@@ -156,12 +156,12 @@ pub fn parse(args: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Cli,
     let matches = command.try_get_matches_from_mut(&args).map_err(|error| {
         let sub = args.iter().skip(1).find_map(|word| command.find_subcommand(word));
         let explained = explain_dashed_value(sub.unwrap_or(&command), &args, &error, &help);
-        match explained.unwrap_or_else(|| explain(&error, &help)) {
+        match explained.unwrap_or_else(|| explain(&error, &args, &help)) {
             ParseExit::Usage(line) => ParseExit::Usage(abridged(&line, LONGEST_ERROR)),
             other => other,
         }
     })?;
-    let mut cli = Cli::from_arg_matches(&matches).map_err(|error| explain(&error, &help))?;
+    let mut cli = Cli::from_arg_matches(&matches).map_err(|error| explain(&error, &args, &help))?;
     let own = matches.subcommand().map_or(&matches, |(_, sub)| sub);
     key_option::merge(&mut cli.task, own);
     join_lists(&mut cli.task, own);

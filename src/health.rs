@@ -1,14 +1,19 @@
 //! Decides the health of a key's jobs from its log, its holders and this host's config file. No clock, no I/O, no
 //! wording.
 
+mod by_hand;
 mod deadlines;
+mod dismissal;
 mod failures;
+mod periods;
 mod remedies;
 
 use serde::Serialize;
 
+pub(crate) use self::by_hand::Caveat;
 pub(crate) use self::deadlines::Deadline;
 pub(crate) use self::failures::Failure;
+pub(crate) use self::periods::{OnceId, attempts_left};
 pub(crate) use self::remedies::Remedy;
 use crate::claim::metadata::{self, OwnerMembers};
 use crate::clock::ms;
@@ -114,6 +119,10 @@ impl<'a> Health<'a> {
     /// The key's jobs that are still monitored, each with its name and schedule.
     pub(crate) fn jobs(&self) -> impl Iterator<Item = (JobSchedule, &Job)> {
         self.jobs.iter().filter(|(_, job)| job.is_monitored())
+    }
+
+    fn job(&self, line: &JobSchedule) -> Option<&Job> {
+        self.jobs().find(|(other, _)| other.matches(line)).map(|(_, job)| job)
     }
 
     /// Whether the key has as many scheduled jobs as the store tracks, so that one more job would evict one of them.

@@ -31,6 +31,7 @@ use serde_json::json;
 
 pub(crate) use self::dismissal::RetiredItems;
 use self::due::Due;
+use self::jobs::JobSchedule;
 pub(crate) use self::resolution::ResolutionTimes;
 pub(crate) use self::span::Span;
 pub use self::totals::{BUCKETS_MS, Histogram, Totals};
@@ -53,15 +54,19 @@ pub(crate) const ALREADY_DONE: &str = "already_done";
 /// The event name of a step: a run that has adopted the claim of an `acquire`.
 const STEP: &str = "step";
 /// The names of log entry fields that were added after `LogEntry` was released, and so live in [`LogEntry::unknown`].
+const ATTEMPTS_LEFT: &str = "attempts_left";
 const CAUSE: &str = "cause";
 const COMMAND_CODE: &str = "command_code";
 const DUE: &str = "due";
 const EARLIER: &str = "earlier";
 const ENDS: &str = "ends";
 const KILLED_LATE_MS: &str = "killed_late_ms";
+const MARKED: &str = "marked";
 const RELEASED_BY: &str = "released_by";
 const SIGNAL: &str = "signal";
 const STDERR: &str = "stderr";
+const ADDED_FIELDS: [&str; 11] =
+    [ATTEMPTS_LEFT, CAUSE, COMMAND_CODE, DUE, EARLIER, ENDS, KILLED_LATE_MS, MARKED, RELEASED_BY, SIGNAL, STDERR];
 
 /// How much of a log is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -337,6 +342,24 @@ impl LogEntry {
         self.with_field(DUE, due)
     }
 
+    /// How many of its `--attempts` the run's ID had left after the run, if that failed or found none left.
+    pub(crate) fn attempts_left(&self) -> Option<u32> {
+        if self.cause() == Some(Cause::NoAttemptsLeft) { Some(0) } else { self.field(ATTEMPTS_LEFT) }
+    }
+
+    pub(crate) fn with_attempts_left(self, left: Option<u32>) -> Self {
+        if self.is_failure() { self.with_field(ATTEMPTS_LEFT, left) } else { self }
+    }
+
+    /// The jobs whose present period this run has marked as done, although it may have another command.
+    fn marked(&self) -> Vec<JobSchedule> {
+        self.field(MARKED).unwrap_or_default()
+    }
+
+    pub(crate) fn with_marked(self, jobs: &[JobSchedule]) -> Self {
+        self.with_field(MARKED, (!jobs.is_empty()).then_some(jobs))
+    }
+
     /// The key's run counters just before this run. The store adds them to the entry of every counted run except skips.
     fn earlier(&self) -> Option<Earlier> {
         self.field(EARLIER)
@@ -349,11 +372,7 @@ impl LogEntry {
     /// The fields that only a newer rlock knows.
     pub(crate) fn newer_fields(&self) -> BTreeMap<&str, &serde_json::Value> {
         let fields = self.unknown.iter().map(|(name, value)| (name.as_str(), value));
-        fields
-            .filter(|(name, _)| {
-                ![CAUSE, COMMAND_CODE, DUE, EARLIER, ENDS, KILLED_LATE_MS, RELEASED_BY, SIGNAL, STDERR].contains(name)
-            })
-            .collect()
+        fields.filter(|(name, _)| !ADDED_FIELDS.contains(name)).collect()
     }
 
     /// Converts a run's entry into a step's entry, which has no result.

@@ -9,6 +9,7 @@ mod acquire;
 mod admission;
 mod after_kill;
 mod background;
+mod by_hand;
 mod claim_events;
 mod claim_output;
 mod context;

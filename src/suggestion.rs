@@ -5,8 +5,12 @@ use std::sync::{PoisonError, RwLock};
 use crate::text::quoted;
 
 /// The store options to add to suggested commands. Global like the command line, since every layer builds messages.
-static STORE: RwLock<StoreChoice> =
-    RwLock::new(StoreChoice { variable: UrlVariable::Any, options: Vec::new(), switches: Vec::new() });
+static STORE: RwLock<StoreChoice> = RwLock::new(StoreChoice {
+    variable: UrlVariable::Any,
+    options: Vec::new(),
+    switches: Vec::new(),
+    config_for_jobs: None,
+});
 
 /// What another rlock needs, beyond the default config file, to use the same store.
 #[derive(Debug)]
@@ -16,6 +20,8 @@ pub(crate) struct StoreChoice {
     pub(crate) options: Vec<(&'static str, String)>,
     /// Long options without a value.
     pub(crate) switches: Vec<&'static str>,
+    /// A config file that the store does not need, but that may have settings for jobs.
+    pub(crate) config_for_jobs: Option<String>,
 }
 
 /// How a suggested command must treat `RLOCK_URL`.
@@ -54,4 +60,11 @@ impl StoreChoice {
 /// Builds an rlock command line that uses this process's store. See [`StoreChoice::command`].
 pub(crate) fn command(subcommand: &str, operands: &[&str]) -> String {
     STORE.read().unwrap_or_else(PoisonError::into_inner).command(subcommand, operands)
+}
+
+/// Like [`command`], for a subcommand that needs a job's settings from this process's config file.
+pub(crate) fn command_with_config(subcommand: &str, operands: &[&str]) -> String {
+    let store = STORE.read().unwrap_or_else(PoisonError::into_inner);
+    let config = store.config_for_jobs.as_ref().map(|file| format!(" --config {}", quoted(file)));
+    store.command(&format!("{subcommand}{}", config.unwrap_or_default()), operands)
 }

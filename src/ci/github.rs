@@ -4,6 +4,8 @@
 //! `RUNNER_TEMP`, it reports the result, and its worker process exits. An ephemeral host may not outlive the report by
 //! long, so the first two events count as the end too. act runs all jobs in one process, and only deletes their files.
 
+mod job_id;
+
 use std::ffi::{CStr, OsString};
 use std::fs::{self, File};
 use std::io::{self, Read as _};
@@ -14,8 +16,8 @@ use std::{env, path};
 
 use nix::unistd::{AccessFlags, Pid, access};
 
+pub(crate) use self::job_id::is_in_job;
 use super::inherited::{first_started_with, is_on, lineage, means_on};
-use super::job_id;
 use crate::child::{Process, SurvivalReason, Survivor};
 use crate::claim::ClaimId;
 use crate::sys;
@@ -40,13 +42,13 @@ pub(super) fn runner() -> Option<Process> {
     Process::of(starter)
 }
 
-pub(super) fn is_worker(pid: Pid) -> bool {
+fn is_worker(pid: Pid) -> bool {
     Stat::of(pid).is_some_and(|stat| stat.comm == WORKER)
 }
 
 /// Returns the directory that the runner empties at the end of the job, given a reader of a step's variables. Under act
 /// it is that of `GITHUB_ENV`: steps may empty `RUNNER_TEMP`, and act gives no second sign that the job has ended.
-pub(super) fn directory_in(variable: impl Fn(&str) -> Option<OsString>) -> Option<OsString> {
+fn directory_in(variable: impl Fn(&str) -> Option<OsString>) -> Option<OsString> {
     let is_act = variable("ACT").is_some_and(|value| means_on(&value));
     let file = if is_act { variable("GITHUB_ENV") } else { None };
     file.and_then(|file| Some(Path::new(&file).parent()?.into())).or_else(|| variable(TEMP))

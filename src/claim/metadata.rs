@@ -44,6 +44,7 @@ const ZONE: &str = "zone";
 const OVERDUE_AFTER_MS: &str = "overdue_after_ms";
 const OWN_TTL: &str = "own_ttl";
 const BACKFILL: &str = "backfill";
+const AHEAD: &str = "ahead";
 const ARGS: &str = "args";
 const OVERDUE_MS: &str = "overdue_ms";
 const WARN_HELD_MS: &str = "warn_held_ms";
@@ -53,11 +54,13 @@ const BOOT: &str = "boot";
 const CI_JOB: &str = "ci_job";
 const ONCE: &str = "once";
 const ONCE_NAME: &str = "once_name";
+const ONCE_PER: &str = "once_per";
 const SET: &str = "set";
 const SET_SIZE: &str = "set_size";
 
 /// The metadata fields that describe a claim's owner, in their stored order. `report::Owner` says what each means.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct OwnerMembers {
     pub(crate) host: Option<String>,
     pub(crate) pid: Option<u32>,
@@ -72,6 +75,7 @@ pub(crate) struct OwnerMembers {
     pub(crate) overdue_after_ms: Option<u64>,
     pub(crate) own_ttl: bool,
     pub(crate) backfill: bool,
+    pub(crate) ahead: bool,
     pub(crate) args: Option<u64>,
     pub(crate) overdue_ms: Option<u64>,
     pub(crate) warn_held_ms: Option<u64>,
@@ -81,6 +85,7 @@ pub(crate) struct OwnerMembers {
     pub(crate) pause_at_most_ms: Option<u64>,
     pub(crate) once: Option<String>,
     pub(crate) once_name: Option<String>,
+    pub(crate) once_per: Option<String>,
     pub(crate) set: Vec<String>,
     pub(crate) set_size: usize,
 }
@@ -105,6 +110,7 @@ impl OwnerMembers {
             overdue_after_ms: number(OVERDUE_AFTER_MS),
             own_ttl: members.get(OWN_TTL) == Some(&Value::Bool(true)),
             backfill: members.get(BACKFILL) == Some(&Value::Bool(true)),
+            ahead: members.get(AHEAD) == Some(&Value::Bool(true)),
             args: number(ARGS),
             overdue_ms: number(OVERDUE_MS),
             warn_held_ms: number(WARN_HELD_MS),
@@ -114,6 +120,7 @@ impl OwnerMembers {
             pause_at_most_ms: number(PAUSE_MEMBER),
             once: text(ONCE),
             once_name: text(ONCE_NAME),
+            once_per: text(ONCE_PER),
             set: members.get(SET).and_then(|set| Vec::deserialize(set).ok()).unwrap_or_default(),
             set_size: members.get(SET_SIZE).and_then(|size| usize::deserialize(size).ok()).unwrap_or_default(),
         })
@@ -163,6 +170,7 @@ impl OwnerMembers {
             (OVERDUE_AFTER_MS, self.overdue_after_ms.map(Value::from)),
             (OWN_TTL, self.own_ttl.then_some(Value::Bool(true))),
             (BACKFILL, self.backfill.then_some(Value::Bool(true))),
+            (AHEAD, self.ahead.then_some(Value::Bool(true))),
             (ARGS, self.args.map(Value::from)),
             (OVERDUE_MS, self.overdue_ms.map(Value::from)),
             (WARN_HELD_MS, self.warn_held_ms.map(Value::from)),
@@ -173,6 +181,7 @@ impl OwnerMembers {
             (PAUSE_MEMBER, self.pause_at_most_ms.map(Value::from)),
             (ONCE, text(&self.once).map(Value::from)),
             (ONCE_NAME, text(&self.once_name).map(Value::from)),
+            (ONCE_PER, text(&self.once_per).map(Value::from)),
             (SET, is_set.then(|| self.set.iter().scan(most, fits).collect())),
             (SET_SIZE, is_set.then(|| self.set_size.into())),
         ];

@@ -26,6 +26,8 @@ pub enum MonitorArgs {
     ///
     /// RECENT shows the last ten runs: a check mark or + for a success, a cross or x for a failure, and a dot for a
     /// lock that was released.
+    ///
+    /// Advice on each problem follows the table, on stderr.
     #[command(after_long_help = AFTER_STATUS, override_usage = "rlock status [OPTIONS] [PATTERN]...")]
     Status {
         /// Include only these keys, or those that match these globs: * ? [a-z]
@@ -117,6 +119,9 @@ pub enum MonitorArgs {
         /// Dismiss only the failures on this host, of all jobs or of --job; the expectations stay
         #[arg(long, value_name = "HOST", display_order = 2, value_hint = ValueHint::Other)]
         host: Option<OsString>,
+        /// Dismiss the failures and missed runs so far, of all jobs or of --job, and expect the next run
+        #[arg(long, conflicts_with = "host", display_order = 3)]
+        dismiss: bool,
     },
 }
 
@@ -217,8 +222,8 @@ Examples:
 
 const AFTER_RETIRE: &str = "\
 Exit codes:
-  0    every job is retired
-  1    at least one is unknown, is still expected, or has no failure on the --host
+  0    every job is retired, or its problems are dismissed
+  1    at least one is unknown, is still expected, or has nothing to dismiss
   64   a usage error
   69   the store is unreachable or failing
   70   an internal error in rlock
@@ -227,6 +232,7 @@ Exit codes:
   78   bad configuration, or a log that is turned off or damaged
 
 Examples:
+  rlock retire --dismiss job:backup
   rlock retire job:backup
   rlock retire --job prune job:backup
   rlock retire --host web2 job:backup";

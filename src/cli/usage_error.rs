@@ -77,7 +77,7 @@ pub(super) fn spelling(arg: &Arg) -> String {
 }
 
 /// Condenses clap's message into one line that ends with what to try.
-pub(super) fn explain(error: &clap::Error, help: &str) -> ParseExit {
+pub(super) fn explain(error: &clap::Error, args: &[OsString], help: &str) -> ParseExit {
     let text = error.render().to_string();
     match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => return ParseExit::Shown(text),
@@ -127,9 +127,13 @@ pub(super) fn explain(error: &clap::Error, help: &str) -> ParseExit {
     }
     if error.kind() == ErrorKind::MissingRequiredArgument && help == "rlock run --help" && line.ends_with("--key <KEY>")
     {
-        return ParseExit::Usage(format!(
-            "{line}; put -k before the command, and any cron expression in quotes; try: {help}"
-        ));
+        let takes_cron = |word: &str| word.starts_with("--once-per") || word.starts_with("--expect");
+        let how = if args.iter().filter_map(|word| word.to_str()).any(takes_cron) {
+            "and any cron expression in quotes"
+        } else {
+            "as in `rlock run -k KEY -- COMMAND`"
+        };
+        return ParseExit::Usage(format!("{line}; put -k before the command, {how}; try: {help}"));
     }
     ParseExit::Usage(format!("{line}; try: {help}"))
 }

@@ -6,6 +6,7 @@ use crate::clock::ms;
 use crate::history::due::Due;
 use crate::history::expectation::Expectation;
 use crate::history::jobs::{Job, JobSchedule};
+use crate::history::timetable::Timetable;
 
 /// When one job must next succeed. Times are milliseconds since 1970.
 #[derive(Clone, Debug, Default)]
@@ -21,6 +22,11 @@ pub(crate) struct Deadline {
 }
 
 impl Deadline {
+    /// The job's name and schedule, which are empty if no run has stated them.
+    pub(crate) fn job(&self) -> JobSchedule {
+        self.line.clone().unwrap_or_default()
+    }
+
     fn new(expected: Expectation, success_ms: Option<u64>, due: Option<Due>, is_running: bool) -> Option<Self> {
         let usual_ms = expected.overdue_at_ms(success_ms)?;
         Some(Self {
@@ -35,26 +41,34 @@ impl Deadline {
 impl Health<'_> {
     /// The deadlines of all jobs, earliest first. Falls back to the config file if no run has stated an expectation.
     pub(crate) fn deadlines(&self) -> Vec<Deadline> {
+        self.deadlines_if(&|job| self.log.totals.excused_ms(job))
+    }
+
+    /// The deadlines if each job owed no success up to its `excused_ms`.
+    pub(super) fn deadlines_if(&self, excused_ms: &dyn Fn(&JobSchedule) -> Option<u64>) -> Vec<Deadline> {
         let totals = &self.log.totals;
-        let mut all: Vec<_> = self.jobs().filter_map(|(line, job)| self.deadline_of(line, job)).collect();
+        let mut all: Vec<_> =
+            self.jobs().filter_map(|(line, job)| self.deadline_of(excused_ms(&line), line, job)).collect();
+        let excused_ms = excused_ms(&JobSchedule::default());
         if !totals.jobs().any(|(line, _)| line.is_scheduled()) {
             // Fall back to the single expectation that 0.3.0 keeps for the whole key.
-            all.extend(Deadline::new(totals.expected, totals.last_success_ms, None, false));
+            all.extend(Deadline::new(totals.expected, totals.last_success_ms.max(excused_ms), None, false));
         }
         if all.is_empty() {
-            all.extend(self.deadline_of_holder().or_else(|| self.deadline_of_table()));
+            all.extend(self.deadline_of_holder(excused_ms).or_else(|| self.deadline_of_table(excused_ms)));
         }
         all.sort_by_key(|deadline| deadline.overdue_at_ms);
         all
     }
 
-    fn deadline_of(&self, line: JobSchedule, job: &Job) -> Option<Deadline> {
+    fn deadline_of(&self, excused_ms: Option<u64>, line: JobSchedule, job: &Job) -> Option<Deadline> {
         let counts_holds = self.configured.counts_holds && self.is_configured(&line);
         let hold_ms = if counts_holds { self.log.totals.last_hold_ms.map(|[_, ended_ms]| ended_ms) } else { None };
         let is_running =
             self.running.contains(&line) || counts_holds && self.runs.iter().any(|run| metadata::is_hold(&run.record));
-        let (due, first_limit_ms) = job.due(hold_ms);
-        let usual = Deadline::new(job.expected(), job.success_ms().max(hold_ms), due, is_running)?;
+        let settled_ms = hold_ms.max(excused_ms);
+        let (due, first_limit_ms) = job.due(settled_ms);
+        let usual = Deadline::new(job.expected(), job.success_ms().max(settled_ms), due, is_running)?;
         let holder = if is_running { self.runs.first().and_then(host_of) } else { None };
         Some(Deadline {
             line: Some(line),
@@ -65,18 +79,19 @@ impl Health<'_> {
     }
 
     /// When the current holder's job is overdue according to the config file, if the holder states no expectation.
-    fn deadline_of_holder(&self) -> Option<Deadline> {
+    fn deadline_of_holder(&self, excused_ms: Option<u64>) -> Option<Deadline> {
         let grant = self.runs.first()?;
         let every_ms = ms(self.configured.every?);
-        let limit_ms = self.configured.timetable.as_ref().and_then(|it| it.first_limit_ms(grant.at_ms));
-        let since_ms = grant.at_ms.max(self.log.totals.last_success_ms.unwrap_or(0));
+        let began_ms = grant.at_ms.max(excused_ms.unwrap_or(0));
+        let limit_ms = self.configured.timetable.as_ref().and_then(|it| it.first_limit_ms(began_ms));
+        let since_ms = began_ms.max(self.log.totals.last_success_ms.unwrap_or(0));
         let overdue_at_ms = limit_ms.unwrap_or(since_ms.saturating_add(every_ms));
         Some(Deadline { host: host_of(grant), every_ms, overdue_at_ms, ..Deadline::default() })
     }
 
     /// When the job of a key that nobody holds is overdue according to the config file. A `hold` never counts as a
     /// success, so it is only expected to run.
-    fn deadline_of_table(&self) -> Option<Deadline> {
+    fn deadline_of_table(&self, excused_ms: Option<u64>) -> Option<Deadline> {
         let Self { log, configured, .. } = self;
         let expected = Expectation { every_ms: ms(configured.every?), ..Expectation::default() };
         let success_ms = log.totals.last_success_ms;
@@ -87,7 +102,16 @@ impl Health<'_> {
             }
             _ => (None, success_ms),
         };
-        let due = ended_ms.and_then(|end| configured.timetable.as_ref()?.due(began_ms.unwrap_or(end), began_ms, end));
-        Deadline::new(expected, ended_ms, due, false)
+        let due = configured.timetable.as_ref().and_then(|timetable| {
+            let end_ms = ended_ms.or(excused_ms)?;
+            let due = timetable.due(began_ms.unwrap_or(end_ms), began_ms, end_ms)?;
+            Some(if excused_ms > ended_ms { due.moved_to(timetable.following(excused_ms?)?) } else { due })
+        });
+        Deadline::new(expected, ended_ms.max(excused_ms), due, false)
+    }
+
+    /// The scheduled times of a job, by its runs or else by the config file.
+    pub(super) fn timetable(&self, line: &JobSchedule) -> Option<Timetable> {
+        if line.is_scheduled() { self.job(line)?.stored_timetable() } else { self.configured.timetable.clone() }
     }
 }

@@ -34,6 +34,11 @@ impl Health<'_> {
         all
     }
 
+    /// The latest failure of a job that has not succeeded since.
+    pub(super) fn failure_of(&self, line: &JobSchedule) -> Option<LogEntry> {
+        self.failures().into_iter().find(|it| !it.is_of_host && it.line.matches(line)).map(|it| *it.run)
+    }
+
     /// The job's latest one-off failure on a host, after which only other hosts have succeeded.
     pub(crate) fn resolved_failure(&self, job: &Job) -> Option<LogEntry> {
         let single = self.failed_hosts(job).filter(|(_, is_repeated)| !is_repeated).map(|(run, _)| run);

@@ -1,15 +1,22 @@
-//! Finds the narrowest remedy for each problem, and the jobs and failures that the options of `rlock retire` select.
+//! Finds the remedies for each problem, each as narrow as it can be.
 
 use std::collections::BTreeSet;
 
-use super::{Deadline, Failure, Health, Problem, host_of};
+use super::{Deadline, Failure, Health, OnceId, Problem, host_of};
 use crate::claim::ClaimId;
-use crate::history::jobs::JobSchedule;
-use crate::history::{LogEntry, LogEvent, RetiredItems};
+use crate::claim::metadata::OwnerMembers;
+use crate::history::LogEntry;
+use crate::history::jobs::{JobSchedule, KeySet};
+use crate::once::period::is_period;
 use crate::settings::RetireTarget;
 
 pub(crate) enum Remedy {
-    Retire(RetireTarget),
+    Retry(OnceId),
+    /// Start the job as its scheduler does. No ID is known that would make a second start harmless.
+    RunOwnLine,
+    MarkDone(OnceId),
+    /// Run `rlock retire` with these options on these keys.
+    Retire(RetireTarget, KeySet),
     ForceRelease(ClaimId),
     /// Free the key: an `acquire` or another program keeps the job from running.
     FreeKey,
@@ -18,34 +25,76 @@ pub(crate) enum Remedy {
 }
 
 impl Health<'_> {
-    /// Returns the remedy to suggest for `problem`; `None` if the problem's own message already suggests a fix.
-    pub(crate) fn remedy(&self, problem: &Problem<'_>) -> Option<Remedy> {
+    /// Whether `problem` is only a consequence of its job's latest failure, whose remedies end it too.
+    pub(crate) fn is_implied(&self, problem: &Problem<'_>) -> bool {
         match problem {
-            Problem::Misconfigured(_) | Problem::DatedAhead(_) => None,
-            Problem::Failing(failure) => Some(self.remedy_for_failure(failure)),
-            Problem::Stuck(grant, _) => grant.id.map(Remedy::ForceRelease),
-            Problem::Overdue(deadline) => Some(self.remedy_for_deadline(deadline)),
-            Problem::Missing => Some(Remedy::EditConfig),
+            Problem::Failing(failure) => self.failure_of(&failure.line).is_some_and(|run| run.id != failure.run.id),
+            Problem::Overdue(deadline) => self.failure_of(&deadline.job()).is_some(),
+            _ => false,
         }
     }
 
-    fn remedy_for_failure(&self, Failure { run, line, .. }: &Failure) -> Remedy {
+    /// The remedies to suggest for `problem`, best first. There are none if its own message suggests a fix.
+    pub(crate) fn remedies(&self, problem: &Problem<'_>) -> Vec<Remedy> {
+        match problem {
+            Problem::Misconfigured(_) | Problem::DatedAhead(_) => Vec::new(),
+            Problem::Failing(failure) if failure.is_of_host => vec![self.dismissal_on_host(failure)],
+            Problem::Failing(failure) => self.retry_or_dismiss(&failure.line),
+            Problem::Stuck(grant, _) => Vec::from_iter(grant.id.map(Remedy::ForceRelease)),
+            Problem::Overdue(deadline) => {
+                self.retry_or_dismiss(&deadline.job()).into_iter().chain(self.end_of_expectation(deadline)).collect()
+            }
+            Problem::Missing => vec![Remedy::RunOwnLine, Remedy::EditConfig],
+        }
+    }
+
+    fn retry_or_dismiss(&self, line: &JobSchedule) -> Vec<Remedy> {
+        let once_per = self.once_per(line);
+        let failed = self.failure_of(line).and_then(|run| OwnerMembers::of(&run.record));
+        let failed_id = failed.and_then(|run| run.once);
+        let has_id = once_per.is_some() || failed_id.as_ref().is_some_and(|id| !line.is_scheduled() || !is_period(id));
+        let retry = match self.open_id(line) {
+            _ if self.running.contains(line) => None,
+            Some(open) if failed_id.is_none() && self.is_done_by_twin(&open) => Some(Remedy::RunOwnLine),
+            Some(open) => Some(Remedy::Retry(open)),
+            None => (!has_id).then_some(Remedy::RunOwnLine),
+        };
+        let logged_keys = || Some(KeySet::of(&OwnerMembers::of(&self.latest_run(line)?.record)?));
+        let keys = once_per.map(|it| it.keys().clone()).or_else(logged_keys);
+        let dismissal = self.dismissal(line, keys.unwrap_or_default());
+        self.is_held.then_some(Remedy::FreeKey).into_iter().chain(retry).chain([dismissal]).collect()
+    }
+
+    /// Dismisses the job's problems on all its `keys`, if a name or a schedule can select it on the other keys.
+    fn dismissal(&self, line: &JobSchedule, keys: KeySet) -> Remedy {
+        let target = |job| RetireTarget { job, dismiss: true, ..RetireTarget::default() };
+        if keys != KeySet::default() && *line != JobSchedule::default() {
+            return Remedy::Retire(target(Some(line.label())), keys);
+        }
+        Remedy::Retire(target(self.has_others(line).then(|| self.label(line))), KeySet::default())
+    }
+
+    fn dismissal_on_host(&self, Failure { run, line, .. }: &Failure) -> Remedy {
         let is_other = |other: &LogEntry| host_of(other) == host_of(run) && !self.line_of(other).matches(line);
         let job = self.stored_failures().iter().any(is_other).then(|| self.label(line));
-        Remedy::Retire(RetireTarget { job, host: Some(host_of(run).unwrap_or_default()) })
+        let host = Some(host_of(run).unwrap_or_default());
+        Remedy::Retire(RetireTarget { job, host, ..RetireTarget::default() }, KeySet::default())
     }
 
-    fn remedy_for_deadline(&self, deadline: &Deadline) -> Remedy {
-        let has_table = self.configured.every.is_some();
-        match &deadline.line {
-            _ if self.is_held => Remedy::FreeKey,
-            Some(line) if self.is_kept_by_table(line) => Remedy::EditConfig,
-            Some(line) if has_table || self.has_others(line) => {
-                Remedy::Retire(RetireTarget { job: Some(self.label(line)), host: None })
-            }
-            None if has_table => Remedy::EditConfig,
-            _ => Remedy::Retire(RetireTarget::default()),
+    /// How to stop expecting an overdue job. `None` if a failure, an `acquire` or another program explains the delay.
+    fn end_of_expectation(&self, deadline: &Deadline) -> Option<Remedy> {
+        let job = deadline.job();
+        if self.is_held || self.failures().iter().any(|it| it.line.matches(&job)) {
+            return None;
         }
+        let has_table = self.configured.every.is_some();
+        let retire = |job| Remedy::Retire(RetireTarget { job, ..RetireTarget::default() }, KeySet::default());
+        Some(match &deadline.line {
+            Some(line) if self.is_kept_by_table(line) => Remedy::EditConfig,
+            Some(line) if has_table || self.has_others(line) => retire(Some(self.label(line))),
+            None if has_table => Remedy::EditConfig,
+            _ => retire(None),
+        })
     }
 
     /// Whether the job that `line` names would still be expected after `rlock retire`: the config file expects it, and
@@ -74,27 +123,4 @@ impl Health<'_> {
     pub(crate) fn labels(&self) -> BTreeSet<String> {
         self.lines().iter().map(|line| self.label(line)).collect()
     }
-
-    /// The jobs and failures that `retire` clears for `target`. Both lists are empty if the whole key is retired.
-    pub(crate) fn ends(&self, target: &RetireTarget) -> RetiredItems {
-        let RetireTarget { job, host } = target;
-        let stored = self.stored_failures();
-        let lost = ids(stored.iter().chain(self.log.totals.kept_failures()).filter(|run| run.event == LogEvent::Lost));
-        if target.is_whole_key() {
-            return RetiredItems { lost, ..RetiredItems::default() };
-        }
-        let is_of_job = |line: &JobSchedule| job.as_ref().is_none_or(|job| job == line.name() || *job == line.label());
-        let is_on_host = |run: &LogEntry| host.as_ref().is_none_or(|host| *host == host_of(run).unwrap_or_default());
-        RetiredItems {
-            jobs: self.jobs().map(|(line, _)| line).filter(|line| host.is_none() && is_of_job(line)).collect(),
-            failures: ids(stored.iter().filter(|run| is_on_host(run) && is_of_job(&self.line_of(run)))),
-            lost,
-            host: host.clone(),
-        }
-    }
-}
-
-/// The distinct claims of these runs.
-fn ids<'a>(runs: impl Iterator<Item = &'a LogEntry>) -> Vec<ClaimId> {
-    runs.filter_map(|run| run.id).collect::<BTreeSet<_>>().into_iter().collect()
 }

@@ -1,6 +1,8 @@
 //! The log entries of `rlock retire`. A *retirement* ends all of a key's expectations and failures. A *dismissal* ends
 //! only the jobs and failures that it lists; it is an event of its own, which earlier releases ignore.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::jobs::JobSchedule;
@@ -22,6 +24,15 @@ pub(crate) struct RetiredItems {
     pub(crate) lost: Vec<ClaimId>,
     /// The value of `retire --host`, which `rlock history` shows.
     pub(crate) host: Option<String>,
+    /// For `retire --dismiss`: the labels of jobs, each with the time up to which it owes no success.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) excused: BTreeMap<String, u64>,
+}
+
+impl RetiredItems {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.jobs.is_empty() && self.failures.is_empty() && self.excused.is_empty()
+    }
 }
 
 impl LogEntry {
@@ -47,7 +58,7 @@ impl LogEntry {
     }
 
     pub(crate) fn with_ends(self, ends: &RetiredItems) -> Self {
-        let is_empty = ends.jobs.is_empty() && ends.failures.is_empty() && ends.lost.is_empty();
+        let is_empty = ends.is_empty() && ends.lost.is_empty();
         self.with_field(ENDS, (!is_empty).then_some(ends))
     }
 

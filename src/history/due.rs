@@ -50,7 +50,7 @@ impl Due {
 
     /// Makes the job next due in the period `next_ms..end_ms`, treating all earlier periods as done. The delay after
     /// which it is overdue stays the same.
-    pub(super) fn moved_to(self, (next_ms, end_ms): (u64, u64)) -> Self {
+    pub(crate) fn moved_to(self, (next_ms, end_ms): (u64, u64)) -> Self {
         Self { next_ms, next_end_ms: Some(end_ms), ..self }
     }
 

@@ -2,11 +2,12 @@
 //!
 //! Each [`JobSchedule`] (a job's name and schedule) has a slot. Two lines are of *the same job* if they have the same name,
 //! or else no name and the same command. A new line replaces the only line of the same job. A run without a schedule,
-//! or with a replaced one, counts as a manual run.
+//! or with a replaced one, counts as a manual run. So does a run that has marked the job's present period as done.
 
 mod edits;
 mod job;
 mod merge;
+mod once_per;
 mod relation;
 mod run;
 mod schedule;
@@ -16,6 +17,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::job::Job;
+pub(crate) use self::once_per::{KeySet, OncePer};
 use self::relation::Relation;
 use self::run::Run;
 pub(crate) use self::schedule::JobSchedule;
@@ -44,13 +46,18 @@ impl Jobs {
             Place::ByHand(slots) => (None, slots),
         };
         let mut lines = Vec::new();
+        let marked = entry.marked();
         for (at, job) in &mut self.0 {
+            let is_marked = job.is_monitored() && marked.iter().any(|line| line.matches(&line_of(at, job)));
             if own.as_ref() == Some(at) {
                 job.add_own(&run);
-            } else if by_hand.contains(at) {
+            } else if is_marked || by_hand.contains(at) {
                 job.add_by_hand(entry);
             } else {
                 continue;
+            }
+            if is_marked {
+                job.mark_done(&run);
             }
             if has_result {
                 job.add_result(&run);

@@ -71,10 +71,9 @@ impl Timetable {
 
     /// The start and the end of the period that contains `at_ms`.
     fn around(&self, at_ms: u64) -> Option<(u64, u64)> {
-        let at_ms = if self.is_once { at_ms } else { at_ms.saturating_add(EARLY_MS) };
+        let at_ms = at_ms.saturating_add(self.early_ms());
         let period = self.period.at(Timestamp::from_millisecond(at_ms.try_into().ok()?).ok()?, &self.zone)?;
-        let [start, end] = [period.start, period.end].map(|at| u64::try_from(at.as_millisecond()).unwrap_or(0));
-        Some((start, end))
+        Some((period.start_ms(), period.end_ms()))
     }
 
     /// The start and the end of the period after that of `at_ms`.
@@ -82,11 +81,27 @@ impl Timetable {
         self.around(self.around(at_ms)?.1)
     }
 
+    /// The last instant before the period of `at_ms`.
+    pub(crate) fn before_period_of(&self, at_ms: u64) -> Option<u64> {
+        Some(self.around(at_ms)?.0.saturating_sub(self.early_ms() + 1))
+    }
+
+    pub(crate) fn is_cron(&self) -> bool {
+        matches!(self.period, Period::Cron(_))
+    }
+
+    pub(crate) fn zone(&self) -> TimeZone {
+        self.zone.clone()
+    }
+
+    fn early_ms(&self) -> u64 {
+        if self.is_once { 0 } else { EARLY_MS }
+    }
+
     /// The longest time between two successes, if the second is in the period of `at_ms`.
     pub(crate) fn longest_gap(&self, at_ms: u64) -> Option<Duration> {
-        let (start_ms, end_ms) = self.around(at_ms)?;
-        let early_ms = if self.is_once { 0 } else { EARLY_MS };
-        let (previous_ms, _) = self.around(start_ms.saturating_sub(early_ms + 1))?;
+        let (_, end_ms) = self.around(at_ms)?;
+        let (previous_ms, _) = self.around(self.before_period_of(at_ms)?)?;
         Some(Duration::from_millis(end_ms - previous_ms))
     }
 
@@ -102,7 +117,7 @@ impl Timetable {
         let next_ms = if self.is_once { end_ms } else { self.around(ended_ms)?.1.max(end_ms) };
         let next_end_ms = if next_ms > end_ms { Some(self.around(next_ms)?.1) } else { None };
         let is_on_time = granted_ms.is_some_and(|at_ms| at_ms <= period_ms + ms(ON_TIME + self.jitter));
-        let usual = (is_on_time && matches!(self.period, Period::Cron(_))).then(|| USUAL_LIMIT + self.jitter);
+        let usual = (is_on_time && self.is_cron()).then(|| USUAL_LIMIT + self.jitter);
         let after_ms = self.overdue_after.or(usual).map(ms);
         let chosen = self.overdue_after.is_some();
         Some(Due { timetable: self.checksum(), period_ms, next_ms, next_end_ms, after_ms, chosen })

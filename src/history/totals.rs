@@ -111,6 +111,9 @@ pub struct Totals {
     /// When the failure of each claim was dismissed, so that an import does not bring it back.
     #[serde(skip_serializing_if = "is_default")]
     dismissed: BTreeMap<ClaimId, u64>,
+    /// For the label of each job whose problems were dismissed, the time up to which it owes no success.
+    #[serde(skip_serializing_if = "is_default")]
+    excused: BTreeMap<String, u64>,
     /// The results of the last runs, oldest first and without skips.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) recent: Vec<RunResult>,
@@ -164,6 +167,27 @@ impl Totals {
         for id in ends.failures {
             self.remember_dismissal(id, note.at_ms);
         }
+        self.excuse(&ends.excused);
+    }
+
+    fn excuse(&mut self, jobs: &BTreeMap<String, u64>) {
+        for (label, until_ms) in jobs {
+            let stored_ms = self.excused.entry(label.clone()).or_default();
+            *stored_ms = (*stored_ms).max(*until_ms);
+        }
+        for _ in jobs {
+            make_room(&mut self.excused, MOST_DISMISSED + 1, |until_ms| *until_ms);
+        }
+    }
+
+    /// Adds the missed runs that users have dismissed in `other`.
+    pub(crate) fn merge_excuses(&mut self, other: &Self) {
+        self.excuse(&other.excused);
+    }
+
+    /// The time up to which a user has dismissed the missed runs of `job`.
+    pub(crate) fn excused_ms(&self, job: &JobSchedule) -> Option<u64> {
+        self.excused.get(&job.label()).copied()
     }
 
     fn remember_dismissal(&mut self, id: ClaimId, at_ms: u64) {

@@ -2,6 +2,7 @@
 
 use crate::claim::{Detail, OpResult, RenewResult};
 use crate::clock::BootInstant;
+use crate::history::History;
 use crate::key::Key;
 use crate::once::JobRecord;
 use crate::once::attempt::{Presence, Request};
@@ -13,6 +14,8 @@ pub(crate) enum Query {
     Once(Request),
     /// Tells the store that the `--supersede` build in this claim metadata is about to start.
     Announce(String),
+    /// Reads this many of the newest entries of the key's log.
+    Log(usize),
 }
 
 #[derive(Debug)]
@@ -21,6 +24,7 @@ pub(crate) enum Answer {
     Record(Option<JobRecord>),
     Records(Vec<JobRecord>),
     Presence(Presence),
+    Log(Box<History>),
     /// The metadata of a claim with a higher build number, if there is such a claim.
     Successor(Option<String>),
 }
@@ -54,6 +58,17 @@ impl Answer {
                 })
             }
         })
+    }
+
+    /// Answers [`Query::Log`].
+    pub(crate) fn read_log(
+        store: &mut dyn Backend,
+        key: &Key,
+        newest: usize,
+        deadline: BootInstant,
+    ) -> StoreResult<Self> {
+        let log = store.history(std::slice::from_ref(key), newest, deadline)?.pop();
+        Ok(Self::Log(Box::new(log.unwrap_or_default())))
     }
 
     /// Reads from the store's reply whether a build that is about to start is superseded; `None` if the claim does not

@@ -308,6 +308,7 @@ impl StoreWorker {
         let deadline = BootInstant::now() + self.claims[at].claimant.begin_query(&self.store.connection());
         let answer = match query {
             Query::Once(request) => Answer::fetch(self.store.as_mut(), &self.claims[at].key, &request, deadline),
+            Query::Log(newest) => Answer::read_log(self.store.as_mut(), &self.claims[at].key, newest, deadline),
             Query::Announce(metadata) => self.announce(at, metadata, deadline).unwrap_or_else(|| {
                 Err(StoreError::Unavailable(format!("{} no longer has the lock", self.store.name())))
             }),

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use jiff::civil::DateTime;
+use jiff::ZonedDateTime;
 
 use super::job::{JobMatch, JobNote, digest};
 use super::{FORMAT, JobRecord, OnceRecord};
@@ -32,10 +32,10 @@ pub(crate) enum Ambiguity {
     OuterAgain,
     /// The scheduler may have meant another period, for this reason.
     OtherPeriod(String),
-    /// The record `other_id` of another schedule counts for the current period, which ends at the local time `next`.
+    /// The record `other_id` of another schedule counts for the current period, which ends at `next`.
     Counted {
         other_id: String,
-        next: DateTime,
+        next: ZonedDateTime,
     },
     /// The job succeeded for this ID under another `--once-per` schedule. That does not count, so the command runs.
     NotCounted(String),
@@ -51,7 +51,7 @@ impl Ambiguity {
             Self::OtherArguments(_) => "arguments".into(),
             Self::Early(_) => "early".into(),
             Self::OuterAgain => "again".into(),
-            Self::Counted { next, .. } => format!("counted {next}"),
+            Self::Counted { next, .. } => format!("counted {}", next.datetime()),
             Self::NotCounted(id) => format!("not counted {id}"),
             Self::OtherPeriod(text) | Self::Setting(text) => text.clone(),
         }

@@ -5,7 +5,7 @@
 //! A schedule that the job has had before is not new. A login that may not list records sees no other schedule.
 
 use jiff::tz::TimeZone;
-use jiff::{SignedDuration, Timestamp};
+use jiff::{SignedDuration, Timestamp, ZonedDateTime};
 
 use super::JobRecord;
 use super::ambiguity::Ambiguity;
@@ -78,7 +78,7 @@ impl Cadence {
             .max_by_key(|record| record.done)?;
         let other_id = period_id(record).to_owned();
         if self.is_late_for_cron() {
-            let next = self.zone.to_datetime(self.present.end);
+            let next = ZonedDateTime::new(self.present.end, self.zone.clone());
             return Some(PriorRecord {
                 record: record.clone(),
                 counts: true,

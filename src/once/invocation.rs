@@ -50,6 +50,11 @@ impl Invocation {
         self.cadence.is_none() && Interval::named(id, &self.zone).is_some_and(|period| period.end <= self.now)
     }
 
+    /// Whether the `id` of `--once` names a period that has not begun.
+    pub(crate) fn is_ahead(&self, id: &str) -> bool {
+        self.cadence.is_none() && Interval::named(id, &self.zone).is_some_and(|period| period.start > self.now)
+    }
+
     fn timeless(&self, args: &[&[u8]]) -> Option<u16> {
         self.without_clock(args).map(|words| checksum(words.iter().map(String::as_bytes)))
     }

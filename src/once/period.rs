@@ -98,7 +98,7 @@ impl Period {
 
 impl Interval {
     /// The period that `id` names in `zone`. An ambiguous local time means its first occurrence.
-    pub(super) fn named(id: &str, zone: &TimeZone) -> Option<Self> {
+    pub(crate) fn named(id: &str, zone: &TimeZone) -> Option<Self> {
         let local = |id: String, start: DateTime, end: DateTime| {
             Some(Self { id, start: zone.to_timestamp(start).ok()?, end: zone.to_timestamp(end).ok()? })
         };
@@ -122,6 +122,14 @@ impl Interval {
         }
     }
 
+    pub(crate) fn start_ms(&self) -> u64 {
+        self.start.as_millisecond().try_into().unwrap_or(0)
+    }
+
+    pub(crate) fn end_ms(&self) -> u64 {
+        self.end.as_millisecond().try_into().unwrap_or(0)
+    }
+
     pub(super) fn length(&self) -> SignedDuration {
         self.end.duration_since(self.start)
     }
@@ -138,6 +146,19 @@ impl Interval {
         // Compare with the offset just before the period: cron fires a skipped time right after the clock change.
         let shift = ahead(now) - ahead(self.start - SignedDuration::from_secs(1));
         shift < self.length() && self.end.duration_since(now) <= shift
+    }
+}
+
+/// Whether some value of `--once-per` has this ID.
+pub(crate) fn is_period(id: &str) -> bool {
+    Interval::named(id, &TimeZone::UTC).is_some()
+}
+
+/// Shortens the ID of a period to its start, as in `2027-03-01 02:30`. Other IDs, and those of the calendar, stay.
+pub(crate) fn brief(id: &str) -> String {
+    match id.split_once('/') {
+        Some((start, _)) if is_period(id) => start.replace('T', " ").replace(":00Z", "Z").replace('Z', " UTC"),
+        _ => id.into(),
     }
 }
 

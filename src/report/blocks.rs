@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::Owner;
-use super::phrases::{MOST_SHOWN, and_more, held_by};
+use super::phrases::{MOST_SHOWN, and_more, brief_id, held_by};
 use crate::clock::ms;
 use crate::key::Key;
 use crate::lock::inherited::ClaimList;
@@ -139,7 +139,7 @@ impl Blocks<'_> {
         let last = alike.clone().max_by_key(|record| record.at_ms)?;
         let stored = StoredId::parse(&last.id);
         let others = alike.count() - 1;
-        let ids = stored.shown() + &and_more(others) + if others > 0 { " (listed with -v)" } else { "" };
+        let ids = brief_id(stored) + &and_more(others) + if others > 0 { " (listed with -v)" } else { "" };
         let (kind, reason) = if done {
             (BlockKind::Done, format!("--once with an ID that is done: {ids}"))
         } else {

@@ -2,9 +2,12 @@
 
 mod reason;
 
+use super::phrases::brief_id;
 use super::{Owner, revoked_by};
 use crate::exit::ExitKind;
+use crate::health::attempts_left;
 use crate::history::{Cause, History, LogEntry, RunResult, word};
+use crate::once::job::StoredId;
 use crate::signal;
 use crate::text::{abridged, escape, shown};
 
@@ -17,14 +20,23 @@ pub(super) fn host(owner: Owner) -> String {
 }
 
 /// Describes a failed `run` of `log`, as in `exit 2 on web3: No space left on device`.
+pub(super) fn cause(run: &LogEntry, log: &History) -> String {
+    with_remark(run, log, "")
+}
+
+/// Like [`cause`], but also says if the run's ID has no attempts left.
 pub(super) fn describe(run: &LogEntry, log: &History) -> String {
     let owner = Owner::from_members(&run.record);
-    let used_up = id_without_attempts(run, log).map(|id| format!(", no attempts left for {}", shown(&id, MOST_SHOWN)));
-    let used_up = used_up.unwrap_or_default();
-    let start = format!("{} on {}", how(run), host(owner));
+    let id = owner.once.as_deref().filter(|id| attempts_left(log, id, &run.line()) == Some(0));
+    let id = id.map(|id| brief_id(StoredId { id, name: owner.once_name.as_deref(), keys: None }));
+    with_remark(run, log, &id.map(|id| format!(", no attempts left for {id}")).unwrap_or_default())
+}
+
+fn with_remark(run: &LogEntry, log: &History, remark: &str) -> String {
+    let start = format!("{} on {}", how(run), host(Owner::from_members(&run.record)));
     match revoked_by(run).or_else(|| revoked_by(log.revocation(run.id?)?)) {
-        Some(by) if run.result == Some(RunResult::ForceReleased) => format!("{start} {by}{used_up}"),
-        _ => format!("{start}{used_up}{}", stderr_summary(run, log).unwrap_or_default()),
+        Some(by) if run.result == Some(RunResult::ForceReleased) => format!("{start} {by}{remark}"),
+        _ => format!("{start}{remark}{}", stderr_summary(run, log).unwrap_or_default()),
     }
 }
 
@@ -46,14 +58,6 @@ fn how(run: &LogEntry) -> String {
         (_, _, _, Some(code @ 1..)) => format!("exit {code}"),
         _ => "told to stop".into(),
     }
-}
-
-/// The run's ID of `--once`, if a later run has found its attempts used up.
-fn id_without_attempts(run: &LogEntry, log: &History) -> Option<String> {
-    let id_of = |entry: &LogEntry| Owner::from_members(&entry.record).named_id();
-    let id = id_of(run)?;
-    let later = log.entries.iter().filter(|entry| entry.at_ms >= run.at_ms);
-    later.filter(|entry| entry.cause() == Some(Cause::NoAttemptsLeft)).filter_map(id_of).find(|other| *other == id)
 }
 
 /// Returns the error from the run's kept stderr, as in `: No space left on device`. A long line keeps its end, where

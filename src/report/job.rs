@@ -1,18 +1,26 @@
 //! The health of a key's jobs, as `status`, `check` and the metrics show it.
 
+mod advice;
 mod detail;
+pub(crate) mod effects;
+pub(crate) mod hints;
+mod texts;
 
+use jiff::tz::TimeZone;
+use jiff::{Timestamp, ZonedDateTime};
 use serde::Serialize;
 
+use self::advice::{Advice, Adviser};
+use self::texts::Texts;
 use super::failure::{MOST_SHOWN, describe, host};
 use super::phrases::FOLLOWED;
 use super::{HolderView, KeyView, and_more};
 use crate::claim::Limit;
 use crate::exit::Error;
 use crate::health::{Health, JobState};
-use crate::history::{History, LogEntry, LogEvent, RECENT_RUNS, RunResult, word};
+use crate::history::{History, LogEntry, LogEvent, RECENT_RUNS, RunResult};
 use crate::settings::Configured;
-use crate::text::{escape, instant, local_time, short_ms, shown};
+use crate::text::{escape, instant, local_time, local_zone, short_ms, shown};
 
 /// How many log entries to read for the RECENT column of `status`. Runs with steps may need more.
 pub(crate) const RECENT_ENTRIES: usize = 4 * RECENT_RUNS;
@@ -55,6 +63,18 @@ pub(crate) struct JobView {
     next_at: Option<String>,
     /// The first scheduled time of the last series of periods without a success, once a success has followed.
     last_missed_at: Option<String>,
+    /// The time since a `hold` last released the key.
+    pub(crate) last_hold_age_ms: Option<u64>,
+    /// What to do, best first for each problem. Each item has its `problem` and `text` as messages, its `action` (retry,
+    /// `mark_done`, dismiss, retire, stop or inspect), and a `command` for a shell or null. In a command, the last word
+    /// COMMAND stands for the job's own command.
+    advice: Vec<Advice>,
+    /// The DETAIL column of `status`, if that is shorter than `detail`.
+    #[serde(skip)]
+    row: Option<String>,
+    /// The remarks that the DETAIL column leaves out.
+    #[serde(skip)]
+    notes: Vec<String>,
     #[serde(skip)]
     pub(crate) gauges: Gauges,
 }
@@ -83,22 +103,17 @@ impl JobView {
         let deadline = deadlines.first();
         let state = health.state(&problems);
         let holder = lock.and_then(|lock| in_use(lock, log));
-        let (reason, host) = match (problems.first(), &holder) {
-            (Some(problem), _) => detail::cause(problem, log),
-            (None, Some(text)) => (text.clone(), lock.and_then(|lock| lock.oldest_running()?.who.host.clone())),
-            (None, None) if state == JobState::Missing => ("no run on record".into(), None),
-            (None, None) => (deadline.map(|it| detail::deadline(it, log.now_ms)).unwrap_or_default(), None),
+        let still_due = health.still_due();
+        let (reason, host) = match (problems.first(), &holder, still_due.first()) {
+            (Some(problem), ..) => detail::cause(problem, log),
+            (_, Some(text), _) => (text.clone(), lock.and_then(|lock| lock.oldest_running()?.who.host.clone())),
+            (.., Some(open)) => (detail::still_due(open), None),
+            _ if state == JobState::Missing => ("no run on record".into(), None),
+            _ => (deadline.map(|it| detail::deadline(it, log.now_ms)).unwrap_or_default(), None),
         };
-        let mut details = Vec::new();
-        for problem in &problems {
-            let (cause, _) = detail::cause(problem, log);
-            let follows_refusal = state == JobState::Misconfigured && details.len() == 1;
-            details.push(if follows_refusal { format!("{}: {cause}", word(problem.state())) } else { cause });
-            details.extend(health.remedy(problem).map(|remedy| detail::advice(&remedy, key)));
-        }
-        details.extend(if problems.is_empty() { Some(reason.clone()) } else { holder });
-        details.extend(detail::remarks(&health, state, log));
-        details.retain(|detail| !detail.is_empty());
+        let adviser = Adviser { key, log, health: &health, configured };
+        let Texts { detail, row, notes, advice } = Texts::new(&adviser, &problems, &still_due, &reason, holder);
+        let open_since_ms = still_due.iter().filter_map(|open| Some(open.period.as_ref()?.start_ms()));
         let gauges = Gauges {
             reason,
             has_log: true,
@@ -111,7 +126,7 @@ impl JobView {
             key: key.into(),
             state,
             problem: state.is_problem(),
-            detail: details.join("; "),
+            detail,
             last_success_at: totals.last_success_ms.map(instant),
             last_success_age_ms: log.last_success_age_ms(),
             failure: failures.first().map(|failure| detail::failure(failure, log)),
@@ -123,8 +138,12 @@ impl JobView {
             held_ms: lock.and_then(KeyView::oldest_running).map(|holder| holder.held_ms),
             waiters: lock.map_or(0, KeyView::waiting),
             host,
-            next_at: deadline.and_then(|deadline| deadline.next_ms).map(instant),
+            next_at: open_since_ms.chain(deadline.and_then(|deadline| deadline.next_ms)).min().map(instant),
             last_missed_at: gauges.missed_ms.map(instant),
+            last_hold_age_ms: totals.last_hold_ms.map(|[_, ended_ms]| log.now_ms.saturating_sub(ended_ms)),
+            advice,
+            row,
+            notes,
             gauges,
         }
     }
@@ -135,6 +154,11 @@ impl JobView {
         let mut job = Self::new(key, &History::default(), None, &configured);
         job.gauges.has_log = false;
         job
+    }
+
+    /// The DETAIL column of `status`.
+    pub(crate) fn row(&self) -> &str {
+        self.row.as_ref().unwrap_or(&self.detail)
     }
 
     /// Whether the job has no known run and no expected interval.
@@ -157,10 +181,17 @@ pub(crate) fn health<'a>(log: &'a History, lock: Option<&KeyView>, configured: &
     Health::new(log, grants, lock.is_some_and(|lock| lock.foreign.is_some()), configured)
 }
 
-/// Formats a time to the minute in this host's zone, as in `2027-03-01 02:30`.
+/// Formats a time to the minute in this host's zone, as in `2027-03-01 02:30 UTC+01:00`.
 fn minute(at_ms: u64) -> String {
     let time = local_time(at_ms);
-    time.rsplit_once(':').map_or(&*time, |(minute, _)| minute).into()
+    format!("{} {}", time.rsplit_once(':').map_or(&*time, |(minute, _)| minute), local_zone([at_ms]))
+}
+
+/// Formats a time in a job's `zone`, as in `2027-03-01 02:30 CET`, or else in this host's zone.
+fn minute_in(at_ms: u64, zone: Option<TimeZone>) -> String {
+    let at = at_ms.try_into().ok().and_then(|at_ms| Timestamp::from_millisecond(at_ms).ok());
+    at.zip(zone)
+        .map_or_else(|| minute(at_ms), |(at, zone)| ZonedDateTime::new(at, zone).strftime("%F %R %Z").to_string())
 }
 
 /// Returns the warning about a success dated in the future, whose age would stay 0 until the clock catches up.

@@ -86,6 +86,9 @@ pub struct Owner {
     /// Whether the run's `--once` ID names a period that is over.
     #[serde(skip)]
     pub backfill: bool,
+    /// Whether the run's `--once` ID names a period that has not begun.
+    #[serde(skip)]
+    pub ahead: bool,
     /// A checksum of the command line. It is short because the arguments may be secret.
     #[serde(skip)]
     pub args: Option<u64>,
@@ -101,6 +104,9 @@ pub struct Owner {
     /// For `acquire --follow-job`: a number that identifies the CI job on its host.
     #[serde(skip)]
     pub ci_job: Option<u64>,
+    /// With `--once-per`: the time zone as a POSIX rule, a space, and the period.
+    #[serde(skip)]
+    pub once_per: Option<String>,
 }
 
 impl Owner {
@@ -116,6 +122,7 @@ impl Owner {
             pause_at_most_ms: run.on_lost.pause_at_most().map(crate::clock::ms),
             once: run.once.as_ref().map(|once| once.id.clone()),
             once_name: run.once_name.clone(),
+            once_per: run.once_per.clone(),
             supersede: run.supersede,
             build: run.build,
             again: run.resets_build,
@@ -128,6 +135,7 @@ impl Owner {
             overdue_after_ms: run.timetable.as_ref().and_then(Timetable::overdue_after_ms),
             own_ttl: run.has_own_ttl,
             backfill: run.once.as_ref().zip(run.invocation.as_ref()).is_some_and(|(once, it)| it.is_backfill(&once.id)),
+            ahead: run.once.as_ref().zip(run.invocation.as_ref()).is_some_and(|(once, it)| it.is_ahead(&once.id)),
             args: run.command_checksum.map(Into::into),
             overdue_ms: run.timetable.as_ref().and_then(|timetable| timetable.first_limit_ms(run.launched_ms)),
             warn_held_ms: run.warn_held.map(crate::clock::ms),
@@ -177,6 +185,7 @@ impl Owner {
             overdue_after_ms: stored.overdue_after_ms,
             own_ttl: stored.own_ttl,
             backfill: stored.backfill,
+            ahead: stored.ahead,
             args: stored.args,
             overdue_ms: stored.overdue_ms,
             warn_held_ms: stored.warn_held_ms,
@@ -186,6 +195,7 @@ impl Owner {
             pause_at_most_ms: stored.pause_at_most_ms,
             once: stored.once,
             once_name: stored.once_name,
+            once_per: stored.once_per,
             set: stored.set,
             set_size: stored.set_size,
         }
@@ -240,6 +250,7 @@ impl Owner {
             overdue_after_ms: self.overdue_after_ms,
             own_ttl: self.own_ttl,
             backfill: self.backfill,
+            ahead: self.ahead,
             args: self.args,
             overdue_ms: self.overdue_ms,
             warn_held_ms: self.warn_held_ms,
@@ -249,6 +260,7 @@ impl Owner {
             pause_at_most_ms: self.pause_at_most_ms,
             once: self.once.clone(),
             once_name: self.once_name.clone(),
+            once_per: self.once_per.clone(),
             set: self.set.clone(),
             set_size: self.set_size,
         }

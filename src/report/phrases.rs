@@ -3,6 +3,8 @@
 use super::owner::Owner;
 use crate::claim::Limit;
 use crate::history::LogEntry;
+use crate::once::job::StoredId;
+use crate::once::period;
 use crate::store::{Foreign, KeyStatus};
 use crate::suggestion;
 use crate::text::{instant, short, short_ms, shown};
@@ -19,6 +21,11 @@ pub(super) const FOLLOWED: &str = "renewed until its CI job ends";
 /// A key in backticks, escaped and cut.
 pub fn ticked(key: &str) -> String {
     format!("`{}`", shown(key, MOST_SHOWN))
+}
+
+/// Formats an ID of `--once` that nobody needs to type, with a period as its start.
+pub(super) fn brief_id(stored: StoredId<'_>) -> String {
+    StoredId { id: &period::brief(stored.id), ..stored }.shown()
 }
 
 /// Formats a lock's mode: `exclusive`, `shared` or `3 permits`.

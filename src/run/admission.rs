@@ -7,11 +7,13 @@
 use std::time::Duration;
 
 use crate::clock::BootInstant;
+use crate::history::History;
 use crate::lock::claimant::PrecheckResult;
 use crate::lock::query::{Answer, Query};
 use crate::once::JobRecord;
 use crate::once::ambiguity::Ambiguity;
 use crate::once::attempt::{Attempt, Request, Step};
+use crate::report::job::RECENT_ENTRIES;
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
@@ -62,6 +64,8 @@ pub(super) struct AdmissionConfig {
     pub(super) supersedes: bool,
     /// The claim metadata that announces the build of `--supersede=N`, once per key. Empty without a build number.
     pub(super) announcements: Vec<String>,
+    /// For how many of the keys to read the log just before the start. The command starts even if that fails.
+    pub(super) logs_to_read: usize,
     /// When the wait for the lock began, and how long it may last.
     pub(super) wait: (BootInstant, Option<Duration>),
     pub(super) store: String,
@@ -75,6 +79,7 @@ pub(super) struct Admission {
     announced: usize,
     /// The claim metadata of a higher build that has superseded this run.
     successor: Option<String>,
+    logs: Vec<History>,
     has_awaited: bool,
     /// When the current `--once` or `--supersede=N` check, or the recording of a success, began.
     began: BootInstant,
@@ -96,6 +101,7 @@ impl Admission {
             phase,
             announced: 0,
             successor: None,
+            logs: Vec::new(),
             has_awaited: false,
             began: at,
             deadline: at + config.store_timeout,
@@ -124,6 +130,11 @@ impl Admission {
     /// Returns the reasons why the decision to run or skip may be wrong. See [`Attempt::ambiguities`].
     pub(super) fn ambiguities(&self, refused: Option<&JobRecord>) -> Vec<Ambiguity> {
         self.config.attempt.as_ref().map(|attempt| attempt.ambiguities(refused)).unwrap_or_default()
+    }
+
+    /// Returns the logs that were read, in the order of the run's keys.
+    pub(super) fn take_logs(&mut self) -> Vec<History> {
+        std::mem::take(&mut self.logs)
     }
 
     /// Handles a grant or renewal whose request went out at `sent`, and notes when the next renewal is due.
@@ -166,6 +177,8 @@ impl Admission {
             (Query::Once(request), Err(_), Some(attempt)) if request.is_about_warning() => {
                 attempt.disable_warning_records();
             }
+            (Query::Log(_), Err(error), _) if error != StoreError::Cancelled => self.config.logs_to_read = 0,
+            (_, Ok(Answer::Log(log)), _) => self.logs.push(*log),
             (_, Err(error), _) if error != StoreError::Cancelled => return self.on_error(error, now),
             (_, Ok(Answer::Successor(None)), _) => self.announced += 1,
             (_, Ok(Answer::Successor(successor)), _) => self.successor = successor,
@@ -231,6 +244,9 @@ impl Admission {
 
     /// Advances the state machine, and returns the action that is due at `now`, if any.
     pub(super) fn next(&mut self, now: BootInstant) -> Option<AdmissionAction> {
+        if now >= self.deadline {
+            self.config.logs_to_read = 0;
+        }
         let last = match self.decide()? {
             AdmissionAction::Send(..) if now >= self.deadline => match self.phase {
                 Phase::Recording => AdmissionAction::Unconfirmed(self.last_error.clone()),
@@ -296,6 +312,9 @@ impl Admission {
         Some(match step {
             Step::Ask(index, request) => AdmissionAction::Send(index, Query::Once(request)),
             Step::Refuse(index, record) => AdmissionAction::Refuse(index, record),
+            Step::Proceed if is_locked && self.logs.len() < self.config.logs_to_read => {
+                AdmissionAction::Send(self.logs.len(), Query::Log(RECENT_ENTRIES))
+            }
             Step::Proceed if is_locked => AdmissionAction::Admit(attempt.and_then(Attempt::number)),
             Step::Proceed => AdmissionAction::Clear(PrecheckResult::Acquire),
             Step::Await(index, record) if is_locked => AdmissionAction::Await(index, record),

@@ -16,6 +16,7 @@ use crate::child::{HIDDEN, Script, Survivor};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, ExitKind};
 use crate::history::LogEntry;
+use crate::history::jobs::JobSchedule;
 use crate::history::timetable::Timetable;
 use crate::keeper::PauseEvent;
 use crate::lock::lease::{Loss, OnLost};
@@ -55,6 +56,8 @@ pub(super) struct Reporter {
     to_restore: Option<Terminal>,
     /// The processes already reported as unstoppable.
     reported: Vec<Survivor>,
+    /// The jobs whose present period the run marks as done if it records its success.
+    marked: Vec<JobSchedule>,
 }
 
 impl Reporter {
@@ -73,6 +76,7 @@ impl Reporter {
             terminal: None,
             to_restore: None,
             reported: Vec::new(),
+            marked: Vec::new(),
         }
     }
 

@@ -12,6 +12,7 @@ use super::zone::Zone;
 use super::{RunSettings, table, values};
 use crate::cli::RunArgs;
 use crate::exit::{Error, ExitKind};
+use crate::history::jobs::OncePer;
 use crate::once::ambiguity::Ambiguity;
 use crate::once::edit::Cadence;
 use crate::once::invocation::Invocation;
@@ -35,6 +36,8 @@ pub(super) fn resolve(
             let beyond = || ExitKind::Config.error(format!("--once-per has no period at {now}; set this host's clock"));
             let interval = period.at(now, &zone).ok_or_else(beyond)?;
             run.period_begins_ms = interval.start.as_millisecond().try_into().ok();
+            let stored_zone = if matches!(period, Period::Fixed(_)) { Zone::utc() } else { Zone::local() };
+            run.once_per = Some(OncePer::rule(&stored_zone.posix(started), &period.text()));
             run.period_doubt = ambiguity(&period, &interval, &zone, now);
             (interval.id.clone(), period.kept_for(&interval))
         }

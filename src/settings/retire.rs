@@ -1,4 +1,4 @@
-//! Resolves `--job` and `--host` of `retire`.
+//! Resolves the options of `retire`.
 
 use std::ffi::OsString;
 
@@ -6,28 +6,38 @@ use super::given::Given;
 use crate::claim::metadata::LONGEST_RECORD;
 use crate::cli::{MonitorArgs, TaskArgs};
 use crate::exit::{Error, ExitKind};
+use crate::history::jobs::JobSchedule;
 
-/// The job and host that `retire` is limited to. With neither, it retires the whole key.
+/// The job and host that `retire` is limited to. Without any option, it retires the whole key.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RetireTarget {
     pub(crate) job: Option<String>,
     /// The value of `--host`. An empty string selects runs whose host is unknown.
     pub(crate) host: Option<String>,
+    /// Whether the jobs stay expected, and only their present problems end.
+    pub(crate) dismiss: bool,
 }
 
 impl RetireTarget {
     pub(super) fn of(task: &TaskArgs) -> Result<Self, Error> {
-        let TaskArgs::Monitor(MonitorArgs::Retire { job, host, .. }) = task else { return Ok(Self::default()) };
+        let TaskArgs::Monitor(MonitorArgs::Retire { job, host, dismiss, .. }) = task else {
+            return Ok(Self::default());
+        };
         let job = text("--job", job.as_ref())?;
         if job.as_deref() == Some("") {
             let why = "--job is empty, perhaps because a variable is unset; give a name, or @SCHEDULE";
             return Err(ExitKind::Usage.error(why));
         }
-        Ok(Self { job, host: text("--host", host.as_ref())? })
+        Ok(Self { job, host: text("--host", host.as_ref())?, dismiss: *dismiss })
     }
 
     pub(crate) fn is_whole_key(&self) -> bool {
-        self.job.is_none() && self.host.is_none()
+        self.job.is_none() && self.host.is_none() && !self.dismiss
+    }
+
+    /// Whether `--job` is absent, or names this job.
+    pub(crate) fn selects(&self, line: &JobSchedule) -> bool {
+        self.job.as_ref().is_none_or(|job| job == line.name() || *job == line.label())
     }
 }
 

@@ -102,6 +102,8 @@ pub struct RunSettings {
     pub once: Option<Once>,
     /// The job's `--name`.
     pub once_name: Option<String>,
+    /// The time zone and the period of `--once-per`, in their stored form.
+    pub(crate) once_per: Option<String>,
     /// When the period of `--once-per` begins, in milliseconds since 1970.
     pub period_begins_ms: Option<u64>,
     /// Why the scheduler may have meant another `--once-per` period. A skipped run warns of it.
@@ -217,6 +219,7 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result
         max_queue: None,
         once: None,
         once_name: None,
+        once_per: None,
         period_begins_ms: None,
         period_doubt: None,
         invocation: None,

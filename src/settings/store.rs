@@ -120,16 +120,18 @@ fn url(given: &Given<'_>, from_environment: bool) -> Result<Url, Error> {
 /// included, because the user's shell lacks the variables of a crontab or a service.
 pub(super) fn choice(global: &Global, sources: &Sources) -> StoreChoice {
     let url = global.url.as_deref().map(OsStr::to_string_lossy);
+    let config = global.config.as_ref().filter(|path| *path != Path::new(super::DEFAULT_PATH));
     let variable = match &url {
         // Hide a URL with a secret only if it comes from the environment. Every user can read `--url` anyway.
         Some(url) if global.url_from_environment && may_have_secret(url) => UrlVariable::Set,
-        None if global.config.is_some() => UrlVariable::Unset,
+        None if config.is_some() => UrlVariable::Unset,
         _ => UrlVariable::Any,
     };
     let mut access_settings = table::FOR_TLS.iter().chain(table::FOR_PASSWORD);
     let has_access_settings = access_settings.any(|setting| sources.in_file(setting).is_some());
+    let (for_store, for_jobs) = if url.is_none() || has_access_settings { (config, None) } else { (None, config) };
     let files = [
-        ("config", global.config.as_ref().filter(|_| url.is_none() || has_access_settings)),
+        ("config", for_store),
         ("password-file", global.password_file.as_ref()),
         ("tls-ca", global.tls_ca.as_ref()),
         ("tls-cert", global.tls_cert.as_ref()),
@@ -142,7 +144,12 @@ pub(super) fn choice(global: &Global, sources: &Sources) -> StoreChoice {
     options.extend(global.tls_server_name.clone().map(|name| ("tls-server-name", name)));
     // Print a placeholder for the password command: it may contain a secret, and messages end up in logs.
     options.extend(global.password_command.as_ref().map(|_| ("password-command", "CMD".into())));
-    StoreChoice { variable, options, switches: Vec::from_iter(global.tls_insecure.then_some("tls-insecure")) }
+    StoreChoice {
+        variable,
+        options,
+        config_for_jobs: for_jobs.map(|file| absolute(file)),
+        switches: Vec::from_iter(global.tls_insecure.then_some("tls-insecure")),
+    }
 }
 
 /// Whether `url` may contain a secret. A user name counts, because it may be a misplaced password.

@@ -27,6 +27,8 @@ pub(crate) struct Configured {
     pub(crate) line: Option<JobSchedule>,
     /// Whether a `hold` counts as a run of the expected job. False if the table has the run-only `once-per` or `name`.
     pub(crate) counts_holds: bool,
+    /// The settings of the file that would refuse, delay or reschedule a retry with `--once`.
+    pub(crate) unfit_for_retry: Vec<&'static str>,
     /// The config error with which a run without options would fail.
     pub(crate) refusal: Option<Error>,
     /// The error with which `run` and `hold` would reject the configured ttl, which may still suit `acquire`.
@@ -45,7 +47,10 @@ impl Configured {
         let name = sources.value_in_file(table::NAME).ok().flatten();
         let counts_holds = name.is_none() && sources.in_file(table::ONCE_PER).is_none();
         let line = every.map(|every| JobSchedule::of_table(name.unwrap_or_default(), timetable.as_ref(), ms(every)));
-        Self { every, timetable, warn_held, line, counts_holds, ..Self::default() }
+        let unfit: [&table::Spec; 3] = [table::ATTEMPTS, table::EXPECT, table::JITTER];
+        let unfit = unfit.into_iter().filter(|setting| sources.in_file(setting).is_some()).map(table::Spec::name);
+        let unfit_for_retry = unfit.chain(sources.is_on(table::SKIP).then(|| table::SKIP.name())).collect();
+        Self { every, timetable, warn_held, line, counts_holds, unfit_for_retry, ..Self::default() }
     }
 }
 

@@ -131,7 +131,7 @@ impl CheckView {
         let mut view =
             Self { last_success_age_ms, last_failure_age_ms, held_ms, waiters: Some(waiters), ..Self::new(&job.key) };
         let state = word(job.state);
-        let finding = if job.detail.is_empty() { state } else { format!("{state}: {}", job.detail) };
+        let finding = if job.detail.is_empty() { state } else { format!("{state}: {}", job::hints::in_line(job)) };
         view.add(if job.problem { ExitKind::No } else { ExitKind::Ok }, &finding);
         if let Some(age) = last_success_age_ms {
             view.add(ExitKind::Ok, &format!("last success {} ago", short_ms(age)));

@@ -5,6 +5,7 @@ mod config;
 use serde::Serialize;
 
 use super::client::Client;
+use crate::ci;
 use crate::claim::ClaimId;
 use crate::exit::{Error, Exit, ExitKind};
 use crate::key::Key;
@@ -45,7 +46,7 @@ pub fn doctor(settings: &Settings, doctor: &DoctorSettings) -> anyhow::Result<Ex
         diagnosis.findings.push(Finding::problem("settings", what, "every run exits 78", refusal));
     }
     if settings.store.unconfigured {
-        let why = if crate::ci::is_disposable() {
+        let why = if ci::is_disposable() {
             "this runner is thrown away after the job, so a lock excludes no other job"
         } else {
             "locks exclude only this user's commands on this host"

@@ -28,7 +28,7 @@ struct EntryView<'a> {
     key: &'a str,
     /// When the entry was written, by the store's clock.
     logged_at: String,
-    /// acquired, finished, released, restored, lost, condemned, retired, dismissed for a `retire` with --job or --host,
+    /// acquired, finished, released, restored, lost, condemned, retired, dismissed for a `retire` with an option,
     /// step for a run under an `acquire`, or outlived if a process keeps the lock of a CI job that has ended.
     event: &'a LogEvent,
     /// What the run counts as, such as succeeded or failed. Only one entry of a run has it; see rlock-monitoring(7).

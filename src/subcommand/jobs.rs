@@ -12,6 +12,7 @@ use crate::report::job::{JobView, RECENT_ENTRIES};
 use crate::report::ticked;
 use crate::settings::Settings;
 use crate::store::{Scope, glob};
+use crate::suggestion;
 
 /// Fails if the log is turned off, because a job's failures would then go unnoticed.
 pub(super) fn require_log(client: &Client<'_>) -> Result<(), Error> {
@@ -109,6 +110,12 @@ pub(super) fn check_records(client: &mut Client<'_>, key: &Key) -> anyhow::Resul
 
 /// Returns the message for a search that found no job.
 pub(super) fn none_found(store: &str, pattern: Option<&str>) -> String {
-    let which = pattern.map(|pattern| format!(" that matches {}", ticked(pattern))).unwrap_or_default();
-    format!("no job{which} is on record in {store}; check the store, and that its runs keep a log")
+    let Some(pattern) = pattern else {
+        return format!("no job is on record in {store}; check the store, and that its runs keep a log");
+    };
+    format!(
+        "no job that matches {} is on record in {store}; a pattern must match the whole key (for all jobs, see: {})",
+        ticked(pattern),
+        suggestion::command("status", &[])
+    )
 }

@@ -6,14 +6,16 @@ use super::client::Client;
 use super::jobs;
 use crate::claim::Op;
 use crate::exit::{Exit, ExitKind};
-use crate::health::{Health, JobState, host_of};
-use crate::history::{LogEntry, RetiredItems};
+use crate::health::{Health, JobState, Problem, host_of};
+use crate::history::LogEntry;
+use crate::history::jobs::JobSchedule;
 use crate::key::Key;
-use crate::report::job::{RECENT_ENTRIES, health};
+use crate::report::job::{RECENT_ENTRIES, effects, health};
 use crate::report::{Notice, Owner, ticked};
 use crate::run::new_claim_id;
 use crate::settings::{RetireTarget, Settings};
-use crate::store::OpRequest;
+use crate::store::{OpRequest, glob};
+use crate::suggestion;
 use crate::text::quoted;
 
 /// Retires the jobs of each key. Exits 1 if a key has no such job, or the job could not be retired.
@@ -24,7 +26,8 @@ pub(crate) fn retire(settings: &Settings, keys: &[Key]) -> anyhow::Result<Exit> 
     for key in keys {
         let refusal = retire_one(&mut client, key, settings)?;
         if let Some(why) = refusal {
-            client.logger.log(&Notice::Warning(&format!("{} is not retired: {why}", ticked(key.as_str()))));
+            let what = if settings.retire_target.dismiss { "dismissed" } else { "retired" };
+            client.logger.log(&Notice::Warning(&format!("{} is not {what}: {why}", ticked(key.as_str()))));
             code = ExitKind::No;
         }
     }
@@ -47,9 +50,10 @@ fn retire_one(client: &mut Client<'_>, key: &Key, settings: &Settings) -> anyhow
         return Ok(Some("the config file expects this job; first remove the job's table from that file".into()));
     }
     if log.totals.count() == 0 && log.totals.failures().is_empty() && before.activity() != JobState::Running {
-        return Ok(Some("no run is on record; give a key as `rlock status` shows it".into()));
+        let never_ran = "it has never run; run it, or remove its table from the config file";
+        return Ok(Some(if settings.expected.contains_key(key) { never_ran.into() } else { unknown(key.as_str()) }));
     }
-    if !target.is_whole_key() && is_nothing(&ends) {
+    if !target.is_whole_key() && ends.is_empty() {
         return Ok(Some(not_found(&before, target)));
     }
     // Send the log entry with the release of an unused claim ID, which has no other effect.
@@ -59,24 +63,47 @@ fn retire_one(client: &mut Client<'_>, key: &Key, settings: &Settings) -> anyhow
     let release = Op::Drop { id, ttl_ms: 0 };
     client.request(|store, deadline| store.apply(OpRequest::of_owner(key, &release, Some(&note)), deadline).result)?;
     // Read the log back, because log writes are best effort.
-    let log = client.history(key, RECENT_ENTRIES)?;
-    let is_retired = if target.is_whole_key() {
-        log.totals.expected.retired
-    } else {
-        is_nothing(&health(&log, lock.as_ref(), &configured).ends(target))
-    };
+    let later = client.history(key, RECENT_ENTRIES)?;
+    let after = health(&later, lock.as_ref(), &configured);
+    let is_retired = if target.is_whole_key() { later.totals.expected.retired } else { after.ends(target).is_empty() };
+    if is_retired && target.dismiss && settings.output.quiet == 0 {
+        for job in troubled(&before).iter().filter(|job| target.selects(job)) {
+            let effect = effects::of_dismissal(job, &log, &before, &after);
+            client.logger.log(&Notice::Warning(&format!("{}: {effect}", ticked(key.as_str()))));
+        }
+    }
     Ok((!is_retired).then(|| "it has just run again, or this user cannot write its log".into()))
 }
 
-fn is_nothing(ends: &RetiredItems) -> bool {
-    ends.jobs.is_empty() && ends.failures.is_empty()
+/// The jobs that are failing or overdue.
+fn troubled(health: &Health<'_>) -> Vec<JobSchedule> {
+    let separate = health.problems().into_iter().filter(|problem| !health.is_implied(problem));
+    let job = |problem| match problem {
+        Problem::Failing(failure) => Some(failure.line),
+        Problem::Overdue(deadline) => Some(deadline.job()),
+        _ => None,
+    };
+    let mut jobs: Vec<_> = separate.filter_map(job).collect();
+    jobs.dedup();
+    jobs
+}
+
+/// Returns the message for a key without runs.
+fn unknown(key: &str) -> String {
+    if glob::has_wildcard(key) {
+        format!("`retire` takes keys, not patterns (for the keys, see: {})", suggestion::command("status", &[key]))
+    } else {
+        "no run is on record; give a key as `rlock status` shows it".into()
+    }
 }
 
 /// Returns the message for a `--job` or `--host` that matches nothing, with the valid values.
 fn not_found(health: &Health<'_>, target: &RetireTarget) -> String {
-    let of_job = health.ends(&RetireTarget { host: None, ..target.clone() });
-    let (what, option, values) = if target.job.is_some() && is_nothing(&of_job) {
+    let of_job = health.ends(&RetireTarget { host: None, dismiss: false, ..target.clone() });
+    let (what, option, values) = if target.job.is_some() && of_job.is_empty() {
         ("job", "--job", health.labels())
+    } else if target.dismiss {
+        return "it is neither failing nor overdue".into();
     } else {
         let mut failures = health.failures();
         failures.retain(|it| target.job.is_none() || it.run.id.is_some_and(|id| of_job.failures.contains(&id)));

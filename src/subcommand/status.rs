@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::env;
+use std::io::{self, Write as _};
 
 use super::client::Client;
 use super::damage::Damage;
 use super::jobs;
 use crate::exit::{Exit, ExitKind};
 use crate::history::{History, RunResult, word};
-use crate::report::job::JobView;
+use crate::report::job::{JobView, hints};
 use crate::report::table::{Shrink, aligned, aligned_within, wrapped};
 use crate::report::{Notice, Screen};
 use crate::settings::{Configured, Settings};
@@ -31,6 +32,10 @@ pub(crate) fn status(settings: &Settings, pattern: Option<&str>) -> anyhow::Resu
     jobs.retain(|job| job.problem || settings.output.quiet == 0);
     if !jobs.is_empty() {
         client.print(&jobs, || table(&jobs, Screen::width()))?;
+    }
+    if !settings.output.json {
+        // A failure to write to stderr has nowhere to be reported.
+        let _ = io::stderr().write_all(hints::below_table(&jobs, Screen::width()).as_bytes());
     }
     Ok(if damage.is_empty() { code } else { ExitKind::Config }.exit())
 }
@@ -91,8 +96,8 @@ fn row(job: &JobView, has_symbols: bool) -> Vec<String> {
     vec![
         shown(&job.key, 120),
         word(job.state),
-        job.last_success_age_ms.map_or("never".into(), |age| short_ms(age) + " ago"),
+        job.last_success_age_ms.or(job.last_hold_age_ms).map_or("never".into(), |age| short_ms(age) + " ago"),
         if job.recent.is_empty() { "-".into() } else { job.recent.iter().map(symbol).collect() },
-        job.detail.clone(),
+        job.row().into(),
     ]
 }

@@ -42,13 +42,13 @@ impl Edits {
         self.behind.take_if(|(behind, _)| *behind == host);
         if !self.lines.is_empty() && !self.hosts.contains_key(&host) {
             make_room(&mut self.hosts, MOST_HOSTS, |at_ms| *at_ms);
-            self.hosts.insert(host, run.began_ms());
+            self.hosts.insert(host, run.entry.began_ms());
         }
     }
 
     /// Whether the run's host had used the job's current name and schedule before the run began.
     pub(super) fn has_reached(&self, run: &Run<'_>) -> bool {
-        self.hosts.get(&run.host()).is_some_and(|since_ms| run.began_ms() >= *since_ms)
+        self.hosts.get(&run.host()).is_some_and(|since_ms| run.entry.began_ms() >= *since_ms)
     }
 
     /// Notes the host of a run under a former name or schedule, unless that host has used the current one.

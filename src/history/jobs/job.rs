@@ -8,11 +8,12 @@ use serde::{Deserialize, Serialize};
 
 use super::edits::Edits;
 use super::run::Run;
-use super::{JobSchedule, MOST_HOSTS, make_room};
+use super::{JobSchedule, MOST_HOSTS, OncePer, make_room};
 use crate::history::due::Due;
 use crate::history::expectation::Expectation;
 use crate::history::timetable::Timetable;
 use crate::history::{LogEntry, RunResult, RunVerdict, is_default};
+use crate::once::period::Interval;
 
 /// How long a missed period or a host's failure is remembered, in addition to twice the job's interval.
 const REMEMBERED_MS: u64 = 7 * 24 * 3_600_000;
@@ -24,7 +25,7 @@ const REMEMBERED_MS: u64 = 7 * 24 * 3_600_000;
 pub(crate) struct Job {
     /// When the job's last run or skip ended, or when the job was retired.
     at_ms: u64,
-    /// The checksum of the scheduled times. This field and the next six come from the metadata of the latest run with
+    /// The checksum of the scheduled times. This field and the next seven come from the metadata of the latest run with
     /// this name and schedule.
     #[serde(skip_serializing_if = "Option::is_none")]
     timetable: Option<u64>,
@@ -40,6 +41,11 @@ pub(crate) struct Job {
     cmd: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     args: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    once_per: Option<OncePer>,
+    /// The ID of the last period of `--once-per` that is known to be done.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    done: Option<String>,
     /// Whether the job is no longer monitored, because it is retired or rlock 0.4.0 took another job to replace it.
     #[serde(skip_serializing_if = "is_default")]
     replaced: bool,
@@ -105,7 +111,7 @@ impl Job {
         self.has_command(run.owner.cmd.as_ref(), run.owner.args)
     }
 
-    pub(super) fn has_command_of(&self, other: &Self) -> bool {
+    pub(crate) fn has_command_of(&self, other: &Self) -> bool {
         self.has_command(other.cmd.as_ref(), other.args)
     }
 
@@ -179,6 +185,7 @@ impl Job {
         self.own_ttl = owner.own_ttl;
         self.cmd.clone_from(&owner.cmd);
         self.args = owner.args;
+        self.once_per = OncePer::of(owner);
         self.edits.on_present(run);
         if line.is_scheduled() {
             self.follow_schedule(run);
@@ -193,9 +200,17 @@ impl Job {
         }
     }
 
-    fn follow_schedule(&mut self, Run { entry, owner, .. }: &Run<'_>) {
+    pub(super) fn mark_done(&mut self, run: &Run<'_>) {
+        self.done.clone_from(&run.owner.once);
+    }
+
+    fn follow_schedule(&mut self, run: &Run<'_>) {
+        let Run { entry, owner, .. } = run;
         let has_succeeded = entry.result == Some(RunResult::Succeeded);
         let is_done = has_succeeded || entry.verdict() == Some(RunVerdict::AlreadyDone);
+        if is_done && owner.once_per.is_some() {
+            self.mark_done(run);
+        }
         self.expected = self.expected.after(entry);
         if let Some(new) = entry.due() {
             let missed_ms = self.due.and_then(|old| old.missed_before(new));
@@ -277,16 +292,37 @@ impl Job {
         self.expected
     }
 
-    /// Returns when the job is next due and, if no run has got the key yet, when it is overdue. A manual success, or a
-    /// `hold` that ended at `hold_ms`, satisfies every scheduled time before it.
-    pub(crate) fn due(&self, hold_ms: Option<u64>) -> (Option<Due>, Option<u64>) {
+    /// Returns when the job is next due and, if no run has got the key yet, when it is overdue. A manual success
+    /// satisfies every scheduled time before it, and so does a `hold` or a dismissal at `settled_ms`.
+    pub(crate) fn due(&self, settled_ms: Option<u64>) -> (Option<Due>, Option<u64>) {
         let since_ms = self.due.map_or(self.expected.at_ms, Due::next_ms);
-        let Some(done_ms) = self.by_hand_ms.max(hold_ms).filter(|at_ms| *at_ms >= since_ms) else {
+        let Some(done_ms) = self.by_hand_ms.max(settled_ms).filter(|at_ms| *at_ms >= since_ms) else {
             return (self.due, self.first_limit_ms);
         };
         let chosen = Due { after_ms: self.overdue_after_ms, chosen: true, ..Due::default() };
-        let next_period = || Timetable::stored(self.schedule.as_ref()?, self.zone.as_ref()?)?.following(done_ms);
+        let next_period = || self.stored_timetable()?.following(done_ms);
         (next_period().map(|period| self.due.unwrap_or(chosen).moved_to(period)), None)
+    }
+
+    pub(crate) fn stored_timetable(&self) -> Option<Timetable> {
+        Timetable::stored(self.schedule.as_ref()?, self.zone.as_ref()?)
+    }
+
+    pub(crate) fn once_per(&self) -> Option<&OncePer> {
+        self.once_per.as_ref()
+    }
+
+    /// Whether a run has marked `period` as done. Releases before 0.6.0 have only moved the job's due time.
+    pub(crate) fn has_done(&self, period: &Interval) -> bool {
+        self.done.as_ref() == Some(&period.id) || self.due.is_some_and(|due| due.next_ms() >= period.end_ms())
+    }
+
+    pub(crate) fn by_hand_ms(&self) -> Option<u64> {
+        self.by_hand_ms
+    }
+
+    pub(crate) fn program(&self) -> Option<&str> {
+        self.cmd.as_deref()
     }
 
     /// When the job's last series of missed periods began, and when it succeeded again.

@@ -52,8 +52,11 @@ impl Jobs {
         }
         let slots = self.of_same_job(run);
         let is_manual = slots.iter().any(|slot| self.line(slot).is_scheduled()) || run.line.name() == SHARED;
-        // A run whose `--once` ID names a past period says nothing about the current period.
-        is_manual.then(|| if run.owner.backfill { Vec::new() } else { slots })
+        // The ID of a past period says nothing about the present. That of a future period may be what a job without
+        // `--once-per` always has.
+        let is_other_period =
+            |slot: &String| run.owner.backfill || run.owner.ahead && self.0[slot].once_per().is_some();
+        is_manual.then(|| slots.into_iter().filter(|slot| !is_other_period(slot)).collect())
     }
 
     /// The slots of the monitored jobs with the run's name, or else of the same job from before it had a `--name`.

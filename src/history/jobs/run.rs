@@ -27,11 +27,6 @@ impl<'a> Run<'a> {
         self.owner.host.clone().unwrap_or_default()
     }
 
-    /// When the run asked for the lock.
-    pub(super) fn began_ms(&self) -> u64 {
-        [self.entry.held_ms, self.entry.waited_ms].into_iter().flatten().fold(self.entry.at_ms, u64::saturating_sub)
-    }
-
     /// The name under which the store may know the job from before it had a `--name`.
     pub(super) fn name_before(&self) -> Option<&'static str> {
         self.owner.once_name.as_ref().map(|_| default_name(self.entry))
@@ -43,6 +38,11 @@ fn default_name(entry: &LogEntry) -> &'static str {
 }
 
 impl LogEntry {
+    /// When the run asked for the lock.
+    pub(crate) fn began_ms(&self) -> u64 {
+        [self.held_ms, self.waited_ms].into_iter().flatten().fold(self.at_ms, u64::saturating_sub)
+    }
+
     /// The name and the schedule that the run has stated.
     pub(crate) fn line(&self) -> JobSchedule {
         Run::of(self).map(|run| run.line).unwrap_or_default()

@@ -61,6 +61,7 @@ impl Totals {
         self.last_run_ms = self.last_run_ms.max(other.last_run_ms);
         self.last_hold_ms = self.last_hold_ms.max(other.last_hold_ms);
         self.retired_ms = self.retired_ms.max(other.retired_ms);
+        self.merge_excuses(other);
         for (id, at_ms) in &other.dismissed {
             self.remember_dismissal(*id, *self.dismissed.get(id).unwrap_or(at_ms).max(at_ms));
         }

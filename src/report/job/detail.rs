@@ -1,14 +1,12 @@
-//! Formats a job's problems, their remedies, and informational remarks.
+//! Formats a job's problems, and informational remarks.
 
 use super::{dated_ahead, minute};
-use crate::health::{Deadline, Failure, Health, JobState, Problem, Remedy, host_of};
+use crate::health::{Deadline, Failure, Health, JobState, OnceId, Problem, host_of};
 use crate::history::History;
 use crate::history::jobs::{JobSchedule, MOST_JOBS};
 use crate::report::Owner;
-use crate::report::failure::{MOST_SHOWN, describe, host};
-use crate::settings::RetireTarget;
-use crate::suggestion::command;
-use crate::text::{escape, quoted, short_ms, shown};
+use crate::report::failure::{self, MOST_SHOWN, describe, host};
+use crate::text::{escape, short_ms, shown};
 
 /// The cause of a problem, which does not change as time passes, and the host that it is about.
 pub(super) fn cause(problem: &Problem<'_>, log: &History) -> (String, Option<String>) {
@@ -28,9 +26,21 @@ pub(super) fn cause(problem: &Problem<'_>, log: &History) -> (String, Option<Str
     }
 }
 
+/// The cause of a problem, without what the advice on it says.
+pub(super) fn short_cause(problem: &Problem<'_>, log: &History) -> String {
+    match problem {
+        Problem::Failing(failed) => of_job(failed, &failure::cause(&failed.run, log)),
+        _ => cause(problem, log).0,
+    }
+}
+
 pub(super) fn failure(failure: &Failure, log: &History) -> String {
+    of_job(failure, &describe(&failure.run, log))
+}
+
+fn of_job(failure: &Failure, how: &str) -> String {
     let again = if failure.is_of_host { "repeated " } else { "" };
-    named(&failure.line, &format!("{again}{}", describe(&failure.run, log)))
+    named(&failure.line, &format!("{again}{how}"))
 }
 
 pub(super) fn deadline(deadline: &Deadline, now_ms: u64) -> String {
@@ -39,27 +49,12 @@ pub(super) fn deadline(deadline: &Deadline, now_ms: u64) -> String {
         Some(next_ms) if next_ms > now_ms => format!("next due {}", minute(next_ms)),
         Some(next_ms) => format!("due since {}", minute(next_ms)),
     };
-    named(&deadline.line.clone().unwrap_or_default(), &text)
+    named(&deadline.job(), &text)
 }
 
-pub(super) fn advice(remedy: &Remedy, key: &str) -> String {
-    match remedy {
-        Remedy::Retire(RetireTarget { job, host }) => {
-            let case = if host.is_some() { "to dismiss it" } else { "if it is no longer expected" };
-            let retire = format!("retire{}{}", option("job", job.as_ref()), option("host", host.as_ref()));
-            format!("{case}: {}", command(&retire, &[key]))
-        }
-        Remedy::ForceRelease(claim) => {
-            format!("to stop it: {}", command(&format!("force-release --claim {claim}"), &[key]))
-        }
-        Remedy::FreeKey => format!("to free the key, see: {}", command("inspect", &[key])),
-        Remedy::EditConfig => "if it is no longer expected, first remove it from the config file".into(),
-    }
-}
-
-/// ` --NAME=VALUE` for a shell, or nothing without a value.
-fn option(name: &str, value: Option<&String>) -> String {
-    value.map(|value| format!(" --{name}={}", quoted(value))).unwrap_or_default()
+pub(super) fn still_due(open: &OnceId) -> String {
+    let since = open.period.as_ref().map(|period| minute(period.start_ms())).unwrap_or_default();
+    named(&open.job, &format!("still due since {since}"))
 }
 
 pub(super) fn remarks(health: &Health<'_>, state: JobState, log: &History) -> Vec<String> {
@@ -71,7 +66,7 @@ pub(super) fn remarks(health: &Health<'_>, state: JobState, log: &History) -> Ve
             missed.map(|(missed_ms, resumed_ms)| {
                 format!("missed {}, succeeded {}", minute(missed_ms), minute(resumed_ms))
             }),
-            health.resolved_failure(job).map(|run| format!("earlier {}", describe(&run, log))),
+            health.resolved_failure(job).map(|run| format!("earlier {}", failure::cause(&run, log))),
             behind.map(|host| {
                 format!(
                     "{host} still ran its earlier schedule or name (if that is another job, give it its own --name)"
@@ -81,7 +76,8 @@ pub(super) fn remarks(health: &Health<'_>, state: JobState, log: &History) -> Ve
         remarks.extend(texts.iter().flatten().map(|text| named(&line, text)));
     }
     if matches!(state, JobState::Failing | JobState::Overdue) && health.has_stray_success() {
-        remarks.push("a run by hand counts only with the job's --name, or else its command line".into());
+        remarks
+            .push("a run by hand counts only with the job's --name, its command line or the ID of its period".into());
     }
     if health.is_full() {
         remarks.push(format!("a key keeps only {MOST_JOBS} expected jobs, so give further jobs other keys"));
@@ -90,6 +86,6 @@ pub(super) fn remarks(health: &Health<'_>, state: JobState, log: &History) -> Ve
 }
 
 /// Prefixes `text` with the job's `--name`, if it has one.
-fn named(line: &JobSchedule, text: &str) -> String {
+pub(super) fn named(line: &JobSchedule, text: &str) -> String {
     line.given_name().map_or(text.into(), |name| format!("{}: {text}", shown(name, MOST_SHOWN)))
 }

@@ -13,8 +13,12 @@ use crate::text::short;
 pub(super) fn busy(key: &str, held: &KeyStatus, waited: Option<Duration>, is_first_level: bool) -> String {
     let waited = waited.map(|waited| format!("gave up after {}, ", short(waited))).unwrap_or_default();
     let hint = if is_first_level {
-        let local =
-            StoreChoice { variable: UrlVariable::Any, options: vec![("url", "local:".into())], switches: Vec::new() };
+        let local = StoreChoice {
+            variable: UrlVariable::Any,
+            options: vec![("url", "local:".into())],
+            switches: Vec::new(),
+            config_for_jobs: None,
+        };
         format!("--local-first; see: {}", local.command("inspect", &[key]))
     } else {
         inspect_hint(key)

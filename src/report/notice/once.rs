@@ -4,6 +4,7 @@ use super::Level;
 use crate::once::OnceRecord;
 use crate::once::ambiguity::Ambiguity;
 use crate::once::job::{LONGEST_NAME, StoredId};
+use crate::report::phrases::brief_id;
 use crate::store::StoreError;
 use crate::text::{instant, short_ms, shown};
 
@@ -25,6 +26,10 @@ pub enum OnceNotice<'a> {
     RetryCannotSupersede,
     /// The command starts, but may repeat work that is done. The string says why.
     RunsInDoubt(&'a str),
+    /// Like `NoAttemptsLeft`, but always printed.
+    NoAttemptsInView(&'a OnceRecord),
+    /// The period of this record began before its schedule was installed. The strings say what follows from that.
+    NotCaughtUp(&'a OnceRecord, &'a [String]),
 }
 
 /// Why no success was recorded for a command that exited with 0.
@@ -53,7 +58,16 @@ impl OnceNotice<'_> {
             Self::AlreadyDone(record) | Self::DoneInView(record) => {
                 format!("{}; not run (--again runs it anyway)", state(record))
             }
-            Self::NoAttemptsLeft(record) => format!("{}; not run (--attempts; --again runs it anyway)", state(record)),
+            Self::NotCaughtUp(record, why) => {
+                format!("the run of {} is skipped; {}", ticked(&record.id), why.join(", and "))
+            }
+            Self::NoAttemptsLeft(record) => {
+                format!("{}; not run (--attempts; --again runs it anyway)", state(record))
+            }
+            Self::NoAttemptsInView(record) => format!(
+                "{}; not run (to retry it, omit --attempts, or give --unset attempts if the config file has it)",
+                state(record)
+            ),
             Self::Doubted(record, ambiguities) => {
                 format!("{}; not run, but {}", state(record), ambiguities.join(", and "))
             }
@@ -71,11 +85,12 @@ impl OnceNotice<'_> {
 }
 
 fn ticked(stored_id: &str) -> String {
-    format!("`{}`", StoredId::parse(stored_id).shown())
+    format!("`{}`", brief_id(StoredId::parse(stored_id)))
 }
 
 fn state(record: &OnceRecord) -> String {
     let what = match record.attempts {
+        0 if record.done => "is skipped, since the job succeeded under another schedule".into(),
         _ if record.done => "was done".into(),
         1 => "has no success after 1 attempt, the last".into(),
         count => format!("has no success after {count} attempts, the last"),
@@ -84,7 +99,7 @@ fn state(record: &OnceRecord) -> String {
 }
 
 impl Ambiguity {
-    /// Returns the warning's text, worded to follow "but". Only the text of a `Setting` is a message of its own.
+    /// Returns the warning's text, worded to follow "but" or a semicolon. Only the text of a `Setting` is a message of its own.
     pub(crate) fn text(&self) -> String {
         // Advise `--name` only for a different job: under a new name no ID is done, so the same job would repeat.
         let advice = "if this is the same job, change nothing; if it is a different job, give it --name NAME";
@@ -94,14 +109,14 @@ impl Ambiguity {
                 format!("`{}` made that record with another command line ({advice})", shown(cmd, LONGEST_NAME))
             }
             Self::Counted { other_id, next } => format!(
-                "that was for {} of another schedule, and a new cron expression does not catch up (it next runs at {}; \
-                 if this run is due, --again runs it)",
+                "a new cron expression does not catch up: the job was started for {} under another schedule, and next runs at \
+                 {} (to run it now, add --again to its line once)",
                 ticked(other_id),
-                next.strftime("%F %R")
+                next.strftime("%F %R %Z")
             ),
             Self::NotCounted(id) => format!(
-                "{} of another schedule is done (if you have edited the schedule, the job is repeated; if these are \
-                 two jobs, change nothing)",
+                "under a new schedule; it last succeeded for {} of another schedule (if you have edited the schedule, \
+                 or these are two jobs, change nothing)",
                 ticked(id)
             ),
             Self::OtherPeriod(text) | Self::Setting(text) => text.clone(),

@@ -2,7 +2,6 @@
 //! and the recording of a success between the command's end and the release.
 
 use std::env;
-use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use super::EventLoop;
@@ -18,6 +17,7 @@ use crate::once::attempt::{Attempt, Request};
 use crate::once::invocation::Invocation;
 use crate::report::{NotRecorded, OnceNotice};
 use crate::run::admission::{Admission, AdmissionAction, AdmissionConfig, Phase};
+use crate::run::by_hand;
 use crate::run::context::RunContext;
 use crate::run::members::Level;
 use crate::store::StoreResult;
@@ -29,8 +29,7 @@ fn config(context: &RunContext<'_>) -> AdmissionConfig {
     let attempt = |(once, mut invocation): (_, Invocation)| {
         invocation.ambiguities.extend(run.period_doubt.clone().map(Ambiguity::OtherPeriod));
         invocation.ambiguities.extend(env::var_os(inherited::AGAIN).map(|_| Ambiguity::OuterAgain));
-        let is_watched = io::stderr().is_terminal() || settings.output.verbose;
-        let is_tick = (invocation.cadence.is_some() || run.is_skip()) && !is_watched;
+        let is_tick = (invocation.cadence.is_some() || run.is_skip()) && !by_hand::is_watched(context);
         Attempt::new(once, run.once_name.as_deref(), context.job_note(&invocation), host, claims)
             .spelled(run.keys.iter().map(|key| run.spellings.get(key).map(ToString::to_string)))
             .on(invocation, is_tick)
@@ -39,6 +38,7 @@ fn config(context: &RunContext<'_>) -> AdmissionConfig {
         attempt: run.once.as_ref().zip(run.invocation.clone()).map(attempt),
         supersedes: run.supersede,
         announcements: run.build.map(|_| vec![context.metadata(Level::Configured); run.keys.len()]).unwrap_or_default(),
+        logs_to_read: by_hand::logs_to_read(context),
         wait: (context.began, run.wait),
         store: settings.store.url.name(),
         store_timeout: settings.store.timeout,
@@ -55,7 +55,10 @@ impl EventLoop<'_, '_> {
     /// Defers the command's start if a `--once` or `--supersede=N` check, or a lease extension, must come first. Call
     /// it before passing the grant to the `Supervisor`, which would start the command.
     pub(super) fn check_under_lock(&mut self) {
-        if self.context.run.once.is_some() || self.context.run.build.is_some() {
+        if self.context.run.once.is_some()
+            || self.context.run.build.is_some()
+            || by_hand::logs_to_read(self.context) > 0
+        {
             self.supervisor.defer_start();
             self.admission = Some(Admission::new(config(self.context), Phase::UnderLock, BootInstant::now()));
         } else if self.has_provisional_lease() {
@@ -132,6 +135,8 @@ impl EventLoop<'_, '_> {
             AdmissionAction::Clear(precheck) => self.clear(precheck),
             AdmissionAction::Admit(attempt) => {
                 self.reporter.admitted(&run.keys[0], attempt, &ambiguities(None));
+                let logs = self.admission.as_mut().map(Admission::take_logs).unwrap_or_default();
+                self.reporter.foresee(by_hand::outlook(self.context, &logs));
                 self.extend_and_start();
             }
             AdmissionAction::Refuse(index, record) => {

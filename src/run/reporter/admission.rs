@@ -10,6 +10,7 @@ use crate::lock::member::MemberId;
 use crate::once::JobRecord;
 use crate::once::ambiguity::Ambiguity;
 use crate::report::{NotRecorded, Notice, OnceNotice, RunNotice};
+use crate::run::by_hand::Outlook;
 use crate::run::context::RunContext;
 use crate::store::StoreError;
 
@@ -18,6 +19,17 @@ impl Reporter {
         self.report.attempt = attempt;
         for text in self.warn_of_settings(ambiguities) {
             self.logger.log(&Notice::Once(key.as_str(), &OnceNotice::RunsInDoubt(&text)));
+        }
+    }
+
+    /// Says before the start what the run means for the jobs of its keys, and keeps that for the run's log entry.
+    pub(in crate::run) fn foresee(&mut self, Outlook { marked, warnings }: Outlook) {
+        self.marked = marked;
+        for warning in &warnings {
+            self.warning(warning);
+        }
+        if !warnings.is_empty() {
+            self.flush_briefly();
         }
     }
 
@@ -47,6 +59,7 @@ impl Reporter {
         ambiguities: &[Ambiguity],
     ) {
         let run = context.run;
+        let is_new_schedule = ambiguities.iter().any(|it| matches!(it, Ambiguity::Counted { .. }));
         let ambiguities = self.warn_of_settings(ambiguities);
         // On a terminal, explain the skip even with `--skip`: somebody is probably trying a crontab line by hand.
         let quiet = self.logger.output().quiet;
@@ -54,9 +67,11 @@ impl Reporter {
         // With `--supersede`, explain a skip for a finished ID too: another deploy may have replaced that ID's deploy.
         let is_deploy = run.supersede && quiet == 0;
         let notice = match record.done {
+            _ if is_new_schedule => OnceNotice::NotCaughtUp(record, &ambiguities),
             _ if !ambiguities.is_empty() => OnceNotice::Doubted(record, &ambiguities),
             true if is_watched || is_deploy => OnceNotice::DoneInView(record),
             true => OnceNotice::AlreadyDone(record),
+            false if is_watched || self.logger.output().verbose => OnceNotice::NoAttemptsInView(record),
             false => OnceNotice::NoAttemptsLeft(record),
         };
         self.not_admitted(key, &notice);

@@ -30,7 +30,10 @@ impl Reporter {
         let ended_ms = wall_ms();
         let granted_ms = entry.held_ms.filter(|_| context.is_spawned).map(|held_ms| ended_ms.saturating_sub(held_ms));
         let timetable = context.run.timetable.as_ref();
+        let most_attempts = context.run.once.as_ref().and_then(|once| once.attempts);
         entry
+            .with_attempts_left(most_attempts.zip(self.report.attempt).map(|(most, used)| most.saturating_sub(used)))
+            .with_marked(if self.report.recorded == Some(true) { &self.marked } else { &[] })
             .with_stderr(context.stderr.as_deref())
             .with_killed_late_ms(self.report.killed_late_ms)
             .with_command_code(context.remapped_code(ending.exit()))

@@ -160,6 +160,7 @@ impl Owner {
             attempt: job.id.map(attempt),
             supersedes: job.order != Order::Plain && !world.has(Bug::RepeatSupersedes),
             announcements: self.keys.iter().filter(|_| announces).map(|_| self.metadata()).collect(),
+            logs_to_read: 0,
             wait: (instant(job.at_ms), (!job.waits).then_some(Duration::ZERO)),
             store: self.client.name(),
             store_timeout: STORE_TIMEOUT,
@@ -236,6 +237,7 @@ impl Owner {
                 Ok(Answer::Record(Some(offer)))
             }
             Query::Once(request) => Answer::fetch(&mut self.stores[index], &self.keys[index], &request, NO_DEADLINE),
+            Query::Log(_) => Ok(Answer::Log(Box::default())),
             Query::Announce(record) => {
                 let outcome = self.apply(world, index, &self.renewal(record));
                 Ok(Answer::of_announcement(&outcome.result?, outcome.detail).unwrap())

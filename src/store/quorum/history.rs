@@ -154,6 +154,9 @@ fn totals(logs: &[&History], majority: usize, now_ms: u64) -> Totals {
     totals.reader_success_ms = latest(&|own| own.reader_success_ms);
     totals.last_run_ms = latest(&|own| own.last_run_ms);
     totals.last_hold_ms = logs.iter().filter_map(|log| log.totals.last_hold_ms).max();
+    for log in logs {
+        totals.merge_excuses(&log.totals);
+    }
     let expectations = logs.iter().filter(|log| log.totals.expected.at_ms > 0);
     let newest = expectations.max_by_key(|log| shift(log.totals.expected.at_ms, log, now_ms));
     totals.expected = newest.map(|log| log.totals.expected).unwrap_or_default();

@@ -37,7 +37,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The Lua lock script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "db18ce10f82a07f9904fce6dd4dfee4b0ed4fab1";
+pub const SHA1: &str = "8c4dd89ae584b6ac35602a80cbe77f630bf822d8";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 
@@ -277,6 +277,12 @@ mod tests {
         let result = OpResult::Ask(AcquireResult::Waiting { position: 2, lapse_ms: None, count: 9, holders: vec![] });
         assert_eq!(read(&acquire, &good), Ok(ScriptReply { said: result, now_ms: 7 }));
         assert!(ops.iter().all(|op| read(op, &good).is_err()), "an answer to another operation");
+    }
+
+    #[test]
+    fn the_digest_is_that_of_the_source() {
+        let digest = ring::digest::digest(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY, SOURCE.as_bytes());
+        assert_eq!(format!("{digest:?}"), format!("SHA1:{SHA1}"));
     }
 
     #[test]

@@ -111,6 +111,7 @@ fn details(entry: &LogEntry, owner: &Owner) -> String {
         .into_iter()
         .flatten()
         .chain(ends.jobs.iter().map(|line| format!("job {}", line.label())))
+        .chain(ends.excused.keys().map(|job| format!("missed runs of {job}")))
         .chain(ends.host.map(|host| format!("failures on {host}")))
         .chain(entry.why_outlived().map(Into::into))
         .chain(unknown)

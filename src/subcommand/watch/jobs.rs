@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::subject::{Reading, Subject};
 use crate::exit::ExitKind;
 use crate::history::word;
-use crate::report::job::JobView;
+use crate::report::job::{JobView, hints};
 use crate::settings::Settings;
 use crate::store::StoreError;
 use crate::subcommand::client::Client;
@@ -53,7 +53,9 @@ impl Subject for Jobs {
     }
 
     fn body(&self, jobs: &[JobView], width: usize) -> String {
-        status::table(&jobs.iter().filter(|job| self.is_shown(job)).cloned().collect::<Vec<_>>(), Some(width))
+        let table =
+            status::table(&jobs.iter().filter(|job| self.is_shown(job)).cloned().collect::<Vec<_>>(), Some(width));
+        if jobs.iter().any(|job| job.problem) { table + "\nFor advice, omit --watch.\n" } else { table }
     }
 
     fn changes(&self, _: &Client<'_>, known: &[JobView], latest: &[JobView], _: &Damage) -> Vec<JobView> {
@@ -67,6 +69,6 @@ impl Subject for Jobs {
     }
 
     fn line(job: &JobView) -> String {
-        format!("{}  {}  {}", shown(&job.key, 120), word(job.state), job.detail).trim_end().into()
+        format!("{}  {}  {}", shown(&job.key, 120), word(job.state), hints::in_line(job)).trim_end().into()
     }
 }

@@ -1,6 +1,7 @@
 //! When a scheduled job is overdue. The local store goes by the clock of each command, so days pass at once.
 
 mod identity;
+mod morning;
 mod remedies;
 mod untidy_fleet;
 
@@ -53,11 +54,11 @@ impl Host {
         self.at(time, &line).code(code);
     }
 
-    /// Runs the first `retire` that `status` advises.
+    /// Runs the first command that `status` advises for this `action`.
     #[track_caller]
-    fn follows_advice(&self, time: &str) {
+    fn follows_advice(&self, time: &str, action: &str) {
         let job = self.at(time, "rlock status --json").json().remove(0);
-        self.at(time, advice_in(&job).first().unwrap_or_else(|| panic!("{job}"))).is(0, "");
+        self.at(time, advice_in(&job, action).first().unwrap_or_else(|| panic!("{job}"))).is(0, "");
     }
 
     /// The job, once `status`, `check` and the metrics are seen to agree on its `state`.
@@ -73,16 +74,23 @@ impl Host {
     }
 
     #[track_caller]
+    fn advises(&self, time: &str, state: &str, part: &str) {
+        self.is(time, state);
+        let advice = self.at(time, "rlock status").stderr;
+        assert!(advice.contains(part), "{advice}");
+    }
+
+    #[track_caller]
     fn says(&self, time: &str, state: &str, part: &str) {
         let job = self.is(time, state);
         assert!(job["detail"].as_str().unwrap().contains(part), "{job}");
     }
 }
 
-/// The `retire` commands in a job's detail.
-fn advice_in(job: &Value) -> Vec<&str> {
-    let parts = job["detail"].as_str().unwrap_or_default().split("; ");
-    parts.filter_map(|part| Some(&part[part.find("rlock retire")?..])).collect()
+/// The commands that a job's advice has for this `action`.
+fn advice_in<'a>(job: &'a Value, action: &str) -> Vec<&'a str> {
+    let advice = job["advice"].as_array().into_iter().flatten();
+    advice.filter(|item| item["action"] == action).filter_map(|item| item["command"].as_str()).collect()
 }
 
 #[test]
@@ -97,7 +105,7 @@ fn the_example_crontab_mails_a_missed_night_even_after_a_late_one() {
         host.at(first, &line("job:backup")).is(0, "");
         host.at("01-04 08:30", &line("rlock status")).is(0, "");
         let mail = host.at("01-05 08:30", &line("rlock status")).code(1).stdout;
-        assert!(mail.contains("due since 2027-01-05 02:30, last run on "), "{mail}");
+        assert!(mail.contains("due since 2027-01-05 02:30 UTC, last run on "), "{mail}");
         host.at("01-06 02:30", &line("job:backup")).is(0, "");
         host.at("01-06 08:30", &line("rlock status")).is(0, "");
         host.says("01-07 02:40", "ok", "missed 2027-01-05 02:30");
@@ -112,7 +120,7 @@ fn a_job_that_started_on_time_is_overdue_an_hour_after_its_next_time() {
         host.runs("01-01 15:00", &format!("{option} '0 9 1 * *'"));
         host.says("01-20 12:00", "ok", "next due 2027-02-01 09:00");
         host.is("02-01 09:59", "ok");
-        host.says("02-01 10:00", "overdue", "no longer expected: rlock retire ");
+        host.advises("02-01 10:00", "overdue", "to stop expecting it:\n    rlock retire ");
         host.runs("02-01 11:00", "");
         host.is("02-01 11:01", "ok");
     }
@@ -223,7 +231,7 @@ fn a_job_that_is_renamed_or_wholly_edited_is_expected_until_it_is_retired() {
             host.at(&format!("01-0{day} 05:00"), &format!("rlock run -k job {line}")).code(0);
         }
         host.says("01-08 06:30", "overdue", "due since 2027-01-05 ");
-        host.follows_advice("01-08 06:31");
+        host.follows_advice("01-08 06:31", "retire");
         host.is("01-08 06:32", "ok");
         host.says("01-10 06:30", "overdue", "due since 2027-01-09 ");
     }

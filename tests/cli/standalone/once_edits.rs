@@ -76,7 +76,7 @@ fn a_new_cron_expression_does_not_catch_up_and_says_so_once() {
     }
     let host = Host::new();
     host.tick("03-01T09:00", "0 9 1 * *", "echo a").is(0, "a\n");
-    let advice = "(it next runs at 2021-04-01 08:00; if this run is due, --again runs it)";
+    let advice = "next runs at 2021-04-01 08:00 UTC (to run it now, add --again to its line once)";
     host.tick("03-17T12:00", "0 8 1 * *", "echo a").assert_only_message(0, advice);
     host.tick("03-17T12:10", "0 8 1 * *", "--again echo a").is(0, "a\n");
 }

@@ -172,10 +172,15 @@ fn attempts_that_are_used_up_are_told_for_their_own_id() {
     let run = |id: &str| fixture.run("job", &["--skip", "--attempts=1", "--once", id, "false"]).done();
     run("v1").code(1);
     run("v1").code(0);
-    assert_told(&fixture, &["exit 1 on ", ", no attempts left for v1"]);
-    run("v2").code(1);
+    assert_told(&fixture, &["exit 1 on "]);
+    let advice = || fixture.rlock(["status"]).done().code(1).stderr;
+    assert!(advice().contains("`v1` has failed, and has no attempts left"));
+    for subcommand in ["check", "inspect"] {
+        assert!(fixture.rlock([subcommand, "job"]).done().stdout.contains(", no attempts left for v1"));
+    }
+    fixture.run("job", &["--attempts=2", "--once=v2", "false"]).done().code(1);
     run("v1").code(0);
-    assert!(!fixture.rlock(["status"]).done().code(1).stdout.contains("no attempts left"));
+    assert!(!advice().contains("no attempts left"));
 }
 
 kit::core_tests![steps_are_logged_and_their_job_counts_once];

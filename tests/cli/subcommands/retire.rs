@@ -13,12 +13,34 @@ fn job(fixture: &Fixture) -> Value {
     rlock(fixture, "status --json job").json().pop().unwrap_or_default()
 }
 
-/// Pastes the first command that `status` advises into a shell.
+/// The last command that `status` advises for the worst problem.
+#[track_caller]
+fn advice(fixture: &Fixture) -> String {
+    let job = job(fixture);
+    let all = job["advice"].as_array().unwrap();
+    let last = all.iter().rfind(|item| item["problem"] == all[0]["problem"]).unwrap();
+    format!("$R {}", last["command"].as_str().unwrap().split_once("rlock ").unwrap().1)
+}
+
 #[track_caller]
 fn follow_advice(fixture: &Fixture) {
-    let job = job(fixture);
-    let line = job["detail"].as_str().unwrap().split("; ").find_map(|part| Some(part.split_once("rlock ")?.1));
-    fixture.through("sh", &["-c", &format!("$R {}", line.unwrap())]).done().code(0);
+    fixture.through("sh", &["-c", &advice(fixture)]).done().code(0);
+}
+
+#[test]
+fn a_dismissal_moves_the_deadline_and_outlasts_an_import() {
+    let fixture = Fixture::new();
+    rlock(&fixture, "run -k job --once-per '0 0 1 1 *' --overdue-after 1s false").code(1);
+    let before = job(&fixture);
+    fixture.write("export", rlock(&fixture, "export").code(0).stdout);
+    follow_advice(&fixture);
+    rlock(&fixture, "import export").code(0);
+    let after = job(&fixture);
+    assert!(after["state"] == "idle" && after["due_at"].as_str() > before["due_at"].as_str(), "{after}");
+    let retry = before["advice"][0]["command"].as_str().unwrap().split_once("rlock ").unwrap().1;
+    rlock(&fixture, "run -k job --once-per '0 0 1 1 *' --overdue-after 1s false").code(1);
+    fixture.through("sh", &["-c", &format!("$R {}", retry.replace("COMMAND", "true"))]).done().code(0);
+    assert_eq!(job(&fixture)["state"], "ok");
 }
 
 #[test]
@@ -37,7 +59,7 @@ fn each_piece_of_advice_ends_one_problem_and_an_import_brings_none_back() {
     }
     rlock(&fixture, "check job").code(0);
     let history = rlock(&fixture, "history job").stdout;
-    assert!(history.contains("job @every 1s") && history.contains("failures on "), "{history}");
+    assert!(history.contains("job @every 1s") && history.contains("missed runs of first@"), "{history}");
 }
 
 #[test]
@@ -83,9 +105,7 @@ fn the_advice_for_a_stuck_run_stops_it() {
     let fixture = Fixture::new();
     let run = fixture.holder_until_go(&["--warn-held=1s", "--ttl=6s"]);
     until("the limit", || job(&fixture)["state"] == "stuck");
-    let detail = job(&fixture)["detail"].as_str().unwrap().to_owned();
-    let line = detail.split("; ").find_map(|part| Some(part.split_once("rlock ")?.1)).unwrap();
-    fixture.through("sh", &["-c", &format!("$R {line} --yes")]).done().code(0);
+    fixture.through("sh", &["-c", &format!("{} --yes", advice(&fixture))]).done().code(0);
     run.done().code(79);
 }
 
@@ -123,4 +143,7 @@ fn a_wrong_job_or_host_ends_nothing_and_names_the_right_ones() {
     assert_eq!(job(&fixture)["detail"], before);
 }
 
-kit::core_tests![each_piece_of_advice_ends_one_problem_and_an_import_brings_none_back];
+kit::core_tests![
+    each_piece_of_advice_ends_one_problem_and_an_import_brings_none_back,
+    a_dismissal_moves_the_deadline_and_outlasts_an_import
+];

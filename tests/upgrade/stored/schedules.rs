@@ -68,6 +68,11 @@ pub(super) fn check(fixture: &Fixture<impl Stored>, snapshot: &Snapshot) {
         let mut then: Value = serde_json::from_str(&section.text).unwrap();
         // Each server of a quorum has its own time of a success.
         then.as_object_mut().unwrap().remove("last_success_at");
+        // Releases before 0.6.0 did not name the zone of a time.
+        let detail = then["detail"].as_str().unwrap();
+        if detail.contains("due ") && !detail.ends_with(" UTC") {
+            then["detail"] = format!("{detail} UTC").into();
+        }
         let now = status_at(snapshot.at_ms(), key);
         assert!(covers(&now, &then, &Tokens::new()), "now:\n{now}\nthen:\n{then}");
     }

@@ -134,6 +134,9 @@ local function load_jobs()
     local has_succeeded = run.entry.result == 'succeeded'
     local is_done = has_succeeded or run.entry.outcome == 'already_done'
     local old, new = job.due, run.entry.due
+    if is_done and text(run.owner.once_per) then
+      job.done = text(run.owner.once)
+    end
     job.expected = jobs.expected_after(job.expected, run.entry, run.at_ms)
     if old and new and old.timetable == new.timetable then
       if has_succeeded and old.next_ms < new.period_ms and old.next_ms > (job.by_hand_ms or -1) then
@@ -167,6 +170,9 @@ local function load_jobs()
     job.own_ttl = owner.own_ttl
     job.cmd = text(owner.cmd)
     job.args = owner.args
+    -- Omit an empty list, which cjson would write as an object.
+    local keys = owner.set_size and { listed = owner.set and owner.set[1] and owner.set, size = owner.set_size }
+    job.once_per = text(owner.once_per) and { rule = owner.once_per, keys = keys }
     if job.edits then
       on_present(job.edits, run)
     end
@@ -269,7 +275,8 @@ local function load_jobs()
     local same_job = named[1] and named or before_name
     local scheduled = filter(same_job, function(it) return is_scheduled(it.line) end)
     if not is_scheduled(run.line) and (scheduled[1] or run.line.name == SHARED) then
-      return run.owner.backfill and {} or same_job, false
+      local function counts(it) return not (run.owner.backfill or run.owner.ahead and it.job.once_per) end
+      return filter(same_job, counts), false
     end
     local known = filter(judged, has_own)[1] or filter(list, has_own)[1]
     if known and not known.job.replaced then
@@ -306,6 +313,18 @@ local function load_jobs()
     return { { job = job } }, true
   end
 
+  -- Notes the run's ID in the jobs whose period it has marked as done, and adds those jobs to `items`.
+  local function add_marked(all, run, items)
+    for _, it in ipairs(listed(all)) do
+      if not it.job.replaced and filter(run.entry.marked, function(line) return matches(line, it.line) end)[1] then
+        it.job.done = text(run.owner.once)
+        if not filter(items, function(other) return other.job == it.job end)[1] then
+          items[#items + 1] = it
+        end
+      end
+    end
+  end
+
   -- Adds a run to its job. `is_latest`: no later run has overtaken it. Mirrors Jobs::add.
   function jobs.add(all, entry, json, now, is_skip, is_latest)
     local is_json, owner = pcall(cjson.decode, '{' .. entry.record .. '}')
@@ -326,9 +345,12 @@ local function load_jobs()
       is_skip = is_skip,
     }
     local items, is_own = place(all, run)
-    for _, it in ipairs(items) do
+    if entry.marked then
+      add_marked(all, run, items)
+    end
+    for at, it in ipairs(items) do
       it.job.at_ms = now
-      if is_own then
+      if is_own and at == 1 then
         add_own(it.job, run)
       elseif entry.result == 'succeeded' then
         it.job.by_hand_ms = now

@@ -243,6 +243,13 @@ do
       totals.dismissed[id] = now
       jobs.make_room(totals.dismissed, MOST_DISMISSED + 1, tonumber)
     end
+    for label, until_ms in pairs(ends.excused or {}) do
+      totals.excused = totals.excused or {}
+      totals.excused[label] = math.max(totals.excused[label] or 0, until_ms)
+    end
+    for _ in pairs(ends.excused or {}) do
+      jobs.make_room(totals.excused, MOST_DISMISSED + 1, tonumber)
+    end
     local function if_kept(failure)
       return failure and not is_ended[cjson.decode(failure).id] and failure or nil
     end

@@ -75,7 +75,7 @@ fn an_edit_replaces_a_schedule_although_another_host_still_has_the_old_one() {
     host.works("01-05 08:00", "web2", MORNING, 0);
     host.says("01-05 12:00", "ok", "web2 still ran its earlier schedule");
     host.works("01-05 17:30", "web2", EVENING, 0);
-    assert_eq!(host.is("01-06 12:00", "ok")["detail"], "next due 2027-01-06 17:30");
+    assert_eq!(host.is("01-06 12:00", "ok")["detail"], "next due 2027-01-06 17:30 UTC");
 }
 
 #[test]
@@ -87,7 +87,7 @@ fn both_lines_are_judged_once_a_host_has_run_the_old_after_the_new() {
             host.works(&format!("01-{time}"), "web1", &format!("{name} {line}"), 0);
         }
         host.says("01-06 12:00", "overdue", "due since 2027-01-05 17:30");
-        host.follows_advice("01-06 12:01");
+        host.follows_advice("01-06 12:01", "retire");
         host.says("01-06 12:02", "ok", "next due 2027-01-07 08:00");
     }
 }
@@ -128,7 +128,7 @@ fn a_hold_still_satisfies_its_table_after_a_run_on_its_key() {
         host.runs("01-04 12:00", options);
         host.at("01-08 02:30", "exec 9>lock; rlock hold -k job 9 && rlock hold -u 9").is(0, "");
         host.is("01-09 02:00", "ok");
-        host.says("01-10 03:00", "overdue", "remove it from the config file");
+        host.advises("01-10 03:00", "overdue", "remove it from the config file");
     }
 }
 
@@ -138,8 +138,8 @@ fn after_an_edit_is_undone_the_advice_ends_only_the_abandoned_schedule() {
     for (time, line) in [("04 08:00", MORNING), ("05 17:30", EVENING), ("06 17:30", EVENING), ("07 08:00", MORNING)] {
         host.runs(&format!("01-{time}"), line);
     }
-    host.follows_advice("01-07 19:00");
-    assert_eq!(host.is("01-07 19:01", "ok")["detail"], "next due 2027-01-08 08:00");
+    host.follows_advice("01-07 19:00", "retire");
+    assert_eq!(host.is("01-07 19:01", "ok")["detail"], "next due 2027-01-08 08:00 UTC");
 }
 
 #[test]

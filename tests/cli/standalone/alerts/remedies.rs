@@ -12,7 +12,7 @@ fn the_advice_for_a_failing_host_keeps_the_expectation() {
         host.works(&format!("01-0{day} 02:40"), "web1", NIGHTLY, 0);
     }
     host.says("01-05 08:00", "failing", "repeated exit 1 on web2");
-    host.follows_advice("01-05 08:01");
+    host.follows_advice("01-05 08:01", "dismiss");
     host.is("01-05 08:02", "ok");
     host.is("01-06 08:00", "overdue");
 }
@@ -77,8 +77,8 @@ fn the_expectation_that_a_table_gave_a_stray_run_can_be_retired() {
     for (time, options) in [("01-04 02:00", "--name a"), ("01-04 09:00", ""), ("01-06 02:00", "--name a")] {
         host.runs(time, options);
     }
-    host.says("01-06 08:00", "overdue", "--job='@every 26h'");
-    host.follows_advice("01-06 08:01");
+    host.advises("01-06 08:00", "overdue", "--job='@every 26h'");
+    host.follows_advice("01-06 08:01", "retire");
     host.is("01-06 08:02", "ok");
     host.is("01-07 08:00", "overdue");
 }

@@ -24,5 +24,5 @@ fn no_run_is_dropped_no_alarm_is_missed_and_advice_ends_each_false_alarm() {
     println!("{:?}", tally.seen);
     let faults = tally.faults.iter().map(|(kind, (count, story))| format!("{count} of {kind}, first:\n{story}"));
     assert!(tally.faults.is_empty(), "{}", faults.collect::<Vec<_>>().join("\n\n"));
-    assert!(["due run", "due alarm", "calm", "advice"].iter().all(|kind| tally.seen.contains_key(kind)));
+    assert!(["due run", "due alarm", "calm", "advice", "retry"].iter().all(|kind| tally.seen.contains_key(kind)));
 }

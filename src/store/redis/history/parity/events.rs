@@ -149,14 +149,18 @@ impl Events {
             schedule,
             overdue_after_ms: random.one_in(3).then_some(HOUR_MS),
             backfill: random.one_in(9),
+            ahead: random.one_in(4),
             own_ttl: random.one_in(3),
             host: (!random.one_in(30)).then(|| random.pick(self.hosts).into()),
             pid: Some(7),
             cmd: Some(program.into()),
             label: random.one_in(5).then(|| LABEL.into()),
             acquired: program == ACQUIRE,
-            once: has_once.then(|| "v7".into()),
+            once: has_once.then(|| format!("v{}", random.below(3))),
             once_name,
+            once_per: (has_once && random.percent(70)).then(|| "UTC0 day".into()),
+            set: vec!["a/b".into(); random.index(3)],
+            set_size: random.pick(&[0, 0, 2]),
             expect_ms,
             timetable: timetable.map(|number| u64::from(u32::MAX) - number),
             args: random.percent(80).then(|| random.below(3)),
@@ -209,7 +213,8 @@ impl Events {
     fn exit(&mut self) -> LogEntry {
         let success = LogEntry::finished(ExitKind::Ok, 0);
         if !self.random.percent(self.failure_percent) {
-            return success;
+            let marks = !self.notes.is_empty() && self.random.one_in(4);
+            return success.with_marked(&Vec::from_iter(marks.then(|| self.random.pick(&self.notes).line())));
         }
         match self.random.below(8) {
             0 => LogEntry { result: Some(RunResult::Failed), ..success.with_cause(Some(Cause::Stopped)) },
@@ -253,9 +258,17 @@ impl Events {
     /// Returns a log entry that dismisses some recent failures, and sometimes retires a job.
     fn dismissal(&mut self) -> LogEntry {
         let jobs = Vec::from_iter(self.random.one_in(2).then(|| self.random.pick(&self.notes).line()));
+        let count = self.random.pick(&[0, 1, 20]);
+        let excused =
+            (0..count).map(|_| (format!("@{}", self.random.below(50)), self.now_ms - self.random.below(HOUR_MS)));
+        let excused = excused.collect();
         let recent = self.notes.iter().rev().take(self.random.pick(&[1, 3, 40]));
-        let ends =
-            RetiredItems { jobs, failures: recent.filter_map(|note| note.id).collect(), ..RetiredItems::default() };
+        let ends = RetiredItems {
+            jobs,
+            excused,
+            failures: recent.filter_map(|note| note.id).collect(),
+            ..RetiredItems::default()
+        };
         LogEntry::dismissal(self.id(), self.owner().to_members()).with_ends(&ends)
     }
 

@@ -45,6 +45,13 @@ impl Line {
         &self.options
     }
 
+    /// Whether a `retire` command dismisses the missed runs of this line, whose job has this `name`.
+    pub(super) fn is_dismissed_by(&self, command: &str, name: Option<&str>) -> bool {
+        let is_named = name.is_some_and(|name| command.contains(&format!("--job={name} ")));
+        let is_selected = !command.contains("--job") || is_named || command.contains(&format!("@0 {} ", self.hour));
+        command.contains("--dismiss") && is_selected
+    }
+
     pub(super) fn fires_at(&self, local: u64) -> bool {
         local % DAY == self.hour && self.days.contains(&(local / DAY % 7))
     }

@@ -97,3 +97,10 @@ impl Hosts {
         self.service.is_none()
     }
 }
+
+/// The local hour at which the period in a command's `--once` begins.
+pub(super) fn period_in(command: &str) -> u64 {
+    let (start, _) = command.split_once("--once ").unwrap().1.split_once('/').unwrap();
+    let start = humantime::parse_rfc3339(&format!("{start}:00Z")).unwrap();
+    (rlock::clock::ms(start.duration_since(std::time::UNIX_EPOCH).unwrap()) - BEGINNING_MS) / 3_600_000
+}

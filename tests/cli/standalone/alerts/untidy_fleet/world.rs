@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::super::advice_in;
 use super::crontab::{DAY, Job, Line, Style};
-use super::hosts::Hosts;
+use super::hosts::{Hosts, period_in};
 
 const HOURS: u64 = 42 * DAY;
 
@@ -202,17 +202,50 @@ impl<'a> World<'a> {
         }
         if self.jobs.iter().any(|job| job.is_troubled() || job.old_line.is_some()) {
             if self.random.one_in(4) {
-                self.follow(advice_in(&report).into_iter().filter(|line| line.contains("--host")));
+                self.dismiss(&report);
+            } else if self.hosts.is_key_free() && self.now.is_multiple_of(4) {
+                self.retry(&report);
             }
             return;
         }
         self.count("calm");
         self.check(report["state"] != "overdue" || self.has_silent_removal, "false alarm");
         if is_problem {
-            self.follow(advice_in(&report));
+            self.follow(advice_in(&report, "retire"));
+            let rest = self.status();
+            self.dismiss(&rest);
             let is_over = self.status()["problem"] != true;
             self.check(is_over, "false alarm after its advice");
         }
+    }
+
+    /// Pastes each retry twice, with another command than the job's.
+    fn retry(&mut self, report: &Value) {
+        for command in advice_in(report, "retry") {
+            self.count("retry");
+            let outputs = [0, 1].map(|_| self.hosts.enter(0, &command.replace("COMMAND", "echo ran")).stdout);
+            self.check(outputs == ["ran\n", ""], "retry that did not run once");
+            let start = period_in(command);
+            for job in &mut self.jobs {
+                if let Some(line) = job.lines.iter_mut().find(|line| line.fires_at(start)) {
+                    line.on_done(start);
+                    job.has_failed = false;
+                }
+            }
+        }
+    }
+
+    /// Dismisses the jobs' problems, which excuses the runs that they have missed so far.
+    fn dismiss(&mut self, report: &Value) {
+        let advice = advice_in(report, "dismiss");
+        for job in &mut self.jobs {
+            let is_dismissed =
+                |line: &&mut Line| advice.iter().any(|command| line.is_dismissed_by(command, job.name.as_deref()));
+            job.lines.iter_mut().filter(is_dismissed).for_each(Line::on_caught_up);
+        }
+        self.follow(advice);
+        let is_over = self.status()["problem"] != true;
+        self.check(is_over, "alarm after its dismissal");
     }
 
     fn follow<'b>(&mut self, advice: impl IntoIterator<Item = &'b str>) {

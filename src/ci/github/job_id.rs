@@ -5,8 +5,8 @@
 
 use nix::unistd::Pid;
 
-use super::github::{directory_in, is_worker};
-use super::inherited::lineage;
+use super::{directory_in, is_worker};
+use crate::ci::inherited::lineage;
 use crate::claim::ClaimId;
 use crate::lock::boot::digest_of;
 use crate::lock::claim_file::ClaimFile;

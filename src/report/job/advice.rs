@@ -1,0 +1,195 @@
+//! Words what an operator can do about a job's problem.
+
+use serde::Serialize;
+
+use super::{detail, minute_in};
+use crate::health::{Failure, Health, OnceId, Problem, Remedy, attempts_left};
+use crate::history::History;
+use crate::history::jobs::{JobSchedule, KeySet};
+use crate::once::period::{Interval, brief};
+use crate::report::{Owner, ticked};
+use crate::settings::{Configured, RetireTarget};
+use crate::suggestion;
+use crate::text::{quoted, short_ms};
+
+/// What a piece of advice does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Action {
+    Retry,
+    MarkDone,
+    Dismiss,
+    Retire,
+    Stop,
+    Inspect,
+}
+
+/// One way to end a problem.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(crate) struct Advice {
+    pub(super) problem: String,
+    pub(super) action: Action,
+    pub(super) text: String,
+    pub(super) command: Option<String>,
+}
+
+/// Words the advice on the jobs of one key.
+pub(super) struct Adviser<'a> {
+    pub(super) key: &'a str,
+    pub(super) log: &'a History,
+    pub(super) health: &'a Health<'a>,
+    pub(super) configured: &'a Configured,
+}
+
+impl Adviser<'_> {
+    /// The advice on `problem`. It repeats the cause unless that `is_in_row`.
+    pub(super) fn on_problem(&self, problem: &Problem<'_>, is_in_row: bool) -> Vec<Advice> {
+        let heading = match problem {
+            Problem::Failing(failure) if is_in_row => detail::named(&failure.line, &self.failed(failure)),
+            Problem::Failing(failure) => {
+                format!("{}; {}", detail::short_cause(problem, self.log), self.failed(failure))
+            }
+            Problem::Overdue(deadline) => {
+                let job = deadline.job();
+                let text = match deadline.next_ms {
+                    Some(next_ms) => format!("the run of {} is overdue", self.time(&job, next_ms)),
+                    None => format!("the job is expected every {}, and is overdue", short_ms(deadline.every_ms)),
+                };
+                detail::named(&job, &text)
+            }
+            _ => detail::short_cause(problem, self.log),
+        };
+        self.health.remedies(problem).iter().map(|remedy| self.advice(&heading, remedy)).collect()
+    }
+
+    /// The advice on a period that a success by hand has left due.
+    pub(super) fn on_still_due(&self, open: &OnceId) -> Advice {
+        let is_used_up = attempts_left(self.log, &open.id, &open.job) == Some(0);
+        let then = if is_used_up { "which has no attempts left" } else { "so the job's own line will run it again" };
+        let text = format!("a run by hand has succeeded without marking {}, {then}", subject(self.health, open));
+        self.advice(&detail::named(&open.job, &text), &Remedy::MarkDone(open.clone()))
+    }
+
+    fn time(&self, job: &JobSchedule, at_ms: u64) -> String {
+        minute_in(at_ms, self.health.zone(job))
+    }
+
+    fn failed(&self, Failure { run, line, is_of_host }: &Failure) -> String {
+        if *is_of_host {
+            return "the job succeeds elsewhere, but keeps failing on one host".into();
+        }
+        let Some(id) = Owner::from_members(&run.record).once else {
+            return format!("a run has failed at {}", self.time(line, run.at_ms));
+        };
+        let period = self.health.zone(line).and_then(|zone| Interval::named(&id, &zone));
+        let then = match attempts_left(self.log, &id, line) {
+            _ if period.as_ref().is_some_and(|it| it.end_ms() <= self.log.now_ms) => ", and its period is over",
+            Some(0) => ", and has no attempts left",
+            _ => "",
+        };
+        let which = period.map_or_else(|| ticked(&brief(&id)), |period| self.time(line, period.start_ms()));
+        format!("the run of {which} has failed{then}")
+    }
+
+    fn advice(&self, problem: &str, remedy: &Remedy) -> Advice {
+        let on_key = |subcommand: &str| Some(suggestion::command(subcommand, &[self.key]));
+        let (action, text, command) = match remedy {
+            Remedy::Retry(open) => {
+                let command = self.run(open, "COMMAND");
+                let how = match command {
+                    None => ", start the job's own line without --attempts",
+                    // Under other keys, the job has other records, and may have done this ID.
+                    Some(_) if open.keys != KeySet::default() => ", if the job still has these keys",
+                    Some(_) => "",
+                };
+                (Action::Retry, format!("To run it now for {}{how}", subject(self.health, open)), command)
+            }
+            Remedy::RunOwnLine => {
+                (Action::Retry, "To run it now, start the job's own line, unless somebody has done so".into(), None)
+            }
+            Remedy::MarkDone(open) => {
+                let command = self.run(open, "true");
+                let how = match command {
+                    None => ", start the job's own line without --attempts, and with `true` as the command",
+                    Some(_) if open.job.given_name().is_none() => " (the job's next run then warns once of `true`)",
+                    Some(_) => "",
+                };
+                (Action::MarkDone, format!("To mark it as done{how}"), command)
+            }
+            Remedy::Retire(target, keys) => {
+                let (action, text) = self.effect(target);
+                (action, text.into(), Some(self.retire(target, keys)))
+            }
+            Remedy::ForceRelease(claim) => {
+                (Action::Stop, "To stop the run".into(), on_key(&format!("force-release --claim {claim}")))
+            }
+            Remedy::FreeKey => {
+                (Action::Inspect, "To see what holds the key, and how to free it".into(), on_key("inspect"))
+            }
+            Remedy::EditConfig => {
+                (Action::Retire, "If the job is no longer expected, first remove it from the config file".into(), None)
+            }
+        };
+        Advice { problem: problem.into(), action, text, command }
+    }
+
+    fn effect(&self, target: &RetireTarget) -> (Action, &'static str) {
+        if target.host.is_some() {
+            (Action::Dismiss, "To dismiss the failures of that host")
+        } else if !target.dismiss {
+            (Action::Retire, "If the job is gone or has changed, to stop expecting it")
+        } else if self.health.deadlines().iter().any(|deadline| target.selects(&deadline.job())) {
+            (Action::Dismiss, "To dismiss this, and expect the next run")
+        } else {
+            (Action::Dismiss, "To dismiss this")
+        }
+    }
+
+    /// The line that runs `command` for an open ID; `None` unless all the job's keys are known.
+    fn run(&self, open: &OnceId, command: &str) -> Option<String> {
+        let unfit = &self.configured.unfit_for_retry;
+        let unset = if unfit.is_empty() { String::new() } else { format!(" --unset {}", unfit.join(",")) };
+        let run = format!("run {} {}{unset}", key_options(&open.keys.all(self.key)?), id_options(open));
+        Some(format!("{} -- {command}", self.command(&run, &[])))
+    }
+
+    fn retire(&self, target: &RetireTarget, keys: &KeySet) -> String {
+        let mut words = vec!["retire".to_owned()];
+        words.extend(target.dismiss.then(|| "--dismiss".into()));
+        words.extend(target.job.iter().map(|job| format!("--job={}", quoted(job))));
+        words.extend(target.host.iter().map(|host| format!("--host={}", quoted(host))));
+        self.command(&words.join(" "), &keys.all(self.key).unwrap_or(vec![self.key]))
+    }
+
+    fn command(&self, subcommand: &str, operands: &[&str]) -> String {
+        if self.configured.every.is_some() || !self.configured.unfit_for_retry.is_empty() {
+            suggestion::command_with_config(subcommand, operands)
+        } else {
+            suggestion::command(subcommand, operands)
+        }
+    }
+}
+
+/// Names an ID, as in `the period from 2027-03-01 02:30 CET`.
+pub(super) fn subject(health: &Health<'_>, open: &OnceId) -> String {
+    match &open.period {
+        Some(period) => format!("the period from {}", minute_in(period.start_ms(), health.zone(&open.job))),
+        None => ticked(&brief(&open.id)),
+    }
+}
+
+pub(super) fn key_options(keys: &[&str]) -> String {
+    let one = |key: &&str| option(if key.starts_with('-') { "--key" } else { "-k" }, key);
+    keys.iter().map(one).collect::<Vec<_>>().join(" ")
+}
+
+/// The job's `--name`, if it has one, and `--once` with the open ID.
+pub(super) fn id_options(open: &OnceId) -> String {
+    let name = open.job.given_name().map(|name| option("--name", name) + " ");
+    name.unwrap_or_default() + &option("--once", &open.id)
+}
+
+/// An option and its value for a shell. A value with a leading dash must follow an equals sign.
+pub(super) fn option(name: &str, value: &str) -> String {
+    format!("{name}{}{}", if value.starts_with('-') { '=' } else { ' ' }, quoted(value))
+}

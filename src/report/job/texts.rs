@@ -1,0 +1,53 @@
+//! Divides what there is to say about a key between its row in `status` and the advice below the table.
+
+use super::advice::{Advice, Adviser};
+use super::detail;
+use crate::health::{JobState, OnceId, Problem};
+use crate::history::word;
+
+pub(super) struct Texts {
+    /// All causes and remarks.
+    pub(super) detail: String,
+    /// The worst cause alone, if the advice and `notes` have the rest.
+    pub(super) row: Option<String>,
+    pub(super) notes: Vec<String>,
+    pub(super) advice: Vec<Advice>,
+}
+
+impl Texts {
+    /// `reason` explains the key's state, and `holder` describes who has the key.
+    pub(super) fn new(
+        adviser: &Adviser<'_>,
+        problems: &[Problem<'_>],
+        still_due: &[OnceId],
+        reason: &str,
+        holder: Option<String>,
+    ) -> Self {
+        let Adviser { log, health, .. } = adviser;
+        let state = health.state(problems);
+        let remarks = detail::remarks(health, state, log);
+        let mut details = vec![reason.to_owned()];
+        for (at, problem) in problems.iter().enumerate().skip(1) {
+            let (cause, _) = detail::cause(problem, log);
+            let follows_refusal = state == JobState::Misconfigured && at == 1;
+            details.push(if follows_refusal { format!("{}: {cause}", word(problem.state())) } else { cause });
+        }
+        details.extend(holder.clone().filter(|holder| holder != reason));
+        details.extend(remarks.clone());
+        details.retain(|detail| !detail.is_empty());
+
+        let mut texts = Self { detail: details.join("; "), row: None, notes: Vec::new(), advice: Vec::new() };
+        let separate: Vec<_> = problems.iter().filter(|problem| !health.is_implied(problem)).collect();
+        for (at, problem) in separate.iter().enumerate() {
+            texts.advice.extend(adviser.on_problem(problem, at == 0));
+        }
+        if !texts.advice.is_empty() {
+            let more = if separate.len() > 1 { format!(" (1 of {} problems)", separate.len()) } else { String::new() };
+            texts.row = Some(detail::short_cause(separate[0], log) + &more);
+            texts.notes =
+                holder.map(|holder| format!("the key is in use ({holder})")).into_iter().chain(remarks).collect();
+        }
+        texts.advice.extend(still_due.iter().map(|open| adviser.on_still_due(open)));
+        texts
+    }
+}
