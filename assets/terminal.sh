@@ -25,9 +25,9 @@ take_picture() {
     mkdir -p /etc/rlock
     echo 'url = "redis://localhost"' >/etc/rlock/config.toml
     rlock run -q -k job:report --expect 15m -- true
-    rlock run -k job:import --keep-stderr -c 'echo "disk full" >&2; exit 2' 2>/dev/null || true
+    rlock run -k job:import --once-per day --keep-stderr -c 'echo "disk full" >&2; exit 2' 2>/dev/null || true
 
-    LANG=C.UTF-8 PS1='$ ' xterm -T rlock -geometry 124x12+0+0 -b 16 -bw 0 -fa 'DejaVu Sans Mono' -fs 14 \
+    LANG=C.UTF-8 PS1='$ ' xterm -T rlock -geometry 124x17+0+0 -b 16 -bw 0 -fa 'DejaVu Sans Mono' -fs 14 \
         -bg '#1c2128' -fg '#e6edf3' -e sh &
     window=$(xdotool search --sync --onlyvisible --name rlock)
     xdotool windowfocus --sync "$window"

@@ -19,8 +19,8 @@ has_rlock() {
     return 1
 }
 
-# Prints the action's repository, or nothing for an action that is used by its path. GitHub's runner unpacks an action in
-# _actions/OWNER/NAME/REF. Inside another composite action, its github.action_repository names that outer action.
+# Prints the action's repository, or nothing for an action that is used by its path. GitHub's runner unpacks an action
+# in _actions/OWNER/NAME/REF. Inside another composite action, its github.action_repository names that outer action.
 repository() {
     if [[ ${ACT-} ]]; then
         echo "$ACTION_REPOSITORY"
@@ -99,7 +99,8 @@ done <<<"$INPUT_KEY"
 has_rlock || install_rlock
 # A cancel signals only this shell, which would ignore INT while it has a command in the foreground.
 trap 'exit 130' INT
-rlock acquire --follow-job --die-with-parent "${keys[@]}" ${INPUT_WAIT:+"--wait=$INPUT_WAIT"} ${INPUT_TTL:+"--ttl=$INPUT_TTL"} \
+rlock acquire --follow-job --die-with-parent "${keys[@]}" \
+    ${INPUT_WAIT:+"--wait=$INPUT_WAIT"} ${INPUT_TTL:+"--ttl=$INPUT_TTL"} \
     --format env --label "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/actions/runs/$GITHUB_RUN_ID" >>"$GITHUB_ENV" &
 wait $!
 echo "claim=$(own_claims)" >>"$GITHUB_OUTPUT"

@@ -94,14 +94,16 @@ impl Mark {
     /// Whether this `rlock hold` lasts until the current process ends, so that waiting for its keys would deadlock.
     ///
     /// The script can unlock earlier only if it started this process with `&`. An ignored SIGINT identifies that case.
-    /// With `includes_descendants`, it is enough that an ancestor has the descriptor.
-    pub(crate) fn awaits_this_process(self, includes_descendants: bool) -> bool {
-        let has_mark = |pid: &Pid| self.is_in(*pid, Depth::All);
+    pub(crate) fn awaits_this_process(self) -> bool {
         let lineage = iter::successors(Some(Pid::this()), |pid| proc::parent_of(*pid));
-        let marked = lineage.skip_while(|pid| includes_descendants && !has_mark(pid)).take_while(has_mark);
-        let Some(script) = marked.last() else { return false };
+        let Some(script) = lineage.take_while(|pid| self.is_in(*pid, Depth::All)).last() else { return false };
         let ignores_int = |pid| Stat::of(pid).is_some_and(|stat| stat.ignores(libc::SIGINT));
         !ignores_int(Pid::this()) || ignores_int(script)
+    }
+
+    /// Whether this process or an ancestor has the descriptor given to `hold`.
+    pub(crate) fn is_in_lineage(self) -> bool {
+        iter::successors(Some(Pid::this()), |pid| proc::parent_of(*pid)).any(|pid| self.is_in(pid, Depth::All))
     }
 
     /// Whether any process still has the descriptor given to `hold`. `file` is the same file, opened separately.

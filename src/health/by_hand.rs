@@ -32,9 +32,10 @@ impl Health<'_> {
     pub(crate) fn caveats(&self, success: &LogEntry) -> Vec<Caveat> {
         let Some(owner) = OwnerMembers::of(&success.record) else { return Vec::new() };
         let counted = self.jobs.clone().add(success, true);
-        let is_stray =
-            counted.iter().all(|line| *line == JobSchedule::default()) && success.limit != Some(Limit::SHARED);
+        let has_no_job = counted.iter().all(|line| *line == JobSchedule::default());
         let caveat = |(line, job): (JobSchedule, &Job)| {
+            // A reader does not mean to do a writer's job.
+            let is_stray = has_no_job && (success.limit != Some(Limit::SHARED) || line.name() == success.line().name());
             let counts = counted.iter().any(|it| it.matches(&line));
             let problem = if is_stray && !counts { self.problem_of(&line, job) } else { None };
             let has_same_program = is_stray && owner.once.is_none() && job.program() == owner.cmd.as_deref();

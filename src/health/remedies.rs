@@ -55,7 +55,7 @@ impl Health<'_> {
         let has_id = once_per.is_some() || failed_id.as_ref().is_some_and(|id| !line.is_scheduled() || !is_period(id));
         let retry = match self.open_id(line) {
             _ if self.running.contains(line) => None,
-            Some(open) if failed_id.is_none() && self.is_done_by_twin(&open) => Some(Remedy::RunOwnLine),
+            Some(open) if self.is_done_by_twin(&open) => Some(Remedy::RunOwnLine),
             Some(open) => Some(Remedy::Retry(open)),
             None => (!has_id).then_some(Remedy::RunOwnLine),
         };

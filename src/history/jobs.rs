@@ -1,8 +1,9 @@
 //! Decides which of a key's jobs a run belongs to. `store/redis/lua/jobs.lua` has the same rules.
 //!
-//! Each [`JobSchedule`] (a job's name and schedule) has a slot. Two lines are of *the same job* if they have the same name,
-//! or else no name and the same command. A new line replaces the only line of the same job. A run without a schedule,
-//! or with a replaced one, counts as a manual run. So does a run that has marked the job's present period as done.
+//! A job is kept once for each of its lines in a crontab, as a [`JobSchedule`] describes them. Two lines are of *the
+//! same job* if they have the same name, or else no name and the same command. A new line replaces the only line of the
+//! same job. A run without a schedule, or with a replaced one, counts as a manual run. So does a run that has marked
+//! the job's present period as done.
 
 mod edits;
 mod job;
@@ -27,7 +28,7 @@ use super::LogEntry;
 pub(crate) const MOST_JOBS: usize = 32;
 const MOST_HOSTS: usize = 8;
 
-/// A key's jobs. Each map key, called a *slot*, is the job's name, plus a tab and a number if the name is already in
+/// A key's jobs. Each map key, called a *handle*, is the job's name, plus a tab and a number if the name is already in
 /// use.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -42,8 +43,8 @@ impl Jobs {
         }
         let Some(run) = Run::of(entry) else { return Vec::new() };
         let (own, by_hand) = match self.apply(self.relation(&run), &run) {
-            Place::Own(slot) => (Some(slot), Vec::new()),
-            Place::ByHand(slots) => (None, slots),
+            Place::Own(handle) => (Some(handle), Vec::new()),
+            Place::ByHand(handles) => (None, handles),
         };
         let mut lines = Vec::new();
         let marked = entry.marked();
@@ -70,74 +71,74 @@ impl Jobs {
     /// Changes the map as the `relation` of `run` demands, and returns the jobs that the run counts for.
     fn apply(&mut self, relation: Relation, run: &Run<'_>) -> Place {
         let job = match relation {
-            Relation::Known(slot) => return Place::Own(slot),
-            Relation::Manual(slots) => return Place::ByHand(slots),
-            Relation::Behind(slot) => {
-                self.0.entry(slot.clone()).and_modify(|job| job.note_host_behind(run));
-                return Place::ByHand(vec![slot]);
+            Relation::Known(handle) => return Place::Own(handle),
+            Relation::Manual(handles) => return Place::ByHand(handles),
+            Relation::Behind(handle) => {
+                self.0.entry(handle.clone()).and_modify(|job| job.note_host_behind(run));
+                return Place::ByHand(vec![handle]);
             }
-            Relation::Edited(slot) => self.take_over(&slot, run),
+            Relation::Edited(handle) => self.take_over(&handle, run),
             Relation::Returned { retired, successor, predecessor } => {
-                if let Some(slot) = successor {
-                    self.0.entry(slot).and_modify(|job| job.forget_replaced(&run.line));
+                if let Some(handle) = successor {
+                    self.0.entry(handle).and_modify(|job| job.forget_replaced(&run.line));
                 }
-                self.0.retain(|slot, _| Some(slot) != retired.as_ref());
-                predecessor.map(|slot| self.take_over(&slot, run)).unwrap_or_default()
+                self.0.retain(|handle, _| Some(handle) != retired.as_ref());
+                predecessor.map(|handle| self.take_over(&handle, run)).unwrap_or_default()
             }
             Relation::New => {
-                self.0.iter_mut().for_each(|(slot, old)| old.keep_replaced_for_0_4(name_in(slot), run));
+                self.0.iter_mut().for_each(|(handle, old)| old.keep_replaced_for_0_4(name_in(handle), run));
                 Job::default()
             }
         };
         Place::Own(self.insert(run.line.name(), job))
     }
 
-    /// Removes the job with the slot `slot`, and returns it changed to the run's name and schedule.
-    fn take_over(&mut self, slot: &str, run: &Run<'_>) -> Job {
-        let mut job = self.0.remove(slot).unwrap_or_default();
-        let old = line_of(slot, &job);
+    /// Removes the job with this `handle`, and returns it changed to the run's name and schedule.
+    fn take_over(&mut self, handle: &str, run: &Run<'_>) -> Job {
+        let mut job = self.0.remove(handle).unwrap_or_default();
+        let old = line_of(handle, &job);
         if old.name() != run.line.name() {
-            self.0.insert(slot.into(), Job::retired(&old, run.entry.at_ms));
+            self.0.insert(handle.into(), Job::retired(&old, run.entry.at_ms));
         }
         job.edit(old, &run.line);
         job
     }
 
-    /// Adds a job, evicting the least important job if the map is full, and returns its slot.
+    /// Adds a job, evicting the least important job if the map is full, and returns its handle.
     fn insert(&mut self, name: &str, job: Job) -> String {
         make_room(&mut self.0, MOST_JOBS, Job::importance);
-        let mut slot = name.to_owned();
+        let mut handle = name.to_owned();
         let mut number = 0;
-        while self.0.contains_key(&slot) {
+        while self.0.contains_key(&handle) {
             number += 1;
-            slot = format!("{name}\t{number}");
+            handle = format!("{name}\t{number}");
         }
-        self.0.insert(slot.clone(), job);
-        slot
+        self.0.insert(handle.clone(), job);
+        handle
     }
 
     pub(super) fn retire(&mut self, line: &JobSchedule, at_ms: u64) {
-        self.0.retain(|slot, job| !line_of(slot, job).matches(line));
+        self.0.retain(|handle, job| !line_of(handle, job).matches(line));
         self.insert(line.name(), Job::retired(line, at_ms));
     }
 
     fn find(&self, is_wanted: impl Fn(&str, &Job) -> bool) -> Option<String> {
-        self.0.iter().find(|(slot, job)| is_wanted(slot, job)).map(|(slot, _)| slot.clone())
+        self.0.iter().find(|(handle, job)| is_wanted(handle, job)).map(|(handle, _)| handle.clone())
     }
 
-    /// The slot of the job with the name and schedule in `line`. If 0.4.0 has left several, a monitored job is
+    /// The handle of the job with the name and schedule in `line`. If 0.4.0 has left several, a monitored job is
     /// preferred.
-    fn slot_of(&self, line: &JobSchedule) -> Option<String> {
-        let matches = |slot: &str, job: &Job| line_of(slot, job).matches(line);
-        self.find(|slot, job| job.is_monitored() && matches(slot, job)).or_else(|| self.find(matches))
+    fn handle_of(&self, line: &JobSchedule) -> Option<String> {
+        let matches = |handle: &str, job: &Job| line_of(handle, job).matches(line);
+        self.find(|handle, job| job.is_monitored() && matches(handle, job)).or_else(|| self.find(matches))
     }
 
-    fn line(&self, slot: &str) -> JobSchedule {
-        line_of(slot, &self.0[slot])
+    fn line(&self, handle: &str) -> JobSchedule {
+        line_of(handle, &self.0[handle])
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (JobSchedule, &Job)> {
-        self.0.iter().map(|(slot, job)| (line_of(slot, job), job))
+        self.0.iter().map(|(handle, job)| (line_of(handle, job), job))
     }
 
     /// The failures of all jobs and hosts.
@@ -152,19 +153,19 @@ impl Jobs {
     }
 }
 
-/// The jobs that a run counts for, by their slots.
+/// The jobs that a run counts for, by their handles.
 enum Place {
     /// The job with the run's own name and schedule.
     Own(String),
     ByHand(Vec<String>),
 }
 
-fn name_in(slot: &str) -> &str {
-    slot.split_once('\t').map_or(slot, |(name, _)| name)
+fn name_in(handle: &str) -> &str {
+    handle.split_once('\t').map_or(handle, |(name, _)| name)
 }
 
-fn line_of(slot: &str, job: &Job) -> JobSchedule {
-    job.line(name_in(slot))
+fn line_of(handle: &str, job: &Job) -> JobSchedule {
+    job.line(name_in(handle))
 }
 
 /// Removes the item with the lowest `rank` if `all` has `most` items or more.

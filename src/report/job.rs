@@ -65,9 +65,9 @@ pub(crate) struct JobView {
     last_missed_at: Option<String>,
     /// The time since a `hold` last released the key.
     pub(crate) last_hold_age_ms: Option<u64>,
-    /// What to do, best first for each problem. Each item has its `problem` and `text` as messages, its `action` (retry,
-    /// `mark_done`, dismiss, retire, stop or inspect), and a `command` for a shell or null. In a command, the last word
-    /// COMMAND stands for the job's own command.
+    /// What to do, best first for each problem. Each item has its `problem` and `text` as messages, its `action`
+    /// (retry, `mark_done`, dismiss, retire, stop or inspect), and a `command` for a shell or null. In a command, the
+    /// last word COMMAND stands for the job's own command.
     advice: Vec<Advice>,
     /// The DETAIL column of `status`, if that is shorter than `detail`.
     #[serde(skip)]

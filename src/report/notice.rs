@@ -162,8 +162,8 @@ impl fmt::Display for Notice<'_> {
             }
             Self::Warning(text) => text.into(),
             Self::Unconfigured(store) if ci::is_disposable() => format!(
-                "no store is configured, and this runner is thrown away after the job, so a lock in {store} excludes no \
-                 other job; set RLOCK_URL to a server{}",
+                "no store is configured, and this runner is thrown away after the job, so a lock in {store} excludes \
+                 no other job; set RLOCK_URL to a server{}",
                 settings::other_url_hint()
             ),
             Self::Unconfigured(store) => format!(

@@ -11,7 +11,6 @@ use crate::history::Cause;
 use crate::lock::handle::LockHandle;
 use crate::lock::member::MemberId;
 use crate::lock::message::{AcquireFailure, ClaimCommand, ClaimEvent, Release};
-use crate::report::RunNotice;
 use crate::store::KeyStatus;
 
 /// Processes the pending events of `lock` until one yields an input for the supervisor, and returns that input.
@@ -113,9 +112,6 @@ fn not_obtained(
         if is_deadlocked(context) {
             return ExitKind::Usage.exit();
         }
-        if context.own_jobs_lock(member, held).is_some() {
-            reporter.log(context, RunNotice::HeldByOwnJob);
-        }
     }
     let exit = context.on_not_obtained(&failure);
     reporter.not_obtained(context, failure);
@@ -124,11 +120,14 @@ fn not_obtained(
 
 /// Checks whether a holder is waiting for this run to end. If so, sets the outcome and reports the deadlock, once.
 fn detect_deadlock(context: &mut RunContext<'_>, reporter: &mut Reporter, member: MemberId, status: &KeyStatus) {
-    if !is_deadlocked(context)
-        && let Some(deadlock) = context.find_deadlock(member, status)
-    {
+    if is_deadlocked(context) {
+        return;
+    }
+    if let Some(deadlock) = context.find_deadlock(member, status) {
         context.outcome = ExitKind::Usage;
         reporter.deadlock(context, deadlock);
+    } else if context.is_held_by_own_job(member, status) {
+        reporter.held_by_own_job(context);
     }
 }
 

@@ -12,7 +12,7 @@ use super::work::Work;
 use crate::child::ChildStatus;
 use crate::child::mark::Mark;
 use crate::ci;
-use crate::claim::{ClaimId, ClaimOptions, Detail, Entry};
+use crate::claim::{ClaimId, ClaimOptions, Detail, Entry, metadata};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, Exit, ExitKind};
 use crate::history::Cause;
@@ -188,19 +188,29 @@ impl<'a> RunContext<'a> {
 
     /// Returns the kind of deadlock if the claim `member` waits for the lock of this run's CI job. If `RLOCK_CLAIM` has
     /// a holder's claim and the run waits nonetheless, that claim is ending.
-    pub(super) fn own_jobs_lock(&self, member: MemberId, status: &KeyStatus) -> Option<Deadlock> {
+    fn own_jobs_lock(&self, member: MemberId, status: &KeyStatus) -> Option<Deadlock> {
         let is_inherited = status.holders.iter().any(|holder| self.enclosing.has(&self.members[member].key, holder.id));
         if self.run.reenter && !is_inherited { own_job::deadlock(self.run, status) } else { None }
     }
 
+    /// Whether this run's CI job holds the key that the claim `member` waits for, be it a deadlock or not. A run that
+    /// has closed the descriptor of a GitLab job's `hold` may be in the background, and mean to wait.
+    pub(super) fn is_held_by_own_job(&self, member: MemberId, status: &KeyStatus) -> bool {
+        let is_jobs_hold = |pid| Mark::served_by(pid).is_some_and(Mark::is_in_lineage) && ci::is_of_gitlab(pid);
+        let holds = status.holders.iter().filter(|holder| metadata::is_hold(&holder.record));
+        let mut pids = holds.filter_map(|holder| self.local_pid(holder));
+        self.own_jobs_lock(member, status).is_some() || self.run.reenter && pids.any(is_jobs_hold)
+    }
+
     /// Whether `holder` is the `hold` of a script that waits for this run.
     fn is_inside_hold(&self, holder: &Entry) -> bool {
+        self.local_pid(holder).and_then(Mark::served_by).is_some_and(Mark::awaits_this_process)
+    }
+
+    /// The pid of the rlock that owns `holder`, if that runs on this host.
+    fn local_pid(&self, holder: &Entry) -> Option<Pid> {
         let owner = Owner::from_members(&holder.record);
-        let pid = owner.pid.filter(|_| owner.host == self.owner.host).and_then(|pid| pid.try_into().ok());
-        let Some(pid) = pid.map(Pid::from_raw) else { return false };
-        // Elsewhere than in a CI job, a process that has closed the descriptor waits, as it does under flock.
-        Mark::served_by(pid)
-            .is_some_and(|mark| mark.awaits_this_process(self.run.wait.is_none() && ci::is_of_gitlab(pid)))
+        if owner.host == self.owner.host { owner.pid?.try_into().ok().map(Pid::from_raw) } else { None }
     }
 
     /// Sets the outcome of a wait that ended without the key, and returns the exit.

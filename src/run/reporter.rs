@@ -42,6 +42,7 @@ pub(super) struct Reporter {
     progress: WaitProgress,
     /// A warning to print when the run first has to wait.
     wait_warning: Option<String>,
+    has_named_own_job: bool,
     /// Which of the run's claims the latest event concerns. Messages name its key.
     subject: MemberId,
     /// The claims whose last renewal failed, and why.
@@ -69,6 +70,7 @@ impl Reporter {
             report: Report { limit: run.limit.into(), ..Report::new(&run.keys[0], settings.store.url.name()) },
             progress: WaitProgress::every(run.wait_log),
             wait_warning: run.wait_warning.clone(),
+            has_named_own_job: false,
             subject: MemberId::from_index(0),
             renewal_errors: BTreeMap::new(),
             removal: None,
@@ -215,6 +217,14 @@ impl Reporter {
 
     pub(super) fn deadlock(&mut self, context: &RunContext<'_>, deadlock: Deadlock) {
         self.explain_with(&Notice::SelfDeadlock(self.key(context), deadlock));
+    }
+
+    /// Says once that the run's own CI job has the key.
+    pub(super) fn held_by_own_job(&mut self, context: &RunContext<'_>) {
+        if !self.has_named_own_job {
+            self.has_named_own_job = true;
+            self.log(context, RunNotice::HeldByOwnJob);
+        }
     }
 
     pub(super) fn record_removal(&mut self, entry: Option<&LogEntry>) {

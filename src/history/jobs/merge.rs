@@ -1,4 +1,4 @@
-//! Matches up a key's jobs across two stores or the servers of a quorum. Their slots may differ, since those depend
+//! Matches up a key's jobs across two stores or the servers of a quorum. Their handles may differ, since those depend
 //! on the order in which a store first saw the jobs.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,34 +22,35 @@ impl Jobs {
         let mut all = Self::default();
         let mut votes = BTreeMap::<_, usize>::new();
         for jobs in servers {
-            for slot in all.merge(jobs, Job::latest) {
-                *votes.entry(slot).or_default() += 1;
+            for handle in all.merge(jobs, Job::latest) {
+                *votes.entry(handle).or_default() += 1;
             }
         }
-        all.0.retain(|slot, _| votes.get(slot) >= Some(&needed));
+        all.0.retain(|handle, _| votes.get(handle) >= Some(&needed));
         all
     }
 
-    /// Merges in the jobs of `other`, using `combine` for jobs that match. Returns the slots that were added or
+    /// Merges in the jobs of `other`, using `combine` for jobs that match. Returns the handles that were added or
     /// updated.
     fn merge(&mut self, other: &Self, combine: fn(&Job, &Job) -> Job) -> BTreeSet<String> {
         let mut paired = BTreeSet::new();
         let mut theirs: Vec<_> = other.iter().collect();
         // First pair the jobs with equal names and schedules, and then those whose schedule may have been edited.
-        theirs.sort_by_cached_key(|(line, _)| self.slot_of(line).is_none());
+        theirs.sort_by_cached_key(|(line, _)| self.handle_of(line).is_none());
         for (line, job) in theirs {
-            let is_edited = |slot: &str, own: &Job| {
-                let own_line = line_of(slot, own);
+            let is_edited = |handle: &str, own: &Job| {
+                let own_line = line_of(handle, own);
                 let is_same = own.is_monitored()
                     && job.is_monitored()
                     && (line.given_name().is_some() || own.has_command_of(job));
                 own_line.name() == line.name() && (is_same || own.has_replaced(&line) || job.has_replaced(&own_line))
             };
-            let slot = self.slot_of(&line).or_else(|| self.find(|it, own| !paired.contains(it) && is_edited(it, own)));
-            paired.insert(match slot {
-                Some(slot) => {
-                    self.0.entry(slot.clone()).and_modify(|own| *own = combine(own, job));
-                    slot
+            let handle =
+                self.handle_of(&line).or_else(|| self.find(|it, own| !paired.contains(it) && is_edited(it, own)));
+            paired.insert(match handle {
+                Some(handle) => {
+                    self.0.entry(handle.clone()).and_modify(|own| *own = combine(own, job));
+                    handle
                 }
                 None => self.insert(line.name(), job.clone()),
             });

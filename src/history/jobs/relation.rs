@@ -4,7 +4,7 @@ use super::run::Run;
 use super::schedule::SHARED;
 use super::{Job, Jobs, name_in};
 
-/// How a run relates to a key's jobs. Each string is the slot of a job.
+/// How a run relates to a key's jobs. Each string is the handle of a job.
 pub(super) enum Relation {
     /// The run has the name and schedule of this job.
     Known(String),
@@ -28,16 +28,16 @@ pub(super) enum Relation {
 
 impl Jobs {
     pub(super) fn relation(&self, run: &Run<'_>) -> Relation {
-        if let Some(slots) = self.run_by_hand(run) {
-            return Relation::Manual(slots);
+        if let Some(handles) = self.run_by_hand(run) {
+            return Relation::Manual(handles);
         }
-        let known = self.slot_of(&run.line);
-        let successor = self.find(|slot, job| job.is_successor_of(name_in(slot), run));
+        let known = self.handle_of(&run.line);
+        let successor = self.find(|handle, job| job.is_successor_of(name_in(handle), run));
         match (known, successor) {
-            (Some(slot), _) if self.0[&slot].is_monitored() => Relation::Known(slot),
-            (_, Some(slot)) if !self.0[&slot].is_edited_on_host_of(run) => Relation::Behind(slot),
-            (Some(slot), None) if !self.0[&slot].is_retired() => Relation::Known(slot),
-            (Some(slot), None) if !revives(run, &self.0[&slot]) => Relation::Manual(Vec::new()),
+            (Some(handle), _) if self.0[&handle].is_monitored() => Relation::Known(handle),
+            (_, Some(handle)) if !self.0[&handle].is_edited_on_host_of(run) => Relation::Behind(handle),
+            (Some(handle), None) if !self.0[&handle].is_retired() => Relation::Known(handle),
+            (Some(handle), None) if !revives(run, &self.0[&handle]) => Relation::Manual(Vec::new()),
             (None, None) => self.predecessor(run, true).map_or(Relation::New, Relation::Edited),
             (retired, successor) => {
                 Relation::Returned { retired, successor, predecessor: self.predecessor(run, false) }
@@ -50,16 +50,16 @@ impl Jobs {
         if run.line.is_scheduled() {
             return None;
         }
-        let slots = self.of_same_job(run);
-        let is_manual = slots.iter().any(|slot| self.line(slot).is_scheduled()) || run.line.name() == SHARED;
+        let handles = self.of_same_job(run);
+        let is_manual = handles.iter().any(|handle| self.line(handle).is_scheduled()) || run.line.name() == SHARED;
         // The ID of a past period says nothing about the present. That of a future period may be what a job without
         // `--once-per` always has.
         let is_other_period =
-            |slot: &String| run.owner.backfill || run.owner.ahead && self.0[slot].once_per().is_some();
-        is_manual.then(|| slots.into_iter().filter(|slot| !is_other_period(slot)).collect())
+            |handle: &String| run.owner.backfill || run.owner.ahead && self.0[handle].once_per().is_some();
+        is_manual.then(|| handles.into_iter().filter(|handle| !is_other_period(handle)).collect())
     }
 
-    /// The slots of the monitored jobs with the run's name, or else of the same job from before it had a `--name`.
+    /// The handles of the monitored jobs with the run's name, or else of the same job from before it had a `--name`.
     fn of_same_job(&self, run: &Run<'_>) -> Vec<String> {
         let named = self.monitored(run, run.line.name());
         if named.is_empty() { self.before_name(run) } else { named }
@@ -69,20 +69,20 @@ impl Jobs {
         run.name_before().map(|name| self.monitored(run, name)).unwrap_or_default()
     }
 
-    /// The slots of the monitored jobs called `name`. Unless the user gave that name, the command must match the
+    /// The handles of the monitored jobs called `name`. Unless the user gave that name, the command must match the
     /// run's too.
     fn monitored(&self, run: &Run<'_>, name: &str) -> Vec<String> {
         let is_same = |job: &Job| run.owner.once_name.as_deref() == Some(name) || job.is_command_of(run);
-        let found = self.0.iter().filter(|(slot, job)| name_in(slot) == name && job.is_monitored() && is_same(job));
-        found.map(|(slot, _)| slot.clone()).collect()
+        let found = self.0.iter().filter(|(handle, job)| name_in(handle) == name && job.is_monitored() && is_same(job));
+        found.map(|(handle, _)| handle.clone()).collect()
     }
 
-    /// The slot of the job that the run renames or reschedules. Another schedule is replaced only if the run's name
+    /// The handle of the job that the run renames or reschedules. Another schedule is replaced only if the run's name
     /// and schedule are unknown so far (`is_new`). If the job has several, the edited one is unknown, so all stay.
     fn predecessor(&self, run: &Run<'_>, is_new: bool) -> Option<String> {
-        let renamed = self.before_name(run).into_iter().find(|slot| self.line(slot).has_schedule_of(&run.line));
+        let renamed = self.before_name(run).into_iter().find(|handle| self.line(handle).has_schedule_of(&run.line));
         let (mut scheduled, mut others): (Vec<_>, Vec<_>) =
-            self.of_same_job(run).into_iter().partition(|slot| self.line(slot).is_scheduled());
+            self.of_same_job(run).into_iter().partition(|handle| self.line(handle).is_scheduled());
         renamed.or(if is_new && scheduled.len() == 1 { scheduled.pop() } else { others.pop() })
     }
 }

@@ -99,7 +99,8 @@ fn state(record: &OnceRecord) -> String {
 }
 
 impl Ambiguity {
-    /// Returns the warning's text, worded to follow "but" or a semicolon. Only the text of a `Setting` is a message of its own.
+    /// Returns the warning's text, worded to follow "but" or a semicolon. Only the text of a `Setting` is a message
+    /// of its own.
     pub(crate) fn text(&self) -> String {
         // Advise `--name` only for a different job: under a new name no ID is done, so the same job would repeat.
         let advice = "if this is the same job, change nothing; if it is a different job, give it --name NAME";
@@ -109,8 +110,8 @@ impl Ambiguity {
                 format!("`{}` made that record with another command line ({advice})", shown(cmd, LONGEST_NAME))
             }
             Self::Counted { other_id, next } => format!(
-                "a new cron expression does not catch up: the job was started for {} under another schedule, and next runs at \
-                 {} (to run it now, add --again to its line once)",
+                "a new cron expression does not catch up: the job was started for {} under another schedule, and \
+                 next runs at {} (to run it now, add --again to its line once)",
                 ticked(other_id),
                 next.strftime("%F %R %Z")
             ),

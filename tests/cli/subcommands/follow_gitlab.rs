@@ -121,13 +121,12 @@ fn a_term_to_the_keeper_ends_only_the_wait_of_a_followed_run() {
 }
 
 #[test]
-fn a_run_without_the_descriptor_waits_for_the_jobs_hold_only_in_the_background() {
+fn a_run_without_the_descriptor_waits_for_the_jobs_hold_and_says_so() {
     let fixture = Fixture::new();
-    let lines = "exec 9</dev/null; rlock hold -k job --follow-job 9; rlock run -qk job echo ran 9<&-";
-    start(&fixture, LIKE_SU, lines).done().assert_message(64, &["this script's own `rlock hold`"]);
-    fixture.freed("job");
-    let job =
-        start(&fixture, LIKE_SU, &format!("{lines} & until [ -e end ]; do sleep 0.02; done; rlock hold -u 9; wait"));
+    let lines = "exec 9</dev/null; rlock hold -k job --follow-job 9; rlock run -qk job echo ran 9<&- 2> said &
+                 until [ -e end ]; do sleep 0.02; done; rlock hold -u 9; wait";
+    let job = start(&fixture, LIKE_SU, lines);
+    assert!(fixture.written("said").contains("this CI job itself has the lock"));
     fixture.waiting("job", 1);
     fixture.write("end", "");
     job.done().is(0, "ran\n");

@@ -50,7 +50,7 @@ fn only_an_endless_wait_for_the_own_job_is_refused() {
     let fixture = Fixture::new();
     kit::needs!(fixture.capabilities().detached);
     let [mut job, mut other] = ["a", "b"].map(|name| GitHubJob::start(&fixture, name));
-    has(&job.step(&format!("{ACQUIRE} -k job; {ACQUIRE} -k db; rlock run -k db true",), 64), "a step of its own");
+    has(&job.step(&format!("{ACQUIRE} -k job; {ACQUIRE} -k db; rlock run -k db true"), 64), "a step of its own");
     for line in ["rlock run -k job true", "exec 9</dev/null; rlock hold -k job 9", "rlock acquire -k job --follow-job"]
     {
         has(&job.step(line, 64), "`job` is held by this CI job itself");

@@ -146,6 +146,8 @@ fn the_old_name_of_a_job_is_offered_no_retry_of_work_that_is_done() {
     site.at("03-02 02:30").tick("--once-per day --name a").is(0, "");
     site.at("03-05 02:30").tick("--once-per day --name b").is(0, "");
     assert!(!site.enter("rlock status").code(1).stderr.contains("rlock run"));
+    site.fail("--once-per day --name a");
+    assert!(!site.enter("rlock status").code(1).stderr.contains("rlock run"));
 }
 
 #[test]

@@ -60,6 +60,15 @@ fn a_run_that_does_not_count_says_so_only_to_a_person(new: fn() -> Site) {
 }
 
 #[test]
+fn a_reader_is_warned_only_of_a_job_of_readers() {
+    let site = Site::new(None);
+    site.at("03-03 02:30").fail("--expect 1d");
+    site.enter("rlock run -svk job true").is(0, "");
+    site.fail("-s --expect 1d");
+    site.enter("rlock run -svk job true").assert_message(0, &["which stays failing"]);
+}
+
+#[test]
 fn a_pasted_line_says_that_its_attempts_are_used_up() {
     let site = Site::new(None);
     let line = "--once-per '30 2 * * *' --attempts 1";
