@@ -35,7 +35,7 @@ pub(super) fn each_rule_suffices(url: &str, servers: &[Server]) {
     works("run -k job:a -k job:b -s true");
     // The second schedule finds the success of the first.
     works("run -k job:c --once-per 199d true");
-    limited("run -k job:c --once-per 200d true").done().assert_message(0, &["of another schedule is done"]);
+    limited("run -k job:c --once-per 200d true").done().assert_message(0, &["runs, but under a new schedule"]);
     works("run -k job:a --once v1 true");
     assert!(limited("inspect job:a").done().code(1).stdout.contains("  done    v1"));
     for line in ["history --json job:a", "stats", "check job:a --max-age 1h", "metrics"] {

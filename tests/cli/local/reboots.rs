@@ -40,7 +40,7 @@ fn roots_records_and_log_survive_a_reboot_and_its_locks_stay_in_run() {
     let (out, err) = on_host(
         "job() { ./rlock run -k job --skip --once=today echo ran; }; job; ./rlock run -k deploy --supersede=9 true
          ./rlock run -k broken false; ls /run/rlock/keys; reboot
-         ./rlock status --json | grep -c key; ./rlock status -q | grep -c broken
+         ./rlock status --json | grep -c key; ./rlock status -q 2> advice | grep -c broken
          ./rlock inspect -v deploy | grep -c 'below build 9'
          job; ./rlock run -k deploy --supersede=7 echo WRONG; reboot
          RLOCK_URL=local:/run/rlock; job; ls /var/lib/rlock-root",

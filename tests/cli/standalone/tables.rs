@@ -106,7 +106,8 @@ fn hosts_that_differ_only_at_the_end_stay_distinct() {
         }
         for args in ["list", "history", "status || true"] {
             let table = on_terminal(&fixture, args);
-            assert!(table.lines().all(|line| columns(line) <= 80), "{table}");
+            // A command is never wrapped.
+            assert!(table.lines().all(|line| columns(line) <= 80 || line.starts_with("    rlock ")), "{table}");
             // A detail is wrapped.
             let joined: String = table.split_whitespace().collect();
             assert!(ends.iter().all(|end| joined.contains(end)), "{table}");
