@@ -215,19 +215,22 @@ impl Running {
         assert!(within(PATIENCE, || child.try_wait().unwrap()).is_some(), "it did not end");
     }
 
-    /// Waits for the exit. The output must fit into a pipe.
+    /// Waits for the exit, and reads the output meanwhile.
     #[track_caller]
     pub fn done(mut self) -> Done {
         self.note_claim_files();
         let child = &mut self.0.0;
-        let Some(status) = within(PATIENCE, || child.try_wait().unwrap()) else {
-            let _ = child.kill();
-            let out = read(child.stdout.take());
-            let err = read(child.stderr.take());
-            panic!("it did not end; stdout: {out}; stderr: {err}");
-        };
+        let [mut stdout, mut stderr] = [Vec::new(), Vec::new()];
         // A leftover process may still hold the pipes, so do not wait for EOF.
-        Done { status, stdout: read(child.stdout.take()), stderr: read(child.stderr.take()) }
+        let status = within(PATIENCE, || {
+            let status = child.try_wait().unwrap();
+            read(child.stdout.as_mut(), &mut stdout);
+            read(child.stderr.as_mut(), &mut stderr);
+            status
+        });
+        let [stdout, stderr] = [stdout, stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+        let Some(status) = status else { panic!("it did not end; stdout: {stdout}; stderr: {stderr}") };
+        Done { status, stdout, stderr }
     }
 
     /// Has the claim files of the run removed after the test.
@@ -254,13 +257,11 @@ pub fn full_pipe() -> (PipeReader, PipeWriter) {
     (reader, writer)
 }
 
-/// Reads a pipe's current content without blocking.
-fn read(pipe: Option<impl Read + AsFd>) -> String {
-    let Some(mut pipe) = pipe else { return String::new() };
+/// Appends a pipe's current content to `bytes`, without blocking.
+fn read(pipe: Option<impl Read + AsFd>, bytes: &mut Vec<u8>) {
+    let Some(mut pipe) = pipe else { return };
     fcntl(&pipe, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).unwrap();
-    let mut bytes = Vec::new();
-    let _ = pipe.read_to_end(&mut bytes);
-    String::from_utf8_lossy(&bytes).into_owned()
+    let _ = pipe.read_to_end(bytes);
 }
 
 /// A finished command.

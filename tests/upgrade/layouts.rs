@@ -5,6 +5,7 @@ use std::fs;
 
 use kit::{Directory, Fixture};
 use nix::fcntl::{Flock, FlockArg};
+use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
 use serde_json::Value;
 
 use crate::upgrade::Build::Present;
@@ -119,9 +120,11 @@ fn an_empty_directory_is_read_again() {
     let aside = first.path("kept");
     fs::rename(&folder, &aside).unwrap();
     fs::create_dir(&folder).unwrap();
+    let reads = Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC).unwrap();
+    reads.add_watch(&folder, AddWatchFlags::IN_CLOSE_NOWRITE).unwrap();
     let clocks = kit::Clocks::new();
     let run = clocks.slow(Present.on(&first, "run -n -k kept true")).start();
-    std::thread::sleep(kit::with_room(std::time::Duration::from_millis(300)));
+    kit::until("the run has read the empty directory", || reads.read_events().is_ok());
     fs::rename(&aside, &folder).unwrap();
     run.done().code(75);
 }

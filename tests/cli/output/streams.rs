@@ -66,3 +66,9 @@ fn a_stderr_that_nobody_reads_changes_nothing() {
     let (_reader, writer) = full_pipe();
     tolerates_stderr(&|| writer.try_clone().unwrap().into());
 }
+
+#[test]
+fn a_command_may_print_more_than_a_pipe_holds() {
+    let done = Fixture::new().run("job", &["-c", "seq 100000; seq 100000 >&2"]).done().code(0);
+    assert_eq!([done.stdout, done.stderr].map(|text| text.lines().count()), [100_000; 2]);
+}
