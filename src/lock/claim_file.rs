@@ -24,6 +24,7 @@ use std::thread::sleep;
 use std::time::{Duration, SystemTime};
 use std::{io, iter};
 
+use nix::errno::Errno;
 use nix::unistd::{Pid, geteuid};
 use serde::{Deserialize, Serialize};
 
@@ -39,6 +40,11 @@ pub use crate::compat::in_claim_file::*;
 /// world-writable, but a claim file is created before its random name is published, and other users' files are ignored.
 const FOLDERS: [&str; 2] = [sys::fs::MEMORY_DIR, "/tmp"];
 const PREFIX: &str = "rlock-";
+/// The space that a new claim file reserves for its content. A full file system still lets an empty file be created.
+const RESERVED_BYTES: i64 = 4096;
+/// The mode of a claim file that could not be written. Its keeper still has it open, and a nested run must not take it
+/// for the emptied file of a claim that is being released.
+const WITHDRAWN: u32 = 0;
 /// One new claim file in this many, chosen by its random claim id, also removes abandoned claim files.
 const SWEEP_EVERY: u128 = 256;
 /// A claim file that is unlocked and untouched for this long is abandoned: its lease ended at least a day ago. The
@@ -83,7 +89,9 @@ pub struct ClaimFile {
 impl ClaimFile {
     /// Creates a claim's file with a shared lock, admitting no adopters yet. On failure the claim cannot be adopted.
     pub fn create(id: ClaimId) -> Option<Self> {
-        let claim_file = FOLDERS.into_iter().find_map(|folder| Self::create_in(folder, id))?;
+        let with_room = FOLDERS.into_iter().find_map(|folder| Self::create_in(folder, id)?.with_room());
+        // Even an empty file shows by its lock that this run is alive.
+        let claim_file = with_room.or_else(|| FOLDERS.into_iter().find_map(|folder| Self::create_in(folder, id)))?;
         claim_file.lock(libc::F_RDLCK).then_some(claim_file)
     }
 
@@ -96,6 +104,16 @@ impl ClaimFile {
             sweep(Path::new(folder));
         }
         Some(claim_file)
+    }
+
+    /// Reserves space for the content, or else removes the file.
+    fn with_room(self) -> Option<Self> {
+        let reserved = sys::fs::reserve(&self.file, RESERVED_BYTES);
+        if matches!(reserved, Err(Errno::ENOSPC | Errno::EDQUOT)) {
+            self.remove();
+            return None;
+        }
+        Some(self)
     }
 
     /// Finds the claim's file without locking it, if this user created it on this host.
@@ -123,7 +141,8 @@ impl ClaimFile {
             let file = OpenOptions::new().read(true).write(true).custom_flags(libc::O_NONBLOCK).open(link).ok()?;
             // Check that the right file was opened: the keeper's pid may have been reused.
             let is_same = proc::was_at(file.as_raw_fd(), path);
-            Self::if_own(file, path.to_owned()).filter(|_| is_same)
+            let is_withdrawn = file.metadata().ok()?.mode() & 0o777 == WITHDRAWN;
+            if is_same && !is_withdrawn { Self::if_own(file, path.to_owned()) } else { None }
         })
     }
 
@@ -156,7 +175,7 @@ impl ClaimFile {
 
     /// Lists the claim files of all users on this host.
     pub(super) fn list() -> impl Iterator<Item = (ClaimId, DirEntry)> {
-        // Skip /tmp: listing it could be slow, and runs use it only on hosts without the folder in memory.
+        // Skip /tmp: listing it could be slow, and runs use it only if the folder in memory is missing or full.
         fs::read_dir(FOLDERS[0]).into_iter().flatten().flatten().filter_map(|entry| Some((claim_of(&entry)?, entry)))
     }
 
@@ -171,6 +190,7 @@ impl ClaimFile {
     pub fn open(&self, info: &ClaimInfo) {
         let written = self.write(info);
         if written.is_err() {
+            let _ = self.file.set_permissions(Permissions::from_mode(WITHDRAWN));
             self.remove();
         } else if Duration::from_millis(info.ttl_ms) > timing::GREATEST_TTL {
             self.keep_for(Duration::from_millis(info.ttl_ms));

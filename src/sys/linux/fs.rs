@@ -8,7 +8,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use nix::errno::Errno;
-use nix::fcntl::{AT_FDCWD, OFlag, posix_fallocate};
+use nix::fcntl::{AT_FDCWD, FallocateFlags, OFlag, fallocate, posix_fallocate};
 use nix::sys::stat::{FchmodatFlags, Mode, fchmodat, makedev};
 use nix::sys::statfs::fstatfs;
 
@@ -58,6 +58,11 @@ pub(crate) fn reopen_for_reading(file: &File) -> io::Result<File> {
 /// Reserves disk space for the first `length` bytes of `file`.
 pub(crate) fn allocate(file: impl AsFd, length: i64) -> nix::Result<()> {
     posix_fallocate(file, 0, length)
+}
+
+/// Like [`allocate`], but the file keeps its size. Not every file system can do that.
+pub(crate) fn reserve(file: impl AsFd, length: i64) -> nix::Result<()> {
+    fallocate(file, FallocateFlags::FALLOC_FL_KEEP_SIZE, 0, length)
 }
 
 /// How much of a file system's blocks or inodes is left.

@@ -1,0 +1,26 @@
+//! Nested runs on a host that has no room for claim files.
+
+use crate::cli::support::sandbox::in_sandbox;
+
+const FULL: &str = "export RLOCK_URL=local:/run/locks
+    fill() { mount -t tmpfs -o size=4k none $1; cat /dev/zero > $1/fill 2>&-; }";
+const NESTED: &str = "./rlock run -k job ./rlock run -k job --skip echo nested; echo $?";
+
+#[test]
+#[ignore = "needs root"]
+fn a_claim_is_adopted_through_tmp() {
+    let (_, out, err) = in_sandbox(&format!(
+        r#"{FULL}; fill /dev/shm; {NESTED}
+        (eval "$(./rlock hold -k job --format sh 9)"; ./rlock run -k job --skip echo held; ./rlock hold -u 9) 9> file
+        mount -t tmpfs none /tmp; export RLOCK_CLAIM=$(./rlock acquire -k job)
+        ./rlock run -k job --skip echo step; ./rlock release $RLOCK_CLAIM"#
+    ));
+    assert_eq!((&*out, &*err), ("nested\n0\nheld\nstep\n", ""));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn without_room_anywhere_the_inner_run_is_refused() {
+    let (_, out, err) = in_sandbox(&format!("{FULL}; fill /dev/shm; fill /tmp; {NESTED}"));
+    assert!(out == "64\n" && err.contains("no room in /dev/shm"), "{out}{err}");
+}
