@@ -5,8 +5,9 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use nix::errno::Errno;
 use nix::fcntl::{AT_FDCWD, AtFlags};
-use nix::unistd::{AccessFlags, faccessat};
+use nix::unistd::{AccessFlags, access, faccessat};
 
 use super::shell_line::{is_assignment, needs_shell};
 use crate::exit::{Error, ExitKind};
@@ -88,10 +89,8 @@ enum Candidate {
 fn check_candidate(file: &Path) -> Candidate {
     match fs::metadata(file) {
         Ok(meta) if meta.is_dir() => Candidate::Unusable("it is a directory".into()),
-        Ok(_) => match faccessat(AT_FDCWD, file, AccessFlags::X_OK, AtFlags::AT_EACCESS) {
-            Ok(()) => Candidate::Program,
-            Err(_) => Candidate::Unusable("it is not executable (see chmod +x, and mount options)".into()),
-        },
+        Ok(_) if may_be_executable(file) => Candidate::Program,
+        Ok(_) => Candidate::Unusable("it is not executable (see chmod +x, and mount options)".into()),
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
             if file.is_symlink() {
                 Candidate::Unusable(error.to_string())
@@ -100,6 +99,16 @@ fn check_candidate(file: &Path) -> Candidate {
             }
         }
         Err(_) => Candidate::Missing,
+    }
+}
+
+/// Whether `file` is worth an exec. Only EACCES rules that out. Other errors come from a seccomp filter that does not
+/// know `faccessat2`, as in older container runtimes.
+fn may_be_executable(file: &Path) -> bool {
+    match faccessat(AT_FDCWD, file, AccessFlags::X_OK, AtFlags::AT_EACCESS) {
+        Ok(()) => true,
+        Err(Errno::EACCES) => false,
+        Err(_) => access(file, AccessFlags::X_OK) != Err(Errno::EACCES),
     }
 }
 

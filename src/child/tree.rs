@@ -351,8 +351,9 @@ fn send(pid: Pid, signal: i32) -> Option<SurvivalReason> {
     SurvivalReason::after(&sys::kill(pid, signal))
 }
 
+/// Whether `pid` counts as dead, although it is still listed.
 fn is_dead(pid: Pid) -> bool {
-    Stat::of(pid).is_some_and(|stat| stat.is_dead())
+    Stat::of(pid).is_some_and(|stat| !stat.needs_lock())
 }
 
 fn reap_one(pid: Pid) -> Option<Pid> {

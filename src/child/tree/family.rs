@@ -29,7 +29,7 @@ impl Process {
 
     /// Reads the process's state from /proc; `None` once the process is dead.
     pub(crate) fn stat(self) -> Option<Stat> {
-        Stat::of(self.pid).filter(|stat| stat.started == self.started && !stat.is_dead())
+        Stat::of(self.pid).filter(|stat| stat.started == self.started && stat.needs_lock())
     }
 
     /// Sends `signal`. Returns why the process may still be alive, or `None` if it is gone.

@@ -54,7 +54,7 @@ impl TreeListing {
     /// Whether the process that now has `pid` is in the tree. Returns true if unsure: a process that escaped the kill
     /// would run without the lock.
     pub(super) fn is_member(&self, pid: Pid) -> bool {
-        proc::parent_of(pid).is_none_or(|parent| self.contains(parent))
+        proc::Stat::of(pid).is_none_or(|stat| self.contains(stat.parent) && !stat.is_copier())
     }
 
     /// Sends `signal` to a process of the tree. Returns why it may still be there, or `None` if it is gone.

@@ -100,7 +100,8 @@ impl KeeperProcess {
         if survivors.is_empty() {
             shared.end_first_kill();
         }
-        if self.is_orphaned && !self.has_live_process() {
+        // A child that is alive but no survivor may be one that needs no lock.
+        if self.is_orphaned && (!self.has_live_process() || survivors.is_empty() && self.tree.count(None) == 0) {
             return shared.set_empty();
         }
         let is_over =

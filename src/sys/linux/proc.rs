@@ -22,6 +22,9 @@ const DELETED: &str = " (deleted)";
 /// The keeper's process name. It must not contain `rlock`, or `pkill rlock` would kill the keeper too.
 pub(crate) const KEEPER_NAME: &CStr = c"lease-keeper";
 
+/// The name of the process that writes the on-disk copy of root's default store.
+pub(crate) const COPIER_NAME: &CStr = c"rlock-copy";
+
 /// Whether `name` is a keeper's process name, including the name that version 0.1 uses.
 pub(crate) fn is_keeper_name(name: &str) -> bool {
     name.as_bytes() == KEEPER_NAME.to_bytes() || name == "rlock-keeper"
@@ -146,6 +149,17 @@ impl Stat {
     pub(crate) fn is_dead(&self) -> bool {
         self.state == b'Z' && self.threads <= 1
     }
+
+    /// Whether an rlock has forked the process to copy its records to disk. A nested run can leave such a process
+    /// behind, which a frozen disk makes unkillable. It does no work of the command, so no lock waits for it.
+    pub(crate) fn is_copier(&self) -> bool {
+        self.is_fork() && self.comm.as_bytes() == COPIER_NAME.to_bytes()
+    }
+
+    /// Whether the process can still do work of a command.
+    pub(crate) fn needs_lock(&self) -> bool {
+        !self.is_dead() && !self.is_copier()
+    }
 }
 
 /// The parent of `pid`, which may be a zombie.
@@ -234,7 +248,7 @@ pub(crate) fn children_of(pid: Pid) -> Vec<Pid> {
 
 /// Whether a child of `pid` was seen alive. Unlike a scan of the tree, this can miss one.
 pub(crate) fn has_live_child(pid: Pid) -> bool {
-    children_of(pid).into_iter().rev().filter_map(Stat::of).any(|stat| !stat.is_dead())
+    children_of(pid).into_iter().rev().filter_map(Stat::of).any(|stat| stat.needs_lock())
 }
 
 /// Returns the children of the main thread of `pid`. [`listed_children`] covers all threads.

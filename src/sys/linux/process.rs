@@ -52,7 +52,8 @@ pub fn raise_priority() -> io::Result<()> {
     Ok(())
 }
 
-/// Undoes [`raise_priority`], if that changed the policy.
+/// Returns to the normal policy, if [`raise_priority`] has changed it. An inherited `SCHED_IDLE` does not come back,
+/// since it could starve this thread in the middle of a kill.
 pub fn restore_priority() {
     if PRIORITY_RAISED.swap(false, Ordering::Relaxed) {
         // Ignore errors: the thread then just keeps its raised priority.

@@ -44,6 +44,23 @@ fn a_frozen_copy_stops_no_job_and_catches_up_after_the_thaw() {
 }
 
 #[test]
+#[ignore = "needs root; slow: 20 s"]
+fn the_copier_of_a_nested_run_keeps_no_lock_and_finishes_after_the_thaw() {
+    let (out, err) = on_host(
+        r#"./rlock run -k job true; freeze
+        inner() { echo "./rlock run -k inner-$1 true; touch $1"; }
+        free() { ./rlock run -qk job -w 10s echo $1; }
+        ./rlock run -k job --max-runtime=5s -c "$(inner a); sleep 100"; free $?
+        ./rlock run -k job --hold-tree -c "$(inner b)"; free $?
+        ./rlock run -k job -c "$(inner c); sleep 100" &
+        until test -e c; do sleep 0.1; done; kill -9 $!; free killed
+        thaw; await_copiers; ls /var/lib/rlock-root/logs"#,
+    );
+    assert_eq!(out, "124\n0\nkilled\ninner-a\ninner-b\ninner-c\njob\n", "{err}");
+    assert!(!err.contains("rlock-copy"), "{err}");
+}
+
+#[test]
 #[ignore = "needs root; slow: 10 s"]
 fn a_success_waits_in_silence_for_a_copy_that_is_only_slow() {
     let (out, err) = on_host(

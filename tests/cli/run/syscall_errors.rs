@@ -157,3 +157,15 @@ fn a_run_ends_although_its_worker_can_no_longer_wait() {
     let tag = format!("errors:{}", fixture.dir.path().display());
     Case { tag, inject: "ppoll:error=ENOMEM:when=3+".into(), line: ENDS }.play(&fixture);
 }
+
+/// Older container runtimes answer EPERM to every call that they do not know.
+#[test]
+#[ignore = "needs strace"]
+fn a_command_runs_although_the_newer_calls_are_refused() {
+    let fixture = Fixture::new();
+    fixture.write("echo", "not executable, so the search goes on");
+    let inject = "inject=faccessat2,close_range,statx,openat2,pidfd_open,pidfd_send_signal,epoll_pwait2:error=EPERM";
+    let strace = ["strace", "-f", "-qqq", "-o", "/dev/null", "-e", inject];
+    fixture.run("job", &["echo"]).env("PATH", ".:/usr/bin:/bin").under(&strace).done().is(0, "\n");
+    fixture.run("job", &["./echo"]).under(&strace).done().assert_only_message(126, "not executable");
+}

@@ -97,7 +97,7 @@ impl Copier {
 impl Process {
     fn start(url: &LocalUrl, retention: Retention) -> Option<Self> {
         let (socket, theirs) = message_pair().ok()?;
-        let pid = sys::spawn::fork_helper(c"rlock-copy", &theirs, || serve(&theirs, url, retention)).ok()?;
+        let pid = sys::spawn::fork_helper(sys::proc::COPIER_NAME, &theirs, || serve(&theirs, url, retention)).ok()?;
         Some(Self { pid, socket, started: BootInstant::now(), unanswered: 0 })
     }
 
