@@ -14,7 +14,7 @@ use crate::cli::support::suspend::stop_between_operations;
 
 /// Notes TERM, but works on until the test is over.
 const WORK: &str = "trap 'echo > term' TERM; echo $$ > pid; while [ -e work ]; do sleep 0.2 & wait; done";
-/// Prints the worker's state and pending signals if it is alive. The bit 0x100 means that KILL has been sent.
+/// Prints the worker's state and pending signals if it is alive.
 const NEXT: &str = "grep -sE '^(State|ShdPnd):' /proc/$(cat pid)/status | grep -A1 '^State:.[RSDT]'; echo next";
 
 /// How a job's shell starts the worker. It has the file of a `hold` open as 9.
@@ -132,7 +132,9 @@ impl Case {
         let next = self.next(&fixture);
         self.stop(&fixture, &rlock);
         let next = next.done().code(0);
-        assert_eq!(next.stdout, "next\n", "{self:?}");
+        // A lease expires whether or not the kernel has given a killed process the time to exit. All else waits for that.
+        let has_expired = self.way == Way::StopRlock && self.subcommand != Subcommand::Fence;
+        assert!(next.stdout == "next\n" || has_expired && has_kill_pending(&next.stdout), "{self:?}: {next:?}");
         assert!(!bystander.is_over(), "{self:?}");
         let (words, has_term) = self.expectation();
         assert_eq!(fixture.path("term").exists(), has_term, "{self:?}");
@@ -153,6 +155,12 @@ impl Case {
             send(&rlock, Signal::SIGKILL);
         }
     }
+}
+
+/// Whether the output of [`NEXT`] shows a worker that has been sent KILL, and so runs none of its code again.
+fn has_kill_pending(output: &str) -> bool {
+    let pending = output.lines().find_map(|line| line.strip_prefix("ShdPnd:"));
+    pending.is_some_and(|mask| u64::from_str_radix(mask.trim(), 16).unwrap() & 1 << (libc::SIGKILL - 1) != 0)
 }
 
 fn check(way: Way, shapes: &[&'static str]) {
