@@ -45,7 +45,7 @@ pub(crate) enum JobState {
     Running,
     /// The job has succeeded.
     Ok,
-    /// Its runs have neither succeeded nor failed: they were skipped or released.
+    /// It has no success and no open failure: its runs were skipped, released or dismissed.
     Idle,
     /// An operator has retired it; status leaves it out.
     Retired,

@@ -29,6 +29,7 @@ pub(crate) mod renewer;
 mod reporter;
 mod script_link;
 mod setup;
+mod stage;
 mod stderr_relay;
 mod work;
 // These modules are part of the released Rust interface.

@@ -22,6 +22,7 @@ mod resolve;
 mod retire;
 mod run;
 mod since;
+mod slip;
 mod sources;
 mod store;
 mod table;
@@ -56,6 +57,7 @@ pub(crate) use resolve::{check_state_path, chosen_wait, cli_wait};
 pub(crate) use retire::RetireTarget;
 pub use run::RunSettings;
 pub(crate) use run::cli_shell;
+pub(crate) use slip::Slip;
 use sources::Sources;
 pub(crate) use store::other_url_hint;
 pub use table::file_keys;
@@ -263,8 +265,11 @@ impl Settings {
         if let Some(path) = &cli.global.config {
             Given::global("config", path, cli.global.config_from_environment).input_path()?;
         }
-        let limit = store::store_timeout(&cli.global, &Sources::default())?;
-        let file = File::load(cli.global.config.as_deref(), limit.max(LEAST_FILE_TIMEOUT))?;
+        let limit = store::store_timeout(&cli.global, &Sources::default())?.max(LEAST_FILE_TIMEOUT);
+        let file = File::load(cli.global.config.as_deref(), limit)?;
+        if zone::is_needed_by(&cli.task) {
+            zone::load(limit)?;
+        }
         let top_level = jobs::top_level(cli, &file);
         store::choice(&cli.global, &top_level).install();
         let (mut settings, task) = resolve(cli, file, started)?;

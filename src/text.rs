@@ -1,5 +1,6 @@
 //! Text for people: escaping, truncation, quoting, durations and timestamps.
 
+mod placeholder;
 mod stray;
 
 use std::fmt::Write as _;
@@ -8,6 +9,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use percent_encoding::percent_decode_str;
 use unicode_width::UnicodeWidthChar as _;
 
+pub(crate) use self::placeholder::placeholder;
 pub use self::stray::unseen;
 pub(crate) use self::stray::{is_typographic_dash, lookalike, stray, wrapping};
 

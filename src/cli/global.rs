@@ -65,7 +65,7 @@ pub struct Global {
     /// Exit 69 if the store does not respond for this long [default: 30s]
     ///
     /// This time also limits the password command, and the reading of TLS and password files. If rlock cannot read the
-    /// config file or a password file within this time (at least 2s) at startup, it exits 78.
+    /// config file, a password file or the time zone within this time (at least 2s) at startup, it exits 78.
     #[arg(long, global = true, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub store_timeout: Option<String>,
     /// How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s]

@@ -87,9 +87,19 @@ impl Health<'_> {
     pub(crate) fn still_due(&self) -> Vec<OnceId> {
         let by_hand = self.jobs().filter(|(_, job)| job.failure().is_none()).filter_map(|(line, job)| {
             let success_ms = job.by_hand_ms()?;
-            self.open_id(&line).filter(|open| open.period.as_ref().is_some_and(|it| it.start_ms() <= success_ms))
+            let open = self.open_id(&line)?;
+            self.is_by_hand_in(open.period.as_ref()?, success_ms).then_some(open)
         });
         by_hand.collect()
+    }
+
+    /// Whether the success at `success_ms` is of a run that somebody started in `period`. A job also takes a host on its
+    /// former schedule for a run by hand, and only the log tells them apart. A quorum's times differ a little from it.
+    fn is_by_hand_in(&self, period: &Interval, success_ms: u64) -> bool {
+        let successes = self.log.entries.iter().filter(|run| run.result == Some(RunResult::Succeeded));
+        let nearest = successes.min_by_key(|run| run.at_ms.abs_diff(success_ms));
+        period.start_ms() <= success_ms
+            && nearest.is_none_or(|run| !run.line().is_scheduled() && run.began_ms() >= period.start_ms())
     }
 }
 

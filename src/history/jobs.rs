@@ -21,7 +21,7 @@ pub(crate) use self::job::Job;
 pub(crate) use self::once_per::{KeySet, OncePer};
 use self::relation::Relation;
 use self::run::Run;
-pub(crate) use self::schedule::JobSchedule;
+pub(crate) use self::schedule::{JobSchedule, SHARED};
 use super::LogEntry;
 
 /// The most jobs whose state the store keeps for one key. `MOST_HOSTS` is the most hosts kept per job.

@@ -177,6 +177,11 @@ impl LockHandle {
         self.lock_set.has_released_all()
     }
 
+    /// Whether the claim `member` held, and its release got no answer.
+    pub(crate) fn is_unreleased(&self, member: MemberId) -> bool {
+        self.lock_set.is_unreleased(member.index())
+    }
+
     /// Sends each of the run's claims the order that ends it.
     pub(crate) fn send_to_all(&mut self, command: ClaimCommand) {
         let actions = self.lock_set.on_command(command);

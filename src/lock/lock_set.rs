@@ -75,6 +75,8 @@ pub struct LockSet {
     is_ending: bool,
     /// The worst result of a release so far, with the index of its claim.
     release: (usize, Release),
+    /// The claims whose release got no answer.
+    unreleased: Vec<usize>,
     /// Warnings that are reported only once the set is granted.
     deferred: Vec<LockSetAction>,
     /// The full ttl of each claim whose short initial lease is still being extended.
@@ -98,6 +100,7 @@ impl LockSet {
             is_lost: false,
             is_ending: false,
             release: (0, Release::Done),
+            unreleased: Vec::new(),
             deferred: Vec::new(),
             extensions: HashMap::new(),
         }
@@ -126,8 +129,12 @@ impl LockSet {
 
     /// Whether every claim that held has had its release answered.
     pub fn has_released_all(&self) -> bool {
-        !self.members.iter().any(|member| matches!(member, MemberState::Held(_)))
-            && !matches!(self.release.1, Release::Unanswered(_))
+        !self.members.iter().any(|member| matches!(member, MemberState::Held(_))) && self.unreleased.is_empty()
+    }
+
+    /// Whether the claim at `index` held, and its release got no answer.
+    pub(super) fn is_unreleased(&self, index: usize) -> bool {
+        self.unreleased.contains(&index)
     }
 
     /// The claims' fencing tokens. Complete once the set is granted.
@@ -197,6 +204,9 @@ impl LockSet {
             }
             (ClaimEvent::Released(release), _) => {
                 self.members[index] = MemberState::Over;
+                if matches!(release, Release::Unanswered(_)) {
+                    self.unreleased.push(index);
+                }
                 if severity(&release) > severity(&self.release.1) {
                     self.release = (index, release);
                 }

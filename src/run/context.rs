@@ -8,6 +8,7 @@ use super::enclosing::{Enclosing, OuterClaim};
 use super::kept_stderr::KeptStderr;
 use super::members::{Level, Members};
 use super::own_job;
+use super::stage::Stage;
 use super::work::Work;
 use crate::child::ChildStatus;
 use crate::child::mark::Mark;
@@ -29,7 +30,6 @@ use crate::settings::{RunSettings, Settings};
 use crate::store::KeyStatus;
 use crate::timing;
 
-#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(super) struct RunContext<'a> {
     pub(super) settings: &'a Settings,
     pub(super) run: &'a RunSettings,
@@ -50,15 +50,10 @@ pub(super) struct RunContext<'a> {
     pub(super) began: BootInstant,
     /// The last of the run's claims for which the store replied with a truncated list of the key's holders.
     pub(super) last_crowded: Option<MemberId>,
-    /// Whether the threads that talk to the store were started, so that a request may have reached it.
-    pub(super) has_workers: bool,
+    stage: Stage,
     /// The result of the `--once` check before the lock; `None` while that check is pending.
     pub(super) precheck: Option<PrecheckResult>,
     pub(super) granted: Option<BootInstant>,
-    /// The keeper was told to start the command, which may run from then on.
-    pub(super) is_spawned: bool,
-    /// Whether the keeper has confirmed that the command started.
-    pub(super) is_started: bool,
     /// When the command ended, or the run ended without starting it.
     pub(super) ended: Option<BootInstant>,
     /// The release went unanswered, so the claims may hold for a while yet.
@@ -93,11 +88,9 @@ impl<'a> RunContext<'a> {
             requested_ttl: None,
             began: BootInstant::now(),
             last_crowded: None,
-            has_workers: false,
+            stage: Stage::SettingUp,
             precheck: run.once.as_ref().is_none_or(|once| once.again).then_some(PrecheckResult::Acquire),
             granted: None,
-            is_spawned: false,
-            is_started: false,
             ended: None,
             may_still_hold: false,
             outcome: ExitKind::Software,
@@ -108,6 +101,44 @@ impl<'a> RunContext<'a> {
             kept_stderr: None,
             stderr: None,
         }
+    }
+
+    /// The context of a `hold`, which serves the script in `work`.
+    pub(super) fn of_hold(settings: &'a Settings, run: &'a RunSettings, enclosing: Enclosing, work: Work) -> Self {
+        Self { enclosing, work, ..Self::new(settings, run) }
+    }
+
+    pub(super) fn stage(&self) -> Stage {
+        self.stage
+    }
+
+    pub(super) fn has_workers(&self) -> bool {
+        self.stage >= Stage::Asking
+    }
+
+    pub(super) fn is_spawned(&self) -> bool {
+        self.stage >= Stage::Spawned
+    }
+
+    pub(super) fn is_started(&self) -> bool {
+        self.stage == Stage::Started
+    }
+
+    pub(super) fn on_workers_started(&mut self) {
+        self.stage = Stage::Asking;
+    }
+
+    pub(super) fn on_spawned(&mut self) {
+        self.stage = Stage::Spawned;
+    }
+
+    /// Notes that the keeper will not start the command, even if it was told to.
+    pub(super) fn on_start_cancelled(&mut self) {
+        self.stage = Stage::Asking;
+    }
+
+    pub(super) fn on_started(&mut self) {
+        self.stage = Stage::Started;
     }
 
     /// Switches to a short provisional lease if the ttl is long. The lease is extended after the grant.
@@ -252,13 +283,13 @@ impl<'a> RunContext<'a> {
 
     /// Whether the command has run to its end, and exited with 0 under its lock.
     pub(super) fn has_succeeded(&self, exit: Exit) -> bool {
-        self.is_started && self.outcome == ExitKind::Ok && exit == Exit::Code(0) && self.cause.is_none()
+        self.is_started() && self.outcome == ExitKind::Ok && exit == Exit::Code(0) && self.cause.is_none()
     }
 
     /// Returns the claim of the `acquire` that this run adopts as a step, if any.
     pub(super) fn job(&self) -> Option<ClaimId> {
         let job = |outer: &OuterClaim| outer.info.acquired.then_some(outer.id);
-        if self.has_workers {
+        if self.has_workers() {
             return self.members.ids_at(Level::Configured).filter_map(|id| job(self.members[id].outer.as_ref()?)).min();
         }
         let store = self.settings.store.url.name();

@@ -1,8 +1,12 @@
 //! Decides the result of a run, without I/O. The log, the report and the metrics all show this result.
 
 use super::context::RunContext;
+use super::stage::Stage;
 use crate::exit::{Error, Exit, ExitKind};
 use crate::history::{ALREADY_DONE, Cause, LogEntry, RunResult, word};
+
+const WAIT_ENDED: &str = "a signal ended the wait";
+const MAY_HAVE_RUN: &str = "a signal came before the keeper confirmed the start; the command may have run";
 
 /// The facts that decide a run's result.
 #[derive(Clone, Debug)]
@@ -17,6 +21,7 @@ pub(super) struct Ending {
     /// `--once` found its ID done.
     is_already_done: bool,
     has_exit_code: bool,
+    stage: Stage,
 }
 
 impl Ending {
@@ -29,37 +34,42 @@ impl Ending {
             is_revoked: context.status_at_loss.as_ref().is_some_and(|status| status.revocation.is_some()),
             is_already_done: context.done_at_ms.is_some(),
             has_exit_code: context.work.has_exit_code(),
+            stage: context.stage(),
         }
     }
 
     /// The ending as it is known when the run gives up its claims, and is about to end with `exit`.
     pub(super) fn at_release(context: &RunContext<'_>, exit: Exit) -> Self {
-        let mut ending = Self::new(context, exit);
-        if matches!(exit, Exit::Signal(_)) && !context.is_spawned {
-            ending.outcome = ExitKind::Interrupted;
-        }
-        ending
+        Self::new(context, exit).with_early_signal()
     }
 
-    /// Returns the final ending. A signal before the command's start makes the run interrupted, even if the grant
-    /// arrived later, unless another reason was already reported (`has_reason`).
+    /// Returns the final ending. `has_reason` is whether the run has already said why it ends.
     pub(super) fn at_exit(context: &RunContext<'_>, result: &anyhow::Result<Exit>, has_reason: bool) -> Self {
-        let exit = match result {
-            Ok(exit) => *exit,
-            Err(error) => return Self::of_error(context, error.downcast_ref()),
+        match result {
+            Ok(exit) => Self::new(context, *exit).explained(has_reason),
+            Err(error) => Self::of_error(context, error.downcast_ref()),
+        }
+    }
+
+    /// A signal before the command can have started makes the run interrupted, even if the grant arrived later.
+    fn with_early_signal(mut self) -> Self {
+        if self.signal().is_some() && self.stage < Stage::Spawned {
+            self.outcome = ExitKind::Interrupted;
+        }
+        self
+    }
+
+    /// Gives a signal before the confirmed start as the reason, if the run has neither an outcome nor a reason yet.
+    fn explained(self, has_reason: bool) -> Self {
+        if self.signal().is_none() || self.outcome != ExitKind::Software || has_reason {
+            return self;
+        }
+        let why = match self.stage {
+            Stage::SettingUp | Stage::Asking => WAIT_ENDED,
+            Stage::Spawned => MAY_HAVE_RUN,
+            Stage::Started => return self,
         };
-        let mut ending = Self::new(context, exit);
-        let is_undecided = context.outcome == ExitKind::Software && !has_reason && !context.is_started;
-        if !is_undecided || !matches!(exit, Exit::Signal(_)) {
-            return ending;
-        }
-        if context.is_spawned {
-            ending.why = Some("a signal came before the keeper confirmed the start; the command may have run".into());
-        } else {
-            ending.outcome = ExitKind::Interrupted;
-            ending.why = Some("a signal ended the wait".into());
-        }
-        ending
+        Self { why: Some(why.into()), ..self.with_early_signal() }
     }
 
     /// The ending after an error of rlock itself. `None` stands for an error without an exit code, which is a bug.
@@ -120,6 +130,40 @@ mod tests {
             is_revoked: false,
             is_already_done: false,
             has_exit_code: true,
+            stage: Stage::Started,
+        }
+    }
+
+    fn signalled(outcome: ExitKind, stage: Stage) -> Ending {
+        Ending { exit: Exit::Signal(libc::SIGTERM), stage, ..command(outcome, 0) }
+    }
+
+    #[test]
+    fn at_the_release_a_signal_interrupts_only_a_command_that_cannot_have_run() {
+        for (ending, outcome) in [
+            (signalled(ExitKind::Software, Stage::Asking), ExitKind::Interrupted),
+            (signalled(ExitKind::Busy, Stage::Asking), ExitKind::Interrupted),
+            (signalled(ExitKind::Software, Stage::Spawned), ExitKind::Software),
+            (signalled(ExitKind::Ok, Stage::Started), ExitKind::Ok),
+            (Ending { stage: Stage::Asking, ..command(ExitKind::Busy, 75) }, ExitKind::Busy),
+        ] {
+            assert_eq!(ending.clone().with_early_signal().outcome, outcome, "{ending:?}");
+        }
+    }
+
+    #[test]
+    fn at_the_exit_a_signal_explains_only_what_has_no_other_reason() {
+        let undecided = |stage| signalled(ExitKind::Software, stage);
+        for (ending, has_reason, outcome, why) in [
+            (undecided(Stage::Asking), false, ExitKind::Interrupted, Some(WAIT_ENDED)),
+            (undecided(Stage::Spawned), false, ExitKind::Software, Some(MAY_HAVE_RUN)),
+            (undecided(Stage::Started), false, ExitKind::Software, None),
+            (undecided(Stage::Asking), true, ExitKind::Software, None),
+            (signalled(ExitKind::Busy, Stage::Asking), false, ExitKind::Busy, None),
+            (Ending { exit: Exit::Code(70), ..undecided(Stage::Asking) }, false, ExitKind::Software, None),
+        ] {
+            let explained = ending.clone().explained(has_reason);
+            assert_eq!((explained.outcome, explained.why()), (outcome, why), "{ending:?}");
         }
     }
 

@@ -130,6 +130,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             self.drive_admission();
             self.drive_extension();
             if let Some(exit) = self.exit {
+                self.report_unreleased();
                 self.reap_keeper();
                 return Ok(exit);
             }
@@ -213,7 +214,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             let input = match event {
                 KeeperEvent::Started { pid } => {
                     self.resources.job.first = Some(Pid::from_raw(pid));
-                    self.context.is_started = true;
+                    self.context.on_started();
                     self.plan_count();
                     Input::Started
                 }
@@ -306,7 +307,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             Action::ArmKeeper(deadlines) => {
                 let keeper = self.keeper()?;
                 keeper.set_deadlines(deadlines, self.supervisor.lease().map(Lease::ends_at));
-                if self.context.is_spawned {
+                if self.context.is_spawned() {
                     keeper.resume();
                 }
             }
@@ -367,7 +368,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     fn spawn(&mut self) -> Option<Input> {
         self.reporter.before_spawn(self.context);
         after_kill::prepare(self.context);
-        self.context.is_spawned = true;
+        self.context.on_spawned();
         if let Some(kept) = &mut self.context.kept_stderr {
             kept.begin();
         }
@@ -452,7 +453,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         let is_exempt = self.context.run.on_lost == OnLost::Warn
             || self.keeper().is_some_and(Keeper::has_paused)
             || self.reporter.has_reported_hidden();
-        if killed_at > end && self.context.is_started && !is_exempt {
+        if killed_at > end && self.context.is_started() && !is_exempt {
             self.reporter.killed_late(self.context, killed_at.since(end));
         }
     }
@@ -560,7 +561,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         self.end_admission();
         self.check_late_kill();
         let exit = self.supervisor.exit();
-        let has_failed = self.context.is_started && !self.context.has_succeeded(exit);
+        let has_failed = self.context.is_started() && !self.context.has_succeeded(exit);
         let has_printed = self.reporter.report().why.is_some();
         if let Some(kept) = self.context.kept_stderr.as_mut().filter(|_| has_failed) {
             self.context.stderr = kept.tail(has_printed).or(self.context.stderr.take());

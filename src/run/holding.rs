@@ -204,7 +204,7 @@ fn run_in_background(settings: &Settings, run: &RunSettings, start: Start, adopt
         let work = Work::Script(ScriptLink::new(start).map_err(|error| cannot_start(&error))?);
         let _entry = register::enter(&run.keys);
         let enclosing = Enclosing::of(ClaimList::inherited().with(adopted.0));
-        let context = RunContext { enclosing, work, ..RunContext::new(settings, run) };
+        let context = RunContext::of_hold(settings, run, enclosing, work);
         supervise(context, |cancel, requirements| setup::open(&settings.store, cancel, requirements))
     })
 }

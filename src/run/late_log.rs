@@ -59,7 +59,7 @@ fn step<'a>(context: &RunContext<'_>, key: &'a Key, summary: &LogEntry) -> Optio
         return None;
     }
     let note = |outer: &OuterClaim| context.enclosing.step_entry(outer, summary);
-    let note = if context.has_workers {
+    let note = if context.has_workers() {
         let mut members = context.members.ids_at(Level::Configured).map(|id| &context.members[id]);
         note(members.find(|member| member.key == *key && member.token.is_some())?.outer.as_ref()?)
     } else {
@@ -72,7 +72,7 @@ fn unlogged<'a>(context: &'a RunContext<'_>, summary: &LogEntry) -> Vec<(&'a Key
     if context.granted.is_some() {
         return Vec::new();
     }
-    if !context.has_workers {
+    if !context.has_workers() {
         // Skip the keys that an enclosing claim holds: a nested run is logged as part of the outer run.
         let keys = context.run.keys.iter().filter(|key| !context.enclosing.holds(key));
         return keys.filter_map(|key| Some((key, setup::new_claim_id().ok()?))).collect();

@@ -19,6 +19,7 @@ use crate::history::LogEntry;
 use crate::history::jobs::JobSchedule;
 use crate::history::timetable::Timetable;
 use crate::keeper::PauseEvent;
+use crate::lock::inherited::ClaimList;
 use crate::lock::lease::{Loss, OnLost};
 use crate::lock::member::MemberId;
 use crate::lock::message::{AcquireFailure, Release};
@@ -346,7 +347,7 @@ impl Reporter {
     }
 
     pub(super) fn lost(&mut self, context: &RunContext<'_>, loss: Loss) {
-        let on_lost = context.is_spawned.then(|| self.effect_of(context, loss));
+        let on_lost = context.is_spawned().then(|| self.effect_of(context, loss));
         if on_lost.is_some_and(|on_lost| on_lost != OnLost::Warn) {
             self.before_kill();
         }
@@ -379,7 +380,7 @@ impl Reporter {
     /// and keeps the exit status.
     pub(super) fn released(&mut self, context: &RunContext<'_>, release: &Release) {
         self.progress.end();
-        if context.outcome == ExitKind::Lost || !context.is_started {
+        if context.outcome == ExitKind::Lost || !context.is_started() {
             return;
         }
         let keep = context.run.hold_at_least.is_some();
@@ -403,6 +404,14 @@ impl Reporter {
                 self.explain(context, notice);
             }
         }
+    }
+
+    /// Warns that a run that never started could not release these `claims`, if there are any.
+    pub(super) fn may_stay_held(&self, context: &RunContext<'_>, claims: &ClaimList) {
+        let Some((_, first)) = claims.0.first() else { return };
+        let ttl = context.run.ttl;
+        let after_outage = context.settings.store.url.backend().blocks_after_outage(ttl);
+        self.logger.log(&Notice::Run(first.as_str(), RunNotice::MayStayHeld { claims, ttl, after_outage }));
     }
 
     /// Warns that a failed `rlock acquire` could not release its keys.
@@ -461,7 +470,7 @@ impl Reporter {
 
     pub(super) fn keeper_gone(&mut self, context: &RunContext<'_>) {
         self.before_kill();
-        let notice = RunNotice::KeeperGone { is_spawned: context.is_spawned };
+        let notice = RunNotice::KeeperGone { is_spawned: context.is_spawned() };
         if context.outcome == ExitKind::Lost { self.log(context, notice) } else { self.explain(context, notice) }
     }
 

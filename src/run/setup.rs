@@ -5,6 +5,7 @@ use std::os::fd::{AsRawFd as _, RawFd};
 use std::time::Duration;
 
 use anyhow::Context as _;
+use nix::errno::Errno;
 
 use super::after_kill;
 use super::context::RunContext;
@@ -228,9 +229,14 @@ pub(super) fn start_workers(
             context.members.ids_at(level).map(|id| worker_claim(context, id, id == first, store.name())).collect();
         specs.push(WorkerSpec { store, cancel, claims });
     }
-    let lock = LockHandle::start(lock_set, specs, new_cancel()?)
-        .context(ExitKind::Os.error("cannot start a thread (see ulimit -u and -v)"))?;
-    context.has_workers = true;
+    let lock = LockHandle::start(lock_set, specs, new_cancel()?).map_err(|error| {
+        let advice = match sys::errno_of(&error) {
+            Errno::EPERM => "if seccomp refuses clone3, upgrade the container runtime or use rlock's static build",
+            _ => "see ulimit -u and -v",
+        };
+        ExitKind::Os.error(format!("cannot start a thread ({advice}): {error}"))
+    })?;
+    context.on_workers_started();
     Ok(lock)
 }
 

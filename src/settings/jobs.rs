@@ -13,7 +13,7 @@ use crate::exit::{Error, ExitKind};
 use crate::key::Key;
 use crate::lock::claim_file::ClaimFile;
 use crate::lock::inherited::{self, ClaimList};
-use crate::text::abridged;
+use crate::text::{LONGEST_PATH, abridged};
 
 /// Pairs of command-line options and the other table settings that they override.
 const OVERRIDES: [(&[&str], &[&Spec]); 5] = [
@@ -129,13 +129,13 @@ fn for_keys(file: &File, keys: &[Key], counts: impl Fn(&Value) -> bool) -> Resul
 
 /// Fails if the config tables of two keys disagree on a setting, or on how to wait.
 fn check_agreement(file: &File, chosen: &[(&Key, Value)]) -> Result<(), Error> {
-    let said = |value: &Value| format!("`{} = {}`", value.setting().name(), abridged(value.text(), 60));
+    let said = |value: &Value| format!("`{} = {}`", value.setting().name(), abridged(value.text(), LONGEST_PATH));
     let mut setters = BTreeMap::new();
     for (key, value) in chosen {
         let name = value.setting().name();
         for subject in [if is_way_to_wait(value) { WAIT.name() } else { name }, name] {
             let (other, earlier) = *setters.entry(subject).or_insert((key, value));
-            if other != key && said(earlier) != said(value) {
+            if other != key && (earlier.setting().name(), earlier.text()) != (name, value.text()) {
                 return Err(ExitKind::Config.error(format!(
                     "{}: `{other}` has {} (line {}), but `{key}` has {} (line {}); make them agree, or decide on the \
                      command line",

@@ -101,7 +101,7 @@ fn ambiguity(period: &Period, interval: &Interval, zone: &TimeZone, now: Timesta
         let advice = "if the scheduler meant that, set this host's clock";
         return Some(format!("the next period was only seconds away ({advice})"));
     }
-    if let Some(Zone { source, rules: Some(rules), .. }) = Zone::of_variable("CRON_TZ")
+    if let Some(Zone { source, rules: Some(rules), .. }) = Zone::of_cron()
         && period.at(now, &rules).is_some_and(|other| other.id != interval.id)
     {
         return Some(format!("it is another period in {source} (set TZ to the scheduler's zone)"));

@@ -16,7 +16,7 @@ use crate::net::tls::TlsFiles;
 use crate::registry::{self, Url};
 use crate::store::{Access, ClientSettings, Options};
 use crate::suggestion::{StoreChoice, UrlVariable};
-use crate::text::stray;
+use crate::text::{placeholder, stray};
 use crate::timing;
 
 const DEFAULT_STORE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -106,7 +106,7 @@ fn url(given: &Given<'_>, from_environment: bool) -> Result<Url, Error> {
         return Err(given.error(&format!("is empty; give a URL, as in redis://db1{or}")));
     }
     let url = Url::parse(text).map_err(|why| {
-        let why = stray(text).map_or(why, |what| format!("{what}; remove it"));
+        let why = stray(text).map(|what| format!("{what}; remove it")).or_else(|| wrong_variable(text)).unwrap_or(why);
         given.code.error(format!("{}: the URL {why}", given.name))
     })?;
     if url.backend().has_password() && given.is_from_cli() {
@@ -114,6 +114,21 @@ fn url(given: &Given<'_>, from_environment: bool) -> Result<Url, Error> {
         return Err(given.error(&format!("with a password would show it to every user of this host; {advice}")));
     }
     Ok(url)
+}
+
+/// Explains an invalid URL by a variable that was not expanded, or by Kubernetes's variable for a service. It quotes
+/// nothing, and skips the login and the query, where a `$` may belong to a password.
+fn wrong_variable(url: &str) -> Option<String> {
+    let address = url.rsplit('@').next()?.split('?').next()?;
+    let why = if placeholder(address).is_some() {
+        "has an unexpanded placeholder; check its quotes, its syntax, and that the variable is defined before it"
+    } else if [":tcp://", "/tcp://", "@tcp://"].iter().any(|inner| url.contains(inner)) {
+        "has tcp://… in place of a port or host; Kubernetes sets variables such as REDIS_PORT to that, so use \
+         REDIS_SERVICE_PORT or the like, or write the number"
+    } else {
+        return None;
+    };
+    Some(why.into())
 }
 
 /// Returns the options that a suggested rlock command needs to reach the same store. Settings from the environment are

@@ -7,17 +7,15 @@ use super::duration::months_warning;
 use super::file::Level;
 use super::filter::Filter;
 use super::given::Given;
+use super::slip::{MOST_SHOWN, Slip};
 use super::sources::Sources;
 use super::store::given_url;
 use super::table::{self, Scope};
-use super::{Command, Monitor, Task, Watched, hold};
+use super::{Command, Monitor, RunSettings, Task, Watched, hold};
 use crate::child::shell_syntax;
 use crate::cli::{Cli, MonitorArgs, TaskArgs};
 use crate::key::Key;
 use crate::text::{abridged, lookalike, stray};
-
-/// The maximum number of characters of a name that a warning quotes.
-const MOST_SHOWN: usize = 120;
 
 /// The warnings about a command line that has been resolved to `task`.
 pub(super) fn about(cli: &Cli, sources: &Sources, task: &Task, filter: &Filter) -> Vec<String> {
@@ -27,6 +25,9 @@ pub(super) fn about(cli: &Cli, sources: &Sources, task: &Task, filter: &Filter) 
     warnings.extend(given_url(&cli.global, sources).as_ref().and_then(about_url));
     if let Task::Run(run) | Task::Hold(run, _) | Task::Acquire(run, _) = task {
         warnings.extend(run.keys.iter().filter_map(about_wildcard));
+        if cli.global.quiet == 0 && io::stderr().is_terminal() {
+            warnings.extend(slips(run).map(|slip| slip.to_string()));
+        }
         if let (Some(Command::Shell(line)), None) = (&run.command, &run.shell) {
             warnings.extend(shell_syntax::warning(line));
         }
@@ -120,6 +121,12 @@ fn names(task: &Task) -> Vec<(&'static str, &str)> {
         // These tasks get their keys from an earlier `acquire` or run, which has already warned.
         Task::Import(_) | Task::Renew(..) | Task::Release(_) | Task::ReleaseWithin(..) => Vec::new(),
     }
+}
+
+fn slips(run: &RunSettings) -> impl Iterator<Item = Slip> {
+    let in_keys = run.keys.iter().filter_map(|key| Slip::in_key(run.spellings.get(key).unwrap_or(key).as_str()));
+    let in_id = run.once.as_ref().and_then(|once| Slip::in_id(&once.id));
+    in_keys.chain(in_id).chain(run.once_name.as_deref().and_then(Slip::in_name))
 }
 
 fn about_name(kind: &str, name: &str) -> Option<String> {

@@ -6,12 +6,15 @@
 use std::env;
 use std::io::Read as _;
 use std::path::Path;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone};
 
-use crate::text::{local_zone, shown};
+use crate::cli::TaskArgs;
+use crate::exit::{Error, ExitKind};
+use crate::text::{local_zone, short, shown};
 use crate::{file, sys};
 
 const HOST_ZONE: &str = "/etc/localtime";
@@ -22,7 +25,47 @@ const POSIX_UTC: &str = "UTC0";
 /// The zone names that mean UTC, and so need no zone file.
 const NAMES_OF_UTC: [&str; 5] = ["", "UTC", "Etc/UTC", "GMT", "Etc/GMT"];
 
+static ZONES: LazyLock<Zones> = LazyLock::new(|| Zones {
+    cron_tz: Zone::of_variable("CRON_TZ"),
+    tz: Zone::of_variable("TZ"),
+    host: Zone::of_host(),
+});
+
+/// The zones that this process can see. Their files are read once.
+#[derive(Clone)]
+struct Zones {
+    cron_tz: Option<Zone>,
+    tz: Option<Zone>,
+    host: Zone,
+}
+
+fn zones() -> Zones {
+    #[cfg(test)]
+    if let Some(posix) = super::fleet::zone() {
+        return Zones { cron_tz: None, tz: None, host: Zone::new(HOST_ZONE.into(), parse(posix)) };
+    }
+    ZONES.clone()
+}
+
+/// Whether `task` counts in local time, or prints it.
+pub(super) fn is_needed_by(task: &TaskArgs) -> bool {
+    match task {
+        TaskArgs::Run(_) | TaskArgs::Hold(_) | TaskArgs::Monitor(_) | TaskArgs::Doctor(_) => true,
+        TaskArgs::Inspect { watch, .. } | TaskArgs::List { watch, .. } => *watch,
+        _ => false,
+    }
+}
+
+/// Reads the zones' files within `limit`. Going on without them could put a run into the wrong period.
+pub(super) fn load(limit: Duration) -> Result<(), Error> {
+    file::read_within(limit, || _ = LazyLock::force(&ZONES)).ok_or_else(|| {
+        let what = format!("the time zone's file (see TZ, TZDIR and {HOST_ZONE})");
+        ExitKind::Config.error(format!("cannot read {what} within {}; {}", short(limit), file::HUNG))
+    })
+}
+
 /// A requested time zone, with its rules if they were found.
+#[derive(Clone)]
 pub(super) struct Zone {
     /// Where the zone was set, such as `TZ=Europe/Berlin`, for use in messages.
     pub(super) source: String,
@@ -53,20 +96,23 @@ impl Zone {
 
     /// Returns the zone that `TZ` names, or else the host's zone.
     pub(super) fn local() -> Self {
-        Self::of_variable("TZ").unwrap_or_else(Self::of_host)
+        let Zones { tz, host, .. } = zones();
+        tz.unwrap_or(host)
+    }
+
+    /// Returns the zone that `CRON_TZ` names.
+    pub(super) fn of_cron() -> Option<Self> {
+        zones().cron_tz
     }
 
     /// Returns the zones that a scheduler may be using. In a crontab, `TZ` changes only the job's zone, and `CRON_TZ`
     /// only the scheduler's.
     pub(super) fn of_schedulers() -> impl Iterator<Item = Self> {
-        ["CRON_TZ", "TZ"].into_iter().filter_map(Self::of_variable).chain([Self::of_host()])
+        let Zones { cron_tz, tz, host } = zones();
+        cron_tz.into_iter().chain(tz).chain([host])
     }
 
-    pub(super) fn of_variable(variable: &str) -> Option<Self> {
-        #[cfg(test)]
-        if super::fleet::zone().is_some() {
-            return None;
-        }
+    fn of_variable(variable: &str) -> Option<Self> {
         let value = env::var_os(variable)?.to_string_lossy().into_owned();
         let name = value.strip_prefix(':').unwrap_or(&value);
         if name == HOST_ZONE {
@@ -83,10 +129,6 @@ impl Zone {
 
     /// Returns the zone of `/etc/localtime`, or UTC if that file is missing.
     fn of_host() -> Self {
-        #[cfg(test)]
-        if let Some(posix) = super::fleet::zone() {
-            return Self::new(HOST_ZONE.into(), parse(posix));
-        }
         let path = Path::new(HOST_ZONE);
         let target = path.read_link().unwrap_or_else(|_| path.into());
         let is_utc = path.symlink_metadata().is_err() || target.ends_with("UTC");

@@ -153,7 +153,7 @@ fn search_all(pattern: Option<&str>) -> String {
     suggestion::command("list --all", &[&pattern])
 }
 
-fn no_key_in_use(pattern: Option<&str>) -> String {
+pub(super) fn no_key_in_use(pattern: Option<&str>) -> String {
     let which = pattern.map(|pattern| format!(" that matches {}", ticked(pattern))).unwrap_or_default();
     format!("no key{which} is held or awaited")
 }

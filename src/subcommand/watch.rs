@@ -115,7 +115,7 @@ fn redraw<S: Subject>(client: &Client<'_>, feed: &Feed<S>, signals: &Signals, su
     loop {
         let mut inputs: Vec<(&dyn AsFd, _)> = vec![(signals, PollFlags::POLLIN)];
         inputs.extend(keyboard.listen().map(|terminal| (terminal as &dyn AsFd, PollFlags::POLLIN)));
-        let text = views.as_ref().map(|views| subject.body(views, Screen::size().0)).unwrap_or_default();
+        let text = views.as_ref().map(|views| subject.body(client, views, Screen::size().0)).unwrap_or_default();
         screen.draw(&format!("{title}\n{}\n{text}", trouble.as_deref().unwrap_or("q quits")))?;
         poll::wait(&inputs, &feed.notifier, BootInstant::now() + EVERY);
         while let Some(received) = signals.read() {
@@ -136,7 +136,7 @@ fn redraw<S: Subject>(client: &Client<'_>, feed: &Feed<S>, signals: &Signals, su
                 // Leave the full-screen view and print the result normally, so that it stays visible after the exit.
                 drop((screen, keyboard));
                 if !latest.is_empty() {
-                    report::print(&subject.body(&latest, Screen::size().0))?;
+                    report::print(&subject.body(client, &latest, Screen::size().0))?;
                 }
                 return Ok(damage.report(&client.logger, ExitKind::Ok.exit()));
             }

@@ -51,7 +51,8 @@ impl Jobs {
             return None;
         }
         let handles = self.of_same_job(run);
-        let is_manual = handles.iter().any(|handle| self.line(handle).is_scheduled()) || run.line.name() == SHARED;
+        let is_unnamed_reader = run.line.name() == SHARED && run.owner.once_name.is_none();
+        let is_manual = is_unnamed_reader || handles.iter().any(|handle| self.line(handle).is_scheduled());
         // The ID of a past period says nothing about the present. That of a future period may be what a job without
         // `--once-per` always has.
         let is_other_period =

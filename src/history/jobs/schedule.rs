@@ -6,7 +6,7 @@ use crate::history::timetable::Timetable;
 use crate::once::period::Period;
 
 /// The job name for unnamed runs with a shared lock, so that their successes never count for the key's other runs.
-pub(super) const SHARED: &str = "shared runs";
+pub(crate) const SHARED: &str = "shared runs";
 
 /// A job's name and optional schedule, as on a crontab line. The schedule is a timetable or the interval of `--expect`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -77,7 +77,7 @@ pub(super) fn remarks(health: &Health<'_>, state: JobState, log: &History) -> Ve
     }
     if matches!(state, JobState::Failing | JobState::Overdue) && health.has_stray_success() {
         remarks
-            .push("a run by hand counts only with the job's --name, its command line or the ID of its period".into());
+            .push("a run by hand counts only with the job's --name or, if it has none, its command line or the ID of its period".into());
     }
     if health.is_full() {
         remarks.push(format!("a key keeps only {MOST_JOBS} expected jobs, so give further jobs other keys"));

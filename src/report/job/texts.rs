@@ -38,14 +38,19 @@ impl Texts {
 
         let mut texts = Self { detail: details.join("; "), row: None, notes: Vec::new(), advice: Vec::new() };
         let separate: Vec<_> = problems.iter().filter(|problem| !health.is_implied(problem)).collect();
+        let mut unadvised = Vec::new();
         for (at, problem) in separate.iter().enumerate() {
-            texts.advice.extend(adviser.on_problem(problem, at == 0));
+            let advice = adviser.on_problem(problem, at == 0);
+            if advice.is_empty() && at > 0 {
+                unadvised.push(detail::short_cause(problem, log));
+            }
+            texts.advice.extend(advice);
         }
         if !texts.advice.is_empty() {
             let more = if separate.len() > 1 { format!(" (1 of {} problems)", separate.len()) } else { String::new() };
             texts.row = Some(detail::short_cause(separate[0], log) + &more);
-            texts.notes =
-                holder.map(|holder| format!("the key is in use ({holder})")).into_iter().chain(remarks).collect();
+            let in_use = holder.map(|holder| format!("the key is in use ({holder})"));
+            texts.notes = unadvised.into_iter().chain(in_use).chain(remarks).collect();
         }
         texts.advice.extend(still_due.iter().map(|open| adviser.on_still_due(open)));
         texts

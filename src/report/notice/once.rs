@@ -111,13 +111,13 @@ impl Ambiguity {
             }
             Self::Counted { other_id, next } => format!(
                 "a new cron expression does not catch up: the job was started for {} under another schedule, and \
-                 next runs at {} (to run it now, add --again to its line once)",
+                 next runs at {} (to run it now, start its line by hand with --again)",
                 ticked(other_id),
                 next.strftime("%F %R %Z")
             ),
             Self::NotCounted(id) => format!(
                 "under a new schedule; it last succeeded for {} of another schedule (if you have edited the schedule, \
-                 or these are two jobs, change nothing)",
+                 change nothing; if these are two jobs, give each its own --name)",
                 ticked(id)
             ),
             Self::OtherPeriod(text) | Self::Setting(text) => text.clone(),

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::pause::PauseNotice;
 use crate::history::LogEntry;
+use crate::lock::inherited::ClaimList;
 use crate::lock::lease::{Loss, OnLost};
 use crate::report::phrases::{MOST_NAMED, STARVED, held_by, may_go_on, revoked_by};
 use crate::settings::RunSettings;
@@ -57,6 +58,7 @@ pub enum RunNotice<'a> {
     JobEnded(Option<i32>),
     CallerEnded,
     HeldByOwnJob,
+    MayStayHeld { claims: &'a ClaimList, ttl: Duration, after_outage: Option<Duration> },
 }
 
 impl RunNotice<'_> {
@@ -116,11 +118,8 @@ impl RunNotice<'_> {
             Self::NotReleased { keep, error, left } => {
                 format!("{} the lease expires within {}", not_released(keep, error), rounded_up(left))
             }
-            Self::NotReleasedInOutage { keep, error, blocks } => {
-                let what = not_released(keep, error);
-                let longest = rounded_up(blocks);
-                format!("{what} the key stays blocked for up to {longest} after the store recovers ({hint})")
-            }
+            Self::NotReleasedInOutage { keep, error, blocks } => not_released_in_outage(keep, error, blocks, hint),
+            Self::MayStayHeld { claims, ttl, after_outage } => may_stay_held(claims, ttl, after_outage),
         }
     }
 }
@@ -172,6 +171,21 @@ fn overran(run: &RunSettings) -> String {
 /// Formats an upper bound, rounded up to whole seconds. [`short`] would round it down.
 fn rounded_up(bound: Duration) -> humantime::FormattedDuration {
     humantime::format_duration(Duration::from_secs(bound.as_secs() + u64::from(bound.subsec_nanos() > 0)))
+}
+
+fn not_released_in_outage(keep: bool, error: &str, blocks: Duration, hint: &str) -> String {
+    format!("{} the key stays blocked for up to {} ({hint})", not_released(keep, error), after_recovery(blocks))
+}
+
+fn may_stay_held(claims: &ClaimList, ttl: Duration, after_outage: Option<Duration>) -> String {
+    let which = if claims.0.len() == 1 { "this key".into() } else { format!("{} of the run's keys", claims.0.len()) };
+    let longest = after_outage.map_or_else(|| rounded_up(ttl).to_string(), after_recovery);
+    let free = suggestion::command(&format!("force-release --now --claim {claims}"), &[]);
+    format!("not released, so {which} may stay held for up to {longest}; once the store answers, run: {free}")
+}
+
+fn after_recovery(blocks: Duration) -> String {
+    format!("{} after the store recovers", rounded_up(blocks))
 }
 
 fn not_released(keep: bool, error: &str) -> String {

@@ -1,11 +1,13 @@
-//! Warns of work that may outlive the lock: remotely, behind a client such as ssh, or locally in the background.
+//! Warns of what a run may leave behind: work behind a client such as ssh or in the background, and keys that stay held.
 
 use super::EventLoop;
 use crate::child::remote_client;
 use crate::clock::BootInstant;
 use crate::exit::ExitKind;
+use crate::lock::inherited::ClaimList;
 use crate::lock::lease::OnLost;
 use crate::report::RunNotice;
+use crate::run::members::Level;
 
 impl EventLoop<'_, '_> {
     /// Remembers a remote client, such as ssh, among the tree's first few processes. Call it before a signal that may
@@ -14,10 +16,22 @@ impl EventLoop<'_, '_> {
         self.client = self.client.or_else(|| self.keeper()?.tree().survey(BootInstant::now()).client);
     }
 
+    /// Warns of the keys that a run with several keys took, and could not release after it had failed to start. Unlike
+    /// a single key, they were taken for the full ttl.
+    pub(super) fn report_unreleased(&self) {
+        let context = &self.context;
+        if context.is_started() || context.run.keys.len() == 1 {
+            return;
+        }
+        let unreleased = context.members.ids_at(Level::Configured).filter(|id| self.resources.lock.is_unreleased(*id));
+        let claims: Vec<_> = unreleased.map(|id| &context.members[id]).map(|it| (it.claim, it.key.clone())).collect();
+        self.reporter.may_stay_held(context, &ClaimList(claims));
+    }
+
     /// Warns of remote or background work that may still be running. Call it once the command has ended.
     pub(super) fn report_leftovers(&self) {
         let context = &self.context;
-        if !context.is_started {
+        if !context.is_started() {
             return;
         }
         let ran_on = context.outcome == ExitKind::Lost && context.run.on_lost == OnLost::Warn;

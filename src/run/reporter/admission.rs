@@ -13,6 +13,10 @@ use crate::report::{NotRecorded, Notice, OnceNotice, RunNotice};
 use crate::run::by_hand::Outlook;
 use crate::run::context::RunContext;
 use crate::store::StoreError;
+use crate::text::placeholder;
+
+const UNEXPANDED_ID: &str = "the ID has an unexpanded placeholder, so this may be new work (check its quotes, its \
+                             syntax, and that the variable is defined)";
 
 impl Reporter {
     pub(in crate::run) fn admitted(&mut self, key: &Key, attempt: Option<u32>, ambiguities: &[Ambiguity]) {
@@ -60,7 +64,11 @@ impl Reporter {
     ) {
         let run = context.run;
         let is_new_schedule = ambiguities.iter().any(|it| matches!(it, Ambiguity::Counted { .. }));
-        let ambiguities = self.warn_of_settings(ambiguities);
+        let mut ambiguities = self.warn_of_settings(ambiguities);
+        // Unlike the other doubts, this is said at every skip, since each may drop different work.
+        if run.once.as_ref().is_some_and(|once| placeholder(&once.id).is_some()) {
+            ambiguities.insert(0, UNEXPANDED_ID.into());
+        }
         // On a terminal, explain the skip even with `--skip`: somebody is probably trying a crontab line by hand.
         let quiet = self.logger.output().quiet;
         let is_watched = io::stderr().is_terminal() && (quiet < 2 || run.is_skip());

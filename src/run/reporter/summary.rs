@@ -28,7 +28,7 @@ impl Reporter {
             ..ending.log_entry()
         };
         let ended_ms = wall_ms();
-        let granted_ms = entry.held_ms.filter(|_| context.is_spawned).map(|held_ms| ended_ms.saturating_sub(held_ms));
+        let granted_ms = entry.held_ms.filter(|_| context.is_spawned()).map(|held_ms| ended_ms.saturating_sub(held_ms));
         let timetable = context.run.timetable.as_ref();
         let most_attempts = context.run.once.as_ref().and_then(|once| once.attempts);
         entry

@@ -198,7 +198,7 @@ fn hosts(given: &Parameters) -> Result<Vec<Host>, String> {
         let name = name.or(address).unwrap_or_else(|| socket_directory());
         let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || ".-_:%".contains(c));
         if name.len() > LONGEST_HOST || !(is_plain || name.starts_with(['/', '@'])) {
-            return Err(given.error("host", "is not valid; in a user or a password, write `@` as %40"));
+            return Err(given.error("host", "is not valid; give a name, an address or the directory of a socket"));
         }
         let port = port.map_or(Some(PORT), |port| digits(port.trim())?.try_into().ok()).filter(|port| *port != 0);
         Ok(Host {

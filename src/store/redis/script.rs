@@ -37,7 +37,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The Lua lock script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "8c4dd89ae584b6ac35602a80cbe77f630bf822d8";
+pub const SHA1: &str = "518d243aa96947f62dbda7c7f154e7d2b6ba7e5c";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 

@@ -163,7 +163,7 @@ impl Export<'_> {
         if tally.keys() == 0 {
             let text = format!("found nothing to export in {store}; check the store, the user and the pattern");
             client.logger.log(&Notice::Warning(&text));
-            return ExitKind::No.exit();
+            return if self.code == ExitKind::Ok { ExitKind::No } else { self.code }.exit();
         }
         if client.logger.output().quiet == 0 {
             let text = format!("{} from {store}, without locks, tokens and most log entries", tally.so_far());

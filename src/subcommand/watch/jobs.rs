@@ -52,7 +52,7 @@ impl Subject for Jobs {
         format!("problems: {} of {}", jobs.iter().filter(|job| job.problem).count(), jobs.len())
     }
 
-    fn body(&self, jobs: &[JobView], width: usize) -> String {
+    fn body(&self, _: &Client<'_>, jobs: &[JobView], width: usize) -> String {
         let table =
             status::table(&jobs.iter().filter(|job| self.is_shown(job)).cloned().collect::<Vec<_>>(), Some(width));
         if jobs.iter().any(|job| job.problem) { table + "\nFor advice, omit --watch.\n" } else { table }

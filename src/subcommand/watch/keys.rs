@@ -12,7 +12,7 @@ use crate::store::{Backend, Found, Inspection, Query, Scope, StoreError};
 use crate::subcommand::client::Client;
 use crate::subcommand::damage::Damage;
 use crate::subcommand::inspect::{blocks, full_view};
-use crate::subcommand::list::{Row, nothing_in_use, table};
+use crate::subcommand::list::{Row, no_key_in_use, nothing_in_use, table};
 use crate::text::shown;
 
 impl Subject for Watched {
@@ -29,11 +29,14 @@ impl Subject for Watched {
         format!("{} held", views.iter().filter(|view| !view.free).count())
     }
 
-    fn body(&self, views: &[KeyView], width: usize) -> String {
+    fn body(&self, client: &Client<'_>, views: &[KeyView], width: usize) -> String {
         match self {
             Self::Keys(_) => blocks(views, Some(width)),
-            Self::Matching(pattern) if views.is_empty() => nothing_in_use(pattern.as_deref(), ""),
-            Self::Matching(_) => table(views.iter().map(Row::of).collect(), Some(width)),
+            Self::Matching(_) if !views.is_empty() => table(views.iter().map(Row::of).collect(), Some(width)),
+            Self::Matching(pattern) if client.store.features().locks.other_hosts => {
+                nothing_in_use(pattern.as_deref(), "")
+            }
+            Self::Matching(pattern) => no_key_in_use(pattern.as_deref()),
         }
     }
 

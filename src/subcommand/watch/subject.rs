@@ -21,7 +21,7 @@ pub(super) trait Subject: Clone + Send + 'static {
     fn summary(views: &[Self::View]) -> String;
 
     /// The screen below the title, for a terminal of `width` columns.
-    fn body(&self, views: &[Self::View], width: usize) -> String;
+    fn body(&self, client: &Client<'_>, views: &[Self::View], width: usize) -> String;
 
     /// Returns the views that changed between `known` and `latest`. Elapsed time and renewals do not count as changes.
     fn changes(

@@ -158,6 +158,13 @@ fn keys_that_disagree_are_both_named() {
 }
 
 #[test]
+fn long_values_that_differ_only_in_the_middle_disagree() {
+    let side = "x".repeat(50);
+    let fixture = configured(&["a", "b"].map(|key| format!("[keys.{key}]\nreport = '{side}-{key}-{side}'\n")).concat());
+    rlock(&fixture, "run -k a -k b true").assert_message(78, &["x-a-x", "x-b-x"]);
+}
+
+#[test]
 fn an_expected_job_shows_before_its_first_run() {
     let fixture = configured(CONFIG);
     let jobs = rlock(&fixture, "status --json").code(1).json();

@@ -8,6 +8,7 @@ mod job_tables;
 mod limits;
 mod names;
 mod queue_options;
+mod slips;
 
 use kit::{Directory, Done};
 

@@ -185,3 +185,25 @@ fn the_log_overrules_a_claim_file_that_a_failed_release_of_version_0_1_emptied()
     fixture.rlock(["release", &claim]).done().code(79);
     fixture.rlock(["release", &claim]).done().is(0, "");
 }
+
+#[test]
+#[ignore = "needs Redis"]
+fn a_run_that_fails_at_its_last_key_says_how_to_free_the_others() {
+    for signal in [None, Some(Signal::SIGTERM)] {
+        let fixture = Fixture::single();
+        acquire(&fixture, &["--ttl=1h"]);
+        let proxy = Proxy::before(fixture.server().port());
+        let options = ["-qka", "-kb", "--ttl=1h", "--store-timeout=3s", "--url", &proxy.url(), "echo"];
+        let run = fixture.waiter("job", 1, &options);
+        proxy.refuse();
+        proxy.cut();
+        signal.inspect(|signal| run.signal(*signal));
+        let said = run.done().stderr;
+        let (_, advice) =
+            said.split_once("`a`: not released, so 2 of the run's keys may stay held for up to 1h").expect(&said);
+        assert!(fixture.is_held("a") && fixture.is_held("b"));
+        let command = advice.split_once("run: rlock").unwrap().1.trim().replace(&proxy.url(), &fixture.url());
+        fixture.rlock(kit::pasted(&format!("{command} --yes"))).done().code(0);
+        assert_eq!(fixture.keys(), ["job"]);
+    }
+}

@@ -32,6 +32,20 @@ fn a_file_that_hangs_at_startup_is_78() {
 
 #[test]
 #[ignore = "needs root"]
+fn a_zone_file_that_hangs_is_78_but_keeps_nobody_from_freeing_a_key() {
+    let fixture = super::Fixture::single();
+    let start =
+        |line| hung(&fixture, &format!("--store-timeout=2 {line}")).env("TZ", fixture.path("hung/zone")).start();
+    for run in ["run -kjob echo", "run -kjob --once-per=day echo", "status", "history --since=today"].map(start) {
+        run.done().assert_message(78, &["the time zone's file", "within 2s; check whether its file system hangs"]);
+    }
+    for line in ["acquire -kjob", "inspect job", "list", "force-release --yes job"] {
+        start(line).done().code(0);
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
 fn a_file_of_psql_that_hangs_is_78() {
     let fixture = super::Fixture::single();
     let run = |url| hung(&fixture, "run -kjob echo").env("RLOCK_URL", url).env("HOME", "hung").start();

@@ -525,3 +525,13 @@ fn a_clock_that_is_set_back_keeps_nobody_out_for_longer_than_a_ttl() {
 }
 
 kit::long_forms![a_lost_wake_up_costs_at_most_a_refresh, a_wait_that_expires_without_any_reply_is_69_and_on_time];
+
+#[test]
+#[ignore = "needs Redis"]
+fn an_export_that_is_refused_and_finds_no_key_is_77() {
+    let fixture = Fixture::single();
+    fixture.rlock(["export"]).done().code(1);
+    fixture.rlock(["acquire", "-kjob", "--log-entries=0"]).done().code(0);
+    fixture.redis::<()>(&["ACL", "SETUSER", "default", "resetkeys", "~other:*"]);
+    fixture.rlock(["export"]).done().code(77);
+}

@@ -76,7 +76,7 @@ fn a_new_cron_expression_does_not_catch_up_and_says_so_once() {
     }
     let host = Host::new();
     host.tick("03-01T09:00", "0 9 1 * *", "echo a").is(0, "a\n");
-    let advice = "next runs at 2021-04-01 08:00 UTC (to run it now, add --again to its line once)";
+    let advice = "next runs at 2021-04-01 08:00 UTC (to run it now, start its line by hand with --again)";
     host.tick("03-17T12:00", "0 8 1 * *", "echo a").assert_only_message(0, advice);
     host.tick("03-17T12:10", "0 8 1 * *", "--again echo a").is(0, "a\n");
 }

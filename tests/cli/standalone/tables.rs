@@ -114,3 +114,12 @@ fn hosts_that_differ_only_at_the_end_stay_distinct() {
         }
     }
 }
+
+#[test]
+#[ignore = "needs tmux"]
+fn a_watched_local_store_has_no_hint_about_other_programs() {
+    let fixture = kit::Fixture::<kit::Directory>::new();
+    let terminal = crate::cli::support::tmux::Terminal::running(&fixture, "$R list --watch");
+    let screen = terminal.shows("no key is held or awaited");
+    assert!(!screen.contains("other programs"), "{screen}");
+}

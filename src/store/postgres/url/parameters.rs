@@ -145,6 +145,10 @@ impl Parameters {
     /// Describes a bad value of the parameter `name`, in words that complete the sentence "the URL …".
     pub(super) fn error(&self, name: &str, what: &str) -> String {
         let source = self.outside_source(name).map(|source| format!(" (from {source})")).unwrap_or_default();
+        let has_comment =
+            self.outside_source(name) == Some(SERVICE_FILE) && self.get(name).is_some_and(|value| value.contains('#'));
+        let what =
+            if has_comment { "includes a comment; as for psql, put the comment on a line of its own" } else { what };
         format!("has a value for {name}{source} that {what}")
     }
 

@@ -51,7 +51,7 @@ fn slow_failover(server: &Survey, setting: &str, request: &DoctorRequest) -> Opt
     let survived_ms = ms(timing::survived_outage(request.ttl, request.grace, None));
     let [takes, ttl, survived] = [takes_ms, ms(request.ttl), survived_ms].map(short_ms);
     let what = format!("a failover takes about {takes}, and a ttl of {ttl} survives an outage of {survived}");
-    let why = "when a master fails, commands may be stopped (79)";
+    let why = "when a master fails, commands may be stopped (79); a repeated election can outlast the advised ttl too";
     let fix = match request.ttl_surviving(takes_ms.saturating_mul(HEADROOM)) {
         Some(ttl) => format!("give --ttl {ttl}s and --store-timeout {ttl}s or more; or lower {setting}"),
         None => format!("lower {setting}"),

@@ -274,7 +274,8 @@ local function load_jobs()
     local named = with_name(judged, run, run.line.name)
     local same_job = named[1] and named or before_name
     local scheduled = filter(same_job, function(it) return is_scheduled(it.line) end)
-    if not is_scheduled(run.line) and (scheduled[1] or run.line.name == SHARED) then
+    local is_unnamed_reader = run.line.name == SHARED and not run.given_name
+    if not is_scheduled(run.line) and (is_unnamed_reader or scheduled[1]) then
       local function counts(it) return not (run.owner.backfill or run.owner.ahead and it.job.once_per) end
       return filter(same_job, counts), false
     end

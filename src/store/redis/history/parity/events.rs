@@ -21,7 +21,7 @@ const HOUR_MS: u64 = 3_600_000;
 /// Host names, including some that need JSON escapes or contain Lua pattern characters.
 const HOSTS: [&str; 12] =
     ["web1", "web2", "web-3.example", "wéb \"4\"\\%d/", "h5", "h6", "h7", "h8", "h9", "h10", "h11", "h12"];
-const NAMES: [&str; 3] = ["dump", "4", "a \"b\", ü\\/"];
+const NAMES: [&str; 4] = ["dump", "4", "shared runs", "a \"b\", ü\\/"];
 /// A sentinel value that generates more job names than a key keeps.
 const MANY: &str = "many";
 /// A special name that gives every run the same job name, to reach the per-job limits on hosts and schedule changes.
@@ -89,7 +89,7 @@ impl Events {
                 &["dump", "dump", ACQUIRE, HOLD],
             ]),
             hosts: &HOSTS[..random.pick(&[1, 2, 4, HOSTS.len()])],
-            names: &NAMES[..random.pick(&[0, 0, 1, 3])],
+            names: &NAMES[..random.pick(&[0, 0, 1, 4])],
             timetables: random.pick(&[2, 4, 99]),
             failure_percent: random.pick(&[15, 50, 85]),
             timetable: timetable(&mut random),

@@ -9,6 +9,7 @@ on_both_stores!(
     a_job_that_works_a_day_ahead_is_retried_with_that_id,
     a_success_without_the_id_leaves_the_period_due,
     a_run_that_does_not_count_says_so_only_to_a_person,
+    a_job_with_the_name_of_unnamed_readers_keeps_its_failure,
 );
 
 fn only_the_present_period_with_the_jobs_keys_and_name_counts(new: fn() -> Site) {
@@ -59,6 +60,34 @@ fn a_run_that_does_not_count_says_so_only_to_a_person(new: fn() -> Site) {
     }
 }
 
+fn a_job_with_the_name_of_unnamed_readers_keeps_its_failure(new: fn() -> Site) {
+    for options in ["--name 'shared runs'", "--name 'shared runs' -s"] {
+        let site = new();
+        site.at("05-01 00:10").fail(options);
+        site.enter("rlock run -k job true; rlock run -sk job true; rlock run -k job --name b true").is(0, "");
+        site.is("failing");
+        site.tick(options).is(0, "");
+        site.is("ok");
+    }
+}
+
+#[test]
+fn a_run_by_hand_from_the_period_before_is_no_reason_to_skip_this_one() {
+    let site = Site::new(None);
+    site.at("05-01 00:10").tick("--name a --once-per day").is(0, "");
+    site.at("05-02 00:00").now_ms.update(|midnight_ms| midnight_ms - 24_000);
+    site.enter("rlock run -k job --name a sleep 5").is(0, "");
+    assert_eq!(site.enter("rlock status").code(0).stderr, "");
+}
+
+#[test]
+fn a_success_that_is_dated_ahead_is_named_beside_a_failure() {
+    let site = Site::new(None);
+    site.at("06-01 00:10").tick("--expect 1d").is(0, "");
+    site.fail("--expect 1d");
+    has(&site.at("05-01 00:10").enter("rlock status").code(1).stderr, "ahead: check the store's clock");
+}
+
 #[test]
 fn a_reader_is_warned_only_of_a_job_of_readers() {
     let site = Site::new(None);
@@ -82,7 +111,7 @@ fn an_edit_is_said_to_skip_or_repeat_only_what_it_does() {
     let site = Site::new(None);
     site.at("09-05 06:00").tick("--once-per '0 6 5 * *'").is(0, "");
     let mail = site.at("10-03 12:00").tick("--once-per '0 6 1 * *'");
-    mail.assert_message(0, &["`2027-10-01 06:00` is skipped", "next runs at 2027-11-01 06:00 CET", "add --again"]);
+    mail.assert_message(0, &["`2027-10-01 06:00` is skipped", "next runs at 2027-11-01 06:00 CET", "with --again"]);
     has(&site.tick("-v --once-per '0 6 1 * *'").stderr, "`2027-10-01 06:00` is skipped");
     site.at("12-01 09:00").tick("--once-per '0 9 * * *'").is(0, "");
     let mail = site.at("12-02 08:00").tick("--once-per '0 8 * * *'");

@@ -1,0 +1,57 @@
+//! Finds a variable or a template's expression that nothing has expanded.
+
+/// How the placeholders of GitHub, of shells and Kubernetes, and of Helm begin and end. Single braces are missing,
+/// since they make a hash tag of Redis.
+const BRACKETS: [(&str, &str); 5] = [("${{", "}}"), ("${", "}"), ("$(", ")"), ("`", "`"), ("{{", "}}")];
+
+/// Returns the first placeholder in `text`, such as `$TAG`, `$(TAG)` or `{{ .Values.tag }}`.
+pub(crate) fn placeholder(text: &str) -> Option<&str> {
+    text.char_indices().find_map(|(at, _)| {
+        let rest = &text[at..];
+        let length = bracketed_length(rest).or_else(|| variable_length(rest))?;
+        Some(&rest[..length])
+    })
+}
+
+fn bracketed_length(text: &str) -> Option<usize> {
+    BRACKETS.iter().find_map(|(open, close)| {
+        let inside = text.strip_prefix(open)?.find(close)?;
+        (inside > 0).then_some(open.len() + inside + close.len())
+    })
+}
+
+fn variable_length(text: &str) -> Option<usize> {
+    let name = text.strip_prefix('$')?.bytes().take_while(|byte| byte.is_ascii_alphanumeric() || *byte == b'_').count();
+    (name > 0).then_some(1 + name)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::sample::select;
+
+    use super::*;
+
+    const FORMS: &[&str] =
+        &["$TAG", "$1", "${TAG:-x}", "$(date +%F)", "`date`", "{{ .Values.tag }}", "{{.Tag}}", "${{ github.sha }}"];
+
+    #[test]
+    fn hash_tags_and_lone_signs_are_no_placeholders() {
+        for text in ["{job}:a", "{a}{b}", "a:{b:{c}}", "5$", "$-1", "$()", "${a", "{{}}", "it`s"] {
+            assert_eq!(placeholder(text), None, "{text}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn each_form_is_found_whole(before in "[^$`{]{0,8}", form in select(FORMS), after in "([:/ü-].{0,8})?") {
+            let text = format!("{before}{form}{after}");
+            prop_assert_eq!(placeholder(&text), Some(form));
+        }
+
+        #[test]
+        fn what_is_found_is_a_placeholder_by_itself(text in "[$`{}()aü ]{0,12}") {
+            prop_assert!(placeholder(&text).is_none_or(|found| placeholder(found) == Some(found)));
+        }
+    }
+}

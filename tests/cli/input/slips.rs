@@ -1,0 +1,102 @@
+//! Placeholders that nothing has expanded, and keys that were meant as files.
+
+use std::fs::File;
+use std::io::{BufRead as _, BufReader};
+
+use nix::pty::openpty;
+
+use super::{Fixture, typed};
+
+const PLACEHOLDERS: [&str; 6] = ["$(TAG)", "${TAG}", "$TAG", "v-{{ .Values.tag }}", "${{ github.sha }}", "v-`date`"];
+
+/// What a successful run of `true` with these `options` says at a terminal.
+fn at_terminal(fixture: &Fixture, options: &[&str]) -> String {
+    let terminal = openpty(None, None).unwrap();
+    let status =
+        fixture.rlock([&["run"], options, &["true"]].concat()).0.stderr(terminal.slave.try_clone().unwrap()).status();
+    assert!(status.unwrap().success());
+    nix::unistd::write(&terminal.slave, b"\0").unwrap();
+    let said = BufReader::new(File::from(terminal.master)).split(0).next().unwrap();
+    String::from_utf8(said.unwrap()).unwrap()
+}
+
+#[test]
+fn every_skip_under_a_placeholder_says_so() {
+    let fixture = Fixture::new();
+    for id in PLACEHOLDERS {
+        let run = |option| fixture.run("job", &[option, "--once", id, "echo"]).done();
+        run("--skip").is(0, "\n");
+        for option in ["--skip", "--skip", "-n"] {
+            run(option).assert_only_message(0, "not run, but the ID has an unexpanded placeholder");
+        }
+    }
+    typed(&fixture, "run -k {job}:a --once {v1} echo").is(0, "\n");
+    typed(&fixture, "run -k {job}:a --once {v1} echo").is(0, "");
+}
+
+#[test]
+fn a_slip_is_named_only_at_a_terminal_and_in_doctor() {
+    let paths =
+        [".lock", "./lock", "../a", "~/a", "tmp/cron.lock", "job.pid"].map(|key| (vec!["-k", key], "relative path"));
+    let keys = PLACEHOLDERS.map(|key| (vec!["-k", key], "unexpanded placeholder"));
+    let others = [
+        (vec!["-kjob", "--once=$(TAG)", "--again"], "the ID `$(TAG)` has an unexpanded placeholder"),
+        (vec!["-kjob", "--name=$APP"], "the name `$APP` has an unexpanded placeholder"),
+        (vec!["-kjob", "--name=shared runs"], "choose another name"),
+    ];
+    for (options, words) in paths.into_iter().chain(keys).chain(others) {
+        let fixture = Fixture::new();
+        let options = [&options[..], &["--skip"]].concat();
+        fixture.rlock([&["run"], &options[..], &["echo"]].concat()).done().is(0, "\n");
+        for said in [at_terminal(&fixture, &options), typed(&fixture, "doctor --json").code(0).stdout] {
+            assert_eq!(said.matches(words).count(), 1, "{options:?}: {said}");
+        }
+    }
+}
+
+#[test]
+fn usual_keys_get_no_warning_and_q_silences_it() {
+    let fixture = Fixture::new();
+    for key in ["job/sync", "/run/lock/job.lock", "job:a.lock", "{job}.lock", "example.org", "{a}{b}"] {
+        assert_eq!(at_terminal(&fixture, &["-k", key]), "");
+    }
+    assert_eq!(at_terminal(&fixture, &["-qk", ".lock"]), "");
+}
+
+#[test]
+fn doctor_names_a_slip_before_the_first_run_and_until_it_is_corrected() {
+    let fixture = Fixture::new();
+    fixture.write("config", "[keys.'.lock']\nskip = true\n");
+    for line in ["doctor -k .lock", "doctor --config config"] {
+        assert!(typed(&fixture, line).code(0).stdout.contains("`.lock` looks like a relative path"), "{line}");
+    }
+    for line in ["run -k .lock true", "retire .lock", "run -k job --once $TAG true", "run -k job --once v1 true"] {
+        typed(&fixture, line).code(0);
+    }
+    let report = typed(&fixture, "doctor").code(0).stdout;
+    assert!(!report.contains("`.lock`") && !report.contains("$TAG"), "{report}");
+}
+
+#[test]
+fn a_url_from_the_wrong_variable_is_explained_without_its_password() {
+    let unexpanded = ["redis://:hunter2@$(HOST):6379", "etcd://h:${PORT}", "postgres://{{.Values.host}}/app"];
+    let unexpanded = PLACEHOLDERS.into_iter().chain(unexpanded).map(|url| (url, "unexpanded placeholder"));
+    let of_service =
+        ["redis://h:tcp://127.0.0.1:1", "redis://tcp://127.0.0.1:1", "postgres://a:hunter2@h:tcp://127.0.0.1:1/app"];
+    let others = [("redis://:$hunter2@h:0", "not a number")];
+    for (url, words) in unexpanded.chain(of_service.map(|url| (url, "REDIS_SERVICE_PORT"))).chain(others) {
+        let done = kit::rlock(["list"]).env("RLOCK_URL", url).done();
+        done.assert_only_message(78, words);
+        assert!(!done.stderr.contains("hunter2"), "{done:?}");
+    }
+}
+
+#[test]
+fn a_comment_after_a_value_of_a_service_file_is_named() {
+    let fixture = Fixture::new();
+    for line in ["host=127.0.0.1 # prod", "port=1 # prod", "sslmode=require#prod"] {
+        fixture.write("services", format!("[app]\n{line}\n"));
+        let list = fixture.rlock(["list", "--url=postgres://?service=app"]).env("PGSERVICEFILE", "services");
+        list.done().assert_only_message(64, "put the comment on a line of its own");
+    }
+}
