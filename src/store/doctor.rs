@@ -221,7 +221,7 @@ pub(super) fn in_parallel<N: Sync, T: Send>(nodes: &[N], diagnose: impl Fn(&N) -
 
 /// Tests a store by acquiring and releasing the scratch key. `process` is whether the claim is tied to a process.
 pub(super) fn trial(
-    store: &mut impl Locking,
+    store: &mut dyn Locking,
     request: &DoctorRequest,
     process: bool,
     request_timeout: Duration,

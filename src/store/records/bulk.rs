@@ -19,7 +19,7 @@ type Logs = BTreeMap<String, (Head, OldLog)>;
 
 /// Reads the histories of `keys` in bulk. See [`Records::history`](crate::store::Records::history).
 pub(super) fn histories(
-    store: &mut impl RecordStore,
+    store: &mut dyn RecordStore,
     keys: &[Key],
     newest: usize,
     deadline: BootInstant,
@@ -39,7 +39,7 @@ pub(super) fn histories(
     Ok(names.iter().map(history).collect())
 }
 
-fn read_logs(store: &mut impl RecordStore, names: &[String], deadline: BootInstant) -> StoreResult<Logs> {
+fn read_logs(store: &mut dyn RecordStore, names: &[String], deadline: BootInstant) -> StoreResult<Logs> {
     let mut logs = Logs::new();
     let old_leaves: BTreeSet<_> = names.iter().map(|name| RecordName::of_key(OLD_LOG, name).leaf).collect();
     let Some(start) = common_start(&old_leaves) else { return Ok(logs) };
@@ -65,7 +65,7 @@ fn read_logs(store: &mut impl RecordStore, names: &[String], deadline: BootInsta
 /// Returns, by key, the runs that no longer hold although their end is not logged.
 /// Removes a key from `logs` if its holders could not be read.
 fn missing_runs(
-    store: &mut impl RecordStore,
+    store: &mut dyn RecordStore,
     keys: &[Key],
     logs: &mut Logs,
     deadline: BootInstant,
@@ -94,7 +94,7 @@ fn missing_runs(
 
 /// Reads the log parts that contain each key's `newest` entries. Removes a key from `logs` if its parts were not read.
 fn read_parts(
-    store: &mut impl RecordStore,
+    store: &mut dyn RecordStore,
     logs: &mut Logs,
     newest: usize,
     deadline: BootInstant,

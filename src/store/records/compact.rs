@@ -23,12 +23,13 @@ const MOST_WRITTEN: usize = 4;
 const MOST_DELETED: usize = 5;
 
 /// Compacts the log of `key` if enough records have been appended to it.
-pub(super) fn compact(store: &mut impl RecordStore, key: &Key, deadline: BootInstant) -> StoreResult<()> {
-    let log = StoredLog::read(store, &spelling(store, key), MOST_ITEMS, deadline)?;
+pub(super) fn compact(store: &mut dyn RecordStore, key: &Key, deadline: BootInstant) -> StoreResult<()> {
+    let name = spelling(store, key);
+    let log = StoredLog::read(store, &name, MOST_ITEMS, deadline)?;
     compact_read(store, key, log, deadline)
 }
 
-fn compact_read(store: &mut impl RecordStore, key: &Key, mut log: StoredLog, deadline: BootInstant) -> StoreResult<()> {
+fn compact_read(store: &mut dyn RecordStore, key: &Key, mut log: StoredLog, deadline: BootInstant) -> StoreResult<()> {
     if log.items.len() < LEAST_ITEMS {
         return Ok(());
     }
@@ -59,7 +60,7 @@ fn compact_read(store: &mut impl RecordStore, key: &Key, mut log: StoredLog, dea
 /// Merges the imported run counters `totals` into the log of `key`.
 /// Compacts the whole log first, since an older run that was counted afterwards would set them back.
 pub(super) fn merge(
-    store: &mut impl RecordStore,
+    store: &mut dyn RecordStore,
     key: &Key,
     totals: &Totals,
     retention: Retention,
@@ -88,7 +89,7 @@ pub(super) fn merge(
 
 /// Returns the changes that delete batches of log entries beyond the retention limits, and write newly filled batches.
 fn move_parts(
-    store: &mut impl RecordStore,
+    store: &mut dyn RecordStore,
     key: &str,
     head: &mut Head,
     now: Now,
@@ -118,7 +119,7 @@ fn move_parts(
 }
 
 /// Deletes the log of `key` if it has expired, and returns whether it did. Otherwise compacts it.
-pub(super) fn sweep(store: &mut impl RecordStore, key: &Key, now: Now, deadline: BootInstant) -> StoreResult<bool> {
+pub(super) fn sweep(store: &mut dyn RecordStore, key: &Key, now: Now, deadline: BootInstant) -> StoreResult<bool> {
     let name = &spelling(store, key);
     let mut log = StoredLog::read(store, name, MOST_ITEMS, deadline)?;
     if log.items.len() >= LEAST_ITEMS {

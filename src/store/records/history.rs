@@ -28,7 +28,7 @@ impl StoredLog {
     /// Reads a log's compacted summary, and the `most` oldest records appended since.
     /// Starts over if a concurrent compaction deletes one of them.
     pub(super) fn read(
-        store: &mut impl RecordStore,
+        store: &mut dyn RecordStore,
         key: &str,
         most: usize,
         deadline: BootInstant,
@@ -38,7 +38,7 @@ impl StoredLog {
     }
 
     /// Decodes a log from `records`: its compacted summary, and then the appended records from oldest to newest.
-    pub(super) fn decode(store: &impl RecordStore, records: Vec<(RecordName, Record)>) -> StoreResult<Self> {
+    pub(super) fn decode(store: &dyn RecordStore, records: Vec<(RecordName, Record)>) -> StoreResult<Self> {
         let mut log = Self::default();
         for (name, record) in records {
             if name.leaf == HEAD {
@@ -68,11 +68,11 @@ pub(super) fn is_in_log(leaf: &str) -> bool {
     leaf == HEAD || leaf.starts_with(ITEM)
 }
 
-pub(super) fn read_old(store: &mut impl RecordStore, key: &str, deadline: BootInstant) -> StoreResult<OldLog> {
+pub(super) fn read_old(store: &mut dyn RecordStore, key: &str, deadline: BootInstant) -> StoreResult<OldLog> {
     Ok(read(store, &RecordName::of_key(OLD_LOG, key), deadline)?.1)
 }
 
-fn read_both(store: &mut impl RecordStore, key: &str, deadline: BootInstant) -> StoreResult<(Head, OldLog)> {
+fn read_both(store: &mut dyn RecordStore, key: &str, deadline: BootInstant) -> StoreResult<(Head, OldLog)> {
     let old = read_old(store, key, deadline)?;
     let mut log = StoredLog::read(store, key, usize::MAX, deadline)?;
     log.count(&old);
@@ -81,7 +81,7 @@ fn read_both(store: &mut impl RecordStore, key: &str, deadline: BootInstant) -> 
 
 /// Reads the history of one key. See [`Records::history`](crate::store::Records::history).
 pub(super) fn history(
-    store: &mut impl RecordStore,
+    store: &mut dyn RecordStore,
     key: &Key,
     newest: usize,
     deadline: BootInstant,
@@ -111,7 +111,7 @@ pub(super) fn history(
 /// Merges a key's logs in the current and the old format, and keeps the `newest` entries.
 /// The runs in `missing` no longer hold the key, and count as lost unless their end is logged.
 pub(super) fn join(
-    store: &impl RecordStore,
+    store: &dyn RecordStore,
     (head, old): (Head, OldLog),
     parts: Vec<Part>,
     missing: &[ClaimId],
@@ -123,7 +123,7 @@ pub(super) fn join(
 }
 
 /// Finds the keys that have a log. [`Scope::Recorded`] adds the keys with `--once` IDs or build numbers.
-pub(super) fn search(store: &mut impl RecordStore, query: Query<'_>, on_event: Visit<'_>) -> StoreResult<()> {
+pub(super) fn search(store: &mut dyn RecordStore, query: Query<'_>, on_event: Visit<'_>) -> StoreResult<()> {
     let pattern = query.pattern.map(|pattern| store.canonical_pattern(pattern));
     let deadline = || BootInstant::now() + query.request_timeout;
     let mut folders = vec![LOG, OLD_LOG];

@@ -27,13 +27,13 @@ fn part_of(id: &str) -> u64 {
     policy::fnv1a(id.bytes().map(u64::from)).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (u64::BITS - PARTS.ilog2())
 }
 
-fn name_of(store: &impl RecordStore, key: &Key, id: &str) -> RecordName {
+fn name_of(store: &dyn RecordStore, key: &Key, id: &str) -> RecordName {
     let start = RecordName::once(&spelling(store, key));
     start.sibling(format!("{}{:x}", start.leaf, part_of(id)))
 }
 
 pub(super) fn find(
-    store: &mut impl RecordStore,
+    store: &mut dyn RecordStore,
     key: &Key,
     id: &str,
     deadline: BootInstant,
@@ -48,7 +48,7 @@ pub(super) fn find(
 /// Stores `offer` unless the ID's stored record takes precedence, and returns the record that stands.
 /// See [`Records::offer_once`](crate::store::Records::offer_once).
 pub(super) fn offer(
-    store: &mut impl RecordStore,
+    store: &mut dyn RecordStore,
     key: &Key,
     offer: &JobRecord,
     deadline: BootInstant,
@@ -75,7 +75,7 @@ pub(super) fn offer(
 
 /// Reads the existing records over which a key's `--once` IDs are spread, by the last component of their names.
 fn read_parts(
-    store: &mut impl RecordStore,
+    store: &mut dyn RecordStore,
     key: &Key,
     deadline: BootInstant,
 ) -> StoreResult<BTreeMap<String, (Record, Vec<JobRecord>)>> {
@@ -89,13 +89,13 @@ fn read_parts(
 }
 
 /// Reads all `--once` records of `key`.
-pub(super) fn all(store: &mut impl RecordStore, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
+pub(super) fn all(store: &mut dyn RecordStore, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
     Ok(read_parts(store, key, deadline)?.into_values().flat_map(|(_, records)| records).collect())
 }
 
 /// Imports `--once` records. See [`Transfers::merge_once`](crate::store::transfer::Transfers::merge_once).
 pub(super) fn merge(
-    store: &mut impl RecordStore,
+    store: &mut dyn RecordStore,
     key: &Key,
     imported: &[JobRecord],
     deadline: BootInstant,

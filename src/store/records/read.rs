@@ -11,13 +11,13 @@ use crate::store::StoreResult;
 pub(super) const PER_RECORD: usize = 8 << 10;
 
 /// Returns the canonical spelling of `key`, under which its records are stored.
-pub(super) fn spelling(store: &impl RecordStore, key: &Key) -> String {
+pub(super) fn spelling(store: &dyn RecordStore, key: &Key) -> String {
     store.canonical(key).as_ref().unwrap_or(key).to_string()
 }
 
 /// Reads a record and decodes its content. A missing record has the default content.
 pub(super) fn read<T: Content + Default>(
-    store: &mut impl RecordStore,
+    store: &mut dyn RecordStore,
     name: &RecordName,
     deadline: BootInstant,
 ) -> StoreResult<(Record, T)> {
@@ -27,7 +27,7 @@ pub(super) fn read<T: Content + Default>(
 }
 
 pub(super) fn content<T: Content + Default>(
-    store: &impl RecordStore,
+    store: &dyn RecordStore,
     name: &RecordName,
     record: &Record,
 ) -> StoreResult<T> {
@@ -42,7 +42,7 @@ pub(super) fn sort_by_age(records: &mut [(RecordName, Record)]) {
 
 /// Reads all records with the prefix `start` whose name's last component is `wanted`.
 pub(super) fn read_all(
-    store: &mut impl RecordStore,
+    store: &mut dyn RecordStore,
     start: &RecordName,
     wanted: impl Fn(&str) -> bool,
     deadline: BootInstant,
@@ -53,7 +53,7 @@ pub(super) fn read_all(
 /// Reads the `most` oldest `wanted` records with the prefix `start`, plus any log summary, and counts those left out.
 /// A listing shows no ages, so all records are read, in batches. Starts over if a record is deleted meanwhile.
 pub(super) fn read_oldest(
-    store: &mut impl RecordStore,
+    store: &mut dyn RecordStore,
     start: &RecordName,
     wanted: impl Fn(&str) -> bool,
     most: usize,

@@ -57,7 +57,7 @@ struct ClaimLog {
 }
 
 impl ClaimLog {
-    fn flush_ahead(&mut self, store: &mut impl RecordStore, deadline: BootInstant) {
+    fn flush_ahead(&mut self, store: &mut dyn RecordStore, deadline: BootInstant) {
         if self.delays_left > 0 && self.writer.is_due() {
             self.writer.flush(store, deadline);
             self.delays_left -= u8::from(self.writer.failure.as_ref().is_some_and(StoreError::is_transient));
@@ -84,17 +84,17 @@ impl ClaimLog {
 }
 
 /// Wraps a [`RecordStore`], and implements the log, `--once` and `--supersede` on top of its records.
-pub(crate) struct Recorded<S> {
-    store: S,
+pub(crate) struct Recorded {
+    store: Box<dyn RecordStore>,
     retention: Retention,
     claims: HashMap<(Key, ClaimId), ClaimLog>,
     /// How far each `--supersede` claim has got in registering as the newest.
     arrivals: HashMap<ClaimId, Arrival>,
 }
 
-impl<S: RecordStore> Recorded<S> {
-    pub(crate) fn new(store: S, options: &Options) -> Self {
-        Self { store, retention: options.log, claims: HashMap::new(), arrivals: HashMap::new() }
+impl Recorded {
+    pub(crate) fn new(store: impl RecordStore + 'static, options: &Options) -> Self {
+        Self { store: Box::new(store), retention: options.log, claims: HashMap::new(), arrivals: HashMap::new() }
     }
 
     fn store_supersedes(&self) -> bool {
@@ -105,7 +105,7 @@ impl<S: RecordStore> Recorded<S> {
         if !self.features().options.supersede || self.store_supersedes() {
             return self.store.obstacles(key, deadline);
         }
-        supersede::highest_build(&mut self.store, key, deadline).map(Vec::from_iter)
+        supersede::highest_build(self.store.as_mut(), key, deadline).map(Vec::from_iter)
     }
 
     /// Sends an acquire request, and returns `Gone` if the claim is superseded. The claim's run then releases it.
@@ -116,11 +116,12 @@ impl<S: RecordStore> Recorded<S> {
         }
         let arrival = self.arrivals.entry(acquire.id).or_default();
         if options.goes_by_arrival() && *arrival != Arrival::Entered {
-            let refusal = arrival.contend(&mut self.store, request.key, acquire, acquire.wait, deadline).transpose();
+            let refusal =
+                arrival.contend(self.store.as_mut(), request.key, acquire, acquire.wait, deadline).transpose();
             if let Some(refusal) = refusal {
                 let detail = refusal.clone().ok().map(Detail::Superseded);
                 let result = refusal.map(|_| OpResult::Ask(AcquireResult::Gone));
-                return Outcome { detail, ..Outcome::of(result, &mut self.store) };
+                return Outcome { detail, ..Outcome::of(result, self.store.as_mut()) };
             }
         }
         let mut outcome = self.store.apply(request, deadline);
@@ -130,9 +131,9 @@ impl<S: RecordStore> Recorded<S> {
             _ => return outcome,
         };
         let successor = if options.goes_by_arrival() {
-            arrival.contend(&mut self.store, request.key, acquire, true, deadline)
+            arrival.contend(self.store.as_mut(), request.key, acquire, true, deadline)
         } else {
-            supersede::contend(&mut self.store, request.key, acquire, is_granted, deadline)
+            supersede::contend(self.store.as_mut(), request.key, acquire, is_granted, deadline)
         };
         outcome.result = match successor {
             Ok(None) => outcome.result,
@@ -156,7 +157,7 @@ impl<S: RecordStore> Recorded<S> {
     fn announce(&mut self, request: OpRequest<'_>, metadata: &str, deadline: BootInstant) -> Outcome {
         let mut outcome = self.store.apply(request, deadline);
         if matches!(outcome.result, Ok(OpResult::Renew(RenewResult::Renewed { .. }))) {
-            match supersede::announce(&mut self.store, request.key, metadata, deadline) {
+            match supersede::announce(self.store.as_mut(), request.key, metadata, deadline) {
                 Ok(successor) => outcome.detail = successor.map(Detail::Superseded),
                 Err(error) => outcome.result = Err(error),
             }
@@ -182,7 +183,7 @@ impl<S: RecordStore> Recorded<S> {
         for held in self.store.take_losses() {
             let mut writer = LogWriter::new(key, self.retention);
             writer.unlogged.note = Some(policy::loss(&held));
-            writer.flush(&mut self.store, deadline);
+            writer.flush(self.store.as_mut(), deadline);
         }
     }
 
@@ -200,18 +201,18 @@ impl<S: RecordStore> Recorded<S> {
     fn conclude(&mut self, mut claim: ClaimLog, request: OpRequest<'_>, deadline: BootInstant) -> Option<String> {
         let OpRequest { key, op, note, intent, .. } = request;
         let deadline = self.log_deadline(deadline, BootInstant::now() + timing::LONGEST_TRY);
-        claim.writer.flush(&mut self.store, deadline);
+        claim.writer.flush(self.store.as_mut(), deadline);
         if let Some(error) = claim.writer.failure.as_ref().filter(|_| note.is_some_and(|note| note.reason.is_some())) {
             return Some(format!("the holder is not told the --reason, which needs the log: {error}"));
         }
         if !claim.writer.has_logged() || intent == Intent::ForceRelease || self.is_holding() || !tidies(op.id()) {
             return None;
         }
-        let warning = match compact::compact(&mut self.store, key, deadline) {
+        let warning = match compact::compact(self.store.as_mut(), key, deadline) {
             Err(StoreError::Config(why)) => Some(format!("the log of `{key}` is no longer trimmed: {why}")),
             _ => None,
         };
-        let _ = sweep::sweep(&mut self.store, usize::from((op.id().bits() / TIDY_EVERY).to_le_bytes()[0]));
+        let _ = sweep::sweep(self.store.as_mut(), usize::from((op.id().bits() / TIDY_EVERY).to_le_bytes()[0]));
         warning
     }
 
@@ -221,7 +222,7 @@ impl<S: RecordStore> Recorded<S> {
         let outcome = self.contend(request, acquire, deadline);
         extended_wait::end_unless_needed();
         self.log_losses(key, deadline);
-        let now_ms = time::now_ms(&self.store);
+        let now_ms = time::now_ms(self.store.as_ref());
         match outcome.result {
             Ok(OpResult::Ask(AcquireResult::Granted { number: token, left_ms })) if !claim.is_granted => {
                 let waited_ms = Some(if claim.has_waited { ms(BootInstant::now().since(claim.began)) } else { 0 });
@@ -230,10 +231,10 @@ impl<S: RecordStore> Recorded<S> {
                 if !(claim.has_waited || extended_wait::was_needed()) || !acquire.process {
                     let limit = timing::LONGEST_TRY.min(Duration::from_millis(acquire.ttl_ms) / GRANT_SHARE);
                     let deadline = self.log_deadline(deadline, BootInstant::now() + limit);
-                    claim.writer.flush(&mut self.store, deadline);
+                    claim.writer.flush(self.store.as_mut(), deadline);
                     // Compact the log at a grant too, since a key's claims may never log their end.
                     if claim.writer.has_logged() && tidies(acquire.id) {
-                        let _ = compact::compact(&mut self.store, key, deadline);
+                        let _ = compact::compact(self.store.as_mut(), key, deadline);
                     }
                 }
             }
@@ -256,7 +257,7 @@ impl<S: RecordStore> Recorded<S> {
             let mut claim = self.take_claim(request.key, renew.id);
             let entry = entry(LogEvent::Restored, renew.id, renew.limit, renew.number, &renew.record);
             let unproven = (outcome.recovery == Some(Recovery::UnprovenReclaim)).then(|| LogEntry::UNPROVEN.into());
-            claim.grant(LogEntry { outcome: unproven, ..entry }, left_ms, time::now_ms(&self.store));
+            claim.grant(LogEntry { outcome: unproven, ..entry }, left_ms, time::now_ms(self.store.as_ref()));
             self.claims.insert((request.key.clone(), renew.id), claim);
         }
         outcome
@@ -269,17 +270,19 @@ impl<S: RecordStore> Recorded<S> {
         let is_revocation = intent == Intent::ForceRelease;
         let has_held = claim.is_granted || note.is_some_and(|note| note.held_ms.is_some() && !note.is_step());
         if has_held || is_revocation {
-            claim.end(request, !is_revocation, time::now_ms(&self.store));
-            extended_wait::with_half(|| claim.flush_ahead(&mut self.store, BootInstant::now() + deadline.left() / 2));
+            claim.end(request, !is_revocation, time::now_ms(self.store.as_ref()));
+            extended_wait::with_half(|| {
+                claim.flush_ahead(self.store.as_mut(), BootInstant::now() + deadline.left() / 2)
+            });
         }
         let mut outcome = self.store.apply(request, deadline);
         extended_wait::end_unless_needed();
         self.log_losses(key, deadline);
         // Date the end of a claim that never held only now, since this reply may be the first with the store's time.
-        claim.end(request, false, time::now_ms(&self.store));
+        claim.end(request, false, time::now_ms(self.store.as_ref()));
         match &outcome.result {
             Ok(_) => outcome.warning = self.conclude(claim, request, deadline).or(outcome.warning),
-            Err(StoreError::Refused(_)) if is_revocation => claim.writer.undo(&mut self.store, deadline),
+            Err(StoreError::Refused(_)) if is_revocation => claim.writer.undo(self.store.as_mut(), deadline),
             Err(_) => {
                 self.claims.insert((key.clone(), op.id()), claim);
             }
@@ -296,7 +299,7 @@ fn entry(event: LogEvent, id: ClaimId, limit: Limit, token: Option<u64>, metadat
     LogEntry { event, id: Some(id), limit: Some(limit), token, record: metadata.into(), ..LogEntry::default() }
 }
 
-impl<S: RecordStore> Locking for Recorded<S> {
+impl Locking for Recorded {
     fn name(&self) -> String {
         self.store.name()
     }
@@ -333,7 +336,7 @@ impl<S: RecordStore> Locking for Recorded<S> {
         for claim in self.claims.values_mut().filter(|claim| !claim.is_ending && until.left() >= needed) {
             // Limit the log write, so that it leaves time for the next renewal.
             let deadline = until.min(BootInstant::now() + timing::LONGEST_TRY);
-            extended_wait::ending_at(until + timing::LONGEST_TRY, || claim.flush_ahead(&mut self.store, deadline));
+            extended_wait::ending_at(until + timing::LONGEST_TRY, || claim.flush_ahead(self.store.as_mut(), deadline));
         }
         if extended_wait::was_needed() {
             return Ok(claims.first().map(|(_, id)| *id));
@@ -352,7 +355,7 @@ impl<S: RecordStore> Locking for Recorded<S> {
     fn diagnose(&mut self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<DoctorReport> {
         let mut report = self.store.diagnose(request, request_timeout)?;
         let key = request.key.as_ref().unwrap_or(&request.scratch);
-        let name = RecordName::in_log(&spelling(&self.store, key), HEAD);
+        let name = RecordName::in_log(&spelling(self.store.as_ref(), key), HEAD);
         if let Err(StoreError::Refused(refusal)) = self.store.check_record(&name, BootInstant::now() + request_timeout)
         {
             let why = "locks work, but runs are not logged, and --once exits 77";
@@ -376,25 +379,25 @@ impl<S: RecordStore> Locking for Recorded<S> {
     }
 }
 
-impl<S: RecordStore> Records for Recorded<S> {
+impl Records for Recorded {
     fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {
         let allowed = deadline.left();
-        let read = bulk::attempt(keys, || histories(&mut self.store, keys, newest, deadline));
-        let mut alone = |key| history::history(&mut self.store, key, newest, BootInstant::now() + allowed);
+        let read = bulk::attempt(keys, || histories(self.store.as_mut(), keys, newest, deadline));
+        let mut alone = |key| history::history(self.store.as_mut(), key, newest, BootInstant::now() + allowed);
         read.into_iter().map(|(key, log)| log.map_or_else(|| alone(key), Ok)).collect()
     }
 
     fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<JobRecord>> {
-        once::find(&mut self.store, key, id, deadline)
+        once::find(self.store.as_mut(), key, id, deadline)
     }
 
     fn offer_once(&mut self, key: &Key, offer: &JobRecord, deadline: BootInstant) -> StoreResult<JobRecord> {
-        once::offer(&mut self.store, key, offer, deadline)
+        once::offer(self.store.as_mut(), key, offer, deadline)
     }
 
     /// Reads a key's `--once` records. Returns an empty list if the login may not read records.
     fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
-        match once::all(&mut self.store, key, deadline) {
+        match once::all(self.store.as_mut(), key, deadline) {
             Err(StoreError::Refused(_)) => Ok(Vec::new()),
             all => all,
         }
@@ -405,25 +408,25 @@ impl<S: RecordStore> Records for Recorded<S> {
     }
 }
 
-impl<S: RecordStore> Transfers for Recorded<S> {
+impl Transfers for Recorded {
     fn read_work(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Work> {
         let build = self.read_obstacles(key, deadline)?.into_iter().find_map(Obstacle::into_build);
-        Ok(Work { once: once::all(&mut self.store, key, deadline)?, build })
+        Ok(Work { once: once::all(self.store.as_mut(), key, deadline)?, build })
     }
 
     fn merge_once(&mut self, key: &Key, records: &[JobRecord], deadline: BootInstant) -> StoreResult<()> {
-        once::merge(&mut self.store, key, records, deadline)
+        once::merge(self.store.as_mut(), key, records, deadline)
     }
 
     fn merge_build(&mut self, key: &Key, metadata: &str, deadline: BootInstant) -> StoreResult<()> {
         match self.store.own_builds() {
             Some(builds) => builds.merge_build(key, metadata, deadline),
-            None => supersede::merge(&mut self.store, key, metadata, deadline),
+            None => supersede::merge(self.store.as_mut(), key, metadata, deadline),
         }
     }
 
     fn merge_totals(&mut self, key: &Key, totals: &Totals, deadline: BootInstant) -> StoreResult<()> {
-        compact::merge(&mut self.store, key, totals, self.retention, deadline)
+        compact::merge(self.store.as_mut(), key, totals, self.retention, deadline)
     }
 
     fn has_clock_tokens(&self) -> bool {
@@ -431,10 +434,10 @@ impl<S: RecordStore> Transfers for Recorded<S> {
     }
 }
 
-impl<S: RecordStore> Backend for Recorded<S> {
+impl Backend for Recorded {
     fn search(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()> {
         if query.scope.has_logged_keys() {
-            match history::search(&mut self.store, query, visit) {
+            match history::search(self.store.as_mut(), query, visit) {
                 Ok(()) | Err(StoreError::Refused(_)) if query.scope == Scope::Either => {}
                 result => return result,
             }

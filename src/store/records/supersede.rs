@@ -63,11 +63,11 @@ pub(super) type Successor = StoreResult<Option<String>>;
 
 /// Reads a key's `--supersede` record, lets `decide` change it or name a newer claim to yield to, and stores it.
 /// Retries on a conflict.
-fn update<S: RecordStore>(
-    store: &mut S,
+fn update(
+    store: &mut dyn RecordStore,
     key: &Key,
     deadline: BootInstant,
-    mut decide: impl FnMut(&mut S, &mut SupersedeState) -> Successor,
+    mut decide: impl FnMut(&mut dyn RecordStore, &mut SupersedeState) -> Successor,
 ) -> Successor {
     let name = RecordName::of_key(SUPERSEDE, &spelling(store, key));
     loop {
@@ -102,7 +102,7 @@ impl Arrival {
     /// A waiter does so before it queues, so that both orders agree. A claim that does not wait does so once it holds.
     pub(super) fn contend(
         &mut self,
-        store: &mut impl RecordStore,
+        store: &mut dyn RecordStore,
         key: &Key,
         request: &AcquireRequest,
         may_enter: bool,
@@ -130,7 +130,7 @@ impl Arrival {
 
 /// Registers a claim with a build number, which waits or `is_granted` the key. Returns a higher build to yield to.
 pub(super) fn contend(
-    store: &mut impl RecordStore,
+    store: &mut dyn RecordStore,
     key: &Key,
     request: &AcquireRequest,
     is_granted: bool,
@@ -157,7 +157,7 @@ pub(super) fn contend(
 }
 
 /// Stores the build in the claim metadata `metadata` as the highest, or returns the higher build to yield to.
-pub(super) fn announce(store: &mut impl RecordStore, key: &Key, metadata: &str, deadline: BootInstant) -> Successor {
+pub(super) fn announce(store: &mut dyn RecordStore, key: &Key, metadata: &str, deadline: BootInstant) -> Successor {
     update(store, key, deadline, |_, state| {
         let higher = state.higher_than(ClaimOptions::of(metadata));
         if higher.is_none() {
@@ -169,7 +169,7 @@ pub(super) fn announce(store: &mut impl RecordStore, key: &Key, metadata: &str, 
 
 /// Imports a build if it is higher than the stored build.
 /// See [`Transfers::merge_build`](crate::store::transfer::Transfers::merge_build).
-pub(super) fn merge(store: &mut impl RecordStore, key: &Key, metadata: &str, deadline: BootInstant) -> StoreResult<()> {
+pub(super) fn merge(store: &mut dyn RecordStore, key: &Key, metadata: &str, deadline: BootInstant) -> StoreResult<()> {
     let merged = update(store, key, deadline, |_, state| {
         if is_higher(metadata, state.highest.as_deref()) {
             state.highest = Some(metadata.into());
@@ -180,7 +180,7 @@ pub(super) fn merge(store: &mut impl RecordStore, key: &Key, metadata: &str, dea
 }
 
 pub(super) fn highest_build(
-    store: &mut impl RecordStore,
+    store: &mut dyn RecordStore,
     key: &Key,
     deadline: BootInstant,
 ) -> StoreResult<Option<Obstacle>> {
@@ -192,7 +192,7 @@ pub(super) fn highest_build(
 }
 
 /// Whether claim `id` still waits or holds.
-fn is_present(store: &mut impl RecordStore, key: &Key, id: ClaimId, deadline: BootInstant) -> StoreResult<bool> {
+fn is_present(store: &mut dyn RecordStore, key: &Key, id: ClaimId, deadline: BootInstant) -> StoreResult<bool> {
     let status = store.inspect(key, deadline)?;
     Ok(status.queue.iter().chain(&status.holders).any(|entry| entry.id == id))
 }

@@ -36,7 +36,7 @@ impl Content for Progress {
 
 /// Deletes expired records until the time runs out.
 /// `random` picks the first folder, since one folder may use all the time.
-pub(super) fn sweep(store: &mut impl RecordStore, random: usize) -> StoreResult<()> {
+pub(super) fn sweep(store: &mut dyn RecordStore, random: usize) -> StoreResult<()> {
     envelope::check_memory(MEMORY)?;
     let deadline = BootInstant::now() + TIMEOUT;
     let name = RecordName::state("sweep");
@@ -54,14 +54,14 @@ pub(super) fn sweep(store: &mut impl RecordStore, random: usize) -> StoreResult<
     swept
 }
 
-struct Sweep<'a, S> {
-    store: &'a mut S,
+struct Sweep<'a> {
+    store: &'a mut dyn RecordStore,
     now: Now,
     deadline: BootInstant,
     progress: Progress,
 }
 
-impl<S: RecordStore> Sweep<'_, S> {
+impl Sweep<'_> {
     fn folder(&mut self, folder: &str) -> StoreResult<()> {
         let leaf = self.progress.0.get(folder).cloned().unwrap_or_default();
         let after = RecordName { folder: folder.into(), leaf };

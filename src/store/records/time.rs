@@ -22,7 +22,7 @@ const LONGEST_LEAP_MS: u64 = 24 * HOUR_MS;
 const LEAP_ACCEPTED_AFTER_MS: u64 = 7 * 24 * HOUR_MS;
 
 /// The store's time in milliseconds since 1970, for a log entry or a record of `--once`.
-pub(super) fn now_ms(store: &impl RecordStore) -> u64 {
+pub(super) fn now_ms(store: &dyn RecordStore) -> u64 {
     store.clock().now_ms().unwrap_or_else(wall_ms)
 }
 
@@ -36,7 +36,7 @@ pub(super) struct Now {
 
 impl Now {
     /// Estimates the current time from the store's clock. Call it after the store has replied to a request.
-    pub(super) fn of(store: &mut impl RecordStore, deadline: BootInstant) -> StoreResult<Self> {
+    pub(super) fn of(store: &mut dyn RecordStore, deadline: BootInstant) -> StoreResult<Self> {
         let Some(server_ms) = store.clock().now_ms() else { return Ok(Self { earliest_ms: 0, latest_ms: wall_ms() }) };
         if !store.may_share_clock() {
             return Ok(Self { earliest_ms: server_ms, latest_ms: server_ms });

@@ -35,14 +35,14 @@ impl LogWriter {
     }
 
     /// Writes the buffered entries. After a failure they stay buffered for the next call.
-    pub(super) fn flush(&mut self, store: &mut impl RecordStore, deadline: BootInstant) {
+    pub(super) fn flush(&mut self, store: &mut dyn RecordStore, deadline: BootInstant) {
         if self.is_due() && !deadline.left().is_zero() {
             self.failure = self.append(store, deadline).err();
         }
     }
 
     /// Stores the buffered entries as one item. Its name is a hash of its content, so a retry creates no duplicate.
-    fn append(&mut self, store: &mut impl RecordStore, deadline: BootInstant) -> StoreResult<()> {
+    fn append(&mut self, store: &mut dyn RecordStore, deadline: BootInstant) -> StoreResult<()> {
         let value = self.unlogged.encode();
         let hash = policy::fnv1a(value.iter().copied().map(u64::from));
         let name = RecordName::in_log(&spelling(store, &self.key), &format!("{ITEM}{:012x}", hash >> 16));
@@ -60,7 +60,7 @@ impl LogWriter {
     }
 
     /// Deletes the item that was written last, unless it has been compacted. Best effort.
-    pub(super) fn undo(&mut self, store: &mut impl RecordStore, deadline: BootInstant) {
+    pub(super) fn undo(&mut self, store: &mut dyn RecordStore, deadline: BootInstant) {
         let Some(name) = self.written.take() else { return };
         let Ok(record) = store.read_record(&name, deadline) else { return };
         let _ = store.commit(&[Change::delete(name, record.version)], deadline);
