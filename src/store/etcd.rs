@@ -138,7 +138,7 @@ impl Locking for Etcd {
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
-        self.wait_for_wake_up(claims, until)
+        self.await_wake_up(claims, until)
     }
 
     fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Inspection> {

@@ -143,7 +143,7 @@ impl Locking for Local {
     }
 
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
-        self.remove_unknown(key, shown, deadline)
+        self.delete_foreign(key, shown, deadline)
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {

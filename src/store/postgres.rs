@@ -99,7 +99,7 @@ impl Locking for Postgres {
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
-        self.await_change(claims, until)
+        self.await_wake_up(claims, until)
     }
 
     fn refresh_interval(&self, position: usize, next_expiry: Option<Duration>) -> Duration {

@@ -34,7 +34,7 @@ pub(super) struct BlockingQuery {
 }
 
 impl Consul {
-    pub(super) fn wait_for_wake_up(
+    pub(super) fn await_wake_up(
         &mut self,
         claims: &[(&Key, ClaimId)],
         until: BootInstant,

@@ -96,7 +96,7 @@ fn is_granted(kv: &KeyValue) -> bool {
 }
 
 impl Etcd {
-    pub(super) fn wait_for_wake_up(
+    pub(super) fn await_wake_up(
         &mut self,
         claims: &[(&Key, ClaimId)],
         until: BootInstant,

@@ -165,7 +165,7 @@ impl Local {
     }
 
     /// Frees a key whose state file is damaged or from a newer rlock, if the file still matches `shown`.
-    pub(super) fn remove_unknown(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
+    pub(super) fn delete_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
         let host = self.host()?;
         let locked = self.lock(&name_of(key), Access::Write, deadline)?;
         let Some(key_dir) = locked else { return Ok(false) };

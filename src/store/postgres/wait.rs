@@ -64,7 +64,7 @@ pub(super) fn rest(position: usize, next_expiry: Option<Duration>) -> Duration {
 }
 
 impl Postgres {
-    pub(super) fn await_change(
+    pub(super) fn await_wake_up(
         &mut self,
         claims: &[(&Key, ClaimId)],
         until: BootInstant,

@@ -30,7 +30,7 @@ impl Zk {
         Ok(paths)
     }
 
-    pub(super) fn wait_for_wake_up(
+    pub(super) fn await_wake_up(
         &mut self,
         claims: &[(&Key, ClaimId)],
         until: BootInstant,

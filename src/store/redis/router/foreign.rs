@@ -31,7 +31,7 @@ const DEAD_WAITER: &str = "the first waiter of this fair lock seems to be gone, 
 
 impl Router {
     /// Removes the lock if it still equals `shown`, and wakes its library's waiters. Warns of steps that fail.
-    pub(super) fn release_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
+    pub(super) fn delete_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
         let is_removed = self.route(key, deadline, |node| node.client.remove_if_unchanged(key, shown, deadline))?;
         // Run the follow-ups even if nothing was removed: an earlier try may have removed the key and lost its reply.
         for follow_up in FollowUp::after(key, shown) {

@@ -75,7 +75,7 @@ impl Locking for Router {
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
-        match self.listen_and_follow(claims, until) {
+        match self.await_wake_up(claims, until) {
             Err(error) if error.is_transient() => {
                 let is_exhausted = matches!(error, StoreError::HostExhausted(_));
                 let is_freed = if is_exhausted { self.free_descriptor() } else { false };
@@ -101,7 +101,7 @@ impl Locking for Router {
     }
 
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
-        self.release_foreign(key, shown, deadline)
+        self.delete_foreign(key, shown, deadline)
     }
 
     fn refresh_interval(&self, position: usize, lapse: Option<Duration>) -> Duration {

@@ -24,7 +24,7 @@ const MIGRATING: Duration = Duration::from_millis(200);
 impl Router {
     /// Implements [`Locking::wait`](crate::store::Locking::wait), and ends a holder's wait when the master changes. A
     /// replaced master keeps replying for seconds, so the holder must renew on the successor at once.
-    pub(super) fn listen_and_follow(
+    pub(super) fn await_wake_up(
         &mut self,
         claims: &[(&Key, ClaimId)],
         until: BootInstant,
