@@ -291,4 +291,4 @@ impl Settings {
 mod tests;
 
 #[cfg(test)]
-mod fleet;
+mod simulator;

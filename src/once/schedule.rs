@@ -96,7 +96,7 @@ impl Schedule {
 }
 
 #[cfg(test)]
-mod debian;
+mod debian_tests;
 
 #[cfg(test)]
 mod tests {

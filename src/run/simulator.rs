@@ -118,10 +118,8 @@ fn play(seed: u64, kind: Kind, bug: Option<Bug>) -> (Vec<Run>, Vec<Violation>) {
 }
 
 fn the_laws_hold(kind: Kind, seeds: u64) {
-    let only = kit::env_number("RLOCK_SEED");
-    let count = only.map_or(kit::seeds(seeds), |_| 1);
     let mut tally = Tally::default();
-    for seed in kit::seed()..kit::seed() + count {
+    for seed in kit::seed_range(kit::scaled(seeds)) {
         let (runs, violations) = play(seed, kind, None);
         for (index, run) in runs.iter().enumerate().filter(|_| !violations.is_empty()) {
             println!("{index}: {run:?}");
@@ -130,7 +128,7 @@ fn the_laws_hold(kind: Kind, seeds: u64) {
         tally.add(&runs);
     }
     println!("{kind:?}: {tally:?}");
-    assert!(only.is_some() || tally.covers(mix(kind)));
+    assert!(kit::only_seed().is_some() || tally.covers(mix(kind)));
 }
 
 #[test]

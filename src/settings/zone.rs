@@ -41,7 +41,7 @@ struct Zones {
 
 fn zones() -> Zones {
     #[cfg(test)]
-    if let Some(posix) = super::fleet::zone() {
+    if let Some(posix) = super::simulator::zone() {
         return Zones { cron_tz: None, tz: None, host: Zone::new(HOST_ZONE.into(), parse(posix)) };
     }
     ZONES.clone()

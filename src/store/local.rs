@@ -26,7 +26,7 @@ mod mirror;
 mod once;
 mod ops;
 #[cfg(test)]
-mod power_cuts;
+mod power_cut_tests;
 mod sweep;
 mod synced;
 mod transfer;

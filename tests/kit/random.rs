@@ -1,10 +1,22 @@
 //! Seeded random numbers.
 
+use std::ops::Range;
 use std::time::Duration;
 
 /// `RLOCK_SEED`, or the seed that a long form has drawn (`RLOCK_FIRST`), or else always the same.
 pub fn seed() -> u64 {
-    env_number("RLOCK_SEED").or_else(|| env_number("RLOCK_FIRST")).unwrap_or(1)
+    only_seed().or_else(|| env_number("RLOCK_FIRST")).unwrap_or(1)
+}
+
+/// The seed of `RLOCK_SEED`, which a simulator plays alone.
+pub fn only_seed() -> Option<u64> {
+    env_number("RLOCK_SEED")
+}
+
+/// The seeds that a simulator plays: [`only_seed`], or else `RLOCK_SEEDS` or `count` of them, from [`seed`] on.
+pub fn seed_range(count: u64) -> Range<u64> {
+    let count = if only_seed().is_some() { 1 } else { env_number("RLOCK_SEEDS").unwrap_or(count) };
+    seed()..seed() + count
 }
 
 /// The number in an environment variable, if it is set.

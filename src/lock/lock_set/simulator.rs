@@ -481,7 +481,7 @@ fn all_keys_or_none_are_held_at_length() {
 }
 
 fn the_laws_hold(seeds: u64) {
-    let first = kit::env_number("RLOCK_FIRST").unwrap_or(0);
+    let first = kit::seed();
     let mut started = Counts::new();
     for seed in first..first + seeds {
         for (kind, count) in play(seed, None).unwrap_or_else(|law| panic!("seed {seed}: {law}")) {

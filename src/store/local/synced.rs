@@ -100,7 +100,7 @@ impl SyncedFiles {
 
 fn sync(file: impl AsFd) -> nix::Result<()> {
     #[cfg(test)]
-    super::power_cuts::note_sync(&file);
+    super::power_cut_tests::note_sync(&file);
     fsync(file)
 }
 

@@ -116,10 +116,10 @@ fn play(seed: u64, is_traced: bool) -> Verdict<BTreeSet<&'static str>> {
 
 #[test]
 fn the_laws_hold_through_promotions_that_lose_commits() {
-    if let Some(seed) = kit::env_number("RLOCK_SEED") {
+    if let Some(seed) = kit::only_seed() {
         return assert_eq!(play(seed, true).err(), None);
     }
-    let seeds = kit::seed()..kit::seed() + kit::seeds(SEEDS);
+    let seeds = kit::seed_range(kit::scaled(SEEDS));
     let mut seen = BTreeSet::new();
     for seed in seeds {
         seen.extend(play(seed, false).unwrap_or_else(|law| panic!("RLOCK_SEED={seed} breaks the law that {law}")));

@@ -90,10 +90,10 @@ fn no_law_breaks_where_everybody_pauses() {
         }
         plan
     };
-    if let Some(seed) = kit::env_number("RLOCK_SEED") {
+    if let Some(seed) = kit::only_seed() {
         return assert_eq!(super::world::play(plan(seed), seed, None, true).1, None);
     }
-    let (counts, broken) = play(kit::env_number("RLOCK_FIRST").unwrap_or(0), seeds, None, plan);
+    let (counts, broken) = play(kit::seed(), seeds, None, plan);
     println!("{seeds} seeds: {} pauses, {} resumed", counts.pauses, counts.resumes);
     assert!(broken.is_empty(), "{} broke a law: {:#?}", broken.len(), &broken[..broken.len().min(10)]);
     assert!(counts.resumes > seeds / 2, "{counts:?}");
@@ -113,10 +113,10 @@ fn pool(seed: u64) -> Plan {
 #[test]
 fn no_slot_is_shared_across_a_pause() {
     let seeds = kit::seeds(4000).div_ceil(5);
-    if let Some(seed) = kit::env_number("RLOCK_SEED") {
+    if let Some(seed) = kit::only_seed() {
         return assert_eq!(super::world::play(pool(seed), seed, None, true).1, None);
     }
-    let (counts, broken) = play(kit::env_number("RLOCK_FIRST").unwrap_or(0), seeds, None, pool);
+    let (counts, broken) = play(kit::seed(), seeds, None, pool);
     println!("{seeds} seeds: {} slots, {} pauses, {} resumed", counts.slots, counts.pauses, counts.resumes);
     assert!(broken.is_empty(), "{} broke a law: {:#?}", broken.len(), &broken[..broken.len().min(10)]);
     assert!(counts.slots > 5 * seeds && counts.resumes > seeds / 10, "{counts:?}");

@@ -66,14 +66,14 @@ pub(crate) fn first_to_break(
 
 #[test]
 fn the_laws_hold_in_every_world() {
-    if let Some(seed) = env_number("RLOCK_SEED") {
+    if let Some(seed) = kit::only_seed() {
         let (counts, broken) = world::play(Plan::of(seed), seed, None, true);
         println!("{counts:#?}");
         assert_eq!(broken, None);
         return;
     }
     let seeds = kit::seeds(SEEDS);
-    let (counts, broken) = play(env_number("RLOCK_FIRST").unwrap_or(0), seeds, None, Plan::of);
+    let (counts, broken) = play(kit::seed(), seeds, None, Plan::of);
     println!("{seeds} seeds: {counts:#?}");
     for Broken { seed, kind, law } in broken.iter().take(20) {
         println!("seed {seed} ({kind:?}): {law}");

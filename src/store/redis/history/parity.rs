@@ -188,11 +188,9 @@ fn same(path: &str, rust: &Value, lua: &Value) -> Result<(), String> {
 #[test]
 #[ignore = "needs Redis"]
 fn the_totals_of_lua_and_rust_agree() {
-    let first = kit::env_number("RLOCK_SEED");
-    let count = first.map_or(kit::env_number("RLOCK_SEEDS").unwrap_or(SEEDS), |_| 1);
     let server = Server::start();
     let mut script = Script::load(&server, SOURCE);
-    for seed in kit::seed()..kit::seed() + count {
+    for seed in kit::seed_range(SEEDS) {
         script.compare(&events(seed)).unwrap_or_else(|what| panic!("RLOCK_SEED={seed}: {what}"));
     }
 }

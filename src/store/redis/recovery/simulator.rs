@@ -46,10 +46,10 @@ fn add(total: &mut Counts, counts: Counts) {
 
 #[test]
 fn the_laws_hold_when_data_is_lost() {
-    if let Some(seed) = env_number("RLOCK_SEED") {
+    if let Some(seed) = kit::only_seed() {
         return assert_eq!(world::play(seed, None, true).1, None);
     }
-    let first = env_number("RLOCK_FIRST").unwrap_or(0);
+    let first = kit::seed();
     let seeds = env_number("RLOCK_SEEDS").unwrap_or(SEEDS);
     let cores = std::thread::available_parallelism().map_or(2, usize::from);
     let mut total = Counts::new();

@@ -27,10 +27,10 @@ const MOST_SEEDS: u64 = 10_000;
 
 #[test]
 fn the_laws_hold_through_a_promotion_and_a_heal() {
-    if let Some(seed) = kit::env_number("RLOCK_SEED") {
+    if let Some(seed) = kit::only_seed() {
         return assert_eq!(play(seed, None, true).broken, []);
     }
-    let seeds = kit::seed()..kit::seed() + kit::env_number("RLOCK_SEEDS").unwrap_or(SEEDS);
+    let seeds = kit::seed_range(SEEDS);
     let cores = std::thread::available_parallelism().map_or(2, usize::from);
     let play_share = |core| {
         let share = seeds.clone().skip(core).step_by(cores);

@@ -61,7 +61,7 @@ end";
 #[ignore = "needs Redis"]
 fn the_model_of_recovery_and_the_script_agree() {
     // Default to a fixed seed, because not every seed produces all the rare cases that this test requires.
-    let seed = kit::env_number("RLOCK_SEED").unwrap_or(1);
+    let seed = kit::only_seed().unwrap_or(1);
     let operations = kit::env_number("RLOCK_OPS").unwrap_or(OPERATIONS);
     let server = Server::start();
     let mut connection = server.connect();

@@ -6,8 +6,8 @@
 //! (`product.rs`). Cron, the store and the commands are simulated. `model.rs` says what must happen.
 //!
 //! ```sh
-//! RLOCK_SEEDS=100 cargo test --lib settings::fleet -- --ignored
-//! RLOCK_SEED=7 cargo test --lib settings::fleet::a_year -- --ignored --nocapture
+//! RLOCK_SEEDS=100 cargo test --lib settings::simulator -- --ignored
+//! RLOCK_SEED=7 cargo test --lib settings::simulator::a_year -- --ignored --nocapture
 //! ```
 
 mod alerts;
@@ -75,10 +75,8 @@ fn assert_no_mismatch(seed: u64, tally: &Tally) {
 #[test]
 #[ignore = "slow: takes 20 s"]
 fn a_year_has_no_missed_and_no_false_alarm() {
-    let only = kit::env_number("RLOCK_SEED");
-    let count = only.map_or(kit::env_number("RLOCK_SEEDS").unwrap_or(SEEDS), |_| 1);
     let mut tally = Tally::default();
-    for seed in kit::seed()..kit::seed() + count {
+    for seed in kit::seed_range(SEEDS) {
         play(seed, |_| true, None, &mut tally);
         assert_no_mismatch(seed, &tally);
     }
@@ -89,7 +87,7 @@ fn a_year_has_no_missed_and_no_false_alarm() {
         "the model leaves too much open"
     );
     let reasons = [Reason::Failure, Reason::Host, Reason::Overdue, Reason::Stuck];
-    assert!(only.is_some() || tally.reasons.keys().eq(&reasons), "some reason never came alone");
+    assert!(kit::only_seed().is_some() || tally.reasons.keys().eq(&reasons), "some reason never came alone");
 }
 
 #[test]
