@@ -1,6 +1,7 @@
 //! Parses the command line, or explains in one line what is wrong with it. Values stay text; `settings` interprets them.
 
 mod acquire_release;
+mod common_codes;
 mod dashes;
 mod doctor;
 mod fence;

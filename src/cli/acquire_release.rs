@@ -6,6 +6,7 @@ use std::ffi::OsString;
 
 use clap::{Args, ValueEnum, ValueHint};
 
+use super::common_codes::common_codes;
 use super::lock::LockArgs;
 
 /// The arguments of `acquire`.
@@ -91,31 +92,30 @@ Examples:
   rlock acquire -k job:deploy --follow-job --format env >> \"$GITHUB_ENV\"
   rlock acquire -k job:deploy --ttl 3d --next --label 'release freeze'";
 
-const AFTER_RENEW: &str = "\
-Exit codes:
+const AFTER_RENEW: &str = concat!(
+    "Exit codes:
   0    renewed
-  64   a usage error, or the claim belongs to a run or to another key
-  69   the store is unreachable or failing
-  70   an internal error in rlock
-  71   the operating system refused something that rlock needs
-  77   refused by the store: login or permission
+  64   a usage error, or the claim belongs to a run or to another key",
+    common_codes!(69, 70, 71, 77),
+    "
   78   bad configuration, a store without acquire, or a claim from another store
   79   the claim no longer holds the key
 
 Examples:
-  rlock renew \"$RLOCK_CLAIM\" || exit";
+  rlock renew \"$RLOCK_CLAIM\" || exit"
+);
 
-const AFTER_RELEASE: &str = "\
-Exit codes:
+const AFTER_RELEASE: &str = concat!(
+    "Exit codes:
   0    released now or before, expired with no other holder on record, or CLAIM is empty
-  64   a usage error, a claim of a run or of another key, or a call inside a run that has adopted it
-  69   the store is unreachable or failing
-  70   an internal error in rlock
-  71   the operating system refused something that rlock needs
+  64   a usage error, a claim of a run or of another key, or a call inside a run that has adopted it",
+    common_codes!(69, 70, 71),
+    "
   75   not released: a run has adopted the claim, on another host or beyond --wait
   77   refused by the store: login or permission
   78   bad configuration, a store without acquire, or a claim from another store
   79   the lease had ended, and someone else got the key or the store cannot tell
 
 Examples:
-  rlock release \"$claim\"";
+  rlock release \"$claim\""
+);

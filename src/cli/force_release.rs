@@ -6,6 +6,8 @@ use std::ffi::OsString;
 
 use clap::{Args, ValueHint};
 
+use super::common_codes::common_codes;
+
 /// The arguments of `force-release`.
 #[derive(Debug, Args)]
 #[command(after_long_help = AFTER_FORCE_RELEASE)]
@@ -33,18 +35,18 @@ pub struct ForceRelease {
     pub wait: Option<String>,
 }
 
-const AFTER_FORCE_RELEASE: &str = "\
-Exit codes:
+const AFTER_FORCE_RELEASE: &str = concat!(
+    "Exit codes:
   0    the key was released or was not held, or the waiter was removed
   1    left alone: not confirmed, held by another claim, or another program's lock not removed
-  64   a usage error, a pattern in place of a key, or no terminal to confirm on: use --yes
-  69   the store is unreachable or failing
-  70   an internal error in rlock
-  71   the operating system refused something that rlock needs
+  64   a usage error, a pattern in place of a key, or no terminal to confirm on: use --yes",
+    common_codes!(69, 70, 71),
+    "
   75   the holder was told to stop, but still had the key when the wait ended
   77   refused by the store: login or permission
   78   bad configuration
 
 Examples:
   rlock force-release job:backup
-  rlock force-release --yes --claim 0123456789abcdef0123456789abcdef job:backup";
+  rlock force-release --yes --claim 0123456789abcdef0123456789abcdef job:backup"
+);

@@ -8,6 +8,7 @@ use clap::builder::Resettable;
 use clap::{Arg, Args, Id, ValueHint};
 
 use super::acquire_release::Format;
+use super::common_codes::common_codes;
 use super::lock::LockArgs;
 use super::run::{OnLostArg, RunArgs};
 
@@ -111,13 +112,12 @@ fn as_in_flock(arg: Arg) -> Arg {
     }
 }
 
-const AFTER_HOLD: &str = "\
-Exit codes:
+const AFTER_HOLD: &str = concat!(
+    "Exit codes:
   0    the lock is held; with -u, the descriptor has no lock any more
-  64   a usage error, a descriptor that cannot be used, or a wait that could never end
-  69   the store is unreachable or failing
-  70   an internal error in rlock
-  71   the operating system refused something that rlock needs
+  64   a usage error, a descriptor that cannot be used, or a wait that could never end",
+    common_codes!(69, 70, 71),
+    "
   73   the report cannot be opened
   75   busy, superseded, or removed from the queue (-E changes the code); the CI job had ended; with -u, not released yet
   77   refused by the store: login or permission
@@ -128,4 +128,5 @@ Exit codes:
 Examples:
   exec 9>/run/lock/sync; rlock hold -n -k job:sync 9 || exit
   ( rlock hold -k job:deploy 9 || exit; ./deploy.sh; exit ) 9>/tmp/deploy
-  rlock hold -u 9";
+  rlock hold -u 9"
+);

@@ -6,6 +6,8 @@ use std::ffi::OsString;
 
 use clap::{Args, Subcommand, ValueHint};
 
+use super::common_codes::common_codes;
+
 /// The subcommands that read the log.
 #[derive(Debug, Subcommand)]
 pub enum MonitorArgs {
@@ -146,48 +148,43 @@ pub struct CheckArgs {
     pub max_queue: Option<String>,
 }
 
-const AFTER_HISTORY: &str = "\
-Exit codes:
-  0    done, even if there are no entries
-  64   a usage error
-  69   the store is unreachable or failing
-  70   an internal error in rlock
-  71   the operating system refused something that rlock needs
-  77   refused by the store: login or permission
+const AFTER_HISTORY: &str = concat!(
+    "Exit codes:
+  0    done, even if there are no entries",
+    common_codes!(64, 69, 70, 71, 77),
+    "
   78   bad configuration, a server that keeps no log, or a damaged log
 
 Examples:
   rlock history job:backup
-  rlock history --failed --since 24h";
+  rlock history --failed --since 24h"
+);
 
-const AFTER_STATS: &str = "\
-Exit codes:
-  0    done, even if no key matches
-  64   a usage error
-  69   the store is unreachable or failing
-  70   an internal error in rlock
-  71   the operating system refused something that rlock needs
-  77   refused by the store: login or permission
+const AFTER_STATS: &str = concat!(
+    "Exit codes:
+  0    done, even if no key matches",
+    common_codes!(64, 69, 70, 71, 77),
+    "
   78   bad configuration, a server that keeps no log, or a damaged log
 
 Examples:
   rlock stats
-  rlock stats --since 24h 'job:*'";
+  rlock stats --since 24h 'job:*'"
+);
 
-const AFTER_METRICS: &str = "\
-Exit codes:
-  0    done
-  64   a usage error
-  69   the store is unreachable or failing
-  70   an internal error in rlock
-  71   the operating system refused something that rlock needs
+const AFTER_METRICS: &str = concat!(
+    "Exit codes:
+  0    done",
+    common_codes!(64, 69, 70, 71),
+    "
   73   the file of --output cannot be written
   77   refused by the store: login or permission
   78   bad configuration, or a key is damaged and only the others are shown
 
 Examples:
   rlock metrics 'job:*'
-  rlock metrics --output rlock.prom";
+  rlock metrics --output rlock.prom"
+);
 
 const AFTER_CHECK: &str = "\
 Exit codes:
@@ -205,34 +202,30 @@ Examples:
   rlock check job:backup --max-age 25h --max-held 2h
   rlock check -q job:deploy --max-queue 5";
 
-const AFTER_STATUS: &str = "\
-Exit codes:
+const AFTER_STATUS: &str = concat!(
+    "Exit codes:
   0    no job has a problem
-  1    at least one has, or there is no job, or none for one of the patterns
-  64   a usage error
-  69   the store is unreachable or failing
-  70   an internal error in rlock
-  71   the operating system refused something that rlock needs
-  77   refused by the store: login or permission
+  1    at least one has, or there is no job, or none for one of the patterns",
+    common_codes!(64, 69, 70, 71, 77),
+    "
   78   bad configuration, or a log that is turned off, or a damaged log or record
 
 Examples:
   rlock status
-  rlock status -q 'job:*'";
+  rlock status -q 'job:*'"
+);
 
-const AFTER_RETIRE: &str = "\
-Exit codes:
+const AFTER_RETIRE: &str = concat!(
+    "Exit codes:
   0    every job is retired, or its problems are dismissed
-  1    at least one is unknown, is still expected, or has nothing to dismiss
-  64   a usage error
-  69   the store is unreachable or failing
-  70   an internal error in rlock
-  71   the operating system refused something that rlock needs
-  77   refused by the store: login or permission
+  1    at least one is unknown, is still expected, or has nothing to dismiss",
+    common_codes!(64, 69, 70, 71, 77),
+    "
   78   bad configuration, or a log that is turned off or damaged
 
 Examples:
   rlock retire --dismiss job:backup
   rlock retire job:backup
   rlock retire --job prune job:backup
-  rlock retire --host web2 job:backup";
+  rlock retire --host web2 job:backup"
+);

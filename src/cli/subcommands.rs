@@ -7,6 +7,7 @@ use std::ffi::OsString;
 use clap::{Parser, Subcommand, ValueEnum, ValueHint};
 
 use super::acquire_release::{AcquireArgs, ReleaseArgs, RenewArgs};
+use super::common_codes::common_codes;
 use super::force_release::ForceRelease;
 use super::global::Global;
 use super::run::RunArgs;
@@ -164,49 +165,43 @@ Examples:
   rlock list --all '*schedule*'
   rlock force-release job:backup";
 
-const AFTER_INSPECT: &str = "\
-Exit codes:
+const AFTER_INSPECT: &str = concat!(
+    "Exit codes:
   0    every key is held
-  1    at least one is free
-  64   a usage error
-  69   the store is unreachable or failing
-  70   an internal error in rlock
-  71   the operating system refused something that rlock needs
-  77   refused by the store: login or permission
+  1    at least one is free",
+    common_codes!(64, 69, 70, 71, 77),
+    "
   78   bad configuration, or a key is damaged and only the others are shown
 
 Examples:
   rlock inspect job:backup
-  rlock inspect --json job:backup | jq -r .holders[].host";
+  rlock inspect --json job:backup | jq -r .holders[].host"
+);
 
-const AFTER_LIST: &str = "\
-Exit codes:
-  0    done, even if no key matches
-  64   a usage error
-  69   the store is unreachable or failing
-  70   an internal error in rlock
-  71   the operating system refused something that rlock needs
-  77   refused by the store: login or permission
+const AFTER_LIST: &str = concat!(
+    "Exit codes:
+  0    done, even if no key matches",
+    common_codes!(64, 69, 70, 71, 77),
+    "
   78   bad configuration, or a key is damaged and only the others are shown
 
 Examples:
   rlock list
-  rlock list 'job:*'";
+  rlock list 'job:*'"
+);
 
-const AFTER_TTL: &str = "\
-Exit codes:
+const AFTER_TTL: &str = concat!(
+    "Exit codes:
   0    every key is held
-  1    at least one is free
-  64   a usage error
-  69   the store is unreachable or failing
-  70   an internal error in rlock
-  71   the operating system refused something that rlock needs
-  77   refused by the store: login or permission
+  1    at least one is free",
+    common_codes!(64, 69, 70, 71, 77),
+    "
   78   bad configuration, or a key is damaged and only the others are shown
 
 Examples:
   rlock ttl job:backup
-  rlock ttl --ms job:backup";
+  rlock ttl --ms job:backup"
+);
 
 const AFTER_COMPLETIONS: &str = "\
 Exit codes:

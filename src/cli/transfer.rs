@@ -6,6 +6,8 @@ use std::ffi::OsString;
 
 use clap::{Subcommand, ValueHint};
 
+use super::common_codes::common_codes;
+
 /// The subcommands that move records between stores.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TransferArgs {
@@ -32,31 +34,31 @@ pub(crate) enum TransferArgs {
     },
 }
 
-const AFTER_EXPORT: &str = "\
-Exit codes:
+const AFTER_EXPORT: &str = concat!(
+    "Exit codes:
   0    done, even if some keys are held
-  1    the store has nothing to export, or nothing that matches
-  64   a usage error
-  69   the store is unreachable or failing
-  70   an internal error in rlock
+  1    the store has nothing to export, or nothing that matches",
+    common_codes!(64, 69, 70),
+    "
   71   stdout cannot be written, or the operating system refused something else
   77   refused by the store: the login, or some keys, which are left out
   78   bad configuration, or some keys are damaged and are left out
 
 Examples:
   rlock export > records.jsonl
-  rlock export 'job:*'";
+  rlock export 'job:*'"
+);
 
-const AFTER_IMPORT: &str = "\
-Exit codes:
+const AFTER_IMPORT: &str = concat!(
+    "Exit codes:
   0    every record is in the store
   1    some records are left out; stderr names their keys
   64   a usage error, or a file cannot be opened
-  69   the store is unreachable or failing; repeat the import
-  70   an internal error in rlock
-  71   the operating system refused something that rlock needs
-  77   refused by the store: login or permission
+  69   the store is unreachable or failing; repeat the import",
+    common_codes!(70, 71, 77),
+    "
   78   bad configuration, a damaged key, or a cut, damaged or newer export
 
 Examples:
-  rlock import records.jsonl";
+  rlock import records.jsonl"
+);
