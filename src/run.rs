@@ -1,9 +1,9 @@
 //! `rlock run`: acquire, spawn, supervise, release.
 //!
 //! `supervisor` decides what happens next, without I/O. `event_loop` carries that out on the main thread, which owns
-//! the deadline. It leaves the store, name look-ups and pipes that could be full to other threads. `context` is the
-//! state of the run, `ending` decides its result, and `reporter` prints both. `admission` adds the steps of `--once`
-//! and `--supersede=N`.
+//! the deadline. It leaves the store, name look-ups and pipes that could be full to other threads. `context` has the
+//! run's claims and its `state`, `ending` decides its result, and `reporter` prints both. `admission` adds the steps of
+//! `--once` and `--supersede=N`.
 
 mod acquire;
 mod admission;
@@ -29,7 +29,7 @@ pub(crate) mod renewer;
 mod reporter;
 mod script_link;
 mod setup;
-mod stage;
+mod state;
 mod stderr_relay;
 mod work;
 // These modules are part of the released Rust interface.
@@ -86,7 +86,7 @@ fn supervise(
     context.clean_up();
     let lagging = context.kept_stderr.take().and_then(KeptStderr::flush);
     context.on_end(&result);
-    if let (Some(program), Ok(exit), ExitKind::Ok) = (program, &result, context.outcome)
+    if let (Some(program), Ok(exit), ExitKind::Ok) = (program, &result, context.state.outcome())
         && let Some(hint) = report::failure_hint(program, *exit)
     {
         reporter.warning(&hint);
@@ -98,7 +98,7 @@ fn supervise(
         emptied_stdout::warn(&context, &reporter);
     }
     reporter.finish(&context, &summary, file.unwrap_or_default());
-    let was_stopped = context.outcome != ExitKind::Ok || context.cause.is_some();
+    let was_stopped = context.state.outcome() != ExitKind::Ok || context.state.cause().is_some();
     if let Some(relay) = lagging.filter(|_| !was_stopped) {
         relay.wait_for_reader(run.max_runtime);
     }

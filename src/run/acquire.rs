@@ -164,7 +164,7 @@ impl Acquisition<'_> {
                     return Ok(result);
                 }
             }
-            let since = if let Goal::FullLease(requested) = goal { Some(requested) } else { context.granted };
+            let since = if let Goal::FullLease(requested) = goal { Some(requested) } else { context.state.granted() };
             let deadline = since.map(|since| since + context.settings.store.timeout);
             if deadline.is_some_and(|deadline| BootInstant::now() >= deadline) {
                 return Ok(lost(context, reporter, Loss::Late));
@@ -217,7 +217,7 @@ impl Acquisition<'_> {
                 self.lock.send_to(context.members.ids(), ClaimCommand::Renew);
                 None
             }
-            Input::Renewed { sent, .. } if is_set && Some(sent) < context.granted => None,
+            Input::Renewed { sent, .. } if is_set && Some(sent) < context.state.granted() => None,
             Input::Granted { sent, .. } | Input::Renewed { sent, .. } => {
                 // Accept only a fresh lease. If this process was stopped after the reply, wait for the next renewal.
                 (BootInstant::now().since(sent) < timing::renew_every(context.ttl)).then_some(WaitResult::Held)
@@ -231,7 +231,7 @@ impl Acquisition<'_> {
 }
 
 fn lost(context: &mut RunContext<'_>, reporter: &mut Reporter, loss: Loss) -> WaitResult {
-    context.outcome = ExitKind::Lost;
+    context.state.on_lost();
     reporter.lost(context, loss);
     WaitResult::Failed(ExitKind::Lost.exit())
 }

@@ -10,7 +10,7 @@ use crate::exit::{Exit, ExitKind};
 use crate::history::Cause;
 use crate::lock::handle::LockHandle;
 use crate::lock::member::MemberId;
-use crate::lock::message::{AcquireFailure, ClaimCommand, ClaimEvent, Release};
+use crate::lock::message::{AcquireFailure, ClaimCommand, ClaimEvent};
 use crate::store::KeyStatus;
 
 /// Processes the pending events of `lock` until one yields an input for the supervisor, and returns that input.
@@ -65,7 +65,7 @@ fn apply(
         ClaimEvent::NotObtained(failure) => {
             reporter.record_removal(lock.removal());
             if let (AcquireFailure::Removed, Some(Detail::Superseded(successor))) = (&failure, lock.detail(member)) {
-                context.cause = Some(Cause::Superseded);
+                context.state.note_cause(Cause::Superseded);
                 reporter.record_successor(&successor);
             }
             return Some(Input::NotObtained(not_obtained(context, reporter, member, failure)));
@@ -79,11 +79,11 @@ fn apply(
         }
         ClaimEvent::NotRenewed(error) => reporter.not_renewed(context, error),
         ClaimEvent::Lost(loss, status) => {
-            context.status_at_loss = status;
+            context.state.note_status_at_loss(status);
             return Some(Input::Lost(loss));
         }
         ClaimEvent::Released(release) => {
-            context.may_still_hold = matches!(release, Release::Unanswered(_));
+            context.state.on_released(&release);
             reporter.released(context, &release);
             return Some(Input::Released);
         }
@@ -124,7 +124,7 @@ fn detect_deadlock(context: &mut RunContext<'_>, reporter: &mut Reporter, member
         return;
     }
     if let Some(deadlock) = context.find_deadlock(member, status) {
-        context.outcome = ExitKind::Usage;
+        context.state.on_not_run(ExitKind::Usage);
         reporter.deadlock(context, deadlock);
     } else if context.is_held_by_own_job(member, status) {
         reporter.held_by_own_job(context);
@@ -133,5 +133,5 @@ fn detect_deadlock(context: &mut RunContext<'_>, reporter: &mut Reporter, member
 
 /// Whether a deadlock has been detected. During a wait, only a deadlock sets the outcome to a usage error.
 fn is_deadlocked(context: &RunContext<'_>) -> bool {
-    context.outcome == ExitKind::Usage
+    context.state.outcome() == ExitKind::Usage
 }

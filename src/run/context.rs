@@ -1,4 +1,4 @@
-//! The state of one run: its settings, its claims, how far it has come, and its outcome. It prints nothing.
+//! What the parts of one run share: its settings, its claims and its state. It prints nothing.
 
 use std::time::Duration;
 
@@ -8,9 +8,8 @@ use super::enclosing::{Enclosing, OuterClaim};
 use super::kept_stderr::KeptStderr;
 use super::members::{Level, Members};
 use super::own_job;
-use super::stage::Stage;
+use super::state::RunState;
 use super::work::Work;
-use crate::child::ChildStatus;
 use crate::child::mark::Mark;
 use crate::ci;
 use crate::claim::{ClaimId, ClaimOptions, Detail, Entry, metadata};
@@ -50,23 +49,9 @@ pub(super) struct RunContext<'a> {
     pub(super) began: BootInstant,
     /// The last of the run's claims for which the store replied with a truncated list of the key's holders.
     pub(super) last_crowded: Option<MemberId>,
-    stage: Stage,
+    pub(super) state: RunState,
     /// The result of the `--once` check before the lock; `None` while that check is pending.
     pub(super) precheck: Option<PrecheckResult>,
-    pub(super) granted: Option<BootInstant>,
-    /// When the command ended, or the run ended without starting it.
-    pub(super) ended: Option<BootInstant>,
-    /// The release went unanswered, so the claims may hold for a while yet.
-    pub(super) may_still_hold: bool,
-    /// How the run ends, as far as is known.
-    pub(super) outcome: ExitKind,
-    pub(super) cause: Option<Cause>,
-    /// The status of the key when the store reported the lease lost.
-    pub(super) status_at_loss: Option<Box<KeyStatus>>,
-    /// The command's own exit code, if `--success-codes` has made it 0.
-    pub(super) command_code: Option<u8>,
-    /// When the `--once` ID was completed, by the store's clock, if the run is skipped for that reason.
-    pub(super) done_at_ms: Option<u64>,
     /// Captures the end of the command's stderr, with `--keep-stderr`.
     pub(super) kept_stderr: Option<KeptStderr>,
     /// The captured end of stderr, once the command has failed.
@@ -88,16 +73,8 @@ impl<'a> RunContext<'a> {
             requested_ttl: None,
             began: BootInstant::now(),
             last_crowded: None,
-            stage: Stage::SettingUp,
+            state: RunState::new(),
             precheck: run.once.as_ref().is_none_or(|once| once.again).then_some(PrecheckResult::Acquire),
-            granted: None,
-            ended: None,
-            may_still_hold: false,
-            outcome: ExitKind::Software,
-            cause: None,
-            status_at_loss: None,
-            command_code: None,
-            done_at_ms: None,
             kept_stderr: None,
             stderr: None,
         }
@@ -106,39 +83,6 @@ impl<'a> RunContext<'a> {
     /// The context of a `hold`, which serves the script in `work`.
     pub(super) fn of_hold(settings: &'a Settings, run: &'a RunSettings, enclosing: Enclosing, work: Work) -> Self {
         Self { enclosing, work, ..Self::new(settings, run) }
-    }
-
-    pub(super) fn stage(&self) -> Stage {
-        self.stage
-    }
-
-    pub(super) fn has_workers(&self) -> bool {
-        self.stage >= Stage::Asking
-    }
-
-    pub(super) fn is_spawned(&self) -> bool {
-        self.stage >= Stage::Spawned
-    }
-
-    pub(super) fn is_started(&self) -> bool {
-        self.stage == Stage::Started
-    }
-
-    pub(super) fn on_workers_started(&mut self) {
-        self.stage = Stage::Asking;
-    }
-
-    pub(super) fn on_spawned(&mut self) {
-        self.stage = Stage::Spawned;
-    }
-
-    /// Notes that the keeper will not start the command, even if it was told to.
-    pub(super) fn on_start_cancelled(&mut self) {
-        self.stage = Stage::Asking;
-    }
-
-    pub(super) fn on_started(&mut self) {
-        self.stage = Stage::Started;
     }
 
     /// Switches to a short provisional lease if the ttl is long. The lease is extended after the grant.
@@ -200,7 +144,7 @@ impl<'a> RunContext<'a> {
             record: record.clone(),
         });
         self.ttl = ttl;
-        self.granted = Some(BootInstant::now());
+        self.state.on_granted();
     }
 
     /// Returns the kind of deadlock if a holder of the key that the claim `member` waits for is waiting for this run.
@@ -246,14 +190,14 @@ impl<'a> RunContext<'a> {
 
     /// Sets the outcome of a wait that ended without the key, and returns the exit.
     pub(super) fn on_not_obtained(&mut self, failure: &AcquireFailure) -> Exit {
-        self.outcome = match failure {
+        let outcome = match failure {
             // The supervisor gave up the wait and has already chosen the exit status, so it ignores this value.
             AcquireFailure::GivenUp => return ExitKind::Software.exit(),
             AcquireFailure::Busy { .. } | AcquireFailure::QueueFull { .. } | AcquireFailure::Removed => ExitKind::Busy,
             AcquireFailure::HeldAround if self.work.meets_own_lock_as_busy(self.run) => ExitKind::Busy,
             AcquireFailure::HeldAround => ExitKind::Usage,
             AcquireFailure::Lost(_, status) => {
-                self.status_at_loss.clone_from(status);
+                self.state.note_status_at_loss(status.clone());
                 ExitKind::Lost
             }
             AcquireFailure::Silent { last, .. } if last.is_transient() => last.code(),
@@ -261,35 +205,16 @@ impl<'a> RunContext<'a> {
             AcquireFailure::Failed(error) => error.code(),
         };
         if matches!(failure, AcquireFailure::Busy { waited: Some(_), .. }) {
-            self.cause = Some(Cause::TimedOut);
+            self.state.note_cause(Cause::TimedOut);
         }
-        if self.outcome == ExitKind::Busy { Exit::Code(self.run.busy_code) } else { self.outcome.exit() }
-    }
-
-    /// Notes that the command's first process has ended. Returns its status, mapped to 0 if `--success-codes` lists it.
-    pub(super) fn on_command_ended(&mut self, status: ChildStatus) -> ChildStatus {
-        if self.outcome == ExitKind::Software {
-            self.outcome = ExitKind::Ok;
-        }
-        let mut listed = self.run.success_codes.iter().copied();
-        self.command_code = listed.find(|code| *code != 0 && status == ChildStatus::Code((*code).into()));
-        if self.command_code.is_some() { ChildStatus::Code(0) } else { status }
-    }
-
-    /// The command's own exit code, if `exit` is 0 only because of `--success-codes`.
-    pub(super) fn remapped_code(&self, exit: Exit) -> Option<u8> {
-        self.command_code.filter(|_| exit == Exit::Code(0))
-    }
-
-    /// Whether the command has run to its end, and exited with 0 under its lock.
-    pub(super) fn has_succeeded(&self, exit: Exit) -> bool {
-        self.is_started() && self.outcome == ExitKind::Ok && exit == Exit::Code(0) && self.cause.is_none()
+        self.state.on_not_run(outcome);
+        if outcome == ExitKind::Busy { Exit::Code(self.run.busy_code) } else { outcome.exit() }
     }
 
     /// Returns the claim of the `acquire` that this run adopts as a step, if any.
     pub(super) fn job(&self) -> Option<ClaimId> {
         let job = |outer: &OuterClaim| outer.info.acquired.then_some(outer.id);
-        if self.has_workers() {
+        if self.state.has_workers() {
             return self.members.ids_at(Level::Configured).filter_map(|id| job(self.members[id].outer.as_ref()?)).min();
         }
         let store = self.settings.store.url.name();
@@ -300,15 +225,8 @@ impl<'a> RunContext<'a> {
     /// error leaves unset.
     pub(super) fn on_end(&mut self, result: &anyhow::Result<Exit>) {
         if let Some(error) = result.as_ref().err().and_then(anyhow::Error::downcast_ref::<Error>) {
-            self.outcome = error.code;
+            self.state.on_error(error);
             self.owner = Owner::here(self.run);
-        }
-    }
-
-    /// Makes the keeper's death the outcome, unless the lease was already lost.
-    pub(super) fn on_keeper_gone(&mut self) {
-        if self.outcome != ExitKind::Lost {
-            self.outcome = ExitKind::Software;
         }
     }
 
@@ -360,7 +278,7 @@ impl<'a> RunContext<'a> {
     /// claims that it adopted. If the claims may still hold, their files stay, to show a nested run that waiting is no
     /// deadlock.
     pub(super) fn clean_up(&self) {
-        if !self.may_still_hold {
+        if !self.state.may_still_hold() {
             self.members.remove_closed_files();
         }
         self.members.touch_outer_files();

@@ -1,7 +1,7 @@
 //! Decides the result of a run, without I/O. The log, the report and the metrics all show this result.
 
 use super::context::RunContext;
-use super::stage::Stage;
+use super::state::Stage;
 use crate::exit::{Error, Exit, ExitKind};
 use crate::history::{ALREADY_DONE, Cause, LogEntry, RunResult, word};
 
@@ -27,14 +27,14 @@ pub(super) struct Ending {
 impl Ending {
     fn new(context: &RunContext<'_>, exit: Exit) -> Self {
         Self {
-            outcome: context.outcome,
+            outcome: context.state.outcome(),
             exit,
-            cause: context.cause,
+            cause: context.state.cause(),
             why: None,
-            is_revoked: context.status_at_loss.as_ref().is_some_and(|status| status.revocation.is_some()),
-            is_already_done: context.done_at_ms.is_some(),
+            is_revoked: context.state.status_at_loss().is_some_and(|status| status.revocation.is_some()),
+            is_already_done: context.state.done_at_ms().is_some(),
             has_exit_code: context.work.has_exit_code(),
-            stage: context.stage(),
+            stage: context.state.stage(),
         }
     }
 

@@ -214,7 +214,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             let input = match event {
                 KeeperEvent::Started { pid } => {
                     self.resources.job.first = Some(Pid::from_raw(pid));
-                    self.context.on_started();
+                    self.context.state.on_started();
                     self.plan_count();
                     Input::Started
                 }
@@ -233,7 +233,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
                     // Read signals first: one sent to the whole process group may be what ended the command.
                     self.read_signals();
                     self.resources.job.first = None;
-                    Input::Ended(self.context.on_command_ended(status))
+                    Input::Ended(self.context.state.on_command_ended(status, &self.context.run.success_codes))
                 }
                 // Ignore the event's details: rlock sends its own KILL next, and finds any survivors itself.
                 KeeperEvent::Signalled { .. } | KeeperEvent::Killed { .. } => Input::KeeperActed,
@@ -307,7 +307,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             Action::ArmKeeper(deadlines) => {
                 let keeper = self.keeper()?;
                 keeper.set_deadlines(deadlines, self.supervisor.lease().map(Lease::ends_at));
-                if self.context.is_spawned() {
+                if self.context.state.is_spawned() {
                     keeper.resume();
                 }
             }
@@ -368,7 +368,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     fn spawn(&mut self) -> Option<Input> {
         self.reporter.before_spawn(self.context);
         after_kill::prepare(self.context);
-        self.context.on_spawned();
+        self.context.state.on_spawned();
         if let Some(kept) = &mut self.context.kept_stderr {
             kept.begin();
         }
@@ -390,7 +390,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             return Input::KeeperActed;
         }
         let error = self.resources.program.not_started(errno);
-        self.context.outcome = error.code;
+        self.context.state.on_error(&error);
         self.reporter.not_started(&error);
         Input::NotStarted(error.code.number())
     }
@@ -401,7 +401,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         for _ in 0..3 {
             self.note_client();
         }
-        self.context.on_keeper_gone();
+        self.context.state.on_keeper_gone();
         self.reporter.keeper_gone(self.context);
         Input::KeeperGone
     }
@@ -413,14 +413,14 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         }
         self.note_client();
         self.end_serving_script();
-        self.context.outcome = ExitKind::Lost;
+        self.context.state.on_lost();
         self.lost_lease_end = self.supervisor.lease().map(Lease::ends_at);
         self.reporter.lost(self.context, loss);
     }
 
     fn overran(&mut self) {
         self.note_client();
-        self.context.outcome = ExitKind::MaxRuntime;
+        self.context.state.on_overrun();
         self.reporter.overran(self.context);
     }
 
@@ -435,7 +435,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
 
     fn signal_tree(&self, number: i32) {
         let job = &self.resources.job;
-        let is_lost = self.context.outcome == ExitKind::Lost;
+        let is_lost = self.context.state.outcome() == ExitKind::Lost;
         if is_lost && self.keeper().is_some_and(|keeper| !keeper.take_first_signal()) {
             return;
         }
@@ -453,7 +453,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         let is_exempt = self.context.run.on_lost == OnLost::Warn
             || self.keeper().is_some_and(Keeper::has_paused)
             || self.reporter.has_reported_hidden();
-        if killed_at > end && self.context.is_started() && !is_exempt {
+        if killed_at > end && self.context.state.is_started() && !is_exempt {
             self.reporter.killed_late(self.context, killed_at.since(end));
         }
     }
@@ -471,7 +471,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     /// Checks whether the keeper has stopped the command, and if so treats the lease as lost. Call it after finding
     /// that processes have ended: the keeper's own message would arrive only after the release has begun.
     fn notice_cut_short(&mut self) {
-        if self.context.outcome != ExitKind::Lost && self.keeper().is_some_and(Keeper::has_cut_short) {
+        if self.context.state.outcome() != ExitKind::Lost && self.keeper().is_some_and(Keeper::has_cut_short) {
             self.feed(Input::KeeperActed);
         }
     }
@@ -507,7 +507,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         let Some(PlannedRelease { mut retry_until, keep_until }) = self.planned_release.take() else { return };
         let now = BootInstant::now();
         let outlasts_lease = self.context.blocks_after_outage().is_some() || self.resources.lock.is_store_slow();
-        if !outlasts_lease || self.context.outcome == ExitKind::Lost {
+        if !outlasts_lease || self.context.state.outcome() == ExitKind::Lost {
             retry_until = retry_until.min(self.deadline().unwrap_or(now));
         }
         self.is_releasing = true;
@@ -551,8 +551,8 @@ impl<'a, 'b> EventLoop<'a, 'b> {
 
     /// Sets the run's cause to "stopped" if a stop signal ended the command. Call it once the whole tree has ended.
     fn note_stop(&mut self) {
-        if self.supervisor.was_told_to_stop() && self.context.outcome == ExitKind::Ok {
-            self.context.cause = Some(Cause::Stopped);
+        if self.supervisor.was_told_to_stop() && self.context.state.outcome() == ExitKind::Ok {
+            self.context.state.note_cause(Cause::Stopped);
         }
     }
 
@@ -561,7 +561,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         self.end_admission();
         self.check_late_kill();
         let exit = self.supervisor.exit();
-        let has_failed = self.context.is_started() && !self.context.has_succeeded(exit);
+        let has_failed = self.context.state.is_started() && !self.context.state.has_succeeded(exit);
         let has_printed = self.reporter.report().why.is_some();
         if let Some(kept) = self.context.kept_stderr.as_mut().filter(|_| has_failed) {
             self.context.stderr = kept.tail(has_printed).or(self.context.stderr.take());
@@ -572,10 +572,10 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     }
 
     fn command_over(&mut self) {
-        if self.context.ended.is_none() {
+        if self.context.state.ended().is_none() {
             self.report_leftovers();
         }
-        self.context.ended = Some(BootInstant::now());
+        self.context.state.on_command_over();
         self.reporter.command_over(self.context);
     }
 }

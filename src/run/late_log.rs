@@ -25,7 +25,8 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// Logs `summary` on each key that may lack it, ignoring errors. A log that already has the run ignores the duplicate.
 pub(super) fn write(context: &RunContext<'_>, summary: &LogEntry) {
     // Do not try to log if the run failed because the store is unreachable, refuses it or is misconfigured.
-    let is_store_unfit = matches!(context.outcome, ExitKind::Unavailable | ExitKind::Refused | ExitKind::Config);
+    let is_store_unfit =
+        matches!(context.state.outcome(), ExitKind::Unavailable | ExitKind::Refused | ExitKind::Config);
     if is_store_unfit || context.settings.store.options.log.entries == 0 {
         return;
     }
@@ -59,7 +60,7 @@ fn step<'a>(context: &RunContext<'_>, key: &'a Key, summary: &LogEntry) -> Optio
         return None;
     }
     let note = |outer: &OuterClaim| context.enclosing.step_entry(outer, summary);
-    let note = if context.has_workers() {
+    let note = if context.state.has_workers() {
         let mut members = context.members.ids_at(Level::Configured).map(|id| &context.members[id]);
         note(members.find(|member| member.key == *key && member.token.is_some())?.outer.as_ref()?)
     } else {
@@ -69,10 +70,10 @@ fn step<'a>(context: &RunContext<'_>, key: &'a Key, summary: &LogEntry) -> Optio
 }
 
 fn unlogged<'a>(context: &'a RunContext<'_>, summary: &LogEntry) -> Vec<(&'a Key, ClaimId)> {
-    if context.granted.is_some() {
+    if context.state.granted().is_some() {
         return Vec::new();
     }
-    if !context.has_workers() {
+    if !context.state.has_workers() {
         // Skip the keys that an enclosing claim holds: a nested run is logged as part of the outer run.
         let keys = context.run.keys.iter().filter(|key| !context.enclosing.holds(key));
         return keys.filter_map(|key| Some((key, setup::new_claim_id().ok()?))).collect();

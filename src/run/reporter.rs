@@ -127,7 +127,7 @@ impl Reporter {
     pub(super) fn begin_event(&mut self, context: &RunContext<'_>, member: MemberId, unproven_reclaims: u64) {
         self.subject = member;
         self.report.unproven_reclaims = unproven_reclaims;
-        if context.granted.is_none() {
+        if context.state.granted().is_none() {
             self.report.waited_ms = ms(BootInstant::now().since(context.began));
         }
     }
@@ -174,7 +174,7 @@ impl Reporter {
         until: BootInstant,
     ) {
         // Show the retries of a release only on a terminal, so that a release that succeeds adds nothing to a log file.
-        if context.ended.is_none() || self.logger.can_be_live() {
+        if context.state.ended().is_none() || self.logger.can_be_live() {
             self.progress.silent(error, since, until);
         }
     }
@@ -347,12 +347,12 @@ impl Reporter {
     }
 
     pub(super) fn lost(&mut self, context: &RunContext<'_>, loss: Loss) {
-        let on_lost = context.is_spawned().then(|| self.effect_of(context, loss));
+        let on_lost = context.state.is_spawned().then(|| self.effect_of(context, loss));
         if on_lost.is_some_and(|on_lost| on_lost != OnLost::Warn) {
             self.before_kill();
         }
         let error = if loss == Loss::Late { self.select_failed_renewal() } else { None };
-        let mut status = context.status_at_loss.clone().unwrap_or_default();
+        let mut status = context.state.status_at_loss().cloned().unwrap_or_default();
         let own = context.members[self.subject].claim_in_force();
         let is_given_up = self.report.unproven_reclaims > 0 && status.holders.iter().any(|holder| holder.id == own);
         // Leave the run's own claim out of the reported holders. It is still listed if rlock has declined to reclaim
@@ -371,8 +371,8 @@ impl Reporter {
 
     /// Reports that the thread that talks to the store has ended, unless the command is over and that is expected.
     pub(super) fn thread_gone(&mut self, context: &RunContext<'_>) {
-        if context.ended.is_none() {
-            self.explain(context, RunNotice::ThreadGone { is_held: context.granted.is_some() });
+        if context.state.ended().is_none() {
+            self.explain(context, RunNotice::ThreadGone { is_held: context.state.granted().is_some() });
         }
     }
 
@@ -380,7 +380,7 @@ impl Reporter {
     /// and keeps the exit status.
     pub(super) fn released(&mut self, context: &RunContext<'_>, release: &Release) {
         self.progress.end();
-        if context.outcome == ExitKind::Lost || !context.is_started() {
+        if context.state.outcome() == ExitKind::Lost || !context.state.is_started() {
             return;
         }
         let keep = context.run.hold_at_least.is_some();
@@ -398,7 +398,7 @@ impl Reporter {
                     // Assume a full ttl from the command's end: an unanswered renewal may have reached the store just
                     // then.
                     let ttl = context.requested_ttl.unwrap_or(context.ttl);
-                    let left = (context.ended.unwrap_or_else(BootInstant::now) + ttl).left();
+                    let left = (context.state.ended().unwrap_or_else(BootInstant::now) + ttl).left();
                     RunNotice::NotReleased { keep, error, left }
                 };
                 self.explain(context, notice);
@@ -470,8 +470,12 @@ impl Reporter {
 
     pub(super) fn keeper_gone(&mut self, context: &RunContext<'_>) {
         self.before_kill();
-        let notice = RunNotice::KeeperGone { is_spawned: context.is_spawned() };
-        if context.outcome == ExitKind::Lost { self.log(context, notice) } else { self.explain(context, notice) }
+        let notice = RunNotice::KeeperGone { is_spawned: context.state.is_spawned() };
+        if context.state.outcome() == ExitKind::Lost {
+            self.log(context, notice)
+        } else {
+            self.explain(context, notice)
+        }
     }
 
     /// Holds rlock's messages back until a full-screen command has been killed, since it would wipe them.
@@ -539,9 +543,9 @@ impl Reporter {
     /// Stores how long the lock was held, on the first call only. A run that is skipped under the lock gets no such
     /// time.
     fn end_hold(&mut self, context: &RunContext<'_>) {
-        let is_declined = context.done_at_ms.is_some() || context.outcome == ExitKind::Busy;
+        let is_declined = context.state.done_at_ms().is_some() || context.state.outcome() == ExitKind::Busy;
         if self.report.held_ms.is_none() && !is_declined {
-            self.report.held_ms = context.granted.map(|granted| ms(BootInstant::now().since(granted)));
+            self.report.held_ms = context.state.granted().map(|granted| ms(BootInstant::now().since(granted)));
         }
     }
 }
@@ -588,7 +592,7 @@ impl Reporter {
     ) -> Option<PauseNotice<'e>> {
         let since = self.paused_since?;
         let at_most = context.run.on_lost.pause_at_most()?;
-        let last_token = context.status_at_loss.as_ref().filter(|status| status.is_free()).map(|status| status.number);
+        let last_token = context.state.status_at_loss().filter(|status| status.is_free()).map(|status| status.number);
         match loss {
             Loss::Late if BootInstant::now() >= since + at_most => Some(PauseNotice::Expired { at_most, error }),
             Loss::Gone if last_token > context.members[self.subject].token => Some(PauseNotice::Overtaken),

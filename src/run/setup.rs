@@ -236,7 +236,7 @@ pub(super) fn start_workers(
         };
         ExitKind::Os.error(format!("cannot start a thread ({advice}): {error}"))
     })?;
-    context.on_workers_started();
+    context.state.on_workers_started();
     Ok(lock)
 }
 

@@ -73,7 +73,7 @@ impl EventLoop<'_, '_> {
         let deadline = self.deadline().filter(|_| !self.is_hurried).map_or(deadline, |lease| lease.max(deadline));
         let Some(admission) = &mut self.admission else { return false };
         admission.abandon();
-        let has_succeeded = self.context.has_succeeded(self.supervisor.exit());
+        let has_succeeded = self.context.state.has_succeeded(self.supervisor.exit());
         has_succeeded && admission.begin_recording(BootInstant::now(), deadline)
     }
 
@@ -82,7 +82,7 @@ impl EventLoop<'_, '_> {
     pub(super) fn end_admission(&mut self) {
         self.admission.iter_mut().for_each(Admission::abandon);
         let context = &self.context;
-        let is_connected = BootInstant::now() >= context.began && context.outcome != ExitKind::Unavailable;
+        let is_connected = BootInstant::now() >= context.began && context.state.outcome() != ExitKind::Unavailable;
         if context.precheck.is_none() && is_connected && context.settings.store.options.log.entries > 0 {
             self.clear(PrecheckResult::OnlyLog);
         }
@@ -142,7 +142,7 @@ impl EventLoop<'_, '_> {
             AdmissionAction::Refuse(index, record) => {
                 self.reporter.refused(self.context, &run.keys[index], &record, &ambiguities(Some(&record)));
                 if record.done {
-                    self.context.done_at_ms = Some(record.at_ms);
+                    self.context.state.on_found_done(record.at_ms);
                     self.decline(ExitKind::Ok, ExitKind::Ok.exit());
                 } else {
                     self.decline_as_busy(Some(Cause::NoAttemptsLeft));
@@ -186,12 +186,14 @@ impl EventLoop<'_, '_> {
     }
 
     fn decline_as_busy(&mut self, cause: Option<Cause>) {
-        self.context.cause = cause;
+        if let Some(cause) = cause {
+            self.context.state.note_cause(cause);
+        }
         self.decline(ExitKind::Busy, Exit::Code(self.context.run.busy_code));
     }
 
     fn decline(&mut self, outcome: ExitKind, exit: Exit) {
-        self.context.outcome = outcome;
+        self.context.state.on_not_run(outcome);
         let actions = self.supervisor.decline(exit);
         self.perform_all(actions);
     }

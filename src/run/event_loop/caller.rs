@@ -38,7 +38,7 @@ impl EventLoop<'_, '_> {
 
     /// Ends the run as TERM ends a wait. The keeper must not have been told to start the command, or must have refused.
     pub(super) fn cancel_start(&mut self) {
-        self.context.on_start_cancelled();
+        self.context.state.on_start_cancelled();
         self.hurry();
         let actions = self.supervisor.cancel_start();
         self.perform_all(actions);

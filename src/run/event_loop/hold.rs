@@ -36,7 +36,6 @@ impl EventLoop<'_, '_> {
     /// Checks whether the script of a `hold` has cancelled its wait or has ended. Call it before reading signals: a
     /// service manager sends TERM to whatever a finished script has left.
     pub(super) fn check_script(&mut self) {
-        let is_started = self.context.is_started();
         let Work::Script(link) = &mut self.context.work else { return };
         let is_cancelled = link.take_cancel();
         if is_cancelled {
@@ -51,7 +50,7 @@ impl EventLoop<'_, '_> {
             }
             link.check_stderr();
             self.perform_all(vec![Action::CheckTree]);
-        } else if self.is_releasing && is_started {
+        } else if self.is_releasing && self.context.state.is_started() {
             link.check_stderr();
         }
     }
@@ -60,7 +59,7 @@ impl EventLoop<'_, '_> {
     /// other periodic timer wakes the loop.
     pub(super) fn check_script_at(&self) -> Option<BootInstant> {
         let Work::Script(link) = &self.context.work else { return None };
-        (self.is_releasing && self.context.is_started()).then_some(link.check_stderr_at)
+        (self.is_releasing && self.context.state.is_started()).then_some(link.check_stderr_at)
     }
 
     /// Shows other processes that this `hold` no longer keeps a lock for its script.

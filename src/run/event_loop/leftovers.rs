@@ -20,7 +20,7 @@ impl EventLoop<'_, '_> {
     /// a single key, they were taken for the full ttl.
     pub(super) fn report_unreleased(&self) {
         let context = &self.context;
-        if context.is_started() || context.run.keys.len() == 1 {
+        if context.state.is_started() || context.run.keys.len() == 1 {
             return;
         }
         let unreleased = context.members.ids_at(Level::Configured).filter(|id| self.resources.lock.is_unreleased(*id));
@@ -31,11 +31,11 @@ impl EventLoop<'_, '_> {
     /// Warns of remote or background work that may still be running. Call it once the command has ended.
     pub(super) fn report_leftovers(&self) {
         let context = &self.context;
-        if !context.is_started() {
+        if !context.state.is_started() {
             return;
         }
-        let ran_on = context.outcome == ExitKind::Lost && context.run.on_lost == OnLost::Warn;
-        if context.outcome != ExitKind::Ok && !ran_on || self.supervisor.was_told_to_stop() {
+        let ran_on = context.state.outcome() == ExitKind::Lost && context.run.on_lost == OnLost::Warn;
+        if context.state.outcome() != ExitKind::Ok && !ran_on || self.supervisor.was_told_to_stop() {
             // Fall back to the command's name: the terminal or the keeper may have ended the client before the scan.
             if let Some(client) = self.client.or_else(|| remote_client(context.owner.cmd.as_deref()?)) {
                 self.log(RunNotice::ClientStopped(client));

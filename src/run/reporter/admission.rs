@@ -137,7 +137,7 @@ impl Reporter {
     /// Warns if the run exits with 0 without having tried to record its `--once` success.
     pub(super) fn check_recorded(&mut self, context: &RunContext<'_>) {
         if self.report.code == 0 && self.report.attempt.is_some() && self.report.recorded.is_none() {
-            let why = if context.cause.is_some() { NotRecorded::Stopped } else { NotRecorded::NotHeld };
+            let why = if context.state.cause().is_some() { NotRecorded::Stopped } else { NotRecorded::NotHeld };
             self.not_recorded(context, why);
         }
     }

@@ -19,8 +19,11 @@ impl Reporter {
     pub(in crate::run) fn log_entry(&mut self, context: &RunContext<'_>, ending: &Ending) -> LogEntry {
         self.progress.end();
         self.end_hold(context);
-        let waited_ms =
-            if context.granted.is_some() { self.report.waited_ms } else { ms(BootInstant::now().since(context.began)) };
+        let waited_ms = if context.state.granted().is_some() {
+            self.report.waited_ms
+        } else {
+            ms(BootInstant::now().since(context.began))
+        };
         let entry = LogEntry {
             held_ms: self.report.held_ms,
             waited_ms: Some(waited_ms),
@@ -28,7 +31,8 @@ impl Reporter {
             ..ending.log_entry()
         };
         let ended_ms = wall_ms();
-        let granted_ms = entry.held_ms.filter(|_| context.is_spawned()).map(|held_ms| ended_ms.saturating_sub(held_ms));
+        let granted_ms =
+            entry.held_ms.filter(|_| context.state.is_spawned()).map(|held_ms| ended_ms.saturating_sub(held_ms));
         let timetable = context.run.timetable.as_ref();
         let most_attempts = context.run.once.as_ref().and_then(|once| once.attempts);
         entry
@@ -36,7 +40,7 @@ impl Reporter {
             .with_marked(if self.report.recorded == Some(true) { &self.marked } else { &[] })
             .with_stderr(context.stderr.as_deref())
             .with_killed_late_ms(self.report.killed_late_ms)
-            .with_command_code(context.remapped_code(ending.exit()))
+            .with_command_code(context.state.remapped_code(ending.exit()))
             .with_due(timetable.and_then(|it| it.due(context.run.launched_ms, granted_ms, ended_ms)))
     }
 
@@ -75,7 +79,7 @@ impl Reporter {
 
     fn write_metrics(&self, context: &RunContext<'_>, summary: &LogEntry) {
         let Some(path) = &context.run.metrics else { return };
-        let health = match context.done_at_ms {
+        let health = match context.state.done_at_ms() {
             Some(at_ms) => Health::SucceededAt(at_ms),
             None if summary.is_failure() => Health::FailedAt(wall_ms()),
             None if summary.is_skip() => Health::Unknown,

@@ -1,0 +1,187 @@
+//! How far a run has come, and how it ends as far as is known.
+
+use crate::child::ChildStatus;
+use crate::clock::BootInstant;
+use crate::exit::{Error, Exit, ExitKind};
+use crate::history::Cause;
+use crate::lock::message::Release;
+use crate::store::KeyStatus;
+
+/// The steps up to the command's start, in their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Stage {
+    SettingUp,
+    /// The threads that talk to the store were started, so a request may have reached it.
+    Asking,
+    /// The keeper was told to start the command, which may run from then on.
+    Spawned,
+    /// The keeper has confirmed that the command started.
+    Started,
+}
+
+pub(super) struct RunState {
+    stage: Stage,
+    granted: Option<BootInstant>,
+    /// When the command ended, or the run ended without starting it.
+    ended: Option<BootInstant>,
+    /// The release went unanswered, so the claims may hold for a while yet.
+    may_still_hold: bool,
+    /// How the run ends, as far as is known.
+    outcome: ExitKind,
+    cause: Option<Cause>,
+    /// The status of the key when the store reported the lease lost.
+    status_at_loss: Option<Box<KeyStatus>>,
+    /// The command's own exit code, if `--success-codes` has made it 0.
+    command_code: Option<u8>,
+    /// When the `--once` ID was completed, by the store's clock, if the run is skipped for that reason.
+    done_at_ms: Option<u64>,
+}
+
+impl RunState {
+    pub(super) fn new() -> Self {
+        Self {
+            stage: Stage::SettingUp,
+            granted: None,
+            ended: None,
+            may_still_hold: false,
+            outcome: ExitKind::Software,
+            cause: None,
+            status_at_loss: None,
+            command_code: None,
+            done_at_ms: None,
+        }
+    }
+
+    pub(super) fn stage(&self) -> Stage {
+        self.stage
+    }
+
+    pub(super) fn has_workers(&self) -> bool {
+        self.stage >= Stage::Asking
+    }
+
+    pub(super) fn is_spawned(&self) -> bool {
+        self.stage >= Stage::Spawned
+    }
+
+    pub(super) fn is_started(&self) -> bool {
+        self.stage == Stage::Started
+    }
+
+    pub(super) fn granted(&self) -> Option<BootInstant> {
+        self.granted
+    }
+
+    pub(super) fn ended(&self) -> Option<BootInstant> {
+        self.ended
+    }
+
+    pub(super) fn may_still_hold(&self) -> bool {
+        self.may_still_hold
+    }
+
+    pub(super) fn outcome(&self) -> ExitKind {
+        self.outcome
+    }
+
+    pub(super) fn cause(&self) -> Option<Cause> {
+        self.cause
+    }
+
+    pub(super) fn status_at_loss(&self) -> Option<&KeyStatus> {
+        self.status_at_loss.as_deref()
+    }
+
+    pub(super) fn done_at_ms(&self) -> Option<u64> {
+        self.done_at_ms
+    }
+
+    /// The command's own exit code, if `exit` is 0 only because of `--success-codes`.
+    pub(super) fn remapped_code(&self, exit: Exit) -> Option<u8> {
+        self.command_code.filter(|_| exit == Exit::Code(0))
+    }
+
+    /// Whether the command has run to its end, and exited with 0 under its lock.
+    pub(super) fn has_succeeded(&self, exit: Exit) -> bool {
+        self.is_started() && self.outcome == ExitKind::Ok && exit == Exit::Code(0) && self.cause.is_none()
+    }
+}
+
+/// The events that change the state.
+impl RunState {
+    pub(super) fn on_workers_started(&mut self) {
+        self.stage = Stage::Asking;
+    }
+
+    pub(super) fn on_spawned(&mut self) {
+        self.stage = Stage::Spawned;
+    }
+
+    /// Notes that the keeper will not start the command, even if it was told to.
+    pub(super) fn on_start_cancelled(&mut self) {
+        self.stage = Stage::Asking;
+    }
+
+    pub(super) fn on_started(&mut self) {
+        self.stage = Stage::Started;
+    }
+
+    pub(super) fn on_granted(&mut self) {
+        self.granted = Some(BootInstant::now());
+    }
+
+    /// Notes that the run ends with `outcome`, without its command.
+    pub(super) fn on_not_run(&mut self, outcome: ExitKind) {
+        self.outcome = outcome;
+    }
+
+    pub(super) fn on_found_done(&mut self, at_ms: u64) {
+        self.done_at_ms = Some(at_ms);
+    }
+
+    pub(super) fn note_cause(&mut self, cause: Cause) {
+        self.cause = Some(cause);
+    }
+
+    pub(super) fn note_status_at_loss(&mut self, status: Option<Box<KeyStatus>>) {
+        self.status_at_loss = status;
+    }
+
+    pub(super) fn on_lost(&mut self) {
+        self.outcome = ExitKind::Lost;
+    }
+
+    pub(super) fn on_overrun(&mut self) {
+        self.outcome = ExitKind::MaxRuntime;
+    }
+
+    pub(super) fn on_error(&mut self, error: &Error) {
+        self.outcome = error.code;
+    }
+
+    /// Makes the keeper's death the outcome, unless the lease was already lost.
+    pub(super) fn on_keeper_gone(&mut self) {
+        if self.outcome != ExitKind::Lost {
+            self.outcome = ExitKind::Software;
+        }
+    }
+
+    /// Notes that the command's first process has ended. Returns its status, mapped to 0 if `--success-codes` lists it.
+    pub(super) fn on_command_ended(&mut self, status: ChildStatus, success_codes: &[u8]) -> ChildStatus {
+        if self.outcome == ExitKind::Software {
+            self.outcome = ExitKind::Ok;
+        }
+        let mut listed = success_codes.iter().copied();
+        self.command_code = listed.find(|code| *code != 0 && status == ChildStatus::Code((*code).into()));
+        if self.command_code.is_some() { ChildStatus::Code(0) } else { status }
+    }
+
+    /// Notes that the run no longer waits for any of the command's processes.
+    pub(super) fn on_command_over(&mut self) {
+        self.ended = Some(BootInstant::now());
+    }
+
+    pub(super) fn on_released(&mut self, release: &Release) {
+        self.may_still_hold = matches!(release, Release::Unanswered(_));
+    }
+}
