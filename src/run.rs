@@ -99,7 +99,9 @@ fn supervise(
     }
     reporter.finish(&context, &summary, file.unwrap_or_default());
     let was_stopped = context.state.outcome() != ExitKind::Ok || context.state.cause().is_some();
-    if let Some(relay) = lagging.filter(|_| !was_stopped) {
+    if let Some(relay) = lagging
+        && !was_stopped
+    {
         relay.wait_for_reader(run.max_runtime);
     }
     result

@@ -32,7 +32,9 @@ pub(super) fn find_in(name: &OsStr, path: &OsStr) -> Result<PathBuf, Error> {
     }
     let code = if unusable.is_some() || unsearched.is_some() { ExitKind::CannotRun } else { ExitKind::NotFound };
     // Treat `.` as the shell built-in, although it matches an entry of every directory.
-    if let Some((file, why)) = unusable.filter(|_| name != ".") {
+    if let Some((file, why)) = unusable
+        && name != "."
+    {
         return Err(code.error(format!("`{}` cannot be run: {why}", shortened(file.as_os_str()))));
     }
     let denied = unsearched.map(|directory| format!(", and this user may not search {directory}")).unwrap_or_default();
@@ -58,7 +60,9 @@ fn explain_missing(name: &OsStr, what: &str) -> String {
     let text = name.to_string_lossy();
     let shown = shortened(name);
     // Never print the value in `NAME=VALUE`: it may be a password.
-    if let Some((variable, _)) = shown.split_once('=').filter(|_| is_assignment(&text)) {
+    if let Some((variable, _)) = shown.split_once('=')
+        && is_assignment(&text)
+    {
         let advice = "write `env` before it, or give the whole line to -c";
         format!("`{variable}=…` sets a variable, and is not a program; {advice}")
     } else if needs_shell(&text) {

@@ -96,7 +96,10 @@ impl Memory {
 
     /// The metadata of the highest build, if that build supersedes a claim with `options`.
     pub(super) fn higher_than(&self, options: ClaimOptions) -> Option<&str> {
-        let highest = self.highest.as_ref().filter(|_| options.earlier_builds.count())?;
+        if !options.earlier_builds.count() {
+            return None;
+        }
+        let highest = self.highest.as_ref()?;
         options.is_below(&highest.record).then_some(&highest.record)
     }
 }

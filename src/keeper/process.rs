@@ -320,7 +320,9 @@ impl KeeperProcess {
         if let KillState::InProgress(previous) = &mut self.kill {
             let previous = previous.take();
             self.kill_tree(previous.as_deref());
-        } else if let Some(published) = self.shared.deadlines().filter(|_| is_signal_due) {
+        } else if let Some(published) = self.shared.deadlines()
+            && is_signal_due
+        {
             self.signal_tree(published.kill_at);
         }
     }

@@ -205,7 +205,10 @@ impl ClaimFile {
     /// Reads what a nested run needs to adopt the claim; `None` if the file admits no adopters.
     pub fn info(&self) -> Option<ClaimInfo> {
         let is_spare_open = self.spare.as_ref().is_none_or(|spare| spare.info().is_some());
-        serde_json::from_slice(&self.text()?).ok().filter(|_| is_spare_open)
+        if !is_spare_open {
+            return None;
+        }
+        serde_json::from_slice(&self.text()?).ok()
     }
 
     /// Reads the claim's description from the file, even if `rlock release` has begun to keep adopters out.

@@ -170,7 +170,9 @@ impl Attempt {
         }
         let refusal = self.refusal();
         let open = self.records().find(|(_, record)| !record.done);
-        if let Some((index, record)) = open.filter(|_| supersedes || refusal.is_some()) {
+        if let Some((index, record)) = open
+            && (supersedes || refusal.is_some())
+        {
             match self.others.get(&record.claim) {
                 None => return Step::Ask(index, Request::Probe(record.clone())),
                 Some(Presence::Over) => {}

@@ -146,7 +146,7 @@ impl Blocks<'_> {
             (BlockKind::Attempts, format!("--attempts, if an ID without a success has used them up: {ids}"))
         };
         let changed_ms = records.iter().map(|record| record.at_ms).max()?;
-        let period_ends_ms = last.period_ends_ms().filter(|_| !is_over(last));
+        let period_ends_ms = if is_over(last) { None } else { last.period_ends_ms() };
         let left = self.left_until(period_ends_ms.unwrap_or(changed_ms.saturating_add(ms(once::KEPT_FOR))));
         let other_keys = if last.job.as_ref().is_some_and(|job| job.key_count > 1) { "--key=OTHER... " } else { "" };
         let name = stored.name.map(|name| format!(" --name={}", quoted(name))).unwrap_or_default();

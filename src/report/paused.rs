@@ -55,7 +55,7 @@ impl PausedView {
         // Take the last token from the log if needed, since some stores forget it once the key is free.
         let grants =
             log.iter().filter(|entry| entry.event == LogEvent::Acquired && entry.limit == Some(Limit::EXCLUSIVE));
-        let last_token = grants.filter_map(|entry| entry.token).next_back().filter(|_| status.number == 0);
+        let last_token = if status.number == 0 { grants.filter_map(|entry| entry.token).next_back() } else { None };
         for entry in log.iter().filter(|entry| entry.token >= last_token.or(Some(status.number))) {
             let is_first = done.insert(entry.id);
             if is_first {

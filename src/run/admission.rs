@@ -235,7 +235,7 @@ impl Admission {
         // `--wait` also limits the retries of the `--once` check before the lock. It does not if it is zero, or if the
         // store has replied and has only failed to confirm that the data is safely stored.
         let (began, wait) = self.config.wait;
-        let wait = wait.filter(|_| !self.last_error.is_unconfirmed());
+        let wait = if self.last_error.is_unconfirmed() { None } else { wait };
         if let Some(wait) = wait.filter(|wait| self.phase == Phase::BeforeLock && !wait.is_zero()) {
             self.hurry(began + wait);
         }
@@ -303,7 +303,9 @@ impl Admission {
         // not raise the highest build, and a superseded run must not use an attempt.
         let is_start = matches!(&step, Step::Ask(_, Request::Offer(offer)) if !offer.done);
         let has_work = is_locked && (is_start || step == Step::Proceed);
-        if let Some(record) = self.config.announcements.get(self.announced).filter(|_| has_work) {
+        if let Some(record) = self.config.announcements.get(self.announced)
+            && has_work
+        {
             return Some(match self.successor.clone() {
                 Some(successor) => AdmissionAction::GiveWay(self.announced, successor),
                 None => AdmissionAction::Send(self.announced, Query::Announce(record.clone())),

@@ -120,7 +120,10 @@ impl<'a> RunContext<'a> {
 
     /// Stores the `--permits` slot of each of the run's claims, taken from the `detail` of its grant.
     pub(super) fn note_slots(&mut self, detail: impl Fn(MemberId) -> Option<Detail>) {
-        for id in self.members.ids().filter(|_| self.options.wants_slot) {
+        if !self.options.wants_slot {
+            return;
+        }
+        for id in self.members.ids() {
             let member = &mut self.members[id];
             member.slot = match detail(id) {
                 Some(Detail::Slot(slot)) => Some(slot),

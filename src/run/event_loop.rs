@@ -268,7 +268,9 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     /// it may grow while no renewal succeeds.
     fn count_tree(&mut self, due: BootInstant) {
         let has_time = self.kill_at().is_none_or(|at| at.left() > timing::COUNTING);
-        if let Some(keeper) = self.keeper().filter(|_| has_time) {
+        if let Some(keeper) = self.keeper()
+            && has_time
+        {
             let tasks = keeper.tree().workload(due);
             self.feed(Input::TreeSize(tasks));
         }
@@ -563,7 +565,9 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         let exit = self.supervisor.exit();
         let has_failed = self.context.state.is_started() && !self.context.state.has_succeeded(exit);
         let has_printed = self.reporter.report().why.is_some();
-        if let Some(kept) = self.context.kept_stderr.as_mut().filter(|_| has_failed) {
+        if let Some(kept) = self.context.kept_stderr.as_mut()
+            && has_failed
+        {
             self.context.stderr = kept.tail(has_printed).or(self.context.stderr.take());
         }
         let entry = self.reporter.log_entry(self.context, &Ending::at_release(self.context, exit));

@@ -162,7 +162,9 @@ impl Request<'_> {
             }
             let ended = sys::wait_child(Some(pid), WaitPidFlag::WEXITED)?;
             let is_closed = socket.read_to_end(&mut message).is_ok();
-            if let Some(text) = message.strip_suffix(&[HELD]).filter(|_| ended.is_none()) {
+            if let Some(text) = message.strip_suffix(&[HELD])
+                && ended.is_none()
+            {
                 self.descriptor.mark.end_acquiring(&self.descriptor);
                 claim_output::print(text.to_vec())?;
                 return Ok(Answer::Granted);

@@ -110,7 +110,10 @@ impl ScriptLink {
     /// Returns, only once, the name and pid of an ssh or doas whose shell has died. Such a process keeps the lock of
     /// `hold`, although it closes its inherited descriptors.
     pub(super) fn take_orphaned_closer(&mut self) -> Option<(String, Pid)> {
-        let closer = self.script.orphaned_closer().filter(|_| !self.has_named_closer)?;
+        if self.has_named_closer {
+            return None;
+        }
+        let closer = self.script.orphaned_closer()?;
         self.has_named_closer = true;
         Some((closer.stat()?.comm, closer.pid))
     }

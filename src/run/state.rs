@@ -98,7 +98,7 @@ impl RunState {
 
     /// The command's own exit code, if `exit` is 0 only because of `--success-codes`.
     pub(super) fn remapped_code(&self, exit: Exit) -> Option<u8> {
-        self.command_code.filter(|_| exit == Exit::Code(0))
+        if exit == Exit::Code(0) { self.command_code } else { None }
     }
 
     /// Whether the command has run to its end, and exited with 0 under its lock.

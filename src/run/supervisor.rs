@@ -231,7 +231,9 @@ impl Supervisor {
         if self.overrun_at().is_some_and(|at| now >= at) {
             self.overrun(now);
         } else if self.kill_at().is_some_and(|at| now >= at) {
-            if let Some(StopCause::Signal(number)) = self.cause().filter(|_| !self.has_outlived) {
+            if let Some(StopCause::Signal(number)) = self.cause()
+                && !self.has_outlived
+            {
                 self.actions.push(Action::SayTreeStopped(libc::SIGKILL));
                 if self.stage == Stage::Starting {
                     self.exit = Exit::Signal(number);

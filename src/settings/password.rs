@@ -48,7 +48,9 @@ pub(super) fn resolve(
         (None, Some(command)) => (command, true),
     };
     let name = &given.name;
-    if let Some(Given { name: source, .. }) = given_url.filter(|_| given.is_from_cli() && url.backend().has_password())
+    if let Some(Given { name: source, .. }) = given_url
+        && given.is_from_cli()
+        && url.backend().has_password()
     {
         let why = format!("would not be used: {source} has a password; remove it from the URL, or drop {name}");
         return Err(given.error(&why));

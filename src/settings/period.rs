@@ -62,7 +62,9 @@ pub(super) fn period(given: &Given<'_>) -> Result<Period, Error> {
     given.checked(LONGEST_ID)?;
     // `@weekly` is not `week`: cron's week begins on Sunday, a day before the ISO week.
     let is_crons_week = text.eq_ignore_ascii_case("@weekly");
-    if let Some(period) = named_period(shorthand(text).unwrap_or(&text.to_lowercase())).filter(|_| !is_crons_week) {
+    if let Some(period) = named_period(shorthand(text).unwrap_or(&text.to_lowercase()))
+        && !is_crons_week
+    {
         return Ok(period);
     }
     if text.eq_ignore_ascii_case("@midnight") {

@@ -81,7 +81,7 @@ fn fall_back(client: &ClientSettings, url: &Url, options: &mut Options, access: 
     access.fallback = client.login.clone();
     let Some(own) = url.backend().tls().first().map(|in_url| in_url.or(&options.tls)) else { return };
     // Never pair the native client's private key with a certificate from rlock's own settings.
-    let key = client.files.key.clone().filter(|_| own.cert.is_none());
+    let key = if own.cert.is_none() { client.files.key.clone() } else { None };
     access.tls = access.tls.or(&client.checks);
     options.tls = options.tls.or(&TlsFiles { key, ..client.files.clone() });
 }
@@ -153,7 +153,7 @@ pub(super) fn choice(global: &Global, sources: &Sources) -> StoreChoice {
         ("tls-key", global.tls_key.as_ref()),
     ];
     let absolute = |file: &Path| path::absolute(file).as_deref().unwrap_or(file).to_string_lossy().into_owned();
-    let url = url.filter(|_| variable != UrlVariable::Set);
+    let url = if variable == UrlVariable::Set { None } else { url };
     let mut options = Vec::from_iter(url.map(|url| ("url", registry::with_address(&url).unwrap_or(url.into_owned()))));
     options.extend(files.into_iter().filter_map(|(name, file)| Some((name, absolute(file?)))));
     options.extend(global.tls_server_name.clone().map(|name| ("tls-server-name", name)));

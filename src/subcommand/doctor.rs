@@ -74,7 +74,7 @@ pub fn doctor(settings: &Settings, doctor: &DoctorSettings) -> anyhow::Result<Ex
     let view = view.accepting(&doctor.accepted).with_settings(&doctor.in_force);
     client.print([&view], || view.text(doctor.shows_timeline))?;
     let code = if view.safe { ExitKind::Ok } else { ExitKind::No };
-    let blind = diagnosis.blind.filter(|_| !doctor.accepted.iter().any(|name| name == INCOMPLETE));
+    let blind = if doctor.accepted.iter().any(|name| name == INCOMPLETE) { None } else { diagnosis.blind };
     blind.map_or(Ok(code.exit()), |error| Err(Error::from(error).into()))
 }
 

@@ -124,7 +124,9 @@ pub fn force_release(settings: &Settings, force: &ForceReleaseSettings) -> anyho
                 continue;
             }
         };
-        if let Some(warning) = client.warning.take().filter(|_| force.reason.is_some()) {
+        if let Some(warning) = client.warning.take()
+            && force.reason.is_some()
+        {
             client.logger.log(&Notice::Warning(&warning));
         }
         let code = match outcome {

@@ -44,7 +44,9 @@ impl Announcer {
 
     fn print(&mut self, text: &str) {
         let is_running = self.script.as_ref().is_none_or(Script::is_admitted);
-        if let Some(subject) = self.subject.take().filter(|_| is_running) {
+        if let Some(subject) = self.subject.take()
+            && is_running
+        {
             self.announcement = Some(Announcement::make(&format!("{subject}: {text}"), self.script.as_ref(), true));
         }
     }

@@ -56,7 +56,10 @@ impl Attempt {
     /// The record that suppresses repeats of `ambiguity`; `None` if it is always printed, as for the manual `--again`.
     /// All periods of `--once-per` share a record, but each ID of `--once` has its own.
     fn warning_record(&self, ambiguity: &Ambiguity) -> Option<WarningRecord> {
-        let invocation = self.invocation.as_ref().filter(|_| self.is_tick && *ambiguity != Ambiguity::OuterAgain)?;
+        if !self.is_tick || *ambiguity == Ambiguity::OuterAgain {
+            return None;
+        }
+        let invocation = self.invocation.as_ref()?;
         let StoredId { id, name, .. } = StoredId::parse(&self.once.id);
         let id = if invocation.cadence.is_some() { "" } else { id };
         let words = [&self.note.keys, name.unwrap_or_default(), id, &self.note.cmd, &ambiguity.subject()];

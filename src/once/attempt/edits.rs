@@ -12,7 +12,10 @@ use crate::once::{self, JobRecord, OnceRecord};
 
 impl Attempt {
     fn cadence(&self) -> Option<&Cadence> {
-        self.invocation.as_ref()?.cadence.as_ref().filter(|_| !self.once.again)
+        if self.once.again {
+            return None;
+        }
+        self.invocation.as_ref()?.cadence.as_ref()
     }
 
     /// Handles the store's reply to [`Request::List`].
@@ -43,7 +46,10 @@ impl Attempt {
     /// Requests all records of the key if the job's `--once-per` schedule may have changed. There may be 1,100, so it
     /// first looks for the previous period's record, which would rule that out.
     fn list_if_new(&self) -> Option<Request> {
-        let cadence = self.cadence().filter(|_| self.records().next().is_none())?;
+        if self.records().next().is_some() {
+            return None;
+        }
+        let cadence = self.cadence()?;
         let id = StoredId { id: &cadence.previous()?.id, ..StoredId::parse(&self.once.id) }.to_string();
         match self.keys[0].answers.get(&id) {
             None => Some(Request::Read(id)),

@@ -179,7 +179,9 @@ impl EventLoop<'_, '_> {
 
     /// Releases with a fresh `--store-timeout`, since recording the success may have used up the planned time.
     fn release_after_answer(&mut self) {
-        if let Some(planned) = self.planned_release.as_mut().filter(|_| !self.is_hurried) {
+        if let Some(planned) = self.planned_release.as_mut()
+            && !self.is_hurried
+        {
             planned.retry_until = BootInstant::now() + self.context.settings.store.timeout;
         }
         self.send_release();

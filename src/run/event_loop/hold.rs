@@ -72,7 +72,9 @@ impl EventLoop<'_, '_> {
     /// Lets `hold --unlock` of a shared lock return without waiting for the runs that have adopted it. They count as
     /// ordinary shared holders.
     pub(super) fn leave_to_readers(&self) {
-        if let Some(script) = self.context.work.script().filter(|_| self.context.run.limit == Limit::SHARED) {
+        if let Some(script) = self.context.work.script()
+            && self.context.run.limit == Limit::SHARED
+        {
             script.leave_to_readers();
         }
     }

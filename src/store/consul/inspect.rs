@@ -189,7 +189,10 @@ pub(super) fn find_keys(
     let key_of = |name: &String| {
         let dir = name.strip_prefix(&prefix)?.strip_suffix(LOCK)?;
         let key = if dir.is_empty() { "." } else { dir.strip_suffix('/')? };
-        let key = Key::parse(key).ok().filter(|_| glob::selects(pattern, key))?;
+        if !glob::selects(pattern, key) {
+            return None;
+        }
+        let key = Key::parse(key).ok()?;
         client.url.dir(&key).is_ok_and(|dir| dir + LOCK == *name).then_some(key)
     };
     let all: Vec<_> = names.iter().filter_map(key_of).collect();

@@ -139,7 +139,9 @@ impl Client {
         if request["revision"].as_str().is_none_or(|revision| revision == "0") {
             request = api::as_of(request, all.header.revision);
         }
-        while let Some(last) = all.kvs.last().filter(|_| all.more) {
+        while let Some(last) = all.kvs.last()
+            && all.more
+        {
             request["key"] = api::just_after(&last.key);
             let page = self.range(&request, deadline)?;
             all.more = page.more;

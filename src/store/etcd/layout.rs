@@ -113,7 +113,10 @@ pub(super) fn may_be_claim(key: &Key, kv: &KeyValue, is_lease_known: bool) -> bo
 /// Another program's claim is named after its own lease.
 /// A copy of a claim, by `make-mirror` for instance, has no lease and no data.
 pub(super) fn limit_on(key: &Key, kv: &KeyValue) -> Option<Limit> {
-    let name = name_below(key, kv).filter(|_| may_be_claim(key, kv, true) && !kv.value.starts_with(RECEIPT))?;
+    if !may_be_claim(key, kv, true) || kv.value.starts_with(RECEIPT) {
+        return None;
+    }
+    let name = name_below(key, kv)?;
     if !is_hex(name) {
         return read_write_limit(name).filter(|_| kv.value.is_empty());
     }

@@ -122,7 +122,10 @@ impl Catalog {
     pub(super) fn possible_restore(&self, has_seen_tables: bool) -> Option<Blocker> {
         // Ignore psql if the schema is missing and this run has never seen the tables: that is a normal first run.
         let is_suspect = |session: &&Session| session.program == "pg_restore" || self.has_schema || has_seen_tables;
-        let Session { program, pid, .. } = self.restorers.iter().find(is_suspect).filter(|_| !self.has_tables())?;
+        if self.has_tables() {
+            return None;
+        }
+        let Session { program, pid, .. } = self.restorers.iter().find(is_suspect)?;
         Some(Blocker {
             what: format!("rlock's tables are missing, and {program} (server process {pid}) may be in a restore"),
             fix: "if there is no restore, end that session, or run the SQL that `rlock doctor --acl '*'` prints",

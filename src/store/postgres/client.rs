@@ -234,7 +234,9 @@ impl Client {
         } else {
             self.read_time = Some(now.since(sent));
         }
-        if let Some(now_ms) = reply.now_ms.filter(|_| !reply.is_from_standby) {
+        if let Some(now_ms) = reply.now_ms
+            && !reply.is_from_standby
+        {
             self.clock.note(now_ms, now.since(sent), now);
             self.last_reading = Some((now_ms, now));
         }

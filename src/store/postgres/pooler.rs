@@ -69,7 +69,10 @@ impl Postgres {
     /// If `op` got a lease through a pooler, appends SQL to `commit` that tells all runs that a pooler is in use.
     /// Returns when to renew the lease, so that it outlasts the time in which a pooler refuses clients.
     pub(super) fn protect_lease(&self, commit: &mut String, op: &Op, result: &OpResult, now_ms: u64) -> Option<Pace> {
-        let ttl = leased_ttl(op, result).filter(|_| self.client.is_pooled())?;
+        if !self.client.is_pooled() {
+            return None;
+        }
+        let ttl = leased_ttl(op, result)?;
         commit.push_str("; ");
         commit.push_str(&write_flag(self.schema(), now_ms));
         renew_after(ttl).map(Pace::RenewAfter)

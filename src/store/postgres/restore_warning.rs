@@ -66,14 +66,19 @@ fn target(call: &Call) -> Option<PostgresUrl> {
     // Only `dropdb` takes no connection string in place of the database.
     let is_plain = call.program() == Program::Dropdb;
     let url = ["postgres://", "postgresql://"].iter().find_map(|scheme| database.strip_prefix(scheme));
-    if let Some(url) = url.filter(|_| !is_plain) {
+    if let Some(url) = url
+        && !is_plain
+    {
         return PostgresUrl::parse(url).ok().filter(|_| call.value("host").or(call.value("port")).is_none());
     }
     if is_plain || !database.contains('=') {
         parameters.extend(call.database().map(|name| ("dbname", name)));
     } else {
         for pair in database.split_whitespace() {
-            parameters.push(pair.split_once('=').filter(|_| !pair.contains(['\'', '\\']))?);
+            if pair.contains(['\'', '\\']) {
+                return None;
+            }
+            parameters.push(pair.split_once('=')?);
         }
     }
     let encoded = |(name, value)| format!("{name}={}", utf8_percent_encode(value, NON_ALPHANUMERIC));

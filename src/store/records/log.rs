@@ -110,7 +110,7 @@ impl Head {
 
     fn take_open(&mut self, id: ClaimId, at_ms: u64, old: &OldLog) -> Option<OpenRun> {
         self.missing.remove(&id);
-        let in_old = old.open_run(id, at_ms).filter(|_| !self.ended.contains(&id));
+        let in_old = if self.ended.contains(&id) { None } else { old.open_run(id, at_ms) };
         self.ended.extend(in_old.is_some().then_some(id));
         self.open.remove(&id).or(in_old)
     }

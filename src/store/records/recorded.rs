@@ -202,7 +202,9 @@ impl Recorded {
         let OpRequest { key, op, note, intent, .. } = request;
         let deadline = self.log_deadline(deadline, BootInstant::now() + timing::LONGEST_TRY);
         claim.writer.flush(self.store.as_mut(), deadline);
-        if let Some(error) = claim.writer.failure.as_ref().filter(|_| note.is_some_and(|note| note.reason.is_some())) {
+        if let Some(error) = claim.writer.failure.as_ref()
+            && note.is_some_and(|note| note.reason.is_some())
+        {
             return Some(format!("the holder is not told the --reason, which needs the log: {error}"));
         }
         if !claim.writer.has_logged() || intent == Intent::ForceRelease || self.is_holding() || !tidies(op.id()) {

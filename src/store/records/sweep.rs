@@ -113,7 +113,10 @@ impl Sweep<'_> {
 
     /// Whether `name` is a version 1 log whose key also has a current log, so that its run counters are still needed.
     fn is_continued(&mut self, name: &RecordName) -> StoreResult<bool> {
-        let Some(key) = name::key_of(&name.leaf).filter(|_| name.folder == OLD_LOG) else { return Ok(false) };
+        if name.folder != OLD_LOG {
+            return Ok(false);
+        }
+        let Some(key) = name::key_of(&name.leaf) else { return Ok(false) };
         Ok(!self.store.list_records(&RecordName::in_log(key.as_str(), ""), self.deadline)?.is_empty())
     }
 }

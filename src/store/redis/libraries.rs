@@ -114,7 +114,10 @@ impl<'a> HashLock<'a> {
     fn of_redisson(pairs: &[(&'a [u8], &'a [u8])]) -> Option<Self> {
         let is_mode = |(field, value): &&(&[u8], &[u8])| *field == b"mode" && matches!(*value, b"read" | b"write");
         let holder = |(field, count): &(&'a [u8], &[u8])| {
-            let field = str::from_utf8(field).ok().filter(|_| is_number(count))?;
+            if !is_number(count) {
+                return None;
+            }
+            let field = str::from_utf8(field).ok()?;
             redisson_thread(field.strip_suffix(":write").unwrap_or(field))
         };
         let holders: Vec<_> = pairs.iter().filter(|pair| !is_mode(pair)).map(holder).collect::<Option<_>>()?;

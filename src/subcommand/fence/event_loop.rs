@@ -88,7 +88,9 @@ impl<'a> EventLoop<'a> {
         loop {
             self.read_keeper_events();
             self.read_signals();
-            if let Some(token) = evicting().filter(|_| self.error.is_none()) {
+            if let Some(token) = evicting()
+                && self.error.is_none()
+            {
                 self.evict(token);
             }
             self.feed(Input::Tick);

@@ -136,7 +136,7 @@ impl Export<'_> {
     fn note(&mut self, key: &Key, exported: Exported) {
         self.named.remove(key);
         self.key_sets.add(key, &exported.work.once);
-        let held = exported.held.filter(|_| self.client.logger.output().quiet == 0);
+        let held = if self.client.logger.output().quiet == 0 { exported.held } else { None };
         for text in held.into_iter().chain(exported.unread.map(|why| format!("not fully exported: {why}"))) {
             self.tally.remark(key, text);
         }

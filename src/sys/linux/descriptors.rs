@@ -97,7 +97,7 @@ impl Descriptor {
 pub(super) fn locked_byte(line: &str) -> Option<i64> {
     let fields: Vec<_> = line.split_ascii_whitespace().collect();
     let [_, "OFDLCK", _, _, _, _, first, last] = fields[..] else { return None };
-    first.parse().ok().filter(|_| first == last)
+    if first == last { first.parse().ok() } else { None }
 }
 
 #[cfg(test)]

@@ -384,7 +384,7 @@ pub(crate) fn variable_of(pid: Pid, name: &str) -> Option<OsString> {
 fn flock_on(line: &str, inode: u64) -> Option<Pid> {
     let fields: Vec<_> = line.split_ascii_whitespace().collect();
     let [_, "FLOCK", _, _, pid, ..] = fields[..] else { return None };
-    parse_pid(pid).filter(|_| locked_inode(line) == Some(inode))
+    if locked_inode(line) == Some(inode) { parse_pid(pid) } else { None }
 }
 
 /// Returns the inode number in a `lock:` line of fdinfo. The device is ignored, since it may differ from `stat`'s.

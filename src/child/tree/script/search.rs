@@ -143,7 +143,9 @@ impl<'a> Search<'a> {
     /// calling script, also tries other descriptor numbers and its descendants.
     fn add_orphans(&mut self, mut pending: VecDeque<(Pid, Relation)>) -> Option<()> {
         let began = self.script.callers().first().unwrap_or(&self.script.rlock).started;
-        while let Some((pid, relation)) = pending.pop_front().filter(|_| !self.is_over()) {
+        while let Some((pid, relation)) = pending.pop_front()
+            && !self.is_over()
+        {
             if self.family.has_seen(pid) {
                 continue;
             }

@@ -201,7 +201,10 @@ impl Connection {
     /// Cancels the pending request if the connection is known to be direct, as a best effort.
     /// Closing the connection is not enough: a server process that waits for a lock or a standby does not notice.
     fn cancel_request(&self) -> Option<()> {
-        let sent = self.pending.filter(|_| self.is_direct)?;
+        if !self.is_direct {
+            return None;
+        }
+        let sent = self.pending?;
         let cancel = Cancel::new().ok()?;
         // Give a young request time to finish, since the server logs a cancel as an error.
         let is_answered = ready(&[(&self.stream, PollFlags::POLLIN)], &cancel, sent + CANCEL_AFTER) == Ok(true);

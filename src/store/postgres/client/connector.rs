@@ -165,7 +165,10 @@ impl Connector {
     }
 
     fn check_peer(&self, stream: &Stream) -> Result<(), Failure> {
-        let Some(wanted) = self.url.security.peer.as_ref().filter(|_| stream.peer().is_none()) else { return Ok(()) };
+        if stream.peer().is_some() {
+            return Ok(());
+        }
+        let Some(wanted) = self.url.security.peer.as_ref() else { return Ok(()) };
         let user = getsockopt(stream, sockopt::PeerCredentials).and_then(|peer| User::from_uid(peer.uid().into()));
         if user.ok().flatten().is_some_and(|user| user.name == *wanted) {
             Ok(())

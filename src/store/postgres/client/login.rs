@@ -33,7 +33,7 @@ const SIGNATURE_WITHIN: usize = 80;
 pub(super) fn log_in(connection: &mut Connection, url: &PostgresUrl, password: Option<&str>) -> Result<(), Failure> {
     connection.send(|message| frontend::startup_message(url.startup_parameters(), message))?;
     let request = next(connection)?;
-    let certificate = connection.stream.certificate().filter(|_| url.security.binding != Binding::Disable);
+    let certificate = if url.security.binding == Binding::Disable { None } else { connection.stream.certificate() };
     let (method, binds) = match &request {
         Message::AuthenticationOk => ("none", false),
         Message::AuthenticationCleartextPassword => ("password", false),

@@ -28,7 +28,7 @@ pub(in crate::store::postgres) fn find(text: &str, wanted: &[String; 4]) -> Opti
     let password = text.lines().filter(|line| !line.starts_with('#')).find_map(|line| {
         let rest = wanted.iter().try_fold(line, |rest, wanted| {
             let (value, after) = field(rest);
-            after.filter(|_| rest.starts_with("*:") || value == *wanted)
+            if rest.starts_with("*:") || value == *wanted { after } else { None }
         });
         Some(field(rest?.trim_end_matches('\r')).0)
     });

@@ -76,7 +76,7 @@ impl Security {
         let versions = [("TLSv1", false), ("TLSv1.1", false), ("TLSv1.2", false), ("TLSv1.3", true)];
         given.choice("ssl_max_protocol_version", &versions[2..])?;
         let own = |name, file: &Option<PathBuf>| {
-            file.clone().filter(|_| given.get(name).is_some() && given.outside_source(name).is_none())
+            if given.get(name).is_some() && given.outside_source(name).is_none() { file.clone() } else { None }
         };
         Ok(Self {
             mode,
@@ -106,7 +106,7 @@ impl Security {
 
     pub(in crate::store::postgres) fn files(&self, options: &TlsFiles) -> TlsFiles {
         // Never pair libpq's private key with a certificate from rlock's own options.
-        let key = self.of_libpq.key.clone().filter(|_| self.in_url.cert.is_some() || options.cert.is_none());
+        let key = if self.in_url.cert.is_some() || options.cert.is_none() { self.of_libpq.key.clone() } else { None };
         self.in_url.or(options).or(&TlsFiles { key, ..self.of_libpq.clone() })
     }
 

@@ -74,7 +74,10 @@ impl<'a> Search<'a> {
     pub(in crate::store::redis) fn finish(self, each: Visit<'_>) -> StoreResult<()> {
         let refused = self.refused.or_else(|| self.others.refusal());
         let others = self.others.into_keys();
-        if let Some(error) = refused.filter(|_| !self.any_readable && others.is_empty()) {
+        if let Some(error) = refused
+            && !self.any_readable
+            && others.is_empty()
+        {
             return Err(error);
         }
         others.into_iter().all(|other| each(Found::Other(other)));

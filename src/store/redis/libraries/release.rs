@@ -119,7 +119,10 @@ pub(in crate::store::redis) fn related(key: &Key, found: &Foreign) -> Vec<(Key, 
 /// If `found` may be a lock of sidekiq-unique-jobs, returns its key without `:LOCKED`. An application can choose the
 /// prefix, which the library follows with a hash of the job.
 fn sidekiq_digest<'a>(key: &'a Key, found: &Foreign) -> Option<&'a str> {
-    let digest = key.as_str().strip_suffix(":LOCKED").filter(|_| found.kind == "hash")?;
+    if found.kind != "hash" {
+        return None;
+    }
+    let digest = key.as_str().strip_suffix(":LOCKED")?;
     let hash = digest.strip_suffix(":RUN").unwrap_or(digest).rsplit(':').next()?.as_bytes();
     let has_job = found.seen.first()?.len() == JOB_ID_LENGTH;
     (digest.contains(SIDEKIQ) || has_job && (is_hex(hash, 32) || is_hex(hash, 64))).then_some(digest)

@@ -158,7 +158,9 @@ impl Router {
 
         let missing = confirmation.missing_permissions();
         let remedy = (!missing.is_empty()).then(|| format!("give this user {}", acl::grants(missing)));
-        if let Some(remedy) = remedy.as_ref().filter(|_| holds_up_run) {
+        if let Some(remedy) = remedy.as_ref()
+            && holds_up_run
+        {
             let is_worth_a_warning = self.memory.add_delay(BootInstant::now().since(began));
             if is_worth_a_warning {
                 self.nodes[0].warning = Some(format!("it is slow to confirm the master {name}; {remedy}"));

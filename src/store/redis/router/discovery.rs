@@ -243,7 +243,9 @@ pub(super) fn query_topology(
     deadline: BootInstant,
 ) -> StoreResult<Topology> {
     let mut view = query_masters(peer, deployment.service.as_deref(), deadline)?;
-    if let Some(service) = deployment.service.as_ref().filter(|_| view.sentinels > accounted_for) {
+    if let Some(service) = deployment.service.as_ref()
+        && view.sentinels > accounted_for
+    {
         view.add_peers(&sentinel_list(peer, "SENTINELS", service, deadline)?.unwrap_or_default());
     }
     Ok(view)

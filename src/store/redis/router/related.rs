@@ -101,7 +101,7 @@ impl Router {
 
     /// Returns the server's other databases that have keys, or `None` if it does not say.
     fn other_databases(&mut self, deadline: BootInstant) -> StoreResult<Option<Vec<u32>>> {
-        let master = self.topology.masters().into_iter().next().filter(|_| !self.is_cluster());
+        let master = if self.is_cluster() { None } else { self.topology.masters().into_iter().next() };
         let Some(master) = master else { return Ok(Some(Vec::new())) };
         let own = self.deployment.data.db;
         let info = self.node(&master).client.request((Purpose::Diagnose, None), deadline, |connection| {

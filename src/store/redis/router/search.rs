@@ -85,7 +85,9 @@ impl Router {
         if self.is_direct && self.is_named_node_in_cluster(step)? {
             let warning = self.join_cluster(step)?.err();
             let what = "only one node of the cluster is searched, so keys may be missing";
-            if let Some(error) = warning.clone().filter(|_| search.must_be_whole()) {
+            if let Some(error) = warning.clone()
+                && search.must_be_whole()
+            {
                 return Err(error);
             }
             self.named_node().warning = warning.map(|error| format!("{what}: {error}"));

@@ -326,7 +326,9 @@ impl Confirmation {
             // the client itself was not cut off.
             let were_in_reach = memory.replicas(self.replid()).are_in_reach;
             let may_be_dead = self.round.probes.is_none() || self.are_others_dead(were_in_reach);
-            if let Some(probe) = self.probe(now).filter(|_| may_be_dead) {
+            if let Some(probe) = self.probe(now)
+                && may_be_dead
+            {
                 return probe;
             }
         }
