@@ -18,6 +18,28 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Other", &["completions"]),
 ];
 
+/// What the help of rlock itself says about each global option, in a line of 80 columns.
+const SUMMARIES: [(&str, &str); 18] = [
+    ("    --url <URL>", "The store [default: local:] [env: RLOCK_URL]"),
+    ("    --config <FILE>", "The config file [env: RLOCK_CONFIG]"),
+    ("    --store-timeout <DUR>", "Exit 69 if the store is silent for this long"),
+    ("    --recovery-grace <DUR>", "How long a restarted server grants nothing new"),
+    ("    --password-file <FILE>", "Read the password from this file"),
+    ("    --password-command <CMD>", "Get the password from this shell line"),
+    ("    --tls-ca <FILE>", "Trust only the certificates in this file"),
+    ("    --tls-cert <FILE>", "Present this client certificate"),
+    ("    --tls-key <FILE>", "The client certificate's key"),
+    ("    --tls-server-name <NAME>", "Expect this name in the server's certificate"),
+    ("    --tls-insecure", "Accept any certificate, even an impostor's"),
+    ("    --log-entries <N>", "Keep this many entries in a key's log"),
+    ("    --log-max-age <DUR>", "Remove log entries older than this"),
+    ("    --json", "Print JSON instead of a table"),
+    ("-q, --quiet...", "Print fewer messages; -qq prints fewer still"),
+    ("-v, --verbose", "Also report events such as failed renewals"),
+    ("-h, --help", "Print help"),
+    ("-V, --version", "Print version"),
+];
+
 /// The options that select and reach the store.
 const STORE: &[&str] = &[
     "url",
@@ -48,6 +70,7 @@ const EVERYDAY: &[&str] = &[
     "once_per",
     "once",
     "expect",
+    "overdue_after",
     "follow_job",
     "shared",
     "permits",
@@ -71,7 +94,7 @@ const LOCKING_SECTIONS: &[Section] = &[
         &["shell_path", "success_codes", "hold_at_least", "hold_tree", "die_with_parent", "no_forward"],
     ),
     (Some("Lost lease options"), &["on_lost", "signal", "kill_after", "pause_at_most"]),
-    (Some("Output options"), &["quiet", "verbose", "json", "report", "metrics", "keep_stderr", "overdue_after"]),
+    (Some("Output options"), &["quiet", "verbose", "json", "report", "metrics", "keep_stderr"]),
     (Some("Store options"), STORE),
     (Some("Store options"), &["wait_replicas"]),
     (Some("Store options"), WRITING),
@@ -90,7 +113,8 @@ pub(super) fn group_subcommands(command: Command) -> Command {
         lines.extend(subcommands.map(|it| format!("  {:<15}{}", it.get_name(), text(it.get_about()))));
         lines.push(String::new());
     }
-    lines.push("Global options:\n{options}".into());
+    lines.push("Global options:".into());
+    lines.extend(SUMMARIES.map(|(option, summary)| format!("  {option:<30}{summary}")));
     command.help_template(TEMPLATE.replace("{all-args}", &lines.join("\n")))
 }
 
@@ -111,15 +135,15 @@ fn lay_out(subcommand: Command) -> Command {
 }
 
 /// Hides a global option that has no effect in `subcommand`, or replaces its help with text specific to `subcommand`.
-/// Only `rlock --help` describes the global options in full.
+/// Only `run`, `hold` and `acquire` have a long help, which describes the global options in full.
 fn adapt_global(subcommand: &str, arg: Arg) -> Arg {
-    let arg = arg.long_help(None);
+    let arg = if matches!(subcommand, "run" | "hold" | "acquire") { arg } else { arg.long_help(None) };
     let id = arg.get_id().as_str();
     if !affects(id, subcommand) {
         return arg.hide(true);
     }
     let help = match (id, subcommand) {
-        ("url", _) => "The store; see rlock --help",
+        ("url", _) => "The store; see rlock run --help",
         ("json", "acquire" | "hold") => "Same as --format json",
         ("json", "status" | "inspect" | "ttl" | "check" | "force-release") => "Print one JSON object per key",
         ("json", "renew" | "release") => "Print one JSON object per claim",

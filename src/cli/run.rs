@@ -59,17 +59,17 @@ pub struct RunArgs {
     /// gets the lock, N replaces the highest build number on record.
     #[arg(long)]
     pub again: bool,
-    /// Expect a success this often, or at the times of a cron expression [default: by --once-per]
+    /// Expect a success this often, or at cron times [default: by --once-per]
     ///
     /// A duration can be from 1s to a year. If the job has no success for this long, it is overdue, so include the time
     /// that the command takes. The store keeps the expectation for `status`, `check` and `metrics` on every host.
     /// Removing this option does not end the expectation. To end it, use `rlock retire`.
     #[arg(long, value_name = "DUR|CRON", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub expect: Option<String>,
-    /// Count the job as overdue this long after a scheduled time, or the start of a period, without a success
+    /// Let status report a due job that has no success after this long
     ///
-    /// The time can be from 1s to a year. The option needs --once-per, or an --expect with a cron expression or a
-    /// period such as day.
+    /// The time counts from a scheduled time or the start of a period, and can be from 1s to a year. The option needs
+    /// --once-per, or an --expect with a cron expression or a period such as day.
     ///
     /// Without this option, two rules apply. If a job has a cron expression, last started on time and is not running,
     /// it is overdue an hour after its next scheduled time. Any other job is overdue after a whole period without a

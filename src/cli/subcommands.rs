@@ -20,7 +20,7 @@ use super::run::RunArgs;
 /// their own exit codes.
 #[derive(Debug, Parser)]
 #[command(name = "rlock", version, disable_help_subcommand = true, args_override_self = true, next_line_help = false)]
-#[command(defer(super::help::group_subcommands), before_help = EXAMPLES, after_long_help = AFTER_HELP)]
+#[command(defer(super::help::group_subcommands), before_help = EXAMPLES, after_help = AFTER_HELP)]
 #[command(mut_subcommands = super::key_option::add)]
 #[command(mut_subcommands = super::help::lay_out_when_built)]
 pub struct Cli {
@@ -150,9 +150,9 @@ pub enum Shell {
 }
 
 const AFTER_HELP: &str = "\
-Durations are a number of seconds (30, 0.5) or have units (30s, 1m30s, 2h).
-
-Every subcommand accepts the global options. Its own help shows those that affect it, and its exit codes.
+A store's URL begins with redis://, postgres://, etcd://, zk://, consul:// or
+local:. Durations are a number of seconds (30, 0.5) or have units (1m30s, 2h).
+For the global options in full, see rlock run --help or man rlock.
 
 Start with: man rlock-guide";
 
@@ -226,7 +226,7 @@ mod tests {
 
     #[test]
     fn help_hides_the_values_of_environment_variables() {
-        let help = Cli::command().render_long_help().to_string();
+        let help = Cli::command().try_get_matches_from(["rlock", "run", "--help"]).unwrap_err().to_string();
         assert!(help.contains("[env: RLOCK_URL]"), "{help}");
     }
 }

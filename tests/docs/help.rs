@@ -68,3 +68,30 @@ fn the_manual_lists_every_key_of_the_config_file() {
         assert!(table.contains(&format!("`{name}`")), "{name}");
     }
 }
+
+#[test]
+fn every_option_has_its_text_in_the_help_and_in_man() {
+    let letters = |text: &str| text.replace("\\*(Aq", "").replace(|c: char| !c.is_alphanumeric(), "");
+    let mut command = Cli::command();
+    command.build();
+    for sub in command.get_subcommands() {
+        let name = sub.get_name();
+        let help = letters(&kit::rlock([name, "--help"]).done().code(0).stdout);
+        let page = letters(&read(&format!("man/rlock-{name}.1")));
+        for arg in sub.get_arguments().filter(|arg| !arg.is_hide_set()) {
+            let is_in_main_page = arg.is_global_set() && arg.get_help_heading() == Some("Store options");
+            for paragraph in paragraphs(arg) {
+                assert!(help.contains(&letters(&paragraph)), "rlock {name} --help lacks: {paragraph}");
+                assert!(is_in_main_page || page.contains(&letters(&paragraph)), "rlock-{name}(1) lacks: {paragraph}");
+            }
+        }
+    }
+    let page = letters(&read("man/rlock.1"));
+    for paragraph in command.get_arguments().flat_map(paragraphs) {
+        assert!(page.contains(&letters(&paragraph)), "rlock(1) lacks: {paragraph}");
+    }
+}
+
+fn paragraphs(arg: &clap::Arg) -> Vec<String> {
+    arg.get_long_help().or(arg.get_help()).unwrap().to_string().split("\n\n").map(Into::into).collect()
+}

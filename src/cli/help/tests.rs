@@ -185,3 +185,21 @@ fn the_short_help_fits_a_screen() {
         assert!(help.lines().count() <= 35, "{help}");
     }
 }
+
+#[test]
+fn the_short_help_of_run_has_the_option_for_a_missed_night() {
+    assert!(help("run", "-h").contains("--overdue-after <DUR>"));
+}
+
+#[test]
+fn the_help_of_rlock_has_80_lines_with_one_for_each_global_option() {
+    let mut cli = Cli::command().term_width(80);
+    let help = cli.render_long_help().to_string();
+    assert!(help.lines().count() <= 80, "{help}");
+    let lines: Vec<_> = help.split("Global options:\n").nth(1).unwrap().split("\n\n").next().unwrap().lines().collect();
+    assert_eq!(lines.len(), cli.get_arguments().count(), "{help}");
+    for (line, arg) in lines.into_iter().zip(cli.get_arguments()) {
+        let start = arg.get_short().map_or("    ".into(), |short| format!("-{short}, "));
+        assert!(line.starts_with(&format!("  {start}{arg}  ")) && line.len() <= 80, "{arg}: {line}");
+    }
+}

@@ -67,7 +67,7 @@ fn page(command: &clap::Command) -> String {
     let before = command.get_before_help().unwrap().to_string();
     let is_main = command.get_name() == "rlock";
     let is_shared = |arg: &clap::Arg| arg.is_global_set() && arg.get_help_heading() == Some("Store options");
-    let own = command.clone().mut_args(|arg| if is_shared(&arg) { arg.hide(true) } else { with_aliases(arg) });
+    let own = command.clone().mut_args(|arg| if is_shared(&arg) { arg.hide(true) } else { with_full_text(arg) });
     let man = Man::new(own).date("").source("rlock").manual("rlock");
     man.render_title(&mut out).unwrap();
     man.render_name_section(&mut out).unwrap();
@@ -160,15 +160,16 @@ fn styled(word: &str) -> String {
     format!("\\f{font}{}\\fR", roff(word))
 }
 
-/// Appends an option's aliases to its help.
-fn with_aliases(arg: clap::Arg) -> clap::Arg {
+/// Gives an option a long help, without which `clap_mangen` has no text for what `-h` hides. It names the aliases.
+fn with_full_text(arg: clap::Arg) -> clap::Arg {
     let long = arg.get_all_aliases().unwrap_or_default().into_iter().map(|name| format!("--{name}"));
     let short = arg.get_all_short_aliases().unwrap_or_default().into_iter().map(|name| format!("-{name}"));
     let also: Vec<String> = short.chain(long).collect();
-    match arg.get_help().map(ToString::to_string) {
-        Some(help) if !also.is_empty() => arg.help(format!("{help} [also: {}]", also.join(", "))),
-        _ => arg,
+    let mut text = arg.get_long_help().or(arg.get_help()).unwrap().to_string();
+    if !also.is_empty() {
+        text.insert_str(text.find("\n\n").unwrap_or(text.len()), &format!(" [also: {}]", also.join(", ")));
     }
+    arg.long_help(text)
 }
 
 /// Documents the fields and outcomes of a subcommand's JSON output.
