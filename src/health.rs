@@ -189,6 +189,11 @@ impl<'a> Health<'a> {
         self.configured.refusal.as_ref().or(ttl_refusal)
     }
 
+    /// Whether the configured ttl refuses the runs of `job`, while other jobs of the key have a ttl of their own.
+    pub(crate) fn lacks_ttl(&self, job: &Job) -> bool {
+        self.configured.ttl_refusal.is_some() && !job.has_own_ttl() && self.jobs().any(|(_, other)| other.has_own_ttl())
+    }
+
     fn stuck<'b>(&self, grant: &'b LogEntry) -> Option<Problem<'b>> {
         let own_ms = OwnerMembers::of(&grant.record).and_then(|owner| owner.warn_held_ms);
         let most_ms = own_ms.or(self.configured.warn_held.map(ms))?;

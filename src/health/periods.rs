@@ -104,7 +104,7 @@ impl Health<'_> {
 }
 
 fn has_id(run: &OwnerMembers, id: &str, job: &JobSchedule) -> bool {
-    run.once.as_deref() == Some(id) && run.once_name.as_deref() == job.given_name()
+    run.once.as_deref() == Some(id) && run.once_name.as_deref() == job.name_of_ids()
 }
 
 /// How many of its `--attempts` a job has left for `id`, according to the last run that says so.

@@ -25,6 +25,7 @@ use std::time::{Duration, SystemTime};
 use std::{io, iter};
 
 use nix::errno::Errno;
+use nix::sys::statvfs::statvfs;
 use nix::unistd::{Pid, geteuid};
 use serde::{Deserialize, Serialize};
 
@@ -175,8 +176,10 @@ impl ClaimFile {
 
     /// Lists the claim files of all users on this host.
     pub(super) fn list() -> impl Iterator<Item = (ClaimId, DirEntry)> {
-        // Skip /tmp: listing it could be slow, and runs use it only if the folder in memory is missing or full.
-        fs::read_dir(FOLDERS[0]).into_iter().flatten().flatten().filter_map(|entry| Some((claim_of(&entry)?, entry)))
+        // Listing /tmp could be slow, and runs use it only if the folder in memory is missing or full.
+        let has_room = statvfs(FOLDERS[0]).is_ok_and(|it| it.blocks_available() > 0 && it.files_available() > 0);
+        let folders = if has_room { &FOLDERS[..1] } else { &FOLDERS };
+        folders.iter().flat_map(fs::read_dir).flatten().flatten().filter_map(|entry| Some((claim_of(&entry)?, entry)))
     }
 
     /// Returns this user's non-empty claim files, unlocked and without their spare copies in `/tmp`.

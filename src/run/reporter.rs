@@ -472,9 +472,9 @@ impl Reporter {
         self.before_kill();
         let notice = RunNotice::KeeperGone { is_spawned: context.state.is_spawned() };
         if context.state.outcome() == ExitKind::Lost {
-            self.log(context, notice)
+            self.log(context, notice);
         } else {
-            self.explain(context, notice)
+            self.explain(context, notice);
         }
     }
 

@@ -9,7 +9,7 @@ use crate::text::{abridged, placeholder};
 
 /// The maximum number of characters of a name that a warning quotes.
 pub(super) const MOST_SHOWN: usize = 120;
-const LOCK_FILE_ENDINGS: [&str; 5] = [".lock", ".lck", ".flock", ".lockfile", ".pid"];
+const LOCK_FILE_ENDINGS: [&str; 5] = [".lock", ".lck", ".flock", "lockfile", ".pid"];
 
 /// A probable mistake in a key, an ID or a job's name.
 pub(crate) struct Slip {
@@ -25,20 +25,21 @@ impl Slip {
             why: "a key is a name and not a file, so jobs in different directories share this lock",
             fix: "give each job a key of its own, such as PROJECT:JOB",
         };
-        Self::unexpanded("key", key, "all its values share one lock").or_else(|| is_relative_path(key).then(path))
+        Self::unexpanded("key", key, "all values of the variable share one lock")
+            .or_else(|| is_relative_path(key).then(path))
     }
 
     pub(crate) fn in_id(id: &str) -> Option<Self> {
-        Self::unexpanded("ID", id, "after one success, the runs for all its other values are skipped")
+        Self::unexpanded("ID", id, "after one success, the runs for other values of the variable are skipped")
     }
 
     pub(crate) fn in_name(name: &str) -> Option<Self> {
         if name != SHARED {
-            return Self::unexpanded("name", name, "all its values count as one job");
+            return Self::unexpanded("name", name, "all values of the variable count as one job");
         }
         Some(Self {
             what: format!("the name `{SHARED}` is what rlock calls shared runs without a name"),
-            why: "status omits it, also in its advice, and such a run of the same command counts for this job",
+            why: "status omits it, and such a run of the same command counts for this job",
             fix: "choose another name",
         })
     }
@@ -55,7 +56,12 @@ impl Slip {
     }
 
     pub(crate) fn into_note(self) -> Finding {
-        Finding::note("keys", self.what, self.why, self.fix)
+        Finding::note(
+            "keys",
+            self.what,
+            self.why,
+            format!("{}; `rlock retire` ends this note for a job that is gone", self.fix),
+        )
     }
 }
 

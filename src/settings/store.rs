@@ -117,11 +117,14 @@ fn url(given: &Given<'_>, from_environment: bool) -> Result<Url, Error> {
 }
 
 /// Explains an invalid URL by a variable that was not expanded, or by Kubernetes's variable for a service. It quotes
-/// nothing, and skips the login and the query, where a `$` may belong to a password.
+/// nothing, and skips passwords, which may have a `$`.
 fn wrong_variable(url: &str) -> Option<String> {
-    let address = url.rsplit('@').next()?.split('?').next()?;
-    let why = if placeholder(address).is_some() {
-        "has an unexpanded placeholder; check its quotes, its syntax, and that the variable is defined before it"
+    let mut parts = url.rsplit('@').next()?.split(['?', '&']).filter(|part| !part.contains("pass"));
+    let why = if parts.any(|part| placeholder(part).is_some()) {
+        "has an unexpanded placeholder; rlock expands nothing, so write the value itself, or check the quotes and \
+         the variable"
+    } else if url.starts_with("tcp://") {
+        "has no known scheme; for Redis, write redis:// in place of tcp://"
     } else if [":tcp://", "/tcp://", "@tcp://"].iter().any(|inner| url.contains(inner)) {
         "has tcp://… in place of a port or host; Kubernetes sets variables such as REDIS_PORT to that, so use \
          REDIS_SERVICE_PORT or the like, or write the number"

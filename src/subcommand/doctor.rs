@@ -42,7 +42,7 @@ pub fn doctor(settings: &Settings, doctor: &DoctorSettings) -> anyhow::Result<Ex
     let diagnosis = client.request(|store, deadline| store.diagnose(&request, deadline.left()));
     let mut diagnosis = diagnosis.inspect_err(|_| config::log_problems(&client.logger, &in_file))?;
     diagnosis.findings.extend(in_file);
-    diagnosis.findings.extend(slips::findings(client.store.as_mut(), &settings.audit, doctor.key.as_ref()));
+    diagnosis.findings.extend(slips::findings(&mut client, &settings.audit, doctor.key.as_ref()));
     if let Some(refusal) = refusal {
         let what = "the store cannot provide these settings";
         diagnosis.findings.push(Finding::problem("settings", what, "every run exits 78", refusal));

@@ -43,6 +43,11 @@ impl JobSchedule {
         Some(self.name()).filter(|name| !["", SHARED].contains(name))
     }
 
+    /// The name that the job's IDs belong to. Shared runs have no IDs, so here any name is the user's.
+    pub(crate) fn name_of_ids(&self) -> Option<&str> {
+        Some(self.name()).filter(|name| !name.is_empty())
+    }
+
     pub(crate) fn is_scheduled(&self) -> bool {
         self.timetable.is_some() || self.is_interval()
     }

@@ -111,7 +111,7 @@ impl Adviser<'_> {
                 let command = self.run(open, "true");
                 let how = match command {
                     None => ", start the job's own line without --attempts, and with `true` as the command",
-                    Some(_) if open.job.given_name().is_none() => " (the job's next run then warns once of `true`)",
+                    Some(_) if open.job.name_of_ids().is_none() => " (the job's next run then warns once of `true`)",
                     Some(_) => "",
                 };
                 (Action::MarkDone, format!("To mark it as done{how}"), command)
@@ -185,7 +185,7 @@ pub(super) fn key_options(keys: &[&str]) -> String {
 
 /// The job's `--name`, if it has one, and `--once` with the open ID.
 pub(super) fn id_options(open: &OnceId) -> String {
-    let name = open.job.given_name().map(|name| option("--name", name) + " ");
+    let name = open.job.name_of_ids().map(|name| option("--name", name) + " ");
     name.unwrap_or_default() + &option("--once", &open.id)
 }
 

@@ -6,7 +6,7 @@ use crate::history::History;
 use crate::history::jobs::{JobSchedule, MOST_JOBS};
 use crate::report::Owner;
 use crate::report::failure::{self, MOST_SHOWN, describe, host};
-use crate::text::{escape, short_ms, shown};
+use crate::text::{escape, quoted, short_ms, shown};
 
 /// The cause of a problem, which does not change as time passes, and the host that it is about.
 pub(super) fn cause(problem: &Problem<'_>, log: &History) -> (String, Option<String>) {
@@ -67,6 +67,12 @@ pub(super) fn remarks(health: &Health<'_>, state: JobState, log: &History) -> Ve
                 format!("missed {}, succeeded {}", minute(missed_ms), minute(resumed_ms))
             }),
             health.resolved_failure(job).map(|run| format!("earlier {}", failure::cause(&run, log))),
+            health.lacks_ttl(job).then(|| {
+                format!(
+                    "last ran without --ttl (if that job is gone, use retire --job={})",
+                    escape(&quoted(&line.label()))
+                )
+            }),
             behind.map(|host| {
                 format!(
                     "{host} still ran its earlier schedule or name (if that is another job, give it its own --name)"

@@ -65,9 +65,9 @@ impl Reporter {
         let run = context.run;
         let is_new_schedule = ambiguities.iter().any(|it| matches!(it, Ambiguity::Counted { .. }));
         let mut ambiguities = self.warn_of_settings(ambiguities);
-        // Unlike the other doubts, this is said at every skip, since each may drop different work.
+        // This replaces the other doubts. It is said at every skip, since each may drop different work.
         if run.once.as_ref().is_some_and(|once| placeholder(&once.id).is_some()) {
-            ambiguities.insert(0, UNEXPANDED_ID.into());
+            ambiguities = vec![UNEXPANDED_ID.into()];
         }
         // On a terminal, explain the skip even with `--skip`: somebody is probably trying a crontab line by hand.
         let quiet = self.logger.output().quiet;

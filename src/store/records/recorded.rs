@@ -274,7 +274,7 @@ impl Recorded {
         if has_held || is_revocation {
             claim.end(request, !is_revocation, time::now_ms(self.store.as_ref()));
             extended_wait::with_half(|| {
-                claim.flush_ahead(self.store.as_mut(), BootInstant::now() + deadline.left() / 2)
+                claim.flush_ahead(self.store.as_mut(), BootInstant::now() + deadline.left() / 2);
             });
         }
         let mut outcome = self.store.apply(request, deadline);

@@ -1,6 +1,7 @@
 //! Looks for probable mistakes in the keys, IDs and names of jobs, about which a crontab's runs stay silent.
 
 use std::collections::BTreeSet;
+use std::slice;
 use std::time::Duration;
 
 use crate::claim::metadata::OwnerMembers;
@@ -10,49 +11,62 @@ use crate::key::Key;
 use crate::report::job::RECENT_ENTRIES;
 use crate::settings::{Audit, Slip};
 use crate::store::doctor::Finding;
-use crate::store::{Backend, Found, Query, Scope, bulk};
+use crate::store::{Backend, Found, Query, Scope};
+use crate::subcommand::client::Client;
 
 /// How long the search for jobs may take, and then the reading of their logs. A server may have millions of other keys.
 const TIME_LIMIT: Duration = Duration::from_secs(2);
+const CUT_SHORT: &str = "there was no time to check the keys and IDs of all jobs; to check one job, give -k KEY";
 
 /// Returns notes on the `chosen` key, or else on the config file's keys and the jobs on record. It leaves out the logs
 /// that it cannot read, since `doctor` needs no right to them.
-pub(super) fn findings(store: &mut dyn Backend, audit: &Audit, chosen: Option<&Key>) -> Vec<Finding> {
+pub(super) fn findings(client: &mut Client<'_>, audit: &Audit, chosen: Option<&Key>) -> Vec<Finding> {
+    let limit = TIME_LIMIT.min(client.settings.timeout);
+    let search_ends = BootInstant::now() + limit;
     let (mut keys, logged): (BTreeSet<_>, _) = match chosen {
-        Some(key) => ([key].into(), vec![key.clone()]),
-        None => (audit.table_names().collect(), logged_keys(store)),
+        Some(key) => ([key].into(), [key.clone()].into()),
+        None => (audit.table_names().collect(), logged_keys(client.store.as_mut(), search_ends)),
     };
+    let is_search_cut = search_ends.left().is_zero();
     let mut in_runs = Vec::new();
-    let deadline = BootInstant::now() + TIME_LIMIT;
-    for batch in logged.chunks(bulk::MOST_KEYS).take_while(|_| BootInstant::now() < deadline) {
-        let logs = store.history(batch, RECENT_ENTRIES, deadline).unwrap_or_default();
-        for (key, log) in
-            batch.iter().zip(logs).filter(|(_, log)| log.totals.count() > 0 && !log.totals.expected.retired)
-        {
+    let deadline = BootInstant::now() + limit;
+    // One key at a time, since a key that this user may not read would fail a whole batch.
+    for key in logged.iter().take_while(|_| BootInstant::now() < deadline) {
+        let logs = client.store.history(slice::from_ref(key), RECENT_ENTRIES, deadline).unwrap_or_default();
+        if let Some(log) = logs.first().filter(|log| log.totals.count() > 0 && !log.totals.expected.retired) {
             keys.insert(key);
-            in_runs.extend(in_last_run(&log).into_iter().map(|slip| slip.on_key(key.as_str())));
+            in_runs.extend(in_last_runs(log).into_iter().map(|slip| slip.on_key(key.as_str())));
         }
+    }
+    if chosen.is_none() && (is_search_cut || deadline.left().is_zero()) {
+        client.log_if_terminal(CUT_SHORT);
     }
     keys.into_iter().filter_map(|key| Slip::in_key(key.as_str())).chain(in_runs).map(Slip::into_note).collect()
 }
 
-fn logged_keys(store: &mut dyn Backend) -> Vec<Key> {
-    let deadline = BootInstant::now() + TIME_LIMIT;
+fn logged_keys(store: &mut dyn Backend, deadline: BootInstant) -> BTreeSet<Key> {
     let mut keys = BTreeSet::new();
     // After an error, go on with the keys found so far. The diagnosis reports what is wrong with the store.
-    let _ = store.search(Query { scope: Scope::Logged, pattern: None, request_timeout: TIME_LIMIT }, &mut |found| {
-        if let Found::Key(key, _) = found {
-            keys.insert(key);
-        }
-        BootInstant::now() < deadline
-    });
-    Vec::from_iter(keys)
+    let _ =
+        store.search(Query { scope: Scope::Logged, pattern: None, request_timeout: deadline.left() }, &mut |found| {
+            if let Found::Key(key, _) = found {
+                keys.insert(key);
+            }
+            BootInstant::now() < deadline
+        });
+    keys
 }
 
-/// Only the last run counts, so that a note ends once its mistake is corrected.
-fn in_last_run(log: &History) -> Vec<Slip> {
-    let last = log.entries.iter().rfind(|entry| entry.result.is_some());
-    let Some(run) = last.and_then(|entry| OwnerMembers::of(&entry.record)) else { return Vec::new() };
-    let in_id = run.once.as_deref().and_then(Slip::in_id);
-    in_id.into_iter().chain(run.once_name.as_deref().and_then(Slip::in_name)).collect()
+/// Looks at the last run under each name that is not retired, so that a note ends once its mistake is corrected.
+fn in_last_runs(log: &History) -> Vec<Slip> {
+    let jobs = log.totals.jobs().filter(|(_, job)| job.is_monitored());
+    let names: BTreeSet<_> = jobs.map(|(line, _)| line.name().to_owned()).collect();
+    let mut slips = Vec::new();
+    for name in names {
+        let last = log.entries.iter().rfind(|entry| entry.result.is_some() && entry.line().name() == name);
+        let Some(run) = last.and_then(|entry| OwnerMembers::of(&entry.record)) else { continue };
+        slips.extend(run.once.as_deref().and_then(Slip::in_id));
+        slips.extend(run.once_name.as_deref().and_then(Slip::in_name));
+    }
+    slips
 }

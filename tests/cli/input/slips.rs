@@ -100,3 +100,16 @@ fn a_comment_after_a_value_of_a_service_file_is_named() {
         list.done().assert_only_message(64, "put the comment on a line of its own");
     }
 }
+
+#[test]
+#[ignore = "needs Redis"]
+fn neither_a_forbidden_key_nor_another_job_hides_a_slip_from_doctor() {
+    let server = kit::Server::start();
+    let rlock = |line: &str| kit::rlock(line.split(' ')).env("RLOCK_URL", server.url()).done();
+    for line in ["run -k job --once $TAG true", "run -k job --name b echo", "run -k other true"] {
+        rlock(line).code(0);
+    }
+    redis::cmd("ACL").arg(&["SETUSER", "default", "resetkeys", "~job*"]).exec(&mut server.connect()).unwrap();
+    let done = rlock("doctor");
+    assert!(done.stdout.contains("the ID `$TAG`"), "{done:?}");
+}

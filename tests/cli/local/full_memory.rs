@@ -24,3 +24,15 @@ fn without_room_anywhere_the_inner_run_is_refused() {
     let (_, out, err) = in_sandbox(&format!("{FULL}; fill /dev/shm; fill /tmp; {NESTED}"));
     assert!(out == "64\n" && err.contains("no room in /dev/shm"), "{out}{err}");
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_step_that_is_killed_with_its_keeper_is_logged() {
+    let (_, out, err) = in_sandbox(&format!(
+        "{FULL}; fill /dev/shm; mount -t tmpfs none /tmp; export RLOCK_CLAIM=$(./rlock acquire -k job)
+        ./rlock run -k job -c 'echo $PPID > keeper; exec sleep 100' & until test -s keeper; do sleep 0.1; done
+        kill -STOP $!; kill -9 $(cat keeper) $!
+        ./rlock release $RLOCK_CLAIM; ./rlock history job"
+    ));
+    assert!(out.contains("its rlock was killed"), "{out}{err}");
+}

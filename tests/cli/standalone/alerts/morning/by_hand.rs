@@ -89,6 +89,26 @@ fn a_success_that_is_dated_ahead_is_named_beside_a_failure() {
 }
 
 #[test]
+fn the_retry_of_a_job_with_the_name_of_unnamed_readers_has_that_name() {
+    let site = Site::new(None);
+    site.at("05-01 00:10").fail("--name 'shared runs' --once v1");
+    site.follow("To run it now");
+    site.tick("--name 'shared runs' --once v1").code(0);
+    assert_eq!(site.runs(), 2);
+}
+
+#[test]
+fn the_one_job_that_a_long_ttl_would_refuse_is_named() {
+    let site = Site::new(None);
+    site.at("05-01 00:10").enter("rlock run -k job --name old true").is(0, "");
+    site.fixture.write("config", "[keys.job]\nttl = '3d'\n");
+    site.tick("--name new --ttl 1m").is(0, "");
+    has(site.is("misconfigured")["detail"].as_str().unwrap(), "old: last ran without --ttl");
+    site.enter("rlock retire --job=old@ job").code(0);
+    site.is("ok");
+}
+
+#[test]
 fn a_reader_is_warned_only_of_a_job_of_readers() {
     let site = Site::new(None);
     site.at("03-03 02:30").fail("--expect 1d");
