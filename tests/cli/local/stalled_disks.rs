@@ -110,6 +110,20 @@ fn the_copy_counts_each_of_many_runs_once() {
 }
 
 #[test]
+#[ignore = "needs root and strace"]
+fn a_run_reads_only_the_end_of_a_long_copy() {
+    let (out, err) = on_host(
+        r#"run() { "$@" ./rlock run -k job --log-entries=10000 --label=$(printf %0500d 0) true; }
+        size() { wc -c < /run/rlock/logs/job; }
+        run; until [ $(size) -gt 150000 ]; do run; done
+        run strace -ff -y -e trace=read,pread64 -o calls; await_copiers
+        cmp /run/rlock/logs/job /var/lib/rlock-root/logs/job
+        cat calls.* | awk '/rlock-root.logs.job/ { bytes += $NF } END { print bytes }'"#,
+    );
+    assert!((1..100_000).contains(&out.trim().parse::<u32>().expect(&out)), "{out}{err}");
+}
+
+#[test]
 #[ignore = "needs root; slow: 8 s"]
 fn a_key_that_is_stuck_gets_one_request_from_a_run() {
     let (out, err) = on_host(

@@ -1,12 +1,12 @@
 //! A key's log in the on-disk directory that backs up a store in `/run`: a copy of the store's file, or of a prefix of
 //! it. Nothing is synced, so a power cut may lose the last entries.
 
-use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom, Write as _};
 
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 
-use super::{APPEND, LOGS, LONGEST, Snapshot, open, read_file, replace};
+use super::{APPEND, HEAD, LOGS, LONGEST, Snapshot, open, read_file, replace};
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::history::{LogEntry, LogEvent, Retention};
@@ -17,6 +17,9 @@ use crate::store::local::client::key_dir::{KeyDir, name_of};
 use crate::store::local::client::path::lstat;
 use crate::store::local::client::root::Root;
 use crate::store::local::mirror::task::Task;
+
+/// How much of a copy's end is compared with the store's log: more than the longest entry.
+const COMPARED_BYTES: u64 = 16 << 10;
 
 pub(in crate::store::local) fn task_for(key: &Key) -> Task {
     Task::CopyLog { name: name_of(key), key: key.to_string() }
@@ -48,21 +51,21 @@ pub(in crate::store::local) fn copy(
     key: &str,
     retention: Retention,
 ) -> io::Result<()> {
-    let copied = or_default(bytes_of(mirror, name))?;
-    match or_default(bytes_of(root, name))?.strip_prefix(&copied[..]) {
+    let (start, copied) = or_default(end_of(mirror, name))?;
+    match or_default(bytes_of(root, name, start))?.strip_prefix(&copied[..]) {
         Some([]) => return Ok(()),
         Some(_) if copied.is_empty() => {}
         Some(rest) => {
             let (mut file, size) = open(mirror, &mirror.dir(LOGS)?, name, APPEND)?;
             // Append only if the size is unchanged: 0.4.0 uses a different lock, so it may write concurrently.
-            return if size == copied.len() as u64 { file.write_all(rest) } else { Ok(()) };
+            return if size == start + copied.len() as u64 { file.write_all(rest) } else { Ok(()) };
         }
         None => merge_into_store(read_file(mirror, name)?.0, root, name, key, retention)?,
     }
     if !mirror.has_room() {
         return Err(Errno::ENOSPC.into());
     }
-    replace(mirror, name, &mirror.create_dir(LOGS)?, &bytes_of(root, name)?).map(drop)
+    replace(mirror, name, &mirror.create_dir(LOGS)?, &bytes_of(root, name, 0)?).map(drop)
 }
 
 fn merge_into_store(mirrored: Snapshot, root: &Root, name: &str, key: &str, retention: Retention) -> io::Result<()> {
@@ -77,8 +80,20 @@ fn merge_into_store(mirrored: Snapshot, root: &Root, name: &str, key: &str, rete
     replace(root, name, &root.create_dir(LOGS)?, &merged(mirrored, own()?).encode(key, retention)?).map(drop)
 }
 
-fn bytes_of(root: &Root, name: &str) -> io::Result<Vec<u8>> {
-    let (file, _) = open(root, &root.dir(LOGS)?, name, OFlag::O_RDONLY)?;
+/// Reads enough of a log's end to recognise the log, and returns it with its offset. An appended entry suffices: it has
+/// a claim and a time, and any rewrite of the file moves it. Without one, this is the whole file.
+fn end_of(root: &Root, name: &str) -> io::Result<(u64, Vec<u8>)> {
+    let (_, size) = open(root, &root.dir(LOGS)?, name, OFlag::O_RDONLY)?;
+    let start = size.saturating_sub(COMPARED_BYTES);
+    let end = bytes_of(root, name, start)?;
+    // Skip what may be the header, whose newline comes before no entry.
+    let has_entry = end.iter().skip(HEAD).any(|byte| *byte == b'\n');
+    if start == 0 || has_entry { Ok((start, end)) } else { Ok((0, bytes_of(root, name, 0)?)) }
+}
+
+fn bytes_of(root: &Root, name: &str, start: u64) -> io::Result<Vec<u8>> {
+    let (mut file, _) = open(root, &root.dir(LOGS)?, name, OFlag::O_RDONLY)?;
+    file.seek(SeekFrom::Start(start))?;
     let mut bytes = Vec::new();
     file.take(LONGEST).read_to_end(&mut bytes)?;
     Ok(bytes)
