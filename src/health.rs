@@ -105,7 +105,7 @@ impl<'a> Health<'a> {
         is_foreign: bool,
         configured: &'a Configured,
     ) -> Self {
-        grants.sort_by_key(|grant| grant.at_ms);
+        grants.sort_by_cached_key(|grant| grant.at_ms);
         let is_held = grants.first().map_or(is_foreign, |oldest| metadata::is_acquired(&oldest.record));
         grants.retain(|grant| !metadata::is_acquired(&grant.record));
         let mut jobs = log.totals.current_jobs().cloned().unwrap_or_default();

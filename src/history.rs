@@ -490,7 +490,7 @@ impl History {
 
     /// Adds the expired leases in `losses` that are not logged yet, as the store's next operation will.
     pub(crate) fn add_losses(&mut self, mut losses: Vec<LogEntry>) {
-        losses.sort_by_key(|loss| loss.at_ms);
+        losses.sort_by_cached_key(|loss| loss.at_ms);
         for loss in losses {
             let is_logged = loss.id.is_some_and(|id| self.totals.has_finished(id) || self.totals.has_lost(id));
             if !is_logged {

@@ -100,7 +100,7 @@ impl Deref for JobRecord {
 impl JobRecord {
     /// Parses a stored record; `None` if it is damaged, or in a later format.
     pub(crate) fn parse(text: &str) -> Option<Self> {
-        serde_json::from_str(text).ok().filter(|record: &Self| record.rlock == FORMAT)
+        serde_json::from_slice(text.as_bytes()).ok().filter(|record: &Self| record.rlock == FORMAT)
     }
 
     /// Serializes the record as one line of JSON.
@@ -166,7 +166,7 @@ pub(crate) fn current(mut records: Vec<JobRecord>) -> Vec<JobRecord> {
     records.sort_by_key(JobRecord::rank);
     let by_job: BTreeMap<_, _> = records.into_iter().map(|record| (identity(&record), record)).collect();
     let mut current: Vec<_> = by_job.into_values().collect();
-    current.sort_by_key(|record| record.at_ms);
+    current.sort_by_cached_key(|record| record.at_ms);
     current
 }
 

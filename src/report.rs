@@ -65,9 +65,14 @@ pub fn within<T: Send + 'static>(
     limit: Duration,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    let (done, result) = channel();
-    Builder::new().spawn(move || done.send(work()).is_ok())?;
-    result.recv_timeout(limit).map_err(|_| ErrorKind::TimedOut)?
+    let (done, is_done) = channel();
+    let thread = Builder::new().spawn(move || {
+        let result = work();
+        let _ = done.send(());
+        result
+    })?;
+    is_done.recv_timeout(limit).map_err(|_| ErrorKind::TimedOut)?;
+    thread.join().map_err(|_| ErrorKind::TimedOut)?
 }
 
 /// Returns a hint about Windows line endings if `program` has failed and has them. Gives up if its file system hangs.

@@ -295,7 +295,7 @@ pub(crate) fn pause_at_most_ms(metadata: &str) -> Option<u64> {
 }
 
 fn parse(metadata: &str) -> Option<Map<String, Value>> {
-    serde_json::from_str(&format!("{{{metadata}}}")).ok()
+    serde_json::from_slice(format!("{{{metadata}}}").as_bytes()).ok()
 }
 
 fn member(metadata: &str, name: &str) -> Option<Value> {

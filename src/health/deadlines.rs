@@ -57,7 +57,7 @@ impl Health<'_> {
         if all.is_empty() {
             all.extend(self.deadline_of_holder(excused_ms).or_else(|| self.deadline_of_table(excused_ms)));
         }
-        all.sort_by_key(|deadline| deadline.overdue_at_ms);
+        all.sort_by_cached_key(|deadline| deadline.overdue_at_ms);
         all
     }
 

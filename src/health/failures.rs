@@ -1,7 +1,7 @@
 //! Decides which failures on a key need an operator's attention.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 
 use super::Health;
 use crate::history::LogEntry;
@@ -20,7 +20,7 @@ impl Health<'_> {
         let of_jobs = self.jobs().filter_map(|(_, job)| job.failure());
         let unresolved = self.log.totals.failures().into_iter().rev().chain(of_jobs).map(|run| (run, false));
         let repeated = self.jobs().flat_map(|(_, job)| self.failed_hosts(job)).filter(|(_, is_repeated)| *is_repeated);
-        let mut seen = BTreeSet::new();
+        let mut seen = HashSet::new();
         let mut all = Vec::new();
         for (run, is_of_host) in unresolved.chain(repeated) {
             let line = self.line_of(&run);
@@ -30,7 +30,7 @@ impl Health<'_> {
                 all.push(Failure { run: Box::new(run), line, is_of_host });
             }
         }
-        all.sort_by_key(|failure| Reverse(failure.run.at_ms));
+        all.sort_by_cached_key(|failure| Reverse(failure.run.at_ms));
         all
     }
 

@@ -41,7 +41,7 @@ impl History {
                 entries.push(failure);
             }
         }
-        entries.sort_by_key(|failure| failure.at_ms);
+        entries.sort_by_cached_key(|failure| failure.at_ms);
         let found = entries.iter().filter(|entry| is_run(entry)).count() as u64;
         let cut_runs = if last_cut_ms >= Some(since_ms) { cut.saturating_sub(found) } else { 0 };
         entries.extend(kept);

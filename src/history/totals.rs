@@ -162,7 +162,7 @@ impl Totals {
         jobs.retain_failures(|failure| !is_ended(failure));
         self.set_jobs(jobs);
         for failure in [&mut self.reader_failure, &mut self.writer_failure] {
-            failure.take_if(|text| serde_json::from_str(text).is_ok_and(|failure| is_ended(&failure)));
+            failure.take_if(|text| serde_json::from_slice(text.as_bytes()).is_ok_and(|failure| is_ended(&failure)));
         }
         for id in ends.failures {
             self.remember_dismissal(id, note.at_ms);
@@ -206,7 +206,8 @@ impl Totals {
             self.keep_failure(&step);
         } else {
             let is_resolved = |text: &mut String| {
-                serde_json::from_str(text).is_ok_and(|failure: LogEntry| failure.is_step() && failure.id != step.id)
+                serde_json::from_slice(text.as_bytes())
+                    .is_ok_and(|failure: LogEntry| failure.is_step() && failure.id != step.id)
             };
             self.failure_slot(&step).take_if(is_resolved);
         }
@@ -326,8 +327,9 @@ impl Totals {
         }
         if result == RunResult::Released {
             // A clean release resolves a failed `acquire` or `hold`, since neither can ever succeed.
-            let is_resolved =
-                |text: &mut String| serde_json::from_str(text).is_ok_and(|it: LogEntry| it.cannot_succeed());
+            let is_resolved = |text: &mut String| {
+                serde_json::from_slice(text.as_bytes()).is_ok_and(|it: LogEntry| it.cannot_succeed())
+            };
             self.failure_slot(entry).take_if(is_resolved);
             if metadata::is_hold(&entry.record) {
                 self.last_hold_ms = Some([entry.at_ms.saturating_sub(entry.held_ms.unwrap_or(0)), entry.at_ms]);
@@ -367,7 +369,7 @@ impl Totals {
                 self.failed.insert(0, failure.clone());
             }
         }
-        self.failed.sort_by_key(|failure| failure.at_ms);
+        self.failed.sort_by_cached_key(|failure| failure.at_ms);
         self.failed.drain(..self.failed.len().saturating_sub(KEPT_FAILURES));
     }
 
@@ -381,7 +383,7 @@ impl Totals {
         self.merge_times(&other);
         failures
             .retain(|failure| failure.limit != Some(Limit::SHARED) || Some(failure.at_ms) >= self.reader_success_ms);
-        failures.sort_by_key(|failure| failure.at_ms);
+        failures.sort_by_cached_key(|failure| failure.at_ms);
         self.set_failures(&failures);
         self.keep_failures(&other.failed);
         for (result, more) in other.runs {
@@ -402,7 +404,8 @@ impl Totals {
     /// lock, and the latest among all other runs.
     pub(crate) fn failures(&self) -> Vec<LogEntry> {
         let texts = [&self.reader_failure, &self.writer_failure].into_iter().flatten();
-        let mut failures: Vec<LogEntry> = texts.filter_map(|text| serde_json::from_str(text).ok()).collect();
+        let mut failures: Vec<LogEntry> =
+            texts.filter_map(|text| serde_json::from_slice(text.as_bytes()).ok()).collect();
         // Drop failures older than the last success, which version 0.1 leaves in place. Also use the time of the
         // preceding run, in case the clock was set back.
         let latest_ms = |failure: &LogEntry| failure.at_ms.max(failure.earlier().unwrap_or_default().run_ms);
@@ -410,7 +413,7 @@ impl Totals {
         // Drop failures that an older rlock has kept from before the key was retired.
         failures.retain(|failure| !self.expected.retired || failure.at_ms > self.expected.at_ms);
         failures.retain(|failure| !self.is_dismissed(failure));
-        failures.sort_by_key(|failure| failure.at_ms);
+        failures.sort_by_cached_key(|failure| failure.at_ms);
         failures
     }
 
@@ -426,7 +429,7 @@ impl Totals {
                 .filter(is_new)
                 .cloned(),
         );
-        failures.sort_by_key(|failure| failure.at_ms);
+        failures.sort_by_cached_key(|failure| failure.at_ms);
         self.set_failures(&failures);
     }
 

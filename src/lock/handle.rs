@@ -1,7 +1,7 @@
 //! The main thread's link to the worker threads that talk to the stores: passes their events to the state machine of
 //! the run's claims, and its orders back.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{HashMap, VecDeque};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
@@ -42,7 +42,7 @@ pub(crate) struct LockHandle {
     slowness: Slowness,
     unproven_reclaims: u64,
     removal: Option<Box<LogEntry>>,
-    details: BTreeMap<MemberId, Detail>,
+    details: HashMap<MemberId, Detail>,
     /// The unread events of the run's claims.
     unread: VecDeque<(MemberId, ClaimEvent)>,
     is_over: bool,
@@ -92,7 +92,7 @@ impl LockHandle {
             slowness: Slowness::default(),
             unproven_reclaims: 0,
             removal: None,
-            details: BTreeMap::new(),
+            details: HashMap::new(),
             unread: VecDeque::new(),
             is_over: false,
             awaits_logout,

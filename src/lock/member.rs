@@ -2,7 +2,7 @@
 
 /// A claim's position in the run's list of claims, which is also its index in the
 /// [`LockSet`](super::lock_set::LockSet).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct MemberId(usize);
 
 impl MemberId {

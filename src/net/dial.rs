@@ -84,7 +84,7 @@ impl Dialer {
     /// Connects to one of the `found` addresses. Tries the last good address first, whatever the resolver's order.
     fn connect(&mut self, mut found: Vec<SocketAddr>, deadline: BootInstant) -> io::Result<Socket> {
         let overdue = extended_wait::overdue_peer();
-        found.sort_by_key(|address| Some(*address) == overdue);
+        found.sort_by_cached_key(|address| Some(*address) == overdue);
         // A new address ranks behind the one in use, but before those that have failed.
         found.sort_by_key(|address| match self.known.iter().position(|known| known == address) {
             Some(0) if self.is_first_in_use => 0,

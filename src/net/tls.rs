@@ -151,7 +151,7 @@ fn provider() -> CryptoProvider {
     let mut provider = ring::default_provider();
     // Put X25519 first. The ClientHello has a key share only for the first group, and OpenSSL 3.5 would spend a round
     // trip to ask for X25519.
-    provider.kx_groups.sort_by_key(|group| group.name() != rustls::NamedGroup::X25519);
+    provider.kx_groups.sort_by_cached_key(|group| group.name() != rustls::NamedGroup::X25519);
     provider
 }
 

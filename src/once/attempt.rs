@@ -10,7 +10,7 @@
 mod ambiguities;
 mod edits;
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use super::ambiguity::is_warning_record;
 use super::edit::PriorRecord;
@@ -29,12 +29,12 @@ pub(crate) struct Attempt {
     host: String,
     keys: Vec<KeyState>,
     /// Whether other attempts are still running, by their claim ids.
-    others: BTreeMap<ClaimId, Presence>,
+    others: HashMap<ClaimId, Presence>,
     invocation: Option<Invocation>,
     /// Whether a scheduler started the run, in which case only new warnings are printed.
     is_tick: bool,
     /// The store's records of warnings that other runs have already printed, by record ID.
-    warnings_found: BTreeMap<String, JobRecord>,
+    warnings_found: HashMap<String, JobRecord>,
     has_listed: bool,
     prior_record: Option<PriorRecord>,
 }
@@ -47,7 +47,7 @@ struct KeyState {
     /// How the job writes this key, on a store that takes `/a/b` and `a/b` for the same key.
     spelling: Option<String>,
     /// The store's last answer for each stored ID.
-    answers: BTreeMap<String, Option<JobRecord>>,
+    answers: HashMap<String, Option<JobRecord>>,
 }
 
 impl KeyState {
@@ -111,17 +111,17 @@ impl Attempt {
     ) -> Self {
         let once = Once { id: StoredId { id: &once.id, name, keys: None }.to_string(), ..once.clone() };
         let keys = claims
-            .map(|(claim, adopted)| KeyState { claim, adopted, spelling: None, answers: BTreeMap::new() })
+            .map(|(claim, adopted)| KeyState { claim, adopted, spelling: None, answers: HashMap::new() })
             .collect();
         Self {
             once,
             note,
             host,
             keys,
-            others: BTreeMap::new(),
+            others: HashMap::new(),
             invocation: None,
             is_tick: false,
-            warnings_found: BTreeMap::new(),
+            warnings_found: HashMap::new(),
             has_listed: false,
             prior_record: None,
         }

@@ -20,7 +20,7 @@ pub(crate) fn merged(stored: &[JobRecord], imported: &[JobRecord]) -> Vec<JobRec
         by_id.entry(new.id.clone()).and_modify(|old| *old = winner(old, &new)).or_insert(new);
     }
     let mut all: Vec<_> = by_id.into_values().collect();
-    all.sort_by_key(|record| record.at_ms);
+    all.sort_by_cached_key(|record| record.at_ms);
     all
 }
 

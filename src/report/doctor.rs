@@ -175,7 +175,7 @@ impl DoctorView {
             finding.accepted = true;
             finding.severity = "note";
         }
-        self.findings.sort_by_key(|finding| finding.severity != "problem");
+        self.findings.sort_by_cached_key(|finding| finding.severity != "problem");
         self.accepted = checks.to_vec();
         self.safe = self.open_checks().is_empty();
         self

@@ -1,7 +1,7 @@
 //! The claims held around a nested run: which of them it can adopt, and which would make it wait for ever.
 
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use nix::unistd::Pid;
 
@@ -28,7 +28,7 @@ pub(super) struct Enclosing {
     inherited: ClaimList,
     /// The inherited claims that had a local file when this run began, and whether each could be adopted. A later check
     /// could miss a file whose owner has released since the store named it as a holder.
-    in_reach: BTreeMap<ClaimId, bool>,
+    in_reach: HashMap<ClaimId, bool>,
     /// The pids of the enclosing rlock processes. Looked up lazily, since most runs do not need them.
     runs: OnceCell<Vec<Pid>>,
 }

@@ -1,6 +1,6 @@
 //! Selects and merges the config values that apply to a command line.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use super::file::{File, Level, Section, Value, Values};
 use super::given::Given;
@@ -28,7 +28,7 @@ const OVERRIDES: [(&[&str], &[&Spec]); 5] = [
 /// Returns the top-level config values that the subcommand uses.
 pub(super) fn top_level(cli: &Cli, file: &File) -> Sources {
     let group = SubcommandGroup::of(&cli.task);
-    let values = merged([file.top()], |value| value.setting().is_used_by(group));
+    let values = merged(&[file.top()], &|value| value.setting().is_used_by(group));
     Sources::new(values, Values::new()).dropping_invalid(file.top(), group)
 }
 
@@ -36,7 +36,7 @@ pub(super) fn top_level(cli: &Cli, file: &File) -> Sources {
 pub(super) fn of_plain_run(file: &File, key: Option<&Key>) -> Sources {
     let tables = key.map(|key| file.tables_for(key)).unwrap_or_default();
     let values =
-        merged([file.top()].into_iter().chain(tables), |value| value.setting().is_used_by(SubcommandGroup::Run));
+        merged(&[vec![file.top()], tables].concat(), &|value| value.setting().is_used_by(SubcommandGroup::Run));
     Sources::new(values, Values::new())
 }
 
@@ -64,7 +64,7 @@ pub(super) fn in_force(cli: &Cli, file: &File, canonical: impl Fn(&Key) -> Optio
         !is_unset && (value.level() == Level::Top || !is_overridden(value.setting(), &cli.global.given))
     };
     let values = for_keys(file, &keys, |value| counts(value) && value.setting().is_used_by(group))?;
-    let not_taken = merged(sections, |value| counts(value) && !value.setting().is_used_by(group));
+    let not_taken = merged(&sections, &|value| counts(value) && !value.setting().is_used_by(group));
     Ok(Sources::new(values, not_taken).dropping_invalid(file.top(), group))
 }
 
@@ -86,9 +86,9 @@ fn is_overridden(setting: &Spec, given: &[String]) -> bool {
 }
 
 /// Merges the values of `sections` that `counts` accepts. Later sections override earlier sections.
-fn merged<'a>(sections: impl IntoIterator<Item = &'a Section>, counts: impl Fn(&Value) -> bool) -> Values {
-    let mut ranked = BTreeMap::new();
-    for (rank, section) in sections.into_iter().enumerate() {
+fn merged(sections: &[&Section], counts: &dyn Fn(&Value) -> bool) -> Values {
+    let mut ranked = HashMap::new();
+    for (rank, section) in sections.iter().enumerate() {
         ranked.extend(
             section.values().iter().filter(|(_, value)| counts(value)).map(|(name, value)| (*name, (rank, value))),
         );
@@ -104,10 +104,10 @@ fn is_way_to_wait(value: &Value) -> bool {
 
 /// Merges the values that `counts` accepts from the top level and the tables of all `keys`.
 fn for_keys(file: &File, keys: &[Key], counts: impl Fn(&Value) -> bool) -> Result<Values, Error> {
-    let mut values = merged([file.top()], &counts);
+    let mut values = merged(&[file.top()], &counts);
     let mut chosen = Vec::new();
     for key in keys {
-        let mut own = merged(file.tables_for(key), &counts);
+        let mut own = merged(&file.tables_for(key), &counts);
         if own.values().any(is_way_to_wait) {
             values.retain(|_, value| value.level() != Level::Top || !is_way_to_wait(value));
         }
@@ -130,7 +130,7 @@ fn for_keys(file: &File, keys: &[Key], counts: impl Fn(&Value) -> bool) -> Resul
 /// Fails if the config tables of two keys disagree on a setting, or on how to wait.
 fn check_agreement(file: &File, chosen: &[(&Key, Value)]) -> Result<(), Error> {
     let said = |value: &Value| format!("`{} = {}`", value.setting().name(), abridged(value.text(), LONGEST_PATH));
-    let mut setters = BTreeMap::new();
+    let mut setters = HashMap::new();
     for (key, value) in chosen {
         let name = value.setting().name();
         for subject in [if is_way_to_wait(value) { WAIT.name() } else { name }, name] {

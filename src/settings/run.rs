@@ -1,6 +1,6 @@
 //! The settings of `run`, `hold` and `acquire`, and their defaults.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -51,7 +51,7 @@ pub struct RunSettings {
     /// The length of the lease.
     pub ttl: Duration,
     /// How the user wrote each key, on a store that accepts several spellings.
-    pub(crate) spellings: BTreeMap<Key, Key>,
+    pub(crate) spellings: HashMap<Key, Key>,
     /// Whether the command line overrides any ttl of the config file.
     pub(crate) has_own_ttl: bool,
     /// How long to wait for the lock: zero for not at all, `None` for no limit.
@@ -187,7 +187,7 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result
         local_first: false,
         reenter: !(args.no_reenter || sources.is_on(table::NO_REENTER)),
         ttl,
-        spellings: BTreeMap::new(),
+        spellings: HashMap::new(),
         has_own_ttl: false,
         wait: if skip { Some(Duration::ZERO) } else { wait(args, sources)? },
         wait_log: sources.value(table::WAIT_LOG, args.wait_log.as_ref())?,

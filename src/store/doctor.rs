@@ -182,7 +182,7 @@ impl DoctorReport {
                 None => merged.push(new),
             }
         }
-        merged.sort_by_key(|finding| !finding.is_problem);
+        merged.sort_by_cached_key(|finding| !finding.is_problem);
         self.findings = merged;
     }
 }

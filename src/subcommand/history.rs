@@ -3,7 +3,7 @@
 mod fold;
 mod table;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use serde::Serialize;
 
@@ -100,7 +100,7 @@ pub fn history(settings: &Settings, keys: &[Key], selection: Selection) -> anyho
         let text = format!("{cut_logs} of {} logs no longer have all runs; name a key to see how many", logs.len());
         client.logger.log(&Notice::Warning(&text));
     }
-    all.sort_by_key(|line| line.entry.at_ms);
+    all.sort_by_cached_key(|line| line.entry.at_ms);
     let all = &all[selection.lines.map_or(0, |lines| all.len().saturating_sub(lines))..];
     if !all.is_empty() {
         client.print(all.iter().map(|line| view(line.key, &line.entry)), || table(all, width))?;
@@ -155,7 +155,7 @@ fn select(Span { mut entries, .. }: Span, only_failed: bool) -> Vec<LogEntry> {
         last.event == LogEvent::Finished && next.event == LogEvent::Released && last.id == next.id
     });
     // Hide a `released` entry that is the only remaining entry of a skipped run.
-    let mut seen = BTreeSet::new();
+    let mut seen = HashSet::new();
     entries.retain(|entry| {
         let is_first = seen.insert(entry.id);
         !(is_first && entry.event == LogEvent::Released && entry.is_minor())

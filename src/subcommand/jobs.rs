@@ -1,6 +1,6 @@
 //! Reads and judges the jobs of a store, for `status`, `check` and `metrics`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
 use super::client::Client;
 use super::damage::{Damage, why_damaged};
@@ -62,7 +62,7 @@ pub(super) fn read(
     // Drop retired jobs, and jobs of which nothing is known. A job looks unknown if its first run began between the
     // search for held keys and the search for logs.
     jobs.retain(|job| job.state != JobState::Retired && !job.is_unknown());
-    jobs.sort_by_key(|job| job.state);
+    jobs.sort_by_cached_key(|job| job.state);
     Ok((jobs, damage))
 }
 
@@ -85,7 +85,7 @@ pub(super) fn add_refused(
     let Settings { audit, filter, .. } = settings;
     let tables = audit.table_names().filter(|name| filter.selects(pattern, name.as_str())).cloned();
     let patterns = filter.patterns(pattern).flat_map(|pattern| Key::parse(pattern.unwrap_or("*")));
-    let known: BTreeSet<_> = jobs.iter().map(|job| job.key.as_str()).collect();
+    let known: HashSet<_> = jobs.iter().map(|job| job.key.as_str()).collect();
     let unseen: BTreeSet<_> = tables.chain(patterns).filter(|name| !known.contains(name.as_str())).collect();
     let unseen =
         unseen.iter().filter_map(|name| Some(JobView::refused(name.as_str(), audit.configured(name).refusal?)));

@@ -122,7 +122,7 @@ fn list_all_as<T>(
     let glob = glob::with_plain_backslashes(pattern);
     let ((found, is_cut), damage) = search(client, Some(&glob), |search| search.all_as(ranked))?;
     let mut found: Vec<_> = found.into_values().collect();
-    found.sort_by_key(|(expires, _)| *expires);
+    found.sort_by_cached_key(|(expires, _)| *expires);
     if !found.is_empty() {
         print(client, found.into_iter().map(|(_, summary)| summary).collect())?;
     } else if damage.is_empty() {

@@ -56,7 +56,7 @@ pub(super) fn read(
         job.detail = "no such job is on record, or it is retired".into();
         jobs.push(job);
     }
-    jobs.sort_by_key(|job| job.state);
+    jobs.sort_by_cached_key(|job| job.state);
     Ok((jobs, damage))
 }
 

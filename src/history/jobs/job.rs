@@ -356,5 +356,5 @@ impl Job {
 }
 
 fn parsed(failure: &str) -> Option<LogEntry> {
-    serde_json::from_str(failure).ok()
+    serde_json::from_slice(failure.as_bytes()).ok()
 }

@@ -1,7 +1,7 @@
 //! Matches up a key's jobs across two stores or the servers of a quorum. Their handles may differ, since those depend
 //! on the order in which a store first saw the jobs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 
 use super::{Job, Jobs, line_of};
 
@@ -20,7 +20,7 @@ impl Jobs {
     /// key's retirement.
     pub(crate) fn of_quorum<'a>(servers: impl Iterator<Item = &'a Self>, needed: usize) -> Self {
         let mut all = Self::default();
-        let mut votes = BTreeMap::<_, usize>::new();
+        let mut votes = HashMap::<_, usize>::new();
         for jobs in servers {
             for handle in all.merge(jobs, Job::latest) {
                 *votes.entry(handle).or_default() += 1;

@@ -25,7 +25,7 @@ impl Totals {
             self.expected = Expectation { at_ms, ..Expectation::default() };
         }
         let mut failures = [other.failures_beside(&own), own.failures_beside(other)].concat();
-        failures.sort_by_key(|failure| failure.at_ms);
+        failures.sort_by_cached_key(|failure| failure.at_ms);
         self.set_failures(&failures);
         self.keep_failures(&other.failed);
         self.set_jobs(own.jobs_beside(other).with_imported(&other.jobs_beside(&own)));

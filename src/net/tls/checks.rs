@@ -65,7 +65,7 @@ impl TlsChecks {
         }
         let hosts = [host].into_iter().chain(self.aliases.iter().map(String::as_str));
         let mut names: Vec<_> = hosts.filter_map(parse).collect();
-        names.sort_by_key(|name| matches!(name, ServerName::IpAddress(_)));
+        names.sort_by_cached_key(|name| matches!(name, ServerName::IpAddress(_)));
         names
     }
 }

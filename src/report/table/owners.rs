@@ -1,6 +1,6 @@
 //! Shortens a column of owners, as in `backup@db1 pid 4121 (pg_dump)`, so that different hosts never look alike.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::ops::Range;
 
@@ -9,7 +9,7 @@ use crate::text::{columns, fitted};
 
 /// Shortens each host name in `column` to the fewest DNS labels that distinguish it from the other hosts.
 pub(crate) fn drop_domains(rows: &mut [Vec<String>], column: usize) {
-    let mut counts = BTreeMap::<String, usize>::new();
+    let mut counts = HashMap::<String, usize>::new();
     for name in hosts(rows.iter().map(|row| row[column].as_str())).into_iter().flat_map(short_names) {
         *counts.entry(name.into()).or_default() += 1;
     }

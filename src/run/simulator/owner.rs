@@ -48,7 +48,7 @@ pub(super) struct Owner {
     keys: Vec<Key>,
     client: Client,
     /// A store client per key, since a real run has a different claim id on each key.
-    stores: [Recorded<Client>; KEYS.len()],
+    stores: [Recorded; KEYS.len()],
     stage: Stage,
     /// The checks of `--once` and `--supersede=N`, as a stack: the run's own, and then its nested run's.
     admissions: Vec<Admission>,

@@ -71,7 +71,7 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub(super) fn recorded(self) -> Recorded<Self> {
+    pub(super) fn recorded(self) -> Recorded {
         Recorded::new(self, &Options { log: Retention { entries: 0, ..Retention::default() }, ..Options::default() })
     }
 

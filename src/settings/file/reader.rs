@@ -67,7 +67,7 @@ impl Reader {
             return Vec::new();
         };
         let mut tables: Vec<_> = tables.iter().collect();
-        tables.sort_by_key(|(name, _)| name.span().start);
+        tables.sort_by_cached_key(|(name, _)| name.span().start);
         let read = |(name, table): (&Spanned<_>, &Spanned<_>)| {
             self.table(AsRef::<str>::as_ref(name.get_ref()), self.line_of(name), table.get_ref())
         };

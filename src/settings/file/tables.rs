@@ -1,6 +1,6 @@
 //! The `[keys."NAME"]` tables, indexed by prefix so that looking up a key does not scan them all.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use super::section::Section;
 use crate::key::Key;
@@ -11,18 +11,18 @@ pub(super) struct Tables {
     /// The tables, sorted by name length and then by file order. Later globs override earlier globs.
     tables: Vec<(Key, Section)>,
     /// Indices into `tables`, keyed by the part of the name before the first wildcard.
-    by_prefix: BTreeMap<String, Vec<usize>>,
+    by_prefix: HashMap<String, Vec<usize>>,
 }
 
 impl Tables {
     /// Sorts and indexes `tables`, which must be in file order.
     pub(super) fn new(mut tables: Vec<(Key, Section)>) -> Self {
-        tables.sort_by_key(|(name, _)| name.as_str().len());
+        tables.sort_by_cached_key(|(name, _)| name.as_str().len());
         Self::indexed(tables)
     }
 
     fn indexed(tables: Vec<(Key, Section)>) -> Self {
-        let mut by_prefix = BTreeMap::<_, Vec<_>>::new();
+        let mut by_prefix = HashMap::<_, Vec<_>>::new();
         for (at, (name, _)) in tables.iter().enumerate() {
             by_prefix.entry(glob::literal_prefix(Some(name.as_str())).to_owned()).or_default().push(at);
         }

@@ -185,7 +185,7 @@ impl Client {
         let status = response.status;
         let text = String::from_utf8_lossy(&response.body);
         let parsed = match status {
-            200 | 409 => serde_json::from_str(&text).ok().map(Some),
+            200 | 409 => serde_json::from_slice(text.as_bytes()).ok().map(Some),
             // Accept a 404 as "not found" only if it comes from Consul, and not from a proxy.
             404 => (response.header("x-consul-index").is_some() || text.starts_with("Session id")).then_some(None),
             _ => None,

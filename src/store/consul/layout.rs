@@ -177,7 +177,7 @@ impl Subtree {
                 tree.lock().map(|lock| lock.session.clone()).into_iter().filter(|id| !id.is_empty()).collect();
         }
         tree.holder_infos = tree.pairs.iter().filter_map(|pair| tree.parse_holder(pair)).collect();
-        tree.holder_infos.sort_by_key(|holder| holder.claim.number);
+        tree.holder_infos.sort_by_cached_key(|holder| holder.claim.number);
         tree
     }
 

@@ -132,7 +132,7 @@ impl Etcd {
             let why = "each grants the same key to another holder";
             report.findings.push(Finding::problem("members", what, why, "name the members of one cluster"));
         }
-        responded.sort_by_key(|header| header.member_id);
+        responded.sort_by_cached_key(|header| header.member_id);
         responded.dedup_by_key(|header| header.member_id);
         if responded.len() <= voters.len() / 2 + 1 {
             let what = format!("the quorum has no member to spare: {} of {} answer", responded.len(), voters.len());

@@ -248,7 +248,7 @@ pub(super) struct Listing {
 
 impl Listing {
     pub(super) fn new(key: &Key, mut kvs: Vec<KeyValue>, header: ResponseHeader) -> Self {
-        kvs.sort_by_key(|kv| kv.create_revision);
+        kvs.sort_by_cached_key(|kv| kv.create_revision);
         let all: Vec<_> = kvs.into_iter().filter_map(|kv| limit_on(key, &kv).map(|limit| (kv, limit))).collect();
         Self {
             holding: order::holding(all.iter().map(|(_, limit)| *limit)),

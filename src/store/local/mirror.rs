@@ -10,7 +10,7 @@ mod copier;
 pub(super) mod task;
 mod writer;
 
-use std::sync::mpsc::channel;
+use std::sync::{Arc, OnceLock};
 
 use nix::unistd::geteuid;
 
@@ -40,7 +40,7 @@ impl LocalUrl {
 
 impl Local {
     /// Runs `read` on the store's on-disk copy in a background thread. Returns the default value if there is no copy.
-    pub(super) fn read_mirror<T: Default + Send + 'static>(
+    pub(super) fn read_mirror<T: Default + Send + Sync + 'static>(
         &mut self,
         deadline: BootInstant,
         read: impl FnOnce(&LocalUrl, &Root) -> StoreResult<T> + Clone + Send + 'static,
@@ -51,16 +51,17 @@ impl Local {
         self.await_reader(deadline)?;
         let url = self.url.clone();
         let read = move || url.open_mirror()?.map_or_else(|| Ok(T::default()), |(url, root)| read(url, &root));
-        let (sender, result) = channel();
+        let result = Arc::new(OnceLock::new());
+        let shared = Arc::clone(&result);
         let in_thread = read.clone();
-        let Ok(reader) = Background::start("file", move || drop(sender.send(in_thread()))) else { return read() };
+        let Ok(reader) = Background::start("file", move || drop(shared.set(in_thread()))) else { return read() };
         self.mirror_reader = Some(reader);
         self.await_reader(deadline)?;
-        result.recv().expect("the reader has ended")
+        Arc::into_inner(result).and_then(OnceLock::into_inner).expect("the reader has ended")
     }
 
     /// Runs `list` on the store and on its on-disk copy, and concatenates the results.
-    pub(super) fn list_with_mirror<T: Send + 'static>(
+    pub(super) fn list_with_mirror<T: Send + Sync + 'static>(
         &mut self,
         deadline: BootInstant,
         list: fn(&LocalUrl, &Root) -> StoreResult<Vec<T>>,

@@ -132,7 +132,7 @@ pub(super) fn diagnose(
 fn examine(client: &mut Client, deadline: BootInstant) -> StoreResult<(Survey, ServerReport)> {
     let name = client.url.to_string();
     let rows = client.survey(&survey_statement(&client.url.schema), deadline)?;
-    let survey: Survey = serde_json::from_str(rows.first().map_or("", |row| row.text(0)))
+    let survey: Survey = serde_json::from_slice(rows.first().map_or("", |row| row.text(0)).as_bytes())
         .map_err(|why| StoreError::Config(format!("{name} does not describe itself as PostgreSQL does: {why}")))?;
     let time = client.survey(&format!("SELECT {} / 1000", sql::NOW_US), deadline)?;
     let round_trip = client.state().round_trip;

@@ -1,6 +1,6 @@
 //! Merges the logs of a quorum's servers into one log.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::Quorum;
 use crate::claim::ClaimId;
@@ -37,7 +37,7 @@ fn merge(logs: &[&History], servers: usize, newest: usize) -> History {
     let now_ms = logs.first().map_or(0, |log| log.now_ms);
     let events = collate(logs, now_ms);
     // Servers may have logged different ends for a run. Pick the most common; in a tie, prefer an end to a loss.
-    let mut best_ends = BTreeMap::new();
+    let mut best_ends = HashMap::new();
     for (at, copies) in events.iter().enumerate() {
         let weight = (copies.iter().filter_map(|copy| copy.result).count(), copies[0].event != LogEvent::Lost, at);
         best_ends.entry(copies[0].id).and_modify(|best| *best = weight.max(*best)).or_insert(weight);
@@ -182,7 +182,7 @@ fn confirmed(logs: &[&History], failures: fn(&Totals) -> Vec<LogEntry>, needed: 
             }
         }
     }
-    all.sort_by_key(|failure| failure.at_ms);
+    all.sort_by_cached_key(|failure| failure.at_ms);
     all
 }
 

@@ -1,8 +1,7 @@
 //! Sends one request to all servers of a quorum at once, and collects the replies.
 
 use std::io;
-use std::sync::Arc;
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use nix::poll::PollFlags;
@@ -32,10 +31,14 @@ pub(super) struct WorkerPool {
     cancel: Cancel,
 }
 
+/// The index of a server, its result, and what it has said about its recovery.
+type Reply<T> = (usize, StoreResult<T>, Option<Recovery>);
+
 /// One request, and the replies so far.
 pub(super) struct Round<'a, T> {
     pool: &'a WorkerPool,
-    inbox: Receiver<(usize, StoreResult<T>, Option<Recovery>)>,
+    /// The replies that are not gathered yet. A channel would compile 10 kB of code for each type of reply.
+    inbox: Arc<Mutex<Vec<Reply<T>>>>,
     pub(super) sent: BootInstant,
     deadline: BootInstant,
     pub(super) replies: Vec<Option<StoreResult<T>>>,
@@ -77,13 +80,13 @@ impl WorkerPool {
         chosen: impl Fn(usize) -> bool,
         request: impl FnOnce(&mut dyn Backend, BootInstant) -> Outcome<T> + Clone + Send + 'static,
     ) -> Round<'_, T> {
-        let (outbox, inbox) = channel();
+        let inbox = Arc::new(Mutex::new(Vec::new()));
         let sent = BootInstant::now();
         let lender = Arc::new(());
         let loan = Loan::of(&lender).filter(|_| sent < deadline);
         for (at, worker) in self.workers.iter().enumerate().filter(|(at, _)| chosen(*at)) {
             let request = request.clone();
-            let outbox = outbox.clone();
+            let inbox = Arc::downgrade(&inbox);
             let reply_ready = self.reply_ready.clone();
             let loan = loan.clone();
             let work = move |store: &mut dyn Backend, deadline| -> (Outcome<()>, Delivery) {
@@ -91,7 +94,8 @@ impl WorkerPool {
                     Loan::during(loan, || request(store, deadline));
                 let success = result.as_ref().map(|_| ()).map_err(Clone::clone);
                 let deliver = move || {
-                    let Ok(()) = outbox.send((at, result, recovery)) else { return };
+                    let Some(inbox) = inbox.upgrade() else { return };
+                    inbox.lock().unwrap_or_else(PoisonError::into_inner).push((at, result, recovery));
                     reply_ready.fire();
                 };
                 (Outcome { result: success, connection, detail, recovery, pace, warning }, Box::new(deliver))
@@ -168,7 +172,7 @@ impl<T> Round<'_, T> {
     pub(super) fn gather(&mut self, until: BootInstant, enough: impl Fn(&Replies<T>) -> bool) -> StoreResult<bool> {
         loop {
             self.pool.reply_ready.clear();
-            for (at, reply, recovery) in self.inbox.try_iter() {
+            for (at, reply, recovery) in self.inbox.lock().unwrap_or_else(PoisonError::into_inner).drain(..) {
                 self.sitting_out += usize::from(recovery == Some(Recovery::SitOut));
                 self.replies[at] = Some(reply);
             }

@@ -1,6 +1,6 @@
 //! Reads the logs of many keys in a few requests, by the same steps as [`super::history`] takes for one key.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::history::{StoredLog, is_in_log, join};
 use super::log::{Head, OldLog, Part};
@@ -98,7 +98,7 @@ fn read_parts(
     logs: &mut Logs,
     newest: usize,
     deadline: BootInstant,
-) -> StoreResult<BTreeMap<String, Vec<Part>>> {
+) -> StoreResult<HashMap<String, Vec<Part>>> {
     let mut starts = Vec::new();
     let mut wanted = Vec::new();
     for (name, (head, _)) in &*logs {
@@ -109,7 +109,7 @@ fn read_parts(
         }
     }
     let found = if starts.is_empty() { Vec::new() } else { store.read_in_bulk(&starts, deadline)? };
-    let mut parts = BTreeMap::<_, Vec<_>>::new();
+    let mut parts = HashMap::<_, Vec<_>>::new();
     for (((name, leaves), start), found) in wanted.into_iter().zip(&starts).zip(found) {
         let Some(found) = found else {
             logs.remove(&name);

@@ -238,7 +238,7 @@ impl Head {
         let mut numbered: Vec<_> = parts.into_iter().flat_map(|part| part.0).collect();
         numbered.extend(self.streams.iter().flat_map(Stream::recent).cloned());
         numbered.retain(|(_, entry)| entry.at_ms >= oldest_ms);
-        numbered.sort_by_key(|(number, _)| *number);
+        numbered.sort_by_cached_key(|(number, _)| *number);
         let entries: Vec<_> = numbered.into_iter().map(|(_, entry)| entry).collect();
         // Rebuild `mended`, the times at which failures were resolved, since rlock 0.3.0 drops it
         // when it compacts the log.

@@ -293,11 +293,26 @@ impl Client {
     ) -> StoreResult<T> {
         connection.is_asking = self.membership == Membership::Importing;
         let result = send(connection.until(deadline));
-        if result.as_ref().is_err_and(|err| err.code() == Some("LOADING")) {
+        let aborted = connection.aborted();
+        self.note_reply(&connection, purpose, result.as_ref().err());
+        let is_reusable =
+            connection.is_open() && (self.redirect.is_some() || !result.as_ref().is_err_and(errors::needs_reconnect));
+        let result = result.map_err(|err| self.connector.context(key, purpose).explain(&err, aborted));
+        if is_reusable {
+            self.connection = Some(connection);
+        } else {
+            self.give_up_on(connection, purpose, key);
+        }
+        result
+    }
+
+    /// Notes what a request on `connection`, and its `error` if any, has shown about the server.
+    fn note_reply(&mut self, connection: &Connection, purpose: Purpose, error: Option<&RedisError>) {
+        if error.is_some_and(|err| err.code() == Some("LOADING")) {
             self.loading_at = Some(BootInstant::now());
         }
-        self.connector.was_full |= result.as_ref().is_err_and(errors::is_full);
-        self.redirect = result.as_ref().err().and_then(|err| self.redirect_in(err));
+        self.connector.was_full |= error.is_some_and(errors::is_full);
+        self.redirect = error.and_then(|err| self.redirect_in(err));
         if connection.is_open()
             && !matches!(purpose, Purpose::Wait | Purpose::Replicate)
             && let Some(round_trip) = connection.round_trip
@@ -305,13 +320,10 @@ impl Client {
             self.round_trips.add(round_trip);
         }
         self.connector.has_answered |= connection.is_open();
-        let is_reusable =
-            connection.is_open() && (self.redirect.is_some() || !result.as_ref().is_err_and(errors::needs_reconnect));
-        let result = result.map_err(|err| self.connector.context(key, purpose).explain(&err, connection.aborted()));
-        if is_reusable {
-            self.connection = Some(connection);
-            return result;
-        }
+    }
+
+    /// Closes a connection that cannot be reused, or sets it aside for a late reply.
+    fn give_up_on(&mut self, connection: Connection, purpose: Purpose, key: Option<&Key>) {
         if connection.aborted() != Some(Abort::Cancelled) {
             self.connector.next_address();
         }
@@ -319,7 +331,6 @@ impl Client {
         if is_pending && matches!(purpose, Purpose::Change | Purpose::Wait | Purpose::Watch) {
             self.unanswered.park(key, connection);
         }
-        result
     }
 
     /// Inspects keys, of which `what` names the first, in a MULTI or in a Lua script. Switches to the other way after

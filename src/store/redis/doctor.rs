@@ -160,7 +160,7 @@ impl Client {
         names.extend((usage.replicas > 0).then_some("wait"));
         names.extend(usage.routing.unwrap_or_default().split_whitespace());
         // Try MULTI last, because the server would only queue the commands after it.
-        names.sort_by_key(|name| *name == "multi");
+        names.sort_by_cached_key(|name| *name == "multi");
         for name in names {
             survey.obstacles.extend(self.attempt(&probe::sample(name, key), step)?.err().map(|found| (name, found)));
         }

@@ -100,7 +100,8 @@ fn decode(replies: &[Value], most: usize) -> RedisResult<History> {
 
 /// Parses a key's `stored` run counters, and adds the failures from the stream `failed`, which lists the newest first.
 pub(super) fn totals(stored: &Value, failed: &Value) -> Totals {
-    let mut totals: Totals = text(stored).and_then(|json| serde_json::from_str(&json).ok()).unwrap_or_default();
+    let mut totals: Totals =
+        text(stored).and_then(|json| serde_json::from_slice(json.as_bytes()).ok()).unwrap_or_default();
     totals.keep_failures(&items(failed).iter().rev().filter_map(entry).map(|(_, it)| it).collect::<Vec<_>>());
     totals
 }
@@ -113,7 +114,7 @@ fn entry(element: &Value) -> Option<(u64, LogEntry)> {
     let (at_ms, sequence) = id.split_once('-')?;
     let entry = match items(fields) {
         [name, json, more @ ..] if text(name)? == "entry" => {
-            let mut entry: LogEntry = serde_json::from_str(&text(json)?).ok()?;
+            let mut entry: LogEntry = serde_json::from_slice(text(json)?.as_bytes()).ok()?;
             entry.unknown.extend(members(more));
             entry
         }

@@ -1,6 +1,6 @@
 //! Records on ZooKeeper: persistent nodes below `CHROOT/:rlock1:records`. A record's version is its node's, plus one.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use super::client::jute::{self, AclEntry, CreateMode, NewNode, Packet, Response};
 use super::{Zk, acl, tree};
@@ -99,7 +99,7 @@ impl RecordStore for Zk {
         let paths: Vec<_> = changes.iter().map(|change| self.record_path(&change.name)).collect();
         let Some(first) = paths.first() else { return Ok(true) };
         self.session.connect(deadline)?;
-        let mut acls = BTreeMap::new();
+        let mut acls = HashMap::new();
         for Change { name, .. } in changes.iter().filter(|change| change.version == ABSENT && change.value.is_some()) {
             if !acls.contains_key(&name.folder) {
                 match self.prepare_folder(name, deadline)? {

@@ -1,7 +1,7 @@
 //! Builds the lines of `history`. At a terminal, consecutive skips are folded into one line, so that they do not push
 //! the runs off the screen.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, HashSet};
 
 use crate::history::{LogEntry, word};
 
@@ -26,7 +26,7 @@ pub(super) fn unfolded(key: &str, entries: impl IntoIterator<Item = LogEntry>) -
 
 pub(super) fn folded<'a>(key: &'a str, entries: &[LogEntry]) -> Vec<Line<'a>> {
     // Fold a skipped run's other entries too: with `--once`, a run may be granted the key before it is skipped.
-    let skipped: BTreeSet<_> = entries.iter().filter(|entry| entry.is_skip()).map(|entry| entry.id).collect();
+    let skipped: HashSet<_> = entries.iter().filter(|entry| entry.is_skip()).map(|entry| entry.id).collect();
     let is_of_skip = |entry: &LogEntry| entry.is_minor() && skipped.contains(&entry.id);
     let mut lines = Vec::new();
     for group in entries.chunk_by(|one, next| is_of_skip(one) && is_of_skip(next)) {

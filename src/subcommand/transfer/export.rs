@@ -1,6 +1,6 @@
 //! `rlock export`: prints a store's `--once` records, build numbers and run counters, for a move or a backup.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io::{self, IsTerminal as _};
 
 use super::file::{self, Exported};
@@ -26,7 +26,7 @@ struct Export<'a> {
     /// For each held key, a warning that its lock is not exported.
     held: BTreeMap<Key, Option<String>>,
     /// The error message for each key that the search found damaged.
-    damaged: BTreeMap<Key, String>,
+    damaged: HashMap<Key, String>,
     /// The keys that a pattern names literally, and that have not been exported yet.
     named: BTreeSet<Key>,
     key_sets: KeySets,
@@ -47,7 +47,7 @@ pub(crate) fn export(settings: &Settings, pattern: Option<&str>) -> anyhow::Resu
         }
         held => (held?, ExitKind::Ok),
     };
-    let damaged: BTreeMap<_, _> = damage.keys().map(|(key, why)| (key.clone(), why.clone())).collect();
+    let damaged: HashMap<_, _> = damage.keys().map(|(key, why)| (key.clone(), why.clone())).collect();
     keys.extend(held.keys().chain(damaged.keys()).cloned());
     let named = settings.filter.patterns(pattern).filter_map(|pattern| Key::parse(&glob::literal(pattern?)?).ok());
     let named: BTreeSet<_> = named.map(|key| settings.store.url.backend().canonical(&key).unwrap_or(key)).collect();

@@ -240,7 +240,8 @@ fn key_in(line: &[u8]) -> Option<Key> {
 fn decode(mut value: Value) -> Option<(Key, Exported)> {
     let sum = value.as_object_mut()?.remove(SUM)?;
     let key = Key::parse(value["key"].as_str()?).ok().filter(|_| sum == checksum(&value))?;
-    Some((key, serde_json::from_value(value).ok()?))
+    // Parse the text, since `from_value` would compile a second parser for every stored type.
+    Some((key, serde_json::from_slice(value.to_string().as_bytes()).ok()?))
 }
 
 #[cfg(test)]

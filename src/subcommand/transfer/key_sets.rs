@@ -1,13 +1,13 @@
 //! Finds multi-key jobs whose keys are only partly exported. After an import, they would repeat finished work. No I/O.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 
 use crate::key::Key;
 use crate::once::JobRecord;
 
 /// The exported keys of each multi-key job, indexed by the digest and the size of the job's full key set.
 #[derive(Default)]
-pub(super) struct KeySets(BTreeMap<(String, usize), BTreeSet<Key>>);
+pub(super) struct KeySets(HashMap<(String, usize), BTreeSet<Key>>);
 
 impl KeySets {
     pub(super) fn add(&mut self, key: &Key, records: &[JobRecord]) {

@@ -3,7 +3,7 @@
 //! On ZooKeeper and Consul, `/a/b` is another spelling of `a/b`. Elsewhere they are two keys. A record of `--once` has a
 //! digest of its job's keys, which must change with them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem;
 
 use super::file::Exported;
@@ -29,7 +29,7 @@ pub(super) struct Respelled {
 pub(super) struct Respeller {
     held_back: Vec<Respelled>,
     /// For each multi-key job, by the hash of its keys, a map from their names in the export to those in the new store.
-    key_sets: BTreeMap<String, BTreeMap<Key, Key>>,
+    key_sets: HashMap<String, BTreeMap<Key, Key>>,
 }
 
 impl Respeller {

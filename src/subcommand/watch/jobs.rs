@@ -1,6 +1,6 @@
 //! Reads and formats jobs for `status --watch`.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::time::Duration;
 
 use super::subject::{Reading, Subject};
@@ -59,7 +59,7 @@ impl Subject for Jobs {
     }
 
     fn changes(&self, _: &Client<'_>, known: &[JobView], latest: &[JobView], _: &Damage) -> Vec<JobView> {
-        let known: BTreeMap<_, _> = known.iter().map(|job| (&job.key, job)).collect();
+        let known: HashMap<_, _> = known.iter().map(|job| (&job.key, job)).collect();
         let is_news = |job: &&JobView| match known.get(&job.key) {
             // Show a job's recovery from a problem even with `--quiet`.
             Some(old) => (old.state, &old.failure) != (job.state, &job.failure) && (old.problem || self.is_shown(job)),

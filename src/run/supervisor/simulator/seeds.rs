@@ -2,8 +2,6 @@
 
 use std::panic::catch_unwind;
 
-use kit::env_number;
-
 use super::bug::Bug;
 use super::checker::Counts;
 use super::plan::{Kind, Plan};

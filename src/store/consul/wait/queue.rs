@@ -45,7 +45,7 @@ fn tickets(client: &mut Client, dir: &str, deadline: BootInstant) -> StoreResult
 pub(crate) fn tickets_among(mut all: Vec<KvPair>, prefix: &str) -> (Vec<KvPair>, Vec<KvPair>) {
     all.retain(|pair| pair.key.strip_prefix(prefix).is_some_and(is_session_id));
     all.retain(|pair| pair.flags == 0 && pair.bytes().is_empty());
-    all.sort_by_key(|pair| pair.create_index);
+    all.sort_by_cached_key(|pair| pair.create_index);
     all.into_iter().partition(|pair| pair.session.is_empty())
 }
 

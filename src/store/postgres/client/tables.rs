@@ -70,7 +70,7 @@ impl Tables {
 impl Client {
     pub(in crate::store::postgres) fn catalog(&mut self, deadline: BootInstant) -> StoreResult<Catalog> {
         let reply = self.on_primary(&Catalog::statement(&self.url.schema), false, deadline)?;
-        serde_json::from_str(self.rows_of(reply)?.first().map_or("", |row| row.text(0))).map_err(|why| {
+        serde_json::from_slice(self.rows_of(reply)?.first().map_or("", |row| row.text(0)).as_bytes()).map_err(|why| {
             StoreError::Config(format!("{} does not describe itself as PostgreSQL does: {why}", self.url))
         })
     }

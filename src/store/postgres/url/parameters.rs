@@ -1,6 +1,6 @@
 //! libpq's parameters, from the URL, a service file or the environment, in that order. Errors never include a value.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::path::Path;
 
 use super::Dialect;
@@ -53,7 +53,7 @@ const LARGEST_SERVICE_FILE: u64 = 1 << 20;
 
 /// Connection parameters by name. Each has its value, and its source unless that is the URL.
 #[derive(Clone, Default)]
-pub(super) struct Parameters(BTreeMap<String, (String, Option<&'static str>)>);
+pub(super) struct Parameters(HashMap<String, (String, Option<&'static str>)>);
 
 fn is_known(name: &str) -> bool {
     let others = WITHOUT_VARIABLE.split(' ').chain(IGNORED.split(' '));

@@ -38,7 +38,7 @@ fn agreed(statuses: &[&KeyStatus], needed: usize) -> KeyStatus {
         ..KeyStatus::default()
     };
     for (id, mut copies) in claims.into_iter().filter(|(_, copies)| copies.len() >= needed) {
-        copies.sort_by_key(|(copy, _)| Reverse(copy.until_ms));
+        copies.sort_by_cached_key(|(copy, _)| Reverse(copy.until_ms));
         // Show a claim as revoked only if every copy is, so that `force-release` retries until then.
         merged.condemned.extend(copies.iter().all(|(_, is_revoked)| *is_revoked).then_some(id));
         merged.holders.push(copies.iter().fold(copies[needed - 1].0.clone(), |held, (copy, _)| Entry {
@@ -48,7 +48,7 @@ fn agreed(statuses: &[&KeyStatus], needed: usize) -> KeyStatus {
             ..held
         }));
     }
-    merged.holders.sort_by_key(|held| held.since_ms);
+    merged.holders.sort_by_cached_key(|held| held.since_ms);
     let mut foreign: Vec<_> = statuses.iter().filter_map(|status| status.foreign.as_ref()).collect();
     foreign.sort_by_key(|found| found.left.map(Reverse));
     KeyStatus { foreign: foreign.get(needed - 1).copied().cloned(), ..merged }

@@ -59,7 +59,7 @@ impl OldLog {
     pub(super) fn close<'a>(&mut self, ids: impl Iterator<Item = &'a ClaimId>, now_ms: u64) {
         let runs = ids.filter_map(|id| self.open.remove(id));
         let mut losses: Vec<_> = runs.map(|run| run.loss(run.until_ms.min(now_ms))).collect();
-        losses.sort_by_key(|loss| loss.at_ms);
+        losses.sort_by_cached_key(|loss| loss.at_ms);
         self.entries.extend(losses.into_iter().filter_map(|loss| self.totals.add(loss, true)));
     }
 

@@ -87,7 +87,7 @@ impl Discovery {
         let newest = views.into_iter().max_by_key(|view| (view.epoch, view.is_being_replaced));
         // Sentinels that answered are asked again soon. A cluster is asked again only after a failure, so the node
         // that answered may be the one that is cut off: it goes last, and its connection is not worth keeping.
-        self.peers.sort_by_key(|peer| peer.is_connected() == is_cluster);
+        self.peers.sort_by_cached_key(|peer| peer.is_connected() == is_cluster);
         let kept = if is_cluster { 0 } else { needed };
         for peer in self.peers.iter_mut().skip(kept) {
             peer.disconnect();

@@ -1,6 +1,6 @@
 //! One connection: frames, pipelined requests, and the watches that end with it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 use std::io::ErrorKind::{InvalidData, UnexpectedEof};
 use std::io::{self, Read as _, Write as _};
 
@@ -24,8 +24,8 @@ pub(crate) struct Connection {
     /// Whether the server is known to accept at least one more connection from this host.
     pub(crate) leaves_room: bool,
     /// The paths of the unanswered reads from [`Self::post`], by request id. Their responses go to `read_back`.
-    posted: BTreeMap<i32, String>,
-    pub(crate) read_back: BTreeMap<String, Response>,
+    posted: HashMap<i32, String>,
+    pub(crate) read_back: HashMap<String, Response>,
 }
 
 impl Connection {
@@ -37,8 +37,8 @@ impl Connection {
             watched: BTreeSet::new(),
             has_written: false,
             leaves_room: false,
-            posted: BTreeMap::new(),
-            read_back: BTreeMap::new(),
+            posted: HashMap::new(),
+            read_back: HashMap::new(),
         }
     }
 
