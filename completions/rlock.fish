@@ -68,7 +68,8 @@ complete -c rlock -n "__rlock_in_options run" -l ttl -d 'How long the lease last
 complete -c rlock -n "__rlock_in_options run" -l max-runtime -d 'Stop the command after this long and exit 124 [default: never]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l once-per -d 'Succeed once per hour, day, week, month, DUR or cron time, on any host' -r -f -a "hour day week month"
 complete -c rlock -n "__rlock_in_options run" -l once -d 'Succeed once for this ID, such as a commit' -r -f
-complete -c rlock -n "__rlock_in_options run" -l expect -d 'Expect a success this often, or at the times of a cron expression [default: by --once-per]' -r -f
+complete -c rlock -n "__rlock_in_options run" -l expect -d 'Expect a success this often, or at cron times [default: by --once-per]' -r -f
+complete -c rlock -n "__rlock_in_options run" -l overdue-after -d 'Let status report a due job that has no success after this long' -r -f
 complete -c rlock -n "__rlock_in_options run" -l permits -d 'Let at most N hold the key at once, this run included' -r -f
 complete -c rlock -n "__rlock_in_options run" -s c -d 'Run this string with the shell' -r -f -a "(__fish_complete_command)"
 complete -c rlock -n "__rlock_in_options run" -l name -l once-name -d 'Name the job, to tell it from other jobs on its keys' -r -f
@@ -93,8 +94,7 @@ complete -c rlock -n "__rlock_in_options run" -l kill-after -d 'The time between
 complete -c rlock -n "__rlock_in_options run" -l pause-at-most -d 'Kill a command that has been paused for this long, 1s to 24h [default: 1h]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l report -d 'Append the outcome as one line of JSON to a file, an open descriptor, or stdout (-)' -r -F
 complete -c rlock -n "__rlock_in_options run" -l metrics -d 'Replace this file with the run\'s Prometheus metrics at the end, unless rlock is killed; - is stdout' -r -F
-complete -c rlock -n "__rlock_in_options run" -l overdue-after -d 'Count the job as overdue this long after a scheduled time, or the start of a period, without a success' -r -f
-complete -c rlock -n "__rlock_in_options run" -l url -d 'The store; see rlock --help' -r -f
+complete -c rlock -n "__rlock_in_options run" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__rlock_in_options run" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__rlock_in_options run" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -149,7 +149,7 @@ warn\t'Print a warning and let the command continue without the lock'"
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l signal -d 'The signal that --on-lost terminate sends first [default: TERM]' -r -f -a "(string split ' ' (kill -l))"
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l kill-after -d 'The time between --signal and KILL [default: a sixth of the ttl, at most 5s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l report -d 'Append the outcome as one line of JSON to a file, when the lock ends' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand hold" -l url -d 'The store; see rlock --help' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -189,7 +189,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l unset -d 'Ignore
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l supersede -d 'Displace earlier waiters that have this option too; with =N, the highest build number wins'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s E -l conflict-exit-code -d 'The exit code when the lock is busy [default: 75]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l wait-log -d 'How often to log a wait if stderr is not a terminal [default: after 1, 2 and 4 minutes, then every 5]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l url -d 'The store; see rlock --help' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -214,7 +214,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l json -d 'Same as
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l ttl -d 'Make the lease last this long from now, 2s to 30d; it never gets shorter [default: the claim\'s ttl]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand renew" -l url -d 'The store; see rlock --help' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand renew" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -230,7 +230,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand renew" -l json -d 'Print one
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand release" -s w -l wait -d 'Wait at most this long for the claim\'s runs, then exit 75 [default: forever]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand release" -l url -d 'The store; see rlock --help' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand release" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -248,7 +248,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand release" -s q -l quiet -d 'S
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand release" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
-complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l url -d 'The store; see rlock --help' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -263,7 +263,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l json -d 'Print o
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s v -l verbose -d 'Also show what only this kind of store has'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s h -l help -d 'Print help'
-complete -c rlock -n "__fish_rlock_using_subcommand list" -l url -d 'The store; see rlock --help' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand list" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -279,7 +279,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand list" -s q -l quiet -d 'Do n
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand list" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
-complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l url -d 'The store; see rlock --help' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -298,7 +298,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l reason -d 
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l label -d 'A note shown next to your user and host' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s w -l wait -d 'How long to wait for the release, or forever [default: until 2s after the lease expires]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
-complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l url -d 'The store; see rlock --help' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -317,7 +317,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s q -l quiet
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s v -l verbose -d 'Also report the holder\'s lease, and each server of a quorum'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s h -l help -d 'Print help'
-complete -c rlock -n "__fish_rlock_using_subcommand status" -l url -d 'The store; see rlock --help' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand status" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand status" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand status" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand status" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -335,7 +335,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand status" -s h -l help -d 'Pri
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l since -d 'Show only entries newer than this, such as 24h, yesterday, 03:00 or \'2026-12-29 14:05\' in local time' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l lines -d 'Show only the last N entries' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
-complete -c rlock -n "__fish_rlock_using_subcommand history" -l url -d 'The store; see rlock --help' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand history" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -349,7 +349,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand history" -l json -d 'Print o
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand history" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l since -d 'Count only runs that ended since then, such as 24h, yesterday, 03:00 or \'2026-12-29 14:05\' in local time' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand stats" -l url -d 'The store; see rlock --help' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand stats" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -366,7 +366,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand check" -l max-age -d 'Fail u
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l max-held -d 'Fail if a holder has had the key for longer than this' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l max-queue -d 'Fail if more than N are waiting' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
-complete -c rlock -n "__fish_rlock_using_subcommand check" -l url -d 'The store; see rlock --help' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand check" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -383,7 +383,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand check" -s q -l quiet -d 'Pri
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand check" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l output -d 'Replace this file atomically instead, for node_exporter\'s textfile collector; - is stdout' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l url -d 'The store; see rlock --help' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -398,7 +398,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand metrics" -s h -l help -d 'Pr
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l job -d 'Retire only this job of the key: NAME, NAME@SCHEDULE, or @SCHEDULE if it has no name' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l host -d 'Dismiss only the failures on this host, of all jobs or of --job; the expectations stay' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
-complete -c rlock -n "__fish_rlock_using_subcommand retire" -l url -d 'The store; see rlock --help' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand retire" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -428,7 +428,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l wait-replicas -d 
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l accept -d 'Do not count these known findings, as in persistence,fsync' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l acl -d 'Only print the Redis command or the SQL that lets a user use the keys that match this glob' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l for -d 'With --acl, grant only what these subcommands need, as in run,inspect [default: all]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l url -d 'The store; see rlock --help' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -441,7 +441,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l recovery-grace -d
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l json -d 'Print one JSON object'
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -s h -l help -d 'Print help'
-complete -c rlock -n "__fish_rlock_using_subcommand export" -l url -d 'The store; see rlock --help' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand export" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand export" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand export" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand export" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -454,7 +454,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand export" -s q -l quiet -d 'Pr
 complete -c rlock -n "__fish_rlock_using_subcommand export" -s v -l verbose -d 'Name every key that a message is about'
 complete -c rlock -n "__fish_rlock_using_subcommand export" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand export" -s h -l help -d 'Print help'
-complete -c rlock -n "__fish_rlock_using_subcommand import" -l url -d 'The store; see rlock --help' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand import" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand import" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand import" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand import" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
