@@ -267,10 +267,11 @@ impl Settings {
         }
         let limit = store::store_timeout(&cli.global, &Sources::default())?.max(LEAST_FILE_TIMEOUT);
         let file = File::load(cli.global.config.as_deref(), limit)?;
-        if zone::is_needed_by(&cli.task) {
-            zone::load(limit)?;
-        }
         let top_level = jobs::top_level(cli, &file);
+        if zone::is_needed_by(&cli.task) {
+            // An invalid timeout in the file is reported below.
+            zone::load(store::store_timeout(&cli.global, &top_level).unwrap_or(limit).max(LEAST_FILE_TIMEOUT))?;
+        }
         store::choice(&cli.global, &top_level).install();
         let (mut settings, task) = resolve(cli, file, started)?;
         if let Some(path) = &settings.store.options.password_file {

@@ -152,7 +152,8 @@ pub enum Shell {
 const AFTER_HELP: &str = "\
 A store's URL begins with redis://, postgres://, etcd://, zk://, consul:// or
 local:. Durations are a number of seconds (30, 0.5) or have units (1m30s, 2h).
-For the global options in full, see rlock run --help or man rlock.
+Each subcommand's help has the global options that affect it. For their details,
+see rlock run --help or man rlock.
 
 Start with: man rlock-guide";
 

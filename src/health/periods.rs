@@ -93,10 +93,11 @@ impl Health<'_> {
         by_hand.collect()
     }
 
-    /// Whether the success at `success_ms` is of a run that somebody started in `period`. A job also takes a host on its
-    /// former schedule for a run by hand, and only the log tells them apart. A quorum's times differ a little from it.
+    /// Whether the success at `success_ms` is of a run that somebody started by hand in `period`. Only the log tells
+    /// that from a run that began earlier, or that had the job's former schedule.
     fn is_by_hand_in(&self, period: &Interval, success_ms: u64) -> bool {
         let successes = self.log.entries.iter().filter(|run| run.result == Some(RunResult::Succeeded));
+        // On a quorum, the two times differ a little.
         let nearest = successes.min_by_key(|run| run.at_ms.abs_diff(success_ms));
         period.start_ms() <= success_ms
             && nearest.is_none_or(|run| !run.line().is_scheduled() && run.began_ms() >= period.start_ms())

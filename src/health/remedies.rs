@@ -114,7 +114,7 @@ impl Health<'_> {
     }
 
     /// The shortest value of `retire --job` that selects only the job with the name and schedule in `line`.
-    fn label(&self, line: &JobSchedule) -> String {
+    pub(crate) fn label(&self, line: &JobSchedule) -> String {
         let has_namesake = self.lines().iter().any(|other| other.name() == line.name() && !other.matches(line));
         if line.name().is_empty() || has_namesake { line.label() } else { line.name().into() }
     }

@@ -25,7 +25,6 @@ use std::time::{Duration, SystemTime};
 use std::{io, iter};
 
 use nix::errno::Errno;
-use nix::sys::statvfs::statvfs;
 use nix::unistd::{Pid, geteuid};
 use serde::{Deserialize, Serialize};
 
@@ -174,17 +173,15 @@ impl ClaimFile {
         self.spare = Self::create_in(FOLDERS[1], id).inspect(|spare| spare.open(&info)).map(Box::new);
     }
 
-    /// Lists the claim files of all users on this host.
+    /// Lists the claim files of all users that are in memory. It skips /tmp, which may be slow to list.
     pub(super) fn list() -> impl Iterator<Item = (ClaimId, DirEntry)> {
-        // Listing /tmp could be slow, and runs use it only if the folder in memory is missing or full.
-        let has_room = statvfs(FOLDERS[0]).is_ok_and(|it| it.blocks_available() > 0 && it.files_available() > 0);
-        let folders = if has_room { &FOLDERS[..1] } else { &FOLDERS };
-        folders.iter().flat_map(fs::read_dir).flatten().flatten().filter_map(|entry| Some((claim_of(&entry)?, entry)))
+        list_in(FOLDERS[0])
     }
 
-    /// Returns this user's non-empty claim files, unlocked and without their spare copies in `/tmp`.
+    /// Returns this user's non-empty claim files in both folders, unlocked and each by itself.
     pub(super) fn all_written() -> impl Iterator<Item = (ClaimId, Self)> {
-        let written = Self::list().filter(|(_, entry)| entry.metadata().is_ok_and(|stat| stat.len() > 0));
+        let all = FOLDERS.into_iter().flat_map(list_in);
+        let written = all.filter(|(_, entry)| entry.metadata().is_ok_and(|stat| stat.len() > 0));
         written.filter_map(|(id, entry)| Some((id, Self::open_at(entry.path(), &mut OpenOptions::new())?)))
     }
 
@@ -358,6 +355,10 @@ impl AsRawFd for ClaimFile {
 
 fn file_name(id: ClaimId) -> String {
     format!("{PREFIX}{}-{id}", proc::boot_id().unwrap_or_default())
+}
+
+fn list_in(folder: &str) -> impl Iterator<Item = (ClaimId, DirEntry)> {
+    fs::read_dir(folder).into_iter().flatten().flatten().filter_map(|entry| Some((claim_of(&entry)?, entry)))
 }
 
 /// The claim that a file is named after.

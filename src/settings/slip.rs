@@ -9,7 +9,7 @@ use crate::text::{abridged, placeholder};
 
 /// The maximum number of characters of a name that a warning quotes.
 pub(super) const MOST_SHOWN: usize = 120;
-const LOCK_FILE_ENDINGS: [&str; 5] = [".lock", ".lck", ".flock", "lockfile", ".pid"];
+const LOCK_FILE_ENDINGS: [&str; 5] = [".lock", ".lck", ".flock", ".lockfile", ".pid"];
 
 /// A probable mistake in a key, an ID or a job's name.
 pub(crate) struct Slip {
@@ -60,7 +60,7 @@ impl Slip {
             "keys",
             self.what,
             self.why,
-            format!("{}; `rlock retire` ends this note for a job that is gone", self.fix),
+            format!("{}; retire a key that is no longer used, or only a former name with retire --job", self.fix),
         )
     }
 }
@@ -75,5 +75,5 @@ impl fmt::Display for Slip {
 /// since `job/sync` is a usual key.
 fn is_relative_path(key: &str) -> bool {
     let is_lock_file = LOCK_FILE_ENDINGS.iter().any(|ending| key.ends_with(ending)) && !key.contains([':', '{']);
-    key.starts_with('.') || key.starts_with("~/") || is_lock_file && !key.starts_with('/')
+    key == "lockfile" || key.starts_with('.') || key.starts_with("~/") || is_lock_file && !key.starts_with('/')
 }

@@ -119,7 +119,8 @@ fn url(given: &Given<'_>, from_environment: bool) -> Result<Url, Error> {
 /// Explains an invalid URL by a variable that was not expanded, or by Kubernetes's variable for a service. It quotes
 /// nothing, and skips passwords, which may have a `$`.
 fn wrong_variable(url: &str) -> Option<String> {
-    let mut parts = url.rsplit('@').next()?.split(['?', '&']).filter(|part| !part.contains("pass"));
+    let is_password = |part: &str| part.split_once('=').is_some_and(|(name, _)| name.contains("pass"));
+    let mut parts = url.rsplit('@').next()?.split(['?', '&']).filter(|part| !is_password(part));
     let why = if parts.any(|part| placeholder(part).is_some()) {
         "has an unexpanded placeholder; rlock expands nothing, so write the value itself, or check the quotes and \
          the variable"

@@ -69,8 +69,8 @@ pub(super) fn remarks(health: &Health<'_>, state: JobState, log: &History) -> Ve
             health.resolved_failure(job).map(|run| format!("earlier {}", failure::cause(&run, log))),
             health.lacks_ttl(job).then(|| {
                 format!(
-                    "last ran without --ttl (if that job is gone, use retire --job={})",
-                    escape(&quoted(&line.label()))
+                    "last ran without --ttl (if that job is gone, retire it with --job={})",
+                    escape(&quoted(&health.label(&line)))
                 )
             }),
             behind.map(|host| {
@@ -82,8 +82,8 @@ pub(super) fn remarks(health: &Health<'_>, state: JobState, log: &History) -> Ve
         remarks.extend(texts.iter().flatten().map(|text| named(&line, text)));
     }
     if matches!(state, JobState::Failing | JobState::Overdue) && health.has_stray_success() {
-        remarks
-            .push("a run by hand counts only with the job's --name or, if it has none, its command line or the ID of its period".into());
+        let unnamed = "its command line or the ID of its period";
+        remarks.push(format!("a run by hand counts only with the job's --name or, if it has none, {unnamed}"));
     }
     if health.is_full() {
         remarks.push(format!("a key keeps only {MOST_JOBS} expected jobs, so give further jobs other keys"));

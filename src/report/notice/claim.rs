@@ -45,8 +45,8 @@ impl Deadlock {
             }
             Self::OutOfReach => {
                 "is held by a claim in RLOCK_CLAIM that cannot be adopted from here (another host, user or \
-                 container, or no room in /dev/shm and /tmp), so the wait would never end; not run: take the lock only outside, \
-                 or give --no-reenter to wait anyway"
+                 container, or no room in /dev/shm and /tmp), so the wait would never end; not run: take the lock \
+                 only outside, or give --no-reenter to wait anyway"
                     .into()
             }
             Self::OwnJob => own_job(

@@ -1,4 +1,4 @@
-//! Warns of what a run may leave behind: work behind a client such as ssh or in the background, and keys that stay held.
+//! Warns of what a run may leave behind: work behind a client such as ssh or in the background, and held keys.
 
 use super::EventLoop;
 use crate::child::remote_client;

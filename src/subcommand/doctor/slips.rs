@@ -1,17 +1,17 @@
 //! Looks for probable mistakes in the keys, IDs and names of jobs, about which a crontab's runs stay silent.
 
 use std::collections::BTreeSet;
-use std::slice;
 use std::time::Duration;
 
 use crate::claim::metadata::OwnerMembers;
 use crate::clock::BootInstant;
 use crate::history::History;
 use crate::key::Key;
+use crate::registry;
 use crate::report::job::RECENT_ENTRIES;
 use crate::settings::{Audit, Slip};
 use crate::store::doctor::Finding;
-use crate::store::{Backend, Found, Query, Scope};
+use crate::store::{Backend, Found, Query, Scope, bulk};
 use crate::subcommand::client::Client;
 
 /// How long the search for jobs may take, and then the reading of their logs. A server may have millions of other keys.
@@ -24,27 +24,39 @@ pub(super) fn findings(client: &mut Client<'_>, audit: &Audit, chosen: Option<&K
     let limit = TIME_LIMIT.min(client.settings.timeout);
     let search_ends = BootInstant::now() + limit;
     let (mut keys, logged): (BTreeSet<_>, _) = match chosen {
-        Some(key) => ([key].into(), [key.clone()].into()),
+        Some(key) => ([key].into(), vec![key.clone()]),
         None => (audit.table_names().collect(), logged_keys(client.store.as_mut(), search_ends)),
     };
     let is_search_cut = search_ends.left().is_zero();
     let mut in_runs = Vec::new();
     let deadline = BootInstant::now() + limit;
-    // One key at a time, since a key that this user may not read would fail a whole batch.
-    for key in logged.iter().take_while(|_| BootInstant::now() < deadline) {
-        let logs = client.store.history(slice::from_ref(key), RECENT_ENTRIES, deadline).unwrap_or_default();
-        if let Some(log) = logs.first().filter(|log| log.totals.count() > 0 && !log.totals.expected.retired) {
-            keys.insert(key);
-            in_runs.extend(in_last_runs(log).into_iter().map(|slip| slip.on_key(key.as_str())));
+    let mut batches: Vec<_> = logged.chunks(bulk::MOST_KEYS).rev().collect();
+    while let Some(batch) = batches.pop()
+        && BootInstant::now() < deadline
+    {
+        let logs = client.store.history(batch, RECENT_ENTRIES, deadline);
+        // One key that is damaged or forbidden fails its whole batch.
+        if batch.len() > 1 && logs.as_ref().is_err_and(|error| !error.is_transient()) {
+            batches.extend(batch.chunks(batch.len().div_ceil(2)).rev());
+        }
+        for (key, log) in batch.iter().zip(logs.unwrap_or_default()) {
+            if log.totals.count() > 0 && !log.totals.expected.retired {
+                keys.insert(key);
+                in_runs.extend(in_last_runs(&log).into_iter().map(|slip| slip.on_key(key.as_str())));
+            }
         }
     }
     if chosen.is_none() && (is_search_cut || deadline.left().is_zero()) {
         client.log_if_terminal(CUT_SHORT);
     }
-    keys.into_iter().filter_map(|key| Slip::in_key(key.as_str())).chain(in_runs).map(Slip::into_note).collect()
+    // ZooKeeper and Consul drop the leading slash of a key, so its path may have been absolute.
+    let drops_slash = registry::merges_spellings(&client.store.name());
+    let as_written =
+        |key: &Key| if drops_slash && key.as_str().contains('/') { format!("/{key}") } else { key.to_string() };
+    keys.into_iter().filter_map(|key| Slip::in_key(&as_written(key))).chain(in_runs).map(Slip::into_note).collect()
 }
 
-fn logged_keys(store: &mut dyn Backend, deadline: BootInstant) -> BTreeSet<Key> {
+fn logged_keys(store: &mut dyn Backend, deadline: BootInstant) -> Vec<Key> {
     let mut keys = BTreeSet::new();
     // After an error, go on with the keys found so far. The diagnosis reports what is wrong with the store.
     let _ =
@@ -54,7 +66,7 @@ fn logged_keys(store: &mut dyn Backend, deadline: BootInstant) -> BTreeSet<Key> 
             }
             BootInstant::now() < deadline
         });
-    keys
+    Vec::from_iter(keys)
 }
 
 /// Looks at the last run under each name that is not retired, so that a note ends once its mistake is corrected.

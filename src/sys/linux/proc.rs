@@ -89,6 +89,7 @@ pub(crate) fn boot_id() -> io::Result<&'static str> {
 
 /// The fields of /proc/PID/stat that rlock uses.
 pub(crate) struct Stat {
+    pid: Pid,
     /// The kernel's name for the process.
     pub(crate) comm: String,
     state: u8,
@@ -116,6 +117,7 @@ impl Stat {
     fn parse(text: &[u8]) -> Option<Self> {
         let open = text.iter().position(|byte| *byte == b'(')?;
         let close = text.iter().rposition(|byte| *byte == b')')?;
+        let pid = parse_pid(str::from_utf8(&text[..open]).ok()?.trim())?;
         let comm = String::from_utf8_lossy(text.get(open + 1..close)?).into_owned();
         let rest = str::from_utf8(&text[close + 1..]).ok()?;
         let mut fields = rest.split_ascii_whitespace();
@@ -128,7 +130,7 @@ impl Stat {
         let threads = fields.nth(10)?.parse().ok()?;
         let [started, ignored, caught] =
             [1, 10, 0].map(|skipped| fields.nth(skipped).and_then(|field| field.parse().ok()).unwrap_or_default());
-        Some(Self { comm, state, flags, parent, group, session, has_terminal, threads, started, ignored, caught })
+        Some(Self { pid, comm, state, flags, parent, group, session, has_terminal, threads, started, ignored, caught })
     }
 
     /// Whether the process has not called exec since its fork, like a subshell.
@@ -153,7 +155,8 @@ impl Stat {
     /// Whether an rlock has forked the process to copy its records to disk. A nested run can leave such a process
     /// behind, which a frozen disk makes unkillable. It does no work of the command, so no lock waits for it.
     pub(crate) fn is_copier(&self) -> bool {
-        self.is_fork() && self.comm.as_bytes() == COPIER_NAME.to_bytes()
+        // The subshell of a script with this name is a fork too, but leads no session.
+        self.is_fork() && self.session == self.pid && self.comm.as_bytes() == COPIER_NAME.to_bytes()
     }
 
     /// Whether the process can still do work of a command.

@@ -57,7 +57,9 @@ fn a_slip_is_named_only_at_a_terminal_and_in_doctor() {
 #[test]
 fn usual_keys_get_no_warning_and_q_silences_it() {
     let fixture = Fixture::new();
-    for key in ["job/sync", "/run/lock/job.lock", "job:a.lock", "{job}.lock", "example.org", "{a}{b}"] {
+    for key in
+        ["job/sync", "/run/lock/job.lock", "job:a.lock", "{job}.lock", "example.org", "update-lockfile", "{a}{b}"]
+    {
         assert_eq!(at_terminal(&fixture, &["-k", key]), "");
     }
     assert_eq!(at_terminal(&fixture, &["-qk", ".lock"]), "");
@@ -79,7 +81,8 @@ fn doctor_names_a_slip_before_the_first_run_and_until_it_is_corrected() {
 
 #[test]
 fn a_url_from_the_wrong_variable_is_explained_without_its_password() {
-    let unexpanded = ["redis://:hunter2@$(HOST):6379", "etcd://h:${PORT}", "postgres://{{.Values.host}}/app"];
+    let unexpanded =
+        ["$(compass_url)", "redis://:hunter2@$(HOST):6379", "etcd://h:${PORT}", "postgres://{{.Values.host}}/app"];
     let unexpanded = PLACEHOLDERS.into_iter().chain(unexpanded).map(|url| (url, "unexpanded placeholder"));
     let of_service =
         ["redis://h:tcp://127.0.0.1:1", "redis://tcp://127.0.0.1:1", "postgres://a:hunter2@h:tcp://127.0.0.1:1/app"];

@@ -32,7 +32,7 @@ fn a_step_that_is_killed_with_its_keeper_is_logged() {
         "{FULL}; fill /dev/shm; mount -t tmpfs none /tmp; export RLOCK_CLAIM=$(./rlock acquire -k job)
         ./rlock run -k job -c 'echo $PPID > keeper; exec sleep 100' & until test -s keeper; do sleep 0.1; done
         kill -STOP $!; kill -9 $(cat keeper) $!
-        ./rlock release $RLOCK_CLAIM; ./rlock history job"
+        rm /dev/shm/fill; ./rlock release $RLOCK_CLAIM; ./rlock history job"
     ));
     assert!(out.contains("its rlock was killed"), "{out}{err}");
 }

@@ -104,7 +104,7 @@ fn the_one_job_that_a_long_ttl_would_refuse_is_named() {
     site.fixture.write("config", "[keys.job]\nttl = '3d'\n");
     site.tick("--name new --ttl 1m").is(0, "");
     has(site.is("misconfigured")["detail"].as_str().unwrap(), "old: last ran without --ttl");
-    site.enter("rlock retire --job=old@ job").code(0);
+    site.enter("rlock retire --job=old job").code(0);
     site.is("ok");
 }
 
