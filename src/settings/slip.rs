@@ -29,6 +29,11 @@ impl Slip {
             .or_else(|| is_relative_path(key).then(path))
     }
 
+    /// Like [`Self::in_key`], for a key whose leading slash ZooKeeper or Consul may have dropped.
+    pub(crate) fn in_trimmed_key(key: &str) -> Option<Self> {
+        if key.starts_with(['.', '~']) || placeholder(key).is_some() { Self::in_key(key) } else { None }
+    }
+
     pub(crate) fn in_id(id: &str) -> Option<Self> {
         Self::unexpanded("ID", id, "after one success, the runs for other values of the variable are skipped")
     }
@@ -76,4 +81,15 @@ impl fmt::Display for Slip {
 fn is_relative_path(key: &str) -> bool {
     let is_lock_file = LOCK_FILE_ENDINGS.iter().any(|ending| key.ends_with(ending)) && !key.contains([':', '{']);
     key == "lockfile" || key.starts_with('.') || key.starts_with("~/") || is_lock_file && !key.starts_with('/')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_that_may_have_lost_its_slash_is_not_called_relative() {
+        let keys = ["run/lock/job.lock", "top.lock", ".cache/a.lock", "~/a", "job/$TAG"];
+        assert_eq!(keys.map(|key| Slip::in_trimmed_key(key).is_some()), [false, false, true, true, true]);
+    }
 }

@@ -58,7 +58,8 @@ pub(super) fn is_needed_by(task: &TaskArgs) -> bool {
 
 /// Reads the zones' files within `limit`. Going on without them could put a run into the wrong period.
 pub(super) fn load(limit: Duration) -> Result<(), Error> {
-    file::read_within(limit, || _ = LazyLock::force(&ZONES)).ok_or_else(|| {
+    // If the zone is unknown, this also makes the C library try its file.
+    file::read_within(limit, || _ = Zone::local().or_fixed_at(Duration::ZERO)).ok_or_else(|| {
         let what = format!("the time zone's file (see TZ, TZDIR and {HOST_ZONE})");
         ExitKind::Config.error(format!("cannot read {what} within {}; {}", short(limit), file::HUNG))
     })

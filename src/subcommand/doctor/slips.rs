@@ -49,11 +49,9 @@ pub(super) fn findings(client: &mut Client<'_>, audit: &Audit, chosen: Option<&K
     if chosen.is_none() && (is_search_cut || deadline.left().is_zero()) {
         client.log_if_terminal(CUT_SHORT);
     }
-    // ZooKeeper and Consul drop the leading slash of a key, so its path may have been absolute.
-    let drops_slash = registry::merges_spellings(&client.store.name());
-    let as_written =
-        |key: &Key| if drops_slash && key.as_str().contains('/') { format!("/{key}") } else { key.to_string() };
-    keys.into_iter().filter_map(|key| Slip::in_key(&as_written(key))).chain(in_runs).map(Slip::into_note).collect()
+    let lacks_slash = chosen.is_none() && registry::merges_spellings(&client.store.name());
+    let in_key = if lacks_slash { Slip::in_trimmed_key } else { Slip::in_key };
+    keys.into_iter().filter_map(|key| in_key(key.as_str())).chain(in_runs).map(Slip::into_note).collect()
 }
 
 fn logged_keys(store: &mut dyn Backend, deadline: BootInstant) -> Vec<Key> {

@@ -155,8 +155,9 @@ impl Stat {
     /// Whether an rlock has forked the process to copy its records to disk. A nested run can leave such a process
     /// behind, which a frozen disk makes unkillable. It does no work of the command, so no lock waits for it.
     pub(crate) fn is_copier(&self) -> bool {
-        // The subshell of a script with this name is a fork too, but leads no session.
-        self.is_fork() && self.session == self.pid && self.comm.as_bytes() == COPIER_NAME.to_bytes()
+        // A user's program may have this name too, but only `fork_helper` opens the root directory as stdin.
+        let stdin = Descriptor { pid: self.pid, number: libc::STDIN_FILENO };
+        self.comm.as_bytes() == COPIER_NAME.to_bytes() && stdin.target().is_some_and(|path| path == Path::new("/"))
     }
 
     /// Whether the process can still do work of a command.

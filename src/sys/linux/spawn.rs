@@ -84,6 +84,7 @@ pub(crate) fn fork_helper(name: &CStr, socket: &OwnedFd, work: impl FnOnce()) ->
         close_range(0, 2);
     }
     // Occupy descriptors 0 to 2, so that a panic message cannot end up in a file that is opened later.
+    // `Stat::is_copier` recognises a helper by them.
     let _standard_streams = [(); 3].map(|()| fs::File::open("/"));
     let _ = nix::unistd::setsid();
     let _ = nix::unistd::chdir("/");

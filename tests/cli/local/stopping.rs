@@ -292,11 +292,11 @@ fn the_first_signal_spares_the_commands_of_the_trap_that_it_starts() {
 #[test]
 fn a_script_with_the_name_of_the_copier_is_stopped_like_any_other() {
     let fixture = Fixture::new();
-    fixture.write("work", "(while [ -e work ]; do sleep 0.1; done) & echo $! > pid; wait");
-    kit::copied("/bin/bash", &fixture.path("rlock-copy"));
+    fixture.write("work", r#"use POSIX; fork or do { setsid; system "echo $$ > pid" }; sleep 1 while -e "work""#);
+    kit::copied("/usr/bin/perl", &fixture.path("rlock-copy"));
     let run = fixture.run("job", &["./rlock-copy", "work"]).start();
-    let subshell = fixture.written("pid");
+    let daemon = fixture.written("pid");
     run.signal(Signal::SIGTERM);
     run.ended();
-    assert!(!is_alive(&subshell));
+    assert!(!is_alive(&daemon));
 }

@@ -39,6 +39,9 @@ fn a_zone_file_that_hangs_is_78_but_keeps_nobody_from_freeing_a_key() {
     for run in ["run -kjob echo", "run -kjob --once-per=day echo", "status", "history --since=today"].map(start) {
         run.done().assert_message(78, &["the time zone's file", "within 2s; check whether its file system hangs"]);
     }
+    fixture.fifo("fifo");
+    let on_fifo = fixture.run("job", &["--store-timeout=2", "echo"]).env("TZ", fixture.path("fifo"));
+    on_fifo.done().assert_only_message(78, "the time zone's file");
     for line in ["acquire -kjob", "inspect job", "list", "force-release --yes job"] {
         start(line).done().code(0);
     }
