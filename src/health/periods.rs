@@ -85,22 +85,23 @@ impl Health<'_> {
 
     /// The present periods that a job's schedule may run again, since the job's success by hand has not marked them.
     pub(crate) fn still_due(&self) -> Vec<OnceId> {
-        let by_hand = self.jobs().filter(|(_, job)| job.failure().is_none()).filter_map(|(line, job)| {
+        // The successes of a host on the job's former schedule are stored like those by hand.
+        let jobs = self.jobs().filter(|(_, job)| job.failure().is_none() && job.host_behind(self.log.now_ms).is_none());
+        let by_hand = jobs.filter_map(|(line, job)| {
             let success_ms = job.by_hand_ms()?;
             let open = self.open_id(&line)?;
-            self.is_by_hand_in(open.period.as_ref()?, success_ms).then_some(open)
+            let start_ms = open.period.as_ref()?.start_ms();
+            (start_ms <= success_ms && !self.has_run_by_hand_across(&line, start_ms)).then_some(open)
         });
         by_hand.collect()
     }
 
-    /// Whether the success at `success_ms` is of a run that somebody started by hand in `period`. Only the log tells
-    /// that from a run that began earlier, or that had the job's former schedule.
-    fn is_by_hand_in(&self, period: &Interval, success_ms: u64) -> bool {
-        let successes = self.log.entries.iter().filter(|run| run.result == Some(RunResult::Succeeded));
-        // On a quorum, the two times differ a little.
-        let nearest = successes.min_by_key(|run| run.at_ms.abs_diff(success_ms));
-        period.start_ms() <= success_ms
-            && nearest.is_none_or(|run| !run.line().is_scheduled() && run.began_ms() >= period.start_ms())
+    /// Whether the log shows that the last success by hand under the job's name was already under way at `at_ms`.
+    fn has_run_by_hand_across(&self, job: &JobSchedule, at_ms: u64) -> bool {
+        let is_by_hand = |line: JobSchedule| !line.is_scheduled() && line.name() == job.name();
+        let last =
+            self.log.entries.iter().rfind(|run| run.result == Some(RunResult::Succeeded) && is_by_hand(run.line()));
+        last.is_some_and(|run| run.began_ms() < at_ms && at_ms <= run.at_ms)
     }
 }
 
