@@ -23,7 +23,7 @@ const SUMMARIES: [(&str, &str); 18] = [
     ("    --url <URL>", "The store [default: local:] [env: RLOCK_URL]"),
     ("    --config <FILE>", "The config file [env: RLOCK_CONFIG]"),
     ("    --store-timeout <DUR>", "Exit 69 if the store is silent for this long"),
-    ("    --recovery-grace <DUR>", "How long a restarted server grants nothing new"),
+    ("    --recovery-grace <DUR>", "Wait after a restart [env: RLOCK_RECOVERY_GRACE]"),
     ("    --password-file <FILE>", "Read the password from this file"),
     ("    --password-command <CMD>", "Get the password from this shell line"),
     ("    --tls-ca <FILE>", "Trust only the certificates in this file"),

@@ -37,6 +37,8 @@ fn options(help: &str) -> Vec<String> {
             sign = if text.contains(" <") { "=" } else { "" };
             words.push(format!("{name}{sign}"));
             words.extend(names.split_once(", ").map(|(short, _)| format!("{name}/{short}")));
+            let variable = line.split_once("[env: ").and_then(|(_, rest)| rest.split_once(']'));
+            words.extend(variable.map(|(variable, _)| format!("{name}/{variable}")));
         }
     }
     words
