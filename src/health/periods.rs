@@ -85,23 +85,13 @@ impl Health<'_> {
 
     /// The present periods that a job's schedule may run again, since the job's success by hand has not marked them.
     pub(crate) fn still_due(&self) -> Vec<OnceId> {
-        // The successes of a host on the job's former schedule are stored like those by hand.
-        let jobs = self.jobs().filter(|(_, job)| job.failure().is_none() && job.host_behind(self.log.now_ms).is_none());
+        let jobs = self.jobs().filter(|(_, job)| job.failure().is_none());
         let by_hand = jobs.filter_map(|(line, job)| {
-            let success_ms = job.by_hand_ms()?;
+            let began_ms = job.by_hand_began_ms()?;
             let open = self.open_id(&line)?;
-            let start_ms = open.period.as_ref()?.start_ms();
-            (start_ms <= success_ms && !self.has_run_by_hand_across(&line, start_ms)).then_some(open)
+            (open.period.as_ref()?.start_ms() <= began_ms).then_some(open)
         });
         by_hand.collect()
-    }
-
-    /// Whether the log shows that the last success by hand under the job's name was already under way at `at_ms`.
-    fn has_run_by_hand_across(&self, job: &JobSchedule, at_ms: u64) -> bool {
-        let is_by_hand = |line: JobSchedule| !line.is_scheduled() && line.name() == job.name();
-        let last =
-            self.log.entries.iter().rfind(|run| run.result == Some(RunResult::Succeeded) && is_by_hand(run.line()));
-        last.is_some_and(|run| run.began_ms() < at_ms && at_ms <= run.at_ms)
     }
 }
 

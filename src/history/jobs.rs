@@ -53,7 +53,7 @@ impl Jobs {
             if own.as_ref() == Some(at) {
                 job.add_own(&run);
             } else if is_marked || by_hand.contains(at) {
-                job.add_by_hand(entry);
+                job.add_by_hand(&run);
             } else {
                 continue;
             }

@@ -59,6 +59,9 @@ pub(crate) struct Job {
     /// When a manual run, one without the job's schedule, last succeeded.
     #[serde(skip_serializing_if = "Option::is_none")]
     by_hand_ms: Option<u64>,
+    /// When the last success without any schedule began.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    by_hand_began_ms: Option<u64>,
     /// The log entry of the job's last failure, as JSON. A success clears it.
     #[serde(skip_serializing_if = "Option::is_none")]
     failure: Option<String>,
@@ -193,10 +196,14 @@ impl Job {
     }
 
     /// Applies a manual run, which can satisfy the job's expectation but never changes it.
-    pub(super) fn add_by_hand(&mut self, run: &LogEntry) {
-        self.at_ms = run.at_ms;
-        if run.result == Some(RunResult::Succeeded) {
-            self.by_hand_ms = Some(run.at_ms);
+    pub(super) fn add_by_hand(&mut self, run: &Run<'_>) {
+        let Run { entry, line, .. } = run;
+        self.at_ms = entry.at_ms;
+        if entry.result == Some(RunResult::Succeeded) {
+            self.by_hand_ms = Some(entry.at_ms);
+            if !line.is_scheduled() {
+                self.by_hand_began_ms = Some(entry.began_ms());
+            }
         }
     }
 
@@ -317,8 +324,8 @@ impl Job {
         self.done.as_ref() == Some(&period.id) || self.due.is_some_and(|due| due.next_ms() >= period.end_ms())
     }
 
-    pub(crate) fn by_hand_ms(&self) -> Option<u64> {
-        self.by_hand_ms
+    pub(crate) fn by_hand_began_ms(&self) -> Option<u64> {
+        self.by_hand_began_ms
     }
 
     pub(crate) fn program(&self) -> Option<&str> {

@@ -32,6 +32,7 @@ impl Job {
             host: last_run.host.clone(),
             success_ms,
             by_hand_ms: self.by_hand_ms.max(other.by_hand_ms),
+            by_hand_began_ms: self.by_hand_began_ms.max(other.by_hand_began_ms),
             failure: if failed.failed_ms() >= success_ms { failed.failure.clone() } else { None },
             done: max_by_key(other, self, |job| (job.success_ms, &job.done)).done.clone(),
             missed_ms: resumed.missed_ms,

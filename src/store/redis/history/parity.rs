@@ -223,6 +223,7 @@ fn a_planted_fault_in_the_script_is_caught() {
         ("host == run.host or ", ""),
         ("was_outage and not", "false and not"),
         ("it.job.by_hand_ms = now", ""),
+        ("it.job.by_hand_began_ms = run.began_ms", ""),
         ("local MOST_DISMISSED = 32", "local MOST_DISMISSED = 33"),
         ("\"rlock hold\"", "\"rlock held\""),
     ] {

@@ -355,6 +355,9 @@ local function load_jobs()
         add_own(it.job, run)
       elseif entry.result == 'succeeded' then
         it.job.by_hand_ms = now
+        if not is_scheduled(run.line) then
+          it.job.by_hand_began_ms = run.began_ms
+        end
       end
       if is_latest and not is_skip then
         add_result(it.job, run, json)

@@ -10,6 +10,7 @@ on_both_stores!(
     a_success_without_the_id_leaves_the_period_due,
     a_run_that_does_not_count_says_so_only_to_a_person,
     a_job_with_the_name_of_unnamed_readers_keeps_its_failure,
+    a_host_on_the_former_schedule_is_no_run_by_hand_and_hides_none,
 );
 
 fn only_the_present_period_with_the_jobs_keys_and_name_counts(new: fn() -> Site) {
@@ -71,13 +72,37 @@ fn a_job_with_the_name_of_unnamed_readers_keeps_its_failure(new: fn() -> Site) {
     }
 }
 
+fn a_host_on_the_former_schedule_is_no_run_by_hand_and_hides_none(new: fn() -> Site) {
+    let site = new();
+    let tick = |host, period| {
+        site.enter(&format!("RLOCK_TEST_HOST={host} rlock run -k job --name a --once-per {period} true")).code(0)
+    };
+    site.at("05-01 00:10");
+    tick("old", "hour");
+    tick("new", "day");
+    site.at("05-02 00:10");
+    tick("old", "hour");
+    assert!(!site.enter("rlock status").code(0).stdout.contains("still due"));
+    site.enter("rlock run -k job --name a true").code(0);
+    has(&site.enter("rlock status").code(0).stdout, "still due since 2027-05-02");
+}
+
 #[test]
 fn a_run_by_hand_from_the_period_before_is_no_reason_to_skip_this_one() {
     let site = Site::new(None);
     site.at("05-01 00:10").tick("--name a --once-per day").is(0, "");
-    site.at("05-02 00:00").now_ms.update(|midnight_ms| midnight_ms - 24_000);
-    site.enter("rlock run -k job --name a sleep 5").is(0, "");
+    site.clocks.set_shared(site.at("05-01 23:50").now_ms.get());
+    site.fixture.fifo("go");
+    let by_hand = site.fixture.run("job", &["--name=a", "--ttl=1h", "-c", "sleep 3; echo in > in; read -r _ < go"]);
+    let by_hand = site.clocks.shared(by_hand).start();
+    site.fixture.written("in");
+    // The log dates a run's start by its end and its length.
+    site.clocks.set_shared(site.at("05-02 00:00").now_ms.get());
+    site.fixture.go();
+    by_hand.done().code(0);
     assert_eq!(site.enter("rlock status").code(0).stderr, "");
+    site.enter("rlock export > all && rlock --url local:$PWD/moved import all").code(0);
+    assert_eq!(site.enter("rlock --url local:$PWD/moved status").code(0).stderr, "");
 }
 
 #[test]
