@@ -4,6 +4,7 @@
 //! SIGINT is caught only by `force-release`, to report the state it leaves behind, and by a search, to erase its progress.
 
 mod acquired;
+mod batches;
 pub mod check;
 mod claim_result;
 mod client;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::time::Duration;
 
+use super::batches::Batches;
 use super::client::{Client, catch_sigint};
 use super::damage::{Damage, why_damaged};
 use crate::clock::BootInstant;
@@ -22,8 +23,6 @@ pub(super) const PROGRESS_AFTER: Duration = Duration::from_millis(500);
 pub(super) const PROGRESS_EVERY: Duration = Duration::from_millis(100);
 /// How many whole logs one request reads. They are in memory at the same time.
 const WHOLE_LOGS: usize = 16;
-/// The number of smaller batches into which a batch is split when one of its keys fails.
-const SPLIT: usize = 8;
 
 struct ProgressLine {
     logger: Logger,
@@ -155,10 +154,10 @@ impl KeySearch<'_, '_> {
         mut each: impl FnMut(&Key, History),
     ) -> anyhow::Result<()> {
         let at_once = if newest <= RECENT_ENTRIES { bulk::MOST_KEYS } else { WHOLE_LOGS };
-        let mut batches = keys.chunks(at_once).rev().collect::<Vec<_>>();
+        let mut batches = Batches::new(keys, at_once);
         let mut read = 0;
         let mut refusal = None;
-        while let Some(batch) = batches.pop() {
+        while let Some(batch) = batches.take_next() {
             let goes_on = self.progress.show(&Notice::ReadingLogs { read, all: keys.len() });
             if !goes_on {
                 break;
@@ -171,7 +170,7 @@ impl KeySearch<'_, '_> {
                 Err(error) if ExitKind::of(&error) != ExitKind::Refused && why_damaged(&error).is_none() => {
                     return Err(error);
                 }
-                Err(_) if batch.len() > 1 => batches.extend(batch.chunks(batch.len().div_ceil(SPLIT)).rev()),
+                Err(_) if batch.len() > 1 => batches.retry_in_parts(batch),
                 Err(error) => match why_damaged(&error) {
                     Some(why) => self.damage.add(&batch[0], why),
                     None => refusal = Some(error),

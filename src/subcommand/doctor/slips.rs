@@ -12,11 +12,11 @@ use crate::report::job::RECENT_ENTRIES;
 use crate::settings::{Audit, Slip};
 use crate::store::doctor::Finding;
 use crate::store::{Backend, Found, Query, Scope, bulk};
+use crate::subcommand::batches::Batches;
 use crate::subcommand::client::Client;
 
 /// How long the search for jobs may take, and then the reading of their logs. A server may have millions of other keys.
 const TIME_LIMIT: Duration = Duration::from_secs(2);
-const CUT_SHORT: &str = "there was no time to check the keys and IDs of all jobs; to check one job, give -k KEY";
 
 /// Returns notes on the `chosen` key, or else on the config file's keys and the jobs on record. It leaves out the logs
 /// that it cannot read, since `doctor` needs no right to them.
@@ -30,14 +30,13 @@ pub(super) fn findings(client: &mut Client<'_>, audit: &Audit, chosen: Option<&K
     let is_search_cut = search_ends.left().is_zero();
     let mut in_runs = Vec::new();
     let deadline = BootInstant::now() + limit;
-    let mut batches: Vec<_> = logged.chunks(bulk::MOST_KEYS).rev().collect();
-    while let Some(batch) = batches.pop()
+    let mut batches = Batches::new(&logged, bulk::MOST_KEYS);
+    while let Some(batch) = batches.take_next()
         && BootInstant::now() < deadline
     {
         let logs = client.store.history(batch, RECENT_ENTRIES, deadline);
-        // One key that is damaged or forbidden fails its whole batch.
         if batch.len() > 1 && logs.as_ref().is_err_and(|error| !error.is_transient()) {
-            batches.extend(batch.chunks(batch.len().div_ceil(2)).rev());
+            batches.retry_in_parts(batch);
         }
         for (key, log) in batch.iter().zip(logs.unwrap_or_default()) {
             if log.totals.count() > 0 && !log.totals.expected.retired {
@@ -46,12 +45,16 @@ pub(super) fn findings(client: &mut Client<'_>, audit: &Audit, chosen: Option<&K
             }
         }
     }
-    if chosen.is_none() && (is_search_cut || deadline.left().is_zero()) {
-        client.log_if_terminal(CUT_SHORT);
-    }
+    let is_incomplete = chosen.is_none() && (is_search_cut || deadline.left().is_zero());
     let lacks_slash = chosen.is_none() && registry::merges_spellings(&client.store.name());
     let in_key = if lacks_slash { Slip::in_trimmed_key } else { Slip::in_key };
-    keys.into_iter().filter_map(|key| in_key(key.as_str())).chain(in_runs).map(Slip::into_note).collect()
+    let slips = keys.into_iter().filter_map(|key| in_key(key.as_str())).chain(in_runs);
+    slips.map(Slip::into_note).chain(is_incomplete.then(out_of_time)).collect()
+}
+
+fn out_of_time() -> Finding {
+    let what = "there was no time to check the keys and IDs of all jobs";
+    Finding::note("keys", what, "an unexpanded placeholder may go unnoticed", "to check one job, give -k KEY")
 }
 
 fn logged_keys(store: &mut dyn Backend, deadline: BootInstant) -> Vec<Key> {

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
 
+use kit::{Fate, Proxy};
 use nix::pty::openpty;
 
 use super::{Fixture, typed};
@@ -77,6 +78,18 @@ fn doctor_names_a_slip_before_the_first_run_and_until_it_is_corrected() {
     }
     let report = typed(&fixture, "doctor").code(0).stdout;
     assert!(!report.contains("`.lock`") && !report.contains("$TAG"), "{report}");
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn doctor_reports_that_it_had_no_time_for_the_logs() {
+    let redis = kit::Fixture::single();
+    redis.run("job", &["--once=$TAG", "true"]).done().code(0);
+    let proxy = Proxy::on_requests(redis.server().port(), |_, request| {
+        if String::from_utf8_lossy(request).contains("job:rlock1:log") { Fate::Drop } else { Fate::Pass }
+    });
+    let done = kit::rlock(["doctor", "--json", "--url", &proxy.url()]).done();
+    assert!(done.stdout.contains("no time to check the keys and IDs"), "{done:?}");
 }
 
 #[test]
