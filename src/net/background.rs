@@ -19,10 +19,11 @@ impl<T: Send + Sync + 'static> Background<T> {
     pub(crate) fn start(name: &str, work: impl FnOnce() -> T + Send + 'static) -> io::Result<Arc<Self>> {
         let background = Arc::new(Self { result: OnceLock::new(), done: Cancel::new()? });
         let shared = Arc::clone(&background);
-        thread::Builder::new().name(name.into()).spawn(move || {
+        let work: Box<dyn FnOnce() + Send> = Box::new(move || {
             shared.result.get_or_init(work);
             shared.done.fire();
-        })?;
+        });
+        thread::Builder::new().name(name.into()).spawn(work)?;
         Ok(background)
     }
 

@@ -86,7 +86,7 @@ impl Dialer {
         let overdue = extended_wait::overdue_peer();
         found.sort_by_cached_key(|address| Some(*address) == overdue);
         // A new address ranks behind the one in use, but before those that have failed.
-        found.sort_by_key(|address| match self.known.iter().position(|known| known == address) {
+        found.sort_by_cached_key(|address| match self.known.iter().position(|known| known == address) {
             Some(0) if self.is_first_in_use => 0,
             None => 1,
             Some(at) => at + 2,

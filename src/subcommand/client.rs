@@ -14,7 +14,7 @@ use crate::net::poll::{self, Woken};
 use crate::report::{self, ClaimNotice, KeyView, Logger, Notice, Screen, related_keys};
 use crate::settings::{Filter, Settings, StoreSettings};
 use crate::store::StoreError::Cancelled;
-use crate::store::{Backend, Inspection, Intent, OpRequest, StoreResult, glob};
+use crate::store::{Backend, Inspection, Intent, OpRequest, StoreError, StoreResult, glob};
 use crate::text::safe_json;
 use crate::{sys, timing};
 
@@ -26,6 +26,28 @@ pub(super) fn catch_sigint(cancel: &Cancel) -> Result<(), Error> {
     let cancel = cancel.clone();
     ctrlc::set_handler(move || cancel.fire())
         .map_err(|error| ExitKind::Os.error(format!("cannot catch SIGINT: {error}")))
+}
+
+/// The timing of the attempts of one request.
+struct Retries {
+    start: BootInstant,
+    timeout: Duration,
+    /// How long the next attempt may take.
+    limit: Duration,
+    /// How long to wait after the next failure.
+    pause: Duration,
+    is_reported: bool,
+}
+
+impl Retries {
+    fn new(timeout: Duration, is_store_slow: bool) -> Self {
+        let limit = if is_store_slow { timeout } else { timing::LONGEST_TRY };
+        Self { start: BootInstant::now(), timeout, limit, pause: timing::FIRST_PAUSE, is_reported: false }
+    }
+
+    fn end(&self) -> BootInstant {
+        self.start + self.timeout
+    }
 }
 
 /// A store whose requests are retried until it replies or `--store-timeout` expires.
@@ -107,37 +129,38 @@ impl<'a> Client<'a> {
         timeout: Duration,
         mut send: impl FnMut(&mut dyn Backend, BootInstant) -> StoreResult<T>,
     ) -> anyhow::Result<T> {
-        let start = BootInstant::now();
-        let end = start + timeout;
-        let mut limit = if self.is_slow { timeout } else { timing::LONGEST_TRY };
-        let mut pause = timing::FIRST_PAUSE;
-        let mut is_reported = false;
+        let mut retries = Retries::new(timeout, self.is_slow);
         loop {
             let tried_at = BootInstant::now();
-            let error = match send(self.store.as_mut(), (tried_at + limit).min(end)) {
+            match send(self.store.as_mut(), (tried_at + retries.limit).min(retries.end())) {
                 Ok(reply) => {
-                    self.is_slow = limit.min(BootInstant::now().since(tried_at)) > timing::LONGEST_TRY;
+                    self.is_slow = retries.limit.min(BootInstant::now().since(tried_at)) > timing::LONGEST_TRY;
                     return Ok(reply);
                 }
-                Err(error) if error.is_transient() => error,
-                Err(error) => return Err(Error::from(error).into()),
-            };
-            if !is_reported && end.left() > pause && BootInstant::now().since(start) >= Duration::from_secs(1) {
-                is_reported = true;
-                self.logger.log(&Notice::Retrying(&error, end.left()));
+                Err(error) => self.await_retry(&mut retries, error)?,
             }
-            self.sleep(pause.min(end.left()))?;
-            if end.left().is_zero() {
-                let notice = Notice::NotDone {
-                    last: &error,
-                    within: timeout,
-                    advice: self.settings.url.backend().advice(&error),
-                };
-                return Err(error.code().error(notice.to_string()).into());
-            }
-            pause = timing::backoff(pause, timing::LONGEST_BACKOFF);
-            limit = timing::backoff(limit, timeout);
         }
+    }
+
+    /// Pauses before the next attempt. Fails if `error` is permanent, or the time is up.
+    fn await_retry(&self, retries: &mut Retries, error: StoreError) -> Result<(), Error> {
+        if !error.is_transient() {
+            return Err(error.into());
+        }
+        let Retries { start, timeout, limit, pause, is_reported } = *retries;
+        let end = retries.end();
+        if !is_reported && end.left() > pause && BootInstant::now().since(start) >= Duration::from_secs(1) {
+            retries.is_reported = true;
+            self.logger.log(&Notice::Retrying(&error, end.left()));
+        }
+        self.sleep(pause.min(end.left()))?;
+        if end.left().is_zero() {
+            let advice = self.settings.url.backend().advice(&error);
+            return Err(error.code().error(Notice::NotDone { last: &error, within: timeout, advice }.to_string()));
+        }
+        retries.pause = timing::backoff(pause, timing::LONGEST_BACKOFF);
+        retries.limit = timing::backoff(limit, timeout);
+        Ok(())
     }
 
     pub(super) fn sleep(&self, time: Duration) -> Result<(), Error> {

@@ -62,25 +62,34 @@ pub(super) fn search<'a, 'b, T>(
     pattern: Option<&'a str>,
     work: impl FnOnce(&mut KeySearch<'a, 'b>) -> anyhow::Result<T>,
 ) -> anyhow::Result<(T, Damage)> {
-    let logger = client.logger.clone();
-    let cancel = client.cancel.clone();
-    let progress = ProgressLine { logger, cancel, redraw_at: BootInstant::now() + PROGRESS_AFTER, is_drawn: false };
-    let mut search = KeySearch { client, pattern, progress, damage: Damage::default(), others: BTreeSet::new() };
+    let mut search = KeySearch::new(client, pattern);
     let done = work(&mut search);
-    if search.progress.is_drawn {
-        search.progress.logger.finish(PROGRESS_AFTER);
-        // Restore the default action, so that Ctrl-C works while a pager blocks our output.
-        sys::set_disposition(libc::SIGINT, false)
-            .map_err(|e| ExitKind::Os.error(format!("cannot reset SIGINT: {e}")))?;
-        anyhow::ensure!(!search.progress.cancel.is_fired(), ExitKind::Interrupted.error("interrupted"));
-    }
-    if let Some(warning) = search.client.store.take_warning() {
-        search.client.logger.log(&Notice::Warning(&warning));
-    }
-    Ok((done?, search.damage))
+    let damage = search.finish()?;
+    Ok((done?, damage))
 }
 
-impl KeySearch<'_, '_> {
+impl<'a, 'b> KeySearch<'a, 'b> {
+    fn new(client: &'a mut Client<'b>, pattern: Option<&'a str>) -> Self {
+        let logger = client.logger.clone();
+        let cancel = client.cancel.clone();
+        let progress = ProgressLine { logger, cancel, redraw_at: BootInstant::now() + PROGRESS_AFTER, is_drawn: false };
+        Self { client, pattern, progress, damage: Damage::default(), others: BTreeSet::new() }
+    }
+
+    fn finish(self) -> anyhow::Result<Damage> {
+        if self.progress.is_drawn {
+            self.progress.logger.finish(PROGRESS_AFTER);
+            // Restore the default action, so that Ctrl-C works while a pager blocks our output.
+            sys::set_disposition(libc::SIGINT, false)
+                .map_err(|e| ExitKind::Os.error(format!("cannot reset SIGINT: {e}")))?;
+            anyhow::ensure!(!self.progress.cancel.is_fired(), ExitKind::Interrupted.error("interrupted"));
+        }
+        if let Some(warning) = self.client.store.take_warning() {
+            self.client.logger.log(&Notice::Warning(&warning));
+        }
+        Ok(self.damage)
+    }
+
     /// A `summary` of each key in `scope`.
     pub(super) fn held_as<T>(
         &mut self,
@@ -137,12 +146,12 @@ impl KeySearch<'_, '_> {
 
     /// Returns the keys that have a log, sorted.
     pub(super) fn logged(&mut self) -> anyhow::Result<Vec<Key>> {
-        Ok(self.find(Scope::Logged, |_, _| ())?.into_keys().collect())
+        Ok(Vec::from_iter(self.keys(Scope::Logged)?))
     }
 
     /// Returns the keys that may have records to export. It may miss a key that a pattern names literally.
     pub(super) fn recorded(&mut self) -> anyhow::Result<BTreeSet<Key>> {
-        Ok(self.find(Scope::Recorded, |_, _| ())?.into_keys().collect())
+        self.keys(Scope::Recorded)
     }
 
     /// Calls `each` with the `newest` entries of each key's log. Skips damaged logs, and logs that this user may not
@@ -180,13 +189,28 @@ impl KeySearch<'_, '_> {
         refusal.filter(|_| read == 0).map_or(Ok(()), Err)
     }
 
+    fn keys(&mut self, scope: Scope) -> anyhow::Result<BTreeSet<Key>> {
+        let mut keys = BTreeSet::new();
+        self.scan(scope, &mut |key, _| keys.insert(key))?;
+        Ok(keys)
+    }
+
     fn find<T>(&mut self, scope: Scope, keep: impl Fn(&Key, Inspection) -> T) -> anyhow::Result<BTreeMap<Key, T>> {
-        // A map, because a store may return a key twice and a failed search starts over.
         let mut found = BTreeMap::new();
+        self.scan(scope, &mut |key, status| {
+            let kept = keep(&key, status);
+            found.insert(key, kept).is_none()
+        })?;
+        Ok(found)
+    }
+
+    /// Passes each key in `scope` to `add`, which returns whether the key is new. A store may return a key twice, and a
+    /// failed search starts over.
+    fn scan(&mut self, scope: Scope, add: &mut dyn FnMut(Key, Inspection) -> bool) -> anyhow::Result<()> {
+        let mut found = 0;
         let mut visit = |event| match event {
             Found::Key(key, status) => {
-                let kept = keep(&key, status);
-                found.insert(key, kept);
+                found += usize::from(add(key, status));
                 true
             }
             Found::Other(other) => {
@@ -197,9 +221,7 @@ impl KeySearch<'_, '_> {
                 self.damage.add(&key, why);
                 true
             }
-            Found::Progress(searched, all) => {
-                self.progress.show(&Notice::Searching { searched, all, found: found.len() })
-            }
+            Found::Progress(searched, all) => self.progress.show(&Notice::Searching { searched, all, found }),
         };
         // Search each pattern separately, since a user's permissions may cover only those prefixes.
         for pattern in self.client.filter.patterns(self.pattern) {
@@ -207,6 +229,6 @@ impl KeySearch<'_, '_> {
                 store.search(Query { scope, pattern, request_timeout: deadline.left() }, &mut visit)
             })?;
         }
-        Ok(found)
+        Ok(())
     }
 }

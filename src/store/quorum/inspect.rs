@@ -2,7 +2,7 @@
 
 mod merge;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
@@ -59,7 +59,7 @@ impl Quorum {
         let (progress, reports) = channel();
         let (other_sender, others) = channel();
         let search = move |store: &mut dyn Backend, _| {
-            let mut found = BTreeMap::new();
+            let mut found = HashMap::new();
             store.search(Query { scope, pattern: pattern.as_deref(), request_timeout }, &mut |event| match event {
                 Found::Progress(searched, all) => progress.send((searched, all)).is_ok(),
                 Found::Other(other) => other_sender.send(other).is_ok(),
@@ -90,7 +90,7 @@ impl Quorum {
         if !others.try_iter().all(|other| each(Found::Other(other))) {
             return Ok(());
         }
-        for key in servers.iter().flat_map(|(_, found)| found).flat_map(BTreeMap::keys).collect::<BTreeSet<_>>() {
+        for key in servers.iter().flat_map(|(_, found)| found).flat_map(HashMap::keys).collect::<BTreeSet<_>>() {
             let views = servers.iter().map(|(name, found)| {
                 (
                     name.clone(),

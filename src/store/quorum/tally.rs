@@ -114,16 +114,21 @@ pub(super) fn removal(replies: &Replies<OpResult>) -> Option<OpResult> {
 
 /// Combines the errors of the servers with these `names`. The result is permanent only if a majority's errors are.
 pub(super) fn failure<T>(names: &[String], replies: &Replies<T>) -> StoreError {
-    let mut lasting = errors(replies).filter(|error| !error.is_transient());
-    if lasting.clone().count() >= majority(replies)
+    let failed = names.iter().zip(replies).filter_map(|(name, reply)| Some((name, reply.as_ref()?.as_ref().err()?)));
+    combine_errors(names, &Vec::from_iter(failed))
+}
+
+fn combine_errors(names: &[String], failed: &[(&String, &StoreError)]) -> StoreError {
+    let errors = || failed.iter().map(|(_, error)| *error);
+    let mut lasting = errors().filter(|error| !error.is_transient());
+    if lasting.clone().count() >= majority(names)
         && let Some(error) = lasting.next()
     {
         return error.clone();
     }
     // Group the servers whose error messages are equal apart from names and numbers.
     let mut groups: Vec<(String, &StoreError, Vec<&str>)> = Vec::new();
-    for (name, reply) in names.iter().zip(replies) {
-        let Some(Err(error)) = reply else { continue };
+    for &(name, error) in failed {
         let text = error.to_string().replace(name, "");
         let wording = text.split(' ').filter(|word| !word.starts_with(char::is_numeric)).collect();
         match groups.iter_mut().find(|(known, ..)| *known == wording) {
@@ -140,10 +145,10 @@ pub(super) fn failure<T>(names: &[String], replies: &Replies<T>) -> StoreError {
         error.to_string().replacen(alike[0], &format!("{} (like {others})", alike[0]), 1)
     });
     let text = format!("no majority of {} servers: {}", names.len(), reasons.collect::<Vec<_>>().join("; "));
-    let count = |is: fn(&&StoreError) -> bool| errors(replies).filter(is).count();
+    let count = |is: fn(&&StoreError) -> bool| errors().filter(is).count();
     if count(|error| matches!(error, StoreError::Unavailable(_))) == names.len() {
         StoreError::Unavailable(text)
-    } else if count(|error| matches!(error, StoreError::HostExhausted(_))) >= majority(replies) {
+    } else if count(|error| matches!(error, StoreError::HostExhausted(_))) >= majority(names) {
         StoreError::HostExhausted(text)
     } else {
         StoreError::Indeterminate(text)

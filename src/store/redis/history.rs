@@ -85,7 +85,7 @@ fn decode(replies: &[Value], most: usize) -> RedisResult<History> {
     }
     let now_ms = inspect::now(time).ok_or_else(malformed)?;
     let mut entries: Vec<_> = items(log).iter().chain(items(minor)).filter_map(entry).collect();
-    entries.sort_by_key(|(sequence, entry)| (entry.at_ms, *sequence));
+    entries.sort_by_cached_key(|(sequence, entry)| (entry.at_ms, *sequence));
     let mut history = History {
         now_ms,
         totals: self::totals(totals, failed),
