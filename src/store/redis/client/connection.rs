@@ -134,7 +134,7 @@ impl Read for BoundedReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.stream.read(buffer)?;
         self.bytes += count;
-        self.lines += buffer[..count].split(|byte| *byte == b'\n').count() - 1;
+        self.lines += memchr::memchr_iter(b'\n', &buffer[..count]).count();
         match count {
             0 => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "it was closed")),
             _ if self.bytes > LARGEST_REPLY || self.lines > MOST_LINES => {

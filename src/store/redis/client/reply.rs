@@ -8,7 +8,10 @@ use redis::Value;
 /// reader must agree on who holds the lock.
 pub(in crate::store::redis) fn text(value: &Value) -> Option<Cow<'_, str>> {
     match value {
-        Value::BulkString(bytes) => Some(String::from_utf8_lossy(bytes)),
+        // The strict check is much faster than the lossy conversion.
+        Value::BulkString(bytes) => {
+            Some(str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::from))
+        }
         Value::SimpleString(text) => Some(text.into()),
         _ => None,
     }
