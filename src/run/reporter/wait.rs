@@ -147,7 +147,7 @@ impl Reporter {
         }
     }
 
-    fn removed(&mut self, context: &RunContext<'_>) {
+    pub(super) fn removed(&mut self, context: &RunContext<'_>) {
         let removal = self.removal.take();
         match self.report.successor.clone() {
             Some(by) => {

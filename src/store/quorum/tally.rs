@@ -115,7 +115,7 @@ pub(super) fn removal(replies: &Replies<OpResult>) -> Option<OpResult> {
 /// Combines the errors of the servers with these `names`. The result is permanent only if a majority's errors are.
 pub(super) fn failure<T>(names: &[String], replies: &Replies<T>) -> StoreError {
     let failed = names.iter().zip(replies).filter_map(|(name, reply)| Some((name, reply.as_ref()?.as_ref().err()?)));
-    combine_errors(names, &Vec::from_iter(failed))
+    combine_errors(names, &failed.collect::<Vec<_>>())
 }
 
 fn combine_errors(names: &[String], failed: &[(&String, &StoreError)]) -> StoreError {
