@@ -19,6 +19,7 @@ impl<T: Send + Sync + 'static> Background<T> {
     pub(crate) fn start(name: &str, work: impl FnOnce() -> T + Send + 'static) -> io::Result<Arc<Self>> {
         let background = Arc::new(Self { result: OnceLock::new(), done: Cancel::new()? });
         let shared = Arc::clone(&background);
+        // Boxed, so that the code that starts a thread is compiled once for all callers.
         let work: Box<dyn FnOnce() + Send> = Box::new(move || {
             shared.result.get_or_init(work);
             shared.done.fire();
