@@ -21,6 +21,7 @@ use super::run::RunArgs;
 #[derive(Debug, Parser)]
 #[command(name = "rlock", version, disable_help_subcommand = true, args_override_self = true, next_line_help = false)]
 #[command(defer(super::help::group_subcommands), before_help = EXAMPLES, after_help = AFTER_HELP)]
+#[command(styles = clap::builder::Styles::plain())]
 #[command(mut_subcommands = super::key_option::add)]
 #[command(mut_subcommands = super::help::lay_out_when_built)]
 pub struct Cli {

@@ -78,7 +78,8 @@ pub(super) fn spelling(arg: &Arg) -> String {
 
 /// Condenses clap's message into one line that ends with what to try.
 pub(super) fn explain(error: &clap::Error, args: &[OsString], help: &str) -> ParseExit {
-    let text = error.render().to_string();
+    // rlock's styles add no colours. Without `ansi`, clap would drop the control characters in the user's arguments.
+    let text = error.render().ansi().to_string();
     match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => return ParseExit::Shown(text),
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand | ErrorKind::MissingSubcommand => {

@@ -137,3 +137,17 @@ fn stray_characters_around_a_url_or_a_path_are_named() {
     let done = fixture.run("job", &["true"]).env("RLOCK_URL", format!("{url}\u{200b}")).done();
     done.assert_message(0, &["RLOCK_URL has the invisible character U+200B", "only looks like another URL"]);
 }
+
+#[test]
+fn a_usage_error_shows_control_characters_and_has_no_colours() {
+    for (args, words) in [
+        (&["sta\x07tus"][..], r"unrecognized subcommand 'sta\x07tus';"),
+        (&["list", "--a\x1b[31mb"], r"unexpected argument '--a\x1b[31mb' found"),
+        (&["run", "--a\x7fb"], r"unexpected argument '--a\x7fb' found"),
+    ] {
+        kit::rlock(args).done().assert_only_message(64, words);
+    }
+    for args in [&["--help"][..], &["run", "-h"], &["status", "--help"]] {
+        assert!(!kit::rlock(args).done().code(0).stdout.contains('\x1b'), "{args:?}");
+    }
+}
