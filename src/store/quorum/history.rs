@@ -1,6 +1,6 @@
 //! Merges the logs of a quorum's servers into one log.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::Quorum;
 use crate::claim::ClaimId;
@@ -92,7 +92,7 @@ fn shift(then_ms: u64, log: &History, now_ms: u64) -> u64 {
 type EventId<'a> = (Option<ClaimId>, &'a LogEvent, Option<u64>, usize);
 
 fn event_ids(log: &History) -> Vec<EventId<'_>> {
-    let mut repeats = HashMap::new();
+    let mut repeats = BTreeMap::new();
     let ids = log.entries.iter().map(|entry| {
         let repeat = repeats.entry((entry.id, &entry.event, entry.token)).and_modify(|count| *count += 1).or_insert(0);
         (entry.id, &entry.event, entry.token, *repeat)
@@ -105,11 +105,11 @@ fn event_ids(log: &History) -> Vec<EventId<'_>> {
 /// Clocks agree only to within a round trip. So a new event stays between its neighbours in its own log, and its time
 /// only orders it among the events that this log lacks.
 fn collate(logs: &[&History], now_ms: u64) -> Vec<Vec<LogEntry>> {
-    let mut copies = HashMap::<_, Vec<LogEntry>>::new();
+    let mut copies = BTreeMap::<_, Vec<LogEntry>>::new();
     let mut order = Vec::new();
     for log in logs {
         let ids = event_ids(log);
-        let in_this_log: HashSet<_> = ids.iter().collect();
+        let in_this_log: BTreeSet<_> = ids.iter().collect();
         // The position in `order` after the previous entry of this log.
         let mut next = 0;
         for (id, entry) in ids.iter().zip(&log.entries) {
