@@ -29,7 +29,8 @@ const FORMS: [&str; 14] = [
 
 /// Each key's content, and whether it expires.
 fn contents(fixture: &Fixture) -> BTreeMap<String, (Option<Vec<u8>>, bool)> {
-    let state = |name: &str| (fixture.redis(&["DUMP", name]), fixture.redis::<i64>(&["PTTL", name]) >= 0);
+    // PTTL is -1 for a key without an expiry, and -2 for a key that has expired since KEYS listed it.
+    let state = |name: &str| (fixture.redis(&["DUMP", name]), fixture.redis::<i64>(&["PTTL", name]) != -1);
     fixture.redis::<Vec<String>>(&["KEYS", "*"]).into_iter().map(|name| (name.clone(), state(&name))).collect()
 }
 

@@ -225,8 +225,11 @@ fn a_server_older_than_redis_6_works_with_one_warning() {
 fn a_set_that_cannot_be_renewed_in_time_is_given_up() {
     let fixture = kit::Fixture::<Quorum<3>>::new();
     let slowly = |server: &Server| {
-        Proxy::on_replies(server.port(), |_| {
-            std::thread::sleep(std::time::Duration::from_millis(120));
+        Proxy::on_requests(server.port(), |_, request| {
+            // Delayed releases would take 2.4 s of the 3 s that rlock gives them, which leaves no room for a stall.
+            if !String::from_utf8_lossy(request).contains("\r\ndrop ") {
+                std::thread::sleep(std::time::Duration::from_millis(120));
+            }
             Fate::Pass
         })
     };

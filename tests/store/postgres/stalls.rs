@@ -36,7 +36,16 @@ on_every_route! {
     a_holder_gives_up_on_a_frozen_server,
 }
 
+fn waiting_requests(route: &Route) -> usize {
+    connections(&route.fixture.store, "wait_event_type = 'Lock'")
+}
+
 fn runs_leave_no_request_waiting_for_a_locked_table(route: &Route) {
+    assert_few_requests_wait(route, || waiting_requests(route));
+}
+
+/// Locks the tables under four runs, and checks the highest `count` of their waiting requests.
+fn assert_few_requests_wait(route: &Route, count: impl Fn() -> usize) {
     let Route { fixture, url, .. } = route;
     let holder = fixture.holder_until_go(&["--url", url, "--ttl=60s"]);
     let waiter = fixture.waiter("job", 1, &["--url", url, "true"]);
@@ -45,7 +54,7 @@ fn runs_leave_no_request_waiting_for_a_locked_table(route: &Route) {
     let newcomer = fixture.run("new", &["--url", url, "--once=v1", "true"]).start();
     let hasty = fixture.run("hasty", &["--url", url, "--store-timeout=2s", "true"]).start();
     // A new request may overtake the cancel of the last one.
-    let most = most(|| connections(&fixture.store, "wait_event_type = 'Lock'"));
+    let most = most(count);
     assert!((3..=5).contains(&most), "{most} requests");
     hasty.done().code(69);
     drop(restore);
@@ -59,7 +68,12 @@ fn requests_that_the_server_does_not_track_do_not_pile_up(route: &Route) {
     let Route { fixture, url, .. } = route;
     fixture.store.set("track_activities", "off");
     assert_eq!(super::doctor(fixture, url).stdout.contains("track_activities"), route.is_pooled());
-    runs_leave_no_request_waiting_for_a_locked_table(route);
+    // The server looks for a closed connection every 100 ms. Until then, every run may have an old and a new request.
+    assert_few_requests_wait(route, || {
+        let before = waiting_requests(route);
+        sleep(Duration::from_millis(200));
+        before.min(waiting_requests(route))
+    });
 }
 
 fn a_run_that_is_stopped_cancels_its_request(route: &Route) {
@@ -67,7 +81,7 @@ fn a_run_that_is_stopped_cancels_its_request(route: &Route) {
     let mut restore = Session::open(&fixture.store, "pg_restore");
     restore.run("BEGIN; LOCK rlock.rlock_format");
     let run = fixture.run("job", &["--url", url, "--store-timeout=1h", "true"]).start();
-    until("it waits", || connections(&fixture.store, "wait_event_type = 'Lock'") > 0);
+    until("it waits", || waiting_requests(route) > 0);
     run.signal(Signal::SIGTERM);
     run.done();
     // A pooler keeps its idle connections.
