@@ -37,7 +37,7 @@ share=$root/usr/share
 for page in man/*; do
     zcat "$share/man/man${page##*.}/${page##*/}.gz" | cmp "$page"
 done
-for page in docs/*.md docs/*/* CONTRIBUTING.md benches/README.md; do
+for page in docs/*.md docs/*/* CHANGELOG.md LICENSE-* CONTRIBUTING.md benches/README.md; do
     cmp "$page" "$share/doc/rlock/$page"
 done
 cmp completions/rlock.bash "$share/bash-completion/completions/rlock"
