@@ -68,6 +68,8 @@ fn dockers_first_signal_ends_the_wait() {
         let holder = fixture.holder_until_go(&[]);
         let container = start(&fixture, "exec bash < step_script", lines);
         fixture.waiting("job", 1);
+        // rlock joins the queue without waiting for the keeper, which names itself.
+        until("the keeper has its name", || !named(&container, "lease-keeper").is_empty());
         // The keeper is the newest process, and the runner gives each process 6 s.
         kit::send(&named(&container, "lease-keeper")[0], Signal::SIGTERM);
         starts_nothing(&fixture, &container, holder);
