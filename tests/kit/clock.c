@@ -1,4 +1,5 @@
 /* Preloaded into a process, shifts its wall clock by the 64-bit count of nanoseconds in the file RLOCK_TEST_CLOCK.
+   The dates of files shift with it, so that each file keeps its real age.
    If RLOCK_TEST_SLOW_FROM is set, CLOCK_BOOTTIME and its timers run SLOWER times slower from that nanosecond on.
    RLOCK_TEST_HOST replaces the name of the host. Name lookups hang while the file RLOCK_TEST_NO_RESOLVER exists.
    (libfaketime does not start under jemalloc, which reads the clock before initialisation is complete.) */
@@ -10,6 +11,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/mman.h>
+#include <sys/stat.h>
 #include <sys/syscall.h>
 #include <sys/time.h>
 #include <sys/timerfd.h>
@@ -30,6 +32,10 @@ static struct timespec from_ns(long long ns) {
     return (struct timespec){.tv_sec = ns / 1000000000LL, .tv_nsec = ns % 1000000000LL};
 }
 
+static struct timespec shifted(struct timespec real) {
+    return moved ? from_ns(to_ns(real) + *moved) : real;
+}
+
 __attribute__((constructor)) static void start(void) {
     const char *path = getenv("RLOCK_TEST_CLOCK");
     int file = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
@@ -45,8 +51,8 @@ __attribute__((constructor)) static void start(void) {
 
 int clock_gettime(clockid_t id, struct timespec *now) {
     int done = (int)syscall(SYS_clock_gettime, id, now);
-    if (done == 0 && moved && (id == CLOCK_REALTIME || id == CLOCK_REALTIME_COARSE)) {
-        *now = from_ns(to_ns(*now) + *moved);
+    if (done == 0 && (id == CLOCK_REALTIME || id == CLOCK_REALTIME_COARSE)) {
+        *now = shifted(*now);
     }
     if (done == 0 && slow_from && id == CLOCK_BOOTTIME) {
         *now = from_ns(slow_from + (to_ns(*now) - slow_from) / SLOWER);
@@ -81,6 +87,47 @@ time_t time(time_t *out) {
         *out = at.tv_sec;
     }
     return at.tv_sec;
+}
+
+static int with_shifted_dates(long done, struct stat *found) {
+    if (done == 0) {
+        found->st_mtim = shifted(found->st_mtim);
+        found->st_ctim = shifted(found->st_ctim);
+    }
+    return (int)done;
+}
+
+static void shift_timestamp(struct statx_timestamp *date) {
+    struct timespec time = shifted((struct timespec){.tv_sec = date->tv_sec, .tv_nsec = date->tv_nsec});
+    date->tv_sec = time.tv_sec;
+    date->tv_nsec = time.tv_nsec;
+}
+
+/* These three are the calls from which rlock takes a file's dates. */
+int fstat(int file, struct stat *found) {
+    return with_shifted_dates(syscall(SYS_fstat, file, found), found);
+}
+
+int fstatat(int dir, const char *restrict path, struct stat *restrict found, int flags) {
+    return with_shifted_dates(syscall(SYS_newfstatat, dir, path, found, flags), found);
+}
+
+int statx(int dir, const char *restrict path, int flags, unsigned mask, struct statx *restrict found) {
+    int done = (int)syscall(SYS_statx, dir, path, flags, mask, found);
+    if (done == 0) {
+        shift_timestamp(&found->stx_mtime);
+        shift_timestamp(&found->stx_ctime);
+    }
+    return done;
+}
+
+int futimens(int file, const struct timespec dates[2]) {
+    struct timespec real[2] = {{.tv_nsec = UTIME_NOW}, {.tv_nsec = UTIME_NOW}};
+    for (int at = 0; dates && at < 2; at++) {
+        int is_date = dates[at].tv_nsec != UTIME_NOW && dates[at].tv_nsec != UTIME_OMIT;
+        real[at] = is_date && moved ? from_ns(to_ns(dates[at]) - *moved) : dates[at];
+    }
+    return (int)syscall(SYS_utimensat, file, NULL, real, 0);
 }
 
 int gethostname(char *name, size_t size) {

@@ -15,6 +15,7 @@ mod namespaces;
 mod own_failure;
 mod path;
 mod reboots;
+mod shifted_clock;
 mod small_disk;
 mod stalled_disks;
 mod stopping;
