@@ -452,12 +452,17 @@ impl Totals {
         self.expected.overdue_at_ms(self.last_success_ms)
     }
 
-    /// How long to keep these counters after the last run: `usual`, or longer if a run is in progress, a success is
-    /// expected or a failure is unresolved.
+    /// How long to keep these counters after the last run: `usual`, or longer if a run is in progress, or if the key
+    /// or any of its jobs expects a success or has an unresolved failure.
     pub(crate) fn kept_for(&self, usual: Duration, has_open_run: bool) -> Duration {
-        let every = Duration::from_millis(self.expected.every_ms);
-        let is_awaited = has_open_run || !every.is_zero() || self.last_failure_ms().is_some();
-        if is_awaited { usual.max(FAILURE_KEPT_FOR).saturating_add(every) } else { usual }
+        let mut every_ms = self.expected.every_ms;
+        let mut is_failing = self.last_failure_ms().is_some();
+        for (_, job) in self.jobs().filter(|(_, job)| job.is_monitored()) {
+            every_ms = every_ms.max(job.expected().every_ms);
+            is_failing |= job.failure().is_some();
+        }
+        let is_awaited = has_open_run || every_ms > 0 || is_failing;
+        if is_awaited { usual.max(FAILURE_KEPT_FOR).saturating_add(Duration::from_millis(every_ms)) } else { usual }
     }
 
     /// The number of runs.

@@ -65,14 +65,6 @@ do
     return is_json and type(totals) == 'table' and totals.runs and totals or { runs = {}, finished = '', lost = '' }
   end
 
-  local function write_totals(totals)
-    -- Keep the key's run counters longer if the job is monitored or failing. Mirrors Totals::kept_for.
-    local every = totals.expected and totals.expected.every_ms or 0
-    local is_awaited = every > 0 or totals.reader_failure or totals.writer_failure
-    local age = is_awaited and string.format('%.0f', LONGEST_AGE + every) or TOTALS_AGE
-    redis.call('SET', TOTALS, cjson.encode(totals), 'PX', age)
-  end
-
   local function with_members(json, ...)
     return string.sub(json, 1, -2) .. ',' .. string.format(...) .. '}'
   end
@@ -103,6 +95,23 @@ do
   local function set_jobs(totals, all)
     totals.jobs = next(all) and all
     totals.jobs_success_ms = totals.last_success_ms
+  end
+
+  -- How many milliseconds the key's run counters are kept. Mirrors Totals::kept_for.
+  local function kept_for(totals)
+    local every = totals.expected and totals.expected.every_ms or 0
+    local is_failing = totals.reader_failure or totals.writer_failure
+    for _, job in pairs(take_jobs(totals)) do
+      if not job.replaced then
+        every = math.max(every, job.expected and job.expected.every_ms or 0)
+        is_failing = is_failing or job.failure
+      end
+    end
+    return (every > 0 or is_failing) and string.format('%.0f', LONGEST_AGE + every) or TOTALS_AGE
+  end
+
+  local function write_totals(totals)
+    redis.call('SET', TOTALS, cjson.encode(totals), 'PX', kept_for(totals))
   end
 
   -- Adds a run to the counters and histograms, and returns the entry to log. Mirrors Totals::count_run.

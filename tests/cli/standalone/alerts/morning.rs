@@ -2,6 +2,7 @@
 
 mod advice;
 mod by_hand;
+mod retention;
 
 use std::cell::Cell;
 use std::time::UNIX_EPOCH;
