@@ -37,7 +37,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The Lua lock script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "d2ab1f49be61d1c2008fa5127dc158b39fc34815";
+pub const SHA1: &str = "2220875c3e7342528a77bd21fb8d36535bb6a69b";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 
