@@ -38,12 +38,16 @@ fn named(container: &Running, name: &str) -> Vec<String> {
     tree(&container.pid().to_string()).into_iter().filter(|pid| has_name(pid) && is_alive(pid)).collect()
 }
 
-/// Sends TERM to the children of the processes whose command line ends with the stage's script.
-fn cancel_stage(pod: &Running) {
+/// The processes whose command line ends with the stage's script, the outermost first.
+fn shells_of_stage(pod: &Running) -> Vec<String> {
     let is_shell =
         |pid: &String| fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|it| it.ends_with(b"step_script\0"));
-    let targets: Vec<_> =
-        named(pod, "bash").into_iter().rev().filter(is_shell).flat_map(|pid| children(&pid)).collect();
+    named(pod, "bash").into_iter().rev().filter(is_shell).collect()
+}
+
+/// Sends TERM to the children of the stage's shells.
+fn cancel_stage(pod: &Running) {
+    let targets: Vec<_> = shells_of_stage(pod).iter().flat_map(|pid| children(pid)).collect();
     for pid in targets {
         // It may have ended by now.
         let _ = kill(Pid::from_raw(pid.parse().unwrap()), Signal::SIGTERM);
@@ -85,7 +89,7 @@ fn a_cancel_in_a_pod_ends_the_wait_inside_a_script() {
         let holder = fixture.holder_until_go(&[]);
         let pod = start(&fixture, POD, lines);
         fixture.waiting("job", 1);
-        let below_stage = tree(named(&pod, "bash").iter().rev().nth(1).unwrap());
+        let below_stage = tree(&shells_of_stage(&pod)[0]);
         let caller = named(&pod, "sh").into_iter().rfind(|pid| below_stage.contains(pid)).unwrap();
         cancel_stage(&pod);
         kit::dies(&caller);
