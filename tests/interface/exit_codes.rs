@@ -61,6 +61,8 @@ const LINES: &[&str] = &[
     "retire none",
     "retire --job none named",
     "retire --host none named",
+    "retire --dismiss none",
+    "retire --dismiss named",
     "retire --job first named",
     "hold -k free 77",
     "metrics",

@@ -130,6 +130,10 @@ fn monitored_jobs<P: TestStore>(fixture: &Fixture<P>, facts: &mut Facts) {
     facts.add_output(fixture, "status named");
     output(fixture, "retire --job first named");
     facts.add_output(fixture, "history named");
+    typed(fixture, "run -k excused --once-per day --attempts 1 false").done().code(1);
+    facts.add_output(fixture, "status excused");
+    output(fixture, "retire --dismiss excused");
+    facts.add_output(fixture, "history excused");
     output(fixture, "retire watched:failing");
     facts.add_output(fixture, "history watched:failing");
 }

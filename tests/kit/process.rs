@@ -410,6 +410,11 @@ pub fn state(pid: &str) -> Option<char> {
     stat.rsplit(')').next()?.trim_start().chars().next()
 }
 
+/// A path or any other text as one word of a shell line.
+pub fn quoted(text: impl AsRef<OsStr>) -> String {
+    format!("'{}'", text.as_ref().to_str().unwrap().replace('\'', r"'\''"))
+}
+
 /// Splits a suggested command line into words, as a POSIX shell does.
 #[track_caller]
 pub fn pasted(line: &str) -> Vec<String> {

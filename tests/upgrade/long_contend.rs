@@ -5,7 +5,8 @@ use std::thread;
 use kit::{Cluster, ConsulPrefix, Directory, Etcd, Fixture, Postgres, Quorum, Redis, Sentinel, TestStore, ZooKeeper};
 use nix::sys::signal::Signal;
 
-use crate::upgrade::Build::{self, Fifth, First, Fourth, Present, Second, Sixth, Third};
+use crate::cli::support::github_job::GitHubJob;
+use crate::upgrade::Build::{self, Fifth, First, Fourth, Present, Second, Seventh, Sixth, Third};
 
 const ROUNDS: usize = 10;
 /// Together more than a local record has room for, so that the queue file is used.
@@ -54,6 +55,12 @@ fn upgrade<P: TestStore>(release: Build, store: &str) {
         }
         if release >= Sixth {
             named_jobs(&fixture, one, other);
+        }
+        if release >= Seventh {
+            dismissal(&fixture, one, other);
+        }
+        if release >= Seventh && fixture.capabilities().detached {
+            own_ci_job(&fixture, one, other);
         }
     }
     if release >= Sixth && fixture.capabilities().detached {
@@ -248,6 +255,26 @@ fn named_jobs(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
     assert!(one.on(fixture, &format!("status {key}")).done().code(0).stdout.contains("backup: next due"));
 }
 
+/// `other` dismisses the failure of a run of `one`, and `one` still expects the job.
+fn dismissal(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
+    let key = format!("dismissed-{}", one.name());
+    one.run(fixture, &format!("-k {key} --once-per week"), "false").done().code(1);
+    other.on(fixture, &format!("retire --dismiss {key}")).done().code(0);
+    let status = one.on(fixture, &format!("status --json {key}")).done().code(0).json().remove(0);
+    assert!(status["due_at"].is_string(), "{status}");
+}
+
+/// `other` refuses to wait for the lock that `one` holds for the same CI job.
+fn own_ci_job(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
+    let key = format!("followed-{}", one.name());
+    let mut job = GitHubJob::start(fixture, &key);
+    job.step(&format!("{} acquire -k {key} --follow-job", kit::quoted(one.program())), 0);
+    let refusal = job.step(&format!("{} run -k {key} true", kit::quoted(other.program())), 64);
+    assert!(refusal.contains("held by this CI job itself"), "{refusal}");
+    job.finish();
+    fixture.freed(&key);
+}
+
 /// Both builds store the same digests of the machine and its boot, by which `release` recognises a reboot.
 fn same_boot(fixture: &Fixture<impl TestStore>, release: Build) {
     let [old, new] = [release, Present].map(|build| {
@@ -357,15 +384,15 @@ macro_rules! on {
 }
 
 on! {
-    local: Directory, [First, Second, Third, Fourth, Fifth, Sixth];
-    redis: Redis, [First, Second, Third, Fourth, Fifth, Sixth];
-    sentinel: Sentinel, [Second, Third, Fourth, Fifth, Sixth];
-    cluster: Cluster, [Second, Third, Fourth, Fifth, Sixth];
-    quorum: Quorum<3>, [Second, Third, Fourth, Fifth, Sixth];
-    postgres: Postgres, [Fourth, Fifth, Sixth];
-    etcd: Etcd, [Second, Third, Fourth, Fifth, Sixth];
-    zookeeper: ZooKeeper, [Second, Third, Fourth, Fifth, Sixth];
-    consul: ConsulPrefix, [Second, Third, Fourth, Fifth, Sixth];
+    local: Directory, [First, Second, Third, Fourth, Fifth, Sixth, Seventh];
+    redis: Redis, [First, Second, Third, Fourth, Fifth, Sixth, Seventh];
+    sentinel: Sentinel, [Second, Third, Fourth, Fifth, Sixth, Seventh];
+    cluster: Cluster, [Second, Third, Fourth, Fifth, Sixth, Seventh];
+    quorum: Quorum<3>, [Second, Third, Fourth, Fifth, Sixth, Seventh];
+    postgres: Postgres, [Fourth, Fifth, Sixth, Seventh];
+    etcd: Etcd, [Second, Third, Fourth, Fifth, Sixth, Seventh];
+    zookeeper: ZooKeeper, [Second, Third, Fourth, Fifth, Sixth, Seventh];
+    consul: ConsulPrefix, [Second, Third, Fourth, Fifth, Sixth, Seventh];
 }
 
 #[test]
@@ -388,7 +415,7 @@ fn all_builds_take_turns_in_one_directory() {
     fixture.go();
     holder.done().is(0, "");
     tokens.extend(waiters.into_iter().map(|waiter| waiter.done().code(0).stdout.trim().parse::<u64>().unwrap()));
-    tokens.extend([Second, Third, Fourth, Fifth, Sixth, Present].map(|build| build.token(&fixture, "job")));
+    tokens.extend([Second, Third, Fourth, Fifth, Sixth, Seventh, Present].map(|build| build.token(&fixture, "job")));
     First.on(&fixture, "run -k job true").done().assert_message(78, &[REFUSAL]);
     assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
 }
@@ -397,7 +424,7 @@ fn all_builds_take_turns_in_one_directory() {
 #[ignore = "long: runs the releases, which scripts/upgrades.sh builds"]
 fn redis_is_flushed_and_a_waiter_of_one_build_protects_a_holder_of_the_other() {
     for (one, other) in
-        [Third, Fourth, Fifth, Sixth].into_iter().flat_map(|release| [(release, Present), (Present, release)])
+        [Third, Fourth, Fifth, Sixth, Seventh].into_iter().flat_map(|release| [(release, Present), (Present, release)])
     {
         let fixture = Fixture::single();
         fixture.fifo("go");

@@ -23,11 +23,12 @@ enum Build {
     Fourth,
     Fifth,
     Sixth,
+    Seventh,
     Present,
 }
 
 /// The release whose fixtures `scripts/upgrades.sh --capture` writes.
-const LATEST: Build = Build::Sixth;
+const LATEST: Build = Build::Seventh;
 
 impl Build {
     fn name(self) -> &'static str {
@@ -38,18 +39,23 @@ impl Build {
             Self::Fourth => "6ddf7f6",
             Self::Fifth => "0effb77",
             Self::Sixth => "a0ee2a31",
+            Self::Seventh => "1bd7dd45",
             Self::Present => "present",
         }
     }
 
-    /// This build with these arguments, on the fixture's store.
-    fn with(self, fixture: &Fixture<impl TestStore>, args: &[&str]) -> Cmd {
+    /// The path of this build's binary.
+    fn program(self) -> String {
         if self == Self::Present {
-            return fixture.rlock(args);
+            return kit::binary().display().to_string();
         }
         let variable = format!("RLOCK_RELEASE_{}", self.name().to_uppercase());
-        let program = std::env::var(&variable).unwrap_or_else(|_| panic!("scripts/upgrades.sh sets {variable}"));
-        fixture.through(&program, args)
+        std::env::var(&variable).unwrap_or_else(|_| panic!("scripts/upgrades.sh sets {variable}"))
+    }
+
+    /// This build with these arguments, on the fixture's store.
+    fn with(self, fixture: &Fixture<impl TestStore>, args: &[&str]) -> Cmd {
+        if self == Self::Present { fixture.rlock(args) } else { fixture.through(&self.program(), args) }
     }
 
     /// Like [`Self::with`], for arguments that blanks separate.

@@ -3,6 +3,7 @@
 //!
 //! Never edit a fixture: what a release has stored does not change.
 
+mod ci_jobs;
 mod consul;
 mod etcd;
 mod export;
@@ -38,7 +39,7 @@ const AGE_MS: u64 = 1000 * 24 * 3_600_000;
 const PAST: &str = "past:a/ü";
 /// The members of a report that depend on when and where it was made.
 const VARYING: &str = "store left_ms held_ms waiting_ms waited_ms since_at until_at logged_at recorded_at not_renewed_ms \
-    facts servers command due_at last_success_at last_success_age_ms last_failure_age_ms";
+    facts servers command advice due_at last_success_at last_success_age_ms last_failure_age_ms";
 
 /// The tokens that a store has renumbered on loading, because they are its own revisions.
 type Tokens = BTreeMap<u64, u64>;
@@ -94,7 +95,9 @@ fn run_jobs<P: Stored>(fixture: &Fixture<P>) -> (Vec<&'static str>, Vec<Running>
 
 fn capture<P: Stored>(name: &str) {
     let fixture = Fixture::<P>::new();
-    let (keys, _runs) = run_jobs(&fixture);
+    let ci_job = fixture.capabilities().detached.then(|| ci_jobs::run_jobs(&fixture));
+    let (mut keys, _runs) = run_jobs(&fixture);
+    keys.extend(ci_job.iter().flat_map(|_| ci_jobs::KEYS));
     for key in &keys {
         // Some stores log a grant only after the command has started.
         let is_logged =
@@ -211,6 +214,9 @@ fn check<P: Stored>(text: &str) -> Fixture<P> {
     }
     if snapshot.all("inspect").any(|section| section.words[1] == "once") {
         options::check(&fixture);
+    }
+    if snapshot.mentions("outlived") {
+        ci_jobs::check(&fixture);
     }
     if snapshot.mentions("slashed") {
         assert_eq!(Present.run(&fixture, "-k /slashed --once done", "echo ran").done().code(0).stdout, "");
@@ -455,6 +461,47 @@ fn the_zookeeper_nodes_of_the_sixth_release_are_read_whole() {
 #[ignore = "needs Consul"]
 fn the_consul_keys_of_the_sixth_release_are_read_whole() {
     check::<ConsulPrefix>(include_str!("fixtures/a0ee2a31-consul.txt"));
+}
+
+#[test]
+fn the_directory_of_the_seventh_release_is_read_whole() {
+    check::<Directory>(local::SEVENTH);
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn the_redis_keys_of_the_seventh_release_are_read_whole() {
+    check::<Servers<1>>(include_str!("fixtures/1bd7dd45-redis.txt"));
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn the_quorum_of_the_seventh_release_is_read_whole() {
+    check::<Servers<3>>(include_str!("fixtures/1bd7dd45-quorum.txt"));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn the_postgres_tables_of_the_seventh_release_are_read_whole() {
+    check::<Database>(include_str!("fixtures/1bd7dd45-postgres.txt"));
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn the_etcd_keys_of_the_seventh_release_are_read_whole() {
+    check::<Etcd>(include_str!("fixtures/1bd7dd45-etcd.txt"));
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn the_zookeeper_nodes_of_the_seventh_release_are_read_whole() {
+    check::<ZooKeeper>(include_str!("fixtures/1bd7dd45-zk.txt"));
+}
+
+#[test]
+#[ignore = "needs Consul"]
+fn the_consul_keys_of_the_seventh_release_are_read_whole() {
+    check::<ConsulPrefix>(include_str!("fixtures/1bd7dd45-consul.txt"));
 }
 
 #[test]

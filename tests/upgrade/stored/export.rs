@@ -29,6 +29,13 @@ fn the_export_of_each_store_is_imported_whole() {
         include_str!("../fixtures/a0ee2a31-etcd.txt"),
         include_str!("../fixtures/a0ee2a31-zk.txt"),
         include_str!("../fixtures/a0ee2a31-consul.txt"),
+        local::SEVENTH,
+        include_str!("../fixtures/1bd7dd45-redis.txt"),
+        include_str!("../fixtures/1bd7dd45-quorum.txt"),
+        include_str!("../fixtures/1bd7dd45-postgres.txt"),
+        include_str!("../fixtures/1bd7dd45-etcd.txt"),
+        include_str!("../fixtures/1bd7dd45-zk.txt"),
+        include_str!("../fixtures/1bd7dd45-consul.txt"),
     ] {
         let snapshot = Snapshot::parse(text);
         let fixture = Fixture::<Directory>::new();

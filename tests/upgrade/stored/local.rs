@@ -19,6 +19,7 @@ pub(crate) const THIRD: &str = include_str!("../fixtures/4c7f1f7-local.txt");
 pub(crate) const FOURTH: &str = include_str!("../fixtures/6ddf7f6-local.txt");
 pub(crate) const FIFTH: &str = include_str!("../fixtures/0effb77-local.txt");
 pub(crate) const SIXTH: &str = include_str!("../fixtures/a0ee2a31-local.txt");
+pub(crate) const SEVENTH: &str = include_str!("../fixtures/1bd7dd45-local.txt");
 
 /// The size of a slot in the queue file.
 const SLOT: usize = 4096;
@@ -151,6 +152,7 @@ fn the_claim_file_of_each_release_admits_a_step() {
     admits_a_step(FOURTH);
     admits_a_step(FIFTH);
     admits_a_step(SIXTH);
+    admits_a_step(SEVENTH);
 }
 
 fn admits_a_step(text: &str) {

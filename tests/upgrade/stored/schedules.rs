@@ -1,6 +1,8 @@
 //! The jobs and schedules in a key's totals. A schedule depends on the time of day, so these tests turn the clocks back
 //! to the capture instead of changing stored times.
 
+use std::time::{Duration, UNIX_EPOCH};
+
 use kit::{Clocks, Directory, Done, Fixture, TestStore, pasted};
 use serde_json::Value;
 
@@ -11,7 +13,19 @@ use crate::upgrade::Build::Present;
 use crate::upgrade::LATEST;
 use crate::upgrade::snapshot::Snapshot;
 
-const KEYS: [&str; 7] = ["each-day", "nightly", "edited", "two-jobs", "abroad", "one-retired", "dismissed"];
+const KEYS: [&str; 11] = [
+    "each-day",
+    "nightly",
+    "edited",
+    "two-jobs",
+    "abroad",
+    "one-retired",
+    "dismissed",
+    "excused",
+    "retried",
+    "by-hand",
+    "ahead",
+];
 const BERLIN: &str = "CET-1CEST,M3.5.0,M10.5.0/3";
 const DAY_MS: u64 = 24 * 3_600_000;
 
@@ -26,6 +40,9 @@ fn run_release(fixture: &Fixture<impl TestStore>, clocks: &Clocks, line: &str) -
 /// The logs are so short that the local store moves the schedules into its totals.
 pub(super) fn run_jobs(fixture: &Fixture<impl TestStore>) {
     let clocks = Clocks::new();
+    let now = UNIX_EPOCH + Duration::from_millis(fixture.inspect("job").now_ms);
+    let now = humantime::format_rfc3339(now).to_string();
+    let (today, _) = now.split_once('T').unwrap();
     for (options, command, code) in [
         ("-k each-day --once-per day", "true", 0),
         ("-k nightly --expect '0 3 * * *' --overdue-after 2h --warn-held 1h", "true", 0),
@@ -39,11 +56,19 @@ pub(super) fn run_jobs(fixture: &Fixture<impl TestStore>) {
         ("-k one-retired --expect week --name prune", "false", 1),
         ("-k dismissed --expect day", "true", 0),
         ("-k dismissed --expect day", "false", 1),
+        ("-k excused --once-per day --attempts 1 --overdue-after 1s", "false", 1),
+        ("-k retried --once-per day", "false", 1),
+        (&format!("-k retried --once {today}"), "true", 0),
+        ("-k by-hand --once-per day --name backup", "false", 1),
+        ("-k by-hand --name backup", "true", 0),
+        ("-k ahead --once-per day --name backup", "false", 1),
+        ("-k ahead --once 2100-01-01 --name backup", "true", 0),
     ] {
         run_release(fixture, &clocks, &format!("run --log-entries 1 {options} {command}")).code(code);
     }
     run_release(fixture, &clocks, "retire --job prune one-retired").code(0);
     run_release(fixture, &clocks, "retire --host localhost dismissed").code(0);
+    run_release(fixture, &clocks, "retire --dismiss excused").code(0);
 }
 
 /// Adds a section `schedule KEY` with the status of each job.
@@ -51,7 +76,7 @@ pub(super) fn add_reports(snapshot: &mut Snapshot, fixture: &Fixture<impl TestSt
     let clocks = Clocks::new();
     for key in KEYS {
         let mut status = run_release(fixture, &clocks, &format!("status --json {key}")).json().remove(0);
-        status.as_object_mut().unwrap().retain(|name, _| !name.ends_with("_age_ms"));
+        status.as_object_mut().unwrap().retain(|name, _| !name.ends_with("_age_ms") && name != "advice");
         snapshot.add(&format!("schedule {key}"), &status.to_string());
     }
 }
@@ -88,7 +113,7 @@ fn check_on<P: Stored>(text: &str) {
 
 #[test]
 fn the_schedules_in_a_directory_are_judged_as_before() {
-    for text in [local::FIFTH, local::SIXTH] {
+    for text in [local::FIFTH, local::SIXTH, local::SEVENTH] {
         let snapshot = Snapshot::parse(text);
         let fixture = Fixture::<Directory>::new();
         local::write_files(&fixture.store.path(), &snapshot, |_, text| text.to_owned());
@@ -103,6 +128,8 @@ fn the_schedules_on_redis_and_a_quorum_are_judged_as_before() {
     check_on::<Servers<3>>(include_str!("../fixtures/0effb77-quorum.txt"));
     check_on::<Servers<1>>(include_str!("../fixtures/a0ee2a31-redis.txt"));
     check_on::<Servers<3>>(include_str!("../fixtures/a0ee2a31-quorum.txt"));
+    check_on::<Servers<1>>(include_str!("../fixtures/1bd7dd45-redis.txt"));
+    check_on::<Servers<3>>(include_str!("../fixtures/1bd7dd45-quorum.txt"));
 }
 
 #[test]
@@ -110,4 +137,5 @@ fn the_schedules_on_redis_and_a_quorum_are_judged_as_before() {
 fn the_schedules_on_postgres_are_judged_as_before() {
     check_on::<Database>(include_str!("../fixtures/0effb77-postgres.txt"));
     check_on::<Database>(include_str!("../fixtures/a0ee2a31-postgres.txt"));
+    check_on::<Database>(include_str!("../fixtures/1bd7dd45-postgres.txt"));
 }

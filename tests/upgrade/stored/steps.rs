@@ -18,7 +18,12 @@ fn acquire(build: Build, fixture: &Fixture<Directory>) -> String {
 
 #[test]
 fn the_note_of_a_killed_step_is_logged_at_the_release() {
-    let snapshot = Snapshot::parse(include_str!("../fixtures/a0ee2a31-step.txt"));
+    check(include_str!("../fixtures/a0ee2a31-step.txt"));
+    check(include_str!("../fixtures/1bd7dd45-step.txt"));
+}
+
+fn check(text: &str) {
+    let snapshot = Snapshot::parse(text);
     let note = snapshot.get(&["note"]);
     let fixture = Fixture::<Directory>::new();
     let claim = acquire(Present, &fixture);
