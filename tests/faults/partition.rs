@@ -140,7 +140,6 @@ fn release_to_a_dead_connection() -> (Duration, Vec<String>) {
     let second = fixture.waiter("job", 2, &["--", "sh", "-c", "echo second >> order"]);
     until("both listen", || fixture.server().listeners() == 3);
     proxy.set(Way::Lost, Way::Lost);
-    until("the connection is dead", || fixture.server().listeners() <= 3);
     fixture.go();
     let freed = BootInstant::now();
     // Later connections work again.
@@ -158,10 +157,14 @@ fn release_to_a_dead_connection() -> (Duration, Vec<String>) {
 #[test]
 #[ignore = "needs Redis"]
 fn a_connection_that_dies_during_a_wait_costs_a_refresh_and_no_place() {
-    let (took, order) = release_to_a_dead_connection();
-    assert!(took < kit::allowed(rlock::timing::WINDOW), "{took:?}");
-    // A stall may cost the first waiter its window, and so its place.
-    assert!(order == ["first", "second"] || order == ["second", "first"] && took >= rlock::timing::WINDOW, "{order:?}");
+    kit::mostly("the first waiter keeps its place", || {
+        let (took, order) = release_to_a_dead_connection();
+        assert!(took < kit::allowed(rlock::timing::WINDOW), "{took:?}");
+        let has_kept_place = order == ["first", "second"];
+        // Only a stall that outlasts its window may cost the first waiter its place.
+        assert!(has_kept_place || order == ["second", "first"] && took >= rlock::timing::WINDOW, "{order:?}");
+        has_kept_place
+    });
 }
 
 #[test]

@@ -4,7 +4,8 @@ use kit::{
     EXITS_ON_TERM, Fixture, Proxy, Quorum, Running, Server, Way, ample, is_alive, key, open, promptly, stubborn_tree,
     until,
 };
-use rlock::store::KeyStatus;
+use rlock::claim::{AcquireRequest, Op};
+use rlock::store::{Ballot, KeyStatus};
 
 use crate::faults::in_parallel;
 
@@ -148,6 +149,10 @@ fn of_several_that_do_not_wait_exactly_one_wins() {
     fixture.store.servers()[0].freeze();
     let mut names = (0..).map(|at| format!("key{at}"));
     let has_winner = |name: String| {
+        // The vote of a rival that has died splits every election, until it expires.
+        let vote = Op::Ask(AcquireRequest { ttl_ms: 500, ..kit::acquire_request(1, false) });
+        let ballot = Ballot { attempt: 1, ..Ballot::default() };
+        open(&fixture.store.servers()[1].url()).0.vote(&key(&name), &vote, &ballot, ample()).unwrap();
         let runs = [(); 6].map(|()| fixture.rlock(["acquire", "-n", "-k", &name]).start());
         let mut codes = runs.map(|run| run.done().status.code().unwrap());
         codes.sort_unstable();
@@ -155,9 +160,7 @@ fn of_several_that_do_not_wait_exactly_one_wins() {
         codes[0] == 0
     };
     // A stall can make all of them lose, but never two of them win.
-    kit::when_quiet("four keys in a row have a winner", || {
-        names.by_ref().take(4).map(has_winner).filter(|has_one| *has_one).count() == 4
-    });
+    kit::mostly("four keys in a row have a winner", || names.by_ref().take(4).all(has_winner));
 }
 
 #[test]
@@ -289,7 +292,7 @@ fn a_short_run_names_a_dead_minority_in_one_line() {
     fixture.store.servers_mut()[..2].iter_mut().for_each(Server::stop);
     for command in [&["run", "-nk", "job", "true"][..], &["acquire", "-sk", "job"]] {
         // No run waits for a minority, so on a busy host one may end before it has heard from them.
-        kit::when_quiet("a run names both", || {
+        kit::mostly("a run names both", || {
             let (warning, rest) = fixture.rlock(command).done().code(0).split_shortages();
             assert_eq!(rest.stderr, "");
             if !warning.contains("2 servers short") {
@@ -443,8 +446,4 @@ fn what_a_quorum_cannot_be_or_do_is_refused_with_the_reason() {
     }
 }
 
-kit::long_forms![
-    of_several_that_do_not_wait_exactly_one_wins,
-    a_distant_server_outvotes_a_leftover,
-    a_short_run_names_a_dead_minority_in_one_line
-];
+kit::long_forms![a_distant_server_outvotes_a_leftover];

@@ -1,6 +1,7 @@
-//! Assertions on speed. They hold only in a test's long form, which is for a quiet machine.
+//! Assertions on results that depend on speed. Their tight bounds hold only in a long form, which is for a quiet machine.
 
 use std::cell::Cell;
+use std::iter;
 use std::time::Duration;
 
 use crate::{PROMPT, until};
@@ -36,7 +37,7 @@ pub fn with_room(needed: Duration) -> Duration {
 }
 
 /// For a result that depends on speed, such as the number of requests in a queue. The long form measures until
-/// `is_quick` returns true. Otherwise it runs once, and only the assertions inside it count.
+/// `is_quick` returns true. Otherwise it runs once and its result is ignored, so it must assert a looser bound itself.
 #[track_caller]
 pub fn when_quiet(what: &str, mut is_quick: impl FnMut() -> bool) {
     if is_timed() {
@@ -44,6 +45,13 @@ pub fn when_quiet(what: &str, mut is_quick: impl FnMut() -> bool) {
     } else {
         is_quick();
     }
+}
+
+/// For a result that a stall may spoil now and then, and a fault always. It must hold in three of five measurements.
+#[track_caller]
+pub fn mostly(what: &str, holds: impl FnMut() -> bool) {
+    let held = iter::repeat_with(holds).take(5).filter(|held| *held).take(3).count();
+    assert!(held == 3, "only in {held} of 5 measurements: {what}");
 }
 
 /// Declares the long forms of these tests.

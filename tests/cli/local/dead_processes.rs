@@ -35,8 +35,10 @@ fn a_waiter_that_was_killed_at_the_head_costs_the_next_at_most_50_ms() {
     let took: Vec<_> = (0..TRIES).map(|_| [0, 1, 10].map(|count| hand_over(&Fixture::new(), count))).collect();
     let [without, one, ten] = [0, 1, 2].map(|at| median(took.iter().map(|times| times[at]).collect()));
     println!("handed over in {without:?}, past a dead waiter in {one:?}, past ten in {ten:?}");
-    assert!(one <= without + kit::allowed(Duration::from_millis(50)), "{one:?} instead of {without:?}");
-    assert!(ten <= without + kit::allowed(Duration::from_millis(500)), "{ten:?} instead of {without:?}");
+    // A dead waiter that was granted the key would cost the whole time to confirm a grant.
+    let allowed = |ms| kit::allowed(Duration::from_millis(ms)).min(rlock::timing::WINDOW / 2);
+    assert!(one <= without + allowed(50), "{one:?} instead of {without:?}");
+    assert!(ten <= without + allowed(500), "{ten:?} instead of {without:?}");
 }
 
 /// The time from SIGKILL of the holding rlock to the next command, which checks that the old tree is dead.

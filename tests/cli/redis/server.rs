@@ -175,6 +175,15 @@ fn inspecting_needs_no_write_permission() {
 #[test]
 #[ignore = "needs Redis"]
 fn a_lost_wake_up_costs_at_most_a_refresh() {
+    kit::mostly("the waiter confirms its grant in time", || {
+        let took = hand_over_without_a_wake_up();
+        assert!(took < kit::allowed(rlock::timing::WINDOW), "{took:?}");
+        took < rlock::timing::WINDOW
+    });
+}
+
+/// The time from a release to the start of a waiter that is not woken.
+fn hand_over_without_a_wake_up() -> Duration {
     let fixture = Fixture::single();
     fixture.fifo("go");
     // The holder may not RPUSH: the wake-up fails, but the release must succeed.
@@ -189,9 +198,9 @@ fn a_lost_wake_up_costs_at_most_a_refresh() {
     fixture.go();
     fixture.written("in");
     let took = rlock::clock::BootInstant::now().since(freed);
-    assert!(took < kit::allowed(Duration::from_secs(3)), "it took {took:?}: a window and its place");
     holder.done().code(0);
     waiter.done().code(0);
+    took
 }
 
 #[test]
@@ -382,7 +391,7 @@ fn the_status_line_updates_while_the_server_is_silent() {
     let fixture = Fixture::new();
     let _holder = fixture.holder("job", &["--ttl", "1h", "--", "sleep", "100"]);
     let terminal = Terminal::open(&fixture);
-    terminal.line("$R run -k job -- true");
+    terminal.line(r#""$R" run -k job -- true"#);
     terminal.shows("rlock: held by ");
     fixture.freeze();
     // After two updates of the line, no reply is still in flight.
@@ -448,7 +457,7 @@ fn a_silent_store_is_reported_during_retries_and_gets_its_full_timeout() {
     assert!(at_the_end.contains("; tried for 4s, not run"), "{at_the_end}");
     // A terminal shows one status line, which is erased at the end.
     let terminal = Terminal::open(&fixture);
-    terminal.line("$R run -k job --store-timeout 5s -- touch ran");
+    terminal.line(r#""$R" run -k job --store-timeout 5s -- touch ran"#);
     let first = terminal.shows("; tried for ");
     until("the line changes", || terminal.shows("; tried for ") != first);
     terminal.shows("; tried for 5s, not run");
@@ -499,7 +508,7 @@ fn a_wait_that_never_ends_by_itself_says_so_at_once() {
     fixture.run("job", &["-q", "-w", "500ms", "--", "true"]).done().assert_message(75, &["is held by"]);
     // On a terminal the warning stays above the status line.
     let terminal = Terminal::open(&fixture);
-    terminal.line("$R run -k job -- echo it runs; echo rc=$?");
+    terminal.line(r#""$R" run -k job -- echo it runs; echo rc=$?"#);
     terminal.shows("rlock: held by ");
     assert_eq!(terminal.screen().matches(words).count(), 1, "{}", terminal.screen());
     fixture.redis::<()>(&["DEL", "job"]);

@@ -119,15 +119,18 @@ fn a_cancel_ends_a_request_and_a_wait_at_once() {
 #[test]
 #[ignore = "needs Redis"]
 fn a_wait_times_out_and_keeps_the_connection() {
-    let server = Server::start();
+    // At the default rate, the server's timer may leave only 10 ms for a stall.
+    let server = Server::with(&["hz 25"]);
     let (mut store, _) = open(&server.url());
     store.try_acquire("k", 1).unwrap();
-    for ms in [5, 150, 400, 1000] {
+    // The holder, claim 1, tracks its key. The waiter, claim 2, blocks on the server.
+    for (claim, ms) in [(1, 5), (1, 150), (1, 400), (1, 1000), (2, 150), (2, 400)] {
         // A server that a stall delays misses the end of the wait, which rightly costs the connection.
-        kit::when_quiet(&format!("a wait of {ms} ms keeps the connection"), || {
+        kit::mostly(&format!("claim {claim} keeps its connection through a wait of {ms} ms"), || {
             store.try_renew("k", 1).unwrap();
+            store.enqueue("k", 2);
             let deadline = after(ms);
-            let woken = store.wait_for(&key("k"), id(1), deadline);
+            let woken = store.wait_for(&key("k"), id(claim), deadline);
             assert_ne!(woken, Ok(true));
             assert!(woken.is_err() || deadline.left().is_zero());
             assert!(BootInstant::now().since(deadline) < tolerance());
@@ -263,5 +266,5 @@ fn long_every_deadline_is_kept_within_400_ms() {
     a_server_that_freezes_during_a_request_and_resumes();
     an_unreachable_server();
     a_cancel_ends_a_request_and_a_wait_at_once();
-    kit::timed(a_wait_times_out_and_keeps_the_connection);
+    a_wait_times_out_and_keeps_the_connection();
 }

@@ -58,8 +58,12 @@ fn transactions_per_hand_over(count: usize) -> usize {
 #[test]
 #[ignore = "needs Consul"]
 fn a_release_does_not_make_every_waiter_race() {
-    // Waiters that a stall delays stop waiting for their turn.
-    kit::when_quiet("a queue drains on few transactions", || transactions_per_hand_over(20) <= 3);
+    kit::when_quiet("a queue drains on few transactions", || {
+        let cost = transactions_per_hand_over(20);
+        // Waiters that a stall delays stop waiting for their turn, but a race of all would cost far more.
+        assert!(cost < 6, "{cost} transactions a hand-over");
+        cost <= 3
+    });
 }
 
 #[test]
@@ -112,7 +116,7 @@ fn waiters_that_are_frozen_dead_or_gone_hold_up_nobody_and_leave_nothing() {
 #[ignore = "needs Consul"]
 fn a_short_wait_behind_a_dead_waiter_gets_the_free_key_and_removes_that_ticket() {
     // A stall can use up so short a wait.
-    kit::when_quiet("a short wait gets the key", || {
+    kit::mostly("a short wait gets the key", || {
         let fixture = Fixture::new();
         let mut holder = open(&fixture.url()).0;
         holder.acquire("job", 1);
@@ -146,7 +150,4 @@ fn waiters_are_counted_and_a_later_run_removes_the_ticket_of_a_killed_one() {
     assert_nothing_is_left(&fixture.store);
 }
 
-kit::long_forms![
-    a_release_does_not_make_every_waiter_race,
-    a_short_wait_behind_a_dead_waiter_gets_the_free_key_and_removes_that_ticket
-];
+kit::long_forms![a_release_does_not_make_every_waiter_race];

@@ -25,10 +25,10 @@ fn in_session_mode_holders_waiters_and_adopters_leave_the_pool_to_others() {
     let (_pooler, port) = fixture.store.pooler_with("pool_mode = session\ndefault_pool_size = 1");
     let url = postgres_url(&[port]);
     let psql = kit::postgres_program("psql");
-    let query = format!("timeout 30 {} -XAtc 'SELECT 7' $RLOCK_URL", psql.display());
+    let query = format!("timeout 30 {} -XAtc 'SELECT 7' $RLOCK_URL", kit::quoted(psql));
     let run = |key, line: &str| fixture.run(key, &["-q", "-c", line]).env("RLOCK_URL", &url);
     run("job", &query).done().is(0, "7\n");
-    run("job", &format!("$R run -k job -- {query}")).env("R", kit::binary()).done().is(0, "7\n");
+    run("job", &format!(r#""$R" run -k job -- {query}"#)).env("R", kit::binary()).done().is(0, "7\n");
 
     let holder = run("job", UNTIL_GO).start();
     fixture.written("job");
@@ -50,7 +50,7 @@ fn in_transaction_mode_a_holder_keeps_its_connection() {
     let fixture = used("");
     let (_pooler, port) = fixture.store.pooler();
     // A busy machine can make a probe fail.
-    kit::when_quiet("one probe is all that it adds", || {
+    kit::mostly("one probe is all that it adds", || {
         let proxy = Proxy::before(port);
         fixture.run("job", &["--url", &postgres_url(&[proxy.port()]), "sleep", "5"]).done().code(0);
         proxy.made() <= 2
@@ -142,7 +142,7 @@ fn a_short_run_on_a_distant_server_logs_in_once() {
     for pause in ["0", "0.05", "0.1", "0.15"] {
         let mut ids = 0..;
         // A busy machine can make a try time out.
-        kit::when_quiet("one login is enough", || {
+        kit::mostly("one login is enough", || {
             let before = proxy.made();
             let once = format!("--once={pause}-{}", ids.next().unwrap());
             fixture.run("job", &["--url", &url, &once, "sleep", pause]).done().code(0);
@@ -150,5 +150,3 @@ fn a_short_run_on_a_distant_server_logs_in_once() {
         });
     }
 }
-
-kit::long_forms![in_transaction_mode_a_holder_keeps_its_connection, a_short_run_on_a_distant_server_logs_in_once];
