@@ -19,7 +19,7 @@ use std::rc::Rc;
 use kit::Random;
 use kit::jobs::{self, KEYS, Mix, Run, Tally, Time, Violation};
 
-use self::owner::Owner;
+use self::owner::{LogReads, Owner};
 use self::store::Server;
 
 const SEEDS: u64 = 1000;
@@ -59,6 +59,8 @@ struct World {
     lender: Cell<Option<usize>>,
     /// The live adopters, as pairs of the adopter's index and its freeze's index.
     adopters: RefCell<Vec<(usize, usize)>>,
+    /// Whether runs read the logs of their keys before they start, as runs by hand do.
+    reads_logs: bool,
 }
 
 thread_local! {
@@ -108,6 +110,7 @@ fn play(seed: u64, kind: Kind, bug: Option<Bug>) -> (Vec<Run>, Vec<Violation>) {
         owners: owners.collect(),
         lender: Cell::new(None),
         adopters: RefCell::default(),
+        reads_logs: seed.is_multiple_of(2),
     });
     WORLD.set(Some(Rc::clone(&world)));
     while world.step(LONGEST_WORLD_MS) {}
@@ -151,6 +154,17 @@ fn the_laws_hold_under_the_rule_at_length() {
 #[ignore = "slow: takes 40 s"]
 fn the_laws_hold_over_records_at_length() {
     the_laws_hold(Kind::Records, SEEDS);
+}
+
+#[test]
+fn runs_start_both_after_reading_their_logs_and_after_failing_to() {
+    for wanted in [LogReads::Answered(KEYS.len()), LogReads::Failed] {
+        let is_seen = |seed| {
+            play(seed, Kind::Rule, None);
+            World::current().owners.iter().any(|owner| owner.borrow().has_started_after(wanted))
+        };
+        assert!((1..=FEW_SEEDS).any(is_seen), "{wanted:?}");
+    }
 }
 
 #[test]

@@ -40,6 +40,13 @@ enum Stage {
     },
 }
 
+/// What has become of a run's requests for the logs of its keys.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum LogReads {
+    Answered(usize),
+    Failed,
+}
+
 pub(super) struct Owner {
     pub(super) run: Run,
     /// When the run takes its next step; `None` once it has exited.
@@ -57,6 +64,7 @@ pub(super) struct Owner {
     adopted: Option<usize>,
     /// How many of its keys it holds.
     held: usize,
+    log_reads: LogReads,
 }
 
 fn claim(index: usize) -> ClaimId {
@@ -82,7 +90,12 @@ impl Owner {
             waits_in_turn: false,
             adopted: None,
             held: 0,
+            log_reads: LogReads::Answered(0),
         }
+    }
+
+    pub(super) fn has_started_after(&self, log_reads: LogReads) -> bool {
+        self.run.started.is_some() && self.log_reads == log_reads
     }
 
     pub(super) fn step(&mut self, world: &World) {
@@ -160,7 +173,7 @@ impl Owner {
             attempt: job.id.map(attempt),
             supersedes: job.order != Order::Plain && !world.has(Bug::RepeatSupersedes),
             announcements: self.keys.iter().filter(|_| announces).map(|_| self.metadata()).collect(),
-            logs_to_read: 0,
+            logs_to_read: if world.reads_logs && !is_nested { self.keys.len() } else { 0 },
             wait: (instant(job.at_ms), (!job.waits).then_some(Duration::ZERO)),
             store: self.client.name(),
             store_timeout: STORE_TIMEOUT,
@@ -237,7 +250,12 @@ impl Owner {
                 Ok(Answer::Record(Some(offer)))
             }
             Query::Once(request) => Answer::fetch(&mut self.stores[index], &self.keys[index], &request, NO_DEADLINE),
-            Query::Log(_) => Ok(Answer::Log(Box::default())),
+            Query::Log(_) => {
+                assert_eq!(self.log_reads, LogReads::Answered(index), "logs are read in order, until a read fails");
+                let log = self.client.read_log();
+                self.log_reads = if log.is_ok() { LogReads::Answered(index + 1) } else { LogReads::Failed };
+                Ok(Answer::Log(log?.into()))
+            }
             Query::Announce(record) => {
                 let outcome = self.apply(world, index, &self.renewal(record));
                 Ok(Answer::of_announcement(&outcome.result?, outcome.detail).unwrap())

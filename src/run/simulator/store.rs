@@ -8,7 +8,7 @@ use kit::jobs::Shown;
 use super::{Bug, Kind, World};
 use crate::claim::{Applied, ClaimOptions, Memory, Op, State, without_supersede};
 use crate::clock::{BootInstant, ServerClock};
-use crate::history::Retention;
+use crate::history::{History, Retention};
 use crate::key::Key;
 use crate::net::extended_wait::Scout;
 use crate::report::OnceView;
@@ -73,6 +73,11 @@ pub(super) struct Client {
 impl Client {
     pub(super) fn recorded(self) -> Recorded {
         Recorded::new(self, &Options { log: Retention { entries: 0, ..Retention::default() }, ..Options::default() })
+    }
+
+    /// Reads a key's log, which is always empty.
+    pub(super) fn read_log(self) -> StoreResult<History> {
+        self.call(|_, _| History::default())
     }
 
     fn call<T>(self, request: impl FnOnce(&mut Server, &World) -> T) -> StoreResult<T> {
