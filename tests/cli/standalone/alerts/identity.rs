@@ -78,6 +78,18 @@ fn an_edit_replaces_a_schedule_although_another_host_still_has_the_old_one() {
     assert_eq!(host.is("01-06 12:00", "ok")["detail"], "next due 2027-01-06 17:30 UTC");
 }
 
+/// A known limit: the two lines look like one whose schedule was edited.
+#[test]
+fn a_missed_first_line_raises_no_alarm_after_a_second_line_unless_their_names_differ() {
+    for (first, second, state) in [("", "", "ok"), ("--name a", "--name a", "ok"), ("--name a", "--name b", "overdue")]
+    {
+        let host = Host::new();
+        host.works("01-04 08:00", "web1", &format!("{first} {MORNING} --overdue-after 2h"), 0);
+        host.works("01-04 17:30", "web1", &format!("{second} {EVENING} --overdue-after 2h"), 0);
+        host.is("01-05 12:00", state);
+    }
+}
+
 #[test]
 fn both_lines_are_judged_once_a_host_has_run_the_old_after_the_new() {
     for name in ["", "--name a"] {
