@@ -19,7 +19,9 @@ if [[ ! -e $dir/installed ]]; then
     install_missing
     pip3 install --quiet --upgrade --target "$dir/python" python-redis-lock==4.0.1 redis==8.2.1 async-timeout==5.0.1
     npm install --silent --ignore-scripts --prefix "$dir" redlock@5.0.0-beta.2 ioredis@5.8.2
-    mvn --quiet --batch-mode --file scripts/libraries/pom.xml dependency:copy-dependencies -DoutputDirectory="$dir/jars"
+    # In the C locale, Java garbles a path that is not ASCII.
+    LC_ALL=C.UTF-8 mvn --quiet --batch-mode --file scripts/libraries/pom.xml \
+        dependency:copy-dependencies -DoutputDirectory="$dir/jars"
     touch "$dir/installed"
 fi >&2
 echo "$dir"

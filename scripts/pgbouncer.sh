@@ -15,16 +15,19 @@ build() {
     need /usr/include/event2/event.h libevent-dev
     need /usr/include/openssl/ssl.h libssl-dev
     install_missing
-    mkdir -p "$dir"/{lists,source}
+    # Its Makefile fails in a path with a blank.
+    source=$(mktemp -d -p /tmp)
+    trap 'rm -rf "$source"' EXIT
+    mkdir -p "$dir/lists"
     cd "$dir"
     echo "deb-src [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian $suite main" >sources.list
     local apt=(apt-get -qq -o APT::Sandbox::User=root -o "Dir::State::lists=$dir/lists" -o "Dir::Cache=$dir/lists"
         -o "Dir::Etc::sourcelist=$dir/sources.list" -o Dir::Etc::sourceparts=-)
     "${apt[@]}" update
     "${apt[@]}" source --download-only pgbouncer
-    tar -xf pgbouncer_*.orig.tar.* -C source --strip-components=1
-    (cd source && ./configure --quiet --without-cares CFLAGS=-O0 && make --silent pgbouncer)
-    cp source/pgbouncer .
+    tar -xf pgbouncer_*.orig.tar.* -C "$source" --strip-components=1
+    (cd "$source" && ./configure --quiet --without-cares CFLAGS=-O0 && make --silent pgbouncer)
+    cp "$source/pgbouncer" .
 }
 
 [[ -x $dir/pgbouncer ]] || build >&2

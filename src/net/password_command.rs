@@ -165,7 +165,7 @@ mod tests {
         let dir = kit::tempdir();
         let file = dir.path().join("token");
         std::fs::write(&file, "one\n").unwrap();
-        let command = PasswordCommand { line: format!("cat {}", file.display()).into(), limit: kit::PATIENCE };
+        let command = PasswordCommand { line: format!("cat {}", kit::quoted(&file)).into(), limit: kit::PATIENCE };
         let mut fetcher = PasswordFetcher::new(command, &Cancel::new().unwrap());
         let deadline = BootInstant::now() + kit::PATIENCE;
         assert_eq!(fetcher.password(deadline).unwrap(), "one");

@@ -66,7 +66,7 @@ fn systemd_takes_the_standby() {
 #[test]
 #[ignore = "needs root, iproute2, curl, etcd, jq, openssl and micromamba"]
 fn kubernetes_takes_the_cron_job() {
-    passes([with_file("cronjob.yml", &format!("TOOLS='{}'{KUBERNETES}", tool("kubernetes-server")))]);
+    passes([with_file("cronjob.yml", &format!("TOOLS={}{KUBERNETES}", kit::quoted(tool("kubernetes-server"))))]);
 }
 
 #[test]

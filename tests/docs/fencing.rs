@@ -106,7 +106,7 @@ fn etcd_rejects_a_frozen_holder() {
 #[ignore = "needs PostgreSQL"]
 fn postgresql_rejects_a_frozen_holder() {
     let server = Postgres::start();
-    let variables = format!("PGHOST='{}' PGPORT=5432 PGUSER=app PGDATABASE=postgres", server.0.path().display());
+    let variables = format!("PGHOST={} PGPORT=5432 PGUSER=app PGDATABASE=postgres", kit::quoted(server.0.path()));
     let example = Example::new("PostgreSQL", &variables);
     example.check("psql -XAtc 'SELECT version FROM app'", "stale_token");
 

@@ -78,7 +78,7 @@ fn a_second_host_retries_and_then_no_host_runs_it_again() {
     let dir = kit::tempdir();
     let library = kit::clock_library(dir.path());
     let files = format!("cat > table <<'END'\n{table}END\ncat > rules.yml <<'END'\n{rules}END\n");
-    let script = format!("LIBRARY={}\n{files}{SCRIPT}", library.display());
+    let script = format!("LIBRARY={}\n{files}{SCRIPT}", kit::quoted(library));
     let mut steps = with_login();
     steps.push(Step::new(0, script));
     if let Err(failure) = host::run(Workdir::Stubs, &steps) {

@@ -10,7 +10,7 @@ use crate::docs::read;
 fn never_overlaps(heading: &str, programs: Option<&Path>) {
     let recipe = blocks(&read("docs/jobs/fencing.md")).into_iter().find(|block| block.heading == heading).unwrap();
     let judge = read("tests/docs/remote.sh");
-    let path = programs.map(|folder| format!("PATH=$PATH:{}\n", folder.display())).unwrap_or_default();
+    let path = programs.map(|folder| format!("PATH=$PATH:{}\n", kit::quoted(folder))).unwrap_or_default();
     let script = format!("{path}cat > recipe <<'END'\nexec {}END\nset -- '{heading}'\n{judge}", recipe.text);
     if let Err(failure) = host::run(Workdir::Stubs, &[Step::new(recipe.line, script)]) {
         panic!("{failure}");

@@ -1,18 +1,17 @@
 //! Hostile arguments, config files and replies, fed to the real binary.
 
 use std::fs;
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 
 use proptest::prelude::*;
 
 use crate::replies::{CannedReply, FakeServer};
 use crate::{SECRET, config, mutated};
 
-/// Runs `rlock` in an otherwise empty environment. Its log is off, since its store may be the user's default one.
+/// Runs `rlock` with these further variables. Its log is off, since its store may be the user's default one.
 fn rlock(args: &[&str], environment: &[(&str, &str)]) -> Output {
-    let mut command = Command::new("timeout");
+    let mut command = kit::isolated("timeout");
     command.args(["20", env!("CARGO_BIN_EXE_rlock"), "--log-entries=0"]).args(args).stdin(Stdio::null());
-    command.env_clear().env("PATH", "/usr/bin:/bin").env("RLOCK_CONFIG", "/dev/null");
     command.envs(environment.iter().copied()).output().unwrap()
 }
 

@@ -197,7 +197,9 @@ fn job_control_stops_the_command() {
 }
 
 fn signals_from_the_terminal_are_recognised() {
-    let rig = Rig::new().through(&["sh", "-c", r#"exec script -qefc "exec $0 $*" /dev/null"#]).typing();
+    let rig = Rig::new()
+        .through(&["bash", "-c", r#"SHELL=$BASH exec script -qefc "exec ${*@Q}" /dev/null"#, "bash"])
+        .typing();
     write_script(&rig, "#!/bin/sh\ntrap 'echo INT >>got' INT; echo ready >>got; while :; do sleep 0.01; done\n");
     let (mut parent, first) = rig.run(&["./script"]);
     parent.lines_of("got", 1);

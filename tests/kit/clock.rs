@@ -1,5 +1,7 @@
 //! A wall clock or a slow lease clock of a process's own, through the library in `clock.c`.
 
+use std::env;
+use std::ffi::OsString;
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
@@ -20,6 +22,13 @@ pub fn clock_library(dir: &Path) -> PathBuf {
         .status();
     assert!(built.expect("cc is installed").success(), "{source} does not compile");
     library
+}
+
+/// The variables that preload `library`. `LD_PRELOAD` has only its name, since a blank would split its path.
+pub fn preloading(library: &Path) -> [(&'static str, OsString); 2] {
+    let mut folders = vec![library.parent().unwrap().to_owned()];
+    folders.extend(env::var_os("LD_LIBRARY_PATH").iter().flat_map(env::split_paths));
+    [("LD_PRELOAD", library.file_name().unwrap().into()), ("LD_LIBRARY_PATH", env::join_paths(folders).unwrap())]
 }
 
 /// Gives commands any time of day. It has no effect on a static binary.
@@ -62,8 +71,9 @@ impl Clocks {
         set(&self.dir.path().join("shared"), now_ms);
     }
 
-    fn with_clock(&self, clock: &Path, command: Cmd) -> Cmd {
-        command.env("LD_PRELOAD", &self.library).env("RLOCK_TEST_CLOCK", clock)
+    fn with_clock(&self, clock: &Path, mut command: Cmd) -> Cmd {
+        command.0.envs(preloading(&self.library));
+        command.env("RLOCK_TEST_CLOCK", clock)
     }
 }
 

@@ -1,17 +1,20 @@
 //! Keeps the user's variables, umask and ignored signals away from the programs that tests start.
 
-use std::env;
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Once;
+use std::{env, thread};
 
 use nix::sys::signal::Signal;
 use nix::sys::stat::{Mode, umask};
 
 const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// The variables that a program inherits from the test.
+/// The only variables that a program inherits from the test.
 const INHERITED: [&str; 5] = ["HOME", "LD_LIBRARY_PATH", "RUST_BACKTRACE", "TMPDIR", "TZDIR"];
+
+/// Marks the process in which [`in_isolation`] runs a test.
+const IS_ISOLATED: &str = "RLOCK_TEST_ISOLATED";
 
 /// The PATH for what a test starts. The user's folders follow the system's, for a host that keeps its programs
 /// elsewhere. Those that cannot be searched are left out, since they turn "not found" into "permission denied".
@@ -32,6 +35,16 @@ pub fn isolated(program: impl AsRef<std::ffi::OsStr>) -> Command {
     }
     command.env("PATH", search_path()).env("LANG", "C.UTF-8").env("TZ", "UTC0").env("RLOCK_CONFIG", "/dev/null");
     command
+}
+
+/// Runs the body of the current test in an [`isolated`] process, for a test that calls code which reads variables.
+pub fn in_isolation(body: impl FnOnce()) {
+    if env::var_os(IS_ISOLATED).is_some() {
+        return body();
+    }
+    // The standard harness names each thread after the path of its test.
+    let test = thread::current().name().unwrap().to_owned();
+    crate::run_alone(isolated(env::current_exe().unwrap()).env(IS_ISOLATED, "1"), &test);
 }
 
 /// A temporary directory that only its owner can write to.

@@ -412,7 +412,7 @@ pub fn state(pid: &str) -> Option<char> {
 
 /// A path or any other text as one word of a shell line.
 pub fn quoted(text: impl AsRef<OsStr>) -> String {
-    format!("'{}'", text.as_ref().to_str().unwrap().replace('\'', r"'\''"))
+    rlock::text::quoted(text.as_ref().to_str().unwrap())
 }
 
 /// Splits a suggested command line into words, as a POSIX shell does.

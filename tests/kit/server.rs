@@ -181,7 +181,7 @@ impl Server {
         crate::assert_marked_as_ignored();
         let path = self.dir.path();
         let mut config = format!(
-            "port {}\nbind 127.0.0.1\nunixsocket {}\ndir {}\nsave \"\"\nappendonly no\n",
+            "port {}\nbind 127.0.0.1\nunixsocket \"{}\"\ndir \"{}\"\nsave \"\"\nappendonly no\n",
             self.port,
             self.socket().display(),
             path.display()
@@ -194,7 +194,7 @@ impl Server {
         let log = File::options().create(true).append(true).open(path.join("log")).expect("the log");
         let mut command = Command::new("redis-server");
         if self.has_own_clock {
-            command.env("LD_PRELOAD", crate::clock_library(path)).env("RLOCK_TEST_CLOCK", path.join("clock"));
+            command.envs(crate::preloading(&crate::clock_library(path))).env("RLOCK_TEST_CLOCK", path.join("clock"));
         }
         let child = command
             .arg(path.join("redis.conf"))

@@ -58,15 +58,19 @@ macro_rules! test_if_redis {
 pub fn run_on_redis(module: &str, name: &str) {
     let (_program, within) = module.split_once("::").unwrap();
     let test = format!("{}{name}", within.strip_suffix("on_redis").unwrap());
+    run_alone(Command::new(env::current_exe().unwrap()).env("RLOCK_DEPLOYMENT", "tcp"), &test);
+}
+
+/// Has `command`, a test program, run only `test`, which must pass.
+pub(crate) fn run_alone(command: &mut Command, test: &str) {
     // Not a pipe, which a process that the test left behind would keep open.
     let log = tempfile::NamedTempFile::new().unwrap();
     let writer = File::options().append(true).open(&log).unwrap();
-    let mut command = Command::new(env::current_exe().unwrap());
-    command.args(["--exact", &test, "--include-ignored"]).env("RLOCK_DEPLOYMENT", "tcp");
+    command.args(["--exact", test, "--include-ignored"]);
     command.stdin(Stdio::null()).stdout(writer.try_clone().unwrap()).stderr(writer);
     let status = command.status().unwrap();
     let printed = fs::read_to_string(&log).unwrap();
-    assert!(status.success() && printed.contains(" 1 passed;"), "{test} on Redis:\n{printed}");
+    assert!(status.success() && printed.contains(" 1 passed;"), "{test}:\n{printed}");
 }
 
 /// Fails a test that starts Redis without being marked as ignored, since it would fail on a machine without Redis.

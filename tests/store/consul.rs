@@ -297,7 +297,7 @@ fn a_longer_ttl_keeps_the_token_and_a_kept_key_passes_on_time() {
 #[test]
 #[ignore = "needs Consul"]
 fn two_spellings_of_a_path_are_one_key() {
-    let line = "$R run -n -k a//b printenv RLOCK_KEY";
+    let line = r#""$R" run -n -k a//b printenv RLOCK_KEY"#;
     Fixture::new().run("/a/b/", &["-n", "-k", "a/./b", "-c", line]).env("R", kit::binary()).done().is(0, "a/b\n");
 }
 

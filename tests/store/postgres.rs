@@ -47,6 +47,6 @@ fn has(bytes: &[u8], text: &str) -> bool {
 fn as_owner(fixture: &Fixture, line: &str) -> Cmd {
     let programs = kit::postgres_program("psql").with_file_name("");
     let variables =
-        format!("PATH={}:$PATH PGHOST=127.0.0.1 PGPORT={} PGUSER=app", programs.display(), fixture.store.port);
+        format!("PATH={}:$PATH PGHOST=127.0.0.1 PGPORT={} PGUSER=app", kit::quoted(programs), fixture.store.port);
     fixture.through("sh", &["-ec", &format!("export {variables}; {line}")])
 }

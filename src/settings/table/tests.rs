@@ -79,11 +79,7 @@ fn command_lines() -> Vec<String> {
 }
 
 fn parsed(line: &str) -> Cli {
-    let mut cli = cli::parse(line.split(' ')).expect(line);
-    // Ignore `RLOCK_URL` and `RLOCK_RECOVERY_GRACE` from the test's environment.
-    cli.global.url = None;
-    cli.global.recovery_grace = None;
-    cli
+    cli::parse(line.split(' ')).expect(line)
 }
 
 /// Resolves `cli` with the config `text`. Returns a debug dump of the effective settings, and the warnings.
@@ -121,17 +117,20 @@ fn file_with(line: &str, place: Option<&str>, beside: &str) -> String {
 #[test]
 #[ignore = "slow: takes 3 s"]
 fn every_setting_in_every_place_takes_effect_or_something_says_that_it_does_not() {
-    let mut count = 0;
-    for line in command_lines() {
-        let cli = parsed(&line);
-        let verbose = parsed(&format!("{line} -v"));
-        for (setting, place) in SETTINGS.iter().flat_map(|it| [None, Some("j*"), Some("job")].map(|place| (it, place)))
-        {
-            check(&cli, &verbose, setting, place);
-            count += 1;
+    kit::in_isolation(|| {
+        let mut count = 0;
+        for line in command_lines() {
+            let cli = parsed(&line);
+            let verbose = parsed(&format!("{line} -v"));
+            for (setting, place) in
+                SETTINGS.iter().flat_map(|it| [None, Some("j*"), Some("job")].map(|place| (it, place)))
+            {
+                check(&cli, &verbose, setting, place);
+                count += 1;
+            }
         }
-    }
-    assert!(count > 2000, "{count}");
+        assert!(count > 2000, "{count}");
+    });
 }
 
 fn check(cli: &Cli, verbose: &Cli, setting: &Spec, place: Option<&str>) {
@@ -172,35 +171,39 @@ fn mistakes(text: &str) -> String {
 
 #[test]
 fn a_table_can_turn_every_setting_of_a_job_off() {
-    let run = parsed("rlock run -k job -c true");
-    for setting in SETTINGS.iter().filter(|setting| setting.scope != Scope::Top) {
-        let (line, beside) = sample(setting);
-        let text = file_with(&line, Some("j*"), beside) + &format!("[keys.job]\n{} = false", setting.name);
-        assert_eq!(outcome(&run, &text), outcome(&run, &file_with("", None, beside)), "{text}");
-    }
+    kit::in_isolation(|| {
+        let run = parsed("rlock run -k job -c true");
+        for setting in SETTINGS.iter().filter(|setting| setting.scope != Scope::Top) {
+            let (line, beside) = sample(setting);
+            let text = file_with(&line, Some("j*"), beside) + &format!("[keys.job]\n{} = false", setting.name);
+            assert_eq!(outcome(&run, &text), outcome(&run, &file_with("", None, beside)), "{text}");
+        }
+    });
 }
 
 #[test]
 #[ignore = "slow: takes 8 s"]
 fn doctor_finds_every_value_that_a_run_refuses_and_no_other_subcommand_stops_at_it() {
-    let run = parsed("rlock run -k job -c true");
-    let others = ["rlock status", "rlock force-release job", "rlock doctor -k job"].map(parsed);
-    let is_for_store =
-        |setting: &Spec| FOR_TLS.iter().chain(FOR_PASSWORD).chain([&URL.spec()]).any(|it| it.name == setting.name);
-    for setting in SETTINGS.iter().filter(|setting| !is_for_store(setting)) {
-        for value in ["'1h30'", "''", "-1", "0", "true", "99999999999", "1h", "[]"] {
-            for place in [None, Some("j*"), Some("job")] {
-                let text = file_with(&format!("{} = {value}", setting.name), place, sample(setting).1);
-                let is_only_for_doctor = setting.name == "accept";
-                let found = mistakes(&text);
-                assert!(
-                    outcome(&run, &text).is_err() == found.contains("f:3: ") || is_only_for_doctor,
-                    "{found}: {text}"
-                );
-                assert!(others.iter().all(|cli| outcome(cli, &text).is_ok()), "{text}");
+    kit::in_isolation(|| {
+        let run = parsed("rlock run -k job -c true");
+        let others = ["rlock status", "rlock force-release job", "rlock doctor -k job"].map(parsed);
+        let is_for_store =
+            |setting: &Spec| FOR_TLS.iter().chain(FOR_PASSWORD).chain([&URL.spec()]).any(|it| it.name == setting.name);
+        for setting in SETTINGS.iter().filter(|setting| !is_for_store(setting)) {
+            for value in ["'1h30'", "''", "-1", "0", "true", "99999999999", "1h", "[]"] {
+                for place in [None, Some("j*"), Some("job")] {
+                    let text = file_with(&format!("{} = {value}", setting.name), place, sample(setting).1);
+                    let is_only_for_doctor = setting.name == "accept";
+                    let found = mistakes(&text);
+                    assert!(
+                        outcome(&run, &text).is_err() == found.contains("f:3: ") || is_only_for_doctor,
+                        "{found}: {text}"
+                    );
+                    assert!(others.iter().all(|cli| outcome(cli, &text).is_ok()), "{text}");
+                }
             }
         }
-    }
+    });
 }
 
 proptest! {

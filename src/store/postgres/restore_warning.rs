@@ -105,15 +105,20 @@ mod tests {
 
     use super::*;
 
-    /// A word that begins with `<` names the input.
-    fn warning(line: &str) -> Option<String> {
-        let (line, input) = line.split_once(" <").map_or((line, None), |(line, input)| (line, Some(input)));
-        let words: Vec<_> = line.split(' ').map(|word| word.replace('+', " ")).collect();
-        super::warning(&Call::parse(&words, input)?, &PostgresUrl::parse("jobs@db1:5432/app").unwrap())
+    /// A word that begins with `<` names the input. `+` stands for a blank, and `DIR` for `dir`.
+    fn warning(line: &str, dir: &str) -> Option<String> {
+        let expanded = |word: &str| word.replace('+', " ").replace("DIR", dir);
+        let (line, input) = line.split_once(" <").map_or((line, None), |(line, input)| (line, Some(expanded(input))));
+        let words: Vec<_> = line.split(' ').map(expanded).collect();
+        super::warning(&Call::parse(&words, input.as_deref())?, &PostgresUrl::parse("jobs@db1:5432/app").unwrap())
     }
 
     #[test]
     fn only_what_drops_the_store_is_warned_of() {
+        kit::in_isolation(check_warnings);
+    }
+
+    fn check_warnings() {
         let dir = kit::tempdir();
         std::fs::write(dir.path().join("toc.dat"), "DROP DATABASE app;\0DROP TABLE rlock.rlock_claims;").unwrap();
         std::fs::write(dir.path().join("clean"), "DROP TABLE IF EXISTS rlock.rlock_claims;").unwrap();
@@ -149,7 +154,7 @@ mod tests {
             ("psql postgres://db1:5432/app -f DIR/without", ""),
             ("psql postgres://db1:5432/app -o DIR/clean -c SELECT", ""),
         ] {
-            let said = warning(&line.replace("DIR", dir.path().to_str().unwrap())).unwrap_or_default();
+            let said = warning(line, dir.path().to_str().unwrap()).unwrap_or_default();
             assert!(said.contains(expected) && said.is_empty() == expected.is_empty(), "{line}: {said}");
         }
     }
@@ -157,7 +162,7 @@ mod tests {
     proptest! {
         #[test]
         fn no_other_database_is_warned_of(rest in "( -[-efhpUé]{0,2}| [é=:/']{1,3}| app| postgres://){0,6}") {
-            prop_assert_eq!(warning(&format!("dropdb -hdb1 -p5432 other{rest}")), None);
+            prop_assert_eq!(warning(&format!("dropdb -hdb1 -p5432 other{rest}"), ""), None);
         }
     }
 }

@@ -120,9 +120,10 @@ impl Deployment {
     }
 
     /// Gives `command` the wall clock of this host. Programs in Go keep the true one.
-    pub(super) fn with_clock(&self, host: usize, command: Cmd) -> Cmd {
+    pub(super) fn with_clock(&self, host: usize, mut command: Cmd) -> Cmd {
         let dir = self.dir.path();
-        command.env("LD_PRELOAD", dir.join("clock.so")).env("RLOCK_TEST_CLOCK", dir.join(format!("{host}/clock")))
+        command.0.envs(kit::preloading(&dir.join("clock.so")));
+        command.env("RLOCK_TEST_CLOCK", dir.join(format!("{host}/clock")))
     }
 
     pub(super) fn set_clock(&self, host: usize, ahead_seconds: i64) {
@@ -180,10 +181,10 @@ impl Deployment {
                     .into()
             }
             Kind::Consul => format!(
-                "'{}' agent -server -bootstrap-expect=3 -data-dir=data -node=host{host} -bind={own} -client={own} \
+                "{} agent -server -bootstrap-expect=3 -data-dir=data -node=host{host} -bind={own} -client={own} \
                  -http-port={PORT} -retry-join={first} -retry-interval=1s -hcl='disable_update_check=true' \
                  -hcl='performance {{ raft_multiplier=1 }}'",
-                kit::consul_program()
+                kit::quoted(kit::consul_program())
             ),
         }
     }

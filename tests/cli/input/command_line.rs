@@ -103,7 +103,8 @@ fn the_words_of_other_tools_lead_to_the_right_subcommand() {
     let fixture = Fixture::new();
     typed(&fixture, "locks").assert_only_message(64, "`rlock list`");
     typed(&fixture, "unlock job").assert_only_message(64, "`rlock force-release KEY`");
-    typed(&fixture, "release job").assert_only_message(64, &format!("rlock force-release --url {} job", fixture.url()));
+    typed(&fixture, "release job")
+        .assert_only_message(64, &format!("rlock force-release --url {} job", kit::quoted(fixture.url())));
     typed(&fixture, &format!("renew {}", "a".repeat(32))).assert_only_message(64, "add @ and the key");
 }
 

@@ -4,6 +4,8 @@ use std::io::{BufRead as _, BufReader};
 
 use kit::{Directory, Done, Fixture};
 
+use crate::cli::program;
+
 const CONFIG: &str = r#"label = "top"
 wait = "1h"
 [keys."job*"]
@@ -23,8 +25,12 @@ pub(super) fn configured(text: &str) -> Fixture<Directory> {
     fixture
 }
 
+/// rlock with the arguments in `line`, in which the word `rlock` stands for its path.
 pub(super) fn rlock(fixture: &Fixture<Directory>, line: &str) -> Done {
-    fixture.rlock(line.split(' ')).env("RLOCK_CONFIG", "config").done()
+    fixture
+        .rlock(line.split(' ').map(|word| if word == "rlock" { program() } else { word }))
+        .env("RLOCK_CONFIG", "config")
+        .done()
 }
 
 #[test]
@@ -53,7 +59,7 @@ fn a_job_runs_once_and_skips_unless_the_command_line_says_otherwise() {
     {
         rlock(&fixture, &format!("run -k job {options} echo ran")).is(0, out);
     }
-    let nested = format!("run -k job --unset once-per {} run -k job", crate::cli::program());
+    let nested = "run -k job --unset once-per rlock run -k job";
     rlock(&fixture, &format!("{nested} echo ran")).is(0, "ran\n");
     rlock(&fixture, &format!("{nested} --expect 1h true")).assert_only_message(0, "does not count for --expect");
     let _holder = fixture.holder_until_go(&[]);
@@ -63,19 +69,18 @@ fn a_job_runs_once_and_skips_unless_the_command_line_says_otherwise() {
     // With exit code 0 their callers would go on.
     fixture.write("config", "nonblock = true\n[keys.job]\nskip = true");
     rlock(&fixture, "acquire -k job").assert_only_message(75, "is held");
-    fixture.through("sh", &["-c", "exec 9> file; $R hold --config config -k job 9; exit"]).done().code(75);
+    fixture.through("sh", &["-c", r#"exec 9> file; "$R" hold --config config -k job 9; exit"#]).done().code(75);
 }
 
 #[test]
 fn an_overridden_value_does_not_come_back_in_a_nested_run() {
     let fixture = configured("max-runtime = '1ms'\nlabel = 'top'\n[keys.job]\nmax-runtime = '1h'\nlabel = false");
-    let report =
-        rlock(&fixture, &format!("run -k job {} run -k job --report - sleep 0.2", crate::cli::program())).code(0);
+    let report = rlock(&fixture, "run -k job rlock run -k job --report - sleep 0.2").code(0);
     assert_eq!(report.json()[0]["label"].as_str(), None);
     fixture.write("config", "max-runtime = '1ms'\n[keys.job]\nmax-runtime = '1h'");
-    rlock(&fixture, &format!("run -k job {} run -k job sleep 0.2", crate::cli::program())).is(0, "");
+    rlock(&fixture, "run -k job rlock run -k job sleep 0.2").is(0, "");
     fixture.write("config", "max-runtime = '1h'\n[keys.job]\nmax-runtime = '1ms'");
-    rlock(&fixture, &format!("run -k job --max-runtime 1h {} run -k job sleep 0.2", crate::cli::program())).is(0, "");
+    rlock(&fixture, "run -k job --max-runtime 1h rlock run -k job sleep 0.2").is(0, "");
 }
 
 #[test]
@@ -88,7 +93,7 @@ fn an_overridden_wait_does_not_come_back_when_a_closer_one_is_left_out() {
 }
 
 fn hold(fixture: &Fixture<Directory>, options: &str) -> Done {
-    let script = format!("exec 9> file; $R hold --config config -k job {options} 9 || exit; $R hold -u 9");
+    let script = format!(r#"exec 9> file; "$R" hold --config config -k job {options} 9 || exit; "$R" hold -u 9"#);
     fixture.through("sh", &["-c", &script]).done()
 }
 
@@ -110,7 +115,7 @@ fn hold_names_what_it_ignores_to_a_person_but_not_to_cron() {
         let terminal = nix::pty::openpty(None, None).unwrap();
         let path = nix::unistd::ttyname(&terminal.slave).unwrap();
         let hold = format!("\"$R\" hold --config config -k job {options} 9");
-        let line = format!("exec 9> file 2> {}; {hold} && echo end >&2", path.display());
+        let line = format!("exec 9> file 2> {}; {hold} && echo end >&2", kit::quoted(&path));
         fixture.through("sh", &["-c", &line]).done().code(0);
         let lines = BufReader::new(std::fs::File::from(terminal.master)).lines().map(Result::unwrap);
         lines.take_while(|line| line != "end").collect::<String>()

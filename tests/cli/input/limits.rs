@@ -11,7 +11,7 @@ fn a_huge_file_is_refused_without_being_read() {
         ("--url redis://127.0.0.1:1 --password-file huge", "16384 bytes"),
         ("--url rediss://127.0.0.1:1 --tls-ca huge", "4194304 bytes"),
     ] {
-        let script = format!("ulimit -v 300000; exec $R list {options}");
+        let script = format!(r#"ulimit -v 300000; exec "$R" list {options}"#);
         fixture.through("sh", &["-c", &script]).done().assert_only_message(78, limit);
     }
 }

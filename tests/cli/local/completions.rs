@@ -18,7 +18,7 @@ fn held(fixture: &Fixture) -> [Running; 5] {
 }
 
 fn completions() -> String {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("completions").display().to_string()
+    kit::quoted(Path::new(env!("CARGO_MANIFEST_DIR")).join("completions"))
 }
 
 /// PATH with rlock's directory prepended.
@@ -32,7 +32,7 @@ fn path() -> OsString {
 fn shell<'a>(fixture: &'a Fixture, start: &str, load: &str) -> Terminal<'a, Directory> {
     fixture.write("load", load);
     fixture.write("some file", "");
-    let terminal = Terminal::running(fixture, &format!("PATH='{}' exec {start}", path().display()));
+    let terminal = Terminal::running(fixture, &format!("PATH={} exec {start}", kit::quoted(path())));
     terminal.line(". ./load; PS1='> '; echo loaded");
     terminal.shows("loaded");
     terminal
@@ -95,7 +95,7 @@ fn bash_completes_options_held_keys_and_the_command() {
     let fixture = Fixture::new();
     let _runs = held(&fixture);
     let load =
-        format!("bind 'set show-all-if-ambiguous on'; bind 'set bell-style none'; . '{}/rlock.bash'", completions());
+        format!("bind 'set show-all-if-ambiguous on'; bind 'set bell-style none'; . {}/rlock.bash", completions());
     let terminal = shell(&fixture, "bash --norc --noprofile", &load);
     complete(&terminal, &IN_EACH);
     complete(&terminal, &[("rlock history pas", "past:job"), ("rlock run --once-per we", "--once-per week")]);
@@ -123,10 +123,8 @@ fn bash_completes_options_held_keys_and_the_command() {
 fn zsh_completes_options_held_keys_and_the_command() {
     let fixture = Fixture::new();
     let _runs = held(&fixture);
-    let load = format!(
-        "fpath=('{}' $fpath); autoload -U compinit; compinit -D -u; setopt no_beep no_list_beep",
-        completions()
-    );
+    let load =
+        format!("fpath=({} $fpath); autoload -U compinit; compinit -D -u; setopt no_beep no_list_beep", completions());
     let terminal = shell(&fixture, "zsh -f", &load);
     complete(&terminal, &IN_EACH);
     complete(&terminal, &[("rlock history pas", "past:job"), ("rlock run --once-per we", "--once-per week")]);
@@ -154,7 +152,7 @@ fn fish_completes_options_held_keys_and_the_command() {
     let _runs = held(&fixture);
     fixture.write("some file", "");
     let complete = |line: &str, url: Option<&str>| {
-        let script = format!("source '{}/rlock.fish'; complete -C $argv[1]", completions());
+        let script = format!("source {}/rlock.fish; complete -C $argv[1]", completions());
         let fish = fixture.through("fish", &["-c", &script, line]).env("PATH", path()).env("HOME", fixture.dir.path());
         let done = fish.env("RLOCK_URL", url.unwrap_or(&fixture.url())).done().code(0);
         assert_eq!(done.stderr, "", "{line}");

@@ -238,7 +238,7 @@ fn the_advice_for_a_corrupt_record_works() {
         fixture.run("job", &["--", "true"]).done().is(0, "");
         let folder = fixture.store.path().join("keys/job");
         corrupt(&folder, how);
-        let place = format!("in {}", folder.display());
+        let place = format!("in {}", kit::quoted(&folder));
         let refused = fixture.run("job", &["--", "touch", "ran"]).done();
         refused.assert_message(78, &[&place, "when nobody holds it"]);
         fixture.run("other", &["-n", "--", "true"]).done().is(0, "");
@@ -275,7 +275,7 @@ fn damaged_records_of_once_and_builds_stop_only_their_runs_and_doctor_names_them
         let path = fixture.store.path().join(file);
         fs::write(&path, "junk").unwrap();
         fixture.run("job", &["true"]).done().is(0, "");
-        fixture.run("job", &[option, "echo"]).done().assert_only_message(78, &format!("rm {}", path.display()));
+        fixture.run("job", &[option, "echo"]).done().assert_only_message(78, &format!("rm {}", kit::quoted(&path)));
         assert!(fixture.rlock(["doctor"]).done().code(1).stdout.contains(file));
         fs::remove_file(path).unwrap();
         fixture.run("job", &[option, "echo"]).done().is(0, "\n");

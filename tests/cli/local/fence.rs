@@ -104,7 +104,7 @@ fn a_newer_token_waits_for_the_command_and_an_older_one_does_not() {
     fixture.written("pid");
     fence(&fixture, 4, "true").done().code(76);
     let impatient = opened(fence(&fixture, 7, "echo ran"));
-    let next = fixture.through("sh", &["-c", "exec $R fence --state state --token 6 touch ran 2> stderr"]).start();
+    let next = fixture.through("sh", &["-c", r#"exec "$R" fence --state state --token 6 touch ran 2> stderr"#]).start();
     assert!(fixture.written("stderr").starts_with("rlock: waiting for state: "));
     impatient.signal(Signal::SIGTERM);
     assert_eq!(impatient.done().died(Signal::SIGTERM).stdout, "");
@@ -187,7 +187,8 @@ fn a_process_that_rlock_may_not_kill_keeps_the_file_locked() {
         .start();
     let pid = fixture.written("pid");
     run.signal(Signal::SIGKILL);
-    let next = fixture.through("sh", &["-c", "exec $R fence --state state --token 2 echo ran > stderr 2>&1"]).start();
+    let next =
+        fixture.through("sh", &["-c", r#"exec "$R" fence --state state --token 2 echo ran > stderr 2>&1"#]).start();
     assert!(fixture.written("stderr").contains("waiting"));
     send(&pid, Signal::SIGKILL);
     next.done().code(0);
@@ -217,8 +218,9 @@ fn a_wait_can_be_limited_and_names_what_an_earlier_command_left_behind() {
     next(&["--token=7", "-w", "soon"]).assert_only_message(64, "--wait");
     next(&["--token=7", "-n", "-w1"]).assert_only_message(64, "--wait");
     let waiting = ["", "-w1h"].map(|option| {
-        let run =
-            fixture.through("sh", &["-c", "exec $R fence --state state --token 6 $0 true 2> stderr$0", option]).start();
+        let run = fixture
+            .through("sh", &["-c", r#"exec "$R" fence --state state --token 6 $0 true 2> stderr$0"#, option])
+            .start();
         assert_eq!(fixture.written(&format!("stderr{option}")), format!("rlock: waiting for state: it is {daemon}"));
         run
     });
@@ -286,7 +288,7 @@ fn signals_are_forwarded_and_a_stop_signal_ends_the_whole_tree() {
 fn job_control_works_on_a_terminal() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);
-    terminal.line("$R fence --state state --token 1 -c 'echo $$ > pid; exec sleep 100'");
+    terminal.line(r#""$R" fence --state state --token 1 -c 'echo $$ > pid; exec sleep 100'"#);
     let pid = fixture.written("pid");
     terminal.key("C-z");
     terminal.shows("[1]+  Stopped");

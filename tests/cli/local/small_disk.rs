@@ -12,33 +12,33 @@ fn on_a_small_disk(limit: &str, script: &str) -> kit::Done {
 #[ignore = "needs root"]
 fn logs_leave_the_last_of_the_disk_to_the_locks() {
     for limit in ["size=128k", "nr_inodes=40"] {
-        let runs = "$R run -k k1 true; for n in $(seq 42); do $R run -k k$n --store-timeout=5 true; done";
-        on_a_small_disk(limit, &format!("{runs}; $R check -q k1 --max-age=1h")).is(0, "");
+        let runs = r#""$R" run -k k1 true; for n in $(seq 42); do "$R" run -k k$n --store-timeout=5 true; done"#;
+        on_a_small_disk(limit, &format!(r#"{runs}; "$R" check -q k1 --max-age=1h"#)).is(0, "");
     }
     // Other bounds call for a compaction, whose draft does not fit.
-    let runs = "for n in $(seq 20); do $R run -k job true; done; head -c 8k /dev/zero > d/spare";
+    let runs = r#"for n in $(seq 20); do "$R" run -k job true; done; head -c 8k /dev/zero > d/spare"#;
     let fill = "cat /dev/zero > d/fill 2>&- || rm d/spare";
-    let after = "$R run -k job --log-entries=99 true; $R run -k new --store-timeout=5 true";
+    let after = r#""$R" run -k job --log-entries=99 true; "$R" run -k new --store-timeout=5 true"#;
     on_a_small_disk("size=128k", &format!("{runs}; {fill}; {after}")).is(0, "");
 }
 
 #[test]
 #[ignore = "needs root"]
 fn keys_that_are_used_once_never_fill_the_disk() {
-    let token = "$R run -k monthly -c 'echo $RLOCK_TOKEN'";
+    let token = r#""$R" run -k monthly -c 'echo $RLOCK_TOKEN'"#;
     for job in [
-        "$R run -k k$n --store-timeout=5 true",
-        "$R run -k k$n --store-timeout=5 --on-lost pause true",
-        "claim=$($R acquire -k k$n --store-timeout=5 --ttl 1h); $R release $claim",
+        r#""$R" run -k k$n --store-timeout=5 true"#,
+        r#""$R" run -k k$n --store-timeout=5 --on-lost pause true"#,
+        r#"claim=$("$R" acquire -k k$n --store-timeout=5 --ttl 1h); "$R" release $claim"#,
     ] {
         let script = format!(
-            "$R acquire -k held --ttl 1h > /dev/null; $R run -k monthly true; before=$({token})
+            r#""$R" acquire -k held --ttl 1h > /dev/null; "$R" run -k monthly true; before=$({token})
              for n in $(seq 300); do
                  {job}
                  head -c 16k /dev/zero > d/another-program
              done
-             $R ttl held > /dev/null; $R check -q monthly --max-age=1h
-             [ $({token}) -gt $before ]"
+             "$R" ttl held > /dev/null; "$R" check -q monthly --max-age=1h
+             [ $({token}) -gt $before ]"#
         );
         on_a_small_disk("size=1m", &script).is(0, "");
     }
@@ -48,17 +48,18 @@ fn keys_that_are_used_once_never_fill_the_disk() {
 #[ignore = "needs root"]
 fn a_disk_that_another_program_has_filled_is_swept() {
     let fill = "cat /dev/zero >> d/fill 2>&- || true";
-    let runs = "$R run -k job --once 1 true; for n in $(seq 9); do $R run -k k$n true; done";
+    let runs = r#""$R" run -k job --once 1 true; for n in $(seq 9); do "$R" run -k k$n true; done"#;
     for last in ["-k new", "-k job --once 2"] {
-        on_a_small_disk("size=1m", &format!("{runs}; {fill}; $R run {last} --store-timeout=5 true")).is(0, "");
+        on_a_small_disk("size=1m", &format!(r#"{runs}; {fill}; "$R" run {last} --store-timeout=5 true"#)).is(0, "");
     }
 }
 
 #[test]
 #[ignore = "needs root"]
 fn the_records_of_once_leave_room_for_locks() {
-    let script = "n=0; while $R run -k k$n --once 1 --store-timeout=1 true 2> error; do n=$((n + 1)); done
-                  $R run -k k0 --once 1 false; $R run -k other true; head -c 8k /dev/zero > d/another-program; cat error";
+    let script = r#"n=0; while "$R" run -k k$n --once 1 --store-timeout=1 true 2> error; do n=$((n + 1)); done
+                  "$R" run -k k0 --once 1 false; "$R" run -k other true
+                  head -c 8k /dev/zero > d/another-program; cat error"#;
     let done = on_a_small_disk("size=256k", script).code(0);
     assert!(done.stdout.contains("the records of --once for another key: the disk is full"), "{done:?}");
 }
@@ -66,7 +67,8 @@ fn the_records_of_once_leave_room_for_locks() {
 #[test]
 #[ignore = "needs root"]
 fn a_sweep_for_space_keeps_a_revoked_claim_from_coming_back() {
-    let script = "$R acquire -k revoked --ttl 1h > /dev/null; $R force-release -y revoked 2> /dev/null
-                  $R run -k idle true; cat /dev/zero > d/fill 2>&- || $R run -k new --store-timeout=5 true; ls d/keys";
+    let script = r#""$R" acquire -k revoked --ttl 1h > /dev/null; "$R" force-release -y revoked 2> /dev/null
+                  "$R" run -k idle true
+                  cat /dev/zero > d/fill 2>&- || "$R" run -k new --store-timeout=5 true; ls d/keys"#;
     on_a_small_disk("size=1m", script).is(0, "new\nrevoked\n");
 }

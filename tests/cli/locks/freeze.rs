@@ -17,7 +17,7 @@ fn a_freeze_goes_before_the_queue_and_tells_blocked_runs_why() {
     let fixture = Fixture::new();
     kit::needs!(fixture.options().next);
     let holder = fixture.holder_until_go(&[]);
-    let deploy = fixture.through("sh", &["-c", "exec $R run -k job touch deployed 2> waited"]).start();
+    let deploy = fixture.through("sh", &["-c", r#"exec "$R" run -k job touch deployed 2> waited"#]).start();
     assert!(fixture.written("waited").contains("is held by"));
     let freeze = fixture.rlock(["acquire", "-qk", "job", "--ttl=3d", "--next", "--label=release freeze"]).start();
     let who = format!(" pid {}", freeze.pid());

@@ -86,7 +86,7 @@ fn the_largest_set_of_the_longest_keys_is_held_and_shown() {
         let keys = keys[..count].iter().map(String::as_str);
         fixture.rlock(["run", "-q", "-c", line].into_iter().chain(keys)).env("R", kit::binary()).done()
     };
-    run(64, "$R list --json > listed").is(0, "");
+    run(64, r#""$R" list --json > listed"#).is(0, "");
     let listed = fixture.reports("listed");
     assert_eq!(listed.len(), 64);
     for holder in listed.iter().map(|view| &view["holders"][0]) {

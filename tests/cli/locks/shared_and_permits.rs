@@ -71,7 +71,7 @@ fn a_stream_of_readers_does_not_starve_a_writer() {
     let reader = logged(0, relay);
     let first = enter(&fixture, "first", &["-s"]);
     let stream = |wait| {
-        let line = format!("until [ -e written ]; do $R run -k job -s -qq -E 0 {wait} -c \"$0\" || exit; done");
+        let line = format!(r#"until [ -e written ]; do "$R" run -k job -s -qq -E 0 {wait} -c "$0" || exit; done"#);
         fixture.through("sh", &["-c", &line, &reader]).start()
     };
     let streams = ["", "", "-n", "-n"].map(stream);

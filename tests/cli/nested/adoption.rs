@@ -11,7 +11,7 @@ use crate::cli::program;
 use crate::cli::support::job::Job;
 use crate::cli::support::sandbox::ELSEWHERE;
 
-/// A run of `job` whose shell line can start rlock as `$R`.
+/// A run of `job` whose shell line can start rlock as `"$R"`.
 fn around(fixture: &Fixture, options: &[&str], line: &str) -> Cmd {
     fixture.run("job", &[options, &["-c", line]].concat()).env("R", program())
 }
@@ -36,7 +36,7 @@ pub(crate) fn outlasts_its_lease(fixture: &Fixture) {
 fn three_deep_and_across_another_key_there_is_one_claim_and_one_token() {
     let fixture = Fixture::new();
     fixture.write("show", "echo $RLOCK_KEY $RLOCK_TOKEN $RLOCK_CLAIM; \"$@\"");
-    let level = |key| format!("$R run -n -k {key} --report report -- sh show ");
+    let level = |key| format!(r#""$R" run -n -k {key} --report report -- sh show "#);
     let line = format!("sh show {} sh -c 'exit 7'", ["job", "job", "other", "job", "other"].map(level).concat());
     let done = around(&fixture, &["--report", "report"], &line).done().code(7);
     assert_eq!(done.stderr, "");
@@ -84,7 +84,7 @@ fn the_same_or_less_is_adopted_and_an_upgrade_is_refused() {
     let strongest_first = ["-x", "--permits=2", "--permits=3", "-s"].into_iter().filter(|kind| fixture.takes(kind));
     for (held, outer) in strongest_first.clone().enumerate() {
         for (wanted, inner) in strongest_first.clone().enumerate() {
-            let line = format!("$R run -k job {inner} -c \"test $RLOCK_CLAIM = \\$RLOCK_CLAIM\"");
+            let line = format!("\"$R\" run -k job {inner} -c \"test $RLOCK_CLAIM = \\$RLOCK_CLAIM\"");
             let done = around(&fixture, &[outer], &line).done();
             if wanted < held {
                 done.assert_message(64, &["`job`", "not run"]);
@@ -96,10 +96,10 @@ fn the_same_or_less_is_adopted_and_an_upgrade_is_refused() {
     }
     kit::needs!(fixture.takes("-s"));
     // The claim counts, not what the adopter in between asked for.
-    around(&fixture, &[], "$R run -k job -s -- $R run -k job -c \"test $RLOCK_TOKEN = \\$RLOCK_TOKEN\"")
+    around(&fixture, &[], "\"$R\" run -k job -s -- \"$R\" run -k job -c \"test $RLOCK_TOKEN = \\$RLOCK_TOKEN\"")
         .done()
         .is(0, "");
-    around(&fixture, &["-s"], "$R run -k job -s -c 'echo ${RLOCK_TOKEN-unset}'").done().is(0, "unset\n");
+    around(&fixture, &["-s"], r#""$R" run -k job -s -c 'echo ${RLOCK_TOKEN-unset}'"#).done().is(0, "unset\n");
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn the_owner_lingers_for_its_last_adopter_and_then_gives_its_commands_code() {
         kit::needs!(fixture.takes(kind));
         let [outer, inner, outside, stranger] =
             ["outer", "inner", "outside", "stranger"].map(|n| Job::new(&fixture, n));
-        let line = format!("$R run -k job {kind} -- sh inner & exec sh outer");
+        let line = format!(r#""$R" run -k job {kind} -- sh inner & exec sh outer"#);
         let mut owner = around(&fixture, &[kind, "--ttl", "6s"], &line).start();
         let claim = inner.inside().claim;
         let next = queue_stranger(&fixture);
@@ -143,7 +143,7 @@ fn the_targets_of_a_parallel_make_run_side_by_side_before_any_stranger() {
     let targets = names.map(|name| Job::new(&fixture, name));
     let [outer, stranger] = ["outer", "stranger"].map(|name| Job::new(&fixture, name));
     let all = names.join(" ");
-    fixture.write("Makefile", format!(".PHONY: {all}\nall: {all}\n{all}:\n\t@$R run -k job -- sh $@\n"));
+    fixture.write("Makefile", format!(".PHONY: {all}\nall: {all}\n{all}:\n\t@\"$R\" run -k job -- sh $@\n"));
     let owner = around(&fixture, &[], "sh outer && make -j8").env("MAKEFLAGS", "").start();
     let claim = outer.inside().claim;
     let next = queue_stranger(&fixture);
@@ -163,7 +163,7 @@ fn adopters_in_the_tree_of_a_stopped_or_killed_owner_die_before_the_key_passes()
     let case = |(signal, lingers)| {
         let fixture = Fixture::new();
         let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&fixture, name));
-        let line = "$R run -k job -- $R run -k job -c 'trap \"\" TERM; sh inner' & exec sh outer";
+        let line = r#""$R" run -k job -- "$R" run -k job -c 'trap "" TERM; sh inner' & exec sh outer"#;
         let owner = around(&fixture, &["--ttl", "6s"], line).start();
         let _ = inner.inside();
         let first = outer.inside();
@@ -290,7 +290,7 @@ fn a_stale_or_made_up_claim_gains_nothing() {
         let done = around(&fixture, &["-n"], "printf $RLOCK_CLAIM").env("RLOCK_CLAIM", reference).done().code(0);
         assert!(!done.stdout.ends_with(reference) && !fixture.is_held("job"), "{reference}: {done:?}");
         // Nor does it hide the new claim from the next level.
-        around(&fixture, &["-n"], "$R run -n -k job true").env("RLOCK_CLAIM", reference).done().is(0, "");
+        around(&fixture, &["-n"], r#""$R" run -n -k job true"#).env("RLOCK_CLAIM", reference).done().is(0, "");
     }
     let _holder = holder.run("job", &[]).start();
     holder.inside();
@@ -318,7 +318,7 @@ fn a_waiting_or_finished_claim_is_not_adopted() {
 fn a_claim_in_another_store_is_not_adopted_and_not_forgotten() {
     let fixture = Fixture::new();
     let other = Fixture::new();
-    let line = format!("$R --url '{}' run -n -k job -- $R run -n -k job -- echo ran", other.url());
+    let line = format!(r#""$R" --url {} run -n -k job -- "$R" run -n -k job -- echo ran"#, kit::quoted(other.url()));
     around(&fixture, &[], &line).done().is(0, "ran\n");
     let _holder = other.holder("job", &["sleep", "100"]);
     around(&fixture, &[], &line).done().assert_only_message(75, "is held by");
@@ -327,14 +327,14 @@ fn a_claim_in_another_store_is_not_adopted_and_not_forgotten() {
 #[test]
 fn waiting_for_an_ancestor_is_refused_at_once() {
     let fixture = Fixture::new();
-    let bare = "env -i RLOCK_URL=\"$RLOCK_URL\" RLOCK_CONFIG=/dev/null RLOCK_RECOVERY_GRACE=0 $R";
+    let bare = r#"env -i RLOCK_URL="$RLOCK_URL" RLOCK_CONFIG=/dev/null RLOCK_RECOVERY_GRACE=0 "$R""#;
     for (outer, inner) in [
         ("-x", "run -k job /bin/echo"),
         ("-x", "run -s -k job /bin/echo"),
         ("-s", "run -k job /bin/echo"),
         ("--permits=2", "run -k job /bin/echo"),
         ("-x", "run -k a -k job /bin/echo"),
-        ("-x", "run -k other $R run -k job /bin/echo"),
+        ("-x", r#"run -k other "$R" run -k job /bin/echo"#),
         ("-x", "acquire -k job"),
     ] {
         let is_refused = inner.contains(" -s ") && !fixture.takes("-s")
@@ -356,7 +356,7 @@ fn waiting_for_an_ancestor_is_refused_at_once() {
 fn waiting_for_an_ancestor_that_is_an_adopter_is_refused_too() {
     let fixture = Fixture::new();
     kit::needs!(fixture.capabilities().detached);
-    let adopter = around(&fixture, &[], "env -u RLOCK_CLAIM $R run -qw 5 -k job echo");
+    let adopter = around(&fixture, &[], r#"env -u RLOCK_CLAIM "$R" run -qw 5 -k job echo"#);
     adopter
         .env("RLOCK_CLAIM", crate::cli::subcommands::acquire_release::acquire(&fixture, &[]))
         .done()
@@ -377,12 +377,12 @@ fn a_claim_carried_to_another_host_is_refused() {
 #[test]
 fn with_no_reenter_the_ancestor_is_a_holder_like_any_other() {
     let fixture = Fixture::new();
-    around(&fixture, &[], "$R run --no-reenter -n -k job echo").done().assert_only_message(75, "is held by");
-    around(&fixture, &[], "env -u RLOCK_CLAIM $R run --no-reenter -qw 0.1 -k job echo")
+    around(&fixture, &[], r#""$R" run --no-reenter -n -k job echo"#).done().assert_only_message(75, "is held by");
+    around(&fixture, &[], r#"env -u RLOCK_CLAIM "$R" run --no-reenter -qw 0.1 -k job echo"#)
         .done()
         .assert_only_message(75, "is held by");
     let [outer, stranger] = ["outer", "stranger"].map(|name| Job::new(&fixture, name));
-    let owner = around(&fixture, &[], "$R run -q --no-reenter -k job sh stranger & exec sh outer").start();
+    let owner = around(&fixture, &[], r#""$R" run -q --no-reenter -k job sh stranger & exec sh outer"#).start();
     fixture.waiting("job", 1);
     outer.exit(0);
     owner.done().code(0);
@@ -394,7 +394,7 @@ fn with_no_reenter_the_ancestor_is_a_holder_like_any_other() {
 #[test]
 fn the_command_does_not_inherit_the_claim_file_and_none_is_left_behind() {
     let fixture = Fixture::new();
-    let line = "$R run -k job -c 'ls -l /proc/$$/fd | grep /dev/shm; ls /dev/shm/rlock-*-${RLOCK_CLAIM%@*}'";
+    let line = r#""$R" run -k job -c 'ls -l /proc/$$/fd | grep /dev/shm; ls /dev/shm/rlock-*-${RLOCK_CLAIM%@*}'"#;
     let claim_file = around(&fixture, &[], line).done().code(0).stdout;
     assert!(claim_file.lines().count() == 1 && !std::fs::exists(claim_file.trim_end()).unwrap(), "{claim_file}");
 }
@@ -419,8 +419,12 @@ fn a_frozen_adopter_holds_its_owner_back_only_until_its_command_is_dead() {
 fn nothing_inside_a_run_can_prolong_its_lease() {
     let fixture = Fixture::new();
     kit::needs!(fixture.capabilities().detached);
-    around(&fixture, &[], "$R renew --ttl 24h $RLOCK_CLAIM").done().assert_message(64, &["belongs to an `rlock run`"]);
-    around(&fixture, &[], "$R run -k job --hold-at-least 1h true").done().assert_message(0, &["not kept", "outer run"]);
+    around(&fixture, &[], r#""$R" renew --ttl 24h $RLOCK_CLAIM"#)
+        .done()
+        .assert_message(64, &["belongs to an `rlock run`"]);
+    around(&fixture, &[], r#""$R" run -k job --hold-at-least 1h true"#)
+        .done()
+        .assert_message(0, &["not kept", "outer run"]);
     assert!(!fixture.is_held("job"));
 }
 

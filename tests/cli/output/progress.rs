@@ -31,7 +31,7 @@ fn a_wait_shows_one_line_that_is_gone_when_the_command_runs() {
     let terminal = Terminal::open(&fixture);
     let holder = holder(&fixture, "job");
     let pid = holder.pid().to_string();
-    terminal.line("$R run -k job -- echo it runs; echo rc=$?");
+    terminal.line(r#""$R" run -k job -- echo it runs; echo rc=$?"#);
     let line = terminal.shows("rlock: held by ");
     for word in ["`job`", "lease ", " left, ", "waited ", &pid, "(sh)"] {
         assert!(line.contains(word), "{word:?} in {line}");
@@ -53,7 +53,7 @@ fn a_wait_stays_one_line_across_resizes() {
     let key = "鍵\u{202e}備份".repeat(8);
     let holder = holder(&fixture, &key);
     // The rows above must stay intact. (tmux scrolls the top rows out of reach when a lower line wraps.)
-    let line = format!("clear; seq -f 'row %g' 20; $R run -k '{key}' -- echo it runs; echo rc=$?");
+    let line = format!(r#"clear; seq -f 'row %g' 20; "$R" run -k '{key}' -- echo it runs; echo rc=$?"#);
     fixture.write("wait", line);
     terminal.line("PS1=; . ./wait");
     let line = terminal.shows("rlock: held by ");
@@ -87,7 +87,7 @@ fn a_background_wait_prints_plain_lines_and_leaves_the_prompt_alone() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);
     let holder = holder(&fixture, "job");
-    terminal.line("$R run -k job -- echo it runs &");
+    terminal.line(r#""$R" run -k job -- echo it runs &"#);
     terminal.shows("; waiting for 1");
     assert!(!terminal.screen().contains("waited"), "{}", terminal.screen());
     // In the foreground it becomes a status line.
@@ -105,7 +105,7 @@ fn output_follows_term_and_no_color() {
     let colour = "\x1b[33mrlock:\x1b[0m ";
     let no_wrap = "\x1b[?7l";
     let wait = |setting: &str, options: &str| {
-        let line = format!("{setting} exec $R run -k job -w 1900ms {options} -- true");
+        let line = format!(r#"{setting} exec "$R" run -k job -w 1900ms {options} -- true"#);
         raw(&fixture, &line, 75)
     };
     let text = wait("TERM=xterm", "");

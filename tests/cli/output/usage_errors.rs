@@ -109,7 +109,7 @@ fn the_last_of_a_repeated_option_wins() {
         ["-n", "-n", "-q", "-q", "-E", "3", "--ttl", "nonsense", "--ttl", "9s", "-E", "4", "--", "touch", "ran"];
     fixture.run("job", &twice).done().is(4, "");
     let last = ["--signal", "NOPE", "--signal", "INT", "--label", "first", "--label", "last", "--", "sh", "-c"];
-    let inspect = format!("{} inspect other", program());
+    let inspect = format!("{} inspect other", kit::quoted(program()));
     let seen = fixture.run("other", &[&last[..], &[&inspect]].concat()).done().code(0).stdout;
     assert!(seen.contains("last") && !seen.contains("first"), "{seen}");
     fixture.rlock(["--url", "local:/a", "--url", "local:/b", "list"]).done().assert_message(64, &["quorum"]);

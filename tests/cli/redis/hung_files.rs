@@ -138,7 +138,7 @@ fn a_pipe_is_refused_at_once() {
     let fixture = super::Fixture::single();
     fixture.fifo("fifo");
     for args in ["--config fifo", "--password-file fifo", "--config <(echo)", "--password-file <(echo secret)"] {
-        let line = format!("exec $R {args} run -kjob echo");
+        let line = format!(r#"exec "$R" {args} run -kjob echo"#);
         fixture.through("bash", &["-c", &line]).done().assert_only_message(78, "it is not a regular file");
     }
 }

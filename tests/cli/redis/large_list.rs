@@ -25,13 +25,13 @@ fn many() -> Fixture {
 fn a_long_search_shows_progress_only_on_a_terminal() {
     let fixture = many();
     let _holder = fixture.holder("job", &["--", "sleep", "1000"]);
-    let text = raw(&fixture, "exec $R list", 0);
+    let text = raw(&fixture, r#"exec "$R" list"#, 0);
     let (progress, table) = text.rsplit_once("\x1b[J\r").expect("a line that is wiped");
     // A cluster is searched node by node, so its total is unknown.
     let counted = if fixture.url().contains("+cluster") { "0 keys, found " } else { " of 100000" };
     assert!(progress.contains(counted), "{progress:?}");
     assert!(table.starts_with("KEY  ") && table.contains("\njob  ") && !table.contains('\x1b'), "{table:?}");
-    assert!(!raw(&fixture, "TERM=dumb exec $R list", 0).contains("searched"));
+    assert!(!raw(&fixture, r#"TERM=dumb exec "$R" list"#, 0).contains("searched"));
     let done = fixture.rlock(["list", "job*"]).done().code(0);
     assert!(done.stderr.is_empty() && done.stdout.contains("\njob  "), "{done:?}");
 }
@@ -42,7 +42,7 @@ fn ctrl_c_ends_a_long_search_at_once_and_erases_its_progress() {
     let fixture = many();
     let terminal = Terminal::open(&fixture);
     // A shell leaves its loop only if the child dies of the signal, not for an exit code.
-    terminal.line("for i in 1 2; do $R list; echo again; done");
+    terminal.line(r#"for i in 1 2; do "$R" list; echo again; done"#);
     terminal.shows("rlock: searched ");
     terminal.key("C-c");
     terminal.line("echo rc=$?");
@@ -61,7 +61,7 @@ fn a_reader_that_has_seen_enough_ends_a_list_quietly() {
         let request = AcquireRequest { ttl_ms: 600_000, ..kit::acquire_request(number, false) };
         store.send_acquire(&kit::key(&format!("{number:0500}")), &request, BootInstant::now() + PATIENCE).unwrap();
     }
-    for line in ["$R list | head -1", "$R list --json | head -1 | cut -c 1-6"] {
+    for line in [r#""$R" list | head -1"#, r#""$R" list --json | head -1 | cut -c 1-6"#] {
         let done = fixture.through("bash", &["-c", &format!("{line}; echo ${{PIPESTATUS[0]}}")]).done().code(0);
         let lines: Vec<_> = done.stdout.lines().collect();
         assert!(lines.len() == 2 && matches!(lines[1], "0" | "141") && done.stderr.is_empty(), "{done:?}");

@@ -27,7 +27,7 @@ fn one_waiter_per_host_stands_in_the_servers_queue_and_each_host_keeps_its_order
             let line = format!(
                 "mkdir inside && echo {at} >> {name} && echo $RLOCK_TOKEN >> tokens && \
                  {} inspect --json job >> seen && rmdir inside",
-                crate::cli::program()
+                kit::quoted(kit::binary())
             );
             runs.push(start(&fixture, host, &["-c", &line]));
             host.held("job");
@@ -174,7 +174,7 @@ fn comes_too_late_to_adopt(wrapper: &str) {
     let fixture = Fixture::new();
     let host = boot();
     fixture.fifo("go");
-    let line = &format!("(read x < go; {wrapper} $R run -q --local-first -k job true; echo $? > code) &");
+    let line = &format!(r#"(read x < go; {wrapper} "$R" run -q --local-first -k job true; echo $? > code) &"#);
     let outer = fixture.run("job", &["-q", "--local-first", "-c", line]).env("R", crate::cli::program());
     // The outer run stops as soon as it has closed its claim file.
     let tracer = ["strace", "-o", "trace", "-e", "trace=ftruncate", "-e", "inject=ftruncate:signal=STOP:when=1"];
@@ -206,8 +206,8 @@ fn a_waiter_on_the_host_deadlocks_no_nested_run() {
     let fixture = Fixture::new();
     let host = boot();
     fixture.fifo("go");
-    let line =
-        "read x < go; $R run -n --local-first -k later echo in; RLOCK_CLAIM= $R run -n --local-first -k job true";
+    let line = r#"read x < go; "$R" run -n --local-first -k later echo in
+        RLOCK_CLAIM= "$R" run -n --local-first -k job true"#;
     let outer = host.hosting(fixture.run("job", &["-c", line]).env("R", crate::cli::program())).start();
     fixture.held("job");
     let waiter = start(&fixture, &host, &["-klater", "true"]);

@@ -292,7 +292,7 @@ fn a_pause_is_not_ctrl_z_and_ignores_it() {
     let terminal = Terminal::open(&fixture);
     let proxy = Proxy::before(fixture.server().port());
     fixture.write("beater", beater());
-    terminal.line(&format!("$R run --url {} -k job {} perl beater; echo rc=$?", proxy.url(), OPTIONS.join(" ")));
+    terminal.line(&format!(r#""$R" run --url {} -k job {} perl beater; echo rc=$?"#, proxy.url(), OPTIONS.join(" ")));
     Beating::of(&fixture);
     proxy.set(Way::Lost, Way::Lost);
     terminal.shows("`job`: paused: ");

@@ -75,7 +75,7 @@ fn no_other_user_can_run_the_setuid_program() {
     let fixture = Fixture::new();
     install_setuid(&fixture);
     // Through a shell, because setpriv still has root's capabilities when it starts its program.
-    let line = format!("{} --reuid=0 id -u", fixture.path("setuid").display());
+    let line = format!("{} --reuid=0 id -u", kit::quoted(fixture.path("setuid")));
     let run_as = |user: u32| {
         fixture.through("setpriv", &[&format!("--reuid={user}"), "--clear-groups", "sh", "-c", &line]).done()
     };

@@ -121,7 +121,7 @@ fn an_empty_result_points_to_the_search_and_no_key_is_cut() {
     typed(&fixture, "list *schedule*").is(0, "");
     assert!(typed(&fixture, "inspect *schedule*").stderr.contains("rlock list --all "));
     let terminal = Terminal::open(&fixture);
-    terminal.line("$R list schedule; $R list --all '*3f9?'; echo rc=$?");
+    terminal.line(r#""$R" list schedule; "$R" list --all '*3f9?'; echo rc=$?"#);
     terminal.shows("rc=0");
     let shown = terminal.scrollback().replace(['\n', ' '], "");
     assert!(
@@ -295,7 +295,7 @@ fn only_the_further_keys_at_the_prompt_go_and_only_if_they_are_unchanged() {
     let lock = format!("HSET uniquejobs:ab:LOCKED {JOB_ID} 1");
     let fixture = alone(&[&lock, &format!("SET uniquejobs:ab {JOB_ID}")]);
     let terminal = Terminal::open(&fixture);
-    terminal.line("$R force-release --now uniquejobs:ab:LOCKED 2> said; echo rc=$?");
+    terminal.line(r#""$R" force-release --now uniquejobs:ab:LOCKED 2> said; echo rc=$?"#);
     terminal.shows("[y/N]");
     let asked = terminal.screen().replace(['\n', ' '], "");
     assert!(asked.contains("withitwouldgo`uniquejobs:ab`") && asked.contains("--log-entries0"), "{asked}");
@@ -340,13 +340,14 @@ fn an_empty_search_says_where_it_has_not_looked() {
     for (line, code) in
         [("list --all '*invoice*'", 0), ("list", 0), ("inspect invoice-sync", 1), ("force-release x", 0)]
     {
-        assert!(said(&format!("$R {line}"), code).contains("database1haskeystoo"), "{line}");
+        assert!(said(&format!(r#""$R" {line}"#), code).contains("database1haskeystoo"), "{line}");
     }
-    assert!(said("$R list --all '*mail*'", 0).contains("bull:mail:id"));
-    assert!(said("RLOCK_URL=$RLOCK_URL/1 $R list --all '*none*'", 0).contains("database0haskeystoo"));
+    assert!(said(r#""$R" list --all '*mail*'"#, 0).contains("bull:mail:id"));
+    assert!(said(r#"RLOCK_URL=$RLOCK_URL/1 "$R" list --all '*none*'"#, 0).contains("database0haskeystoo"));
     let reader = fixture.url().replace("://", "://reader:pw@");
     assert!(
-        said(&format!("RLOCK_URL={reader} $R list --all '*invoice*'"), 0).contains("otherdatabaseswerenotsearched")
+        said(&format!(r#"RLOCK_URL={reader} "$R" list --all '*invoice*'"#), 0)
+            .contains("otherdatabaseswerenotsearched")
     );
     typed(&fixture, "list --all *invoice*").is(0, "");
 }

@@ -124,7 +124,7 @@ fn the_report_tells_rlocks_own_70_and_64_from_the_commands() {
     let killed = report("killed");
     assert_eq!((&killed["outcome"], &killed["code"]), (&"failed".into(), &70.into()), "{killed}");
     assert!(killed["why"].as_str().unwrap().contains("keeper"), "{killed}");
-    let inner = format!("RLOCK_CLAIM= '{}' run -k job --report nested -- true", program());
+    let inner = format!("RLOCK_CLAIM= {} run -k job --report nested -- true", kit::quoted(program()));
     fixture.run("job", &["-c", &inner]).done().code(64);
     let nested = report("nested");
     assert_eq!((&nested["outcome"], &nested["code"]), (&"config".into(), &64.into()), "{nested}");

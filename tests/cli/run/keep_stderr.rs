@@ -13,7 +13,7 @@ use super::Fixture;
 
 /// What `history` has of the stderr of each run that has ended.
 fn kept(fixture: &Fixture) -> Vec<Value> {
-    fixture.through("sh", &["-c", "$R history --json job > history"]).done().code(0);
+    fixture.through("sh", &["-c", r#""$R" history --json job > history"#]).done().code(0);
     let ends = fixture.reports("history").into_iter().filter(|entry| entry["event"] == "finished");
     ends.map(|entry| entry["stderr"].clone()).collect()
 }
@@ -27,8 +27,9 @@ fn numbers(last: u32) -> String {
 
 #[test]
 fn only_the_end_of_a_failure_is_kept_and_all_is_passed_on() {
-    let runs = "$R run -k job --keep-stderr -c 'echo fine >&2'; $R run -k job -c 'echo no >&2; exit 2'
-        $R run -k job --keep-stderr false; $R run -k job --keep-stderr -c 'echo out; seq 300000 >&2; exit 3'; echo $?";
+    let runs = r#""$R" run -k job --keep-stderr -c 'echo fine >&2'; "$R" run -k job -c 'echo no >&2; exit 2'
+        "$R" run -k job --keep-stderr false
+        "$R" run -k job --keep-stderr -c 'echo out; seq 300000 >&2; exit 3'; echo $?"#;
     let all = numbers(300_000);
     for script in [format!("({runs}) 2> all"), format!("exec 3>&1; ({runs}) 2>&1 >&3 | cat > all")] {
         let fixture = Fixture::new();
@@ -40,7 +41,7 @@ fn only_the_end_of_a_failure_is_kept_and_all_is_passed_on() {
 
 #[test]
 fn the_two_streams_keep_their_order() {
-    let run = "$R run -k job --keep-stderr -c 'for i in $(seq 200); do echo out$i; echo err$i >&2; done; false'";
+    let run = r#""$R" run -k job --keep-stderr -c 'for i in $(seq 200); do echo out$i; echo err$i >&2; done; false'"#;
     let expected: Vec<_> = (1..=200).flat_map(|number| [format!("out{number}"), format!("err{number}")]).collect();
     for redirection in ["> log 2>&1", ">> log 2>> log", "2>&1 | cat > log"] {
         let fixture = Fixture::new();
@@ -54,7 +55,7 @@ fn the_two_streams_keep_their_order() {
 fn a_file_stays_the_commands_stderr_and_rlocks_lines_are_not_kept() {
     let fixture = Fixture::new();
     let line = "echo first >&2; test -f /dev/stderr && sync /dev/stderr && cat log; sleep 100";
-    let script = format!("$R run -k job --keep-stderr --max-runtime 4s -c '{line}' 2> log");
+    let script = format!(r#""$R" run -k job --keep-stderr --max-runtime 4s -c '{line}' 2> log"#);
     fixture.through("sh", &["-c", &script]).done().is(124, "first\n");
     assert_eq!(kept(&fixture), ["first\n"]);
 }
@@ -64,7 +65,7 @@ fn a_file_stays_the_commands_stderr_and_rlocks_lines_are_not_kept() {
 fn a_command_of_another_user_can_open_its_stderr() {
     let fixture = Fixture::new();
     let script =
-        "$R run -k job --keep-stderr setpriv --reuid 65534 sh -c 'echo no > /dev/stderr && exit 3' 2> /dev/null";
+        r#""$R" run -k job --keep-stderr setpriv --reuid 65534 sh -c 'echo no > /dev/stderr && exit 3' 2> /dev/null"#;
     fixture.through("sh", &["-c", script]).done().code(3);
     assert_eq!(kept(&fixture), ["no\n"]);
 }
@@ -128,7 +129,7 @@ fn a_background_process_keeps_its_stderr_but_not_the_lock_or_stdout() {
     let line = "(read x < go; echo late >&2) > /dev/null & echo early >&2; false";
     fixture.fifo("pipe");
     let _reader = fixture.through("sh", &["-c", "cat pipe > all"]).start();
-    let script = format!("x=$($R run -k job --keep-stderr -c '{line}' 2> pipe)");
+    let script = format!(r#"x=$("$R" run -k job --keep-stderr -c '{line}' 2> pipe)"#);
     fixture.through("sh", &["-c", &script]).done().is(1, "");
     assert!(!fixture.is_held("job"));
     assert_eq!(kept(&fixture), ["early\n"]);
@@ -139,7 +140,7 @@ fn a_background_process_keeps_its_stderr_but_not_the_lock_or_stdout() {
 #[test]
 fn a_command_whose_reader_has_left_gets_sigpipe() {
     let fixture = Fixture::new();
-    let script = "$R run -k job --keep-stderr --report report -c 'exec yes >&2' 2>&1 | head -n 1";
+    let script = r#""$R" run -k job --keep-stderr --report report -c 'exec yes >&2' 2>&1 | head -n 1"#;
     fixture.through("sh", &["-c", script]).done().is(0, "y\n");
     assert_eq!(fixture.report()["signal"], 13);
 }
@@ -154,7 +155,7 @@ fn without_a_log_it_says_so() {
 fn the_first_write_after_the_reader_has_left_fails() {
     let fixture = Fixture::new();
     let line = "until [ -e gone ]; do sleep 0.05; done; sleep 1; echo one";
-    let script = format!("$R run -k job --keep-stderr --report report -c '{line}' 2>&1 | (exec <&-; : > gone)");
+    let script = format!(r#""$R" run -k job --keep-stderr --report report -c '{line}' 2>&1 | (exec <&-; : > gone)"#);
     fixture.through("sh", &["-c", &script]).done().is(0, "");
     assert_eq!(fixture.report()["signal"], 13);
 }

@@ -137,9 +137,9 @@ fn each_set_of_keys_is_a_job_of_its_own() {
 #[test]
 fn nested_steps_have_their_own_ids_and_the_outer_id_is_the_outer_runs() {
     let fixture = Fixture::new();
-    let steps =
-        "$R run -k job --once=step echo step && $R run -k job --once=all --attempts=1 echo inner && test -e fixed";
-    let outer = || fixture.through("sh", &["-c", &format!("$R run -k job --once=all -c '{steps}'")]).done();
+    let steps = r#""$R" run -k job --once=step echo step &&
+        "$R" run -k job --once=all --attempts=1 echo inner && test -e fixed"#;
+    let outer = || fixture.through("sh", &["-c", &format!(r#""$R" run -k job --once=all -c '{steps}'"#)]).done();
     outer().is(1, "step\ninner\n");
     fixture.write("fixed", "");
     outer().is(0, "inner\n");
@@ -227,8 +227,10 @@ fn a_run_waits_for_the_result_of_the_last_attempt() {
 fn a_step_that_fails_after_its_nested_run_is_retried() {
     let fixture = Fixture::new();
     kit::needs!(fixture.capabilities().detached);
-    let script = "export RLOCK_CLAIM=$($R acquire -k job)
-        for code in 1 0 0; do CODE=$code $R run -k job --once=a -c '$R run -k job --once=a echo ran; exit $CODE'; done";
+    let script = r#"export RLOCK_CLAIM=$("$R" acquire -k job)
+        for code in 1 0 0; do
+            CODE=$code "$R" run -k job --once=a -c '"$R" run -k job --once=a echo ran; exit $CODE'
+        done"#;
     fixture.through("sh", &["-c", script]).done().is(0, "ran\nran\n");
 }
 
@@ -254,7 +256,7 @@ fn nested_runs_side_by_side_take_turns_at_an_id() {
 #[test]
 fn again_is_never_without_effect_in_silence() {
     let fixture = Fixture::new();
-    let steps = "$R run -k job --once=b echo kept; $R run -k job --once=c ${RLOCK_AGAIN:+--again} echo follows";
+    let steps = r#""$R" run -k job --once=b echo kept; "$R" run -k job --once=c ${RLOCK_AGAIN:+--again} echo follows"#;
     let outer =
         |option| fixture.run("job", &["--skip", "--once=a", option, "-c", steps]).env("R", kit::binary()).done();
     outer("-x").is(0, "kept\nfollows\n");

@@ -128,7 +128,7 @@ fn ctrl_z_may_outlast_the_lease_and_fg_waits_for_the_store() {
     kit::needs!(fixture.capabilities().remembers);
     let terminal = Terminal::open(&fixture);
     fixture.write("beater", beater());
-    terminal.line(&format!("$R run -k job {} perl beater", OPTIONS.join(" ")));
+    terminal.line(&format!(r#""$R" run -k job {} perl beater"#, OPTIONS.join(" ")));
     let tree = Beating::of(&fixture);
     terminal.key("C-z");
     let beats = tree.outlives_lease();

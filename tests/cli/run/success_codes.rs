@@ -49,9 +49,9 @@ fn with_any_other_options_a_listed_code_acts_as_0_does() {
         let options = [random.pick(&OPTIONS[..2]), random.pick(&OPTIONS[2..5]), random.pick(&OPTIONS[5..])];
         let options = options[usize::from(!random.one_in(3))..].join(" ");
         let code = random.pick(&[0, 1, 2, 24, 75, 255]);
-        let inner = random.pick(&["", "$R run -k job"]);
+        let inner = random.pick(&["", r#""$R" run -k job"#]);
         let outcome = |fixture: &Fixture, list: &str, code: u8| {
-            let run = format!("$R run -k job {options} --metrics - {list} {inner} sh -c 'exit {code}'");
+            let run = format!(r#""$R" run -k job {options} --metrics - {list} {inner} sh -c 'exit {code}'"#);
             let done = fixture.through("sh", &["-c", &run]).done();
             let is_result = |line: &&str| line.starts_with("rlock_run_result") || line.starts_with("rlock_run_exit");
             let metrics: Vec<_> = done.stdout.lines().filter(is_result).map(String::from).collect();
@@ -96,8 +96,8 @@ fn a_command_that_was_told_to_stop_has_not_succeeded() {
 fn a_step_with_a_listed_code_is_no_failure() {
     let fixture = Fixture::new();
     kit::needs!(fixture.capabilities().detached);
-    let job =
-        "export RLOCK_CLAIM=$($R acquire -q -k job); $R run -k job --success-codes 1 false; $R release $RLOCK_CLAIM";
+    let job = r#"export RLOCK_CLAIM=$("$R" acquire -q -k job)
+        "$R" run -k job --success-codes 1 false; "$R" release $RLOCK_CLAIM"#;
     fixture.through("bash", &["-ec", job]).done().is(0, "");
     assert_eq!(logged(&fixture, ["event", "code", "command_code"])[0], json!(["step", 0, 1]));
     fixture.rlock(["status", "-q"]).done().is(0, "");

@@ -187,7 +187,7 @@ fn a_timely_exit_is_a_loss_if_the_keeper_kills_a_background_process() {
 
 #[test]
 fn a_timely_exit_is_a_loss_if_the_keeper_kills_a_nested_run_that_it_cannot_pause() {
-    leaves_a_process_to_the_keeper(&["--on-lost", "pause"], &format!("'{}' run -k inner --", program()));
+    leaves_a_process_to_the_keeper(&["--on-lost", "pause"], &format!("{} run -k inner --", kit::quoted(program())));
 }
 
 #[test]

@@ -17,7 +17,7 @@ fn parent_of(pid: &str) -> String {
 fn logger(terminal: &Terminal<impl TestStore>, args: &str) -> (String, String) {
     let fixture = terminal.fixture;
     fixture.write("logger", format!("{LOGS_SIGNALS} exit 5;"));
-    terminal.line(&format!("$R run -k job {args} -- perl logger"));
+    terminal.line(&format!(r#""$R" run -k job {args} -- perl logger"#));
     (fixture.written("pid"), parent_of(&fixture.written("keeper")))
 }
 
@@ -48,7 +48,7 @@ fn ctrl_c_kills_a_command_without_a_handler_and_rlock_too() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);
     // A shell leaves its loop only if the child dies of the signal, not for an exit code.
-    terminal.line("for i in 1 2; do $R run -k job -- sh -c 'echo $$ > pid; exec sleep 100'; echo again; done");
+    terminal.line(r#"for i in 1 2; do "$R" run -k job -- sh -c 'echo $$ > pid; exec sleep 100'; echo again; done"#);
     let pid = fixture.written("pid");
     terminal.key("C-c");
     dies(&pid);
@@ -107,13 +107,13 @@ fn the_command_reads_the_terminal_and_stops_in_the_background_until_fg() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);
     fixture.write("reader", "echo $$ > pid; read -r x; echo \"$x\" > read; exit 4");
-    terminal.line("$R run -k job --ttl 60s -- sh reader");
+    terminal.line(r#""$R" run -k job --ttl 60s -- sh reader"#);
     fixture.written("pid");
     terminal.line("typed");
     assert_eq!(fixture.written("read"), "typed");
     fs::remove_file(fixture.path("read")).unwrap();
     fs::remove_file(fixture.path("pid")).unwrap();
-    terminal.line("$R run -k job --ttl 60s -- sh reader &");
+    terminal.line(r#""$R" run -k job --ttl 60s -- sh reader &"#);
     let pid = fixture.written("pid");
     terminal.shows("rlock: `job`: stopped; the lease ends in ");
     terminal.line("fg; echo rc=$?");
@@ -129,7 +129,7 @@ fn the_command_reads_the_terminal_and_stops_in_the_background_until_fg() {
 fn a_pager_beside_it_keeps_the_terminal() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);
-    terminal.line("$R run -k job -- seq -f 'row %g' 1 100 | less; echo rc=${PIPESTATUS[0]}");
+    terminal.line(r#""$R" run -k job -- seq -f 'row %g' 1 100 | less; echo rc=${PIPESTATUS[0]}"#);
     terminal.shows("row 2");
     fixture.freed("job");
     terminal.key("G");
@@ -145,7 +145,7 @@ fn a_full_screen_program_stops_and_resumes() {
     let terminal = Terminal::open(&fixture);
     let rows: Vec<_> = (1..=300).map(|n| format!("row {n}")).collect();
     fixture.write("rows", rows.join("\n"));
-    terminal.line("$R run -k job --ttl 60s -- less rows");
+    terminal.line(r#""$R" run -k job --ttl 60s -- less rows"#);
     terminal.shows("row 1");
     terminal.key("C-z");
     terminal.shows("[1]+  Stopped");
@@ -166,10 +166,10 @@ fn a_hang_up_ends_the_command_and_frees_the_key() {
         let fixture = Fixture::new();
         fixture.write("script", script);
         let terminal = if leader {
-            Terminal::running(&fixture, "exec $R run -k job -- bash script")
+            Terminal::running(&fixture, r#"exec "$R" run -k job -- bash script"#)
         } else {
             let terminal = Terminal::open(&fixture);
-            terminal.line("$R run -k job -- bash script");
+            terminal.line(r#""$R" run -k job -- bash script"#);
             terminal
         };
         let pid = fixture.written("pid");
@@ -186,13 +186,13 @@ fn a_wait_ends_on_ctrl_c_and_survives_ctrl_z() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);
     let holder = fixture.holder("job", &["--", "sh", "-c", "while ! [ -e go ]; do sleep 0.01; done"]);
-    terminal.line("$R run -k job -- touch wrong");
+    terminal.line(r#""$R" run -k job -- touch wrong"#);
     fixture.waiting("job", 1);
     terminal.key("C-c");
     fixture.waiting("job", 0);
     terminal.line("echo rc=$?");
     terminal.shows("rc=130");
-    terminal.line("$R run -k job -- echo it runs");
+    terminal.line(r#""$R" run -k job -- echo it runs"#);
     fixture.waiting("job", 1);
     terminal.key("C-z");
     terminal.shows("rlock: waiting for `job`: stopped; ");
@@ -225,7 +225,7 @@ fn a_resize_reaches_the_command_once() {
 fn a_job_in_the_background_runs_and_is_waited_for() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);
-    terminal.line("$R run -k job -- sh -c 'echo ran; exit 3' & wait $!; echo rc=$?");
+    terminal.line(r#""$R" run -k job -- sh -c 'echo ran; exit 3' & wait $!; echo rc=$?"#);
     terminal.shows("rc=3");
     assert!(terminal.screen().lines().any(|line| line == "ran"), "{}", terminal.screen());
     assert!(!fixture.is_held("job"));
@@ -237,10 +237,10 @@ fn a_script_with_job_control_runs_it_in_foreground_and_background() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);
     // With job control each command has its own group, and the foreground one gets the terminal.
-    let script = "set -m; $R run -k job -- sh -c 'exit 4' & wait $!; echo first=$?; \
-        $R run -k job -- sh -c 'read -r x; echo got $x; exit 5'; echo second=$?; \
-        $R run -k job -- sleep 100 & kill -TERM %%; wait $!; echo third=$?; \
-        $R run -k job -- sh -c 'echo $$ > pid; exec sleep 100'; echo again";
+    let script = "set -m; \"$R\" run -k job -- sh -c 'exit 4' & wait $!; echo first=$?; \
+        \"$R\" run -k job -- sh -c 'read -r x; echo got $x; exit 5'; echo second=$?; \
+        \"$R\" run -k job -- sleep 100 & kill -TERM %%; wait $!; echo third=$?; \
+        \"$R\" run -k job -- sh -c 'echo $$ > pid; exec sleep 100'; echo again";
     fixture.write("script", script);
     terminal.line("bash script; echo rc=$?");
     terminal.shows("first=4");
@@ -288,7 +288,7 @@ fn after_a_kill_the_terminal_is_restored_and_the_message_is_visible() {
         let terminal = Terminal::open(&fixture);
         terminal.line("echo before");
         fixture.write("draws", format!("trap '' TERM; {DRAWS} echo $$ > pid; sleep 100"));
-        terminal.line(&format!("$R run -k job --kill-after 200ms {args} -- sh draws; echo rc=$?"));
+        terminal.line(&format!(r#""$R" run -k job --kill-after 200ms {args} -- sh draws; echo rc=$?"#));
         fixture.written("pid");
         if code == 79 {
             terminal.shows("full screen");
@@ -310,7 +310,7 @@ fn after_a_kill_the_terminal_is_restored_and_the_message_is_visible() {
 fn terminal_settings_survive_a_normal_exit() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);
-    terminal.line("$R run -k job -- stty -echo; stty -a > modes; echo >> modes");
+    terminal.line(r#""$R" run -k job -- stty -echo; stty -a > modes; echo >> modes"#);
     until("stty has written", || fixture.lines("modes").last()?.is_empty().then_some(()));
     assert!(fixture.lines("modes").iter().any(|line| line.contains("-echo ")), "{:?}", fixture.lines("modes"));
 }
@@ -320,7 +320,7 @@ fn terminal_settings_survive_a_normal_exit() {
 fn a_background_job_leaves_the_foreground_programs_terminal_alone() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);
-    terminal.line("$R run -k job -- sleep 100 &");
+    terminal.line(r#""$R" run -k job -- sleep 100 &"#);
     let holder = fixture.held("job").id;
     let line = format!("{DRAWS} echo > up; until [ -e go ]; do sleep 0.01; done; stty -a > at; echo >> at");
     fixture.write("draws", line);
@@ -343,7 +343,7 @@ fn the_shell_sees_why_a_background_job_stopped() {
     for (line, state) in
         [("read -r x; echo got $x", "(tty input)"), ("stty tostop; echo said; read -r x", "(tty output)")]
     {
-        terminal.line(&format!("$R run -k job --ttl 60s -- sh -c '{line}' & wait; jobs -l"));
+        terminal.line(&format!(r#""$R" run -k job --ttl 60s -- sh -c '{line}' & wait; jobs -l"#));
         terminal.shows(&format!(" Stopped {state} "));
         terminal.line("fg; echo rc=$?");
         terminal.line("typed");

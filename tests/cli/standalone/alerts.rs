@@ -34,7 +34,7 @@ impl Host {
     fn command(&self, time: &str, line: &str) -> Cmd {
         let now = humantime::parse_rfc3339(&format!("2027-{}:01Z", time.replace(' ', "T"))).unwrap();
         let config = self.fixture.path("config.toml");
-        let command = self.fixture.through("sh", &["-c", &line.replace("rlock ", "$R ")]).env("TZ", "UTC");
+        let command = self.fixture.through("sh", &["-c", &line.replace("rlock ", r#""$R" "#)]).env("TZ", "UTC");
         let command = if config.exists() { command.env("RLOCK_CONFIG", config) } else { command };
         self.clocks.at(ms(now.duration_since(UNIX_EPOCH).unwrap()), command)
     }

@@ -76,7 +76,7 @@ fn a_damaged_record_hides_no_other_key() {
 fn a_watch_leaves_the_others_on_the_terminal() {
     let fixture = damaged("bad", "keys", overwrite);
     let terminal = Terminal::open(&fixture);
-    terminal.line("$R list --watch; echo code $?");
+    terminal.line(r#""$R" list --watch; echo code $?"#);
     terminal.shows("code 78");
     let screen = terminal.screen();
     assert!(screen.contains("zebra") && screen.contains("`bad` is not shown"), "{screen}");

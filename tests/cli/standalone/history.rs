@@ -88,7 +88,7 @@ fn a_log_that_cannot_be_written_does_not_affect_the_lock() {
     let fixture = Fixture::<Directory>::new();
     for damage in ["true", "echo junk > job", "rm job; mkfifo job", "rm job; ln -s ../../target job", "true"] {
         fixture
-            .run("job", &["-n", "-c", &format!("cd {}/logs; {damage}", fixture.store.path().display())])
+            .run("job", &["-n", "-c", &format!("cd {}/logs; {damage}", kit::quoted(fixture.store.path()))])
             .done()
             .is(0, "");
     }
@@ -138,10 +138,10 @@ fn dead_waiters_behind_a_live_one_do_not_count_for_max_queue() {
 #[ignore = "needs tmux"]
 fn stats_adds_up_and_fits_eighty_columns() {
     let fixture = Fixture::<Directory>::new();
-    fixture.through("sh", &["-c", "$R release $($R acquire -k job:backup)"]).done().is(0, "");
+    fixture.through("sh", &["-c", r#""$R" release $("$R" acquire -k job:backup)"#]).done().is(0, "");
     let terminal = Terminal::open(&fixture);
     terminal.resize(80, 24);
-    terminal.line("$R stats");
+    terminal.line(r#""$R" stats"#);
     terminal.shows("job:backup  1     0   0       0     0     0       1 ");
     terminal.shows("KEY         HELD p50/p90/max");
 }
@@ -168,7 +168,7 @@ fn stats_over_a_thousand_full_logs_takes_few_round_trips_and_can_be_interrupted(
     fixture.redis::<()>(&["EVAL", copy, "0"]);
     fixture.redis::<()>(&["CONFIG", "RESETSTAT"]);
     let began = BootInstant::now();
-    let done = fixture.through("bash", &["-c", "time $R stats 'k*' > table"]).done().code(0);
+    let done = fixture.through("bash", &["-c", r#"time "$R" stats 'k*' > table"#]).done().code(0);
     let took = BootInstant::now().since(began);
     let reads: u64 = fixture.redis::<redis::InfoDict>(&["INFO", "stats"]).get("total_reads_processed").unwrap();
     println!("{took:?}, {reads} requests; {}", done.stderr);
@@ -179,7 +179,7 @@ fn stats_over_a_thousand_full_logs_takes_few_round_trips_and_can_be_interrupted(
     let proxy = Proxy::before(fixture.server().port());
     let terminal = Terminal::open(&fixture);
     proxy.set(Way::Slow(Duration::from_millis(100)), Way::Open);
-    terminal.line(&format!("$R stats --url {}", proxy.url()));
+    terminal.line(&format!(r#""$R" stats --url {}"#, proxy.url()));
     terminal.shows("of 1001 logs");
     fixture.server().freeze();
     terminal.key("C-c");
@@ -196,7 +196,7 @@ fn a_watch_follows_locks_the_window_and_the_store_and_leaves_the_terminal_clean(
     let terminal = Terminal::open(&fixture);
     let modes = || terminal.tmux(&["display", "-p", "#{alternate_on} #{cursor_flag}"]).stdout;
     terminal.resize(80, 24);
-    terminal.line(&format!("$R list --watch --url {}", server.url()));
+    terminal.line(&format!(r#""$R" list --watch --url {}"#, server.url()));
     terminal.shows(" 0 held");
     assert_eq!(modes(), "1 0\n");
     let mut store = kit::open(&server.url()).0;
@@ -232,14 +232,14 @@ fn a_watch_follows_locks_the_window_and_the_store_and_leaves_the_terminal_clean(
     terminal.line("echo $? > code");
     terminal.wrote("code", &["130"]);
     assert!(modes() == "0 1\n" && !terminal.scrollback().contains("WAITERS"));
-    terminal.line("$R inspect --watch job");
+    terminal.line(r#""$R" inspect --watch job"#);
     terminal.shows("  free");
 }
 
 #[test]
 fn a_watch_without_a_terminal_prints_each_change_once_and_ends_with_its_reader() {
     let fixture = Fixture::<Directory>::new();
-    let lines = ["exec $R inspect --watch job > text", "exec $R list --watch --json > json"];
+    let lines = [r#"exec "$R" inspect --watch job > text"#, r#"exec "$R" list --watch --json > json"#];
     let _watches = lines.map(|line| fixture.through("sh", &["-c", line]).start());
     let printed =
         |count| until("both print", || [fixture.lines("text").len(), fixture.lines("json").len() + 1] == [count; 2]);
@@ -255,7 +255,7 @@ fn a_watch_without_a_terminal_prints_each_change_once_and_ends_with_its_reader()
     let json = fixture.reports("json");
     assert!(text[1].contains("job  held by") && text[2].ends_with("job  free"), "{text:?}");
     assert_eq!([&json[0]["free"], &json[1]["free"]], [false, true]);
-    fixture.through("sh", &["-c", "$R inspect --watch job | head -n1"]).done().code(0);
+    fixture.through("sh", &["-c", r#""$R" inspect --watch job | head -n1"#]).done().code(0);
 }
 
 #[test]
@@ -266,7 +266,7 @@ fn the_examples_of_the_manual_work() {
     let [config] = manual::blocks(&page, "toml")[..] else { panic!("a config file has no test") };
     let [switch, export] = manual::blocks(&page, "crontab")[..] else { panic!("a crontab has no test") };
     fixture.write("config", config);
-    let mut script = "set -e; ln -s $R rlock; ln -s /bin/true backup; PATH=$PWD:$PATH\n".to_owned();
+    let mut script = "set -e; ln -s \"$R\" rlock; ln -s /bin/true backup; PATH=$PWD:$PATH\n".to_owned();
     for line in switch.lines().chain(export.lines()).filter(|line| !line.contains('=')) {
         let command = line.split_whitespace().skip(5).collect::<Vec<_>>().join(" ");
         writeln!(script, "{}", command.replace("/var/lib/prometheus/node-exporter/", "")).unwrap();

@@ -216,7 +216,7 @@ fn a_record_that_cannot_be_read_is_not_taken_for_none() {
         fixture.run("job", &["--once=a", "true"]).done().is(0, "");
         let path = fixture.store.path().join("once/job");
         fs::write(&path, damage).unwrap();
-        fixture.run("job", &["--once=a", "echo"]).done().assert_only_message(78, &format!("rm {}", path.display()));
+        fixture.run("job", &["--once=a", "echo"]).done().assert_only_message(78, &format!("rm {}", kit::quoted(&path)));
         assert_eq!(fs::read_to_string(path).unwrap(), damage);
     }
 }

@@ -12,8 +12,8 @@ const KEY: &str = "job:reports:europe";
 fn busy_fixture() -> Fixture<Directory> {
     let fixture = Fixture::new();
     let script = format!(
-        "hostname {HOST}; take() {{ $R acquire -k {KEY} --ttl 2h --label 'nightly export of all regions'; }}; take; \
-         $R force-release -y --reason 'the export hangs on a mount that has gone away' {KEY}; take"
+        "hostname {HOST}; take() {{ \"$R\" acquire -k {KEY} --ttl 2h --label 'nightly export of all regions'; }}; \
+         take; \"$R\" force-release -y --reason 'the export hangs on a mount that has gone away' {KEY}; take"
     );
     fixture.through("unshare", &["--uts", "sh", "-ec", &script]).done().code(0);
     fixture
@@ -22,7 +22,7 @@ fn busy_fixture() -> Fixture<Directory> {
 /// What `rlock` with these arguments prints on a terminal of 80 columns.
 #[track_caller]
 fn on_terminal(fixture: &Fixture<Directory>, args: &str) -> String {
-    raw(fixture, &format!("stty cols 80 rows 24; NO_COLOR=1 $R {args}"), 0).replace('\r', "")
+    raw(fixture, &format!(r#"stty cols 80 rows 24; NO_COLOR=1 "$R" {args}"#), 0).replace('\r', "")
 }
 
 #[test]
@@ -54,7 +54,8 @@ fn a_watch_keeps_its_numbers_and_q_leaves_it() {
     let terminal = Terminal::open(&fixture);
     terminal.resize(80, 24);
     for (args, last) in [("list", "1h59m  0"), (&*format!("inspect {KEY}"), "regions)")] {
-        terminal.line(&format!("clear; stty -g > modes; $R {args} --watch; echo left $? $(stty -g | cmp - modes)"));
+        terminal
+            .line(&format!(r#"clear; stty -g > modes; "$R" {args} --watch; echo left $? $(stty -g | cmp - modes)"#));
         terminal.shows(last);
         terminal.key("q");
         assert_eq!(terminal.shows("left 0").trim(), "left 0");
@@ -84,7 +85,7 @@ fn history_names_its_time_zone() {
     for (zone, name) in [("UTC0", "UTC"), ("IST-5:30", "UTC+05:30"), ("NST3:30", "UTC-03:30")] {
         let piped = fixture.rlock(["history", "job"]).env("TZ", zone).done().code(0).stdout;
         assert!(piped.lines().next().unwrap().ends_with(&format!("DETAILS  (TIME is in {name})")), "{piped}");
-        let shown = raw(&fixture, &format!("TZ={zone} $R history job"), 0);
+        let shown = raw(&fixture, &format!(r#"TZ={zone} "$R" history job"#), 0);
         assert!(shown.starts_with(&format!("TIME ({name}) ")), "{shown}");
     }
 }
@@ -100,7 +101,8 @@ fn hosts_that_differ_only_at_the_end_stay_distinct() {
         let fixture = Fixture::<Directory>::new();
         for (at, host) in hosts.iter().enumerate() {
             let script = format!(
-                "hostname {host}; $R run -k {KEY}:{at} false || $R acquire -k {KEY}:{at} --ttl 2h --label 'nightly export'"
+                r#"hostname {host}; "$R" run -k {KEY}:{at} false ||
+                "$R" acquire -k {KEY}:{at} --ttl 2h --label 'nightly export'"#
             );
             fixture.through("unshare", &["--uts", "sh", "-ec", &script]).done().code(0);
         }
@@ -119,7 +121,7 @@ fn hosts_that_differ_only_at_the_end_stay_distinct() {
 #[ignore = "needs tmux"]
 fn a_watched_local_store_has_no_hint_about_other_programs() {
     let fixture = kit::Fixture::<kit::Directory>::new();
-    let terminal = crate::cli::support::tmux::Terminal::running(&fixture, "$R list --watch");
+    let terminal = crate::cli::support::tmux::Terminal::running(&fixture, r#""$R" list --watch"#);
     let screen = terminal.shows("no key is held or awaited");
     assert!(!screen.contains("other programs"), "{screen}");
 }

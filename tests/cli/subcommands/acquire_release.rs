@@ -88,13 +88,13 @@ fn every_format_carries_the_claim_the_key_and_the_token() {
     kit::needs!(fixture.capabilities().detached);
     for key in ["job", "-it's a,b@c %41 $(touch wrong) `x` \"\\ 鍵"] {
         let script = |line: &str| {
-            let line = format!("{line}; $R run -n --key=\"$0\" printenv RLOCK_CLAIM RLOCK_KEY RLOCK_TOKEN");
+            let line = format!(r#"{line}; "$R" run -n --key="$0" printenv RLOCK_CLAIM RLOCK_KEY RLOCK_TOKEN"#);
             fixture.through("sh", &["-ec", &line, key]).done().code(0).stdout
         };
         let show = "printenv RLOCK_CLAIM RLOCK_KEY RLOCK_TOKEN";
         for import in [
-            "eval \"$($R acquire --key=\"$0\" --format sh)\"",
-            "$R acquire --key=\"$0\" --format env > env; while read -r line; do export \"$line\"; done < env",
+            r#"eval "$("$R" acquire --key="$0" --format sh)""#,
+            r#""$R" acquire --key="$0" --format env > env; while read -r line; do export "$line"; done < env"#,
         ] {
             let out = script(&format!("{import}; {show}"));
             let claim = out.lines().next().unwrap();
@@ -113,10 +113,10 @@ fn claims_add_up_in_the_environment_and_one_argument_releases_them_all() {
     let fixture = Fixture::new();
     kit::needs!(fixture.capabilities().detached);
     kit::needs!(fixture.takes("-s"));
-    let line = "eval \"$($R acquire -k b -k a --format sh)\"; echo \"$RLOCK_KEY\"; \
-                eval \"$($R acquire -s -k c --format sh)\"; echo ${RLOCK_TOKEN-unset}; \
-                $R run -n -s -k a -k b -k c -k d true; $R renew $RLOCK_CLAIM; $R release $RLOCK_CLAIM; \
-                eval \"$($R acquire -k a --format sh)\"; $R renew $RLOCK_CLAIM; $R release $RLOCK_CLAIM";
+    let line = "eval \"$(\"$R\" acquire -k b -k a --format sh)\"; echo \"$RLOCK_KEY\"; \
+                eval \"$(\"$R\" acquire -s -k c --format sh)\"; echo ${RLOCK_TOKEN-unset}; \
+                \"$R\" run -n -s -k a -k b -k c -k d true; \"$R\" renew $RLOCK_CLAIM; \"$R\" release $RLOCK_CLAIM; \
+                eval \"$(\"$R\" acquire -k a --format sh)\"; \"$R\" renew $RLOCK_CLAIM; \"$R\" release $RLOCK_CLAIM";
     fixture.through("sh", &["-ec", line]).done().is(0, "a\nb\nunset\n");
     assert_eq!(fixture.keys(), [""; 0]);
     // Runners reject a file with a line that is not an assignment.
@@ -204,7 +204,7 @@ fn a_claim_that_cannot_be_printed_is_released() {
     let fixture = Fixture::new();
     kit::needs!(fixture.capabilities().detached);
     fixture.fifo("pipe");
-    for line in ["$R acquire -k job > /dev/full", "exec 3<> pipe 4> pipe 3<&-; $R acquire -k job >&4"] {
+    for line in [r#""$R" acquire -k job > /dev/full"#, r#"exec 3<> pipe 4> pipe 3<&-; "$R" acquire -k job >&4"#] {
         let done = fixture.through("sh", &["-c", line]).done();
         assert!(!done.status.success() && !fixture.is_held("job"), "{line}: {done:?}");
     }
@@ -269,7 +269,8 @@ fn a_release_that_may_not_wait_names_the_adopter_and_leaves_every_claim_intact()
     // The config file's `nonblock` is about taking keys.
     fixture.write("config", "nonblock = true");
     let waiting = ["--config=config", "-w1h"].map(|option| {
-        let release = fixture.through("sh", &["-c", "exec $R release \"$0\" $1 2> stderr$0", option, &claims]).start();
+        let release =
+            fixture.through("sh", &["-c", r#"exec "$R" release "$0" $1 2> stderr$0"#, option, &claims]).start();
         assert!(fixture.written(&format!("stderr{option}")).contains("waiting for the runs"));
         release
     });
@@ -303,7 +304,7 @@ fn patterns_match_characters() {
 fn a_release_under_a_running_command_is_refused() {
     let fixture = Fixture::new();
     kit::needs!(fixture.capabilities().detached);
-    let line = "$R release $RLOCK_CLAIM; code=$?; $R ttl job > /dev/null && exit $code";
+    let line = r#""$R" release $RLOCK_CLAIM; code=$?; "$R" ttl job > /dev/null && exit $code"#;
     let run = || fixture.run("job", &["-c", line]).env("R", program());
     run().done().assert_only_message(64, "`job`");
     let claim = acquire(&fixture, &[]);
@@ -395,8 +396,9 @@ fn force_release_need_not_wait_for_the_lease_once_the_adopters_have_ended() {
 #[test]
 fn a_released_claim_is_not_carried_into_the_next_acquire() {
     kit::needs!(Fixture::new().capabilities().detached);
-    let take = r#"eval "$($R acquire -k job --format sh)""#;
-    let line = format!("{take}; $R release $RLOCK_CLAIM; {take}; $R renew $RLOCK_CLAIM && $R release $RLOCK_CLAIM");
+    let take = r#"eval "$("$R" acquire -k job --format sh)""#;
+    let line =
+        format!(r#"{take}; "$R" release $RLOCK_CLAIM; {take}; "$R" renew $RLOCK_CLAIM && "$R" release $RLOCK_CLAIM"#);
     Fixture::new().through("sh", &["-c", &line]).done().is(0, "");
 }
 

@@ -5,106 +5,106 @@ use serde_json::Value;
 
 use super::Fixture;
 
-/// `$RUN` is the run in question, on the key `$K`. `hold` keeps a key busy by a run that is not logged.
+/// `RUN` is the run in question, on the key `$K`. `hold` keeps a key busy by a run that is not logged.
 const PRELUDE: &str = r#"
-RUN="$R run -k $K --report $K.json --metrics $K.prom"
+alias RUN='"$R" run -k $K --report $K.json --metrics $K.prom'
 SLEEP='touch $K.up; exec sleep 600'
 hold() {
-    $R run -k ${1:-$K} --log-entries 0 sleep 600 & holder=$!
+    "$R" run -k ${1:-$K} --log-entries 0 sleep 600 & holder=$!
     trap 'kill $holder; wait $holder || true' EXIT
-    await $R ttl ${1:-$K}
+    await "$R" ttl ${1:-$K}
 }
 await() { until "$@"; do sleep 0.02; done; }
 up() { await test -e $K.up; }
-is_free() { ! $R ttl $K; }
+is_free() { ! "$R" ttl $K; }
 "#;
 
 /// A way to end: the key, the script, the result, and the cause.
 type Case = (&'static str, &'static str, &'static str, Option<&'static str>);
 
 const CASES: &[Case] = &[
-    ("success", "$RUN true", "succeeded", None),
-    ("reader", "$RUN -s true", "succeeded", None),
-    ("kept", "$RUN --hold-at-least 1s true", "succeeded", None),
-    ("once", "$RUN --once a true", "succeeded", None),
-    ("nested-failure", "$RUN -c '$R run -k $K false; true'", "succeeded", None),
-    ("failure", "$RUN false", "failed", None),
-    ("own-75", "$RUN -c 'exit 75'", "failed", None),
-    ("failing-reader", "$RUN -s false", "failed", None),
-    ("kept-failure", "$RUN --hold-at-least 1s false", "failed", None),
-    ("crash", "$RUN -c 'kill -9 $$'", "failed", None),
-    ("overrun", r#"$RUN --max-runtime 0.2 -c 'trap "exit 0" TERM; sleep 600'"#, "failed", None),
-    ("not-found", "$RUN no-such-command", "failed", None),
-    ("not-executable", "touch $K.sh; $RUN ./$K.sh", "failed", None),
-    ("bad-interpreter", "echo '#!/no/such' > $K.sh; chmod +x $K.sh; $RUN ./$K.sh", "failed", None),
-    ("keeper-killed", "$RUN -c 'kill -9 $PPID; sleep 600'", "failed", None),
-    ("stopped", r#"$RUN -c "$SLEEP" & up; kill $!; wait"#, "failed", Some("stopped")),
+    ("success", "RUN true", "succeeded", None),
+    ("reader", "RUN -s true", "succeeded", None),
+    ("kept", "RUN --hold-at-least 1s true", "succeeded", None),
+    ("once", "RUN --once a true", "succeeded", None),
+    ("nested-failure", r#"RUN -c '"$R" run -k $K false; true'"#, "succeeded", None),
+    ("failure", "RUN false", "failed", None),
+    ("own-75", "RUN -c 'exit 75'", "failed", None),
+    ("failing-reader", "RUN -s false", "failed", None),
+    ("kept-failure", "RUN --hold-at-least 1s false", "failed", None),
+    ("crash", "RUN -c 'kill -9 $$'", "failed", None),
+    ("overrun", r#"RUN --max-runtime 0.2 -c 'trap "exit 0" TERM; sleep 600'"#, "failed", None),
+    ("not-found", "RUN no-such-command", "failed", None),
+    ("not-executable", "touch $K.sh; RUN ./$K.sh", "failed", None),
+    ("bad-interpreter", "echo '#!/no/such' > $K.sh; chmod +x $K.sh; RUN ./$K.sh", "failed", None),
+    ("keeper-killed", "RUN -c 'kill -9 $PPID; sleep 600'", "failed", None),
+    ("stopped", r#"RUN -c "$SLEEP" & up; kill $!; wait"#, "failed", Some("stopped")),
     (
         "stopped-with-0",
-        r#"$RUN -c 'trap "exit 0" TERM; touch $K.up; sleep 600 & wait' & up; kill $!; wait"#,
+        r#"RUN -c 'trap "exit 0" TERM; touch $K.up; sleep 600 & wait' & up; kill $!; wait"#,
         "failed",
         Some("stopped"),
     ),
     (
         "tree-stopped",
-        "$RUN -v --hold-tree -c 'sleep 600 &' 2> $K.err & await grep -q exited $K.err; kill $!; wait",
+        "RUN -v --hold-tree -c 'sleep 600 &' 2> $K.err & await grep -q exited $K.err; kill $!; wait",
         "failed",
         Some("stopped"),
     ),
     (
         "parent-died",
-        r#"($RUN --die-with-parent -c 'trap "exit 0" TERM; touch $K.up; sleep 600 & wait' & up); await test -e $K.prom"#,
+        r#"(RUN --die-with-parent -c 'trap "exit 0" TERM; touch $K.up; sleep 600 & wait' & up); await test -e $K.prom"#,
         "failed",
         Some("stopped"),
     ),
-    ("interrupted", "hold; $RUN true 2> $K.err & await grep -q waiting $K.err; kill $!; wait $!", "failed", None),
+    ("interrupted", "hold; RUN true 2> $K.err & await grep -q waiting $K.err; kill $!; wait $!", "failed", None),
     (
         "interrupted-early",
-        "$RUN -v --jitter 24h true 2> $K.err & await grep -q jitter $K.err; kill $!; wait",
+        "RUN -v --jitter 24h true 2> $K.err & await grep -q jitter $K.err; kill $!; wait",
         "failed",
         None,
     ),
-    ("timeout", "hold; $RUN -w 1 true", "busy", Some("timed_out")),
-    ("timeout-with-0", "hold; $RUN -w 1 -E 0 true", "busy", Some("timed_out")),
-    ("timeout-on-later-key", "hold z; $RUN -k z -w 1 true", "busy", Some("timed_out")),
-    ("timeout-on-earlier-key", "hold a; $RUN -k a -w 1 true", "busy", Some("timed_out")),
-    ("skip", "hold; $RUN --skip true", "busy", None),
-    ("nonblock", "hold; $RUN -n true", "busy", None),
-    ("skip-on-other-key", "hold y; $RUN -k y --skip true", "busy", None),
+    ("timeout", "hold; RUN -w 1 true", "busy", Some("timed_out")),
+    ("timeout-with-0", "hold; RUN -w 1 -E 0 true", "busy", Some("timed_out")),
+    ("timeout-on-later-key", "hold z; RUN -k z -w 1 true", "busy", Some("timed_out")),
+    ("timeout-on-earlier-key", "hold a; RUN -k a -w 1 true", "busy", Some("timed_out")),
+    ("skip", "hold; RUN --skip true", "busy", None),
+    ("nonblock", "hold; RUN -n true", "busy", None),
+    ("skip-on-other-key", "hold y; RUN -k y --skip true", "busy", None),
     (
         "no-attempts",
-        "$R run -k $K --log-entries 0 --once a false; $RUN --once a --attempts 1 true",
+        r#""$R" run -k $K --log-entries 0 --once a false; RUN --once a --attempts 1 true"#,
         "busy",
         Some("no_attempts_left"),
     ),
     (
         "superseded",
-        "$R run -k $K --log-entries 0 --supersede=2 true; $RUN --supersede=1 true",
+        r#""$R" run -k $K --log-entries 0 --supersede=2 true; RUN --supersede=1 true"#,
         "busy",
         Some("superseded"),
     ),
     (
         "displaced",
-        "hold; $RUN --supersede true 2> $K.err & await grep -q waiting $K.err
-         $R run -k $K --log-entries 0 --supersede -w 1 true; wait $!",
+        r#"hold; RUN --supersede true 2> $K.err & await grep -q waiting $K.err
+         "$R" run -k $K --log-entries 0 --supersede -w 1 true; wait $!"#,
         "busy",
         Some("superseded"),
     ),
-    ("done", "$R run -k $K --log-entries 0 --once a true; $RUN --once a true", "already_done", None),
-    ("forced", r#"$RUN -c "$SLEEP" & up; $R force-release -y $K; wait"#, "force_released", None),
-    ("forced-now", r#"$RUN -c "$SLEEP" & up; $R force-release -y --now $K; wait"#, "force_released", None),
-    ("frozen", r#"$RUN --ttl 6s -c "$SLEEP" & up; kill -STOP $!; await is_free; kill -CONT $!; wait"#, "lost", None),
+    ("done", r#""$R" run -k $K --log-entries 0 --once a true; RUN --once a true"#, "already_done", None),
+    ("forced", r#"RUN -c "$SLEEP" & up; "$R" force-release -y $K; wait"#, "force_released", None),
+    ("forced-now", r#"RUN -c "$SLEEP" & up; "$R" force-release -y --now $K; wait"#, "force_released", None),
+    ("frozen", r#"RUN --ttl 6s -c "$SLEEP" & up; kill -STOP $!; await is_free; kill -CONT $!; wait"#, "lost", None),
     (
         "frozen-with-0",
-        "$RUN --ttl 6s --on-lost warn -c 'touch $K.up; until grep -q lost $K.err; do sleep 0.02; done' 2> $K.err &
-         up; kill -STOP $!; await is_free; $R run -k $K --log-entries 0 true; kill -CONT $!; wait",
+        r#"RUN --ttl 6s --on-lost warn -c 'touch $K.up; until grep -q lost $K.err; do sleep 0.02; done' 2> $K.err &
+         up; kill -STOP $!; await is_free; "$R" run -k $K --log-entries 0 true; kill -CONT $!; wait"#,
         "lost",
         None,
     ),
     // These cannot write a report.
-    ("killed", r#"$R run -k $K --ttl 6s -c "$SLEEP" & up; kill -9 $!; await is_free"#, "lost", None),
-    ("no-report", "$R run -k $K --report no/such/file true", "failed", None),
-    ("abandoned", "$R acquire -k $K --ttl 2s; await is_free", "lost", None),
+    ("killed", r#""$R" run -k $K --ttl 6s -c "$SLEEP" & up; kill -9 $!; await is_free"#, "lost", None),
+    ("no-report", r#""$R" run -k $K --report no/such/file true"#, "failed", None),
+    ("abandoned", r#""$R" acquire -k $K --ttl 2s; await is_free"#, "lost", None),
 ];
 
 const RESULTS: [&str; 6] = ["succeeded", "failed", "busy", "lost", "force_released", "already_done"];
@@ -194,7 +194,7 @@ fn all_outputs_agree_and_only_a_success_hides_a_failure() {
     let is_possible = |(_, script, ..): &&Case| {
         let is_detached = script.contains("acquire") || script.contains("--hold-at-least");
         (!is_detached || fixture.capabilities().detached)
-            && (!script.contains("$RUN -s") || fixture.takes("-s"))
+            && (!script.contains("RUN -s") || fixture.takes("-s"))
             && (!script.contains("--supersede") || fixture.options().supersede)
     };
     let all: Vec<_> = CASES.iter().filter(is_possible).copied().collect();
@@ -205,7 +205,7 @@ fn all_outputs_agree_and_only_a_success_hides_a_failure() {
             run.done();
         }
     }
-    let has_report = |(_, script, ..): &Case| script.contains("$RUN");
+    let has_report = |(_, script, ..): &Case| script.contains("RUN");
     for ending in &all {
         assert_store_agrees(&fixture, ending);
         if has_report(ending) {
@@ -214,15 +214,15 @@ fn all_outputs_agree_and_only_a_success_hides_a_failure() {
     }
     for ending @ &(key, ..) in all.iter().filter(|ending| is_failure(ending)) {
         // Each of these would push the failure's entry out of a log this short.
-        let hide = "hold; $RUN --log-entries=2 --skip true; $RUN --log-entries=2 -n true";
+        let hide = "hold; RUN --log-entries=2 --skip true; RUN --log-entries=2 -n true";
         start(&fixture, key, hide).done();
         if key != "failing-reader" && fixture.takes("-s") {
-            start(&fixture, key, "$RUN --log-entries=2 -s true").done().code(0);
+            start(&fixture, key, "RUN --log-entries=2 -s true").done().code(0);
         }
         assert_eq!(shows_failure(&fixture, key), [true; 4], "{key}");
         assert_eq!(file_shows_failure(&fixture, key), has_report(ending), "{key}");
         fixture.rlock(["check", key, "--max-age=1h"]).done().code(1);
-        start(&fixture, key, "$RUN --log-entries=2 true").done().code(0);
+        start(&fixture, key, "RUN --log-entries=2 true").done().code(0);
         // Only `history --failed` still has it.
         assert_eq!(shows_failure(&fixture, key), [true, false, false, false], "{key}");
         assert!(!file_shows_failure(&fixture, key), "{key}");
@@ -232,10 +232,10 @@ fn all_outputs_agree_and_only_a_success_hides_a_failure() {
 #[test]
 fn a_success_that_is_reported_late_hides_no_later_failure() {
     let fixture = Fixture::new();
-    let script = "
-        $RUN --ttl 6s --once a -c 'touch $K.up; until [ -e $K.end ]; do sleep 0.02; done' &
+    let script = r#"
+        RUN --ttl 6s --once a -c 'touch $K.up; until [ -e $K.end ]; do sleep 0.02; done' &
         up; kill -STOP $!; touch $K.end; await is_free
-        $R run -k $K --once a false; kill -CONT $!; wait";
+        "$R" run -k $K --once a false; kill -CONT $!; wait"#;
     start(&fixture, "job", script).done();
     let report = fixture.reports("job.json").remove(0);
     assert!(report["result"] == "succeeded" && report["recorded"] == false, "{report}");

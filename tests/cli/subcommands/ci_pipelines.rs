@@ -26,7 +26,7 @@ fn always_releases(pipeline: &Pipeline, wrapper: &[&str]) {
         fixture.write("then", then);
         fixture.through("sh", &["-c", "install work migrate.sh; install work deploy.sh"]).done().is(0, "");
         if works == 0 {
-            fixture.write("rlock", format!("#!/bin/sh\n[ $1 != acquire ] && exec '{}' \"$@\"\n", program()));
+            fixture.write("rlock", format!("#!/bin/sh\n[ $1 != acquire ] && exec {} \"$@\"\n", kit::quoted(program())));
             fixture.through("install", &["-D", "rlock", "bin/rlock"]).done().is(0, "");
         }
         assert_eq!(play(&fixture, pipeline, wrapper), works == 2, "{then}");

@@ -12,7 +12,7 @@ use crate::cli::support::tmux::raw;
 
 /// These fields of each line that rlock prints.
 fn fields<const N: usize>(fixture: &Fixture, line: &str, names: [&str; N]) -> Value {
-    fixture.through("sh", &["-c", &format!("$R {line} --json > output")]).done().code(0);
+    fixture.through("sh", &["-c", &format!(r#""$R" {line} --json > output"#)]).done().code(0);
     fixture.reports("output").iter().map(|entry| json!(names.map(|name| &entry[name])[..])).collect()
 }
 
@@ -31,8 +31,8 @@ fn with_metrics() -> Fixture {
 #[test]
 fn successes_do_not_push_out_the_last_twenty_failures() {
     let fixture = Fixture::new();
-    script(&fixture, "for code in $(seq 22); do $R run -k job -c \"exit $code\"; done");
-    script(&fixture, "for turn in $(seq 40); do $R run -k job true; done");
+    script(&fixture, r#"for code in $(seq 22); do "$R" run -k job -c "exit $code"; done"#);
+    script(&fixture, r#"for turn in $(seq 40); do "$R" run -k job true; done"#);
     let codes: Vec<_> = (3..=22).map(|code| [code]).collect();
     assert_eq!(fields(&fixture, "history --failed job", ["code"]), json!(codes));
     assert_eq!(fields(&fixture, "stats", ["failed", "succeeded", "cut_off"]), json!([[0, 21, 41]]));
@@ -48,7 +48,7 @@ fn steps_are_logged_and_their_job_counts_once() {
         // One shell, since only the user who acquired can adopt.
         let steps: Vec<_> = steps.iter().map(|(line, code)| format!("{line}; [ $? = {code} ] || exit 1")).collect();
         let steps = steps.join("; ");
-        let job = format!("export RLOCK_CLAIM=$($R acquire -q -k job); {steps}; $R release $RLOCK_CLAIM");
+        let job = format!(r#"export RLOCK_CLAIM=$("$R" acquire -q -k job); {steps}; "$R" release $RLOCK_CLAIM"#);
         fixture.through("bash", &["-c", &job]).done().code(0);
     };
     let has_failure = || {
@@ -57,16 +57,16 @@ fn steps_are_logged_and_their_job_counts_once() {
         [in_file, !fields(&fixture, "stats", ["last_failure_at"])[0][0].is_null()]
     };
     job(&[
-        ("$R run -k job --metrics metrics --keep-stderr -c 'echo why >&2; $R run -k job false; exit 43'", 43),
-        ("$R run -k job --metrics metrics no-such-command", 127),
-        ("$R run -k job --metrics metrics true", 0),
+        (r#""$R" run -k job --metrics metrics --keep-stderr -c 'echo why >&2; "$R" run -k job false; exit 43'"#, 43),
+        (r#""$R" run -k job --metrics metrics no-such-command"#, 127),
+        (r#""$R" run -k job --metrics metrics true"#, 0),
     ]);
     let failed = json!([["step", 43, "why\n"], ["step", 127, null]]);
     assert_eq!(fields(&fixture, "history --failed job", ["event", "code", "stderr"]), failed);
     assert_eq!(fields(&fixture, "history job", ["event"]).to_string().matches("step").count(), 3);
     assert_eq!(fields(&fixture, "stats", ["runs", "released"]), json!([[1, 1]]));
     assert_eq!(has_failure(), [true; 2], "a later step of the same job mends nothing");
-    job(&[("$R run -k job --metrics metrics true", 0)]);
+    job(&[(r#""$R" run -k job --metrics metrics true"#, 0)]);
     assert_eq!(has_failure(), [false; 2]);
     assert_eq!(fields(&fixture, "stats", ["runs", "last_success_at"]), json!([[2, null]]));
 }
@@ -74,7 +74,7 @@ fn steps_are_logged_and_their_job_counts_once() {
 #[test]
 fn the_signal_that_killed_a_command_is_named() {
     let fixture = Fixture::new();
-    script(&fixture, "$R run -k job -c 'kill -KILL $$'; $R run -k job -c 'exit 137'");
+    script(&fixture, r#""$R" run -k job -c 'kill -KILL $$'; "$R" run -k job -c 'exit 137'"#);
     assert_eq!(fields(&fixture, "history --failed job", ["code", "signal"]), json!([[137, 9], [137, null]]));
     let table = fixture.rlock(["history", "job"]).done().code(0).stdout;
     assert_eq!(table.matches("failed, exit 137, killed by SIGKILL\n").count(), 1, "{table}");
@@ -98,9 +98,9 @@ fn a_release_on_another_host_is_logged_with_its_author() {
 #[ignore = "needs tmux"]
 fn a_terminal_shows_consecutive_skips_in_one_line_and_stderr_below_its_run() {
     let fixture = Fixture::new();
-    script(&fixture, r#"$R run -k job --keep-stderr -c 'printf "one\n\033[2Jtwo\n" >&2; exit 1'"#);
-    script(&fixture, "for tick in $(seq 31); do $R run -k job --skip --once a true; done");
-    let shown = |args| raw(&fixture, &format!("stty cols 200 rows 24; $R history {args}"), 0).replace('\r', "");
+    script(&fixture, r#""$R" run -k job --keep-stderr -c 'printf "one\n\033[2Jtwo\n" >&2; exit 1'"#);
+    script(&fixture, r#"for tick in $(seq 31); do "$R" run -k job --skip --once a true; done"#);
+    let shown = |args| raw(&fixture, &format!(r#"stty cols 200 rows 24; "$R" history {args}"#), 0).replace('\r', "");
     let table = shown("job");
     let lines: Vec<_> = table.lines().filter(|line| !line.contains("rlock:")).collect();
     let [_, _, _, "    > one", "    > \\x1b[2Jtwo", .., run, skips] = lines[..] else { panic!("{table}") };
@@ -147,9 +147,9 @@ fn the_reason_is_the_line_that_names_the_error() {
     let fixture = Fixture::new();
     let path = "/long".repeat(50);
     fixture.write("said", format!("pg_dump: error: connection on {path} failed: refused\n\tIs the server running?\n"));
-    script(&fixture, "$R run -k job --keep-stderr -c 'cat said >&2; exit 1'");
+    script(&fixture, r#""$R" run -k job --keep-stderr -c 'cat said >&2; exit 1'"#);
     assert_told(&fixture, &[": pg_dump: error: connection on /long", "/long failed: refused"]);
-    script(&fixture, "$R run -k job /dev/null");
+    script(&fixture, r#""$R" run -k job /dev/null"#);
     assert_told(&fixture, &["command cannot be run on "]);
 }
 
@@ -162,7 +162,7 @@ fn a_force_release_is_told_with_who_and_why() {
     assert_told(&fixture, &["force-released on ", " by ", "(on call): hangs on NFS"]);
     // Skips push the entry out of what `status` reads.
     let _holder = fixture.holder_until_go(&[]);
-    script(&fixture, "for tick in $(seq 41); do $R run -k job --skip true; done");
+    script(&fixture, r#"for tick in $(seq 41); do "$R" run -k job --skip true; done"#);
     assert!(fixture.rlock(["status"]).done().code(1).stdout.contains("(on call): hangs on NFS"));
 }
 

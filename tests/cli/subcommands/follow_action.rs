@@ -10,8 +10,8 @@ use crate::cli::support::github_job::GitHubJob;
 fn action(variables: &str) -> String {
     format!(
         "export INPUT_{{WAIT,TTL,ARCHIVE,SHA256}}= GITHUB_{{REPOSITORY,RUN_ID}}=7 GITHUB_SERVER_URL=none GITHUB_OUTPUT=outputs
-         {variables} exec bash '{}/packaging/action.sh'",
-        env!("CARGO_MANIFEST_DIR")
+         {variables} exec bash {}/packaging/action.sh",
+        kit::quoted(env!("CARGO_MANIFEST_DIR"))
     )
 }
 

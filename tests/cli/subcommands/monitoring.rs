@@ -22,7 +22,7 @@ fn rlock(fixture: &Fixture, line: &str) -> kit::Done {
 
 /// The output, which may be larger than a pipe.
 fn output(fixture: &Fixture, line: &str) -> String {
-    fixture.through("sh", &["-c", &format!("$R {line} > output")]).done().is(0, "");
+    fixture.through("sh", &["-c", &format!(r#""$R" {line} > output"#)]).done().is(0, "");
     fs::read_to_string(fixture.path("output")).unwrap()
 }
 
@@ -228,7 +228,7 @@ fn metrics_files_are_valid_and_replaced_in_one_step() {
     assert!(fixture.written("m.prom").contains(r#"rlock_run_result{key="a\"\\ü",result="busy"} 1"#));
     passes_promtool(&fixture, "m.prom");
     let before = fs::metadata(fixture.path("m.prom")).unwrap();
-    fixture.through("sh", &["-c", "umask 077; $R metrics --output=m.prom"]).done().is(0, "");
+    fixture.through("sh", &["-c", r#"umask 077; "$R" metrics --output=m.prom"#]).done().is(0, "");
     let after = fs::metadata(fixture.path("m.prom")).unwrap();
     assert!(before.ino() != after.ino() && after.mode() & 0o777 == 0o644);
     assert!(fixture.written("m.prom").contains(r#"rlock_holders{key="a\"\\ü"} 1"#));

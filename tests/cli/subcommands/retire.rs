@@ -19,7 +19,7 @@ fn advice(fixture: &Fixture) -> String {
     let job = job(fixture);
     let all = job["advice"].as_array().unwrap();
     let last = all.iter().rfind(|item| item["problem"] == all[0]["problem"]).unwrap();
-    format!("$R {}", last["command"].as_str().unwrap().split_once("rlock ").unwrap().1)
+    format!(r#""$R" {}"#, last["command"].as_str().unwrap().split_once("rlock ").unwrap().1)
 }
 
 #[track_caller]
@@ -39,7 +39,7 @@ fn a_dismissal_moves_the_deadline_and_outlasts_an_import() {
     assert!(after["state"] == "idle" && after["due_at"].as_str() > before["due_at"].as_str(), "{after}");
     let retry = before["advice"][0]["command"].as_str().unwrap().split_once("rlock ").unwrap().1;
     rlock(&fixture, "run -k job --once-per '0 0 1 1 *' --overdue-after 1s false").code(1);
-    fixture.through("sh", &["-c", &format!("$R {}", retry.replace("COMMAND", "true"))]).done().code(0);
+    fixture.through("sh", &["-c", &format!(r#""$R" {}"#, retry.replace("COMMAND", "true"))]).done().code(0);
     assert_eq!(job(&fixture)["state"], "ok");
 }
 

@@ -200,7 +200,7 @@ fn a_freeze_is_held_and_a_later_release_mends_only_its_own_kind() {
     let release = || {
         let command = rlock(&fixture, "inspect --json job").json()[0]["blocks"][0]["command"].clone();
         let line = command.as_str().unwrap().strip_prefix("rlock release").unwrap();
-        fixture.through("sh", &["-c", &format!("$R release{line}")]).done().code(0);
+        fixture.through("sh", &["-c", &format!(r#""$R" release{line}"#)]).done().code(0);
     };
     let freeze = || rlock(&fixture, "acquire -k job --ttl 1h --label freeze").code(0);
     freeze();
@@ -286,7 +286,7 @@ fn random_runs_and_retirements_leave_the_state_that_a_model_predicts() {
 fn a_watch_prints_each_change() {
     let fixture = Fixture::new();
     fail(&fixture, "job");
-    let _watch = fixture.through("sh", &["-c", "exec $R status -q --watch > changes"]).start();
+    let _watch = fixture.through("sh", &["-c", r#"exec "$R" status -q --watch > changes"#]).start();
     assert!(fixture.written("changes").contains("job  failing  exit 2"));
     rlock(&fixture, "run -k job true").is(0, "");
     until("the end of the problem", || fixture.lines("changes").len() == 2);
@@ -299,14 +299,14 @@ fn the_tables_fit_their_terminal() {
     fail(&fixture, &format!("job:{}", "long".repeat(20)));
     let terminal = Terminal::open(&fixture);
     terminal.resize(80, 24);
-    terminal.line("clear; LC_ALL=C $R status --watch");
+    terminal.line(r#"clear; LC_ALL=C "$R" status --watch"#);
     terminal.shows("device");
     let screen = terminal.screen();
     assert!(screen.contains("problems: 1 of 1") && screen.lines().skip(1).all(str::is_ascii), "{screen}");
     terminal.key("q");
     until("the watch ends", || !terminal.screen().contains("problems"));
     terminal.resize(120, 24);
-    terminal.line("clear; $R stats");
+    terminal.line(r#"clear; "$R" stats"#);
     assert!(terminal.shows("LAST FAILURE").contains("LAST OK"));
 }
 
@@ -330,7 +330,7 @@ fn several_keys_or_patterns_are_reported_together() {
     assert_eq!(keys("status -q a misspelt x:*", 1), "misspelt x:*");
     fixture.write("config", "[keys.new]\nexpect = '1y'");
     assert!(rlock(&fixture, "status --config config a new").code(1).stdout.contains("in the config file"));
-    let _watch = fixture.through("sh", &["-c", "exec $R status -q --watch a c later > changes"]).start();
+    let _watch = fixture.through("sh", &["-c", r#"exec "$R" status -q --watch a c later > changes"#]).start();
     until("both problems", || fixture.lines("changes").len() == 2);
     assert!(fixture.written("changes").contains("later  missing  no such job"));
     rlock(&fixture, "run -k later true").is(0, "");

@@ -112,8 +112,8 @@ impl Runner {
                 if !fixture.path(name).exists() {
                     fixture.write(name, format!("trap 'exit 1' TERM\nset -eo pipefail\n{lines}\nexit 0\n"));
                 }
-                // A login shell has its own PATH.
-                let job = format!("export GITLAB_CI=true PATH='{}'\n{script}", manual::path());
+                // A login shell has its own PATH. Under `GITLAB_CI=true`, rlock would follow a real job that runs the tests.
+                let job = format!("export GITLAB_CI=yes PATH={}\n{script}", kit::quoted(manual::path()));
                 let mut outer = shell.sibling(program).env("JOB", job).stdin(File::open(fixture.path(name)).unwrap());
                 outer.0.args(args);
                 outer

@@ -37,9 +37,9 @@ pub(crate) fn in_sandbox(script: &str) -> (i32, String, String) {
     fs::write(dir.path().join("passwd"), users).unwrap();
     let set_up = format!(
         "set -e; mount -t tmpfs -o mode=755 none /run; mount -t tmpfs -o mode=755 none /var/lib; \
-         mount --bind {at}/passwd /etc/passwd; mkdir {at}/tom; \
-         chown 54321:54321 {at}/tom; cd {at}; echo ready > ready; set +e; \
-         as_tom() {{ setpriv --reuid=54321 --regid=54321 --clear-groups -- \"$@\"; }}; "
+         cd {}; mount --bind passwd /etc/passwd; mkdir tom; chown 54321:54321 tom; echo ready > ready; set +e; \
+         as_tom() {{ setpriv --reuid=54321 --regid=54321 --clear-groups -- \"$@\"; }}; ",
+        kit::quoted(dir.path())
     );
     // timeout(1) kills the whole process group, and does so before the wait below gives up.
     let limit = (PATIENCE.as_secs() - 5).to_string();

@@ -60,7 +60,7 @@ impl Server {
 
     /// Starts rlock on a terminal whose keyboard and screen are the child's stdin and stdout.
     pub(crate) fn start_on_terminal(&self, args: &[&str]) -> Child {
-        let line = format!("'{}' '{}'", program(), args.join("' '"));
+        let line = [program()].iter().chain(args).map(kit::quoted).collect::<Vec<_>>().join(" ");
         let mut script = kit::isolated("script");
         script.args(["--quiet", "--return", "--command", &line, "/dev/null"]);
         script.env("RLOCK_URL", self.url()).env("SHELL", "/bin/sh").env("TERM", "xterm");

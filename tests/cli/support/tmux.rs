@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use kit::{Cmd, Done, Fixture, PATIENCE, TestStore, until, within};
 
-/// A shell on its own terminal, in which `$R` is rlock on the fixture's store.
+/// A shell on its own terminal, in which `"$R"` is rlock on the fixture's store.
 pub(crate) struct Terminal<'a, P> {
     pub(crate) fixture: &'a Fixture<P>,
     socket: PathBuf,
@@ -93,7 +93,7 @@ impl<'a, P: TestStore> Terminal<'a, P> {
     }
 }
 
-/// The raw terminal output of a shell line, which must exit with `code`; `$R` is rlock.
+/// The raw terminal output of a shell line, which must exit with `code`; `"$R"` is rlock.
 #[track_caller]
 pub(crate) fn raw<P: TestStore>(fixture: &Fixture<P>, line: &str, code: i32) -> String {
     let script = fixture.through("script", &["-qec", line, "typescript"]);

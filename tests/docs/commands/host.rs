@@ -39,11 +39,10 @@ cd $AT/work
 ";
 
 /// Root's local store keeps a copy in `/var/lib`, which is hidden unless the checkout is there.
-const IN_CHECKOUT: &str = concat!(
-    "cd '",
-    env!("CARGO_MANIFEST_DIR"),
-    "'\ncase $PWD in /var/lib/*) ;; *) mount -t tmpfs -o mode=755 none /var/lib ;; esac"
-);
+const IN_CHECKOUT: &str = r#"
+cd "$CHECKOUT"
+case $PWD in /var/lib/*) ;; *) mount -t tmpfs -o mode=755 none /var/lib ;; esac
+"#;
 
 /// Retries a command until it succeeds.
 const RETRY: &str = "end=$(($(date +%s) + 60))
@@ -89,15 +88,21 @@ pub(crate) fn run(workdir: Workdir, steps: &[Step]) -> Result<(), String> {
         Workdir::Stubs => AMONG_STUBS,
         Workdir::Checkout => IN_CHECKOUT,
     };
-    let mut driver = format!("set -e\nAT={}\n{SET_UP}\n{enter}\n", at.display());
+    let mut driver = format!("set -e\nAT={}\nCHECKOUT={}\n{SET_UP}\n{enter}\n", kit::quoted(at), kit::quoted(root("")));
     for (number, step) in steps.iter().enumerate() {
         fs::write(at.join(format!("{number}.sh")), &step.script).unwrap();
         let _ = writeln!(driver, "echo {number} > $AT/last\nsh -eu $AT/{number}.sh > $AT/{number}.out 2>&1");
     }
-    let mut command = Command::new("timeout");
+    let mut command = kit::isolated("timeout");
     command.args(["--signal=KILL", TIMEOUT, "unshare", "--mount", "--net", "--pid", "--uts", "--fork"]);
     command.args(["--kill-child", "--mount-proc", "--propagation", "private", "sh", "-c", &driver]);
-    let output = environment(&mut command, at).stdin(Stdio::null()).output().unwrap();
+    command.env("HOME", at.join("home")).env_remove("RLOCK_CONFIG");
+    // The manual's server has been running for a while.
+    command.env("RLOCK_RECOVERY_GRACE", "0").env("TZ", "UTC");
+    if workdir == Workdir::Checkout {
+        add_toolchain(&mut command, at);
+    }
+    let output = command.stdin(Stdio::null()).output().unwrap();
     let read = |name: String| fs::read_to_string(at.join(name)).unwrap_or_default();
     let Ok(last) = read("last".into()).trim().parse::<usize>() else {
         panic!("cannot set up a host, which takes root: {}", String::from_utf8_lossy(&output.stderr));
@@ -135,25 +140,17 @@ fn program(path: &Path, script: &str) {
     fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
 }
 
-/// Isolates the command from the user's environment, except for the toolchain.
-fn environment<'a>(command: &'a mut Command, at: &Path) -> &'a mut Command {
+/// Gives the command the user's Rust, with its settings.
+fn add_toolchain(command: &mut Command, at: &Path) {
     let home = std::env::var_os("HOME").map(PathBuf::from).unwrap_or_default();
-    for (name, folder) in [("CARGO_HOME", ".cargo"), ("RUSTUP_HOME", ".rustup")] {
-        command.env(name, std::env::var_os(name).unwrap_or_else(|| home.join(folder).into()));
-    }
-    for name in ["RLOCK_URL", "RLOCK_CONFIG", "RLOCK_KEY", "RLOCK_TOKEN", "RLOCK_SLOT", "RLOCK_CLAIM"] {
-        command.env_remove(name);
-    }
-    // The manual's server has been running for a while.
-    command.env("RLOCK_RECOVERY_GRACE", "0").env("TZ", "UTC");
+    command.env("CARGO_HOME", home.join(".cargo")).env("RUSTUP_HOME", home.join(".rustup"));
+    let starts_with = |name: &str, starts: &[&str]| starts.iter().any(|start| name.starts_with(start));
     // Cargo sets these for a test. The build script of ring watches them, so they would cause a whole release build.
-    let is_cargos =
-        |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") || name == "OUT_DIR";
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_cargos)) {
-        command.env_remove(name);
-    }
+    let is_of_test = |name: &str| starts_with(name, &["CARGO_PKG_", "CARGO_MANIFEST_"]);
+    let is_setting = |name: &str| starts_with(name, &["CARGO_", "RUST", "PATH", "CC", "CFLAGS"]) && !is_of_test(name);
+    command.envs(std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_setting)));
     // A build shares what is compiled, but must not replace the rlock that other tests are running.
     let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap();
     command.env("CARGO_BUILD_BUILD_DIR", target).env("CARGO_TARGET_DIR", at.join("target"));
-    command.env("HOME", at.join("home")).env("PREFIX", at.join("prefix")).env("CARGO_NET_OFFLINE", "true")
+    command.env("PREFIX", at.join("prefix")).env("CARGO_NET_OFFLINE", "true");
 }

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use kit::quoted;
 use rlock::settings::DEFAULT_PATH;
 
 use super::host::Step;
@@ -78,7 +79,7 @@ pub(crate) fn console(block: &Block) -> Step {
                 confirmed(command)
             }
             Some(("", command)) => command.to_owned(),
-            Some(("web2", command)) => format!("unshare --uts sh -c {}", quoted(&format!("hostname web2; {command}"))),
+            Some(("web2", command)) => format!("unshare --uts sh -c {}", quoted(format!("hostname web2; {command}"))),
             _ => continue,
         };
         let _ = writeln!(script, "printf '%s\\n' {}\n(exit $last)\n{command}\nlast=$?", quoted(line));
@@ -97,15 +98,11 @@ pub(crate) fn console(block: &Block) -> Step {
 
 /// A script that runs `command` at a terminal, and answers its prompt. The result follows the prompt unwrapped.
 fn confirmed(command: &str) -> String {
-    let command = quoted(&format!("{command} > result 2>&1"));
+    let command = quoted(format!("{command} > result 2>&1"));
     format!(
         ": > screen; {{ retry grep -q y/N screen; echo y; retry test -s result; }} | script -qec {command} /dev/null > screen\n\
          tr -d '\\r' < screen; cat result"
     )
-}
-
-fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "'\\''"))
 }
 
 /// On a page, the line `...` stands for any lines.

@@ -62,7 +62,7 @@ fn a_server_with_tls_and_short_sessions() {
     let done = rlock(&["run", "-k", "job", "--", "sleep", "7"]).code(0);
     // A cold JVM may be slow enough for a second warning.
     assert_eq!(done.stderr.matches("a lease of 6s, not 30s").count(), 1, "{done:?}");
-    let adopter = format!("'{}' run -k job sleep 7", env!("CARGO_BIN_EXE_rlock"));
+    let adopter = format!("{} run -k job sleep 7", kit::quoted(kit::binary()));
     rlock(&["run", "-k", "job", "-c", &adopter]).code(0);
     rlock(&["ttl", "job", "--url", &format!("zks://127.0.0.1:{port}")]).assert_message(78, &["--tls-ca"]);
     rlock(&["ttl", "job", "--tls-server-name=other"]).assert_message(78, &["not for other"]);

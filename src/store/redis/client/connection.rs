@@ -292,10 +292,14 @@ mod tests {
     #[test]
     #[ignore = "slow: takes 11 s"]
     fn an_endless_reply_is_cut_off() {
-        for (head, body) in [("*1000000000\r\n", ":1\r\n"), ("$1000000000000\r\n", ":1\r\n"), ("+", "xxxx")] {
+        let lines = ":1\r\n".repeat(MOST_LINES);
+        let bytes = "x".repeat(LARGEST_REPLY);
+        for (head, body) in [("*1000000000\r\n", &lines), ("$1000000000000\r\n", &lines), ("+", &bytes)] {
             let (mut connection, mut peer, _) = pair();
-            peer.write_all(head.as_bytes()).unwrap();
-            flood(peer, body.repeat(16 << 10).into());
+            let reply = [head, body].concat();
+            // The peer hangs up just past the limit, so no deadline has to end the read on a busy machine.
+            connection.until(BootInstant::now() + Duration::from_secs(3600));
+            std::thread::spawn(move || peer.write_all(reply.as_bytes()));
             assert_eq!(failed_ping(&mut connection).to_string(), "its reply is too large", "{head}");
         }
     }

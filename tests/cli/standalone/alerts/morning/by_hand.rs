@@ -101,8 +101,8 @@ fn a_run_by_hand_from_the_period_before_is_no_reason_to_skip_this_one() {
     site.fixture.go();
     by_hand.done().code(0);
     assert_eq!(site.enter("rlock status").code(0).stderr, "");
-    site.enter("rlock export > all && rlock --url local:$PWD/moved import all").code(0);
-    assert_eq!(site.enter("rlock --url local:$PWD/moved status").code(0).stderr, "");
+    site.enter(r#"rlock export > all && rlock --url "local:$PWD/moved" import all"#).code(0);
+    assert_eq!(site.enter(r#"rlock --url "local:$PWD/moved" status"#).code(0).stderr, "");
 }
 
 #[test]

@@ -55,7 +55,7 @@ impl Hosts {
     fn command(&mut self, host: usize, line: &str) -> Cmd {
         self.seconds += 20;
         self.clocks.set_shared(BEGINNING_MS + (self.hour * 3600 + self.seconds) * 1000);
-        let command = self.fixture.through("sh", &["-c", &line.replace("rlock ", "exec $R ")]);
+        let command = self.fixture.through("sh", &["-c", &line.replace("rlock ", r#"exec "$R" "#)]);
         let zone = format!("LOC-{}", self.offsets[host]);
         self.clocks.shared(command.env("RLOCK_TEST_HOST", format!("web{host}")).env("TZ", zone))
     }
