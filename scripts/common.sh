@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # What the scripts of the project share. They source it from the root of the project.
 
-# The user's own lock settings must not affect the tests.
+# The user's own lock settings must not affect the rlock that a script runs. The tests have `kit::isolated`.
 unset RLOCK_URL RLOCK_CONFIG RLOCK_CLAIM RLOCK_KEY RLOCK_TOKEN RLOCK_SLOT
 # Most tests wait, so run two on each core.
 export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((2 * $(nproc)))}
@@ -43,17 +43,17 @@ test_names() {
 # run_matching TARGET WANTED UNWANTED [ARGUMENT...]: runs the tests whose names match the first regular expression, but
 # not the second. It leaves out the copies of the core tests on Redis, because the scripts choose the store themselves.
 run_matching() {
-    local target=$1 wanted=$2 unwanted="$3|::on_redis::" names name skips=() has_match=
+    local target=$1 wanted=$2 unwanted="$3|::on_redis::" names chosen name skips=()
     shift 3
     names=$(set -o pipefail && test_names "$target") || return
-    # The harness of keeper and chaos takes one name to run, but any number to skip.
-    for name in $names; do
-        if [[ $name =~ $wanted && ! $name =~ $unwanted ]]; then has_match=yes; else skips+=(--skip "$name"); fi
-    done
-    if [[ -z $has_match ]]; then
+    if ! chosen=$(grep -E "$wanted" <<<"$names" | grep -Ev "$unwanted"); then
         echo "$0: no test of $target matches $wanted" >&2
         return 1
     fi
+    # The harness of keeper and chaos takes one name to run, but any number to skip.
+    while read -r name; do
+        skips+=(--skip "$name")
+    done < <(grep -Fxvf <(echo "$chosen") <<<"$names")
     cargo_test "$target" --exact "${skips[@]}" "$@"
 }
 

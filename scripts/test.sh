@@ -7,16 +7,18 @@ source scripts/common.sh
 
 usage() {
     cat <<END
-usage: scripts/test.sh --ci | --rest | --long | --install
+usage: scripts/test.sh --ci | --rest | --long | --install | --install-rest
 
 Runs tests that \`cargo test\` reports as ignored, because they are slow or need a server, root or another program.
 
   --ci        those that .ci/run runs: the manual's commands, what releases have promised, the contract of the stores on
-              every store, and the main faults on Redis
+              every store, the main faults on Redis, and the unit and integration tests marked "needs Redis"
   --rest      all others but the long forms, and the random tests at their full length; .ci/run --full adds these
   --long      the long forms: measurements, assertions on speed, longer random tests, every deployment, other versions of
               the servers, upgrades, other builds and the oldest Rust. They take hours, and want a quiet machine.
-  --install   only install what the tests need
+  --install   only install what --ci needs
+  --install-rest
+              only install what --rest needs
   --help      print this help
 
 It needs root on Debian, and micromamba. It installs some 40 Debian packages, and Consul and other tools under target.
@@ -27,8 +29,9 @@ To run single tests, use cargo: cargo test --test integration -- --include-ignor
 END
 }
 
-# The ignored tests of the program `integration` that --ci runs.
-CI_TESTS='^(docs|interface|upgrade|store::suite|cli::redis::lost_lease)::'
+# The ignored tests of the program `integration` that --ci runs, beside those that need only Redis.
+CI_TESTS='^(docs|interface|upgrade|store::suite)::'
+CI_TESTS+='|^cli::redis::(bystanders|lost_lease|stuck_locks)::|^cli::standalone::(force_release|inspect)::'
 CI_TESTS+='|^faults::(failover|killed|late_requests|partition|recovery|server_faults)::'
 CI_TESTS+='|^cli::subcommands::follow_(containers|sudo)::'
 # Among those, this one builds rlock twice more.
@@ -127,8 +130,22 @@ run_cli() {
     RUST_TEST_THREADS=$((RUST_TEST_THREADS * 2)) run_matching integration "$@"
 }
 
+# needing_only_redis TARGET: a regular expression for the tests that are ignored with the reason "needs Redis".
+needing_only_redis() {
+    local ignored
+    mapfile -t ignored < <(test_names "$1" --ignored)
+    # The harness prints a test's reason only when it passes over that test.
+    cargo_test "$1" --format=pretty --exact "${ignored[@]}" |
+        sed -n 's/^test \(.*\) \.\.\. ignored, needs Redis$/^\1$/p' | paste -sd '|' |
+        grep . || die "no test of $1 is ignored because it needs Redis"
+}
+
 run_ci() {
+    # --rest does not repeat these tests, so the random ones have their full length here.
+    export RLOCK_FULL=1
     step ci run_matching integration "$CI_TESTS" "$NEVER|$BUILDS" --ignored
+    step redis run_cli "$redis_tests" "$NEVER|$CI_TESTS" --ignored
+    step lua run_matching lib "$lua_tests" "$NEVER" --ignored
 }
 
 run_simulators_beside() {
@@ -141,11 +158,11 @@ run_rest() {
     export RLOCK_FULL=1
     start_step simulators run_simulators_beside
     local simulators=$!
-    step lib run_matching lib . "$NEVER|$SIMULATORS" --include-ignored
+    step lib run_matching lib . "$NEVER|$SIMULATORS|$lua_tests" --include-ignored
     step fuzz cargo_test fuzz --include-ignored
-    step cli run_cli ^cli:: "$NEVER|$CI_TESTS|$ACTION_BUILDS" --ignored
+    step cli run_cli ^cli:: "$NEVER|$CI_TESTS|$redis_tests|$ACTION_BUILDS" --ignored
     RLOCK_DEPLOYMENT=tcp step "cli on redis" run_cli "$EVERY_STORE" "$NEVER" --include-ignored
-    step others run_matching integration . "$NEVER|$CI_TESTS|^cli::" --ignored
+    step others run_matching integration . "$NEVER|$CI_TESTS|$redis_tests|^cli::" --ignored
     step readme cargo_test integration --ignored $BUILDS
     step action cargo_test integration --ignored $ACTION_BUILDS
     step keeper run_matching keeper . "$NEVER" --ignored
@@ -208,8 +225,8 @@ case $#:$mode in
     usage
     exit
     ;;
-1:--ci | 1:--rest | 1:--long | 1:--install) ;;
-*) die "give one of --ci, --rest, --long and --install; the quick tests are: cargo test" ;;
+1:--ci | 1:--rest | 1:--long | 1:--install | 1:--install-rest) ;;
+*) die "give one of --ci, --rest, --long, --install and --install-rest; the quick tests are: cargo test" ;;
 esac
 
 command -v cargo >/dev/null || die "cargo is not in PATH; install Rust (https://rustup.rs)"
@@ -218,14 +235,14 @@ need_everything
 install_missing
 scripts/consul.sh --path >/dev/null
 scripts/kvrocks.sh >/dev/null
-if [[ $mode == --rest ]]; then
+if [[ $mode == --rest || $mode == --install-rest ]]; then
     scripts/tool.sh act >/dev/null
     scripts/libraries.sh >/dev/null
     scripts/pgbouncer.sh >/dev/null
 fi
 scripts/tool.sh actionlint >/dev/null
 scripts/tool.sh kubernetes-server >/dev/null
-[[ $mode != --install ]] || exit 0
+[[ $mode != --install* ]] || exit 0
 
 if [[ $mode == --long ]]; then
     begin_long_form
@@ -234,6 +251,8 @@ else
 fi
 # All at once, which keeps every core busy.
 cargo test --locked --no-run
+redis_tests=$(needing_only_redis integration)
+lua_tests=$(needing_only_redis lib)
 mkdir -p "$logs"
 summary=()
 status=0

@@ -190,7 +190,7 @@ fn same(path: &str, rust: &Value, lua: &Value) -> Result<(), String> {
 fn the_totals_of_lua_and_rust_agree() {
     let server = Server::start();
     let mut script = Script::load(&server, SOURCE);
-    for seed in kit::seed_range(SEEDS) {
+    for seed in kit::seed_range(kit::scaled(SEEDS)) {
         script.compare(&events(seed)).unwrap_or_else(|what| panic!("RLOCK_SEED={seed}: {what}"));
     }
 }
@@ -238,3 +238,5 @@ fn a_planted_fault_in_the_script_is_caught() {
         assert!(rounds.iter().any(is_caught), "`{wrong}` for `{right}`");
     }
 }
+
+kit::core_tests![the_totals_of_lua_and_rust_agree];

@@ -62,7 +62,7 @@ end";
 fn the_model_of_recovery_and_the_script_agree() {
     // Default to a fixed seed, because not every seed produces all the rare cases that this test requires.
     let seed = kit::only_seed().unwrap_or(1);
-    let operations = kit::env_number("RLOCK_OPS").unwrap_or(OPERATIONS);
+    let operations = kit::env_number("RLOCK_OPS").unwrap_or(kit::scaled(OPERATIONS));
     let server = Server::start();
     let mut connection = server.connect();
     let scripts = [&script_with_fake_clock(), readback::READ_STATE, readback::EXPIRE, SNAPSHOT]
@@ -404,3 +404,5 @@ fn pins(reply: &Value) -> Option<Pins> {
     };
     Some(Pins { since_ms, claims: fields.iter().map(claim).collect() })
 }
+
+kit::core_tests![the_model_of_recovery_and_the_script_agree];
