@@ -97,10 +97,6 @@ impl<'a> World<'a> {
     }
 
     fn begin_day(&mut self) {
-        // At first, rlock takes a job's second line for an edit, and misses an outage. `identity.rs` pins that limit.
-        if self.now < BOTH_LINES_KNOWN && self.jobs.iter().any(|job| job.lines.len() > 1) {
-            return;
-        }
         let job = self.random.index(self.jobs.len());
         let until = self.now + self.random.between(2, 3 * DAY);
         if self.random.one_in(2) {
@@ -108,7 +104,10 @@ impl<'a> World<'a> {
             self.jobs.iter_mut().for_each(|job| job.old_line = None);
         }
         let is_calm = self.jobs.iter().all(|job| !job.is_troubled() && job.old_line.is_none());
+        let has_new_second_line = self.now < BOTH_LINES_KNOWN && self.jobs.iter().any(|job| job.lines.len() > 1);
         match self.random.below(24) {
+            // These would make a job miss a line that rlock takes for replaced. `identity.rs` pins that limit.
+            0 | 2..=4 if has_new_second_line => {}
             0 => self.outage_until = until,
             1 => self.broken_until = until,
             2 | 3 => self.jobs[job].lost_until = until,
@@ -236,6 +235,10 @@ impl<'a> World<'a> {
                 if let Some(line) = job.lines.iter_mut().find(|line| line.fires_at(start)) {
                     line.on_done(start);
                     job.has_failed = false;
+                    // With the job's name, a retry is also a run by hand, which counts for the job's other line.
+                    if job.name.is_some() {
+                        job.lines.iter_mut().for_each(Line::on_caught_up);
+                    }
                 }
             }
         }
