@@ -16,7 +16,7 @@ build() {
     need /usr/include/openssl/ssl.h libssl-dev
     install_missing
     # Its Makefile fails in a path with a blank.
-    source=$(mktemp -d -p /tmp)
+    source=$(mktemp -d)
     trap 'rm -rf "$source"' EXIT
     mkdir -p "$dir/lists"
     cd "$dir"

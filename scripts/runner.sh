@@ -6,9 +6,6 @@
 # tell their files from those of the user's real locks.
 set -eu
 
-# The ignored tests write their directories into the config files of servers, some of which have no quotes.
-case ${TMPDIR-} in *[!-A-Za-z0-9_./]*) export TMPDIR=/tmp ;; esac
-
 set -- timeout --foreground --verbose --signal=KILL "${RLOCK_TEST_LIMIT:-6h}" "$@"
 case $*:$PWD:${TMPDIR-} in
     # The new mount would hide these.

@@ -152,7 +152,7 @@ impl ZooKeeper {
     /// Compiles `tests/store/zk/Locker.java` into `dir`, and returns the arguments with which `java` runs it.
     pub fn curator(dir: &Path) -> Vec<String> {
         let jars = class_path(&["curator-client", "curator-framework", "curator-recipes", "guava"]);
-        let mut javac = Command::new("javac");
+        let mut javac = crate::isolated("javac");
         javac.args(SMALL_JVM.map(|option| format!("-J{option}"))).args(["-proc:none", "-cp", &jars, "-d"]).arg(dir);
         assert!(javac.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../store/zk/Locker.java")).status().unwrap().success());
         let rest =

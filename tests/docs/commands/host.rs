@@ -97,6 +97,8 @@ pub(crate) fn run(workdir: Workdir, steps: &[Step]) -> Result<(), String> {
     command.args(["--signal=KILL", TIMEOUT, "unshare", "--mount", "--net", "--pid", "--uts", "--fork"]);
     command.args(["--kill-child", "--mount-proc", "--propagation", "private", "sh", "-c", &driver]);
     command.env("HOME", at.join("home")).env_remove("RLOCK_CONFIG");
+    // The user's PATH chooses the versions of Redis and Rust.
+    command.env("PATH", std::env::var_os("PATH").unwrap());
     // The manual's server has been running for a while.
     command.env("RLOCK_RECOVERY_GRACE", "0").env("TZ", "UTC");
     if workdir == Workdir::Checkout {
@@ -147,7 +149,7 @@ fn add_toolchain(command: &mut Command, at: &Path) {
     let starts_with = |name: &str, starts: &[&str]| starts.iter().any(|start| name.starts_with(start));
     // Cargo sets these for a test. The build script of ring watches them, so they would cause a whole release build.
     let is_of_test = |name: &str| starts_with(name, &["CARGO_PKG_", "CARGO_MANIFEST_"]);
-    let is_setting = |name: &str| starts_with(name, &["CARGO_", "RUST", "PATH", "CC", "CFLAGS"]) && !is_of_test(name);
+    let is_setting = |name: &str| starts_with(name, &["CARGO_", "RUST", "CC", "CFLAGS"]) && !is_of_test(name);
     command.envs(std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_setting)));
     // A build shares what is compiled, but must not replace the rlock that other tests are running.
     let target = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap();

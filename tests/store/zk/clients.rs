@@ -82,7 +82,7 @@ impl OtherClient {
 #[ignore = "needs ZooKeeper, Curator and javac"]
 fn curator_and_rlock_exclude_each_other() {
     let dir = kit::tempdir();
-    let mut curator = OtherClient::start(Command::new("java").args(kit::ZooKeeper::curator(dir.path())));
+    let mut curator = OtherClient::start(kit::isolated("java").args(kit::ZooKeeper::curator(dir.path())));
     curator.excludes("mutex", "curator", "a Curator or go-zookeeper lock");
     curator.excludes("write", "curator-rw", "a Curator write lock");
     curator.excludes("read", "curator-rw", "a Curator read lock");
