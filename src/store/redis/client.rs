@@ -65,6 +65,8 @@ pub(super) struct Client {
     listener: Option<Connection>,
     /// A holder's `CLIENT TRACKING` connection, which replaces `listener` if the server supports it.
     tracker: Watch,
+    /// Whether the last try to open `tracker` came during an outage, when a failure says nothing about the feature.
+    was_tracker_tried_in_outage: bool,
     unanswered: Unanswered,
     mode: ReadMode,
     membership: Membership,
@@ -89,6 +91,7 @@ impl Client {
             connection: None,
             listener: None,
             tracker: Watch::Unset,
+            was_tracker_tried_in_outage: false,
             unanswered: Unanswered::default(),
             mode: ReadMode::default(),
             membership: Membership::Alone,
@@ -452,13 +455,18 @@ impl Client {
 
     /// Whether no `CLIENT TRACKING` connection is open, and that feature is not known to be unavailable.
     pub(super) fn may_open_tracker(&self) -> bool {
-        matches!(self.tracker, Watch::Unset)
+        match self.tracker {
+            Watch::Unset => true,
+            Watch::Polling => self.was_tracker_tried_in_outage && self.is_connected(),
+            Watch::Tracking(..) => false,
+        }
     }
 
     /// Replaces a holder's connection for wake-ups with one on which `CLIENT TRACKING` reports changes of keys.
     pub(super) fn open_tracker(&mut self, until: BootInstant) -> StoreResult<()> {
         self.listener = None;
         self.tracker = self.tracking(until)?;
+        self.was_tracker_tried_in_outage = !self.is_connected();
         Ok(())
     }
 

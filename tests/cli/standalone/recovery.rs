@@ -1,7 +1,7 @@
 //! A Redis server loses its data: the grace, reclaims and pins.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -153,6 +153,43 @@ fn a_holder_tracks_its_key_again_after_an_outage() {
     await_tracking(fixture.server());
     fixture.go();
     run.done().code(7);
+}
+
+/// Causes an outage whose last victim is the holder's try to listen, which meets this `fate`.
+fn tracks_again_after_a_failed_try_to_listen(fate: fn() -> Fate) {
+    let fixture = Fixture::single();
+    let is_down = Arc::new(AtomicBool::new(false));
+    let outage = Arc::clone(&is_down);
+    let proxy = Proxy::on_requests(fixture.server().port(), move |_, request| {
+        if !outage.load(Ordering::SeqCst) {
+            Fate::Pass
+        } else if sends(request, "HELLO") || sends(request, "BLPOP") {
+            outage.store(false, Ordering::SeqCst);
+            fate()
+        } else {
+            Fate::Close
+        }
+    });
+    let run = holder(&fixture, &["--url", &proxy.url()]);
+    await_tracking(fixture.server());
+    is_down.store(true, Ordering::SeqCst);
+    proxy.cut();
+    until("the outage is over", || !is_down.load(Ordering::SeqCst));
+    await_tracking(fixture.server());
+    fixture.go();
+    run.done().code(7);
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn a_holder_tracks_its_key_again_if_an_outage_ends_with_a_closed_connection() {
+    tracks_again_after_a_failed_try_to_listen(|| Fate::Close);
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn a_holder_tracks_its_key_again_if_an_outage_ends_with_a_timeout() {
+    tracks_again_after_a_failed_try_to_listen(|| Fate::Drop);
 }
 
 #[test]
