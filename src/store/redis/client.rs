@@ -51,7 +51,7 @@ pub(super) enum Watch {
     Unset,
     /// The server pushes changes on this connection. The next read waits until the given instant.
     Tracking(Connection, BootInstant),
-    /// The key is polled, since an old server, a proxy or a missing permission rules out `CLIENT TRACKING`.
+    /// The key is polled, since an old server, a proxy, a missing permission or an outage rules out `CLIENT TRACKING`.
     Polling,
 }
 
