@@ -179,6 +179,8 @@ fn the_urls_of_frameworks_lead_to_the_same_locks() {
         ("pdo-pgsql://secure", "dbname_suffix=_test", 78),
         ("postgresql://secure", "serverVerison=16", 78),
         ("postgresql+psycopg2://secure", "", 75),
+        ("postgresql+psycopg://secure", "options=-c+search_path%3Dapp", 75),
+        ("postgresql://secure", "options=-c+search_path%3Dapp", 78),
         ("postgresql+asyncpg://onlytls", "ssl=require&prepared_statement_cache_size=0", 75),
         ("postgresql+asyncpg://notls", "ssl=require", 77),
         ("postgresql+asyncpg://secure", "ssl=verify-full", 78),

@@ -16,13 +16,18 @@ const SOCKETS: [&str; 3] = ["socket", "socket_dir", "unix_sock"];
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Dialect {
     Libpq,
-    /// A repeated `host` is a list of hosts, where libpq takes only the last.
+    /// A repeated `host` is a list of hosts, where libpq takes only the last. A `+` in the query is a blank.
     SqlAlchemy,
     /// `ssl=true` verifies the server, where libpq only encrypts.
     Ecto,
 }
 
 impl Dialect {
+    /// Replaces each `+` that stands for a blank in the still encoded `value` of the query's parameter `name`.
+    pub(super) fn with_blanks(self, name: &str, value: &str) -> String {
+        if self == Self::SqlAlchemy && name != "password" { value.replace('+', " ") } else { value.into() }
+    }
+
     /// Rewrites the decoded `parameters` of a URL's query as libpq's. The error completes the sentence "the URL …".
     pub(super) fn translate(self, mut parameters: Vec<(String, String)>) -> Result<Vec<(String, String)>, String> {
         parameters.retain(|(name, _)| !IGNORED.split(' ').any(|ignored| ignored == name));

@@ -80,7 +80,11 @@ impl Parameters {
         let decoded_pair = |(name, value)| Ok::<_, String>((decoded(name)?, decoded(value)?));
         let fields = fields.into_iter().filter(|(_, value)| !value.is_empty()).map(decoded_pair);
         let fields: Vec<_> = fields.collect::<Result<_, _>>()?;
-        let query = dialect.translate(pairs(query).map(decoded_pair).collect::<Result<_, _>>()?)?;
+        let decoded_parameter = |(name, value)| {
+            let name = decoded(name)?;
+            decoded(&dialect.with_blanks(&name, value)).map(|value| (name, value))
+        };
+        let query = dialect.translate(pairs(query).map(decoded_parameter).collect::<Result<_, _>>()?)?;
         let mut all = Self::default();
         for (name, value) in fields.into_iter().chain(query) {
             if !is_known(&name) {
@@ -186,6 +190,17 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn a_plus_is_a_blank_only_in_the_query_of_sqlalchemy_and_never_in_a_password() {
+        for (dialect, options) in [(Dialect::SqlAlchemy, "-c a=+"), (Dialect::Libpq, "-c+a=+")] {
+            for start in ["me:p+w@host/d+b?", "host/d+b?password=p+w&"] {
+                let given = Parameters::of_url(&format!("{start}options=-c+a%3D%2B"), dialect).unwrap();
+                let values = ["password", "dbname", "options"].map(|name| given.get(name).unwrap());
+                assert_eq!(values, ["p+w", "d+b", options]);
+            }
+        }
+    }
 
     proptest! {
         #[test]
