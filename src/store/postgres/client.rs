@@ -32,10 +32,6 @@ use crate::store::{ConnectionState, Options, StoreError, StoreResult};
 /// They are local to the transaction, because a pooler would otherwise leak them to other clients.
 const SETTINGS: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = on; \
     SET LOCAL row_security = off; SET LOCAL search_path = pg_catalog; SET LOCAL client_min_messages = warning";
-/// Makes the server end a request soon after its connection is closed. Only some systems accept this setting.
-const WATCH_CONNECTION: &str = "SELECT WHERE CASE \
-    WHEN version() LIKE '%linux%' AND current_setting('client_connection_check_interval', true) IS NOT NULL \
-    THEN set_config('client_connection_check_interval', '100', true) IS NULL END";
 /// How much `statement_timeout` exceeds the client's timeout. This keeps most timeouts out of the server's log.
 const SERVER_TIMEOUT_MARGIN: Duration = Duration::from_millis(500);
 /// The upper limit for a round-trip estimate that is based only on timeouts.
@@ -199,7 +195,6 @@ impl Client {
                 self.note_timeout(began);
             }
             self.connection = Some(connection?);
-            self.cancel_unfinished(deadline)?;
         }
         Ok(())
     }
@@ -214,14 +209,9 @@ impl Client {
     fn exchange(&mut self, statements: &str, writes: bool, deadline: BootInstant) -> StoreResult<Reply> {
         let timeout_ms = ms(extended_wait::latest(deadline).left() + SERVER_TIMEOUT_MARGIN).min(i32::MAX as u64);
         let timeout = sql::set_local("statement_timeout", timeout_ms);
-        let mut settings = format!("{SETTINGS}; {timeout}");
-        // A direct connection cancels its own request when it is closed.
-        if !self.connection().is_some_and(|connection| connection.is_direct) {
-            settings = format!("{settings}; {WATCH_CONNECTION} {}", self.unfinished.tag());
-            self.unfinished.add(self.connector.current);
-        }
+        let settings = format!("{SETTINGS}; {timeout}");
         let sent = BootInstant::now();
-        let reply = self.with_connection(writes, |connection| connection.request(&settings, statements, deadline));
+        let reply = self.request_cancellably(&settings, statements, writes, deadline);
         if reply.is_err() && deadline.left().is_zero() {
             self.note_timeout(sent);
         }

@@ -3,7 +3,7 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use kit::{Done, Proxy, Way, postgres_url, until};
+use kit::{Done, Fate, Proxy, Way, postgres_url, until};
 
 use super::failover::detach;
 use super::{Fixture, connections, doctor, used};
@@ -148,5 +148,40 @@ fn a_short_run_on_a_distant_server_logs_in_once() {
             fixture.run("job", &["--url", &url, &once, "sleep", pause]).done().code(0);
             proxy.made() == before + 1
         });
+    }
+}
+
+#[test]
+#[ignore = "slow: 25 s, and needs PostgreSQL"]
+fn a_retry_queues_only_once_in_a_busy_pool_and_keeps_its_role() {
+    let fixture = used("");
+    fixture.store.sql("CREATE USER secure PASSWORD 'secret' NOINHERIT IN ROLE app; ALTER USER secure SET role = app");
+    let (_pooler, port) = fixture.store.pooler();
+    let queue = Proxy::on_requests(port, |_, message| {
+        if message.starts_with(b"Q") {
+            sleep(Duration::from_millis(4500));
+        }
+        Fate::Pass
+    });
+    let url = postgres_url(&[queue.port()]).replace("app@", "secure:secret@");
+    let claim = fixture.rlock(["acquire", "-k", "job", "--ttl=1h"]).done().code(0).stdout;
+    // That is time for tries of 2, 4 and 8 s.
+    fixture.rlock(["renew", "--store-timeout=15s", claim.trim()]).env("RLOCK_URL", url).done().code(0);
+    let log = fixture.store.log();
+    assert!(!log.contains("WARNING") && !log.contains("denied"), "{log}");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_retry_runs_even_if_its_cancel_is_refused() {
+    let fixture = used("");
+    fixture.store.sql("REVOKE EXECUTE ON FUNCTION pg_cancel_backend FROM PUBLIC");
+    for (earlier, mode) in ["session", "transaction", "statement"].into_iter().enumerate() {
+        let (_pooler, port) = fixture.store.pooler_with(&format!("pool_mode = {mode}"));
+        let is_first = |connection, message: &[u8]| connection == 1 && message.starts_with(b"Q");
+        let proxy =
+            Proxy::on_requests(port, move |n, message| if is_first(n, message) { Fate::Close } else { Fate::Pass });
+        fixture.run("job", &["--url", &postgres_url(&[proxy.port()]), "true"]).done().code(0);
+        assert!(fixture.store.log().matches("denied for function pg_cancel_backend").count() > earlier);
     }
 }

@@ -28,6 +28,7 @@ fn most(count: impl Fn() -> usize) -> usize {
 on_every_route! {
     runs_leave_no_request_waiting_for_a_locked_table,
     requests_that_the_server_does_not_track_do_not_pile_up,
+    untracked_requests_do_not_pile_up_if_the_version_is_secret,
     a_run_that_is_stopped_cancels_its_request,
     logins_that_hang_do_not_pile_up,
     neither_the_log_nor_another_key_costs_a_lease,
@@ -74,6 +75,12 @@ fn requests_that_the_server_does_not_track_do_not_pile_up(route: &Route) {
         sleep(Duration::from_millis(200));
         before.min(waiting_requests(route))
     });
+}
+
+fn untracked_requests_do_not_pile_up_if_the_version_is_secret(route: &Route) {
+    route.fixture.store.sql("REVOKE EXECUTE ON FUNCTION version FROM PUBLIC");
+    route.fixture.run("job", &["--url", &route.url, "true"]).done().is(0, "");
+    requests_that_the_server_does_not_track_do_not_pile_up(route);
 }
 
 fn a_run_that_is_stopped_cancels_its_request(route: &Route) {

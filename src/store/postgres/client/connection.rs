@@ -68,6 +68,13 @@ pub(super) struct Reply {
     pub(super) error: Option<ServerError>,
 }
 
+impl Reply {
+    /// The error that ended the request within its settings, so that none of its statements has run.
+    pub(super) fn error_in_settings(&self) -> Option<&ServerError> {
+        if self.now_ms.is_none() { self.error.as_ref() } else { None }
+    }
+}
+
 pub(in crate::store::postgres) struct Connection {
     pub(in crate::store::postgres) stream: Stream,
     unread: BytesMut,
@@ -156,6 +163,11 @@ impl Connection {
     /// Whether the reply to an interrupted request is still to come. The next request waits for it.
     pub(super) fn has_pending_reply(&self) -> bool {
         self.pending.is_some()
+    }
+
+    /// Whether no request has run on this connection, or is under way.
+    pub(super) fn is_unused(&self) -> bool {
+        self.backend.is_none() && self.pending.is_none()
     }
 
     /// Sends `statements` and reads the reply. Also asks which server process replies, since a pooler may switch it.

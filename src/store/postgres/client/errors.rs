@@ -15,6 +15,7 @@ use crate::text::{shown, shown_bytes};
 
 pub(super) const NO_TABLE: &str = "42P01";
 pub(super) const DUPLICATE: &str = "23505";
+pub(super) const INVALID_VALUE: &str = "22023";
 pub(super) const READ_ONLY: &str = "25006";
 /// The SQLSTATE for a connection that `pg_hba.conf` does not allow, or whose role does not exist.
 pub(super) const NOT_ADMITTED: &str = "28000";
