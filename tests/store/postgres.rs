@@ -3,6 +3,7 @@
 mod backups;
 mod failover;
 mod guest;
+mod hardened;
 mod neighbours;
 mod pooler;
 mod restore_rights;

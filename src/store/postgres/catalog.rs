@@ -27,6 +27,30 @@ impl Blocker {
     }
 }
 
+/// The roles among which to look for one that gives a session its privileges.
+#[derive(Clone, Copy)]
+pub(super) enum Roles {
+    /// The owners and grantees of rlock's tables and their schemas. Finding them needs no privilege.
+    Entitled,
+    /// Also superusers, and roles that only inherit their privileges. This needs the right to read `pg_roles`.
+    All,
+}
+
+impl Roles {
+    /// Returns a query for the oids of these roles.
+    fn query(self) -> String {
+        match self {
+            Self::Entitled => format!(
+                "SELECT DISTINCT unnest(ARRAY[relowner, nspowner] \
+                   || ARRAY(SELECT grantee FROM aclexplode(nullif(relacl || nspacl, '{{}}')))) \
+                 FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace WHERE relname IN ({})",
+                creation::table_names()
+            ),
+            Self::All => "SELECT oid FROM pg_roles".into(),
+        }
+    }
+}
+
 #[derive(Deserialize)]
 pub(super) struct Catalog {
     has_schema: bool,
@@ -38,8 +62,9 @@ pub(super) struct Catalog {
     /// The other sessions of psql and `pg_restore`. Nothing shows whether one of them is in the middle of a restore.
     restorers: Vec<Session>,
     /// The other sessions of runs that cannot read all of rlock's tables in any schema. Nothing shows which role a
-    /// session has set, so each role that its login may set counts.
+    /// session has set, so each of the [`Roles`] that its login may set counts.
     locked_out: Vec<Session>,
+    may_list_roles: bool,
 }
 
 #[derive(Deserialize)]
@@ -50,15 +75,16 @@ struct Session {
 }
 
 impl Catalog {
-    /// Returns the query that reads a `Catalog` as JSON. The query needs no privileges, and waits for no lock.
-    pub(super) fn statement(schema: &Schema) -> String {
+    /// Returns the query that reads a `Catalog` as JSON. The query waits for no lock.
+    /// It turns JIT off, since compiling it would take far longer than running it.
+    pub(super) fn statement(schema: &Schema, roles: Roles) -> String {
         let existing = creation::existing(schema);
         let names = creation::table_names();
         let sessions = format!(
             "SELECT json_build_object('program', application_name, 'role', usename, 'pid', pid) FROM {OTHER_SESSIONS}"
         );
         format!(
-            "SELECT to_json(facts) FROM (SELECT {} IS NOT NULL AS has_schema, \
+            "SET LOCAL jit = off; SELECT to_json(facts) FROM (SELECT {} IS NOT NULL AS has_schema, \
                (SELECT count(*) FROM ({existing}) ours) AS tables, \
                (SELECT count(*) FROM pg_index WHERE indisprimary AND indrelid IN ({existing})) AS primary_keys, \
                {} AS publications, \
@@ -66,13 +92,16 @@ impl Catalog {
                  AND tablename NOT IN ({names})) AS is_shared, \
                ARRAY({sessions} AND application_name IN ('psql', 'pg_restore')) AS restorers, \
                ARRAY({sessions} AND application_name = '{HOLDER_NAME}' \
-                 AND NOT EXISTS (SELECT FROM pg_roles r, pg_class c WHERE relname IN ({names}) \
-                   AND pg_has_role(usesysid, r.oid, 'MEMBER') \
-                   AND has_schema_privilege(r.oid, relnamespace, 'USAGE') \
-                   AND has_table_privilege(r.oid, c.oid, 'SELECT') \
-                   GROUP BY r.oid, relnamespace HAVING count(*) = {})) AS locked_out) facts",
+                 AND NOT EXISTS (SELECT FROM unnest(usesysid || ARRAY({})) candidate \
+                   WHERE pg_has_role(usesysid, candidate, 'MEMBER') \
+                   AND EXISTS (SELECT FROM pg_class WHERE relname IN ({names}) \
+                     AND has_schema_privilege(candidate, relnamespace, 'USAGE') \
+                     AND has_table_privilege(candidate, oid, 'SELECT') \
+                     GROUP BY relnamespace HAVING count(*) = {}))) AS locked_out, \
+               has_table_privilege('pg_roles', 'SELECT') AS may_list_roles) facts",
             creation::namespace(schema),
             creation::publications(schema),
+            roles.query(),
             TABLES.len()
         )
     }
@@ -101,6 +130,11 @@ impl Catalog {
     pub(super) fn incomplete(&self, name: &impl Display) -> StoreError {
         let text = format!("{name}: rlock's tables are incomplete; let their restore finish, or drop all five");
         if self.restorers.is_empty() { Config(text) } else { Unavailable(text) }
+    }
+
+    /// Whether a session looks locked out, and [`Roles::All`] could show otherwise.
+    pub(super) fn should_try_all_roles(&self) -> bool {
+        !self.locked_out.is_empty() && self.may_list_roles
     }
 
     /// Finds a session that may hold a lock, but lacks the privileges to reclaim it in the new tables.

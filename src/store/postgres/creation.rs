@@ -15,6 +15,8 @@ pub(super) const OTHER_SESSIONS: &str =
     "pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()";
 const SUBSCRIPTIONS: &str =
     "SELECT FROM pg_subscription JOIN pg_database d ON d.oid = subdbid WHERE datname = current_database()";
+/// What the name of the constraint of [`creation_mark`] begins with.
+pub(super) const MARK: &str = "rlock1_created_as_";
 
 /// Returns an SQL expression for the schema's oid, which is NULL if the schema is missing.
 pub(super) fn namespace(schema: &Schema) -> String {
@@ -48,8 +50,8 @@ pub(super) fn publications(schema: &Schema) -> String {
 }
 
 /// Returns the SQL that begins each request. It selects a row with the format version, and a row with the tables'
-/// origin: a fingerprint of their oids, which a restore changes. That row ends with the plain sum of the constraints'
-/// oids.
+/// origin: a fingerprint of their oids, which a restore changes. That row also has the plain sum of the constraints'
+/// oids, and any [`creation_mark`]. A copy of only the schema has no format row, and its mark is ignored.
 ///
 /// It aborts the request by a division by zero if the format differs, or while a restore has yet to add a primary key,
 /// which new rows could make fail. Aurora keeps unlogged tables through a failover, so there the origin includes the
@@ -58,6 +60,8 @@ pub(super) fn check(schema: &Schema) -> String {
     let format = format!("SELECT coalesce(max(version), {FORMAT}) FROM {schema}.rlock_format");
     format!(
         "{format}; SELECT indexes + started, constraints + started, constraints, \
+           (SELECT conname FROM pg_constraint WHERE conrelid = '{schema}.rlock_format'::regclass \
+             AND conname LIKE '{MARK}%' AND EXISTS (TABLE {schema}.rlock_format) LIMIT 1), \
            1 / (keys = {} AND ({format}) = {FORMAT})::int \
          FROM (SELECT sum(conindid::bigint) AS indexes, sum(oid::bigint) AS constraints, count(*) AS keys, \
              CASE WHEN to_regproc('aurora_version') IS NULL THEN 0 \
@@ -119,7 +123,7 @@ pub(super) fn by_run(schema: &Schema, need_grace: bool) -> String {
 /// Returns the SQL with which an administrator creates the tables.
 /// Where possible the database's owner owns them, and so can restore them.
 ///
-/// A replication subscriber gets no format row and no record, which would conflict with the publisher's.
+/// A replication subscriber gets no format row, which would conflict with the publisher's.
 pub(super) fn by_administrator(schema: &Schema) -> String {
     let before = format!(
         "
@@ -143,7 +147,7 @@ pub(super) fn by_administrator(schema: &Schema) -> String {
     let after = format!(
         "{}\n    {}\n    PERFORM set_config('role', current_setting('rlock.role'), true);",
         first_epoch(schema),
-        first_seen_row(schema)
+        creation_mark(schema)
     );
     format!(
         "{};
@@ -159,17 +163,13 @@ END $$;",
     )
 }
 
-/// Returns SQL that stores the [`FirstSeen`] of new tables, so that a dump from before the first run shows its restore.
-fn first_seen_row(schema: &Schema) -> String {
+/// Returns SQL that marks new tables with the sum of their constraints' oids, so that a dump from before the first run
+/// shows its restore. The mark is a constraint's name: a row could collide with a dump's, and a dump may omit comments.
+fn creation_mark(schema: &Schema) -> String {
     format!(
-        "INSERT INTO {schema}.rlock_records (name, version, value) SELECT '{}',
-      {NOW_US} / 1000,
-      convert_to(json_build_object('constraints', sum(oid::bigint), 'is_restored', false)::text, 'UTF8')
-      FROM pg_constraint WHERE contype = 'p' AND conrelid IN (
-        {})
-      HAVING NOT EXISTS (
-        {SUBSCRIPTIONS});",
-        first_seen::RECORD,
+        "EXECUTE (SELECT 'ALTER TABLE {schema}.rlock_format ADD CONSTRAINT {MARK}' || sum(oid::bigint)
+      || ' CHECK (true)' FROM pg_constraint WHERE contype = 'p' AND conrelid IN (
+        {}));",
         existing(schema)
     )
 }

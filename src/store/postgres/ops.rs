@@ -132,6 +132,9 @@ impl Postgres {
                 continue;
             };
             if snapshot.first_seen != Some(self.client.tables.first_seen(&snapshot)) {
+                if let Some(assumed) = self.client.tables.assumed_first_seen(&snapshot) {
+                    return Ok(Snapshot { first_seen: Some(assumed), ..snapshot });
+                }
                 self.client.store_first_seen(&snapshot, deadline)?;
             } else if snapshot.epoch.is_some() && self.client.tables.have_origin(snapshot.origin) {
                 return Ok(snapshot);

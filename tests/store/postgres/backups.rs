@@ -2,7 +2,7 @@
 
 use kit::until;
 
-use super::{as_owner, used};
+use super::{Fixture, acl, as_owner, used};
 use crate::docs::markdown::blocks;
 
 /// Stands in for a cron that starts a finished job again and again.
@@ -55,4 +55,32 @@ fn a_migration_needs_again_after_a_restore() {
     assert!(!has_total());
     v7("--once v7 --again");
     assert!(has_total());
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_restore_into_an_administrators_new_tables_keeps_the_records() {
+    let fixture = Fixture::new();
+    let tables = acl(&fixture, &fixture.url());
+    let run = || fixture.run("job", &["-q", "--once=v1", "echo", "ran"]).done();
+    fixture.store.sql(&tables);
+    run().is(0, "ran\n");
+    as_owner(&fixture, "pg_dump -Fc app > dump").done().code(0);
+    fixture.store.sql(&format!("DROP SCHEMA rlock CASCADE; {tables}"));
+    // It complains of the tables that exist, and goes on.
+    as_owner(&fixture, "pg_restore -d app dump").done().code(1);
+    run().is(0, "");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_copy_of_unused_tables_is_a_restore_unless_it_has_only_the_schema() {
+    for (option, is_restore) in [("--no-comments", true), ("--schema-only", false)] {
+        let fixture = Fixture::new();
+        fixture.store.sql(&acl(&fixture, &fixture.url()));
+        as_owner(&fixture, &format!("pg_dump --clean {option} app > dump; psql -qf dump")).done().code(0);
+        fixture.run("job", &["true"]).done().code(0);
+        let stored = "SELECT convert_from(value, 'UTF8')::json -> 'is_restored' FROM rlock.rlock_records";
+        assert_eq!(fixture.store.sql(&format!("{stored} WHERE name = 'first-seen'")), is_restore.to_string());
+    }
 }

@@ -166,7 +166,8 @@ fn a_dump_from_before_the_first_run_shows_its_restore() {
         let fixture = Fixture::new();
         fixture.store.sql(&acl(&fixture, &fixture.url()));
         if is_of_0_5_0 {
-            fixture.store.sql("TRUNCATE rlock.rlock_records");
+            let mark = fixture.store.sql("SELECT conname FROM pg_constraint WHERE conname LIKE 'rlock1%'");
+            fixture.store.sql(&format!("ALTER TABLE rlock.rlock_format DROP CONSTRAINT {mark}"));
         }
         as_owner(&fixture, "pg_dump -Fc app > dump").done().code(0);
         let [mut holder, mut newcomer] = runs(&fixture.url());

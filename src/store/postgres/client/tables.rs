@@ -3,7 +3,7 @@
 use super::connection::Reply;
 use super::{Client, Row, errors};
 use crate::clock::BootInstant;
-use crate::store::postgres::catalog::{Blocker, Catalog};
+use crate::store::postgres::catalog::{Blocker, Catalog, Roles};
 use crate::store::postgres::creation;
 use crate::store::postgres::first_seen::FirstSeen;
 use crate::store::postgres::layout::{FORMAT, Origin, Snapshot};
@@ -18,9 +18,12 @@ pub(in crate::store::postgres) struct Tables {
     origin: Origin,
     /// The sum of the constraints' oids. Unlike the origin, it stays the same when an Aurora server starts.
     constraints: u64,
+    /// That sum when an administrator created the tables.
+    created_as: Option<u64>,
     were_replaced: bool,
     are_unusable: bool,
     is_locked_out: bool,
+    is_first_seen_refused: bool,
     missing_since: Option<BootInstant>,
 }
 
@@ -35,7 +38,8 @@ impl Tables {
         if snapshot.origin.is_known() {
             snapshot.origin.is_replaced_by(self.origin)
         } else {
-            self.were_replaced || snapshot.first_seen.is_some_and(|stored| stored.shows_restore(self.constraints))
+            let is_copy = self.created_as.is_some_and(|sum| sum != self.constraints);
+            self.were_replaced || snapshot.first_seen.map_or(is_copy, |stored| stored.shows_restore(self.constraints))
         }
     }
 
@@ -55,6 +59,14 @@ impl Tables {
         FirstSeen::updated(snapshot.first_seen, self.constraints, is_restored, snapshot.now_ms())
     }
 
+    /// Returns a stand-in for the stored [`FirstSeen`] if this role may not store it, and `snapshot` shows that a run
+    /// has already begun an epoch on these tables.
+    pub(in crate::store::postgres) fn assumed_first_seen(&self, snapshot: &Snapshot) -> Option<FirstSeen> {
+        let epoch = snapshot.epoch?;
+        let may_assume = self.is_first_seen_refused && self.have_origin(snapshot.origin);
+        may_assume.then(|| FirstSeen::updated(snapshot.first_seen, self.constraints, false, epoch))
+    }
+
     pub(super) fn begin_request(&mut self) {
         self.are_unusable = false;
         self.is_locked_out = false;
@@ -69,7 +81,11 @@ impl Tables {
 
 impl Client {
     pub(in crate::store::postgres) fn catalog(&mut self, deadline: BootInstant) -> StoreResult<Catalog> {
-        let reply = self.on_primary(&Catalog::statement(&self.url.schema), false, deadline)?;
+        self.catalog_with(Roles::Entitled, deadline)
+    }
+
+    fn catalog_with(&mut self, roles: Roles, deadline: BootInstant) -> StoreResult<Catalog> {
+        let reply = self.on_primary(&Catalog::statement(&self.url.schema, roles), false, deadline)?;
         serde_json::from_slice(self.rows_of(reply)?.first().map_or("", |row| row.text(0)).as_bytes()).map_err(|why| {
             StoreError::Config(format!("{} does not describe itself as PostgreSQL does: {why}", self.url))
         })
@@ -116,7 +132,14 @@ impl Client {
 
     fn locked_out_session(&mut self, snapshot: &Snapshot, deadline: BootInstant) -> StoreResult<Option<Blocker>> {
         let left = self.tables.first_seen(snapshot).wait_for_rights_left(snapshot.now_ms());
-        Ok(if left.is_zero() { None } else { self.catalog(deadline)?.locked_out_session(left) })
+        if left.is_zero() {
+            return Ok(None);
+        }
+        let mut catalog = self.catalog(deadline)?;
+        if catalog.should_try_all_roles() {
+            catalog = self.catalog_with(Roles::All, deadline)?;
+        }
+        Ok(catalog.locked_out_session(left))
     }
 
     /// Fails if a session has turned up that is locked out of restored tables, and makes the grace wait for it.
@@ -131,18 +154,21 @@ impl Client {
         Err(blocker.error(&self.url))
     }
 
-    /// Stores when the tables of the last request's `snapshot` were first seen.
+    /// Stores when the tables of the last request's `snapshot` were first seen, unless that is refused and can be assumed.
     pub(in crate::store::postgres) fn store_first_seen(
         &mut self,
         snapshot: &Snapshot,
         deadline: BootInstant,
     ) -> StoreResult<()> {
-        // A dump from before the first run may have no row that would show a restore.
-        if snapshot.first_seen.is_none() && !snapshot.origin.is_known() {
+        // A dump from before the first run may have nothing that would show a restore.
+        if snapshot.first_seen.is_none() && !snapshot.origin.is_known() && self.tables.created_as.is_none() {
             self.tables.were_replaced |= self.catalog(deadline)?.has_pg_restore();
         }
         let first_seen = self.tables.first_seen(snapshot);
-        self.write(&creation::store_first_seen(&self.url.schema, snapshot.first_seen, first_seen), deadline).map(drop)
+        let statement = creation::store_first_seen(&self.url.schema, snapshot.first_seen, first_seen);
+        let stored = self.write(&statement, deadline);
+        self.tables.is_first_seen_refused = self.tables.is_locked_out;
+        if self.tables.assumed_first_seen(snapshot).is_some() { Ok(()) } else { stored.map(drop) }
     }
 
     /// Stores the fingerprint of the tables' oids, and starts the grace if the last request's `snapshot` shows a crash,
@@ -169,6 +195,7 @@ impl Client {
         if let Some(origin) = reply.rows.get(1) {
             self.tables.note_origin(Origin { indexes: Some(origin.parse(0)?), constraints: Some(origin.parse(1)?) });
             self.tables.constraints = origin.parse(2)?;
+            self.tables.created_as = origin.text(3).strip_prefix(creation::MARK).and_then(|sum| sum.parse().ok());
         }
         match reply.error.as_ref().map(|error| error.code.as_str()) {
             Some(errors::NO_TABLE) if reply.rows.is_empty() => return Ok(None),
