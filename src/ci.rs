@@ -53,7 +53,7 @@ pub(crate) fn is_github_step() -> bool {
 pub(crate) struct JobProcesses {
     /// The processes that live as long as the job. `None` stands for a process that has already ended.
     lifelong: Vec<Option<Process>>,
-    /// The command of the job that has started rlock, such as a script. A cancel may signal nothing below it.
+    /// On Kubernetes, the command of the job that has started rlock, such as a script. A cancel signals nothing below it.
     caller: Option<Process>,
 }
 
@@ -61,14 +61,13 @@ impl JobProcesses {
     /// Returns the processes of the GitLab job; `None` if its shell is not visible in /proc.
     pub(crate) fn of_gitlab() -> Option<Self> {
         if let Some(shell) = kubernetes::shell_above() {
-            return Some(Self { lifelong: vec![Process::of(shell)], caller: gitlab::caller_below(shell) });
+            return Some(Self { lifelong: vec![Process::of(shell)], caller: kubernetes::caller_below(shell) });
         }
         if let Some(scripts) = kubernetes::scripts_directory() {
             return Some(Self { lifelong: vec![kubernetes::shell_of_orphan(&scripts)], caller: None });
         }
         let shells = gitlab::shells();
-        let caller = gitlab::caller_below(*shells.first()?);
-        Some(Self { lifelong: shells.into_iter().map(Process::of).collect(), caller })
+        (!shells.is_empty()).then(|| Self { lifelong: shells.into_iter().map(Process::of).collect(), caller: None })
     }
 
     /// Returns GitHub's runner if it is this process's parent. On a cancel, the runner signals only its direct child.

@@ -7,10 +7,11 @@
 use std::env;
 use std::path::{Path, PathBuf};
 
-use nix::unistd::Pid;
+use nix::unistd::{Pid, getsid};
 
 use super::inherited::{lineage, lineage_of};
 use crate::child::Process;
+use crate::sys;
 use crate::sys::proc::{self, Stat};
 
 /// The names of the scripts that have the job's own lines.
@@ -19,6 +20,22 @@ const STAGES: [&str; 2] = ["step_script", "after_script"];
 /// Returns the stage's shell if it is an ancestor of this process.
 pub(super) fn shell_above() -> Option<Pid> {
     lineage().skip(1).filter(|pid| script_of(*pid).is_some()).last()
+}
+
+/// Returns the ancestor of this process that a line of the job has started: the first program below the subshells of
+/// the stage's `shell`. Returns `None` if there is no such ancestor, or if this process is meant to outlive it.
+pub(super) fn caller_below(shell: Pid) -> Option<Process> {
+    let ancestors: Vec<_> = lineage().skip(1).filter_map(|pid| Some((pid, Stat::of(pid)?))).collect();
+    let below_shell = ancestors.iter().rev().skip_while(|(pid, _)| *pid != shell).skip(1);
+    let (pid, caller) = below_shell.skip_while(|(_, stat)| !stat.is_fork()).find(|(_, stat)| !stat.is_fork())?;
+    if is_detached_from(&Stat::of(shell)?, caller) { None } else { Process::of(*pid) }
+}
+
+/// Whether this process was put into the background: nohup ignores HUP, a shell's `&` ignores INT, and setsid changes
+/// the session. A signal that the job's `shell` ignores too shows nothing.
+fn is_detached_from(shell: &Stat, caller: &Stat) -> bool {
+    let is_newly_ignored = |signal| sys::ignored_at_entry() & sys::bit(signal) != 0 && !shell.ignores(signal);
+    is_newly_ignored(libc::SIGHUP) || is_newly_ignored(libc::SIGINT) || getsid(None) != Ok(caller.session)
 }
 
 /// Returns the directory of the job's scripts; `None` under another executor. It is a volume, which the runner's
@@ -47,5 +64,7 @@ fn may_have_started_us(shell: Pid) -> bool {
 /// Returns the stage's script, if the command line of `pid` ends with its absolute path.
 fn script_of(pid: Pid) -> Option<PathBuf> {
     let script = PathBuf::from(proc::arguments_of(pid).pop()?);
-    (script.is_absolute() && STAGES.iter().any(|stage| script.ends_with(stage))).then_some(script)
+    let (project, job) = script.parent()?.file_name()?.to_str()?.strip_prefix("scripts-")?.split_once('-')?;
+    let is_of_runner = script.is_absolute() && [project, job].iter().all(|id| id.parse::<u64>().is_ok());
+    (is_of_runner && STAGES.iter().any(|stage| script.ends_with(stage))).then_some(script)
 }

@@ -50,6 +50,7 @@ const NOT_RUN: &[(&str, &[&str])] = &[
             "A store behind a tunnel",
             "A step under sudo",
             "GitLab CI",
+            "A late cancel",
             "Several lines",
             "Installing rlock on a runner",
             "Jenkins",

@@ -1,5 +1,7 @@
 //! `--follow-job` in the shells that GitLab's runner starts.
 
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
 use std::os::unix::process::CommandExt as _;
 
 use kit::{Running, is_alive, until};
@@ -94,6 +96,98 @@ fn a_job_that_is_not_cancelled_is_silent_and_healthy() {
         start(&fixture, LIKE_SU, &script).done().is(0, "deployed\n");
         fixture.freed("job:deploy");
         fixture.rlock(["status", "-q"]).done().is(0, "");
+    }
+}
+
+#[test]
+fn a_run_outlasts_the_script_that_started_it_in_any_way() {
+    let run = "rlock run -qk job --follow-job touch deployed";
+    for line in [
+        format!("cd . && {run} &"),
+        format!("f() {{ {run}; }}; f &"),
+        format!("({run}; true) &"),
+        format!("perl -e 'fork or exec @ARGV; select $_, $_, $_, 0.02 until -e q(queued)' {run}"),
+    ] {
+        let fixture = Fixture::new();
+        fixture.write("script", format!("{line}\nuntil [ -e queued ]; do sleep 0.02; done"));
+        let _holder = fixture.holder_until_go(&[]);
+        let job = start(&fixture, LIKE_SU, "{ bash script; echo yes > left; } | cat");
+        fixture.waiting("job", 1);
+        fixture.write("queued", "");
+        fixture.written("left");
+        fixture.go();
+        job.done().is(0, "");
+        assert!(fixture.path("deployed").exists());
+    }
+}
+
+#[test]
+fn a_launcher_that_is_freeing_its_memory_is_not_the_jobs_shell() {
+    for end in ["kill KILL, $$", "exec q(true)"] {
+        let fixture = Fixture::new();
+        // The launcher grows only after the fork, so that rlock starts quickly.
+        let launcher =
+            format!("pipe R, W; unless (fork) {{ <R>; exec @ARGV }} $memory = 'x' x 200e6; print W $/; close W; {end}");
+        fixture.write("launcher", launcher);
+        let line = "perl launcher nohup rlock run -k job --follow-job -c 'sleep 0.3; echo ran' | cat || true";
+        assert_eq!(start(&fixture, LIKE_SU, line).done().stdout, "ran\n", "{end}");
+    }
+}
+
+fn cancels_the_wait_inside_a_script(runner: Runner, name: &str) {
+    let fixture = prepared(runner, "");
+    fixture.write(name, "rlock run -k job --follow-job ./deploy.sh; exit");
+    let holder = fixture.holder_until_go(&[]);
+    let job = start(&fixture, runner, &format!(r#"sh "$PWD/{name}""#));
+    fixture.waiting("job", 1);
+    let processes = tree(&job.pid().to_string());
+    runner.cancel(job);
+    fixture.go();
+    holder.done().code(0);
+    until("the job has ended", || !processes.iter().any(|pid| is_alive(pid)));
+    assert_eq!(fixture.lines("pids"), [""; 0]);
+}
+
+#[test]
+fn a_script_with_the_name_of_a_stage_does_not_hide_the_cancel() {
+    for name in ["after_script", "step_script"] {
+        cancels_the_wait_inside_a_script(LIKE_SU, name);
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_cancel_ends_the_wait_inside_a_script_under_every_executor() {
+    for runner in Runner::gitlab(&[Executor::Su, Executor::Shell, Executor::Docker, Executor::Kubernetes]) {
+        cancels_the_wait_inside_a_script(runner, "after_script");
+    }
+}
+
+#[test]
+#[ignore = "needs curl and jq"]
+fn the_manuals_guard_deploys_only_while_gitlab_says_running() {
+    let script = manual::example("jobs/ci.md", "A late cancel");
+    for (response, deploys) in [
+        ("HTTP/1.0 200 OK\r\n\r\n{\"status\":\"running\"}", true),
+        ("HTTP/1.0 200 OK\r\n\r\n{\"status\":\"canceling\",\"pipeline\":{\"status\":\"running\"}}", false),
+        ("HTTP/1.0 401 Unauthorized\r\n\r\n{\"status\":\"running\"}", false),
+        ("HTTP/1.0 200 OK\r\n\r\n", false),
+        ("", false),
+    ] {
+        let fixture = prepared(LIKE_SU, "");
+        fixture.write("guarded.sh", &script);
+        let gitlab = TcpListener::bind("127.0.0.1:0").unwrap();
+        let api = format!("no_proxy='*' CI_JOB_TOKEN=7 CI_API_V4_URL=http://{}/v4", gitlab.local_addr().unwrap());
+        let server = std::thread::spawn(move || {
+            let (mut stream, _) = gitlab.accept().unwrap();
+            let lines = BufReader::new(&stream).lines().map(Result::unwrap);
+            let request: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
+            assert!(request[0].starts_with("GET /v4/job ") && request.contains(&"JOB-TOKEN: 7".into()));
+            stream.write_all(response.as_bytes()).unwrap();
+        });
+        let done = start(&fixture, LIKE_SU, &format!("{api} rlock run -k job --follow-job sh guarded.sh")).done();
+        assert_eq!([done.status.success(), fixture.path("pids").exists()], [deploys; 2], "{response}: {done:?}");
+        server.join().unwrap();
     }
 }
 
