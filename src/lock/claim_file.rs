@@ -178,13 +178,6 @@ impl ClaimFile {
         list_in(FOLDERS[0])
     }
 
-    /// Returns this user's non-empty claim files in both folders, unlocked and each by itself.
-    pub(super) fn all_written() -> impl Iterator<Item = (ClaimId, Self)> {
-        let all = FOLDERS.into_iter().flat_map(list_in);
-        let written = all.filter(|(_, entry)| entry.metadata().is_ok_and(|stat| stat.len() > 0));
-        written.filter_map(|(id, entry)| Some((id, Self::open_at(entry.path(), &mut OpenOptions::new())?)))
-    }
-
     /// Writes `info` to admit adopters. If the write fails, removes the file, so that nested runs are refused instead
     /// of waiting.
     pub fn open(&self, info: &ClaimInfo) {
@@ -350,6 +343,21 @@ impl ClaimFile {
 impl AsRawFd for ClaimFile {
     fn as_raw_fd(&self) -> RawFd {
         self.file.as_raw_fd()
+    }
+}
+
+/// The claim files that both folders had at one time. A crowded /tmp is slow to list, so one listing serves many keys.
+pub(crate) struct Listing(Vec<(ClaimId, PathBuf)>);
+
+impl Listing {
+    pub(crate) fn take() -> Self {
+        Self(FOLDERS.into_iter().flat_map(list_in).map(|(id, entry)| (id, entry.path())).collect())
+    }
+
+    /// Returns those that are this user's and not empty by now, unlocked and each by itself.
+    pub(super) fn written(&self) -> impl Iterator<Item = (ClaimId, ClaimFile)> {
+        let written = self.0.iter().filter(|(_, path)| path.symlink_metadata().is_ok_and(|stat| stat.len() > 0));
+        written.filter_map(|(id, path)| Some((*id, ClaimFile::open_at(path.clone(), &mut OpenOptions::new())?)))
     }
 }
 

@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::claim_file::ClaimFile;
+use super::claim_file::{ClaimFile, Listing};
 use crate::claim::{ClaimId, Op};
 use crate::clock::{BootInstant, ms};
 use crate::history::LogEntry;
@@ -50,9 +50,9 @@ pub(crate) fn log(store: &mut dyn Backend, key: &Key, own_id: ClaimId, own_file:
     }
 }
 
-/// Logs the killed steps of the claim `adopted`. Call it once that claim has no adopters.
-pub(crate) fn log_killed(store: &mut dyn Backend, key: &Key, adopted: ClaimId) {
-    for (own_id, own_file) in ClaimFile::all_written() {
+/// Logs the killed steps of the claim `adopted`. List the `files` once that claim has no adopters.
+pub(crate) fn log_killed(store: &mut dyn Backend, key: &Key, adopted: ClaimId, files: &Listing) {
+    for (own_id, own_file) in files.written() {
         if RunningStep::read(&own_file).is_some_and(|running| running.entry.id == Some(adopted)) {
             log(store, key, own_id, &own_file);
         }

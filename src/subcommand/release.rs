@@ -14,6 +14,7 @@
 mod expiry;
 mod followed;
 
+use std::cell::LazyCell;
 use std::time::Duration;
 
 use self::expiry::{Expiry, expiry_of, has_later_grant, is_released};
@@ -26,7 +27,7 @@ use crate::claim::{AcquireRequest, AcquireResult, Entry, Limit, Op, OpResult, Re
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Exit, ExitKind};
 use crate::history::{History, LogEntry, LogEvent, MOST_ENTRIES, RunResult};
-use crate::lock::claim_file::ClaimFile;
+use crate::lock::claim_file::{ClaimFile, Listing};
 use crate::lock::inherited::{self, ClaimList};
 use crate::lock::{boot, running_step};
 use crate::report::{ClaimNotice, Notice, Owner};
@@ -52,10 +53,13 @@ pub(crate) fn release_within(settings: &Settings, claims: &ClaimList, wait: Opti
         return Ok(Exit::Code(result.finish(&client, claim.key, claim.id)));
     }
     let is_vacant = wait_for_adopters(&client, &acquired, wait)?;
+    let files = LazyCell::new(Listing::take);
     let mut released = Vec::new();
     for claim in &acquired {
         let result = if is_vacant {
-            claim.release(&mut client).or_else(|error| ClaimResult::failed(&mut client, "release", claim.key, error))?
+            claim
+                .release(&mut client, &files)
+                .or_else(|error| ClaimResult::failed(&mut client, "release", claim.key, error))?
         } else {
             let by = claim.file.as_ref().and_then(|file| file.descriptors().find_map(locking_processes));
             claim.report(&client, ClaimNotice::InUse { by: by.as_deref() }, ExitKind::Busy)
@@ -99,10 +103,10 @@ fn has_room(status: &KeyStatus, limit: Limit) -> bool {
 }
 
 impl Acquired<'_> {
-    fn release(&self, client: &mut Client<'_>) -> anyhow::Result<ClaimResult> {
+    fn release(&self, client: &mut Client<'_>, files: &Listing) -> anyhow::Result<ClaimResult> {
         let mut status = client.inspect(self.key)?.status;
         status.take_recovery();
-        running_step::log_killed(client.store.as_mut(), self.key, self.id);
+        running_step::log_killed(client.store.as_mut(), self.key, self.id, files);
         // Note whether the claim's local file still lets runs adopt it. If not, an earlier release has sent its
         // request, which may still take effect.
         let was_open = self.file.as_ref().and_then(ClaimFile::info).is_some();

@@ -55,3 +55,14 @@ fn the_release_logs_a_killed_step_if_its_keeper_has_not() {
     assert_eq!(outcomes(&fixture), ["ran"]);
     is_logged_once_after_the_release(&fixture, &claim);
 }
+
+#[test]
+#[ignore = "needs strace"]
+fn a_release_of_several_keys_lists_tmp_once() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.capabilities().detached);
+    let claims = fixture.rlock(["acquire", "-ka", "-kb", "-kc", "--ttl=1m"]).done().code(0).stdout;
+    fixture.rlock(["release", claims.trim()]).under(&["strace", "-otrace", "-e%file"]).done().code(0);
+    let is_listing = |call: &&String| call.contains(r#""/tmp", "#) && call.contains("O_DIRECTORY");
+    assert_eq!(fixture.lines("trace").iter().filter(is_listing).count(), 1);
+}
