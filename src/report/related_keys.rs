@@ -31,6 +31,16 @@ pub(crate) fn left(keys: &[RelatedKey], is_only_removal: bool) -> impl Iterator<
     theirs.into_iter().chain(of(true).map(|names| format!("rlock keeps its own records in {names}{advice}")))
 }
 
+/// Returns the advice for a queue among `keys` that never expires. `removal` gives the command that deletes a key.
+pub(crate) fn stuck_queue(keys: &[RelatedKey], removal: impl Fn(&str) -> Option<String>) -> Option<String> {
+    let queue = keys.iter().find(|key| key.relation == Relation::Queue && key.left.is_none())?;
+    Some(format!(
+        "a dead job's ID in `{}` can keep new jobs out; if they are still refused, run: {}",
+        escape(&queue.name),
+        removal(&queue.name)?
+    ))
+}
+
 /// Returns a sentence for each kind of place that a search has left out.
 pub(crate) fn unsearched(places: &Unsearched) -> impl Iterator<Item = String> {
     let databases = match places.databases.as_deref() {

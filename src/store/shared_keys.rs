@@ -41,6 +41,8 @@ pub(crate) enum Relation {
     Part,
     /// It lists the lock among others.
     Index,
+    /// It lists the jobs that wait for the lock. A dead job in it keeps new jobs out.
+    Queue,
     /// It has a name that the lock's library would use.
     Namesake,
     /// rlock keeps it, as it keeps the lock's log.

@@ -130,7 +130,12 @@ impl Removal<'_> {
     /// Names the keys that stay beside the key, from which the lock `found`, if any, was removed.
     fn note_left(&self, client: &mut Client<'_>, found: Option<&Foreign>) {
         let sentences: Vec<_> = match related(client, self.key, found) {
-            Ok(keys) => related_keys::left(&keys, self.is_unused_by_rlock()).collect(),
+            Ok(keys) => {
+                let removal =
+                    |name: &str| client.settings.url.backend().removal_command(name, &client.settings.options);
+                let advice = related_keys::stuck_queue(&keys, removal);
+                related_keys::left(&keys, self.is_unused_by_rlock()).chain(advice).collect()
+            }
             Err(error) => vec![format!("cannot tell which keys stay beside it: {error}")],
         };
         for sentence in sentences {

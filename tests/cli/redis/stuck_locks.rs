@@ -395,3 +395,31 @@ fn in_a_cluster_no_key_of_another_slot_is_promised_to_go() {
     let said = typed(&fixture, "force-release --now --yes uniquejobs:ab:LOCKED").code(0).stderr;
     assert!(said.contains("left beside it: `uniquejobs:ab` (") && !said.contains("cannot clear"), "{said}");
 }
+
+fn advises_to_delete_the_queue(fixture: &kit::Fixture<impl TestStore>, servers: &[Server]) {
+    let queued = format!("RPUSH uniquejobs:ab:QUEUED {JOB_ID}");
+    for lock in [format!("HSET uniquejobs:ab:LOCKED {JOB_ID} 1"), format!("SET uniquejobs:ab {JOB_ID}")] {
+        let advice = |lines: &[&str]| {
+            send(servers, &[&["DEL uniquejobs:ab:QUEUED", &lock], lines].concat());
+            let said = fixture.rlock(["force-release", "--now", "-y", lock.split(' ').nth(1).unwrap()]).done().code(0);
+            said.stderr.lines().find_map(|line| Some(line.split_once("still refused, run: ")?.1.to_owned()))
+        };
+        for harmless in [&[][..], &["SET uniquejobs:ab:QUEUED data"], &[&queued, "EXPIRE uniquejobs:ab:QUEUED 600"]] {
+            assert_eq!(advice(harmless), None);
+        }
+        // DEL prints 1 only if rlock has left the list alone.
+        let deleted = fixture.through("sh", &["-c", &advice(&[&queued]).unwrap()]).done().code(0).stdout;
+        assert!(deleted.starts_with("1\n") && !deleted.contains('0'), "{deleted}");
+    }
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn a_queue_of_sidekiq_that_never_expires_gets_a_line_for_redis_cli() {
+    let single = alone(&[]);
+    advises_to_delete_the_queue(&single, std::slice::from_ref(single.server()));
+    let cluster = kit::Fixture::<Cluster>::new();
+    advises_to_delete_the_queue(&cluster, cluster.store.servers());
+    let quorum = kit::Fixture::<Quorum<3>>::new();
+    advises_to_delete_the_queue(&quorum, quorum.store.servers());
+}

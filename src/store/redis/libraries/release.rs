@@ -91,6 +91,8 @@ pub(in crate::store::redis) enum Evidence {
     Value(Vec<Vec<u8>>),
     /// The key is a sorted set with this member. Only the member belongs to the lock.
     Member(String),
+    /// The key is a list in which jobs wait for the lock. They may be alive, so it is never removed.
+    Queue,
     /// Only the key's name fits, so it is never removed.
     None,
 }
@@ -102,6 +104,9 @@ pub(in crate::store::redis) fn related(key: &Key, found: &Foreign) -> Vec<(Key, 
         names.push((digest.into(), Evidence::Value(found.seen.iter().step_by(2).cloned().collect())));
         names.extend(SIDEKIQ_INDEXES.map(|index| (index.into(), Evidence::Member(digest.into()))));
         names.extend([":INFO", ":PRIMED"].map(|end| (format!("{digest}{end}"), Evidence::None)));
+        names.push((format!("{digest}:QUEUED"), Evidence::Queue));
+    } else if found.kind == "string" && is_sidekiq_digest(key.as_str(), &found.value) {
+        names.push((format!("{key}:QUEUED"), Evidence::Queue));
     }
     for follow_up in FollowUp::after(key, found) {
         match follow_up {
@@ -113,6 +118,8 @@ pub(in crate::store::redis) fn related(key: &Key, found: &Foreign) -> Vec<(Key, 
             FollowUp::Publish { .. } | FollowUp::Unsupported(_) => {}
         }
     }
+    // The queue of sidekiq-unique-jobs is also its list for wake-ups.
+    names.dedup_by(|later, earlier| later.0 == earlier.0);
     names.into_iter().filter_map(|(name, evidence)| Some((Key::parse(&name).ok()?, evidence))).collect()
 }
 

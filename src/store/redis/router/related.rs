@@ -45,6 +45,7 @@ impl SharesKeys for Router {
             let content = match &evidence {
                 Evidence::Value(_) => Some(cmd("GETRANGE").arg(name.as_str()).arg(0).arg(MOST_READ).clone()),
                 Evidence::Member(member) => Some(cmd("ZSCORE").arg(name.as_str()).arg(member).clone()),
+                Evidence::Queue => Some(cmd("TYPE").arg(name.as_str()).clone()),
                 Evidence::None => None,
             };
             let replies = self.read_beside(&name, [time_left(name.as_str())].into_iter().chain(content), deadline)?;
@@ -52,11 +53,12 @@ impl SharesKeys for Router {
                 (Evidence::Value(values), Some(Value::BulkString(value))) if values.contains(value) => Relation::Part,
                 (Evidence::Member(_), Some(Value::BulkString(_) | Value::Double(_))) => Relation::Index,
                 (Evidence::Member(_), _) => continue,
+                (Evidence::Queue, Some(Value::SimpleString(kind))) if kind == "list" => Relation::Queue,
                 _ => Relation::Namesake,
             };
             // No script can check the lock and change a key of another slot in one step.
             let is_elsewhere = self.is_cluster() && slot(&name) != slot(key);
-            let relation = if is_elsewhere { Relation::Namesake } else { relation };
+            let relation = if is_elsewhere && relation != Relation::Queue { Relation::Namesake } else { relation };
             found.extend(replies.first().and_then(|reply| existing(name.to_string(), relation, reply)));
         }
         let own: Vec<_> = script::lock_keys(key).filter(|name| name != key.as_str()).collect();
