@@ -9,6 +9,7 @@ pub(super) mod freeze;
 mod kill;
 mod listing;
 pub(super) mod script;
+pub(super) mod services;
 pub(super) mod survey;
 
 use std::collections::{HashSet, VecDeque};
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use self::listing::{Children, ListChildren, TreeListing};
 use self::script::Script;
+use self::services::StoppedServices;
 use crate::clock::BootInstant;
 use crate::sys::proc::{Stat, children_of, children_of_first_thread, is_exiting, listed_children};
 use crate::{sys, timing};
@@ -90,18 +92,25 @@ pub struct Tree {
     kept: Vec<Pid>,
     /// The script that called `rlock hold`. If set, the tree consists of its processes, not of `root`'s descendants.
     script: Option<Script>,
+    services: Option<StoppedServices>,
 }
 
 impl Tree {
     /// The tree below `root`.
     pub fn below(root: Pid) -> Self {
-        Self { root, through: None, except: Vec::new(), kept: Vec::new(), script: None }
+        Self { root, through: None, except: Vec::new(), kept: Vec::new(), script: None, services: None }
     }
 
     /// If a `hold` script is given, makes the tree consist of its processes instead. Such a tree cannot be paused.
     #[must_use]
     pub(crate) fn or_script(self, script: Option<&Script>) -> Self {
         Self { script: script.cloned(), ..self }
+    }
+
+    /// Makes every signal to the tree note the `services` that it reaches.
+    #[must_use]
+    pub(crate) fn noting(self, services: Option<StoppedServices>) -> Self {
+        Self { services, ..self }
     }
 
     /// Narrows the tree to the descendants of this child of the root, a subreaper. The root's other children count only
@@ -283,7 +292,7 @@ impl Tree {
 
     /// Returns the set of `members` and of the processes at which a walk of the tree starts.
     fn listed(&self, members: impl IntoIterator<Item = Pid>) -> TreeListing {
-        TreeListing::of(members.into_iter().chain(self.through).chain([self.root]))
+        TreeListing::of(members.into_iter().chain(self.through).chain([self.root])).noting(self.services.clone())
     }
 
     /// Estimates the cost of killing the tree, in processes and threads. A busy process adds as many as could be killed

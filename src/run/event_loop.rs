@@ -213,7 +213,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         while let Some(event) = self.resources.job.keeper.as_mut().and_then(Keeper::try_recv) {
             let input = match event {
                 KeeperEvent::Started { pid } => {
-                    self.resources.job.first = Some(Pid::from_raw(pid));
+                    self.resources.job.on_started(Pid::from_raw(pid));
                     self.context.state.on_started();
                     self.plan_count();
                     Input::Started

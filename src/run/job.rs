@@ -11,7 +11,7 @@ use nix::unistd::Pid;
 
 use super::events::Input;
 use super::supervisor::Supervisor;
-use crate::child::{self, Survivor};
+use crate::child::{self, StoppedServices, Survivor, Tree};
 use crate::clock::BootInstant;
 use crate::keeper::{self, Keeper};
 use crate::signal::{self, Received, Signals};
@@ -33,11 +33,33 @@ pub(crate) struct Job {
     has_resumed: bool,
     /// When rlock itself sent its last KILL.
     killed_at: Cell<Option<BootInstant>>,
+    services: Option<StoppedServices>,
 }
 
 impl Job {
     pub(crate) fn new(keeper: Keeper) -> Self {
-        Self { keeper: Some(keeper), first: None, exiting_keeper: None, has_resumed: false, killed_at: Cell::new(None) }
+        Self {
+            keeper: Some(keeper),
+            first: None,
+            exiting_keeper: None,
+            has_resumed: false,
+            killed_at: Cell::new(None),
+            services: None,
+        }
+    }
+
+    pub(crate) fn on_started(&mut self, first: Pid) {
+        self.first = Some(first);
+        self.services = Some(StoppedServices::of_command(first));
+    }
+
+    /// The names of the programs that rlock has stopped outside the command's session.
+    pub(crate) fn stopped_services(&self) -> Vec<String> {
+        self.services.as_ref().map(StoppedServices::names).unwrap_or_default()
+    }
+
+    fn tree(&self) -> Option<Tree> {
+        Some(self.keeper.as_ref()?.tree().noting(self.services.clone()))
     }
 
     /// Handles a signal that concerns only rlock, and returns any other as an input for the supervisor.
@@ -104,13 +126,13 @@ impl Job {
 
     /// Signals all of the command's processes. Returns false if it gave up, to leave time for a KILL due at `kill_at`.
     pub(crate) fn signal_tree(&self, number: i32, kill_at: Option<BootInstant>) -> bool {
-        let Some(tree) = self.keeper.as_ref().map(Keeper::tree) else { return true };
+        let Some(tree) = self.tree() else { return true };
         tree.signal_before(number, kill_at.unwrap_or(BootInstant::NEVER)).is_some()
     }
 
     /// Kills the command's processes until none is left or `deadline` has passed, and returns the survivors.
     pub(crate) fn kill_tree(&self, deadline: BootInstant) -> Vec<Survivor> {
-        let Some(tree) = self.keeper.as_ref().map(Keeper::tree) else { return Vec::new() };
+        let Some(tree) = self.tree() else { return Vec::new() };
         let is_first_kill = self.killed_at.get().is_none();
         tree.kill_surveyed(&tree.survey(BootInstant::now()), deadline.left() / 2, deadline, &|at| {
             if is_first_kill {

@@ -8,7 +8,6 @@
 //! command was stopped. A run whose rlock is killed logs no stderr.
 
 use std::collections::VecDeque;
-use std::ffi::CStr;
 use std::io;
 use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
 use std::time::Duration;
@@ -36,7 +35,6 @@ const WRITE_CHUNK: usize = 4096;
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a slow reader may delay rlock's own last lines and its report.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
-const NAME: &CStr = c"stderr-relay";
 
 /// The tags of the messages: rlock's query, the relay's reply, and the relay's notice that it keeps running.
 const ASK: u8 = b'?';
@@ -170,8 +168,8 @@ struct Relay {
 impl Relay {
     fn run(mut self) -> ! {
         // Rename the process, so that killing rlock by name does not cut the output short.
-        let _ = sys::process::set_name(NAME);
-        let _ = proc::set_command_line(NAME);
+        let _ = sys::process::set_name(proc::RELAY_NAME);
+        let _ = proc::set_command_line(proc::RELAY_NAME);
         let own: Vec<_> = self.pipe.iter().chain(&self.socket).map(OwnedFd::as_raw_fd).collect();
         sys::spawn::close_inherited(&own);
         // Close stdin and stdout, so that the reader of rlock's stdout sees EOF when the command ends.

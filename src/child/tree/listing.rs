@@ -9,7 +9,8 @@ use std::io;
 use nix::unistd::Pid;
 
 use super::SurvivalReason;
-use crate::sys::proc;
+use super::services::StoppedServices;
+use crate::sys::proc::{self, Stat};
 use crate::sys::reaper::ProcessHandle;
 
 /// Reads the kernel's list of a process's children.
@@ -36,25 +37,36 @@ impl Children {
 }
 
 /// The pids that a scan of a tree has found, including the roots of the scan.
-pub(super) struct TreeListing(HashSet<Pid>);
+pub(super) struct TreeListing {
+    pids: HashSet<Pid>,
+    services: Option<StoppedServices>,
+}
 
 impl TreeListing {
     pub(super) fn of(pids: impl IntoIterator<Item = Pid>) -> Self {
-        Self(pids.into_iter().collect())
+        Self { pids: pids.into_iter().collect(), services: None }
+    }
+
+    pub(super) fn noting(self, services: Option<StoppedServices>) -> Self {
+        Self { services, ..self }
     }
 
     pub(super) fn add(&mut self, pid: Pid) {
-        self.0.insert(pid);
+        self.pids.insert(pid);
     }
 
     pub(super) fn contains(&self, pid: Pid) -> bool {
-        self.0.contains(&pid)
+        self.pids.contains(&pid)
     }
 
     /// Whether the process that now has `pid` is in the tree. Returns true if unsure: a process that escaped the kill
     /// would run without the lock.
     pub(super) fn is_member(&self, pid: Pid) -> bool {
-        proc::Stat::of(pid).is_none_or(|stat| self.contains(stat.parent) && !stat.is_copier())
+        self.admits(Stat::of(pid).as_ref())
+    }
+
+    fn admits(&self, stat: Option<&Stat>) -> bool {
+        stat.is_none_or(|stat| self.contains(stat.parent) && !stat.is_copier())
     }
 
     /// Sends `signal` to a process of the tree. Returns why it may still be there, or `None` if it is gone.
@@ -64,10 +76,15 @@ impl TreeListing {
         }
         // Open the pidfd before checking that `pid` is in the tree: if it is reused later, the signal reaches nobody.
         let handle = ProcessHandle::open(pid);
-        if !self.is_member(pid) {
+        let stat = Stat::of(pid);
+        if !self.admits(stat.as_ref()) {
             return None;
         }
-        SurvivalReason::after(&handle.kill(signal))
+        let sent = handle.kill(signal);
+        if let (Ok(()), Some(services), Some(stat)) = (&sent, &self.services, stat) {
+            services.note(stat);
+        }
+        SurvivalReason::after(&sent)
     }
 }
 

@@ -9,7 +9,7 @@ use crate::lock::lease::{Loss, OnLost};
 use crate::report::phrases::{MOST_NAMED, STARVED, held_by, may_go_on, revoked_by};
 use crate::settings::RunSettings;
 use crate::store::KeyStatus;
-use crate::text::{instant, short};
+use crate::text::{instant, short, shown};
 use crate::{signal, suggestion};
 
 const NOT_KEPT: &str = "not kept as --hold-at-least asks";
@@ -59,6 +59,7 @@ pub enum RunNotice<'a> {
     CallerEnded,
     HeldByOwnJob,
     MayStayHeld { claims: &'a ClaimList, ttl: Duration, after_outage: Option<Duration> },
+    ServicesStopped(&'a [String]),
 }
 
 impl RunNotice<'_> {
@@ -107,6 +108,7 @@ impl RunNotice<'_> {
             Self::TreeStopped(number) => tree_stopped(number),
             Self::ScriptStopped(number) => format!("{} to rlock stops the script", signal::name(number)),
             Self::ClientStopped(client) => may_go_on(client),
+            Self::ServicesStopped(names) => services_stopped(names),
             Self::AdopterCannotExpect => NOT_EXPECTED.into(),
             Self::LeftInBackground => LEFT_IN_BACKGROUND.into(),
             Self::ParentDied(signal) => stopped_because(PARENT_DIED, signal),
@@ -130,6 +132,16 @@ pub(crate) fn tree_stopped(number: i32) -> String {
         libc::SIGKILL => "SIGKILL ends the processes that have not stopped in time".into(),
         _ => format!("{} stops what the command left running", signal::name(number)),
     }
+}
+
+fn services_stopped(names: &[String]) -> String {
+    let named: Vec<_> = names.iter().take(MOST_NAMED).map(|name| format!("`{}`", shown(name, 32))).collect();
+    let others = if names.len() > MOST_NAMED { " and others" } else { "" };
+    format!(
+        "the stop included {}{others}, which had left the command's session; start any service again, through its \
+         service manager",
+        named.join(", ")
+    )
 }
 
 fn outlived(pids: &[i32]) -> String {

@@ -28,11 +28,16 @@ impl EventLoop<'_, '_> {
         self.reporter.may_stay_held(context, &ClaimList(claims));
     }
 
-    /// Warns of remote or background work that may still be running. Call it once the command has ended.
+    /// Warns of remote or background work that may still be running, and of services that a stop has ended. Call it once
+    /// the command has ended.
     pub(super) fn report_leftovers(&self) {
         let context = &self.context;
         if !context.state.is_started() {
             return;
+        }
+        let services = self.resources.job.stopped_services();
+        if !services.is_empty() {
+            self.log(RunNotice::ServicesStopped(&services));
         }
         let ran_on = context.state.outcome() == ExitKind::Lost && context.run.on_lost == OnLost::Warn;
         if context.state.outcome() != ExitKind::Ok && !ran_on || self.supervisor.was_told_to_stop() {

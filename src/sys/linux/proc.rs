@@ -25,6 +25,14 @@ pub(crate) const KEEPER_NAME: &CStr = c"lease-keeper";
 /// The name of the process that writes the on-disk copy of root's default store.
 pub(crate) const COPIER_NAME: &CStr = c"rlock-copy";
 
+/// The name of the process that forwards the command's stderr for `--keep-stderr`.
+pub(crate) const RELAY_NAME: &CStr = c"stderr-relay";
+
+/// Whether `name` is the process name of rlock or of one of its helpers.
+pub(crate) fn is_helper_name(name: &str) -> bool {
+    name.starts_with("rlock") || is_keeper_name(name) || name.as_bytes() == RELAY_NAME.to_bytes()
+}
+
 /// Whether `name` is a keeper's process name, including the name that version 0.1 uses.
 pub(crate) fn is_keeper_name(name: &str) -> bool {
     name.as_bytes() == KEEPER_NAME.to_bytes() || name == "rlock-keeper"

@@ -3,6 +3,7 @@
 mod forwarding;
 pub(crate) mod kill_and_stop;
 mod stopped_command;
+mod stopped_services;
 mod terminal;
 mod unrelated_processes;
 
