@@ -6,6 +6,7 @@ mod deadlines;
 mod dismissal;
 mod failures;
 mod periods;
+mod relatives;
 mod remedies;
 
 use serde::Serialize;

@@ -67,6 +67,30 @@ impl Health<'_> {
         (!self.is_done_since(&open, failed_ms)).then_some(open)
     }
 
+    /// The job's period that has this `id`, if it is over.
+    pub(super) fn past_period(&self, line: &JobSchedule, id: &str) -> Option<Interval> {
+        let once_per = self.once_per(line)?;
+        let period = once_per.at(Interval::named(id, &once_per.zone()?)?.start_ms())?;
+        (period.id == id && period.end_ms() <= self.log.now_ms).then_some(period)
+    }
+
+    /// The period before the `present` one in which the job has failed, or else the last that it has missed.
+    /// `None` for a cron expression, whose present period begins with its own missed run.
+    pub(super) fn backfill(&self, present: &OnceId) -> Option<OnceId> {
+        let line = &present.job;
+        let once_per = self.once_per(line).filter(|once_per| !once_per.is_cron())?;
+        let failure = self.failure_of(line);
+        let period = if let Some(run) = &failure {
+            self.past_period(line, &OwnerMembers::of(&run.record)?.once?)?
+        } else {
+            let previous = once_per.at(present.period.as_ref()?.start_ms().checked_sub(1)?)?;
+            let job = self.job(line)?;
+            (!job.has_done(&previous) && job.by_hand_began_ms() < Some(previous.start_ms())).then_some(previous)?
+        };
+        let past = OnceId { id: period.id.clone(), period: Some(period), ..present.clone() };
+        (!self.is_done_since(&past, failure.map_or(0, |run| run.at_ms))).then_some(past)
+    }
+
     /// Whether another job with the same command has done the period of `open`, as after a change of its name.
     pub(super) fn is_done_by_twin(&self, open: &OnceId) -> bool {
         let Some((own, period)) = self.job(&open.job).zip(open.period.as_ref()) else { return false };

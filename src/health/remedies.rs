@@ -12,13 +12,15 @@ use crate::settings::RetireTarget;
 
 pub(crate) enum Remedy {
     Retry(OnceId),
+    /// Run the job for a past period, which does not count for the job.
+    Backfill(OnceId),
     /// Start the job as its scheduler does. No ID is known that would make a second start harmless.
     RunOwnLine,
     MarkDone(OnceId),
     /// Run `rlock retire` with these options on these keys.
     Retire(RetireTarget, KeySet),
     ForceRelease(ClaimId),
-    /// Free the key: an `acquire` or another program keeps the job from running.
+    /// Free the key: its holder may hang, or keep the job from running.
     FreeKey,
     /// Edit the config file: the expectation comes from the key's table there.
     EditConfig,
@@ -39,34 +41,53 @@ impl Health<'_> {
         match problem {
             Problem::Misconfigured(_) | Problem::DatedAhead(_) => Vec::new(),
             Problem::Failing(failure) if failure.is_of_host => vec![self.dismissal_on_host(failure)],
-            Problem::Failing(failure) => self.retry_or_dismiss(&failure.line),
+            Problem::Failing(failure) => self.for_failure(&failure.line),
             Problem::Stuck(grant, _) => Vec::from_iter(grant.id.map(Remedy::ForceRelease)),
-            Problem::Overdue(deadline) => {
-                self.retry_or_dismiss(&deadline.job()).into_iter().chain(self.end_of_expectation(deadline)).collect()
-            }
+            Problem::Overdue(deadline) => self.for_overdue(deadline),
             Problem::Missing => vec![Remedy::RunOwnLine, Remedy::EditConfig],
         }
     }
 
-    fn retry_or_dismiss(&self, line: &JobSchedule) -> Vec<Remedy> {
+    fn for_failure(&self, line: &JobSchedule) -> Vec<Remedy> {
+        let mut remedies = self.retries(line);
+        let is_outdated = !line.is_scheduled() && self.relative(line).is_some_and(|it| it.later_success_ms.is_some());
+        remedies.insert(if is_outdated { 0 } else { remedies.len() }, self.dismissal(line));
+        let is_blocked = self.is_held || self.running.contains(line);
+        is_blocked.then_some(Remedy::FreeKey).into_iter().chain(remedies).collect()
+    }
+
+    fn for_overdue(&self, deadline: &Deadline) -> Vec<Remedy> {
+        let line = deadline.job();
+        let mut remedies = self.retries(&line);
+        remedies.push(self.dismissal(&line));
+        if let Some(end) = self.end_of_expectation(deadline) {
+            let may_be_gone = self.relative(&line).is_some();
+            remedies.insert(if may_be_gone { 0 } else { remedies.len() }, end);
+        }
+        let is_blocked = self.is_held || !self.runs.is_empty();
+        is_blocked.then_some(Remedy::FreeKey).into_iter().chain(remedies).collect()
+    }
+
+    fn retries(&self, line: &JobSchedule) -> Vec<Remedy> {
         let once_per = self.once_per(line);
         let failed = self.failure_of(line).and_then(|run| OwnerMembers::of(&run.record));
         let failed_id = failed.and_then(|run| run.once);
         let has_id = once_per.is_some() || failed_id.as_ref().is_some_and(|id| !line.is_scheduled() || !is_period(id));
-        let retry = match self.open_id(line) {
-            _ if self.running.contains(line) => None,
-            Some(open) if self.is_done_by_twin(&open) => Some(Remedy::RunOwnLine),
-            Some(open) => Some(Remedy::Retry(open)),
-            None => (!has_id).then_some(Remedy::RunOwnLine),
-        };
-        let logged_keys = || Some(KeySet::of(&OwnerMembers::of(&self.latest_run(line)?.record)?));
-        let keys = once_per.map(|it| it.keys().clone()).or_else(logged_keys);
-        let dismissal = self.dismissal(line, keys.unwrap_or_default());
-        self.is_held.then_some(Remedy::FreeKey).into_iter().chain(retry).chain([dismissal]).collect()
+        match self.open_id(line) {
+            _ if self.running.contains(line) => Vec::new(),
+            Some(open) if self.is_done_by_twin(&open) => vec![Remedy::RunOwnLine],
+            Some(open) => {
+                let backfill = self.backfill(&open).filter(|past| !self.is_done_by_twin(past));
+                [Remedy::Retry(open)].into_iter().chain(backfill.map(Remedy::Backfill)).collect()
+            }
+            None => Vec::from_iter((!has_id).then_some(Remedy::RunOwnLine)),
+        }
     }
 
-    /// Dismisses the job's problems on all its `keys`, if a name or a schedule can select it on the other keys.
-    fn dismissal(&self, line: &JobSchedule, keys: KeySet) -> Remedy {
+    /// Dismisses the job's problems on all its keys, if a name or a schedule can select it on the other keys.
+    fn dismissal(&self, line: &JobSchedule) -> Remedy {
+        let logged_keys = || Some(KeySet::of(&OwnerMembers::of(&self.latest_run(line)?.record)?));
+        let keys = self.once_per(line).map(|it| it.keys().clone()).or_else(logged_keys).unwrap_or_default();
         let target = |job| RetireTarget { job, dismiss: true, ..RetireTarget::default() };
         if keys != KeySet::default() && *line != JobSchedule::default() {
             return Remedy::Retire(target(Some(line.label())), keys);

@@ -5,13 +5,17 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::Owner;
+use super::job::{self, ADD_OPTIONS};
 use super::phrases::{MOST_SHOWN, and_more, brief_id, held_by};
 use crate::clock::ms;
+use crate::history::History;
 use crate::key::Key;
 use crate::lock::inherited::ClaimList;
 use crate::once::job::StoredId;
+use crate::once::period::is_period;
 use crate::once::{self, JobRecord};
-use crate::store::{Foreign, KeyStatus, Obstacle};
+use crate::settings::Configured;
+use crate::store::{Foreign, KeyStatus, Obstacle, glob};
 use crate::suggestion;
 use crate::text::{escape, instant, quoted, short_ms, shown};
 
@@ -62,6 +66,10 @@ impl BlockView {
 pub(crate) struct Blocks<'a> {
     pub(crate) key: &'a str,
     pub(crate) status: &'a KeyStatus,
+    /// The key's log, which is empty if it was not read.
+    pub(crate) log: &'a History,
+    /// Looks up what the config file says about the key's job.
+    pub(crate) configured: &'a dyn Fn() -> Configured,
 }
 
 impl Blocks<'_> {
@@ -140,17 +148,41 @@ impl Blocks<'_> {
         let stored = StoredId::parse(&last.id);
         let others = alike.count() - 1;
         let ids = brief_id(stored) + &and_more(others) + if others > 0 { " (listed with -v)" } else { "" };
-        let (kind, reason) = if done {
-            (BlockKind::Done, format!("--once with an ID that is done: {ids}"))
+        let (kind, what, (advice, command)) = if done {
+            (BlockKind::Done, "--once with an ID that is done", self.repeat(last))
         } else {
-            (BlockKind::Attempts, format!("--attempts, if an ID without a success has used them up: {ids}"))
+            (BlockKind::Attempts, "--attempts, if an ID without a success has used them up", self.retry(last))
         };
         let changed_ms = records.iter().map(|record| record.at_ms).max()?;
         let period_ends_ms = if is_over(last) { None } else { last.period_ends_ms() };
         let left = self.left_until(period_ends_ms.unwrap_or(changed_ms.saturating_add(ms(once::KEPT_FOR))));
-        let other_keys = if last.job.as_ref().is_some_and(|job| job.key_count > 1) { "--key=OTHER... " } else { "" };
+        Some(self.view(kind, format!("{what}: {ids}; {advice}"), Some(left), Some(command)))
+    }
+
+    /// The text and the command that repeat the work of a `record` that is done.
+    fn repeat(&self, record: &JobRecord) -> (String, String) {
+        let stored = StoredId::parse(&record.id);
+        let other_keys = if record.job.as_ref().is_some_and(|job| job.key_count > 1) { "--key=OTHER... " } else { "" };
         let name = stored.name.map(|name| format!(" --name={}", quoted(name))).unwrap_or_default();
-        let command = self.run_with(&format!("{other_keys}--once={}{name} --again", quoted(stored.id)));
-        Some(self.view(kind, reason, Some(left), Some(command)))
+        let text = format!("the bypass repeats finished work (for a missed run, see: {})", self.status_command());
+        (text, self.run_with(&format!("{other_keys}--once={}{name} --again", quoted(stored.id))))
+    }
+
+    /// The text and the command that retry the ID of a `record` without a success.
+    fn retry(&self, record: &JobRecord) -> (String, String) {
+        let Some(command) = job::retry(self.key, self.log, &(self.configured)(), record) else {
+            let text = "status has the advice; if it has none, start the job's own line without --attempts";
+            return (text.into(), self.status_command());
+        };
+        let effect = if is_period(StoredId::parse(&record.id).id) {
+            "replaces any later run of that period, and is a further run once that is over"
+        } else {
+            "runs nothing once the ID is done"
+        };
+        (format!("the retry {effect}; {ADD_OPTIONS}"), command)
+    }
+
+    fn status_command(&self) -> String {
+        suggestion::command_with_config("status", &[&glob::escaped(self.key)])
     }
 }

@@ -10,6 +10,7 @@ use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
 use serde::Serialize;
 
+pub(super) use self::advice::ADD_OPTIONS;
 use self::advice::{Advice, Adviser};
 use self::texts::Texts;
 use super::failure::{MOST_SHOWN, describe, host};
@@ -19,6 +20,8 @@ use crate::claim::Limit;
 use crate::exit::Error;
 use crate::health::{Health, JobState};
 use crate::history::{History, LogEntry, LogEvent, RECENT_RUNS, RunResult};
+use crate::once::JobRecord;
+use crate::once::job::StoredId;
 use crate::settings::Configured;
 use crate::text::{escape, instant, local_time, local_zone, short_ms, shown};
 
@@ -179,6 +182,12 @@ pub(crate) fn health<'a>(log: &'a History, lock: Option<&KeyView>, configured: &
     };
     let grants = lock.iter().flat_map(|lock| &lock.holders).filter(|holder| !holder.ended).map(grant).collect();
     Health::new(log, grants, lock.is_some_and(|lock| lock.foreign.is_some()), configured)
+}
+
+/// Returns the command that retries the ID of `record`, unless only `status` can say what to do.
+pub(crate) fn retry(key: &str, log: &History, configured: &Configured, record: &JobRecord) -> Option<String> {
+    let adviser = Adviser { key, log, health: &health(log, None, configured), configured };
+    adviser.plain_retry(StoredId::parse(&record.id), record.job.as_ref().is_none_or(|job| job.key_count <= 1))
 }
 
 /// Formats a time to the minute in this host's zone, as in `2027-03-01 02:30 UTC+01:00`.

@@ -60,7 +60,8 @@ pub struct KeyView {
     /// What each server of a quorum says; empty for any other store.
     pub servers: Vec<ServerView>,
     /// From `inspect`: what makes runs wait or refuses them. Each has its `kind` (holder, foreign, waiter, grace,
-    /// `sit_out`, build, done or attempts), `reason`, `left_ms`, `until_at`, and the `command` that clears it.
+    /// `sit_out`, build, done or attempts), `reason`, `left_ms`, `until_at`, and the `command` that clears it or
+    /// shows how to.
     pub(crate) blocks: Vec<BlockView>,
     /// In inspect of a free key: when, where and how a run has failed, unless a success has followed.
     pub(crate) failure: Option<String>,

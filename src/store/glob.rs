@@ -37,6 +37,11 @@ pub(crate) fn with_plain_backslashes(pattern: &str) -> String {
     result
 }
 
+/// The pattern that selects only `text`.
+pub(crate) fn escaped(text: &str) -> String {
+    text.chars().flat_map(|it| "*?[\\".contains(it).then_some('\\').into_iter().chain([it])).collect()
+}
+
 /// The only text that `pattern` selects; `None` if it has a wildcard.
 pub(crate) fn literal(pattern: &str) -> Option<String> {
     let mut text = String::new();
@@ -150,6 +155,7 @@ mod tests {
 
         #[test]
         fn a_literal_selects_itself_and_nothing_else(glob in r"[abé*\]\\]{0,4}", text in r"[abé*\]\\]{0,3}") {
+            prop_assert_eq!(literal(&escaped(&text)), Some(text.clone()));
             if let Some(literal) = literal(&glob) {
                 prop_assert!(selects(Some(&glob), &literal));
                 prop_assert_eq!(selects(Some(&glob), &text), text == literal);

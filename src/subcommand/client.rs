@@ -12,7 +12,7 @@ use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
 use crate::report::{self, ClaimNotice, KeyView, Logger, Notice, Screen, related_keys};
-use crate::settings::{Filter, Settings, StoreSettings};
+use crate::settings::{Audit, Filter, Settings, StoreSettings};
 use crate::store::StoreError::Cancelled;
 use crate::store::{Backend, Inspection, Intent, OpRequest, StoreError, StoreResult, glob};
 use crate::text::safe_json;
@@ -54,6 +54,7 @@ impl Retries {
 pub(super) struct Client<'a> {
     pub(super) store: Box<dyn Backend>,
     pub(super) settings: &'a StoreSettings,
+    pub(super) audit: &'a Audit,
     pub(super) filter: &'a Filter,
     pub(super) cancel: Cancel,
     pub(super) logger: Logger,
@@ -89,6 +90,7 @@ impl<'a> Client<'a> {
         Self {
             store,
             settings: &settings.store,
+            audit: &settings.audit,
             filter: &settings.filter,
             cancel,
             logger,

@@ -7,12 +7,12 @@ use super::damage::{Damage, why_damaged};
 use super::paused::paused;
 use crate::clock::BootInstant;
 use crate::exit::{Exit, ExitKind};
-use crate::history::MOST_ENTRIES;
+use crate::history::{History, MOST_ENTRIES};
 use crate::key::Key;
 use crate::report::blocks::Blocks;
 use crate::report::table::wrapped;
 use crate::report::{KeyView, Notice, OnceView, Owner, PauseNotice, PausedView, RunNotice, Screen, job};
-use crate::settings::{Settings, StoreSettings};
+use crate::settings::{Audit, Settings, StoreSettings};
 use crate::store::{Backend, Inspection, StoreError};
 use crate::text::{columns, short_ms};
 use crate::{once, timing};
@@ -44,7 +44,15 @@ fn read(client: &mut Client<'_>, key: &Key, is_partly_damaged: &mut bool) -> any
         *is_partly_damaged |= matches!(error, StoreError::Config(_));
         client.logger.log(&Notice::StoreFailed(error));
     };
-    Ok(full_view(client.store.as_mut(), client.settings, key, &inspection, client.logger.output().verbose, warn))
+    Ok(full_view(
+        client.store.as_mut(),
+        client.settings,
+        client.audit,
+        key,
+        &inspection,
+        client.logger.output().verbose,
+        warn,
+    ))
 }
 
 /// Builds the view of `key`, with the details that need further requests, and omits what cannot be read. `warn` gets
@@ -52,6 +60,7 @@ fn read(client: &mut Client<'_>, key: &Key, is_partly_damaged: &mut bool) -> any
 pub(super) fn full_view(
     store: &mut dyn Backend,
     settings: &StoreSettings,
+    audit: &Audit,
     key: &Key,
     status: &Inspection,
     is_verbose: bool,
@@ -60,9 +69,8 @@ pub(super) fn full_view(
     let mut view = KeyView::of(key.as_str(), &store.name(), status);
     view.paused = paused(store, key, status);
     add_from_log(store, key, &mut view);
-    if view.free {
-        view.failure = last_failure(store, key);
-    }
+    let log = if view.free { recent_log(store, key) } else { History::default() };
+    view.failure = last_failure(&log);
     let deadline = || BootInstant::now() + timing::LONGEST_TRY;
     let records = once::current(store.once_records(key, deadline()).inspect_err(&mut warn).unwrap_or_default());
     let obstacles = store.obstacles(key, deadline()).inspect_err(&mut warn).unwrap_or_default();
@@ -71,7 +79,7 @@ pub(super) fn full_view(
         view.facts.clone_from(&status.facts);
         view.ids = records.iter().map(OnceView::new).collect();
     }
-    let blocks = Blocks { key: key.as_str(), status };
+    let blocks = Blocks { key: key.as_str(), status, log: &log, configured: &|| audit.configured(key) };
     view.blocks.extend(blocks.lock(settings.url.backend().removal_command(key.as_str(), &settings.options)));
     view.blocks.extend(obstacles.iter().map(|obstacle| blocks.obstacle(obstacle)));
     view.blocks.extend([true, false].into_iter().filter_map(|done| blocks.once(&records, done)));
@@ -105,14 +113,16 @@ fn wrapped_command(line: &str, width: usize) -> String {
     text + "\n"
 }
 
-/// Describes the key's last failure and its age. Returns `None` if there is none, or the log is unreadable.
-fn last_failure(store: &mut dyn Backend, key: &Key) -> Option<String> {
-    let log = store
-        .history(slice::from_ref(key), job::RECENT_ENTRIES, BootInstant::now() + timing::LONGEST_TRY)
-        .ok()?
-        .pop()?;
+/// Reads the end of the key's log, which is empty if it cannot be read.
+fn recent_log(store: &mut dyn Backend, key: &Key) -> History {
+    let logs = store.history(slice::from_ref(key), job::RECENT_ENTRIES, BootInstant::now() + timing::LONGEST_TRY);
+    logs.unwrap_or_default().pop().unwrap_or_default()
+}
+
+/// Describes the key's last failure and its age, if there is one.
+fn last_failure(log: &History) -> Option<String> {
     let age_ms = log.now_ms.saturating_sub(log.totals.last_failure_ms()?);
-    Some(format!("{} ago: {}", short_ms(age_ms), job::failure(&log)?))
+    Some(format!("{} ago: {}", short_ms(age_ms), job::failure(log)?))
 }
 
 /// Adds who has told a holder to stop and why, and why a lock outlives its CI job, if the log can be read.

@@ -78,7 +78,15 @@ impl OncePer {
     /// The period that contains `at_ms`.
     pub(crate) fn at(&self, at_ms: u64) -> Option<Interval> {
         let at = Timestamp::from_millisecond(at_ms.try_into().ok()?).ok()?;
-        Period::from_text(self.rule.split_once(' ')?.1)?.at(at, &self.zone()?)
+        self.period()?.at(at, &self.zone()?)
+    }
+
+    pub(crate) fn is_cron(&self) -> bool {
+        matches!(self.period(), Some(Period::Cron(_)))
+    }
+
+    fn period(&self) -> Option<Period> {
+        Period::from_text(self.rule.split_once(' ')?.1)
     }
 }
 

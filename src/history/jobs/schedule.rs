@@ -81,8 +81,12 @@ impl JobSchedule {
 
     /// `NAME@SCHEDULE`, as `retire --job` takes it. Either part may be empty.
     pub(crate) fn label(&self) -> String {
+        format!("{}@{}", self.name, self.schedule_text())
+    }
+
+    pub(crate) fn schedule_text(&self) -> String {
         let interval = self.every_ms.map(|ms| format!("every {}", Period::Fixed(ms / 1000).text()));
         let schedule = self.schedule.clone().or(interval).or(self.timetable.map(|sum| sum.to_string()));
-        format!("{}@{}", self.name, schedule.unwrap_or_default())
+        schedule.unwrap_or_default()
     }
 }

@@ -6,11 +6,15 @@ use super::{detail, minute_in};
 use crate::health::{Failure, Health, OnceId, Problem, Remedy, attempts_left};
 use crate::history::History;
 use crate::history::jobs::{JobSchedule, KeySet};
-use crate::once::period::{Interval, brief};
+use crate::once::job::StoredId;
+use crate::once::period::{Interval, brief, is_period};
 use crate::report::{Owner, ticked};
 use crate::settings::{Configured, RetireTarget};
 use crate::suggestion;
 use crate::text::{quoted, short_ms};
+
+/// Follows each retry, since these options decide whether a run succeeds, and are not stored.
+pub(crate) const ADD_OPTIONS: &str = "add any --success-codes and --max-runtime of the job's line";
 
 /// What a piece of advice does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -59,7 +63,59 @@ impl Adviser<'_> {
             }
             _ => detail::short_cause(problem, self.log),
         };
+        let heading = heading + &self.on_relative(problem).unwrap_or_default();
         self.health.remedies(problem).iter().map(|remedy| self.advice(&heading, remedy)).collect()
+    }
+
+    /// The end of a heading, which names another job or schedule that may have done the work.
+    fn on_relative(&self, problem: &Problem<'_>) -> Option<String> {
+        let line = match problem {
+            Problem::Failing(failure) if !failure.is_of_host => failure.line.clone(),
+            Problem::Overdue(deadline) => deadline.job(),
+            _ => return None,
+        };
+        let relative = self.health.relative(&line)?;
+        let success = relative.later_success_ms.map(|at_ms| self.time(&relative.line, at_ms));
+        if !line.is_scheduled() {
+            return Some(format!("; the scheduled job has succeeded since, at {}", success?));
+        }
+        let what = success.map_or("has been started since".into(), |time| format!("has succeeded at {time}"));
+        Some(format!("; the job's other schedule, {}, {what}", ticked(&relative.line.schedule_text())))
+    }
+
+    /// The text of a retry, with what else it does, and its command.
+    fn retry(&self, open: &OnceId, is_backfill: bool) -> (Action, String, Option<String>) {
+        let effect = match self.health.relative(&open.job) {
+            _ if is_backfill => ", as a further run that leaves the alarm",
+            Some(_) if open.job.is_scheduled() => ", as a further run, if this line still exists",
+            Some(_) => ", as a further run that clears the alarm with the failed run's command line",
+            None if is_period(&open.id) => ", which replaces any later run of that period",
+            None => "",
+        };
+        let command = self.run(open, "COMMAND");
+        let how = match command {
+            None if is_backfill => format!(", give it all its keys and {}", id_options(open)),
+            None => ", start the job's own line without --attempts".into(),
+            // Under other keys, the job has other records, and may have done this ID.
+            Some(_) if open.keys != KeySet::default() => format!(", if the job still has these keys; {ADD_OPTIONS}"),
+            Some(_) => format!("; {ADD_OPTIONS}"),
+        };
+        (Action::Retry, format!("To run it now for {}{effect}{how}", subject(self.health, open)), command)
+    }
+
+    /// The retry that `inspect` gives for the ID `stored`. `None` if its keys are unknown, or if `status` has other
+    /// advice to give first.
+    pub(super) fn plain_retry(&self, stored: StoredId<'_>, has_one_key: bool) -> Option<String> {
+        let problems = self.health.problems();
+        let is_settled = problems.iter().all(|it| matches!(it, Problem::Missing)) && self.health.still_due().is_empty();
+        if is_settled {
+            return has_one_key.then(|| self.run_on(&[self.key], &options_of(stored.name, stored.id), "COMMAND"));
+        }
+        problems.iter().find_map(|problem| {
+            let Remedy::Retry(open) = self.health.remedies(problem).into_iter().next()? else { return None };
+            let is_same = open.id == stored.id && open.job.name_of_ids() == stored.name;
+            if is_same && self.health.relative(&open.job).is_none() { self.run(&open, "COMMAND") } else { None }
+        })
     }
 
     /// The advice on a period that a success by hand has left due.
@@ -94,16 +150,8 @@ impl Adviser<'_> {
     fn advice(&self, problem: &str, remedy: &Remedy) -> Advice {
         let on_key = |subcommand: &str| Some(suggestion::command(subcommand, &[self.key]));
         let (action, text, command) = match remedy {
-            Remedy::Retry(open) => {
-                let command = self.run(open, "COMMAND");
-                let how = match command {
-                    None => ", start the job's own line without --attempts",
-                    // Under other keys, the job has other records, and may have done this ID.
-                    Some(_) if open.keys != KeySet::default() => ", if the job still has these keys",
-                    Some(_) => "",
-                };
-                (Action::Retry, format!("To run it now for {}{how}", subject(self.health, open)), command)
-            }
+            Remedy::Retry(open) => self.retry(open, false),
+            Remedy::Backfill(past) => self.retry(past, true),
             Remedy::RunOwnLine => {
                 (Action::Retry, "To run it now, start the job's own line, unless somebody has done so".into(), None)
             }
@@ -147,10 +195,14 @@ impl Adviser<'_> {
 
     /// The line that runs `command` for an open ID; `None` unless all the job's keys are known.
     fn run(&self, open: &OnceId, command: &str) -> Option<String> {
+        Some(self.run_on(&open.keys.all(self.key)?, &id_options(open), command))
+    }
+
+    fn run_on(&self, keys: &[&str], options: &str, command: &str) -> String {
         let unfit = &self.configured.unfit_for_retry;
         let unset = if unfit.is_empty() { String::new() } else { format!(" --unset {}", unfit.join(",")) };
-        let run = format!("run {} {}{unset}", key_options(&open.keys.all(self.key)?), id_options(open));
-        Some(format!("{} -- {command}", self.command(&run, &[])))
+        let run = format!("run {} {options}{unset}", key_options(keys));
+        format!("{} -- {command}", self.command(&run, &[]))
     }
 
     fn retire(&self, target: &RetireTarget, keys: &KeySet) -> String {
@@ -185,8 +237,11 @@ pub(super) fn key_options(keys: &[&str]) -> String {
 
 /// The job's `--name`, if it has one, and `--once` with the open ID.
 pub(super) fn id_options(open: &OnceId) -> String {
-    let name = open.job.name_of_ids().map(|name| option("--name", name) + " ");
-    name.unwrap_or_default() + &option("--once", &open.id)
+    options_of(open.job.name_of_ids(), &open.id)
+}
+
+fn options_of(name: Option<&str>, id: &str) -> String {
+    name.map(|name| option("--name", name) + " ").unwrap_or_default() + &option("--once", id)
 }
 
 /// An option and its value for a shell. A value with a leading dash must follow an equals sign.

@@ -75,7 +75,8 @@ pub(super) fn remarks(health: &Health<'_>, state: JobState, log: &History) -> Ve
             }),
             behind.map(|host| {
                 format!(
-                    "{host} still ran its earlier schedule or name (if that is another job, give it its own --name)"
+                    "{host} still ran its earlier schedule or name (if that is another job, give it its own --name; \
+                     see: man rlock-once, Naming a job)"
                 )
             }),
         ];

@@ -61,10 +61,7 @@ impl OnceNotice<'_> {
             Self::NotCaughtUp(record, why) => {
                 format!("the run of {} is skipped; {}", ticked(&record.id), why.join(", and "))
             }
-            Self::NoAttemptsLeft(record) => {
-                format!("{}; not run (--attempts; --again runs it anyway)", state(record))
-            }
-            Self::NoAttemptsInView(record) => format!(
+            Self::NoAttemptsLeft(record) | Self::NoAttemptsInView(record) => format!(
                 "{}; not run (to retry it, omit --attempts, or give --unset attempts if the config file has it)",
                 state(record)
             ),
@@ -117,7 +114,7 @@ impl Ambiguity {
             ),
             Self::NotCounted(id) => format!(
                 "under a new schedule; it last succeeded for {} of another schedule (if you have edited the schedule, \
-                 change nothing; if these are two jobs, give each its own --name)",
+                 change nothing; if these are two jobs, give each its own --name; see: man rlock-once, Naming a job)",
                 ticked(id)
             ),
             Self::OtherPeriod(text) | Self::Setting(text) => text.clone(),

@@ -7,7 +7,7 @@ use super::subject::{Reading, Subject};
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::report::{KeyView, and_more};
-use crate::settings::{StoreSettings, Watched};
+use crate::settings::Watched;
 use crate::store::{Backend, Found, Inspection, Query, Scope, StoreError};
 use crate::subcommand::client::Client;
 use crate::subcommand::damage::Damage;
@@ -20,7 +20,7 @@ impl Subject for Watched {
 
     fn read(&self, client: &mut Client<'_>, step: Duration) -> Reading<KeyView> {
         match self {
-            Self::Keys(keys) => read_keys(client.store.as_mut(), client.settings, keys, step),
+            Self::Keys(keys) => read_keys(client, keys, step),
             Self::Matching(pattern) => read_matching(client.store.as_mut(), pattern.as_deref(), step),
         }
     }
@@ -63,11 +63,11 @@ impl Subject for Watched {
     }
 }
 
-fn read_keys(store: &mut dyn Backend, settings: &StoreSettings, keys: &[Key], step: Duration) -> Reading<KeyView> {
+fn read_keys(client: &mut Client<'_>, keys: &[Key], step: Duration) -> Reading<KeyView> {
     let why_damaged = |error: &StoreError| matches!(error, StoreError::Config(_)).then(|| error.to_string());
     Damage::read_each(BTreeSet::from_iter(keys), why_damaged, |key| {
-        let status = store.inspect(key, BootInstant::now() + step)?;
-        Ok(full_view(store, settings, key, &status, false, |_| {}))
+        let status = client.store.inspect(key, BootInstant::now() + step)?;
+        Ok(full_view(client.store.as_mut(), client.settings, client.audit, key, &status, false, |_| {}))
     })
 }
 

@@ -1,8 +1,9 @@
-//! The morning after a bad night: an operator pastes each command that `status` prints.
+//! The morning after a bad night: an operator pastes each command that `status` or `inspect` prints.
 
 mod advice;
 mod by_hand;
 mod retention;
+mod second_mishaps;
 
 use std::cell::Cell;
 use std::time::UNIX_EPOCH;
@@ -93,7 +94,14 @@ impl Site {
     fn advice(&self, sentence: &str) -> String {
         let advice = self.enter("rlock status").stderr;
         let command = advice.lines().skip_while(|line| !line.contains(sentence)).nth(1).expect(sentence);
-        format!("unset RLOCK_URL; RLOCK_CONFIG=/dev/null; {}", command.replace("COMMAND", "/bin/sh ./work"))
+        pasted(command)
+    }
+
+    /// Like [`Self::advice`], for the command that `inspect` prints after this `label`.
+    #[track_caller]
+    fn inspects_advice(&self, label: &str) -> String {
+        let shown = self.enter("rlock inspect job").stdout;
+        pasted(shown.lines().find_map(|line| line.trim().strip_prefix(label)).expect(label))
     }
 
     #[track_caller]
@@ -109,4 +117,8 @@ impl Site {
 #[track_caller]
 fn has(text: &str, part: &str) {
     assert!(text.contains(part), "no `{part}` in: {text}");
+}
+
+fn pasted(command: &str) -> String {
+    format!("unset RLOCK_URL; RLOCK_CONFIG=/dev/null; {}", command.trim().replace("COMMAND", "/bin/sh ./work"))
 }

@@ -20,13 +20,16 @@ fn a_retry_runs_once_however_often_it_is_pasted(new: fn() -> Site) {
         let site = new();
         site.at("03-03 02:30").fail(options);
         let retry = site.at("03-03 08:30").advice("To run it now");
+        assert_eq!(site.inspects_advice("clear"), retry);
         site.enter(&format!("export FAIL=1; {retry}")).code(2);
         site.enter(&format!("{retry}; {retry}")).is(0, "");
         assert_eq!(site.is("ok")["advice"].to_string(), "[]");
         site.tick(options).code(0);
         assert_eq!(site.runs(), 3);
         site.at("03-04 02:30").fail(&options.replace("v7", "v8"));
+        site.enter(&format!("{retry}; {retry}")).is(0, "");
         site.is("failing");
+        assert_eq!(site.runs(), 4);
     }
 }
 
@@ -98,7 +101,8 @@ fn the_advice_fits_the_config_file(new: fn() -> Site) {
     site.fixture.write("config", "[keys.job]\nonce-per = 'day'\nattempts = 1\n[keys.script]\nexpect = '30 2 * * *'");
     site.at("03-02 02:30").enter("exec 9</dev/null; rlock hold -k script 9; rlock hold -u 9").is(0, "");
     site.at("03-03 02:30").fail("");
-    site.at("03-03 08:30").follow("To run it now");
+    assert_eq!(site.at("03-03 08:30").inspects_advice("clear"), site.advice("To run it now"));
+    site.follow("To run it now");
     assert_eq!(site.runs(), 2);
     has(&site.enter("rlock status script").code(1).stdout, "overdue  1d6h ago");
     site.follow("To dismiss");

@@ -1,0 +1,140 @@
+//! The advice when something else has happened since the bad night, and how often the work then runs.
+
+use super::{Site, has, on_both_stores};
+use crate::cli::support::manual;
+
+const DAILY: &str = "--once-per day";
+const NIGHTLY: &str = "--once-per '30 2 * * *' --attempts 1";
+
+on_both_stores!(
+    inspect_says_that_its_bypass_repeats_and_leaves_a_missed_night_to_status,
+    inspect_offers_no_retry_that_status_would_not_give_first,
+    the_morning_after_an_evening_job_has_both_ids,
+    an_abandoned_schedule_is_offered_retirement_first,
+    a_failed_retry_is_dismissed_first_once_the_job_has_succeeded,
+    a_hanging_run_is_inspected_first,
+    the_manuals_steps_name_a_job_without_a_repeat_or_an_alarm,
+);
+
+#[track_caller]
+fn actions(site: &Site, state: &str) -> String {
+    let job = site.is(state);
+    job["advice"].as_array().unwrap().iter().map(|it| it["action"].as_str().unwrap()).collect::<Vec<_>>().join(" ")
+}
+
+fn inspect_says_that_its_bypass_repeats_and_leaves_a_missed_night_to_status(new: fn() -> Site) {
+    let site = new();
+    let options = format!(r"{NIGHTLY} -k 'a[1]\*'");
+    site.at("03-02 02:30").tick(&options).code(0);
+    let shown = site.at("03-03 08:30").enter(r"rlock inspect 'a[1]\*'").stdout;
+    let (_, rest) = shown.split_once("repeats finished work (for a missed run, see: ").unwrap();
+    let advice = site.enter(rest.split_once(")\n").unwrap().0).code(1).stderr;
+    has(&advice, "To run it now for the period from 2027-03-03 02:30");
+    has(&advice, "add any --success-codes and --max-runtime");
+}
+
+fn inspect_offers_no_retry_that_status_would_not_give_first(new: fn() -> Site) {
+    let site = new();
+    site.at("03-03 02:30").fail(NIGHTLY);
+    site.tick("").is(0, "");
+    has(&site.enter(&site.inspects_advice("clear")).stderr, "To mark it as done");
+    assert_eq!(site.runs(), 2);
+
+    site.at("03-04 02:30").fail(NIGHTLY);
+    site.follow("To dismiss");
+    let retry = site.inspects_advice("clear");
+    site.enter(&format!("{retry}; {retry}")).is(0, "");
+    assert_eq!(site.runs(), 4);
+
+    site.at("03-05 02:30").fail(&format!("{NIGHTLY} -k {} -k {}", "x".repeat(500), "y".repeat(500)));
+    has(&site.enter(&site.inspects_advice("clear")).stderr, "start the job's own line");
+}
+
+fn the_morning_after_an_evening_job_has_both_ids(new: fn() -> Site) {
+    for (has_failed, options) in [(true, DAILY), (false, DAILY), (true, "--once-per day --name a")] {
+        let site = new();
+        site.at("03-01 22:00").tick(options).is(0, "");
+        if has_failed {
+            site.at("03-02 22:00").fail(options);
+        }
+        let before = site.runs();
+        let yesterday = site.at("03-03 08:30").advice("03-02 00:00 CET, as a further run that leaves the alarm");
+        let today = site.advice("03-03 00:00 CET, which replaces any later run of that period");
+        site.enter(&format!("{yesterday}; {yesterday}")).is(0, "");
+        assert_eq!(actions(&site, if has_failed { "failing" } else { "overdue" }).matches("retry").count(), 1);
+        assert_eq!(site.runs(), before + 1);
+        site.enter(&format!("{today}; {today}")).is(0, "");
+        site.is("ok");
+        site.at("03-03 22:00").tick(options).code(0);
+        assert_eq!(site.runs(), before + 2);
+    }
+}
+
+fn an_abandoned_schedule_is_offered_retirement_first(new: fn() -> Site) {
+    for (name, remedy, runs) in [("", "to stop expecting it", 2), ("--name a", "as a further run", 3)] {
+        let site = new();
+        let line = |hour| format!("{name} --once-per '30 {hour} * * *' --overdue-after 2h");
+        for (time, hour) in [("03-02 02:30", 2), ("03-02 10:00", 3), ("03-02 11:00", 2), ("03-03 02:30", 2)] {
+            site.at(time).tick(&line(hour)).code(0);
+        }
+        assert_eq!(actions(site.at("03-03 08:30"), "overdue"), "retire retry dismiss");
+        has(&site.enter("rlock status").stderr, "other schedule, `30 2 * * *`, has succeeded at 2027-03-03 02:30 CET");
+        site.follow(remedy);
+        site.is("ok");
+        assert_eq!(site.runs(), runs);
+        site.at("03-04 08:30").is("overdue");
+    }
+}
+
+fn a_failed_retry_is_dismissed_first_once_the_job_has_succeeded(new: fn() -> Site) {
+    for (remedy, runs) in [("To dismiss", 4), ("clears the alarm with the failed run's command line", 5)] {
+        let site = new();
+        site.at("03-03 02:30").fail(NIGHTLY);
+        site.enter(&format!("export FAIL=1; {}", site.at("03-03 08:30").advice("To run it now"))).code(2);
+        for night in ["03-04 02:30", "03-05 02:30"] {
+            site.at(night).tick(NIGHTLY).is(0, "");
+        }
+        assert_eq!(actions(site.at("03-05 08:30"), "failing"), "dismiss retry");
+        let advice = site.enter(&site.inspects_advice("clear")).stderr;
+        has(&advice, "the scheduled job has succeeded since, at 2027-03-05 02:30 CET");
+        site.follow(remedy);
+        site.is("ok");
+        assert_eq!(site.runs(), runs);
+        site.at("03-06 08:30").is("overdue");
+    }
+}
+
+fn a_hanging_run_is_inspected_first(new: fn() -> Site) {
+    let site = new();
+    let options = format!("{NIGHTLY} --name a --ttl 24h --overdue-after 1h");
+    site.at("03-02 02:30").tick(&options).is(0, "");
+    let hang = "echo $$ > pid; while [ -e pid ]; do sleep 0.05; done";
+    site.at("03-03 02:30").enter(&format!("rlock run -k job {options} -c '{hang}' > log 2>&1 &"));
+    let pid = site.fixture.written("pid");
+    assert_eq!(actions(site.at("03-03 04:30"), "overdue"), "inspect dismiss retire");
+    has(&site.follow("To see what holds the key").stdout, "force-release");
+    site.enter(&(site.inspects_advice("clear") + " --yes")).code(0);
+    kit::dies(&pid);
+}
+
+fn the_manuals_steps_name_a_job_without_a_repeat_or_an_alarm(new: fn() -> Site) {
+    for options in [DAILY, NIGHTLY] {
+        let site = new();
+        site.at("03-03 02:30").tick(options).is(0, "");
+        let bypass = site.at("03-03 08:30").inspects_advice("bypass");
+        let id = bypass.split(' ').find_map(|word| word.strip_prefix("--once=")).unwrap();
+        let mark = manual::example("jobs/once.md", "Naming a job").replace("job:backup", "job");
+        site.enter(&mark.replace("2027-03-01", id)).is(0, "");
+        let named = format!("{options} --name backup");
+        site.tick(&named).is(0, "");
+        site.enter(&format!("RLOCK_TEST_HOST=web2 rlock run -k job --skip {options} -- sh work")).is(0, "");
+        has(&site.enter("rlock history job").stdout, "2027-03-03 02:30");
+        assert_eq!((site.runs(), &*actions(&site, "ok")), (1, ""));
+        // The mark must not have become a second job, which would keep the failure of a retry.
+        site.at("03-04 02:30").fail(&named);
+        site.enter(&format!("export FAIL=1; {}", site.advice("To run it now"))).code(2);
+        site.at("03-05 02:30").tick(&named).is(0, "");
+        assert_eq!((site.runs(), &*actions(&site, "ok")), (4, ""));
+        site.at("03-07 08:30").is("overdue");
+    }
+}
