@@ -47,7 +47,8 @@ pub struct RunArgs {
     /// Name the job, to tell it from other jobs on its keys
     ///
     /// `status` judges each name separately, and keeps track of it if you edit its schedule and command. With --once or
-    /// --once-per, each name has its own IDs, so a job that gets a new name has no ID done. A name has 1 to 64 bytes.
+    /// --once-per, each name has its own IDs, so a job that gets a new name has no ID done (see rlock-once(7), Naming a
+    /// job). A name has 1 to 64 bytes.
     #[arg(long = "name", visible_alias = "once-name", value_name = "NAME", value_hint = ValueHint::Other)]
     pub once_name: Option<OsString>,
     /// Start the command at most N times for one ID, then end as if the lock were busy [default: no limit]

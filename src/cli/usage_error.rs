@@ -149,10 +149,12 @@ fn flock_hint(option: &str) -> Option<&'static str> {
     })
 }
 
-/// Advice for an option that only other subcommands have.
+/// Advice for an option that only other subcommands or other tools have.
 fn instead_of(option: &str, subcommand: &str) -> Option<&'static str> {
     match (option, subcommand) {
         ("-k" | "--key", _) => instead_of_a_key(subcommand),
+        ("--no-wait" | "--nowait", "run" | "hold" | "acquire") => Some("give -n to fail at once if the lock is busy"),
+        ("--redis-url" | "--redis", _) => Some("name the store with --url"),
         ("--skip", "hold") => Some("after exit code 0 the script would go on unlocked; give -n -qq, and test for 75"),
         ("--expect" | "--overdue-after", "hold") => Some("put it in the key's table of the config file"),
         ("--once" | "--once-per" | "--metrics" | "--keep-stderr" | "--success-codes", "hold") => {

@@ -59,7 +59,11 @@ impl Deadlock {
             Self::OwnJobIsLaxer => {
                 own_job("this lock is stricter than the job's, so ask for it in the job's `acquire`")
             }
-            Self::OwnJobAgain => own_job("leave this key out of the second `acquire`"),
+            Self::OwnJobAgain => {
+                "is held by this CI job itself, so the wait would never end; not run: leave this key out of the second \
+                 `acquire` or action, or release its claim first"
+                    .into()
+            }
             Self::AcquiredAgain => {
                 "is already held by a claim in RLOCK_CLAIM, so a wait might never end; use that claim \
                  (rlock run, rlock renew), or give --no-reenter to wait anyway"

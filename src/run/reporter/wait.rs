@@ -127,6 +127,7 @@ impl Reporter {
                     Some(outer) if context.run.command.is_some() => {
                         Deadlock::Upgrade { held: outer.info.limit, wanted: context.run.limit }
                     }
+                    _ if context.run.github_job.is_some() => Deadlock::OwnJobAgain,
                     _ => Deadlock::AcquiredAgain,
                 };
                 self.deadlock(context, deadlock);

@@ -120,6 +120,15 @@ impl LocalUrl {
         }
     }
 
+    /// The end of the advice on a directory with this `mode`, if it may be a pod's volume, whose mode a pod cannot set.
+    pub(super) fn advice_for_pod(&self, mode: u32) -> &'static str {
+        if mode & 0o1777 == 0o777 && !self.is_first_level {
+            "; instead of a pod's emptyDir, use local:/dev/shm/rlock, which the pod's containers share, or a server"
+        } else {
+            ""
+        }
+    }
+
     /// An error that retrying will not fix.
     pub(super) fn config(&self, text: impl Display) -> StoreError {
         StoreError::Config(format!("{self}: {text}"))

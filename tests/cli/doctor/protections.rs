@@ -66,6 +66,7 @@ fn the_reason_says_what_the_grace_covers() {
         ("0", 1, "persistence fsync", "so a second command can start"),
         ("3s", 1, "persistence fsync", "`run` reclaims its lock, but"),
         ("30s", 0, "(persistence) (fsync)", "outlasts the ttl"),
+        ("30s", 0, "(persistence) (fsync)", "records of --once are lost too"),
     ] {
         let report = finds(&server.url(), &format!("--recovery-grace {grace}"), code, expected);
         assert!(text(&report, "persistence", "why").contains(why), "{report}");

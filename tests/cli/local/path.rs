@@ -189,3 +189,14 @@ fn refuses_as_a_record(kinds: &[&str]) {
     fixture.run("job", &["-n", "--", "true"]).done().is(0, "");
     assert!(!fixture.path("ran").exists());
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_pods_volume_is_refused_with_a_way_out_that_needs_no_privilege() {
+    for (code, line) in at_each("mkdir -m 2777 volume; ", &["volume", "volume as_tom", "volume/locks as_tom"]) {
+        assert!(code == "78" && line.contains("emptyDir, use local:/dev/shm/rlock"), "{line}");
+    }
+    let advised = "mount -t tmpfs shm /dev/shm; as_tom ./rlock run --url local:/dev/shm/rlock -k job echo ran";
+    let (_, out, err) = in_sandbox(advised);
+    assert_eq!((&*out, &*err), ("ran\n", ""));
+}

@@ -174,3 +174,16 @@ fn the_error_for_a_bad_url_names_its_source() {
     let secret = rlock(["run", "--url", "redis://:geheim@127.0.0.1:1", "-k", "job", "--", "true"]).done().code(64);
     assert!(!secret.stderr.contains("geheim"), "{}", secret.stderr);
 }
+
+#[test]
+fn the_options_of_other_tools_get_rlocks_own() {
+    let fixture = Fixture::new();
+    for (line, hint) in [
+        ("run -k job --no-wait true", "give -n"),
+        ("acquire -k job --no-wait", "give -n"),
+        ("run -k job --redis-url redis://db1 true", "with --url"),
+        ("--redis-url=redis://db1 list", "with --url"),
+    ] {
+        fixture.rlock(line.split(' ')).done().assert_message(64, &[hint]);
+    }
+}

@@ -60,3 +60,17 @@ fn inside_another_action_the_archive_is_from_the_own_repository() {
     let output = from("/w/project/project/./vendor/rlock");
     assert!(!output.contains("/releases/"), "{output}");
 }
+
+#[test]
+fn a_second_use_on_a_key_gets_advice_that_the_action_can_follow() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.capabilities().detached);
+    let mut job = GitHubJob::start(&fixture, "a");
+    job.step(&action("INPUT_KEY=job"), 0);
+    for variables in ["INPUT_KEY=job", "unset RLOCK_CLAIM; INPUT_KEY=job"] {
+        let said = job.step(&action(variables), 64);
+        assert!(said.contains("leave this key out") && !said.contains("--no-reenter"), "{said}");
+    }
+    job.step(r#". ./outputs; rlock release "$claim""#, 0);
+    job.step(&action("INPUT_KEY=job"), 0);
+}

@@ -150,7 +150,7 @@ impl Walk<'_> {
         let at = self.path.display();
         let mode = mode.bits();
         let why = format!("{who} may write {at} (mode {mode:o}) and could move the directory while a lock is held");
-        Err(self.url.config(format!("{why}; {}", self.url.elsewhere(USE_SAFE))))
+        Err(self.url.config(format!("{why}; {}{}", self.url.elsewhere(USE_SAFE), self.url.advice_for_pod(mode))))
     }
 
     /// Runs `act` on the current directory, and retries after [`repair_umask`] if access is denied.

@@ -82,6 +82,7 @@ impl LocalUrl {
     fn check_private(&self, fd: &OwnedFd, stat: &mut FileStat) -> StoreResult<Sharing> {
         let mode = stat.st_mode & 0o7777;
         let hint = if self.is_default || mode & 0o020 == 0 { "" } else { " (one for a group needs mode 2770)" };
+        let hint = [hint, self.advice_for_pod(mode)].concat();
         if stat.st_uid != geteuid().as_raw() {
             let owner = user_name(Uid::from_raw(stat.st_uid));
             let us = user_name(geteuid());

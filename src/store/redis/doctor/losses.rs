@@ -30,11 +30,12 @@ macro_rules! why {
             Coverage::Reclaims => concat!(
                 $event,
                 "; `run` reclaims its lock, but a second command can start if it is cut off for longer than the \
-                 recovery grace, or after `acquire` or --hold-at-least"
+                 recovery grace, or after `acquire` or --hold-at-least; no grace saves the records of --once"
             ),
             Coverage::Leases => concat!(
                 $event,
-                "; the recovery grace outlasts the ttl, so only a longer lease or --hold-at-least can be cut short"
+                "; the recovery grace outlasts the ttl, so only a longer lease or --hold-at-least can be cut short, but \
+                 records of --once are lost too, so a finished job can run again"
             ),
         }
     };
