@@ -21,7 +21,8 @@ submit() {
 }
 sed s/backoffLimit/backofLimit/ example | submit | grep 'unknown field'
 line=$(submit < example | jq -r '.spec.jobTemplate.spec.template.spec.containers[0].command | @sh')
-test "$(sh -ec "$line; $line")" = 'backup ran'
+test "$(sh -ec "$line; $line 2> skipped")" = 'backup ran'
+grep 'was done' skipped
 "#;
 
 /// The steps of a page that shows the file in a block.
