@@ -49,24 +49,24 @@ pub(super) fn publications(schema: &Schema) -> String {
     )
 }
 
-/// Returns the SQL that begins each request. It selects a row with the format version, and a row with the tables'
-/// origin: a fingerprint of their oids, which a restore changes. That row also has the plain sum of the constraints'
-/// oids, and any [`creation_mark`]. A copy of only the schema has no format row, and its mark is ignored.
+/// Returns the SQL that begins each request. It selects a row with the format version and the number of format rows,
+/// and a row with the tables' origin: a fingerprint of their oids, which a restore changes. That row also has the plain
+/// sum of the constraints' oids, and any [`creation_mark`].
 ///
 /// It aborts the request by a division by zero if the format differs, or while a restore has yet to add a primary key,
 /// which new rows could make fail. Aurora keeps unlogged tables through a failover, so there the origin includes the
 /// server's start time.
 pub(super) fn check(schema: &Schema) -> String {
-    let format = format!("SELECT coalesce(max(version), {FORMAT}) FROM {schema}.rlock_format");
+    let version = format!("coalesce(max(version), {FORMAT})");
     format!(
-        "{format}; SELECT indexes + started, constraints + started, constraints, \
-           (SELECT conname FROM pg_constraint WHERE conrelid = '{schema}.rlock_format'::regclass \
-             AND conname LIKE '{MARK}%' AND EXISTS (TABLE {schema}.rlock_format) LIMIT 1), \
-           1 / (keys = {} AND ({format}) = {FORMAT})::int \
-         FROM (SELECT sum(conindid::bigint) AS indexes, sum(oid::bigint) AS constraints, count(*) AS keys, \
+        "SELECT {version}, count(*) FROM {schema}.rlock_format; \
+         SELECT indexes + started, constraints + started, constraints, mark, \
+           1 / (keys = {} AND (SELECT {version} FROM {schema}.rlock_format) = {FORMAT})::int \
+         FROM (SELECT sum(conindid::bigint) AS indexes, sum(oid::bigint) FILTER (WHERE contype = 'p') AS constraints, \
+             count(*) FILTER (WHERE contype = 'p') AS keys, max(conname::text) FILTER (WHERE contype = 'c') AS mark, \
              CASE WHEN to_regproc('aurora_version') IS NULL THEN 0 \
                ELSE (extract(epoch FROM pg_postmaster_start_time()) * 1000)::bigint END AS started \
-           FROM pg_constraint WHERE contype = 'p' AND conrelid IN ({})) origin",
+           FROM pg_constraint WHERE (contype = 'p' OR starts_with(conname, '{MARK}')) AND conrelid IN ({})) origin",
         TABLES.len(),
         list(TABLES.map(|table| format!("'{schema}.{table}'::regclass")))
     )
@@ -151,12 +151,14 @@ pub(super) fn by_administrator(schema: &Schema) -> String {
     );
     format!(
         "{};
+{};
 DO $$ BEGIN
   IF NOT EXISTS ({SUBSCRIPTIONS}) THEN
     {};
   END IF;
   {}
 END $$;",
+        unmark_empty_copy(schema),
         create_if_missing(schema, &before, &after),
         format_row(schema),
         owners_rights(schema).replace("\n  ", "\n")
@@ -171,6 +173,22 @@ fn creation_mark(schema: &Schema) -> String {
       || ' CHECK (true)' FROM pg_constraint WHERE contype = 'p' AND conrelid IN (
         {}));",
         existing(schema)
+    )
+}
+
+/// Returns SQL that takes the [`creation_mark`] from a copy of only the schema. With the mark, the copy would look
+/// restored once it has a format row.
+fn unmark_empty_copy(schema: &Schema) -> String {
+    format!(
+        "DO $$ DECLARE mark name; BEGIN
+  FOR mark IN SELECT conname FROM pg_constraint WHERE starts_with(conname, '{MARK}')
+      AND connamespace = {} LOOP
+    IF NOT EXISTS (TABLE {schema}.rlock_format) THEN
+      EXECUTE format('ALTER TABLE {schema}.rlock_format DROP CONSTRAINT IF EXISTS %I', mark);
+    END IF;
+  END LOOP;
+END $$",
+        namespace(schema)
     )
 }
 

@@ -75,10 +75,16 @@ fn a_restore_into_an_administrators_new_tables_keeps_the_records() {
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn a_copy_of_unused_tables_is_a_restore_unless_it_has_only_the_schema() {
-    for (option, is_restore) in [("--no-comments", true), ("--schema-only", false)] {
+    for (option, grants_again) in
+        ["--no-comments", "--schema-only"].into_iter().flat_map(|it| [(it, false), (it, true)])
+    {
         let fixture = Fixture::new();
         fixture.store.sql(&acl(&fixture, &fixture.url()));
         as_owner(&fixture, &format!("pg_dump --clean {option} app > dump; psql -qf dump")).done().code(0);
+        if grants_again {
+            fixture.store.sql(&acl(&fixture, &fixture.url()));
+        }
+        let is_restore = option != "--schema-only";
         fixture.run("job", &["true"]).done().code(0);
         let stored = "SELECT convert_from(value, 'UTF8')::json -> 'is_restored' FROM rlock.rlock_records";
         assert_eq!(fixture.store.sql(&format!("{stored} WHERE name = 'first-seen'")), is_restore.to_string());

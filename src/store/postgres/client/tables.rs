@@ -195,7 +195,9 @@ impl Client {
         if let Some(origin) = reply.rows.get(1) {
             self.tables.note_origin(Origin { indexes: Some(origin.parse(0)?), constraints: Some(origin.parse(1)?) });
             self.tables.constraints = origin.parse(2)?;
-            self.tables.created_as = origin.text(3).strip_prefix(creation::MARK).and_then(|sum| sum.parse().ok());
+            // A copy of only the schema has no format row, and is no restore.
+            let mark = if reply.rows[0].parse(1) == Ok(0) { "" } else { origin.text(3) };
+            self.tables.created_as = mark.strip_prefix(creation::MARK).and_then(|sum| sum.parse().ok());
         }
         match reply.error.as_ref().map(|error| error.code.as_str()) {
             Some(errors::NO_TABLE) if reply.rows.is_empty() => return Ok(None),
