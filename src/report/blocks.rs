@@ -39,6 +39,9 @@ pub(crate) struct BlockView {
     left_ms: Option<u64>,
     until_at: Option<String>,
     pub(crate) command: Option<String>,
+    /// What to know before running the command.
+    #[serde(skip)]
+    note: Option<String>,
 }
 
 impl BlockView {
@@ -55,6 +58,9 @@ impl BlockView {
                     (_, None) => "it is cleared".into(),
                 },
             );
+        }
+        if let Some(note) = &self.note {
+            line("note", &escape(note));
         }
         // Label the command "bypass" if it lets only one run through, and the block stays for the others.
         let name = if matches!(self.kind, BlockKind::Grace | BlockKind::Done) { "bypass" } else { "clear" };
@@ -76,7 +82,7 @@ impl Blocks<'_> {
     fn view(&self, kind: BlockKind, reason: String, left: Option<Duration>, command: Option<String>) -> BlockView {
         let left_ms = left.map(ms);
         let until_at = left_ms.map(|left| instant(self.status.now_ms.saturating_add(left)));
-        BlockView { kind, reason, left_ms, until_at, command }
+        BlockView { kind, reason, left_ms, until_at, command, note: None }
     }
 
     fn left_until(&self, until_ms: u64) -> Duration {
@@ -148,7 +154,7 @@ impl Blocks<'_> {
         let stored = StoredId::parse(&last.id);
         let others = alike.count() - 1;
         let ids = brief_id(stored) + &and_more(others) + if others > 0 { " (listed with -v)" } else { "" };
-        let (kind, what, (advice, command)) = if done {
+        let (kind, what, (note, command)) = if done {
             (BlockKind::Done, "--once with an ID that is done", self.repeat(last))
         } else {
             (BlockKind::Attempts, "--attempts, if an ID without a success has used them up", self.retry(last))
@@ -156,7 +162,7 @@ impl Blocks<'_> {
         let changed_ms = records.iter().map(|record| record.at_ms).max()?;
         let period_ends_ms = if is_over(last) { None } else { last.period_ends_ms() };
         let left = self.left_until(period_ends_ms.unwrap_or(changed_ms.saturating_add(ms(once::KEPT_FOR))));
-        Some(self.view(kind, format!("{what}: {ids}; {advice}"), Some(left), Some(command)))
+        Some(BlockView { note: Some(note), ..self.view(kind, format!("{what}: {ids}"), Some(left), Some(command)) })
     }
 
     /// The text and the command that repeat the work of a `record` that is done.

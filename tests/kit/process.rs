@@ -319,9 +319,20 @@ impl Done {
 
     /// Removes the line in which the keeper has said that rlock is stopped.
     #[track_caller]
-    pub fn after_the_keepers_line(mut self) -> Self {
-        let line = self.stderr.split_inclusive('\n').find(|line| line.contains("is stopped and cannot renew"));
-        self.stderr = self.stderr.replacen(line.unwrap_or_else(|| panic!("the keeper was silent: {self:?}")), "", 1);
+    pub fn after_the_keepers_line(self) -> Self {
+        self.without_line("is stopped and cannot renew")
+    }
+
+    /// Removes the line that has named the stopped programs of another session.
+    #[track_caller]
+    pub fn after_naming_services(self) -> Self {
+        self.without_line("which had left the command's session")
+    }
+
+    #[track_caller]
+    fn without_line(mut self, words: &str) -> Self {
+        let line = self.stderr.split_inclusive('\n').find(|line| line.contains(words));
+        self.stderr = self.stderr.replacen(line.unwrap_or_else(|| panic!("no line says `{words}`: {self:?}")), "", 1);
         self
     }
 

@@ -135,12 +135,12 @@ pub(crate) fn tree_stopped(number: i32) -> String {
 }
 
 fn services_stopped(names: &[String]) -> String {
-    let named: Vec<_> = names.iter().take(MOST_NAMED).map(|name| format!("`{}`", shown(name, 32))).collect();
+    let listed: Vec<_> = names.iter().take(MOST_NAMED).map(|name| format!("`{}`", shown(name, 32))).collect();
     let others = if names.len() > MOST_NAMED { " and others" } else { "" };
     format!(
         "the stop included {}{others}, which had left the command's session; start any service again, through its \
          service manager",
-        named.join(", ")
+        listed.join(", ")
     )
 }
 

@@ -83,7 +83,7 @@ fn when_the_keeper_is_killed_the_tree_is_dead_within_100_ms_and_rlock_ends_with_
     let tree = Tree::start(&fixture, &[], &stubborn_tree());
     send(&tree.keeper(), Signal::SIGKILL);
     tree.is_dead_within(Duration::from_millis(100));
-    tree.run.done().assert_message(70, &["keeper"]);
+    tree.run.done().after_naming_services().assert_message(70, &["keeper"]);
     assert!(!fixture.is_held("job"));
 }
 
@@ -94,7 +94,7 @@ fn a_stopped_rlock_whose_keeper_is_killed_resumes_and_ends_the_tree() {
     tree.run.signal(Signal::SIGSTOP);
     send(&tree.keeper(), Signal::SIGKILL);
     until("the tree is dead", || tree.is_dead());
-    tree.run.done().assert_message(70, &["keeper"]);
+    tree.run.done().after_naming_services().assert_message(70, &["keeper"]);
     assert!(!fixture.is_held("job"));
 }
 

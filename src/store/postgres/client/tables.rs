@@ -23,7 +23,8 @@ pub(in crate::store::postgres) struct Tables {
     were_replaced: bool,
     are_unusable: bool,
     is_locked_out: bool,
-    is_first_seen_refused: bool,
+    /// The origin of the tables in which this role was refused the write of [`FirstSeen`].
+    first_seen_refused_in: Option<Origin>,
     missing_since: Option<BootInstant>,
 }
 
@@ -63,7 +64,7 @@ impl Tables {
     /// has already begun an epoch on these tables.
     pub(in crate::store::postgres) fn assumed_first_seen(&self, snapshot: &Snapshot) -> Option<FirstSeen> {
         let epoch = snapshot.epoch?;
-        let may_assume = self.is_first_seen_refused && self.have_origin(snapshot.origin);
+        let may_assume = self.first_seen_refused_in == Some(self.origin) && self.have_origin(snapshot.origin);
         may_assume.then(|| FirstSeen::updated(snapshot.first_seen, self.constraints, false, epoch))
     }
 
@@ -167,7 +168,7 @@ impl Client {
         let first_seen = self.tables.first_seen(snapshot);
         let statement = creation::store_first_seen(&self.url.schema, snapshot.first_seen, first_seen);
         let stored = self.write(&statement, deadline);
-        self.tables.is_first_seen_refused = self.tables.is_locked_out;
+        self.tables.first_seen_refused_in = self.tables.is_locked_out.then_some(self.tables.origin);
         if self.tables.assumed_first_seen(snapshot).is_some() { Ok(()) } else { stored.map(drop) }
     }
 
