@@ -34,7 +34,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::pause::{PAUSED_MODE, PauseEvent, PauseRule, PauseSpec, PauseStep};
 use self::shared::SharedState;
-use crate::child::{ChildStatus, Program, Script, Survivor, Tree};
+use crate::child::{ChildStatus, Program, Script, StoppedServices, Survivor, Tree};
 use crate::clock::BootInstant;
 use crate::exit::{Error, ExitKind};
 use crate::signal::AtEntry;
@@ -352,6 +352,10 @@ impl Keeper {
     pub fn tree(&self) -> Tree {
         let tree = self.own_children().without(&self.update_unrelated_children()).or_script(self.script.as_ref());
         if self.is_gone || self.is_starting { tree } else { tree.through(self.pid) }
+    }
+
+    pub(crate) fn services(&self) -> StoppedServices {
+        self.shared.services()
     }
 
     /// The number of live processes in the command's tree.

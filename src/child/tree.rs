@@ -292,7 +292,7 @@ impl Tree {
 
     /// Returns the set of `members` and of the processes at which a walk of the tree starts.
     fn listed(&self, members: impl IntoIterator<Item = Pid>) -> TreeListing {
-        TreeListing::of(members.into_iter().chain(self.through).chain([self.root])).noting(self.services.clone())
+        TreeListing::of(members.into_iter().chain(self.through).chain([self.root])).noting(self.services)
     }
 
     /// Estimates the cost of killing the tree, in processes and threads. A busy process adds as many as could be killed

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::Deadlines;
+use crate::child::StoppedServices;
 use crate::clock::{self, BootInstant};
 use crate::sys;
 
@@ -19,13 +20,18 @@ const IS_CUT_SHORT: usize = 6;
 const KILLED_AT: usize = 7;
 const IS_LEFT: usize = 8;
 const IS_SIGNALLED: usize = 9;
+const SERVICES: usize = 10;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct SharedState(&'static [AtomicU64; 10]);
+pub(super) struct SharedState(&'static [AtomicU64; SERVICES + StoppedServices::WORDS]);
 
 impl SharedState {
     pub(super) fn new() -> io::Result<Self> {
         sys::shared_words().map(Self)
+    }
+
+    pub(super) fn services(self) -> StoppedServices {
+        StoppedServices::new(&self.0[SERVICES..])
     }
 
     /// Publishes the deadlines. Returns whether the keeper needs a wake-up, which is false if one is already pending.

@@ -50,16 +50,16 @@ impl Job {
 
     pub(crate) fn on_started(&mut self, first: Pid) {
         self.first = Some(first);
-        self.services = Some(StoppedServices::of_command(first));
+        self.services = self.keeper.as_ref().map(|keeper| keeper.services().of_command(first));
     }
 
-    /// The names of the programs that rlock has stopped outside the command's session.
+    /// The names of the programs that were stopped outside the command's session.
     pub(crate) fn stopped_services(&self) -> Vec<String> {
-        self.services.as_ref().map(StoppedServices::names).unwrap_or_default()
+        self.services.map(StoppedServices::names).unwrap_or_default()
     }
 
     fn tree(&self) -> Option<Tree> {
-        Some(self.keeper.as_ref()?.tree().noting(self.services.clone()))
+        Some(self.keeper.as_ref()?.tree().noting(self.services))
     }
 
     /// Handles a signal that concerns only rlock, and returns any other as an input for the supervisor.

@@ -81,8 +81,8 @@ impl TreeListing {
             return None;
         }
         let sent = handle.kill(signal);
-        if let (Ok(()), Some(services), Some(stat)) = (&sent, &self.services, stat) {
-            services.note(stat);
+        if let (Ok(()), Some(services), Some(stat)) = (&sent, self.services, stat) {
+            services.note(&stat);
         }
         SurvivalReason::after(&sent)
     }

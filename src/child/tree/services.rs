@@ -1,43 +1,57 @@
 //! Remembers the programs that a stop has signalled outside the command's session, which are usually services.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::SeqCst;
 
 use nix::unistd::{Pid, getsid};
 
 use crate::sys::proc::{self, Stat};
 
-/// How many names are kept: the five that a message shows, and one more to show that there were others.
-const MOST_NAMES: usize = 6;
-
-/// The distinct names of the stopped services. Clones share the list.
-#[derive(Clone, Debug)]
+/// The names of the stopped services. They are in shared memory, since either rlock or its keeper may signal first.
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct StoppedServices {
-    /// rlock's session, and the one that the command's first process may start.
-    sessions_of_command: [Pid; 2],
-    names: Arc<Mutex<Vec<String>>>,
+    session: Option<Pid>,
+    /// The command's first process, which may start a session of its own.
+    first: Option<Pid>,
+    /// Two words for each name, padded with zeros.
+    words: &'static [AtomicU64],
 }
 
 impl StoppedServices {
-    pub(crate) fn of_command(first: Pid) -> Self {
-        Self { sessions_of_command: [getsid(None).unwrap_or(first), first], names: Arc::default() }
+    /// Room for the five names that a message shows, and for one more to show that there were others.
+    pub(crate) const WORDS: usize = 2 * 6;
+
+    /// Call it in the session in which the command starts.
+    pub(crate) fn new(words: &'static [AtomicU64]) -> Self {
+        Self { session: getsid(None).ok(), first: None, words }
     }
 
-    /// Notes a process that has been signalled, given its `stat` from before the signal.
-    pub(super) fn note(&self, stat: Stat) {
-        if self.sessions_of_command.contains(&stat.session) || stat.is_dead() || proc::is_helper_name(&stat.comm) {
+    pub(crate) fn of_command(self, first: Pid) -> Self {
+        Self { first: Some(first), ..self }
+    }
+
+    /// Notes a process that has been signalled, given its `stat` from before. It never blocks or allocates.
+    pub(super) fn note(self, stat: &Stat) {
+        let is_in_session = [self.session, self.first].contains(&Some(stat.session));
+        if is_in_session || stat.is_dead() || proc::is_helper_name(&stat.comm) {
             return;
         }
-        let mut names = self.lock();
-        if names.len() < MOST_NAMES && !names.contains(&stat.comm) {
-            names.push(stat.comm);
+        let mut bytes = stat.comm.bytes();
+        let [head, tail] = [(); 2].map(|()| u64::from_ne_bytes([(); 8].map(|()| bytes.next().unwrap_or(0))));
+        for slot in self.words.chunks_exact(2) {
+            match slot[0].compare_exchange(0, head, SeqCst, SeqCst) {
+                Ok(_) => return slot[1].store(tail, SeqCst),
+                Err(taken) if taken == head && slot[1].load(SeqCst) == tail => return,
+                Err(_) => {}
+            }
         }
     }
 
-    pub(crate) fn names(&self) -> Vec<String> {
-        self.lock().clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<String>> {
-        self.names.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn names(self) -> Vec<String> {
+        let name = |slot: &[AtomicU64]| {
+            let bytes = slot.iter().flat_map(|word| word.load(SeqCst).to_ne_bytes()).take_while(|byte| *byte != 0);
+            String::from_utf8_lossy(&bytes.collect::<Vec<_>>()).into_owned()
+        };
+        self.words.chunks_exact(2).map(name).take_while(|name| !name.is_empty()).collect()
     }
 }

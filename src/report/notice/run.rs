@@ -138,8 +138,8 @@ fn services_stopped(names: &[String]) -> String {
     let listed: Vec<_> = names.iter().take(MOST_NAMED).map(|name| format!("`{}`", shown(name, 32))).collect();
     let others = if names.len() > MOST_NAMED { " and others" } else { "" };
     format!(
-        "the stop included {}{others}, which had left the command's session; start any service again, through its \
-         service manager",
+        "the stop included {}{others}, which had left the command's session; if that was a service, start it \
+         again through its service manager",
         listed.join(", ")
     )
 }

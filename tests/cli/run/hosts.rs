@@ -57,7 +57,7 @@ fn rlock_can_be_pid_1_of_a_container() {
     until("all run", || fixture.path("session").exists() && fixture.path("first").exists());
     let own = kit::children(&run.pid().to_string()).remove(0);
     kit::send(&own, Signal::SIGTERM);
-    run.done().assert_only_message(143, "TERM stops what the command left running");
+    run.done().after_naming_services().assert_only_message(143, "TERM stops what the command left running");
     assert!(!is_alive(&own) && !fixture.is_held("job"));
 }
 

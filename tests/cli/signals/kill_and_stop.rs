@@ -124,7 +124,7 @@ fn a_stopped_rlock_loses_its_tree_before_its_lease() {
         dies_before_the_key_passes(&fixture, &tree, id);
         fixture.freed("job");
         tree.run.signal(Signal::SIGCONT);
-        tree.run.done().after_the_keepers_line().assert_message(79, &["`job`", "lease"]);
+        tree.run.done().after_the_keepers_line().after_naming_services().assert_message(79, &["`job`", "lease"]);
         // The store's thread resumed too, and may have renewed the expired claim.
         assert!(!fixture.is_held("job"));
     }
@@ -138,7 +138,7 @@ fn with_on_lost_kill_a_stopped_rlock_ends_with_79_and_not_with_the_keepers_kill(
     stop_between_operations(&tree.run.pid().to_string());
     dies_before_the_key_passes(&fixture, &tree, id);
     tree.run.signal(Signal::SIGCONT);
-    tree.run.done().after_the_keepers_line().assert_message(79, &["`job`", "lease"]);
+    tree.run.done().after_the_keepers_line().after_naming_services().assert_message(79, &["`job`", "lease"]);
 }
 
 #[test]
@@ -253,7 +253,7 @@ fn after_a_suspend_beyond_the_lease_the_tree_ends_at_once() {
         assert!(tree.pids.iter().all(|pid| is_alive(pid)), "they were not suspended");
         drop(suspended);
         tree.is_dead_within(Duration::from_millis(500));
-        let stderr = tree.run.done().code(79).stderr;
+        let stderr = tree.run.done().after_naming_services().code(79).stderr;
         let [lost, late] = stderr.lines().collect::<Vec<_>>()[..] else { panic!("{stderr}") };
         assert!(lost.contains("`job`: the lease is lost") && late.contains("after the lease had ended"), "{stderr}");
         assert!(!fixture.is_held("job") && !is_alive(&keeper));

@@ -41,7 +41,11 @@ fn named(done: &Done) -> Vec<&str> {
 #[test]
 fn a_service_is_named_once_however_the_run_is_stopped() {
     for (options, by_term) in [(&[][..], true), (&[], false), (&["--on-lost=kill"], false)] {
-        assert_eq!(named(&stopped(options, "serve nginx; serve nginx; idle", by_term)), ["`nginx`"], "{options:?}");
+        assert_eq!(
+            named(&stopped(options, "serve redis-server; serve redis-server; idle", by_term)),
+            ["`redis-server`"],
+            "{options:?}"
+        );
     }
 }
 
