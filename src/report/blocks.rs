@@ -176,16 +176,20 @@ impl Blocks<'_> {
 
     /// The text and the command that retry the ID of a `record` without a success.
     fn retry(&self, record: &JobRecord) -> (String, String) {
-        let Some(command) = job::retry(self.key, self.log, &(self.configured)(), record) else {
-            let text = "status has the advice; if it has none, start the job's own line without --attempts";
-            return (text.into(), self.status_command());
-        };
-        let effect = if is_period(StoredId::parse(&record.id).id) {
+        let StoredId { id, name, .. } = StoredId::parse(&record.id);
+        let effect = if is_period(id) {
             "replaces any later run of that period, and is a further run once that is over"
         } else {
             "runs nothing once the ID is done"
         };
-        (format!("the retry {effect}; {ADD_OPTIONS}"), command)
+        let has_later_success = self.log.totals.last_success_ms > Some(record.at_ms);
+        let caution =
+            if has_later_success { "; another run has succeeded since, and may have done this work" } else { "" };
+        if let Some(command) = job::retry(self.key, self.log, &(self.configured)(), record) {
+            return (format!("the retry {effect}{caution}; {ADD_OPTIONS}"), command);
+        }
+        let own = format!("a run with all the job's keys and {} {effect}", job::options_of(name, id));
+        (format!("follow status; if it has no advice, {own}{caution}"), self.status_command())
     }
 
     fn status_command(&self) -> String {

@@ -10,7 +10,7 @@ use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
 use serde::Serialize;
 
-pub(super) use self::advice::ADD_OPTIONS;
+pub(super) use self::advice::{ADD_OPTIONS, options_of};
 use self::advice::{Advice, Adviser};
 use self::texts::Texts;
 use super::failure::{MOST_SHOWN, describe, host};

@@ -167,8 +167,8 @@ impl fmt::Display for Notice<'_> {
                 settings::other_url_hint()
             ),
             Self::Unconfigured(store) => format!(
-                "no store is configured: locking on this host only, in {store}, and only for this user; name a server, \
-                 or silence this with RLOCK_URL=local: or url = \"local:\" in {DEFAULT_PATH}{}",
+                "no store is configured: locking on this host only, in {store}; other users do not share it; name a \
+                 server, or silence this with RLOCK_URL=local: or url = \"local:\" in {DEFAULT_PATH}{}",
                 settings::other_url_hint()
             ),
             Self::OnServer(key, line) => format!("{} on {line}", ticked(key)),

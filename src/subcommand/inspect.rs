@@ -69,11 +69,14 @@ pub(super) fn full_view(
     let mut view = KeyView::of(key.as_str(), &store.name(), status);
     view.paused = paused(store, key, status);
     add_from_log(store, key, &mut view);
-    let log = if view.free { recent_log(store, key) } else { History::default() };
-    view.failure = last_failure(&log);
     let deadline = || BootInstant::now() + timing::LONGEST_TRY;
     let records = once::current(store.once_records(key, deadline()).inspect_err(&mut warn).unwrap_or_default());
     let obstacles = store.obstacles(key, deadline()).inspect_err(&mut warn).unwrap_or_default();
+    let needs_log = view.free || records.iter().any(|record| !record.done);
+    let log = if needs_log { recent_log(store, key) } else { History::default() };
+    if view.free {
+        view.failure = last_failure(&log);
+    }
     (view.done, view.started) = OnceView::latest(&records);
     if is_verbose {
         view.facts.clone_from(&status.facts);

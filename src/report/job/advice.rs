@@ -87,8 +87,11 @@ impl Adviser<'_> {
     fn retry(&self, open: &OnceId, is_backfill: bool) -> (Action, String, Option<String>) {
         let effect = match self.health.relative(&open.job) {
             _ if is_backfill => ", as a further run that leaves the alarm",
-            Some(_) if open.job.is_scheduled() => ", as a further run, if this line still exists",
-            Some(_) => ", as a further run that clears the alarm with the failed run's command line",
+            Some(_) if open.job.is_scheduled() => {
+                ", if this line still exists: it is a further run beside that schedule's, and replaces any later run of \
+                 that period"
+            }
+            Some(_) => ", as a further run; to clear this alarm, COMMAND must be that of the failed run",
             None if is_period(&open.id) => ", which replaces any later run of that period",
             None => "",
         };
@@ -109,7 +112,7 @@ impl Adviser<'_> {
         let problems = self.health.problems();
         let is_settled = problems.iter().all(|it| matches!(it, Problem::Missing)) && self.health.still_due().is_empty();
         if is_settled {
-            return has_one_key.then(|| self.run_on(&[self.key], &options_of(stored.name, stored.id), "COMMAND"));
+            return has_one_key.then(|| self.run_line(&[self.key], &options_of(stored.name, stored.id), "COMMAND"));
         }
         problems.iter().find_map(|problem| {
             let Remedy::Retry(open) = self.health.remedies(problem).into_iter().next()? else { return None };
@@ -195,10 +198,10 @@ impl Adviser<'_> {
 
     /// The line that runs `command` for an open ID; `None` unless all the job's keys are known.
     fn run(&self, open: &OnceId, command: &str) -> Option<String> {
-        Some(self.run_on(&open.keys.all(self.key)?, &id_options(open), command))
+        Some(self.run_line(&open.keys.all(self.key)?, &id_options(open), command))
     }
 
-    fn run_on(&self, keys: &[&str], options: &str, command: &str) -> String {
+    fn run_line(&self, keys: &[&str], options: &str, command: &str) -> String {
         let unfit = &self.configured.unfit_for_retry;
         let unset = if unfit.is_empty() { String::new() } else { format!(" --unset {}", unfit.join(",")) };
         let run = format!("run {} {options}{unset}", key_options(keys));
@@ -240,7 +243,7 @@ pub(super) fn id_options(open: &OnceId) -> String {
     options_of(open.job.name_of_ids(), &open.id)
 }
 
-fn options_of(name: Option<&str>, id: &str) -> String {
+pub(crate) fn options_of(name: Option<&str>, id: &str) -> String {
     name.map(|name| option("--name", name) + " ").unwrap_or_default() + &option("--once", id)
 }
 

@@ -20,6 +20,7 @@ fn with_nothing_configured_it_locks_in_the_users_own_directory_and_says_so() {
     assert!([quiet, skip, list].iter().all(|line| *line == root), "{err}");
     for (line, directory) in [(root, "/run/rlock;"), (tom, "/tom/.local/state/rlock;")] {
         assert!(line.starts_with(&format!("{NOTICE}{directory}")) && line.contains("RLOCK_URL=local:"), "{line}");
+        assert!(line.contains("other users do not share it"), "{line}");
     }
 }
 

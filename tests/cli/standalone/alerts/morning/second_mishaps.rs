@@ -12,6 +12,7 @@ on_both_stores!(
     the_morning_after_an_evening_job_has_both_ids,
     an_abandoned_schedule_is_offered_retirement_first,
     a_failed_retry_is_dismissed_first_once_the_job_has_succeeded,
+    a_restored_schedule_that_misses_its_night_is_retried_first,
     a_hanging_run_is_inspected_first,
     the_manuals_steps_name_a_job_without_a_repeat_or_an_alarm,
 );
@@ -38,6 +39,9 @@ fn inspect_offers_no_retry_that_status_would_not_give_first(new: fn() -> Site) {
     site.at("03-03 02:30").fail(NIGHTLY);
     site.tick("").is(0, "");
     has(&site.enter(&site.inspects_advice("clear")).stderr, "To mark it as done");
+    let while_held = site.enter("rlock run -k job --name other rlock inspect job").stdout;
+    has(&while_held, "clear   rlock status");
+    has(&while_held, "another run has succeeded since");
     assert_eq!(site.runs(), 2);
 
     site.at("03-04 02:30").fail(NIGHTLY);
@@ -71,7 +75,7 @@ fn the_morning_after_an_evening_job_has_both_ids(new: fn() -> Site) {
 }
 
 fn an_abandoned_schedule_is_offered_retirement_first(new: fn() -> Site) {
-    for (name, remedy, runs) in [("", "to stop expecting it", 2), ("--name a", "as a further run", 3)] {
+    for (name, remedy, runs) in [("", "to stop expecting it", 2), ("--name a", "it is a further run", 3)] {
         let site = new();
         let line = |hour| format!("{name} --once-per '30 {hour} * * *' --overdue-after 2h");
         for (time, hour) in [("03-02 02:30", 2), ("03-02 10:00", 3), ("03-02 11:00", 2), ("03-03 02:30", 2)] {
@@ -86,8 +90,18 @@ fn an_abandoned_schedule_is_offered_retirement_first(new: fn() -> Site) {
     }
 }
 
+fn a_restored_schedule_that_misses_its_night_is_retried_first(new: fn() -> Site) {
+    let site = new();
+    for (time, hour) in [("03-02 02:30", 2), ("03-02 10:00", 3), ("03-02 11:00", 2)] {
+        site.at(time).tick(&format!("--once-per '30 {hour} * * *' --overdue-after 2h")).code(0);
+    }
+    assert_eq!(actions(site.at("03-03 05:00"), "overdue"), "retry dismiss retire");
+    assert_eq!(actions(site.at("03-03 08:00"), "overdue"), "retry dismiss retire retire retry dismiss");
+    assert!(!site.enter("rlock status").stderr.contains("has succeeded"));
+}
+
 fn a_failed_retry_is_dismissed_first_once_the_job_has_succeeded(new: fn() -> Site) {
-    for (remedy, runs) in [("To dismiss", 4), ("clears the alarm with the failed run's command line", 5)] {
+    for (remedy, runs) in [("To dismiss", 4), ("COMMAND must be that of the failed run", 5)] {
         let site = new();
         site.at("03-03 02:30").fail(NIGHTLY);
         site.enter(&format!("export FAIL=1; {}", site.at("03-03 08:30").advice("To run it now"))).code(2);
@@ -124,7 +138,7 @@ fn the_manuals_steps_name_a_job_without_a_repeat_or_an_alarm(new: fn() -> Site) 
         let bypass = site.at("03-03 08:30").inspects_advice("bypass");
         let id = bypass.split(' ').find_map(|word| word.strip_prefix("--once=")).unwrap();
         let mark = manual::example("jobs/once.md", "Naming a job").replace("job:backup", "job");
-        site.enter(&mark.replace("2027-03-01", id)).is(0, "");
+        site.enter(&mark.replace("2027-03-01T02:30/2027-03-02T02:30", id)).is(0, "");
         let named = format!("{options} --name backup");
         site.tick(&named).is(0, "");
         site.enter(&format!("RLOCK_TEST_HOST=web2 rlock run -k job --skip {options} -- sh work")).is(0, "");
