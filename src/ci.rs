@@ -53,7 +53,7 @@ pub(crate) fn is_github_step() -> bool {
 pub(crate) struct JobProcesses {
     /// The processes that live as long as the job. `None` stands for a process that has already ended.
     lifelong: Vec<Option<Process>>,
-    /// On Kubernetes, the command of the job that has started rlock, such as a script. A cancel signals nothing below it.
+    /// On Kubernetes, the job's command that has started rlock, such as a script. A cancel signals nothing below it.
     caller: Option<Process>,
 }
 

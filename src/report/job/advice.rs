@@ -88,8 +88,8 @@ impl Adviser<'_> {
         let effect = match self.health.relative(&open.job) {
             _ if is_backfill => ", as a further run that leaves the alarm",
             Some(_) if open.job.is_scheduled() => {
-                ", if this line still exists: it is a further run beside that schedule's, and replaces any later run of \
-                 that period"
+                ", if this line still exists: it is a further run beside that schedule's, and replaces any later run \
+                 of that period"
             }
             Some(_) => ", as a further run; to clear this alarm, COMMAND must be that of the failed run",
             None if is_period(&open.id) => ", which replaces any later run of that period",

@@ -28,8 +28,8 @@ impl EventLoop<'_, '_> {
         self.reporter.may_stay_held(context, &ClaimList(claims));
     }
 
-    /// Warns of remote or background work that may still be running, and of services that a stop has ended. Call it once
-    /// the command has ended.
+    /// Warns of remote or background work that may still be running, and of services that a stop has ended. Call it
+    /// once the command has ended.
     pub(super) fn report_leftovers(&self) {
         let context = &self.context;
         if !context.state.is_started() {

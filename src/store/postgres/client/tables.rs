@@ -155,7 +155,8 @@ impl Client {
         Err(blocker.error(&self.url))
     }
 
-    /// Stores when the tables of the last request's `snapshot` were first seen, unless that is refused and can be assumed.
+    /// Stores when the tables of the last request's `snapshot` were first seen. A refusal is no error if
+    /// [`Tables::assumed_first_seen`] has a stand-in.
     pub(in crate::store::postgres) fn store_first_seen(
         &mut self,
         snapshot: &Snapshot,

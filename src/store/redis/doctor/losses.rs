@@ -34,8 +34,8 @@ macro_rules! why {
             ),
             Coverage::Leases => concat!(
                 $event,
-                "; the recovery grace outlasts the ttl, so only a longer lease or --hold-at-least can be cut short, but \
-                 records of --once are lost too, so a finished job can run again"
+                "; the recovery grace outlasts the ttl, so only a longer lease or --hold-at-least can be cut short, \
+                 but records of --once are lost too, so a finished job can run again"
             ),
         }
     };
