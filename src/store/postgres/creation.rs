@@ -51,7 +51,7 @@ pub(super) fn publications(schema: &Schema) -> String {
 
 /// Returns the SQL that begins each request. It selects a row with the format version and the number of format rows,
 /// and a row with the tables' origin: a fingerprint of their oids, which a restore changes. That row also has the plain
-/// sum of the constraints' oids, and any [`creation_mark`].
+/// sum of the constraints' oids.
 ///
 /// It aborts the request by a division by zero if the format differs, or while a restore has yet to add a primary key,
 /// which new rows could make fail. Aurora keeps unlogged tables through a failover, so there the origin includes the
@@ -60,13 +60,12 @@ pub(super) fn check(schema: &Schema) -> String {
     let version = format!("coalesce(max(version), {FORMAT})");
     format!(
         "SELECT {version}, count(*) FROM {schema}.rlock_format; \
-         SELECT indexes + started, constraints + started, constraints, mark, \
+         SELECT indexes + started, constraints + started, constraints, \
            1 / (keys = {} AND (SELECT {version} FROM {schema}.rlock_format) = {FORMAT})::int \
-         FROM (SELECT sum(conindid::bigint) AS indexes, sum(oid::bigint) FILTER (WHERE contype = 'p') AS constraints, \
-             count(*) FILTER (WHERE contype = 'p') AS keys, max(conname::text) FILTER (WHERE contype = 'c') AS mark, \
+         FROM (SELECT sum(conindid::bigint) AS indexes, sum(oid::bigint) AS constraints, count(*) AS keys, \
              CASE WHEN to_regproc('aurora_version') IS NULL THEN 0 \
                ELSE (extract(epoch FROM pg_postmaster_start_time()) * 1000)::bigint END AS started \
-           FROM pg_constraint WHERE (contype = 'p' OR starts_with(conname, '{MARK}')) AND conrelid IN ({})) origin",
+           FROM pg_constraint WHERE contype = 'p' AND conrelid IN ({})) origin",
         TABLES.len(),
         list(TABLES.map(|table| format!("'{schema}.{table}'::regclass")))
     )

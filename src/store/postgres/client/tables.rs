@@ -18,8 +18,8 @@ pub(in crate::store::postgres) struct Tables {
     origin: Origin,
     /// The sum of the constraints' oids. Unlike the origin, it stays the same when an Aurora server starts.
     constraints: u64,
-    /// That sum when an administrator created the tables.
-    created_as: Option<u64>,
+    /// The number of rows in `rlock_format`. A copy of only the schema has none, and is no restore.
+    format_rows: usize,
     were_replaced: bool,
     are_unusable: bool,
     is_locked_out: bool,
@@ -39,8 +39,7 @@ impl Tables {
         if snapshot.origin.is_known() {
             snapshot.origin.is_replaced_by(self.origin)
         } else {
-            let is_copy = self.created_as.is_some_and(|sum| sum != self.constraints);
-            self.were_replaced || snapshot.first_seen.map_or(is_copy, |stored| stored.shows_restore(self.constraints))
+            self.were_replaced || snapshot.first_seen.is_some_and(|stored| stored.shows_restore(self.constraints))
         }
     }
 
@@ -162,9 +161,13 @@ impl Client {
         snapshot: &Snapshot,
         deadline: BootInstant,
     ) -> StoreResult<()> {
-        // A dump from before the first run may have nothing that would show a restore.
-        if snapshot.first_seen.is_none() && !snapshot.origin.is_known() && self.tables.created_as.is_none() {
-            self.tables.were_replaced |= self.catalog(deadline)?.has_pg_restore();
+        // A dump from before the first run has no record that would show a restore.
+        if snapshot.first_seen.is_none() && !snapshot.origin.is_known() {
+            let catalog = self.catalog(deadline)?;
+            self.tables.were_replaced |= match catalog.created_as() {
+                Some(sum) if self.tables.format_rows > 0 => sum != self.tables.constraints,
+                _ => catalog.has_pg_restore(),
+            };
         }
         let first_seen = self.tables.first_seen(snapshot);
         let statement = creation::store_first_seen(&self.url.schema, snapshot.first_seen, first_seen);
@@ -197,9 +200,7 @@ impl Client {
         if let Some(origin) = reply.rows.get(1) {
             self.tables.note_origin(Origin { indexes: Some(origin.parse(0)?), constraints: Some(origin.parse(1)?) });
             self.tables.constraints = origin.parse(2)?;
-            // A copy of only the schema has no format row, and is no restore.
-            let mark = if reply.rows[0].parse(1) == Ok(0) { "" } else { origin.text(3) };
-            self.tables.created_as = mark.strip_prefix(creation::MARK).and_then(|sum| sum.parse().ok());
+            self.tables.format_rows = reply.rows[0].parse(1)?;
         }
         match reply.error.as_ref().map(|error| error.code.as_str()) {
             Some(errors::NO_TABLE) if reply.rows.is_empty() => return Ok(None),
