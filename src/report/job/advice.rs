@@ -85,7 +85,9 @@ impl Adviser<'_> {
 
     /// The text of a retry, with what else it does, and its command.
     fn retry(&self, open: &OnceId, is_backfill: bool) -> (Action, String, Option<String>) {
-        let effect = match self.health.relative(&open.job) {
+        let relative = self.health.relative(&open.job);
+        let is_past = is_backfill || relative.is_some() && !open.job.is_scheduled();
+        let effect = match relative {
             _ if is_backfill => ", as a further run that leaves the alarm",
             Some(_) if open.job.is_scheduled() => {
                 ", if this line still exists: it is a further run beside that schedule's, and replaces any later run \
@@ -97,7 +99,8 @@ impl Adviser<'_> {
         };
         let command = self.run(open, "COMMAND");
         let how = match command {
-            None if is_backfill => format!(", give it all its keys and {}", id_options(open)),
+            // The job's own line would run the present period instead.
+            None if is_past => format!(", give it all its keys and {}", id_options(open)),
             None => ", start the job's own line without --attempts".into(),
             // Under other keys, the job has other records, and may have done this ID.
             Some(_) if open.keys != KeySet::default() => format!(", if the job still has these keys; {ADD_OPTIONS}"),

@@ -7,8 +7,8 @@ use super::Fixture;
 
 /// `serve NAME` starts a daemon of that name, and returns once it runs. `idle` says that all is ready, and waits.
 const FUNCTIONS: &str = r#"serve() {
-    ln -sf /bin/sleep $1
-    setsid ./$1 600 > /dev/null 2>&1 &
+    ln -sf "$(command -v perl)" $1
+    setsid ./$1 -e 'sleep 600' > /dev/null 2>&1 &
     until [ "$(cat /proc/$!/comm)" = $1 ]; do sleep 0.01; done
     echo $! >> pids
 }

@@ -152,3 +152,12 @@ fn the_manuals_steps_name_a_job_without_a_repeat_or_an_alarm(new: fn() -> Site) 
         site.at("03-07 08:30").is("overdue");
     }
 }
+
+#[test]
+fn without_all_keys_a_past_period_is_not_left_to_the_jobs_own_line() {
+    let site = Site::new(None);
+    let keys = format!("-k {} -k {}", "x".repeat(500), "y".repeat(500));
+    site.at("03-02 23:00").enter(&format!("rlock run -k job {keys} --once 2027-03-02 false")).code(1);
+    site.at("03-03 22:00").tick(&format!("{DAILY} {keys}")).code(0);
+    has(&site.at("03-04 08:30").enter("rlock status job").stderr, "give it all its keys and --once 2027-03-02");
+}
