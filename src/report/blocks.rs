@@ -74,8 +74,7 @@ pub(crate) struct Blocks<'a> {
     pub(crate) status: &'a KeyStatus,
     /// The key's log, which is empty if it was not read.
     pub(crate) log: &'a History,
-    /// Looks up what the config file says about the key's job.
-    pub(crate) configured: &'a dyn Fn() -> Configured,
+    pub(crate) configured: &'a Configured,
 }
 
 impl Blocks<'_> {
@@ -185,7 +184,7 @@ impl Blocks<'_> {
         let has_later_success = self.log.totals.last_success_ms > Some(record.at_ms);
         let caution =
             if has_later_success { "; another run has succeeded since, and may have done this work" } else { "" };
-        if let Some(command) = job::retry(self.key, self.log, &(self.configured)(), record) {
+        if let Some(command) = job::retry(self.key, self.log, self.configured, record) {
             return (format!("the retry {effect}{caution}; {ADD_OPTIONS}"), command);
         }
         let own = format!("a run with all the job's keys and {} {effect}", job::options_of(name, id));

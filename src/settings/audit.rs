@@ -58,6 +58,11 @@ impl Audit {
         }
     }
 
+    /// What the file says about a retry on `key`. It omits the schedule, since the time zone's file may hang.
+    pub(crate) fn configured_for_retry(&self, key: &Key) -> Configured {
+        Configured::new(&jobs::of_plain_run(&self.file, Some(key)), false, self.started)
+    }
+
     /// Returns an error for each config line that could not be read as a setting.
     pub(super) fn unreadable(&self) -> impl Iterator<Item = Error> {
         self.file.sections().flat_map(unreadable)

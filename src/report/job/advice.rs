@@ -113,7 +113,7 @@ impl Adviser<'_> {
     /// advice to give first.
     pub(super) fn plain_retry(&self, stored: StoredId<'_>, has_one_key: bool) -> Option<String> {
         let problems = self.health.problems();
-        let is_settled = problems.iter().all(|it| matches!(it, Problem::Missing)) && self.health.still_due().is_empty();
+        let is_settled = problems.is_empty() && self.health.still_due().is_empty();
         if is_settled {
             return has_one_key.then(|| self.run_line(&[self.key], &options_of(stored.name, stored.id), "COMMAND"));
         }

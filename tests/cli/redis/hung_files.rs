@@ -42,7 +42,10 @@ fn a_zone_file_that_hangs_is_78_but_keeps_nobody_from_freeing_a_key() {
     fixture.fifo("fifo");
     let on_fifo = fixture.run("job", &["--store-timeout=2", "echo"]).env("TZ", fixture.path("fifo"));
     on_fifo.done().assert_only_message(78, "the time zone's file");
-    for line in ["acquire -kjob", "inspect job", "list", "force-release --yes job"] {
+    // `inspect` advises a retry of this run, by the key's table.
+    fixture.write("config", "[keys.job]\nonce-per = 'day'");
+    fixture.run("job", &["--once=v1", "false"]).done().code(1);
+    for line in ["acquire -kjob", "inspect --config=config job", "list", "force-release --yes job"] {
         start(line).done().code(0);
     }
 }
