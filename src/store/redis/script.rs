@@ -25,6 +25,7 @@ pub use super::layout::{LONGEST_VALUE, MARKER, Stored, entry_text, key_of, parse
 /// The source of the Lua lock script. Each part uses the parts before it. Any edit, even to a comment, changes
 /// [`SHA1`].
 pub const SOURCE: &str = concat!(
+    include_str!("lua/request.lua"),
     include_str!("lua/jobs.lua"),
     include_str!("lua/log.lua"),
     include_str!("lua/keys.lua"),
@@ -37,7 +38,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The Lua lock script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "2220875c3e7342528a77bd21fb8d36535bb6a69b";
+pub const SHA1: &str = "2a191135632c2b54ac68f0b7c7c04ef65165d668";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 
@@ -62,7 +63,7 @@ pub(super) fn for_importing(source: &str, key: &str, call: &Cmd) -> Cmd {
     command
 }
 
-/// One operation, ready to be sent.
+/// One operation, ready to be sent. `lua/request.lua` decodes its keys and arguments.
 #[derive(Clone, Debug)]
 pub struct Call {
     pub(super) keys: Vec<String>,

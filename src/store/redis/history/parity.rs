@@ -26,7 +26,8 @@ use crate::store::policy;
 use crate::store::redis::layout::{LOG_KEYS, side_key};
 use crate::store::redis::script::Call;
 
-const SOURCE: &str = concat!(include_str!("../lua/jobs.lua"), include_str!("../lua/log.lua"));
+const SOURCE: &str =
+    concat!(include_str!("../lua/request.lua"), include_str!("../lua/jobs.lua"), include_str!("../lua/log.lua"));
 /// How many random seeds are tested unless `RLOCK_SEEDS` is set.
 const SEEDS: u64 = 100;
 /// The number of events generated per seed.
@@ -38,7 +39,7 @@ const SLACK_MS: u64 = 600_000;
 
 /// Lua code that logs one event, in place of rlock's locking code. Returns the key's run counters and their TTL.
 const DRIVER: &str = "
-local id, now_us, what, limit, token, held_ms, record = ARGV[2], tonumber(ARGV[4]), unpack(ARGV, 5)
+local id, now_us, what, limit, token, held_ms, record = request.id, tonumber(ARGV[8]), unpack(ARGV, 9)
 local now = math.floor(now_us / 1000)
 log.set_clock(now_us)
 if what == 'grant' then

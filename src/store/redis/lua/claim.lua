@@ -211,7 +211,7 @@ local operations = {}
 
 function operations.ask()
   local entry = new_entry()
-  local reply = acquire(entry, ARGV[7] == '1')
+  local reply = acquire(entry, request.waits)
   if reply[1] ~= 'gone' then
     options.note_arrival(entry.tail)
   end
@@ -223,7 +223,7 @@ function operations.renew()
     return { own_tombstone == 'condemned' and 'condemned' or 'gone', now }
   end
   local held = find(id)
-  local given = tonumber(ARGV[7])
+  local given = request.token
   local entry = new_entry()
   local slot = options.of(entry.tail).slot
   if held and (given and given < held.token or slot and slot ~= options.of(held.tail).slot) then
@@ -232,7 +232,7 @@ function operations.renew()
   elseif held then
     held.ends = math.max(held.ends, now + ttl)
     held.ttl = math.max(held.ttl, ttl)
-    held.process = held.process or ARGV[5] == '1'
+    held.process = held.process or request.has_process
     held.token = math.max(held.token, given or 0)
     put_holder(held)
     keep_token(held.token > last_token and held.token or nil)
@@ -276,7 +276,7 @@ function operations.finish()
     serve()
     return { own_tombstone == 'condemned' and 'condemned' or 'gone', now }
   end
-  local ends = now + tonumber(ARGV[4])
+  local ends = now + request.lease_left
   if own_tombstone then
     -- A repeated request to keep the key after the command must not extend the lease. It comes if the first reply was
     -- lost, or this request was delayed.
@@ -360,6 +360,6 @@ local function apply(name, operation)
 end
 
 -- A quorum's request goes on to vote.lua.
-if operations[ARGV[1]] then
-  return apply(ARGV[1], operations[ARGV[1]])
+if not request.ballot then
+  return apply(request.operation, operations[request.operation])
 end

@@ -1,4 +1,5 @@
--- The jobs of a key, as history/jobs.rs and its modules describe them. The script starts here.
+
+-- The jobs of a key, as history/jobs.rs and its modules describe them.
 
 -- Defines the job functions on demand, since most requests log no run.
 local function load_jobs()
@@ -387,4 +388,3 @@ local function load_jobs()
 
   return jobs
 end
-

@@ -1,29 +1,9 @@
--- What every operation reads first, and access to the keys of one lock. script.rs describes the keys and their formats.
---
--- KEYS: the key itself, queue, waiters, holders, token, gone, log, index, the wake list of the claim in ARGV[2],
--- four for log.lua, and three for options.lua. A call that takes part in recovery adds awaited, pins, promoted, created
--- and cleared.
--- ARGV: the operation, the claim, its ttl_ms; then
---   ask (acquire): limit, process (0 or 1), record, wait (0 or 1)
---   renew: limit, process, record, token (empty: none)
---   finish: left_ms
---   drop (release), condemn (revoke): nothing
--- For recovery, from ARGV[8]: grace_ms, the least of it that is left, and the witness: its kind, seen_ms, the number
--- of holders, the number of entries, and those.
--- The reply is a status word, the server's time in milliseconds, and that status's fields.
+
+-- What every operation reads first, and access to the keys of one lock.
 --
 -- Decisions use the times stored in the entries. Key expiries are set to match: other programs see those, and they
 -- clean up after an abandoned lock.
 
-local KEY, QUEUE, WAITERS, HOLDERS, TOKEN, GONE, _, INDEX, WAKE = unpack(KEYS)
-local AWAITED, PINS, PROMOTED, CREATED, CLEARED
-local GRACE = 0
-local LEAST_GRACE_LEFT = 0
-if #KEYS == 21 then
-  AWAITED, PINS, PROMOTED, CREATED, CLEARED = unpack(KEYS, 17)
-  GRACE = tonumber(ARGV[8])
-  LEAST_GRACE_LEFT = tonumber(ARGV[9])
-end
 local HEARTBEAT = 10000
 local WINDOW = 3000
 local LONG_WAIT = 30000
@@ -47,8 +27,8 @@ local now_us = tonumber(clock[1]) * 1000000 + tonumber(clock[2])
 local now = math.floor(now_us / 1000)
 log.set_clock(now_us)
 
-local id = ARGV[2]
-local ttl = tonumber(ARGV[3])
+local id = request.id
+local ttl = request.ttl
 
 local function int(n)
   return string.format('%.0f', n)
@@ -79,10 +59,9 @@ local function encode(e)
 end
 
 local function new_entry()
-  local record = ARGV[6]
   return {
-    id = id, limit = tonumber(ARGV[4]), process = ARGV[5] == '1', token = 0,
-    since = now, ends = now, ttl = ttl, tail = record == '' and '' or ',' .. record,
+    id = id, limit = request.limit, process = request.has_process, token = 0,
+    since = now, ends = now, ttl = ttl, tail = request.metadata == '' and '' or ',' .. request.metadata,
   }
 end
 

@@ -1,23 +1,16 @@
+
 -- The log of a lock, as history.rs describes it.
 --
--- It takes the first four arguments and leaves the others to keys.lua: the most entries, their greatest age in
--- milliseconds, that of the key's run counters, and an entry to append (JSON that starts with its result), which may be
--- empty.
---
 -- LOG is a stream whose entries have one field of JSON, MINOR the same for minor entries, and FAILED for copies of the
--- last failures. TOTALS is JSON. OPEN has a copy of each holder whose run is not counted yet: the key itself expires with
--- its last lease, and would take the record of that loss with it.
+-- last failures. TOTALS is JSON. OPEN has a copy of each holder whose run is not counted yet: the key itself expires
+-- with its last lease, and would take the record of that loss with it.
 
 local log = {}
 do
-  local LOG = KEYS[7]
-  local OPEN = KEYS[10]
-  local TOTALS = KEYS[11]
-  local MINOR = KEYS[12]
-  local FAILED = KEYS[13]
-  local MOST, AGE, TOTALS_AGE, NOTE, OPERATION, CLAIM = unpack(ARGV, 1, 6)
+  local retention = request.retention
   -- The id of the claim being renewed, if any. It is not counted as lost on expiry, since the renewal may restore it.
-  local RENEWING = OPERATION == 'renew' and CLAIM
+  -- The servers of a quorum make no such exception.
+  local RENEWING = request.operation == 'renew' and not request.ballot and request.id
   local BUCKETS = { 100, 1000, 10000, 60000, 300000, 900000, 3600000, 14400000, 86400000 }
   local REMEMBERED = 32 * 13
   local MOST_MINOR = 500
@@ -25,7 +18,7 @@ do
   local MOST_DISMISSED = 32
   local RECENT_RUNS = 10
   local FAILURE_AGE = 34560000000
-  local LONGEST_AGE = string.format('%.0f', math.max(tonumber(TOTALS_AGE), FAILURE_AGE))
+  local LONGEST_AGE = string.format('%.0f', math.max(tonumber(retention.totals_age), FAILURE_AGE))
   local has_expiry = {}
   local id_ms, sequence
   local jobs
@@ -38,14 +31,16 @@ do
   end
 
   local function append(stream, json)
-    local most = stream == MINOR and math.min(tonumber(MOST), MOST_MINOR) or stream == FAILED and KEPT_FAILURES or MOST
+    local most = stream == MINOR and math.min(tonumber(retention.entries), MOST_MINOR)
+      or stream == FAILED and KEPT_FAILURES
+      or retention.entries
     sequence = sequence + 1
     local added = redis.pcall('XADD', stream, 'MAXLEN', most, string.format('%.0f-%.0f', id_ms, sequence), 'entry', json)
     -- XADD rejects the id if the clock was set back, so let the server choose the id.
     if type(added) ~= 'string' then
       redis.call('XADD', stream, 'MAXLEN', most, '*', 'entry', json)
     end
-    has_expiry[stream] = has_expiry[stream] or redis.call('PEXPIRE', stream, AGE)
+    has_expiry[stream] = has_expiry[stream] or redis.call('PEXPIRE', stream, retention.age)
   end
 
   local function observe(histogram, ms)
@@ -107,7 +102,7 @@ do
         is_failing = is_failing or job.failure
       end
     end
-    return (every > 0 or is_failing) and string.format('%.0f', LONGEST_AGE + every) or TOTALS_AGE
+    return (every > 0 or is_failing) and string.format('%.0f', LONGEST_AGE + every) or retention.totals_age
   end
 
   local function write_totals(totals)
@@ -298,14 +293,14 @@ do
     if not json then
       return
     end
-    totals.kept_ms = tonumber(TOTALS_AGE)
+    totals.kept_ms = tonumber(retention.totals_age)
     write_totals(totals)
     append(is_skip(entry) and MINOR or LOG, json)
     if has_failed then
       append(FAILED, string.sub(json, 1, -2) .. stderr)
     end
     -- Redis 6.0 has no MINID; there, old entries stay until the stream is full or expires.
-    local oldest = string.format('%.0f', math.max(now - AGE, 0))
+    local oldest = string.format('%.0f', math.max(now - retention.age, 0))
     for _, stream in ipairs({ LOG, MINOR, FAILED }) do
       redis.pcall('XTRIM', stream, 'MINID', oldest)
     end
@@ -331,11 +326,11 @@ do
     local members = members_of(event, e, field, ms)
     if event == 'lost' and e.id ~= RENEWING then
       return count_run('{"result":"lost",' .. members, now)
-    elseif event == 'released' and NOTE == '' then
+    elseif event == 'released' and request.note == '' then
       redis.call('HDEL', OPEN, e.id)
     end
     -- Skip a revocation if the request has its own log entry, which also says who revoked.
-    if event ~= 'condemned' or NOTE == '' then
+    if event ~= 'condemned' or request.note == '' then
       append(stream_of(event, e), '{' .. members)
     end
   end
@@ -349,8 +344,8 @@ do
   end
 
   function log.note(now)
-    if NOTE ~= '' then
-      count_run(NOTE, now)
+    if request.note ~= '' then
+      count_run(request.note, now)
     end
   end
 
@@ -377,18 +372,16 @@ do
   -- Make every log function best effort: a failure neither undoes nor blocks the operation.
   for name, write in pairs(log) do
     log[name] = function(...)
-      return MOST ~= '0' and pcall(write, ...)
+      return retention.entries ~= '0' and pcall(write, ...)
     end
   end
 
   -- Whether this request's log entry was already added by an earlier try.
   function log.has_note()
-    if MOST == '0' or NOTE == '' then
+    if retention.entries == '0' or request.note == '' then
       return false
     end
     local is_read, totals = pcall(read_totals)
-    return is_read and string.find(totals.finished, string.sub(CLAIM, -12) .. ' ', 1, true)
+    return is_read and string.find(totals.finished, string.sub(request.id, -12) .. ' ', 1, true)
   end
 end
-local ARGV = { unpack(ARGV, 5) }
-

@@ -9,7 +9,6 @@
 
 local options = {}
 do
-  local SLOTS, BUILD, DISPLACED = unpack(KEYS, 14, 16)
   local BUILD_AGE = 34560000000
   local NAMES = { slot = true, supersede = true, build = true, again = true, next = true }
   -- The entry that has each slot. Grants keep it current, since one operation may serve many waiters.

@@ -17,11 +17,7 @@ do
   local NONE = 0
   local PROVEN = 1
   local UNPROVEN = 2
-  -- The witness arguments: the holders that the client last saw, and when.
-  local KIND = ARGV[10]
-  local SEEN = tonumber(ARGV[11] or 0)
-  local TOTAL = tonumber(ARGV[12] or 0)
-  local SHOWN = tonumber(ARGV[13] or 0)
+  local witness = request.witness
   local reclaim = NONE
   local may_await = AWAITED
   local lacked_token = AWAITED and last_token == 0 and not redis.call('GET', TOKEN)
@@ -47,7 +43,7 @@ do
   end
 
   local function end_of_grace()
-    return now + math.max(GRACE, WINDOW)
+    return now + math.max(request.grace, WINDOW)
   end
 
   -- Lets holders be restored if their hash is lost, and blocks new grants for up to a grace.
@@ -207,7 +203,7 @@ do
     local held = find(e.id)
     if held then
       -- A shorter lease is no sign of data loss if the clock was set back.
-      return held.ends >= e.ends or now < SEEN
+      return held.ends >= e.ends or now < witness.seen_at
     end
     local queued = waiter(e.id)
     return queued and queued.since >= e.since
@@ -239,7 +235,7 @@ do
 
   local function was_cleared()
     local cleared = tonumber(redis.call('GET', CLEARED) or '')
-    return cleared and SEEN <= cleared and cleared <= now
+    return cleared and witness.seen_at <= cleared and cleared <= now
   end
 
   -- Whether the holder `e` was released or force-released after the client saw it. Revoking a claim without a process
@@ -250,14 +246,14 @@ do
 
   -- Restores a holder that the client saw, or waits for it to reclaim, if a data loss removed it. Returns true if so.
   local function restore_seen(e, has_forgotten)
-    local is_running = e.ends > latest_time() and (has_forgotten or now - SEEN < TOMBSTONE)
+    local is_running = e.ends > latest_time() and (has_forgotten or now - witness.seen_at < TOMBSTONE)
     if not (is_running or has_forgotten) or is_accounted_for(e) or is_released(e) then
       return false
     end
     -- The holder may have renewed just before the loss, so it is awaited for a ttl. Its entry is extended only once,
     -- or waiters could put a dead one back for ever.
     local ends = e.process and math.max(e.ends, now + e.ttl) or e.ends
-    if KIND ~= 'recovering' then
+    if witness.kind ~= 'recovering' then
       e.ends = ends
     end
     if ends <= now then
@@ -267,7 +263,7 @@ do
     end
     -- A lease that may have run out is not put back: its holder may be paused, and must not resume beside a later one.
     local held = find(e.id)
-    local may_be_behind = has_forgotten or server.began() == 0 or server.began() > SEEN
+    local may_be_behind = has_forgotten or server.began() == 0 or server.began() > witness.seen_at
     if is_running then
       replace_lost_hash()
     end
@@ -310,30 +306,30 @@ do
     local oldest = holders[1]
     local has_gone_back = last_token < oldest.token and last_token > 0
     local has_forgotten = last_token < oldest.token or not redis.call('GET', TOKEN)
-      or now - SEEN < TOMBSTONE and token_created_at() > SEEN
+      or now - witness.seen_at < TOMBSTONE and token_created_at() > witness.seen_at
     -- Restore the last token, or the oldest holder's expiry would later look like a data loss.
     if last_token < oldest.token and find(oldest.id) then
       keep_token(oldest.token)
     end
     -- Ignore what the waiter saw if the eviction-proof copies of the claims are older and nothing was rolled back:
     -- those copies already restore evicted holders.
-    if pins.date_from(SEEN) and not has_gone_back and server.began() <= SEEN then
+    if pins.date_from(witness.seen_at) and not has_gone_back and server.began() <= witness.seen_at then
       return
     end
     -- A waiter's missing queue place shows data loss only while a grant to it would still be stored. Later, it may just
     -- have missed its grant.
-    local is_loss = now - SEEN < math.min(ttl, WINDOW)
+    local is_loss = now - witness.seen_at < math.min(ttl, WINDOW)
       and not (own_tombstone or find(id) or redis.call('ZSCORE', QUEUE, id))
     local longest = 0
     for _, e in ipairs(holders) do
       is_loss = restore_seen(e, has_forgotten) or is_loss
       longest = math.max(longest, e.ttl)
     end
-    if is_loss and TOTAL > #holders and KIND ~= 'recovering' and not was_cleared() then
+    if is_loss and witness.count > #holders and witness.kind ~= 'recovering' and not was_cleared() then
       -- Block the key for a whole grace, and also until as many claims as the waiter counted hold or have ended.
       -- Unrelated tombstones could satisfy that count alone too soon.
       await('hash', end_of_grace())
-      await('count:' .. TOTAL, now + longest)
+      await('count:' .. witness.count, now + longest)
     end
   end
 
@@ -350,18 +346,18 @@ do
     end
     local holders = {}
     -- Fast path: restore nothing if the key holds exactly the entry that its holder remembers.
-    local is_intact = KIND == 'own' and sole and sole.text == ARGV[14]
-    for at = 1, is_intact and 0 or SHOWN do
-      holders[#holders + 1] = parse(ARGV[13 + at])
+    local is_intact = witness.kind == 'own' and sole and sole.text == witness.entries[1]
+    for at = 1, is_intact and 0 or #witness.entries do
+      holders[#holders + 1] = parse(witness.entries[at])
     end
-    if holders[1] and KIND ~= 'own' then
+    if holders[1] and witness.kind ~= 'own' then
       restore_from_waiter(holders)
     elseif holders[1] and own_tombstone ~= 'dropped' then
       restore_own(holders[1])
     end
     -- Only a renewal, or a request that reports its own lease, counts as a reclaim. Any other acquire request just
     -- takes up a grant, and the remaining requests may be an operator's.
-    local is_holder = KIND == 'own' or name == 'renew'
+    local is_holder = witness.kind == 'own' or name == 'renew'
     if awaited_left() > 0 and (is_holder or name == 'ask') and redis.call('ZSCORE', AWAITED, id) and find(id) then
       redis.call('ZREM', AWAITED, id)
       local held = find(id)
@@ -382,12 +378,12 @@ do
       return 0
     end
     local is_refused = status == 'waiting' or status == 'busy'
-    if name == 'ask' and is_refused and fits(tonumber(ARGV[4])) then
+    if name == 'ask' and is_refused and fits(request.limit) then
       return server.grace_left()
     end
     local may_be_restored = name == 'renew' and status == 'gone' and not own_tombstone and not find(id)
       and options.may_take_back(options.of(new_entry().tail).slot)
-    if may_be_restored and (tonumber(ARGV[7]) or last_token) >= last_token and fits(tonumber(ARGV[4])) then
+    if may_be_restored and (request.token or last_token) >= last_token and fits(request.limit) then
       return math.max(server.grace_left(), recovery.blocked_left())
     end
     return 0
@@ -406,7 +402,8 @@ do
     local left = awaited_left()
     local awaited = (reply[1] == 'waiting' or reply[1] == 'busy') and left or 0
     -- Report the server's mode in the first reply that a client may act on, so that it detects a cluster.
-    local may_be_first = ARGV[1] == 'ask' and reply[1] ~= 'waiting' or ARGV[1] == 'renew' and ARGV[7] == ''
+    local may_be_first = request.operation == 'ask' and reply[1] ~= 'waiting'
+      or request.operation == 'renew' and not request.token
     -- With the nested reply first, Redis 6.2 sends all of it in one write. A second write fails if the client has left,
     -- and the server then discards the release that the client sent last.
     local own = leased and leased.text or ''

@@ -36,7 +36,7 @@ do
     local history = info('replication', 'master_replid')
     local written = tonumber(info('replication', 'master_repl_offset') or 0) - offset
     local rate = tonumber(info('stats', 'instantaneous_input_kbps') or 0) * 1024
-    local may_be_recent = written <= math.max(rate * RATE_MARGIN, LEAST_RATE) * GRACE / SECOND
+    local may_be_recent = written <= math.max(rate * RATE_MARGIN, LEAST_RATE) * request.grace / SECOND
     local seen, at = string.match(redis.call('GET', PROMOTED) or '', '^(%x+) (%d+)$')
     at = seen == history and tonumber(at) <= now and tonumber(at)
     if not may_be_recent then
@@ -45,7 +45,7 @@ do
       at = now
       redis.call('SET', PROMOTED, history .. ' ' .. int(now), 'PX', WEEK)
     end
-    recent_promotion = { history, math.max(at + GRACE - now, 0) }
+    recent_promotion = { history, math.max(at + request.grace - now, 0) }
     return at
   end
 
@@ -56,19 +56,19 @@ do
 
   -- When this server was promoted; 0 if that is unknown or long ago.
   function server.promoted_at()
-    promoted_at = promoted_at or GRACE > 0 and promoted() or 0
+    promoted_at = promoted_at or request.grace > 0 and promoted() or 0
     return promoted_at
   end
 
   -- When this server became the master; 0 if that is unknown or long ago.
   function server.began()
-    began = began or GRACE > 0 and math.max(started(), server.promoted_at()) or 0
+    began = began or request.grace > 0 and math.max(started(), server.promoted_at()) or 0
     return began
   end
 
   -- How much longer nothing new is granted, because writes may have been lost.
   function server.grace_left()
-    return math.max(server.began() + GRACE - now, LEAST_GRACE_LEFT)
+    return math.max(server.began() + request.grace - now, request.least_grace_left)
   end
 
   function server.mode()

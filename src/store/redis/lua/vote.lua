@@ -1,14 +1,11 @@
 
 -- The end of the script: what a server does as one of a quorum. store/quorum.rs describes the protocol.
 --
--- ARGV[1] is the operation and its ballot: the try (0: none), sit_out_ms and waited_ms. The last key is the claim's
--- `step`: 2n after the write-back of try n, 2n + 1 after its undo. It tells a late request from a current one. The key
--- before it is `age`: a run id, how long that process had been up, and when that was.
+-- The claim's STEP is 2n after the write-back of try n, and 2n + 1 after its undo. It tells a late request from a
+-- current one. AGE has a run id, how long that process had been up, and when that was.
 
-local name, try, sit_out, waited = string.match(ARGV[1], '^(%a+) (%d+) (%d+) (%d+)$')
-try = tonumber(try)
-sit_out = tonumber(sit_out)
-local STEP = KEYS[#KEYS]
+local try = request.ballot.try
+local sit_out = request.ballot.sit_out
 local step = tonumber(redis.call('GET', STEP) or 0) or 0
 
 -- Returns jemalloc's uptime. Unlike INFO's, it ignores steps of the wall clock, but takes milliseconds to read.
@@ -20,7 +17,6 @@ end
 
 -- Returns the server's uptime, cached in a Redis key. The wall clock decides when to reread it, and never lowers it.
 local function age_of(run, uptime)
-  local AGE = KEYS[#KEYS - 1]
   local seen, age, at = string.match(redis.call('GET', AGE) or '', '^(%x+) (%d+) (%d+)$')
   if seen ~= run then
     -- The uptime is a difference of whole seconds, so it may be up to one too large.
@@ -100,7 +96,7 @@ end
 -- depend only on this step, not on the vote.
 function of_try.renew(held)
   local e = held or new_entry()
-  local given = tonumber(ARGV[7])
+  local given = request.token
   local is_overtaken = e.limit == 1 and given < (held and last_token or last_token + 1)
   if own_tombstone or step > 2 * try or is_overtaken then
     return { 'gone', now }
@@ -115,7 +111,7 @@ function of_try.renew(held)
   keep_token(math.max(last_token, given))
   put_holder(e)
   if not held then
-    log.event(now, 'acquired', e, 'waited_ms', tonumber(waited))
+    log.event(now, 'acquired', e, 'waited_ms', request.ballot.waited)
   end
   if not held or step > 0 then
     redis.call('SET', STEP, int(2 * try), 'PX', TOMBSTONE)
@@ -136,20 +132,20 @@ function of_try.drop(held)
   return { 'unknown', now }
 end
 
-return apply(name, function()
+return apply(request.operation, function()
   local held = find(id)
   if held and is_vote(held) then
     remove_holder(held)
     held = nil
   end
   if try > 0 then
-    return of_try[name](held)
+    return of_try[request.operation](held)
   end
   -- Once the claim has stopped trying for a majority, keep a delayed undo of a failed try from removing its entry: a
   -- renewal may rely on that entry.
   redis.call('DEL', STEP)
-  if name == 'renew' and not held and ARGV[7] ~= '' then
-    evict_votes(tonumber(ARGV[4]))
+  if request.operation == 'renew' and not held and request.token then
+    evict_votes(request.limit)
   end
-  return operations[name]()
+  return operations[request.operation]()
 end)
