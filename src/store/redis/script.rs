@@ -38,7 +38,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The Lua lock script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "2a191135632c2b54ac68f0b7c7c04ef65165d668";
+pub const SHA1: &str = "7ce18015fda81e9e836166693756235326efa30e";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 

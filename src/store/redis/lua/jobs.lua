@@ -95,20 +95,27 @@ local function load_jobs()
     end
   end
 
-  -- Handles a run that uses a former name or schedule of `job`. Returns true if it is a separate job, because its host
-  -- had already switched to the new pair. Mirrors Edits::has_reached, note_behind and forget.
-  local function on_replaced(job, run)
-    local edits = job.edits
+  -- Whether the run's host had used the job's current name and schedule before the run began. Mirrors
+  -- Edits::has_reached.
+  local function has_reached(edits, run)
     local since_ms = edits.hosts and edits.hosts[run.host]
-    if not since_ms then
+    local is_before_edit = not since_ms or run.began_ms < since_ms
+    return not is_before_edit
+  end
+
+  -- Notes the host of a run under a former name or schedule, unless it has used the current one. Mirrors
+  -- Edits::note_behind.
+  local function note_behind(edits, run)
+    if not (edits.hosts and edits.hosts[run.host]) then
       edits.behind = { run.host, run.at_ms }
-      return false
-    elseif run.began_ms < since_ms then
-      return false
     end
-    edits.lines = filter(edits.lines, function(line) return not matches(line, run.line) end)
+  end
+
+  -- Stops treating `line` as a former name and schedule of the job. Mirrors Job::forget_replaced.
+  local function forget_replaced(job, line)
+    local edits = job.edits
+    edits.lines = filter(edits.lines, function(former) return not matches(former, line) end)
     job.edits = edits.lines[1] and edits
-    return true
   end
 
   -- Applies a change of the job's name or schedule, and remembers the old pair. Mirrors Job::edit.
@@ -218,98 +225,151 @@ local function load_jobs()
     return (not job.replaced and every_ms_of(job) > 0 and 2e14 or 0) + (job.failure and 1e14 or 0) + job.at_ms
   end
 
-  -- Lists the jobs, sorted by table key, each with its name and schedule.
+  -- Lists the jobs, each with its name and schedule, in the order of their handles (their keys in `all`).
   local function listed(all)
     local list = {}
-    for entry, job in pairs(all) do
-      local line = new_line(string.match(entry, '^[^\t]*'), job, every_ms_of(job))
-      list[#list + 1] = { entry = entry, job = job, line = line }
+    for handle, job in pairs(all) do
+      local line = new_line(string.match(handle, '^[^\t]*'), job, every_ms_of(job))
+      list[#list + 1] = { handle = handle, job = job, line = line }
     end
-    table.sort(list, function(one, other) return one.entry < other.entry end)
+    table.sort(list, function(one, other) return one.handle < other.handle end)
     return list
   end
 
-  -- Adds a job under a unique table key, evicting a job if the table is full. Mirrors Jobs::insert.
-  local function insert(all, name, job)
-    jobs.make_room(all, MOST_JOBS, importance)
-    local entry, number = name, 0
-    while all[entry] do
-      number = number + 1
-      entry = name .. '\t' .. number
-    end
-    all[entry] = job
+  local function is_monitored(it)
+    return not it.job.replaced
   end
 
-  -- Selects the jobs with `name` and, unless the run gave that name, the run's command. Mirrors Jobs::monitored.
-  local function with_name(judged, run, name)
-    return filter(judged, function(it)
-      return it.line.name == name and (name == run.given_name or is_command_of(it.job, run))
+  local function has_schedule(it)
+    return is_scheduled(it.line)
+  end
+
+  -- Selects the monitored jobs with `name` and, unless the run gave that name, the run's command. Mirrors
+  -- Jobs::monitored.
+  local function monitored(list, run, name)
+    return filter(list, function(it)
+      return is_monitored(it) and it.line.name == name and (name == run.given_name or is_command_of(it.job, run))
     end)
+  end
+
+  -- Selects the jobs with the run's name, or else the same job from before it had a name. Mirrors Jobs::of_same_job.
+  local function of_same_job(list, run)
+    local named = monitored(list, run, run.line.name)
+    return named[1] and named or monitored(list, run, run.name_before)
+  end
+
+  -- Returns the jobs that a manual run counts for, or nil if the run is not manual. Mirrors Jobs::run_by_hand.
+  local function run_by_hand(list, run)
+    if is_scheduled(run.line) then
+      return nil
+    end
+    local same_job = of_same_job(list, run)
+    local is_unnamed_reader = run.line.name == SHARED and not run.given_name
+    if not (is_unnamed_reader or filter(same_job, has_schedule)[1]) then
+      return nil
+    end
+    return filter(same_job, function(it) return not (run.owner.backfill or run.owner.ahead and it.job.once_per) end)
+  end
+
+  -- Whether the run uses a former name or schedule of the listed job. Mirrors Job::is_successor_of.
+  local function is_successor_of(it, run)
+    local is_same = run.given_name or is_command_of(it.job, run)
+    local is_close = it.line.name == run.line.name or has_schedule_of(it.line, run.line)
+    local former_lines = it.job.edits and it.job.edits.lines or {}
+    local has_replaced = filter(former_lines, function(line) return matches(line, run.line) end)[1]
+    return is_monitored(it) and has_replaced and is_same and is_close
+  end
+
+  -- Finds the job that the run renames or reschedules. Another schedule is replaced only if the run's name and schedule
+  -- are unknown so far (`is_new`). Mirrors Jobs::predecessor.
+  local function predecessor(list, run, is_new)
+    local before_name = monitored(list, run, run.name_before)
+    local renamed = filter(before_name, function(it) return has_schedule_of(it.line, run.line) end)[1]
+    local same_job = of_same_job(list, run)
+    local scheduled = filter(same_job, has_schedule)
+    local others = filter(same_job, function(it) return not has_schedule(it) end)
+    return renamed or is_new and #scheduled == 1 and scheduled[1] or others[#others]
+  end
+
+  -- Decides how the run relates to the listed jobs, and changes nothing. The enum Relation describes the cases. Mirrors
+  -- Jobs::relation.
+  local function relation(list, run)
+    local by_hand = run_by_hand(list, run)
+    if by_hand then
+      return { case = 'Manual', items = by_hand }
+    end
+    local matching = filter(list, function(it) return matches(it.line, run.line) end)
+    local known = filter(matching, is_monitored)[1] or matching[1]
+    if known and is_monitored(known) then
+      return { case = 'Known', item = known }
+    end
+    local successor = filter(list, function(it) return is_successor_of(it, run) end)[1]
+    if successor and not has_reached(successor.job.edits, run) then
+      return { case = 'Behind', item = successor }
+    elseif not successor and known and not (known.job.expected and known.job.expected.retired) then
+      return { case = 'Known', item = known }
+    elseif not successor and known and run.is_skip then
+      return { case = 'Manual', items = {} }
+    elseif successor or known then
+      return { case = 'Returned', retired = known, successor = successor, predecessor = predecessor(list, run, false) }
+    end
+    local edited = predecessor(list, run, true)
+    return edited and { case = 'Edited', item = edited } or { case = 'New' }
+  end
+
+  -- Adds a job under a unique handle, evicting a job if the table is full. Mirrors Jobs::insert.
+  local function insert(all, name, job)
+    jobs.make_room(all, MOST_JOBS, importance)
+    local handle, number = name, 0
+    while all[handle] do
+      number = number + 1
+      handle = name .. '\t' .. number
+    end
+    all[handle] = job
   end
 
   -- Removes the job `old`, and returns it edited to the run's name and schedule. Mirrors Jobs::take_over.
   local function take_over(all, old, run)
-    all[old.entry] = old.line.name ~= run.line.name and retired(old.line, run.at_ms) or nil
+    all[old.handle] = old.line.name ~= run.line.name and retired(old.line, run.at_ms) or nil
     edit(old.job, old.line, run.line)
     return old.job
   end
 
   -- Flags the jobs that a run of rlock 0.4 seems to rename or reschedule. Mirrors Job::keep_replaced_for_0_4.
-  local function keep_replaced_for_0_4(judged, run)
+  local function keep_replaced_for_0_4(all, run)
     local is_of_0_4 = run.line.timetable and not run.line.schedule
-    for _, it in ipairs(judged) do
+    for _, it in ipairs(filter(listed(all), is_monitored)) do
       local are_unnamed = it.line.name == '' and run.line.name == ''
       local is_renamed = it.line.name ~= run.line.name and is_command_of(it.job, run) and not it.job.failure
       it.job.replaced = is_of_0_4 and run.owner.expect_ms == every_ms_of(it.job) and (are_unnamed or is_renamed) or nil
     end
   end
 
-  -- Returns the jobs that the run counts for, and whether it has their name and schedule. Mirrors Jobs::relation
-  -- and Jobs::apply.
-  local function place(all, run)
-    local function is_own(line) return matches(line, run.line) end
-    local function has_own(it) return is_own(it.line) end
-    local list = listed(all)
-    local judged = filter(list, function(it) return not it.job.replaced end)
-    local before_name = with_name(judged, run, run.name_before)
-    local named = with_name(judged, run, run.line.name)
-    local same_job = named[1] and named or before_name
-    local scheduled = filter(same_job, function(it) return is_scheduled(it.line) end)
-    local is_unnamed_reader = run.line.name == SHARED and not run.given_name
-    if not is_scheduled(run.line) and (is_unnamed_reader or scheduled[1]) then
-      local function counts(it) return not (run.owner.backfill or run.owner.ahead and it.job.once_per) end
-      return filter(same_job, counts), false
-    end
-    local known = filter(judged, has_own)[1] or filter(list, has_own)[1]
-    if known and not known.job.replaced then
-      return { known }, true
-    end
-    -- Find a job that used to have the run's name and schedule. Mirrors Job::is_successor_of.
-    local successor = filter(judged, function(it)
-      local is_same = run.given_name or is_command_of(it.job, run)
-      local is_close = it.line.name == run.line.name or has_schedule_of(it.line, run.line)
-      return it.job.edits and filter(it.job.edits.lines, is_own)[1] and is_same and is_close
-    end)[1]
-    if successor then
-      local is_second_line = on_replaced(successor.job, run)
-      if not is_second_line then
-        return { successor }, false
+  -- Changes the jobs as the run's relation to them (`found`) demands. Returns the jobs that the run counts for, and
+  -- whether it has their name and schedule. Mirrors Jobs::apply.
+  local function apply(all, found, run)
+    local job = {}
+    if found.case == 'Known' then
+      return { found.item }, true
+    elseif found.case == 'Manual' then
+      return found.items, false
+    elseif found.case == 'Behind' then
+      note_behind(found.item.job.edits, run)
+      return { found.item }, false
+    elseif found.case == 'Edited' then
+      job = take_over(all, found.item, run)
+    elseif found.case == 'Returned' then
+      if found.successor then
+        forget_replaced(found.successor.job, run.line)
       end
-    elseif known and not (known.job.expected and known.job.expected.retired) then
-      return { known }, true
-    elseif known and run.is_skip then
-      return {}, false
-    end
-    if known then
-      all[known.entry] = nil
-    end
-    -- Find the job that this run renames or reschedules. Mirrors Jobs::predecessor.
-    local renamed = filter(before_name, function(it) return has_schedule_of(it.line, run.line) end)[1]
-    local others = filter(same_job, function(it) return not is_scheduled(it.line) end)
-    local old = renamed or not (successor or known) and #scheduled == 1 and scheduled[1] or others[#others]
-    local job = old and take_over(all, old, run) or {}
-    if not (successor or known or old) then
-      keep_replaced_for_0_4(judged, run)
+      if found.retired then
+        all[found.retired.handle] = nil
+      end
+      if found.predecessor then
+        job = take_over(all, found.predecessor, run)
+      end
+    elseif found.case == 'New' then
+      keep_replaced_for_0_4(all, run)
     end
     insert(all, run.line.name, job)
     return { { job = job } }, true
@@ -318,7 +378,7 @@ local function load_jobs()
   -- Notes the run's ID in the jobs whose period it has marked as done, and adds those jobs to `items`.
   local function add_marked(all, run, items)
     for _, it in ipairs(listed(all)) do
-      if not it.job.replaced and filter(run.entry.marked, function(line) return matches(line, it.line) end)[1] then
+      if is_monitored(it) and filter(run.entry.marked, function(line) return matches(line, it.line) end)[1] then
         it.job.done = text(run.owner.once)
         if not filter(items, function(other) return other.job == it.job end)[1] then
           items[#items + 1] = it
@@ -346,7 +406,7 @@ local function load_jobs()
       began_ms = math.max(now - (entry.held_ms or 0) - (entry.waited_ms or 0), 0),
       is_skip = is_skip,
     }
-    local items, is_own = place(all, run)
+    local items, is_own = apply(all, relation(listed(all), run), run)
     if entry.marked then
       add_marked(all, run, items)
     end
@@ -369,7 +429,7 @@ local function load_jobs()
   -- Retires the job with the name and schedule in `line`. Mirrors Jobs::retire.
   function jobs.retire(all, line, now)
     for _, it in ipairs(listed(all)) do
-      all[it.entry] = not matches(it.line, line) and it.job or nil
+      all[it.handle] = not matches(it.line, line) and it.job or nil
     end
     insert(all, line.name, retired(line, now))
   end
