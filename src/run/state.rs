@@ -26,8 +26,8 @@ pub(super) struct RunState {
     ended: Option<BootInstant>,
     /// The release went unanswered, so the claims may hold for a while yet.
     may_still_hold: bool,
-    /// How the run ends, as far as is known.
-    outcome: ExitKind,
+    /// How the run ends; `None` while that is undecided.
+    outcome: Option<ExitKind>,
     cause: Option<Cause>,
     /// The status of the key when the store reported the lease lost.
     status_at_loss: Option<Box<KeyStatus>>,
@@ -44,7 +44,7 @@ impl RunState {
             granted: None,
             ended: None,
             may_still_hold: false,
-            outcome: ExitKind::Software,
+            outcome: None,
             cause: None,
             status_at_loss: None,
             command_code: None,
@@ -80,8 +80,9 @@ impl RunState {
         self.may_still_hold
     }
 
+    /// How the run would end now. Ending without a decided outcome counts as an internal error.
     pub(super) fn outcome(&self) -> ExitKind {
-        self.outcome
+        self.outcome.unwrap_or(ExitKind::Software)
     }
 
     pub(super) fn cause(&self) -> Option<Cause> {
@@ -103,7 +104,7 @@ impl RunState {
 
     /// Whether the command has run to its end, and exited with 0 under its lock.
     pub(super) fn has_succeeded(&self, exit: Exit) -> bool {
-        self.is_started() && self.outcome == ExitKind::Ok && exit == Exit::Code(0) && self.cause.is_none()
+        self.is_started() && self.outcome() == ExitKind::Ok && exit == Exit::Code(0) && self.cause.is_none()
     }
 }
 
@@ -132,7 +133,7 @@ impl RunState {
 
     /// Notes that the run ends with `outcome`, without its command.
     pub(super) fn on_not_run(&mut self, outcome: ExitKind) {
-        self.outcome = outcome;
+        self.outcome = Some(outcome);
     }
 
     pub(super) fn on_found_done(&mut self, at_ms: u64) {
@@ -148,29 +149,27 @@ impl RunState {
     }
 
     pub(super) fn on_lost(&mut self) {
-        self.outcome = ExitKind::Lost;
+        self.outcome = Some(ExitKind::Lost);
     }
 
     pub(super) fn on_overrun(&mut self) {
-        self.outcome = ExitKind::MaxRuntime;
+        self.outcome = Some(ExitKind::MaxRuntime);
     }
 
     pub(super) fn on_error(&mut self, error: &Error) {
-        self.outcome = error.code;
+        self.outcome = Some(error.code);
     }
 
     /// Makes the keeper's death the outcome, unless the lease was already lost.
     pub(super) fn on_keeper_gone(&mut self) {
-        if self.outcome != ExitKind::Lost {
-            self.outcome = ExitKind::Software;
+        if self.outcome != Some(ExitKind::Lost) {
+            self.outcome = Some(ExitKind::Software);
         }
     }
 
     /// Notes that the command's first process has ended. Returns its status, mapped to 0 if `--success-codes` lists it.
     pub(super) fn on_command_ended(&mut self, status: ChildStatus, success_codes: &[u8]) -> ChildStatus {
-        if self.outcome == ExitKind::Software {
-            self.outcome = ExitKind::Ok;
-        }
+        self.outcome.get_or_insert(ExitKind::Ok);
         let mut listed = success_codes.iter().copied();
         self.command_code = listed.find(|code| *code != 0 && status == ChildStatus::Code((*code).into()));
         if self.command_code.is_some() { ChildStatus::Code(0) } else { status }
@@ -183,5 +182,58 @@ impl RunState {
 
     pub(super) fn on_released(&mut self, release: &Release) {
         self.may_still_hold = matches!(release, Release::Unanswered(_));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    type Event = fn(&mut RunState);
+
+    fn started_and(events: &[Event]) -> RunState {
+        let mut state = RunState::new();
+        state.on_started();
+        for event in events {
+            event(&mut state);
+        }
+        state
+    }
+
+    fn exits_with_0(state: &mut RunState) {
+        state.on_command_ended(ChildStatus::Code(0), &[]);
+    }
+
+    #[test]
+    fn an_undecided_run_succeeds_only_when_its_command_ends() {
+        let running = started_and(&[]);
+        assert_eq!(running.outcome(), ExitKind::Software);
+        assert!(!running.has_succeeded(Exit::Code(0)));
+        let ended = started_and(&[exits_with_0]);
+        assert_eq!(ended.outcome(), ExitKind::Ok);
+        assert!(ended.has_succeeded(Exit::Code(0)));
+    }
+
+    #[test]
+    fn a_failure_counts_whether_the_command_ends_before_or_after_it() {
+        let failures: [(Event, ExitKind); 4] = [
+            (RunState::on_lost, ExitKind::Lost),
+            (RunState::on_overrun, ExitKind::MaxRuntime),
+            (RunState::on_keeper_gone, ExitKind::Software),
+            (|state| state.on_error(&ExitKind::Software.error("a bug")), ExitKind::Software),
+        ];
+        for (failure, outcome) in failures {
+            for events in [[failure, exits_with_0], [exits_with_0, failure]] {
+                let state = started_and(&events);
+                assert_eq!(state.outcome(), outcome);
+                assert!(!state.has_succeeded(Exit::Code(0)));
+            }
+        }
+    }
+
+    #[test]
+    fn the_keepers_death_hides_no_lost_lease() {
+        assert_eq!(started_and(&[RunState::on_lost, RunState::on_keeper_gone]).outcome(), ExitKind::Lost);
+        assert_eq!(started_and(&[RunState::on_keeper_gone, RunState::on_lost]).outcome(), ExitKind::Lost);
     }
 }
