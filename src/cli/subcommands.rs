@@ -105,6 +105,8 @@ pub enum TaskArgs {
     /// Print the time left on a key's lease.
     ///
     /// A live holder renews its lease, so this does not predict when the key will be free. Exits 1 if any key is free.
+    ///
+    /// Prints `free` for a free key, and `without end` for a lock that has no expiry.
     #[command(after_long_help = AFTER_TTL)]
     Ttl {
         /// The keys
