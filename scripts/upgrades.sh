@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Lets each release and the present build contend on every store. It builds the releases from the git history.
 #
-#   scripts/upgrades.sh                 all stores, a few minutes
+#   scripts/upgrades.sh                 all stores, about 40 minutes on two cores with the builds
 #   scripts/upgrades.sh local etcd      those named
 #   scripts/upgrades.sh --capture       adds what the latest release stores to tests/upgrade/fixtures; needs root
 #
