@@ -15,10 +15,11 @@ const FOURTH: &str = include_str!("fixtures/6ddf7f6-files.txt");
 const FIFTH: &str = include_str!("fixtures/0effb77-files.txt");
 const SIXTH: &str = include_str!("fixtures/a0ee2a31-files.txt");
 const SEVENTH: &str = include_str!("fixtures/1bd7dd45-files.txt");
+const V0_6_1: &str = include_str!("fixtures/880c8290-files.txt");
 
 #[test]
 fn the_fence_state_of_each_release_keeps_its_token() {
-    for text in [SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH] {
+    for text in [SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, V0_6_1] {
         let snapshot = Snapshot::parse(text);
         let section = snapshot.get(&["fence"]);
         let fixture = Fixture::<Directory>::new();
@@ -45,7 +46,7 @@ fn accepts(build: Build, fixture: &Fixture<Directory>, setting: &str) -> bool {
 #[ignore = "slow: takes 3 s"]
 fn every_setting_of_each_release_is_accepted() {
     let fixture = Fixture::<Directory>::new();
-    for text in [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH] {
+    for text in [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, V0_6_1] {
         for setting in Snapshot::parse(text).get(&["config"]).text.lines() {
             assert!(accepts(Present, &fixture, setting), "{setting}");
         }
@@ -55,7 +56,7 @@ fn every_setting_of_each_release_is_accepted() {
 
 #[test]
 fn the_settings_of_each_release_take_effect() {
-    for text in [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH] {
+    for text in [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, V0_6_1] {
         let snapshot = Snapshot::parse(text);
         let is_chosen = |line: &&str| ["label ", "ttl ", "nonblock "].iter().any(|name| line.starts_with(name));
         let settings: Vec<_> = snapshot.get(&["config"]).text.lines().filter(is_chosen).collect();

@@ -12,7 +12,7 @@ use crate::upgrade::Build::Present;
 use crate::upgrade::snapshot::{Snapshot, renumbered};
 use crate::upgrade::stored::Stored as _;
 use crate::upgrade::stored::local::{
-    Checksum, FIFTH, FIRST, FOURTH, RecordCopy, SECOND, SEVENTH, SIXTH, THIRD, edited, write_files,
+    Checksum, FIFTH, FIRST, FOURTH, RecordCopy, SECOND, SEVENTH, SIXTH, THIRD, V0_6_1, edited, write_files,
 };
 
 const OF_FIRST_RELEASE: (&str, Checksum) = ("rlock1", Checksum::First);
@@ -86,7 +86,7 @@ fn a_revoked_holder_of_the_first_release_can_still_read_the_record() {
 
 #[test]
 fn after_a_reboot_the_unchanged_bytes_of_each_release_give_their_last_token() {
-    for text in [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH] {
+    for text in [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, V0_6_1] {
         let snapshot = Snapshot::parse(text);
         let fixture = Fixture::<Directory>::new();
         write_files(&fixture.store.path(), &snapshot, |_, text| text.to_owned());

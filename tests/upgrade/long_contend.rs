@@ -6,7 +6,7 @@ use kit::{Cluster, ConsulPrefix, Directory, Etcd, Fixture, Postgres, Quorum, Red
 use nix::sys::signal::Signal;
 
 use crate::cli::support::github_job::GitHubJob;
-use crate::upgrade::Build::{self, Fifth, First, Fourth, Present, Second, Seventh, Sixth, Third};
+use crate::upgrade::Build::{self, Fifth, First, Fourth, Present, Second, Seventh, Sixth, Third, V0_6_1};
 
 const ROUNDS: usize = 10;
 /// Together more than a local record has room for, so that the queue file is used.
@@ -384,15 +384,15 @@ macro_rules! on {
 }
 
 on! {
-    local: Directory, [First, Second, Third, Fourth, Fifth, Sixth, Seventh];
-    redis: Redis, [First, Second, Third, Fourth, Fifth, Sixth, Seventh];
-    sentinel: Sentinel, [Second, Third, Fourth, Fifth, Sixth, Seventh];
-    cluster: Cluster, [Second, Third, Fourth, Fifth, Sixth, Seventh];
-    quorum: Quorum<3>, [Second, Third, Fourth, Fifth, Sixth, Seventh];
-    postgres: Postgres, [Fourth, Fifth, Sixth, Seventh];
-    etcd: Etcd, [Second, Third, Fourth, Fifth, Sixth, Seventh];
-    zookeeper: ZooKeeper, [Second, Third, Fourth, Fifth, Sixth, Seventh];
-    consul: ConsulPrefix, [Second, Third, Fourth, Fifth, Sixth, Seventh];
+    local: Directory, [First, Second, Third, Fourth, Fifth, Sixth, Seventh, V0_6_1];
+    redis: Redis, [First, Second, Third, Fourth, Fifth, Sixth, Seventh, V0_6_1];
+    sentinel: Sentinel, [Second, Third, Fourth, Fifth, Sixth, Seventh, V0_6_1];
+    cluster: Cluster, [Second, Third, Fourth, Fifth, Sixth, Seventh, V0_6_1];
+    quorum: Quorum<3>, [Second, Third, Fourth, Fifth, Sixth, Seventh, V0_6_1];
+    postgres: Postgres, [Fourth, Fifth, Sixth, Seventh, V0_6_1];
+    etcd: Etcd, [Second, Third, Fourth, Fifth, Sixth, Seventh, V0_6_1];
+    zookeeper: ZooKeeper, [Second, Third, Fourth, Fifth, Sixth, Seventh, V0_6_1];
+    consul: ConsulPrefix, [Second, Third, Fourth, Fifth, Sixth, Seventh, V0_6_1];
 }
 
 #[test]
@@ -415,7 +415,9 @@ fn all_builds_take_turns_in_one_directory() {
     fixture.go();
     holder.done().is(0, "");
     tokens.extend(waiters.into_iter().map(|waiter| waiter.done().code(0).stdout.trim().parse::<u64>().unwrap()));
-    tokens.extend([Second, Third, Fourth, Fifth, Sixth, Seventh, Present].map(|build| build.token(&fixture, "job")));
+    tokens.extend(
+        [Second, Third, Fourth, Fifth, Sixth, Seventh, V0_6_1, Present].map(|build| build.token(&fixture, "job")),
+    );
     First.on(&fixture, "run -k job true").done().assert_message(78, &[REFUSAL]);
     assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
 }
@@ -423,8 +425,9 @@ fn all_builds_take_turns_in_one_directory() {
 #[test]
 #[ignore = "long: runs the releases, which scripts/upgrades.sh builds"]
 fn redis_is_flushed_and_a_waiter_of_one_build_protects_a_holder_of_the_other() {
-    for (one, other) in
-        [Third, Fourth, Fifth, Sixth, Seventh].into_iter().flat_map(|release| [(release, Present), (Present, release)])
+    for (one, other) in [Third, Fourth, Fifth, Sixth, Seventh, V0_6_1]
+        .into_iter()
+        .flat_map(|release| [(release, Present), (Present, release)])
     {
         let fixture = Fixture::single();
         fixture.fifo("go");

@@ -24,11 +24,12 @@ enum Build {
     Fifth,
     Sixth,
     Seventh,
+    V0_6_1,
     Present,
 }
 
 /// The release whose fixtures `scripts/upgrades.sh --capture` writes.
-const LATEST: Build = Build::Seventh;
+const LATEST: Build = Build::V0_6_1;
 
 impl Build {
     fn name(self) -> &'static str {
@@ -40,6 +41,7 @@ impl Build {
             Self::Fifth => "0effb77",
             Self::Sixth => "a0ee2a31",
             Self::Seventh => "1bd7dd45",
+            Self::V0_6_1 => "880c8290",
             Self::Present => "present",
         }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{assert_none, listing, modules, parse};
 
-const RELEASED: &str = "tests/interface/1bd7dd45/rust.txt";
+const RELEASED: &str = "tests/interface/880c8290/rust.txt";
 
 /// The types that rlock's own parsers and reports fill. Only these may gain fields and variants.
 const OPEN: &str = "\

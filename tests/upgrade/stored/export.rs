@@ -36,6 +36,13 @@ fn the_export_of_each_store_is_imported_whole() {
         include_str!("../fixtures/1bd7dd45-etcd.txt"),
         include_str!("../fixtures/1bd7dd45-zk.txt"),
         include_str!("../fixtures/1bd7dd45-consul.txt"),
+        local::V0_6_1,
+        include_str!("../fixtures/880c8290-redis.txt"),
+        include_str!("../fixtures/880c8290-quorum.txt"),
+        include_str!("../fixtures/880c8290-postgres.txt"),
+        include_str!("../fixtures/880c8290-etcd.txt"),
+        include_str!("../fixtures/880c8290-zk.txt"),
+        include_str!("../fixtures/880c8290-consul.txt"),
     ] {
         let snapshot = Snapshot::parse(text);
         let fixture = Fixture::<Directory>::new();

@@ -20,6 +20,7 @@ pub(crate) const FOURTH: &str = include_str!("../fixtures/6ddf7f6-local.txt");
 pub(crate) const FIFTH: &str = include_str!("../fixtures/0effb77-local.txt");
 pub(crate) const SIXTH: &str = include_str!("../fixtures/a0ee2a31-local.txt");
 pub(crate) const SEVENTH: &str = include_str!("../fixtures/1bd7dd45-local.txt");
+pub(crate) const V0_6_1: &str = include_str!("../fixtures/880c8290-local.txt");
 
 /// The size of a slot in the queue file.
 const SLOT: usize = 4096;
@@ -153,6 +154,7 @@ fn the_claim_file_of_each_release_admits_a_step() {
     admits_a_step(FIFTH);
     admits_a_step(SIXTH);
     admits_a_step(SEVENTH);
+    admits_a_step(V0_6_1);
 }
 
 fn admits_a_step(text: &str) {

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-use kit::{Clocks, Cmd, PgServer, TestStore, free_port, postgres_program};
+use kit::{Clocks, Cmd, Fixture, PgServer, TestStore, free_port, postgres_program};
 use rlock::clock::wall_ms;
 
 use super::{AGE_MS, EARLIER_MS, Stored, Tokens};
@@ -61,5 +61,25 @@ impl Stored for Database {
 
     fn set_clock(&self, now_ms: u64) {
         self.clocks.set_shared(now_ms);
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn the_mark_of_0_6_1_tells_restored_tables_from_new_ones() {
+    for is_restored in [false, true] {
+        let fixture = Fixture::<Database>::new();
+        let database = &fixture.store;
+        database.server.sql("CREATE ROLE locker ROLE app; CREATE ROLE reader");
+        database.server.sql(include_str!("../../interface/880c8290/acl-postgres.sql"));
+        if is_restored {
+            database.client("pg_dump", &["--clean"]).done().code(0);
+            database.client("psql", &["-Xq"]).done().code(0);
+        }
+
+        fixture.run("job", &["true"]).done().code(0);
+        let first_seen = "SELECT convert_from(value, 'UTF8')::json -> 'is_restored' FROM rlock.rlock_records \
+                          WHERE name = 'first-seen'";
+        assert_eq!(database.server.sql(first_seen), is_restored.to_string());
     }
 }
