@@ -83,7 +83,7 @@ _rlock() {
 
     case "${cmd}" in
         rlock)
-            opts="-q -v -h -V --url --config --store-timeout --recovery-grace --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --log-entries --log-max-age --json --quiet --verbose --help --version run hold acquire renew release inspect list ttl force-release status history stats check metrics retire fence doctor export import completions"
+            opts="-q -v -h -V --url --config --store-timeout --recovery-grace --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --log-entries --log-max-age --json --quiet --verbose --trace --help --version run hold acquire renew release inspect list ttl force-release status history stats check metrics retire fence doctor export import completions"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 1 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -218,7 +218,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__acquire)
-            opts="-k -n -w -s -x -E -q -v -h --key --nb --nonblock --timeout --wait --ttl --follow-job --shared --permits --format --exclusive --label --no-reenter --unset --supersede --next --conflict-exit-code --wait-log --die-with-parent --quiet --verbose --json --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --recovery-grace --log-entries --log-max-age --help"
+            opts="-k -n -w -s -x -E -q -v -h --key --nb --nonblock --timeout --wait --ttl --follow-job --shared --permits --format --trace --exclusive --label --no-reenter --unset --supersede --next --conflict-exit-code --wait-log --die-with-parent --quiet --verbose --json --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --recovery-grace --log-entries --log-max-age --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -448,7 +448,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__check)
-            opts="-k -q -h --max-age --shared --max-held --max-queue --key --json --quiet --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --log-entries --log-max-age --help"
+            opts="-k -q -h --max-age --shared --max-held --max-queue --key --json --quiet --trace --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --log-entries --log-max-age --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -625,7 +625,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__doctor)
-            opts="-k -h --key --ttl --kill-after --wait-replicas --accept --acl --for --json --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --recovery-grace --help"
+            opts="-k -h --key --ttl --kill-after --wait-replicas --accept --acl --for --json --trace --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --recovery-grace --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -802,7 +802,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__export)
-            opts="-q -v -h --quiet --verbose --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --help"
+            opts="-q -v -h --quiet --verbose --trace --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -916,7 +916,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__fence)
-            opts="-n -w -c -q -h --state --token --nonblock --wait --evict --shell --quiet --help"
+            opts="-n -w -c -q -h --state --token --nonblock --wait --evict --shell --quiet --trace --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -974,7 +974,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__force__subcmd__release)
-            opts="-y -w -k -q -v -h --claim --reason --label --yes --now --wait --key --json --quiet --verbose --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --recovery-grace --log-entries --log-max-age --help"
+            opts="-y -w -k -q -v -h --claim --reason --label --yes --now --wait --key --json --quiet --verbose --trace --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --recovery-grace --log-entries --log-max-age --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1158,7 +1158,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__history)
-            opts="-n -k -h --since --lines --failed --key --json --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --help"
+            opts="-n -k -h --since --lines --failed --key --json --trace --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1307,7 +1307,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__hold)
-            opts="-k -n -w -s -u -x -E -q -v -h --key --nb --nonblock --timeout --wait --ttl --max-runtime --follow-job --shared --permits --format --unlock --exclusive --label --no-reenter --unset --supersede --next --conflict-exit-code --warn-held --max-queue --jitter --wait-log --local-first --hold-at-least --no-forward --on-lost --signal --kill-after --quiet --verbose --json --report --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --wait-replicas --recovery-grace --log-entries --log-max-age --help"
+            opts="-k -n -w -s -u -x -E -q -v -h --key --nb --nonblock --timeout --wait --ttl --max-runtime --follow-job --shared --permits --format --unlock --trace --exclusive --label --no-reenter --unset --supersede --next --conflict-exit-code --warn-held --max-queue --jitter --wait-log --local-first --hold-at-least --no-forward --on-lost --signal --kill-after --quiet --verbose --json --report --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --wait-replicas --recovery-grace --log-entries --log-max-age --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1612,7 +1612,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__import)
-            opts="-q -v -h --quiet --verbose --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --log-entries --log-max-age --help"
+            opts="-q -v -h --quiet --verbose --trace --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --log-entries --log-max-age --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1740,7 +1740,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__inspect)
-            opts="-k -v -h --watch --key --json --verbose --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --recovery-grace --help"
+            opts="-k -v -h --watch --key --json --verbose --trace --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --recovery-grace --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1875,7 +1875,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__list)
-            opts="-q -h --all --watch --json --quiet --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --help"
+            opts="-q -h --all --watch --json --quiet --trace --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -1989,7 +1989,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__metrics)
-            opts="-q -h --output --quiet --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --help"
+            opts="-q -h --output --quiet --trace --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -2118,7 +2118,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__release)
-            opts="-n -w -q -h --nonblock --wait --json --quiet --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --recovery-grace --log-entries --log-max-age --help"
+            opts="-n -w -q -h --nonblock --wait --json --quiet --trace --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --recovery-grace --log-entries --log-max-age --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -2267,7 +2267,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__renew)
-            opts="-h --ttl --json --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --recovery-grace --log-entries --log-max-age --help"
+            opts="-h --ttl --json --trace --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --recovery-grace --log-entries --log-max-age --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -2409,7 +2409,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__retire)
-            opts="-k -h --job --host --dismiss --key --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --log-entries --log-max-age --help"
+            opts="-k -h --job --host --dismiss --key --trace --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --log-entries --log-max-age --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -2565,7 +2565,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__run)
-            opts="-k -n -w -s -c -x -E -q -v -h --key --nb --nonblock --timeout --wait --skip --ttl --max-runtime --once-per --once --expect --overdue-after --follow-job --shared --permits --exclusive --once-name --name --label --no-reenter --unset --attempts --again --supersede --next --conflict-exit-code --warn-held --max-queue --jitter --wait-log --local-first --shell --success-codes --hold-at-least --hold-tree --die-with-parent --no-forward --on-lost --signal --kill-after --pause-at-most --quiet --verbose --report --metrics --keep-stderr --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --wait-replicas --recovery-grace --log-entries --log-max-age --help"
+            opts="-k -n -w -s -c -x -E -q -v -h --key --nb --nonblock --timeout --wait --skip --ttl --max-runtime --once-per --once --expect --overdue-after --follow-job --shared --permits --trace --exclusive --once-name --name --label --no-reenter --unset --attempts --again --supersede --next --conflict-exit-code --warn-held --max-queue --jitter --wait-log --local-first --shell --success-codes --hold-at-least --hold-tree --die-with-parent --no-forward --on-lost --signal --kill-after --pause-at-most --quiet --verbose --report --metrics --keep-stderr --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --wait-replicas --recovery-grace --log-entries --log-max-age --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -2949,7 +2949,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__stats)
-            opts="-q -h --since --json --quiet --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --help"
+            opts="-q -h --since --json --quiet --trace --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -3070,7 +3070,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__status)
-            opts="-q -h --watch --json --quiet --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --log-entries --help"
+            opts="-q -h --watch --json --quiet --trace --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --log-entries --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0
@@ -3191,7 +3191,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__ttl)
-            opts="-k -v -h --ms --key --json --verbose --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --help"
+            opts="-k -v -h --ms --key --json --verbose --trace --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0

@@ -1,6 +1,6 @@
 # Print an optspec for argparse to handle cmd's options that are independent of any subcommand.
 function __fish_rlock_global_optspecs
-    string join \n url= config= store-timeout= recovery-grace= password-file= password-command= tls-ca= tls-cert= tls-key= tls-server-name= tls-insecure log-entries= log-max-age= json q/quiet v/verbose h/help V/version
+    string join \n url= config= store-timeout= recovery-grace= password-file= password-command= tls-ca= tls-cert= tls-key= tls-server-name= tls-insecure log-entries= log-max-age= json q/quiet v/verbose trace h/help V/version
 end
 
 function __fish_rlock_needs_command
@@ -40,6 +40,7 @@ complete -c rlock -n "__fish_rlock_needs_command" -l tls-insecure -d 'For TLS, a
 complete -c rlock -n "__fish_rlock_needs_command" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__fish_rlock_needs_command" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__fish_rlock_needs_command" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
+complete -c rlock -n "__fish_rlock_needs_command" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_needs_command" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_needs_command" -s V -l version -d 'Print version'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "run" -d 'Run a command while holding the lock'
@@ -111,6 +112,7 @@ complete -c rlock -n "__rlock_in_options run" -s n -l nonblock -l nb -d 'Do not 
 complete -c rlock -n "__rlock_in_options run" -l skip -d 'Exit 0 silently if the lock is held, for cron; same as -n -qq -E 0'
 complete -c rlock -n "__rlock_in_options run" -l follow-job -d 'End the wait and the lock when the CI job ends'
 complete -c rlock -n "__rlock_in_options run" -s s -l shared -d 'Share the lock with any number of other shared runs'
+complete -c rlock -n "__rlock_in_options run" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__rlock_in_options run" -s x -l exclusive -d 'Take an exclusive lock (the default)'
 complete -c rlock -n "__rlock_in_options run" -l no-reenter -d 'Treat an enclosing rlock\'s claim like any other holder'
 complete -c rlock -n "__rlock_in_options run" -l again -d 'Forget the success and the attempts of this ID, and run it'
@@ -166,6 +168,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand hold" -s n -l nonblock -l nb
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l follow-job -d 'End the wait and the lock when the CI job ends'
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -s s -l shared -d 'Share the lock with any number of other shared runs'
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -s u -l unlock -d 'Release the descriptor\'s locks now'
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -s x -l exclusive -d 'Take an exclusive lock (the default)'
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l no-reenter -d 'Treat an enclosing rlock\'s claim like any other holder'
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l next -d 'Go to the head of the queue, behind only earlier waiters that have this option too'
@@ -204,6 +207,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l log-max-age -d '
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s n -l nonblock -l nb -d 'Do not wait: exit 75 if the lock is held'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l follow-job -d 'End the wait and the lock when the CI job ends'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s s -l shared -d 'Share the lock with any number of other shared runs'
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s x -l exclusive -d 'Take an exclusive lock (the default)'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l no-reenter -d 'Treat an enclosing rlock\'s claim like any other holder'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l next -d 'Go to the head of the queue, behind only earlier waiters that have this option too'
@@ -227,6 +231,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand renew" -l recovery-grace -d 
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l json -d 'Print one JSON object per claim'
+complete -c rlock -n "__fish_rlock_using_subcommand renew" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand release" -s w -l wait -d 'Wait at most this long for the claim\'s runs, then exit 75 [default: forever]' -r -f
@@ -245,6 +250,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand release" -l log-max-age -d '
 complete -c rlock -n "__fish_rlock_using_subcommand release" -s n -l nonblock -d 'Exit 75 at once if a run has adopted the claim, and leave it held'
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l json -d 'Print one JSON object per claim'
 complete -c rlock -n "__fish_rlock_using_subcommand release" -s q -l quiet -d 'Suppress messages about waiting'
+complete -c rlock -n "__fish_rlock_using_subcommand release" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand release" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
@@ -261,6 +267,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l recovery-grace -
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l watch -d 'Redraw every second until q; if not on a terminal or with --json, print a line per change'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l json -d 'Print one JSON object per key'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s v -l verbose -d 'Also show what only this kind of store has'
+complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l url -d 'The store; see rlock run --help' -r -f
@@ -276,6 +283,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand list" -l all -d 'Also list o
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l watch -d 'Redraw every second until q; if not on a terminal or with --json, print a line per change'
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__fish_rlock_using_subcommand list" -s q -l quiet -d 'Do not show the progress of a long search'
+complete -c rlock -n "__fish_rlock_using_subcommand list" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand list" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
@@ -291,6 +299,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l tls-server-name -d '
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l ms -d 'Print milliseconds: -1 for a lock that never expires, -2 for a free key'
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l json -d 'Print one JSON object per key'
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -s v -l verbose -d 'Show what each server of a quorum has, even if they agree'
+complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l claim -d 'Act only on this holding or waiting claim, as shown by `inspect`; with ID@KEY, KEY may be left out' -r -f
@@ -315,6 +324,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l now -d 'Re
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l json -d 'Print one JSON object per key'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s q -l quiet -d 'Suppress messages about waiting'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s v -l verbose -d 'Also report the holder\'s lease, and each server of a quorum'
+complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand status" -l url -d 'The store; see rlock run --help' -r -f
@@ -330,6 +340,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand status" -l log-entries -d 'T
 complete -c rlock -n "__fish_rlock_using_subcommand status" -l watch -d 'Redraw every second until q; if not on a terminal or with --json, print a line per change'
 complete -c rlock -n "__fish_rlock_using_subcommand status" -l json -d 'Print one JSON object per key'
 complete -c rlock -n "__fish_rlock_using_subcommand status" -s q -l quiet -d 'Print only the jobs that have a problem'
+complete -c rlock -n "__fish_rlock_using_subcommand status" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand status" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand status" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l since -d 'Show only entries newer than this, such as 24h, yesterday, 03:00 or \'2026-12-29 14:05\' in local time' -r -f
@@ -346,6 +357,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand history" -l tls-key -d 'The 
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l failed -d 'Show only runs that failed, timed out waiting, were lost or were force-released'
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l json -d 'Print one JSON object per line instead of a table'
+complete -c rlock -n "__fish_rlock_using_subcommand history" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand history" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l since -d 'Count only runs that ended since then, such as 24h, yesterday, 03:00 or \'2026-12-29 14:05\' in local time' -r -f
@@ -360,6 +372,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand stats" -l tls-key -d 'The cl
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -s q -l quiet -d 'Do not show the progress of a long search'
+complete -c rlock -n "__fish_rlock_using_subcommand stats" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l max-age -d 'Fail unless a run has succeeded within this time' -r -f
@@ -380,6 +393,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand check" -l log-max-age -d 'Th
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l shared -d 'Apply --max-age to the shared runs, which otherwise count only on a key without other runs'
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l json -d 'Print one JSON object per key'
 complete -c rlock -n "__fish_rlock_using_subcommand check" -s q -l quiet -d 'Print only the jobs that have a problem'
+complete -c rlock -n "__fish_rlock_using_subcommand check" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand check" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l output -d 'Replace this file atomically instead, for node_exporter\'s textfile collector; - is stdout' -r -F
@@ -393,6 +407,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l tls-cert -d 'For
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l tls-key -d 'The client certificate\'s key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -s q -l quiet -d 'Do not show the progress of a long search'
+complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l job -d 'Retire only this job of the key: NAME, NAME@SCHEDULE, or @SCHEDULE if it has no name' -r -f
@@ -410,6 +425,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand retire" -l tls-server-name -
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l dismiss -d 'Dismiss the failures and missed runs so far, of all jobs or of --job, and expect the next run'
+complete -c rlock -n "__fish_rlock_using_subcommand retire" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -s h -l help -d 'Print help'
 complete -c rlock -n "__rlock_in_options fence" -l state -d 'The file that records the highest token seen, one per key; created if missing' -r -F
@@ -420,6 +436,7 @@ complete -c rlock -n "__rlock_in_options fence" -s c -d 'Run this string with th
 complete -c rlock -n "__rlock_in_options fence" -s n -l nonblock -d 'Exit 75 at once if the state file is locked'
 complete -c rlock -n "__rlock_in_options fence" -l evict -d 'Stop a command that runs under a lower token, instead of waiting for its end'
 complete -c rlock -n "__rlock_in_options fence" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
+complete -c rlock -n "__rlock_in_options fence" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__rlock_in_options fence" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -s k -l key -d 'Check the permissions for this key, even while it is held' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l ttl -d 'Check for this lease, and print its timeline' -r -f
@@ -439,6 +456,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l tls-key -d 'The c
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l recovery-grace -d 'How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l json -d 'Print one JSON object'
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand export" -l url -d 'The store; see rlock run --help' -r -f
@@ -452,6 +470,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand export" -l tls-key -d 'The c
 complete -c rlock -n "__fish_rlock_using_subcommand export" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand export" -s q -l quiet -d 'Print only errors on stderr, as for a backup from cron'
 complete -c rlock -n "__fish_rlock_using_subcommand export" -s v -l verbose -d 'Name every key that a message is about'
+complete -c rlock -n "__fish_rlock_using_subcommand export" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand export" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand export" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand import" -l url -d 'The store; see rlock run --help' -r -f
@@ -467,6 +486,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand import" -l log-entries -d 'K
 complete -c rlock -n "__fish_rlock_using_subcommand import" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand import" -s q -l quiet -d 'Print neither the progress nor the summary'
 complete -c rlock -n "__fish_rlock_using_subcommand import" -s v -l verbose -d 'Name every key that a message is about'
+complete -c rlock -n "__fish_rlock_using_subcommand import" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand import" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand import" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -s h -l help -d 'Print help (see more with \'--help\')'

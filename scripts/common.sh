@@ -2,7 +2,7 @@
 # What the scripts of the project share. They source it from the root of the project.
 
 # The user's own lock settings must not affect the rlock that a script runs. The tests have `kit::isolated`.
-unset RLOCK_URL RLOCK_CONFIG RLOCK_CLAIM RLOCK_KEY RLOCK_TOKEN RLOCK_SLOT
+unset RLOCK_URL RLOCK_CONFIG RLOCK_CLAIM RLOCK_KEY RLOCK_TOKEN RLOCK_SLOT RLOCK_TRACE
 # Temporary paths end up in the config files and Makefiles of servers, where they have no quotes.
 [[ ${TMPDIR-} != *[!-A-Za-z0-9_./]* ]] || export TMPDIR=/tmp
 # Most tests wait, so run two on each core.

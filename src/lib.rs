@@ -62,6 +62,7 @@ mod testing;
 pub mod text;
 #[doc(hidden)]
 pub mod timing;
+mod trace;
 
 use std::ffi::OsString;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -91,19 +92,24 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> Exit {
         Err(ParseExit::Config(line)) => Err(ExitKind::Config.error(line).into()),
     }));
     // After a panic, only set the exit code: the panic hook has printed the message.
-    done.map_or(ExitKind::Software.exit(), |done| done.unwrap_or_else(|error| fail(&error)))
+    let exit = done.map_or(ExitKind::Software.exit(), |done| done.unwrap_or_else(|error| fail(&error)));
+    report::end_trace();
+    exit
 }
 
 fn dispatch(cli: &Cli) -> anyhow::Result<Exit> {
     if let cli::TaskArgs::Completions { shell } = &cli.task {
         return subcommand::completions::completions(*shell);
     }
+    settings::trace::start(cli)?;
     if let cli::TaskArgs::Fence(args) = &cli.task {
+        settings::trace::header(None);
         return subcommand::fence::fence(args, cli.global.quiet);
     }
     if let cli::TaskArgs::Hold(args) = &cli.task
         && args.unlock
     {
+        settings::trace::header(None);
         let wait = settings::chosen_wait(args.lock.wait.as_ref())?;
         let keys = settings::hold::keys_to_unlock(args)?;
         return Ok(run::holding::unlock(settings::hold::descriptor(args)?, &keys, wait)?);

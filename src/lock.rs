@@ -19,4 +19,5 @@ pub(crate) mod query;
 mod renewal_schedule;
 pub(crate) mod running_step;
 mod slowness;
+pub(crate) mod traced;
 pub(crate) mod worker;

@@ -22,6 +22,7 @@ mod servers;
 mod stderr;
 pub(crate) mod table;
 mod terminal;
+mod traced;
 mod view;
 
 use std::io::{self, ErrorKind, Write as _};
@@ -50,8 +51,10 @@ pub use progress::WaitProgress;
 pub use screen::Screen;
 pub use servers::ServerView;
 pub use stderr::Logger;
+pub(crate) use stderr::{end_trace, show_trace};
 pub use table::aligned;
 pub use terminal::Terminal;
+pub(crate) use traced::trace_status;
 pub use view::{ForeignView, HolderView, KeyView, WaiterView};
 
 #[doc(hidden)]

@@ -28,6 +28,7 @@ mod store;
 mod table;
 mod timetable;
 mod tls;
+pub(crate) mod trace;
 mod values;
 mod warnings;
 mod zone;
@@ -266,7 +267,10 @@ impl Settings {
             Given::global("config", path, cli.global.config_from_environment).input_path()?;
         }
         let limit = store::store_timeout(&cli.global, &Sources::default())?.max(LEAST_FILE_TIMEOUT);
-        let file = File::load(cli.global.config.as_deref(), limit)?;
+        let chosen = cli.global.config.as_deref();
+        let file = File::load(chosen, limit);
+        trace::header(file.as_ref().map_or(Some(chosen.unwrap_or(Path::new(DEFAULT_PATH))), File::existing_path));
+        let file = file?;
         let top_level = jobs::top_level(cli, &file);
         if zone::is_needed_by(&cli.task) {
             // An invalid timeout in the file is reported below.

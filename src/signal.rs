@@ -11,9 +11,9 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::unistd::{Pid, getpid, getsid};
 
 use crate::exit::{Error, ExitKind};
-use crate::sys;
 use crate::sys::events::{RawSignalReader, SignalInfo, SignalReader};
 use crate::sys::signals::FROM_KERNEL;
+use crate::{sys, trace};
 
 /// The signal mask and the ignored signals that rlock started with, which the command inherits.
 #[derive(Clone, Copy, Debug)]
@@ -34,6 +34,18 @@ pub struct Received {
 }
 
 impl Received {
+    /// Traces the signal, unless it only wakes rlock up to look at its own processes.
+    fn trace(self) {
+        if self.signal == libc::SIGCHLD || self.is_from_descriptor() || self.is_own_size_limit() {
+            return;
+        }
+        trace::step(|| match self.sender {
+            Some(pid) => format!("got {} from pid {pid}", name(self.signal)),
+            None if self.is_from_terminal() => format!("got {} from the terminal", name(self.signal)),
+            None => format!("got {}", name(self.signal)),
+        });
+    }
+
     /// Whether this is a SIGXFSZ that rlock caused itself, by writing a claim file beyond `ulimit -f`.
     pub(crate) fn is_own_size_limit(&self) -> bool {
         self.signal == libc::SIGXFSZ && self.sender == Some(Pid::this())
@@ -86,7 +98,9 @@ impl Signals {
     /// The next pending signal, if any. Never blocks.
     pub fn read(&self) -> Option<Received> {
         let SignalInfo { signal, code, sender } = self.reader.read()?;
-        Some(Received { signal, code, sender })
+        let received = Received { signal, code, sender };
+        received.trace();
+        Some(received)
     }
 
     /// Calls `work` with the signal descriptor, which meanwhile reports only the signals that end or suspend a wait.

@@ -122,6 +122,15 @@ pub struct Global {
     #[arg(short, long, global = true, action = ArgAction::Count)]
     pub quiet: u8,
     /// Also report transient events, such as failed renewals and restored locks
+    ///
+    /// In the foreground of a terminal, `rlock run -v` also turns --trace on, unless it has -q.
     #[arg(short, long, global = true)]
     pub verbose: bool,
+    /// Print each step to stderr; the lines are for people, and may change
+    ///
+    /// The trace shows the settings, the connections, the requests to the store, the command and the signals, even with
+    /// -q or --skip. It has no passwords, and none of the command's arguments. RLOCK_TRACE=true turns it on too. See
+    /// "Watching a run" in rlock-troubleshooting(7).
+    #[arg(long, global = true)]
+    pub trace: bool,
 }

@@ -19,7 +19,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
 ];
 
 /// What the help of rlock itself says about each global option, in a line of 80 columns.
-const SUMMARIES: [(&str, &str); 18] = [
+const SUMMARIES: [(&str, &str); 19] = [
     ("    --url <URL>", "The store [default: local:] [env: RLOCK_URL]"),
     ("    --config <FILE>", "The config file [env: RLOCK_CONFIG]"),
     ("    --store-timeout <DUR>", "Exit 69 if the store is silent for this long"),
@@ -36,6 +36,7 @@ const SUMMARIES: [(&str, &str); 18] = [
     ("    --json", "Print JSON instead of a table"),
     ("-q, --quiet...", "Print fewer messages; -qq prints fewer still"),
     ("-v, --verbose", "Also report events such as failed renewals"),
+    ("    --trace", "Print each step to stderr [env: RLOCK_TRACE]"),
     ("-h, --help", "Print help"),
     ("-V, --version", "Print version"),
 ];
@@ -77,6 +78,7 @@ const EVERYDAY: &[&str] = &[
     "format",
     "unlock",
     "shell",
+    "trace",
 ];
 
 /// The help sections of `run`, `hold` and `acquire`, most used first.
@@ -102,7 +104,7 @@ const LOCKING_SECTIONS: &[Section] = &[
 
 /// The help sections of all subcommands but `run`, `hold` and `acquire`. A subcommand's own options come first.
 const OTHER_SECTIONS: &[Section] =
-    &[(None, &["json", "quiet", "verbose"]), (Some("Store options"), STORE), (Some("Store options"), WRITING)];
+    &[(None, &["json", "quiet", "verbose", "trace"]), (Some("Store options"), STORE), (Some("Store options"), WRITING)];
 
 /// Lays out the help of rlock itself, since clap has only one heading for subcommands.
 pub(super) fn group_subcommands(command: Command) -> Command {
@@ -170,6 +172,7 @@ fn affects(id: &str, subcommand: &str) -> bool {
     match id {
         _ if subcommand == "completions" => false,
         "quiet" => !matches!(subcommand, "renew" | "inspect" | "ttl" | "history" | "retire" | "doctor"),
+        "trace" => true,
         _ if subcommand == "fence" => false,
         "verbose" => {
             matches!(subcommand, "run" | "hold" | "acquire" | "inspect" | "ttl" | "force-release" | "export" | "import")

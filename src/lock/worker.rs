@@ -11,6 +11,7 @@ use super::claimant::{ClaimAction, Claimant, PrecheckResult, Request, RequestKin
 use super::member::MemberId;
 use super::message::{ClaimCommand, ClaimEvent};
 use super::query::{Answer, Query};
+use super::traced;
 use crate::claim::{AcquireResult, ClaimId, Detail, Op, OpResult};
 use crate::clock::BootInstant;
 use crate::history::LogEntry;
@@ -19,7 +20,7 @@ use crate::net::cancel::Cancel;
 use crate::net::extended_wait::without;
 use crate::net::poll::{self, Woken};
 use crate::store::{Backend, KeyStatus, OpRequest, Outcome, StoreError, StoreResult};
-use crate::{suggestion, timing};
+use crate::{suggestion, timing, trace};
 
 /// How many recent log entries are searched to find out who revoked a claim.
 const RECENT_ENTRIES: usize = 64;
@@ -29,6 +30,8 @@ pub(crate) struct WorkerClaim {
     pub(crate) member: MemberId,
     pub(crate) key: Key,
     pub(crate) claimant: Claimant,
+    /// What the trace calls the claim.
+    pub(crate) subject: String,
 }
 
 /// A message from the main thread to a worker.
@@ -250,19 +253,22 @@ impl StoreWorker {
     /// error.
     fn send(&mut self, at: usize, request: &Request, deadline: BootInstant) {
         self.last = at;
-        let WorkerClaim { key, claimant, .. } = &self.claims[at];
+        let WorkerClaim { key, claimant, subject, .. } = &self.claims[at];
         let store = self.store.as_mut();
         let sent = BootInstant::now();
         let outcome = if let Request::Op(op) = request {
             let note = claimant.note(self.summary.as_deref(), sent);
             let is_provisional = claimant.is_provisional();
             let request = OpRequest { is_provisional, ..OpRequest::of_owner(key, op, note.as_ref()) };
-            store.apply(request, deadline).map(Response::Said)
+            let outcome = store.apply(request, deadline);
+            traced::result(subject, op, &outcome.result, sent);
+            outcome.map(Response::Said)
         } else {
             let status = store.inspect(key, deadline).map(|inspection| KeyStatus {
                 revocation: if claimant.is_lost() { revocation(store, key, claimant.id(), deadline) } else { None },
                 ..inspection.status
             });
+            traced::failure(format_args!("{subject}: inspecting"), &status, sent);
             Outcome::of(status, store).map(Response::Look)
         };
         let received = BootInstant::now();
@@ -305,7 +311,8 @@ impl StoreWorker {
     }
 
     fn send_query(&mut self, at: usize, query: Query) {
-        let deadline = BootInstant::now() + self.claims[at].claimant.begin_query(&self.store.connection());
+        let sent = BootInstant::now();
+        let deadline = sent + self.claims[at].claimant.begin_query(&self.store.connection());
         let answer = match query {
             Query::Once(request) => Answer::fetch(self.store.as_mut(), &self.claims[at].key, &request, deadline),
             Query::Log(newest) => Answer::read_log(self.store.as_mut(), &self.claims[at].key, newest, deadline),
@@ -313,6 +320,7 @@ impl StoreWorker {
                 Err(StoreError::Unavailable(format!("{} no longer has the lock", self.store.name())))
             }),
         };
+        traced::failure(format_args!("{}: a request of --once or --supersede", self.claims[at].subject), &answer, sent);
         let is_interrupted = matches!(answer, Err(StoreError::Cancelled));
         self.outbox.warn(self.claims[at].member, self.store.take_warning());
         self.outbox.send(WorkerMessage::Answered(answer));
@@ -348,6 +356,9 @@ impl StoreWorker {
         self.outbox.warn(self.claims[listeners[0]].member, self.store.take_warning());
         let now = BootInstant::now();
         let is_interrupted = matches!(woken, Err(StoreError::Cancelled));
+        if let (Err(error), false) = (&woken, is_interrupted) {
+            trace::failure("listening for changes", error);
+        }
         for at in listeners {
             let claimant = &mut self.claims[*at].claimant;
             claimant.listened(now, until, woken.clone().map(|woken| woken == Some(claimant.id())));
@@ -486,7 +497,8 @@ mod tests {
                 store: "failing".into(),
             };
             let claimant = Claimant::new(config, BootInstant::now());
-            WorkerClaim { member: MemberId::from_index(at.into()), key: Key::parse("job").unwrap(), claimant }
+            let member = MemberId::from_index(at.into());
+            WorkerClaim { member, key: Key::parse("job").unwrap(), claimant, subject: "job".into() }
         };
         let (messages, inbox) = channel();
         let outbox = Outbox { messages, notifier: Cancel::new().unwrap() };

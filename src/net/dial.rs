@@ -3,11 +3,12 @@
 //! The name is resolved again for each new connection, but a working connection is kept even if the name has moved. The
 //! last good addresses are cached in memory only, so they do not help a run that starts during a DNS outage.
 
-use std::io;
+use std::collections::BTreeSet;
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fmt, io};
 
 use nix::errno::Errno;
 use nix::poll::PollFlags;
@@ -18,7 +19,7 @@ use super::extended_wait;
 use super::loader::{LoadFailure, Loader};
 use super::stream::{Abort, Stream, ready};
 use crate::clock::BootInstant;
-use crate::sys;
+use crate::{sys, trace};
 
 /// How long one address is tried alone before the next is tried in parallel.
 const HEAD_START: Duration = Duration::from_millis(250);
@@ -38,6 +39,16 @@ impl Endpoint {
         let peer = stream.peer_address()?;
         let tcp = peer.as_socket().map(|address| Self::Tcp { host: address.ip().to_string(), port: address.port() });
         tcp.or_else(|| Some(Self::Unix(peer.as_pathname()?.into())))
+    }
+}
+
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Tcp { host, port } if host.contains(':') => write!(f, "[{host}]:{port}"),
+            Self::Tcp { host, port } => write!(f, "{host}:{port}"),
+            Self::Unix(path) => path.display().fmt(f),
+        }
     }
 }
 
@@ -68,17 +79,30 @@ impl Dialer {
     /// Connects before `deadline`, which also becomes the stream's deadline. The error may carry an [`Abort`].
     pub(crate) fn dial(&mut self, deadline: BootInstant) -> io::Result<Stream> {
         let deadline = extended_wait::for_dialling(deadline);
-        let socket = match self.endpoint.clone() {
-            Endpoint::Unix(path) => connect_unix(&path, &self.cancel, deadline)?,
-            Endpoint::Tcp { host, port } => {
-                let found = match host.parse() {
-                    Ok(ip) => vec![SocketAddr::new(ip, port)],
-                    Err(_) => self.resolve(host, port, deadline)?,
-                };
-                self.connect(found, deadline)?
-            }
+        let found = match self.endpoint.clone() {
+            Endpoint::Unix(_) => Vec::new(),
+            Endpoint::Tcp { host, port } => match host.parse() {
+                Ok(ip) => vec![SocketAddr::new(ip, port)],
+                Err(_) => self.resolve(host, port, deadline)?,
+            },
         };
-        Ok(Stream::new(socket, self.cancel.clone(), deadline))
+
+        let began = BootInstant::now();
+        let socket = match &self.endpoint {
+            Endpoint::Unix(path) => connect_unix(path, &self.cancel, deadline),
+            Endpoint::Tcp { .. } => self.connect(found, deadline),
+        };
+        let stream = socket.map(|socket| Stream::new(socket, self.cancel.clone(), deadline));
+
+        let step = format!("connecting to {}", self.endpoint);
+        match &stream {
+            Ok(stream) => {
+                trace::success(step, || format!("connected to {} in {}", stream.peer_name(), trace::since(began)));
+            }
+            Err(error) if Abort::of(error) == Some(Abort::Cancelled) => {}
+            Err(error) => trace::failure(step, error),
+        }
+        stream
     }
 
     /// Connects to one of the `found` addresses. Tries the last good address first, whatever the resolver's order.
@@ -103,16 +127,27 @@ impl Dialer {
     /// Resolves `host` to at least one address. Falls back on the last good result if the look-up fails or is slow.
     fn resolve(&mut self, host: String, port: u16, deadline: BootInstant) -> io::Result<Vec<SocketAddr>> {
         let fallback = self.resolver.last_good();
-        self.resolver.load(fallback.is_some(), deadline, move || look_up(&host, port)).or_else(
-            |failure| match failure {
+        self.resolver.load(fallback.is_some(), deadline, move || traced_look_up(&host, port)).or_else(|failure| {
+            match failure {
                 LoadFailure::Aborted(Abort::Cancelled) => Err(Abort::Cancelled.into()),
                 LoadFailure::Aborted(Abort::Late) => {
                     fallback.ok_or_else(|| not_found("no answer from the resolver in time"))
                 }
                 LoadFailure::NoThread(error) | LoadFailure::Failed(error) => fallback.ok_or(error),
-            },
-        )
+            }
+        })
     }
+}
+
+fn traced_look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    let began = BootInstant::now();
+    let step = format!("looking up {host}");
+    let found = look_up(host, port).inspect_err(|error| trace::failure(&step, error))?;
+
+    let addresses: BTreeSet<_> = found.iter().map(|address| address.ip().to_string()).collect();
+    let addresses = Vec::from_iter(addresses).join(", ");
+    trace::change(&step, &addresses, || format!("looked up {host} in {}: {addresses}", trace::since(began)));
+    Ok(found)
 }
 
 /// Calls `getaddrinfo`, which has no timeout.

@@ -12,8 +12,8 @@ use super::loader::{LoadFailure, Loader};
 use super::poll::{self, Abort, Woken};
 use crate::clock::BootInstant;
 use crate::file::{LONGEST_PASSWORD, LoadError, without_blank_lines};
-use crate::sys;
 use crate::text::short;
+use crate::{sys, trace};
 
 /// A shell script that runs the line in `$1` and prints its exit code between two [`SEPARATOR`]s, because rlock's main
 /// thread reaps every child. When stdin closes, at the timeout or at rlock's death, it kills its process group.
@@ -89,11 +89,16 @@ impl PasswordCommand {
         shell.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         sys::start_in_own_session(&mut shell);
         let never = Cancel::new().map_err(|error| not_started(&error))?;
+        let began = BootInstant::now();
         let mut child = shell.spawn().map_err(|error| not_started(&error))?;
         let password = child.stdout.take().map_or(Err("has no output".into()), |out| self.read(out, &never));
         // `wait` closes the stdin of the shell around the password command, which ends that shell. It fails if the main
         // thread has reaped the child first.
         let _ = child.wait();
+        match &password {
+            Ok(_) => trace::success(SUBJECT, || format!("{SUBJECT} took {}", trace::since(began))),
+            Err(what) => trace::change(SUBJECT, what, || format!("{SUBJECT} {what} ({})", trace::since(began))),
+        }
         password.map_err(|what| format!("{SUBJECT} {what}; {BY_HAND}").into())
     }
 

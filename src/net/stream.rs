@@ -18,6 +18,7 @@ pub(crate) use super::poll::Abort;
 use super::poll::{self, Woken};
 use super::tls::{TlsFailure, TlsSession};
 use crate::clock::BootInstant;
+use crate::trace;
 
 /// Waits until one of `fds` is ready (true) or `deadline` has passed (false). Fails only with [`Abort::Cancelled`].
 pub(crate) fn ready(fds: &[(&dyn AsFd, PollFlags)], cancel: &Cancel, deadline: BootInstant) -> Result<bool, Abort> {
@@ -60,13 +61,22 @@ impl Stream {
     }
 
     /// Encrypts everything from now on. [`Self::handshake`] comes next.
-    pub(crate) fn start_tls(&mut self, session: TlsSession) {
+    pub(crate) fn start_tls(&mut self, mut session: TlsSession) {
+        session.began = BootInstant::now();
         self.tls = Some(Box::new(RefCell::new(session)));
     }
 
     /// Performs the TLS handshake, or resumes it after a timeout. The error may carry an [`Abort`] or a [`TlsFailure`].
     pub(crate) fn handshake(&mut self, deadline: BootInstant) -> io::Result<()> {
         self.set_deadline(deadline);
+        let result = self.complete_handshake();
+        if let Some(tls) = self.tls.as_ref().filter(|_| trace::is_on() && self.aborted.is_none()) {
+            tls.borrow().trace_handshake(&self.peer_name(), &result);
+        }
+        result
+    }
+
+    fn complete_handshake(&mut self) -> io::Result<()> {
         self.flush()?;
         while self.tls.as_ref().is_some_and(|tls| tls.borrow().is_handshaking()) {
             self.receive_records()?;
@@ -111,6 +121,15 @@ impl Stream {
     /// The peer's address and port, or its socket.
     pub(super) fn peer_address(&self) -> Option<SockAddr> {
         self.socket.peer_addr().ok()
+    }
+
+    /// The peer's address and port, or its socket, for the trace.
+    pub(super) fn peer_name(&self) -> String {
+        let name = |peer: SockAddr| match peer.as_socket() {
+            Some(address) => Some(address.to_string()),
+            None => Some(peer.as_pathname()?.display().to_string()),
+        };
+        self.peer_address().and_then(name).unwrap_or_else(|| "the server".into())
     }
 
     /// Whether the peer has closed the connection or sent data that is still unread. Never blocks.

@@ -1,21 +1,57 @@
-//! Writes notices to stderr without ever blocking the caller.
+//! Writes notices and the trace to stderr, without ever blocking the caller.
 
-use std::io::{IsTerminal as _, Stderr, Write};
+mod line_writer;
+
+use std::os::fd::AsFd as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::thread::Builder;
 use std::time::Duration;
 
-use nix::unistd::{getpgrp, tcgetpgrp};
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
+use self::line_writer::{Job, LineWriter, has_terminal};
 use super::notice::{Level, Notice};
-use super::terminal::{Terminal, has_escapes};
+use super::terminal::{StderrModes, Terminal, is_foreground};
 use crate::settings::Output;
-use crate::text::{escape, fitted};
+use crate::trace;
 
-/// How many lines are buffered while stderr blocks; further ones are dropped.
+/// How many notices are buffered while stderr blocks; further ones are dropped. The trace has a queue of its own.
 const MOST_PENDING: usize = 1000;
+/// How long the trace may wait for stderr before a flush stops waiting for it.
+const TRACE_FLUSH_TIMEOUT: Duration = Duration::from_millis(100);
+/// How long a blocked stderr may delay the end of the trace.
+const TRACE_END_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The writer that all loggers share while the trace is on, so that notices and trace lines keep their order.
+static TRACE_WRITER: LazyLock<Arc<Writer>> = LazyLock::new(Writer::new);
+
+/// Starts printing the trace, if it is on. That takes a thread, so call it after blocking signals and the last fork.
+pub(crate) fn show_trace() {
+    if trace::is_on() {
+        TRACE_WRITER.begin();
+    }
+}
+
+/// Prints the rest of the trace, unless stderr is blocked, and turns the trace off.
+pub(crate) fn end_trace() {
+    if !trace::is_on() {
+        return;
+    }
+    TRACE_WRITER.submit(Job::Resume(None));
+    trace::stop();
+    TRACE_WRITER.flush(TRACE_END_TIMEOUT);
+
+    // If the thread could not start, no line has been printed yet.
+    let has_thread = TRACE_WRITER.jobs.send(Job::Trace).is_ok();
+    while !has_thread && has_room() {
+        let Some(lines) = trace::take() else { return };
+        for line in lines {
+            LineWriter::on_stderr().perform(Job::Line(line));
+        }
+    }
+}
 
 /// A cheap handle to the thread that writes notices to stderr. Clones share the thread.
 #[derive(Clone)]
@@ -29,23 +65,14 @@ struct Writer {
     jobs: Sender<Job>,
     /// The receiving end of the job queue; `None` once the thread has taken it.
     receiver: Mutex<Option<Receiver<Job>>>,
+    /// How many notices are not written yet.
     pending: Arc<AtomicUsize>,
-}
-
-enum Job {
-    Line(String),
-    Live(String),
-    Flush(Sender<()>),
-    Hold,
-    Resume(Option<Terminal>),
 }
 
 impl Logger {
     /// A new logger. Its first line starts a thread, so print nothing before the last fork.
     pub fn new(output: Output) -> Self {
-        let (jobs, receiver) = mpsc::channel();
-        let writer = Writer { jobs, receiver: Mutex::new(Some(receiver)), pending: Arc::default() };
-        Self { output, writer: Arc::new(writer) }
+        Self { output, writer: if trace::is_on() { Arc::clone(&TRACE_WRITER) } else { Writer::new() } }
     }
 
     /// The output options.
@@ -60,7 +87,7 @@ impl Logger {
 
     /// Whether a progress line can be redrawn in place now: stderr is a terminal, and rlock is in its foreground.
     pub fn can_be_live(&self) -> bool {
-        has_terminal() && tcgetpgrp(std::io::stderr()).is_ok_and(|front| front == getpgrp())
+        has_terminal() && is_foreground(&std::io::stderr())
     }
 
     /// Prints `notice` if its level is enabled.
@@ -98,14 +125,19 @@ impl Logger {
         if !self.writer.has_begun() {
             return;
         }
-        let (done, flushed) = mpsc::channel();
-        self.writer.submit(Job::Flush(done));
-        // Give up on a blocked stderr.
-        let _ = flushed.recv_timeout(within);
+        // A renewal or a release may come next, which the trace must not delay.
+        let has_only_trace = trace::is_on() && self.writer.pending.load(Ordering::Relaxed) == 0;
+        let limit = if has_only_trace { TRACE_FLUSH_TIMEOUT.saturating_sub(trace::longest_wait()) } else { within };
+        self.writer.flush(within.min(limit));
     }
 }
 
 impl Writer {
+    fn new() -> Arc<Self> {
+        let (jobs, receiver) = mpsc::channel();
+        Arc::new(Self { jobs, receiver: Mutex::new(Some(receiver)), pending: Arc::default() })
+    }
+
     fn receiver(&self) -> MutexGuard<'_, Option<Receiver<Job>>> {
         self.receiver.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -115,179 +147,46 @@ impl Writer {
     }
 
     fn submit(&self, job: Job) {
-        if let Some(receiver) = self.receiver().take() {
-            self.begin(receiver);
-        }
-        let is_flush = matches!(job, Job::Flush(_) | Job::Resume(_));
-        let pending = self.pending.fetch_add(1, Ordering::Relaxed);
-        if pending >= MOST_PENDING && !is_flush {
-            self.pending.fetch_sub(1, Ordering::Relaxed);
+        self.begin();
+        let count = usize::from(job.is_notice());
+        let pending = self.pending.fetch_add(count, Ordering::Relaxed);
+        if pending >= MOST_PENDING && job.is_notice() {
+            self.pending.fetch_sub(count, Ordering::Relaxed);
             return;
         }
         // Without the writer thread, write directly. If stderr blocks, the keeper still stops the command in time.
         if let Err(unsent) = self.jobs.send(job) {
-            self.pending.fetch_sub(1, Ordering::Relaxed);
+            self.pending.fetch_sub(count, Ordering::Relaxed);
             LineWriter::on_stderr().perform(unsent.0);
         }
     }
 
-    /// Starts the writer thread. If that fails, the receiver is dropped and every send fails.
-    fn begin(&self, receiver: Receiver<Job>) {
-        let written = Arc::clone(&self.pending);
-        let write = move || {
-            let mut lines = LineWriter::on_stderr();
-            for job in receiver {
-                lines.perform(job);
-                written.fetch_sub(1, Ordering::Relaxed);
-            }
-        };
+    fn flush(&self, within: Duration) {
+        let (done, flushed) = mpsc::channel();
+        self.submit(Job::Flush(done));
+        // Give up on a blocked stderr.
+        let _ = flushed.recv_timeout(within);
+    }
+
+    /// Starts the writer thread on the first call. If that fails, the receiver is dropped and every send fails.
+    fn begin(&self) {
+        let mut unclaimed = self.receiver();
+        let Some(receiver) = unclaimed.take() else { return };
+        let mut modes = None;
+        if trace::is_on() {
+            modes = Some(StderrModes::now());
+            let jobs = self.jobs.clone();
+            // Without the thread, a line stays in the trace's queue: writing it directly could block a renewal.
+            trace::subscribe(Box::new(move || drop(jobs.send(Job::Trace))));
+        }
+
+        let pending = Arc::clone(&self.pending);
+        let write = move || LineWriter::on_stderr().serve(&receiver, &pending, modes);
         let _ = Builder::new().name("logger".into()).spawn(write);
     }
 }
 
-/// Whether stderr is a terminal known to understand escape sequences.
-fn has_terminal() -> bool {
-    std::io::stderr().is_terminal() && has_escapes()
-}
-
-fn has_colour() -> bool {
-    has_terminal() && std::env::var_os("NO_COLOR").is_none_or(|no| no.is_empty())
-}
-
-fn columns() -> usize {
-    terminal_size::terminal_size_of(std::io::stderr()).map_or(80, |(width, _)| usize::from(width.0))
-}
-
-const PREFIX: &str = "rlock: ";
-
-/// Clears the line, then the screen below, starting from the second column: some terminals save the screen to the
-/// scrollback if it is cleared from the top left corner.
-const WIPE: &str = "\r\x1b[K\x1b[C\x1b[J\r";
-
-/// Writes messages, and remembers whether the screen shows a progress line that must be erased first.
-struct LineWriter<W> {
-    to: W,
-    columns: fn() -> usize,
-    has_colour: bool,
-    is_live: bool,
-    /// The lines held back since [`Logger::hold`].
-    held: Option<Vec<String>>,
-}
-
-impl LineWriter<Stderr> {
-    fn on_stderr() -> Self {
-        Self { to: std::io::stderr(), columns, has_colour: has_colour(), is_live: false, held: None }
-    }
-}
-
-impl<W: Write> LineWriter<W> {
-    fn perform(&mut self, job: Job) {
-        match job {
-            Job::Hold => self.held = Some(Vec::new()),
-            Job::Resume(terminal) => {
-                if let Some(terminal) = terminal {
-                    terminal.restore();
-                }
-                self.held.take().into_iter().flatten().for_each(|line| self.line(&line));
-            }
-            Job::Line(line) => match &mut self.held {
-                Some(held) => held.push(line),
-                None => self.line(&line),
-            },
-            Job::Live(line) => self.live(&line),
-            Job::Flush(done) => {
-                self.clear();
-                // Ignore a failed send: the thread that waits for this flush may have timed out.
-                let _ = done.send(());
-            }
-        }
-    }
-
-    fn line(&mut self, line: &str) {
-        let line = self.painted(&(PREFIX.to_owned() + &escape(line)));
-        self.write(&format!("{line}\n"));
-        self.is_live = false;
-    }
-
-    /// Redraws the progress line, and returns the cursor to its start, so that any rows wrapped by a resize lie below
-    /// the cursor. Auto-wrap is off in case the terminal measures widths differently.
-    fn live(&mut self, line: &str) {
-        let line = self.painted(&fitted(&(PREFIX.to_owned() + &escape(line)), (self.columns)()));
-        self.write(&format!("\x1b[?7l{line}\x1b[?7h\r"));
-        self.is_live = true;
-    }
-
-    fn clear(&mut self) {
-        if self.is_live {
-            self.write("");
-            self.is_live = false;
-        }
-    }
-
-    /// Colours the prefix to set it apart from the command's output.
-    fn painted(&self, line: &str) -> String {
-        match line.strip_prefix(PREFIX) {
-            Some(line) if self.has_colour => format!("\x1b[33m{}\x1b[0m {line}", PREFIX.trim_end()),
-            _ => line.to_owned(),
-        }
-    }
-
-    fn write(&mut self, text: &str) {
-        let wipe = if self.is_live { WIPE } else { "" };
-        // One write, so that lines of several processes do not mix. A failure has nowhere to be reported.
-        let _ = self.to.write_all(format!("{wipe}{text}").as_bytes());
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn line_writer(columns: fn() -> usize, has_colour: bool) -> LineWriter<Vec<u8>> {
-        LineWriter { to: Vec::new(), columns, has_colour, is_live: false, held: None }
-    }
-
-    fn text(lines: LineWriter<Vec<u8>>) -> String {
-        String::from_utf8(lines.to).unwrap()
-    }
-
-    #[test]
-    fn a_live_line_is_replaced_by_the_next_line() {
-        let mut lines = line_writer(|| 80, false);
-        lines.line("a");
-        lines.live("b\n");
-        lines.live("c");
-        lines.line("d");
-        lines.live("e");
-        lines.clear();
-        lines.clear();
-        let off = "\x1b[?7l";
-        let on = "\x1b[?7h\r";
-        let wipe = WIPE;
-        assert_eq!(
-            text(lines),
-            format!("rlock: a\n{off}rlock: b\\n{on}{wipe}{off}rlock: c{on}{wipe}rlock: d\n{off}rlock: e{on}{wipe}")
-        );
-    }
-
-    #[test]
-    fn a_live_line_fits_on_one_line() {
-        for key in ["x".repeat(100), "鍵".repeat(100)] {
-            let mut lines = line_writer(|| 20, false);
-            lines.live(&key);
-            let text = text(lines);
-            let line = text.strip_prefix("\x1b[?7l").unwrap().strip_suffix("\x1b[?7h\r").unwrap();
-            assert!((19..=20).contains(&crate::text::columns(line)) && line.ends_with('…'), "{line}");
-        }
-    }
-
-    #[test]
-    fn colour_is_the_prefixs_alone_and_does_not_count() {
-        let mut lines = line_writer(|| 20, true);
-        lines.line("a");
-        lines.live(&"x".repeat(100));
-        let begin = "\x1b[33mrlock:\x1b[0m ";
-        let end = "x".repeat(12);
-        assert_eq!(text(lines), format!("{begin}a\n\x1b[?7l{begin}{end}…\x1b[?7h\r"));
-    }
+/// Whether a line can be written to stderr without blocking.
+fn has_room() -> bool {
+    poll(&mut [PollFd::new(std::io::stderr().as_fd(), PollFlags::POLLOUT)], PollTimeout::ZERO) == Ok(1)
 }

@@ -1,11 +1,12 @@
 //! Restores the terminal, which a killed program leaves in whatever mode it had set.
 
 use std::fs::{File, OpenOptions};
-use std::io::Write as _;
+use std::io::{self, Write as _};
+use std::os::fd::AsFd;
 use std::os::unix::fs::OpenOptionsExt as _;
 
 use nix::fcntl::OFlag;
-use nix::sys::termios::{SetArg, Termios, tcgetattr, tcsetattr};
+use nix::sys::termios::{LocalFlags, SetArg, Termios, tcgetattr, tcsetattr};
 use nix::unistd::{getpgrp, tcgetpgrp};
 
 /// Leaves the alternate screen, saving the cursor first so that it stays put if that screen was not active. Then shows
@@ -45,13 +46,33 @@ impl Terminal {
     }
 }
 
+/// A snapshot of the modes of the terminal on stderr. It is empty without a terminal, and in the background, where the
+/// modes are those of the shell's prompt.
+pub(super) struct StderrModes(Option<Termios>);
+
+impl StderrModes {
+    pub(super) fn now() -> Self {
+        Self(is_foreground(&io::stderr()).then(|| tcgetattr(io::stderr()).ok()).flatten())
+    }
+
+    /// Whether rlock is in the foreground, and a program such as an editor has changed the modes. Without a snapshot to
+    /// compare with, as after `fg`, that is assumed while line editing is off.
+    pub(super) fn are_changed(&self) -> bool {
+        match (&self.0, Self::now().0) {
+            (_, None) => false,
+            (Some(before), Some(now)) => now != *before,
+            (None, Some(now)) => !now.local_flags.contains(LocalFlags::ICANON),
+        }
+    }
+}
+
 /// Opens the controlling terminal in non-blocking mode.
 pub(super) fn open_terminal() -> Option<File> {
     let flags = (OFlag::O_NOCTTY | OFlag::O_NONBLOCK).bits();
     OpenOptions::new().read(true).write(true).custom_flags(flags).open("/dev/tty").ok()
 }
 
-pub(super) fn is_foreground(file: &File) -> bool {
+pub(super) fn is_foreground(file: &impl AsFd) -> bool {
     tcgetpgrp(file).is_ok_and(|front| front == getpgrp())
 }
 

@@ -4,12 +4,13 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::exit::{Error, Exit, ExitKind};
-use crate::report::{Logger, Notice};
+use crate::report::{self, Logger, Notice};
 use crate::settings::Settings;
-use crate::{signal, sys, timing};
+use crate::{signal, sys, timing, trace};
 
 /// Runs `work` in a forked child, and exits with its result. Nothing that the child has inherited is dropped.
 pub(super) fn exit_after(settings: &Settings, work: impl FnOnce() -> anyhow::Result<Exit>) -> ! {
+    trace::continue_in_child();
     let result = catch_unwind(AssertUnwindSafe(work));
     // The panic hook has already printed a panic, so print only ordinary errors.
     let exit = result.unwrap_or(Ok(ExitKind::Software.exit())).unwrap_or_else(|error| {
@@ -18,6 +19,7 @@ pub(super) fn exit_after(settings: &Settings, work: impl FnOnce() -> anyhow::Res
         logger.finish(timing::LONGEST_TRY);
         ExitKind::of(&error).exit()
     });
+    report::end_trace();
     if let Exit::Signal(number) = exit {
         signal::die_of(number);
     }

@@ -210,7 +210,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     }
 
     fn read_keeper_events(&mut self) {
-        while let Some(event) = self.resources.job.keeper.as_mut().and_then(Keeper::try_recv) {
+        while let Some(event) = self.resources.job.next_event() {
             let input = match event {
                 KeeperEvent::Started { pid } => {
                     self.resources.job.on_started(Pid::from_raw(pid));
@@ -482,6 +482,9 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     fn release(&mut self, keep_until: Option<BootInstant>) -> Option<Input> {
         let is_closed = self.context.members.close_files();
         if !is_closed {
+            if !self.has_awaited_adopter {
+                self.reporter.trace(self.context, || "waiting for the nested runs that use this lock".into());
+            }
             self.has_awaited_adopter = true;
             self.leave_to_readers();
             return Some(Input::Adopted);

@@ -37,7 +37,7 @@ use crate::settings::{Command, RunSettings, Settings};
 use crate::signal::{self, Signals};
 use crate::sys::descriptors::Descriptor;
 use crate::sys::{self, Change};
-use crate::timing;
+use crate::{timing, trace};
 
 /// How often a waiting `hold` checks that its script is still there.
 const CHECK_SCRIPT_EVERY: Duration = Duration::from_millis(200);
@@ -78,7 +78,11 @@ pub(crate) fn hold(settings: &Settings, run: &RunSettings, format: Option<Format
         wait_until(timing::BRIEF_RELEASE, || !descriptor.mark.is_served(descriptor));
     }
     Ok(match answer? {
-        Answer::Granted | Answer::Kept => ExitKind::Ok.exit(),
+        Answer::Granted => ExitKind::Ok.exit(),
+        Answer::Kept => {
+            trace::step(|| format!("descriptor {fd} has the lock already"));
+            ExitKind::Ok.exit()
+        }
         Answer::NotGranted(exit) => exit,
     })
 }
@@ -104,6 +108,7 @@ impl Request<'_> {
             let start = Start { origin, file, to_caller: theirs, format: self.format };
             run_in_background(self.settings, &self.run, start, adopted)
         };
+        trace::leave_to_child();
         drop((file, theirs));
         self.await_grant(pid, &ours, &signals, is_wanted)
     }
@@ -268,5 +273,6 @@ pub(crate) fn unlock(fd: RawFd, keys: &[Key], wait: Option<Duration>) -> Result<
         let then = "that follows once its nested runs have ended and the store has answered";
         return Err(ExitKind::Busy.error(format!("the lock on descriptor {fd} is not released yet; {then}")));
     }
+    trace::step(|| format!("descriptor {fd}: {}", if marks.is_empty() { "nothing to release" } else { "released" }));
     Ok(ExitKind::Ok.exit())
 }

@@ -2,6 +2,8 @@
 //!
 //! The event loops of `run` and `fence` share this, so that both treat signals and job control alike.
 
+mod trace;
+
 use std::cell::Cell;
 use std::mem::take;
 use std::thread;
@@ -9,11 +11,12 @@ use std::time::Duration;
 
 use nix::unistd::Pid;
 
+use self::trace::{CommandTrace, TREE};
 use super::events::Input;
 use super::supervisor::Supervisor;
-use crate::child::{self, StoppedServices, Survivor, Tree};
+use crate::child::{self, ChildStatus, Program, StoppedServices, Survivor, Tree};
 use crate::clock::BootInstant;
-use crate::keeper::{self, Keeper};
+use crate::keeper::{self, Keeper, KeeperEvent};
 use crate::signal::{self, Received, Signals};
 use crate::sys::proc;
 
@@ -34,10 +37,12 @@ pub(crate) struct Job {
     /// When rlock itself sent its last KILL.
     killed_at: Cell<Option<BootInstant>>,
     services: Option<StoppedServices>,
+    trace: CommandTrace,
 }
 
 impl Job {
-    pub(crate) fn new(keeper: Keeper) -> Self {
+    /// `keepers_signal` is what the keeper sends to `program` if rlock does not stop it in time.
+    pub(crate) fn new(keeper: Keeper, program: &Program, keepers_signal: i32) -> Self {
         Self {
             keeper: Some(keeper),
             first: None,
@@ -45,7 +50,13 @@ impl Job {
             has_resumed: false,
             killed_at: Cell::new(None),
             services: None,
+            trace: CommandTrace::new(program, keepers_signal),
         }
+    }
+
+    /// The keeper's next event, if any. Never blocks.
+    pub(crate) fn next_event(&mut self) -> Option<KeeperEvent> {
+        self.keeper.as_mut()?.try_recv().inspect(|event| self.trace.on_event(event))
     }
 
     pub(crate) fn on_started(&mut self, first: Pid) {
@@ -96,7 +107,12 @@ impl Job {
     /// Sends the signal to the first process, and returns that process if rlock may not signal it.
     pub(crate) fn forward(&self, number: i32) -> Option<Survivor> {
         // The process may have ended, but it is not reaped yet, so its pid cannot have been reused.
-        child::signal(self.first?, number)
+        let first = self.first?;
+        let not_permitted = child::signal(first, number);
+        if not_permitted.is_none() {
+            self.trace.on_sent(number, format_args!("pid {first}"));
+        }
+        not_permitted
     }
 
     /// Suspends rlock along with the command, unless the command was resumed meanwhile. Blocks until rlock is resumed,
@@ -127,18 +143,31 @@ impl Job {
     /// Signals all of the command's processes. Returns false if it gave up, to leave time for a KILL due at `kill_at`.
     pub(crate) fn signal_tree(&self, number: i32, kill_at: Option<BootInstant>) -> bool {
         let Some(tree) = self.tree() else { return true };
-        tree.signal_before(number, kill_at.unwrap_or(BootInstant::NEVER)).is_some()
+        let is_sent = tree.signal_before(number, kill_at.unwrap_or(BootInstant::NEVER)).is_some();
+        if is_sent {
+            self.trace.on_sent(number, TREE);
+        }
+        is_sent
     }
 
     /// Kills the command's processes until none is left or `deadline` has passed, and returns the survivors.
     pub(crate) fn kill_tree(&self, deadline: BootInstant) -> Vec<Survivor> {
         let Some(tree) = self.tree() else { return Vec::new() };
         let is_first_kill = self.killed_at.get().is_none();
-        tree.kill_surveyed(&tree.survey(BootInstant::now()), deadline.left() / 2, deadline, &|at| {
+        let survivors = tree.kill_surveyed(&tree.survey(BootInstant::now()), deadline.left() / 2, deadline, &|at| {
             if is_first_kill {
                 self.killed_at.set(Some(at));
             }
-        })
+        });
+
+        if is_first_kill && self.killed_at.get().is_some() {
+            self.trace.on_sent(libc::SIGKILL, TREE);
+        }
+        // After a kill, rlock does not wait for the keeper to report the command's end.
+        if survivors.is_empty() && self.killed_at().is_some() {
+            self.trace.on_ended(ChildStatus::Signal(libc::SIGKILL));
+        }
+        survivors
     }
 
     /// Keeps killing for [`SURVIVOR_TIMEOUT`] and returns the survivors, so that a dying process is not reported.

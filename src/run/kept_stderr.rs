@@ -8,10 +8,13 @@ use std::os::fd::AsFd as _;
 use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 
-use super::stderr_relay::{ANSWER_TIMEOUT, StderrRelay, TAIL_BYTES};
+use super::stderr_relay::{ANSWER_TIMEOUT, COLLECTED_BYTES, StderrRelay, TAIL_BYTES, last};
 use crate::exit::Error;
 use crate::report::within;
-use crate::sys;
+use crate::{sys, trace};
+
+/// How much of a file is read at a time.
+const BLOCK_BYTES: u64 = 64 << 10;
 
 /// Where the end of stderr comes from.
 pub(super) enum KeptStderr {
@@ -47,14 +50,17 @@ impl KeptStderr {
         }
     }
 
-    /// Returns the end of the command's stderr. If rlock `has_printed` to the same file, its own lines are left out.
+    /// Returns the end of the command's stderr, without any trace. If rlock `has_printed` to the same file, its
+    /// messages are left out too.
     pub(super) fn tail(&mut self, has_printed: bool) -> Option<String> {
         let text = match self {
             Self::Relay(relay) => as_text(&relay.tail()?),
             Self::File(file, start) => {
                 let (file, start) = (Arc::clone(file), *start);
-                let text = as_text(&within(ANSWER_TIMEOUT, move || end_of(&file, start)).ok()?);
-                text.split_inclusive('\n').filter(|line| !has_printed || !line.starts_with("rlock: ")).collect()
+                let end = within(ANSWER_TIMEOUT, move || end_of(&file, start)).ok()?;
+                let lines = end.split_inclusive(|byte| *byte == b'\n');
+                let own: Vec<_> = lines.filter(|line| !has_printed || !line.starts_with(b"rlock: ")).collect();
+                as_text(last(&own.concat(), TAIL_BYTES))
             }
         };
         Some(text).filter(|text| !text.is_empty())
@@ -79,14 +85,20 @@ fn readable_stderr() -> Option<File> {
     if copy.read_at(&mut [0], 0).is_ok() { Some(copy) } else { sys::fs::reopen_for_reading(&copy).ok() }
 }
 
-/// Reads the last [`TAIL_BYTES`] after offset `start`. Ignores `start` if the file has been truncated below it.
+/// Reads backwards to offset `start`, until it has [`COLLECTED_BYTES`] that are not part of a trace. Ignores `start` if
+/// the file has been truncated below it.
 fn end_of(file: &File, start: u64) -> io::Result<Vec<u8>> {
-    let length = file.metadata()?.len();
-    let start = if start > length { 0 } else { start }.max(length.saturating_sub(TAIL_BYTES as u64));
-    let mut bytes = vec![0; TAIL_BYTES];
-    let read = file.read_at(&mut bytes, start)?;
-    bytes.truncate(read);
-    Ok(bytes)
+    let mut end = file.metadata()?.len();
+    let start = if start > end { 0 } else { start };
+    let mut collected = Vec::new();
+    while end > start && collected.len() < COLLECTED_BYTES {
+        let length = BLOCK_BYTES.min(end - start);
+        end -= length;
+        let mut block = vec![0; usize::try_from(length).unwrap_or_default()];
+        let read = file.read_at(&mut block, end)?;
+        collected = trace::without_lines(&[&block[..read], &collected].concat());
+    }
+    Ok(collected)
 }
 
 fn as_text(bytes: &[u8]) -> String {

@@ -38,6 +38,14 @@ pub(super) struct Member {
 }
 
 impl Member {
+    /// What the trace calls this claim.
+    pub(super) fn subject(&self) -> String {
+        match self.level {
+            Level::LocalFirst => format!("{} (--local-first)", self.key),
+            Level::Configured => self.key.to_string(),
+        }
+    }
+
     /// The claim that the command runs under.
     pub(super) fn claim_in_force(&self) -> ClaimId {
         self.adopted().unwrap_or(self.claim)

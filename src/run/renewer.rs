@@ -23,6 +23,7 @@ use crate::exit::{Exit, ExitKind};
 use crate::settings::{RunSettings, Settings};
 use crate::signal::{self, Signals};
 use crate::sys::{self, Change};
+use crate::{report, trace};
 
 /// Acquires the keys in a new process, and returns once the claims are printed or the wait has failed. That process
 /// then runs `follow`. Its output goes nowhere, and it reads no more signals.
@@ -38,6 +39,7 @@ pub(crate) fn start(
     let parent = run.die_with_parent.then(Parent::watch).transpose()?;
     let caller = Pid::this();
     if let Some(renewer) = sys::fork().map_err(|error| cannot_start(&error))? {
+        trace::leave_to_child();
         drop(theirs);
         return await_grant(renewer, &ours, &signals, parent);
     }
@@ -49,6 +51,8 @@ pub(crate) fn start(
             Acquired::Held(claims) => claims,
             Acquired::Failed(exit) => return Ok(exit),
         };
+        trace::step(|| format!("pid {} renews the lock until the CI job ends", Pid::this()));
+        report::end_trace();
         // Redirect stdout and stderr to /dev/null, since the CI runner waits until a step's output is closed.
         dup2_stdout(io::stdin())?;
         dup2_stderr(io::stdin())?;

@@ -7,6 +7,7 @@ mod command;
 mod lease;
 mod pause;
 mod summary;
+mod traced;
 mod wait;
 
 use std::collections::BTreeMap;

@@ -29,7 +29,7 @@ use crate::lock::handle::{LockHandle, WorkerSpec};
 use crate::lock::member::MemberId;
 use crate::lock::worker::WorkerClaim;
 use crate::net::cancel::Cancel;
-use crate::report::ticked;
+use crate::report::{self, ticked};
 use crate::settings::{Command, StoreSettings};
 use crate::signal::Signals;
 use crate::store::{Backend, Options, Requirement};
@@ -138,7 +138,8 @@ pub(super) fn start(
         lock.give_up(BootInstant::now() + SETUP_RELEASE_TIMEOUT);
         return Err(error.into());
     }
-    Ok(Resources { program, signals, timer, job: Job::new(keeper), lock, parent, ci_job })
+    let job = Job::new(keeper, &program, run.signal);
+    Ok(Resources { program, signals, timer, job, lock, parent, ci_job })
 }
 
 /// Warns if the command would harm the store itself. Call it after forking the keeper: a hung file read leaves a thread
@@ -237,6 +238,8 @@ pub(super) fn start_workers(
         ExitKind::Os.error(format!("cannot start a thread ({advice}): {error}"))
     })?;
     context.state.on_workers_started();
+    // Start the trace's thread last, in case the host allows no further thread.
+    report::show_trace();
     Ok(lock)
 }
 
@@ -267,7 +270,7 @@ fn worker_claim(context: &RunContext<'_>, id: MemberId, is_first: bool, store: S
     let claimant =
         claimant.adopting(adoption).when_busy(run.max_queue, run.busy_code).held_back(context.precheck.is_none());
     let claimant = claimant.provisional(is_provisional.then_some(run.ttl));
-    WorkerClaim { member: id, key: member.key.clone(), claimant }
+    WorkerClaim { member: id, key: member.key.clone(), claimant, subject: member.subject() }
 }
 
 pub(crate) fn new_claim_id() -> Result<ClaimId, Error> {

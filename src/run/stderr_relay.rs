@@ -24,9 +24,12 @@ use crate::clock::{BootInstant, poll_timeout};
 use crate::exit::{Error, ExitKind};
 use crate::sys::socket::{message_pair, receive_message, send_message};
 use crate::sys::{self, proc};
+use crate::trace;
 
 /// How many bytes of the end of stderr are kept.
 pub(super) const TAIL_BYTES: usize = 2048;
+/// How many bytes are collected for that. The first or the last of them may turn out to be part of a trace line.
+pub(super) const COLLECTED_BYTES: usize = TAIL_BYTES + trace::LONGEST_LINE;
 /// The size of the read buffer: the largest pipe that a user other than root can have, so one read empties the pipe.
 const LARGEST_PIPE: usize = 1 << 20;
 /// The most bytes per write. This much never blocks once poll has reported a pipe writable.
@@ -146,6 +149,11 @@ fn has_one_reader() -> bool {
     (stdout.st_dev, stdout.st_ino) == (stderr.st_dev, stderr.st_ino) && stderr.st_mode & libc::S_IFMT != libc::S_IFCHR
 }
 
+/// The last `count` of `bytes`, or all of them.
+pub(super) fn last(bytes: &[u8], count: usize) -> &[u8] {
+    &bytes[bytes.len().saturating_sub(count)..]
+}
+
 fn cannot_start(error: impl Into<io::Error>) -> Error {
     ExitKind::Os.error(format!("cannot start the process for --keep-stderr: {} (see ulimit -u and -n)", error.into()))
 }
@@ -216,8 +224,8 @@ impl Relay {
             Ok(length) => {
                 let bytes = &self.buffer[..length];
                 self.unwritten.extend(bytes);
-                self.tail.extend(&bytes[length.saturating_sub(TAIL_BYTES)..]);
-                self.tail.drain(..self.tail.len().saturating_sub(TAIL_BYTES));
+                self.tail.extend(bytes);
+                self.tail = last(&trace::without_lines(&self.tail), COLLECTED_BYTES).into();
             }
         }
     }
@@ -246,7 +254,7 @@ impl Relay {
             Ok(question) if !question.is_empty() => {
                 self.is_asked = true;
                 self.read();
-                let _ = send_message(&socket, &[&[TAIL], self.tail.as_slice()].concat());
+                let _ = send_message(&socket, &[&[TAIL], last(&self.tail, TAIL_BYTES)].concat());
             }
             // rlock is gone.
             _ => return,

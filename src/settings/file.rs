@@ -87,6 +87,11 @@ impl File {
         &self.path
     }
 
+    /// The file's path; `None` if the default file is absent.
+    pub(super) fn existing_path(&self) -> Option<&Path> {
+        Some(self.path()).filter(|path| !path.as_os_str().is_empty())
+    }
+
     /// Returns the top-level section. It includes the errors of tables with unreadable names, which may affect any job.
     pub(super) fn top(&self) -> &Section {
         &self.top

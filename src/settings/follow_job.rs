@@ -1,10 +1,7 @@
 //! Resolves `--follow-job`. Where rlock cannot follow the CI job, the flag is an error, but `RLOCK_FOLLOW_JOB` and the
 //! config setting are not.
 
-use std::env;
-
-use super::given::Given;
-use super::{RunSettings, Task, table};
+use super::{RunSettings, Task, given, table};
 use crate::ci::{self, GitHubJob, JobProcesses, System};
 use crate::cli::{AcquireArgs, LockArgs, TaskArgs};
 use crate::exit::{Error, ExitKind};
@@ -70,15 +67,7 @@ fn is_default(run: &RunSettings) -> Result<bool, Error> {
     if System::detect().is_none() {
         return Ok(false);
     }
-    let Some(value) = env::var_os("RLOCK_FOLLOW_JOB").filter(|value| !value.is_empty()) else {
-        return Ok(run.is_follow_job_in_file);
-    };
-    let switch = |text: &str| match text.to_lowercase().as_str() {
-        "true" | "yes" | "on" | "1" => Some(true),
-        "false" | "no" | "off" | "0" => Some(false),
-        _ => None,
-    };
-    Given::global(table::FOLLOW_JOB.name(), &value, true).parse(switch, "is not a switch; write true or false")
+    Ok(given::switch_in_environment(table::FOLLOW_JOB.name())?.unwrap_or(run.is_follow_job_in_file))
 }
 
 /// Finds the CI job's processes for `run` and `hold` to follow. An error gives the cause and a workaround.

@@ -1,5 +1,6 @@
 //! An option's value as text, with its source for error messages.
 
+use std::env;
 use std::ffi::OsStr;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -9,6 +10,21 @@ use super::duration;
 use crate::exit::{Error, ExitKind};
 use crate::file::STDOUT;
 use crate::text::{LONGEST_PATH, abridged, wrapping};
+
+/// Reads the variable of the option `name` as true or false; `None` if it is unset or empty.
+pub(super) fn switch_in_environment(name: &str) -> Result<Option<bool>, Error> {
+    let Some(value) = env::var_os(variable(name)).filter(|value| !value.is_empty()) else { return Ok(None) };
+    let switch = |text: &str| match text.to_lowercase().as_str() {
+        "true" | "yes" | "on" | "1" => Some(true),
+        "false" | "no" | "off" | "0" => Some(false),
+        _ => None,
+    };
+    Given::global(name, &value, true).parse(switch, "is not a switch; write true or false").map(Some)
+}
+
+fn variable(option: &str) -> String {
+    format!("RLOCK_{}", option.to_uppercase().replace('-', "_"))
+}
 
 /// An unparsed value from the command line, the environment or the config file.
 pub(super) struct Given<'a> {
@@ -28,11 +44,7 @@ impl<'a> Given<'a> {
     /// Wraps the value of the global option `name`, which clap may have taken from the matching `RLOCK_*` variable.
     pub(super) fn global(name: &str, text: &'a impl AsRef<OsStr>, from_environment: bool) -> Self {
         if from_environment {
-            return Self {
-                text: text.as_ref(),
-                name: format!("RLOCK_{}", name.to_uppercase().replace('-', "_")),
-                code: ExitKind::Config,
-            };
+            return Self { text: text.as_ref(), name: variable(name), code: ExitKind::Config };
         }
         Self::from_cli(&format!("--{name}"), text)
     }

@@ -79,7 +79,7 @@ fn check_unset(name: &String) -> Result<(), Error> {
 }
 
 /// Whether the options that are `given` override `setting` in a key's config table.
-fn is_overridden(setting: &Spec, given: &[String]) -> bool {
+pub(super) fn is_overridden(setting: &Spec, given: &[String]) -> bool {
     let is_given = |option: &&str| given.iter().any(|given| given == option);
     let mut rules = OVERRIDES.iter().filter(|(_, settings)| settings.iter().any(|it| it.name() == setting.name()));
     is_given(&setting.name()) || rules.any(|(options, _)| options.iter().any(is_given))

@@ -14,7 +14,7 @@ use super::sources::Sources;
 use super::values::{key, keys};
 use super::{
     DoctorSettings, Output, RetireTarget, Settings, Task, Watched, claims, duration, follow_job, foreign_name, hold,
-    jobs, monitoring, run, store, table, warnings,
+    jobs, monitoring, run, store, table, trace, warnings,
 };
 use crate::cli::{Cli, DoctorArgs, TaskArgs, TransferArgs};
 use crate::exit::{Error, ExitKind};
@@ -55,6 +55,7 @@ pub(super) fn resolve(cli: &Cli, file: File, started: Duration) -> Result<(Setti
     let filter = Filter::of(&cli.task, started)?;
     let retire_target = RetireTarget::of(&cli.task)?;
     let store = store?;
+    trace::settings(&cli.global, &store, sources);
     // Canonicalize the keys. With two spellings, a run could wait for itself, or lock in a different order than others.
     if let Task::Run(run) | Task::Hold(run, _) | Task::Acquire(run, _) = &mut task {
         let spelled = |key: &Key| Some((store.url.backend().canonical(key)?, key.clone()));

@@ -94,6 +94,11 @@ impl Sources {
         values.map(|value| [value.spelling().into(), value.text().into(), value.place()])
     }
 
+    /// Returns the `FILE:LINE` at which the config file has `setting`.
+    pub(super) fn place(&self, setting: &Spec) -> Option<String> {
+        self.values.get(setting.name()).map(Value::place)
+    }
+
     /// Returns the config file's `url`, even if `--url` or `RLOCK_URL` overrides it.
     pub(super) fn own_url(&self) -> Option<Url> {
         Url::parse(self.values.get(table::URL.name())?.text()).ok()

@@ -9,6 +9,7 @@ use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, Exit, ExitKind};
 use crate::history::{History, LogEntry};
 use crate::key::Key;
+use crate::lock::traced;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
 use crate::report::{self, ClaimNotice, KeyView, Logger, Notice, Screen, related_keys};
@@ -16,7 +17,7 @@ use crate::settings::{Audit, Filter, Settings, StoreSettings};
 use crate::store::StoreError::Cancelled;
 use crate::store::{Backend, Inspection, Intent, OpRequest, StoreError, StoreResult, glob};
 use crate::text::safe_json;
-use crate::{sys, timing};
+use crate::{sys, timing, trace};
 
 /// How long to wait for a blocked stderr.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -24,8 +25,11 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Makes SIGINT fire `cancel` instead of killing the process.
 pub(super) fn catch_sigint(cancel: &Cancel) -> Result<(), Error> {
     let cancel = cancel.clone();
-    ctrlc::set_handler(move || cancel.fire())
-        .map_err(|error| ExitKind::Os.error(format!("cannot catch SIGINT: {error}")))
+    let interrupt = move || {
+        trace::step(|| "got SIGINT".into());
+        cancel.fire();
+    };
+    ctrlc::set_handler(interrupt).map_err(|error| ExitKind::Os.error(format!("cannot catch SIGINT: {error}")))
 }
 
 /// The timing of the attempts of one request.
@@ -79,6 +83,7 @@ impl<'a> Client<'a> {
     }
 
     pub(super) fn with_cancel(settings: &'a Settings, cancel: Cancel) -> Self {
+        report::show_trace();
         let logger = Logger::new(settings.output);
         for warning in settings.warnings() {
             logger.log(&Notice::Warning(warning));
@@ -106,9 +111,20 @@ impl<'a> Client<'a> {
         mut send: impl FnMut(&mut dyn Backend, BootInstant) -> StoreResult<T>,
     ) -> anyhow::Result<T> {
         match self.single_try {
-            Some(limit) => Ok(send(self.store.as_mut(), BootInstant::now() + limit).map_err(Error::from)?),
+            Some(limit) => Ok(self.try_once(&mut send, BootInstant::now() + limit).map_err(Error::from)?),
             None => self.request_within(self.timeout, send),
         }
+    }
+
+    fn try_once<T>(
+        &mut self,
+        send: impl FnOnce(&mut dyn Backend, BootInstant) -> StoreResult<T>,
+        deadline: BootInstant,
+    ) -> StoreResult<T> {
+        let began = BootInstant::now();
+        let result = send(self.store.as_mut(), deadline);
+        traced::failure("a request", &result, began);
+        result
     }
 
     /// Logs that `subcommand` failed for `key` and returns the code, so that the caller can go on with its other keys.
@@ -134,7 +150,7 @@ impl<'a> Client<'a> {
         let mut retries = Retries::new(timeout, self.is_slow);
         loop {
             let tried_at = BootInstant::now();
-            match send(self.store.as_mut(), (tried_at + retries.limit).min(retries.end())) {
+            match self.try_once(&mut send, (tried_at + retries.limit).min(retries.end())) {
                 Ok(reply) => {
                     self.is_slow = retries.limit.min(BootInstant::now().since(tried_at)) > timing::LONGEST_TRY;
                     return Ok(reply);
@@ -174,14 +190,14 @@ impl<'a> Client<'a> {
     }
 
     pub(super) fn apply(&mut self, key: &Key, op: &Op) -> anyhow::Result<OpResult> {
-        self.request(|store, deadline| store.apply(OpRequest::new(key, op), deadline).result)
+        self.request(|store, deadline| traced::apply(store, OpRequest::new(key, op), deadline).result)
     }
 
     /// Applies `op` to another owner's claim as a forced release, and writes `entry` to the key's log.
     pub(super) fn apply_forced(&mut self, key: &Key, op: &Op, entry: &LogEntry) -> anyhow::Result<OpResult> {
         let request = OpRequest { note: Some(entry), intent: Intent::ForceRelease, ..OpRequest::new(key, op) };
         let (result, warning) = self.request(|store, deadline| {
-            let outcome = store.apply(request, deadline);
+            let outcome = traced::apply(store, request, deadline);
             Ok((outcome.result?, outcome.warning))
         })?;
         self.warning = warning.or(self.warning.take());
@@ -209,7 +225,9 @@ impl<'a> Client<'a> {
     }
 
     pub(super) fn inspect(&mut self, key: &Key) -> anyhow::Result<Inspection> {
-        self.request(|store, deadline| store.inspect(key, deadline))
+        let inspection = self.request(|store, deadline| store.inspect(key, deadline))?;
+        report::trace_status(key.as_str(), &inspection, None);
+        Ok(inspection)
     }
 
     pub(super) fn view(&self, key: &Key, status: &Inspection) -> KeyView {

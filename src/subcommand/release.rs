@@ -29,6 +29,7 @@ use crate::exit::{Exit, ExitKind};
 use crate::history::{History, LogEntry, LogEvent, MOST_ENTRIES, RunResult};
 use crate::lock::claim_file::{ClaimFile, Listing};
 use crate::lock::inherited::{self, ClaimList};
+use crate::lock::traced;
 use crate::lock::{boot, running_step};
 use crate::report::{ClaimNotice, Notice, Owner};
 use crate::settings::Settings;
@@ -160,7 +161,7 @@ impl Acquired<'_> {
             client.request(|store, deadline| {
                 let request =
                     OpRequest { note: Some(&log_entry), intent: Intent::Release, ..OpRequest::new(self.key, &op) };
-                let reply = store.apply(request, deadline).result;
+                let reply = traced::apply(store, request, deadline).result;
                 can_reopen &= !reply.as_ref().is_err_and(may_arrive);
                 reply
             })

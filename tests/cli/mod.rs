@@ -19,6 +19,7 @@ mod signals;
 mod standalone;
 mod subcommands;
 pub(crate) mod support;
+mod trace;
 
 use std::sync::LazyLock;
 

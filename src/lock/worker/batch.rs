@@ -4,6 +4,7 @@ use super::{StoreWorker, WorkerAction};
 use crate::claim::Op;
 use crate::clock::BootInstant;
 use crate::lock::claimant::{Request, Response};
+use crate::lock::traced;
 use crate::store::{ConnectionState, OpRequest, Outcome, StoreError};
 
 /// The batch of the renewals and releases among the due `sends`, if there are several.
@@ -47,8 +48,9 @@ impl StoreWorker {
         let outcomes =
             outcomes.unwrap_or_else(|error| vec![Some(Outcome::new(Err(error), self.store.connection())); ops.len()]);
         self.may_batch = is_interrupted || outcomes.iter().all(|it| matches!(it, Some(Outcome { result: Ok(_), .. })));
-        for ((at, _), outcome) in ops.iter().zip(outcomes) {
+        for ((at, op), outcome) in ops.iter().zip(outcomes) {
             if let Some(outcome) = outcome {
+                traced::result(&self.claims[*at].subject, op, &outcome.result, sent);
                 self.deliver_outcome(*at, (sent, received), outcome.map(Response::Said));
             }
         }

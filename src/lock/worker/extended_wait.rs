@@ -5,6 +5,7 @@ use crate::clock::BootInstant;
 use crate::lock::claimant::RequestKind;
 use crate::net::extended_wait::{ExtendedWait, WaitLimits};
 use crate::store::StoreError;
+use crate::trace;
 
 impl StoreWorker {
     /// Prepares to wait past the timeout for a reply to the claims at `indices`; `None` unless each of these claims
@@ -27,7 +28,8 @@ impl StoreWorker {
 
         let member = own.member;
         let outbox = self.outbox.clone();
-        let report = move |error| {
+        let report = move |error: String| {
+            trace::failure("waiting for a reply", &error);
             outbox.send(match request_kind {
                 RequestKind::Query => WorkerMessage::Overdue(StoreError::Indeterminate(error)),
                 _ => WorkerMessage::Event { member, event: overdue.event(error), detail: None },

@@ -2,9 +2,11 @@
 
 use std::io::{self, Read, Write};
 
-use rustls::{AlertDescription, ClientConnection, Error};
+use rustls::{AlertDescription, ClientConnection, Error, ProtocolVersion};
 
 use super::{TlsFailure, TlsFiles};
+use crate::clock::BootInstant;
+use crate::trace;
 
 /// The most reads in one check for unread data. 16 × 4 KiB fit any session tickets, and the limit guards against
 /// floods.
@@ -18,11 +20,22 @@ pub(crate) struct TlsSession {
     left_out: Option<String>,
     /// Why the session has failed, if a retry would fail in the same way.
     pub(crate) failure: Option<TlsFailure>,
+    /// When the handshake began.
+    pub(in crate::net) began: BootInstant,
 }
 
 impl TlsSession {
     pub(super) fn new(connection: ClientConnection, files: TlsFiles, left_out: Option<String>) -> Self {
-        Self { connection, files, left_out, failure: None }
+        Self { connection, files, left_out, failure: None, began: BootInstant::now() }
+    }
+
+    pub(in crate::net) fn trace_handshake(&self, peer: &str, result: &io::Result<()>) {
+        let step = format!("the TLS handshake with {peer}");
+        let version = if self.connection.protocol_version() == Some(ProtocolVersion::TLSv1_2) { "1.2" } else { "1.3" };
+        match result {
+            Ok(()) => trace::success(&step, || format!("{step} took {}: TLS {version}", trace::since(self.began))),
+            Err(error) => trace::failure(&step, error),
+        }
     }
 
     pub(crate) fn is_handshaking(&self) -> bool {

@@ -132,8 +132,12 @@ impl EventLoop<'_, '_> {
         let ambiguities = |refused| self.admission.as_ref().map(|it| it.ambiguities(refused)).unwrap_or_default();
         match action {
             AdmissionAction::Send(index, query) => self.send_query(index, query),
-            AdmissionAction::Clear(precheck) => self.clear(precheck),
+            AdmissionAction::Clear(precheck) => {
+                self.reporter.trace_once(self.context, || "is not done yet".into());
+                self.clear(precheck);
+            }
             AdmissionAction::Admit(attempt) => {
+                self.reporter.trace_once(self.context, || format!("runs as attempt {}", attempt.unwrap_or(1)));
                 self.reporter.admitted(&run.keys[0], attempt, &ambiguities(None));
                 let logs = self.admission.as_mut().map(Admission::take_logs).unwrap_or_default();
                 self.reporter.foresee(by_hand::outlook(self.context, &logs));
@@ -152,7 +156,10 @@ impl EventLoop<'_, '_> {
                 self.reporter.gave_way(self.context, self.context.members.of_key(index), &successor);
                 self.decline_as_busy(Some(Cause::Superseded));
             }
-            AdmissionAction::Await(index, record) => self.reporter.awaits(&run.keys[index], &record),
+            AdmissionAction::Await(index, record) => {
+                self.reporter.trace_once(self.context, || "is running in another attempt; waiting".into());
+                self.reporter.awaits(&run.keys[index], &record);
+            }
             AdmissionAction::Busy(index, record) => {
                 self.reporter.not_admitted(&run.keys[index], &OnceNotice::StillRuns(&record));
                 self.decline_as_busy((run.wait != Some(Duration::ZERO)).then_some(Cause::TimedOut));
@@ -163,6 +170,7 @@ impl EventLoop<'_, '_> {
                 self.decline(error.code(), error.code().exit());
             }
             AdmissionAction::Recorded => {
+                self.reporter.trace_once(self.context, || "is recorded as done".into());
                 self.reporter.recorded();
                 self.release_after_answer();
             }

@@ -7,6 +7,7 @@ use crate::report::RunNotice;
 use crate::run::claim_output;
 use crate::run::events::{Action, Input};
 use crate::run::work::Work;
+use crate::trace;
 
 const SHELL_IS_SPARED: &str = "this shell is interactive, so a lost lease stops only its running commands, and later \
                                ones run without the lock; lock in a script or a subshell instead";
@@ -19,7 +20,10 @@ impl EventLoop<'_, '_> {
     /// For `rlock hold`, lets the calling shell script continue, now that the keeper guards its lock. For
     /// `--hold-tree`, only reports that `count` of the command's processes still keep the lock.
     pub(super) fn begin_holding_tree(&mut self, count: usize) {
-        let Work::Script(link) = &self.context.work else { return self.log(RunNotice::HoldingTree(count)) };
+        let Work::Script(link) = &self.context.work else {
+            self.reporter.trace(self.context, || format!("held for the processes that are left: {count}"));
+            return self.log(RunNotice::HoldingTree(count));
+        };
         match link.script.callers().last() {
             Some(caller) if caller.pid.as_raw() == 1 => self.reporter.warning(PID_1_IS_SPARED),
             Some(caller) if caller.is_spared() => self.reporter.warning(SHELL_IS_SPARED),
@@ -27,7 +31,9 @@ impl EventLoop<'_, '_> {
             _ => {}
         }
         let text = link.format.map(|format| claim_output::text(self.context, self.reporter.report(), format));
+        self.reporter.trace(self.context, || "held in the background, until the script closes its descriptor".into());
         self.reporter.flush_briefly();
+        trace::stop();
         if let Work::Script(link) = &mut self.context.work {
             link.admit(&text.unwrap_or_default());
         }

@@ -7,10 +7,11 @@ use crate::clock::BootInstant;
 use crate::history::LogEntry;
 use crate::history::timetable::Timetable;
 use crate::lock::message::AcquireFailure;
-use crate::report::{Deadlock, HolderView, Notice, Owner, RunNotice};
+use crate::report::{Deadlock, HolderView, Notice, Owner, RunNotice, trace_status};
 use crate::run::context::RunContext;
 use crate::run::members::Level;
 use crate::store::KeyStatus;
+use crate::text::short;
 
 impl Reporter {
     /// Prints the start-up warnings and the jitter `delay`. May start a thread, so call it after the last fork.
@@ -22,6 +23,7 @@ impl Reporter {
             self.logger.log(&Notice::Unconfigured(&self.report.store));
         }
         if !delay.is_zero() {
+            self.trace(context, || format!("delayed by {} (--jitter)", short(delay)));
             let notice = Notice::Run(self.key(context), RunNotice::Delayed(delay));
             if self.logger.has_terminal() { self.logger.live(&notice) } else { self.logger.log(&notice) }
         }
@@ -41,6 +43,7 @@ impl Reporter {
         if let Some(warning) = self.wait_warning.take() {
             self.warning(&warning);
         }
+        trace_status(&context.members[self.subject].subject(), &held, Some(position));
         self.progress.queued(self.key(context), context.began, position, held);
     }
 
@@ -77,6 +80,7 @@ impl Reporter {
 
     pub(in crate::run) fn granted(&mut self, context: &RunContext<'_>) {
         self.record_claims(context);
+        self.trace_adoptions();
         self.progress.end();
         if let Some(claim) = self.report.claims.iter().find(|claim| claim.adopted)
             && context.run.hold_at_least.is_some()
@@ -116,6 +120,7 @@ impl Reporter {
     }
 
     pub(in crate::run) fn not_obtained(&mut self, context: &RunContext<'_>, failure: AcquireFailure) {
+        self.trace_limit(context, &failure);
         let key = self.key(context);
         let member = &context.members[self.subject];
         let is_first_level = member.level == Level::LocalFirst;

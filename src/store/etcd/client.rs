@@ -18,6 +18,7 @@ use crate::store::access::PasswordSource;
 use crate::store::endpoints::Endpoints;
 use crate::store::{Options, StoreResult, policy};
 use crate::text::shown;
+use crate::trace;
 
 /// A header that makes a member without a leader refuse requests and end watches, instead of staying silent.
 const REQUIRE_LEADER: (&str, &str) = ("Grpc-Metadata-hasleader", "true");
@@ -81,6 +82,7 @@ pub(super) struct Client {
 
 impl Client {
     pub(super) fn new(endpoints: Endpoints, options: &Options, cancel: &Cancel) -> Self {
+        trace::hide_user(endpoints.user.as_deref());
         let http = endpoints.client(options, cancel);
         let cancel = cancel.clone();
         let options = options.clone();

@@ -27,6 +27,7 @@ use crate::net::cancel::Cancel;
 use crate::net::extended_wait;
 use crate::net::stream::ready;
 use crate::store::{ConnectionState, Options, StoreError, StoreResult};
+use crate::trace;
 
 /// Session settings sent with each request, since a role's defaults could hide a row, fail a race or lose a commit.
 /// They are local to the transaction, because a pooler would otherwise leak them to other clients.
@@ -158,6 +159,7 @@ impl Client {
                 let reply = self.exchange(statements, writes, deadline)?;
                 let is_read_only = reply.error.as_ref().is_some_and(|error| error.code == errors::READ_ONLY);
                 if !reply.is_from_standby && !is_read_only {
+                    self.trace_primary();
                     return Ok(reply);
                 }
                 let error = errors::no_primary(&self.connector.name(), reply.is_from_standby);
@@ -171,6 +173,13 @@ impl Client {
             if errors.len() == self.url.hosts.len() || deadline.left().is_zero() {
                 return Err(StoreError::Unavailable(errors.join("; ")));
             }
+        }
+    }
+
+    fn trace_primary(&self) {
+        if trace::is_on() && self.url.hosts.len() > 1 {
+            let name = self.connector.name();
+            trace::change("primary", &name, || format!("the primary is {name}"));
         }
     }
 

@@ -32,6 +32,7 @@ use crate::store::own_client::Login;
 use crate::store::records::Recorded;
 use crate::store::{Access, Backend, BackendUrl, Options, StoreError};
 use crate::text::short;
+use crate::trace;
 
 /// The default `application_name` of the subcommands that keep no lease alive.
 const TOOL_NAME: &str = "rlock-tool";
@@ -114,8 +115,16 @@ impl PostgresUrl {
         given.choice("target_session_attrs", &writable.map(|word| (word, ())))?;
         given.choice("replication", &["0", "false", "off", "no"].map(|word| (word, ())))?;
         let fallback = given.get("password").map(String::from).zip(given.outside_source("password"));
+        let hosts = hosts(&given)?;
+        if given.get("user").is_some() && given.get("dbname").is_none() {
+            // The store's name then has the user's name in place of the database.
+            let database = utf8_percent_encode(&user, ESCAPED);
+            for Host { port, .. } in &hosts {
+                trace::hide_after(format!(":{port}/"), database.to_string());
+            }
+        }
         Ok(Self {
-            hosts: hosts(&given)?,
+            hosts,
             database: given.get("dbname").unwrap_or(&user).into(),
             is_partial: given.get("dbname").is_none()
                 || ["host", "hostaddr", "port", "dbname"].iter().any(|name| given.outside_source(name).is_some()),

@@ -8,7 +8,8 @@ use super::health::ServerHealth;
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
-use crate::store::{Backend, BackendUrl, ConnectionState, Options, Outcome, Pace, Recovery};
+use crate::store::{Backend, BackendUrl, ConnectionState, Options, Outcome, Pace, Recovery, StoreError, StoreResult};
+use crate::trace;
 
 /// The kind of a worker's job, which decides which earlier jobs it cancels.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -122,9 +123,13 @@ impl Worker {
     }
 
     fn serve(&self, store: &mut dyn Backend) {
+        let mut is_failing = false;
         while let Some(WorkerJob { kind, deadline, work }) = self.next() {
             let (Outcome { result, connection, recovery, pace, warning, .. }, deliver) = work(store, deadline);
             let is_answered = result.is_ok();
+            if kind != JobKind::Listen {
+                is_failing = trace_result(store, &result, is_failing);
+            }
             let mut state = self.state();
             state.connection = connection;
             state.current = None;
@@ -167,4 +172,17 @@ impl Worker {
             return Some(job);
         }
     }
+}
+
+/// Traces when one server begins and ceases to fail, which the answer of a majority would hide. Returns whether it
+/// fails now.
+fn trace_result(store: &dyn Backend, result: &StoreResult<()>, was_failing: bool) -> bool {
+    let request = || format!("a request to {}", store.name());
+    match result {
+        Err(StoreError::Cancelled) => return was_failing,
+        Err(error) => trace::failure(request(), error),
+        Ok(()) if was_failing => trace::success(request(), || format!("{} answers again", store.name())),
+        Ok(()) => {}
+    }
+    result.is_err()
 }

@@ -37,6 +37,7 @@ use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::dial::Endpoint;
 use crate::store::{Options, StoreError, StoreResult};
+use crate::trace;
 
 /// How long the sentinels' reply is cached: a replaced master takes writes until they demote it. Less than the shortest
 /// renewal interval (2 s / 3), so that every renewal goes to the current master.
@@ -165,6 +166,7 @@ impl Router {
         let found = found?;
         if found.epoch >= least_epoch {
             let new = found.masters();
+            trace_masters(&new);
             // Keep the most recently used node even if it is no longer a master, but disconnect it. The new master's
             // client inherits its round-trip estimate.
             let is_master = |node: &Redis| new.contains(&node.client.url().endpoint);
@@ -252,6 +254,9 @@ impl Router {
             };
             match (error, redirect) {
                 (StoreError::Unavailable(_), Some(Redirect::Moved(target))) => {
+                    trace::change(format_args!("slot {slot}"), &target, || {
+                        format!("{key}: moved to the master {target}")
+                    });
                     self.topology.assign(slot, target.clone());
                     master = target;
                 }
@@ -284,6 +289,16 @@ impl Router {
     /// Closes a connection to a sentinel, which matters less than one to the master. Returns false if there is none.
     fn free_descriptor(&mut self) -> bool {
         self.discovery.as_mut().is_some_and(Discovery::close_one)
+    }
+}
+
+fn trace_masters(masters: &[Endpoint]) {
+    if trace::is_on() {
+        let mut names: Vec<_> = masters.iter().map(Endpoint::to_string).collect();
+        names.sort();
+        let list = names.join(", ");
+        let subject = if names.len() == 1 { "master is" } else { "masters are" };
+        trace::change("masters", &list, || format!("the {subject} {list}"));
     }
 }
 

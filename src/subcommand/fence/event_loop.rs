@@ -52,13 +52,14 @@ impl<'a> EventLoop<'a> {
         let spec = Spec { program: program.clone(), at_entry, signal: libc::SIGTERM, keep, pause: None };
         let keeper = Keeper::fork(spec)?.with_subject(state.name());
         keeper.wait_ready()?;
+        report::show_trace();
         // Give the keeper a lease that never ends. If rlock dies, it then holds the lock until even the processes that
         // it may not kill have ended.
         keeper.set_deadlines(None, Some(BootInstant::NEVER));
         Ok(Self {
+            job: Job::new(keeper, &program, libc::SIGTERM),
             program,
             signals,
-            job: Job::new(keeper),
             supervisor: Supervisor::without_lease(KILL_DELAY),
             logger,
             awaits_keeper: false,
@@ -135,7 +136,7 @@ impl<'a> EventLoop<'a> {
 
     fn read_keeper_events(&mut self) {
         while self.awaits_keeper {
-            let Some(event) = self.job.keeper.as_mut().and_then(Keeper::try_recv) else { return };
+            let Some(event) = self.job.next_event() else { return };
             // Read signals before the event: a signal to the process group may precede the command's start, or may have
             // ended it.
             self.read_signals();

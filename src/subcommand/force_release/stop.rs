@@ -7,7 +7,7 @@ use crate::claim::{Entry, Op, OpResult, RevokeResult};
 use crate::clock::{BootInstant, ms};
 use crate::exit::ExitKind;
 use crate::lock::claim_file::ClaimFile;
-use crate::report::{ForceReleaseNotice, HolderView, Owner};
+use crate::report::{ForceReleaseNotice, HolderView, Owner, trace_status};
 use crate::store::KeyStatus;
 use crate::subcommand::client::Client;
 use crate::subcommand::paused;
@@ -80,6 +80,7 @@ fn wait(
         }
         let timeout = client.settings.timeout.min(end.left().max(Duration::from_secs(1)));
         let status = client.request_within(timeout, |store, deadline| store.inspect(removal.key, deadline))?.status;
+        trace_status(removal.key.as_str(), &status, None);
         let remaining = status.holders.iter().filter(|held| targets.iter().any(|target| target.id == held.id));
         let Some(first) = remaining.clone().next() else { return Ok(Some(status)) };
         if end.left().is_zero() {

@@ -12,11 +12,12 @@ use super::{see_also, topics};
 use crate::docs::fields;
 use crate::docs::help::exit_codes;
 
-const ENVIRONMENT: [(&str, &str); 15] = [
+const ENVIRONMENT: [(&str, &str); 16] = [
     ("RLOCK_URL", "The store, unless --url is given. May contain a password."),
     ("RLOCK_CONFIG", "The config file, unless --config is given."),
     ("RLOCK_FOLLOW_JOB", "If true, turns --follow-job on wherever it can work, except for acquire --ttl."),
     ("RLOCK_RECOVERY_GRACE", "The grace after a restart or a failover, unless --recovery-grace is given."),
+    ("RLOCK_TRACE", "If true, turns --trace on."),
     ("RLOCK_KEY", "Set for the command: the locked key."),
     (
         "RLOCK_TOKEN",

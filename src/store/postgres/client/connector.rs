@@ -23,6 +23,7 @@ use crate::store::postgres::PostgresUrl;
 use crate::store::postgres::url::passfile::{self, Passfile};
 use crate::store::postgres::url::security::{Binding, SslMode};
 use crate::store::{Options, StoreError, StoreResult, policy};
+use crate::trace;
 
 /// How long a password command's output is cached. A waiter logs in every few seconds, too often to rerun the command.
 const PASSWORD_KEPT_FOR: Duration = Duration::from_secs(60);
@@ -49,6 +50,7 @@ pub(super) struct Connector {
 
 impl Connector {
     pub(super) fn new(url: &PostgresUrl, options: &Options, cancel: &Cancel) -> Self {
+        trace::hide_user(Some(&url.user));
         Self {
             url: url.clone(),
             dialers: url.hosts.iter().map(|host| Dialer::new(host.endpoint(), cancel.clone())).collect(),

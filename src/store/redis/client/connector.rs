@@ -24,6 +24,7 @@ use crate::store::access::PasswordSource;
 use crate::store::redis::acl::rights::Purpose;
 use crate::store::redis::url::RedisUrl;
 use crate::store::{Options, StoreError, StoreResult, policy};
+use crate::trace;
 
 /// An empty TLS client hello. A TLS server replies with an alert; plain Redis waits for the end of the line.
 const TLS_HELLO: &[u8] = b"\x16\x03\x01\x00\x04\x01\x00\x00\x00";
@@ -63,6 +64,7 @@ pub(super) struct Connector {
 
 impl Connector {
     pub(super) fn new(url: RedisUrl, options: Options, cancel: Cancel) -> Self {
+        trace::hide_user(url.user.as_deref());
         let tls = url.tls.as_ref().map(|own| TlsClient::new(own.or(&options.tls), url.access.tls.clone(), &cancel));
         let password_source = PasswordSource::new(url.password.as_deref(), &options, &url.access, &cancel);
         let dialer = Dialer::new(url.endpoint.clone(), cancel);

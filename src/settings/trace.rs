@@ -1,0 +1,60 @@
+//! Turns `--trace` on, and traces where the settings come from.
+
+use std::io;
+use std::path::Path;
+
+use nix::unistd::{gethostname, getpgrp, tcgetpgrp};
+
+use super::sources::Sources;
+use super::{StoreSettings, given, jobs, table};
+use crate::cli::{Cli, Global, TaskArgs};
+use crate::clock::wall_ms;
+use crate::exit::Error;
+use crate::text::instant;
+use crate::trace;
+
+/// Starts the trace for `--trace`, for `run -v` in the foreground of a terminal, or for `RLOCK_TRACE`.
+pub(crate) fn start(Cli { global, task }: &Cli) -> Result<(), Error> {
+    let is_watched = matches!(task, TaskArgs::Run(_))
+        && global.verbose
+        && global.quiet == 0
+        && tcgetpgrp(io::stderr()) == Ok(getpgrp());
+    if global.trace || is_watched || given::switch_in_environment("trace")? == Some(true) {
+        trace::start();
+    }
+    Ok(())
+}
+
+/// Traces the first line, which says what runs where and when. `config` is the file that the subcommand reads.
+pub(crate) fn header(config: Option<&Path>) {
+    trace::step(|| {
+        let version = env!("CARGO_PKG_VERSION");
+        let pid = std::process::id();
+        let host = gethostname().unwrap_or_default();
+        let date = &instant(wall_ms())[.."2027-03-01".len()];
+        let config = config.map_or("no config file".into(), |path| format!("config {}", path.display()));
+        format!("rlock {version}, pid {pid} on {}, {date} UTC; {config}", host.display())
+    });
+}
+
+/// Traces the store and the job's settings from the config file, each with its source.
+pub(super) fn settings(global: &Global, store: &StoreSettings, sources: &Sources) {
+    if !trace::is_on() {
+        return;
+    }
+    let in_file = sources.place(table::URL);
+    let option = if global.url_from_environment { "RLOCK_URL" } else { "--url" };
+    let source = match (&global.url, in_file) {
+        (Some(_), Some(_)) => format!("from {option}, which overrides the config file"),
+        (Some(_), None) => format!("from {option}"),
+        (None, Some(place)) => format!("from {place}"),
+        (None, None) => "the default".into(),
+    };
+    trace::step(|| format!("store {}, {source}", store.url.name()));
+
+    for [name, value, place] in sources.of_job() {
+        if !table::named(&name).is_some_and(|setting| jobs::is_overridden(setting, &global.given)) {
+            trace::step(|| format!("setting {name} = {value}, from {place}"));
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! `--trace`: a line for each step that rlock takes, from any layer and any thread.
+//!
+//! Tracing a step only adds a line to a queue in memory, so it never blocks. The logger's thread prints the queue.
+
+mod line;
+mod queue;
+mod redact;
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::process;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+pub(crate) use self::line::{LONGEST_LINE, without_lines};
+pub(crate) use self::queue::{longest_wait, subscribe, take};
+pub(crate) use self::redact::{cause, hide_after, hide_user};
+use crate::clock::BootInstant;
+use crate::text::short;
+
+/// The pid of the process that traces, or 0. A forked child, such as the keeper, has another pid and stays silent.
+static TRACER: AtomicU32 = AtomicU32::new(0);
+/// The last answer to each question of [`change`].
+static ANSWERS: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
+/// The answer of a step that has succeeded.
+const SUCCESS: &str = "";
+
+pub(crate) fn start() {
+    TRACER.store(process::id(), Ordering::Relaxed);
+}
+
+/// Ends the trace. Lines that are already queued are still printed.
+pub(crate) fn stop() {
+    TRACER.store(0, Ordering::Relaxed);
+}
+
+pub(crate) fn is_on() -> bool {
+    let tracer = TRACER.load(Ordering::Relaxed);
+    tracer != 0 && tracer == process::id()
+}
+
+/// Lets a forked child continue its parent's trace, and print the inherited lines.
+pub(crate) fn continue_in_child() {
+    if TRACER.load(Ordering::Relaxed) != 0 {
+        start();
+    }
+}
+
+/// Discards the queued lines, after forking a child that prints them.
+pub(crate) fn leave_to_child() {
+    while take().is_some() {}
+}
+
+/// Traces a step.
+pub(crate) fn step(text: impl FnOnce() -> String) {
+    if is_on() {
+        queue::push(redact::names(text()));
+    }
+}
+
+/// Traces the `text` of a poll, unless its `question` has had the same `answer` the last time.
+pub(crate) fn change(question: impl Display, answer: impl Display, text: impl FnOnce() -> String) {
+    if !is_on() {
+        return;
+    }
+    let answer = answer.to_string();
+    let last = locked(&ANSWERS).insert(question.to_string(), answer.clone());
+    if last != Some(answer) {
+        step(text);
+    }
+}
+
+/// Like [`change`], for the success of a step that some stores repeat with every poll, such as connecting.
+pub(crate) fn success(question: impl Display, text: impl FnOnce() -> String) {
+    change(question, SUCCESS, text);
+}
+
+/// Like [`change`], for the failure of such a step. Errors that differ only in numbers, such as times, count as equal.
+pub(crate) fn failure(question: impl Display, error: impl Display) {
+    if is_on() {
+        let cause = cause(&error.to_string());
+        change(&question, cause.replace(char::is_numeric, ""), || format!("{question} failed: {cause}"));
+    }
+}
+
+/// Traces a request to the store that has failed. Each [`success`] is then traced again, to show a reconnection.
+pub(crate) fn failed_request(request: impl Display, error: impl Display, sent: BootInstant) {
+    step(|| {
+        locked(&ANSWERS).retain(|_, answer| answer != SUCCESS);
+        format!("{request} failed: {} ({})", cause(&error.to_string()), since(sent))
+    });
+}
+
+/// Formats the time since `began`, as in `0.4ms`, `250ms` or `4.1s`.
+pub(crate) fn since(began: BootInstant) -> String {
+    let time = BootInstant::now().since(began);
+    if time < Duration::from_millis(10) { format!("{:.1}ms", time.as_secs_f64() * 1000.0) } else { short(time) }
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
