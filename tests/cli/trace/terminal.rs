@@ -52,7 +52,9 @@ fn the_trace_waits_for_an_editor() {
     for ending in ["", "& fg"] {
         let fixture = Local::new();
         fixture.write("editor", EDITOR);
-        ["go", "go2", "go3", "fg"].iter().for_each(|name| fixture.fifo(name));
+        for name in ["go", "go2", "go3", "fg"] {
+            fixture.fifo(name);
+        }
         let terminal = Terminal::open(&fixture);
         let ending = ending.replace("fg", "read x < fg; fg");
         terminal.line(&format!(r#"sh -c 'echo $$ > rlock; exec "$R" run --trace -k job sh editor' {ending}"#));
