@@ -59,14 +59,23 @@ pub(crate) fn step(text: impl FnOnce() -> String) {
     }
 }
 
-/// Traces the `text` of a poll, unless its `question` has had the same `answer` the last time.
-pub(crate) fn change(question: impl Display, answer: impl Display, text: impl FnOnce() -> String) {
-    if !is_on() {
-        return;
+/// Notes the `answer` of a poll, and returns whether the trace is on and the `question` had another answer before.
+pub(crate) fn is_new(question: impl Display, answer: impl Display) -> bool {
+    is_on() && {
+        let answer = answer.to_string();
+        locked(&ANSWERS).insert(question.to_string(), answer.clone()) != Some(answer)
     }
-    let answer = answer.to_string();
-    let last = locked(&ANSWERS).insert(question.to_string(), answer.clone());
-    if last != Some(answer) {
+}
+
+/// Like [`is_new`], for a poll that has failed. Errors that differ only in numbers, such as times, count as equal.
+pub(crate) fn is_new_error(question: impl Display, error: impl Display) -> bool {
+    let words = || error.to_string().split(' ').filter(|word| !word.contains(char::is_numeric)).collect::<String>();
+    is_on() && is_new(question, words())
+}
+
+/// Traces the `text` of a poll if its `answer` is new.
+pub(crate) fn change(question: impl Display, answer: impl Display, text: impl FnOnce() -> String) {
+    if is_new(question, answer) {
         step(text);
     }
 }
@@ -76,11 +85,10 @@ pub(crate) fn success(question: impl Display, text: impl FnOnce() -> String) {
     change(question, SUCCESS, text);
 }
 
-/// Like [`change`], for the failure of such a step. Errors that differ only in numbers, such as times, count as equal.
+/// Like [`change`], for the failure of such a step.
 pub(crate) fn failure(question: impl Display, error: impl Display) {
-    if is_on() {
-        let cause = cause(&error.to_string());
-        change(&question, cause.replace(char::is_numeric, ""), || format!("{question} failed: {cause}"));
+    if is_new_error(&question, &error) {
+        step(|| format!("{question} failed: {}", cause(&error.to_string())));
     }
 }
 

@@ -1,12 +1,25 @@
 //! The trace of the requests that change a claim, on any store.
 
 use std::fmt::Display;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::claim::{AcquireResult, Op, OpResult, ReleaseResult, RenewResult, RevokeResult};
 use crate::clock::BootInstant;
 use crate::store::{Backend, OpRequest, Outcome, StoreError, StoreResult};
 use crate::text::short_ms;
 use crate::trace;
+
+/// Whether the run waits for a key. The renewals of the keys that it has meanwhile are part of that wait.
+static IS_WAITING: AtomicBool = AtomicBool::new(false);
+
+pub(crate) fn set_waiting(is_waiting: bool) {
+    IS_WAITING.store(is_waiting, Ordering::Relaxed);
+}
+
+/// The question under which the trace remembers what it has last said of the key `subject`.
+pub(crate) fn state_of(subject: &str) -> String {
+    format!("state of {subject}")
+}
 
 /// Sends `request`, and traces its answer. The caller traces a failure, as it does for any other request.
 pub(crate) fn apply(store: &mut dyn Backend, request: OpRequest<'_>, deadline: BootInstant) -> Outcome {
@@ -25,6 +38,12 @@ pub(super) fn result(subject: &str, op: &Op, result: &StoreResult<OpResult>, sen
         Op::Condemn { .. } => "revoking",
     };
     answer(subject, op, result, sent);
+    // An acquire request is a poll, which may fail in the same way for a whole grace or outage.
+    if let (Op::Ask(_), Err(error)) = (op, result)
+        && (*error == StoreError::Cancelled || !trace::is_new_error(state_of(subject), error))
+    {
+        return;
+    }
     failure(format_args!("{subject}: {request}"), result, sent);
 }
 
@@ -37,10 +56,15 @@ pub(crate) fn failure<T>(request: impl Display, result: &StoreResult<T>, sent: B
 }
 
 fn answer(subject: &str, op: &Op, result: &StoreResult<OpResult>, sent: BootInstant) {
+    let Ok(result) = result else { return };
+    let text = || format!("{subject}: {} ({})", describe(op, result), trace::since(sent));
     match result {
         // The run's reporter traces a wait, since it can describe the holders.
-        Ok(OpResult::Ask(AcquireResult::Waiting { .. })) | Err(_) => {}
-        Ok(result) => trace::step(|| format!("{subject}: {} ({})", describe(op, result), trace::since(sent))),
+        OpResult::Ask(AcquireResult::Waiting { .. }) => {}
+        OpResult::Renew(RenewResult::Renewed { restored: false, .. }) if IS_WAITING.load(Ordering::Relaxed) => {
+            trace::success(format_args!("renewal of {subject}"), text);
+        }
+        _ => trace::step(text),
     }
 }
 
@@ -58,7 +82,7 @@ fn describe(op: &Op, result: &OpResult) -> String {
         OpResult::Ask(AcquireResult::Gone) => "removed from the queue".into(),
         OpResult::Renew(RenewResult::Renewed { left_ms, restored }) => match op {
             Op::Finish { .. } => format!("kept for another {} (--hold-at-least)", lease(left_ms)),
-            _ if restored => format!("restored for {}, after the store had lost the lock", lease(left_ms)),
+            _ if restored => format!("restored for {}, after an expiry or a loss of data", lease(left_ms)),
             _ => format!("renewed for {}", lease(left_ms)),
         },
         OpResult::Renew(RenewResult::Condemned) => "not renewed, because of a force-release".into(),

@@ -48,7 +48,7 @@ pub(crate) fn end_trace() {
     while !has_thread && has_room() {
         let Some(lines) = trace::take() else { return };
         for line in lines {
-            LineWriter::on_stderr().perform(Job::Line(line));
+            LineWriter::on_stderr().trace_line(&line);
         }
     }
 }

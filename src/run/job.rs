@@ -14,7 +14,7 @@ use nix::unistd::Pid;
 use self::trace::{CommandTrace, TREE};
 use super::events::Input;
 use super::supervisor::Supervisor;
-use crate::child::{self, ChildStatus, Program, StoppedServices, Survivor, Tree};
+use crate::child::{self, Program, StoppedServices, Survivor, Tree};
 use crate::clock::BootInstant;
 use crate::keeper::{self, Keeper, KeeperEvent};
 use crate::signal::{self, Received, Signals};
@@ -121,6 +121,7 @@ impl Job {
         self.mark_suspended(self.first.is_some());
         let is_due = self.first.is_none() || self.is_first_stopped(supervisor);
         if is_due {
+            crate::trace::step(|| format!("suspending rlock with {}", signal::name(number)));
             before_stop();
             signal::stop_self(number);
             self.has_resumed = self.first.is_some();
@@ -163,9 +164,8 @@ impl Job {
         if is_first_kill && self.killed_at.get().is_some() {
             self.trace.on_sent(libc::SIGKILL, TREE);
         }
-        // After a kill, rlock does not wait for the keeper to report the command's end.
-        if survivors.is_empty() && self.killed_at().is_some() {
-            self.trace.on_ended(ChildStatus::Signal(libc::SIGKILL));
+        if let Some(first) = self.first {
+            self.trace.check_end(first);
         }
         survivors
     }

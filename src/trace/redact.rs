@@ -49,7 +49,8 @@ pub(crate) fn cause(message: &str) -> String {
 fn without_advice(message: &str) -> &str {
     let is_unquoted = |at: &usize| message[..*at].matches('`').count().is_multiple_of(2);
     let starts = ["; ", " (see: "].into_iter().flat_map(|mark| message.match_indices(mark)).map(|(at, _)| at);
-    &message[..starts.filter(is_unquoted).min().unwrap_or(message.len())]
+    let cause = &message[..starts.filter(is_unquoted).min().unwrap_or(message.len())];
+    cause.rsplit_once(" (").filter(|(_, rest)| !rest.contains([')', '`'])).map_or(cause, |(before, _)| before)
 }
 
 /// Replaces `user` where it is a word of its own, and not part of a key, a path or an address.
@@ -102,6 +103,7 @@ mod tests {
     #[test]
     fn advice_is_cut() {
         assert_eq!(without_advice("`a; b` is held by x; not run (see: rlock inspect)"), "`a; b` is held by x");
+        assert_eq!(without_advice("no vote for 2m (wait; or do that)"), "no vote for 2m");
         assert_eq!(without_advice("`a`: removed (see: rlock inspect --url redis://u@h a)"), "`a`: removed");
     }
 }

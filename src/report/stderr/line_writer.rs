@@ -122,8 +122,14 @@ impl<W: Write> LineWriter<W> {
     fn print_trace(&mut self) {
         while self.due > 0 && self.held.is_none() && !self.modes.as_ref().is_some_and(StderrModes::are_changed) {
             self.due -= 1;
-            trace::take().into_iter().flatten().for_each(|line| self.line(&line));
+            trace::take().into_iter().flatten().for_each(|line| self.trace_line(&line));
         }
+    }
+
+    /// Prints a line of the trace. It has no colour, so that `--keep-stderr` knows it whichever terminal it has passed.
+    pub(super) fn trace_line(&mut self, line: &str) {
+        self.write(&format!("{PREFIX}{line}\n"));
+        self.is_live = false;
     }
 
     fn line(&mut self, line: &str) {

@@ -3,8 +3,11 @@
 use std::cell::Cell;
 use std::fmt::Display;
 
+use nix::unistd::Pid;
+
 use crate::child::{ChildStatus, Program};
 use crate::keeper::KeeperEvent;
+use crate::sys::proc::Stat;
 use crate::{signal, sys, trace};
 
 /// The target of a signal to the whole process tree.
@@ -49,8 +52,19 @@ impl CommandTrace {
         trace::step(|| format!("sent {} to {target}", signal::name(number)));
     }
 
-    /// Traces the end of the command's first process, once.
-    pub(super) fn on_ended(&self, status: ChildStatus) {
+    /// Traces the end of the process `first` if it is dead. After a kill, rlock does not wait for the keeper's event.
+    pub(super) fn check_end(&self, first: Pid) {
+        let Some(stat) = trace::is_on().then(|| Stat::of(first)).flatten().filter(Stat::is_dead) else { return };
+        match stat.exit_status {
+            // The kernel also shows 0 in place of a status that it hides.
+            0 => self.step(|name| format!("{name} has ended")),
+            status if libc::WIFSIGNALED(status) => self.on_ended(ChildStatus::Signal(libc::WTERMSIG(status))),
+            status => self.on_ended(ChildStatus::Code(libc::WEXITSTATUS(status))),
+        }
+        self.is_running.set(false);
+    }
+
+    fn on_ended(&self, status: ChildStatus) {
         self.step(|name| match status {
             ChildStatus::Code(code) => format!("{name} exited with {code}"),
             ChildStatus::Signal(number) => {

@@ -7,6 +7,7 @@ use crate::clock::BootInstant;
 use crate::history::LogEntry;
 use crate::history::timetable::Timetable;
 use crate::lock::message::AcquireFailure;
+use crate::lock::traced;
 use crate::report::{Deadlock, HolderView, Notice, Owner, RunNotice, trace_status};
 use crate::run::context::RunContext;
 use crate::run::members::Level;
@@ -43,6 +44,7 @@ impl Reporter {
         if let Some(warning) = self.wait_warning.take() {
             self.warning(&warning);
         }
+        traced::set_waiting(true);
         trace_status(&context.members[self.subject].subject(), &held, Some(position));
         self.progress.queued(self.key(context), context.began, position, held);
     }
@@ -80,6 +82,7 @@ impl Reporter {
 
     pub(in crate::run) fn granted(&mut self, context: &RunContext<'_>) {
         self.record_claims(context);
+        traced::set_waiting(false);
         self.trace_adoptions();
         self.progress.end();
         if let Some(claim) = self.report.claims.iter().find(|claim| claim.adopted)

@@ -113,6 +113,8 @@ pub(crate) struct Stat {
     pub(crate) ignored: u64,
     /// The signals up to 31 that have a handler, one bit each.
     pub(crate) caught: u64,
+    /// A dead process's status, as `waitpid` would give it. It is 0 for a process that we may not inspect.
+    pub(crate) exit_status: i32,
 }
 
 impl Stat {
@@ -121,7 +123,7 @@ impl Stat {
     }
 
     /// Parses `pid (comm) state parent group session …`. The terminal is field 7, the flags 9, the thread count 20, the
-    /// start 22, the ignored and the caught signals 33 and 34; `comm` may contain any byte.
+    /// start 22, the ignored and the caught signals 33 and 34, the exit status 52; `comm` may contain any byte.
     fn parse(text: &[u8]) -> Option<Self> {
         let open = text.iter().position(|byte| *byte == b'(')?;
         let close = text.iter().rposition(|byte| *byte == b')')?;
@@ -138,7 +140,22 @@ impl Stat {
         let threads = fields.nth(10)?.parse().ok()?;
         let [started, ignored, caught] =
             [1, 10, 0].map(|skipped| fields.nth(skipped).and_then(|field| field.parse().ok()).unwrap_or_default());
-        Some(Self { pid, comm, state, flags, parent, group, session, has_terminal, threads, started, ignored, caught })
+        let exit_status = fields.nth(17).and_then(|field| field.parse().ok()).unwrap_or_default();
+        Some(Self {
+            pid,
+            comm,
+            state,
+            flags,
+            parent,
+            group,
+            session,
+            has_terminal,
+            threads,
+            started,
+            ignored,
+            caught,
+            exit_status,
+        })
     }
 
     /// Whether the process has not called exec since its fork, like a subshell.

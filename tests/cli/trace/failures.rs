@@ -5,12 +5,23 @@ use super::{Local, Traced, assert_steps, steps};
 #[test]
 fn each_failed_request_has_its_error() {
     let url = format!("redis://localhost:{}", free_port());
-    for line in ["run -k job true", "inspect job"] {
+    // A waiter's polls appear only when their answer changes.
+    for (line, is_repeated) in [("run -k job true", false), ("inspect job", true)] {
         let args = format!("--trace -qq --store-timeout=3s --url={url} {line}");
         let stderr = Local::new().rlock(args.split(' ')).done().code(69).stderr;
         let failed = format!(" failed: {url} cannot be reached: Connection refused");
-        assert_steps(&stderr, &["from --url", "looked up localhost in ", &failed, &failed]);
+        assert_steps(&stderr, &["from --url", "looked up localhost in ", &failed]);
+        let count = stderr.lines().filter(|line| line.contains(&failed) && !line.contains("releasing")).count();
+        assert_eq!(count > 1, is_repeated, "{stderr}");
     }
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn a_grace_takes_one_line() {
+    let fixture = Fixture::single();
+    let stderr = fixture.run("job", &["--trace", "-q", "--recovery-grace=8s", "true"]).done().code(0).stderr;
+    assert_eq!(stderr.matches("has just started").count(), 1, "{stderr}");
 }
 
 #[test]

@@ -5,6 +5,7 @@ use super::{Local, assert_steps};
 /// Prints an error in two parts. Between and after them, nested runs trace far more than `--keep-stderr` keeps.
 const SCRIPT: &str = r#"nested() { for i in $(seq 12); do "$R" run --trace -k other true; done; }
     seq 1000 >&2; printf 'disk ' >&2; nested; echo full >&2; nested
+    TERM=xterm script -qec '"$R" run --trace -k other true' /dev/null >&2
     yes 'rlock: 02:30:14.022 job: renewed for 30s (0.6ms)' | head -n 5000 >&2; exit 2"#;
 
 #[test]

@@ -93,14 +93,40 @@ fn it_says_who_has_killed_the_command() {
 }
 
 #[test]
-fn a_signal_of_the_keeper_counts_as_sent_by_rlock() {
+fn a_command_that_the_keeper_has_stopped_shows_its_real_end() {
     let fixture = Local::new();
-    let holder = Traced::start(fixture.run("job", &["--ttl=6s", "-c", "echo $$ > pid; exec sleep 600"]));
-    let command = fixture.written("pid");
-    send(&holder.pid(), Signal::SIGSTOP);
-    kit::dies(&command);
-    send(&holder.pid(), Signal::SIGCONT);
-    assert_steps(&holder.done(Some(79)), &["from the process that guards them", "which rlock sent"]);
+    let endings =
+        [("exec sleep 600", "by SIGTERM, which rlock sent"), ("trap 'exit 3' TERM; sleep 600", "exited with 3")];
+    let holders = endings.map(|(line, ending)| {
+        let key = line.len().to_string();
+        let holder = Traced::start(fixture.run(&key, &["--ttl=6s", "-c", &format!("echo $$ > {key}; {line}")]));
+        let command = fixture.written(&key);
+        send(&holder.pid(), Signal::SIGSTOP);
+        (holder, command, ending)
+    });
+    for (holder, command, ending) in holders {
+        kit::dies(&command);
+        until("its lease has expired", || fixture.keys().is_empty());
+        send(&holder.pid(), Signal::SIGCONT);
+        assert_steps(&holder.done(Some(79)), &["from the process that guards them", ending]);
+    }
+}
+
+#[test]
+#[ignore = "slow: takes 8 s"]
+fn a_wait_for_a_further_key_shows_one_renewal() {
+    let fixture = Local::new();
+    let _holder = fixture.holder_until_go(&[]);
+    let waiter = Traced::start(fixture.run("first", &["-k", "job", "--ttl=6s", "sleep", "600"]));
+    waiter.shows("job: waiting");
+    for _ in 0..3 {
+        let until_ms = fixture.held("first").until_ms;
+        until("the first key is renewed", || fixture.held("first").until_ms > until_ms + 1000);
+    }
+    assert_eq!(waiter.output().matches("first: renewed").count(), 1, "{}", waiter.output());
+
+    fixture.go();
+    until("a running command shows each renewal", || waiter.output().matches("first: renewed").count() > 2);
 }
 
 #[test]

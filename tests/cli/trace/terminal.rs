@@ -36,7 +36,7 @@ fn verbose_traces_only_a_run_in_the_foreground() {
         (r#"set -m; "$R" run -v -k job true & wait"#, false),
         (r#""$R" inspect -v --json job; true"#, false),
     ] {
-        let output = raw(&fixture, &format!("export NO_COLOR=1; {line}"), 0);
+        let output = raw(&fixture, line, 0);
         assert_eq!(!steps(&output).is_empty(), is_traced, "{line}: {output}");
     }
 }
@@ -75,7 +75,7 @@ fn the_trace_waits_for_an_editor() {
 
 #[test]
 fn modes_that_stay_changed_lose_no_line() {
-    let output = raw(&Local::new(), r#"NO_COLOR=1 "$R" run -v -k job stty -echo"#, 0);
+    let output = raw(&Local::new(), r#""$R" run -v -k job stty -echo"#, 0);
     assert_steps(&output, &["started stty", "stty exited with 0", "job: released"]);
 }
 
@@ -87,6 +87,7 @@ fn in_the_background_it_prints_beside_the_prompt() {
     terminal.line(r#""$R" run --trace -k job --ttl 6s sleep 600"#);
     terminal.shows("started sleep");
     terminal.key("C-z");
+    terminal.shows("suspending rlock with SIGTSTP");
     terminal.shows("Stopped");
     terminal.line("bg; clear; echo prompt$?");
     terminal.shows("prompt0");
