@@ -19,7 +19,7 @@ pub struct LockArgs {
     /// Do not wait: exit 75 if the lock is held
     #[arg(short, long, visible_alias = "nb", alias = "nonblocking", conflicts_with = "wait")]
     pub nonblock: bool,
-    /// Wait at most this long for the lock, then exit 75 [default: forever]
+    /// Exit 75 after waiting this long [default: forever]
     #[arg(short, long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true, visible_alias = "timeout")]
     pub wait: Option<String>,
     /// How often to log a wait if stderr is not a terminal [default: after 1, 2 and 4 minutes, then every 5]

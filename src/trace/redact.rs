@@ -53,7 +53,8 @@ fn without_advice(message: &str) -> &str {
     cause.rsplit_once(" (").filter(|(_, rest)| !rest.contains([')', '`'])).map_or(cause, |(before, _)| before)
 }
 
-/// Replaces `user` where it is a word of its own, and not part of a key, a path or an address.
+/// Replaces `user` where it is a word of its own, and not part of a key, a path or an address. A long name is
+/// replaced anywhere.
 fn without_user(message: &str, user: &str) -> String {
     let mut shown = String::new();
     let mut rest = message;
@@ -66,7 +67,7 @@ fn without_user(message: &str, user: &str) -> String {
         let is_joined = shown.ends_with(|c: char| c.is_ascii_graphic() && !matches!(c, '"' | '\''))
             || after.starts_with(|c: char| c.is_ascii_alphanumeric() || matches!(c, '@' | '-' | '_'))
             || after.starts_with("://");
-        shown.push_str(if is_joined { name } else { PLACEHOLDER });
+        shown.push_str(if is_joined && name.len() < DISTINCT_BYTES { name } else { PLACEHOLDER });
         rest = after;
     }
     shown + rest

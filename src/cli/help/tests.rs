@@ -99,7 +99,8 @@ fn a_subcommand_shows_only_the_global_options_that_affect_it() {
         let help = help(name, "--help");
         for arg in subcommand(name).get_arguments().filter(|arg| arg.is_global_set()) {
             let id = arg.get_id().as_str();
-            let is_expected = has_store && STORE.contains(&id) || others.split(' ').any(|other| other == id);
+            let is_usual = has_store && STORE.contains(&id) || id == "trace" && name != "completions";
+            let is_expected = is_usual || others.split(' ').any(|other| other == id);
             assert_eq!(!arg.is_hide_set(), is_expected, "{name}: {id}");
             let start = arg.get_short().map_or("    ".into(), |short| format!("-{short}, "));
             let is_listed = help.contains(&format!("\n  {start}--{}", arg.get_long().unwrap()));

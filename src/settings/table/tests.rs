@@ -53,7 +53,7 @@ fn the_settings_are_the_long_options_that_can_have_a_default() {
         arguments.filter_map(clap::Arg::get_long).collect::<Vec<_>>()
     };
     let mut wanted = options_of("run");
-    wanted.retain(|name| !PER_RUN.contains(name) && !["config", "key", "unset"].contains(name));
+    wanted.retain(|name| !PER_RUN.contains(name) && !["config", "key", "trace", "unset"].contains(name));
     wanted.push("accept");
     wanted.sort_unstable();
     assert_eq!(SETTINGS.iter().map(|setting| setting.name).collect::<Vec<_>>(), wanted);

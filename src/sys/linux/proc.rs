@@ -122,8 +122,8 @@ impl Stat {
         Self::parse(&fs::read(format!("/proc/{pid}/stat")).ok()?)
     }
 
-    /// Parses `pid (comm) state parent group session …`. The terminal is field 7, the flags 9, the thread count 20, the
-    /// start 22, the ignored and the caught signals 33 and 34, the exit status 52; `comm` may contain any byte.
+    /// Parses `pid (comm) state parent group session …`. The terminal is field 7, the flags 9, the thread count 20,
+    /// the start 22, the ignored and the caught signals 33 and 34, the exit status 52; `comm` may contain any byte.
     fn parse(text: &[u8]) -> Option<Self> {
         let open = text.iter().position(|byte| *byte == b'(')?;
         let close = text.iter().rposition(|byte| *byte == b')')?;
