@@ -17,6 +17,7 @@ pub(crate) mod due;
 pub(crate) mod expectation;
 pub(crate) mod jobs;
 mod join;
+mod loss;
 mod outlived;
 mod resolution;
 mod span;
@@ -32,6 +33,7 @@ use serde_json::json;
 pub(crate) use self::dismissal::RetiredItems;
 use self::due::Due;
 use self::jobs::JobSchedule;
+pub(crate) use self::loss::LeaseEnd;
 pub(crate) use self::resolution::ResolutionTimes;
 pub(crate) use self::span::Span;
 pub use self::totals::{BUCKETS_MS, Histogram, Totals};
@@ -61,12 +63,13 @@ const DUE: &str = "due";
 const EARLIER: &str = "earlier";
 const ENDS: &str = "ends";
 const KILLED_LATE_MS: &str = "killed_late_ms";
+const LOSS: &str = "loss";
 const MARKED: &str = "marked";
 const RELEASED_BY: &str = "released_by";
 const SIGNAL: &str = "signal";
 const STDERR: &str = "stderr";
-const ADDED_FIELDS: [&str; 11] =
-    [ATTEMPTS_LEFT, CAUSE, COMMAND_CODE, DUE, EARLIER, ENDS, KILLED_LATE_MS, MARKED, RELEASED_BY, SIGNAL, STDERR];
+const ADDED_FIELDS: [&str; 12] =
+    [ATTEMPTS_LEFT, CAUSE, COMMAND_CODE, DUE, EARLIER, ENDS, KILLED_LATE_MS, LOSS, MARKED, RELEASED_BY, SIGNAL, STDERR];
 
 /// How much of a log is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -313,6 +316,15 @@ impl LogEntry {
 
     pub(crate) fn with_killed_late_ms(self, late_ms: Option<u64>) -> Self {
         self.with_field(KILLED_LATE_MS, late_ms)
+    }
+
+    /// The kind of reason for which the run lost its lease. It is a phrase, since earlier releases print it as it is.
+    pub(crate) fn loss(&self) -> Option<&str> {
+        self.field(LOSS)
+    }
+
+    pub(crate) fn with_loss(self, reason: Option<&str>) -> Self {
+        if self.reports_loss() { self.with_field(LOSS, reason) } else { self }
     }
 
     /// The metadata of the `release` call, if it ran on another host than the `acquire`.

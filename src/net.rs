@@ -2,6 +2,7 @@
 
 pub(crate) mod background;
 pub mod cancel;
+pub(crate) mod connect_time;
 pub(crate) mod dial;
 pub(crate) mod extended_wait;
 pub mod http;

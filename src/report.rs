@@ -34,6 +34,7 @@ use crate::child::Program;
 use crate::exit::{Error, Exit, ExitKind};
 
 pub use doctor::{DoctorView, TimelineView};
+pub(crate) use failure::{Explanation, FORCE_RELEASED};
 pub(crate) use keyboard::Keyboard;
 pub use notice::claim::{ClaimNotice, Deadlock};
 pub use notice::force_release::ForceReleaseNotice;

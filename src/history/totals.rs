@@ -126,6 +126,9 @@ pub struct Totals {
     /// `jobs` stale.
     #[serde(skip_serializing_if = "Option::is_none")]
     jobs_success_ms: Option<u64>,
+    /// Whether the store keeps its log apart from its locks, so that the log does not know a lease's last renewal.
+    #[serde(skip)]
+    pub(crate) omits_renewals: bool,
 }
 
 impl Totals {

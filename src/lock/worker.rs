@@ -343,8 +343,9 @@ impl StoreWorker {
         self.outbox.send(WorkerMessage::UnprovenReclaim);
         let what =
             format!("`{}`: {} had lost the lock, and it was taken again", self.claims[at].key, self.store.name());
+        let causes = "somebody deleted it, or the server restarted, failed over or evicted it";
         let doctor = suggestion::command("doctor", &[]);
-        let warning = format!("{what}; another run may have held it meanwhile (see: {doctor})");
+        let warning = format!("{what}; another run may have held it meanwhile; {causes} (see: {doctor})");
         self.outbox.warn(self.claims[at].member, Some(warning));
     }
 

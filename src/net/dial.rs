@@ -15,9 +15,9 @@ use nix::poll::PollFlags;
 use socket2::{Domain, SockAddr, Socket, Type};
 
 use super::cancel::Cancel;
-use super::extended_wait;
 use super::loader::{LoadFailure, Loader};
 use super::stream::{Abort, Stream, ready};
+use super::{connect_time, extended_wait};
 use crate::clock::BootInstant;
 use crate::{sys, trace};
 
@@ -97,6 +97,7 @@ impl Dialer {
         let step = format!("connecting to {}", self.endpoint);
         match &stream {
             Ok(stream) => {
+                connect_time::SOCKET.note(began);
                 trace::success(step, || format!("connected to {} in {}", stream.peer_name(), trace::since(began)));
             }
             Err(error) if Abort::of(error) == Some(Abort::Cancelled) => {}
@@ -143,6 +144,7 @@ fn traced_look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     let began = BootInstant::now();
     let step = format!("looking up {host}");
     let found = look_up(host, port).inspect_err(|error| trace::failure(&step, error))?;
+    connect_time::LOOK_UP.note(began);
 
     let addresses: BTreeSet<_> = found.iter().map(|address| address.ip().to_string()).collect();
     let addresses = Vec::from_iter(addresses).join(", ");

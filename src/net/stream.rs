@@ -70,6 +70,9 @@ impl Stream {
     pub(crate) fn handshake(&mut self, deadline: BootInstant) -> io::Result<()> {
         self.set_deadline(deadline);
         let result = self.complete_handshake();
+        if let Some(tls) = self.tls.as_ref().filter(|_| result.is_ok()) {
+            tls.borrow().note_handshake_time();
+        }
         if let Some(tls) = self.tls.as_ref().filter(|_| trace::is_on() && self.aborted.is_none()) {
             tls.borrow().trace_handshake(&self.peer_name(), &result);
         }

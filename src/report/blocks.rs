@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::Owner;
 use super::job::{self, ADD_OPTIONS};
-use super::phrases::{MOST_SHOWN, and_more, brief_id, held_by};
+use super::phrases::{MOST_SHOWN, and_more, brief_id, held_by, now_advice};
 use crate::clock::ms;
 use crate::history::History;
 use crate::key::Key;
@@ -103,7 +103,8 @@ impl Blocks<'_> {
             return Some(self.view(BlockKind::Foreign, shown(&found.what, MOST_SHOWN), status.left(), command));
         }
         if !status.is_free() {
-            return Some(self.view(BlockKind::Holder, held_by(status), status.left(), self.release().or(force(""))));
+            let view = self.view(BlockKind::Holder, held_by(status), status.left(), self.release().or(force("")));
+            return Some(BlockView { note: self.after_revocation(&view), ..view });
         }
         let first = status.queue.first()?;
         let reason = "later runs: the first waiter keeps its place while it responds".into();
@@ -115,6 +116,17 @@ impl Blocks<'_> {
         ))
     }
 
+    /// Says how the `block` of the holders ends, if all of them were told to stop and force-release would only wait.
+    fn after_revocation(&self, block: &BlockView) -> Option<String> {
+        let KeyStatus { holders, condemned, .. } = self.status;
+        if self.release().is_some() || !holders.iter().all(|held| condemned.contains(&held.id)) {
+            return None;
+        }
+        let advice = now_advice(holders.iter().map(|held| Owner::from_members(&held.record)));
+        let left = short_ms(block.left_ms?);
+        Some(format!("the key will be free in {left} at the latest, at {}; {advice}", block.until_at.as_ref()?))
+    }
+
     /// The command that ends a freeze from any host, unless a run has adopted its claim.
     fn release(&self) -> Option<String> {
         let [held] = &self.status.holders[..] else { return None };
@@ -123,13 +135,15 @@ impl Blocks<'_> {
             .then(|| suggestion::command("release", &[&claim]))
     }
 
-    pub(crate) fn obstacle(&self, obstacle: &Obstacle) -> BlockView {
+    /// Describes an obstacle that concerns the key. The key's view shows a replica as a fact about the store.
+    pub(crate) fn obstacle(&self, obstacle: &Obstacle) -> Option<BlockView> {
         let grace = |left| {
             let reason =
                 "new runs: the server has just started, been promoted or lost data, and holders may still run".into();
             self.view(BlockKind::Grace, reason, Some(left), Some(self.run_with("--recovery-grace=0")))
         };
-        match obstacle {
+        Some(match obstacle {
+            Obstacle::Replica => return None,
             Obstacle::Grace(left) => grace(*left),
             Obstacle::PendingGrace(left) => BlockView { until_at: None, ..grace(*left) },
             Obstacle::SitOut(left) => {
@@ -141,7 +155,7 @@ impl Blocks<'_> {
                 let reason = format!("--supersede below build {} of {}", owner.build.unwrap_or(0), owner.shown());
                 self.view(BlockKind::Build, reason, *left, Some(self.run_with("--supersede=N --again")))
             }
-        }
+        })
     }
 
     /// Describes the `--once` IDs that are done or, if `done` is false, that have attempts without a success. Ignores

@@ -31,6 +31,11 @@ pub struct DoctorView {
     complete: bool,
     /// Its servers, or its directory.
     nodes: Vec<NodeView>,
+    /// The time to connect in microseconds: the slowest name look-up, connection and TLS handshake, added up. It is
+    /// null for the local store.
+    connect_us: Option<u64>,
+    #[serde(skip)]
+    connect_steps: Vec<(&'static str, u64)>,
     /// The problems, then the notes.
     findings: Vec<FindingView>,
     /// What happens when renewals fail, counted from the last one that succeeded.
@@ -138,6 +143,12 @@ fn tenths(time_ms: u64) -> String {
     if all > 0 && all.is_multiple_of(600) { large } else { format!("{large}{}{fraction}s", all % 600 / 10) }
 }
 
+/// Formats a time to a hundredth of a millisecond, unless it is a second or more.
+fn precise(time_us: u64) -> String {
+    let millis = time_us / 1000;
+    if millis < 1000 { format!("{millis}.{:02}ms", time_us % 1000 / 10) } else { short_ms(millis) }
+}
+
 impl DoctorView {
     /// Builds the view of `report`, with its texts escaped and truncated.
     pub fn new(store: String, report: &DoctorReport, timeline: TimelineView) -> Self {
@@ -145,7 +156,30 @@ impl DoctorView {
         let safe = complete && !report.findings.iter().any(|finding| finding.is_problem);
         let nodes = report.nodes.iter().map(NodeView::new).collect();
         let findings = report.findings.iter().map(FindingView::new).collect();
-        Self { v: 1, store, safe, complete, nodes, findings, timeline, settings: Vec::new(), accepted: Vec::new() }
+        Self {
+            v: 1,
+            store,
+            safe,
+            complete,
+            nodes,
+            connect_us: None,
+            connect_steps: Vec::new(),
+            findings,
+            timeline,
+            settings: Vec::new(),
+            accepted: Vec::new(),
+        }
+    }
+
+    /// Adds the `steps` of connecting, each with its name and its time in microseconds.
+    pub(crate) fn with_connect_time(self, steps: Vec<(&'static str, u64)>) -> Self {
+        let connect_us = steps.iter().map(|(_, time_us)| *time_us).reduce(u64::saturating_add);
+        Self { connect_us, connect_steps: steps, ..self }
+    }
+
+    fn connect_text(&self) -> Option<String> {
+        let steps: Vec<_> = self.connect_steps.iter().map(|(name, us)| format!("{name} {}", precise(*us))).collect();
+        Some(format!("Time to connect: {} ({})\n", precise(self.connect_us?), steps.join(", ")))
     }
 
     pub(crate) fn with_settings(self, settings: &[[String; 3]]) -> Self {
@@ -197,6 +231,7 @@ impl DoctorView {
             count => format!("{count} problems"),
         };
         let mut parts: Vec<_> = self.nodes.iter().map(NodeView::text).collect();
+        parts.extend(self.connect_text());
         parts.extend((!self.settings.is_empty()).then(|| self.settings_text()));
         parts.extend(with_timeline.then(|| self.timeline.text()));
         parts.extend(self.findings.iter().map(|finding| finding.text(self.nodes.len())));
@@ -223,7 +258,7 @@ impl NodeView {
     }
 
     fn text(&self) -> String {
-        let round_trip = self.round_trip_us.map(|us| format!("{}.{:02}ms", us / 1000, us % 1000 / 10));
+        let round_trip = self.round_trip_us.map(precise);
         let mut rows = vec![("round trip", round_trip.unwrap_or("no answer".into()))];
         rows.extend(self.clock_ahead_ms.map(|ahead| match ahead {
             -1..=1 => ("clock", "same as this host's".into()),
@@ -232,6 +267,7 @@ impl NodeView {
         }));
         rows.extend(self.facts.0.iter().map(|(name, value)| match (name.strip_suffix("_bytes"), value) {
             (Some(name), _) => (name, size(value.as_u64().unwrap_or_default())),
+            _ if *name == "uptime_ms" => ("up for", short_ms(value.as_u64().unwrap_or_default())),
             (_, Value::Bool(is_on)) => (*name, if *is_on { "yes" } else { "no" }.into()),
             (_, Value::String(text)) => (*name, text.clone()),
             _ => (*name, value.to_string()),

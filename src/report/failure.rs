@@ -1,7 +1,9 @@
 //! Says how and where a run has failed, in one line.
 
+mod explanation;
 mod reason;
 
+pub(crate) use self::explanation::{Explanation, FORCE_RELEASED};
 use super::phrases::brief_id;
 use super::{Owner, revoked_by};
 use crate::exit::ExitKind;
@@ -21,21 +23,33 @@ pub(super) fn host(owner: Owner) -> String {
 
 /// Describes a failed `run` of `log`, as in `exit 2 on web3: No space left on device`.
 pub(super) fn cause(run: &LogEntry, log: &History) -> String {
-    with_remark(run, log, "")
+    text(run, log, Explanation::of(run, log), "")
 }
 
 /// Like [`cause`], but also says if the run's ID has no attempts left.
 pub(super) fn describe(run: &LogEntry, log: &History) -> String {
+    text(run, log, Explanation::of(run, log), &attempts_remark(run, log))
+}
+
+/// Like [`describe`], for a metric's label. Alert rules match its words, so it has no [`Explanation`].
+pub(super) fn label(run: &LogEntry, log: &History) -> String {
+    text(run, log, None, &attempts_remark(run, log))
+}
+
+fn attempts_remark(run: &LogEntry, log: &History) -> String {
     let owner = Owner::from_members(&run.record);
     let id = owner.once.as_deref().filter(|id| attempts_left(log, id, &run.line()) == Some(0));
     let id = id.map(|id| brief_id(StoredId { id, name: owner.once_name.as_deref(), keys: None }));
-    with_remark(run, log, &id.map(|id| format!(", no attempts left for {id}")).unwrap_or_default())
+    id.map(|id| format!(", no attempts left for {id}")).unwrap_or_default()
 }
 
-fn with_remark(run: &LogEntry, log: &History, remark: &str) -> String {
-    let start = format!("{} on {}", how(run), host(Owner::from_members(&run.record)));
+fn text(run: &LogEntry, log: &History, explanation: Option<Explanation>, remark: &str) -> String {
+    let host = host(Owner::from_members(&run.record));
+    let is_revoked =
+        run.result == Some(RunResult::ForceReleased) || explanation.as_ref().is_some_and(Explanation::is_force_release);
+    let start = explanation.map_or_else(|| format!("{} on {host}", how(run)), |explanation| explanation.on(&host));
     match revoked_by(run).or_else(|| revoked_by(log.revocation(run.id?)?)) {
-        Some(by) if run.result == Some(RunResult::ForceReleased) => format!("{start} {by}{remark}"),
+        Some(by) if is_revoked => format!("{start} {by}{remark}"),
         _ => format!("{start}{remark}{}", stderr_summary(run, log).unwrap_or_default()),
     }
 }

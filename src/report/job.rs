@@ -19,7 +19,7 @@ use super::{HolderView, KeyView, and_more};
 use crate::claim::Limit;
 use crate::exit::Error;
 use crate::health::{Health, JobState};
-use crate::history::{History, LogEntry, LogEvent, RECENT_RUNS, RunResult};
+use crate::history::{History, LogEntry, LogEvent, RECENT_RUNS, RunResult, RunVerdict};
 use crate::once::JobRecord;
 use crate::once::job::StoredId;
 use crate::settings::Configured;
@@ -85,8 +85,7 @@ pub(crate) struct JobView {
 /// A job's values for the metrics. Times are milliseconds since 1970.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Gauges {
-    /// The part of the DETAIL column of `status` that explains the job's state. For a problem, it does not change as
-    /// time passes.
+    /// A short reason for the job's state. For a problem, it does not change as time passes.
     pub(crate) reason: String,
     /// Whether the key's log was read.
     pub(crate) has_log: bool,
@@ -118,7 +117,7 @@ impl JobView {
         let Texts { detail, row, notes, advice } = Texts::new(&adviser, &problems, &still_due, &reason, holder);
         let open_since_ms = still_due.iter().filter_map(|open| Some(open.period.as_ref()?.start_ms()));
         let gauges = Gauges {
-            reason,
+            reason: problems.first().map_or(reason, |problem| detail::label(problem, log)),
             has_log: true,
             failed_ms: failures.first().map(|failure| failure.run.at_ms),
             overdue_ms: deadline.map(|deadline| deadline.overdue_at_ms),
@@ -221,9 +220,10 @@ fn recent_results(log: &History) -> Vec<RunResult> {
     older.iter().copied().chain(logged.iter().filter_map(|run| run.result)).collect()
 }
 
-/// Describes an unresolved failure in `log`, if any, as in `exit 2 on web3: No space left on device`.
-pub(crate) fn failure(log: &History) -> Option<String> {
-    Some(describe(&log.totals.failures().pop()?, log))
+/// Describes the last unresolved failure in `log`, if any, as in `3h ago: exit 2 on web3: No space left on device`.
+pub(crate) fn last_failure(log: &History) -> Option<String> {
+    let run = log.totals.failures().pop()?;
+    Some(format!("{} ago: {}", short_ms(log.now_ms.saturating_sub(log.happened_ms(&run))), describe(&run, log)))
 }
 
 fn in_use(lock: &KeyView, log: &History) -> Option<String> {
@@ -252,5 +252,16 @@ fn running(holder: &HolderView, count: usize, log: &History) -> String {
     let usually = lengths.get(lengths.len() / 2).map(|median| format!(", usually {}", short_ms(*median)));
     let stalled = holder.not_renewed_ms.map(|since| format!(", not renewed for {}", short_ms(since)));
     let who = host(holder.who.clone()) + &and_more(count - 1);
-    format!("on {who} for {}{}", short_ms(holder.held_ms), stalled.or(usually).unwrap_or_default())
+    let skipped = skips_since(log.now_ms.saturating_sub(holder.held_ms), log);
+    format!("on {who} for {}{}{skipped}", short_ms(holder.held_ms), stalled.or(usually).unwrap_or_default())
+}
+
+/// Says how many runs have found the key busy since `since_ms`. `log` may lack the oldest of them.
+fn skips_since(since_ms: u64, log: &History) -> String {
+    let is_busy = |entry: &&LogEntry| entry.verdict() == Some(RunVerdict::Result(RunResult::Busy));
+    match log.entries.iter().filter(is_busy).filter(|run| run.cause().is_none() && run.at_ms >= since_ms).count() {
+        0 => String::new(),
+        1 => "; 1 run was skipped since".into(),
+        count => format!("; at least {count} runs were skipped since"),
+    }
 }

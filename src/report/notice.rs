@@ -135,6 +135,7 @@ pub enum Notice<'a> {
 impl Notice<'_> {
     /// When this notice is printed.
     pub fn level(&self) -> Level {
+        use ForceReleaseNotice::{NotReleasedYet, NowAdvice, Waiting};
         use RunNotice::{CountsAsZero, Delayed, HoldingTree, Kept, NotRenewed, Obtained, Restored};
         match self {
             Self::Run(_, CountsAsZero(_) | Delayed(_) | HoldingTree(_) | Restored | NotRenewed(_) | Kept { .. })
@@ -144,7 +145,7 @@ impl Notice<'_> {
             | Self::FenceLocked(_)
             | Self::Run(_, Obtained(_))
             | Self::Claim(_, ClaimNotice::Waiting)
-            | Self::ForceRelease(_, ForceReleaseNotice::Waiting { .. }) => Level::Waiting,
+            | Self::ForceRelease(_, Waiting { .. } | NotReleasedYet { .. } | NowAdvice(_)) => Level::Waiting,
             Self::Busy { .. } | Self::QueueFull { .. } | Self::Superseded { .. } => Level::Busy,
             Self::Once(_, notice) => notice.level(),
             _ => Level::Always,

@@ -1,5 +1,7 @@
 //! Phrases that several lines share.
 
+use std::collections::BTreeSet;
+
 use super::owner::Owner;
 use crate::claim::Limit;
 use crate::history::LogEntry;
@@ -15,6 +17,8 @@ pub(super) const MOST_SHOWN: usize = 120;
 pub(super) const MOST_NAMED: usize = 5;
 /// The reason given for a late renewal when the store reported no error.
 pub(super) const STARVED: &str = "this process was stopped or starved of CPU";
+/// Ends a text about a revoked holder whose renewal was already overdue.
+pub(super) const NOT_RENEWING: &str = "; it was not renewing even before";
 /// How long the lock of `acquire --follow-job` lasts.
 pub(super) const FOLLOWED: &str = "renewed until its CI job ends";
 
@@ -92,6 +96,16 @@ pub(super) fn foreign(Foreign { what, kind, left, .. }: &Foreign) -> String {
 pub fn revoked_by(entry: &LogEntry) -> Option<String> {
     let reason = entry.reason.as_ref().map(|reason| format!(": {}", shown(reason, 256))).unwrap_or_default();
     Some(format!("by {}{reason}", Owner::from_members(entry.by.as_ref()?).shown()))
+}
+
+/// Names the option of `force-release` that does not wait for `holders`, and the condition under which it is safe.
+pub(super) fn now_advice(holders: impl IntoIterator<Item = Owner>) -> String {
+    let hosts: BTreeSet<_> = holders.into_iter().map(|owner| owner.host).collect();
+    let host = match hosts.first() {
+        Some(Some(host)) if hosts.len() == 1 => shown(host, MOST_SHOWN),
+        _ => "each holder's host".into(),
+    };
+    format!("if you know {host} is down, use --now; if it is up, two commands would run")
 }
 
 /// Returns the warning that remote work may continue after a `client` such as ssh is stopped.

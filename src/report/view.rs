@@ -7,12 +7,13 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::blocks::BlockView;
-use super::phrases::{self, MOST_SHOWN, and_more, kind, kind_name};
+use super::phrases::{self, MOST_SHOWN, NOT_RENEWING, and_more, kind, kind_name};
 use super::related_keys::CAUTION;
 use super::servers::ServerView;
 use super::{OnceView, Owner, PausedView};
 use crate::claim::{ClaimId, Entry, Limit};
 use crate::clock::ms;
+use crate::history::LogEntry;
 use crate::store::{Certainty, Foreign, Inspection};
 use crate::text::{escape, instant, short_ms, shown, shown_bytes};
 use crate::timing;
@@ -65,6 +66,8 @@ pub struct KeyView {
     pub(crate) blocks: Vec<BlockView>,
     /// In inspect of a free key: when, where and how a run has failed, unless a success has followed.
     pub(crate) failure: Option<String>,
+    /// From `inspect`: true if the server says that it is a replica, which grants no locks.
+    pub(crate) replica: bool,
     /// Whose keys these are, if the store keeps them per user.
     #[serde(skip)]
     whose: Option<String>,
@@ -114,6 +117,9 @@ pub struct HolderView {
     /// The owner.
     #[serde(flatten)]
     pub who: Owner,
+    /// What the log adds to `told to stop`, as in ` 40s ago`.
+    #[serde(skip)]
+    when_told: String,
 }
 
 /// A claim that waits.
@@ -193,6 +199,18 @@ impl HolderView {
             process: entry.process,
             ended: !entry.process && !owner.acquired,
             who: owner,
+            when_told: String::new(),
+        }
+    }
+
+    /// Adds what the log entry `revocation` says about the holder `held`, as of `now_ms`.
+    pub(crate) fn add_revocation(&mut self, revocation: &LogEntry, held: &Entry, now_ms: u64) {
+        self.revoked_by = revocation.by.as_deref().map(Owner::from_members);
+        self.reason.clone_from(&revocation.reason);
+        self.when_told = format!(" {} ago", short_ms(now_ms.saturating_sub(revocation.at_ms)));
+        // No revoked holder renews, so only a renewal that was overdue by then says anything.
+        if Self::new(held, false, revocation.at_ms).not_renewed_ms.is_some() {
+            self.when_told += NOT_RENEWING;
         }
     }
 
@@ -227,7 +245,7 @@ impl HolderView {
             line("set", &set);
         }
         line("since", &format!("{} ({})", self.since_at, short_ms(self.held_ms)));
-        let told = if self.condemned { "; told to stop" } else { "" };
+        let told = if self.condemned { format!("; told to stop{}", self.when_told) } else { String::new() };
         let late = self.late("; ");
         line("lease", &format!("{} left of {}{told}{late}", short_ms(self.left_ms), short_ms(self.ttl_ms)));
         if let Some(why) = &self.outlived {
@@ -325,6 +343,7 @@ impl KeyView {
             servers: status.servers.iter().map(ServerView::new).collect(),
             blocks: Vec::new(),
             failure: None,
+            replica: false,
             whose: status.whose.clone(),
             is_unordered: status.is_unordered,
             certainty: status.certainty,
@@ -338,6 +357,9 @@ impl KeyView {
             let _ = writeln!(out, "  {name:<8}{text}");
         };
         line("store", &escape(&self.store));
+        if self.replica {
+            line("caution", "this server is a replica, so it grants no locks; use its master's URL");
+        }
         if self.free {
             let whose = self.whose.as_ref().map(|whose| format!("in {}", escape(whose)));
             line("free", &whose.unwrap_or_default());

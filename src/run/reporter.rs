@@ -38,6 +38,8 @@ pub(super) struct Reporter {
     subject: MemberId,
     /// The claims whose last renewal failed, and why.
     renewal_errors: BTreeMap<MemberId, String>,
+    /// The kind of reason for which the run first lost a lease.
+    loss: Option<&'static str>,
     /// The log entry that says who removed this run from a queue.
     removal: Option<LogEntry>,
     /// When `--on-lost pause` paused the command, if it is paused now.
@@ -64,6 +66,7 @@ impl Reporter {
             has_named_own_job: false,
             subject: MemberId::from_index(0),
             renewal_errors: BTreeMap::new(),
+            loss: None,
             removal: None,
             paused_since: None,
             terminal: None,

@@ -129,6 +129,8 @@ pub(crate) enum Obstacle {
     SitOut(Duration),
     /// The metadata of the highest build that has held the key, and how much longer it is kept (`None`: for ever).
     Build(String, Option<Duration>),
+    /// The server is a replica.
+    Replica,
 }
 
 /// How a claim ended.

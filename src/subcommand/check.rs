@@ -152,7 +152,7 @@ impl CheckView {
     fn read(&mut self, client: &mut Client<'_>, key: &Key, most: Thresholds) -> anyhow::Result<()> {
         if let Some(age) = most.age {
             let mut log = client.history(key, RECENT_ENTRIES)?;
-            let failure = log.totals.last_failure_ms().zip(job::failure(&log));
+            let failure = log.totals.last_failure_ms().zip(job::last_failure(&log));
             if most.is_shared {
                 log.totals.last_success_ms = log.totals.reader_success_ms;
             }
@@ -213,9 +213,8 @@ impl CheckView {
     /// success. Leaves the exit code unchanged: a failure is no alarm while a success is recent enough.
     fn add_context(&mut self, log: &History, failure: Option<(u64, String)>) {
         if let Some((at_ms, how)) = failure {
-            let age = log.now_ms.saturating_sub(at_ms);
-            self.last_failure_age_ms = Some(age);
-            self.add(ExitKind::Ok, &format!("last failure {} ago: {how}", short_ms(age)));
+            self.last_failure_age_ms = Some(log.now_ms.saturating_sub(at_ms));
+            self.add(ExitKind::Ok, &format!("last failure {how}"));
         }
         if self.status == Health::Warning && log.totals.reader_success_ms > log.totals.last_success_ms {
             self.add(ExitKind::Ok, "shared runs have succeeded since, but count only with --shared");

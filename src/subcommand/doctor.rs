@@ -10,6 +10,7 @@ use crate::ci;
 use crate::claim::ClaimId;
 use crate::exit::{Error, Exit, ExitKind};
 use crate::key::Key;
+use crate::net::connect_time;
 use crate::registry;
 use crate::report::{DoctorView, TimelineView};
 use crate::settings::{DEFAULT_PATH, DoctorSettings, Settings, other_url_hint};
@@ -72,6 +73,7 @@ pub fn doctor(settings: &Settings, doctor: &DoctorSettings) -> anyhow::Result<Ex
     let slowest = diagnosis.nodes.iter().filter_map(|node| node.round_trip).max();
     let view = DoctorView::new(client.store.name(), &diagnosis, TimelineView::new(doctor.ttl, doctor.grace, slowest));
     let view = view.accepting(&doctor.accepted).with_settings(&doctor.in_force);
+    let view = view.with_connect_time(connect_time::longest());
     client.print([&view], || view.text(doctor.shows_timeline))?;
     let code = if view.safe { ExitKind::Ok } else { ExitKind::No };
     let blind = if doctor.accepted.iter().any(|name| name == INCOMPLETE) { None } else { diagnosis.blind };

@@ -66,6 +66,8 @@ struct EntryView<'a> {
     released_by: Option<Owner>,
     /// How long after the end of the lease the last KILL was sent, if it was late.
     killed_late_ms: Option<u64>,
+    /// The kind of reason for which the run lost its lease, as a message, if the run itself has logged that.
+    loss: Option<&'a str>,
     /// The fields that a newer rlock has added.
     unknown: BTreeMap<&'a str, &'a serde_json::Value>,
     /// Who made the claim.
@@ -81,9 +83,10 @@ pub fn history(settings: &Settings, keys: &[Key], selection: Selection) -> anyho
     let (logs, damage) = read(&mut client, keys, selection)?;
     let mut all = Vec::<Line<'_>>::new();
     let mut cut_logs = 0;
-    for SelectedLog { key, entries, cut_runs, cut_skips, is_log_empty, last_success_ms } in &logs {
+    for SelectedLog { key, entries, losses, cut_runs, cut_skips, is_log_empty, last_success_ms } in &logs {
         let key = key.as_str();
-        let lines = if is_folded { fold::folded(key, entries) } else { fold::unfolded(key, entries.clone()) };
+        let lines =
+            if is_folded { fold::folded(key, entries, losses) } else { fold::unfolded(key, entries.clone(), losses) };
         let is_cut = (*cut_runs > 0 || *cut_skips > 0) && selection.lines.is_none_or(|most| most > lines.len());
         if keys.is_empty() {
             cut_logs += usize::from(is_cut);
@@ -118,6 +121,8 @@ pub fn history(settings: &Settings, keys: &[Key], selection: Selection) -> anyho
 struct SelectedLog {
     key: Key,
     entries: Vec<LogEntry>,
+    /// The entries that explain lost leases, whether or not they are selected.
+    losses: History,
     cut_runs: u64,
     cut_skips: u64,
     is_log_empty: bool,
@@ -134,6 +139,7 @@ fn read(client: &mut Client<'_>, keys: &[Key], selection: Selection) -> anyhow::
             cut_skips: if selection.failed { 0 } else { span.unlisted_skips() },
             // Copy the entries, to free the capacity of those that were filtered out.
             entries: select(span, selection.failed).as_slice().into(),
+            losses: log.only_losses(),
             is_log_empty: log.entries.is_empty(),
             last_success_ms: log.totals.last_success_ms,
         }
@@ -187,6 +193,7 @@ fn view<'a>(key: &'a str, entry: &'a LogEntry) -> EntryView<'a> {
         reason: entry.reason.as_deref(),
         released_by: entry.released_by().map(Owner::from_members),
         killed_late_ms: entry.killed_late_ms(),
+        loss: entry.loss(),
         unknown: entry.newer_fields(),
         owner: Owner::from_members(&entry.record),
     }

@@ -11,10 +11,10 @@ use crate::history::{History, MOST_ENTRIES};
 use crate::key::Key;
 use crate::report::blocks::Blocks;
 use crate::report::table::wrapped;
-use crate::report::{KeyView, Notice, OnceView, Owner, PauseNotice, PausedView, RunNotice, Screen, job};
+use crate::report::{KeyView, Notice, OnceView, PauseNotice, PausedView, RunNotice, Screen, job};
 use crate::settings::{Audit, Settings, StoreSettings};
-use crate::store::{Backend, Inspection, StoreError};
-use crate::text::{columns, short_ms};
+use crate::store::{Backend, Inspection, Obstacle, StoreError};
+use crate::text::columns;
 use crate::{once, timing};
 
 /// The indentation of a wrapped line, which aligns it with the value column.
@@ -68,14 +68,15 @@ pub(super) fn full_view(
 ) -> KeyView {
     let mut view = KeyView::of(key.as_str(), &store.name(), status);
     view.paused = paused(store, key, status);
-    add_from_log(store, key, &mut view);
+    add_from_log(store, key, status, &mut view);
     let deadline = || BootInstant::now() + timing::LONGEST_TRY;
     let records = once::current(store.once_records(key, deadline()).inspect_err(&mut warn).unwrap_or_default());
     let obstacles = store.obstacles(key, deadline()).inspect_err(&mut warn).unwrap_or_default();
+    view.replica = obstacles.iter().any(|obstacle| matches!(obstacle, Obstacle::Replica));
     let needs_log = view.free || records.iter().any(|record| !record.done);
     let log = if needs_log { recent_log(store, key) } else { History::default() };
     if view.free {
-        view.failure = last_failure(&log);
+        view.failure = job::last_failure(&log);
     }
     (view.done, view.started) = OnceView::latest(&records);
     if is_verbose {
@@ -84,7 +85,7 @@ pub(super) fn full_view(
     }
     let blocks = Blocks { key: key.as_str(), status, log: &log, configured: &audit.configured_for_retry(key) };
     view.blocks.extend(blocks.lock(settings.url.backend().removal_command(key.as_str(), &settings.options)));
-    view.blocks.extend(obstacles.iter().map(|obstacle| blocks.obstacle(obstacle)));
+    view.blocks.extend(obstacles.iter().filter_map(|obstacle| blocks.obstacle(obstacle)));
     view.blocks.extend([true, false].into_iter().filter_map(|done| blocks.once(&records, done)));
     view
 }
@@ -122,24 +123,17 @@ fn recent_log(store: &mut dyn Backend, key: &Key) -> History {
     logs.unwrap_or_default().pop().unwrap_or_default()
 }
 
-/// Describes the key's last failure and its age, if there is one.
-fn last_failure(log: &History) -> Option<String> {
-    let age_ms = log.now_ms.saturating_sub(log.totals.last_failure_ms()?);
-    Some(format!("{} ago: {}", short_ms(age_ms), job::failure(log)?))
-}
-
-/// Adds who has told a holder to stop and why, and why a lock outlives its CI job, if the log can be read.
-fn add_from_log(store: &mut dyn Backend, key: &Key, view: &mut KeyView) {
+/// Adds who has told a holder to stop, when and why, and why a lock outlives its CI job, if the log can be read.
+fn add_from_log(store: &mut dyn Backend, key: &Key, status: &Inspection, view: &mut KeyView) {
     if !view.holders.iter().any(|holder| holder.condemned || holder.who.ci_job.is_some()) {
         return;
     }
     let logs = store.history(slice::from_ref(key), MOST_ENTRIES, BootInstant::now() + timing::LONGEST_TRY);
-    for holder in &mut view.holders {
+    for (holder, held) in view.holders.iter_mut().zip(&status.holders) {
         let metadata = holder.who.to_members();
         holder.outlived = logs.iter().flatten().find_map(|log| log.why_outlived(&metadata)).map(Into::into);
         if let Some(entry) = logs.iter().flatten().find_map(|log| log.revocation(holder.claim)) {
-            holder.revoked_by = entry.by.as_deref().map(Owner::from_members);
-            holder.reason.clone_from(&entry.reason);
+            holder.add_revocation(entry, held, status.now_ms);
         }
     }
 }

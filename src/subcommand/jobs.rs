@@ -111,10 +111,13 @@ pub(super) fn check_records(client: &mut Client<'_>, key: &Key) -> anyhow::Resul
 /// Returns the message for a search that found no job.
 pub(super) fn none_found(store: &str, pattern: Option<&str>) -> String {
     let Some(pattern) = pattern else {
-        return format!("no job is on record in {store}; check the store, and that its runs keep a log");
+        return format!(
+            "no job is on record in {store}: it has lost its data, is the wrong store, or no run has logged"
+        );
     };
     format!(
-        "no job that matches {} is on record in {store}; a pattern must match the whole key (for all jobs, see: {})",
+        "no job that matches {} is on record in {store}; a pattern must match the whole key, and a store can lose its \
+         data (for all jobs, see: {})",
         ticked(pattern),
         suggestion::command("status", &[])
     )

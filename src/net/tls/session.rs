@@ -6,6 +6,7 @@ use rustls::{AlertDescription, ClientConnection, Error, ProtocolVersion};
 
 use super::{TlsFailure, TlsFiles};
 use crate::clock::BootInstant;
+use crate::net::connect_time;
 use crate::trace;
 
 /// The most reads in one check for unread data. 16 × 4 KiB fit any session tickets, and the limit guards against
@@ -27,6 +28,10 @@ pub(crate) struct TlsSession {
 impl TlsSession {
     pub(super) fn new(connection: ClientConnection, files: TlsFiles, left_out: Option<String>) -> Self {
         Self { connection, files, left_out, failure: None, began: BootInstant::now() }
+    }
+
+    pub(in crate::net) fn note_handshake_time(&self) {
+        connect_time::TLS.note(self.began);
     }
 
     pub(in crate::net) fn trace_handshake(&self, peer: &str, result: &io::Result<()>) {

@@ -141,7 +141,7 @@ impl Adviser<'_> {
             return "the job succeeds elsewhere, but keeps failing on one host".into();
         }
         let Some(id) = Owner::from_members(&run.record).once else {
-            return format!("a run has failed at {}", self.time(line, run.at_ms));
+            return format!("a run has failed at {}", self.time(line, self.log.happened_ms(run)));
         };
         let period = self.health.zone(line).and_then(|zone| Interval::named(&id, &zone));
         let then = match attempts_left(self.log, &id, line) {

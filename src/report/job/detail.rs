@@ -26,6 +26,14 @@ pub(super) fn cause(problem: &Problem<'_>, log: &History) -> (String, Option<Str
     }
 }
 
+/// The cause of a problem in the metric's label `reason`.
+pub(super) fn label(problem: &Problem<'_>, log: &History) -> String {
+    match problem {
+        Problem::Failing(failed) => of_job(failed, &failure::label(&failed.run, log)),
+        _ => cause(problem, log).0,
+    }
+}
+
 /// The cause of a problem, without what the advice on it says.
 pub(super) fn short_cause(problem: &Problem<'_>, log: &History) -> String {
     match problem {

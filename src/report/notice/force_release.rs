@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use crate::child::remote_client;
 use crate::claim::ClaimId;
-use crate::report::phrases::{MOST_SHOWN, and_more, inspect_hint, may_go_on, ticked};
+use crate::report::failure::host;
+use crate::report::phrases::{MOST_SHOWN, NOT_RENEWING, and_more, inspect_hint, may_go_on, now_advice, ticked};
 use crate::report::related_keys::CAUTION;
 use crate::report::{HolderView, Owner};
 use crate::store::KeyStatus;
@@ -77,6 +78,17 @@ pub enum ForceReleaseNotice<'a> {
         further: Option<String>,
         is_back: bool,
     },
+    /// The holders have not released the key soon after the revocation. The lease of `holder` ends last.
+    NotReleasedYet {
+        holder: &'a HolderView,
+        not_renewed: bool,
+    },
+    /// Names `--now`, for these holders.
+    NowAdvice(&'a [HolderView]),
+    /// Like `NotPassed`, after `--now` was named.
+    StillHeld {
+        was: &'a str,
+    },
 }
 
 impl ForceReleaseNotice<'_> {
@@ -104,14 +116,9 @@ impl ForceReleaseNotice<'_> {
             Self::Changed => format!("{key} has changed since it was shown; left alone ({hint})"),
             Self::WaiterRemoved(id) => format!("claim {id} waited for {key}; removed"),
             Self::Condemned { left_ms } => format!("told to stop; its lease has {} left", short_ms(left_ms)),
-            // The holder and its lease come first, so that they fit in 80 columns.
-            Self::Waiting { holder, waited, not_renewed } => format!(
-                "waited {} for {} to stop, lease {} left, holds {key}{}",
-                short(waited),
-                holder.who.shown(),
-                short_ms(holder.left_ms),
-                if not_renewed { "; it was not renewed before either, so its rlock is probably gone" } else { "" }
-            ),
+            Self::Waiting { holder, waited, not_renewed } => waiting(&key, holder, waited) + overdue(not_renewed),
+            Self::NotReleasedYet { holder, not_renewed } => not_released_yet(&key, holder) + overdue(not_renewed),
+            Self::NowAdvice(holders) => now_advice(holders.iter().map(|holder| holder.who.clone())),
             Self::Adopted => format!(
                 "a run has used the claim on {key}, and only its host and user can see if it ended; if no run uses it \
                  any more, --now frees the key"
@@ -134,12 +141,26 @@ impl ForceReleaseNotice<'_> {
                 }
             ),
             Self::AcquiredPassedAtOnce { was } => format!("{key} was held by {was}; passed on at once; {STEPS_GO_ON}"),
-            Self::NotPassed { was } => format!(
-                "{key} is still held by {was}; its command has not ended; wait for its lease to end, or give --now and \
-                 two commands may run side by side"
-            ),
+            Self::NotPassed { was } => {
+                format!("{key} is still held by {was}; wait for its lease to end, or, {}", now_advice([]))
+            }
+            Self::StillHeld { was } => format!("{key} is still held by {was}; it was told to stop ({hint})"),
         }
     }
+}
+
+/// The holder and its lease come first, so that they fit in 80 columns.
+fn waiting(key: &str, holder: &HolderView, waited: Duration) -> String {
+    let left = short_ms(holder.left_ms);
+    format!("waited {} for {} to stop, lease {left} left, holds {key}", short(waited), holder.who.shown())
+}
+
+fn not_released_yet(key: &str, holder: &HolderView) -> String {
+    format!("{} has not released {key} yet; its lease ends in {}", host(holder.who.clone()), short_ms(holder.left_ms))
+}
+
+fn overdue(was_overdue: bool) -> &'static str {
+    if was_overdue { NOT_RENEWING } else { "" }
 }
 
 /// Says that the `key` of another program is gone, what it `was`, and which `further` keys went with it.

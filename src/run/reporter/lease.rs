@@ -8,7 +8,7 @@ use crate::exit::ExitKind;
 use crate::lock::inherited::ClaimList;
 use crate::lock::lease::{Loss, OnLost};
 use crate::lock::message::Release;
-use crate::report::{ClaimNotice, HolderView, Notice, RunNotice};
+use crate::report::{ClaimNotice, FORCE_RELEASED, HolderView, Notice, RunNotice};
 use crate::run::context::RunContext;
 use crate::run::members::Level;
 use crate::text::instant;
@@ -85,6 +85,15 @@ impl Reporter {
         } else {
             RunNotice::Lost { loss, error: error.as_deref(), look: &status, on_lost }
         };
+        self.loss.get_or_insert(match loss {
+            _ if loss == Loss::Condemned || status.revocation.is_some() => FORCE_RELEASED,
+            Loss::Gone if is_given_up => "the store kept losing it",
+            Loss::Gone if matches!(notice, RunNotice::Pause(_)) => "another run held the key during a pause",
+            Loss::Gone if status.is_free() => "the store no longer had it",
+            Loss::Gone => "somebody else had the key",
+            _ if error.is_some() => "renewals failed, or were answered too late",
+            _ => "not renewed in time: rlock was probably suspended or starved of CPU",
+        });
         self.explain(context, notice);
         self.report.holder = status.holders.first().map(|other| HolderView::new(other, false, status.now_ms));
     }

@@ -40,6 +40,7 @@ impl Reporter {
             .with_marked(if self.report.recorded == Some(true) { &self.marked } else { &[] })
             .with_stderr(context.stderr.as_deref())
             .with_killed_late_ms(self.report.killed_late_ms)
+            .with_loss(self.loss)
             .with_command_code(context.state.remapped_code(ending.exit()))
             .with_due(timetable.and_then(|it| it.due(context.run.launched_ms, granted_ms, ended_ms)))
     }

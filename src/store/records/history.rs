@@ -119,6 +119,7 @@ pub(super) fn join(
 ) -> History {
     let mut history = head.into_history(parts, old, missing, time::now_ms(store));
     keep_newest(&mut history.entries, newest, newest);
+    history.totals.omits_renewals = true;
     history
 }
 

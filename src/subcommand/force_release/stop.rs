@@ -21,9 +21,17 @@ const LONGEST_BLIND_WAIT: Duration = Duration::from_secs(60);
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
-/// When to report the wait: with a live line on a terminal, otherwise with a single line.
+/// When a terminal gets a live line about the wait, and when the wait is explained.
 const FIRST_LIVE: Duration = Duration::from_secs(1);
 const FIRST_LINE: Duration = Duration::from_secs(2);
+
+/// What a wait has done so far.
+#[derive(Default)]
+struct Progress {
+    /// The store has acknowledged a revocation.
+    told: bool,
+    is_explained: bool,
+}
 
 /// Revokes the targets, and returns when none of them holds the key or the wait times out.
 pub(super) fn stop_and_wait<'a>(
@@ -32,15 +40,20 @@ pub(super) fn stop_and_wait<'a>(
     targets: &[Entry],
 ) -> anyhow::Result<Explained<'a>> {
     let Removal { was, .. } = removal;
-    let mut told = false;
-    let released = wait(client, removal, targets, &mut told);
+    let mut progress = Progress::default();
+    let released = wait(client, removal, targets, &mut progress);
     client.flush();
     if released.as_ref().is_err_and(|error| ExitKind::of(error) == ExitKind::Interrupted) {
-        client.logger.log(&removal.notice(ForceReleaseNotice::Interrupted { told }));
+        client.logger.log(&removal.notice(ForceReleaseNotice::Interrupted { told: progress.told }));
     }
     let Some(status) = released? else {
-        let has_given_up = removal.force.wait.is_none() && targets.iter().any(is_acquired_elsewhere);
-        let notice = if has_given_up { ForceReleaseNotice::Adopted } else { ForceReleaseNotice::NotPassed { was } };
+        let notice = if removal.force.wait.is_none() && targets.iter().any(is_acquired_elsewhere) {
+            ForceReleaseNotice::Adopted
+        } else if progress.is_explained && client.logger.output().quiet == 0 {
+            ForceReleaseNotice::StillHeld { was }
+        } else {
+            ForceReleaseNotice::NotPassed { was }
+        };
         return Ok((Verdict::NotPassed, notice));
     };
     Ok((Verdict::Passed, ForceReleaseNotice::Passed { was, before: &removal.view.holders, now: Box::new(status) }))
@@ -51,26 +64,23 @@ fn is_acquired_elsewhere(held: &Entry) -> bool {
     Owner::from_members(&held.record).acquired && ClaimFile::find(held.id).is_none()
 }
 
-/// Revokes the targets and polls until none holds the key. Returns the key's status, or `None` on timeout. Sets `told`
-/// once the store acknowledges a revocation.
+/// Revokes the targets and polls until none holds the key. Returns the key's status, or `None` on timeout.
 fn wait(
     client: &mut Client<'_>,
     removal: &Removal<'_>,
     targets: &[Entry],
-    told: &mut bool,
+    progress: &mut Progress,
 ) -> anyhow::Result<Option<KeyStatus>> {
     let start = BootInstant::now();
     let mut end = start + removal.force.wait.unwrap_or(PAST_EXPIRY);
     let mut unrevoked = targets.to_vec();
     let mut pause = FIRST_PAUSE;
-    let mut is_reported = false;
-    let mut is_advised = false;
     loop {
         for held in &unrevoked {
             let (id, ttl_ms) = paused::renewable_for(held);
             let sent = BootInstant::now();
             let result = client.apply_forced(removal.key, &Op::Condemn { id, ttl_ms }, &removal.log_entry(held))?;
-            *told = true;
+            progress.told = true;
             if removal.force.wait.is_none()
                 && let OpResult::Condemn(RevokeResult::Marked { left_ms }) = result
             {
@@ -93,27 +103,39 @@ fn wait(
                 client.apply(removal.key, &Op::Drop { id, ttl_ms })?;
             }
         }
-        // Detect missed renewals from the status before the revocation, since a revoked holder stops renewing anyway.
-        let was_late = removal.view.holders.iter().any(|held| held.claim == first.id && held.not_renewed_ms.is_some());
         let holder = HolderView::new(first, true, status.now_ms);
         let waited = BootInstant::now().since(start);
         if holder.left_ms > ms(LONGEST_BLIND_WAIT) && removal.force.wait.is_none() && is_acquired_elsewhere(first) {
             return Ok(None);
         }
-        if !is_advised && waited >= FIRST_LINE && is_acquired_elsewhere(first) {
-            is_advised = true;
-            client.logger.log(&removal.notice(ForceReleaseNotice::Adopted));
+        if !progress.is_explained && waited >= FIRST_LINE {
+            progress.is_explained = true;
+            let holders: Vec<_> = remaining.clone().map(|held| HolderView::new(held, true, status.now_ms)).collect();
+            explain(client, removal, &holders, is_acquired_elsewhere(first));
         }
-        let line = removal.notice(ForceReleaseNotice::Waiting { holder: &holder, waited, not_renewed: was_late });
-        if waited >= FIRST_LIVE && client.logger.can_be_live() {
-            client.logger.live(&line);
-        } else if waited >= FIRST_LINE && !is_reported {
-            is_reported = true;
-            client.logger.log(&line);
+        if waited >= FIRST_LIVE {
+            let not_renewed = was_overdue(removal, &holder);
+            client.logger.live(&removal.notice(ForceReleaseNotice::Waiting { holder: &holder, waited, not_renewed }));
         }
         // Repeat any revocation that the store has lost, as in a failover.
         unrevoked = remaining.filter(|held| !status.condemned.contains(&held.id)).cloned().collect();
         client.sleep(pause.min(end.left()))?;
         pause = timing::backoff(pause, LONGEST_PAUSE);
     }
+}
+
+/// Says when the lease of the remaining `holders` ends, and when `--now` is safe. A live holder may look the same as a
+/// dead one, so only the user can know.
+fn explain(client: &Client<'_>, removal: &Removal<'_>, holders: &[HolderView], is_acquired_elsewhere: bool) {
+    let Some(holder) = holders.iter().max_by_key(|holder| holder.left_ms) else { return };
+    let not_renewed = was_overdue(removal, holder);
+    client.logger.log(&removal.notice(ForceReleaseNotice::NotReleasedYet { holder, not_renewed }));
+    let advice =
+        if is_acquired_elsewhere { ForceReleaseNotice::Adopted } else { ForceReleaseNotice::NowAdvice(holders) };
+    client.logger.log(&removal.notice(advice));
+}
+
+/// Whether the renewal of `holder` was overdue before the revocation. No revoked holder renews.
+fn was_overdue(removal: &Removal<'_>, holder: &HolderView) -> bool {
+    removal.view.holders.iter().any(|held| held.claim == holder.claim && held.not_renewed_ms.is_some())
 }

@@ -3,11 +3,13 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use crate::history::{LogEntry, word};
+use crate::history::{History, LogEntry, word};
 
 pub(super) struct Line<'a> {
     pub(super) key: &'a str,
     pub(super) entry: LogEntry,
+    /// The key's entries that explain lost leases.
+    pub(super) losses: &'a History,
     /// A summary of the consecutive skips that this line stands for. `entry` is the last of them.
     pub(super) folded: Option<Folded>,
 }
@@ -20,11 +22,15 @@ pub(super) struct Folded {
 }
 
 /// A line for each entry.
-pub(super) fn unfolded(key: &str, entries: impl IntoIterator<Item = LogEntry>) -> Vec<Line<'_>> {
-    entries.into_iter().map(|entry| Line { key, entry, folded: None }).collect()
+pub(super) fn unfolded<'a>(
+    key: &'a str,
+    entries: impl IntoIterator<Item = LogEntry>,
+    losses: &'a History,
+) -> Vec<Line<'a>> {
+    entries.into_iter().map(|entry| Line { key, entry, losses, folded: None }).collect()
 }
 
-pub(super) fn folded<'a>(key: &'a str, entries: &[LogEntry]) -> Vec<Line<'a>> {
+pub(super) fn folded<'a>(key: &'a str, entries: &[LogEntry], losses: &'a History) -> Vec<Line<'a>> {
     // Fold a skipped run's other entries too: with `--once`, a run may be granted the key before it is skipped.
     let skipped: HashSet<_> = entries.iter().filter(|entry| entry.is_skip()).map(|entry| entry.id).collect();
     let is_of_skip = |entry: &LogEntry| entry.is_minor() && skipped.contains(&entry.id);
@@ -32,14 +38,15 @@ pub(super) fn folded<'a>(key: &'a str, entries: &[LogEntry]) -> Vec<Line<'a>> {
     for group in entries.chunk_by(|one, next| is_of_skip(one) && is_of_skip(next)) {
         let skips: Vec<_> = group.iter().filter(|entry| entry.is_skip()).collect();
         let [first, .., last] = skips[..] else {
-            lines.extend(unfolded(key, group.iter().cloned()));
+            lines.extend(unfolded(key, group.iter().cloned(), losses));
             continue;
         };
         let mut counts = BTreeMap::new();
         for skip in skips {
             *counts.entry(skip.cause().map_or_else(|| word(skip.verdict()), word)).or_default() += 1;
         }
-        lines.push(Line { key, entry: last.clone(), folded: Some(Folded { since_ms: first.at_ms, counts }) });
+        let folded = Some(Folded { since_ms: first.at_ms, counts });
+        lines.push(Line { key, entry: last.clone(), losses, folded });
     }
     lines
 }

@@ -4,9 +4,9 @@ use std::iter;
 
 use super::fold::{Folded, Line};
 use crate::claim::Limit;
-use crate::history::{LogEntry, LogEvent, RunResult, word};
+use crate::history::{History, LogEntry, LogEvent, word};
 use crate::report::table::{Shrink, aligned, aligned_within, drop_domains, fits, wrapped};
-use crate::report::{Owner, revoked_by};
+use crate::report::{Explanation, Owner, revoked_by};
 use crate::signal;
 use crate::text::{escape, local_time, local_zone, short_ms, shown};
 
@@ -22,8 +22,11 @@ const QUOTE: &str = "    > ";
 
 /// The table, for a terminal of `width` columns or for a pipe.
 pub(super) fn table(lines: &[Line<'_>], width: Option<usize>) -> String {
-    let zone = local_zone(lines.iter().map(|line| line.entry.at_ms));
-    let mut rows = rows(lines);
+    // An expiry is logged late, so the order of the times that are shown may differ from that of the log.
+    let mut lines = Vec::from_iter(lines);
+    lines.sort_by_cached_key(|line| line.losses.happened_ms(&line.entry));
+    let zone = local_zone(lines.iter().map(|line| line.losses.happened_ms(&line.entry)));
+    let mut rows = rows(&lines);
     let Some(width) = width else {
         // In a pipe, put stderr into the row, because scripts expect one line per entry.
         for (row, line) in rows[1..].iter_mut().zip(lines) {
@@ -68,48 +71,69 @@ fn without_details(mut rows: Vec<Vec<String>>, width: usize, is_one_key: bool) -
     (table, details)
 }
 
-fn rows(lines: &[Line<'_>]) -> Vec<Vec<String>> {
-    let row = |Line { key, entry, folded }: &Line<'_>| {
+fn rows(lines: &[&Line<'_>]) -> Vec<Vec<String>> {
+    let row = |Line { key, entry, losses, folded }: &&Line<'_>| {
         let owner = Owner::from_members(&entry.record);
         let waited = entry.waited_ms.map_or("-".into(), short_ms);
         let held = entry.held_ms.map_or("-".into(), short_ms);
         let (event, details) = match folded {
             Some(folded) => ("skipped".into(), skips(folded)),
-            None => (shown(&word(&entry.event), 20), details(entry, &owner)),
+            None => (shown(&word(&entry.event), 20), details(entry, &owner, losses)),
         };
-        vec![local_time(entry.at_ms), shown(key, 120), event, waited, held, owner.shown(), details]
+        vec![local_time(losses.happened_ms(entry)), shown(key, 120), event, waited, held, owner.shown(), details]
     };
     iter::once(HEAD.map(str::to_owned).to_vec()).chain(lines.iter().map(row)).collect()
 }
 
-/// Summarizes folded skips, as in `28 already_done, 2 busy since 2026-03-01 14:05:09`.
+/// Summarizes folded skips, as in `28 already done, 2 busy since 2026-03-01 14:05:09`.
 fn skips(Folded { since_ms, counts }: &Folded) -> String {
-    let counts: Vec<_> = counts.iter().map(|(reason, count)| format!("{count} {reason}")).collect();
+    let counts: Vec<_> = counts.iter().map(|(reason, count)| format!("{count} {}", in_words(reason))).collect();
     format!("{} since {}", counts.join(", "), local_time(*since_ms))
 }
 
-fn details(entry: &LogEntry, owner: &Owner) -> String {
+/// Turns a stored outcome or cause into plain words.
+fn in_words(name: &str) -> String {
+    match name {
+        "foreign_removed" => "another program's lock".into(),
+        "stopped" => "told to stop".into(),
+        name => name.replace('_', " "),
+    }
+}
+
+/// Says what has happened to the entry's run, and why.
+fn what_happened(entry: &LogEntry, losses: &History) -> Vec<String> {
+    if entry.event == LogEvent::Restored {
+        let what = "the holder got the lock back after its lease had expired or the store had lost it";
+        let unproven = entry.is_unproven().then_some("another run may have held it meanwhile");
+        return iter::once(what).chain(unproven).map(Into::into).collect();
+    }
+    if let Some(explanation) = Explanation::of(entry, losses) {
+        let foreign = entry.outcome.as_deref().filter(|_| entry.event == LogEvent::Condemned).map(in_words);
+        return iter::once(explanation.to_string()).chain(foreign).collect();
+    }
     let outcome = match entry.outcome.as_deref() {
         Some("ran") => Some(if entry.has_run_well() { "succeeded" } else { "failed" }.into()),
-        outcome => outcome.map(Into::into),
+        outcome => outcome.map(in_words),
     };
+    let cause = entry.cause().map(|cause| in_words(&word(cause))).filter(|cause| Some(cause) != outcome.as_ref());
+    outcome.into_iter().chain(cause).collect()
+}
+
+fn details(entry: &LogEntry, owner: &Owner, losses: &History) -> String {
     let once = owner.named_id().map(|id| format!("once {id}"));
     let code = entry.command_code().or(entry.code).filter(|code| *code != 0).map(|code| format!("exit {code}"));
     let signal = entry.signal().map(|number| format!("killed by {}", signal::name(number)));
     let token =
         if entry.event == LogEvent::Acquired { token(entry).map(|token| format!("token {token}")) } else { None };
     let unknown = entry.newer_fields().into_iter().map(|(name, value)| format!("{name}={value}"));
-    let unproven = entry.is_unproven().then(|| "another run may have held it meanwhile".into());
-    let cause = entry.cause().map(word).filter(|cause| Some(cause) != outcome.as_ref());
     let build = owner.build.map(|build| format!("build {build}{}", if owner.again { " (--again)" } else { "" }));
     let slot = owner.slot.map(|slot| format!("slot {slot}"));
     let by = revoked_by(entry).or_else(|| Some(format!("by {}", Owner::from_members(entry.released_by()?).shown())));
     let late = entry.killed_late_ms().map(|late_ms| format!("killed {} late", short_ms(late_ms)));
-    let unreported = why_unreported(entry, owner).map(Into::into);
     let ends = entry.ends();
-    let details: Vec<String> = [outcome, unreported, code, signal, late, cause, token, slot, build, once, unproven, by]
+    let details: Vec<String> = what_happened(entry, losses)
         .into_iter()
-        .flatten()
+        .chain([code, signal, late, token, slot, build, once, by].into_iter().flatten())
         .chain(ends.jobs.iter().map(|line| format!("job {}", line.label())))
         .chain(ends.excused.keys().map(|job| format!("missed runs of {job}")))
         .chain(ends.host.map(|host| format!("failures on {host}")))
@@ -117,18 +141,6 @@ fn details(entry: &LogEntry, owner: &Owner) -> String {
         .chain(unknown)
         .collect();
     shown(&details.join(", "), 500)
-}
-
-/// Explains a lost run that could not log its own end. An outcome without an exit code was logged by the keeper, which
-/// means that rlock was killed.
-fn why_unreported(entry: &LogEntry, owner: &Owner) -> Option<&'static str> {
-    match (&entry.outcome, entry.code) {
-        (Some(outcome), None) if entry.is_step() && *outcome == word(RunResult::Lost) => Some("its rlock was killed"),
-        _ if entry.result != Some(RunResult::Lost) || owner.is_unattended() => None,
-        (None, _) => Some("its rlock was killed, stopped or cut off"),
-        (Some(_), None) => Some("its rlock was killed"),
-        (Some(_), Some(_)) => None,
-    }
 }
 
 /// The fencing token, which only an exclusive holder has.

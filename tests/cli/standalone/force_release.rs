@@ -85,6 +85,7 @@ fn it_says_whom_it_waits_for_and_how_long() {
     // A terminal gets a status line, which is erased afterwards.
     let ended = server.on_terminal(&["force-release", "k", "-y"], "");
     assert!(ended.stdout.matches("s for backup@db1 pid 4121 (pg_dump) to stop, lease ").count() > 1, "{ended:?}");
+    assert_eq!(ended.stdout.matches("if you know db1 is down, use --now").count(), 1, "{ended:?}");
     let (_, last) = ended.stdout.rsplit_once("\x1b[J\r").unwrap();
     assert!(last.contains("`k` was held by") && last.contains("it is free"), "{ended:?}");
     server.acquire("k", 2, 9_000, DB1);
@@ -93,10 +94,10 @@ fn it_says_whom_it_waits_for_and_how_long() {
         shown["holders"][0]["not_renewed_ms"].is_u64()
     });
     let ended = server.rlock(&["force-release", "k", "-y"]);
-    let [waiting, passed] = &ended.stderr.lines().collect::<Vec<_>>()[..] else { panic!("{ended:?}") };
-    assert!(waiting.starts_with("rlock: waited "), "{ended:?}");
-    let who = "s for backup@db1 pid 4121 (pg_dump) to stop, lease ";
-    assert!(waiting.contains(who) && waiting.contains("s left, holds `k`; it was not renewed before"), "{ended:?}");
+    let [waiting, advice, passed] = &ended.stderr.lines().collect::<Vec<_>>()[..] else { panic!("{ended:?}") };
+    assert!(waiting.starts_with("rlock: db1 has not released `k` yet; its lease ends in "), "{ended:?}");
+    assert!(waiting.ends_with("s; it was not renewing even before"), "{ended:?}");
+    assert!(advice.contains("db1 is down, use --now") && advice.len() <= 80, "{ended:?}");
     assert!(ended.status.code() == Some(0) && passed.ends_with("; it is free"), "{ended:?}");
 }
 

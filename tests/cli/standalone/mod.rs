@@ -8,6 +8,7 @@ mod errors;
 mod force_release;
 mod full_server;
 mod history;
+mod incidents;
 mod inspect;
 mod network;
 mod once_edits;

@@ -104,9 +104,9 @@ fn a_terminal_shows_consecutive_skips_in_one_line_and_stderr_below_its_run() {
     let table = shown("job");
     let lines: Vec<_> = table.lines().filter(|line| !line.contains("rlock:")).collect();
     let [_, _, _, "    > one", "    > \\x1b[2Jtwo", .., run, skips] = lines[..] else { panic!("{table}") };
-    assert!(run.contains("succeeded, once a") && skips.contains(" already_done since "), "{table}");
+    assert!(run.contains("succeeded, once a") && skips.contains(" already done since "), "{table}");
     assert!(shown("-n 2 job").contains("succeeded, once a"));
-    assert!(fixture.rlock(["history", "job"]).done().code(0).stdout.matches("already_done").count() > 15);
+    assert!(fixture.rlock(["history", "job"]).done().code(0).stdout.matches("already done").count() > 15);
 }
 
 #[test]

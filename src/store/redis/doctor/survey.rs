@@ -131,6 +131,7 @@ impl Survey {
             ("flavour", self.flavour().map(|(name, _)| name.into())),
             ("version", self.flavour().map(|(_, version)| version.into())),
             ("role", if self.is_replica() { Some("replica".into()) } else { text("role") }),
+            ("uptime_ms", self.number("uptime_in_seconds").map(|seconds| seconds.saturating_mul(1000).into())),
             ("master", self.monitored().map(Value::from)),
             ("replicas", self.replicas().map(Value::from)),
             ("min_replicas_to_write", number("min-replicas-to-write")),

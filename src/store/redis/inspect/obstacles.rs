@@ -1,4 +1,4 @@
-//! Reads a key's remaining grace and its highest `--supersede` build, without starting or changing either.
+//! Reads a key's remaining grace, its highest `--supersede` build and the server's role, without changing anything.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -26,6 +26,10 @@ struct Info(String);
 impl Info {
     fn field<T: FromStr>(&self, name: &str) -> Option<T> {
         self.0.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok())
+    }
+
+    fn is_replica(&self) -> bool {
+        matches!(self.field::<String>("role").as_deref(), Some("slave" | "replica"))
     }
 
     /// When the server started, at the latest.
@@ -61,13 +65,17 @@ impl Client {
         let left =
             redis::from_redis_value::<i64>(pttl).ok().and_then(|ms| ms.try_into().ok()).map(Duration::from_millis);
         let build = text(&build).map(|tail| Obstacle::Build(tail.trim_start_matches(',').into(), left));
-        let grace = match super::now(&time) {
-            Some(now_ms) if !grace.is_zero() => {
-                self.grace_of(key, grace, &text(&promoted).unwrap_or_default(), now_ms, deadline)?
-            }
-            _ => None,
+
+        // Without a grace, INFO only tells the role, which is not worth an error.
+        let now_ms = super::now(&time).filter(|_| !grace.is_zero());
+        let info = match self.info(key, deadline) {
+            Err(_) if now_ms.is_none() => Info(String::new()),
+            info => info?,
         };
-        Ok(grace.into_iter().chain(build).collect())
+        let promoted = text(&promoted).unwrap_or_default();
+        let grace = now_ms.and_then(|now_ms| self.grace_of(key, grace, &info, &promoted, now_ms, deadline));
+        let replica = info.is_replica().then_some(Obstacle::Replica);
+        Ok(grace.into_iter().chain(replica).chain(build).collect())
     }
 
     pub(in crate::store::redis) fn uptime(
@@ -90,22 +98,22 @@ impl Client {
         &mut self,
         key: &Key,
         grace: Duration,
+        info: &Info,
         promoted: &str,
         now_ms: u64,
         deadline: BootInstant,
-    ) -> StoreResult<Option<Obstacle>> {
-        let info = self.info(key, deadline)?;
+    ) -> Option<Obstacle> {
         let mut promoted_ms = info.promoted_ms(promoted).filter(|at| *at <= now_ms);
         if let Some(promotion) = info.recent_promotion(grace) {
             let replies = self.follow_up(key, &[promotion.lookup(grace, &[key.as_str()])], deadline);
             if replies == [Value::Int(1)] {
                 promoted_ms = None;
             } else if promoted_ms.is_none() {
-                return Ok(Some(Obstacle::PendingGrace(grace)));
+                return Some(Obstacle::PendingGrace(grace));
             }
         }
         let began = Duration::from_millis(promoted_ms.max(info.started_ms(now_ms)).unwrap_or(0));
-        Ok((began + grace).checked_sub(Duration::from_millis(now_ms)).map(Obstacle::Grace))
+        (began + grace).checked_sub(Duration::from_millis(now_ms)).map(Obstacle::Grace)
     }
 
     fn info(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Info> {

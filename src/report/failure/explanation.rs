@@ -1,0 +1,108 @@
+//! Names the cause of a run's end, in the same words for `status`, `inspect` and `history`.
+
+use std::fmt;
+
+use super::MOST_SHOWN;
+use crate::exit::ExitKind;
+use crate::history::{Cause, History, LeaseEnd, LogEntry, LogEvent, RunResult, word};
+use crate::report::Owner;
+use crate::text::{local_time, local_zone, shown};
+
+/// What has ended a run. A log entry has this text as its `loss` if force-release revoked the claim.
+pub(crate) const FORCE_RELEASED: &str = "force-released";
+const SEE_STDERR: &str = "see rlock's stderr on that host";
+
+/// Why a run ended, where rlock knows more than the command's exit status.
+pub(crate) struct Explanation {
+    what: &'static str,
+    why: Option<String>,
+}
+
+impl Explanation {
+    /// Explains the entry `run` of `log`. Returns `None` if rlock did not end the run.
+    pub(crate) fn of(run: &LogEntry, log: &History) -> Option<Self> {
+        let is_revoked = run.result == Some(RunResult::ForceReleased) || run.event == LogEvent::Condemned;
+        if is_revoked {
+            Some(Self::plain(FORCE_RELEASED))
+        } else if run.event == LogEvent::Lost || run.reports_loss() {
+            Self::of_loss(run, log)
+        } else if run.cause() == Some(Cause::TimedOut) {
+            Some(Self::plain("gave up waiting"))
+        } else {
+            Self::of_outcome(run)
+        }
+    }
+
+    fn plain(what: &'static str) -> Self {
+        Self { what, why: None }
+    }
+
+    fn because(what: &'static str, why: &str) -> Self {
+        Self { what, why: Some(why.into()) }
+    }
+
+    fn of_loss(run: &LogEntry, log: &History) -> Option<Self> {
+        let report = log.loss_report(run);
+        let reason = report.and_then(LogEntry::loss);
+        if reason == Some(FORCE_RELEASED) || run.id.is_some_and(|id| log.revocation(id).is_some()) {
+            return Some(Self::plain(FORCE_RELEASED));
+        }
+        let why = match (report, reason) {
+            // The lease was restored, or the claim went back to the queue.
+            (None, _) if run.result.is_none() => return None,
+            (_, Some(reason)) => shown(reason, MOST_SHOWN),
+            // Only the keeper reports a loss without an exit code.
+            (Some(LogEntry { code: None, .. }), _) => return Some(Self::plain("rlock was killed")),
+            _ if Owner::from_members(&run.record).is_unattended() => "its lease expired before a release".into(),
+            (Some(_), _) => SEE_STDERR.into(),
+            (None, _) => format!("its rlock was killed, stopped or cut off; {SEE_STDERR}"),
+        };
+
+        let time = |at_ms| format!("{} {}", local_time(at_ms), local_zone([at_ms]));
+        let when = match log.lease_end(run) {
+            Some(LeaseEnd::At(end_ms)) => format!("the lease ended at {}; ", time(end_ms)),
+            Some(LeaseEnd::Noticed(at_ms)) => format!("noticed at {}; ", time(at_ms)),
+            Some(LeaseEnd::Unknown) | None => String::new(),
+        };
+        Some(Self::because("lost the lock", &(when + &why)))
+    }
+
+    fn of_outcome(run: &LogEntry) -> Option<Self> {
+        let is = |kind: ExitKind| run.outcome == Some(word(kind));
+        // Several kinds share one outcome word, so compare the exit code too.
+        let is_exactly = |kind: ExitKind| is(kind) && run.code == Some(kind.number());
+        let failed = if run.held_ms.is_none() { "not run" } else { "rlock failed" };
+        Some(match () {
+            () if is(ExitKind::MaxRuntime) => Self::plain("exceeded --max-runtime"),
+            () if is_exactly(ExitKind::CannotRun) => Self::plain("command cannot be run"),
+            () if is(ExitKind::NotFound) => Self::plain("command not found"),
+            () if is(ExitKind::Interrupted) => Self::plain("interrupted while waiting"),
+            () if is(ExitKind::Unavailable) => Self::because("not run", "the store did not answer, or was failing"),
+            () if is(ExitKind::Refused) => Self::because("not run", "the store refused the login or a request"),
+            () if is_exactly(ExitKind::Usage) => Self::because("not run", "its wait could never have ended"),
+            () if is(ExitKind::Config) => Self::because("not run", "refused for a damaged record or a setting"),
+            () if is_exactly(ExitKind::Os) => Self::because(failed, "the operating system refused what rlock needs"),
+            () if is(ExitKind::Software) => Self::because(failed, SEE_STDERR),
+            () => return None,
+        })
+    }
+
+    pub(crate) fn is_force_release(&self) -> bool {
+        self.what == FORCE_RELEASED
+    }
+
+    /// Formats the explanation with the run's `host`, as in `not run on web3 (the store did not answer)`.
+    pub(super) fn on(&self, host: &str) -> String {
+        format!("{} on {host}{}", self.what, self.suffix())
+    }
+
+    fn suffix(&self) -> String {
+        self.why.as_ref().map(|why| format!(" ({why})")).unwrap_or_default()
+    }
+}
+
+impl fmt::Display for Explanation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", self.what, self.suffix())
+    }
+}
