@@ -12,7 +12,7 @@ pub(crate) enum LeaseEnd {
     /// The log has only the time at which the store noticed the end.
     Noticed(u64),
     /// The entry is dated by the last lease that the log shows. Renewals may have followed.
-    Unknown,
+    NotBefore(u64),
 }
 
 impl LogEntry {
@@ -41,7 +41,7 @@ impl History {
         } else if end_ms / 1000 < loss.at_ms / 1000 {
             LeaseEnd::Noticed(loss.at_ms)
         } else {
-            LeaseEnd::Unknown
+            LeaseEnd::NotBefore(loss.at_ms)
         })
     }
 
@@ -91,7 +91,7 @@ mod tests {
             (vec![loss(90_000)], 90_000, false, LeaseEnd::Noticed(90_000)),
             (vec![grant.clone(), restored, loss(90_000)], 90_000, false, LeaseEnd::Noticed(90_000)),
             (vec![grant.clone(), loss(90_000)], 90_000, true, LeaseEnd::Noticed(90_000)),
-            (vec![grant, loss(6000)], 6000, true, LeaseEnd::Unknown),
+            (vec![grant, loss(6000)], 6000, true, LeaseEnd::NotBefore(6000)),
         ] {
             let mut log = History { entries, ..History::default() };
             log.totals.omits_renewals = omits_renewals;

@@ -62,7 +62,8 @@ impl Explanation {
         let when = match log.lease_end(run) {
             Some(LeaseEnd::At(end_ms)) => format!("the lease ended at {}; ", time(end_ms)),
             Some(LeaseEnd::Noticed(at_ms)) => format!("noticed at {}; ", time(at_ms)),
-            Some(LeaseEnd::Unknown) | None => String::new(),
+            Some(LeaseEnd::NotBefore(at_ms)) => format!("the lease ended at {} or later; ", time(at_ms)),
+            None => String::new(),
         };
         Some(Self::because("lost the lock", &(when + &why)))
     }

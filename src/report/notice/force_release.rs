@@ -142,7 +142,7 @@ impl ForceReleaseNotice<'_> {
             ),
             Self::AcquiredPassedAtOnce { was } => format!("{key} was held by {was}; passed on at once; {STEPS_GO_ON}"),
             Self::NotPassed { was } => {
-                format!("{key} is still held by {was}; wait for its lease to end, or, {}", now_advice([]))
+                format!("{key} is still held by {was}; wait for its lease to end; {}", now_advice([]))
             }
             Self::StillHeld { was } => format!("{key} is still held by {was}; it was told to stop ({hint})"),
         }

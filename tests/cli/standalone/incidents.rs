@@ -217,6 +217,18 @@ fn a_loss_keeps_its_time_after_the_next_run() {
 }
 
 #[test]
+#[ignore = "needs PostgreSQL"]
+fn a_log_without_renewals_claims_no_exact_end() {
+    let fixture = kit::Fixture::<kit::Postgres>::new();
+    fixture.holder("job", &["--ttl=2s", "sleep", "600"]).crash();
+    fixture.freed("job");
+    for line in ["status", "inspect job", "history job"] {
+        let text = fixture.rlock(line.split(' ')).done().stdout;
+        assert!(has_in_order(&text, "(the lease ended at 20 …  or later; "), "{text}");
+    }
+}
+
+#[test]
 #[ignore = "needs Redis"]
 fn a_dead_hosts_lock_is_explained() {
     let fixture = Fixture::single();
