@@ -33,7 +33,7 @@ use serde_json::json;
 pub(crate) use self::dismissal::RetiredItems;
 use self::due::Due;
 use self::jobs::JobSchedule;
-pub(crate) use self::loss::LeaseEnd;
+pub(crate) use self::loss::{LeaseEnd, LossDating, Losses};
 pub(crate) use self::resolution::ResolutionTimes;
 pub(crate) use self::span::Span;
 pub use self::totals::{BUCKETS_MS, Histogram, Totals};

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::expectation::Expectation;
 use super::jobs::{Job, JobSchedule, Jobs, make_room};
+use super::loss::LossDating;
 use super::{
     Cause, Earlier, FAILURE_KEPT_FOR, KEPT_FAILURES, LogEntry, LogEvent, RECENT_RUNS, RunResult, RunVerdict, STDERR,
     Skips, is_default,
@@ -126,9 +127,8 @@ pub struct Totals {
     /// `jobs` stale.
     #[serde(skip_serializing_if = "Option::is_none")]
     jobs_success_ms: Option<u64>,
-    /// Whether the store keeps its log apart from its locks, so that the log does not know a lease's last renewal.
     #[serde(skip)]
-    pub(crate) omits_renewals: bool,
+    pub(crate) loss_dating: LossDating,
 }
 
 impl Totals {

@@ -124,7 +124,8 @@ impl Blocks<'_> {
         }
         let advice = now_advice(holders.iter().map(|held| Owner::from_members(&held.record)));
         let left = short_ms(block.left_ms?);
-        Some(format!("the key will be free in {left} at the latest, at {}; {advice}", block.until_at.as_ref()?))
+        let then = if self.status.queue.is_empty() { "be free" } else { "pass to a waiter" };
+        Some(format!("the key will {then} in {left} at the latest, at {}; {advice}", block.until_at.as_ref()?))
     }
 
     /// The command that ends a freeze from any host, unless a run has adopted its claim.

@@ -18,7 +18,7 @@ pub(super) const MOST_NAMED: usize = 5;
 /// The reason given for a late renewal when the store reported no error.
 pub(super) const STARVED: &str = "this process was stopped or starved of CPU";
 /// Ends a text about a revoked holder whose renewal was already overdue.
-pub(super) const NOT_RENEWING: &str = "; it was not renewing even before";
+pub(super) const NOT_RENEWING: &str = "; it was not renewing even before force-release";
 /// How long the lock of `acquire --follow-job` lasts.
 pub(super) const FOLLOWED: &str = "renewed until its CI job ends";
 

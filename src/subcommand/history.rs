@@ -14,7 +14,7 @@ use super::damage::{Damage, why_damaged};
 use super::search::search;
 use crate::claim::ClaimId;
 use crate::exit::{Exit, ExitKind};
-use crate::history::{Cause, History, LogEntry, LogEvent, MOST_ENTRIES, RunVerdict, Span};
+use crate::history::{Cause, History, LogEntry, LogEvent, Losses, MOST_ENTRIES, RunVerdict, Span};
 use crate::key::Key;
 use crate::report::{Notice, Owner, Screen};
 use crate::settings::{Selection, Settings};
@@ -122,7 +122,7 @@ struct SelectedLog {
     key: Key,
     entries: Vec<LogEntry>,
     /// The entries that explain lost leases, whether or not they are selected.
-    losses: History,
+    losses: Losses,
     cut_runs: u64,
     cut_skips: u64,
     is_log_empty: bool,
@@ -139,7 +139,7 @@ fn read(client: &mut Client<'_>, keys: &[Key], selection: Selection) -> anyhow::
             cut_skips: if selection.failed { 0 } else { span.unlisted_skips() },
             // Copy the entries, to free the capacity of those that were filtered out.
             entries: select(span, selection.failed).as_slice().into(),
-            losses: log.only_losses(),
+            losses: Losses::of(&log),
             is_log_empty: log.entries.is_empty(),
             last_success_ms: log.totals.last_success_ms,
         }

@@ -22,10 +22,11 @@ impl Explanation {
     /// Explains the entry `run` of `log`. Returns `None` if rlock did not end the run.
     pub(crate) fn of(run: &LogEntry, log: &History) -> Option<Self> {
         let is_revoked = run.result == Some(RunResult::ForceReleased) || run.event == LogEvent::Condemned;
-        if is_revoked {
+        let is_removed_waiter = run.result == Some(RunResult::Busy) && has_revocation(run, log);
+        if is_revoked || is_removed_waiter {
             Some(Self::plain(FORCE_RELEASED))
         } else if run.event == LogEvent::Lost || run.reports_loss() {
-            Self::of_loss(run, log)
+            Some(Self::of_loss(run, log))
         } else if run.cause() == Some(Cause::TimedOut) {
             Some(Self::plain("gave up waiting"))
         } else {
@@ -41,31 +42,28 @@ impl Explanation {
         Self { what, why: Some(why.into()) }
     }
 
-    fn of_loss(run: &LogEntry, log: &History) -> Option<Self> {
+    fn of_loss(run: &LogEntry, log: &History) -> Self {
         let report = log.loss_report(run);
         let reason = report.and_then(LogEntry::loss);
-        if reason == Some(FORCE_RELEASED) || run.id.is_some_and(|id| log.revocation(id).is_some()) {
-            return Some(Self::plain(FORCE_RELEASED));
+        if reason == Some(FORCE_RELEASED) || has_revocation(run, log) {
+            return Self::plain(FORCE_RELEASED);
         }
-        let why = match (report, reason) {
-            // The lease was restored, or the claim went back to the queue.
-            (None, _) if run.result.is_none() => return None,
-            (_, Some(reason)) => shown(reason, MOST_SHOWN),
-            // Only the keeper reports a loss without an exit code.
-            (Some(LogEntry { code: None, .. }), _) => return Some(Self::plain("rlock was killed")),
-            _ if Owner::from_members(&run.record).is_unattended() => "its lease expired before a release".into(),
-            (Some(_), _) => SEE_STDERR.into(),
-            (None, _) => format!("its rlock was killed, stopped or cut off; {SEE_STDERR}"),
-        };
 
-        let time = |at_ms| format!("{} {}", local_time(at_ms), local_zone([at_ms]));
-        let when = match log.lease_end(run) {
-            Some(LeaseEnd::At(end_ms)) => format!("the lease ended at {}; ", time(end_ms)),
-            Some(LeaseEnd::Noticed(at_ms)) => format!("noticed at {}; ", time(at_ms)),
-            Some(LeaseEnd::NotBefore(at_ms)) => format!("the lease ended at {} or later; ", time(at_ms)),
-            None => String::new(),
+        let end = log.lease_end(run);
+        let is_unattended = Owner::from_members(&run.record).is_unattended();
+        let (why, advice) = match (report, reason) {
+            // The lease was restored, or the claim went back to the queue.
+            (None, _) if run.result.is_none() => return Self::plain("the lease expired"),
+            (_, Some(reason)) => (Some(shown(reason, MOST_SHOWN)), None),
+            // Only the keeper reports a loss without an exit code.
+            (Some(LogEntry { code: None, .. }), _) => return Self::plain("rlock was killed"),
+            _ if is_unattended && matches!(end, Some(LeaseEnd::At(_))) => (Some("not released in time".into()), None),
+            _ if is_unattended => (Some("it expired before a release, or the store lost it".into()), None),
+            (Some(_), _) => (None, Some(SEE_STDERR.into())),
+            (None, _) => (Some("its rlock was killed, stopped or cut off".into()), Some(SEE_STDERR.into())),
         };
-        Some(Self::because("lost the lock", &(when + &why)))
+        let parts: Vec<String> = [why, end.map(when), advice].into_iter().flatten().collect();
+        Self::because("lost the lock", &parts.join("; "))
     }
 
     fn of_outcome(run: &LogEntry) -> Option<Self> {
@@ -99,6 +97,19 @@ impl Explanation {
 
     fn suffix(&self) -> String {
         self.why.as_ref().map(|why| format!(" ({why})")).unwrap_or_default()
+    }
+}
+
+fn has_revocation(run: &LogEntry, log: &History) -> bool {
+    run.id.is_some_and(|id| log.revocation(id).is_some())
+}
+
+fn when(end: LeaseEnd) -> String {
+    let time = |at_ms| format!("{} {}", local_time(at_ms), local_zone([at_ms]));
+    match end {
+        LeaseEnd::At(end_ms) => format!("the lease ended at {}", time(end_ms)),
+        LeaseEnd::Noticed(at_ms) => format!("noticed at {}", time(at_ms)),
+        LeaseEnd::NotBefore(at_ms) => format!("the lease ended at {} or later", time(at_ms)),
     }
 }
 

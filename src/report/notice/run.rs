@@ -169,7 +169,7 @@ fn at_risk(silent: Duration, left: Duration, error: Option<&str>, on_lost: OnLos
 
 fn lost_too_often(on_lost: Option<OnLost>) -> String {
     let why = "the store keeps losing the lock, so another run may be taking turns with this one";
-    let causes = "somebody deletes it, or the server restarts or evicts it";
+    let causes = "somebody deleted it, or the server restarted, failed over or evicted it";
     let then = on_lost.map_or("not run", consequence);
     format!("the lease is given up: {why}; {then}; {causes} (see: {})", suggestion::command("doctor", &[]))
 }

@@ -32,7 +32,9 @@ use super::url::LocalUrl;
 use super::wait::fifo::Fifos;
 use crate::claim::{AcquireResult, ClaimId, Entry, Event, EventKind, Limit, Op, OpResult};
 use crate::clock::{BootInstant, ms, wall_ms};
-use crate::history::{History, LogEntry, LogEvent, MOST_MINOR_ENTRIES, Retention, RunResult, Totals, keep_newest};
+use crate::history::{
+    History, LogEntry, LogEvent, LossDating, MOST_MINOR_ENTRIES, Retention, RunResult, Totals, keep_newest,
+};
 use crate::key::Key;
 use crate::store::{Found, Inspection, StoreError, StoreResult, Visit, glob, policy};
 use crate::{sys, timing};
@@ -303,7 +305,8 @@ impl Local {
         allowed: Duration,
     ) -> StoreResult<History> {
         let mut log = self.merged_log(key, allowed)?;
-        let mut losses = self.losses(key, &log, deadline);
+        let holders = if log.open.is_empty() { None } else { self.stored_holders(key, deadline).ok() };
+        let mut losses = holders.as_deref().map(|holders| losses(&log, holders)).unwrap_or_default();
         if !losses.is_empty() {
             // Read the log again: a run that looks lost may have ended normally since the first read.
             log = self.merged_log(key, allowed)?;
@@ -312,6 +315,8 @@ impl Local {
         keep_newest(&mut log.entries, newest, newest);
         let mut history = History { entries: log.entries, totals: log.totals, now_ms: wall_ms() };
         history.add_losses(losses);
+        let is_dead = holders.iter().flatten().map(|(held, is_dead)| (held.id, *is_dead)).collect();
+        history.totals.loss_dating = LossDating::Local { is_dead };
         Ok(history)
     }
 
@@ -342,26 +347,22 @@ impl Local {
         self.warning = self.warning.take().or(caveat.map(|caveat| format!("the status is recorded {caveat}")));
         Ok(())
     }
+}
 
-    /// Returns a `Lost` entry for each unfinished run that has died or whose lease has expired. Returns no entries if
-    /// the key's state file cannot be read.
-    fn losses(&mut self, key: &Key, log: &Snapshot, deadline: BootInstant) -> Vec<LogEntry> {
-        if log.open.is_empty() {
-            return Vec::new();
+/// Returns a `Lost` entry for each unfinished run that has died or whose lease has expired. `holders` says of each
+/// stored holder whether it is dead.
+fn losses(log: &Snapshot, holders: &[(Entry, bool)]) -> Vec<LogEntry> {
+    let now_ms = wall_ms();
+    let loss = |grant: &LogEntry| match holders.iter().find(|(held, _)| Some(held.id) == grant.id) {
+        // Date the loss of a dead holder at its last renewal, which is its last sign of life.
+        Some((held, true)) => {
+            let until_ms = held.until_ms.saturating_sub(held.ttl_ms).max(grant.at_ms);
+            Some(policy::loss(&Entry { until_ms, ..held.clone() }))
         }
-        let Ok(holders) = self.stored_holders(key, deadline) else { return Vec::new() };
-        let now_ms = wall_ms();
-        let loss = |grant: &LogEntry| match holders.iter().find(|(held, _)| Some(held.id) == grant.id) {
-            // Date the loss of a dead holder at its last renewal, which is its last sign of life.
-            Some((held, true)) => {
-                let until_ms = held.until_ms.saturating_sub(held.ttl_ms).max(grant.at_ms);
-                Some(policy::loss(&Entry { until_ms, ..held.clone() }))
-            }
-            Some((held, false)) => policy::is_lost(held, now_ms).then(|| policy::loss(held)),
-            None => Some(vanished(grant.clone(), grant.at_ms)),
-        };
-        log.open.values().filter_map(loss).collect()
-    }
+        Some((held, false)) => policy::is_lost(held, now_ms).then(|| policy::loss(held)),
+        None => Some(vanished(grant.clone(), grant.at_ms)),
+    };
+    log.open.values().filter_map(loss).collect()
 }
 
 /// Creates a `Lost` entry for a holder of which only the `grant` entry remains, as after a reboot.

@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use crate::history::{History, LogEntry, word};
+use crate::history::{History, LogEntry, Losses, word};
 
 pub(super) struct Line<'a> {
     pub(super) key: &'a str,
     pub(super) entry: LogEntry,
-    /// The key's entries that explain lost leases.
+    /// The entries of the same claim, if it was lost or revoked.
     pub(super) losses: &'a History,
     /// A summary of the consecutive skips that this line stands for. `entry` is the last of them.
     pub(super) folded: Option<Folded>,
@@ -25,12 +25,12 @@ pub(super) struct Folded {
 pub(super) fn unfolded<'a>(
     key: &'a str,
     entries: impl IntoIterator<Item = LogEntry>,
-    losses: &'a History,
+    losses: &'a Losses,
 ) -> Vec<Line<'a>> {
-    entries.into_iter().map(|entry| Line { key, entry, losses, folded: None }).collect()
+    entries.into_iter().map(|entry| Line { key, losses: losses.about(&entry), entry, folded: None }).collect()
 }
 
-pub(super) fn folded<'a>(key: &'a str, entries: &[LogEntry], losses: &'a History) -> Vec<Line<'a>> {
+pub(super) fn folded<'a>(key: &'a str, entries: &[LogEntry], losses: &'a Losses) -> Vec<Line<'a>> {
     // Fold a skipped run's other entries too: with `--once`, a run may be granted the key before it is skipped.
     let skipped: HashSet<_> = entries.iter().filter(|entry| entry.is_skip()).map(|entry| entry.id).collect();
     let is_of_skip = |entry: &LogEntry| entry.is_minor() && skipped.contains(&entry.id);
@@ -46,7 +46,7 @@ pub(super) fn folded<'a>(key: &'a str, entries: &[LogEntry], losses: &'a History
             *counts.entry(skip.cause().map_or_else(|| word(skip.verdict()), word)).or_default() += 1;
         }
         let folded = Some(Folded { since_ms: first.at_ms, counts });
-        lines.push(Line { key, entry: last.clone(), losses, folded });
+        lines.push(Line { key, entry: last.clone(), losses: losses.about(last), folded });
     }
     lines
 }

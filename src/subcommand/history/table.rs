@@ -94,7 +94,7 @@ fn skips(Folded { since_ms, counts }: &Folded) -> String {
 /// Turns a stored outcome or cause into plain words.
 fn in_words(name: &str) -> String {
     match name {
-        "foreign_removed" => "another program's lock".into(),
+        "foreign_removed" => "another program's key".into(),
         "stopped" => "told to stop".into(),
         name => name.replace('_', " "),
     }
@@ -104,8 +104,8 @@ fn in_words(name: &str) -> String {
 fn what_happened(entry: &LogEntry, losses: &History) -> Vec<String> {
     if entry.event == LogEvent::Restored {
         let what = "the holder got the lock back after its lease had expired or the store had lost it";
-        let unproven = entry.is_unproven().then_some("another run may have held it meanwhile");
-        return iter::once(what).chain(unproven).map(Into::into).collect();
+        let unproven = if entry.is_unproven() { "; another run may have held it meanwhile" } else { "" };
+        return vec![format!("{what}{unproven}")];
     }
     if let Some(explanation) = Explanation::of(entry, losses) {
         let foreign = entry.outcome.as_deref().filter(|_| entry.event == LogEvent::Condemned).map(in_words);

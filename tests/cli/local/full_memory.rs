@@ -34,5 +34,5 @@ fn a_step_that_is_killed_with_its_keeper_is_logged() {
         kill -STOP $!; kill -9 $(cat keeper) $!
         rm /dev/shm/fill; ./rlock release $RLOCK_CLAIM; ./rlock history job"
     ));
-    assert!(out.contains("its rlock was killed"), "{out}{err}");
+    assert!(out.contains("  rlock was killed\n"), "{out}{err}");
 }

@@ -96,7 +96,7 @@ fn it_says_whom_it_waits_for_and_how_long() {
     let ended = server.rlock(&["force-release", "k", "-y"]);
     let [waiting, advice, passed] = &ended.stderr.lines().collect::<Vec<_>>()[..] else { panic!("{ended:?}") };
     assert!(waiting.starts_with("rlock: db1 has not released `k` yet; its lease ends in "), "{ended:?}");
-    assert!(waiting.ends_with("s; it was not renewing even before"), "{ended:?}");
+    assert!(waiting.ends_with("s; it was not renewing even before force-release"), "{ended:?}");
     assert!(advice.contains("db1 is down, use --now") && advice.len() <= 80, "{ended:?}");
     assert!(ended.status.code() == Some(0) && passed.ends_with("; it is free"), "{ended:?}");
 }

@@ -12,7 +12,10 @@ type Fixture = kit::Fixture<Redis>;
 /// Stages an incident on the key `job`, and returns a run that must go on meanwhile.
 type Stage = fn(&Fixture) -> Option<Running>;
 
-const CUT_OFF: &str = "its rlock was killed, stopped or cut off; see rlock's stderr on that host)";
+const CUT_OFF: &str =
+    "(its rlock was killed, stopped or cut off; the lease ended at  … ; see rlock's stderr on that host)";
+const UNRELEASED: &str = "(not released in time; the lease ended at ";
+const DELETED: &str = "(it expired before a release, or the store lost it)";
 const NO_ANSWER: &str = "(the store did not answer";
 const TOO_LATE: &str = "(renewals failed, or were answered too late)";
 const SUSPENDED: &str = "rlock was probably suspended";
@@ -20,7 +23,10 @@ const TAKEN: &str = "(somebody else had the key)";
 
 /// For each incident: what `status`, `inspect` and `history` must say. ` … ` stands for any text, and HOST for the host.
 const INCIDENTS: &[(Stage, [&str; 3])] = &[
-    (host_dies, ["lost the lock on HOST (the lease ended at ", CUT_OFF, "lost the lock (the lease ended at "]),
+    (host_dies, ["lost the lock on HOST ( … the lease ended at ", CUT_OFF, CUT_OFF]),
+    (claim_expires, [UNRELEASED, UNRELEASED, UNRELEASED]),
+    (claim_is_deleted, [DELETED, DELETED, DELETED]),
+    (waiter_is_removed, ["running", "held by", "force-released, by … force-released, exit 75"]),
     (rlock_is_killed, ["rlock was killed on HOST", "rlock was killed on HOST", "rlock was killed"]),
     (store_is_silent, ["not run on HOST (the store did not answer", NO_ANSWER, "not run (the store did not answer"]),
     (renewals_fail, [TOO_LATE, TOO_LATE, TOO_LATE]),
@@ -62,6 +68,29 @@ fn host_dies(fixture: &Fixture) -> Option<Running> {
     fixture.freed("job");
     next_operation(fixture);
     None
+}
+
+fn claim_expires(fixture: &Fixture) -> Option<Running> {
+    fixture.rlock(["acquire", "-q", "-k", "job", "--ttl=2s"]).done().code(0);
+    fixture.freed("job");
+    None
+}
+
+fn claim_is_deleted(fixture: &Fixture) -> Option<Running> {
+    let claim = fixture.rlock(["acquire", "-q", "-k", "job", "--ttl=10m"]).done().code(0).stdout;
+    redis(fixture, "DEL job");
+    fixture.rlock(["release", claim.trim()]).done();
+    None
+}
+
+#[expect(clippy::unnecessary_wraps, reason = "a `Stage`")]
+fn waiter_is_removed(fixture: &Fixture) -> Option<Running> {
+    let run = holder(fixture, &[]);
+    let waiter = fixture.waiter("job", 1, &["true"]);
+    let key = fixture.rlock(["inspect", "--json", "job"]).done().json().remove(0);
+    fixture.rlock(["force-release", "-y", "--claim", key["queue"][0]["claim"].as_str().unwrap(), "job"]).done().code(0);
+    waiter.done().code(75);
+    Some(run)
 }
 
 fn rlock_is_killed(fixture: &Fixture) -> Option<Running> {
@@ -212,19 +241,32 @@ fn a_loss_keeps_its_time_after_the_next_run() {
     redis(&fixture, "XTRIM job:rlock1:log:{job} MAXLEN 0");
     for line in ["status", "inspect job", "history job"] {
         let text = output(&fixture, line);
-        assert!(text.contains("(noticed at 20"), "{text}");
+        assert!(text.contains("; noticed at 20"), "{text}");
     }
 }
 
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn a_log_without_renewals_claims_no_exact_end() {
-    let fixture = kit::Fixture::<kit::Postgres>::new();
-    fixture.holder("job", &["--ttl=2s", "sleep", "600"]).crash();
+    claims_no_exact_end(&kit::Fixture::<kit::Postgres>::new(), "--ttl=2s");
+}
+
+#[test]
+fn the_death_of_a_local_holder_has_no_exact_time() {
+    let fixture = kit::Fixture::<kit::Directory>::new();
+    claims_no_exact_end(&fixture, "--ttl=10m");
+
+    fixture.run("job", &["true"]).done().code(0);
+    let history = fixture.rlock(["history", "job"]).done().stdout;
+    assert!(history.contains("; noticed at 20"), "{history}");
+}
+
+fn claims_no_exact_end(fixture: &kit::Fixture<impl kit::TestStore>, ttl: &str) {
+    fixture.holder("job", &[ttl, "sleep", "600"]).crash();
     fixture.freed("job");
     for line in ["status", "inspect job", "history job"] {
         let text = fixture.rlock(line.split(' ')).done().stdout;
-        assert!(has_in_order(&text, "(the lease ended at 20 …  or later; "), "{text}");
+        assert!(has_in_order(&text, "; the lease ended at 20 …  or later; "), "{text}");
     }
 }
 
@@ -241,6 +283,9 @@ fn a_dead_hosts_lock_is_explained() {
     let text = output(&fixture, "inspect job");
     let told = "told to stop 3 … s ago\n … note    the key will be free in 9m … is down, use --now; … \n  clear   ";
     assert!(has_in_order(&text, told) && text.matches("--now").count() == 1, "{text}");
+
+    let _waiter = fixture.waiter("job", 1, &["true"]);
+    assert!(output(&fixture, "inspect job").contains("the key will pass to a waiter in 9m"));
 }
 
 #[test]

@@ -28,7 +28,7 @@ fn is_logged_once_after_the_release(fixture: &Fixture, claim: &str) {
         assert_eq!(outcomes(fixture), ["ran", "lost"]);
     }
     let finding = fixture.rlock(["check", "job"]).done().code(1).stdout;
-    assert!(finding.contains("failing: lost"), "{finding}");
+    assert!(finding.contains("failing: rlock was killed on "), "{finding}");
 }
 
 #[test]

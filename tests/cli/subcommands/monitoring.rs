@@ -137,7 +137,7 @@ fn history_selects_entries_and_shows_local_times() {
     let local = fixture.through("date", &["-d", &at, "+%F %T"]).env("TZ", "IST-5:30").done().stdout;
     let table = fixture.rlock(["history", "-n1", "job"]).env("TZ", "IST-5:30").done().stdout;
     assert!(
-        table.contains(local.trim_end()) && table.ends_with("interrupted, exit 143, killed by SIGTERM\n"),
+        table.contains(local.trim_end()) && table.ends_with("interrupted while waiting, exit 143, killed by SIGTERM\n"),
         "{table}"
     );
     drop(holder);
