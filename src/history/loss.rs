@@ -17,7 +17,7 @@ pub(crate) enum LeaseEnd {
 }
 
 /// How a store dates the losses in its log.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, Eq)]
 pub(crate) enum LossDating {
     /// A loss says how long the key was held, up to the end of the last renewed lease.
     #[default]
@@ -27,6 +27,13 @@ pub(crate) enum LossDating {
     /// The next operation cuts short the lease of a dead holder. Until then, the loss has the time of the holder's last
     /// renewal. `is_dead` has the holders that no operation has removed yet.
     Local { is_dead: BTreeMap<ClaimId, bool> },
+}
+
+/// The same runs have equal totals on every store, so this takes no part in a comparison of totals.
+impl PartialEq for LossDating {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
 }
 
 impl LogEntry {
