@@ -33,7 +33,7 @@ fn recovers(fixture: &Fixture<impl TestStore>, line: &str, library: &str, is_wai
     assert!(said.lines().any(|line| line.starts_with("rlock: removed ") && line.contains(library)), "{said}");
 
     fixture.written("second");
-    assert!(fixture.rlock(["history", key]).done().code(0).stdout.contains("foreign_removed, by "));
+    assert!(fixture.rlock(["history", key]).done().code(0).stdout.contains("another program's key, by "));
 }
 
 #[test]

@@ -36,7 +36,7 @@ fn each_keeps_the_other_out_and_rlock_says_who_holds() {
             .rlock(["force-release", "--yes", "--now", "job"])
             .done()
             .assert_message(0, &["`consul lock`", "removed"]);
-        assert!(fixture.rlock(["history", "job"]).done().code(0).stdout.contains("foreign_removed, by "));
+        assert!(fixture.rlock(["history", "job"]).done().code(0).stdout.contains("another program's key, by "));
         kit::dies(&pid);
         theirs.ended();
         until("rlock has all permits", || fixture.lines("ours").len() == permits);

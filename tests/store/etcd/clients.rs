@@ -61,6 +61,6 @@ fn the_entries_of_etcdctl_are_shown_and_removed_only_with_now() {
     assert!(fixture.rlock(["list", "--all", "*ob*"]).done().code(0).stdout.contains("etcdctl lock"));
     fixture.rlock(["force-release", "--yes", "job"]).done().assert_message(1, &["--now"]);
     fixture.rlock(["force-release", "--yes", "--now", "job"]).done().assert_message(0, &["etcdctl lock"]);
-    assert!(fixture.rlock(["history", "job"]).done().code(0).stdout.contains("foreign_removed, by "));
+    assert!(fixture.rlock(["history", "job"]).done().code(0).stdout.contains("another program's key, by "));
     waiter.done().is(0, "ran\n");
 }

@@ -105,7 +105,7 @@ fn kazoo_and_rlock_exclude_each_other() {
     assert!(fixture.rlock(["list", "--all", "*utex*"]).done().code(0).stdout.contains("kazoo"));
     fixture.rlock(["force-release", "mutex", "--yes"]).done().assert_message(1, &["--now"]);
     fixture.rlock(["force-release", "mutex", "--yes", "--now"]).done().code(0);
-    assert!(fixture.rlock(["history", "mutex"]).done().code(0).stdout.contains("foreign_removed, by "));
+    assert!(fixture.rlock(["history", "mutex"]).done().code(0).stdout.contains("another program's key, by "));
     assert!(!fixture.is_held("mutex"));
     kazoo.release();
     let _holder = fixture.holder("mutex", &["--url", &format!("{}?layout=kazoo", fixture.url()), "--", "sleep", "60"]);
