@@ -8,6 +8,7 @@ mod fence;
 mod force_release;
 mod global;
 mod help;
+mod hints;
 mod hold;
 mod key_option;
 mod lock;
@@ -389,7 +390,7 @@ mod tests {
         assert!(matches!(spaced, Err(ParseExit::Usage(line)) if line.contains("write --key=-'a b'")));
         assert_eq!(run("-c=-x").shell.unwrap(), "-x");
         for line in ["inspect -x", "list -x", "ttl -x", "force-release -x"].map(usage) {
-            assert!(line.contains("found; to pass '-x' as a value, use '-- -x'; try: rlock"), "{line}");
+            assert!(line.contains("found; if that is a key, put -- before it; try: rlock"), "{line}");
         }
     }
 

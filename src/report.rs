@@ -38,6 +38,7 @@ pub(crate) use failure::{Explanation, FORCE_RELEASED};
 pub(crate) use keyboard::Keyboard;
 pub use notice::claim::{ClaimNotice, Deadlock};
 pub use notice::force_release::ForceReleaseNotice;
+pub(crate) use notice::no_store;
 pub use notice::once::{NotRecorded, OnceNotice};
 pub use notice::pause::PauseNotice;
 pub use notice::run::RunNotice;

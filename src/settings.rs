@@ -60,7 +60,6 @@ pub use run::RunSettings;
 pub(crate) use run::cli_shell;
 pub(crate) use slip::Slip;
 use sources::Sources;
-pub(crate) use store::other_url_hint;
 pub use table::file_keys;
 pub(crate) use table::subcommands_using;
 pub(crate) use timetable::Configured;

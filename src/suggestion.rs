@@ -1,7 +1,10 @@
 //! The rlock commands that messages suggest. Pasted into a shell, each reaches the store that this process uses.
 
+mod missing_url;
+
 use std::sync::{PoisonError, RwLock};
 
+pub(crate) use self::missing_url::for_missing_url;
 use crate::text::quoted;
 
 /// The store options to add to suggested commands. Global like the command line, since every layer builds messages.

@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
+use std::{env, fs, io};
 
 use nix::errno::Errno;
 use nix::fcntl::{AT_FDCWD, AtFlags};
@@ -11,6 +11,7 @@ use nix::unistd::{AccessFlags, access, faccessat};
 
 use super::shell_line::{is_assignment, needs_shell};
 use crate::exit::{Error, ExitKind};
+use crate::signal;
 use crate::text::{abridged, lookalike};
 
 /// The most characters of PATH or of a command's name to show in an error.
@@ -31,6 +32,9 @@ pub(super) fn find_in(name: &OsStr, path: &OsStr) -> Result<PathBuf, Error> {
         }
     }
     let code = if unusable.is_some() || unsearched.is_some() { ExitKind::CannotRun } else { ExitKind::NotFound };
+    if let Some(hint) = name.to_str().and_then(for_other_tools_operand) {
+        return Err(code.error(format!("`{}` is taken for the command, and cannot be run; {hint}", shortened(name))));
+    }
     // Treat `.` as the shell built-in, although it matches an entry of every directory.
     if let Some((file, why)) = unusable
         && name != "."
@@ -48,10 +52,35 @@ pub(super) fn find_in(name: &OsStr, path: &OsStr) -> Result<PathBuf, Error> {
     Err(code.error(explain_missing(name, &what)))
 }
 
+/// Whether `name` is a function that bash has exported, and no program.
+pub(super) fn is_only_function(name: &str) -> bool {
+    is_exported_function(name) && find_in(name.as_ref(), &env::var_os("PATH").unwrap_or_default()).is_err()
+}
+
+fn is_exported_function(name: &str) -> bool {
+    env::var_os(format!("BASH_FUNC_{name}%%")).is_some()
+}
+
 fn files_in(path: &OsStr, name: &OsStr) -> Vec<PathBuf> {
     // An empty entry in PATH means the working directory.
     let directories = path.as_bytes().split(|byte| *byte == b':').map(|it| if it.is_empty() { b"." } else { it });
     directories.map(|directory| Path::new(OsStr::from_bytes(directory)).join(name)).collect()
+}
+
+/// Advice for a `word` that flock or timeout would take before the command.
+fn for_other_tools_operand(word: &str) -> Option<&'static str> {
+    let number = word.strip_suffix(['s', 'm', 'h', 'd']).unwrap_or(word);
+    let is_number = number.starts_with(|c: char| c.is_ascii_digit()) && number.parse::<f64>().is_ok();
+    let is_signal = word.bytes().all(|byte| !byte.is_ascii_lowercase()) && signal::parse(word).is_some();
+    if is_number && number == word {
+        Some("pass a time limit as --max-runtime and a signal as --signal, or lock a descriptor with `rlock hold`")
+    } else if is_number {
+        Some("pass a time limit as --max-runtime")
+    } else if is_signal {
+        Some("pass a signal as --signal, since -s means --shared")
+    } else {
+        word.ends_with(".lock").then_some("rlock needs no lock file, since -k names the lock")
+    }
 }
 
 /// Builds the error message for a program that was not found: `name` followed by `what`, or advice to use a shell if
@@ -65,6 +94,8 @@ fn explain_missing(name: &OsStr, what: &str) -> String {
     {
         let advice = "write `env` before it, or give the whole line to -c";
         format!("`{variable}=…` sets a variable, and is not a program; {advice}")
+    } else if is_exported_function(&text) {
+        format!("`{shown}` is a shell function, and not a program; run it with --shell bash -c '{shown} …'")
     } else if needs_shell(&text) {
         let shell = if ["source", "[[", "function", "select"].contains(&&*text) { "--shell bash " } else { "" };
         format!("`{shown}` works only in a shell; give the whole line, with any && in it, as {shell}-c 'LINE'")

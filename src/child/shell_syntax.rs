@@ -3,7 +3,8 @@
 use std::ffi::OsStr;
 use std::path::Path;
 
-use super::SHELL;
+use super::shell_line::program_in;
+use super::{SHELL, lookup};
 
 /// Bash syntax that dash interprets differently, or rejects without aborting the line.
 const OPERATORS: [&str; 2] = ["&>", "$'"];
@@ -15,9 +16,10 @@ const SEPARATORS: [char; 4] = [';', '\n', '&', '|'];
 
 /// A warning if `line` was written for bash, and /bin/sh would misread it.
 pub(crate) fn warning(line: &OsStr) -> Option<String> {
+    let function = program_in(line).filter(|name| lookup::is_only_function(name));
     let line = line.to_string_lossy();
     let braces = has_brace_expansion(&masked(&line, false)).then(|| "{…}".to_owned());
-    let syntax = bash_syntax(&line).or(braces.clone())?;
+    let syntax = bash_syntax(&line).or(braces.clone()).or(function.map(Into::into))?;
     let shell = real_name(Path::new(SHELL))?;
     let syntax = match shell.as_str() {
         "dash" => syntax,

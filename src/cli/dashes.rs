@@ -103,7 +103,11 @@ fn is_no_cluster(cli: &Command, name: &str) -> bool {
         options(cli).any(|arg| has_letter(arg) && arg.get_action().takes_values() == takes_value)
     };
     let after_flags = name.chars().find(|letter| !is_short(*letter, false));
-    name != "help" && after_flags.is_some_and(|letter| letter.is_ascii_lowercase() && !is_short(letter, true))
+    // Leave `-p6379` to clap, which names the unknown `-p` and does not repeat its value.
+    let has_value = name.chars().next() == after_flags && !name.chars().all(|c| c.is_ascii_lowercase() || c == '-');
+    name != "help"
+        && !has_value
+        && after_flags.is_some_and(|letter| letter.is_ascii_lowercase() && !is_short(letter, true))
 }
 
 fn options(cli: &Command) -> impl Iterator<Item = &Arg> {

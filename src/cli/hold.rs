@@ -26,7 +26,9 @@ pub(crate) struct HoldArgs {
     /// minute. --wait changes this limit.
     #[arg(short, long)]
     pub(crate) unlock: bool,
-    /// How long the lease lasts unless renewed, 2s to 24h [default: 30s]
+    /// Frees a dead host's lock; does not limit the script [default: 30s]
+    ///
+    /// The ttl is the length of the lease, from 2s to 24h.
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub(crate) ttl: Option<String>,
     /// Print the claim, as acquire does [default: print nothing]

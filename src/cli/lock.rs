@@ -19,7 +19,7 @@ pub struct LockArgs {
     /// Do not wait: exit 75 if the lock is held
     #[arg(short, long, visible_alias = "nb", alias = "nonblocking", conflicts_with = "wait")]
     pub nonblock: bool,
-    /// Exit 75 after waiting this long [default: forever]
+    /// Exit 75 after waiting this long for the lock; does not limit the command [default: forever]
     #[arg(short, long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true, visible_alias = "timeout")]
     pub wait: Option<String>,
     /// How often to log a wait if stderr is not a terminal [default: after 1, 2 and 4 minutes, then every 5]
@@ -33,7 +33,7 @@ pub struct LockArgs {
     pub exclusive: bool,
     /// Share the lock with any number of other shared runs
     ///
-    /// If an exclusive run is waiting, new shared runs queue behind it, so they cannot keep it waiting for ever. Shared
+    /// If an exclusive run is waiting, new shared runs queue behind it, so they cannot keep it waiting forever. Shared
     /// runs get no fencing token.
     #[arg(short, long, conflicts_with = "permits")]
     pub shared: bool,
@@ -63,7 +63,7 @@ pub struct LockArgs {
     /// Treat an enclosing rlock's claim like any other holder
     ///
     /// By default, if RLOCK_CLAIM names a claim on the same key, a run adopts this claim: it works under the existing
-    /// lock. If the run would wait for ever for an enclosing rlock, it is refused. This option turns both rules off.
+    /// lock. If the run would wait forever for an enclosing rlock, it is refused. This option turns both rules off.
     #[arg(long)]
     pub no_reenter: bool,
     /// End the wait and the lock when the CI job ends

@@ -16,9 +16,9 @@ pub struct RunArgs {
     /// Which lock to take.
     #[command(flatten)]
     pub lock: LockArgs,
-    /// How long the lease lasts unless renewed, 2s to 24h [default: 30s]
+    /// Frees a dead host's lock; does not limit the command [default: 30s]
     ///
-    /// rlock renews the lease every third of the ttl. The ttl limits how long other runs wait if this host dies, and
+    /// The ttl is the length of the lease, from 2s to 24h. rlock renews the lease every third of the ttl. The ttl limits how long other runs wait if this host dies, and
     /// how long the store can be down before the command is stopped. Use 5s or more. If the command has thousands of
     /// processes, or hundreds of busy processes, killing it takes longer, so use 30s or more. If KILL came too late,
     /// rlock says so.

@@ -179,7 +179,7 @@ const AFTER_INSPECT: &str = concat!(
 
 Examples:
   rlock inspect job:backup
-  rlock inspect --json job:backup | jq -r .holders[].host"
+  rlock inspect --json job:backup | jq -r '.holders[].host'"
 );
 
 const AFTER_LIST: &str = concat!(

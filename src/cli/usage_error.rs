@@ -1,19 +1,18 @@
 //! Explains in one line what is wrong with a command line.
 
 use std::ffi::OsString;
+use std::slice;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, CommandFactory as _};
 use strsim::damerau_levenshtein;
 
-use super::{Cli, ParseExit};
+use super::{Cli, ParseExit, hints};
 use crate::text::quoted;
 
-/// The man pages of section 7, and their aliases.
-const TOPICS: &str = "\
-    changing-stores ci configuration consul cron etcd etcd-zookeeper-consul exit-codes fencing guarantees guide hosts \
-    input install local locks logins migrating monitoring once pausing postgres queues redis redis-failover \
-    redis-hosted redis-quorum redis-recovery remote scripts steps stores terms troubleshooting upgrading zookeeper";
+/// The subcommands whose operands are keys or patterns, which may begin with a dash.
+const TAKE_KEYS: [&str; 10] =
+    ["status", "retire", "history", "stats", "check", "metrics", "inspect", "list", "ttl", "force-release"];
 
 /// Returns the subcommand of up to four letters that is one typo away from the first argument. clap's own similarity
 /// measure is too strict for short names.
@@ -80,46 +79,27 @@ pub(super) fn spelling(arg: &Arg) -> String {
 pub(super) fn explain(error: &clap::Error, args: &[OsString], help: &str) -> ParseExit {
     // rlock's styles add no colours. Without `ansi`, clap would drop the control characters in the user's arguments.
     let text = error.render().ansi().to_string();
-    match error.kind() {
-        ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => return ParseExit::Shown(text),
-        ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand | ErrorKind::MissingSubcommand => {
+    let line = match (error.kind(), error.get(ContextKind::InvalidArg), error.get(ContextKind::InvalidSubcommand)) {
+        (ErrorKind::DisplayHelp | ErrorKind::DisplayVersion, ..) => return ParseExit::Shown(text),
+        (ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand | ErrorKind::MissingSubcommand, ..) => {
             return ParseExit::Nothing(Cli::command().render_help().to_string());
         }
-        ErrorKind::UnknownArgument => {
-            if let Some(ContextValue::String(option)) = error.get(ContextKind::InvalidArg)
-                && matches!(help, "rlock --help" | "rlock run --help")
-                && let Some(hint) = flock_hint(option)
-            {
-                return ParseExit::Usage(format!("{option} is a flock option: {hint}; try: rlock run --help"));
-            }
-            if let Some(ContextValue::String(option)) = error.get(ContextKind::InvalidArg)
-                && let Some(hint) = help.split(' ').nth(1).and_then(|subcommand| instead_of(option, subcommand))
-            {
-                return ParseExit::Usage(format!("{option} is not taken here: {hint}; try: {help}"));
-            }
-        }
-        ErrorKind::InvalidSubcommand => {
-            if let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand)
-                && let Some(hint) = [synonym_hint(word).map(String::from), topic_hint(word)]
-                    .into_iter()
-                    .flatten()
-                    .reduce(|one, other| one + "; " + &other)
-            {
+        (ErrorKind::UnknownArgument, Some(ContextValue::String(word)), _) => unknown_argument(error, word, help),
+        (ErrorKind::InvalidSubcommand, _, Some(ContextValue::String(word))) => {
+            if let Some(hint) = hints::for_subcommand(word) {
                 return ParseExit::Usage(format!("unrecognized subcommand '{word}'; {hint}; try: rlock --help"));
             }
+            let similar = similar(error, ContextKind::SuggestedSubcommand, word, "subcommand");
+            format!("unrecognized subcommand '{word}'{}", similar.unwrap_or_default())
         }
-        _ => {}
-    }
-    // Keep clap's tip to put an unknown `-word` after `--` only where it may be a key. In `run`, following the tip
-    // would pass an option to the command.
-    let takes_key =
-        ["status", "retire", "history", "stats", "check", "metrics", "inspect", "list", "ttl", "force-release"]
-            .iter()
-            .any(|sub| help == format!("rlock {sub} --help"));
-    let trailers = ["\nUsage:", "\nFor more information", "\n  tip: to pass"];
-    let end = trailers[..if takes_key { 2 } else { 3 }].iter().filter_map(|trailer| text.find(trailer)).min();
-    let message = text[..end.unwrap_or(text.len())].trim_start_matches("error: ").replace("\n  tip: ", "; ");
-    let line = message.split_whitespace().collect::<Vec<_>>().join(" ").replace(" ; ", "; ");
+        _ => {
+            let trailers = ["\nUsage:", "\nFor more information", "\n  tip: to pass"];
+            let end = trailers.iter().filter_map(|trailer| text.find(trailer)).min();
+            text[..end.unwrap_or(text.len())].trim_start_matches("error: ").replace("\n  tip: ", "; ")
+        }
+    };
+    let line = line.split_whitespace().collect::<Vec<_>>().join(" ").replace(" ; ", "; ");
+
     // Name an empty `RLOCK_CONFIG` as the mistake, since clap's message blames `--config`.
     if line.contains("'--config <FILE>'") && std::env::var_os("RLOCK_CONFIG").is_some_and(|path| path.is_empty()) {
         return ParseExit::Config(
@@ -139,74 +119,36 @@ pub(super) fn explain(error: &clap::Error, args: &[OsString], help: &str) -> Par
     ParseExit::Usage(format!("{line}; try: {help}"))
 }
 
-/// Advice for a flock(1) option that rlock lacks.
-fn flock_hint(option: &str) -> Option<&'static str> {
-    Some(match option {
-        "-u" | "--unlock" => "the lock is released when the command exits; for a descriptor, use rlock hold -u FD",
-        "-o" | "--close" => "omit it, the command never inherits the lock",
-        "-F" | "--no-fork" => "omit it, rlock must keep running to renew and release the lock",
-        _ => return None,
-    })
-}
-
-/// Advice for an option that only other subcommands or other tools have.
-fn instead_of(option: &str, subcommand: &str) -> Option<&'static str> {
-    match (option, subcommand) {
-        ("-k" | "--key", _) => instead_of_a_key(subcommand),
-        ("--no-wait" | "--nowait", "run" | "hold" | "acquire") => Some("give -n to fail at once if the lock is busy"),
-        ("--redis-url" | "--redis", _) => Some("name the store with --url"),
-        ("--skip", "hold") => Some("after exit code 0 the script would go on unlocked; give -n -qq, and test for 75"),
-        ("--expect" | "--overdue-after", "hold") => Some("put it in the key's table of the config file"),
-        ("--once" | "--once-per" | "--metrics" | "--keep-stderr" | "--success-codes", "hold") => {
-            Some("it needs the script's exit code, so start the script with `rlock run`")
-        }
-        _ => None,
+/// Explains a `word` that the subcommand of `help` does not take.
+fn unknown_argument(error: &clap::Error, word: &str, help: &str) -> String {
+    let subcommand = help.strip_prefix("rlock ").and_then(|rest| rest.strip_suffix(" --help"));
+    let subcommand = subcommand.filter(|name| !name.contains(' '));
+    if let Some(line) = hints::for_argument(word, subcommand) {
+        return line;
     }
-}
 
-/// Returns advice for `-k` given to a subcommand that takes a pattern or a claim instead.
-fn instead_of_a_key(subcommand: &str) -> Option<&'static str> {
-    Some(match subcommand {
-        "list" | "status" | "stats" | "metrics" | "export" => "give the key, or a pattern such as 'job:*', without it",
-        "renew" => "give the claim that acquire printed",
-        "release" => "give the claim that acquire printed, or free the key with `rlock force-release KEY`",
-        _ => return None,
-    })
-}
-
-/// Suggests the rlock equivalent of another tool's subcommand, such as `unlock`.
-fn synonym_hint(word: &str) -> Option<&'static str> {
-    Some(match word.to_lowercase().as_str() {
-        "ls" | "ps" | "locks" | "show" | "info" | "get" | "who" | "describe" => {
-            "`rlock list` shows the keys in use, and `rlock inspect KEY` one of them"
-        }
-        "unlock" | "force-unlock" | "break" | "clear" | "free" | "kill" | "stop" | "rm" | "remove" | "del"
-        | "delete" => "`rlock force-release KEY` frees a key, and `rlock list` shows those in use",
-        "lock" | "exec" => {
-            "`rlock run -k KEY -- COMMAND` locks for one command, and `rlock acquire -k KEY` for several"
-        }
-        "freeze" | "unfreeze" | "thaw" => {
-            "`rlock acquire --next` freezes a key, and `rlock release` ends that (man rlock-locks, A freeze)"
-        }
-        "log" | "logs" => "`rlock history KEY` shows the log of a key",
-        "extend" | "refresh" => "`rlock renew CLAIM` extends a lease",
-        "watch" | "top" => "`rlock list --watch` keeps showing the keys in use",
-        "version" => "`rlock --version` prints the version",
-        _ => return None,
-    })
-}
-
-/// Returns a hint that names the man page about `word`.
-fn topic_hint(word: &str) -> Option<String> {
-    let word = word.to_lowercase();
-    let topic = match word.as_str() {
-        "once-per" => "once",
-        "config" => "configuration",
-        "queue" | "supersede" => "queues",
-        "tls" => "logins",
-        "flock" => "migrating",
-        "expect" | "overdue-after" => "monitoring",
-        word => TOPICS.split(' ').find(|topic| *topic == word)?,
+    let as_key = || {
+        let may_be_key = word.starts_with('-') && TAKE_KEYS.contains(&subcommand?);
+        may_be_key.then(|| "; if that is a key, put -- before it".into())
     };
-    Some(format!("it is a topic of the manual (man rlock-{topic})"))
+    let hint = similar(error, ContextKind::SuggestedArg, word, "argument").or_else(|| misplaced(error)).or_else(as_key);
+    format!("unexpected argument '{word}' found{}", hint.unwrap_or_default())
+}
+
+/// Returns a clause with those of clap's suggestions for which `typed` may be a slip.
+fn similar(error: &clap::Error, kind: ContextKind, typed: &str, noun: &str) -> Option<String> {
+    let names = match error.get(kind)? {
+        ContextValue::String(name) => slice::from_ref(name),
+        ContextValue::Strings(names) => names,
+        _ => return None,
+    };
+    let names: Vec<_> = names.iter().filter(|name| hints::is_slip_for(typed, name)).map(String::as_str).collect();
+    (!names.is_empty()).then(|| format!("; a similar {noun} exists: '{}'", names.join("' or '")))
+}
+
+/// Returns clap's tip that an option before the subcommand belongs after it, as in `'list --all' exists`.
+fn misplaced(error: &clap::Error) -> Option<String> {
+    let ContextValue::StyledStrs(tips) = error.get(ContextKind::Suggested)? else { return None };
+    let ContextValue::String(typed) = error.get(ContextKind::InvalidArg)? else { return None };
+    tips.iter().map(|tip| format!("; {tip}")).find(|tip| tip.ends_with(&format!(" {typed}' exists")))
 }

@@ -133,6 +133,15 @@ impl Lease {
         self.deadline + timing::margin(self.config.ttl)
     }
 
+    /// When a suspended run must be renewing again, to keep its lock and its command. `None` once the lease is lost.
+    pub(crate) fn resume_by(&self) -> Option<BootInstant> {
+        let latest = match self.config.on_lost {
+            OnLost::Pause(at_most) => self.deadline.min(self.first_due() + at_most),
+            _ => self.first_due(),
+        };
+        matches!(self.state, LeaseState::Held | LeaseState::Paused(_)).then_some(latest)
+    }
+
     /// Whether the command may still start or continue: no signal is due.
     pub fn is_held(&self, now: BootInstant) -> bool {
         self.state == LeaseState::Held && now < self.first_due()

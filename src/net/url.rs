@@ -4,7 +4,8 @@ use crate::text::decode;
 
 /// The longest host name that DNS allows, in bytes.
 const LONGEST_HOST: usize = 255;
-const ENCODE: &str = "special characters in a user or a password must be percent-encoded, `@` as %40, `/` as %2F";
+const ENCODE: &str = "special characters in a user or a password must be percent-encoded, `@` as %40, `/` as %2F, \
+                      `#` as %23, `?` as %3F, `%` as %25";
 
 /// `[user[:password]@]hosts[/path][?query]`, with the login decoded.
 #[derive(Clone)]
@@ -25,7 +26,7 @@ impl<'a> UrlParts<'a> {
             return Err(format!("has an `@` after the host; {ENCODE}"));
         }
         if tail.contains('#') {
-            return Err("has a `#`, which means nothing here".into());
+            return Err("has a `#`, which means nothing here; in a password, write it as %23".into());
         }
         let (path, query) = tail.split_once('?').unwrap_or((tail, ""));
         let (login, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::Owner;
-use super::job::{self, ADD_OPTIONS};
+use super::job::{self, USUAL_OPTIONS};
 use super::phrases::{MOST_SHOWN, and_more, brief_id, held_by, now_advice};
 use crate::clock::ms;
 use crate::history::History;
@@ -200,7 +200,7 @@ impl Blocks<'_> {
         let caution =
             if has_later_success { "; another run has succeeded since, and may have done this work" } else { "" };
         if let Some(command) = job::retry(self.key, self.log, self.configured, record) {
-            return (format!("the retry {effect}{caution}; {ADD_OPTIONS}"), command);
+            return (format!("the retry {effect}{caution}; add {USUAL_OPTIONS}"), command);
         }
         let own = format!("a run with all the job's keys and {} {effect}", job::options_of(name, id));
         (format!("follow status; if it has no advice, {own}{caution}"), self.status_command())

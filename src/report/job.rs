@@ -10,8 +10,8 @@ use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
 use serde::Serialize;
 
-pub(super) use self::advice::{ADD_OPTIONS, options_of};
 use self::advice::{Advice, Adviser};
+pub(super) use self::advice::{USUAL_OPTIONS, options_of};
 use self::texts::Texts;
 use super::failure::{MOST_SHOWN, describe, host};
 use super::phrases::FOLLOWED;

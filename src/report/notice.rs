@@ -5,6 +5,7 @@
 mod busy;
 pub(super) mod claim;
 pub(super) mod force_release;
+pub(crate) mod no_store;
 pub(super) mod once;
 pub(super) mod pause;
 pub(super) mod run;
@@ -22,10 +23,9 @@ use super::Owner;
 use super::phrases::{inspect_hint, ticked};
 use crate::child::Survivor;
 use crate::clock::ms;
-use crate::settings::{self, DEFAULT_PATH};
 use crate::store::{KeyStatus, StoreError};
 use crate::text::{local_time, local_zone, short};
-use crate::{ci, suggestion, timing};
+use crate::{suggestion, timing};
 
 /// When a notice is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -130,20 +130,28 @@ pub enum Notice<'a> {
     WatchStale(&'a StoreError),
     WatchResumed,
     FenceLocked(&'a str),
+    /// The live line about a silent store. Its advice comes first, since the terminal may cut it.
+    Retried {
+        error: &'a str,
+        tried: Duration,
+        left: Duration,
+        is_release: bool,
+    },
 }
 
 impl Notice<'_> {
     /// When this notice is printed.
     pub fn level(&self) -> Level {
         use ForceReleaseNotice::{NotReleasedYet, NowAdvice, Waiting};
-        use RunNotice::{CountsAsZero, Delayed, HoldingTree, Kept, NotRenewed, Obtained, Restored};
+        use RunNotice::{CountsAsZero, Delayed, HoldingTree, Kept, NotRenewed, Obtained, Restored, Unrenewed};
         match self {
             Self::Run(_, CountsAsZero(_) | Delayed(_) | HoldingTree(_) | Restored | NotRenewed(_) | Kept { .. })
             | Self::ForceRelease(_, ForceReleaseNotice::Condemned { .. }) => Level::Verbose,
             Self::Queued { .. }
             | Self::StoreSilent { .. }
+            | Self::Retried { .. }
             | Self::FenceLocked(_)
-            | Self::Run(_, Obtained(_))
+            | Self::Run(_, Obtained(_) | Unrenewed(_))
             | Self::Claim(_, ClaimNotice::Waiting)
             | Self::ForceRelease(_, Waiting { .. } | NotReleasedYet { .. } | NowAdvice(_)) => Level::Waiting,
             Self::Busy { .. } | Self::QueueFull { .. } | Self::Superseded { .. } => Level::Busy,
@@ -162,16 +170,7 @@ impl fmt::Display for Notice<'_> {
                 format!("internal error at {place}: {what}; please report it where you got rlock")
             }
             Self::Warning(text) => text.into(),
-            Self::Unconfigured(store) if ci::is_disposable() => format!(
-                "no store is configured, and this runner is thrown away after the job, so a lock in {store} excludes \
-                 no other job; set RLOCK_URL to a server{}",
-                settings::other_url_hint()
-            ),
-            Self::Unconfigured(store) => format!(
-                "no store is configured: locking on this host only, in {store}; other users do not share it; name a \
-                 server, or silence this with RLOCK_URL=local: or url = \"local:\" in {DEFAULT_PATH}{}",
-                settings::other_url_hint()
-            ),
+            Self::Unconfigured(store) => no_store::for_run(store),
             Self::OnServer(key, line) => format!("{} on {line}", ticked(key)),
             Self::NotAPattern(key) => {
                 format!(
@@ -187,7 +186,7 @@ impl fmt::Display for Notice<'_> {
             Self::Searching { searched, all: Some(all), found } => {
                 format!("searched {searched} of {all} keys, found {found}")
             }
-            Self::Retrying(error, left) => format!("{error}; trying for another {}", short(left)),
+            Self::Retrying(error, left) => format!("{error}; trying for another {} (--store-timeout)", short(left)),
             Self::NotDone { last, within, advice } => {
                 let what = if matches!(last, StoreError::Indeterminate(_)) { "no answer" } else { "not done" };
                 format!("{last}; {what} within {}{}", short(within), advised(advice))
@@ -196,14 +195,20 @@ impl fmt::Display for Notice<'_> {
             Self::WaitSuspended(key) => {
                 let key = ticked(key);
                 let left = short(timing::HEARTBEAT);
-                format!("waiting for {key}: stopped; the place in the queue lapses in {left}")
+                format!(
+                    "waiting for {key}: suspended; resume at once, or this run loses its place in the queue within {left}"
+                )
             }
             Self::Busy { key, held, waited, is_first_level } => busy::busy(key, held, waited, is_first_level),
             Self::SelfDeadlock(key, why) => format!("{} {}", ticked(key), why.text()),
             Self::Claim(key, what) => format!("{}: {}", ticked(key), what.text(&inspect_hint(key))),
             Self::StoreSilent { error, tried, left: Duration::ZERO } => format!("{error}; tried for {}", short(tried)),
             Self::StoreSilent { error, tried, left } => {
-                format!("{error}; tried for {}, {} more", short(tried), short(left))
+                format!("{error}; tried for {}, retrying for up to {} (see --store-timeout)", short(tried), short(left))
+            }
+            Self::Retried { error, tried, left, is_release } => {
+                let limit = if is_release { "to release the lock" } else { "(--store-timeout)" };
+                format!("retrying for {} {limit}: {error}; tried for {}", short(left), short(tried))
             }
             Self::StoreTimedOut { last, after, advice } => {
                 format!("{last}; tried for {}, not run{}", short(after), advised(advice))
@@ -286,9 +291,9 @@ mod tests {
         };
         assert_eq!(
             lost(Loss::Late, OnLost::Terminate),
-            "`k`: the lease is lost: not renewed in time (no answer); the command is stopped (see: rlock inspect k)"
+            "`k`: the lease is lost: not renewed in time (no answer); stopping the command (see: rlock inspect k)"
         );
         assert!(lost(Loss::Condemned, OnLost::Kill).contains("force-release"));
-        assert!(lost(Loss::Gone, OnLost::Warn).contains("no longer knows this claim; the command runs on"));
+        assert!(lost(Loss::Gone, OnLost::Warn).contains("no longer has this lock; the command runs on"));
     }
 }

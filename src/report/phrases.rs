@@ -1,6 +1,7 @@
 //! Phrases that several lines share.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::owner::Owner;
 use crate::claim::Limit;
@@ -16,7 +17,7 @@ pub(super) const MOST_SHOWN: usize = 120;
 /// How many processes a line names.
 pub(super) const MOST_NAMED: usize = 5;
 /// The reason given for a late renewal when the store reported no error.
-pub(super) const STARVED: &str = "this process was stopped or starved of CPU";
+pub(super) const STARVED: &str = "rlock or its host was probably suspended or starved of CPU";
 /// Ends a text about a revoked holder whose renewal was already overdue.
 pub(super) const NOT_RENEWING: &str = "; it was not renewing even before force-release";
 /// How long the lock of `acquire --follow-job` lasts.
@@ -61,6 +62,15 @@ pub fn inspect_hint(key: &str) -> String {
 
 /// Describes a key's holders, as in `held by backup@db1 pid 4121 (pg_dump) for 12m, lease 21s left`.
 pub(super) fn held_by(held: &KeyStatus) -> String {
+    holders(held, "")
+}
+
+/// Like [`held_by`], for a reader who may take the end of a run's lease for the time when the key is free.
+pub(super) fn held_until_done(held: &KeyStatus) -> String {
+    holders(held, " unless renewed")
+}
+
+fn holders(held: &KeyStatus, after_lease_of_run: &str) -> String {
     let Some(first) = held.holders.first() else {
         return format!("held by {}", held.foreign.as_ref().map_or("something that is not rlock's".into(), foreign));
     };
@@ -76,10 +86,11 @@ pub(super) fn held_by(held: &KeyStatus) -> String {
     let until = match owner.ci_job {
         Some(_) => format!(", {FOLLOWED}"),
         None if owner.acquired => format!(", until {}", instant(first.until_ms)),
-        None => String::new(),
+        None => after_lease_of_run.into(),
     };
+    let comma = if more.is_empty() { "" } else { "," };
     format!(
-        "held by {name} for {}, lease {left} left{until}{more}{kind}",
+        "held by {name} for {}, lease {left} left{until}{comma}{more}{kind}",
         short_ms(held.now_ms.saturating_sub(first.since_ms))
     )
 }
@@ -96,6 +107,17 @@ pub(super) fn foreign(Foreign { what, kind, left, .. }: &Foreign) -> String {
 pub fn revoked_by(entry: &LogEntry) -> Option<String> {
     let reason = entry.reason.as_ref().map(|reason| format!(": {}", shown(reason, 256))).unwrap_or_default();
     Some(format!("by {}{reason}", Owner::from_members(entry.by.as_ref()?).shown()))
+}
+
+/// Says who ran `force-release` and why, if the entry says: `root@db2 pid 77 ran force-release (reason: disk full)`.
+pub(super) fn forced(entry: &LogEntry) -> Option<String> {
+    let reason = entry.reason.as_ref().map(|reason| format!(" (reason: {})", shown(reason, 256))).unwrap_or_default();
+    Some(format!("{} ran force-release{reason}", Owner::from_members(entry.by.as_ref()?).shown()))
+}
+
+/// Says how long there is to resume a holder after Ctrl-Z, and what happens `otherwise`.
+pub(super) fn suspended(left: Duration, otherwise: &str) -> String {
+    format!("suspended, so the lock is not being renewed; resume within {}, or {otherwise}", short(left))
 }
 
 /// Names the option of `force-release` that does not wait for `holders`, and the condition under which it is safe.

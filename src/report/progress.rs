@@ -25,6 +25,7 @@ pub struct WaitProgress {
     /// When rlock last printed that the store is not answering.
     silence_logged: Option<BootInstant>,
     was_live: bool,
+    is_releasing: bool,
 }
 
 /// The last event of the wait.
@@ -48,6 +49,11 @@ impl WaitProgress {
     /// Notes that the store has been unresponsive from `since`, and that rlock retries up to `until`.
     pub fn silent(&mut self, error: String, since: BootInstant, until: BootInstant) {
         self.latest = Some(Latest::Silent { error, since, until });
+    }
+
+    /// Notes that the store's silence now delays the release, which `--store-timeout` does not limit.
+    pub(crate) fn begin_release(&mut self) {
+        self.is_releasing = true;
     }
 
     /// Stops the progress lines, because the wait is ending.
@@ -82,12 +88,13 @@ impl WaitProgress {
         match &self.latest {
             None => {}
             Some(Latest::Silent { error, since, until }) => {
-                let notice = Notice::StoreSilent { error, tried: now.since(*since), left: until.since(now) };
+                let tried = now.since(*since);
+                let left = until.since(now);
                 if logger.can_be_live() && now >= *since + FIRST {
-                    logger.live(&notice);
+                    logger.live(&Notice::Retried { error, tried, left, is_release: self.is_releasing });
                 } else if now >= silence_due(self.silence_logged, *since, self.lines.interval) {
                     self.silence_logged = Some(now);
-                    logger.log(&notice);
+                    logger.log(&Notice::StoreSilent { error, tried, left });
                 }
             }
             Some(Latest::Queued { key, began, position, held, at }) => {

@@ -62,7 +62,9 @@ pub(super) fn wait_and_print(
     let mut reporter = Reporter::new(&context);
     let result = obtain(&mut context, &mut reporter, format, has_job_ended);
     context.clean_up();
-    if !matches!(result, Ok(Acquired::Held(_))) {
+    if matches!(result, Ok(Acquired::Held(_))) {
+        reporter.acquired(&context);
+    } else {
         reporter.trace_not_run(&context);
     }
     reporter.flush();

@@ -427,8 +427,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     }
 
     fn suspend(&mut self, number: i32) -> Option<Input> {
-        let deadline = self.deadline();
-        let announce = || self.reporter.suspended(self.context, deadline);
+        let announce = || self.reporter.suspended(self.context, self.supervisor.lease());
         let was_stopped = self.resources.job.suspend(number, &self.supervisor, announce);
         // After resuming, read the keeper's events before checking the deadline: the command may have ended in time.
         self.read_keeper_events();

@@ -1,6 +1,5 @@
 //! Resolves the options that select and reach the store.
 
-use std::env;
 use std::ffi::OsStr;
 use std::path::{self, Path};
 use std::time::Duration;
@@ -20,8 +19,6 @@ use crate::text::{placeholder, stray};
 use crate::timing;
 
 const DEFAULT_STORE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How the URLs of PostgreSQL begin in the frameworks whose `DATABASE_URL` rlock takes.
-const POSTGRES_SCHEMES: [&str; 4] = ["postgres", "pg", "pdo-pgsql", "ecto"];
 /// The maximum length of the store's URL in bytes: enough for a quorum with an access token in each URL.
 const LONGEST_URL: usize = 32 << 10;
 
@@ -119,9 +116,11 @@ fn url(given: &Given<'_>, from_environment: bool) -> Result<Url, Error> {
 /// Explains an invalid URL by a variable that was not expanded, or by Kubernetes's variable for a service. It quotes
 /// nothing, and skips passwords, which may have a `$`.
 fn wrong_variable(url: &str) -> Option<String> {
-    let is_password = |part: &str| part.split_once('=').is_some_and(|(name, _)| name.contains("pass"));
-    let mut parts = url.rsplit('@').next()?.split(['?', '&']).filter(|part| !is_password(part));
-    let why = if parts.any(|part| placeholder(part).is_some()) {
+    let is_password =
+        |part: &str| part.split_once('=').is_some_and(|(name, _)| name.contains("pass") && !name.contains(':'));
+    // Whatever follows a password in the query may be its rest.
+    let before_password: String = url.split_inclusive(['?', '&']).take_while(|part| !is_password(part)).collect();
+    let why = if placeholder(before_password.rsplit('@').next()?).is_some() {
         "has an unexpanded placeholder; rlock expands nothing, so write the value itself, or check the quotes and \
          the variable"
     } else if url.starts_with("tcp://") {
@@ -174,17 +173,4 @@ pub(super) fn choice(global: &Global, sources: &Sources) -> StoreChoice {
 /// Whether `url` may contain a secret. A user name counts, because it may be a misplaced password.
 fn may_have_secret(url: &str) -> bool {
     url.contains('@') || url.split(['?', '&']).skip(1).any(|parameter| parameter.contains("pass"))
-}
-
-/// Returns a hint about variables such as `REDIS_URL`, to append to a message that no store is configured. rlock never
-/// chooses a store by them: jobs with and without the variable would not exclude each other.
-pub(crate) fn other_url_hint() -> String {
-    let urls = [("REDIS_URL", r#""$REDIS_URL""#), ("ETCDCTL_ENDPOINTS", "etcd:"), ("CONSUL_HTTP_ADDR", "consul:")];
-    let set = urls.into_iter().filter(|(name, _)| env::var_os(name).is_some_and(|url| !url.is_empty()));
-    let is_postgres =
-        env::var("DATABASE_URL").is_ok_and(|url| POSTGRES_SCHEMES.iter().any(|start| url.starts_with(start)));
-    let set = set.chain(is_postgres.then_some(("DATABASE_URL", r#""$DATABASE_URL""#)));
-    let hints: Vec<_> =
-        set.map(|(name, url)| format!("; {name} is set, but is used only with RLOCK_URL={url}")).collect();
-    hints.concat()
 }

@@ -15,6 +15,7 @@ use super::{Command, Monitor, RunSettings, Task, Watched, hold};
 use crate::child::shell_syntax;
 use crate::cli::{Cli, MonitorArgs, TaskArgs};
 use crate::key::Key;
+use crate::registry::Url;
 use crate::text::{abridged, lookalike, stray};
 
 /// The warnings about a command line that has been resolved to `task`.
@@ -31,6 +32,8 @@ pub(super) fn about(cli: &Cli, sources: &Sources, task: &Task, filter: &Filter) 
         if let (Some(Command::Shell(line)), None) = (&run.command, &run.shell) {
             warnings.extend(shell_syntax::warning(line));
         }
+    } else if cli.global.quiet == 0 && io::stderr().is_terminal() {
+        warnings.extend(names(task).into_iter().filter_map(|(kind, name)| about_url_as_name(kind, name)));
     }
     warnings
         .extend(about_variables(&cli.global.given, matches!(task, Task::Run(_) | Task::Hold(..) | Task::Acquire(..))));
@@ -133,6 +136,12 @@ fn about_name(kind: &str, name: &str) -> Option<String> {
     let what = lookalike(name)?;
     let name = abridged(name, MOST_SHOWN);
     Some(format!("the {kind} `{name}` {what}, so it only looks like another {kind}; it is used as it is"))
+}
+
+/// Warns of a store's URL in place of a key or a pattern, as in `rlock list redis://db1`. Does not quote it.
+fn about_url_as_name(kind: &str, name: &str) -> Option<String> {
+    let is_url = name.contains("://") && Url::parse(name).is_ok();
+    is_url.then(|| format!("the URL is taken for a {kind}; to choose the store, pass it with --url"))
 }
 
 /// Warns of a stray character in the URL. Does not quote the URL, which may contain a password.

@@ -275,7 +275,7 @@ impl<'a> Client<'a> {
     /// Names the store if none is configured, for users whose search came up empty.
     pub(super) fn note_default_store(&self) {
         if self.settings.unconfigured {
-            self.logger.log(&Notice::Unconfigured(&self.store.name()));
+            self.logger.log(&Notice::Warning(&report::no_store::for_search(&self.store.name())));
         }
     }
 

@@ -12,8 +12,8 @@ use crate::exit::{Error, Exit, ExitKind};
 use crate::key::Key;
 use crate::net::connect_time;
 use crate::registry;
-use crate::report::{DoctorView, TimelineView};
-use crate::settings::{DEFAULT_PATH, DoctorSettings, Settings, other_url_hint};
+use crate::report::{DoctorView, TimelineView, no_store};
+use crate::settings::{DoctorSettings, Settings};
 use crate::store::doctor::{CHECKS, DoctorRequest, Finding, INCOMPLETE};
 
 const SCRATCH_KEY: &str = "rlock:doctor";
@@ -52,11 +52,9 @@ pub fn doctor(settings: &Settings, doctor: &DoctorSettings) -> anyhow::Result<Ex
         let why = if ci::is_disposable() {
             "this runner is thrown away after the job, so a lock excludes no other job"
         } else {
-            "locks exclude only this user's commands on this host"
+            "locks exclude only this user's commands on this host or in this container"
         };
-        let hint = other_url_hint();
-        let fix = format!("set RLOCK_URL, or url in {DEFAULT_PATH}: to a server, or to local: if that is enough{hint}");
-        diagnosis.findings.push(Finding::problem("settings", "no store is configured", why, fix));
+        diagnosis.findings.push(Finding::problem("settings", "no store is configured", why, no_store::remedy()));
     }
     if settings.store.url.backend().tls_access().iter().any(|access| access.tls.is_insecure == Some(true)) {
         let why = "anyone on the network's path can pose as the server, learn the login, and grant a lock twice";

@@ -237,13 +237,15 @@ impl<'a> Removal<'a> {
         let question = match &self.target {
             Target::Waiter(_) => "Remove it from the queue?",
             Target::Holders(targets) if targets.iter().any(follows_job) => {
-                "Free the key, while the steps of the CI job may go on?"
+                "Free the key, although the CI job may keep running?"
             }
             Target::Holders(targets) if !may_run(targets) => "Free the key?",
-            Target::Holders(_) if self.force.now => "Pass the key on at once, while the command may still run?",
+            Target::Holders(_) if self.force.now => "Free the key now, although the command may keep running?",
             Target::Holders(_) => "Stop the command and free the key?",
-            Target::Recovery if self.force.now => "Pass the key on at once, while their commands may still run?",
-            Target::Foreign(found) if self.force.now && !found.seen.is_empty() => "Remove it, whatever it protects?",
+            Target::Recovery if self.force.now => "Free the key now, although their commands may keep running?",
+            Target::Foreign(found) if self.force.now && !found.seen.is_empty() => {
+                "Remove it, although its program may still be using it?"
+            }
             Target::Foreign(_) | Target::Recovery | Target::Nothing | Target::Another => return Ok(true),
         };
         let further = related_keys::removed(&self.further).map(|names| format!("; with it would go {names}"));
@@ -254,7 +256,7 @@ impl<'a> Removal<'a> {
         let log = foreign::where_logged(client, self.key).filter(|_| self.is_unused_by_rlock());
         let log = log.map(|line| line + "\n").unwrap_or_default();
         let answer = prompt(&format!("rlock: {}\n{log}{question} [y/N] ", escape(&state)))
-            .ok_or_else(|| ExitKind::Usage.error(format!("{state}; no terminal to confirm on: give --yes")))?;
+            .ok_or_else(|| ExitKind::Usage.error(format!("{state}; no terminal to confirm on: pass --yes")))?;
         Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
     }
 

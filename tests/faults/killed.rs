@@ -101,7 +101,7 @@ fn a_late_kill_shows_on_stderr_in_the_report_and_in_the_log() {
     dies(&pid);
     fixture.server().thaw();
     let stderr = run.done().code(79).stderr;
-    assert!(stderr.contains("after the lease had ended"), "{stderr}");
+    assert!(stderr.contains("after the lease had ended") && stderr.contains(", or --on-lost pause"), "{stderr}");
     let late_ms = fixture.report()["killed_late_ms"].as_u64().unwrap();
     let history = fixture.rlock(["history", "--json", "job"]).done().json();
     assert!(history.iter().any(|entry| entry["killed_late_ms"] == late_ms), "{history:?}");

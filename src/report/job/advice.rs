@@ -13,8 +13,10 @@ use crate::settings::{Configured, RetireTarget};
 use crate::suggestion;
 use crate::text::{quoted, short_ms};
 
-/// Follows each retry, since these options decide whether a run succeeds, and are not stored.
-pub(crate) const ADD_OPTIONS: &str = "add any --success-codes and --max-runtime of the job's line";
+/// The options that each retry needs: they decide whether a run succeeds, and are not stored.
+pub(crate) const USUAL_OPTIONS: &str = "the job's usual --success-codes and --max-runtime";
+
+const REPLACES: &str = "If it succeeds, the job will not run again in that period";
 
 /// What a piece of advice does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -87,26 +89,28 @@ impl Adviser<'_> {
     fn retry(&self, open: &OnceId, is_backfill: bool) -> (Action, String, Option<String>) {
         let relative = self.health.relative(&open.job);
         let is_past = is_backfill || relative.is_some() && !open.job.is_scheduled();
-        let effect = match relative {
-            _ if is_backfill => ", as a further run that leaves the alarm",
-            Some(_) if open.job.is_scheduled() => {
-                ", if this line still exists: it is a further run beside that schedule's, and replaces any later run \
-                 of that period"
-            }
-            Some(_) => ", as a further run; to clear this alarm, COMMAND must be that of the failed run",
-            None if is_period(&open.id) => ", which replaces any later run of that period",
-            None => "",
-        };
         let command = self.run(open, "COMMAND");
         let how = match command {
-            // The job's own line would run the present period instead.
-            None if is_past => format!(", give it all its keys and {}", id_options(open)),
-            None => ", start the job's own line without --attempts".into(),
+            // The job's usual command would run the present period instead.
+            None if is_past => format!("run the job with all its keys and {}", id_options(open)),
+            None => "run the job's usual rlock command without --attempts".into(),
             // Under other keys, the job has other records, and may have done this ID.
-            Some(_) if open.keys != KeySet::default() => format!(", if the job still has these keys; {ADD_OPTIONS}"),
-            Some(_) => format!("; {ADD_OPTIONS}"),
+            Some(_) if open.keys != KeySet::default() => {
+                format!("if the job still has these keys, run this with {USUAL_OPTIONS}")
+            }
+            Some(_) => format!("run this with {USUAL_OPTIONS}"),
         };
-        (Action::Retry, format!("To run it now for {}{effect}{how}", subject(self.health, open)), command)
+
+        let effect = match relative {
+            _ if is_backfill => ". This is an extra run, and will not clear the alarm".into(),
+            Some(_) if open.job.is_scheduled() => format!(
+                ". Do so only if the job still has this schedule, since it is an extra run beside the other's. {REPLACES}"
+            ),
+            Some(_) => ". This is an extra run. To clear this alarm, COMMAND must be that of the failed run".into(),
+            None if is_period(&open.id) => format!(". {REPLACES}"),
+            None => String::new(),
+        };
+        (Action::Retry, format!("To retry {}, {how}{effect}", subject(self.health, open)), command)
     }
 
     /// The retry that `inspect` gives for the ID `stored`. `None` if its keys are unknown, or if `status` has other
@@ -127,8 +131,8 @@ impl Adviser<'_> {
     /// The advice on a period that a success by hand has left due.
     pub(super) fn on_still_due(&self, open: &OnceId) -> Advice {
         let is_used_up = attempts_left(self.log, &open.id, &open.job) == Some(0);
-        let then = if is_used_up { "which has no attempts left" } else { "so the job's own line will run it again" };
-        let text = format!("a run by hand has succeeded without marking {}, {then}", subject(self.health, open));
+        let then = if is_used_up { "which has no attempts left" } else { "so the job will run again" };
+        let text = format!("a manual run has succeeded without marking {} as done, {then}", subject(self.health, open));
         self.advice(&detail::named(&open.job, &text), &Remedy::MarkDone(open.clone()))
     }
 
@@ -159,12 +163,12 @@ impl Adviser<'_> {
             Remedy::Retry(open) => self.retry(open, false),
             Remedy::Backfill(past) => self.retry(past, true),
             Remedy::RunOwnLine => {
-                (Action::Retry, "To run it now, start the job's own line, unless somebody has done so".into(), None)
+                (Action::Retry, "To retry, run the job's usual rlock command, unless somebody already has".into(), None)
             }
             Remedy::MarkDone(open) => {
                 let command = self.run(open, "true");
                 let how = match command {
-                    None => ", start the job's own line without --attempts, and with `true` as the command",
+                    None => ", run the job's usual rlock command without --attempts, and with `true` as the command",
                     Some(_) if open.job.name_of_ids().is_none() => " (the job's next run then warns once of `true`)",
                     Some(_) => "",
                 };
@@ -191,7 +195,7 @@ impl Adviser<'_> {
         if target.host.is_some() {
             (Action::Dismiss, "To dismiss the failures of that host")
         } else if !target.dismiss {
-            (Action::Retire, "If the job is gone or has changed, to stop expecting it")
+            (Action::Retire, "If the job is gone or has changed, tell rlock to stop expecting it")
         } else if self.health.deadlines().iter().any(|deadline| target.selects(&deadline.job())) {
             (Action::Dismiss, "To dismiss this, and expect the next run")
         } else {
@@ -228,10 +232,10 @@ impl Adviser<'_> {
     }
 }
 
-/// Names an ID, as in `the period from 2027-03-01 02:30 CET`.
+/// Names an ID, as in `the period that began 2027-03-01 02:30 CET`.
 pub(super) fn subject(health: &Health<'_>, open: &OnceId) -> String {
     match &open.period {
-        Some(period) => format!("the period from {}", minute_in(period.start_ms(), health.zone(&open.job))),
+        Some(period) => format!("the period that began {}", minute_in(period.start_ms(), health.zone(&open.job))),
         None => ticked(&brief(&open.id)),
     }
 }

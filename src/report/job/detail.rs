@@ -92,7 +92,7 @@ pub(super) fn remarks(health: &Health<'_>, state: JobState, log: &History) -> Ve
     }
     if matches!(state, JobState::Failing | JobState::Overdue) && health.has_stray_success() {
         let unnamed = "its command line or the ID of its period";
-        remarks.push(format!("a run by hand counts only with the job's --name or, if it has none, {unnamed}"));
+        remarks.push(format!("a manual run counts only with the job's --name or, if it has none, {unnamed}"));
     }
     if health.is_full() {
         remarks.push(format!("a key keeps only {MOST_JOBS} expected jobs, so give further jobs other keys"));

@@ -29,7 +29,7 @@ pub(crate) fn of_run(key: &str, health: &Health<'_>, Caveat { job, problem, open
         (None, Some(name)) => option("--name", name),
         (None, None) => "the job's exact command line".into(),
     };
-    format!("{effect}; if this is that job's work, give it {remedy}")
+    format!("{effect}; if this is that job's work, pass it {remedy}")
 }
 
 /// Says what comes next for a job whose problems were dismissed, given its key's health `before` and `after` that.
@@ -37,9 +37,9 @@ pub(crate) fn of_dismissal(job: &JobSchedule, log: &History, before: &Health<'_>
     let mut parts = vec!["dismissed".to_owned()];
     if let Some(open) = before.open_id(job) {
         let then = match attempts_left(log, &open.id, job) {
-            Some(0) => "but has no attempts left, so the job's own line will not retry it",
-            Some(_) => "and has attempts left, so the job's own line will still retry it",
-            None => "so the job's own line will still retry it, unless it has --attempts and has used them up",
+            Some(0) => "but has no attempts left, so the job's usual command will not retry it",
+            Some(_) => "and has attempts left, so the job's usual command will still retry it",
+            None => "so the job's usual command will still retry it, unless it has --attempts and has used them up",
         };
         parts.push(format!("{} is not done, {then}", subject(before, &open)));
     }

@@ -36,7 +36,7 @@ pub(crate) fn below_table(jobs: &[JobView], width: Option<usize>) -> String {
                 shown(&next.key, 120),
                 and_more(others.len() - 1)
             ));
-            page.step("For the commands of one job, give its key", Some(&suggestion::command("status", &["KEY"])));
+            page.step("For the commands of one job, pass its key", Some(&suggestion::command("status", &["KEY"])));
         }
     }
     page.text

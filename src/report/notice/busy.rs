@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::report::Owner;
-use crate::report::phrases::{held_by, inspect_hint, ticked};
+use crate::report::phrases::{held_by, held_until_done, inspect_hint, ticked};
 use crate::store::{Foreign, KeyStatus};
 use crate::suggestion::{self, StoreChoice, UrlVariable};
 use crate::text::short;
@@ -11,7 +11,8 @@ use crate::text::short;
 /// Formats the message that the key was not obtained, at once or after `waited`. `is_first_level` means that it was
 /// busy in the local store of `--local-first`.
 pub(super) fn busy(key: &str, held: &KeyStatus, waited: Option<Duration>, is_first_level: bool) -> String {
-    let waited = waited.map(|waited| format!("gave up after {}, ", short(waited))).unwrap_or_default();
+    let waited =
+        waited.map(|waited| format!("gave up after {} of waiting (--wait), ", short(waited))).unwrap_or_default();
     let hint = if is_first_level {
         let local = StoreChoice {
             variable: UrlVariable::Any,
@@ -43,13 +44,14 @@ pub(super) fn held_too_long(key: &str, held: &KeyStatus, most: Duration) -> Stri
 }
 
 pub(super) fn queued(key: &str, held: &KeyStatus, position: usize, waited: Duration, is_live: bool) -> String {
-    let position = if position == 0 { String::new() } else { format!(", position {position}") };
+    let place = if position == 0 { String::new() } else { format!(", position {position}") };
     if is_live {
         // The terminal may cut the line, so the holder comes first and the key, which may be long, last.
-        return format!("{}{position}, waited {} for {}", held_by(held), short(waited), ticked(key));
+        return format!("waiting: {}{place}, waited {} for {}", held_by(held), short(waited), ticked(key));
     }
-    let waited = if waited.as_secs() == 0 { String::new() } else { format!(" for {}", short(waited)) };
-    format!("{}; waiting{waited}{position}", is_held(key, held))
+    let waited = if waited.as_secs() == 0 { String::new() } else { format!(" for {} so far", short(waited)) };
+    let queue = if position == 0 { "" } else { " in the queue" };
+    format!("{}; waiting{waited}{place}{queue} (--wait sets a limit)", is_held(key, held))
 }
 
 /// Formats "KEY is held by …". For another program's lock, adds how that lock ends.
@@ -72,7 +74,7 @@ fn is_held(key: &str, held: &KeyStatus) -> String {
         }
         None => String::new(),
     };
-    format!("{} is {}{end}", ticked(key), held_by(held))
+    format!("{} is {}{end}", ticked(key), held_until_done(held))
 }
 
 #[cfg(test)]
@@ -95,29 +97,33 @@ mod tests {
     #[test]
     fn a_busy_line_names_the_holder_and_where_to_look() {
         let busy = |key, holders, waited| busy(key, &held(holders), waited, false);
-        assert_eq!(busy("job:a", 1, None), format!("`job:a` is {HELD}; not run (see: rlock inspect job:a)"));
+        assert_eq!(
+            busy("job:a", 1, None),
+            format!("`job:a` is {HELD} unless renewed; not run (see: rlock inspect job:a)")
+        );
         assert_eq!(
             busy("a b", 0, Some(Duration::from_secs(30))),
-            "`a b` is held by something that is not rlock's; gave up after 30s, not run (see: rlock inspect 'a b')"
+            "`a b` is held by something that is not rlock's; gave up after 30s of waiting (--wait), not run (see: rlock inspect 'a b')"
         );
-        assert!(busy("k", 2, None).contains("lease 21s left and 1 more; not run"));
+        assert!(busy("k", 2, None).contains("lease 21s left unless renewed, and 1 more; not run"));
     }
 
     #[test]
     fn a_waiting_line_gives_the_holder_the_time_and_the_position() {
         let line = |ms| queued("k", &held(1), 2, Duration::from_millis(ms), false);
-        assert_eq!(line(130_000), format!("`k` is {HELD}; waiting for 2m10s, position 2"));
-        assert_eq!(line(3), format!("`k` is {HELD}; waiting, position 2"));
+        let place = "position 2 in the queue (--wait sets a limit)";
+        assert_eq!(line(130_000), format!("`k` is {HELD} unless renewed; waiting for 2m10s so far, {place}"));
+        assert_eq!(line(3), format!("`k` is {HELD} unless renewed; waiting, {place}"));
     }
 
     #[test]
     fn a_live_line_begins_with_the_holder() {
         let line = |key: &str| queued(key, &held(1), 2, Duration::from_secs(130), true);
-        assert_eq!(line("k"), format!("{HELD}, position 2, waited 2m10s for `k`"));
+        assert_eq!(line("k"), format!("waiting: {HELD}, position 2, waited 2m10s for `k`"));
         for key in ["x".repeat(512), "鍵".repeat(100), "\u{1b}".repeat(100)] {
             let seen = fitted(&format!("rlock: {}", line(&key)), 80);
-            assert!(seen.starts_with(&format!("rlock: {HELD}, ")), "{seen}");
-            assert!(fitted(&seen, 40).starts_with("rlock: held by backup@db1 pid 4121"), "{seen}");
+            assert!(seen.starts_with(&format!("rlock: waiting: {HELD}")), "{seen}");
+            assert!(fitted(&seen, 40).starts_with("rlock: waiting: held by backup@db1"), "{seen}");
         }
     }
 }

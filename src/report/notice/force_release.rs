@@ -12,7 +12,7 @@ use crate::store::KeyStatus;
 use crate::text::{short, short_ms, shown};
 
 const STILL_HELD: &str = "a waiter has taken over, or a second holder remains";
-const STEPS_GO_ON: &str = "the holder's steps are not stopped, except those under `rlock run`";
+const STEPS_GO_ON: &str = "rlock did not stop the holder's steps, except those under `rlock run`";
 
 /// A progress or result message of `force-release`. The fields `is` and `was` describe the current and former holder.
 #[expect(missing_docs, reason = "each case is described by its text below")]
@@ -97,11 +97,11 @@ impl ForceReleaseNotice<'_> {
         let key = ticked(key);
         match *self {
             Self::NotHeld => format!("{key} was not held"),
-            Self::Declined => format!("{key} is left alone"),
+            Self::Declined => format!("{key} was left alone"),
             Self::OtherClaim { is } => format!("{key} is held by {is}, not by that claim; left alone"),
             Self::Foreign { is, is_removable: false } => format!("{key} is held by {is}; left alone"),
             Self::Foreign { is, .. } => {
-                format!("{key} is held by {is}; left alone; --now removes it, whatever it protects")
+                format!("{key} is held by {is}; left alone; if you know that its holder is gone, --now removes it")
             }
             Self::Unremovable { is, ref by_hand } => {
                 let by_hand = by_hand.as_ref().map(|command| format!(" (to remove it: {command})")).unwrap_or_default();
@@ -120,8 +120,8 @@ impl ForceReleaseNotice<'_> {
             Self::NotReleasedYet { holder, not_renewed } => not_released_yet(&key, holder) + overdue(not_renewed),
             Self::NowAdvice(holders) => now_advice(holders.iter().map(|holder| holder.who.clone())),
             Self::Adopted => format!(
-                "a run has used the claim on {key}, and only its host and user can see if it ended; if no run uses it \
-                 any more, --now frees the key"
+                "a command has run under the lock on {key}, and only its host and user can see if it ended; if you \
+                 know that it has, --now frees the key"
             ),
             Self::Interrupted { told: true } => {
                 format!("stopped waiting; the holder of {key} has already been told to stop")
@@ -133,14 +133,14 @@ impl ForceReleaseNotice<'_> {
                 format!("{key} was held by {was}; it {}{}", successor(before, now), unstopped(before, now))
             }
             Self::PassedAtOnce { was, may_run } => format!(
-                "{key} was held by {was}; passed on at once: {}",
+                "{key} was held by {was}; freed at once{}",
                 if may_run {
-                    "two commands may run side by side until that command is stopped"
+                    ", so two commands may run side by side until that command has stopped"
                 } else {
-                    "the claim had no process"
+                    ", since no command was running"
                 }
             ),
-            Self::AcquiredPassedAtOnce { was } => format!("{key} was held by {was}; passed on at once; {STEPS_GO_ON}"),
+            Self::AcquiredPassedAtOnce { was } => format!("{key} was held by {was}; freed at once; {STEPS_GO_ON}"),
             Self::NotPassed { was } => {
                 format!("{key} is still held by {was}; wait for its lease to end; {}", now_advice([]))
             }

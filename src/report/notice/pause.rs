@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::child::{BlockReason, PauseBlocker};
 use crate::report::paused::PausedView;
-use crate::report::phrases::STARVED;
+use crate::report::phrases::{STARVED, suspended};
 use crate::signal;
 use crate::text::{escape, short};
 
@@ -34,7 +34,7 @@ impl PauseNotice<'_> {
             ),
             Self::Resumed(length) => format!("resumed after a pause of {}: the lease is renewed", short(length)),
             Self::Expired { at_most, error } => format!(
-                "the lease is lost: not renewed within --pause-at-most {} ({}); the command is killed ({hint})",
+                "the lease is lost: not renewed within --pause-at-most {} ({}); killing the command ({hint})",
                 short(at_most),
                 error.unwrap_or(STARVED)
             ),
@@ -52,12 +52,10 @@ impl PauseNotice<'_> {
             Self::Signal(number) => {
                 format!("{} ends the run; a paused command cannot clean up", signal::name(number))
             }
-            Self::Suspended(left) => {
-                format!("stopped; the lease ends in {}, and then another run may take the key", short(left))
-            }
+            Self::Suspended(left) => suspended(left, "another run may take it, and the command may be killed"),
             Self::Overran => "--max-runtime has expired during a pause; the command is killed".into(),
             Self::Overtaken => {
-                format!("the lease is lost: another run held the key during the pause; the command is killed ({hint})")
+                format!("the lease is lost: another run held the key during the pause; killing the command ({hint})")
             }
             Self::Found(run) => format!("paused on this host: {}", run.line()),
         }

@@ -6,7 +6,7 @@ use super::pause::PauseNotice;
 use crate::history::LogEntry;
 use crate::lock::inherited::ClaimList;
 use crate::lock::lease::{Loss, OnLost};
-use crate::report::phrases::{MOST_NAMED, STARVED, held_by, may_go_on, revoked_by};
+use crate::report::phrases::{MOST_NAMED, STARVED, forced, held_by, may_go_on, revoked_by, suspended};
 use crate::settings::RunSettings;
 use crate::store::KeyStatus;
 use crate::text::{instant, short, shown};
@@ -14,6 +14,7 @@ use crate::{signal, suggestion};
 
 const NOT_KEPT: &str = "not kept as --hold-at-least asks";
 const NOT_EXPECTED: &str = "this run does not count for --expect: its claim is adopted; give --expect to the outer run";
+const OR_PAUSE: &str = ", or --on-lost pause, which resumes the command if nobody has taken the lock";
 const LEFT_IN_BACKGROUND: &str = "the shell has started its work in the background, where it outlives the lock; add \
                                   --hold-tree to hold the lock until it ends";
 
@@ -60,6 +61,9 @@ pub enum RunNotice<'a> {
     HeldByOwnJob,
     MayStayHeld { claims: &'a ClaimList, ttl: Duration, after_outage: Option<Duration> },
     ServicesStopped(&'a [String]),
+    Unrenewed(Duration),
+    SuspendedUnguarded(Duration),
+    KilledLateUnpaused(Duration),
 }
 
 impl RunNotice<'_> {
@@ -79,7 +83,9 @@ impl RunNotice<'_> {
                 format!("the lease is lost: {}; {then} ({hint})", cause(loss, error, look))
             }
             Self::LostTooOften { on_lost } => lost_too_often(on_lost),
-            Self::Suspended(left) => format!("stopped; the lease ends in {}, but the command ends first", short(left)),
+            Self::Suspended(left) => suspended(left, "the command will be stopped"),
+            Self::SuspendedUnguarded(left) => suspended(left, "the command will go on without it (--on-lost warn)"),
+            Self::Unrenewed(ttl) => unrenewed(ttl),
             Self::Pause(notice) => notice.text(hint),
             Self::Overran(run) => overran(run),
             Self::KeeperGone { is_spawned } => {
@@ -91,6 +97,7 @@ impl RunNotice<'_> {
                 "rlock can no longer renew the lease; the command will be stopped before the lease expires".into()
             }
             Self::KilledLate(by) => killed_late(by),
+            Self::KilledLateUnpaused(by) => killed_late(by) + OR_PAUSE,
             Self::Outlived(pids) => outlived(pids),
             Self::AdopterCannotKeep => format!("{NOT_KEPT}: the claim is adopted; give that option to the outer run"),
             Self::AdopterCannotSupersede => "--supersede has no effect, so older builds may still follow: the \
@@ -163,8 +170,25 @@ fn removed(by: Option<String>, hint: &str) -> String {
 
 fn at_risk(silent: Duration, left: Duration, error: Option<&str>, on_lost: OnLost) -> String {
     let why = error.unwrap_or(STARVED);
-    let then = if on_lost == OnLost::Warn { "the lease is lost" } else { consequence(on_lost) };
-    format!("not renewed for {} ({why}); {then} in {} unless the store answers", short(silent), short(left))
+    let then = match on_lost {
+        OnLost::Terminate => "rlock will stop the command",
+        OnLost::Pause(_) => "rlock will pause the command",
+        OnLost::Kill => "rlock will kill the command",
+        OnLost::Warn => "the command will lose the lock",
+    };
+    format!(
+        "not renewed for {} ({why}); {then} in {} unless the store answers; a longer --ttl survives longer outages",
+        short(silent),
+        short(left)
+    )
+}
+
+fn unrenewed(ttl: Duration) -> String {
+    format!(
+        "the lock ends in {}, since nothing renews it; pass --ttl for longer, or use `rlock run` to hold it while a \
+         command runs",
+        short(ttl)
+    )
 }
 
 fn lost_too_often(on_lost: Option<OnLost>) -> String {
@@ -178,7 +202,10 @@ fn overran(run: &RunSettings) -> String {
     let most = short(run.max_runtime.unwrap_or_default());
     let kill_delay = short(run.grace);
     let signal = signal::name(run.signal);
-    format!("the command has run for {most} (--max-runtime); it gets {signal}, and KILL after {kill_delay}")
+    format!(
+        "the command has run for {most} (--max-runtime) and is out of time; stopping it with {signal}, then KILL after \
+         {kill_delay}; raise that limit if it needs longer"
+    )
 }
 
 /// Formats an upper bound, rounded up to whole seconds. [`short`] would round it down.
@@ -206,22 +233,22 @@ fn not_released(keep: bool, error: &str) -> String {
 }
 
 fn cause(loss: Loss, error: Option<&str>, status: &KeyStatus) -> String {
-    if let Some(by) = status.revocation.as_deref().and_then(revoked_by) {
-        return format!("force-release revoked it, run {by}");
+    if let Some(who) = status.revocation.as_deref().and_then(forced) {
+        return who;
     }
     match loss {
         Loss::Late => format!("not renewed in time ({})", error.unwrap_or(STARVED)),
-        Loss::Condemned => "force-release revoked it".into(),
-        Loss::Gone if status.is_free() => "the store no longer knows this claim".into(),
+        Loss::Condemned => "somebody ran force-release".into(),
+        Loss::Gone if status.is_free() => "the store no longer has this lock".into(),
         Loss::Gone => format!("the key is now {}", held_by(status)),
     }
 }
 
 fn consequence(on_lost: OnLost) -> &'static str {
     match on_lost {
-        OnLost::Terminate => "the command is stopped",
-        OnLost::Pause(_) => "the command is paused",
-        OnLost::Kill => "the command is killed",
+        OnLost::Terminate => "stopping the command",
+        OnLost::Pause(_) => "pausing the command",
+        OnLost::Kill => "killing the command",
         OnLost::Warn => "the command runs on without it (--on-lost warn)",
     }
 }
@@ -254,7 +281,7 @@ fn clock_jumped(store: &str, ms: i64) -> String {
 fn killed_late(by: Duration) -> String {
     format!(
         "the last KILL was sent {} after the lease had ended, so the command may have run beside the next holder; this \
-         host was overloaded or suspended: give a longer --ttl",
+         host was overloaded or asleep: use a longer --ttl",
         short(by)
     )
 }

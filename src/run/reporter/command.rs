@@ -7,6 +7,7 @@ use super::Reporter;
 use crate::child::{HIDDEN, Survivor};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, ExitKind};
+use crate::lock::lease::{Lease, OnLost};
 use crate::report::{Notice, PauseNotice, RunNotice};
 use crate::run::context::RunContext;
 use crate::settings::RunSettings;
@@ -39,14 +40,18 @@ impl Reporter {
         self.explain_with(&Notice::Error(error));
     }
 
-    /// Prints that job control is about to stop rlock. `deadline` is the lease's deadline, if the lock is held.
-    pub(in crate::run) fn suspended(&self, context: &RunContext<'_>, deadline: Option<BootInstant>) {
-        match deadline {
-            Some(deadline) if context.run.on_lost.pause_at_most().is_some() => {
-                self.log(context, RunNotice::Pause(PauseNotice::Suspended(deadline.left())));
-            }
-            Some(deadline) => self.log(context, RunNotice::Suspended(deadline.left())),
-            None => self.wait_suspended(context),
+    /// Prints that job control is about to stop rlock. A run that is still waiting has no `lease`.
+    pub(in crate::run) fn suspended(&self, context: &RunContext<'_>, lease: Option<&Lease>) {
+        if lease.is_none() {
+            self.wait_suspended(context);
+        }
+        if let Some(left) = lease.and_then(Lease::resume_by).map(BootInstant::left) {
+            let notice = match context.run.on_lost {
+                OnLost::Terminate | OnLost::Kill => RunNotice::Suspended(left),
+                OnLost::Pause(_) => RunNotice::Pause(PauseNotice::Suspended(left)),
+                OnLost::Warn => RunNotice::SuspendedUnguarded(left),
+            };
+            self.log(context, notice);
         }
         self.logger.finish(BRIEF_FLUSH_TIMEOUT);
     }
@@ -111,7 +116,11 @@ impl Reporter {
 
     pub(in crate::run) fn killed_late(&mut self, context: &RunContext<'_>, by: Duration) {
         self.report.killed_late_ms = Some(ms(by).max(1));
-        self.log(context, RunNotice::KilledLate(by));
+        // `hold` cannot pause its script, and an enclosing run would kill a nested run instead of pausing it.
+        let could_pause = context.work.script().is_none()
+            && context.run.on_lost.pause_at_most().is_none()
+            && !self.report.claims.iter().any(|claim| claim.adopted);
+        self.log(context, if could_pause { RunNotice::KilledLateUnpaused(by) } else { RunNotice::KilledLate(by) });
     }
 
     pub(in crate::run) fn record_left_running(&mut self, count: usize) {

@@ -56,10 +56,14 @@ impl Reporter {
         since: BootInstant,
         until: BootInstant,
     ) {
-        // Show the retries of a release only on a terminal, so that a release that succeeds adds nothing to a log file.
-        if context.state.ended().is_none() || self.logger.can_be_live() {
-            self.progress.silent(error, since, until);
+        if context.state.ended().is_some() {
+            // Show the retries of a release only on a terminal, so that one that succeeds adds nothing to a log file.
+            if !self.logger.can_be_live() {
+                return;
+            }
+            self.progress.begin_release();
         }
+        self.progress.silent(error, since, until);
     }
 
     /// Prints a progress line about the wait or an unresponsive store, if one is due.

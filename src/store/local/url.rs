@@ -16,8 +16,8 @@ use crate::net::cancel::Cancel;
 use crate::net::servers::Server;
 use crate::net::tls::TlsFiles;
 use crate::store::{Access, Backend, BackendUrl, Options, StoreError};
-use crate::sys;
 use crate::text::{decode_path, quoted};
+use crate::{suggestion, sys};
 
 /// Root's default store directory.
 const FOR_ROOT: &str = "/run/rlock";
@@ -77,7 +77,9 @@ impl LocalUrl {
         match home(user) {
             Ok(home) => Self { path: home.join(FOR_USER), home, ..default },
             Err(why) => {
-                Self { no_home: Some(format!("local: {why}; {}", default.elsewhere(&advice_for(user)))), ..default }
+                let first = suggestion::for_missing_url().map(|advice| advice + "; or else ").unwrap_or_default();
+                let advice = first + &advice_for(user);
+                Self { no_home: Some(format!("local: {why}; {}", default.elsewhere(&advice))), ..default }
             }
         }
     }

@@ -32,7 +32,7 @@ pub(super) fn going_with(client: &mut Client<'_>, key: &Key, found: &Foreign) ->
 pub(super) fn where_logged(client: &mut Client<'_>, key: &Key) -> Option<String> {
     (client.settings.options.log.entries > 0 && client.store.shares_keys().is_some()).then(|| {
         format!(
-            "The log goes into keys that begin with `{}:rlock1:`, unless you give --log-entries 0.",
+            "The log goes into keys that begin with `{}:rlock1:`, unless you pass --log-entries 0.",
             escape(key.as_str())
         )
     })

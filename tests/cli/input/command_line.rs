@@ -94,7 +94,7 @@ fn every_subcommand_that_takes_keys_takes_the_option() {
         assert_eq!(views.iter().map(|view| &view["key"]).collect::<Vec<_>>(), ["c", "a", "b"], "{subcommand}");
     }
     assert_eq!(typed(&fixture, "history -k a").code(0).stdout, typed(&fixture, "history a").stdout);
-    typed(&fixture, "list -k a").assert_only_message(64, "give the key, or a pattern");
+    typed(&fixture, "list -k a").assert_only_message(64, "pass the key, or a pattern");
     typed(&fixture, "release -k a").assert_only_message(64, "rlock force-release KEY");
 }
 

@@ -102,7 +102,7 @@ impl Case {
     fn expectation(self) -> (&'static str, bool) {
         match (self.way, self.subcommand) {
             (Way::Revoke, Subcommand::Fence) => ("the command was stopped (--evict)", true),
-            (Way::Revoke, _) => ("force-release revoked it", true),
+            (Way::Revoke, _) => (" ran force-release", true),
             (Way::MaxRuntime, _) => ("(--max-runtime)", true),
             (Way::Term, _) => ("KILL ends the processes", true),
             (Way::KillRlock, _) => (") was killed; the command is killed", false),

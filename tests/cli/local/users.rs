@@ -3,7 +3,7 @@
 use super::Fixture;
 use crate::cli::support::sandbox::in_sandbox;
 
-const NOTICE: &str = "rlock: no store is configured: locking on this host only, in local:";
+const NOTICE: &str = "rlock: no store is configured, so other hosts, containers and users are not locked out; ";
 
 #[test]
 #[ignore = "needs root"]
@@ -17,10 +17,11 @@ fn with_nothing_configured_it_locks_in_the_users_own_directory_and_says_so() {
     let lines: Vec<_> = err.lines().collect();
     // -q silences the lines about waiting, and nothing else.
     let [root, tom, quiet, skip, list] = lines[..] else { panic!("{err}") };
-    assert!([quiet, skip, list].iter().all(|line| *line == root), "{err}");
-    for (line, directory) in [(root, "/run/rlock;"), (tom, "/tom/.local/state/rlock;")] {
-        assert!(line.starts_with(&format!("{NOTICE}{directory}")) && line.contains("RLOCK_URL=local:"), "{line}");
-        assert!(line.contains("other users do not share it"), "{line}");
+    assert_eq!([quiet, skip], [root, root]);
+    assert!(list.starts_with("rlock: no store is configured, so rlock cannot see the locks of other hosts"), "{err}");
+    for (line, directory) in [(root, "/run/rlock"), (tom, "/tom/.local/state/rlock")] {
+        assert!(line.starts_with(NOTICE) && line.ends_with(&format!("(now: local:{directory})")), "{line}");
+        assert!(line.contains("set RLOCK_URL") && line.contains(r#""local:" if that is enough"#), "{line}");
     }
 }
 
@@ -29,12 +30,35 @@ fn with_nothing_configured_it_locks_in_the_users_own_directory_and_says_so() {
 fn the_variables_of_other_clients_are_mentioned_but_choose_no_store() {
     let (code, out, err) = in_sandbox("REDIS_URL=redis://:hunter2@127.0.0.1:1 ./rlock run -k job -- echo hi");
     assert_eq!((code, out.as_str(), err.lines().count()), (0, "hi\n", 1), "{err}");
-    assert!(err.starts_with(NOTICE) && err.contains(r#"RLOCK_URL="$REDIS_URL""#) && !err.contains("hunter2"), "{err}");
+    assert_eq!(err, format!("{NOTICE}to use your Redis, set RLOCK_URL=\"$REDIS_URL\" (now: local:/run/rlock)\n"));
     for (variable, url) in [("ETCDCTL_ENDPOINTS", "etcd:"), ("CONSUL_HTTP_ADDR", "consul:")] {
         let (code, _, err) = in_sandbox(&format!("{variable}=127.0.0.1:1 ./rlock run -k job -- true"));
-        let hint = format!("{variable} is set, but is used only with RLOCK_URL={url}");
+        let hint = format!(", set RLOCK_URL={url} ");
         assert!(code == 0 && err.starts_with(NOTICE) && err.contains(&hint), "{err}");
     }
+}
+
+#[test]
+#[ignore = "needs root and sudo"]
+fn under_sudo_the_notice_says_how_to_keep_the_url() {
+    let script = "export RLOCK_URL=local:$PWD/own; ./rlock acquire -k job > /dev/null; \
+                  sudo ./rlock force-release -y job; ./rlock ttl job > /dev/null; echo $?; \
+                  sudo --preserve-env=RLOCK_URL ./rlock force-release -y job 2> /dev/null; ./rlock ttl job";
+    let (_, out, err) = in_sandbox(script);
+    assert_eq!(out, "0\nfree\n", "{err}");
+    let notice = err.lines().find(|line| line.starts_with("rlock: no store is configured")).expect(&err);
+    assert!(notice.contains("sudo drops RLOCK_URL") && notice.contains("sudo --preserve-env=RLOCK_URL "), "{err}");
+    assert!(notice.contains("has no password") && !notice.contains("RLOCK_URL="), "{err}");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_user_without_a_passwd_entry_is_offered_the_applications_redis() {
+    let script = "REDIS_URL=redis://:hunter2@db1 setpriv --reuid=54999 --regid=54999 --clear-groups \
+                  ./rlock run -k job -- echo WRONG";
+    let (code, out, err) = in_sandbox(script);
+    assert_eq!((code, out.as_str(), err.lines().count()), (78, "", 1), "{err}");
+    assert!(err.contains(r#"has no home; to use your Redis, set RLOCK_URL="$REDIS_URL""#), "{err}");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! What rlock prints, and where.
 
+mod hints;
 mod progress;
 mod streams;
 mod usage_errors;

@@ -179,8 +179,8 @@ fn the_error_for_a_bad_url_names_its_source() {
 fn the_options_of_other_tools_get_rlocks_own() {
     let fixture = Fixture::new();
     for (line, hint) in [
-        ("run -k job --no-wait true", "give -n"),
-        ("acquire -k job --no-wait", "give -n"),
+        ("run -k job --no-wait true", "pass -n"),
+        ("acquire -k job --no-wait", "pass -n"),
         ("run -k job --redis-url redis://db1 true", "with --url"),
         ("--redis-url=redis://db1 list", "with --url"),
     ] {

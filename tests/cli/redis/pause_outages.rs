@@ -213,7 +213,7 @@ fn force_release_reaches_a_paused_run_on_another_host() {
         mark_outlasts_a_pause(fixture);
         proxy.set(Way::Open, Way::Open);
     };
-    ends_in_a_pause(&[], force, 79, "force-release revoked it");
+    ends_in_a_pause(&[], force, 79, " ran force-release");
 }
 
 #[test]
@@ -233,7 +233,7 @@ fn rlock_kills_in_time_if_the_keeper_hangs() {
     let _suspended = suspend([&run.keeper()]);
     fixture.freed("job");
     assert!(!tree.pids.iter().any(|pid| is_alive(pid)));
-    ends(run, 79, "the command is killed");
+    ends(run, 79, "killing the command");
 }
 
 #[test]

@@ -81,7 +81,7 @@ fn all_but_list_works(fixture: &Fixture, url: &str) {
 
     let holder = run("job", &["--", "sleep", "100"]).start();
     held("job");
-    rlock(&["force-release", "--yes", "--now", "job"]).done().assert_message(0, &["passed on at once"]);
+    rlock(&["force-release", "--yes", "--now", "job"]).done().assert_message(0, &["freed at once"]);
     holder.done().assert_own_message(79, &["the lease is lost"]);
 }
 

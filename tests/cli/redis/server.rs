@@ -392,7 +392,7 @@ fn the_status_line_updates_while_the_server_is_silent() {
     let _holder = fixture.holder("job", &["--ttl", "1h", "--", "sleep", "100"]);
     let terminal = Terminal::open(&fixture);
     terminal.line(r#""$R" run -k job -- true"#);
-    terminal.shows("rlock: held by ");
+    terminal.shows("rlock: waiting: held by ");
     fixture.freeze();
     // After two updates of the line, no reply is still in flight.
     for _ in 0..3 {
@@ -400,12 +400,16 @@ fn the_status_line_updates_while_the_server_is_silent() {
         until("the line changes", || terminal.shows("; tried for ") != line);
     }
     fixture.thaw();
-    terminal.shows("rlock: held by ");
+    terminal.shows("rlock: waiting: held by ");
 }
 
 /// How the first waiter's line ends.
 fn position(fixture: &Fixture) -> &'static str {
-    if fixture.capabilities().ordered { ", position 1" } else { "" }
+    if fixture.capabilities().ordered {
+        ", position 1 in the queue (--wait sets a limit)"
+    } else {
+        " (--wait sets a limit)"
+    }
 }
 
 #[test]
@@ -453,7 +457,7 @@ fn a_silent_store_is_reported_during_retries_and_gets_its_full_timeout() {
     let lines: Vec<_> = done.stderr.lines().collect();
     let [while_tried, at_the_end] = lines[..] else { panic!("{done:?}") };
     assert!(while_tried.contains("did not answer in time; tried for 2s, "), "{while_tried}");
-    assert!(while_tried.ends_with(" more"), "{while_tried}");
+    assert!(while_tried.ends_with(" (see --store-timeout)"), "{while_tried}");
     assert!(at_the_end.contains("; tried for 4s, not run"), "{at_the_end}");
     // A terminal shows one status line, which is erased at the end.
     let terminal = Terminal::open(&fixture);
@@ -509,7 +513,7 @@ fn a_wait_that_never_ends_by_itself_says_so_at_once() {
     // On a terminal the warning stays above the status line.
     let terminal = Terminal::open(&fixture);
     terminal.line(r#""$R" run -k job -- echo it runs; echo rc=$?"#);
-    terminal.shows("rlock: held by ");
+    terminal.shows("rlock: waiting: held by ");
     assert_eq!(terminal.screen().matches(words).count(), 1, "{}", terminal.screen());
     fixture.redis::<()>(&["DEL", "job"]);
     terminal.shows("rc=0");

@@ -53,7 +53,7 @@ fn force_release_keeps_a_paused_command_from_resuming() {
     fixture.rlock(["force-release", "--yes", "job"]).done().assert_message(0, &["was held by"]);
     run.signal(SIGCONT);
     tree.dies_after(beats);
-    ends(run, 79, if fixture.capabilities().remembers { "force-release revoked it" } else { "the lease is lost" });
+    ends(run, 79, if fixture.capabilities().remembers { " ran force-release" } else { "the lease is lost" });
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Job control, the keyboard's signals and pagers on a real terminal.
 
 use std::fs;
+use std::time::{Duration, Instant};
 
 use kit::{LOGS_SIGNALS, TestStore, dies, is_alive, send, state, until};
 use nix::sys::signal::Signal;
@@ -66,7 +67,7 @@ fn a_stopped_job_resumes_within_its_lease() {
     terminal.key("C-z");
     terminal.shows("[1]+  Stopped");
     let line = terminal.screen();
-    assert!(line.contains("rlock: `job`: stopped; the lease ends in "), "{line}");
+    assert!(line.contains("rlock: `job`: suspended, so the lock is not being renewed; resume within "), "{line}");
     assert_eq!((state(&pid), state(&rlock)), (Some('T'), Some('T')));
     let before = fixture.held("job").until_ms;
     terminal.line("fg");
@@ -75,6 +76,39 @@ fn a_stopped_job_resumes_within_its_lease() {
     terminal.wrote("got", &["CONT", "USR1"]);
     until("it is renewed", || fixture.held("job").until_ms > before);
     end(&terminal, 5);
+}
+
+#[test]
+#[ignore = "needs tmux"]
+fn the_time_to_resume_ends_before_the_first_signal() {
+    // The first signal comes a third of the ttl before KILL, and so long before the lease ends.
+    let fixture = Fixture::new();
+    let terminal = Terminal::open(&fixture);
+    logger(&terminal, "--ttl 9s --kill-after 3s");
+    let pressed = Instant::now();
+    terminal.key("C-z");
+
+    let line = terminal.shows(", or the command will be stopped");
+    let (_, rest) = line.split_once("resume within ").expect(&line);
+    let promised = humantime::parse_duration(rest.split(',').next().unwrap()).expect(&line);
+    until("the command gets TERM", || fixture.lines("got").contains(&"TERM".into()));
+    assert!(pressed.elapsed() >= promised && promised < Duration::from_secs(6), "{:?}: {line}", pressed.elapsed());
+}
+
+#[test]
+#[ignore = "needs tmux"]
+fn a_suspended_run_says_what_its_on_lost_will_do() {
+    for (on_lost, then) in [("warn", "the command will go on without it"), ("pause", "another run may take it")] {
+        let fixture = Fixture::new();
+        let terminal = Terminal::open(&fixture);
+        logger(&terminal, &format!("--on-lost {on_lost}"));
+        terminal.key("C-z");
+        let line = terminal.shows("resume within ");
+        assert!(line.contains(then), "{line}");
+        terminal.line("fg");
+        terminal.wrote("got", &["CONT"]);
+        end(&terminal, 5);
+    }
 }
 
 #[test]
@@ -98,7 +132,7 @@ fn a_job_that_stays_stopped_is_ended_before_its_lease_and_fg_shows_79() {
     terminal.line("fg; echo rc=$?");
     terminal.shows("rc=79");
     let line = terminal.shows("rlock: `job`: the lease is lost: not renewed in time");
-    assert!(line.contains("the command is stopped"), "{line}");
+    assert!(line.contains("stopping the command"), "{line}");
 }
 
 #[test]
@@ -115,7 +149,7 @@ fn the_command_reads_the_terminal_and_stops_in_the_background_until_fg() {
     fs::remove_file(fixture.path("pid")).unwrap();
     terminal.line(r#""$R" run -k job --ttl 60s -- sh reader &"#);
     let pid = fixture.written("pid");
-    terminal.shows("rlock: `job`: stopped; the lease ends in ");
+    terminal.shows("rlock: `job`: suspended, so the lock is not being renewed; resume within ");
     terminal.line("fg; echo rc=$?");
     // Input typed while the shell is still in raw mode would not end in a newline.
     until("the command resumes", || state(&pid) != Some('T'));
@@ -195,7 +229,7 @@ fn a_wait_ends_on_ctrl_c_and_survives_ctrl_z() {
     terminal.line(r#""$R" run -k job -- echo it runs"#);
     fixture.waiting("job", 1);
     terminal.key("C-z");
-    terminal.shows("rlock: waiting for `job`: stopped; ");
+    terminal.shows("rlock: waiting for `job`: suspended; ");
     terminal.shows("[1]+  Stopped");
     fixture.go();
     holder.done().code(0);

@@ -44,7 +44,7 @@ fn confirmation_without_a_terminal_is_64() {
     server.acquire("k", 1, 60_000, DB1);
     let ended = server.rlock(&["force-release", "k"]);
     ended.assert_only_message(64, "`k` is held by backup@db1 pid 4121 (pg_dump) for");
-    ended.assert_only_message(64, "give --yes");
+    ended.assert_only_message(64, "pass --yes");
     assert_eq!(server.status("k").condemned, []);
 }
 
@@ -135,7 +135,7 @@ fn all_keys_are_confirmed_before_any_is_released() {
     let ended = server.on_terminal(&["force-release", "--now", "a", "b", "c"], "y\nn\ny\n");
     let (asked, done) = ended.stdout.split_at(ended.stdout.rfind("[y/N]").unwrap());
     assert!(asked.matches("[y/N]").count() == 2 && !asked.contains("passed on"), "{ended:?}");
-    assert!(done.contains("`b` is left alone") && done.matches("passed on").count() == 2, "{ended:?}");
+    assert!(done.contains("`b` was left alone") && done.matches("freed at once").count() == 2, "{ended:?}");
     assert_eq!(ended.status.code(), Some(1), "{ended:?}");
     assert!(server.status("a").is_free() && !server.status("b").is_free() && server.status("c").is_free());
 }
@@ -261,7 +261,7 @@ fn a_foreign_key_is_removed_only_with_now() {
     server.rlock(&["force-release", "s", "-y"]).assert_only_message(1, "left alone; --now removes it");
     server.rlock(&["force-release", "l", "-y", "--now"]).assert_only_message(1, "redis-cli ");
     assert_eq!(server.cli(&["EXISTS", "s", "l"]), "2");
-    server.rlock(&["force-release", "s", "--now"]).assert_only_message(64, "give --yes");
+    server.rlock(&["force-release", "s", "--now"]).assert_only_message(64, "pass --yes");
     server
         .rlock(&["force-release", "s", "-y", "--now", "--log-entries=0"])
         .assert_only_message(0, "removed `s`, which was another program's string");
@@ -280,11 +280,11 @@ fn on_a_terminal_it_shows_the_holder_and_asks() {
             ended.stdout.contains("is held by backup@db1 pid 4121 (pg_dump)") && ended.stdout.contains("[y/N]"),
             "{ended:?}"
         );
-        assert!(ended.stdout.contains("`k` is left alone"), "{ended:?}");
+        assert!(ended.stdout.contains("`k` was left alone"), "{ended:?}");
     }
     assert_eq!(server.status("k").condemned, []);
     let ended = server.on_terminal(&["force-release", "k", "--now"], "y\n");
-    assert!(ended.status.code() == Some(0) && ended.stdout.contains("passed on at once"), "{ended:?}");
+    assert!(ended.status.code() == Some(0) && ended.stdout.contains("freed at once"), "{ended:?}");
     assert!(server.status("k").is_free());
 }
 

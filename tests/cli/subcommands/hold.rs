@@ -96,7 +96,7 @@ fn force_release(fixture: &Fixture, _: &str) {
 #[test]
 fn force_release_stops_the_script_and_nobody_else() {
     let (fixture, stderr) = is_stopped_by("sh", "--ttl 10s", force_release);
-    assert!(stderr.contains("force-release revoked it"), "{stderr}");
+    assert!(stderr.contains(" ran force-release"), "{stderr}");
     assert_eq!(results(&fixture)[0], "force_released");
 }
 

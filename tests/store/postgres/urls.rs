@@ -256,7 +256,7 @@ fn a_server_that_skips_its_proof_is_refused() {
 #[test]
 fn database_url_does_not_choose_the_store() {
     let done = kit::rlock(["inspect", "unused"]).env("DATABASE_URL", kit::postgres_url(&[kit::free_port()])).done();
-    assert!(done.stderr.contains("DATABASE_URL is set, but is used only with"), "{done:?}");
+    assert!(done.stderr.contains(r#"to use your PostgreSQL, set RLOCK_URL="$DATABASE_URL""#), "{done:?}");
 }
 
 #[test]

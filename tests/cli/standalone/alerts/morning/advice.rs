@@ -19,7 +19,7 @@ fn a_retry_runs_once_however_often_it_is_pasted(new: fn() -> Site) {
     for options in [NIGHTLY].into_iter().chain(others) {
         let site = new();
         site.at("03-03 02:30").fail(options);
-        let retry = site.at("03-03 08:30").advice("To run it now");
+        let retry = site.at("03-03 08:30").advice("To retry");
         assert_eq!(site.inspects_advice("clear"), retry);
         site.enter(&format!("export FAIL=1; {retry}")).code(2);
         site.enter(&format!("{retry}; {retry}")).is(0, "");
@@ -36,7 +36,7 @@ fn a_retry_runs_once_however_often_it_is_pasted(new: fn() -> Site) {
 fn a_retry_catches_up_a_job_that_cron_has_not_started(new: fn() -> Site) {
     let site = new();
     site.at("03-01 02:30").tick(NIGHTLY).is(0, "");
-    let retry = site.at("03-20 08:30").advice("To run it now for the period from 2027-03-20 02:30 CET");
+    let retry = site.at("03-20 08:30").advice("To retry the period that began 2027-03-20 02:30 CET");
     site.enter(&format!("TZ=PST8; {retry}")).is(0, "");
     site.is("ok");
     site.at("03-21 08:30").is("overdue");
@@ -101,8 +101,8 @@ fn the_advice_fits_the_config_file(new: fn() -> Site) {
     site.fixture.write("config", "[keys.job]\nonce-per = 'day'\nattempts = 1\n[keys.script]\nexpect = '30 2 * * *'");
     site.at("03-02 02:30").enter("exec 9</dev/null; rlock hold -k script 9; rlock hold -u 9").is(0, "");
     site.at("03-03 02:30").fail("");
-    assert_eq!(site.at("03-03 08:30").inspects_advice("clear"), site.advice("To run it now"));
-    site.follow("To run it now");
+    assert_eq!(site.at("03-03 08:30").inspects_advice("clear"), site.advice("To retry"));
+    site.follow("To retry");
     assert_eq!(site.runs(), 2);
     has(&site.enter("rlock status script").code(1).stdout, "overdue  1d6h ago");
     site.follow("To dismiss");
@@ -131,7 +131,7 @@ fn jobs_that_fail_alike_share_one_block() {
     let site = Site::new(None);
     site.at("03-03 02:30").enter("for n in $(seq 20); do rlock run -k job$n --once v1 false || true; done");
     let mail = site.enter("rlock status").code(1);
-    assert_eq!((mail.stdout.lines().count(), mail.stderr.matches("To run it now").count()), (21, 1));
+    assert_eq!((mail.stdout.lines().count(), mail.stderr.matches("To retry").count()), (21, 1));
     has(&mail.stderr, "job10 and 18 more");
 }
 
@@ -140,7 +140,7 @@ fn without_all_keys_the_retry_is_the_jobs_own_line() {
     let site = Site::new(None);
     site.at("03-03 02:30").fail(&format!("{NIGHTLY} -k {} -k {}", "x".repeat(500), "y".repeat(500)));
     let advice = site.enter("rlock status job").code(1).stderr;
-    has(&advice, "start the job's own line without --attempts.");
+    has(&advice, "run the job's usual rlock command without --attempts.");
     assert!(!advice.contains("rlock run"));
 }
 

@@ -37,7 +37,7 @@ fn a_success_without_the_id_leaves_the_period_due(new: fn() -> Site) {
     let site = new();
     site.at("05-01 00:10").fail(MONTHLY);
     let said = site.enter("rlock run -vk job -- sh work").code(0).stderr;
-    has(&said, "the period from 2027-05-01 00:00 CET stays due");
+    has(&said, "the period that began 2027-05-01 00:00 CET stays due");
     has(&said, "-k job --once 2027-05");
     assert_eq!(site.at("05-20 08:30").is("ok")["detail"], "still due since 2027-05-01 00:00 UTC+01:00");
     site.enter("rlock status -q").is(0, "");
@@ -117,7 +117,7 @@ fn a_success_that_is_dated_ahead_is_named_beside_a_failure() {
 fn the_retry_of_a_job_with_the_name_of_unnamed_readers_has_that_name() {
     let site = Site::new(None);
     site.at("05-01 00:10").fail("--name 'shared runs' --once v1");
-    site.follow("To run it now");
+    site.follow("To retry");
     site.tick("--name 'shared runs' --once v1").code(0);
     assert_eq!(site.runs(), 2);
 }

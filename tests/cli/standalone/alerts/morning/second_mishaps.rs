@@ -30,7 +30,7 @@ fn inspect_says_that_its_bypass_repeats_and_leaves_a_missed_night_to_status(new:
     let shown = site.at("03-03 08:30").enter(r"rlock inspect 'a[1]\*'").stdout;
     let (_, rest) = shown.split_once("repeats finished work (for a missed run, see: ").unwrap();
     let advice = site.enter(rest.split_once(")\n").unwrap().0).code(1).stderr;
-    has(&advice, "To run it now for the period from 2027-03-03 02:30");
+    has(&advice, "To retry the period that began 2027-03-03 02:30");
     has(&advice, "add any --success-codes and --max-runtime");
 }
 
@@ -51,7 +51,7 @@ fn inspect_offers_no_retry_that_status_would_not_give_first(new: fn() -> Site) {
     assert_eq!(site.runs(), 4);
 
     site.at("03-05 02:30").fail(&format!("{NIGHTLY} -k {} -k {}", "x".repeat(500), "y".repeat(500)));
-    has(&site.enter(&site.inspects_advice("clear")).stderr, "start the job's own line");
+    has(&site.enter(&site.inspects_advice("clear")).stderr, "run the job's usual rlock command");
 }
 
 fn the_morning_after_an_evening_job_has_both_ids(new: fn() -> Site) {
@@ -62,8 +62,10 @@ fn the_morning_after_an_evening_job_has_both_ids(new: fn() -> Site) {
             site.at("03-02 22:00").fail(options);
         }
         let before = site.runs();
-        let yesterday = site.at("03-03 08:30").advice("03-02 00:00 CET, as a further run that leaves the alarm");
-        let today = site.advice("03-03 00:00 CET, which replaces any later run of that period");
+        let how = "run this with the job's usual --success-codes and --max-runtime";
+        let yesterday =
+            site.at("03-03 08:30").advice(&format!("03-02 00:00 CET, {how}. This is an extra run, and will not clear"));
+        let today = site.advice(&format!("03-03 00:00 CET, {how}. If it succeeds, the job will not run again"));
         site.enter(&format!("{yesterday}; {yesterday}")).is(0, "");
         assert_eq!(actions(&site, if has_failed { "failing" } else { "overdue" }).matches("retry").count(), 1);
         assert_eq!(site.runs(), before + 1);
@@ -75,7 +77,7 @@ fn the_morning_after_an_evening_job_has_both_ids(new: fn() -> Site) {
 }
 
 fn an_abandoned_schedule_is_offered_retirement_first(new: fn() -> Site) {
-    for (name, remedy, runs) in [("", "to stop expecting it", 2), ("--name a", "it is a further run", 3)] {
+    for (name, remedy, runs) in [("", "to stop expecting it", 2), ("--name a", "it is an extra run", 3)] {
         let site = new();
         let line = |hour| format!("{name} --once-per '30 {hour} * * *' --overdue-after 2h");
         for (time, hour) in [("03-02 02:30", 2), ("03-02 10:00", 3), ("03-02 11:00", 2), ("03-03 02:30", 2)] {
@@ -104,7 +106,7 @@ fn a_failed_retry_is_dismissed_first_once_the_job_has_succeeded(new: fn() -> Sit
     for (remedy, runs) in [("To dismiss", 4), ("COMMAND must be that of the failed run", 5)] {
         let site = new();
         site.at("03-03 02:30").fail(NIGHTLY);
-        site.enter(&format!("export FAIL=1; {}", site.at("03-03 08:30").advice("To run it now"))).code(2);
+        site.enter(&format!("export FAIL=1; {}", site.at("03-03 08:30").advice("To retry"))).code(2);
         for night in ["03-04 02:30", "03-05 02:30"] {
             site.at(night).tick(NIGHTLY).is(0, "");
         }
@@ -146,7 +148,7 @@ fn the_manuals_steps_name_a_job_without_a_repeat_or_an_alarm(new: fn() -> Site) 
         assert_eq!((site.runs(), &*actions(&site, "ok")), (1, ""));
         // The mark must not have become a second job, which would keep the failure of a retry.
         site.at("03-04 02:30").fail(&named);
-        site.enter(&format!("export FAIL=1; {}", site.advice("To run it now"))).code(2);
+        site.enter(&format!("export FAIL=1; {}", site.advice("To retry"))).code(2);
         site.at("03-05 02:30").tick(&named).is(0, "");
         assert_eq!((site.runs(), &*actions(&site, "ok")), (4, ""));
         site.at("03-07 08:30").is("overdue");
@@ -159,5 +161,8 @@ fn without_all_keys_a_past_period_is_not_left_to_the_jobs_own_line() {
     let keys = format!("-k {} -k {}", "x".repeat(500), "y".repeat(500));
     site.at("03-02 23:00").enter(&format!("rlock run -k job {keys} --once 2027-03-02 false")).code(1);
     site.at("03-03 22:00").tick(&format!("{DAILY} {keys}")).code(0);
-    has(&site.at("03-04 08:30").enter("rlock status job").stderr, "give it all its keys and --once 2027-03-02");
+    has(
+        &site.at("03-04 08:30").enter("rlock status job").stderr,
+        "run the job with all its keys and --once 2027-03-02",
+    );
 }

@@ -1,0 +1,164 @@
+//! What a user probably meant by a word that rlock does not know, such as an option of flock, timeout, curl or git.
+
+use strsim::damerau_levenshtein;
+
+/// The man pages of section 7, and their aliases.
+const TOPICS: &str = "\
+    changing-stores ci configuration consul cron etcd etcd-zookeeper-consul exit-codes fencing guarantees guide hosts \
+    input install local locks logins migrating monitoring once pausing postgres queues redis redis-failover \
+    redis-hosted redis-quorum redis-recovery remote scripts steps stores terms troubleshooting upgrading zookeeper";
+
+const SET_STORE: &str = "set the store with --url or RLOCK_URL, as in redis://USER@HOST:PORT/DB";
+const USE_RUN: &str = "the subcommand is missing, as in `rlock run -k KEY -- COMMAND`";
+
+/// Whether `typed` is `name` cut short, or with one typo. clap's own measure takes `--silent` for `--tls-insecure`.
+pub(super) fn is_slip_for(typed: &str, name: &str) -> bool {
+    name.starts_with(typed) || damerau_levenshtein(typed, name) == 1
+}
+
+/// Explains a `word` that `subcommand` does not take. `None` stands for rlock itself.
+pub(super) fn for_argument(word: &str, subcommand: Option<&str>) -> Option<String> {
+    // Never repeat a URL, which may have a password.
+    if word.contains("://") {
+        return Some(format!("a URL is not taken here: {SET_STORE}"));
+    }
+    if let Some(hint) = flock_hint(word).filter(|_| matches!(subcommand, None | Some("run"))) {
+        return Some(format!("{word} is a flock option: {hint}"));
+    }
+    if !word.starts_with('-') {
+        return Some(format!("unexpected argument '{word}' found; {}", instead_of_operand(subcommand?)?));
+    }
+    Some(format!("{word} is not taken here: {}", instead_of(word, subcommand.unwrap_or_default())?))
+}
+
+/// Explains a `word` that is no subcommand.
+pub(super) fn for_subcommand(word: &str) -> Option<String> {
+    [synonym_hint(word).map(String::from), topic_hint(word)]
+        .into_iter()
+        .flatten()
+        .reduce(|one, other| one + "; " + &other)
+}
+
+/// Advice for a flock(1) option that rlock lacks.
+fn flock_hint(option: &str) -> Option<&'static str> {
+    Some(match option {
+        "-u" | "--unlock" => "the lock is released when the command exits; for a descriptor, use rlock hold -u FD",
+        "-o" | "--close" => "omit it, the command never inherits the lock",
+        "-F" | "--no-fork" => "omit it, rlock must keep running to renew and release the lock",
+        _ => return None,
+    })
+}
+
+/// Advice for an option that only other subcommands or other tools have.
+fn instead_of(option: &str, subcommand: &str) -> Option<&'static str> {
+    Some(match (option, subcommand) {
+        ("-k" | "--key", _) => return instead_of_a_key(subcommand),
+        ("-n" | "-w" | "-x" | "-s" | "-e" | "-E" | "-c" | "--nonblock" | "--wait" | "--timeout", "") => USE_RUN,
+        ("--no-wait" | "--nowait", "run" | "hold" | "acquire") => "pass -n to fail at once if the lock is busy",
+        ("-f" | "--force", "force-release") => "pass --yes to skip the question",
+        ("-f" | "--force", "release") => "`rlock force-release KEY` frees a key without its claim",
+        ("-f" | "--force", "run") => {
+            "`rlock force-release KEY` frees a busy key, and --again repeats a job that --once has done"
+        }
+        ("-m" | "--message", "force-release") => "pass --reason",
+        ("-m" | "-t" | "--max-time" | "--max-wait" | "--time" | "--duration" | "--limit", "run" | "hold") => {
+            "--max-runtime limits how long the lock is held, and --wait limits the wait for it"
+        }
+        ("-m" | "-t" | "--max-time" | "--max-wait" | "--time" | "--duration" | "--max-runtime", "acquire") => {
+            "--ttl sets how long the lock lasts, and --wait limits the wait for it"
+        }
+        ("--lease" | "--expire", "run" | "hold" | "acquire" | "renew") => "--ttl sets the length of the lease",
+        ("--grace", "run" | "hold") => "--kill-after sets how long a stopped command has until KILL",
+        ("--follow", "list" | "status" | "inspect") => "pass --watch",
+        ("--skip", "hold") => "after exit code 0 the script would go on unlocked; pass -n -qq, and test for 75",
+        ("--expect" | "--overdue-after", "hold") => "put it in the key's table of the config file",
+        ("--once" | "--once-per" | "--metrics" | "--keep-stderr" | "--success-codes", "hold") => {
+            "it needs the script's exit code, so start the script with `rlock run`"
+        }
+        _ => return instead_of_global(option),
+    })
+}
+
+/// Advice for another tool's option that means the same for every subcommand.
+fn instead_of_global(option: &str) -> Option<&'static str> {
+    Some(match option {
+        "--redis-url" | "--redis" | "--store" | "--server" | "--host" | "--port" | "--db" | "--user" => SET_STORE,
+        "--local" => "--url local: keeps the lock on this host",
+        "--password" | "--pass" | "--auth" => "put the password in a --password-file, or in the URL of RLOCK_URL",
+        "--connect-timeout" => "--store-timeout limits the wait for the store",
+        "--grace" => "--recovery-grace sets the wait after a restart of the store",
+        "--silent" => "pass -q for fewer messages",
+        "--debug" => "pass --trace",
+        "--porcelain" => "pass --json",
+        "--cacert" => "pass --tls-ca",
+        "--cert" => "pass --tls-cert",
+        "--insecure" => "pass --tls-insecure",
+        _ => return None,
+    })
+}
+
+/// Advice for an operand that `subcommand` does not take.
+fn instead_of_operand(subcommand: &str) -> Option<&'static str> {
+    Some(match subcommand {
+        "acquire" => "pass the key with -k and the time with --ttl, or use `rlock run` for a command",
+        "hold" => "hold takes one descriptor, so use `rlock run` for a command",
+        "renew" => "pass one claim, and the time with --ttl",
+        "doctor" => "pass a key with -k",
+        _ => return None,
+    })
+}
+
+/// Returns advice for `-k` given to a subcommand that takes a pattern or a claim instead.
+fn instead_of_a_key(subcommand: &str) -> Option<&'static str> {
+    Some(match subcommand {
+        "list" | "status" | "stats" | "metrics" | "export" => "pass the key, or a pattern such as 'job:*', without it",
+        "renew" => "pass the claim that acquire printed",
+        "release" => "pass the claim that acquire printed, or free the key with `rlock force-release KEY`",
+        _ => return None,
+    })
+}
+
+/// Suggests the rlock equivalent of another tool's subcommand, such as `unlock`.
+fn synonym_hint(word: &str) -> Option<&'static str> {
+    Some(match word.to_lowercase().as_str() {
+        "ls" | "ps" | "locks" | "keys" | "state" | "show" | "info" | "get" | "who" | "describe" => {
+            "`rlock list` shows the keys in use, and `rlock inspect KEY` one of them"
+        }
+        "unlock" | "force-unlock" | "break" | "clear" | "free" | "kill" | "stop" | "rm" | "remove" | "del"
+        | "delete" | "cancel" | "abort" | "steal" | "force" => {
+            "`rlock force-release KEY` frees a key, and `rlock list` shows those in use"
+        }
+        "is-locked" | "is-held" | "is-free" | "islocked" | "locked" | "held" | "exists" | "test" => {
+            "`rlock ttl KEY` exits 0 if the key is held, and 1 if it is free"
+        }
+        "try" | "trylock" | "try-lock" => "`rlock run -n -k KEY -- COMMAND` fails at once if the lock is busy",
+        "lock" | "exec" | "start" => {
+            "`rlock run -k KEY -- COMMAND` locks for one command, and `rlock acquire -k KEY` for several"
+        }
+        "freeze" | "unfreeze" | "thaw" => {
+            "`rlock acquire --next` freezes a key, and `rlock release` ends that (man rlock-locks, A freeze)"
+        }
+        "log" | "logs" | "tail" => "`rlock history KEY` shows the log of a key",
+        "extend" | "refresh" => "`rlock renew CLAIM` extends a lease",
+        "watch" | "top" => "`rlock list --watch` keeps showing the keys in use",
+        "ping" => "`rlock doctor` checks the store",
+        lock_file if lock_file.starts_with('/') => USE_RUN,
+        "version" => "`rlock --version` prints the version",
+        _ => return None,
+    })
+}
+
+/// Returns a hint that names the man page about `word`.
+fn topic_hint(word: &str) -> Option<String> {
+    let word = word.to_lowercase();
+    let topic = match word.as_str() {
+        "once-per" => "once",
+        "config" => "configuration",
+        "queue" | "supersede" => "queues",
+        "tls" => "logins",
+        "flock" => "migrating",
+        "expect" | "overdue-after" => "monitoring",
+        word => TOPICS.split(' ').find(|topic| *topic == word)?,
+    };
+    Some(format!("it is a topic of the manual (man rlock-{topic})"))
+}

@@ -1,0 +1,29 @@
+//! The lines that say that no store is configured.
+
+use crate::settings::DEFAULT_PATH;
+use crate::{ci, suggestion};
+
+/// Warns a run that takes its lock in the default `store`.
+pub(super) fn for_run(store: &str) -> String {
+    let effect = if ci::is_disposable() {
+        "other CI jobs are not locked out, since this runner is thrown away after the job"
+    } else {
+        "other hosts, containers and users are not locked out"
+    };
+    format!("no store is configured, so {effect}; {} (now: {store})", remedy())
+}
+
+/// Warns a user who has found nothing in the default `store`.
+pub(crate) fn for_search(store: &str) -> String {
+    let effect = "rlock cannot see the locks of other hosts, containers and users";
+    format!("no store is configured, so {effect}; {} (now: {store})", remedy())
+}
+
+pub(crate) fn remedy() -> String {
+    suggestion::for_missing_url().unwrap_or_else(|| {
+        if ci::is_disposable() {
+            return "set RLOCK_URL to a server".into();
+        }
+        format!("set RLOCK_URL, or url in {DEFAULT_PATH}, to a server, or to \"local:\" if that is enough")
+    })
+}

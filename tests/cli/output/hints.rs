@@ -1,0 +1,126 @@
+//! The hints for a newcomer's wrong first guess.
+
+use kit::rlock;
+
+use super::Fixture;
+use crate::cli::support::tmux::raw;
+
+#[test]
+fn the_words_of_other_tools_get_a_hint_to_what_was_meant() {
+    let fixture = Fixture::new();
+    for (line, code, hint) in [
+        ("force-release --force job", 64, "pass --yes"),
+        ("force-release -f job", 64, "pass --yes"),
+        ("force-release job -m why", 64, "pass --reason"),
+        ("release --force job", 64, "`rlock force-release KEY`"),
+        ("is-locked job", 64, "`rlock ttl KEY` exits 0 if the key is held"),
+        ("held job", 64, "`rlock ttl KEY`"),
+        ("status --silent", 64, "pass -q"),
+        ("list --user bob", 64, "RLOCK_URL"),
+        ("list --store redis", 64, "--url"),
+        ("run -k job --cert a.pem true", 64, "pass --tls-cert"),
+        ("run -k job --max-wait 5 true", 64, "--wait limits the wait"),
+        ("acquire -k job --max-runtime 5", 64, "--ttl sets how long"),
+        ("acquire job", 64, "pass the key with -k"),
+        ("-n /run/lock/job.lock true", 64, "`rlock run -k KEY -- COMMAND`"),
+        ("run -k job --max-run 5 true", 64, "a similar argument exists: '--max-runtime'"),
+        ("--all list", 64, "'list --all' exists"),
+        ("run -k job 10s sleep 1", 127, "pass a time limit as --max-runtime"),
+        ("run -k job -s KILL 10 sleep 1", 127, "-s means --shared"),
+        ("run -k job ./job.lock true", 127, "needs no lock file"),
+    ] {
+        fixture.rlock(line.split(' ')).done().assert_only_message(code, hint);
+    }
+}
+
+#[test]
+fn a_name_that_merely_looks_alike_is_not_suggested() {
+    for line in
+        ["run -k a --block x", "run -k a --retry x", "release --unlock x", "history --oneline", "prune", "reset"]
+    {
+        let done = rlock(line.split(' ')).done().code(64);
+        assert!(!done.stderr.contains("similar"), "{line}: {done:?}");
+    }
+}
+
+#[test]
+fn a_misplaced_password_is_not_repeated() {
+    for line in ["list -phunter2", "list --password=hunter2", "doctor redis://:hunter2@db1"] {
+        let done = rlock(line.split(' ')).done().code(64);
+        assert!(!done.stderr.contains("hunter2"), "{line}: {done:?}");
+    }
+}
+
+#[test]
+fn a_bad_character_in_a_password_is_named_with_its_encoding() {
+    for (url, encoding) in [
+        ("redis://u:a#b@db1", "%23"),
+        ("redis://u:a?b@db1", "%3F"),
+        ("redis://u:a%b@db1", "%25"),
+        ("etcd://u:a/$b@db1", "%2F"),
+        ("redis://db1?password=a#b", "%23"),
+        ("redis://db1?password=a&$b", "%26"),
+    ] {
+        rlock(["list"]).env("RLOCK_URL", url).done().assert_only_message(78, encoding);
+    }
+}
+
+#[test]
+fn an_exported_function_needs_bash() {
+    let fixture = Fixture::new();
+    let run = |how: &str| {
+        let script = format!(r#"work() {{ echo worked; }}; export -f work; "$R" run -k job {how} work"#);
+        fixture.through("bash", &["-c", &script]).done()
+    };
+    run("--").assert_only_message(127, "`work` is a shell function, and not a program; run it with --shell bash -c");
+    run("--shell bash -c").is(0, "worked\n");
+
+    // Where /bin/sh is bash, it has the function.
+    let in_sh = run("-c");
+    assert!(in_sh.stdout == "worked\n" || in_sh.stderr.contains("add --shell bash"), "{in_sh:?}");
+}
+
+#[test]
+fn the_short_help_says_what_the_times_do_not_limit() {
+    let help = rlock(["run", "-h"]).done().code(0).stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+    for option in ["--wait <DUR>", "--ttl <DUR>"] {
+        let text = help.split_once(option).unwrap().1.split('[').next().unwrap();
+        assert!(text.contains("does not limit the command"), "{option}{text}");
+    }
+}
+
+#[test]
+fn acquire_tells_a_terminal_when_its_default_lease_ends() {
+    let fixture = Fixture::new();
+    let text = raw(&fixture, r#""$R" acquire -k job > claim"#, 0);
+    assert!(text.contains("the lock ends in 30s") && text.contains("--ttl") && text.contains("rlock run"), "{text}");
+
+    fixture.write("config", "ttl = \"30s\"\n");
+    for (key, rest) in [("a", "--ttl 30s"), ("b", "-q"), ("c", "--config config"), ("d", "2> stderr")] {
+        assert_eq!(raw(&fixture, &format!(r#""$R" acquire -k {key} {rest} > claim"#), 0), "", "{rest}");
+    }
+    assert_eq!(fixture.lines("stderr"), [""; 0]);
+}
+
+#[test]
+fn a_terminal_is_told_of_a_url_in_place_of_a_pattern() {
+    let fixture = Fixture::new();
+    let text = raw(&fixture, r#""$R" list redis://db1"#, 0);
+    assert!(text.contains("the URL is taken for a pattern") && text.contains("--url"), "{text}");
+    fixture.rlock(["list", "redis://db1"]).done().is(0, "");
+}
+
+#[test]
+#[ignore = "slow: takes 9 s"]
+fn a_retry_names_its_limit() {
+    let fixture = Fixture::new();
+    let store = format!("--url redis://127.0.0.1:{} --store-timeout 3s", kit::free_port());
+    for subcommand in ["run -k job true", "list"] {
+        let done = rlock(store.split(' ').chain(subcommand.split(' '))).done().code(69);
+        assert!(done.stderr.lines().next().unwrap().contains("--store-timeout"), "{done:?}");
+    }
+
+    // A narrow terminal cuts the line that is redrawn.
+    let text = raw(&fixture, &format!(r#"stty cols 60 rows 20; "$R" {store} run -k job true"#), 69);
+    assert!(text.contains("s (--store-timeout): redis://"), "{text}");
+}
