@@ -73,6 +73,20 @@ put() {
     say "installed $to"
 }
 
+# Says how to load the completions, for each installed shell that may not search their folder.
+explain_completions() {
+    share=$prefix/share own=${HOME:-}/.local
+    if command -v fish >/dev/null && [ "$prefix" != /usr ] && [ "$prefix" != "$own" ]; then
+        say "for completions in fish, add to config.fish: source \"$share/fish/vendor_completions.d/rlock.fish\""
+    fi
+    if command -v zsh >/dev/null && [ "$prefix" != /usr/local ]; then
+        say "for completions in zsh, add to .zshrc, before compinit: fpath+=(\"$share/zsh/site-functions\")"
+    fi
+    if command -v bash >/dev/null && [ "$prefix" != /usr ] && [ "$prefix" != /usr/local ] && [ "$prefix" != "$own" ]; then
+        say "for completions in bash, add to .bashrc: source \"$share/bash-completion/completions/rlock\""
+    fi
+}
+
 install_all() {
     if [ -z "$binary" ] && [ ! -e Cargo.toml ] && [ -f rlock ]; then
         binary=rlock
@@ -85,6 +99,7 @@ install_all() {
     files | while read -r from to; do
         put "$from" "$to" 644
     done
+    explain_completions
     case :$PATH: in
         *:"$prefix/bin":*) ;;
         *) say "$prefix/bin is not in PATH; add it: export PATH=\"$prefix/bin:\$PATH\"" ;;

@@ -25,17 +25,16 @@ take_picture() {
     mkdir -p /etc/rlock
     echo 'url = "redis://localhost"' >/etc/rlock/config.toml
     rlock run -q -k job:report --expect 15m -- true
-    rlock run -k job:import --once-per day --keep-stderr -c 'echo "disk full" >&2; exit 2' 2>/dev/null || true
 
-    LANG=C.UTF-8 PS1='$ ' xterm -T rlock -geometry 124x17+0+0 -b 16 -bw 0 -fa 'DejaVu Sans Mono' -fs 14 \
+    LANG=C.UTF-8 PS1='$ ' xterm -T rlock -geometry 136x16+0+0 -b 16 -bw 0 -fa 'DejaVu Sans Mono' -fs 14 \
         -bg '#1c2128' -fg '#e6edf3' -e sh &
     window=$(xdotool search --sync --onlyvisible --name rlock)
     xdotool windowfocus --sync "$window"
-    enter 'rlock run -k job:backup -- sleep 600 &'
+    enter 'rlock run --trace -k job:backup -- sleep 600 &'
+    sleep 10
+    enter ''
     enter 'rlock run -k job:backup -n -- echo second'
     enter 'rlock status'
-    enter 'rlock run -k job:backup -- echo second'
-    sleep 2
     import -window "$window" -strip assets/terminal.png
 }
 

@@ -24,10 +24,6 @@ const GUIDE: &str = "docs/guide.md";
 /// The section of docs/stores/redis.md that creates the login.
 const LOGIN: &str = "Setting up a server";
 
-/// The section of the README that starts its own Redis, and the script that frees the port for it.
-const OWN_SERVER: &str = "A lock in Redis";
-const STOP_SERVER: &str = "redis-cli SHUTDOWN\nretry sh -c '! redis-cli PING'\n";
-
 /// The section that begins with the lock of another program, and the command that leaves that lock.
 const STUCK_LOCK: &str = "An application's lock is stuck";
 const KILLED_SCHEDULER: &str = "REDISCLI_AUTH=$(cat /etc/rlock/password) redis-cli -h db1 --user app \
@@ -109,7 +105,6 @@ fn failures(path: &str, page: &str, workdir: Workdir) -> Vec<String> {
     let run = |section: Section| {
         let before = match (path, section.title.as_str()) {
             (GUIDE, _) | (_, IN_CHECKOUT | LOGIN) => Vec::new(),
-            (_, OWN_SERVER) => vec![Step::new(0, STOP_SERVER.into())],
             (_, STUCK_LOCK) => with_login().into_iter().chain([Step::new(0, KILLED_SCHEDULER.into())]).collect(),
             _ => with_login(),
         };

@@ -100,6 +100,23 @@ fn a_clean_clone_has_all_it_installs_and_man_shows_it() {
 }
 
 #[test]
+#[ignore = "needs fish and zsh"]
+fn it_says_how_to_load_the_completions() {
+    let dir = kit::tempdir();
+    let output = printed(&install(&dir.path().join("a prefix"), &["--binary", BINARY]));
+    for (shell, check) in [
+        ("fish", "complete -C 'rlock force-r' | grep -q force-release"),
+        ("zsh", "autoload -U compinit; compinit -u -D; [[ -n $_comps[rlock] ]]"),
+        ("bash", "complete -p rlock"),
+    ] {
+        let hint = output.lines().find(|line| line.contains(&format!("for completions in {shell}"))).expect(&output);
+        let script = format!("{}; {check}", hint.rsplit_once(": ").unwrap().1);
+        let loaded = kit::isolated(shell).args(["-c", &script]).env("HOME", dir.path()).output().unwrap();
+        assert!(loaded.status.success(), "{script}: {}", printed(&loaded));
+    }
+}
+
+#[test]
 fn it_fails_in_one_line() {
     let dir = kit::tempdir();
     for (args, part) in [

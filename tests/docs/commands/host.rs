@@ -130,9 +130,8 @@ fn install(at: &Path) {
         fs::copy(root(&example), at.join("share/doc/rlock").join(&example)).unwrap();
     }
     program(&at.join("bin/retry"), RETRY);
-    for name in
-        ["bin/cmd", "bin/report", "bin/backup", "work/deploy.sh", "work/report.sh", "work/dump.sh", "work/migrate.sh"]
-    {
+    let scripts = ["work/deploy.sh", "work/report.sh", "work/dump.sh", "work/migrate.sh"];
+    for name in ["bin/cmd", "bin/report", "bin/backup", "bin/server"].into_iter().chain(scripts) {
         program(&at.join(name), "echo \"${0##*/} ran\"");
     }
 }
