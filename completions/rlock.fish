@@ -64,7 +64,7 @@ complete -c rlock -n "__fish_rlock_needs_command" -f -a "export" -d 'Print a sto
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "import" -d 'Merge an export into a store'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "completions" -d 'Print a shell completion script'
 complete -c rlock -n "__rlock_in_options run" -s k -l key -d 'The key to lock: 1 to 512 bytes of text; repeat to lock several' -r -f -a "(__rlock_keys)"
-complete -c rlock -n "__rlock_in_options run" -s w -l wait -l timeout -d 'Exit 75 after waiting this long for the lock; does not limit the command [default: forever]' -r -f
+complete -c rlock -n "__rlock_in_options run" -s w -l wait -l timeout -d 'Limit the wait, not the command [default: forever]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l ttl -d 'Frees a dead host\'s lock; does not limit the command [default: 30s]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l max-runtime -d 'Stop the command after this long and exit 124 [default: never]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l once-per -d 'Succeed once per hour, day, week, month, DUR or cron time, on any host' -r -f -a "hour day week month"
@@ -127,7 +127,7 @@ complete -c rlock -n "__rlock_in_options run" -l keep-stderr -d 'If the command 
 complete -c rlock -n "__rlock_in_options run" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__rlock_in_options run" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -s k -l key -d 'The key to lock: 1 to 512 bytes of text; repeat to lock several' -r -f -a "(__rlock_keys)"
-complete -c rlock -n "__fish_rlock_using_subcommand hold" -s w -l wait -l timeout -d 'Exit 75 after waiting this long for the lock; does not limit the command [default: forever]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -s w -l wait -l timeout -d 'Limit the wait, not the command [default: forever]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l ttl -d 'Frees a dead host\'s lock; does not limit the script [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l max-runtime -d 'Stop the script once it has held the lock for this long [default: never]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l permits -d 'Let at most N hold the key at once, this run included' -r -f
@@ -180,7 +180,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand hold" -l json -d 'Same as --
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s k -l key -d 'The key to lock: 1 to 512 bytes of text; repeat to lock several' -r -f -a "(__rlock_keys)"
-complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s w -l wait -l timeout -d 'Exit 75 after waiting this long for the lock; does not limit the command [default: forever]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s w -l wait -l timeout -d 'Limit the wait, not the command [default: forever]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l ttl -d 'How long the lease lasts unless renewed, 2s to 30d [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l permits -d 'Let at most N hold the key at once, this run included' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l format -d 'How to print the claim [default: word]' -r -f -a "word\t'One word, for renew, release and RLOCK_CLAIM'

@@ -8,23 +8,23 @@ const TOPICS: &str = "\
     input install local locks logins migrating monitoring once pausing postgres queues redis redis-failover \
     redis-hosted redis-quorum redis-recovery remote scripts steps stores terms troubleshooting upgrading zookeeper";
 
-const SET_STORE: &str = "set the store with --url or RLOCK_URL, as in redis://USER@HOST:PORT/DB";
+const SET_STORE: &str = "if you mean the store, set it with --url or RLOCK_URL, as in redis://USER@HOST:PORT/DB";
 const USE_RUN: &str = "the subcommand is missing, as in `rlock run -k KEY -- COMMAND`";
 
-/// Whether `typed` is `name` cut short, or with one typo. clap's own measure takes `--silent` for `--tls-insecure`.
+/// Whether `typed` is `name` cut short, made longer, or with one typo. clap's own measure is too lax: it takes
+/// `--silent` for `--tls-insecure`.
 pub(super) fn is_slip_for(typed: &str, name: &str) -> bool {
-    name.starts_with(typed) || damerau_levenshtein(typed, name) == 1
+    let [typed, name] = [typed, name].map(|word| word.replace(['-', '_'], ""));
+    name.starts_with(&typed) || typed.starts_with(&name) || damerau_levenshtein(&typed, &name) == 1
+}
+
+/// Explains a misplaced URL, without repeating it: it may have a password.
+pub(super) fn for_url(word: &str) -> Option<String> {
+    word.contains("://").then(|| format!("a URL is not taken here: {SET_STORE}"))
 }
 
 /// Explains a `word` that `subcommand` does not take. `None` stands for rlock itself.
 pub(super) fn for_argument(word: &str, subcommand: Option<&str>) -> Option<String> {
-    // Never repeat a URL, which may have a password.
-    if word.contains("://") {
-        return Some(format!("a URL is not taken here: {SET_STORE}"));
-    }
-    if let Some(hint) = flock_hint(word).filter(|_| matches!(subcommand, None | Some("run"))) {
-        return Some(format!("{word} is a flock option: {hint}"));
-    }
     if !word.starts_with('-') {
         return Some(format!("unexpected argument '{word}' found; {}", instead_of_operand(subcommand?)?));
     }
@@ -40,7 +40,7 @@ pub(super) fn for_subcommand(word: &str) -> Option<String> {
 }
 
 /// Advice for a flock(1) option that rlock lacks.
-fn flock_hint(option: &str) -> Option<&'static str> {
+pub(super) fn for_flock_option(option: &str) -> Option<&'static str> {
     Some(match option {
         "-u" | "--unlock" => "the lock is released when the command exits; for a descriptor, use rlock hold -u FD",
         "-o" | "--close" => "omit it, the command never inherits the lock",
@@ -57,13 +57,16 @@ fn instead_of(option: &str, subcommand: &str) -> Option<&'static str> {
         ("--no-wait" | "--nowait", "run" | "hold" | "acquire") => "pass -n to fail at once if the lock is busy",
         ("-f" | "--force", "force-release") => "pass --yes to skip the question",
         ("-f" | "--force", "release") => "`rlock force-release KEY` frees a key without its claim",
-        ("-f" | "--force", "run") => {
-            "`rlock force-release KEY` frees a busy key, and --again repeats a job that --once has done"
+        ("--force", "run") => {
+            "--again repeats a job that --once has done; if a key's holder is stuck, `rlock force-release KEY` stops it"
         }
         ("-m" | "--message", "force-release") => "pass --reason",
-        ("-m" | "-t" | "--max-time" | "--max-wait" | "--time" | "--duration" | "--limit", "run" | "hold") => {
-            "--max-runtime limits how long the lock is held, and --wait limits the wait for it"
-        }
+        ("--grace", "force-release") => "--wait limits the wait for the holder to stop",
+        ("--porcelain", "run" | "hold") => "--report writes the outcome as JSON",
+        (
+            "-m" | "-t" | "--max-time" | "--max-wait" | "--time" | "--runtime" | "--duration" | "--limit",
+            "run" | "hold",
+        ) => "--max-runtime limits how long the lock is held, and --wait limits the wait for it",
         ("-m" | "-t" | "--max-time" | "--max-wait" | "--time" | "--duration" | "--max-runtime", "acquire") => {
             "--ttl sets how long the lock lasts, and --wait limits the wait for it"
         }

@@ -84,13 +84,21 @@ pub(super) fn explain(error: &clap::Error, args: &[OsString], help: &str) -> Par
         (ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand | ErrorKind::MissingSubcommand, ..) => {
             return ParseExit::Nothing(Cli::command().render_help().to_string());
         }
-        (ErrorKind::UnknownArgument, Some(ContextValue::String(word)), _) => unknown_argument(error, word, help),
+        (ErrorKind::UnknownArgument, Some(ContextValue::String(word)), _) => {
+            if let Some(hint) = hints::for_flock_option(word)
+                && matches!(help, "rlock --help" | "rlock run --help")
+            {
+                return ParseExit::Usage(format!("{word} is a flock option: {hint}; try: rlock run --help"));
+            }
+            unknown_argument(error, word, help)
+        }
         (ErrorKind::InvalidSubcommand, _, Some(ContextValue::String(word))) => {
             if let Some(hint) = hints::for_subcommand(word) {
                 return ParseExit::Usage(format!("unrecognized subcommand '{word}'; {hint}; try: rlock --help"));
             }
             let similar = similar(error, ContextKind::SuggestedSubcommand, word, "subcommand");
-            format!("unrecognized subcommand '{word}'{}", similar.unwrap_or_default())
+            hints::for_url(word)
+                .unwrap_or_else(|| format!("unrecognized subcommand '{word}'{}", similar.unwrap_or_default()))
         }
         _ => {
             let trailers = ["\nUsage:", "\nFor more information", "\n  tip: to pass"];
@@ -123,7 +131,7 @@ pub(super) fn explain(error: &clap::Error, args: &[OsString], help: &str) -> Par
 fn unknown_argument(error: &clap::Error, word: &str, help: &str) -> String {
     let subcommand = help.strip_prefix("rlock ").and_then(|rest| rest.strip_suffix(" --help"));
     let subcommand = subcommand.filter(|name| !name.contains(' '));
-    if let Some(line) = hints::for_argument(word, subcommand) {
+    if let Some(line) = hints::for_url(word).or_else(|| hints::for_argument(word, subcommand)) {
         return line;
     }
 
@@ -143,7 +151,11 @@ fn similar(error: &clap::Error, kind: ContextKind, typed: &str, noun: &str) -> O
         _ => return None,
     };
     let names: Vec<_> = names.iter().filter(|name| hints::is_slip_for(typed, name)).map(String::as_str).collect();
-    (!names.is_empty()).then(|| format!("; a similar {noun} exists: '{}'", names.join("' or '")))
+    match names[..] {
+        [] => None,
+        [name] => Some(format!("; a similar {noun} exists: '{name}'")),
+        _ => Some(format!("; some similar {noun}s exist: '{}'", names.join("', '"))),
+    }
 }
 
 /// Returns clap's tip that an option before the subcommand belongs after it, as in `'list --all' exists`.

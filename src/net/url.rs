@@ -7,6 +7,9 @@ const LONGEST_HOST: usize = 255;
 const ENCODE: &str = "special characters in a user or a password must be percent-encoded, `@` as %40, `/` as %2F, \
                       `#` as %23, `?` as %3F, `%` as %25";
 
+/// The error for a bad parameter after `password`. It omits the parameter, which may be the rest of the password.
+pub(crate) const AFTER_PASSWORD: &str = "has an unusable parameter after `password`; in a password, write `&` as `%26`";
+
 /// `[user[:password]@]hosts[/path][?query]`, with the login decoded.
 #[derive(Clone)]
 pub(crate) struct UrlParts<'a> {

@@ -208,7 +208,7 @@ impl fmt::Display for Notice<'_> {
             }
             Self::Retried { error, tried, left, is_release } => {
                 let limit = if is_release { "to release the lock" } else { "(--store-timeout)" };
-                format!("retrying for {} {limit}: {error}; tried for {}", short(left), short(tried))
+                format!("retrying {} more {limit}: {error}; tried for {}", short(left), short(tried))
             }
             Self::StoreTimedOut { last, after, advice } => {
                 format!("{last}; tried for {}, not run{}", short(after), advised(advice))

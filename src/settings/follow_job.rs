@@ -59,6 +59,8 @@ fn for_acquire(args: &AcquireArgs, run: &mut RunSettings) -> Result<Option<Strin
         Err((cause, advice)) if args.lock.follow_job => return Err(refusal(&format!("{cause}; {advice}"))),
         Err((_, advice)) => advice,
     };
+    // This warning replaces the one for a terminal.
+    run.warns_of_default_ttl = false;
     Ok(Some(format!("nothing renews this lease, so it ends after {}; {advice}", short(run.ttl))))
 }
 

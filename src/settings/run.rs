@@ -54,8 +54,8 @@ pub struct RunSettings {
     pub(crate) spellings: HashMap<Key, Key>,
     /// Whether the command line overrides any ttl of the config file.
     pub(crate) has_own_ttl: bool,
-    /// Whether this is an `acquire` whose ttl nobody has chosen.
-    pub(crate) has_default_ttl: bool,
+    /// Whether `acquire` tells a terminal when its lease ends, because nobody has chosen the ttl.
+    pub(crate) warns_of_default_ttl: bool,
     /// How long to wait for the lock: zero for not at all, `None` for no limit.
     pub wait: Option<Duration>,
     /// The interval between lines about a wait; `None` for the default schedule.
@@ -191,7 +191,7 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result
         ttl,
         spellings: HashMap::new(),
         has_own_ttl: false,
-        has_default_ttl: false,
+        warns_of_default_ttl: false,
         wait: if skip { Some(Duration::ZERO) } else { wait(args, sources)? },
         wait_log: sources.value(table::WAIT_LOG, args.wait_log.as_ref())?,
         busy_code: if skip && args.conflict_exit_code.is_none() {
@@ -241,7 +241,7 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result
 pub(super) fn acquire(args: &AcquireArgs, json: bool, sources: &Sources) -> Result<Task, Error> {
     let ttl = sources.value(table::TTL, args.ttl.as_ref())?;
     let lock = RunSettings {
-        has_default_ttl: ttl.is_none(),
+        warns_of_default_ttl: ttl.is_none(),
         die_with_parent: args.die_with_parent,
         ..lock(&args.lock, ttl.unwrap_or(timing::DEFAULT_TTL), false, sources)?
     };

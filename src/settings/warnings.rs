@@ -141,7 +141,7 @@ fn about_name(kind: &str, name: &str) -> Option<String> {
 /// Warns of a store's URL in place of a key or a pattern, as in `rlock list redis://db1`. Does not quote it.
 fn about_url_as_name(kind: &str, name: &str) -> Option<String> {
     let is_url = name.contains("://") && Url::parse(name).is_ok();
-    is_url.then(|| format!("the URL is taken for a {kind}; to choose the store, pass it with --url"))
+    is_url.then(|| format!("the URL is taken for a {kind}; to choose the store, use RLOCK_URL or --url"))
 }
 
 /// Warns of a stray character in the URL. Does not quote the URL, which may contain a password.

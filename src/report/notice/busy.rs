@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use crate::report::Owner;
-use crate::report::phrases::{held_by, held_until_done, inspect_hint, ticked};
+use crate::report::phrases::{held_until_done, inspect_hint, ticked};
 use crate::store::{Foreign, KeyStatus};
 use crate::suggestion::{self, StoreChoice, UrlVariable};
 use crate::text::short;
+
+const LIMIT: &str = "(--wait sets a limit)";
 
 /// Formats the message that the key was not obtained, at once or after `waited`. `is_first_level` means that it was
 /// busy in the local store of `--local-first`.
@@ -46,12 +48,13 @@ pub(super) fn held_too_long(key: &str, held: &KeyStatus, most: Duration) -> Stri
 pub(super) fn queued(key: &str, held: &KeyStatus, position: usize, waited: Duration, is_live: bool) -> String {
     let place = if position == 0 { String::new() } else { format!(", position {position}") };
     if is_live {
-        // The terminal may cut the line, so the holder comes first and the key, which may be long, last.
-        return format!("waiting: {}{place}, waited {} for {}", held_by(held), short(waited), ticked(key));
+        // The terminal may cut the line, so the position and the holder come first, and the key, which may be long, last.
+        let waited = short(waited);
+        return format!("waiting{place}: {} {LIMIT}; waited {waited} for {}", held_until_done(held), ticked(key));
     }
     let waited = if waited.as_secs() == 0 { String::new() } else { format!(" for {} so far", short(waited)) };
     let queue = if position == 0 { "" } else { " in the queue" };
-    format!("{}; waiting{waited}{place}{queue} (--wait sets a limit)", is_held(key, held))
+    format!("{}; waiting{waited}{place}{queue} {LIMIT}", is_held(key, held))
 }
 
 /// Formats "KEY is held by …". For another program's lock, adds how that lock ends.
@@ -117,13 +120,15 @@ mod tests {
     }
 
     #[test]
-    fn a_live_line_begins_with_the_holder() {
+    fn a_live_line_begins_with_the_position_and_the_holder() {
         let line = |key: &str| queued(key, &held(1), 2, Duration::from_secs(130), true);
-        assert_eq!(line("k"), format!("waiting: {HELD}, position 2, waited 2m10s for `k`"));
+        assert_eq!(line("k"), format!("waiting, position 2: {HELD} unless renewed {LIMIT}; waited 2m10s for `k`"));
         for key in ["x".repeat(512), "鍵".repeat(100), "\u{1b}".repeat(100)] {
             let seen = fitted(&format!("rlock: {}", line(&key)), 80);
-            assert!(seen.starts_with(&format!("rlock: waiting: {HELD}")), "{seen}");
-            assert!(fitted(&seen, 40).starts_with("rlock: waiting: held by backup@db1"), "{seen}");
+            assert!(
+                seen.starts_with("rlock: waiting, position 2: held by backup@db1 pid 4121 (pg_dump) for 12m"),
+                "{seen}"
+            );
         }
     }
 }

@@ -101,7 +101,9 @@ impl ForceReleaseNotice<'_> {
             Self::OtherClaim { is } => format!("{key} is held by {is}, not by that claim; left alone"),
             Self::Foreign { is, is_removable: false } => format!("{key} is held by {is}; left alone"),
             Self::Foreign { is, .. } => {
-                format!("{key} is held by {is}; left alone; if you know that its holder is gone, --now removes it")
+                format!(
+                    "{key} is held by {is}; left alone; if you know that it is a lock and its holder is gone, --now removes it"
+                )
             }
             Self::Unremovable { is, ref by_hand } => {
                 let by_hand = by_hand.as_ref().map(|command| format!(" (to remove it: {command})")).unwrap_or_default();

@@ -1,5 +1,7 @@
 //! The lines that say that no store is configured.
 
+use std::env;
+
 use crate::settings::DEFAULT_PATH;
 use crate::{ci, suggestion};
 
@@ -20,10 +22,13 @@ pub(crate) fn for_search(store: &str) -> String {
 }
 
 pub(crate) fn remedy() -> String {
-    suggestion::for_missing_url().unwrap_or_else(|| {
-        if ci::is_disposable() {
-            return "set RLOCK_URL to a server".into();
-        }
-        format!("set RLOCK_URL, or url in {DEFAULT_PATH}, to a server, or to \"local:\" if that is enough")
-    })
+    let choices = if ci::is_disposable() { "to a server" } else { "to a server, or to \"local:\" if that is enough" };
+    // sudo logs the variables of `--preserve-env=LIST` with their values, like those on its command line.
+    if env::var_os("SUDO_UID").is_some() {
+        return format!(
+            "sudo drops RLOCK_URL; to keep a URL that has no password, use sudo --preserve-env=RLOCK_URL, which logs \
+             it; otherwise set url in {DEFAULT_PATH} {choices}"
+        );
+    }
+    suggestion::for_missing_url().unwrap_or_else(|| format!("set RLOCK_URL, or url in {DEFAULT_PATH}, {choices}"))
 }

@@ -14,7 +14,7 @@ use crate::{signal, suggestion};
 
 const NOT_KEPT: &str = "not kept as --hold-at-least asks";
 const NOT_EXPECTED: &str = "this run does not count for --expect: its claim is adopted; give --expect to the outer run";
-const OR_PAUSE: &str = ", or --on-lost pause, which resumes the command if nobody has taken the lock";
+const OR_PAUSE: &str = ", or --on-lost pause, which can resume the command (see: man rlock-fencing, Pausing)";
 const LEFT_IN_BACKGROUND: &str = "the shell has started its work in the background, where it outlives the lock; add \
                                   --hold-tree to hold the lock until it ends";
 
@@ -202,9 +202,10 @@ fn overran(run: &RunSettings) -> String {
     let most = short(run.max_runtime.unwrap_or_default());
     let kill_delay = short(run.grace);
     let signal = signal::name(run.signal);
+    let then = if run.signal == libc::SIGKILL { String::new() } else { format!(", then KILL after {kill_delay}") };
     format!(
-        "the command has run for {most} (--max-runtime) and is out of time; stopping it with {signal}, then KILL after \
-         {kill_delay}; raise that limit if it needs longer"
+        "the command has run for {most} (--max-runtime) and is out of time; stopping it with {signal}{then}; raise \
+         that limit if it needs longer"
     )
 }
 

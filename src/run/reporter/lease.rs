@@ -145,7 +145,7 @@ impl Reporter {
 
     /// Tells a user at a terminal that the lock of `rlock acquire` ends soon, unless that was their choice.
     pub(in crate::run) fn acquired(&self, context: &RunContext<'_>) {
-        if context.run.has_default_ttl && context.run.github_job.is_none() && self.logger.has_terminal() {
+        if context.run.warns_of_default_ttl && context.run.github_job.is_none() && self.logger.has_terminal() {
             self.log(context, RunNotice::Unrenewed(context.ttl));
         }
     }

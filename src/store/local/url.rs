@@ -77,7 +77,7 @@ impl LocalUrl {
         match home(user) {
             Ok(home) => Self { path: home.join(FOR_USER), home, ..default },
             Err(why) => {
-                let first = suggestion::for_missing_url().map(|advice| advice + "; or else ").unwrap_or_default();
+                let first = suggestion::for_missing_url().map(|advice| advice + "; otherwise ").unwrap_or_default();
                 let advice = first + &advice_for(user);
                 Self { no_home: Some(format!("local: {why}; {}", default.elsewhere(&advice))), ..default }
             }

@@ -9,7 +9,7 @@ use super::acl;
 use crate::exit::Error;
 use crate::net::dial::Endpoint;
 use crate::net::tls::TlsFiles;
-use crate::net::url::{UrlParts, credential, digits, pairs, parse_host};
+use crate::net::url::{AFTER_PASSWORD, UrlParts, credential, digits, pairs, parse_host};
 use crate::store::{Access, Options};
 use crate::text::{decode_path, quoted};
 
@@ -27,8 +27,6 @@ pub(crate) struct RedisUrl {
 }
 
 const PORT: u16 = 6379;
-/// The error for a bad parameter after `password`. It omits the parameter, which may be the rest of the password.
-pub(super) const AFTER_PASSWORD: &str = "has an unusable parameter after `password`; in a password, write `&` as `%26`";
 /// The maximum length of a unix socket's path: the kernel's 108 bytes, less the terminating NUL.
 const LONGEST_SOCKET: usize = 107;
 

@@ -47,7 +47,7 @@ fn under_sudo_the_notice_says_how_to_keep_the_url() {
     let (_, out, err) = in_sandbox(script);
     assert_eq!(out, "0\nfree\n", "{err}");
     let notice = err.lines().find(|line| line.starts_with("rlock: no store is configured")).expect(&err);
-    assert!(notice.contains("sudo drops RLOCK_URL") && notice.contains("sudo --preserve-env=RLOCK_URL "), "{err}");
+    assert!(notice.contains("sudo drops RLOCK_URL") && notice.contains("sudo --preserve-env=RLOCK_URL,"), "{err}");
     assert!(notice.contains("has no password") && !notice.contains("RLOCK_URL="), "{err}");
 }
 

@@ -116,7 +116,7 @@ fn another_host_is_told_how_to_end_a_freeze_that_a_fix_has_used() {
     fixture.run("job", &["true"]).env("RLOCK_CLAIM", &claim).done().is(0, "");
     let force = |option| fixture.rlock(["force-release", "--yes", option, "job"]).under(&ELSEWHERE).done();
     let waited = force("-w3").code(75).stderr;
-    assert_eq!(waited.matches("if no run uses it any more, --now frees the key").count(), 1, "{waited}");
+    assert_eq!(waited.matches("if you know that it has, --now frees the key").count(), 1, "{waited}");
     force("--now").code(0);
     assert!(!fixture.is_held("job"));
 }

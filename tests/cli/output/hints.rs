@@ -24,6 +24,8 @@ fn the_words_of_other_tools_get_a_hint_to_what_was_meant() {
         ("acquire job", 64, "pass the key with -k"),
         ("-n /run/lock/job.lock true", 64, "`rlock run -k KEY -- COMMAND`"),
         ("run -k job --max-run 5 true", 64, "a similar argument exists: '--max-runtime'"),
+        ("run -k job --skip-if-locked true", 64, "a similar argument exists: '--skip'"),
+        ("run -k job --max_run_time 3 true", 64, "a similar argument exists: '--max-runtime'"),
         ("--all list", 64, "'list --all' exists"),
         ("run -k job 10s sleep 1", 127, "pass a time limit as --max-runtime"),
         ("run -k job -s KILL 10 sleep 1", 127, "-s means --shared"),
@@ -45,7 +47,7 @@ fn a_name_that_merely_looks_alike_is_not_suggested() {
 
 #[test]
 fn a_misplaced_password_is_not_repeated() {
-    for line in ["list -phunter2", "list --password=hunter2", "doctor redis://:hunter2@db1"] {
+    for line in ["list -phunter2", "list --password=hunter2", "doctor redis://:hunter2@db1", "redis://:hunter2@db1"] {
         let done = rlock(line.split(' ')).done().code(64);
         assert!(!done.stderr.contains("hunter2"), "{line}: {done:?}");
     }
@@ -60,6 +62,7 @@ fn a_bad_character_in_a_password_is_named_with_its_encoding() {
         ("etcd://u:a/$b@db1", "%2F"),
         ("redis://db1?password=a#b", "%23"),
         ("redis://db1?password=a&$b", "%26"),
+        ("postgres://db1/app?password=a&b", "%26"),
     ] {
         rlock(["list"]).env("RLOCK_URL", url).done().assert_only_message(78, encoding);
     }
@@ -83,9 +86,9 @@ fn an_exported_function_needs_bash() {
 #[test]
 fn the_short_help_says_what_the_times_do_not_limit() {
     let help = rlock(["run", "-h"]).done().code(0).stdout.split_whitespace().collect::<Vec<_>>().join(" ");
-    for option in ["--wait <DUR>", "--ttl <DUR>"] {
+    for (option, words) in [("--wait <DUR>", "not the command"), ("--ttl <DUR>", "does not limit the command")] {
         let text = help.split_once(option).unwrap().1.split('[').next().unwrap();
-        assert!(text.contains("does not limit the command"), "{option}{text}");
+        assert!(text.contains(words), "{option}{text}");
     }
 }
 
@@ -122,5 +125,5 @@ fn a_retry_names_its_limit() {
 
     // A narrow terminal cuts the line that is redrawn.
     let text = raw(&fixture, &format!(r#"stty cols 60 rows 20; "$R" {store} run -k job true"#), 69);
-    assert!(text.contains("s (--store-timeout): redis://"), "{text}");
+    assert!(text.contains("s more (--store-timeout): redis://"), "{text}");
 }

@@ -32,13 +32,13 @@ fn a_wait_shows_one_line_that_is_gone_when_the_command_runs() {
     let holder = holder(&fixture, "job");
     let pid = holder.pid().to_string();
     terminal.line(r#""$R" run -k job -- echo it runs; echo rc=$?"#);
-    let line = terminal.shows("rlock: waiting: held by ");
-    for word in ["`job`", "lease ", " left, ", "waited ", &pid, "(sh)"] {
+    let line = terminal.shows(": held by ");
+    for word in ["`job`", "lease ", " left unless renewed ", "waited ", &pid, "(sh)"] {
         assert!(line.contains(word), "{word:?} in {line}");
     }
     assert_eq!(line.contains(", position 1"), fixture.capabilities().ordered, "{line}");
     // The line is updated in place.
-    until("the line changes", || terminal.shows("rlock: waiting: held by ") != line);
+    until("the line changes", || terminal.shows(": held by ") != line);
     assert_eq!(terminal.screen().matches("rlock:").count(), 1, "{}", terminal.screen());
     ends_without(WORDS, &terminal, holder);
     assert!(terminal.screen().contains("\nit runs\nrc=0"), "{}", terminal.screen());
@@ -56,7 +56,7 @@ fn a_wait_stays_one_line_across_resizes() {
     let line = format!(r#"clear; seq -f 'row %g' 20; "$R" run -k '{key}' -- echo it runs; echo rc=$?"#);
     fixture.write("wait", line);
     terminal.line("PS1=; . ./wait");
-    let line = terminal.shows("rlock: waiting: held by ");
+    let line = terminal.shows(": held by ");
     assert!(line.contains(r"`鍵\u{202e}備份鍵"), "{line}");
     let who = format!("pid {} (sh) for ", holder.pid());
     for width in [20, 97, 40, 61, 20, 180, 33] {
@@ -72,10 +72,7 @@ fn a_wait_stays_one_line_across_resizes() {
             // Truncation spares the holder's name and holding time.
             let fits = fits && (full < 80 || last.contains(&who));
             let is_whole = above.iter().zip(1..).all(|(line, at)| *line == format!("row {at}")) && above.len() == 20;
-            (is_whole
-                && warning.ends_with("it is used as it is")
-                && last.starts_with(if full < 30 { "rlock: waiting: " } else { "rlock: waiting: held by " })
-                && fits)
+            (is_whole && warning.ends_with("it is used as it is") && last.starts_with("rlock: waiting") && fits)
                 .then_some(())
         });
         assert!(found.is_some(), "not one line of {width} columns:\n{screen}");
@@ -95,7 +92,7 @@ fn a_background_wait_prints_plain_lines_and_leaves_the_prompt_alone() {
     assert!(!terminal.screen().contains("waited"), "{}", terminal.screen());
     // In the foreground it becomes a status line.
     terminal.line("fg; echo rc=$?");
-    terminal.shows("rlock: waiting: held by ");
+    terminal.shows(": held by ");
     ends_without(&["waited"], &terminal, holder);
 }
 
@@ -118,10 +115,7 @@ fn output_follows_term_and_no_color() {
     // Nothing of the live line is left before the last line.
     assert!(text.contains(&format!("{wipe}{colour}`job` is held by ")), "{text:?}");
     let text = wait("TERM=xterm NO_COLOR=1", "");
-    assert!(
-        text.contains(wipe) && text.contains("\x1b[?7lrlock: waiting: held by ") && !text.contains("\x1b[3"),
-        "{text:?}"
-    );
+    assert!(text.contains(wipe) && text.contains("\x1b[?7lrlock: waiting") && !text.contains("\x1b[3"), "{text:?}");
     let text = wait("TERM=xterm NO_COLOR=", "");
     assert!(text.contains(colour), "{text:?}");
     for setting in ["TERM=dumb", "TERM=", "unset TERM;"] {

@@ -392,7 +392,7 @@ fn the_status_line_updates_while_the_server_is_silent() {
     let _holder = fixture.holder("job", &["--ttl", "1h", "--", "sleep", "100"]);
     let terminal = Terminal::open(&fixture);
     terminal.line(r#""$R" run -k job -- true"#);
-    terminal.shows("rlock: waiting: held by ");
+    terminal.shows(": held by ");
     fixture.freeze();
     // After two updates of the line, no reply is still in flight.
     for _ in 0..3 {
@@ -400,7 +400,7 @@ fn the_status_line_updates_while_the_server_is_silent() {
         until("the line changes", || terminal.shows("; tried for ") != line);
     }
     fixture.thaw();
-    terminal.shows("rlock: waiting: held by ");
+    terminal.shows(": held by ");
 }
 
 /// How the first waiter's line ends.
@@ -513,7 +513,7 @@ fn a_wait_that_never_ends_by_itself_says_so_at_once() {
     // On a terminal the warning stays above the status line.
     let terminal = Terminal::open(&fixture);
     terminal.line(r#""$R" run -k job -- echo it runs; echo rc=$?"#);
-    terminal.shows("rlock: waiting: held by ");
+    terminal.shows(": held by ");
     assert_eq!(terminal.screen().matches(words).count(), 1, "{}", terminal.screen());
     fixture.redis::<()>(&["DEL", "job"]);
     terminal.shows("rc=0");

@@ -258,7 +258,7 @@ fn a_foreign_key_is_removed_only_with_now() {
     let server = Server::start();
     server.cli(&["SET", "s", "x"]);
     server.cli(&["RPUSH", "l", "x"]);
-    server.rlock(&["force-release", "s", "-y"]).assert_only_message(1, "left alone; --now removes it");
+    server.rlock(&["force-release", "s", "-y"]).assert_only_message(1, "its holder is gone, --now removes it");
     server.rlock(&["force-release", "l", "-y", "--now"]).assert_only_message(1, "redis-cli ");
     assert_eq!(server.cli(&["EXISTS", "s", "l"]), "2");
     server.rlock(&["force-release", "s", "--now"]).assert_only_message(64, "pass --yes");

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::Dialect;
 use crate::file::read_text;
-use crate::net::url::{pairs, unknown};
+use crate::net::url::{AFTER_PASSWORD, pairs, unknown};
 use crate::store::own_client;
 use crate::text::decode;
 
@@ -84,11 +84,13 @@ impl Parameters {
             let name = decoded(name)?;
             decoded(&dialect.with_blanks(&name, value)).map(|value| (name, value))
         };
+        let after_password: Vec<_> =
+            pairs(query).map(|(name, _)| name).skip_while(|name| *name != "password").collect();
         let query = dialect.translate(pairs(query).map(decoded_parameter).collect::<Result<_, _>>()?)?;
         let mut all = Self::default();
         for (name, value) in fields.into_iter().chain(query) {
             if !is_known(&name) {
-                return Err(unknown(&name));
+                return Err(if after_password.contains(&&*name) { AFTER_PASSWORD.into() } else { unknown(&name) });
             }
             all.0.insert(name, (value, None));
         }

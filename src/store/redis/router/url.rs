@@ -10,9 +10,9 @@ use crate::net::cancel::Cancel;
 use crate::net::dial::Endpoint;
 use crate::net::servers::Server;
 use crate::net::tls::{TlsChecks, TlsFiles};
-use crate::net::url::{UrlParts, parse_host};
+use crate::net::url::{AFTER_PASSWORD, UrlParts, parse_host};
 use crate::store::redis::acl::rights::{CLUSTER, ROLE};
-use crate::store::redis::url::{AFTER_PASSWORD, RedisUrl};
+use crate::store::redis::url::RedisUrl;
 use crate::store::{Access, Backend, BackendUrl, Options, StoreError};
 use crate::text::{decode, decode_path, quoted};
 

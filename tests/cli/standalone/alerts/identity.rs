@@ -63,7 +63,7 @@ fn another_command_does_not_stand_in_for_a_job() {
         host.runs("01-04 12:00", other);
         host.runs("01-07 12:00", other);
         host.says("01-07 12:30", "overdue", "due since 2027-01-05 08:00");
-        assert_eq!(host.is("01-07 12:31", "overdue")["detail"].to_string().contains("by hand"), other.is_empty());
+        assert_eq!(host.is("01-07 12:31", "overdue")["detail"].to_string().contains("a manual run"), other.is_empty());
     }
 }
 

@@ -31,7 +31,7 @@ fn inspect_says_that_its_bypass_repeats_and_leaves_a_missed_night_to_status(new:
     let (_, rest) = shown.split_once("repeats finished work (for a missed run, see: ").unwrap();
     let advice = site.enter(rest.split_once(")\n").unwrap().0).code(1).stderr;
     has(&advice, "To retry the period that began 2027-03-03 02:30");
-    has(&advice, "add any --success-codes and --max-runtime");
+    has(&advice, "run this with the job's usual --success-codes and --max-runtime");
 }
 
 fn inspect_offers_no_retry_that_status_would_not_give_first(new: fn() -> Site) {
