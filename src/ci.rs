@@ -43,6 +43,11 @@ pub(crate) fn is_disposable() -> bool {
     is_on("CI_DISPOSABLE_ENVIRONMENT") || env::var_os("RUNNER_ENVIRONMENT").is_some_and(|kind| kind == "github-hosted")
 }
 
+/// Whether this process is among those that Jenkins signals when it aborts a step.
+pub(crate) fn is_jenkins_step() -> bool {
+    is_on("JENKINS_SERVER_COOKIE")
+}
+
 /// Whether this process descends from a runner of GitHub Actions.
 pub(crate) fn is_github_step() -> bool {
     github::runner().is_some()

@@ -81,8 +81,8 @@ pub(crate) struct Duties {
     /// The script that called `rlock hold`. The keeper then starts nothing, and reports a command that has exited at
     /// once and left the script running.
     pub(crate) script: Option<Script>,
-    /// Whether a TERM to the keeper cancels a command that has not started. GitLab's Docker executor signals the newest
-    /// process first, and rlock only seconds later.
+    /// Whether a TERM to the keeper cancels a command that has not started. Jenkins and GitLab's Docker executor signal
+    /// the keeper first, and rlock only seconds later.
     pub(crate) cancels_on_term: bool,
 }
 
@@ -103,7 +103,8 @@ pub struct Environment {
 pub enum KeeperEvent {
     /// The command is running.
     Started {
-        /// The pid of the command's first process. It cannot be reused before [`Keeper::done`].
+        /// The pid of the command's first process. It cannot be reused before [`Keeper::done`], unless rlock holds
+        /// the tree of a dead first process.
         pid: i32,
     },
     /// The command could not be started. See [`Program::not_started`].
@@ -144,12 +145,15 @@ enum Instruction {
     Spawn(Environment, Option<String>),
     /// The deadlines for signalling and killing the command in shared memory have changed.
     Reload,
+    /// rlock no longer uses the pid of the command's first process, which is dead.
+    ReapFirst,
     /// rlock has finished, and the keeper must exit.
     Done,
 }
 
 /// rlock's handle on the keeper.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Keeper {
     pid: Pid,
     socket: OwnedFd,
@@ -164,6 +168,8 @@ pub struct Keeper {
     first: Option<Pid>,
     /// The command's first process is dead.
     has_ended: bool,
+    /// The keeper may reap that process, so its pid may belong to another.
+    is_first_forgotten: bool,
     /// This process's children outside the command's tree, as of when the keeper was last seen alive: the children that
     /// it was started with, and their orphans.
     unrelated_children: Mutex<Vec<Pid>>,
@@ -205,6 +211,7 @@ impl Keeper {
             subject: None,
             first: None,
             has_ended: false,
+            is_first_forgotten: false,
             unrelated_children: Mutex::new(unrelated_children),
             is_starting: false,
             is_gone: false,
@@ -294,6 +301,20 @@ impl Keeper {
         }
     }
 
+    /// Lets the keeper reap the command's first process if it is dead. Its pid must not be used afterwards.
+    pub(crate) fn forget_first(&mut self) {
+        self.is_first_forgotten = self.has_ended;
+        if self.is_first_forgotten {
+            // Ignore the error: sending fails only if the keeper is dead.
+            let _ = send(&self.socket, &Instruction::ReapFirst);
+        }
+    }
+
+    /// The pid of the command's first process, as long as no other process can have it.
+    fn reserved_first(&self) -> Option<Pid> {
+        self.first.filter(|_| !self.is_first_forgotten)
+    }
+
     /// Tells the keeper to exit, and returns its pid for [`reap_exited`]. The command's first process dies if it is
     /// still running; its other processes live on.
     pub fn done(self) -> Pid {
@@ -363,7 +384,7 @@ impl Keeper {
         if self.shared.is_empty() {
             return 0;
         }
-        let known_zombie = if self.has_ended && !self.is_gone { self.first } else { None };
+        let known_zombie = if self.has_ended && !self.is_gone { self.reserved_first() } else { None };
         self.tree().count(known_zombie)
     }
 
@@ -376,7 +397,7 @@ impl Keeper {
     /// Whether `pid` is the command's first process.
     pub fn is_first(&self, pid: Pid) -> bool {
         match self.first {
-            Some(first) => pid == first,
+            Some(_) => Some(pid) == self.reserved_first(),
             None => proc::parent_of(pid) == Some(self.pid),
         }
     }
@@ -402,7 +423,7 @@ impl Keeper {
     }
 
     fn own_children(&self) -> Tree {
-        Tree::below(getpid()).keeping([self.pid]).keeping(self.first)
+        Tree::below(getpid()).keeping([self.pid]).keeping(self.reserved_first())
     }
 }
 

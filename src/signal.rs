@@ -22,6 +22,12 @@ pub struct AtEntry {
     pub(crate) ignored: u64,
 }
 
+impl AtEntry {
+    pub(crate) fn ignores(self, signal: i32) -> bool {
+        self.ignored & sys::bit(signal) != 0
+    }
+}
+
 /// A received signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Received {

@@ -134,6 +134,11 @@ impl Tree {
         self
     }
 
+    /// Lets [`Self::reap`] collect the children given to [`Self::keeping`] after all.
+    pub(crate) fn stop_keeping(&mut self) {
+        self.kept.clear();
+    }
+
     /// The live processes, parents before their children.
     fn members(&self) -> Vec<Pid> {
         let (found, _) = self.scan(0);
@@ -160,6 +165,13 @@ impl Tree {
         let mut members = Vec::new();
         self.visit(listed_children, deadline, |_, pid| members.push(pid)).then_some(())?;
         let listed = self.listed(members.iter().copied());
+        // Look for terminals first, since the signal to sudo takes its command's terminal away.
+        if let Some(services) = self.services {
+            for stat in members.iter().take(SMALL_TREE).copied().filter_map(Stat::of) {
+                services.note_terminal(&stat);
+            }
+        }
+
         let mut survivors = Vec::new();
         for (done, pid) in members.into_iter().enumerate() {
             if is_overdue(done, deadline) {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Deadline, Failure, Health, OnceId, Problem, host_of};
+use super::{Deadline, Failure, Health, OnceId, Problem, attempts_left, host_of};
 use crate::claim::ClaimId;
 use crate::claim::metadata::OwnerMembers;
 use crate::history::LogEntry;
@@ -16,6 +16,8 @@ pub(crate) enum Remedy {
     Backfill(OnceId),
     /// Start the job as its scheduler does. No ID is known that would make a second start harmless.
     RunOwnLine,
+    /// The same, for a job that would start nothing, because its ID has no attempts left.
+    RunWithoutAttempts,
     MarkDone(OnceId),
     /// Run `rlock retire` with these options on these keys.
     Retire(RetireTarget, KeySet),
@@ -80,7 +82,11 @@ impl Health<'_> {
                 let backfill = self.backfill(&open).filter(|past| !self.is_done_by_twin(past));
                 [Remedy::Retry(open)].into_iter().chain(backfill.map(Remedy::Backfill)).collect()
             }
-            None => Vec::from_iter((!has_id).then_some(Remedy::RunOwnLine)),
+            None if has_id => Vec::new(),
+            None if failed_id.is_some_and(|id| attempts_left(self.log, &id, line) == Some(0)) => {
+                vec![Remedy::RunWithoutAttempts]
+            }
+            None => vec![Remedy::RunOwnLine],
         }
     }
 

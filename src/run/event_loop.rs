@@ -55,6 +55,8 @@ pub(super) struct Resources {
     pub(super) parent: Option<Parent>,
     /// The CI job to watch with `--follow-job`; `None` once it has ended.
     pub(super) ci_job: Option<JobProcesses>,
+    /// Whether a TERM to one of rlock's helpers cancels a command that has not started.
+    pub(super) cancels_on_term: bool,
 }
 
 /// A release that is decided on, but not sent yet.
@@ -305,6 +307,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     fn perform(&mut self, action: Action) -> Option<Input> {
         match action {
             Action::GiveUp => self.give_up(),
+            Action::Spawn if self.is_relay_cancelled() => self.cancel_start(),
             Action::Spawn => return self.spawn(),
             Action::ArmKeeper(deadlines) => {
                 let keeper = self.keeper()?;

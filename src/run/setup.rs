@@ -17,7 +17,7 @@ use super::members::{Level, Member};
 use super::parent::Parent;
 use super::reporter::Reporter;
 use crate::child::{Program, simple_commands};
-use crate::ci::JobProcesses;
+use crate::ci::{self, JobProcesses};
 use crate::claim::{AcquireRequest, ClaimId};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, ExitKind};
@@ -122,7 +122,9 @@ pub(super) fn start(
     let is_kept = run.keep_stderr && context.settings.store.options.log.entries > 0;
     let mut kept_stderr = is_kept.then(KeptStderr::new).transpose()?;
     let pid = std::process::id();
-    let duties = Duties { script, cancels_on_term: ci_job.is_some() };
+    // A step that ignores TERM, such as a rollback after an abort, must still run.
+    let cancels_on_term = ci_job.is_some() || ci::is_jenkins_step() && !signals.at_entry().ignores(libc::SIGTERM);
+    let duties = Duties { script, cancels_on_term };
     let fork = || Keeper::fork_with(spec, duties, &|started| after_kill::release(context, pid, started));
     let keeper = match &mut kept_stderr {
         Some(kept) => kept.with_streams(fork),
@@ -139,7 +141,7 @@ pub(super) fn start(
         return Err(error.into());
     }
     let job = Job::new(keeper, &program, run.signal);
-    Ok(Resources { program, signals, timer, job, lock, parent, ci_job })
+    Ok(Resources { program, signals, timer, job, lock, parent, ci_job, cancels_on_term })
 }
 
 /// Warns if the command would harm the store itself. Call it after forking the keeper: a hung file read leaves a thread

@@ -59,8 +59,9 @@ impl StderrRelay {
     pub(super) fn fork() -> Result<Self, Error> {
         let (reader, writer) = sys::spawn::pipe(OFlag::O_CLOEXEC).map_err(cannot_start)?;
         fcntl(&reader, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).map_err(cannot_start)?;
-        // Make the pipe world-writable, so that a command that switches users can still open /dev/stderr.
-        sys::fs::chmod(&writer, Mode::from_bits_truncate(0o622)).map_err(cannot_start)?;
+        // Make the pipe world-writable, so that a command that switches users can still open /dev/stderr. gVisor refuses
+        // this, and the pipe then works like any other.
+        let _ = sys::fs::chmod(&writer, Mode::from_bits_truncate(0o622));
         let (socket, theirs) = message_pair().map_err(cannot_start)?;
         let buffer = vec![0; LARGEST_PIPE];
         let Some(pid) = sys::fork().map_err(cannot_start)? else {
@@ -85,6 +86,11 @@ impl StderrRelay {
         dup2_stderr(stderr).map_err(cannot_start)?;
         stdout.map(dup2_stdout).transpose().map_err(cannot_start)?;
         forked
+    }
+
+    /// Whether somebody has sent TERM to the relay, which never unblocks it.
+    pub(super) fn has_got_term(&self) -> bool {
+        proc::has_pending(self.pid, libc::SIGTERM)
     }
 
     /// Fetches the end of the command's stderr from the relay. Later calls return `None`.

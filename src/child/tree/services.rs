@@ -15,25 +15,42 @@ pub(crate) struct StoppedServices {
     first: Option<Pid>,
     /// Two words for each name, padded with zeros.
     words: &'static [AtomicU64],
+    /// The sessions that have had a terminal, padded with zeros. They lose it as soon as their leader is stopped.
+    terminals: &'static [AtomicU64],
 }
 
+/// Room for the five names that a message shows, and for one more to show that there were others.
+const NAME_WORDS: usize = 2 * 6;
+const MOST_TERMINALS: usize = 8;
+
 impl StoppedServices {
-    /// Room for the five names that a message shows, and for one more to show that there were others.
-    pub(crate) const WORDS: usize = 2 * 6;
+    pub(crate) const WORDS: usize = NAME_WORDS + MOST_TERMINALS;
 
     /// Call it in the session in which the command starts.
     pub(crate) fn new(words: &'static [AtomicU64]) -> Self {
-        Self { session: getsid(None).ok(), first: None, words }
+        let (words, terminals) = words.split_at(NAME_WORDS);
+        Self { session: getsid(None).ok(), first: None, words, terminals }
     }
 
     pub(crate) fn of_command(self, first: Pid) -> Self {
         Self { first: Some(first), ..self }
     }
 
+    /// Returns whether the process's session has a terminal, or has had one at an earlier call. sudo gives its command
+    /// such a session, and no service has one.
+    pub(super) fn note_terminal(self, stat: &Stat) -> bool {
+        let session = u64::from(stat.session.as_raw().unsigned_abs());
+        let is_stored = |slot: &AtomicU64| match slot.load(SeqCst) {
+            0 => stat.has_terminal && slot.compare_exchange(0, session, SeqCst, SeqCst).is_ok(),
+            stored => stored == session,
+        };
+        self.terminals.iter().any(is_stored) || stat.has_terminal
+    }
+
     /// Notes a process that has been signalled, given its `stat` from before. It never blocks or allocates.
     pub(super) fn note(self, stat: &Stat) {
         let is_in_session = [self.session, self.first].contains(&Some(stat.session));
-        if is_in_session || stat.is_dead() || proc::is_helper_name(&stat.comm) {
+        if is_in_session || self.note_terminal(stat) || stat.is_dead() || proc::is_helper_name(&stat.comm) {
             return;
         }
         let mut bytes = stat.comm.bytes();

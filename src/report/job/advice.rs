@@ -165,6 +165,11 @@ impl Adviser<'_> {
             Remedy::RunOwnLine => {
                 (Action::Retry, "To retry, run the job's usual rlock command, unless somebody already has".into(), None)
             }
+            Remedy::RunWithoutAttempts => {
+                let text =
+                    "To retry, run the job's usual rlock command without --attempts, unless somebody already has";
+                (Action::Retry, text.into(), None)
+            }
             Remedy::MarkDone(open) => {
                 let command = self.run(open, "true");
                 let how = match command {

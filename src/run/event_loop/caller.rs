@@ -5,6 +5,7 @@ use crate::ci::{self, JobProcesses};
 use crate::clock::BootInstant;
 use crate::report::RunNotice;
 use crate::run::events::Input;
+use crate::run::kept_stderr::KeptStderr;
 use crate::run::parent::Parent;
 
 impl EventLoop<'_, '_> {
@@ -34,6 +35,13 @@ impl EventLoop<'_, '_> {
             self.log(RunNotice::CallerEnded);
             self.cancel_start();
         }
+    }
+
+    /// Whether the CI runner has sent TERM to the relay of `--keep-stderr`. Jenkins waits for that process to exit
+    /// before it signals the keeper.
+    pub(super) fn is_relay_cancelled(&self) -> bool {
+        self.resources.cancels_on_term
+            && matches!(&self.context.kept_stderr, Some(KeptStderr::Relay(relay)) if relay.has_got_term())
     }
 
     /// Ends the run as TERM ends a wait. The keeper must not have been told to start the command, or must have refused.

@@ -21,6 +21,10 @@ impl EventLoop<'_, '_> {
     /// `--hold-tree`, only reports that `count` of the command's processes still keep the lock.
     pub(super) fn begin_holding_tree(&mut self, count: usize) {
         let Work::Script(link) = &self.context.work else {
+            // A zombie would look alive to a process that waits for it, such as the watchdog of busybox's timeout.
+            if let Some(keeper) = &mut self.resources.job.keeper {
+                keeper.forget_first();
+            }
             self.reporter.trace(self.context, || format!("held for the processes that are left: {count}"));
             return self.log(RunNotice::HoldingTree(count));
         };

@@ -63,6 +63,14 @@ impl MarkedDescriptor {
         }
         let mark = Mark::new(i64::from_ne_bytes(setup::random()?));
         mark.set(&copy).map_err(|errno| cannot_lock(number, errno))?;
+        let own = Descriptor::own(number);
+        if !mark.is_at(own) && !own.is_unreadable() {
+            mark.remove(&copy);
+            return Err(ExitKind::Usage.error(format!(
+                "/proc does not show the locks of descriptor {number}, as under gVisor, so `hold` could not stop the \
+                 script; not locked: start the script with `rlock run` instead"
+            )));
+        }
         Ok(Self { number, copy, mark })
     }
 

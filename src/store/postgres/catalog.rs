@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::creation::{self, MARK, OTHER_SESSIONS, TABLES};
+use super::creation::{self, OTHER_SESSIONS, TABLES};
 use super::layout::Schema;
 use crate::store::StoreError::{self, Config, Unavailable};
 use crate::text::{short, shown};
@@ -56,8 +56,6 @@ pub(super) struct Catalog {
     has_schema: bool,
     tables: usize,
     primary_keys: usize,
-    /// The name of the constraint with which an administrator's SQL has marked the tables.
-    mark: Option<String>,
     publications: Vec<String>,
     /// Whether the database has tables other than rlock's.
     is_shared: bool,
@@ -89,8 +87,6 @@ impl Catalog {
             "SET LOCAL jit = off; SELECT to_json(facts) FROM (SELECT {} IS NOT NULL AS has_schema, \
                (SELECT count(*) FROM ({existing}) ours) AS tables, \
                (SELECT count(*) FROM pg_index WHERE indisprimary AND indrelid IN ({existing})) AS primary_keys, \
-               (SELECT conname FROM pg_constraint WHERE conrelid IN ({existing}) AND conname LIKE '{MARK}%' LIMIT 1) \
-                 AS mark, \
                {} AS publications, \
                EXISTS (SELECT FROM pg_tables WHERE schemaname !~ '^(pg_|information_schema$)' \
                  AND tablename NOT IN ({names})) AS is_shared, \
@@ -116,11 +112,6 @@ impl Catalog {
 
     pub(super) fn has_tables(&self) -> bool {
         self.tables > 0
-    }
-
-    /// The sum of the primary keys' oids when an administrator created the tables.
-    pub(super) fn created_as(&self) -> Option<u64> {
-        self.mark.as_ref()?.strip_prefix(MARK)?.parse().ok()
     }
 
     pub(super) fn has_pg_restore(&self) -> bool {

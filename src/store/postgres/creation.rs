@@ -16,7 +16,7 @@ pub(super) const OTHER_SESSIONS: &str =
 const SUBSCRIPTIONS: &str =
     "SELECT FROM pg_subscription JOIN pg_database d ON d.oid = subdbid WHERE datname = current_database()";
 /// What the name of the constraint of [`creation_mark`] begins with.
-pub(super) const MARK: &str = "rlock1_created_as_";
+const MARK: &str = "rlock1_created_as_";
 
 /// Returns an SQL expression for the schema's oid, which is NULL if the schema is missing.
 pub(super) fn namespace(schema: &Schema) -> String {
@@ -171,6 +171,15 @@ fn creation_mark(schema: &Schema) -> String {
         "EXECUTE (SELECT 'ALTER TABLE {schema}.rlock_format ADD CONSTRAINT {MARK}' || sum(oid::bigint)
       || ' CHECK (true)' FROM pg_constraint WHERE contype = 'p' AND conrelid IN (
         {}));",
+        existing(schema)
+    )
+}
+
+/// Returns a query for the sum in the [`creation_mark`]. It has no row for tables without a mark.
+pub(super) fn created_as(schema: &Schema) -> String {
+    format!(
+        "SELECT substr(conname, {}) FROM pg_constraint WHERE conrelid IN ({}) AND starts_with(conname, '{MARK}')",
+        MARK.len() + 1,
         existing(schema)
     )
 }

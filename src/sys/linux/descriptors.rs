@@ -84,8 +84,17 @@ impl Descriptor {
 
     /// Returns the `lock:` lines of the descriptor's fdinfo, one for each lock that it holds.
     pub(super) fn locks(self) -> Vec<String> {
-        let info = fs::read_to_string(format!("/proc/{}/fdinfo/{}", self.pid, self.number)).unwrap_or_default();
+        let info = self.info().unwrap_or_default();
         info.lines().filter_map(|line| line.strip_prefix("lock:")).map(Into::into).collect()
+    }
+
+    /// Whether a limit or a missing right keeps this process from reading what the kernel shows of the descriptor.
+    pub(crate) fn is_unreadable(self) -> bool {
+        self.info().is_err_and(|error| error.kind() != io::ErrorKind::NotFound)
+    }
+
+    fn info(self) -> io::Result<String> {
+        fs::read_to_string(format!("/proc/{}/fdinfo/{}", self.pid, self.number))
     }
 
     /// Returns the offsets of the single-byte locks that this descriptor holds.

@@ -34,6 +34,20 @@ fn paste(server: &Server, line: &str) {
     redis::Cmd::new().arg(pasted(line.trim())).exec(&mut server.connect()).expect(line);
 }
 
+#[test]
+#[ignore = "needs Redis"]
+fn garnet_is_named_with_its_problem() {
+    // Each replacement has the length of its original, which keeps the replies valid.
+    const AS_GARNET: &[(&str, &str)] = &[
+        ("redis_git_sha1:", "garnet_version:"),
+        ("second_repl_offset:-1\r\nrepl_b", "second_repl_offset:N/A\r\nreplb"),
+    ];
+    let server = durable(&[]);
+    let proxy = Proxy::rewriting(server.port(), AS_GARNET);
+    let report = at(&proxy.url(), "doctor").with_default_grace().done().code(1).stdout;
+    assert!(report.contains("problem: the server is Garnet") && report.contains("a script atomically"), "{report}");
+}
+
 /// Asserts the exit code and the names of the findings, notes in parentheses. Returns the report.
 #[track_caller]
 pub(crate) fn finds(url: &str, options: &str, code: i32, expected: &str) -> Value {

@@ -42,6 +42,32 @@ fn hold_tree_renews_until_the_last_descendant_has_ended() {
 }
 
 #[test]
+fn hold_tree_ends_although_a_process_waits_for_the_first() {
+    let line = "while kill -0 $$ 2> /dev/null; do sleep 0.02; done &";
+    Fixture::new().run("job", &["--hold-tree", "-c", line]).done().is(0, "");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_process_that_reuses_the_first_pid_gets_no_signal() {
+    let script = r#"
+        "$R" run -k job --hold-tree --kill-after 0.2 -c 'echo $$ > first; trap "" TERM; sleep 600 &' 2> log &
+        rlock=$!
+        until [ -s first ] && read -r first < first && ! [ -e /proc/$first ]; do :; done
+        echo $((first - 1)) > /proc/sys/kernel/ns_last_pid
+        perl -e '$SIG{$_} = sub { print "got @_\n" } for qw(TERM USR1 CONT HUP); $| = 1; `echo yes > ready`;
+            select $_, $_, $_, 0.02 until -e "end"; print "alive\n"' &
+        [ $! = $first ] || echo "the pid was not reused"
+        until [ -e ready ]; do sleep 0.02; done
+        eval "$STOP"; wait $rlock; touch end; wait"#;
+    for stop in ["kill -USR1 $rlock; kill -CONT $rlock; kill $rlock", r#""$R" force-release -y job 2> said"#] {
+        let fixture = Fixture::new();
+        let host = fixture.through("unshare", &["--pid", "--fork", "--kill-child", "--mount-proc", "sh", "-c", script]);
+        assert_eq!(host.env("STOP", stop).done().stdout, "alive\n", "{stop}");
+    }
+}
+
+#[test]
 fn hold_tree_is_silent_and_can_be_set_in_the_file() {
     let fixture = Fixture::new();
     fixture.write("config", "hold-tree = true");

@@ -10,6 +10,7 @@ mod lease;
 mod once;
 mod pause;
 mod resource_limits;
+mod sandboxes;
 mod startup;
 mod success_codes;
 mod syscall_errors;

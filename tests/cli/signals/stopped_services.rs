@@ -81,3 +81,12 @@ fn neither_the_command_nor_a_helper_of_a_nested_run_is_named() {
         assert_eq!(named(&stopped(options, nested, false)), [""; 0]);
     }
 }
+
+#[test]
+fn a_program_on_a_terminal_of_its_own_is_no_service() {
+    // Like sudo, script(1) starts a session with a terminal. The second command outlives that terminal.
+    for command in ["sleep 600", r#"trap "" HUP TERM; sleep 600"#] {
+        let line = format!("serve nginx; script -qec 'echo yes > ready; {command}; true' /dev/null");
+        assert_eq!(named(&stopped(&["--kill-after=0.5"], &line, false)), ["`nginx`"], "{command}");
+    }
+}

@@ -122,6 +122,19 @@ fn a_run_outlasts_the_script_that_started_it_in_any_way() {
 }
 
 #[test]
+fn a_run_outlasts_a_script_under_timeout_with_foreground() {
+    let fixture = Fixture::new();
+    fixture.write("script", "nohup rlock run -qk job --follow-job touch deployed &");
+    let _holder = fixture.holder_until_go(&[]);
+    let job = start(&fixture, LIKE_SU, "{ timeout --foreground 600 sh script; echo yes > left; } | cat");
+    fixture.waiting("job", 1);
+    fixture.written("left");
+    fixture.go();
+    job.done().is(0, "");
+    assert!(fixture.path("deployed").exists());
+}
+
+#[test]
 fn a_launcher_that_is_freeing_its_memory_is_not_the_jobs_shell() {
     for end in ["kill KILL, $$", "exec q(true)"] {
         let fixture = Fixture::new();

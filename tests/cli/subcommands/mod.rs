@@ -15,6 +15,7 @@ mod followed_locks;
 mod force_release;
 mod hold;
 mod inspect;
+mod jenkins;
 mod killed_steps;
 mod monitoring;
 mod retire;

@@ -83,6 +83,7 @@ impl Pipeline {
     pub(crate) fn shell(&self, fixture: &Fixture<impl TestStore>, script: &str) -> Cmd {
         let mut shell = manual::shell(fixture, self.shell, script).env("GITHUB_ENV", "lock.env");
         shell.0.envs(["GITHUB_RUN_ID", "CI_PIPELINE_URL", "BUILD_URL"].map(|name| (name, "4711")));
+        shell.0.env("WORKSPACE_TMP", fixture.path("a job@tmp"));
         shell.0.envs(fixture.lines("lock.env").iter().map(|line| line.split_once('=').unwrap()));
         shell
     }

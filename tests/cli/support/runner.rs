@@ -1,10 +1,10 @@
 //! How each CI runner starts a step and cancels it. Read in the sources of the GitHub Actions runner 2.336,
-//! gitlab-runner 19.4 and Jenkins's durable-task plugin 686.
+//! gitlab-runner 19.4, and Jenkins's `ProcessTree` and durable-task plugin 686.
 
 use std::fs::File;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use kit::{Cmd, Fixture, Running, TestStore, children, is_alive, within};
 use nix::sys::signal::{Signal, kill, killpg};
@@ -16,13 +16,15 @@ use super::manual;
 const PAUSE: Duration = Duration::from_millis(500);
 /// GitHub waits longer, and a command that stops in time must not get its KILL.
 const GITHUB_PAUSE: Duration = Duration::from_secs(2);
+/// How long Jenkins waits for all the processes below one process, together.
+const JENKINS_PAUSE: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Runner {
     /// INT, TERM and KILL to the shell alone, until that has ended.
     GitHub,
     GitLab(Executor, Nesting),
-    /// Starts the shell in the background under nohup. TERM to every process, children first.
+    /// Starts the shell in the background under nohup. TERM to every process, children first, and never KILL.
     Jenkins,
     /// TERM to the process group.
     Group,
@@ -66,6 +68,22 @@ fn terminate_in_turn(pids: &[String]) {
     }
 }
 
+/// Aborts a step as Jenkins does. For each process of a snapshot, it sends TERM to its whole tree, and waits for each to
+/// vanish. Only `shell` is not awaited, since it stays a zombie here.
+fn abort(shell: &str) {
+    let mut trees: Vec<_> = tree(shell).iter().map(|pid| tree(pid)).collect();
+    trees.sort_by_key(|tree| tree.last().unwrap().parse::<u32>().unwrap());
+    for tree in trees {
+        let began = Instant::now();
+        for pid in &tree {
+            // It may have ended by now.
+            let _ = kill(Pid::from_raw(pid.parse().unwrap()), Signal::SIGTERM);
+            let is_gone = || pid == shell || !Path::new("/proc").join(pid).exists();
+            within(JENKINS_PAUSE.saturating_sub(began.elapsed()), is_gone);
+        }
+    }
+}
+
 fn escalate(shell: &mut Running, signals: &[Signal], pause: Duration) {
     for signal in signals {
         shell.signal(*signal);
@@ -98,7 +116,9 @@ impl Runner {
     pub(crate) fn start(self, fixture: &Fixture<impl TestStore>, shell: Cmd, script: &str) -> Running {
         let mut step = match self {
             Self::GitHub | Self::Group | Self::Kill => shell,
-            Self::Jenkins => shell.under(&["sh", "-c", "trap '' HUP INT QUIT; exec \"$@\"", "sh"]),
+            Self::Jenkins => shell
+                .under(&["sh", "-c", "trap '' HUP INT QUIT; exec \"$@\"", "sh"])
+                .env("JENKINS_SERVER_COOKIE", "durable-1"),
             Self::GitLab(executor, nesting) => {
                 let (program, args): (_, &[_]) = match executor {
                     Executor::Su => ("su", &["-s", "/bin/bash", "-g", "users", "daemon", "-c", "bash -l"]),
@@ -147,7 +167,7 @@ impl Runner {
                 let shells = tree(&pid).into_iter().filter(is_shell);
                 terminate_in_turn(&shells.flat_map(|pid| children(&pid)).collect::<Vec<_>>());
             }
-            Self::Jenkins => terminate_in_turn(&tree(&pid)),
+            Self::Jenkins => abort(&pid),
             Self::Kill => shell.signal(Signal::SIGKILL),
         }
         shell.ended();

@@ -45,6 +45,15 @@ fn restores_are_guarded_without_the_version_and_the_list_of_roles() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
+fn a_first_run_on_prepared_tables_needs_no_list_of_sessions() {
+    let fixture = Fixture::new();
+    fixture.store.sql("ALTER DATABASE app OWNER TO postgres; REVOKE SELECT ON pg_stat_activity FROM PUBLIC");
+    fixture.store.sql(&acl(&fixture, &fixture.url()));
+    fixture.run("job", &["echo", "ran"]).done().is(0, "ran\n");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
 fn a_session_blocks_no_run_if_any_role_that_it_may_set_can_read_the_tables() {
     let usage = "CREATE ROLE a; GRANT USAGE ON SCHEMA rlock TO a";
     let select = "CREATE ROLE b; GRANT SELECT ON ALL TABLES IN SCHEMA rlock TO b";

@@ -91,6 +91,13 @@ impl Client {
         })
     }
 
+    /// The sum of the primary keys' oids when an administrator created the tables. Unlike the whole catalog, it needs no
+    /// right to `pg_stat_activity`.
+    fn created_as(&mut self, deadline: BootInstant) -> StoreResult<Option<u64>> {
+        let reply = self.on_primary(&creation::created_as(&self.url.schema), false, deadline)?;
+        Ok(self.rows_of(reply)?.first().and_then(|row| row.parse(0).ok()))
+    }
+
     /// Reads the catalog, and fails if the tables exist but are incomplete.
     fn examine_tables(&mut self, deadline: BootInstant) -> StoreResult<Catalog> {
         let catalog = self.catalog(deadline)?;
@@ -163,10 +170,9 @@ impl Client {
     ) -> StoreResult<()> {
         // A dump from before the first run has no record that would show a restore.
         if snapshot.first_seen.is_none() && !snapshot.origin.is_known() {
-            let catalog = self.catalog(deadline)?;
-            self.tables.were_replaced |= match catalog.created_as() {
+            self.tables.were_replaced |= match self.created_as(deadline)? {
                 Some(sum) if self.tables.format_rows > 0 => sum != self.tables.constraints,
-                _ => catalog.has_pg_restore(),
+                _ => self.catalog(deadline)?.has_pg_restore(),
             };
         }
         let first_seen = self.tables.first_seen(snapshot);

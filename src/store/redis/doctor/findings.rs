@@ -123,6 +123,7 @@ impl Survey {
                 "it cannot wake waiters, so a key passes up to 1s late"
             }
             "Redis" | "Valkey" | "Kvrocks" => return None,
+            "Garnet" => "by default it does not run a script atomically, so it can grant a lock twice",
             _ => "rlock is not tested with it, and relies on how Redis runs scripts and persists their writes",
         };
         let what = format!("the server is {flavour} {version}");

@@ -103,6 +103,7 @@ impl Survey {
         let fields = [
             ("Valkey", "valkey_version"),
             ("Dragonfly", "dragonfly_version"),
+            ("Garnet", "garnet_version"),
             ("Kvrocks", "kvrocks_version"),
             (plain, "redis_version"),
         ];

@@ -145,6 +145,17 @@ fn without_all_keys_the_retry_is_the_jobs_own_line() {
 }
 
 #[test]
+fn a_job_that_makes_its_own_ids_is_told_to_leave_out_its_attempts() {
+    let site = Site::new(None);
+    let options = "--once $(date +%F) --expect 1d";
+    site.at("03-03 02:30").fail(&format!("{options} --attempts 1"));
+    has(&site.enter(&site.inspects_advice("clear")).stderr, "run the job's usual rlock command without --attempts");
+    site.tick(options).is(0, "");
+    assert_eq!(site.runs(), 2);
+    site.is("ok");
+}
+
+#[test]
 fn the_old_name_of_a_job_is_offered_no_retry_of_work_that_is_done() {
     let site = Site::new(None);
     site.at("03-02 02:30").tick("--once-per day --name a").is(0, "");

@@ -1,0 +1,101 @@
+//! An abort and a cleaned workspace on Jenkins.
+
+use std::thread;
+
+use kit::{Running, children, is_alive, send, until};
+use nix::sys::signal::Signal;
+
+use super::Fixture;
+use crate::cli::support::manual;
+use crate::cli::support::pipeline::Pipeline;
+use crate::cli::support::runner::Runner;
+
+fn start(fixture: &Fixture, script: &str) -> Running {
+    Runner::Jenkins.start(fixture, manual::shell(fixture, "sh", script), script)
+}
+
+/// The child of the rlock below `shell` that has this `name`.
+fn helper(shell: &Running, name: &str) -> String {
+    let helpers = children(&shell.pid().to_string()).into_iter().flat_map(|rlock| children(&rlock));
+    let has_name = |pid: &String| std::fs::read_to_string(format!("/proc/{pid}/comm")).unwrap().starts_with(name);
+    helpers.into_iter().find(has_name).expect(name)
+}
+
+/// Jenkins signals one helper of rlock, and rlock itself only 5 s later. The key is freed in between.
+#[test]
+fn an_aborted_wait_starts_nothing() {
+    for (options, first) in [("", "lease-keeper"), ("--keep-stderr", "stderr-relay")] {
+        let fixture = Fixture::new();
+        let holder = fixture.holder_until_go(&[]);
+        let step = start(&fixture, &format!("rlock run -k job {options} -- touch deployed 2>&1 | cat"));
+        fixture.waiting("job", 1);
+
+        send(&helper(&step, first), Signal::SIGTERM);
+        fixture.go();
+        holder.ended();
+        step.ended();
+        assert!(!fixture.path("deployed").exists() && !fixture.is_held("job"), "{options}");
+    }
+}
+
+#[test]
+fn a_term_to_the_keeper_cancels_nothing_else() {
+    for prelude in ["trap '' TERM", "unset JENKINS_SERVER_COOKIE"] {
+        let fixture = Fixture::new();
+        let _holder = fixture.holder_until_go(&[]);
+        let step = start(&fixture, &format!("{prelude}; rlock run -qk job -- echo rolled back"));
+        fixture.waiting("job", 1);
+        send(&helper(&step, "lease-keeper"), Signal::SIGTERM);
+        fixture.go();
+        step.done().is(0, "rolled back\n");
+    }
+
+    let fixture = Fixture::new();
+    let step = start(&fixture, "rlock run -k job -c 'echo $$ > pid; until [ -e go ]; do sleep 0.02; done; echo done'");
+    fixture.written("pid");
+    send(&helper(&step, "lease-keeper"), Signal::SIGTERM);
+    fixture.write("go", "");
+    step.done().is(0, "done\n");
+}
+
+#[test]
+#[ignore = "slow: takes 16 s"]
+fn the_manuals_advice_keeps_the_lock_for_a_slow_worker() {
+    let page = manual::read("docs/jobs/ci.md");
+    let trap = page.split('`').find(|code| code.starts_with("trap ") && code.contains("wait")).unwrap();
+    for (options, trap) in [("", trap), ("--hold-tree --max-runtime 1h", "trap 'exit 143' TERM")] {
+        let fixture = Fixture::new();
+        fixture.write(
+            "worker",
+            "$SIG{TERM} = sub { $end ||= time + 8 }; `echo $$ > pid`; sleep 1 until $end && time > $end",
+        );
+        fixture.write("script", format!("{trap}\nperl worker &\nwait"));
+        let step = start(&fixture, &format!("rlock run -k job {options} -- sh script"));
+        let worker = fixture.written("pid");
+
+        thread::scope(|scope| {
+            scope.spawn(|| Runner::Jenkins.cancel(step));
+            until("the key is free", || !fixture.is_held("job"));
+            assert!(!is_alive(&worker), "{options} {trap}");
+        });
+    }
+}
+
+#[test]
+fn the_recipe_releases_although_the_workspace_is_cleaned() {
+    kit::needs!(Fixture::new().capabilities().detached);
+    let fixture = Fixture::new();
+    let pipeline = Pipeline::jenkins();
+    let step = |script: &str| pipeline.shell(&fixture, &format!("mkdir -p workspace; cd workspace\n{script}"));
+    let first = &pipeline.steps[0];
+
+    let mut without_variable = step(&first.script);
+    without_variable.0.env_remove("WORKSPACE_TMP");
+    assert!(!without_variable.done().status.success() && !fixture.is_held("job:deploy"));
+
+    step(&first.script).done().is(0, "");
+    assert!(fixture.is_held("job:deploy"));
+    std::fs::remove_dir_all(fixture.path("workspace")).unwrap();
+    step(&first.clean_up).done().is(0, "");
+    assert!(!fixture.is_held("job:deploy"));
+}
