@@ -79,7 +79,8 @@ fn for_other_tools_operand(word: &str) -> Option<&'static str> {
     } else if is_signal {
         Some("pass a signal as --signal, since -s means --shared")
     } else {
-        let is_lock_file = word.ends_with(".lock") && !fs::metadata(word).is_ok_and(|file| file.len() > 0);
+        let is_lock_file = Path::new(word).extension() == Some("lock".as_ref())
+            && !fs::metadata(word).is_ok_and(|file| file.len() > 0);
         is_lock_file.then_some("rlock needs no lock file, since -k names the lock")
     }
 }

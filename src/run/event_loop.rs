@@ -248,7 +248,9 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     fn read_claim_events(&mut self) {
         self.resources.lock.clear();
         while let Some(input) = claim_events::next_input(self.context, self.reporter, &mut self.resources.lock) {
-            if matches!(input, Input::Granted { .. }) {
+            if matches!(input, Input::Granted { .. }) && self.is_relay_cancelled() {
+                self.cancel_start();
+            } else if matches!(input, Input::Granted { .. }) {
                 self.apply_ttl();
                 self.check_under_lock();
             } else if matches!(input, Input::Renewed { .. }) {

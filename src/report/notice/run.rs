@@ -88,10 +88,7 @@ impl RunNotice<'_> {
             Self::Unrenewed(ttl) => unrenewed(ttl),
             Self::Pause(notice) => notice.text(hint),
             Self::Overran(run) => overran(run),
-            Self::KeeperGone { is_spawned } => {
-                let then = if is_spawned { "the command is killed with it" } else { "not run, run it again" };
-                format!("the keeper, the process that guards the command, was killed; {then}")
-            }
+            Self::KeeperGone { is_spawned } => keeper_gone(is_spawned),
             Self::ThreadGone { is_held: false } => "rlock can no longer ask for the lock; not run".into(),
             Self::ThreadGone { is_held: true } => {
                 "rlock can no longer renew the lease; the command will be stopped before the lease expires".into()
@@ -181,6 +178,11 @@ fn at_risk(silent: Duration, left: Duration, error: Option<&str>, on_lost: OnLos
         short(silent),
         short(left)
     )
+}
+
+fn keeper_gone(is_spawned: bool) -> String {
+    let then = if is_spawned { "the command is killed with it" } else { "not run, run it again" };
+    format!("the keeper, the process that guards the command, was killed; {then}")
 }
 
 fn unrenewed(ttl: Duration) -> String {

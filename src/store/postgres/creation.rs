@@ -178,7 +178,7 @@ fn creation_mark(schema: &Schema) -> String {
 /// Returns a query for the sum in the [`creation_mark`]. It has no row for tables without a mark.
 pub(super) fn created_as(schema: &Schema) -> String {
     format!(
-        "SELECT substr(conname, {}) FROM pg_constraint WHERE conrelid IN ({}) AND starts_with(conname, '{MARK}')",
+        "SELECT substr(conname, {}) FROM pg_constraint WHERE conrelid IN ({}) AND conname LIKE '{MARK}%'",
         MARK.len() + 1,
         existing(schema)
     )

@@ -264,10 +264,10 @@ fn the_examples_of_the_manual_work() {
     let fixture = on_a_server();
     let page = manual::read("docs/monitoring.md");
     let [config] = manual::blocks(&page, "toml")[..] else { panic!("a config file has no test") };
-    let [switch, export] = manual::blocks(&page, "crontab")[..] else { panic!("a crontab has no test") };
+    let [export] = manual::blocks(&page, "crontab")[..] else { panic!("a crontab has no test") };
     fixture.write("config", config);
-    let mut script = "set -e; ln -s \"$R\" rlock; ln -s /bin/true backup; PATH=$PWD:$PATH\n".to_owned();
-    for line in switch.lines().chain(export.lines()).filter(|line| !line.contains('=')) {
+    let mut script = "set -e; ln -s \"$R\" rlock; PATH=$PWD:$PATH; rlock run -k job --expect 26h true\n".to_owned();
+    for line in export.lines().filter(|line| !line.contains('=')) {
         let command = line.split_whitespace().skip(5).collect::<Vec<_>>().join(" ");
         writeln!(script, "{}", command.replace("/var/lib/prometheus/node-exporter/", "")).unwrap();
     }

@@ -10,6 +10,8 @@ use crate::cli::support::manual;
 use crate::cli::support::pipeline::Pipeline;
 use crate::cli::support::runner::Runner;
 
+const ONE_ATTEMPT: &str = "--once v1 --attempts 1";
+
 fn start(fixture: &Fixture, script: &str) -> Running {
     Runner::Jenkins.start(fixture, manual::shell(fixture, "sh", script), script)
 }
@@ -27,7 +29,7 @@ fn an_aborted_wait_starts_nothing() {
     for (options, first) in [("", "lease-keeper"), ("--keep-stderr", "stderr-relay")] {
         let fixture = Fixture::new();
         let holder = fixture.holder_until_go(&[]);
-        let step = start(&fixture, &format!("rlock run -k job {options} -- touch deployed 2>&1 | cat"));
+        let step = start(&fixture, &format!("rlock run -k job {options} {ONE_ATTEMPT} touch deployed 2>&1 | cat"));
         fixture.waiting("job", 1);
 
         send(&helper(&step, first), Signal::SIGTERM);
@@ -35,6 +37,7 @@ fn an_aborted_wait_starts_nothing() {
         holder.ended();
         step.ended();
         assert!(!fixture.path("deployed").exists() && !fixture.is_held("job"), "{options}");
+        start(&fixture, &format!("rlock run -k job {ONE_ATTEMPT} echo retried")).done().is(0, "retried\n");
     }
 }
 

@@ -49,6 +49,7 @@ fn a_first_run_on_prepared_tables_needs_no_list_of_sessions() {
     let fixture = Fixture::new();
     fixture.store.sql("ALTER DATABASE app OWNER TO postgres; REVOKE SELECT ON pg_stat_activity FROM PUBLIC");
     fixture.store.sql(&acl(&fixture, &fixture.url()));
+    fixture.store.sql("REVOKE EXECUTE ON FUNCTION starts_with FROM PUBLIC");
     fixture.run("job", &["echo", "ran"]).done().is(0, "ran\n");
 }
 
