@@ -1,0 +1,78 @@
+#!/usr/bin/env bash
+# Measures the processor time that waiters cost PostgreSQL, with TLS and SCRAM. Needs root on Debian.
+#
+#   benches/postgres-waiters.sh [RLOCK]    the default is a build with the profile dist
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+(($# > 0)) || cargo build --locked --profile dist
+rlock=$(realpath "${1:-${CARGO_TARGET_DIR:-target}/dist/rlock}")
+programs=$(find /usr/lib/postgresql -name bin | sort -V | tail -n 1)
+work=$(mktemp -d)
+chown postgres "$work"
+cd "$work"
+
+PORT=54329
+SECONDS_MEASURED=30
+export RLOCK_URL=postgres://postgres:secret@127.0.0.1:$PORT/postgres RLOCK_CONFIG=/dev/null RLOCK_RECOVERY_GRACE=0
+
+as_postgres() {
+    setpriv --reuid=postgres --regid=postgres --clear-groups "$@"
+}
+
+start_server() {
+    echo secret >password
+    as_postgres "$programs/initdb" -D data --auth scram-sha-256 --pwfile password >/dev/null
+    as_postgres openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=localhost \
+        -keyout data/server.key -out data/server.crt 2>/dev/null
+    as_postgres "$programs/pg_ctl" -D data -l log -s -w start \
+        -o "-p $PORT -k $work -c listen_addresses=127.0.0.1 -c ssl=on -c log_connections=on"
+    server=$(head -n 1 data/postmaster.pid)
+}
+
+# Prints the clock ticks that the server and its processes have used, those that have ended included.
+ticks() {
+    local pid
+    for pid in "$server" $(pgrep -P "$server"); do
+        cat "/proc/$pid/stat" 2>/dev/null || true
+    done | sed 's/.*) //' | awk '{ sum += $12 + $13 + $14 + $15 } END { print sum }'
+}
+
+logins() {
+    grep -c 'connection authorized' log
+}
+
+# measure WAITERS: prints a row of the table.
+measure() {
+    local runs=() began_ticks began_logins
+    "$rlock" run -k "job:$1" -- sleep 600 &
+    local holder=$!
+    until "$rlock" ttl "job:$1" >/dev/null; do sleep 0.1; done
+    for _ in $(seq "$1"); do
+        "$rlock" run -qq -k "job:$1" -- true &
+        runs+=($!)
+        sleep 0.05
+    done
+    sleep 10
+
+    began_ticks=$(ticks) began_logins=$(logins)
+    sleep $SECONDS_MEASURED
+    awk -v waiters="$1" -v seconds=$SECONDS_MEASURED -v hertz="$(getconf CLK_TCK)" \
+        -v ticks=$(($(ticks) - began_ticks)) -v logins=$(($(logins) - began_logins)) 'BEGIN {
+        ms = ticks * 1000 / hertz
+        printf "| %d | %.1f | %.1f ms | %.0f %% |\n", waiters, logins / seconds, ms / seconds / waiters, ms / seconds / 10
+    }'
+
+    kill "${runs[@]}"
+    wait "${runs[@]}" || true
+    kill $holder
+    wait $holder || true
+}
+
+start_server
+trap 'kill -INT "$server"; while kill -0 "$server" 2>/dev/null; do sleep 0.1; done; rm -rf "$work"' EXIT
+echo '| waiters | logins a second | processor time for each waiter and second | of one core |'
+echo '|---|---|---|---|'
+for waiters in 10 50 100 200; do
+    measure $waiters
+done
