@@ -18,10 +18,10 @@ pub struct RunArgs {
     pub lock: LockArgs,
     /// Frees a dead host's lock; does not limit the command [default: 30s]
     ///
-    /// The ttl is the length of the lease, from 2s to 24h. rlock renews the lease every third of the ttl. The ttl limits how long other runs wait if this host dies, and
-    /// how long the store can be down before the command is stopped. Use 5s or more. If the command has thousands of
-    /// processes, or hundreds of busy processes, killing it takes longer, so use 30s or more. If KILL came too late,
-    /// rlock says so.
+    /// The ttl is the length of the lease, from 2s to 24h, and rlock renews the lease every third of it. The ttl limits
+    /// how long other runs wait if this host dies, and how long the store can be down before the command is stopped.
+    /// Use 5s or more. If the command has thousands of processes, or hundreds of busy processes, killing it takes
+    /// longer, so use 30s or more. If KILL came too late, rlock says so.
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub ttl: Option<String>,
     /// Exit 0 silently if the lock is held, for cron; same as -n -qq -E 0

@@ -1,10 +1,11 @@
 //! Job control, the keyboard's signals and pagers on a real terminal.
 
 use std::fs;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use kit::{LOGS_SIGNALS, TestStore, dies, is_alive, send, state, until};
 use nix::sys::signal::Signal;
+use rlock::clock::BootInstant;
 
 use super::Fixture;
 use crate::cli::support::tmux::Terminal;
@@ -85,14 +86,15 @@ fn the_time_to_resume_ends_before_the_first_signal() {
     let fixture = Fixture::new();
     let terminal = Terminal::open(&fixture);
     logger(&terminal, "--ttl 9s --kill-after 3s");
-    let pressed = Instant::now();
+    let pressed = BootInstant::now();
     terminal.key("C-z");
 
     let line = terminal.shows(", or the command will be stopped");
     let (_, rest) = line.split_once("resume within ").expect(&line);
     let promised = humantime::parse_duration(rest.split(',').next().unwrap()).expect(&line);
     until("the command gets TERM", || fixture.lines("got").contains(&"TERM".into()));
-    assert!(pressed.elapsed() >= promised && promised < Duration::from_secs(6), "{:?}: {line}", pressed.elapsed());
+    let passed = BootInstant::now().since(pressed);
+    assert!(passed >= promised && promised < Duration::from_secs(6), "{passed:?}: {line}");
 }
 
 #[test]

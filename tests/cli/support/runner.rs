@@ -4,11 +4,12 @@
 use std::fs::File;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use kit::{Cmd, Fixture, Running, TestStore, children, is_alive, within};
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::{Pid, getsid};
+use rlock::clock::BootInstant;
 
 use super::manual;
 
@@ -74,12 +75,12 @@ fn abort(shell: &str) {
     let mut trees: Vec<_> = tree(shell).iter().map(|pid| tree(pid)).collect();
     trees.sort_by_key(|tree| tree.last().unwrap().parse::<u32>().unwrap());
     for tree in trees {
-        let began = Instant::now();
+        let deadline = BootInstant::now() + JENKINS_PAUSE;
         for pid in &tree {
             // It may have ended by now.
             let _ = kill(Pid::from_raw(pid.parse().unwrap()), Signal::SIGTERM);
             let is_gone = || pid == shell || !Path::new("/proc").join(pid).exists();
-            within(JENKINS_PAUSE.saturating_sub(began.elapsed()), is_gone);
+            within(deadline.left(), is_gone);
         }
     }
 }
