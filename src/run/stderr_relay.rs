@@ -59,8 +59,8 @@ impl StderrRelay {
     pub(super) fn fork() -> Result<Self, Error> {
         let (reader, writer) = sys::spawn::pipe(OFlag::O_CLOEXEC).map_err(cannot_start)?;
         fcntl(&reader, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).map_err(cannot_start)?;
-        // Make the pipe world-writable, so that a command that switches users can still open /dev/stderr. gVisor refuses
-        // this, and the pipe then works like any other.
+        // Make the pipe world-writable, so that a command that switches users can still open /dev/stderr. gVisor
+        // refuses this, and the pipe then works like any other.
         let _ = sys::fs::chmod(&writer, Mode::from_bits_truncate(0o622));
         let (socket, theirs) = message_pair().map_err(cannot_start)?;
         let buffer = vec![0; LARGEST_PIPE];

@@ -48,7 +48,7 @@ pub(super) fn held_too_long(key: &str, held: &KeyStatus, most: Duration) -> Stri
 pub(super) fn queued(key: &str, held: &KeyStatus, position: usize, waited: Duration, is_live: bool) -> String {
     let place = if position == 0 { String::new() } else { format!(", position {position}") };
     if is_live {
-        // The terminal may cut the line, so the position and the holder come first, and the key, which may be long, last.
+        // The terminal may cut the line, so the position and the holder come first, and a long key last.
         let waited = short(waited);
         return format!("waiting{place}: {} {LIMIT}; waited {waited} for {}", held_until_done(held), ticked(key));
     }

@@ -102,7 +102,8 @@ impl ForceReleaseNotice<'_> {
             Self::Foreign { is, is_removable: false } => format!("{key} is held by {is}; left alone"),
             Self::Foreign { is, .. } => {
                 format!(
-                    "{key} is held by {is}; left alone; if you know that it is a lock and its holder is gone, --now removes it"
+                    "{key} is held by {is}; left alone; if you know that it is a lock and its holder is gone, \
+                     --now removes it"
                 )
             }
             Self::Unremovable { is, ref by_hand } => {

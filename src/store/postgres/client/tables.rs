@@ -91,8 +91,8 @@ impl Client {
         })
     }
 
-    /// The sum of the primary keys' oids when an administrator created the tables. Unlike the whole catalog, it needs no
-    /// right to `pg_stat_activity`.
+    /// The sum of the primary keys' oids when an administrator created the tables. Unlike the whole catalog, it needs
+    /// no right to `pg_stat_activity`.
     fn created_as(&mut self, deadline: BootInstant) -> StoreResult<Option<u64>> {
         let reply = self.on_primary(&creation::created_as(&self.url.schema), false, deadline)?;
         Ok(self.rows_of(reply)?.first().and_then(|row| row.parse(0).ok()))
