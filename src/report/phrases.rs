@@ -86,11 +86,11 @@ fn holders(held: &KeyStatus, after_lease_of_run: &str) -> String {
     let until = match owner.ci_job {
         Some(_) => format!(", {FOLLOWED}"),
         None if owner.acquired => format!(", until {}", instant(first.until_ms)),
-        None => after_lease_of_run.into(),
+        None if more.is_empty() || after_lease_of_run.is_empty() => after_lease_of_run.into(),
+        None => format!("{after_lease_of_run},"),
     };
-    let comma = if more.is_empty() { "" } else { "," };
     format!(
-        "held by {name} for {}, lease {left} left{until}{comma}{more}{kind}",
+        "held by {name} for {}, lease {left} left{until}{more}{kind}",
         short_ms(held.now_ms.saturating_sub(first.since_ms))
     )
 }

@@ -77,6 +77,6 @@ fn force_release_says_that_the_steps_of_an_acquire_go_on() {
     let fixture = Fixture::new();
     for option in ["--yes", "--now"] {
         fixture.rlock(["acquire", "-k", "job"]).done().code(0);
-        fixture.rlock(["force-release", "--yes", option, "job"]).done().assert_message(0, &["steps", "not stopped"]);
+        fixture.rlock(["force-release", "--yes", option, "job"]).done().assert_message(0, &["steps", "did not stop"]);
     }
 }

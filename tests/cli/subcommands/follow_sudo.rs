@@ -53,6 +53,6 @@ fn a_disposable_runner_without_a_store_is_told_that_it_excludes_nobody() {
         ("RUNNER_ENVIRONMENT=github-hosted RLOCK_URL=local:", false),
     ] {
         let (code, _, err) = in_sandbox(&format!("{variable} ./rlock run -k job true"));
-        assert_eq!((code, err.contains("excludes no other job")), (0, is_told), "{variable}: {err}");
+        assert_eq!((code, err.contains("other CI jobs are not locked out")), (0, is_told), "{variable}: {err}");
     }
 }

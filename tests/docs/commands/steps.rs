@@ -85,7 +85,7 @@ pub(crate) fn console(block: &Block) -> Step {
         let _ = writeln!(script, "printf '%s\\n' {}\n(exit $last)\n{command}\nlast=$?", quoted(line));
         if command.ends_with('&') {
             script.push_str("retry pgrep -x sleep -P \"$(retry pgrep -P $!)\" > /dev/null\n");
-        } else if command.starts_with("kill ") {
+        } else if command.starts_with("kill ") && !command.contains("-STOP") {
             script.push_str("wait 2> /dev/null\n");
         }
     }
