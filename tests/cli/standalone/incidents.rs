@@ -262,7 +262,10 @@ fn the_death_of_a_local_holder_has_no_exact_time() {
 }
 
 fn claims_no_exact_end(fixture: &kit::Fixture<impl kit::TestStore>, ttl: &str) {
-    fixture.holder("job", &[ttl, "sleep", "600"]).crash();
+    let holder = fixture.holder("job", &[ttl, "sleep", "600"]);
+    // A run that dies just after its grant may leave no entry.
+    until("the grant is logged", || !fixture.rlock(["history", "--json", "job"]).done().stdout.is_empty());
+    holder.crash();
     fixture.freed("job");
     for line in ["status", "inspect job", "history job"] {
         let text = fixture.rlock(line.split(' ')).done().stdout;
