@@ -22,7 +22,7 @@ fn ends_without(words: &[&str], terminal: &Terminal<impl TestStore>, holder: Run
 }
 
 /// Words of the status line.
-const WORDS: &[&str] = &["waited", "held by", "position", "lease", "left,"];
+const WORDS: &[&str] = &["waited", "held by", "position", "lease", "renewed"];
 
 #[test]
 #[ignore = "needs tmux"]

@@ -1,8 +1,8 @@
 //! An abort and a cleaned workspace on Jenkins.
 
-use std::thread;
+use std::{fs, thread};
 
-use kit::{Running, children, is_alive, send, until};
+use kit::{PATIENCE, Running, children, is_alive, send, until, within};
 use nix::sys::signal::Signal;
 
 use super::Fixture;
@@ -16,11 +16,11 @@ fn start(fixture: &Fixture, script: &str) -> Running {
     Runner::Jenkins.start(fixture, manual::shell(fixture, "sh", script), script)
 }
 
-/// The child of the rlock below `shell` that has this `name`.
+/// The child of the rlock below `shell` that has this `name`. It may take that name only after rlock has queued.
 fn helper(shell: &Running, name: &str) -> String {
-    let helpers = children(&shell.pid().to_string()).into_iter().flat_map(|rlock| children(&rlock));
-    let has_name = |pid: &String| std::fs::read_to_string(format!("/proc/{pid}/comm")).unwrap().starts_with(name);
-    helpers.into_iter().find(has_name).expect(name)
+    let helpers = || children(&shell.pid().to_string()).into_iter().flat_map(|rlock| children(&rlock));
+    let has_name = |pid: &String| fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|it| it.starts_with(name));
+    within(PATIENCE, || helpers().find(has_name)).expect(name)
 }
 
 /// Jenkins signals one helper of rlock, and rlock itself only 5 s later. The key is freed in between.
@@ -33,6 +33,9 @@ fn an_aborted_wait_starts_nothing() {
         fixture.waiting("job", 1);
 
         send(&helper(&step, first), Signal::SIGTERM);
+        if first == "lease-keeper" {
+            until("the wait ends", || fixture.inspect("job").queue.is_empty());
+        }
         fixture.go();
         holder.ended();
         step.ended();
@@ -98,7 +101,7 @@ fn the_recipe_releases_although_the_workspace_is_cleaned() {
 
     step(&first.script).done().is(0, "");
     assert!(fixture.is_held("job:deploy"));
-    std::fs::remove_dir_all(fixture.path("workspace")).unwrap();
+    fs::remove_dir_all(fixture.path("workspace")).unwrap();
     step(&first.clean_up).done().is(0, "");
     assert!(!fixture.is_held("job:deploy"));
 }
