@@ -35,7 +35,12 @@ pub(super) fn caller_below(shell: Pid) -> Option<Process> {
 /// the session. A signal that the job's `shell` ignores too shows nothing.
 fn is_detached_from(shell: &Stat, caller: &Stat) -> bool {
     let is_newly_ignored = |signal| sys::ignored_at_entry() & sys::bit(signal) != 0 && !shell.ignores(signal);
-    is_newly_ignored(libc::SIGHUP) || is_newly_ignored(libc::SIGINT) || getsid(None) != Ok(caller.session)
+    // Before each wait, bash catches INT for a moment even if it has inherited it as ignored. So ask its parent too.
+    let is_int_inherited = Stat::of(shell.parent).is_some_and(|parent| parent.ignores(libc::SIGINT));
+
+    is_newly_ignored(libc::SIGHUP)
+        || is_newly_ignored(libc::SIGINT) && !is_int_inherited
+        || getsid(None) != Ok(caller.session)
 }
 
 /// Returns the directory of the job's scripts; `None` under another executor. It is a volume, which the runner's

@@ -248,11 +248,8 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     fn read_claim_events(&mut self) {
         self.resources.lock.clear();
         while let Some(input) = claim_events::next_input(self.context, self.reporter, &mut self.resources.lock) {
-            if matches!(input, Input::Granted { .. }) && self.is_relay_cancelled() {
-                self.cancel_start();
-            } else if matches!(input, Input::Granted { .. }) {
-                self.apply_ttl();
-                self.check_under_lock();
+            if matches!(input, Input::Granted { .. }) {
+                self.prepare_start();
             } else if matches!(input, Input::Renewed { .. }) {
                 self.follow_ttl();
             }
@@ -265,6 +262,22 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             if matches!(input, Input::Renewed { .. }) && self.count_at.is_none() {
                 self.plan_count();
             }
+        }
+    }
+
+    /// Prepares the command's start, unless the run is cancelled. Call it before passing the grant to the supervisor.
+    fn prepare_start(&mut self) {
+        // Look for a cancel again: if this thread has stalled, one may have come between its last look and the grant.
+        self.check_script();
+        self.read_signals();
+        self.check_caller();
+        if self.is_relay_cancelled() {
+            self.cancel_start();
+        }
+
+        if self.supervisor.is_waiting() {
+            self.apply_ttl();
+            self.check_under_lock();
         }
     }
 

@@ -2,10 +2,11 @@
 
 use std::process::Stdio;
 
-use kit::{Killed, Running, children, copied, is_alive, until};
+use kit::{Killed, Running, children, copied, dies, is_alive, send, until};
 use nix::sys::signal::Signal;
 
 use super::Fixture;
+use crate::cli::support::stall::stall_before_events;
 
 /// A run and its first process, whose exec hangs as on a dead file server until the last result is dropped.
 fn hanging(fixture: &Fixture) -> (Running, String, Killed) {
@@ -60,4 +61,38 @@ fn the_command_starts_in_memory_of_its_own_and_after_the_renewal_thread() {
     let command_at = calls.iter().rposition(|call| !is_thread(call)).unwrap();
     assert!(calls[..command_at].iter().any(is_thread), "{calls:#?}");
     assert!(!calls[command_at].contains("CLONE_VM"), "{calls:#?}");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_cancel_counts_if_the_grant_follows_during_a_stall() {
+    for (kills_parent, once) in [(false, ""), (true, ""), (false, "--once=v1 --attempts=1")] {
+        println!("kills the parent: {kills_parent}; {once}");
+        let fixture = Fixture::new();
+        let holder = fixture.holder_until_go(&[]);
+        let line = format!("\"$R\" run -qkjob --die-with-parent --report=report {once} touch ran; exit");
+        let parent = fixture.through("sh", &["-c", &line]).start();
+        fixture.waiting("job", 1);
+        let parent_pid = parent.pid().to_string();
+        let run = children(&parent_pid).remove(0);
+        let stall = stall_before_events(&fixture, &run);
+
+        if kills_parent {
+            parent.signal(Signal::SIGKILL);
+            dies(&parent_pid);
+        } else {
+            send(&run, Signal::SIGTERM);
+        }
+        fixture.go();
+        holder.done().code(0);
+        fixture.held("job");
+        drop(stall);
+
+        dies(&run);
+        assert_eq!(fixture.report()["outcome"], "interrupted");
+        assert!(!fixture.path("ran").exists() && !fixture.is_held("job"));
+        // The cancelled run has not used the only attempt.
+        fixture.through("sh", &["-c", &line]).done().is(0, "");
+        assert!(fixture.path("ran").exists());
+    }
 }

@@ -10,8 +10,11 @@ use nix::unistd::Pid;
 use super::Fixture;
 use crate::cli::support::manual;
 use crate::cli::support::runner::tree;
+use crate::cli::support::stall::stall_before_events;
 
 const RUN: &str = "rlock run -k job --follow-job touch deployed";
+/// Lines whose shell outlasts a cancel, so that only the script's end shows it.
+const SLOW_EXIT: &str = "trap 'sleep 600' EXIT; sh script";
 /// The first process of a pod. It starts each stage in the background, and outlives them.
 const POD: &str = r#"mkdir scripts-1-2; mount -t tmpfs none scripts-1-2; cp *_script scripts-1-2
 stage() { sh -c "( (bash $PWD/scripts-1-2/$1; echo \$? > $1.code) 2>&1 | tee -a log > /dev/null) &"; }
@@ -54,6 +57,14 @@ fn cancel_stage(pod: &Running) {
     }
 }
 
+/// Cancels the stage, and waits until the script that it has started is dead.
+fn cancel_script(pod: &Running) {
+    let below_stage = tree(&shells_of_stage(pod)[0]);
+    let script = named(pod, "sh").into_iter().rfind(|pid| below_stage.contains(pid)).unwrap();
+    cancel_stage(pod);
+    kit::dies(&script);
+}
+
 /// Frees the key, and asserts that the job's rlock ends without having run its command.
 fn starts_nothing(fixture: &Fixture, container: &Running, holder: Running) {
     fixture.go();
@@ -83,18 +94,54 @@ fn dockers_first_signal_ends_the_wait() {
 #[test]
 #[ignore = "needs root"]
 fn a_cancel_in_a_pod_ends_the_wait_inside_a_script() {
-    for lines in ["sh script", "output=$(sh script)", "trap 'sleep 600' EXIT; sh script", "sh -c 'sh script; exit'"] {
+    for lines in ["sh script", "output=$(sh script)", SLOW_EXIT, "sh -c 'sh script; exit'"] {
         let fixture = Fixture::new();
         fixture.write("script", RUN);
         let holder = fixture.holder_until_go(&[]);
         let pod = start(&fixture, POD, lines);
         fixture.waiting("job", 1);
-        let below_stage = tree(&shells_of_stage(&pod)[0]);
-        let caller = named(&pod, "sh").into_iter().rfind(|pid| below_stage.contains(pid)).unwrap();
-        cancel_stage(&pod);
-        kit::dies(&caller);
+        cancel_script(&pod);
         starts_nothing(&fixture, &pod, holder);
     }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_cancel_in_a_pod_counts_if_the_grant_follows_during_a_stall() {
+    for lines in ["sh script", SLOW_EXIT] {
+        let fixture = Fixture::new();
+        fixture.write("script", RUN.replace("-k", "--report=report -k"));
+        let holder = fixture.holder_until_go(&[]);
+        let pod = start(&fixture, POD, lines);
+        fixture.waiting("job", 1);
+        // A parent comes last, and the keeper may not have its name yet.
+        let stall = stall_before_events(&fixture, named(&pod, "rlock").last().unwrap());
+
+        cancel_script(&pod);
+        fixture.go();
+        holder.done().code(0);
+        fixture.held("job");
+        drop(stall);
+
+        until("rlock has ended", || named(&pod, "rlock").is_empty());
+        assert_eq!(fixture.report()["outcome"], "interrupted");
+        assert!(!fixture.path("deployed").exists());
+        assert!(!fixture.is_held("job"));
+    }
+}
+
+/// Before each wait, bash catches INT for a moment even if it was ignored. Here the stage's shell stays in that state.
+#[test]
+#[ignore = "needs root"]
+fn a_cancel_in_a_pod_counts_if_its_shell_was_catching_int() {
+    let fixture = Fixture::new();
+    fixture.write("script", RUN);
+    let holder = fixture.holder_until_go(&[]);
+    let first_process = POD.replace("(bash ", "(env --default-signal=INT bash ");
+    let pod = start(&fixture, &first_process, &format!("trap '' INT; {SLOW_EXIT}"));
+    fixture.waiting("job", 1);
+    cancel_script(&pod);
+    starts_nothing(&fixture, &pod, holder);
 }
 
 #[test]

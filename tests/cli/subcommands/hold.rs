@@ -7,6 +7,7 @@ use nix::sys::signal::Signal;
 use rlock::report::Owner;
 
 use super::Fixture;
+use crate::cli::support::stall::stall_before_events;
 
 /// Ignores TERM, and runs until the test is over.
 const WORK: &str = "trap '' TERM; echo $$ > $1; while [ -e work ]; do sleep 0.05; done";
@@ -287,6 +288,28 @@ fn a_wait_ends_with_its_time_its_process_or_its_script() {
         fixture.waiting("job", 0);
         assert_eq!(shell.done().stdout, if is_script { String::new() } else { format!("{}\n", 128 + signal as i32) });
     }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_cancel_counts_if_the_grant_follows_during_a_stall() {
+    let fixture = Fixture::new();
+    let holder = fixture.holder_until_go(&[]);
+    let shell = script(&fixture, "exec 9> file; hold --report report 9; echo $? > code; sh work pid").start();
+    fixture.waiting("job", 1);
+    let foreground = children(&shell.pid().to_string()).remove(0);
+    let stall = stall_before_events(&fixture, &children(&foreground).remove(0));
+
+    send(&foreground, Signal::SIGKILL);
+    assert_eq!(fixture.written("code"), "137");
+    fixture.go();
+    holder.done().code(0);
+    fixture.held("job");
+    drop(stall);
+
+    fixture.written("report");
+    assert_eq!(fixture.report()["outcome"], "interrupted");
+    assert!(!fixture.is_held("job"));
 }
 
 /// Its beats come from a process that has no descriptor and ignores TERM.

@@ -8,5 +8,6 @@ pub(crate) mod pipeline;
 pub(crate) mod runner;
 pub(crate) mod sandbox;
 pub(crate) mod socket_server;
+pub(crate) mod stall;
 pub(crate) mod suspend;
 pub(crate) mod tmux;
