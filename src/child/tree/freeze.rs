@@ -128,7 +128,7 @@ impl Freezer {
     /// may have opted out of stop notifications.
     fn hide_from_parent(&self, pid: Pid) {
         if let Some(parent) = proc::parent_of(pid).filter(|parent| self.stopped.contains(parent))
-            && Stat::of(parent).is_some_and(|stat| stat.caught & sys::bit(libc::SIGCHLD) == 0)
+            && Stat::of(parent).is_some_and(|stat| !stat.catches(libc::SIGCHLD))
         {
             // Ignore errors: the parent may have been killed meanwhile.
             let _ = sys::kill(parent, libc::SIGCHLD);

@@ -112,7 +112,7 @@ pub(crate) struct Stat {
     /// The signals up to 31 that are ignored, one bit each.
     pub(crate) ignored: u64,
     /// The signals up to 31 that have a handler, one bit each.
-    pub(crate) caught: u64,
+    caught: u64,
     /// A dead process's status, as `waitpid` would give it. It is 0 for a process that we may not inspect.
     pub(crate) exit_status: i32,
 }
@@ -165,6 +165,15 @@ impl Stat {
 
     pub(crate) fn ignores(&self, signal: i32) -> bool {
         self.ignored & crate::sys::bit(signal) != 0
+    }
+
+    pub(crate) fn catches(&self, signal: i32) -> bool {
+        self.caught & crate::sys::bit(signal) != 0
+    }
+
+    /// Whether the process's main thread is waiting for an event, such as the exit of a child.
+    pub(crate) fn is_asleep(&self) -> bool {
+        self.state == b'S'
     }
 
     /// Whether the process's main thread is running or runnable.

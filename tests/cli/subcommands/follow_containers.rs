@@ -130,18 +130,37 @@ fn a_cancel_in_a_pod_counts_if_the_grant_follows_during_a_stall() {
     }
 }
 
-/// Before each wait, bash catches INT for a moment even if it was ignored. Here the stage's shell stays in that state.
+/// Before each wait, bash catches INT for a moment even if it was ignored. strace prolongs that moment.
 #[test]
 #[ignore = "needs root"]
 fn a_cancel_in_a_pod_counts_if_its_shell_was_catching_int() {
     let fixture = Fixture::new();
     fixture.write("script", RUN);
     let holder = fixture.holder_until_go(&[]);
-    let first_process = POD.replace("(bash ", "(env --default-signal=INT bash ");
-    let pod = start(&fixture, &first_process, &format!("trap '' INT; {SLOW_EXIT}"));
+    let slow_bash = "(strace -D -o /dev/null --inject=rt_sigaction:delay_exit=100ms bash ";
+    let pod = start(&fixture, &POD.replace("(bash ", slow_bash), SLOW_EXIT);
     fixture.waiting("job", 1);
     cancel_script(&pod);
     starts_nothing(&fixture, &pod, holder);
+}
+
+/// In this pod, the parent of the stage's shell ignores INT, and the shell does not.
+#[test]
+#[ignore = "needs root"]
+fn a_background_run_outlasts_its_script_if_bash_starts_the_stage() {
+    let fixture = Fixture::new();
+    fixture.write("script", format!("{RUN} & until [ -e queued ]; do sleep 0.02; done"));
+    let _holder = fixture.holder_until_go(&[]);
+    let first_process = r#"mkdir scripts-1-2; cp step_script scripts-1-2
+bash -c "(bash $PWD/scripts-1-2/step_script 2>&1 | tee -a log) &"
+sleep 600; exit"#;
+    let _pod = start(&fixture, first_process, "sh script; echo yes > left; sleep 600");
+    fixture.waiting("job", 1);
+    fixture.write("queued", "");
+    fixture.written("left");
+
+    fixture.go();
+    until("the command has run", || fixture.path("deployed").exists());
 }
 
 #[test]
