@@ -217,7 +217,8 @@ impl TestStore for ConsulPrefix {
             let stored =
                 self.agent.call("GET", &format!("kv/{}/{}/.lock?recurse", self.prefix, escaped(key)), "").to_string();
             // A reply that came too late leaves a process with a spare session.
-            let mut pids: HashSet<_> = sessions.iter().map(|(_, pid)| pid).filter(|pid| is_alive(pid)).collect();
+            let pids = sessions.iter().map(|(_, pid)| pid);
+            let mut pids: HashSet<_> = pids.filter(|pid| is_alive(pid) || is_rlock_in_container(pid)).collect();
             for (_, holder) in sessions.iter().filter(|(session, _)| stored.contains(session)) {
                 pids.remove(holder);
             }
@@ -226,4 +227,16 @@ impl TestStore for ConsulPrefix {
             pids.len() == count
         });
     }
+}
+
+/// Whether a live rlock has the number `pid` in its own pid namespace.
+fn is_rlock_in_container(pid: &str) -> bool {
+    let is_it = |status: String| {
+        let pids = status.lines().find(|line| line.starts_with("NSpid:")).unwrap_or_default();
+        let pids: Vec<_> = pids.split_whitespace().skip(1).collect();
+        status.starts_with("Name:\trlock\n")
+            && matches!(pids[..], [outer, .., inner] if inner == pid && is_alive(outer))
+    };
+    let processes = fs::read_dir("/proc").unwrap().flatten();
+    processes.filter_map(|process| fs::read_to_string(process.path().join("status")).ok()).any(is_it)
 }
