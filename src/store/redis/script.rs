@@ -38,7 +38,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The Lua lock script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "7ce18015fda81e9e836166693756235326efa30e";
+pub const SHA1: &str = "5a5f3063992f08eedfcb677c7424b7f7dc19f9eb";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 

@@ -11,26 +11,26 @@ local function refresh_waiter(e)
 end
 
 local function may_hold(limit)
-  return fits(limit) and not recovery.is_on()
+  return holders.fits(limit) and not recovery.is_on()
 end
 
 local function grant(e, lease)
-  keep_token(e.limit == 1 and math.max(last_token + 1, now_us) or nil)
-  e.token = last_token
+  holders.keep_token(e.limit == 1 and math.max(holders.last_token + 1, now_us) or nil)
+  e.token = holders.last_token
   options.assign_slot(e)
   log.event(now, 'acquired', e, 'waited_ms', now - e.since)
   e.since = now
   e.ends = now + lease
-  put_holder(e)
+  holders.put(e)
 end
 
 -- Caps leases and queue places that end too far ahead because the server's clock was set back.
 local function shorten()
-  local held = nth(BY_RENEWAL, count)
+  local held = holders.nth(holders.BY_RENEWAL, holders.count)
   while held and held.process and held.ends > now + held.ttl do
     held.ends = now + held.ttl
-    put_holder(held)
-    held = nth(BY_RENEWAL, count)
+    holders.put(held)
+    held = holders.nth(holders.BY_RENEWAL, holders.count)
   end
   if not waiters_outlast_heartbeat() then
     return
@@ -48,14 +48,14 @@ end
 local has_served = false
 
 local function serve()
-  local held = nth(BY_END, 1)
+  local held = holders.nth(holders.BY_END, 1)
   while held and held.ends <= now do
-    remove_holder(held)
+    holders.remove(held)
     -- Log the expiry as a loss, unless the claim was only kept after its command ended, which was logged then.
     if not redis.call('ZSCORE', GONE, held.id) then
       log.event(now, 'lost', held, 'held_ms', held.ends - held.since)
     end
-    held = nth(BY_END, 1)
+    held = holders.nth(holders.BY_END, 1)
   end
   while has_queue do
     local claim_id = redis.call('ZRANGE', QUEUE, '0', '0')[1]
@@ -64,9 +64,9 @@ local function serve()
       has_queue = false
       redis.call('DEL', WAITERS)
     elseif not head or head.ends <= now then
-      unqueue(claim_id)
+      holders.unqueue(claim_id)
     elseif may_hold(head.limit) then
-      unqueue(claim_id)
+      holders.unqueue(claim_id)
       grant(head, math.min(head.ttl, WINDOW))
       wake(claim_id, 'granted')
       has_served = true
@@ -79,9 +79,9 @@ end
 local function remove()
   local ends = now + ttl
   local reply = { 'unknown', now }
-  local held = find(id)
+  local held = holders.find(id)
   if held then
-    remove_holder(held)
+    holders.remove(held)
     ends = math.max(ends, held.ends)
     log.event(now, 'released', held, 'held_ms', now - held.since)
     reply = { 'held', now, held.text }
@@ -89,7 +89,7 @@ local function remove()
     local waited = waiter(id)
     ends = math.max(ends, now + (waited and waited.ttl or 0))
     reply = waited and { 'waited', now, waited.text } or reply
-    unqueue(id)
+    holders.unqueue(id)
   end
   pins.remove(id)
   add_tombstone(now, ends)
@@ -97,9 +97,9 @@ local function remove()
 end
 
 local function with_holders(reply, most)
-  reply[#reply + 1] = count
-  for at = 1, math.min(count, most or MOST_SHOWN) do
-    local held = nth(BY_AGE, at)
+  reply[#reply + 1] = holders.count
+  for at = 1, math.min(holders.count, most or MOST_SHOWN) do
+    local held = holders.nth(holders.BY_AGE, at)
     reply[#reply + 1] = held and held.text
   end
   return reply
@@ -111,13 +111,13 @@ local function lapse()
   if blocked > 0 then
     return blocked
   end
-  local first = nth(BY_END, 1)
-  return first and math.max(first.ends - now, 0) or foreign and math.max(redis.call('PTTL', KEY), -1) or -1
+  local first = holders.nth(holders.BY_END, 1)
+  return first and math.max(first.ends - now, 0) or holders.foreign and math.max(redis.call('PTTL', KEY), -1) or -1
 end
 
 -- Puts a new waiter at the end of the queue or, with the option `next`, behind those that have it too.
 local function enqueue(e, is_next)
-  keep_token()
+  holders.keep_token()
   -- Discard any wake-up left from an earlier place in the queue.
   redis.call('DEL', WAKE)
   if is_next then
@@ -145,8 +145,8 @@ local function confirm(held)
   options.assign_slot(held)
   held.ends = math.max(held.ends, now + ttl)
   held.ttl = math.max(held.ttl, ttl)
-  put_holder(held)
-  keep_token()
+  holders.put(held)
+  holders.keep_token()
   return { 'granted', now, int(held.token), held.ends - now }
 end
 
@@ -184,7 +184,7 @@ local function admit(e, waits)
   if is_granted then
     return { 'granted', now, int(e.token), ttl }
   end
-  local served = has_displaced and find(id)
+  local served = has_displaced and holders.find(id)
   return served and confirm(served) or waiting()
 end
 
@@ -192,17 +192,17 @@ local function acquire(entry, waits)
   if own_tombstone then
     return superseded(options.successor())
   end
-  local held = find(id)
+  local held = holders.find(id)
   if held then
     return confirm(held)
   elseif not (has_queue and redis.call('ZRANK', QUEUE, id)) then
     return admit(entry, waits)
   elseif not waits then
-    unqueue(id)
+    holders.unqueue(id)
     serve()
     return with_holders({ 'busy', now })
   end
-  keep_token()
+  holders.keep_token()
   refresh_waiter(waiter(id) or entry)
   return waiting()
 end
@@ -222,7 +222,7 @@ function operations.renew()
   if own_tombstone then
     return { own_tombstone == 'condemned' and 'condemned' or 'gone', now }
   end
-  local held = find(id)
+  local held = holders.find(id)
   local given = request.token
   local entry = new_entry()
   local slot = options.of(entry.tail).slot
@@ -234,8 +234,8 @@ function operations.renew()
     held.ttl = math.max(held.ttl, ttl)
     held.process = held.process or request.has_process
     held.token = math.max(held.token, given or 0)
-    put_holder(held)
-    keep_token(held.token > last_token and held.token or nil)
+    holders.put(held)
+    holders.keep_token(held.token > holders.last_token and held.token or nil)
     local reply = { 'renewed', now, held.ends - now, 0 }
     if not given and options.of(entry.tail).build then
       reply[5] = options.announce(entry.tail)
@@ -243,14 +243,15 @@ function operations.renew()
     end
     return reply
   end
-  if not given or given < last_token or has_queue or not may_hold(entry.limit) or not options.may_take_back(slot) then
+  local has_last_token = given and given >= holders.last_token
+  if not has_last_token or has_queue or not may_hold(entry.limit) or not options.may_take_back(slot) then
     return { 'gone', now }
   end
   local is_proven = recovery.shows_no_grant_after(given, entry.limit)
-  keep_token(given)
+  holders.keep_token(given)
   entry.token = given
   entry.ends = now + ttl
-  put_holder(entry)
+  holders.put(entry)
   if is_proven then
     log.event(now, 'restored', entry, 'held_ms', 0)
   else
@@ -270,7 +271,7 @@ function operations.drop()
 end
 
 function operations.finish()
-  local held = find(id)
+  local held = holders.find(id)
   if not held or own_tombstone == 'condemned' then
     remove()
     serve()
@@ -288,13 +289,13 @@ function operations.finish()
   held.ends = ends
   held.process = false
   held.is_kept = true
-  put_holder(held)
+  holders.put(held)
   serve()
   return { 'renewed', now, ends - now, 0 }
 end
 
 function operations.condemn()
-  local held = find(id)
+  local held = holders.find(id)
   local reply = nil
   if held and held.process then
     reply = { 'marked', now, held.ends - now }
@@ -328,9 +329,9 @@ local function alert_waiters(is_cut_short)
 end
 
 local function apply(name, operation)
-  load()
+  holders.load()
   recovery.restore(name)
-  if count == 0 then
+  if holders.count == 0 then
     log.expired(now, parse)
   end
   shorten()
@@ -339,10 +340,10 @@ local function apply(name, operation)
     log.note(now)
   end
   local reply = operation()
-  save()
-  keep_token_beyond_lease()
+  holders.save()
+  holders.keep_token_beyond_lease()
   alert_waiters(name == 'finish' and reply[1] == 'renewed')
-  local leased = (reply[1] == 'granted' or (reply[1] == 'renewed' and name == 'renew')) and find(id)
+  local leased = (reply[1] == 'granted' or (reply[1] == 'renewed' and name == 'renew')) and holders.find(id)
   local slot = leased and options.remember(leased, reply[1] == 'granted')
   reply[5] = reply[5] or slot or nil
   local put_off = recovery.delay(name, reply[1])

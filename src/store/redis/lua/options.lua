@@ -39,13 +39,13 @@ do
   end
 
   local function holder_texts()
-    return sole and { sole.text } or count > 0 and redis.call('HVALS', HOLDERS) or {}
+    return sole and { sole.text } or holders.count > 0 and redis.call('HVALS', HOLDERS) or {}
   end
 
   local function taken_slots()
-    if taken_at ~= revision then
+    if taken_at ~= holders.revision then
       taken = {}
-      taken_at = revision
+      taken_at = holders.revision
       for _, text in ipairs(holder_texts()) do
         -- A plain search is faster than a pattern for the whole entry.
         local at = string.find(text, 'ttl_ms":', 1, true)
@@ -170,7 +170,7 @@ do
     for _, e in ipairs(superseding_waiters()) do
       if displaces(own, options.of(e.tail)) then
         local ends = now + e.ttl + TOMBSTONE
-        unqueue(e.id)
+        holders.unqueue(e.id)
         redis.call('ZADD', GONE, int(ends), e.id)
         expire_with_last(GONE)
         set_successor(e.id, tail, ends)

@@ -20,7 +20,7 @@ do
   local witness = request.witness
   local reclaim = NONE
   local may_await = AWAITED
-  local lacked_token = AWAITED and last_token == 0 and not redis.call('GET', TOKEN)
+  local lacked_token = AWAITED and holders.last_token == 0 and not redis.call('GET', TOKEN)
 
   local function has_tombstone(claim_id)
     return redis.call('ZSCORE', GONE, claim_id)
@@ -29,11 +29,11 @@ do
   -- Whether an exclusive grant came after the grant of `e`. A shared claim may have got its token while the last token
   -- was lost, so its start is compared too: a token is at least the time of its grant.
   local function is_overtaken(e)
-    return e.token < last_token and (e.limit == 1 or e.since * 1000 <= last_token)
+    return e.token < holders.last_token and (e.limit == 1 or e.since * 1000 <= holders.last_token)
   end
 
   local function has_lost_hash()
-    return foreign and value == MARKER and redis.call('HLEN', HOLDERS) == 0
+    return holders.foreign and value == MARKER and redis.call('HLEN', HOLDERS) == 0
   end
 
   local function await(claim_id, ends)
@@ -49,7 +49,7 @@ do
   -- Lets holders be restored if their hash is lost, and blocks new grants for up to a grace.
   local function replace_lost_hash()
     if has_lost_hash() then
-      foreign = false
+      holders.foreign = false
       await('hash', math.min(now + redis.call('PTTL', KEY), end_of_grace()))
     end
   end
@@ -64,11 +64,11 @@ do
       local claim_id = all[at]
       local ends = tonumber(all[at + 1])
       local total = tonumber(string.match(claim_id, '^count:(%d+)$') or '')
-      if ends <= now or has_tombstone(claim_id) or total and count + redis.call('ZCARD', GONE) >= total then
+      if ends <= now or has_tombstone(claim_id) or total and holders.count + redis.call('ZCARD', GONE) >= total then
         redis.call('ZREM', AWAITED, claim_id)
       else
         left = math.max(left, ends - now)
-        if ends - now > blocked and not find(claim_id) then
+        if ends - now > blocked and not holders.find(claim_id) then
           blocked = ends - now
         end
       end
@@ -110,8 +110,8 @@ do
   -- holder with a process, which can reclaim if it still runs.
   local function unconfirmed()
     local last_choice
-    for at = 1, count do
-      local e = nth(BY_END, at)
+    for at = 1, holders.count do
+      local e = holders.nth(holders.BY_END, at)
       local confirmed_at = e and (e.process and e.ends - e.ttl or e.since)
       if e and (e.ends <= now or confirmed_at < server.began() or redis.call('ZSCORE', AWAITED, e.id)) then
         if e.process or e.ends <= now then
@@ -130,35 +130,35 @@ do
   end
 
   local function make_room(e, is_own, may_be_behind)
-    local rival = find(options.slot_holder(options.of(e.tail).slot) or '')
+    local rival = holders.find(options.slot_holder(options.of(e.tail).slot) or '')
     if rival and not has_ended(rival, e, may_be_behind) then
       return false
     elseif rival then
-      remove_holder(rival)
+      holders.remove(rival)
       redis.call('ZREM', AWAITED, rival.id)
     end
-    while count > 0 and not fits(e.limit) do
+    while holders.count > 0 and not holders.fits(e.limit) do
       local is_exclusive = e.limit == 1 or sole
-      local other = is_exclusive and nth(BY_AGE, count) or is_own and unconfirmed()
+      local other = is_exclusive and holders.nth(holders.BY_AGE, holders.count) or is_own and unconfirmed()
       if not other or is_exclusive and not has_ended(other, e, may_be_behind) then
         return false
       end
-      remove_holder(other)
+      holders.remove(other)
       if is_exclusive then
         redis.call('ZREM', AWAITED, other.id)
       else
         await(other.id, other.process and math.max(other.ends, now + other.ttl) or other.ends)
       end
     end
-    return fits(e.limit)
+    return holders.fits(e.limit)
   end
 
   local function put_back(e)
     -- Remove the claim from the queue: the server may have rolled back to when it still waited.
-    unqueue(e.id)
-    keep_token(math.max(last_token, e.token))
-    put_holder(e)
-    revision = revision + 1
+    holders.unqueue(e.id)
+    holders.keep_token(math.max(holders.last_token, e.token))
+    holders.put(e)
+    holders.revision = holders.revision + 1
   end
 
   local function restore_pinned()
@@ -167,8 +167,8 @@ do
       if is_overtaken(e) or has_tombstone(e.id) and not e.is_kept then
         pins.remove(e.id)
       else
-        foreign = false
-        if fits(e.limit) and not options.slot_holder(options.of(e.tail).slot) then
+        holders.foreign = false
+        if holders.fits(e.limit) and not options.slot_holder(options.of(e.tail).slot) then
           put_back(e)
         end
       end
@@ -176,7 +176,7 @@ do
   end
 
   local function restore_own(e)
-    local held = find(id)
+    local held = holders.find(id)
     -- The server may have gone back to an earlier grant to this claim, with another slot.
     local is_held = held and (held.since >= e.since or options.of(held.tail).slot == options.of(e.tail).slot)
     -- Restore nothing if the lease is still stored, or has simply expired while this request was delayed.
@@ -184,11 +184,11 @@ do
       return
     elseif is_held and held.ends > now then
       held.ends = e.ends
-      return put_holder(held)
+      return holders.put(held)
     elseif is_overtaken(e) then
       return
     elseif held then
-      remove_holder(held)
+      holders.remove(held)
     end
     replace_lost_hash()
     if make_room(e, true, true) then
@@ -200,7 +200,7 @@ do
 
   -- Whether the server still has what the client saw of the holder `e`, or something newer.
   local function is_accounted_for(e)
-    local held = find(e.id)
+    local held = holders.find(e.id)
     if held then
       -- A shorter lease is no sign of data loss if the clock was set back.
       return held.ends >= e.ends or now < witness.seen_at
@@ -213,14 +213,14 @@ do
   -- `e`.
   local function withdraw_grant(e)
     -- Withdraw nothing if the claim has a tombstone, since this request was then delayed.
-    local served = not released_until and find(id)
-    if served and served.limit == 1 and served.token == last_token and is_overtaken(e) then
-      keep_token(e.token)
+    local served = not released_until and holders.find(id)
+    if served and served.limit == 1 and served.token == holders.last_token and is_overtaken(e) then
+      holders.keep_token(e.token)
     elseif is_overtaken(e) then
       return false
     end
     if served then
-      remove_holder(served)
+      holders.remove(served)
       -- Keep the key reserved for the client too: if this request was delayed, it is already using the withdrawn grant.
       await(id, served.ends)
     end
@@ -229,7 +229,7 @@ do
 
   -- The latest time that the clock is known to have shown. A lease that ended by then stays ended if it is set back.
   local function latest_time()
-    local newest = nth(BY_AGE, count)
+    local newest = holders.nth(holders.BY_AGE, holders.count)
     return math.max(now, newest and newest.since or 0)
   end
 
@@ -262,7 +262,7 @@ do
       return true
     end
     -- A lease that may have run out is not put back: its holder may be paused, and must not resume beside a later one.
-    local held = find(e.id)
+    local held = holders.find(e.id)
     local may_be_behind = has_forgotten or server.began() == 0 or server.began() > witness.seen_at
     if is_running then
       replace_lost_hash()
@@ -271,7 +271,7 @@ do
       held.ends = e.ends
       held.ttl = e.ttl
       held.process = e.process
-      put_holder(held)
+      holders.put(held)
     elseif is_running and make_room(e, false, may_be_behind) then
       put_back(e)
       -- Wake the restored holder, whose own check would not notice the loss.
@@ -282,7 +282,7 @@ do
     end
     -- A restored claim without a process, as after `rlock acquire`, never reclaims. Wait for it only for a grace, in
     -- which others may displace it.
-    if is_running and not e.process and find(e.id) then
+    if is_running and not e.process and holders.find(e.id) then
       ends = math.min(ends, end_of_grace())
     end
     await(e.id, ends)
@@ -294,7 +294,7 @@ do
   end
 
   local function note_token_creation(is_waiting)
-    if lacked_token and last_token < now_us and redis.call('GET', TOKEN) then
+    if lacked_token and holders.last_token < now_us and redis.call('GET', TOKEN) then
       redis.call('SET', CREATED, int(now), 'PX', TOMBSTONE)
     elseif is_waiting and token_created_at() > now then
       -- Delete a creation time in the future (the clock was set back), which would look like a new data loss.
@@ -302,14 +302,14 @@ do
     end
   end
 
-  local function restore_from_waiter(holders)
-    local oldest = holders[1]
-    local has_gone_back = last_token < oldest.token and last_token > 0
-    local has_forgotten = last_token < oldest.token or not redis.call('GET', TOKEN)
+  local function restore_from_waiter(seen)
+    local oldest = seen[1]
+    local has_gone_back = holders.last_token < oldest.token and holders.last_token > 0
+    local has_forgotten = holders.last_token < oldest.token or not redis.call('GET', TOKEN)
       or now - witness.seen_at < TOMBSTONE and token_created_at() > witness.seen_at
     -- Restore the last token, or the oldest holder's expiry would later look like a data loss.
-    if last_token < oldest.token and find(oldest.id) then
-      keep_token(oldest.token)
+    if holders.last_token < oldest.token and holders.find(oldest.id) then
+      holders.keep_token(oldest.token)
     end
     -- Ignore what the waiter saw if the eviction-proof copies of the claims are older and nothing was rolled back:
     -- those copies already restore evicted holders.
@@ -319,13 +319,13 @@ do
     -- A waiter's missing queue place shows data loss only while a grant to it would still be stored. Later, it may just
     -- have missed its grant.
     local is_loss = now - witness.seen_at < math.min(ttl, WINDOW)
-      and not (own_tombstone or find(id) or redis.call('ZSCORE', QUEUE, id))
+      and not (own_tombstone or holders.find(id) or redis.call('ZSCORE', QUEUE, id))
     local longest = 0
-    for _, e in ipairs(holders) do
+    for _, e in ipairs(seen) do
       is_loss = restore_seen(e, has_forgotten) or is_loss
       longest = math.max(longest, e.ttl)
     end
-    if is_loss and witness.count > #holders and witness.kind ~= 'recovering' and not was_cleared() then
+    if is_loss and witness.count > #seen and witness.kind ~= 'recovering' and not was_cleared() then
       -- Block the key for a whole grace, and also until as many claims as the waiter counted hold or have ended.
       -- Unrelated tombstones could satisfy that count alone too soon.
       await('hash', end_of_grace())
@@ -344,30 +344,31 @@ do
     if pins.exist() and (kind == 'none' or has_lost_hash()) then
       restore_pinned()
     end
-    local holders = {}
+    local seen = {}
     -- Fast path: restore nothing if the key holds exactly the entry that its holder remembers.
     local is_intact = witness.kind == 'own' and sole and sole.text == witness.entries[1]
     for at = 1, is_intact and 0 or #witness.entries do
-      holders[#holders + 1] = parse(witness.entries[at])
+      seen[#seen + 1] = parse(witness.entries[at])
     end
-    if holders[1] and witness.kind ~= 'own' then
-      restore_from_waiter(holders)
-    elseif holders[1] and own_tombstone ~= 'dropped' then
-      restore_own(holders[1])
+    if seen[1] and witness.kind ~= 'own' then
+      restore_from_waiter(seen)
+    elseif seen[1] and own_tombstone ~= 'dropped' then
+      restore_own(seen[1])
     end
     -- Only a renewal, or a request that reports its own lease, counts as a reclaim. Any other acquire request just
     -- takes up a grant, and the remaining requests may be an operator's.
     local is_holder = witness.kind == 'own' or name == 'renew'
-    if awaited_left() > 0 and (is_holder or name == 'ask') and redis.call('ZSCORE', AWAITED, id) and find(id) then
+    local is_awaited = awaited_left() > 0 and (is_holder or name == 'ask') and redis.call('ZSCORE', AWAITED, id)
+    if is_awaited and holders.find(id) then
       redis.call('ZREM', AWAITED, id)
-      local held = find(id)
+      local held = holders.find(id)
       if is_holder then
         recovery.reclaimed(held)
       elseif held.limit == 1 then
         -- Issue a new token: the command has not started, and a later token may have been used meanwhile.
-        keep_token(math.max(last_token + 1, now_us))
-        held.token = last_token
-        put_holder(held)
+        holders.keep_token(math.max(holders.last_token + 1, now_us))
+        held.token = holders.last_token
+        holders.put(held)
       end
     end
   end
@@ -378,12 +379,13 @@ do
       return 0
     end
     local is_refused = status == 'waiting' or status == 'busy'
-    if name == 'ask' and is_refused and fits(request.limit) then
+    if name == 'ask' and is_refused and holders.fits(request.limit) then
       return server.grace_left()
     end
-    local may_be_restored = name == 'renew' and status == 'gone' and not own_tombstone and not find(id)
+    local may_be_restored = name == 'renew' and status == 'gone' and not own_tombstone and not holders.find(id)
       and options.may_take_back(options.of(new_entry().tail).slot)
-    if may_be_restored and (request.token or last_token) >= last_token and fits(request.limit) then
+    local lacks_last_token = request.token and request.token < holders.last_token
+    if may_be_restored and not lacks_last_token and holders.fits(request.limit) then
       return math.max(server.grace_left(), recovery.blocked_left())
     end
     return 0
@@ -396,7 +398,7 @@ do
     end
     note_token_creation(reply[1] == 'waiting')
     local has_pins = pins.exist()
-    if has_pins and count == 0 and redis.call('ZCARD', QUEUE) == 0 then
+    if has_pins and holders.count == 0 and redis.call('ZCARD', QUEUE) == 0 then
       pins.delete_if_empty()
     end
     local left = awaited_left()

@@ -59,10 +59,10 @@ end
 -- Removes other claims' brief reservations to make room for the claim that won the quorum's vote, which would otherwise
 -- hold only a bare majority of the servers.
 local function evict_votes(limit)
-  for at = may_hold(limit) and 0 or count, 1, -1 do
-    local e = nth(BY_END, at)
+  for at = may_hold(limit) and 0 or holders.count, 1, -1 do
+    local e = holders.nth(holders.BY_END, at)
     if e and is_vote(e) then
-      remove_holder(e)
+      holders.remove(e)
     end
   end
 end
@@ -88,8 +88,8 @@ function of_try.ask(held)
   e.process = false
   e.ttl = 0
   e.ends = now + ttl
-  put_holder(e)
-  return { 'granted', now, int(e.limit == 1 and math.max(last_token + 1, now_us) or last_token), ttl }
+  holders.put(e)
+  return { 'granted', now, int(e.limit == 1 and math.max(holders.last_token + 1, now_us) or holders.last_token), ttl }
 end
 
 -- Stores the token and full lease of a claim that a majority of the quorum has voted for. Exclusion and token order
@@ -97,7 +97,7 @@ end
 function of_try.renew(held)
   local e = held or new_entry()
   local given = request.token
-  local is_overtaken = e.limit == 1 and given < (held and last_token or last_token + 1)
+  local is_overtaken = e.limit == 1 and given < (held and holders.last_token or holders.last_token + 1)
   if own_tombstone or step > 2 * try or is_overtaken then
     return { 'gone', now }
   end
@@ -108,8 +108,8 @@ function of_try.renew(held)
   e.token = math.max(e.token, given)
   e.ends = math.max(e.ends, now + ttl)
   e.ttl = math.max(e.ttl, ttl)
-  keep_token(math.max(last_token, given))
-  put_holder(e)
+  holders.keep_token(math.max(holders.last_token, given))
+  holders.put(e)
   if not held then
     log.event(now, 'acquired', e, 'waited_ms', request.ballot.waited)
   end
@@ -125,7 +125,7 @@ function of_try.drop(held)
   if step <= 2 * try and (step > 0 or not held) and not own_tombstone then
     redis.call('SET', STEP, int(2 * try + 1), 'PX', TOMBSTONE)
     if held then
-      remove_holder(held)
+      holders.remove(held)
       log.forget(id)
     end
   end
@@ -133,9 +133,9 @@ function of_try.drop(held)
 end
 
 return apply(request.operation, function()
-  local held = find(id)
+  local held = holders.find(id)
   if held and is_vote(held) then
-    remove_holder(held)
+    holders.remove(held)
     held = nil
   end
   if try > 0 then
