@@ -22,7 +22,7 @@ use crate::file::{open_regular, read_within};
 
 pub(crate) use tree::family::{Family, Process};
 pub use tree::freeze::{BlockReason, FreezeStatus, Freezer, PauseBlocker};
-pub(crate) use tree::script::{Origin, Script};
+pub(crate) use tree::script::{Script, ScriptOrigin};
 pub(crate) use tree::services::StoppedServices;
 pub(crate) use tree::survey::remote_client;
 pub(crate) use tree::{HIDDEN, signal};

@@ -87,7 +87,7 @@ pub(crate) struct Duties {
 }
 
 /// A callback that releases the claims after rlock has died. Its argument is the command's start time, if it started.
-pub(crate) type Release<'a> = &'a dyn Fn(Option<BootInstant>);
+pub(crate) type ReleaseCallback<'a> = &'a dyn Fn(Option<BootInstant>);
 
 /// How the command's environment differs from rlock's.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -187,7 +187,7 @@ impl Keeper {
     }
 
     /// Like [`Keeper::fork`], but if rlock dies, the keeper calls `release` once all of the command's work is over.
-    pub(crate) fn fork_with(spec: Spec, duties: Duties, release: Release<'_>) -> Result<Self, Error> {
+    pub(crate) fn fork_with(spec: Spec, duties: Duties, release: ReleaseCallback<'_>) -> Result<Self, Error> {
         check_proc()?;
         sys::reaper::become_subreaper().map_err(cannot_start)?;
         let (ours, theirs) = sys::socket::message_pair().map_err(cannot_start)?;

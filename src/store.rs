@@ -39,8 +39,8 @@ use std::time::Duration;
 #[doc(hidden)]
 pub use self::access::Access;
 pub(crate) use self::backend::{
-    Backend, Batches, Found, Intent, Liveness, Locking, OpRequest, OtherKey, Outcome, Pace, PastClaim, Query, Records,
-    Recovers, Repairs, Scope, Visit, Voter,
+    Backend, Batches, Found, Intent, Liveness, Locking, OpRequest, OtherKey, Outcome, Pace, PastClaim, Records,
+    Recovers, Repairs, Scope, SearchQuery, Visit, Voter,
 };
 use self::capabilities::MissingFeature;
 #[doc(hidden)]
@@ -50,7 +50,7 @@ pub use self::error::{StoreError, StoreResult};
 pub(crate) use self::features::{Features, LogKind};
 #[doc(hidden)]
 pub use self::own_client::ClientSettings;
-pub(crate) use self::shared_keys::{RelatedKey, Relation, SharesKeys, Unsearched};
+pub(crate) use self::shared_keys::{KeyRelation, RelatedKey, SharesKeys, Unsearched};
 pub(crate) use self::status::{Certainty, Inspection, Obstacle};
 pub use self::status::{ClaimOutcome, Foreign, KeyStatus};
 pub(crate) use self::url::BackendUrl;

@@ -11,7 +11,7 @@ use std::os::fd::AsFd;
 
 use nix::unistd::Pid;
 
-use crate::sys::byte_locks::{self, Found};
+use crate::sys::byte_locks::{self, FoundLock};
 use crate::sys::descriptors::{Depth, Descriptor};
 use crate::sys::proc::{self, Stat};
 
@@ -112,11 +112,11 @@ impl Mark {
         match find() {
             // A file lock on a wider range hides `hold`'s one-byte lock, so look for that in /proc meanwhile. The wider
             // lock is usually the brief one of `await_removal`.
-            Found::Unknown => {
-                let mut pids = proc::all_pids().take_while(|_| find() == Found::Unknown);
-                pids.any(|pid| self.is_in(pid, Depth::All)) || matches!(find(), Found::Byte(_))
+            FoundLock::Unknown => {
+                let mut pids = proc::all_pids().take_while(|_| find() == FoundLock::Unknown);
+                pids.any(|pid| self.is_in(pid, Depth::All)) || matches!(find(), FoundLock::Byte(_))
             }
-            found => found != Found::Nothing,
+            found => found != FoundLock::Nothing,
         }
     }
 
@@ -142,15 +142,15 @@ impl Mark {
     /// runs that have adopted it.
     pub(crate) fn is_awaited(self, descriptor: impl AsFd) -> bool {
         let offset = self.0 + LEFT_TO_READERS;
-        self.is_served(&descriptor) && byte_locks::find(descriptor, offset..=offset) != Found::Byte(offset)
+        self.is_served(&descriptor) && byte_locks::find(descriptor, offset..=offset) != FoundLock::Byte(offset)
     }
 
     /// Whether the `hold` that set this byte lock still has a background process that works for the script.
     /// `descriptor` may be any descriptor of the locked file except that process's own.
     pub(crate) fn is_served(self, descriptor: impl AsFd) -> bool {
         match byte_locks::find(descriptor, self.0 + SERVED..=self.0 + SERVED) {
-            Found::Unknown => proc::all_pids().any(|pid| Self::served_by(pid) == Some(self)),
-            found => found != Found::Nothing,
+            FoundLock::Unknown => proc::all_pids().any(|pid| Self::served_by(pid) == Some(self)),
+            found => found != FoundLock::Nothing,
         }
     }
 }

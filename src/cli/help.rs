@@ -58,7 +58,7 @@ const STORE: &[&str] = &[
 const WRITING: &[&str] = &["recovery_grace", "log_entries", "log_max_age"];
 
 /// A heading, or `None` for clap's "Options", and the ids of the options below it.
-type Section = (Option<&'static str>, &'static [&'static str]);
+type HelpSection = (Option<&'static str>, &'static [&'static str]);
 
 /// The IDs of the options that `-h` shows for `run`, `hold` and `acquire`, besides `--url`.
 const EVERYDAY: &[&str] = &[
@@ -82,7 +82,7 @@ const EVERYDAY: &[&str] = &[
 ];
 
 /// The help sections of `run`, `hold` and `acquire`, most used first.
-const LOCKING_SECTIONS: &[Section] = &[
+const LOCKING_SECTIONS: &[HelpSection] = &[
     (None, EVERYDAY),
     (Some("Lock options"), &["exclusive", "once_name", "label", "no_reenter", "unset"]),
     (Some("Once options"), &["attempts", "again"]),
@@ -103,7 +103,7 @@ const LOCKING_SECTIONS: &[Section] = &[
 ];
 
 /// The help sections of all subcommands but `run`, `hold` and `acquire`. A subcommand's own options come first.
-const OTHER_SECTIONS: &[Section] =
+const OTHER_SECTIONS: &[HelpSection] =
     &[(None, &["json", "quiet", "verbose", "trace"]), (Some("Store options"), STORE), (Some("Store options"), WRITING)];
 
 /// Lays out the help of rlock itself, since clap has only one heading for subcommands.
@@ -188,7 +188,7 @@ fn affects(id: &str, subcommand: &str) -> bool {
 
 /// Puts the options under the headings of `sections`, in that order. This works because `mut_arg` moves an option to
 /// the end, and clap orders headings by their first option.
-fn in_sections(mut subcommand: Command, sections: &[Section]) -> Command {
+fn in_sections(mut subcommand: Command, sections: &[HelpSection]) -> Command {
     let mut order = subcommand.get_arguments().count();
     for &(heading, ids) in sections {
         for &id in ids {

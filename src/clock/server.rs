@@ -6,13 +6,13 @@ use super::{BootInstant, ms, wall_ms};
 
 /// Lower and upper bounds on the server's time at the local instant `at`.
 #[derive(Clone, Copy)]
-struct Reading {
+struct ClockReading {
     at: BootInstant,
     earliest_ms: u64,
     latest_ms: u64,
 }
 
-impl Reading {
+impl ClockReading {
     fn range_at(self, now: BootInstant) -> (u64, u64) {
         let elapsed_ms = ms(now.since(self.at));
         (self.earliest_ms.saturating_add(elapsed_ms), self.latest_ms.saturating_add(elapsed_ms))
@@ -20,12 +20,12 @@ impl Reading {
 }
 
 #[derive(Clone, Copy, Default)]
-pub(crate) struct ServerClock(Option<Reading>);
+pub(crate) struct ServerClock(Option<ClockReading>);
 
 impl ServerClock {
     /// Notes the time `server_ms` from a reply that arrived at `now`. That time may be behind by up to `lag`.
     pub(crate) fn note(&mut self, server_ms: u64, lag: Duration, now: BootInstant) {
-        let new = Reading { at: now, earliest_ms: server_ms, latest_ms: server_ms.saturating_add(ms(lag) + 1) };
+        let new = ClockReading { at: now, earliest_ms: server_ms, latest_ms: server_ms.saturating_add(ms(lag) + 1) };
         // Keep the old estimate of the server's time if this reply agrees, so that rounding never makes it go back.
         let agrees = |(earliest_ms, latest_ms)| earliest_ms <= new.latest_ms && new.earliest_ms <= latest_ms;
         if !self.0.is_some_and(|old| agrees(old.range_at(now))) {

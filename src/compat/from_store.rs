@@ -14,8 +14,8 @@ use crate::store::doctor::{DoctorReport, DoctorRequest};
 use crate::store::transfer::{Transfers, Work};
 use crate::store::{
     Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, Found, Inspection, Liveness, Locking, LogKind,
-    Obstacle, OpRequest, Outcome, PastClaim, Query, Records, Recovers, Repairs, Scope, StoreError, StoreResult, Visit,
-    Voter,
+    Obstacle, OpRequest, Outcome, PastClaim, Records, Recovers, Repairs, Scope, SearchQuery, StoreError, StoreResult,
+    Visit, Voter,
 };
 
 pub(crate) struct FromStore(pub(crate) Box<dyn Store>);
@@ -122,7 +122,7 @@ fn no_transfers() -> StoreError {
 }
 
 impl Backend for FromStore {
-    fn search(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()> {
+    fn search(&mut self, query: SearchQuery<'_>, visit: Visit<'_>) -> StoreResult<()> {
         let search = match query.scope {
             Scope::InUse | Scope::InUseOrBlocked | Scope::InUseOrOther => Store::search,
             Scope::Logged | Scope::Recorded => Store::search_logs,

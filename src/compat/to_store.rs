@@ -12,7 +12,7 @@ use crate::once::OnceRecord;
 use crate::store::doctor::{DoctorReport, DoctorRequest};
 use crate::store::{
     Backend, Ballot, Capabilities, ClaimOutcome, ConnectionState, Foreign, Found, Intent, KeyStatus, LogKind,
-    OpRequest, OptionSupport, Outcome, PastClaim, Query, Recovery, Requirement, Scope, StoreError, StoreResult,
+    OpRequest, OptionSupport, Outcome, PastClaim, Recovery, Requirement, Scope, SearchQuery, StoreError, StoreResult,
 };
 
 /// A backend wrapped as a [`Store`]. Caches the parts of the last [`Outcome`], which the caller fetches one by one.
@@ -39,7 +39,7 @@ impl ToStore {
         outcome.result
     }
 
-    fn search_in(&mut self, query: Query<'_>, on_event: &mut dyn FnMut(SearchEvent) -> bool) -> StoreResult<()> {
+    fn search_in(&mut self, query: SearchQuery<'_>, on_event: &mut dyn FnMut(SearchEvent) -> bool) -> StoreResult<()> {
         let mut result = Ok(());
         self.backend.search(query, &mut |found| match found {
             Found::Damaged(_, why) => {
@@ -107,7 +107,7 @@ impl Store for ToStore {
         request_timeout: Duration,
         on_event: &mut dyn FnMut(SearchEvent) -> bool,
     ) -> StoreResult<()> {
-        self.search_in(Query { scope: Scope::InUse, pattern, request_timeout }, on_event)
+        self.search_in(SearchQuery { scope: Scope::InUse, pattern, request_timeout }, on_event)
     }
 
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
@@ -163,7 +163,7 @@ impl Store for ToStore {
         request_timeout: Duration,
         on_event: &mut dyn FnMut(SearchEvent) -> bool,
     ) -> StoreResult<()> {
-        self.search_in(Query { scope: Scope::Logged, pattern, request_timeout }, on_event)
+        self.search_in(SearchQuery { scope: Scope::Logged, pattern, request_timeout }, on_event)
     }
 
     fn search_known(
@@ -172,7 +172,7 @@ impl Store for ToStore {
         request_timeout: Duration,
         on_event: &mut dyn FnMut(SearchEvent) -> bool,
     ) -> StoreResult<()> {
-        self.search_in(Query { scope: Scope::Either, pattern, request_timeout }, on_event)
+        self.search_in(SearchQuery { scope: Scope::Either, pattern, request_timeout }, on_event)
     }
 
     fn retrace(

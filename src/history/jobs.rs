@@ -43,8 +43,8 @@ impl Jobs {
         }
         let Some(run) = Run::of(entry) else { return Vec::new() };
         let (own, by_hand) = match self.apply(self.relation(&run), &run) {
-            Place::Own(handle) => (Some(handle), Vec::new()),
-            Place::ByHand(handles) => (None, handles),
+            Placement::Own(handle) => (Some(handle), Vec::new()),
+            Placement::ByHand(handles) => (None, handles),
         };
         let mut lines = Vec::new();
         let marked = entry.marked();
@@ -69,13 +69,13 @@ impl Jobs {
     }
 
     /// Changes the map as the `relation` of `run` demands, and returns the jobs that the run counts for.
-    fn apply(&mut self, relation: Relation, run: &Run<'_>) -> Place {
+    fn apply(&mut self, relation: Relation, run: &Run<'_>) -> Placement {
         let job = match relation {
-            Relation::Known(handle) => return Place::Own(handle),
-            Relation::Manual(handles) => return Place::ByHand(handles),
+            Relation::Known(handle) => return Placement::Own(handle),
+            Relation::Manual(handles) => return Placement::ByHand(handles),
             Relation::Behind(handle) => {
                 self.0.entry(handle.clone()).and_modify(|job| job.note_host_behind(run));
-                return Place::ByHand(vec![handle]);
+                return Placement::ByHand(vec![handle]);
             }
             Relation::Edited(handle) => self.take_over(&handle, run),
             Relation::Returned { retired, successor, predecessor } => {
@@ -90,7 +90,7 @@ impl Jobs {
                 Job::default()
             }
         };
-        Place::Own(self.insert(run.line.name(), job))
+        Placement::Own(self.insert(run.line.name(), job))
     }
 
     /// Removes the job with this `handle`, and returns it changed to the run's name and schedule.
@@ -154,7 +154,7 @@ impl Jobs {
 }
 
 /// The jobs that a run counts for, by their handles.
-enum Place {
+enum Placement {
     /// The job with the run's own name and schedule.
     Own(String),
     ByHand(Vec<String>),

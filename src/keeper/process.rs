@@ -18,8 +18,8 @@ use nix::unistd::{Pid, getpid, getppid};
 use self::announcer::Announcer;
 use super::pause::PauseDriver;
 use super::{
-    Deadlines, Duties, Environment, Incoming, Instruction, KeeperEvent, PauseStep, Release, SharedState, Spec, receive,
-    send,
+    Deadlines, Duties, Environment, Incoming, Instruction, KeeperEvent, PauseStep, ReleaseCallback, SharedState, Spec,
+    receive, send,
 };
 use crate::child::{ChildStatus, Script, Survivor, Tree};
 use crate::clock::{BootInstant, poll_timeout};
@@ -45,7 +45,7 @@ pub(super) fn run(
     socket: OwnedFd,
     liveness_pipe: OwnedFd,
     shared: SharedState,
-    release: Release<'_>,
+    release: ReleaseCallback<'_>,
 ) -> ! {
     let tree = Tree::below(getpid()).or_script(duties.script.as_ref());
     let outcome =
@@ -166,7 +166,7 @@ impl KeeperProcess {
         })
     }
 
-    fn event_loop(mut self, release: Release<'_>) -> ! {
+    fn event_loop(mut self, release: ReleaseCallback<'_>) -> ! {
         loop {
             // Read messages first: rlock may be done, or may have moved the deadlines.
             self.read_instructions();
@@ -195,7 +195,7 @@ impl KeeperProcess {
 
     /// Releases the claims of a dead rlock and exits, once the command's process tree is empty. If remote work may
     /// still be running, the lease is left to expire instead.
-    fn exit_after(&mut self, release: Release<'_>) -> ! {
+    fn exit_after(&mut self, release: ReleaseCallback<'_>) -> ! {
         self.announcer.close();
         if !self.may_work_elsewhere && !self.shared.lease_left().is_zero() {
             sys::restore_priority();

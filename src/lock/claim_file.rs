@@ -347,9 +347,9 @@ impl AsRawFd for ClaimFile {
 }
 
 /// The claim files that both folders had at one time. A crowded /tmp is slow to list, so one listing serves many keys.
-pub(crate) struct Listing(Vec<(ClaimId, PathBuf)>);
+pub(crate) struct ClaimFileListing(Vec<(ClaimId, PathBuf)>);
 
-impl Listing {
+impl ClaimFileListing {
     pub(crate) fn take() -> Self {
         Self(FOLDERS.into_iter().flat_map(list_in).map(|(id, entry)| (id, entry.path())).collect())
     }

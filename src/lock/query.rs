@@ -5,13 +5,13 @@ use crate::clock::BootInstant;
 use crate::history::History;
 use crate::key::Key;
 use crate::once::JobRecord;
-use crate::once::attempt::{Presence, Request};
+use crate::once::attempt::{OnceRequest, Presence};
 use crate::store::{Backend, StoreError, StoreResult};
 
 #[derive(Clone, Debug)]
 #[expect(clippy::large_enum_variant, reason = "a run has one at a time")]
 pub(crate) enum Query {
-    Once(Request),
+    Once(OnceRequest),
     /// Tells the store that the `--supersede` build in this claim metadata is about to start.
     Announce(String),
     /// Reads this many of the newest entries of the key's log.
@@ -34,19 +34,19 @@ impl Answer {
     pub(crate) fn fetch(
         store: &mut dyn Backend,
         key: &Key,
-        request: &Request,
+        request: &OnceRequest,
         deadline: BootInstant,
     ) -> StoreResult<Self> {
         Ok(match request {
-            Request::Read(id) => Self::Record(store.read_once(key, id, deadline)?),
-            Request::Offer(record) => Self::Record(Some(store.offer_once(key, record, deadline)?)),
-            Request::List => Self::Records(match store.list_once(key, deadline) {
+            OnceRequest::Read(id) => Self::Record(store.read_once(key, id, deadline)?),
+            OnceRequest::Offer(record) => Self::Record(Some(store.offer_once(key, record, deadline)?)),
+            OnceRequest::List => Self::Records(match store.list_once(key, deadline) {
                 // Treat a denied listing of `--once` records as empty: older versions ran the job without this
                 // permission.
                 Err(StoreError::Refused(_) | StoreError::Config(_)) => Vec::new(),
                 records => records?,
             }),
-            Request::Probe(record) => {
+            OnceRequest::Probe(record) => {
                 let claim = record.adopted().unwrap_or(record.claim);
                 Self::Presence(match store.inspect(key, deadline) {
                     Ok(status) if status.holders.iter().any(|held| held.id == claim && held.process) => {

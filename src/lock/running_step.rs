@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::claim_file::{ClaimFile, Listing};
+use super::claim_file::{ClaimFile, ClaimFileListing};
 use crate::claim::{ClaimId, Op};
 use crate::clock::{BootInstant, ms};
 use crate::history::LogEntry;
@@ -51,7 +51,7 @@ pub(crate) fn log(store: &mut dyn Backend, key: &Key, own_id: ClaimId, own_file:
 }
 
 /// Logs the killed steps of the claim `adopted`. List the `files` once that claim has no adopters.
-pub(crate) fn log_killed(store: &mut dyn Backend, key: &Key, adopted: ClaimId, files: &Listing) {
+pub(crate) fn log_killed(store: &mut dyn Backend, key: &Key, adopted: ClaimId, files: &ClaimFileListing) {
     for (own_id, own_file) in files.written() {
         if RunningStep::read(&own_file).is_some_and(|running| running.entry.id == Some(adopted)) {
             log(store, key, own_id, &own_file);

@@ -4,17 +4,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::clock::{BootInstant, us};
 
-pub(super) static LOOK_UP: Step = Step::named("look-up");
-pub(super) static SOCKET: Step = Step::named("connection");
-pub(super) static TLS: Step = Step::named("TLS");
+pub(super) static LOOK_UP: ConnectStep = ConnectStep::named("look-up");
+pub(super) static SOCKET: ConnectStep = ConnectStep::named("connection");
+pub(super) static TLS: ConnectStep = ConnectStep::named("TLS");
 
-pub(super) struct Step {
+pub(super) struct ConnectStep {
     name: &'static str,
     /// 0 until the step has succeeded.
     longest_us: AtomicU64,
 }
 
-impl Step {
+impl ConnectStep {
     const fn named(name: &'static str) -> Self {
         Self { name, longest_us: AtomicU64::new(0) }
     }

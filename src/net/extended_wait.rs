@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use nix::poll::PollFlags;
 
-pub(crate) use self::scout::{Probe, Report, Scout, overdue_peer};
+pub(crate) use self::scout::{Probe, ReasonCallback, Scout, overdue_peer};
 use super::cancel::Cancel;
 use super::poll::{self, Woken};
 use crate::clock::BootInstant;
@@ -48,7 +48,7 @@ pub(crate) struct ExtendedWait {
     name: String,
     limits: WaitLimits,
     scout: Scout,
-    report: Report,
+    report: ReasonCallback,
     deadlines: Cell<StepDeadlines>,
     is_over: Cell<bool>,
     /// Whether a reply has arrived after its deadline.
@@ -85,7 +85,7 @@ fn own() -> Option<Rc<ExtendedWait>> {
 }
 
 impl ExtendedWait {
-    pub(crate) fn new(name: String, limits: WaitLimits, scout: Scout, report: Report) -> Self {
+    pub(crate) fn new(name: String, limits: WaitLimits, scout: Scout, report: ReasonCallback) -> Self {
         let deadlines = Cell::new((limits.until, limits.until));
         Self {
             name,

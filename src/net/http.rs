@@ -52,7 +52,7 @@ pub fn authority(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-struct Origin {
+struct HttpOrigin {
     host: String,
     authority: String,
     dialer: Dialer,
@@ -62,7 +62,7 @@ struct Origin {
 /// was sent.
 pub struct HttpClient {
     /// The cluster's members, with the member in use first.
-    members: Vec<Origin>,
+    members: Vec<HttpOrigin>,
     tls: Option<TlsClient>,
     idle: Option<Stream>,
     round_trip: Option<Duration>,
@@ -74,7 +74,7 @@ impl HttpClient {
     /// A client for at least one host and port. It connects at its first request.
     pub fn new(members: &[(String, u16)], tls: Option<TlsFiles>, cancel: &Cancel) -> Self {
         let tls = tls.map(|files| TlsClient::new(files, TlsChecks::default(), cancel));
-        let origin = |(host, port): &(String, u16)| Origin {
+        let origin = |(host, port): &(String, u16)| HttpOrigin {
             host: host.clone(),
             authority: authority(host, *port),
             dialer: Dialer::new(Endpoint::Tcp { host: host.clone(), port: *port }, cancel.clone()),
@@ -91,7 +91,7 @@ impl HttpClient {
     /// A client for the server on a unix socket.
     pub(crate) fn on_socket(path: &Path, cancel: &Cancel) -> Self {
         let dialer = Dialer::new(Endpoint::Unix(path.into()), cancel.clone());
-        let origin = Origin { host: "localhost".into(), authority: "localhost".into(), dialer };
+        let origin = HttpOrigin { host: "localhost".into(), authority: "localhost".into(), dialer };
         Self { members: vec![origin], tls: None, idle: None, round_trip: None, clock: ServerClock::default() }
     }
 
@@ -179,7 +179,7 @@ impl HttpClient {
     }
 
     fn dial(&mut self, deadline: BootInstant) -> io::Result<Stream> {
-        let Origin { host, dialer, .. } = &mut self.members[0];
+        let HttpOrigin { host, dialer, .. } = &mut self.members[0];
         let session = self.tls.as_mut().map(|tls| tls.session(host, deadline)).transpose()?;
         let mut stream = dialer.dial(deadline)?;
         if let Some(session) = session {

@@ -69,7 +69,7 @@ pub(crate) enum Presence {
 
 /// A read or write that an attempt needs on one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Request {
+pub(crate) enum OnceRequest {
     Read(String),
     Offer(JobRecord),
     /// List all records of the key.
@@ -78,7 +78,7 @@ pub(crate) enum Request {
     Probe(JobRecord),
 }
 
-impl Request {
+impl OnceRequest {
     pub(crate) fn is_about_warning(&self) -> bool {
         match self {
             Self::Read(id) => is_warning_record(id),
@@ -91,7 +91,7 @@ impl Request {
 /// The next step of an attempt. Each `usize` is the index of a key.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    Ask(usize, Request),
+    Ask(usize, OnceRequest),
     /// Request the lock or, under the lock, start the command.
     Proceed,
     /// Wait for the result of this record's attempt, which is still running.
@@ -174,7 +174,7 @@ impl Attempt {
             && (supersedes || refusal.is_some())
         {
             match self.others.get(&record.claim) {
-                None => return Step::Ask(index, Request::Probe(record.clone())),
+                None => return Step::Ask(index, OnceRequest::Probe(record.clone())),
                 Some(Presence::Over) => {}
                 Some(Presence::Unknown) if refusal.is_none() => {}
                 Some(_) => return Step::Await(index, record.clone()),
@@ -195,7 +195,7 @@ impl Attempt {
                 self.record_on(key).is_some_and(|record| record.claim == key.claim || record.done && !self.once.again)
             };
             match self.keys.iter().position(|key| !is_settled(key)) {
-                Some(index) => Step::Ask(index, Request::Offer(self.start(&self.keys[index]))),
+                Some(index) => Step::Ask(index, OnceRequest::Offer(self.start(&self.keys[index]))),
                 None => Step::Proceed,
             }
         });
@@ -219,7 +219,7 @@ impl Attempt {
                 Some(Some(common)) if self.is_own(common) == Some(true) => return None,
                 Some(_) => self.separate_id(&self.note),
             };
-            (!key.answers.contains_key(&id)).then_some(Step::Ask(index, Request::Read(id)))
+            (!key.answers.contains_key(&id)).then_some(Step::Ask(index, OnceRequest::Read(id)))
         })
     }
 
@@ -258,7 +258,7 @@ impl Attempt {
             let records = own.into_iter().chain(key.record(&self.once.id).filter(|_| !is_done));
             for record in records.filter(|record| !record.done && record.claim != key.claim) {
                 match self.others.get(&record.claim) {
-                    None => return Some(Step::Ask(index, Request::Probe(record.clone()))),
+                    None => return Some(Step::Ask(index, OnceRequest::Probe(record.clone()))),
                     Some(Presence::Enclosing) => return Some(Step::Proceed),
                     Some(Presence::Running) => return Some(Step::Await(index, record.clone())),
                     Some(Presence::Over | Presence::Unknown) => {}

@@ -1,6 +1,6 @@
 //! Says which keys go and stay with another program's lock, and where a search has not looked.
 
-use crate::store::{RelatedKey, Relation, Unsearched};
+use crate::store::{KeyRelation, RelatedKey, Unsearched};
 use crate::suggestion;
 use crate::text::{escape, short};
 
@@ -9,7 +9,7 @@ pub(crate) const CAUTION: &str = "this may be data, and not a lock";
 
 /// Names what is removed from these keys, as in "`a` and the lock's entry in `b`". Returns `None` if there are no keys.
 pub(crate) fn removed(keys: &[RelatedKey]) -> Option<String> {
-    let part = |key: &RelatedKey| if key.relation == Relation::Index { "the lock's entry in " } else { "" };
+    let part = |key: &RelatedKey| if key.relation == KeyRelation::Index { "the lock's entry in " } else { "" };
     listed(keys.iter().map(|key| format!("{}`{}`", part(key), escape(&key.name))))
 }
 
@@ -18,10 +18,10 @@ pub(crate) fn removed(keys: &[RelatedKey]) -> Option<String> {
 pub(crate) fn left(keys: &[RelatedKey], is_only_removal: bool) -> impl Iterator<Item = String> {
     let with_time = |key: &RelatedKey| {
         let time = key.left.map_or("no expiry".into(), |left| format!("{} left", short(left)));
-        let part = if key.relation == Relation::Index { "the lock's entry in " } else { "" };
+        let part = if key.relation == KeyRelation::Index { "the lock's entry in " } else { "" };
         format!("{part}`{}` ({time})", escape(&key.name))
     };
-    let of = |is_own| listed(keys.iter().filter(|key| (key.relation == Relation::Own) == is_own).map(with_time));
+    let of = |is_own| listed(keys.iter().filter(|key| (key.relation == KeyRelation::Own) == is_own).map(with_time));
     let advice = if is_only_removal {
         "; if the application reads every key under that prefix, delete them, and next time give --log-entries 0"
     } else {
@@ -33,7 +33,7 @@ pub(crate) fn left(keys: &[RelatedKey], is_only_removal: bool) -> impl Iterator<
 
 /// Returns the advice for a queue among `keys` that never expires. `removal` gives the command that deletes a key.
 pub(crate) fn stuck_queue(keys: &[RelatedKey], removal: impl Fn(&str) -> Option<String>) -> Option<String> {
-    let queue = keys.iter().find(|key| key.relation == Relation::Queue && key.left.is_none())?;
+    let queue = keys.iter().find(|key| key.relation == KeyRelation::Queue && key.left.is_none())?;
     Some(format!(
         "a dead job's ID in `{}` can keep new jobs out; if they are still refused, run: {}",
         escape(&queue.name),

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 
-use self::line_writer::{Job, LineWriter, has_terminal};
+use self::line_writer::{LineWriter, WriterMessage, has_terminal};
 use super::notice::{Level, Notice};
 use super::terminal::{StderrModes, Terminal, is_foreground};
 use crate::settings::Output;
@@ -39,12 +39,12 @@ pub(crate) fn end_trace() {
     if !trace::is_on() {
         return;
     }
-    TRACE_WRITER.submit(Job::Resume(None));
+    TRACE_WRITER.submit(WriterMessage::Resume(None));
     trace::stop();
     TRACE_WRITER.flush(TRACE_END_TIMEOUT);
 
     // If the thread could not start, no line has been printed yet.
-    let has_thread = TRACE_WRITER.jobs.send(Job::Trace).is_ok();
+    let has_thread = TRACE_WRITER.jobs.send(WriterMessage::Trace).is_ok();
     while !has_thread && has_room() {
         let Some(lines) = trace::take() else { return };
         for line in lines {
@@ -62,9 +62,9 @@ pub struct Logger {
 
 /// The thread that writes. Most runs print nothing, so it starts with the first line.
 struct Writer {
-    jobs: Sender<Job>,
+    jobs: Sender<WriterMessage>,
     /// The receiving end of the job queue; `None` once the thread has taken it.
-    receiver: Mutex<Option<Receiver<Job>>>,
+    receiver: Mutex<Option<Receiver<WriterMessage>>>,
     /// How many notices are not written yet.
     pending: Arc<AtomicUsize>,
 }
@@ -99,25 +99,25 @@ impl Logger {
             Level::Always => true,
         };
         if is_enabled {
-            self.writer.submit(Job::Line(notice.to_string()));
+            self.writer.submit(WriterMessage::Line(notice.to_string()));
         }
     }
 
     /// Shows a line that the next one replaces; only on a terminal and without `-q`.
     pub fn live(&self, notice: &Notice<'_>) {
         if self.output.quiet < 1 && self.can_be_live() {
-            self.writer.submit(Job::Live(notice.to_string()));
+            self.writer.submit(WriterMessage::Live(notice.to_string()));
         }
     }
 
     /// Buffers further messages until `resume`, because a full-screen command would wipe them from the terminal.
     pub fn hold(&self) {
-        self.writer.submit(Job::Hold);
+        self.writer.submit(WriterMessage::Hold);
     }
 
     /// Restores `terminal`, then prints the lines that were held back.
     pub fn resume(&self, terminal: Option<Terminal>) {
-        self.writer.submit(Job::Resume(terminal));
+        self.writer.submit(WriterMessage::Resume(terminal));
     }
 
     /// Waits at most `within` for all messages to be written, and erases the progress line from the terminal.
@@ -138,7 +138,7 @@ impl Writer {
         Arc::new(Self { jobs, receiver: Mutex::new(Some(receiver)), pending: Arc::default() })
     }
 
-    fn receiver(&self) -> MutexGuard<'_, Option<Receiver<Job>>> {
+    fn receiver(&self) -> MutexGuard<'_, Option<Receiver<WriterMessage>>> {
         self.receiver.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -146,7 +146,7 @@ impl Writer {
         self.receiver().is_none()
     }
 
-    fn submit(&self, job: Job) {
+    fn submit(&self, job: WriterMessage) {
         self.begin();
         let count = usize::from(job.is_notice());
         let pending = self.pending.fetch_add(count, Ordering::Relaxed);
@@ -163,7 +163,7 @@ impl Writer {
 
     fn flush(&self, within: Duration) {
         let (done, flushed) = mpsc::channel();
-        self.submit(Job::Flush(done));
+        self.submit(WriterMessage::Flush(done));
         // Give up on a blocked stderr.
         let _ = flushed.recv_timeout(within);
     }
@@ -177,7 +177,7 @@ impl Writer {
             modes = Some(StderrModes::now());
             let jobs = self.jobs.clone();
             // Without the thread, a line stays in the trace's queue: writing it directly could block a renewal.
-            trace::subscribe(Box::new(move || drop(jobs.send(Job::Trace))));
+            trace::subscribe(Box::new(move || drop(jobs.send(WriterMessage::Trace))));
         }
 
         let pending = Arc::clone(&self.pending);

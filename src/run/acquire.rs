@@ -35,16 +35,16 @@ const GIVE_UP_TIMEOUT_PER_KEY: Duration = Duration::from_millis(200);
 /// Waits for the keys as `run` does, and prints the claims in `format`. On failure it releases what it has.
 pub fn acquire(settings: &Settings, run: &RunSettings, format: Format) -> anyhow::Result<Exit> {
     Ok(match wait_and_print(settings, run, format, None)? {
-        Acquired::Held(held) => {
+        AcquireOutcome::Held(held) => {
             held.leave();
             ExitKind::Ok.exit()
         }
-        Acquired::Failed(exit) => exit,
+        AcquireOutcome::Failed(exit) => exit,
     })
 }
 
 /// The result of an `acquire`.
-pub(super) enum Acquired {
+pub(super) enum AcquireOutcome {
     Held(Box<HeldClaims>),
     Failed(Exit),
 }
@@ -56,13 +56,13 @@ pub(super) fn wait_and_print(
     run: &RunSettings,
     format: Format,
     has_job_ended: Option<&dyn Fn() -> bool>,
-) -> anyhow::Result<Acquired> {
+) -> anyhow::Result<AcquireOutcome> {
     holding::await_releases(run);
     let mut context = RunContext::new(settings, run);
     let mut reporter = Reporter::new(&context);
     let result = obtain(&mut context, &mut reporter, format, has_job_ended);
     context.clean_up();
-    if matches!(result, Ok(Acquired::Held(_))) {
+    if matches!(result, Ok(AcquireOutcome::Held(_))) {
         reporter.acquired(&context);
     } else {
         reporter.trace_not_run(&context);
@@ -76,7 +76,7 @@ fn obtain(
     reporter: &mut Reporter,
     format: Format,
     has_job_ended: Option<&dyn Fn() -> bool>,
-) -> anyhow::Result<Acquired> {
+) -> anyhow::Result<AcquireOutcome> {
     let signals = Signals::block_all()?;
     let parent = context.run.die_with_parent.then(Parent::watch).transpose()?;
     context.begin_provisionally();
@@ -88,8 +88,8 @@ fn obtain(
     let result = acquisition.run(context, reporter, format);
     let mut lock = acquisition.lock;
     let failure = match result {
-        Ok(WaitResult::Held) => return Ok(Acquired::Held(Box::new(HeldClaims::new(lock, &context.members)))),
-        Ok(WaitResult::Failed(exit)) => Ok(Acquired::Failed(exit)),
+        Ok(WaitResult::Held) => return Ok(AcquireOutcome::Held(Box::new(HeldClaims::new(lock, &context.members)))),
+        Ok(WaitResult::Failed(exit)) => Ok(AcquireOutcome::Failed(exit)),
         Err(error) => Err(error),
     };
     let is_closed = context.members.close_files();

@@ -12,7 +12,7 @@ use crate::lock::claimant::PrecheckResult;
 use crate::lock::query::{Answer, Query};
 use crate::once::JobRecord;
 use crate::once::ambiguity::Ambiguity;
-use crate::once::attempt::{Attempt, Request, Step};
+use crate::once::attempt::{Attempt, OnceRequest, Step};
 use crate::report::job::RECENT_ENTRIES;
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
@@ -49,7 +49,7 @@ pub(super) enum AdmissionAction {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Phase {
+pub(super) enum AdmissionPhase {
     BeforeLock,
     UnderLock,
     Recording,
@@ -74,7 +74,7 @@ pub(super) struct AdmissionConfig {
 
 pub(super) struct Admission {
     config: AdmissionConfig,
-    phase: Phase,
+    phase: AdmissionPhase,
     /// How many keys have accepted the run's build number so far.
     announced: usize,
     /// The claim metadata of a higher build that has superseded this run.
@@ -96,7 +96,7 @@ pub(super) struct Admission {
 
 impl Admission {
     /// Creates the state machine that checks `--once` and `--supersede=N`. It begins `phase` at the instant `at`.
-    pub(super) fn new(config: AdmissionConfig, phase: Phase, at: BootInstant) -> Self {
+    pub(super) fn new(config: AdmissionConfig, phase: AdmissionPhase, at: BootInstant) -> Self {
         Self {
             phase,
             announced: 0,
@@ -119,7 +119,7 @@ impl Admission {
         if self.config.attempt.as_ref().and_then(Attempt::success).is_none() {
             return false;
         }
-        self.phase = Phase::Recording;
+        self.phase = AdmissionPhase::Recording;
         self.began = now;
         self.deadline = deadline;
         self.not_before = now;
@@ -139,7 +139,7 @@ impl Admission {
 
     /// Handles a grant or renewal whose request went out at `sent`, and notes when the next renewal is due.
     pub(super) fn on_lease(&mut self, sent: BootInstant, ttl: Duration, now: BootInstant) {
-        if self.phase == Phase::UnderLock {
+        if self.phase == AdmissionPhase::UnderLock {
             let interval = timing::renew_every(ttl);
             self.renewal = Some((sent + interval, interval));
             self.not_before = self.not_before.min(now);
@@ -153,13 +153,13 @@ impl Admission {
 
     /// Cancels the store queries of `--once` or `--supersede=N`, because the run is ending for another reason.
     pub(super) fn abandon(&mut self) {
-        self.phase = Phase::Idle;
+        self.phase = AdmissionPhase::Idle;
     }
 
     /// Returns when to call [`Self::next`] if no reply arrives first.
     pub(super) fn wake_at(&self) -> Option<BootInstant> {
         let at = if self.sent.is_some() { self.deadline } else { self.not_before.min(self.deadline) };
-        (self.phase != Phase::Idle).then_some(at)
+        (self.phase != AdmissionPhase::Idle).then_some(at)
     }
 
     /// Handles the reply to the query in flight. If the query failed and will be retried, returns the error message and
@@ -169,8 +169,8 @@ impl Admission {
         answer: StoreResult<Answer>,
         now: BootInstant,
     ) -> Option<(String, BootInstant, BootInstant)> {
-        let (index, query) = self.sent.take().filter(|_| self.phase != Phase::Idle)?;
-        if self.phase != Phase::Recording && answer.is_ok() {
+        let (index, query) = self.sent.take().filter(|_| self.phase != AdmissionPhase::Idle)?;
+        if self.phase != AdmissionPhase::Recording && answer.is_ok() {
             self.plan_after_answer(now);
         }
         match (query, answer, &mut self.config.attempt) {
@@ -182,14 +182,14 @@ impl Admission {
             (_, Err(error), _) if error != StoreError::Cancelled => return self.on_error(error, now),
             (_, Ok(Answer::Successor(None)), _) => self.announced += 1,
             (_, Ok(Answer::Successor(successor)), _) => self.successor = successor,
-            (Query::Once(Request::Read(id)), Ok(Answer::Record(record)), Some(attempt)) => {
+            (Query::Once(OnceRequest::Read(id)), Ok(Answer::Record(record)), Some(attempt)) => {
                 attempt.on_record(index, id, record);
             }
-            (Query::Once(Request::Offer(offer)), Ok(Answer::Record(record)), Some(attempt)) => {
+            (Query::Once(OnceRequest::Offer(offer)), Ok(Answer::Record(record)), Some(attempt)) => {
                 attempt.on_record(index, offer.record.id, record);
             }
             (_, Ok(Answer::Records(records)), Some(attempt)) => attempt.on_list(records),
-            (Query::Once(Request::Probe(record)), Ok(Answer::Presence(presence)), Some(attempt)) => {
+            (Query::Once(OnceRequest::Probe(record)), Ok(Answer::Presence(presence)), Some(attempt)) => {
                 attempt.on_presence(record.claim, presence);
             }
             _ => {}
@@ -208,7 +208,7 @@ impl Admission {
 
     /// Notes that the query in flight is overdue. Returns the error message and the start and end of the retry period.
     pub(super) fn on_overdue(&mut self, error: StoreError) -> Option<(String, BootInstant, BootInstant)> {
-        self.sent.as_ref().filter(|_| self.phase != Phase::Idle)?;
+        self.sent.as_ref().filter(|_| self.phase != AdmissionPhase::Idle)?;
         self.last_error = error;
         Some(self.limit_retries())
     }
@@ -216,7 +216,7 @@ impl Admission {
     fn on_error(&mut self, error: StoreError, now: BootInstant) -> Option<(String, BootInstant, BootInstant)> {
         // Fail at once on a permanent error only before the command. When recording a success, retry even a refused
         // login, which may be a password rotation.
-        let is_final = self.phase != Phase::Recording && !error.is_transient();
+        let is_final = self.phase != AdmissionPhase::Recording && !error.is_transient();
         // Retry permission and configuration errors only for `--store-timeout`, not for the whole lease.
         if matches!(error, StoreError::Refused(_) | StoreError::Config(_) | StoreError::ProcessLimit(_)) {
             self.hurry(self.began + self.config.store_timeout);
@@ -236,7 +236,7 @@ impl Admission {
         // store has replied and has only failed to confirm that the data is safely stored.
         let (began, wait) = self.config.wait;
         let wait = if self.last_error.is_unconfirmed() { None } else { wait };
-        if let Some(wait) = wait.filter(|wait| self.phase == Phase::BeforeLock && !wait.is_zero()) {
+        if let Some(wait) = wait.filter(|wait| self.phase == AdmissionPhase::BeforeLock && !wait.is_zero()) {
             self.hurry(began + wait);
         }
         (self.last_error.to_string(), self.began, self.deadline)
@@ -249,7 +249,7 @@ impl Admission {
         }
         let last = match self.decide()? {
             AdmissionAction::Send(..) if now >= self.deadline => match self.phase {
-                Phase::Recording => AdmissionAction::Unconfirmed(self.last_error.clone()),
+                AdmissionPhase::Recording => AdmissionAction::Unconfirmed(self.last_error.clone()),
                 _ => AdmissionAction::Undecided(self.last_error.clone(), now.since(self.began)),
             },
             AdmissionAction::Send(..) if self.sent.is_some() || now < self.not_before => return None,
@@ -266,7 +266,7 @@ impl Admission {
             }
             last => last,
         };
-        self.phase = Phase::Idle;
+        self.phase = AdmissionPhase::Idle;
         Some(last)
     }
 
@@ -288,20 +288,20 @@ impl Admission {
 
     fn decide(&self) -> Option<AdmissionAction> {
         let attempt = self.config.attempt.as_ref();
-        let is_locked = self.phase == Phase::UnderLock;
+        let is_locked = self.phase == AdmissionPhase::UnderLock;
         let step = match self.phase {
-            Phase::Idle => return None,
-            Phase::BeforeLock => attempt?.before_lock(self.config.supersedes),
-            Phase::UnderLock => attempt.map_or(Step::Proceed, Attempt::under_lock),
-            Phase::Recording => match attempt?.success() {
-                Some((index, offer)) => Step::Ask(index, Request::Offer(offer)),
+            AdmissionPhase::Idle => return None,
+            AdmissionPhase::BeforeLock => attempt?.before_lock(self.config.supersedes),
+            AdmissionPhase::UnderLock => attempt.map_or(Step::Proceed, Attempt::under_lock),
+            AdmissionPhase::Recording => match attempt?.success() {
+                Some((index, offer)) => Step::Ask(index, OnceRequest::Offer(offer)),
                 None if attempt?.is_overtaken() => return Some(AdmissionAction::Overtaken),
                 None => return Some(AdmissionAction::Recorded),
             },
         };
         // Announce the build after the ID is known not to be done, but before counting the attempt. A skipped run must
         // not raise the highest build, and a superseded run must not use an attempt.
-        let is_start = matches!(&step, Step::Ask(_, Request::Offer(offer)) if !offer.done);
+        let is_start = matches!(&step, Step::Ask(_, OnceRequest::Offer(offer)) if !offer.done);
         let has_work = is_locked && (is_start || step == Step::Proceed);
         if let Some(record) = self.config.announcements.get(self.announced)
             && has_work

@@ -1,7 +1,7 @@
 //! Logs a run whose rlock was killed, and releases its claims.
 
 use super::context::RunContext;
-use super::members::Level;
+use super::members::StoreLevel;
 use crate::claim::Op;
 use crate::clock::{BootInstant, ms};
 use crate::exit::ExitKind;
@@ -17,7 +17,7 @@ use crate::timing;
 pub(super) fn prepare(context: &RunContext<'_>) {
     for member in context.members.configured() {
         if let (Some(outer), Some(own_file)) = (&member.outer, &member.claim_file)
-            && let Some(entry) = context.enclosing.step_entry(outer, &lost(context.metadata(Level::Configured)))
+            && let Some(entry) = context.enclosing.step_entry(outer, &lost(context.metadata(StoreLevel::Configured)))
         {
             running_step::begin(own_file, entry);
         }

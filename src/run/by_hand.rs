@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal as _};
 
 use super::context::RunContext;
-use super::members::Level;
+use super::members::StoreLevel;
 use crate::exit::ExitKind;
 use crate::health::Health;
 use crate::history::jobs::JobSchedule;
@@ -61,7 +61,7 @@ pub(super) fn outlook(context: &RunContext<'_>, logs: &[History]) -> Outlook {
     let mut mentioned = Vec::new();
     for (key, log) in run.keys.iter().zip(logs) {
         let health = Health::new(log, Vec::new(), false, &configured);
-        let record = context.metadata(Level::Configured);
+        let record = context.metadata(StoreLevel::Configured);
         let success =
             LogEntry { at_ms: log.now_ms, limit: Some(run.limit), record, ..LogEntry::finished(ExitKind::Ok, 0) };
         if *key == run.keys[0] {

@@ -6,10 +6,10 @@ use nix::unistd::Pid;
 
 use super::enclosing::{Enclosing, OuterClaim};
 use super::kept_stderr::KeptStderr;
-use super::members::{Level, Members};
+use super::members::{Members, StoreLevel};
 use super::own_job;
 use super::state::RunState;
-use super::work::Work;
+use super::work::RunWork;
 use crate::child::mark::Mark;
 use crate::ci;
 use crate::claim::{ClaimId, ClaimOptions, Detail, Entry, metadata};
@@ -34,7 +34,7 @@ pub(super) struct RunContext<'a> {
     pub(super) run: &'a RunSettings,
     pub(super) members: Members,
     pub(super) enclosing: Enclosing,
-    pub(super) work: Work,
+    pub(super) work: RunWork,
     /// The description of this process for its claims' metadata. Set when the wait begins.
     pub(super) owner: Owner,
     /// The claim options (slots, `--supersede`, `--next`), limited to those that the store supports.
@@ -65,7 +65,7 @@ impl<'a> RunContext<'a> {
             run,
             members: Members::default(),
             enclosing: Enclosing::of(ClaimList::inherited()),
-            work: Work::Command,
+            work: RunWork::Command,
             owner: Owner::default(),
             options: ClaimOptions::default(),
             ttl: run.ttl,
@@ -81,7 +81,7 @@ impl<'a> RunContext<'a> {
     }
 
     /// The context of a `hold`, which serves the script in `work`.
-    pub(super) fn of_hold(settings: &'a Settings, run: &'a RunSettings, enclosing: Enclosing, work: Work) -> Self {
+    pub(super) fn of_hold(settings: &'a Settings, run: &'a RunSettings, enclosing: Enclosing, work: RunWork) -> Self {
         Self { enclosing, work, ..Self::new(settings, run) }
     }
 
@@ -107,8 +107,8 @@ impl<'a> RunContext<'a> {
 
     /// Returns the metadata of the run's claims in the configured store or in that of `--local-first`, as `level` says.
     /// Only the former gets the slot and queue options.
-    pub(super) fn metadata(&self, level: Level) -> String {
-        self.owner.to_metadata(if level == Level::Configured { self.options } else { ClaimOptions::default() })
+    pub(super) fn metadata(&self, level: StoreLevel) -> String {
+        self.owner.to_metadata(if level == StoreLevel::Configured { self.options } else { ClaimOptions::default() })
     }
 
     /// Returns the description of this run's job that is stored in its `--once` records.
@@ -218,7 +218,11 @@ impl<'a> RunContext<'a> {
     pub(super) fn job(&self) -> Option<ClaimId> {
         let job = |outer: &OuterClaim| outer.info.acquired.then_some(outer.id);
         if self.state.has_workers() {
-            return self.members.ids_at(Level::Configured).filter_map(|id| job(self.members[id].outer.as_ref()?)).min();
+            return self
+                .members
+                .ids_at(StoreLevel::Configured)
+                .filter_map(|id| job(self.members[id].outer.as_ref()?))
+                .min();
         }
         let store = self.settings.store.url.name();
         self.run.keys.iter().filter_map(|key| job(&self.enclosing.enter(key, &store)?)).min()
@@ -270,7 +274,7 @@ impl<'a> RunContext<'a> {
 
     /// Returns [`Self::environment`] plus the variables that the store's own lock tool would set for a command.
     pub(super) fn command_environment(&self) -> Environment {
-        let members = self.members.ids_at(Level::Configured).map(|id| &self.members[id]);
+        let members = self.members.ids_at(StoreLevel::Configured).map(|id| &self.members[id]);
         let claims: Vec<_> = members.map(|it| (&it.key, it.claim_in_force(), it.token.unwrap_or(0))).collect();
         let mut environment = self.environment();
         environment.set.extend(self.settings.store.url.backend().command_variables(&claims));

@@ -1,7 +1,7 @@
 //! Decides the result of a run, without I/O. The log, the report and the metrics all show this result.
 
 use super::context::RunContext;
-use super::state::Stage;
+use super::state::StartStage;
 use crate::exit::{Error, Exit, ExitKind};
 use crate::history::{ALREADY_DONE, Cause, LogEntry, RunResult, word};
 
@@ -21,7 +21,7 @@ pub(super) struct Ending {
     /// `--once` found its ID done.
     is_already_done: bool,
     has_exit_code: bool,
-    stage: Stage,
+    stage: StartStage,
 }
 
 impl Ending {
@@ -53,7 +53,7 @@ impl Ending {
 
     /// A signal before the command can have started makes the run interrupted, even if the grant arrived later.
     fn with_early_signal(mut self) -> Self {
-        if self.signal().is_some() && self.stage < Stage::Spawned {
+        if self.signal().is_some() && self.stage < StartStage::Spawned {
             self.outcome = ExitKind::Interrupted;
         }
         self
@@ -65,9 +65,9 @@ impl Ending {
             return self;
         }
         let why = match self.stage {
-            Stage::SettingUp | Stage::Asking => WAIT_ENDED,
-            Stage::Spawned => MAY_HAVE_RUN,
-            Stage::Started => return self,
+            StartStage::SettingUp | StartStage::Asking => WAIT_ENDED,
+            StartStage::Spawned => MAY_HAVE_RUN,
+            StartStage::Started => return self,
         };
         Self { why: Some(why.into()), ..self.with_early_signal() }
     }
@@ -130,22 +130,22 @@ mod tests {
             is_revoked: false,
             is_already_done: false,
             has_exit_code: true,
-            stage: Stage::Started,
+            stage: StartStage::Started,
         }
     }
 
-    fn signalled(outcome: ExitKind, stage: Stage) -> Ending {
+    fn signalled(outcome: ExitKind, stage: StartStage) -> Ending {
         Ending { exit: Exit::Signal(libc::SIGTERM), stage, ..command(outcome, 0) }
     }
 
     #[test]
     fn at_the_release_a_signal_interrupts_only_a_command_that_cannot_have_run() {
         for (ending, outcome) in [
-            (signalled(ExitKind::Software, Stage::Asking), ExitKind::Interrupted),
-            (signalled(ExitKind::Busy, Stage::Asking), ExitKind::Interrupted),
-            (signalled(ExitKind::Software, Stage::Spawned), ExitKind::Software),
-            (signalled(ExitKind::Ok, Stage::Started), ExitKind::Ok),
-            (Ending { stage: Stage::Asking, ..command(ExitKind::Busy, 75) }, ExitKind::Busy),
+            (signalled(ExitKind::Software, StartStage::Asking), ExitKind::Interrupted),
+            (signalled(ExitKind::Busy, StartStage::Asking), ExitKind::Interrupted),
+            (signalled(ExitKind::Software, StartStage::Spawned), ExitKind::Software),
+            (signalled(ExitKind::Ok, StartStage::Started), ExitKind::Ok),
+            (Ending { stage: StartStage::Asking, ..command(ExitKind::Busy, 75) }, ExitKind::Busy),
         ] {
             assert_eq!(ending.clone().with_early_signal().outcome, outcome, "{ending:?}");
         }
@@ -155,12 +155,12 @@ mod tests {
     fn at_the_exit_a_signal_explains_only_what_has_no_other_reason() {
         let undecided = |stage| signalled(ExitKind::Software, stage);
         for (ending, has_reason, outcome, why) in [
-            (undecided(Stage::Asking), false, ExitKind::Interrupted, Some(WAIT_ENDED)),
-            (undecided(Stage::Spawned), false, ExitKind::Software, Some(MAY_HAVE_RUN)),
-            (undecided(Stage::Started), false, ExitKind::Software, None),
-            (undecided(Stage::Asking), true, ExitKind::Software, None),
-            (signalled(ExitKind::Busy, Stage::Asking), false, ExitKind::Busy, None),
-            (Ending { exit: Exit::Code(70), ..undecided(Stage::Asking) }, false, ExitKind::Software, None),
+            (undecided(StartStage::Asking), false, ExitKind::Interrupted, Some(WAIT_ENDED)),
+            (undecided(StartStage::Spawned), false, ExitKind::Software, Some(MAY_HAVE_RUN)),
+            (undecided(StartStage::Started), false, ExitKind::Software, None),
+            (undecided(StartStage::Asking), true, ExitKind::Software, None),
+            (signalled(ExitKind::Busy, StartStage::Asking), false, ExitKind::Busy, None),
+            (Ending { exit: Exit::Code(70), ..undecided(StartStage::Asking) }, false, ExitKind::Software, None),
         ] {
             let explained = ending.clone().explained(has_reason);
             assert_eq!((explained.outcome, explained.why()), (outcome, why), "{ending:?}");

@@ -18,10 +18,10 @@ use nix::unistd::Pid;
 
 use self::extension::Extension;
 use super::admission::Admission;
+use super::command::{SURVIVOR_TIMEOUT, SupervisedCommand};
 use super::context::RunContext;
 use super::ending::Ending;
 use super::events::{Action, Input, Policy};
-use super::job::{Job, SURVIVOR_TIMEOUT};
 use super::parent::Parent;
 use super::reporter::Reporter;
 use super::supervisor::Supervisor;
@@ -49,7 +49,7 @@ pub(super) struct Resources {
     pub(super) program: Program,
     pub(super) signals: Signals,
     pub(super) timer: Timer,
-    pub(super) job: Job,
+    pub(super) command: SupervisedCommand,
     pub(super) lock: LockHandle,
     /// The parent to watch with `--die-with-parent`; `None` once it has died.
     pub(super) parent: Option<Parent>,
@@ -144,7 +144,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     }
 
     fn keeper(&self) -> Option<&Keeper> {
-        self.resources.job.keeper.as_ref()
+        self.resources.command.keeper.as_ref()
     }
 
     fn await_events(&self) -> anyhow::Result<()> {
@@ -170,22 +170,23 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         self.reporter.before_kill();
         let now = BootInstant::now();
         let latest = now + SURVIVOR_TIMEOUT;
-        let survivors = self.resources.job.kill_tree(self.deadline().map_or(latest, |deadline| deadline.min(latest)));
+        let survivors =
+            self.resources.command.kill_tree(self.deadline().map_or(latest, |deadline| deadline.min(latest)));
         self.reporter.cannot_stop(&survivors);
         if self.keeper().is_some() && survivors.is_empty() {
             let is_closed = self.context.members.close_files();
             if is_closed {
-                self.resources.job.dismiss_keeper();
+                self.resources.command.dismiss_keeper();
                 self.resources.lock.give_up(now + ABORT_RELEASE_TIMEOUT);
             }
         }
-        self.resources.job.leave_to_keeper();
+        self.resources.command.leave_to_keeper();
         self.command_over();
     }
 
     fn reap_keeper(&self) {
-        let Resources { job, signals, timer, .. } = &self.resources;
-        job.reap_keeper(signals, |deadline| {
+        let Resources { command, signals, timer, .. } = &self.resources;
+        command.reap_keeper(signals, |deadline| {
             // An error only shortens the sleep.
             let _ = sleep(timer, Some(deadline), &[Some(signals.as_fd())]);
         });
@@ -204,7 +205,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
                     continue;
                 }
             }
-            let input = self.resources.job.on_signal(received, &self.supervisor);
+            let input = self.resources.command.on_signal(received, &self.supervisor);
             if let Some(input) = input {
                 self.feed(input);
             }
@@ -212,10 +213,10 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     }
 
     fn read_keeper_events(&mut self) {
-        while let Some(event) = self.resources.job.next_event() {
+        while let Some(event) = self.resources.command.next_event() {
             let input = match event {
                 KeeperEvent::Started { pid } => {
-                    self.resources.job.on_started(Pid::from_raw(pid));
+                    self.resources.command.on_started(Pid::from_raw(pid));
                     self.context.state.on_started();
                     self.plan_count();
                     Input::Started
@@ -234,7 +235,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
                 KeeperEvent::Ended(status) => {
                     // Read signals first: one sent to the whole process group may be what ended the command.
                     self.read_signals();
-                    self.resources.job.first = None;
+                    self.resources.command.first = None;
                     Input::Ended(self.context.state.on_command_ended(status, &self.context.run.success_codes))
                 }
                 // Ignore the event's details: rlock sends its own KILL next, and finds any survivors itself.
@@ -333,7 +334,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             }
             Action::CheckPause => return (!self.keeper()?.has_paused()).then_some(Input::NotPaused),
             Action::Forward(number) => {
-                let not_permitted = self.resources.job.forward(number);
+                let not_permitted = self.resources.command.forward(number);
                 if let Some(first) = not_permitted {
                     self.reporter.not_forwarded(number, &first);
                 }
@@ -342,7 +343,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             Action::KillTree { by: deadline } => return Some(self.kill_tree(deadline)),
             Action::CheckTree if self.keeper().is_some_and(Keeper::sees_live_process) => {}
             Action::CountSurvivors | Action::CheckTree => {
-                let count = self.resources.job.count();
+                let count = self.resources.command.count();
                 self.reporter.record_left_running(count);
                 self.notice_cut_short();
                 return Some(Input::Survivors(count));
@@ -364,7 +365,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             Action::Abandon => self.abandon(),
             Action::LeaveToKeeper => {
                 self.check_late_kill();
-                self.resources.job.leave_to_keeper();
+                self.resources.command.leave_to_keeper();
                 self.abandon();
             }
             Action::Finish(exit) => self.exit = Some(exit),
@@ -393,7 +394,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             kept.begin();
         }
         self.resources.lock.mark_in_use();
-        let keeper = self.resources.job.keeper.as_mut()?;
+        let keeper = self.resources.command.keeper.as_mut()?;
         let sent = keeper.spawn(self.context.command_environment());
         keeper.resume();
         let error = sent.err()?;
@@ -446,29 +447,29 @@ impl<'a, 'b> EventLoop<'a, 'b> {
 
     fn suspend(&mut self, number: i32) -> Option<Input> {
         let announce = || self.reporter.suspended(self.context, self.supervisor.lease());
-        let was_stopped = self.resources.job.suspend(number, &self.supervisor, announce);
+        let was_stopped = self.resources.command.suspend(number, &self.supervisor, announce);
         // After resuming, read the keeper's events before checking the deadline: the command may have ended in time.
         self.read_keeper_events();
         was_stopped.then_some(Input::Tick)
     }
 
     fn signal_tree(&self, number: i32) {
-        let job = &self.resources.job;
+        let command = &self.resources.command;
         let is_lost = self.context.state.outcome() == ExitKind::Lost;
         if is_lost && self.keeper().is_some_and(|keeper| !keeper.take_first_signal()) {
             return;
         }
-        let is_sent = job.signal_tree(number, self.kill_at());
+        let is_sent = command.signal_tree(number, self.kill_at());
         if !is_sent && is_lost {
             // Signalling the tree took too long, so kill it now. The supervisor then sees the command end.
-            job.kill_tree(BootInstant::now());
+            command.kill_tree(BootInstant::now());
         }
     }
 
     /// Warns if KILL was sent only after the lease had expired. Skips a paused command, which did no work by then, and
     /// a process that rlock cannot see in `/proc`, which never got KILL.
     fn check_late_kill(&mut self) {
-        let (Some(killed_at), Some(end)) = (self.resources.job.killed_at(), self.lost_lease_end) else { return };
+        let (Some(killed_at), Some(end)) = (self.resources.command.killed_at(), self.lost_lease_end) else { return };
         let is_exempt = self.context.run.on_lost == OnLost::Warn
             || self.keeper().is_some_and(Keeper::has_paused)
             || self.reporter.has_reported_hidden();
@@ -478,10 +479,10 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     }
 
     fn kill_tree(&mut self, deadline: BootInstant) -> Input {
-        let job = &self.resources.job;
-        let mut survivors = job.kill_tree(deadline);
+        let command = &self.resources.command;
+        let mut survivors = command.kill_tree(deadline);
         if !survivors.iter().all(|survivor| self.reporter.has_reported(survivor)) {
-            survivors = job.lasting_survivors();
+            survivors = command.lasting_survivors();
         }
         self.reporter.cannot_stop(&survivors);
         Input::Killed { all: survivors.is_empty() }
@@ -517,7 +518,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         if !is_recording {
             self.send_release();
         }
-        self.resources.job.dismiss_keeper();
+        self.resources.command.dismiss_keeper();
         self.command_over();
         self.drive_admission();
         None
@@ -567,7 +568,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     fn abandon(&mut self) {
         self.note_stop();
         self.end_claims(ClaimCommand::Leave);
-        self.resources.job.dismiss_keeper();
+        self.resources.command.dismiss_keeper();
         self.command_over();
     }
 

@@ -23,7 +23,7 @@ use super::context::RunContext;
 use super::enclosing::Enclosing;
 use super::event_loop::sleep;
 use super::script_link::{HELD, ScriptLink, Start};
-use super::work::Work;
+use super::work::RunWork;
 use super::{claim_output, setup, supervise};
 use crate::child::Process;
 use crate::child::mark::{self, Mark};
@@ -47,7 +47,7 @@ const POLL_EVERY: Duration = Duration::from_millis(2);
 const UNLOCK_WAIT: Duration = Duration::from_secs(60);
 
 /// The result of a `hold` request.
-enum Answer {
+enum HoldResult {
     Granted,
     /// An earlier or concurrent `rlock hold` on the same file descriptor already has the lock.
     Kept,
@@ -55,7 +55,7 @@ enum Answer {
 }
 
 /// One call of `rlock hold`, in the foreground process that the calling shell script waits for.
-struct Request<'a> {
+struct HoldRequest<'a> {
     settings: &'a Settings,
     run: RunSettings,
     format: Option<Format>,
@@ -65,32 +65,32 @@ struct Request<'a> {
 /// Runs `rlock hold`. Returns once the lock is held or the request has failed.
 pub(crate) fn hold(settings: &Settings, run: &RunSettings, format: Option<Format>) -> anyhow::Result<Exit> {
     let Some(Command::Descriptor(fd)) = run.command else { anyhow::bail!("hold needs a descriptor") };
-    let mut request = Request { settings, run: run.clone(), format, descriptor: MarkedDescriptor::new(fd)? };
+    let mut request = HoldRequest { settings, run: run.clone(), format, descriptor: MarkedDescriptor::new(fd)? };
     let upgraded: Vec<_> = request.earlier_holds().iter().flat_map(|hold| hold.keys_upgraded_by(run)).collect();
     request.run.keys.extend(upgraded);
     request.run.keys.sort();
     request.run.keys.dedup();
     let answer = request.obtain();
-    if !matches!(answer, Ok(Answer::Granted)) {
+    if !matches!(answer, Ok(HoldResult::Granted)) {
         let descriptor = &request.descriptor;
         descriptor.unmark();
         // After a failed `hold`, wait for its background process to exit, since the shell script may retry at once.
         wait_until(timing::BRIEF_RELEASE, || !descriptor.mark.is_served(descriptor));
     }
     Ok(match answer? {
-        Answer::Granted => ExitKind::Ok.exit(),
-        Answer::Kept => {
+        HoldResult::Granted => ExitKind::Ok.exit(),
+        HoldResult::Kept => {
             trace::step(|| format!("descriptor {fd} has the lock already"));
             ExitKind::Ok.exit()
         }
-        Answer::NotGranted(exit) => exit,
+        HoldResult::NotGranted(exit) => exit,
     })
 }
 
-impl Request<'_> {
-    fn obtain(&self) -> anyhow::Result<Answer> {
+impl HoldRequest<'_> {
+    fn obtain(&self) -> anyhow::Result<HoldResult> {
         if self.is_kept() {
-            return Ok(Answer::Kept);
+            return Ok(HoldResult::Kept);
         }
         let adopted = self.convert_or_adopt();
         await_releases(&self.run);
@@ -153,14 +153,14 @@ impl Request<'_> {
         mut socket: &UnixStream,
         signals: &Signals,
         is_wanted: impl Fn() -> bool,
-    ) -> anyhow::Result<Answer> {
+    ) -> anyhow::Result<HoldResult> {
         let timer = setup::timer()?;
         socket.set_nonblocking(true)?;
         let mut message = Vec::new();
         loop {
             while let Some(received) = signals.read() {
                 if signal::is_deadly(received.signal) {
-                    return Ok(Answer::NotGranted(Exit::Signal(received.signal)));
+                    return Ok(HoldResult::NotGranted(Exit::Signal(received.signal)));
                 } else if received.signal == libc::SIGTSTP {
                     signal::stop_self(received.signal);
                 }
@@ -172,7 +172,7 @@ impl Request<'_> {
             {
                 self.descriptor.mark.end_acquiring(&self.descriptor);
                 claim_output::print(text.to_vec())?;
-                return Ok(Answer::Granted);
+                return Ok(HoldResult::Granted);
             }
             // Before failing, wait briefly for any concurrent `hold` on this descriptor, which may have just won the
             // lock.
@@ -182,13 +182,13 @@ impl Request<'_> {
                 });
             }
             if self.is_kept() {
-                return Ok(Answer::Kept);
+                return Ok(HoldResult::Kept);
             }
             if let Some((_, change)) = ended {
-                return self.exit_after(change).map(Answer::NotGranted);
+                return self.exit_after(change).map(HoldResult::NotGranted);
             }
             if !is_wanted() {
-                return Ok(Answer::NotGranted(Exit::Signal(libc::SIGTERM)));
+                return Ok(HoldResult::NotGranted(Exit::Signal(libc::SIGTERM)));
             }
             let fds = [Some(signals.as_fd()), (!is_closed).then(|| socket.as_fd())];
             sleep(&timer, Some(BootInstant::now() + CHECK_SCRIPT_EVERY), &fds)?;
@@ -208,7 +208,7 @@ impl Request<'_> {
 /// Acquires the lock and guards the shell script that called `hold`. It runs in the forked child.
 fn run_in_background(settings: &Settings, run: &RunSettings, start: Start, adopted: ClaimList) -> ! {
     background::exit_after(settings, || {
-        let work = Work::Script(ScriptLink::new(start).map_err(|error| cannot_start(&error))?);
+        let work = RunWork::Script(ScriptLink::new(start).map_err(|error| cannot_start(&error))?);
         let _entry = register::enter(&run.keys);
         let enclosing = Enclosing::of(ClaimList::inherited().with(adopted.0));
         let context = RunContext::of_hold(settings, run, enclosing, work);

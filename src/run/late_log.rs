@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::context::RunContext;
 use super::enclosing::OuterClaim;
-use super::members::Level;
+use super::members::StoreLevel;
 use super::setup;
 use crate::claim::{ClaimId, Op};
 use crate::clock::BootInstant;
@@ -30,7 +30,7 @@ pub(super) fn write(context: &RunContext<'_>, summary: &LogEntry) {
     if is_store_unfit || context.settings.store.options.log.entries == 0 {
         return;
     }
-    let summary = LogEntry { record: context.metadata(Level::Configured), ..summary.clone() };
+    let summary = LogEntry { record: context.metadata(StoreLevel::Configured), ..summary.clone() };
     let own = |id| LogEntry { id: Some(id), limit: Some(context.run.limit), ..summary.clone() };
     let mut notes: Vec<_> = unlogged(context, &summary).into_iter().map(|(key, id)| (key, id, own(id))).collect();
     notes.extend(context.run.keys.iter().filter_map(|key| step(context, key, &summary)));
@@ -61,7 +61,7 @@ fn step<'a>(context: &RunContext<'_>, key: &'a Key, summary: &LogEntry) -> Optio
     }
     let note = |outer: &OuterClaim| context.enclosing.step_entry(outer, summary);
     let note = if context.state.has_workers() {
-        let mut members = context.members.ids_at(Level::Configured).map(|id| &context.members[id]);
+        let mut members = context.members.ids_at(StoreLevel::Configured).map(|id| &context.members[id]);
         note(members.find(|member| member.key == *key && member.token.is_some())?.outer.as_ref()?)
     } else {
         note(&context.enclosing.enter(key, &context.settings.store.url.name())?)
@@ -79,12 +79,12 @@ fn unlogged<'a>(context: &'a RunContext<'_>, summary: &LogEntry) -> Vec<(&'a Key
         return keys.filter_map(|key| Some((key, setup::new_claim_id().ok()?))).collect();
     }
     // With `--local-first`, do not log a skip on the server, unless the server's `--once` records caused the skip.
-    let has_first_level = context.members.ids_at(Level::LocalFirst).next().is_some();
+    let has_first_level = context.members.ids_at(StoreLevel::LocalFirst).next().is_some();
     let is_local_skip = has_first_level && summary.is_skip() && context.precheck != Some(PrecheckResult::OnlyLog);
     let may_be_unlogged = context.members.len() > 1 || summary.is_failure() && !context.run.jitter.is_zero();
     if !may_be_unlogged || is_local_skip {
         return Vec::new();
     }
-    let members = context.members.ids_at(Level::Configured).map(|id| &context.members[id]);
+    let members = context.members.ids_at(StoreLevel::Configured).map(|id| &context.members[id]);
     members.filter(|member| member.outer.is_none()).map(|member| (&member.key, member.claim)).collect()
 }

@@ -15,7 +15,7 @@ use crate::report::ClaimView;
 
 /// The store that a claim is made in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Level {
+pub(super) enum StoreLevel {
     /// The host's own queue, with `--local-first`. The command never learns of these claims.
     LocalFirst,
     /// The configured store.
@@ -25,7 +25,7 @@ pub(super) enum Level {
 /// A run's claim on one key in one store.
 pub(super) struct Member {
     pub(super) key: Key,
-    pub(super) level: Level,
+    pub(super) level: StoreLevel,
     /// The run's own claim, which it acquires unless it adopts `outer`.
     pub(super) claim: ClaimId,
     pub(super) claim_file: Option<ClaimFile>,
@@ -41,8 +41,8 @@ impl Member {
     /// What the trace calls this claim.
     pub(super) fn subject(&self) -> String {
         match self.level {
-            Level::LocalFirst => format!("{} (--local-first)", self.key),
-            Level::Configured => self.key.to_string(),
+            StoreLevel::LocalFirst => format!("{} (--local-first)", self.key),
+            StoreLevel::Configured => self.key.to_string(),
         }
     }
 
@@ -72,8 +72,8 @@ impl Members {
     /// added.
     pub(super) fn add(&mut self, member: Member) {
         let index = match member.level {
-            Level::LocalFirst => self.ids_at(Level::LocalFirst).count(),
-            Level::Configured => self.len(),
+            StoreLevel::LocalFirst => self.ids_at(StoreLevel::LocalFirst).count(),
+            StoreLevel::Configured => self.len(),
         };
         self.0.insert(index, member);
     }
@@ -92,23 +92,23 @@ impl Members {
     }
 
     /// Returns the run's claims in one store: the configured store, or that of `--local-first`.
-    pub(super) fn ids_at(&self, level: Level) -> impl Iterator<Item = MemberId> {
+    pub(super) fn ids_at(&self, level: StoreLevel) -> impl Iterator<Item = MemberId> {
         self.ids().filter(move |id| self[*id].level == level)
     }
 
     /// Returns the state machine that acquires the run's claims in the order of their keys.
     pub(super) fn lock_set(&self, store_timeout: Duration) -> LockSet {
-        let first_level = self.ids_at(Level::LocalFirst).count();
+        let first_level = self.ids_at(StoreLevel::LocalFirst).count();
         LockSet::of(self.len(), store_timeout).with_first_level(first_level).sorted_by(|index| &self.0[index].key)
     }
 
     /// Returns the run's claim in the configured store for the key at `index`.
     pub(super) fn of_key(&self, index: usize) -> MemberId {
-        MemberId::from_index(self.ids_at(Level::LocalFirst).count() + index)
+        MemberId::from_index(self.ids_at(StoreLevel::LocalFirst).count() + index)
     }
 
     pub(super) fn configured(&self) -> impl Iterator<Item = &Member> {
-        self.0.iter().filter(|member| member.level == Level::Configured)
+        self.0.iter().filter(|member| member.level == StoreLevel::Configured)
     }
 
     fn own_files(&self) -> impl Iterator<Item = &ClaimFile> {

@@ -11,7 +11,7 @@ use std::os::unix::net::UnixStream;
 use nix::sys::wait::WaitPidFlag;
 use nix::unistd::{Pid, dup2_stderr, dup2_stdin, dup2_stdout, getppid, setsid};
 
-use super::acquire::{Acquired, wait_and_print};
+use super::acquire::{AcquireOutcome, wait_and_print};
 use super::background::{self, cannot_start};
 use super::event_loop::sleep;
 use super::held_claims::HeldClaims;
@@ -48,8 +48,8 @@ pub(crate) fn start(
         let job = detach(&theirs).and_then(|()| job.watch(unique)).map_err(|error| cannot_start(&error))?;
         let run = RunSettings { die_with_parent: false, ..run.clone() };
         let claims = match wait_and_print(settings, &run, format, Some(&|| getppid() != caller || job.has_ended()))? {
-            Acquired::Held(claims) => claims,
-            Acquired::Failed(exit) => return Ok(exit),
+            AcquireOutcome::Held(claims) => claims,
+            AcquireOutcome::Failed(exit) => return Ok(exit),
         };
         trace::step(|| format!("pid {} renews the lock until the CI job ends", Pid::this()));
         report::end_trace();

@@ -10,7 +10,7 @@ use std::time::Duration;
 use nix::unistd::{Pid, dup2_stderr, dup2_stdin, dup2_stdout, setsid};
 
 use crate::child::script_stderr::StderrWatch;
-use crate::child::{Origin, Script};
+use crate::child::{Script, ScriptOrigin};
 use crate::cli::Format;
 use crate::clock::BootInstant;
 use crate::sys;
@@ -23,7 +23,7 @@ const CHECK_STDERR_EVERY: Duration = Duration::from_millis(500);
 
 /// The state that the foreground `hold` passes to its background process.
 pub(super) struct Start {
-    pub(super) origin: Origin,
+    pub(super) origin: ScriptOrigin,
     pub(super) file: File,
     pub(super) to_caller: UnixStream,
     pub(super) format: Option<Format>,

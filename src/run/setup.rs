@@ -8,12 +8,12 @@ use anyhow::Context as _;
 use nix::errno::Errno;
 
 use super::after_kill;
+use super::command::SupervisedCommand;
 use super::context::RunContext;
 use super::enclosing::OuterClaim;
 use super::event_loop::Resources;
-use super::job::Job;
 use super::kept_stderr::KeptStderr;
-use super::members::{Level, Member};
+use super::members::{Member, StoreLevel};
 use super::parent::Parent;
 use super::reporter::Reporter;
 use crate::child::{Program, simple_commands};
@@ -44,14 +44,14 @@ const JOB_HAS_ENDED: &str = "the CI job has ended (--follow-job); not run; to ru
 
 /// An opened store, ready to be handed to the thread that sends its requests.
 pub(super) struct OpenStore {
-    level: Level,
+    level: StoreLevel,
     store: Box<dyn Backend>,
     /// Interrupts the store's requests.
     cancel: Cancel,
 }
 
 impl OpenStore {
-    fn new(level: Level, open: impl FnOnce(&Cancel) -> Result<Box<dyn Backend>, Error>) -> anyhow::Result<Self> {
+    fn new(level: StoreLevel, open: impl FnOnce(&Cancel) -> Result<Box<dyn Backend>, Error>) -> anyhow::Result<Self> {
         let cancel = new_cancel()?;
         Ok(Self { level, store: open(&cancel)?, cancel })
     }
@@ -140,8 +140,8 @@ pub(super) fn start(
         lock.give_up(BootInstant::now() + SETUP_RELEASE_TIMEOUT);
         return Err(error.into());
     }
-    let job = Job::new(keeper, &program, run.signal);
-    Ok(Resources { program, signals, timer, job, lock, parent, ci_job, cancels_on_term })
+    let command = SupervisedCommand::new(keeper, &program, run.signal);
+    Ok(Resources { program, signals, timer, command, lock, parent, ci_job, cancels_on_term })
 }
 
 /// Warns if the command would harm the store itself. Call it after forking the keeper: a hung file read leaves a thread
@@ -171,7 +171,7 @@ pub(super) fn create_members(
     let run = context.run;
     let options = &context.settings.store.options;
     let requirements = run.requirements(options.replicas);
-    let mut configured = OpenStore::new(Level::Configured, |cancel| open(cancel, &requirements))?;
+    let mut configured = OpenStore::new(StoreLevel::Configured, |cancel| open(cancel, &requirements))?;
     if run.once.is_some() {
         registry::check_once(configured.store.as_ref())?;
     }
@@ -200,7 +200,7 @@ pub(super) fn create_members(
         && let Some(url) = registry::local_level(configured.store.as_ref())
     {
         let options = Options { log: options.log, ..Options::default() };
-        let mut local = OpenStore::new(Level::LocalFirst, |cancel| Ok(url.backend().open(&options, cancel)))?;
+        let mut local = OpenStore::new(StoreLevel::LocalFirst, |cancel| Ok(url.backend().open(&options, cancel)))?;
         for key in local_keys {
             context.members.add(local.new_member(key, &mut keep)?);
         }

@@ -9,7 +9,7 @@ use crate::store::KeyStatus;
 
 /// The steps up to the command's start, in their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Stage {
+pub(super) enum StartStage {
     SettingUp,
     /// The threads that talk to the store were started, so a request may have reached it.
     Asking,
@@ -20,7 +20,7 @@ pub(super) enum Stage {
 }
 
 pub(super) struct RunState {
-    stage: Stage,
+    stage: StartStage,
     granted: Option<BootInstant>,
     /// When the command ended, or the run ended without starting it.
     ended: Option<BootInstant>,
@@ -40,7 +40,7 @@ pub(super) struct RunState {
 impl RunState {
     pub(super) fn new() -> Self {
         Self {
-            stage: Stage::SettingUp,
+            stage: StartStage::SettingUp,
             granted: None,
             ended: None,
             may_still_hold: false,
@@ -52,20 +52,20 @@ impl RunState {
         }
     }
 
-    pub(super) fn stage(&self) -> Stage {
+    pub(super) fn stage(&self) -> StartStage {
         self.stage
     }
 
     pub(super) fn has_workers(&self) -> bool {
-        self.stage >= Stage::Asking
+        self.stage >= StartStage::Asking
     }
 
     pub(super) fn is_spawned(&self) -> bool {
-        self.stage >= Stage::Spawned
+        self.stage >= StartStage::Spawned
     }
 
     pub(super) fn is_started(&self) -> bool {
-        self.stage == Stage::Started
+        self.stage == StartStage::Started
     }
 
     pub(super) fn granted(&self) -> Option<BootInstant> {
@@ -111,20 +111,20 @@ impl RunState {
 /// The events that change the state.
 impl RunState {
     pub(super) fn on_workers_started(&mut self) {
-        self.stage = Stage::Asking;
+        self.stage = StartStage::Asking;
     }
 
     pub(super) fn on_spawned(&mut self) {
-        self.stage = Stage::Spawned;
+        self.stage = StartStage::Spawned;
     }
 
     /// Notes that the keeper will not start the command, even if it was told to.
     pub(super) fn on_start_cancelled(&mut self) {
-        self.stage = Stage::Asking;
+        self.stage = StartStage::Asking;
     }
 
     pub(super) fn on_started(&mut self) {
-        self.stage = Stage::Started;
+        self.stage = StartStage::Started;
     }
 
     pub(super) fn on_granted(&mut self) {

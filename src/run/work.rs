@@ -9,14 +9,14 @@ use crate::report::{RunNotice, Terminal};
 use crate::settings::RunSettings;
 use crate::timing;
 
-pub(super) enum Work {
+pub(super) enum RunWork {
     /// A command that rlock starts. `acquire` starts nothing, but waits by the same rules.
     Command,
     /// The script that called `rlock hold`.
     Script(ScriptLink),
 }
 
-impl Work {
+impl RunWork {
     /// The processes of the script that called `hold`, for the keeper and for messages on that script's stderr.
     pub(super) fn script(&self) -> Option<&Script> {
         match self {

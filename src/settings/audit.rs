@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::file::{File, Mistake, Section, Value};
 use super::sources::Sources;
-use super::table::{self, Spec};
+use super::table::{self, SettingSpec};
 use super::{Configured, RunSettings, jobs, run};
 use crate::cli::{LockArgs, OnLostArg, RunArgs};
 use crate::exit::Error;
@@ -86,7 +86,7 @@ impl Audit {
         let mut sentences = Vec::new();
         for (name, section) in self.file.tables() {
             let sources = jobs::of_plain_run(&self.file, Some(name));
-            let mut note = |setting: &Spec, why: &str| {
+            let mut note = |setting: &SettingSpec, why: &str| {
                 let given = section.values().get(setting.name()).and_then(Value::given);
                 sentences.extend(given.map(|given| format!("{} {why}", given.name)));
             };

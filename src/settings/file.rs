@@ -11,7 +11,7 @@ use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-pub(super) use self::section::{Level, Mistake, Section, Value, Values};
+pub(super) use self::section::{Mistake, Section, SectionLevel, Value, Values};
 use self::tables::Tables;
 use super::table::URL;
 use crate::exit::{Error, ExitKind};

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::given::Given;
 use super::sources::Sources;
-use super::table::{self, Spec};
+use super::table::{self, SettingSpec};
 use super::{Command, ReportTarget, RunSettings, Task, values};
 use crate::cli::{Format, Global, HoldArgs, OnLostArg};
 use crate::exit::{Error, ExitKind};
@@ -38,7 +38,7 @@ pub(super) fn task(args: &HoldArgs, global: &Global, run: RunSettings) -> Result
 }
 
 /// Returns the settings whose configured value `hold` cannot use: `on-lost = "pause"`, and a `report` to a descriptor.
-pub(super) fn unusable(sources: &Sources) -> impl Iterator<Item = &'static Spec> {
+pub(super) fn unusable(sources: &Sources) -> impl Iterator<Item = &'static SettingSpec> {
     let pauses = sources.value_in_file(table::ON_LOST) == Ok(Some(OnLostArg::Pause));
     let shares_report = matches!(sources.value_in_file(table::REPORT), Ok(Some(to)) if !is_own_file(&to));
     pauses.then_some(table::ON_LOST.spec()).into_iter().chain(shares_report.then_some(table::REPORT.spec()))

@@ -2,11 +2,12 @@
 
 use std::collections::HashMap;
 
-use super::file::{File, Level, Section, Value, Values};
+use super::file::{File, Section, SectionLevel, Value, Values};
 use super::given::Given;
 use super::sources::Sources;
 use super::table::{
-    self, EXPECT, NAME, NONBLOCK, ONCE_PER, OVERDUE_AFTER, PERMITS, SKIP, Scope, Spec, SubcommandGroup, WAIT, WAITING,
+    self, EXPECT, NAME, NONBLOCK, ONCE_PER, OVERDUE_AFTER, PERMITS, SKIP, SettingScope, SettingSpec, SubcommandGroup,
+    WAIT, WAITING,
 };
 use crate::cli::{Cli, TaskArgs};
 use crate::exit::{Error, ExitKind};
@@ -16,7 +17,7 @@ use crate::lock::inherited::{self, ClaimList};
 use crate::text::{LONGEST_PATH, abridged};
 
 /// Pairs of command-line options and the other table settings that they override.
-const OVERRIDES: [(&[&str], &[&Spec]); 5] = [
+const OVERRIDES: [(&[&str], &[&SettingSpec]); 5] = [
     (&WAITING, &[WAIT.spec(), NONBLOCK.spec(), SKIP.spec()]),
     (&["once"], &[ONCE_PER.spec()]),
     (&["exclusive", "once", "once-per"], &[PERMITS.spec()]),
@@ -61,7 +62,7 @@ pub(super) fn in_force(cli: &Cli, file: &File, canonical: impl Fn(&Key) -> Optio
     }
     let counts = |value: &Value| {
         let is_unset = unset.iter().filter_map(|name| table::named(name)).any(|it| it.name() == value.setting().name());
-        !is_unset && (value.level() == Level::Top || !is_overridden(value.setting(), &cli.global.given))
+        !is_unset && (value.level() == SectionLevel::Top || !is_overridden(value.setting(), &cli.global.given))
     };
     let values = for_keys(file, &keys, |value| counts(value) && value.setting().is_used_by(group))?;
     let not_taken = merged(&sections, &|value| counts(value) && !value.setting().is_used_by(group));
@@ -69,7 +70,7 @@ pub(super) fn in_force(cli: &Cli, file: &File, canonical: impl Fn(&Key) -> Optio
 }
 
 fn check_unset(name: &String) -> Result<(), Error> {
-    let is_for_jobs = |setting: &&Spec| setting.scope() != Scope::Top;
+    let is_for_jobs = |setting: &&SettingSpec| setting.scope() != SettingScope::Top;
     let advice = match table::nearest(name).filter(is_for_jobs) {
         Some(setting) => &format!("write {}", setting.name()),
         None => "`rlock doctor -k KEY` lists those in force",
@@ -79,7 +80,7 @@ fn check_unset(name: &String) -> Result<(), Error> {
 }
 
 /// Whether the options that are `given` override `setting` in a key's config table.
-pub(super) fn is_overridden(setting: &Spec, given: &[String]) -> bool {
+pub(super) fn is_overridden(setting: &SettingSpec, given: &[String]) -> bool {
     let is_given = |option: &&str| given.iter().any(|given| given == option);
     let mut rules = OVERRIDES.iter().filter(|(_, settings)| settings.iter().any(|it| it.name() == setting.name()));
     is_given(&setting.name()) || rules.any(|(options, _)| options.iter().any(is_given))
@@ -109,7 +110,7 @@ fn for_keys(file: &File, keys: &[Key], counts: impl Fn(&Value) -> bool) -> Resul
     for key in keys {
         let mut own = merged(&file.tables_for(key), &counts);
         if own.values().any(is_way_to_wait) {
-            values.retain(|_, value| value.level() != Level::Top || !is_way_to_wait(value));
+            values.retain(|_, value| value.level() != SectionLevel::Top || !is_way_to_wait(value));
         }
         if !own.is_empty() && is_inside_run_on(key) {
             // A nested run skips the key's config tables, which the enclosing run has applied or unset. Keep `permits`,

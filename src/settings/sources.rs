@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 
 use super::file::{Section, Value, Values};
 use super::given::Given;
-use super::table::{self, SETTINGS, Scope, Setting, Spec, SubcommandGroup};
+use super::table::{self, SETTINGS, Setting, SettingScope, SettingSpec, SubcommandGroup};
 use crate::exit::Error;
 use crate::registry::Url;
 
@@ -29,7 +29,7 @@ impl Sources {
         if group.takes_lock() {
             return self;
         }
-        let is_meant = |setting: &&&Spec| top.mistakes().iter().any(|mistake| mistake.is_about(setting));
+        let is_meant = |setting: &&&SettingSpec| top.mistakes().iter().any(|mistake| mistake.is_about(setting));
         self.invalid = SETTINGS.iter().filter(is_meant).map(|setting| setting.name()).collect();
         let invalid: Vec<_> = self.values.iter().filter_map(|(name, value)| Some((*name, value.error()?))).collect();
         for (name, error) in invalid {
@@ -40,11 +40,11 @@ impl Sources {
         self
     }
 
-    pub(super) fn get<'a>(&'a self, setting: &Spec, on_cli: Option<&'a impl AsRef<OsStr>>) -> Option<Given<'a>> {
+    pub(super) fn get<'a>(&'a self, setting: &SettingSpec, on_cli: Option<&'a impl AsRef<OsStr>>) -> Option<Given<'a>> {
         on_cli.map(|text| Given::from_cli(&format!("--{}", setting.name()), text)).or_else(|| self.in_file(setting))
     }
 
-    pub(super) fn in_file(&self, setting: &Spec) -> Option<Given<'_>> {
+    pub(super) fn in_file(&self, setting: &SettingSpec) -> Option<Given<'_>> {
         self.values.get(setting.name())?.given()
     }
 
@@ -69,7 +69,7 @@ impl Sources {
         self.values.get(switch.name()).is_some_and(Value::is_on)
     }
 
-    pub(super) fn is_invalid(&self, setting: &Spec) -> bool {
+    pub(super) fn is_invalid(&self, setting: &SettingSpec) -> bool {
         self.invalid.contains(&setting.name())
     }
 
@@ -83,19 +83,19 @@ impl Sources {
     }
 
     /// Returns the per-job config values that the subcommand ignores, including those of the `unusable` settings.
-    pub(super) fn unused(&self, unusable: &[&Spec]) -> impl Iterator<Item = (&'static str, &Value)> {
+    pub(super) fn unused(&self, unusable: &[&SettingSpec]) -> impl Iterator<Item = (&'static str, &Value)> {
         let values = self.not_taken.values().chain(unusable.iter().filter_map(|it| self.values.get(it.name())));
-        values.filter(|it| it.is_on() && it.setting().scope() != Scope::Top).map(|it| (it.setting().name(), it))
+        values.filter(|it| it.is_on() && it.setting().scope() != SettingScope::Top).map(|it| (it.setting().name(), it))
     }
 
     /// Returns the name, value and `FILE:LINE` of each per-job setting that applies. These settings hold no secrets.
     pub(super) fn of_job(&self) -> impl Iterator<Item = [String; 3]> {
-        let values = self.values.values().filter(|value| value.setting().scope() != Scope::Top);
+        let values = self.values.values().filter(|value| value.setting().scope() != SettingScope::Top);
         values.map(|value| [value.spelling().into(), value.text().into(), value.place()])
     }
 
     /// Returns the `FILE:LINE` at which the config file has `setting`.
-    pub(super) fn place(&self, setting: &Spec) -> Option<String> {
+    pub(super) fn place(&self, setting: &SettingSpec) -> Option<String> {
         self.values.get(setting.name()).map(Value::place)
     }
 

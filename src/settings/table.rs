@@ -32,12 +32,12 @@ macro_rules! settings {
         $(pub(super) const $id: &Setting<$type> = {
             const READ: fn(&Given<'_>) -> Result<$type, Error> = $read;
             let check = |given: &Given<'_>| READ(given).map(drop);
-            let spec =
-                Spec { name: $name, kind: Kind::$kind, example: $example, scope: Scope::$scope, groups: $groups, check };
+            let scope = SettingScope::$scope;
+            let spec = SettingSpec { name: $name, kind: Kind::$kind, example: $example, scope, groups: $groups, check };
             &Setting { spec, read: READ }
         };)*
 
-        pub(super) const SETTINGS: &[&Spec] = &[$(&$id.spec),*];
+        pub(super) const SETTINGS: &[&SettingSpec] = &[$(&$id.spec),*];
     };
 }
 
@@ -112,8 +112,8 @@ pub(super) const PER_RUN: [&str; 6] = ["again", "exclusive", "next", "once", "sh
 /// The settings that say how long to wait. Setting any of them overrides all three in sources of lower precedence.
 pub(super) const WAITING: [&str; 3] = [WAIT.spec.name, NONBLOCK.spec.name, SKIP.spec.name];
 
-pub(super) const FOR_PASSWORD: &[&Spec] = &[PASSWORD_COMMAND.spec(), PASSWORD_FILE.spec()];
-pub(super) const FOR_TLS: &[&Spec] =
+pub(super) const FOR_PASSWORD: &[&SettingSpec] = &[PASSWORD_COMMAND.spec(), PASSWORD_FILE.spec()];
+pub(super) const FOR_TLS: &[&SettingSpec] =
     &[TLS_CA.spec(), TLS_CERT.spec(), TLS_INSECURE.spec(), TLS_KEY.spec(), TLS_SERVER_NAME.spec()];
 
 /// The TOML values that a setting takes.
@@ -134,7 +134,7 @@ pub(super) enum Kind {
 
 /// Where in the config file a setting is allowed.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Scope {
+pub(super) enum SettingScope {
     /// Only at the top level: the setting concerns the store, or subcommands that take no lock.
     Top,
     /// Only in a `[keys]` table: no default suits all jobs.
@@ -173,12 +173,12 @@ impl SubcommandGroup {
 
 /// A setting whose values have the type `T`.
 pub(super) struct Setting<T> {
-    spec: Spec,
+    spec: SettingSpec,
     read: fn(&Given<'_>) -> Result<T, Error>,
 }
 
 impl<T> Setting<T> {
-    pub(super) const fn spec(&self) -> &Spec {
+    pub(super) const fn spec(&self) -> &SettingSpec {
         &self.spec
     }
 
@@ -188,26 +188,26 @@ impl<T> Setting<T> {
 }
 
 impl<T> Deref for Setting<T> {
-    type Target = Spec;
+    type Target = SettingSpec;
 
-    fn deref(&self) -> &Spec {
+    fn deref(&self) -> &SettingSpec {
         &self.spec
     }
 }
 
 /// The description of a setting, independent of its value type.
-pub(super) struct Spec {
+pub(super) struct SettingSpec {
     /// The setting's name, which is also its long option.
     name: &'static str,
     kind: Kind,
     /// An example value, in TOML.
     example: &'static str,
-    scope: Scope,
+    scope: SettingScope,
     groups: &'static [SubcommandGroup],
     check: fn(&Given<'_>) -> Result<(), Error>,
 }
 
-impl Spec {
+impl SettingSpec {
     pub(super) fn name(&self) -> &'static str {
         self.name
     }
@@ -216,7 +216,7 @@ impl Spec {
         self.kind
     }
 
-    pub(super) fn scope(&self) -> Scope {
+    pub(super) fn scope(&self) -> SettingScope {
         self.scope
     }
 
@@ -237,13 +237,13 @@ impl Spec {
 }
 
 /// Looks up a setting by its exact name or alias.
-pub(super) fn named(name: &str) -> Option<&'static Spec> {
+pub(super) fn named(name: &str) -> Option<&'static SettingSpec> {
     let name = if name == ONCE_NAME { NAME.name } else { name };
     SETTINGS.iter().copied().find(|setting| setting.name == name)
 }
 
 /// Returns the setting whose name is closest to `name`, allowing for one or two typos.
-pub(super) fn nearest(name: &str) -> Option<&'static Spec> {
+pub(super) fn nearest(name: &str) -> Option<&'static SettingSpec> {
     let name = name.to_lowercase().replace(['_', ' '], "-");
     let name = name.trim_start_matches('-');
     let most = if name.len() < 6 { 1 } else { 2 };
@@ -261,7 +261,10 @@ pub(crate) fn subcommands_using(name: &str) -> Vec<&'static str> {
 
 /// The options that the file accepts, each with an example value in TOML.
 pub fn file_keys() -> impl Iterator<Item = (&'static str, &'static str)> {
-    SETTINGS.iter().filter(|setting| setting.scope != Scope::Table).map(|setting| (setting.name, setting.example))
+    SETTINGS
+        .iter()
+        .filter(|setting| setting.scope != SettingScope::Table)
+        .map(|setting| (setting.name, setting.example))
 }
 
 #[cfg(test)]

@@ -47,8 +47,9 @@ impl Configured {
         let name = sources.value_in_file(table::NAME).ok().flatten();
         let counts_holds = name.is_none() && sources.in_file(table::ONCE_PER).is_none();
         let line = every.map(|every| JobSchedule::of_table(name.unwrap_or_default(), timetable.as_ref(), ms(every)));
-        let unfit: [&table::Spec; 3] = [table::ATTEMPTS, table::EXPECT, table::JITTER];
-        let unfit = unfit.into_iter().filter(|setting| sources.in_file(setting).is_some()).map(table::Spec::name);
+        let unfit: [&table::SettingSpec; 3] = [table::ATTEMPTS, table::EXPECT, table::JITTER];
+        let unfit =
+            unfit.into_iter().filter(|setting| sources.in_file(setting).is_some()).map(table::SettingSpec::name);
         let unfit_for_retry = unfit.chain(sources.is_on(table::SKIP).then(|| table::SKIP.name())).collect();
         Self { every, timetable, warn_held, line, counts_holds, unfit_for_retry, ..Self::default() }
     }

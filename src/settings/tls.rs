@@ -2,7 +2,7 @@
 
 use super::given::Given;
 use super::sources::Sources;
-use super::table::{self, Spec};
+use super::table::{self, SettingSpec};
 use crate::cli::Global;
 use crate::exit::{Error, ExitKind};
 use crate::net::tls::{TlsChecks, TlsFiles, is_server_name};
@@ -33,7 +33,7 @@ fn left_out(sources: &Sources) -> Option<String> {
 /// effect (64), because the user believes that it protects the connection.
 fn files(global: &Global, url: &Url, sources: &Sources) -> Result<TlsFiles, Error> {
     let mut in_url = url.backend().tls();
-    let mut file = |setting: &Spec, on_cli| {
+    let mut file = |setting: &SettingSpec, on_cli| {
         let Some(given) = sources.get(setting, on_cli) else { return Ok(None) };
         let name = setting.name();
         let is_overridden = in_url.iter_mut().all(|files| files.named(name).is_some_and(|file| file.is_some()));

@@ -4,13 +4,13 @@ use std::io::{self, IsTerminal as _};
 
 use super::audit::Audit;
 use super::duration::months_warning;
-use super::file::Level;
+use super::file::SectionLevel;
 use super::filter::Filter;
 use super::given::Given;
 use super::slip::{MOST_SHOWN, Slip};
 use super::sources::Sources;
 use super::store::given_url;
-use super::table::{self, Scope};
+use super::table::{self, SettingScope};
 use super::{Command, Monitor, RunSettings, Task, Watched, hold};
 use crate::child::shell_syntax;
 use crate::cli::{Cli, MonitorArgs, TaskArgs};
@@ -65,12 +65,12 @@ fn about_unused(cli: &Cli, sources: &Sources) -> Option<String> {
         TaskArgs::Acquire(_) => ("acquire", Vec::new()),
         _ => return None,
     };
-    let is_named = |level| cli.global.verbose || level == Level::Key && io::stderr().is_terminal();
+    let is_named = |level| cli.global.verbose || level == SectionLevel::Key && io::stderr().is_terminal();
     // `expect` and `overdue-after` in the key's own table are not unused: `status` applies them to a `hold`.
     let is_monitored =
         |name| subcommand == "hold" && [table::EXPECT.name(), table::OVERDUE_AFTER.name()].contains(&name);
     let unused = sources.unused(&unusable).filter(|(_, value)| is_named(value.level()));
-    let unused = unused.filter(|(name, value)| value.level() != Level::Key || !is_monitored(*name));
+    let unused = unused.filter(|(name, value)| value.level() != SectionLevel::Key || !is_monitored(*name));
     let (names, places): (Vec<_>, Vec<_>) =
         unused.map(|(name, value)| (name, format!("`{name}` ({})", value.place()))).unzip();
     let advice = format!("use `rlock run` for that, or silence this with --unset {}", names.join(","));
@@ -83,7 +83,7 @@ fn about_variables(given: &[String], takes_lock: bool) -> Vec<String> {
     let warning = |variable: &str| {
         let option = variable.strip_prefix("RLOCK_")?.to_lowercase().replace('_', "-");
         let setting = table::named(&option)?;
-        let is_ignored = takes_lock || setting.scope() == Scope::Top;
+        let is_ignored = takes_lock || setting.scope() == SettingScope::Top;
         let is_read =
             [table::URL.name(), table::RECOVERY_GRACE.name(), table::FOLLOW_JOB.name()].contains(&option.as_str());
         // Never warn of RLOCK_NAME: scripts may keep their key in it, and a new warning would cause cron mail.

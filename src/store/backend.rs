@@ -92,7 +92,7 @@ pub(crate) trait Records {
 pub(crate) trait Backend: Locking + Records + Transfers {
     /// Calls `visit` with each matching key, in any order, and with progress updates. If a key is reported twice, the
     /// later status wins.
-    fn search(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()>;
+    fn search(&mut self, query: SearchQuery<'_>, visit: Visit<'_>) -> StoreResult<()>;
 
     /// Returns the conditions that delay or refuse runs on `key`, other than its claims and its `--once` records.
     fn obstacles(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<Obstacle>>;
@@ -251,7 +251,7 @@ pub(crate) struct PastClaim<'a> {
 
 /// The parameters of a search for keys.
 #[derive(Clone, Copy)]
-pub(crate) struct Query<'a> {
+pub(crate) struct SearchQuery<'a> {
     pub(crate) scope: Scope,
     /// A glob that keys must match. `None` matches every key.
     pub(crate) pattern: Option<&'a str>,

@@ -47,7 +47,7 @@ pub(crate) use self::url::LocalUrl;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
     Backend, Batches, Capabilities, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Liveness, Locking,
-    LogKind, Obstacle, OpRequest, OptionSupport, Outcome, PastClaim, Query, Records, Recovers, Repairs, Scope,
+    LogKind, Obstacle, OpRequest, OptionSupport, Outcome, PastClaim, Records, Recovers, Repairs, Scope, SearchQuery,
     StoreResult, Visit, Voter,
 };
 use crate::claim::ClaimId;
@@ -183,7 +183,7 @@ impl Records for Local {
 }
 
 impl Backend for Local {
-    fn search(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()> {
+    fn search(&mut self, query: SearchQuery<'_>, visit: Visit<'_>) -> StoreResult<()> {
         if query.scope.has_logged_keys() {
             history::search(self, query.pattern, query.request_timeout, visit)?;
         }

@@ -41,7 +41,7 @@ pub(crate) use self::url::QuorumUrl;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
     Backend, Batches, Capabilities, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Limits, Liveness,
-    Locking, LogKind, Obstacle, OpRequest, Options, Outcome, Pace, PastClaim, Query, Records, Recovers, Repairs,
+    Locking, LogKind, Obstacle, OpRequest, Options, Outcome, Pace, PastClaim, Records, Recovers, Repairs, SearchQuery,
     SharesKeys, StoreResult, Visit, Voter, policy,
 };
 use crate::claim::ClaimId;
@@ -189,7 +189,7 @@ impl Records for Quorum {
 }
 
 impl Backend for Quorum {
-    fn search(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()> {
+    fn search(&mut self, query: SearchQuery<'_>, visit: Visit<'_>) -> StoreResult<()> {
         self.search_all(query, visit)
     }
 

@@ -23,7 +23,7 @@ mod writer;
 pub(crate) use self::name::RecordName;
 pub(crate) use self::recorded::Recorded;
 use super::bulk::BulkValues;
-use super::{ClaimOutcome, Locking, Obstacle, PastClaim, Query, Recovers, StoreResult, Visit};
+use super::{ClaimOutcome, Locking, Obstacle, PastClaim, Recovers, SearchQuery, StoreResult, Visit};
 use crate::claim::{ClaimId, Entry};
 use crate::clock::{BootInstant, ServerClock};
 use crate::key::Key;
@@ -52,13 +52,13 @@ pub(crate) struct Record {
 }
 
 /// A conditional write: stores `value`, or deletes the record if it is `None`, if the record is still at `version`.
-pub(crate) struct Change {
+pub(crate) struct RecordChange {
     pub(crate) name: RecordName,
     pub(crate) version: u64,
     pub(crate) value: Option<Vec<u8>>,
 }
 
-impl Change {
+impl RecordChange {
     fn put(name: RecordName, version: u64, value: Vec<u8>) -> Self {
         Self { name, version, value: Some(value) }
     }
@@ -95,7 +95,7 @@ pub(crate) trait RecordStore: Locking {
     fn holders_in_bulk(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<Vec<ClaimId>>>;
 
     /// Applies up to [`MOST_AT_ONCE`] changes atomically. Returns false, and changes nothing, on a version conflict.
-    fn commit(&mut self, changes: &[Change], deadline: BootInstant) -> StoreResult<bool>;
+    fn commit(&mut self, changes: &[RecordChange], deadline: BootInstant) -> StoreResult<bool>;
 
     /// Lists the last components of the record names with the prefix `start`, in order. A subfolder may end in a slash.
     fn list_records(&mut self, start: &RecordName, deadline: BootInstant) -> StoreResult<Vec<String>>;
@@ -110,7 +110,7 @@ pub(crate) trait RecordStore: Locking {
     /// Fails unless this user may read and write the record. Changes nothing.
     fn check_record(&mut self, name: &RecordName, deadline: BootInstant) -> StoreResult<()> {
         self.read_record(name, deadline)?;
-        self.commit(&[Change::put(name.clone(), NO_VERSION, Vec::new())], deadline).map(drop)
+        self.commit(&[RecordChange::put(name.clone(), NO_VERSION, Vec::new())], deadline).map(drop)
     }
 
     /// Fails unless the server is still the primary. Needed only by stores whose reads do not prove that.
@@ -125,7 +125,7 @@ pub(crate) trait RecordStore: Locking {
     fn may_share_clock(&self) -> bool;
 
     /// [`Backend::search`](super::Backend::search) for the keys that are in use.
-    fn search_keys(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()>;
+    fn search_keys(&mut self, query: SearchQuery<'_>, visit: Visit<'_>) -> StoreResult<()>;
 
     /// Looks up what became of a past claim. See [`Records::trace`](super::Records::trace).
     fn trace(&mut self, claim: PastClaim<'_>, deadline: BootInstant) -> StoreResult<Option<ClaimOutcome>>;

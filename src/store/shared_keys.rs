@@ -29,14 +29,14 @@ pub(crate) trait SharesKeys {
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct RelatedKey {
     pub(crate) name: String,
-    pub(crate) relation: Relation,
+    pub(crate) relation: KeyRelation,
     /// Time until the key expires; `None` if it never does.
     pub(crate) left: Option<Duration>,
 }
 
 /// What a [`RelatedKey`] has to do with its lock.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Relation {
+pub(crate) enum KeyRelation {
     /// Its content shows that it is a part of the lock.
     Part,
     /// It lists the lock among others.

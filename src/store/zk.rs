@@ -19,7 +19,7 @@ mod wait;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use self::client::Session;
+use self::client::ZkSession;
 use self::layout::{NodeData, Recipe};
 use self::ops::NOT_DETACHED;
 pub use self::url::ZkUrl;
@@ -55,14 +55,14 @@ struct ClaimState {
     expires: Option<BootInstant>,
 }
 
-type Claims = BTreeMap<(Key, ClaimId), ClaimState>;
+type ClaimStates = BTreeMap<(Key, ClaimId), ClaimState>;
 
 /// The ZooKeeper store: this process's sessions and claims on one ensemble.
 struct Zk {
-    session: Session,
-    claims: Claims,
+    session: ZkSession,
+    claims: ClaimStates,
     /// The sessions of claims with another ttl: a run may adopt one key and acquire another.
-    others: Vec<(Session, Claims)>,
+    others: Vec<(ZkSession, ClaimStates)>,
     /// The layout of another program that was seen on a key, and that ignores rlock's nodes.
     other_layout: Option<Recipe>,
     has_warned: bool,
@@ -73,7 +73,7 @@ struct Zk {
 impl Zk {
     fn new(url: &ZkUrl, options: &Options, cancel: &Cancel) -> Self {
         Self {
-            session: Session::new(url, options, cancel),
+            session: ZkSession::new(url, options, cancel),
             claims: BTreeMap::new(),
             others: Vec::new(),
             other_layout: None,

@@ -1,7 +1,7 @@
 //! Which of the given claims `renew` and `release` may touch.
 
 use super::claim_result::ClaimResult;
-use super::client::Client;
+use super::client::RetryingClient;
 use crate::claim::{ClaimId, Entry};
 use crate::exit::ExitKind;
 use crate::key::Key;
@@ -30,7 +30,7 @@ impl<'a> Acquired<'a> {
     pub(super) fn select(
         claims: &'a ClaimList,
         subcommand: &str,
-        client: &mut Client<'_>,
+        client: &mut RetryingClient<'_>,
     ) -> anyhow::Result<(Vec<Self>, u8)> {
         let refuse = |key: &Key, why: ClaimNotice<'_>| {
             Err(ExitKind::Usage.error(Notice::Claim(key.as_str(), why).to_string()).into())
@@ -82,7 +82,7 @@ impl<'a> Acquired<'a> {
     }
 
     /// Logs `what` about the claim as the reason for `code`.
-    pub(super) fn report(&self, client: &Client<'_>, what: ClaimNotice<'_>, code: ExitKind) -> ClaimResult {
+    pub(super) fn report(&self, client: &RetryingClient<'_>, what: ClaimNotice<'_>, code: ExitKind) -> ClaimResult {
         ClaimResult::explained(client, self.key, what, code)
     }
 }

@@ -6,12 +6,12 @@ use crate::key::Key;
 const PARTS: usize = 8;
 
 /// The batches of keys that have yet to be read, in the order of the keys.
-pub(super) struct Batches<'a> {
+pub(super) struct KeyBatches<'a> {
     /// The next batch is the last element.
     stack: Vec<&'a [Key]>,
 }
 
-impl<'a> Batches<'a> {
+impl<'a> KeyBatches<'a> {
     pub(super) fn new(keys: &'a [Key], size: usize) -> Self {
         Self { stack: keys.chunks(size).rev().collect() }
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::client::Client;
+use super::client::RetryingClient;
 use super::jobs;
 use crate::clock::ms;
 use crate::exit::{Exit, ExitKind};
@@ -21,7 +21,7 @@ use crate::text::{escape, short, short_ms};
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-enum Health {
+enum CheckStatus {
     #[default]
     Ok,
     /// Monitoring systems give exit code 1 this name.
@@ -36,7 +36,7 @@ struct CheckView {
     /// The key.
     key: String,
     /// ok, warning or unknown.
-    status: Health,
+    status: CheckStatus,
     /// The exit code for this key.
     code: u8,
     /// What was found, as a message.
@@ -54,20 +54,20 @@ struct CheckView {
 /// Prints a line per key, worst first, and returns the highest exit code. With no keys, checks all keys. With no
 /// thresholds, applies the rules of `status`.
 pub fn check(settings: &Settings, keys: &[Key], most: Thresholds) -> anyhow::Result<Exit> {
-    let mut client = Client::open(settings)?;
+    let mut client = RetryingClient::open(settings)?;
     let mut views = match keys {
         [] => check_all(&mut client, settings, most),
         _ => check_each(&mut client, settings, keys, most),
     };
     client.note_default_store();
     views.sort_by_key(|view| Reverse(view.code));
-    views.retain(|view| view.status != Health::Ok || settings.output.quiet == 0);
+    views.retain(|view| view.status != CheckStatus::Ok || settings.output.quiet == 0);
     client.print(&views, || views.iter().map(|view| view.line(most, keys.len() == 1)).collect())?;
     Ok(Exit::Code(views.first().map_or(0, |worst| worst.code)))
 }
 
 /// Checks every job in the store. A finding that concerns no single key is reported under the key `*`.
-fn check_all(client: &mut Client<'_>, settings: &Settings, most: Thresholds) -> Vec<CheckView> {
+fn check_all(client: &mut RetryingClient<'_>, settings: &Settings, most: Thresholds) -> Vec<CheckView> {
     let finding = |key: &str, code, why: &str| {
         let mut view = CheckView::new(key);
         view.add(code, why);
@@ -92,7 +92,7 @@ fn check_all(client: &mut Client<'_>, settings: &Settings, most: Thresholds) -> 
     views
 }
 
-fn check_each(client: &mut Client<'_>, settings: &Settings, keys: &[Key], most: Thresholds) -> Vec<CheckView> {
+fn check_each(client: &mut RetryingClient<'_>, settings: &Settings, keys: &[Key], most: Thresholds) -> Vec<CheckView> {
     let mut views = Vec::<CheckView>::new();
     for key in keys {
         let mut view = CheckView::new(key.as_str());
@@ -111,7 +111,7 @@ fn check_each(client: &mut Client<'_>, settings: &Settings, keys: &[Key], most: 
     views
 }
 
-fn inspect_literal(client: &mut Client<'_>, key: &Key) -> anyhow::Result<Inspection> {
+fn inspect_literal(client: &mut RetryingClient<'_>, key: &Key) -> anyhow::Result<Inspection> {
     let state = client.inspect(key)?;
     // Reject a glob: as a literal key it would always be free, so the check would always pass.
     let is_glob = key.as_str().contains('*') && state.is_unknown() && state.number == 0;
@@ -139,7 +139,7 @@ impl CheckView {
         view
     }
 
-    fn read_job(&mut self, client: &mut Client<'_>, key: &Key, settings: &Settings) -> anyhow::Result<()> {
+    fn read_job(&mut self, client: &mut RetryingClient<'_>, key: &Key, settings: &Settings) -> anyhow::Result<()> {
         jobs::require_log(client)?;
         let state = inspect_literal(client, key)?;
         let log = client.history(key, RECENT_ENTRIES)?;
@@ -149,7 +149,7 @@ impl CheckView {
         Ok(())
     }
 
-    fn read(&mut self, client: &mut Client<'_>, key: &Key, most: Thresholds) -> anyhow::Result<()> {
+    fn read(&mut self, client: &mut RetryingClient<'_>, key: &Key, most: Thresholds) -> anyhow::Result<()> {
         if let Some(age) = most.age {
             let mut log = client.history(key, RECENT_ENTRIES)?;
             let failure = log.totals.last_failure_ms().zip(job::last_failure(&log));
@@ -172,9 +172,9 @@ impl CheckView {
     fn add(&mut self, code: ExitKind, finding: &str) {
         self.code = self.code.max(code.number());
         self.status = match self.code {
-            0 => Health::Ok,
-            1 => Health::Warning,
-            _ => Health::Unknown,
+            0 => CheckStatus::Ok,
+            1 => CheckStatus::Warning,
+            _ => CheckStatus::Unknown,
         };
         self.why.extend([if self.why.is_empty() { "" } else { "; " }, finding]);
     }
@@ -216,7 +216,7 @@ impl CheckView {
             self.last_failure_age_ms = Some(log.now_ms.saturating_sub(at_ms));
             self.add(ExitKind::Ok, &format!("last failure {how}"));
         }
-        if self.status == Health::Warning && log.totals.reader_success_ms > log.totals.last_success_ms {
+        if self.status == CheckStatus::Warning && log.totals.reader_success_ms > log.totals.last_success_ms {
             self.add(ExitKind::Ok, "shared runs have succeeded since, but count only with --shared");
         }
     }

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::client::Client;
+use super::client::RetryingClient;
 use crate::claim::ClaimId;
 use crate::exit::ExitKind;
 use crate::key::Key;
@@ -10,7 +10,7 @@ use crate::report::{ClaimNotice, Notice};
 
 #[derive(Clone, Copy, Serialize)]
 #[serde(rename_all = "snake_case")]
-enum Outcome {
+enum ClaimEffect {
     /// The lease was extended.
     Renewed,
     /// The claim held the key, and was released.
@@ -36,7 +36,7 @@ struct ClaimResultView<'a> {
     /// The store, without secrets.
     store: &'a str,
     /// One of the outcomes below.
-    outcome: Outcome,
+    outcome: ClaimEffect,
     /// The exit code for this claim.
     code: u8,
     /// The message that explains the outcome, if it needs one.
@@ -47,59 +47,59 @@ struct ClaimResultView<'a> {
 
 /// The result for one claim.
 pub(super) struct ClaimResult {
-    outcome: Outcome,
+    outcome: ClaimEffect,
     code: ExitKind,
     why: Option<String>,
     left_ms: Option<u64>,
 }
 
 impl ClaimResult {
-    pub(super) const RELEASED: Self = Self::success(Outcome::Released, None);
-    pub(super) const RELEASED_BEFORE: Self = Self::success(Outcome::NotHeld, None);
+    pub(super) const RELEASED: Self = Self::success(ClaimEffect::Released, None);
+    pub(super) const RELEASED_BEFORE: Self = Self::success(ClaimEffect::NotHeld, None);
 
-    const fn success(outcome: Outcome, left_ms: Option<u64>) -> Self {
+    const fn success(outcome: ClaimEffect, left_ms: Option<u64>) -> Self {
         Self { outcome, code: ExitKind::Ok, why: None, left_ms }
     }
 
     pub(super) fn renewed(left_ms: u64) -> Self {
-        Self::success(Outcome::Renewed, Some(left_ms))
+        Self::success(ClaimEffect::Renewed, Some(left_ms))
     }
 
     pub(super) fn is_released(&self) -> bool {
-        matches!(self.outcome, Outcome::Released)
+        matches!(self.outcome, ClaimEffect::Released)
     }
 
     /// Logs `what` about `key` as a warning that goes with a release.
-    pub(super) fn released_despite(client: &Client<'_>, key: &Key, what: ClaimNotice<'_>) -> Self {
-        Self { outcome: Outcome::Released, ..Self::explained(client, key, what, ExitKind::Ok) }
+    pub(super) fn released_despite(client: &RetryingClient<'_>, key: &Key, what: ClaimNotice<'_>) -> Self {
+        Self { outcome: ClaimEffect::Released, ..Self::explained(client, key, what, ExitKind::Ok) }
     }
 
     /// Logs `what` about `key` as the reason for `code`.
-    pub(super) fn explained(client: &Client<'_>, key: &Key, what: ClaimNotice<'_>, code: ExitKind) -> Self {
+    pub(super) fn explained(client: &RetryingClient<'_>, key: &Key, what: ClaimNotice<'_>, code: ExitKind) -> Self {
         let notice = Notice::Claim(key.as_str(), what);
         client.logger.log(&notice);
         let outcome = match code {
-            ExitKind::Ok => Outcome::NotHeld,
-            ExitKind::Lost => Outcome::Lost,
-            ExitKind::Busy => Outcome::InUse,
-            _ => Outcome::Failed,
+            ExitKind::Ok => ClaimEffect::NotHeld,
+            ExitKind::Lost => ClaimEffect::Lost,
+            ExitKind::Busy => ClaimEffect::InUse,
+            _ => ClaimEffect::Failed,
         };
         Self { outcome, code, why: Some(notice.to_string()), left_ms: None }
     }
 
-    /// Logs `error` through [`Client::failed`], and returns it as the claim's result.
+    /// Logs `error` through [`RetryingClient::failed`], and returns it as the claim's result.
     pub(super) fn failed(
-        client: &mut Client<'_>,
+        client: &mut RetryingClient<'_>,
         subcommand: &str,
         key: &Key,
         error: anyhow::Error,
     ) -> anyhow::Result<Self> {
         let why = Some(format!("{error:#}"));
-        Ok(Self { outcome: Outcome::Failed, code: client.failed(subcommand, key, error)?, why, left_ms: None })
+        Ok(Self { outcome: ClaimEffect::Failed, code: client.failed(subcommand, key, error)?, why, left_ms: None })
     }
 
     /// Prints the result if `--json` is given, and returns its exit code. A write error does not stop the other claims.
-    pub(super) fn finish(self, client: &Client<'_>, key: &Key, claim: ClaimId) -> u8 {
+    pub(super) fn finish(self, client: &RetryingClient<'_>, key: &Key, claim: ClaimId) -> u8 {
         let code = self.code.number();
         let view = ClaimResultView {
             v: 1,

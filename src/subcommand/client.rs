@@ -55,24 +55,24 @@ impl Retries {
 }
 
 /// A store whose requests are retried until it replies or `--store-timeout` expires.
-pub(super) struct Client<'a> {
+pub(super) struct RetryingClient<'a> {
     pub(super) store: Box<dyn Backend>,
     pub(super) settings: &'a StoreSettings,
     pub(super) audit: &'a Audit,
     pub(super) filter: &'a Filter,
     pub(super) cancel: Cancel,
     pub(super) logger: Logger,
-    /// `--store-timeout`, until [`Client::failed`] shortens it.
+    /// `--store-timeout`, until [`RetryingClient::failed`] shortens it.
     timeout: Duration,
     /// Whether the last reply was slow. The next request then starts with the full timeout instead of a short attempt.
     is_slow: bool,
     /// If set, a request is tried once, for this long.
     pub(super) single_try: Option<Duration>,
-    /// The store's last warning from [`Client::apply_forced`].
+    /// The store's last warning from [`RetryingClient::apply_forced`].
     pub(super) warning: Option<String>,
 }
 
-impl<'a> Client<'a> {
+impl<'a> RetryingClient<'a> {
     pub(super) fn open(settings: &'a Settings) -> Result<Self, Error> {
         // Ignore SIGXFSZ, so that exceeding the file size limit is an ordinary error. No child is spawned that could
         // inherit this.
@@ -318,7 +318,7 @@ impl<'a> Client<'a> {
     }
 }
 
-impl Drop for Client<'_> {
+impl Drop for RetryingClient<'_> {
     fn drop(&mut self) {
         self.flush();
     }

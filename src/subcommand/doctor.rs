@@ -5,7 +5,7 @@ mod slips;
 
 use serde::Serialize;
 
-use super::client::Client;
+use super::client::RetryingClient;
 use crate::ci;
 use crate::claim::ClaimId;
 use crate::exit::{Error, Exit, ExitKind};
@@ -32,7 +32,7 @@ pub fn doctor(settings: &Settings, doctor: &DoctorSettings) -> anyhow::Result<Ex
     // Turn the log off, so that the test lock does not appear in the statistics.
     let mut settings = settings.clone();
     settings.store.options.log.entries = 0;
-    let mut client = Client::open(&settings)?;
+    let mut client = RetryingClient::open(&settings)?;
     let random = getrandom::u64().map_err(|error| ExitKind::Os.error(format!("cannot get random numbers: {error}")))?;
     let scratch = Key::parse(SCRATCH_KEY).map_err(|why| ExitKind::Software.error(why))?;
     let id = ClaimId::from_bits(random.into());
@@ -83,6 +83,6 @@ pub fn acl(settings: &Settings, pattern: &str, subcommands: &[String]) -> anyhow
     // Work without a configured store too: the server's account is often created before any host is set up.
     let url = if settings.store.unconfigured { registry::Url::any_server()? } else { settings.store.url.clone() };
     let acl = &url.backend().acl(pattern, subcommands, &settings.store.options)?;
-    Client::open(settings)?.print([AclView { v: 1, acl }], || format!("{acl}\n"))?;
+    RetryingClient::open(settings)?.print([AclView { v: 1, acl }], || format!("{acl}\n"))?;
     Ok(ExitKind::Ok.exit())
 }

@@ -13,9 +13,9 @@ mod state;
 
 use std::time::Duration;
 
-use self::event_loop::EventLoop;
+use self::event_loop::FenceLoop;
 use self::eviction::Eviction;
-use self::state::StateFile;
+use self::state::FenceStateFile;
 use super::locking_processes::locking_processes;
 use crate::child::{Program, shell_syntax};
 use crate::cli::FenceArgs;
@@ -42,9 +42,9 @@ pub fn fence(args: &FenceArgs, quiet: u8) -> anyhow::Result<Exit> {
         Some(line) => Program::in_shell(shell.as_deref(), line.clone())?,
         None => Program::find(args.command.clone())?,
     };
-    let state = StateFile::open(&args.state)?;
+    let state = FenceStateFile::open(&args.state)?;
     let logger = Logger::new(Output { quiet, ..Output::default() });
-    let mut event_loop = EventLoop::new(program, &state, &logger)?;
+    let mut event_loop = FenceLoop::new(program, &state, &logger)?;
     if let Some(warning) = args.shell.as_deref().filter(|_| shell.is_none()).and_then(shell_syntax::warning) {
         logger.log(&Notice::Warning(&warning));
     }
@@ -55,11 +55,11 @@ pub fn fence(args: &FenceArgs, quiet: u8) -> anyhow::Result<Exit> {
 }
 
 fn admit(
-    state: &StateFile<'_>,
+    state: &FenceStateFile<'_>,
     token: u64,
     evicts_at: Option<i64>,
     wait: Option<Duration>,
-    event_loop: &mut EventLoop<'_>,
+    event_loop: &mut FenceLoop<'_>,
     logger: &Logger,
 ) -> Result<Exit, Error> {
     let deadline = wait.map(|wait| BootInstant::now() + wait);
@@ -103,7 +103,7 @@ fn admit(
     Ok(exit)
 }
 
-fn log_waiting(state: &StateFile<'_>, logger: &Logger) {
+fn log_waiting(state: &FenceStateFile<'_>, logger: &Logger) {
     if logger.output().quiet > 0 {
         return;
     }
@@ -114,7 +114,7 @@ fn log_waiting(state: &StateFile<'_>, logger: &Logger) {
     }
 }
 
-fn log_busy(state: &StateFile<'_>, logger: &Logger) {
+fn log_busy(state: &FenceStateFile<'_>, logger: &Logger) {
     if logger.output().quiet > 1 {
         return;
     }

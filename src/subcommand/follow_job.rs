@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
-use super::client::Client;
+use super::client::RetryingClient;
 use super::release::release;
 use crate::child::Survivor;
 use crate::ci::{self, GitHubJob, JobWatch};
@@ -70,7 +70,7 @@ fn log_survivors(
     claims: &ClaimList,
     survivors: &[Survivor],
 ) -> anyhow::Result<()> {
-    let mut client = Client::open(settings)?;
+    let mut client = RetryingClient::open(settings)?;
     let why = format!("the CI job has ended, but rlock {}", Notice::CannotStop(survivors));
     for (_, key) in &claims.0 {
         let id = new_claim_id()?;

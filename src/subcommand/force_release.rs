@@ -12,7 +12,7 @@ use std::io::{BufRead as _, BufReader, IsTerminal as _, Write as _};
 
 use serde::Serialize;
 
-use super::client::{Client, catch_sigint};
+use super::client::{RetryingClient, catch_sigint};
 use super::paused;
 use crate::claim::{ClaimId, Entry, Op};
 use crate::clock::{BootInstant, ms};
@@ -95,7 +95,7 @@ struct ReleaseView<'a> {
 /// any key: 0 if released or not held, 1 if left alone, 75 if the wait timed out. An error for one key does not stop
 /// the others.
 pub fn force_release(settings: &Settings, force: &ForceReleaseSettings) -> anyhow::Result<Exit> {
-    let mut client = Client::open(settings)?;
+    let mut client = RetryingClient::open(settings)?;
     if !force.now {
         registry::require(client.store.as_ref(), Requirement::Condemn)?;
     }
@@ -177,7 +177,7 @@ struct Removal<'a> {
 impl<'a> Removal<'a> {
     /// Inspects the key and asks for confirmation.
     fn open(
-        client: &mut Client<'_>,
+        client: &mut RetryingClient<'_>,
         force: &'a ForceReleaseSettings,
         key: &'a Key,
         claim: Option<ClaimId>,
@@ -233,7 +233,7 @@ impl<'a> Removal<'a> {
     }
 
     /// Returns true if the user agrees or nothing needs confirming. Fails with 64 if there is no terminal.
-    fn confirm(&self, client: &mut Client<'_>) -> Result<bool, Error> {
+    fn confirm(&self, client: &mut RetryingClient<'_>) -> Result<bool, Error> {
         let question = match &self.target {
             Target::Waiter(_) => "Remove it from the queue?",
             Target::Holders(targets) if targets.iter().any(follows_job) => {
@@ -281,7 +281,7 @@ impl<'a> Removal<'a> {
         }
     }
 
-    fn perform(&self, client: &mut Client<'_>) -> anyhow::Result<Explained<'_>> {
+    fn perform(&self, client: &mut RetryingClient<'_>) -> anyhow::Result<Explained<'_>> {
         let Self { is, was, .. } = self;
         if self.is_declined {
             return Ok((Verdict::LeftAlone, ForceReleaseNotice::Declined));
@@ -314,7 +314,7 @@ impl<'a> Removal<'a> {
     }
 
     /// Ends the targeted claims that the store has lost, as in a failover. A waiter would otherwise restore them.
-    fn end_lost(&self, client: &mut Client<'_>) -> anyhow::Result<()> {
+    fn end_lost(&self, client: &mut RetryingClient<'_>) -> anyhow::Result<()> {
         let ended = match (self.claim, &self.target) {
             (Some(id), Target::Nothing) => client.end_if_lost(self.key, id, self.force.now),
             (None, _) if self.force.now => client.request(|store, deadline| {
@@ -329,7 +329,7 @@ impl<'a> Removal<'a> {
         }
     }
 
-    fn release_now(&self, client: &mut Client<'_>, held: &Entry) -> anyhow::Result<()> {
+    fn release_now(&self, client: &mut RetryingClient<'_>, held: &Entry) -> anyhow::Result<()> {
         let (id, ttl_ms) = paused::renewable_for(held);
         let release = Op::Drop { id, ttl_ms };
         let entry = self.log_entry(held);
@@ -348,7 +348,7 @@ impl<'a> Removal<'a> {
 }
 
 /// Inspects `key`. Reports unreadable lock state as another program's lock, if the store can remove it.
-fn inspect_even_if_damaged(client: &mut Client<'_>, key: &Key) -> anyhow::Result<Inspection> {
+fn inspect_even_if_damaged(client: &mut RetryingClient<'_>, key: &Key) -> anyhow::Result<Inspection> {
     client.request(|store, deadline| match store.inspect(key, deadline) {
         Err(error @ StoreError::Config(_)) => {
             let is_damaged = store.repairs().map_or(Ok(false), |store| store.is_damaged(key, deadline))?;

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use self::fold::Line;
 use self::table::{table, token};
-use super::client::Client;
+use super::client::RetryingClient;
 use super::damage::{Damage, why_damaged};
 use super::search::search;
 use crate::claim::ClaimId;
@@ -77,7 +77,7 @@ struct EntryView<'a> {
 
 /// Prints the selected log entries of `keys`, oldest first. With no keys, covers every key that has a log.
 pub fn history(settings: &Settings, keys: &[Key], selection: Selection) -> anyhow::Result<Exit> {
-    let mut client = Client::open(settings)?;
+    let mut client = RetryingClient::open(settings)?;
     let width = Screen::width();
     let is_folded = width.is_some() && !settings.output.json;
     let (logs, damage) = read(&mut client, keys, selection)?;
@@ -129,7 +129,11 @@ struct SelectedLog {
     last_success_ms: Option<u64>,
 }
 
-fn read(client: &mut Client<'_>, keys: &[Key], selection: Selection) -> anyhow::Result<(Vec<SelectedLog>, Damage)> {
+fn read(
+    client: &mut RetryingClient<'_>,
+    keys: &[Key],
+    selection: Selection,
+) -> anyhow::Result<(Vec<SelectedLog>, Damage)> {
     let filter = client.filter;
     let selected = |key: &Key, log: History| {
         let span = log.span(filter.since_ms(selection.since, log.now_ms));

@@ -2,7 +2,7 @@
 
 use std::slice;
 
-use super::client::Client;
+use super::client::RetryingClient;
 use super::damage::{Damage, why_damaged};
 use super::paused::paused;
 use crate::clock::BootInstant;
@@ -22,7 +22,7 @@ const CONTINUATION: &str = "          ";
 
 /// Prints the state of each key. Exits 1 if any of them is free.
 pub fn inspect(settings: &Settings, keys: &[Key]) -> anyhow::Result<Exit> {
-    let mut client = Client::open(settings)?;
+    let mut client = RetryingClient::open(settings)?;
     let mut is_partly_damaged = false;
     let (views, damage) = Damage::read_each(keys, why_damaged, |key| read(&mut client, key, &mut is_partly_damaged))?;
     client.print(&views, || blocks(&views, Screen::width()))?;
@@ -33,7 +33,7 @@ pub fn inspect(settings: &Settings, keys: &[Key]) -> anyhow::Result<Exit> {
 
 /// Reads the full view of `key`. If the store fails, still prints this host's paused runs, since an outage is what
 /// pauses them.
-fn read(client: &mut Client<'_>, key: &Key, is_partly_damaged: &mut bool) -> anyhow::Result<KeyView> {
+fn read(client: &mut RetryingClient<'_>, key: &Key, is_partly_damaged: &mut bool) -> anyhow::Result<KeyView> {
     let inspection = client.inspect(key).inspect_err(|_| {
         for run in &PausedView::here(key.as_str(), &client.store.name()) {
             client.logger.log(&Notice::Run(key.as_str(), RunNotice::Pause(PauseNotice::Found(run))));

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, HashSet};
 
-use super::client::Client;
+use super::client::RetryingClient;
 use super::damage::{Damage, why_damaged};
 use super::search::search;
 use crate::exit::{Error, ExitKind};
@@ -15,7 +15,7 @@ use crate::store::{Scope, glob};
 use crate::suggestion;
 
 /// Fails if the log is turned off, because a job's failures would then go unnoticed.
-pub(super) fn require_log(client: &Client<'_>) -> Result<(), Error> {
+pub(super) fn require_log(client: &RetryingClient<'_>) -> Result<(), Error> {
     if client.settings.options.log.entries > 0 {
         return Ok(());
     }
@@ -25,7 +25,7 @@ pub(super) fn require_log(client: &Client<'_>) -> Result<(), Error> {
 /// Returns the jobs that match `pattern` and are not retired, worst first. Includes jobs that the store does not know,
 /// if the config file expects them or has an error for them.
 pub(super) fn read(
-    client: &mut Client<'_>,
+    client: &mut RetryingClient<'_>,
     pattern: Option<&str>,
     settings: &Settings,
 ) -> anyhow::Result<(Vec<JobView>, Damage)> {
@@ -68,7 +68,7 @@ pub(super) fn read(
 
 /// Adds the jobs whose runs fail without a log entry, because of a damaged record or a config error.
 pub(super) fn add_refused(
-    client: &mut Client<'_>,
+    client: &mut RetryingClient<'_>,
     jobs: &mut Vec<JobView>,
     damage: &mut Damage,
     pattern: Option<&str>,
@@ -101,7 +101,7 @@ pub(super) fn add_refused(
 }
 
 /// Fails if the local store finds the key's IDs or its highest build damaged, or cannot read them.
-pub(super) fn check_records(client: &mut Client<'_>, key: &Key) -> anyhow::Result<()> {
+pub(super) fn check_records(client: &mut RetryingClient<'_>, key: &Key) -> anyhow::Result<()> {
     if client.store.repairs().is_none() {
         return Ok(());
     }

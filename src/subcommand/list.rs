@@ -2,7 +2,7 @@
 
 use serde_json::value::{RawValue, to_raw_value};
 
-use super::client::Client;
+use super::client::RetryingClient;
 use super::damage::Damage;
 use super::search::search;
 use crate::exit::{Exit, ExitKind};
@@ -24,12 +24,12 @@ const SHRINK: [Shrink; 4] =
 const LINES_AT_ONCE: usize = 256;
 
 /// One key's row in the table. Keeping the whole `KeyView` would take ten times as much memory.
-pub(super) struct Row {
+pub(super) struct KeyRow {
     cells: Vec<String>,
     has_servers: bool,
 }
 
-impl Row {
+impl KeyRow {
     pub(super) fn of(view: &KeyView) -> Self {
         Self { cells: view.row(), has_servers: !view.servers.is_empty() }
     }
@@ -51,7 +51,7 @@ impl Row {
 
 /// Prints a line for each key that matches `pattern`, sorted by key.
 pub fn list(settings: &Settings, pattern: Option<&str>) -> anyhow::Result<Exit> {
-    let mut client = Client::open(settings)?;
+    let mut client = RetryingClient::open(settings)?;
     let (is_empty, damage) =
         if settings.output.json { print_json(&mut client, pattern)? } else { print_table(&mut client, pattern)? };
     if is_empty && damage.is_empty() {
@@ -68,8 +68,8 @@ pub fn list(settings: &Settings, pattern: Option<&str>) -> anyhow::Result<Exit> 
 }
 
 /// Prints the matching keys as a table. Returns whether the list was empty, and the damaged keys.
-fn print_table(client: &mut Client<'_>, pattern: Option<&str>) -> anyhow::Result<(bool, Damage)> {
-    let (rows, damage) = search(client, pattern, |search| search.held_as(Scope::InUse, |view| Row::of(&view)))?;
+fn print_table(client: &mut RetryingClient<'_>, pattern: Option<&str>) -> anyhow::Result<(bool, Damage)> {
+    let (rows, damage) = search(client, pattern, |search| search.held_as(Scope::InUse, |view| KeyRow::of(&view)))?;
     let is_empty = rows.is_empty();
     if !is_empty {
         client.flush();
@@ -79,7 +79,7 @@ fn print_table(client: &mut Client<'_>, pattern: Option<&str>) -> anyhow::Result
 }
 
 /// Prints the matching keys as JSON lines. Returns whether the list was empty, and the damaged keys.
-fn print_json(client: &mut Client<'_>, pattern: Option<&str>) -> anyhow::Result<(bool, Damage)> {
+fn print_json(client: &mut RetryingClient<'_>, pattern: Option<&str>) -> anyhow::Result<(bool, Damage)> {
     let (lines, damage) = search(client, pattern, |search| search.held_as(Scope::InUse, |view| to_raw_value(&view)))?;
     let is_empty = lines.is_empty();
     print_lines(client, lines.into_values())?;
@@ -87,7 +87,7 @@ fn print_json(client: &mut Client<'_>, pattern: Option<&str>) -> anyhow::Result<
 }
 
 fn print_lines(
-    client: &Client<'_>,
+    client: &RetryingClient<'_>,
     lines: impl IntoIterator<Item = serde_json::Result<Box<RawValue>>>,
 ) -> anyhow::Result<()> {
     let lines: Vec<_> = lines.into_iter().collect::<Result<_, _>>()?;
@@ -96,11 +96,11 @@ fn print_lines(
 
 /// `list --all`: also prints the keys of other programs, without their values.
 pub(crate) fn list_all(settings: &Settings, pattern: &str) -> anyhow::Result<Exit> {
-    let mut client = Client::open(settings)?;
+    let mut client = RetryingClient::open(settings)?;
     if settings.output.json {
         list_all_as(&mut client, pattern, to_raw_value, print_lines)
     } else {
-        list_all_as(&mut client, pattern, Row::in_full, |client, rows| {
+        list_all_as(&mut client, pattern, KeyRow::in_full, |client, rows| {
             client.flush();
             Ok(report::print(&table(rows, None))?)
         })
@@ -108,10 +108,10 @@ pub(crate) fn list_all(settings: &Settings, pattern: &str) -> anyhow::Result<Exi
 }
 
 fn list_all_as<T>(
-    client: &mut Client<'_>,
+    client: &mut RetryingClient<'_>,
     pattern: &str,
     summary: impl Fn(&KeyView) -> T,
-    print: impl FnOnce(&Client<'_>, Vec<T>) -> anyhow::Result<()>,
+    print: impl FnOnce(&RetryingClient<'_>, Vec<T>) -> anyhow::Result<()>,
 ) -> anyhow::Result<Exit> {
     let ranked = |mut view: KeyView| {
         if let Some(foreign) = &mut view.foreign {
@@ -164,7 +164,7 @@ pub(super) fn nothing_in_use(pattern: Option<&str>, place: &str) -> String {
 }
 
 /// The table for a terminal of `width` columns, or for a pipe.
-pub(super) fn table(rows: Vec<Row>, width: Option<usize>) -> String {
+pub(super) fn table(rows: Vec<KeyRow>, width: Option<usize>) -> String {
     let last = if rows.iter().any(|row| row.has_servers) { "SERVERS" } else { "WAITERS" };
     let mut all = vec![["KEY", "KIND", "HOLDER", "HELD", "LEFT", last].map(str::to_owned).to_vec()];
     all.extend(rows.into_iter().map(|row| row.cells));

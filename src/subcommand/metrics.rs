@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::client::Client;
+use super::client::RetryingClient;
 use super::jobs::add_refused;
 use super::search::search;
 use crate::exit::{Exit, ExitKind};
@@ -16,7 +16,7 @@ use crate::store::{LogKind, glob};
 
 /// Prints the metrics, or replaces `output` with them (73 if that fails). If the store fails, the old file stays.
 pub fn metrics(settings: &Settings, pattern: Option<&str>, output: Option<&Path>) -> anyhow::Result<Exit> {
-    let mut client = Client::open(settings)?;
+    let mut client = RetryingClient::open(settings)?;
     let mut logs = BTreeMap::new();
     let keeps_log = client.store.features().log != LogKind::None;
     // A separately stored log is optional, so that a user who may read only the locks still gets metrics.

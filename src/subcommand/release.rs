@@ -20,14 +20,14 @@ use std::time::Duration;
 use self::expiry::{Expiry, expiry_of, has_later_grant, is_released};
 use super::acquired::Acquired;
 use super::claim_result::ClaimResult;
-use super::client::Client;
+use super::client::RetryingClient;
 use super::locking_processes::locking_processes;
 use crate::child::mark;
 use crate::claim::{AcquireRequest, AcquireResult, Entry, Limit, Op, OpResult, RevokeResult};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Exit, ExitKind};
 use crate::history::{History, LogEntry, LogEvent, MOST_ENTRIES, RunResult};
-use crate::lock::claim_file::{ClaimFile, Listing};
+use crate::lock::claim_file::{ClaimFile, ClaimFileListing};
 use crate::lock::inherited::{self, ClaimList};
 use crate::lock::traced;
 use crate::lock::{boot, running_step};
@@ -44,7 +44,7 @@ pub fn release(settings: &Settings, claims: &ClaimList) -> anyhow::Result<Exit> 
 
 /// Like [`release`], but exits 75 and releases nothing if a run that has adopted a claim is still going after `wait`.
 pub(crate) fn release_within(settings: &Settings, claims: &ClaimList, wait: Option<Duration>) -> anyhow::Result<Exit> {
-    let mut client = Client::open(settings)?;
+    let mut client = RetryingClient::open(settings)?;
     let (mut acquired, mut worst) = Acquired::select(claims, "release", &mut client)?;
     acquired.reverse();
     let mut runs = inherited::enclosing_runs();
@@ -54,7 +54,7 @@ pub(crate) fn release_within(settings: &Settings, claims: &ClaimList, wait: Opti
         return Ok(Exit::Code(result.finish(&client, claim.key, claim.id)));
     }
     let is_vacant = wait_for_adopters(&client, &acquired, wait)?;
-    let files = LazyCell::new(Listing::take);
+    let files = LazyCell::new(ClaimFileListing::take);
     let mut released = Vec::new();
     for claim in &acquired {
         let result = if is_vacant {
@@ -74,7 +74,11 @@ pub(crate) fn release_within(settings: &Settings, claims: &ClaimList, wait: Opti
 
 /// Waits for the runs that have adopted `claims`, by locking the claim files. Returns false on timeout. The runs renew
 /// the claims meanwhile.
-fn wait_for_adopters(client: &Client<'_>, claims: &[Acquired<'_>], wait: Option<Duration>) -> anyhow::Result<bool> {
+fn wait_for_adopters(
+    client: &RetryingClient<'_>,
+    claims: &[Acquired<'_>],
+    wait: Option<Duration>,
+) -> anyhow::Result<bool> {
     let files: Vec<&ClaimFile> = claims.iter().filter_map(|claim| claim.file.as_ref()).collect();
     let end = wait.map(|wait| BootInstant::now() + wait);
     let mut notice_at = Some(BootInstant::now() + Duration::from_secs(1));
@@ -104,7 +108,7 @@ fn has_room(status: &KeyStatus, limit: Limit) -> bool {
 }
 
 impl Acquired<'_> {
-    fn release(&self, client: &mut Client<'_>, files: &Listing) -> anyhow::Result<ClaimResult> {
+    fn release(&self, client: &mut RetryingClient<'_>, files: &ClaimFileListing) -> anyhow::Result<ClaimResult> {
         let mut status = client.inspect(self.key)?.status;
         status.take_recovery();
         running_step::log_killed(client.store.as_mut(), self.key, self.id, files);
@@ -130,7 +134,7 @@ impl Acquired<'_> {
     /// Releases a claim that still holds. If the request definitely failed, lets runs adopt the claim again.
     fn release_held(
         &self,
-        client: &mut Client<'_>,
+        client: &mut RetryingClient<'_>,
         status: &KeyStatus,
         held: &Entry,
         was_open: bool,
@@ -185,7 +189,7 @@ impl Acquired<'_> {
     /// since.
     fn explain_not_held(
         &self,
-        client: &mut Client<'_>,
+        client: &mut RetryingClient<'_>,
         status: &KeyStatus,
         was_open: bool,
     ) -> anyhow::Result<ClaimResult> {
@@ -242,7 +246,7 @@ impl Acquired<'_> {
     }
 
     /// Logs the release of an expired claim, so that a repeated release on any host exits 0. Best effort.
-    fn log_late_release(&self, client: &mut Client<'_>, log: &History, code: ExitKind) {
+    fn log_late_release(&self, client: &mut RetryingClient<'_>, log: &History, code: ExitKind) {
         let last = log.entries.iter().rfind(|entry| entry.id == Some(self.id) && !entry.is_step());
         let LogEntry { limit, token, held_ms, record, .. } = last.cloned().unwrap_or_default();
         let id = Some(self.id);
@@ -257,7 +261,7 @@ impl Acquired<'_> {
 
     /// Whether the store still remembers that the claim has ended (a tombstone). Only an acquire request reveals that,
     /// so this sends a non-waiting acquire and then a release, which leaves a new tombstone.
-    fn has_tombstone(&self, client: &mut Client<'_>) -> anyhow::Result<bool> {
+    fn has_tombstone(&self, client: &mut RetryingClient<'_>) -> anyhow::Result<bool> {
         let id = self.id;
         let ttl_ms = ms(timing::LEAST_TTL);
         let acquire =

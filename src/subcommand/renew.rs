@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::acquired::Acquired;
 use super::claim_result::ClaimResult;
-use super::client::Client;
+use super::client::RetryingClient;
 use crate::claim::{Op, OpResult, RenewRequest, RenewResult};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Exit, ExitKind};
@@ -19,7 +19,7 @@ use crate::timing;
 /// Renews each claim for `ttl`, or for its own ttl, but never restores a lost claim. Returns the highest exit code: 79
 /// if a claim no longer holds.
 pub fn renew(settings: &Settings, claims: &ClaimList, ttl: Option<Duration>) -> anyhow::Result<Exit> {
-    let mut client = Client::open(settings)?;
+    let mut client = RetryingClient::open(settings)?;
     if let Some(ttl) = ttl {
         registry::check_renewal(client.store.as_ref(), ttl)?;
     }
@@ -41,7 +41,7 @@ fn is_longer_freeze(left: Duration, ttl: Duration) -> bool {
 }
 
 impl Acquired<'_> {
-    fn renew(&self, client: &mut Client<'_>, ttl: Option<Duration>) -> anyhow::Result<ClaimResult> {
+    fn renew(&self, client: &mut RetryingClient<'_>, ttl: Option<Duration>) -> anyhow::Result<ClaimResult> {
         let Self { id, key, .. } = *self;
         let status = client.inspect(key)?;
         let renewal = self.entry(&status).map(|held| {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::client::Client;
+use super::client::RetryingClient;
 use super::jobs;
 use crate::claim::Op;
 use crate::exit::{Exit, ExitKind};
@@ -20,7 +20,7 @@ use crate::text::quoted;
 
 /// Retires the jobs of each key. Exits 1 if a key has no such job, or the job could not be retired.
 pub(crate) fn retire(settings: &Settings, keys: &[Key]) -> anyhow::Result<Exit> {
-    let mut client = Client::open(settings)?;
+    let mut client = RetryingClient::open(settings)?;
     jobs::require_log(&client)?;
     let mut code = ExitKind::Ok;
     for key in keys {
@@ -35,7 +35,7 @@ pub(crate) fn retire(settings: &Settings, keys: &[Key]) -> anyhow::Result<Exit> 
 }
 
 /// Retires the selected jobs or failures of `key`. Returns the reason if nothing was retired.
-fn retire_one(client: &mut Client<'_>, key: &Key, settings: &Settings) -> anyhow::Result<Option<String>> {
+fn retire_one(client: &mut RetryingClient<'_>, key: &Key, settings: &Settings) -> anyhow::Result<Option<String>> {
     let target = &settings.retire_target;
     let configured = settings.audit.configured(key);
     let log = client.history(key, RECENT_ENTRIES)?;

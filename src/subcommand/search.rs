@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::time::Duration;
 
-use super::batches::Batches;
-use super::client::{Client, catch_sigint};
+use super::batches::KeyBatches;
+use super::client::{RetryingClient, catch_sigint};
 use super::damage::{Damage, why_damaged};
 use crate::clock::BootInstant;
 use crate::exit::ExitKind;
@@ -15,7 +15,7 @@ use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::report::job::RECENT_ENTRIES;
 use crate::report::{KeyView, Logger, Notice};
-use crate::store::{Found, Inspection, OtherKey, Query, Scope, bulk};
+use crate::store::{Found, Inspection, OtherKey, Scope, SearchQuery, bulk};
 use crate::sys;
 
 /// How long a search runs before it shows a progress line.
@@ -49,7 +49,7 @@ impl ProgressLine {
 
 /// A search for the keys that match any of the patterns on the command line.
 pub(super) struct KeySearch<'a, 'b> {
-    client: &'a mut Client<'b>,
+    client: &'a mut RetryingClient<'b>,
     pattern: Option<&'a str>,
     progress: ProgressLine,
     damage: Damage,
@@ -58,7 +58,7 @@ pub(super) struct KeySearch<'a, 'b> {
 
 /// Runs `work`, then removes the progress line. Also returns the keys that were left out as damaged.
 pub(super) fn search<'a, 'b, T>(
-    client: &'a mut Client<'b>,
+    client: &'a mut RetryingClient<'b>,
     pattern: Option<&'a str>,
     work: impl FnOnce(&mut KeySearch<'a, 'b>) -> anyhow::Result<T>,
 ) -> anyhow::Result<(T, Damage)> {
@@ -69,7 +69,7 @@ pub(super) fn search<'a, 'b, T>(
 }
 
 impl<'a, 'b> KeySearch<'a, 'b> {
-    fn new(client: &'a mut Client<'b>, pattern: Option<&'a str>) -> Self {
+    fn new(client: &'a mut RetryingClient<'b>, pattern: Option<&'a str>) -> Self {
         let logger = client.logger.clone();
         let cancel = client.cancel.clone();
         let progress = ProgressLine { logger, cancel, redraw_at: BootInstant::now() + PROGRESS_AFTER, is_drawn: false };
@@ -163,7 +163,7 @@ impl<'a, 'b> KeySearch<'a, 'b> {
         mut each: impl FnMut(&Key, History),
     ) -> anyhow::Result<()> {
         let at_once = if newest <= RECENT_ENTRIES { bulk::MOST_KEYS } else { WHOLE_LOGS };
-        let mut batches = Batches::new(keys, at_once);
+        let mut batches = KeyBatches::new(keys, at_once);
         let mut read = 0;
         let mut refusal = None;
         while let Some(batch) = batches.take_next() {
@@ -226,7 +226,7 @@ impl<'a, 'b> KeySearch<'a, 'b> {
         // Search each pattern separately, since a user's permissions may cover only those prefixes.
         for pattern in self.client.filter.patterns(self.pattern) {
             self.client.request(|store, deadline| {
-                store.search(Query { scope, pattern, request_timeout: deadline.left() }, &mut visit)
+                store.search(SearchQuery { scope, pattern, request_timeout: deadline.left() }, &mut visit)
             })?;
         }
         Ok(())

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::client::Client;
+use super::client::RetryingClient;
 use super::search::search;
 use crate::exit::{Exit, ExitKind};
 use crate::history::{Cause, History, LogEntry, LogEvent, MOST_ENTRIES, RunResult};
@@ -85,7 +85,7 @@ struct SpreadView {
 
 /// Prints a line for each key that has a log and matches `pattern`, sorted by key.
 pub fn stats(settings: &Settings, pattern: Option<&str>, since: Option<Duration>) -> anyhow::Result<Exit> {
-    let mut client = Client::open(settings)?;
+    let mut client = RetryingClient::open(settings)?;
     let mut views = Vec::new();
     let ((), damage) = search(&mut client, pattern, |search| {
         search.logs(MOST_ENTRIES, |key, log| {

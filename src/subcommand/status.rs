@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::env;
 use std::io::{self, Write as _};
 
-use super::client::Client;
+use super::client::RetryingClient;
 use super::damage::Damage;
 use super::jobs;
 use crate::exit::{Exit, ExitKind};
@@ -22,7 +22,7 @@ const LEAST_DETAIL: usize = 20;
 
 /// Prints the state of each matching job. Exits 1 if a job has a problem or none exists, and 78 if a key is damaged.
 pub(crate) fn status(settings: &Settings, pattern: Option<&str>) -> anyhow::Result<Exit> {
-    let mut client = Client::open(settings)?;
+    let mut client = RetryingClient::open(settings)?;
     let (mut jobs, damage) = read(&mut client, pattern, settings)?;
     client.note_default_store();
     if jobs.is_empty() {
@@ -43,7 +43,7 @@ pub(crate) fn status(settings: &Settings, pattern: Option<&str>) -> anyhow::Resu
 /// Returns the jobs, worst first. If one of several patterns matches no job, it is listed as missing, so that the other
 /// matches do not hide it.
 pub(super) fn read(
-    client: &mut Client<'_>,
+    client: &mut RetryingClient<'_>,
     pattern: Option<&str>,
     settings: &Settings,
 ) -> anyhow::Result<(Vec<JobView>, Damage)> {

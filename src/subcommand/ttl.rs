@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::client::Client;
+use super::client::RetryingClient;
 use super::damage::{Damage, why_damaged};
 use crate::exit::Exit;
 use crate::key::Key;
@@ -30,7 +30,7 @@ struct TtlView<'a> {
 
 /// Prints the time left, one line per key, labelled if there are several. Exits 1 if any key is free.
 pub fn ttl(settings: &Settings, keys: &[Key], ms: bool) -> anyhow::Result<Exit> {
-    let mut client = Client::open(settings)?;
+    let mut client = RetryingClient::open(settings)?;
     let (views, damage) =
         Damage::read_each(keys, why_damaged, |key| client.inspect(key).map(|status| client.view(key, &status)))?;
     for view in &views {

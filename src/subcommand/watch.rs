@@ -15,9 +15,9 @@ use anyhow::Context as _;
 use nix::poll::PollFlags;
 use serde::Serialize;
 
-use self::jobs::Jobs;
+use self::jobs::WatchedJobs;
 use self::subject::{Reading, Subject};
-use super::client::Client;
+use super::client::RetryingClient;
 use crate::clock::{BootInstant, wall_ms};
 use crate::exit::{Error, Exit, ExitKind};
 use crate::net::cancel::Cancel;
@@ -44,13 +44,13 @@ pub fn watch(settings: &Settings, watched: &Watched) -> anyhow::Result<Exit> {
 
 /// [`watch`] for the jobs that match `pattern`.
 pub(crate) fn watch_jobs(settings: &Settings, pattern: Option<String>) -> anyhow::Result<Exit> {
-    follow(settings, &Jobs::new(settings, pattern))
+    follow(settings, &WatchedJobs::new(settings, pattern))
 }
 
 fn follow(settings: &Settings, subject: &impl Subject) -> anyhow::Result<Exit> {
     // Block signals before any thread starts, so that all threads inherit the mask.
     let signals = (Screen::is_available() && !settings.output.json).then(Signals::block_all).transpose()?;
-    let client = Client::open(settings)?;
+    let client = RetryingClient::open(settings)?;
     client.note_default_store();
     client.flush();
     let feed = Feed::start(settings, subject.clone())
@@ -79,7 +79,7 @@ impl<S: Subject> Feed<S> {
         let timeout = settings.store.timeout;
         let mut step = timing::LONGEST_TRY;
         thread::Builder::new().name("watch".into()).spawn(move || {
-            let mut client = Client::with_cancel(&settings, cancel);
+            let mut client = RetryingClient::with_cancel(&settings, cancel);
             loop {
                 let began = BootInstant::now();
                 let reading = subject.read(&mut client, step.min(timeout));
@@ -105,7 +105,12 @@ impl<S: Subject> Feed<S> {
     }
 }
 
-fn redraw<S: Subject>(client: &Client<'_>, feed: &Feed<S>, signals: &Signals, subject: &S) -> anyhow::Result<Exit> {
+fn redraw<S: Subject>(
+    client: &RetryingClient<'_>,
+    feed: &Feed<S>,
+    signals: &Signals,
+    subject: &S,
+) -> anyhow::Result<Exit> {
     let mut screen = Screen::default();
     let mut keyboard = Keyboard::default();
     let store = escape(&client.store.name());
@@ -153,7 +158,7 @@ fn redraw<S: Subject>(client: &Client<'_>, feed: &Feed<S>, signals: &Signals, su
     }
 }
 
-fn print_changes<S: Subject>(client: &Client<'_>, feed: &Feed<S>, subject: &S) -> anyhow::Result<Exit> {
+fn print_changes<S: Subject>(client: &RetryingClient<'_>, feed: &Feed<S>, subject: &S) -> anyhow::Result<Exit> {
     let mut known = Vec::new();
     let mut is_stale = false;
     // With no events requested, stdout is ready only once its reader has gone.

@@ -11,9 +11,9 @@ use crate::clock::{BootInstant, wall_ms};
 /// How many lines can wait. Beyond that, the oldest are dropped.
 const MOST_LINES: usize = 1000;
 
-static QUEUE: Mutex<Queue> = Mutex::new(Queue::new());
+static QUEUE: Mutex<LineQueue> = Mutex::new(LineQueue::new());
 
-struct Queue {
+struct LineQueue {
     lines: VecDeque<Waiting>,
     /// How many lines were dropped since the last one was taken.
     dropped: usize,
@@ -27,7 +27,7 @@ struct Waiting {
     since: BootInstant,
 }
 
-impl Queue {
+impl LineQueue {
     const fn new() -> Self {
         Self { lines: VecDeque::new(), dropped: 0, subscriber: None }
     }
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn a_full_queue_drops_its_oldest_lines_and_counts_them_once() {
-        let mut queue = Queue::new();
+        let mut queue = LineQueue::new();
         (0..MOST_LINES + 3).for_each(|number| queue.push(number.to_string()));
         let lines: Vec<_> = std::iter::from_fn(|| queue.take()).flatten().collect();
         let texts: Vec<_> = lines.iter().map(|line| line.split_once(' ').unwrap().1).collect();

@@ -1,6 +1,7 @@
 //! The house rules: which file may use which, and what must not appear in the source.
 
 mod edge;
+mod homonyms;
 mod items;
 mod linux;
 mod listing;
@@ -142,6 +143,12 @@ fn src_uses_all_its_public_items() {
     unused.retain(|item| !item.starts_with("compat/"));
     unused.sort();
     assert_eq!(unused, KEPT_UNUSED);
+}
+
+#[test]
+#[ignore = "slow: takes 5 s"]
+fn every_private_type_has_its_own_name() {
+    assert_none(homonyms::private_types(&modules()));
 }
 
 #[test]

@@ -14,7 +14,7 @@ use nix::unistd::Pid;
 
 use super::listing::Children;
 use super::script::Script;
-use super::survey::Survey;
+use super::survey::TreeSurvey;
 use super::{HIDDEN, MAX_PASSES, SMALL_TREE, ScanHistory, SurvivalReason, Survivor, Tree, send};
 use crate::clock::BootInstant;
 use crate::sys;
@@ -49,7 +49,7 @@ impl Tree {
     /// Sends KILL repeatedly until only processes that we may not signal remain, or until the `deadline`. Scans at
     /// least once. Returns the survivors.
     pub fn kill(&self, deadline: BootInstant) -> Vec<Survivor> {
-        self.kill_surveyed(&Survey::default(), Duration::ZERO, deadline, &|_| ())
+        self.kill_surveyed(&TreeSurvey::default(), Duration::ZERO, deadline, &|_| ())
     }
 
     /// Like [`Tree::kill`], but first sends TERM to each parent, such as sudo, of a process that we may not signal, and
@@ -57,7 +57,7 @@ impl Tree {
     /// the last KILL.
     pub(crate) fn kill_surveyed(
         &self,
-        survey: &Survey,
+        survey: &TreeSurvey,
         spare: Duration,
         deadline: BootInstant,
         on_sent: &dyn Fn(BootInstant),

@@ -16,8 +16,8 @@ use std::sync::Arc;
 
 use nix::unistd::Pid;
 
-use self::memory::{SharedMemory, Stage};
-use self::search::Search;
+use self::memory::{ScriptStage, SharedMemory};
+use self::search::ProcessSearch;
 use super::family::{Family, Process};
 use super::{HIDDEN, SurvivalReason, Survivor, is_overdue};
 use crate::child::mark::{self, Mark};
@@ -30,7 +30,7 @@ const CLOSERS: [&str; 2] = ["ssh", "doas"];
 
 /// The descriptor that `hold` was given, and the processes that it was called from.
 #[derive(Clone, Debug)]
-pub(crate) struct Origin {
+pub(crate) struct ScriptOrigin {
     pub(crate) mark: Mark,
     /// The number of the descriptor given to `hold`, which is probably the same in all the calling script's processes.
     pub(crate) number: RawFd,
@@ -43,7 +43,7 @@ pub(crate) struct Origin {
 /// The processes of a script that has called `rlock hold`. Create it in rlock, before the keeper is forked.
 #[derive(Clone, Debug)]
 pub(crate) struct Script {
-    origin: Origin,
+    origin: ScriptOrigin,
     /// The file behind the descriptor given to `hold`, opened separately so that it is no copy of that descriptor.
     file: Arc<File>,
     rlock: Process,
@@ -51,7 +51,7 @@ pub(crate) struct Script {
 }
 
 impl Script {
-    pub(crate) fn new(origin: Origin, file: File) -> io::Result<Self> {
+    pub(crate) fn new(origin: ScriptOrigin, file: File) -> io::Result<Self> {
         let rlock = Process::of(Pid::this()).ok_or(io::ErrorKind::NotFound)?;
         Ok(Self { origin, file: file.into(), rlock, memory: SharedMemory::new()? })
     }
@@ -72,7 +72,7 @@ impl Script {
     }
 
     pub(crate) fn is_admitted(&self) -> bool {
-        matches!(self.memory.stage(), Stage::Running | Stage::Stopping)
+        matches!(self.memory.stage(), ScriptStage::Running | ScriptStage::Stopping)
     }
 
     /// Blocks until the last copy of the descriptor given to `hold` is closed. May return early.
@@ -169,7 +169,7 @@ impl Script {
     /// Whether `caller` is still under the lock: it has the descriptor given to `hold`, hides its descriptors, or is
     /// ssh or doas, which close theirs.
     fn is_inside(&self, caller: Process) -> bool {
-        let Origin { mark, number, .. } = self.origin;
+        let ScriptOrigin { mark, number, .. } = self.origin;
         mark.is_at(Descriptor { pid: caller.pid, number })
             || mark.is_in(caller.pid, Depth::All)
             || proc::hides_descriptors(caller.pid)
@@ -227,7 +227,7 @@ impl Script {
         };
         let is_admitted = self.begin_stop();
         if is_admitted {
-            Search::new(self, deadline, &|_| (), &mut send).for_all()?;
+            ProcessSearch::new(self, deadline, &|_| (), &mut send).for_all()?;
         }
         Some(survivors)
     }
@@ -244,7 +244,7 @@ impl Script {
             send(process, libc::SIGSTOP);
         };
         let mut kill = |process: Process| alive.extend(send(process, libc::SIGKILL).map(|why| (process.pid, why)));
-        Search::new(self, BootInstant::NEVER, &stop, &mut kill).for_all();
+        ProcessSearch::new(self, BootInstant::NEVER, &stop, &mut kill).for_all();
         if alive.is_empty() && self.is_unexplained() {
             alive.push((HIDDEN, SurvivalReason::NotDead));
         }
@@ -260,10 +260,10 @@ impl Script {
     /// Whether the script that called `hold` has any process left that needs the lock.
     pub(crate) fn is_alive(&self) -> bool {
         match self.memory.stage() {
-            Stage::Waiting | Stage::Running => self.wants_lock(),
-            Stage::Refused => false,
-            Stage::Stopping => {
-                Search::new(self, BootInstant::NEVER, &|_| (), &mut |_| ()).for_any() || self.is_unexplained()
+            ScriptStage::Waiting | ScriptStage::Running => self.wants_lock(),
+            ScriptStage::Refused => false,
+            ScriptStage::Stopping => {
+                ProcessSearch::new(self, BootInstant::NEVER, &|_| (), &mut |_| ()).for_any() || self.is_unexplained()
             }
         }
     }

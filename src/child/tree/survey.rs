@@ -17,7 +17,7 @@ pub(crate) fn remote_client(name: &str) -> Option<&'static str> {
 
 /// The work in a process tree that KILL would not stop.
 #[derive(Debug, Default)]
-pub(crate) struct Survey {
+pub(crate) struct TreeSurvey {
     /// The `(parent, child)` pairs in which we may signal the parent, such as sudo, but not its live child.
     pub(super) relays: Vec<(Pid, Pid)>,
     /// The name of a remote client such as ssh ([`CLIENTS`]) that is in the tree, dead or alive.
@@ -27,10 +27,10 @@ pub(crate) struct Survey {
 
 impl Tree {
     /// Scans the tree for work that KILL would not stop. A small tree is scanned even after the `deadline`.
-    pub(crate) fn survey(&self, deadline: BootInstant) -> Survey {
+    pub(crate) fn survey(&self, deadline: BootInstant) -> TreeSurvey {
         let is_out_of_reach = |pid| send(pid, 0) == Some(SurvivalReason::NotPermitted);
         let roots = self.listed([]);
-        let mut survey = Survey::default();
+        let mut survey = TreeSurvey::default();
         survey.is_complete = self.visit(listed_children, deadline, |parent, pid| {
             let Some(stat) = Stat::of(pid) else { return };
             survey.client = survey.client.or(remote_client(&stat.comm));

@@ -56,7 +56,7 @@ impl LeaseChecks {
 
 /// Bounds on how far the store's clock is ahead of this host's, in milliseconds.
 #[derive(Clone, Copy, Debug)]
-struct Offset {
+struct OffsetBounds {
     least: i64,
     most: i64,
 }
@@ -67,7 +67,7 @@ struct Offset {
 /// gap between two such ranges that drift cannot explain is a step.
 #[derive(Debug, Default)]
 struct StoreClock {
-    last: Option<Offset>,
+    last: Option<OffsetBounds>,
 }
 
 impl StoreClock {
@@ -76,7 +76,7 @@ impl StoreClock {
     fn observe(&mut self, sent: BootInstant, received: BootInstant, now_ms: u64, tolerated: Duration) -> Option<i64> {
         let ahead_of = |here: BootInstant| signed(u128::from(now_ms)) - signed(here.since_boot().as_millis());
         // Both clocks have a resolution of one millisecond.
-        let now = Offset { least: ahead_of(received) - 1, most: ahead_of(sent) + 1 };
+        let now = OffsetBounds { least: ahead_of(received) - 1, most: ahead_of(sent) + 1 };
         let last = self.last.replace(now)?;
         let jump = if now.least > last.most { now.least - last.most } else { (now.most - last.least).min(0) };
         (signed(tolerated.as_millis()) < jump.abs()).then_some(jump)

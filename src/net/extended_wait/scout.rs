@@ -21,7 +21,7 @@ pub(crate) type Probe = Box<dyn FnMut(BootInstant) -> Result<(), String>>;
 /// Opens a second client that probes the store until the given [`Cancel`] fires.
 pub(crate) type Scout = Box<dyn Fn(&Cancel) -> Probe + Sync>;
 /// A callback that receives each reason why the store has not replied yet.
-pub(crate) type Report = Box<dyn Fn(String) + Sync>;
+pub(crate) type ReasonCallback = Box<dyn Fn(String) + Sync>;
 
 thread_local! {
     static OVERDUE_PEER: Cell<Option<SocketAddr>> = const { Cell::new(None) };
@@ -39,7 +39,7 @@ pub(super) fn wait_while_probing(
     awaited: &OverdueReply<'_>,
     limits: WaitLimits,
     scout: &Scout,
-    report: &Report,
+    report: &ReasonCallback,
 ) -> Woken {
     let has_memory = std::hint::black_box(&mut Vec::<u8>::new()).try_reserve_exact(MEMORY).is_ok();
     let (true, Ok(over)) = (has_memory, Cancel::new()) else { return Woken::Late };
@@ -68,7 +68,7 @@ pub(super) fn wait_while_probing(
 
 /// Retries `probe` with backoff until it succeeds or `over` fires. Closes the probe's connection on return, since the
 /// retried request may need that connection slot.
-fn try_until_success(mut probe: Probe, limits: WaitLimits, over: &Cancel, report: &Report) {
+fn try_until_success(mut probe: Probe, limits: WaitLimits, over: &Cancel, report: &ReasonCallback) {
     let mut limit = limits.first_try;
     let mut pause = timing::FIRST_PAUSE;
     loop {

@@ -1,7 +1,7 @@
 //! Decides which warnings an attempt prints. A scheduled run stores a warning record for each on its first key, and
 //! omits a warning that another run has already stored.
 
-use super::{Attempt, Request, Step};
+use super::{Attempt, OnceRequest, Step};
 use crate::once::ambiguity::{Ambiguity, WarningRecord};
 use crate::once::job::StoredId;
 use crate::once::{JobRecord, OnceRecord};
@@ -35,9 +35,9 @@ impl Attempt {
         };
         let request = self.all_ambiguities(refused).filter_map(|ambiguity| self.warning_record(&ambiguity)).find_map(
             |WarningRecord { record, .. }| match self.keys[0].answers.get(&record.id) {
-                None => Some(Request::Read(record.record.id)),
+                None => Some(OnceRequest::Read(record.record.id)),
                 Some(stored) if stored.as_ref().is_some_and(|stored| stored.rank() >= record.rank()) => None,
-                Some(_) => Some(Request::Offer(record)),
+                Some(_) => Some(OnceRequest::Offer(record)),
             },
         );
         request.map_or(last, |request| Step::Ask(0, request))

@@ -4,7 +4,7 @@
 //! A record that counts is copied to the ID of this period, so that later runs, and earlier releases, find it with one
 //! read.
 
-use super::{Attempt, KeyState, Request, Step};
+use super::{Attempt, KeyState, OnceRequest, Step};
 use crate::clock::ms;
 use crate::once::edit::Cadence;
 use crate::once::job::{JobNote, StoredId};
@@ -18,7 +18,7 @@ impl Attempt {
         self.invocation.as_ref()?.cadence.as_ref()
     }
 
-    /// Handles the store's reply to [`Request::List`].
+    /// Handles the store's reply to [`OnceRequest::List`].
     pub(crate) fn on_list(&mut self, records: Vec<JobRecord>) {
         let job = (&self.note, StoredId::parse(&self.once.id).name);
         self.prior_record =
@@ -40,21 +40,21 @@ impl Attempt {
         }
         let original = &self.prior_record.as_ref().filter(|prior_record| prior_record.counts)?.record;
         let index = self.keys.iter().position(|key| self.record_on(key).is_none())?;
-        Some(Step::Ask(index, Request::Offer(self.copy(original, &self.keys[index]))))
+        Some(Step::Ask(index, OnceRequest::Offer(self.copy(original, &self.keys[index]))))
     }
 
     /// Requests all records of the key if the job's `--once-per` schedule may have changed. There may be 1,100, so it
     /// first looks for the previous period's record, which would rule that out.
-    fn list_if_new(&self) -> Option<Request> {
+    fn list_if_new(&self) -> Option<OnceRequest> {
         if self.records().next().is_some() {
             return None;
         }
         let cadence = self.cadence()?;
         let id = StoredId { id: &cadence.previous()?.id, ..StoredId::parse(&self.once.id) }.to_string();
         match self.keys[0].answers.get(&id) {
-            None => Some(Request::Read(id)),
+            None => Some(OnceRequest::Read(id)),
             Some(Some(previous)) if cadence.has_written(previous) => None,
-            Some(_) => Some(Request::List),
+            Some(_) => Some(OnceRequest::List),
         }
     }
 

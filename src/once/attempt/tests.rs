@@ -24,17 +24,17 @@ fn run(keys: &str, claim: u128, attempts: Option<u32>) -> Run {
 }
 
 impl Store {
-    fn take(&mut self, run: &mut Run, index: usize, request: Request) {
+    fn take(&mut self, run: &mut Run, index: usize, request: OnceRequest) {
         let id = match request {
-            Request::Read(id) => id,
-            Request::Offer(offer) => {
+            OnceRequest::Read(id) => id,
+            OnceRequest::Offer(offer) => {
                 let stored = self.0.entry((run.0[index], offer.id.clone())).or_insert_with(|| offer.clone());
                 if offer.replaces(stored) {
                     *stored = offer;
                 }
                 stored.id.clone()
             }
-            Request::Probe(_) | Request::List => unreachable!("nothing is adopted, and there is no schedule"),
+            OnceRequest::Probe(_) | OnceRequest::List => unreachable!("nothing is adopted, and there is no schedule"),
         };
         run.1.on_record(index, id.clone(), self.0.get(&(run.0[index], id)).cloned());
     }
@@ -52,7 +52,7 @@ impl Store {
 
     fn succeed(&mut self, run: &mut Run) {
         while let Some((index, offer)) = run.1.success() {
-            self.take(run, index, Request::Offer(offer));
+            self.take(run, index, OnceRequest::Offer(offer));
         }
     }
 }
@@ -64,7 +64,7 @@ fn a_start_gives_way_to_a_success_that_arrives_just_before_it() {
         let mut late = run("a", 1, None);
         store.admit(&mut late);
         let mut next = run(keys, 2, None);
-        store.take(&mut next, 0, Request::Read("x".into()));
+        store.take(&mut next, 0, OnceRequest::Read("x".into()));
         store.succeed(&mut late);
         assert_eq!(store.admit(&mut next), verdict);
         assert_eq!(store.admit(&mut run("a", 3, None)), "done");
@@ -76,7 +76,7 @@ fn a_start_overwrites_no_attempt_that_it_has_not_seen() {
     let mut store = Store::default();
     store.admit(&mut run("a", 1, None));
     let mut other = run("ab", 2, None);
-    store.take(&mut other, 0, Request::Read("x".into()));
+    store.take(&mut other, 0, OnceRequest::Read("x".into()));
     store.admit(&mut run("a", 3, None));
     store.admit(&mut other);
     assert_eq!(store.admit(&mut run("a", 4, Some(2))), "none left");

@@ -21,7 +21,7 @@ const REPLACES: &str = "If it succeeds, the job will not run again in that perio
 /// What a piece of advice does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Action {
+pub(super) enum AdvisedAction {
     Retry,
     MarkDone,
     Dismiss,
@@ -34,7 +34,7 @@ pub(super) enum Action {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Advice {
     pub(super) problem: String,
-    pub(super) action: Action,
+    pub(super) action: AdvisedAction,
     pub(super) text: String,
     pub(super) command: Option<String>,
 }
@@ -86,7 +86,7 @@ impl Adviser<'_> {
     }
 
     /// The text of a retry, with what else it does, and its command.
-    fn retry(&self, open: &OnceId, is_backfill: bool) -> (Action, String, Option<String>) {
+    fn retry(&self, open: &OnceId, is_backfill: bool) -> (AdvisedAction, String, Option<String>) {
         let relative = self.health.relative(&open.job);
         let is_past = is_backfill || relative.is_some() && !open.job.is_scheduled();
         let command = self.run(open, "COMMAND");
@@ -110,7 +110,7 @@ impl Adviser<'_> {
             None if is_period(&open.id) => format!(". {REPLACES}"),
             None => String::new(),
         };
-        (Action::Retry, format!("To retry {}, {how}{effect}", subject(self.health, open)), command)
+        (AdvisedAction::Retry, format!("To retry {}, {how}{effect}", subject(self.health, open)), command)
     }
 
     /// The retry that `inspect` gives for the ID `stored`. `None` if its keys are unknown, or if `status` has other
@@ -162,13 +162,15 @@ impl Adviser<'_> {
         let (action, text, command) = match remedy {
             Remedy::Retry(open) => self.retry(open, false),
             Remedy::Backfill(past) => self.retry(past, true),
-            Remedy::RunOwnLine => {
-                (Action::Retry, "To retry, run the job's usual rlock command, unless somebody already has".into(), None)
-            }
+            Remedy::RunOwnLine => (
+                AdvisedAction::Retry,
+                "To retry, run the job's usual rlock command, unless somebody already has".into(),
+                None,
+            ),
             Remedy::RunWithoutAttempts => {
                 let text =
                     "To retry, run the job's usual rlock command without --attempts, unless somebody already has";
-                (Action::Retry, text.into(), None)
+                (AdvisedAction::Retry, text.into(), None)
             }
             Remedy::MarkDone(open) => {
                 let command = self.run(open, "true");
@@ -177,34 +179,36 @@ impl Adviser<'_> {
                     Some(_) if open.job.name_of_ids().is_none() => " (the job's next run then warns once of `true`)",
                     Some(_) => "",
                 };
-                (Action::MarkDone, format!("To mark it as done{how}"), command)
+                (AdvisedAction::MarkDone, format!("To mark it as done{how}"), command)
             }
             Remedy::Retire(target, keys) => {
                 let (action, text) = self.effect(target);
                 (action, text.into(), Some(self.retire(target, keys)))
             }
             Remedy::ForceRelease(claim) => {
-                (Action::Stop, "To stop the run".into(), on_key(&format!("force-release --claim {claim}")))
+                (AdvisedAction::Stop, "To stop the run".into(), on_key(&format!("force-release --claim {claim}")))
             }
             Remedy::FreeKey => {
-                (Action::Inspect, "To see what holds the key, and how to free it".into(), on_key("inspect"))
+                (AdvisedAction::Inspect, "To see what holds the key, and how to free it".into(), on_key("inspect"))
             }
-            Remedy::EditConfig => {
-                (Action::Retire, "If the job is no longer expected, first remove it from the config file".into(), None)
-            }
+            Remedy::EditConfig => (
+                AdvisedAction::Retire,
+                "If the job is no longer expected, first remove it from the config file".into(),
+                None,
+            ),
         };
         Advice { problem: problem.into(), action, text, command }
     }
 
-    fn effect(&self, target: &RetireTarget) -> (Action, &'static str) {
+    fn effect(&self, target: &RetireTarget) -> (AdvisedAction, &'static str) {
         if target.host.is_some() {
-            (Action::Dismiss, "To dismiss the failures of that host")
+            (AdvisedAction::Dismiss, "To dismiss the failures of that host")
         } else if !target.dismiss {
-            (Action::Retire, "If the job is gone or has changed, tell rlock to stop expecting it")
+            (AdvisedAction::Retire, "If the job is gone or has changed, tell rlock to stop expecting it")
         } else if self.health.deadlines().iter().any(|deadline| target.selects(&deadline.job())) {
-            (Action::Dismiss, "To dismiss this, and expect the next run")
+            (AdvisedAction::Dismiss, "To dismiss this, and expect the next run")
         } else {
-            (Action::Dismiss, "To dismiss this")
+            (AdvisedAction::Dismiss, "To dismiss this")
         }
     }
 

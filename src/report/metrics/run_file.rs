@@ -33,7 +33,7 @@ const LONGEST_NAME: usize = 200;
 
 /// What a run knows of its job's health. Times are milliseconds since 1970.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Health {
+pub(crate) enum KnownHealth {
     FailedAt(u64),
     /// The job succeeded at this time, in this run or another.
     SucceededAt(u64),
@@ -46,7 +46,7 @@ pub(crate) fn write(
     path: &Path,
     metrics: impl Fn(&[Key]) -> String,
     keys: &[Key],
-    health: Health,
+    health: KnownHealth,
     is_shared: bool,
     job: Option<ClaimId>,
 ) -> io::Result<Option<String>> {
@@ -78,12 +78,12 @@ pub(crate) fn write(
 
 /// Keeps a step's success from clearing the failure of another step under the same claim. Returns the health to write,
 /// and the claim with a failed step.
-fn within_job(old: &str, health: Health, job: Option<ClaimId>) -> (Health, Option<ClaimId>) {
+fn within_job(old: &str, health: KnownHealth, job: Option<ClaimId>) -> (KnownHealth, Option<ClaimId>) {
     let failed = old.lines().find_map(|line| ClaimId::parse(line.strip_prefix(FAILED_STEP)?));
     match health {
-        Health::FailedAt(_) => (health, job),
-        Health::SucceededAt(_) if job.is_none() || job != failed => (health, None),
-        Health::SucceededAt(_) | Health::Unknown => (Health::Unknown, failed),
+        KnownHealth::FailedAt(_) => (health, job),
+        KnownHealth::SucceededAt(_) if job.is_none() || job != failed => (health, None),
+        KnownHealth::SucceededAt(_) | KnownHealth::Unknown => (KnownHealth::Unknown, failed),
     }
 }
 
@@ -108,7 +108,7 @@ fn other_key(metrics: &str, keys: &[Key]) -> Option<String> {
 
 /// Formats the last-failure gauge, updated from its values in `old`. As in the log, a shared run's success does not
 /// clear an exclusive run's failure.
-fn failures(old: &str, keys: &[Key], health: Health, is_shared: bool) -> String {
+fn failures(old: &str, keys: &[Key], health: KnownHealth, is_shared: bool) -> String {
     let mut out = Exposition::default();
     out.begin(NAME, "gauge", HELP);
     for key in keys {
@@ -116,8 +116,8 @@ fn failures(old: &str, keys: &[Key], health: Health, is_shared: bool) -> String 
             let labels = format!(",shared=\"{of_shared}\"");
             let old_ms = value_ms(old, key, &labels).unwrap_or(0);
             let new_ms = match health {
-                Health::FailedAt(at_ms) if of_shared == is_shared => at_ms,
-                Health::SucceededAt(at_ms) if at_ms >= old_ms && (of_shared || !is_shared) => 0,
+                KnownHealth::FailedAt(at_ms) if of_shared == is_shared => at_ms,
+                KnownHealth::SucceededAt(at_ms) if at_ms >= old_ms && (of_shared || !is_shared) => 0,
                 _ => old_ms,
             };
             out.sample("", key.as_str(), &labels, seconds(new_ms));
@@ -173,13 +173,13 @@ mod tests {
         #[test]
         fn a_failure_reads_back_whatever_the_key(key in r#"[a"\\ ü=,]{1,12}"#, at_ms in 1..1_u64 << 44, junk: String) {
             let keys = ["other", &key].map(|key| Key::parse(key).unwrap());
-            let old = format!("{junk}\n{}", failures("", &keys, Health::FailedAt(at_ms), false));
+            let old = format!("{junk}\n{}", failures("", &keys, KnownHealth::FailedAt(at_ms), false));
             let labels = r#",shared="false""#;
             let after = |health, is_shared| value_ms(&failures(&old, &keys, health, is_shared), &keys[1], labels);
-            prop_assert_eq!(after(Health::Unknown, false), Some(at_ms));
-            prop_assert_eq!(after(Health::SucceededAt(at_ms - 1), false), Some(at_ms));
-            prop_assert_eq!(after(Health::SucceededAt(at_ms), true), Some(at_ms));
-            prop_assert_eq!(after(Health::SucceededAt(at_ms), false), Some(0));
+            prop_assert_eq!(after(KnownHealth::Unknown, false), Some(at_ms));
+            prop_assert_eq!(after(KnownHealth::SucceededAt(at_ms - 1), false), Some(at_ms));
+            prop_assert_eq!(after(KnownHealth::SucceededAt(at_ms), true), Some(at_ms));
+            prop_assert_eq!(after(KnownHealth::SucceededAt(at_ms), false), Some(0));
         }
     }
 }

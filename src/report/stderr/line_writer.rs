@@ -12,7 +12,7 @@ use crate::trace;
 /// How often the terminal's modes are checked while they hold the trace back.
 const CHECK_MODES_EVERY: Duration = Duration::from_millis(100);
 
-pub(super) enum Job {
+pub(super) enum WriterMessage {
     Line(String),
     Live(String),
     Flush(Sender<()>),
@@ -22,7 +22,7 @@ pub(super) enum Job {
     Trace,
 }
 
-impl Job {
+impl WriterMessage {
     pub(super) fn is_notice(&self) -> bool {
         matches!(self, Self::Line(_) | Self::Live(_))
     }
@@ -53,7 +53,7 @@ pub(super) struct LineWriter<W> {
     columns: fn() -> usize,
     has_colour: bool,
     is_live: bool,
-    /// The lines held back since [`Job::Hold`].
+    /// The lines held back since [`WriterMessage::Hold`].
     held: Option<Vec<String>>,
     /// How many lines of the trace are due, but held back.
     due: usize,
@@ -74,7 +74,7 @@ impl<W: Write> LineWriter<W> {
 
     /// Performs the `jobs` until their channel closes, and counts each written notice off `pending`. `modes` is a
     /// snapshot from before the command, if the trace is on.
-    pub(super) fn serve(mut self, jobs: &Receiver<Job>, pending: &AtomicUsize, modes: Option<StderrModes>) {
+    pub(super) fn serve(mut self, jobs: &Receiver<WriterMessage>, pending: &AtomicUsize, modes: Option<StderrModes>) {
         self.modes = modes;
         loop {
             match jobs.recv_timeout(if self.due > 0 { CHECK_MODES_EVERY } else { Duration::MAX }) {
@@ -89,14 +89,14 @@ impl<W: Write> LineWriter<W> {
         }
     }
 
-    pub(super) fn perform(&mut self, job: Job) {
+    pub(super) fn perform(&mut self, job: WriterMessage) {
         match job {
-            Job::Trace => {
+            WriterMessage::Trace => {
                 self.due += 1;
                 self.print_trace();
             }
-            Job::Hold => self.held = Some(Vec::new()),
-            Job::Resume(terminal) => {
+            WriterMessage::Hold => self.held = Some(Vec::new()),
+            WriterMessage::Resume(terminal) => {
                 if let Some(terminal) = terminal {
                     terminal.restore();
                 }
@@ -105,12 +105,12 @@ impl<W: Write> LineWriter<W> {
                 self.print_trace();
                 held.into_iter().flatten().for_each(|line| self.line(&line));
             }
-            Job::Line(line) => match &mut self.held {
+            WriterMessage::Line(line) => match &mut self.held {
                 Some(held) => held.push(line),
                 None => self.line(&line),
             },
-            Job::Live(line) => self.live(&line),
-            Job::Flush(done) => {
+            WriterMessage::Live(line) => self.live(&line),
+            WriterMessage::Flush(done) => {
                 self.clear();
                 // Ignore a failed send: the thread that waits for this flush may have timed out.
                 let _ = done.send(());

@@ -13,13 +13,13 @@ use crate::lock::claimant::PrecheckResult;
 use crate::lock::inherited;
 use crate::lock::query::{Answer, Query};
 use crate::once::ambiguity::Ambiguity;
-use crate::once::attempt::{Attempt, Request};
+use crate::once::attempt::{Attempt, OnceRequest};
 use crate::once::invocation::Invocation;
 use crate::report::{NotRecorded, OnceNotice};
-use crate::run::admission::{Admission, AdmissionAction, AdmissionConfig, Phase};
+use crate::run::admission::{Admission, AdmissionAction, AdmissionConfig, AdmissionPhase};
 use crate::run::by_hand;
 use crate::run::context::RunContext;
-use crate::run::members::Level;
+use crate::run::members::StoreLevel;
 use crate::store::StoreResult;
 
 fn config(context: &RunContext<'_>) -> AdmissionConfig {
@@ -37,7 +37,10 @@ fn config(context: &RunContext<'_>) -> AdmissionConfig {
     AdmissionConfig {
         attempt: run.once.as_ref().zip(run.invocation.clone()).map(attempt),
         supersedes: run.supersede,
-        announcements: run.build.map(|_| vec![context.metadata(Level::Configured); run.keys.len()]).unwrap_or_default(),
+        announcements: run
+            .build
+            .map(|_| vec![context.metadata(StoreLevel::Configured); run.keys.len()])
+            .unwrap_or_default(),
         logs_to_read: by_hand::logs_to_read(context),
         wait: (context.began, run.wait),
         store: settings.store.url.name(),
@@ -48,7 +51,7 @@ fn config(context: &RunContext<'_>) -> AdmissionConfig {
 impl EventLoop<'_, '_> {
     pub(super) fn check_before_lock(&mut self) {
         if self.context.precheck.is_none() {
-            self.admission = Some(Admission::new(config(self.context), Phase::BeforeLock, self.context.began));
+            self.admission = Some(Admission::new(config(self.context), AdmissionPhase::BeforeLock, self.context.began));
         }
     }
 
@@ -60,7 +63,7 @@ impl EventLoop<'_, '_> {
             || by_hand::logs_to_read(self.context) > 0
         {
             self.supervisor.defer_start();
-            self.admission = Some(Admission::new(config(self.context), Phase::UnderLock, BootInstant::now()));
+            self.admission = Some(Admission::new(config(self.context), AdmissionPhase::UnderLock, BootInstant::now()));
         } else if self.has_provisional_lease() {
             self.supervisor.defer_start();
             self.extension = Some(Extension::Due);
@@ -119,7 +122,7 @@ impl EventLoop<'_, '_> {
     fn send_query(&mut self, index: usize, query: Query) {
         let RunContext { members, enclosing, owner, .. } = &self.context;
         let member = members.of_key(index);
-        if let Query::Once(Request::Probe(record)) = &query
+        if let Query::Once(OnceRequest::Probe(record)) = &query
             && let Some(presence) = enclosing.presence(record, members[member].adopted(), owner)
         {
             return self.advance_admission(Some(Ok(Answer::Presence(presence))));

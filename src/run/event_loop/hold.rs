@@ -6,7 +6,7 @@ use crate::clock::BootInstant;
 use crate::report::RunNotice;
 use crate::run::claim_output;
 use crate::run::events::{Action, Input};
-use crate::run::work::Work;
+use crate::run::work::RunWork;
 use crate::trace;
 
 const SHELL_IS_SPARED: &str = "this shell is interactive, so a lost lease stops only its running commands, and later \
@@ -20,9 +20,9 @@ impl EventLoop<'_, '_> {
     /// For `rlock hold`, lets the calling shell script continue, now that the keeper guards its lock. For
     /// `--hold-tree`, only reports that `count` of the command's processes still keep the lock.
     pub(super) fn begin_holding_tree(&mut self, count: usize) {
-        let Work::Script(link) = &self.context.work else {
+        let RunWork::Script(link) = &self.context.work else {
             // A zombie would look alive to a process that waits for it, such as the watchdog of busybox's timeout.
-            if let Some(keeper) = &mut self.resources.job.keeper {
+            if let Some(keeper) = &mut self.resources.command.keeper {
                 keeper.forget_first();
             }
             self.reporter.trace(self.context, || format!("held for the processes that are left: {count}"));
@@ -38,7 +38,7 @@ impl EventLoop<'_, '_> {
         self.reporter.trace(self.context, || "held in the background, until the script closes its descriptor".into());
         self.reporter.flush_briefly();
         trace::stop();
-        if let Work::Script(link) = &mut self.context.work {
+        if let RunWork::Script(link) = &mut self.context.work {
             link.admit(&text.unwrap_or_default());
         }
     }
@@ -46,7 +46,7 @@ impl EventLoop<'_, '_> {
     /// Checks whether the script of a `hold` has cancelled its wait or has ended. Call it before reading signals: a
     /// service manager sends TERM to whatever a finished script has left.
     pub(super) fn check_script(&mut self) {
-        let Work::Script(link) = &mut self.context.work else { return };
+        let RunWork::Script(link) = &mut self.context.work else { return };
         let is_cancelled = link.take_cancel();
         if is_cancelled {
             self.hurry();
@@ -68,7 +68,7 @@ impl EventLoop<'_, '_> {
     /// When to check next on the shell script that called `rlock hold`. It is set only during the release, when no
     /// other periodic timer wakes the loop.
     pub(super) fn check_script_at(&self) -> Option<BootInstant> {
-        let Work::Script(link) = &self.context.work else { return None };
+        let RunWork::Script(link) = &self.context.work else { return None };
         (self.is_releasing && self.context.state.is_started()).then_some(link.check_stderr_at)
     }
 

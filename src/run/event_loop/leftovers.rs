@@ -7,7 +7,7 @@ use crate::exit::ExitKind;
 use crate::lock::inherited::ClaimList;
 use crate::lock::lease::OnLost;
 use crate::report::RunNotice;
-use crate::run::members::Level;
+use crate::run::members::StoreLevel;
 
 impl EventLoop<'_, '_> {
     /// Remembers a remote client, such as ssh, among the tree's first few processes. Call it before a signal that may
@@ -23,7 +23,8 @@ impl EventLoop<'_, '_> {
         if context.state.is_started() || context.run.keys.len() == 1 {
             return;
         }
-        let unreleased = context.members.ids_at(Level::Configured).filter(|id| self.resources.lock.is_unreleased(*id));
+        let unreleased =
+            context.members.ids_at(StoreLevel::Configured).filter(|id| self.resources.lock.is_unreleased(*id));
         let claims: Vec<_> = unreleased.map(|id| &context.members[id]).map(|it| (it.claim, it.key.clone())).collect();
         self.reporter.may_stay_held(context, &ClaimList(claims));
     }
@@ -35,7 +36,7 @@ impl EventLoop<'_, '_> {
         if !context.state.is_started() {
             return;
         }
-        let services = self.resources.job.stopped_services();
+        let services = self.resources.command.stopped_services();
         if !services.is_empty() {
             self.log(RunNotice::ServicesStopped(&services));
         }

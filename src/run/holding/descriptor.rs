@@ -10,7 +10,7 @@ use nix::sys::stat::fstat;
 use nix::unistd::getppid;
 
 use crate::child::mark::Mark;
-use crate::child::{Origin, Process};
+use crate::child::{Process, ScriptOrigin};
 use crate::exit::{Error, ExitKind};
 use crate::keeper;
 use crate::run::setup;
@@ -83,12 +83,12 @@ impl MarkedDescriptor {
         Mark::all_on(Descriptor::own(self.number)).into_iter().filter(|mark| *mark != self.mark).collect()
     }
 
-    pub(super) fn origin(&self) -> Origin {
+    pub(super) fn origin(&self) -> ScriptOrigin {
         let ancestors = iter::successors(Some(getppid()), |pid| proc::parent_of(*pid));
         let mut ancestors: Vec<_> = ancestors.filter_map(Process::of).collect();
         ancestors.reverse();
         let callers = ancestors.iter().copied().filter(|ancestor| self.is_in(*ancestor)).collect();
-        Origin { mark: self.mark, number: self.number, ancestors, callers }
+        ScriptOrigin { mark: self.mark, number: self.number, ancestors, callers }
     }
 
     pub(super) fn is_in(&self, process: Process) -> bool {

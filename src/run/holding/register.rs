@@ -11,7 +11,7 @@ use nix::unistd::Pid;
 
 use crate::key::Key;
 use crate::store::policy::fnv1a;
-use crate::sys::byte_locks::{self, Found};
+use crate::sys::byte_locks::{self, FoundLock};
 use crate::sys::proc;
 
 /// The number of bits in the kernel's largest pid.
@@ -34,7 +34,7 @@ pub(super) fn holds_of(keys: &[Key]) -> Vec<Pid> {
     let mut pids = Vec::new();
     while let Some(range) = ranges.pop() {
         if !range.is_empty()
-            && let Found::Byte(offset) = byte_locks::find(&directory, range.clone())
+            && let FoundLock::Byte(offset) = byte_locks::find(&directory, range.clone())
         {
             pids.extend((offset % (1 << PID_BITS)).try_into().map(Pid::from_raw));
             ranges.extend([*range.start()..=offset - 1, offset + 1..=*range.end()]);

@@ -10,7 +10,7 @@ use crate::lock::lease::{Loss, OnLost};
 use crate::lock::message::Release;
 use crate::report::{ClaimNotice, FORCE_RELEASED, HolderView, Notice, RunNotice};
 use crate::run::context::RunContext;
-use crate::run::members::Level;
+use crate::run::members::StoreLevel;
 use crate::text::instant;
 
 impl Reporter {
@@ -29,7 +29,7 @@ impl Reporter {
     /// Whether the current event concerns the run's first claim in the configured store. All claims notice the same
     /// problems of the store, so only the first warns.
     fn is_first_in_store(&self, context: &RunContext<'_>) -> bool {
-        context.members.ids_at(Level::Configured).next() == Some(self.subject)
+        context.members.ids_at(StoreLevel::Configured).next() == Some(self.subject)
     }
 
     pub(in crate::run) fn renewed(&mut self, context: &RunContext<'_>, restored: bool, is_store_slow: bool) {

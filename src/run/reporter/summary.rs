@@ -6,7 +6,7 @@ use super::Reporter;
 use crate::claim::Limit;
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::history::LogEntry;
-use crate::report::metrics::run_file::{self, Health};
+use crate::report::metrics::run_file::{self, KnownHealth};
 use crate::report::{Notice, Owner, ReportFile, RunNotice, metrics, within};
 use crate::run::context::RunContext;
 use crate::run::ending::Ending;
@@ -81,11 +81,11 @@ impl Reporter {
     fn write_metrics(&self, context: &RunContext<'_>, summary: &LogEntry) {
         let Some(path) = &context.run.metrics else { return };
         let health = match context.state.done_at_ms() {
-            Some(at_ms) => Health::SucceededAt(at_ms),
-            None if summary.is_failure() => Health::FailedAt(wall_ms()),
-            None if summary.is_skip() => Health::Unknown,
+            Some(at_ms) => KnownHealth::SucceededAt(at_ms),
+            None if summary.is_failure() => KnownHealth::FailedAt(wall_ms()),
+            None if summary.is_skip() => KnownHealth::Unknown,
             // Use the latest possible time, so that the success clears a failure even if the clock was set back.
-            None => Health::SucceededAt(u64::MAX),
+            None => KnownHealth::SucceededAt(u64::MAX),
         };
         let keys = context.run.keys.clone();
         let report = self.report.clone();

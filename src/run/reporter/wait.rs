@@ -10,7 +10,7 @@ use crate::lock::message::AcquireFailure;
 use crate::lock::traced;
 use crate::report::{Deadlock, HolderView, Notice, Owner, RunNotice, trace_status};
 use crate::run::context::RunContext;
-use crate::run::members::Level;
+use crate::run::members::StoreLevel;
 use crate::store::KeyStatus;
 use crate::text::short;
 
@@ -130,7 +130,7 @@ impl Reporter {
         self.trace_limit(context, &failure);
         let key = self.key(context);
         let member = &context.members[self.subject];
-        let is_first_level = member.level == Level::LocalFirst;
+        let is_first_level = member.level == StoreLevel::LocalFirst;
         match failure {
             // rlock gave up the wait itself, and has already printed why.
             AcquireFailure::GivenUp => {}

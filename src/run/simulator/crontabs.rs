@@ -10,7 +10,7 @@ use kit::jobs::crontabs::{self, Tick};
 use crate::claim::ClaimId;
 use crate::key::Key;
 use crate::once::ambiguity::Ambiguity;
-use crate::once::attempt::{Attempt, Request, Step};
+use crate::once::attempt::{Attempt, OnceRequest, Step};
 use crate::once::edit::Cadence;
 use crate::once::invocation::Invocation;
 use crate::once::job::JobNote;
@@ -61,11 +61,11 @@ impl World {
         Attempt::new(&once, None, note, String::new(), [(claim, None)].into_iter()).on(invocation, true)
     }
 
-    fn answer(&mut self, attempt: &mut Attempt, request: Request, tick: &mut Tick) {
+    fn answer(&mut self, attempt: &mut Attempt, request: OnceRequest, tick: &mut Tick) {
         let is_warning_record = request.is_about_warning();
         match request {
-            Request::Read(id) => attempt.on_record(0, id.clone(), self.records.get(&id).cloned()),
-            Request::Offer(offer) => {
+            OnceRequest::Read(id) => attempt.on_record(0, id.clone(), self.records.get(&id).cloned()),
+            OnceRequest::Offer(offer) => {
                 let is_lost = self.bug == Some(if is_warning_record { Bug::MarksLost } else { Bug::CopiesLost })
                     && offer.at_ms > 0;
                 let stored = self.records.get(&offer.id).filter(|stored| !offer.replaces(stored));
@@ -73,12 +73,12 @@ impl World {
                 self.records.extend((!is_lost).then(|| (kept.id.clone(), kept.clone())));
                 attempt.on_record(0, offer.record.id, Some(kept));
             }
-            Request::List => {
+            OnceRequest::List => {
                 tick.has_listed = true;
                 let seen = self.records.values().filter(|_| self.bug != Some(Bug::OtherSchedulesUnseen));
                 attempt.on_list(seen.cloned().collect());
             }
-            Request::Probe(_) => unreachable!("attempts have no limit"),
+            OnceRequest::Probe(_) => unreachable!("attempts have no limit"),
         }
     }
 
@@ -105,7 +105,7 @@ impl World {
             tick.said = attempt.ambiguities(refused.as_ref()).iter().map(Ambiguity::text).collect();
         }
         if let Some((_, success)) = attempt.success().filter(|_| !tick.fails) {
-            self.answer(&mut attempt, Request::Offer(success), tick);
+            self.answer(&mut attempt, OnceRequest::Offer(success), tick);
         }
     }
 }

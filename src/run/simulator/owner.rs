@@ -14,11 +14,11 @@ use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::lock::claimant::PrecheckResult;
 use crate::lock::query::{Answer, Query};
-use crate::once::attempt::{Attempt, Presence, Request};
+use crate::once::attempt::{Attempt, OnceRequest, Presence};
 use crate::once::job::JobNote;
 use crate::once::{JobRecord, Once};
 use crate::report;
-use crate::run::admission::{Admission, AdmissionAction, AdmissionConfig, Phase};
+use crate::run::admission::{Admission, AdmissionAction, AdmissionConfig, AdmissionPhase};
 use crate::store::records::Recorded;
 use crate::store::{Locking as _, OpRequest, Outcome, StoreResult};
 
@@ -155,7 +155,7 @@ impl Owner {
 
     /// Starts the check of `--once` and `--supersede=N` in `phase`. Once the command has started, the check is that of
     /// a nested run.
-    fn begin(&mut self, world: &World, phase: Phase) {
+    fn begin(&mut self, world: &World, phase: AdmissionPhase) {
         let job = &self.run.job;
         let is_nested = self.run.started.is_some();
         let (own, adopted) = if is_nested {
@@ -188,7 +188,7 @@ impl Owner {
         world.adopters.borrow_mut().extend(self.adopted.map(|freeze| (self.index, freeze)));
         self.stage = Stage::Acquiring;
         if self.run.job.id.is_some() && !self.run.job.again && !world.has(Bug::NoCheckBeforeLock) {
-            self.begin(world, Phase::BeforeLock);
+            self.begin(world, AdmissionPhase::BeforeLock);
         }
     }
 
@@ -202,7 +202,7 @@ impl Owner {
 
     fn acquire(&mut self, world: &World) {
         if self.adopted.is_some() || self.held == self.keys.len() {
-            return self.begin(world, Phase::UnderLock);
+            return self.begin(world, AdmissionPhase::UnderLock);
         }
         let request = AcquireRequest {
             id: claim(self.index),
@@ -240,13 +240,13 @@ impl Owner {
     }
 
     fn answer(&mut self, world: &World, index: usize, query: Query) -> StoreResult<Answer> {
-        if let Query::Once(Request::Probe(record)) = &query
+        if let Query::Once(OnceRequest::Probe(record)) = &query
             && let Some(presence) = self.presence(world, record)
         {
             return Ok(Answer::Presence(presence));
         }
         match query {
-            Query::Once(Request::Offer(offer)) if offer.done && world.has(Bug::SuccessNotSent) => {
+            Query::Once(OnceRequest::Offer(offer)) if offer.done && world.has(Bug::SuccessNotSent) => {
                 Ok(Answer::Record(Some(offer)))
             }
             Query::Once(request) => Answer::fetch(&mut self.stores[index], &self.keys[index], &request, NO_DEADLINE),
@@ -306,7 +306,7 @@ impl Owner {
         if self.run.job.role == Role::Freeze {
             world.lender.set(Some(self.index));
         }
-        if self.run.job.nests { self.begin(world, Phase::UnderLock) } else { self.work(world) }
+        if self.run.job.nests { self.begin(world, AdmissionPhase::UnderLock) } else { self.work(world) }
     }
 
     fn work(&mut self, world: &World) {

@@ -14,10 +14,10 @@ use crate::net::extended_wait::Scout;
 use crate::report::OnceView;
 use crate::store::bulk::BulkValues;
 use crate::store::doctor::{DoctorReport, DoctorRequest};
-use crate::store::records::{Change, Leaves, Record, RecordName, RecordStore, Recorded};
+use crate::store::records::{Leaves, Record, RecordChange, RecordName, RecordStore, Recorded};
 use crate::store::{
     Backend as _, Cancel, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, KeyStatus, Locking, Obstacle,
-    OpRequest, OptionSupport, Options, Outcome, PastClaim, Query, Records as _, StoreError, StoreResult, Visit,
+    OpRequest, OptionSupport, Options, Outcome, PastClaim, Records as _, SearchQuery, StoreError, StoreResult, Visit,
 };
 use crate::{claim, once, registry};
 
@@ -151,7 +151,7 @@ impl RecordStore for Client {
         self.call(|server, _| server.record(name))
     }
 
-    fn commit(&mut self, changes: &[Change], _: BootInstant) -> StoreResult<bool> {
+    fn commit(&mut self, changes: &[RecordChange], _: BootInstant) -> StoreResult<bool> {
         self.call(|server, _| {
             let is_current = changes.iter().all(|change| server.record(&change.name).version == change.version);
             for change in changes.iter().filter(|_| is_current) {
@@ -190,7 +190,7 @@ impl RecordStore for Client {
         unreachable!("not part of a run")
     }
 
-    fn search_keys(&mut self, _: Query<'_>, _: Visit<'_>) -> StoreResult<()> {
+    fn search_keys(&mut self, _: SearchQuery<'_>, _: Visit<'_>) -> StoreResult<()> {
         unreachable!("not part of a run")
     }
 

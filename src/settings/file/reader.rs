@@ -6,12 +6,12 @@ use std::sync::Arc;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use super::section::{Intent, Level, Mistake, Section, Value};
+use super::section::{IntendedSetting, Mistake, Section, SectionLevel, Value};
 use super::syntax::{self, BadLines};
 use crate::exit::Error;
 use crate::key::Key;
 use crate::registry;
-use crate::settings::table::{self, Kind, PER_RUN, SETTINGS, Scope, Spec, WAITING};
+use crate::settings::table::{self, Kind, PER_RUN, SETTINGS, SettingScope, SettingSpec, WAITING};
 use crate::store::glob;
 use crate::text::{abridged, lookalike};
 
@@ -22,19 +22,19 @@ type Sections = (Section, Vec<(Key, Section)>);
 
 pub(super) fn read(path: &Path, text: &str) -> Result<Sections, Error> {
     if let Ok(table) = DeTable::parse(text) {
-        return Ok(Reader::new(path, text, BadLines::new()).file(table.into_inner()));
+        return Ok(ConfigReader::new(path, text, BadLines::new()).file(table.into_inner()));
     }
     let (text, bad_lines) = syntax::replace_bad_lines(text);
     let (line, why) = bad_lines.first_key_value().map_or((1, ""), |(line, bad_line)| (*line, bad_line.why()));
-    let first = Mistake::new(path, line, Intent::Unknown, why);
-    let mut reader = Reader::new(path, &text, bad_lines);
+    let first = Mistake::new(path, line, IntendedSetting::Unknown, why);
+    let mut reader = ConfigReader::new(path, &text, bad_lines);
     let sections = DeTable::parse(&text).ok().map(|table| reader.file(table.into_inner()));
     // Each invalid line was replaced by a placeholder. Fail if one was not parsed as such: it is then inside a value,
     // such as a multi-line string.
     sections.filter(|_| reader.bad_lines.is_empty()).ok_or_else(|| first.error())
 }
 
-struct Reader {
+struct ConfigReader {
     path: Arc<Path>,
     /// The byte offset of each newline in the file.
     newlines: Vec<usize>,
@@ -44,7 +44,7 @@ struct Reader {
     general: Section,
 }
 
-impl Reader {
+impl ConfigReader {
     fn new(path: &Path, text: &str, bad_lines: BadLines) -> Self {
         let newlines = text.match_indices('\n').map(|(offset, _)| offset).collect();
         Self { path: path.into(), newlines, bad_lines, general: Section::default() }
@@ -56,14 +56,14 @@ impl Reader {
 
     fn file(&mut self, mut table: DeTable<'_>) -> Sections {
         let tables = table.remove("keys").map(|keys| self.tables(&keys)).unwrap_or_default();
-        let mut top = self.section(&table, Level::Top);
+        let mut top = self.section(&table, SectionLevel::Top);
         top.add_mistakes_of(std::mem::take(&mut self.general));
         (top, tables)
     }
 
     fn tables(&mut self, keys: &Spanned<DeValue<'_>>) -> Vec<(Key, Section)> {
         let Some(tables) = keys.get_ref().as_table() else {
-            self.general.add(Mistake::new(&self.path, self.line_of(keys), Intent::Job, MISNAMED));
+            self.general.add(Mistake::new(&self.path, self.line_of(keys), IntendedSetting::Job, MISNAMED));
             return Vec::new();
         };
         let mut tables: Vec<_> = tables.iter().collect();
@@ -80,7 +80,7 @@ impl Reader {
         let bad_line = self.bad_lines.remove(&line);
         // Reject nested tables, which come from an unquoted dot in the key.
         let table = table.as_table().filter(|table| !table.values().any(|value| value.get_ref().is_table()));
-        let level = if glob::has_wildcard(name) { Level::Glob } else { Level::Key };
+        let level = if glob::has_wildcard(name) { SectionLevel::Glob } else { SectionLevel::Key };
         let mut section = table.map(|table| self.section(table, level)).unwrap_or_default();
         let name = match &bad_line {
             Some(bad_line) => bad_line.repeated_name().and_then(|name| key(&name).ok()).ok_or(None),
@@ -88,32 +88,32 @@ impl Reader {
             None => key(name).map_err(Some),
         };
         if let Some(bad_line) = bad_line {
-            let intent = if bad_line.begins_job() { Intent::Job } else { Intent::Unknown };
+            let intent = if bad_line.begins_job() { IntendedSetting::Job } else { IntendedSetting::Unknown };
             section.add(Mistake::new(&self.path, line, intent, bad_line.why()));
         }
         let is_on = |name: &&str| section.values().get(name).is_some_and(Value::is_on);
         if let [one, other, ..] = WAITING.into_iter().filter(is_on).collect::<Vec<_>>()[..] {
             let why = format!("this table has both `{one}` and `{other}`; keep one");
-            section.add(Mistake::new(&self.path, line, Intent::Job, &why));
+            section.add(Mistake::new(&self.path, line, IntendedSetting::Job, &why));
         }
         match name {
             Ok(name) => return Some((name, section)),
-            Err(Some(why)) => section.add(Mistake::new(&self.path, line, Intent::Job, &why)),
+            Err(Some(why)) => section.add(Mistake::new(&self.path, line, IntendedSetting::Job, &why)),
             Err(None) => {}
         }
         self.general.add_mistakes_of(section);
         None
     }
 
-    fn section(&mut self, table: &DeTable<'_>, level: Level) -> Section {
+    fn section(&mut self, table: &DeTable<'_>, level: SectionLevel) -> Section {
         let mut section = Section::default();
         for (name, value) in table {
             let line = self.line_of(name);
             let name = name.get_ref().as_ref();
             if let Some(bad_line) = self.bad_lines.remove(&line) {
-                let intent = bad_line.setting().map_or(Intent::Unknown, Intent::Setting);
+                let intent = bad_line.setting().map_or(IntendedSetting::Unknown, IntendedSetting::Setting);
                 // A bad line that names no setting affects all jobs: it may be the broken header of another table.
-                let owner = if matches!(intent, Intent::Unknown) { &mut self.general } else { &mut section };
+                let owner = if matches!(intent, IntendedSetting::Unknown) { &mut self.general } else { &mut section };
                 owner.add(Mistake::new(&self.path, line, intent, bad_line.why()));
                 continue;
             }
@@ -121,7 +121,7 @@ impl Reader {
             match setting.and_then(|setting| Ok((setting, text_at(level, setting, value.get_ref())?))) {
                 Ok((setting, _)) if section.values().contains_key(setting.name()) => {
                     let why = format!("this table has `{}` in two spellings; keep one", setting.name());
-                    section.add(Mistake::new(&self.path, line, Intent::Setting(setting), &why));
+                    section.add(Mistake::new(&self.path, line, IntendedSetting::Setting(setting), &why));
                 }
                 Ok((setting, text)) => section.set(Value::new(setting, name, text, level, self.path.clone(), line)),
                 Err(why) => {
@@ -143,13 +143,16 @@ fn key(name: &str) -> Result<Key, String> {
 
 /// Guesses what an invalid line was meant to set. Even in a table, a string may be meant as the store's URL, because a
 /// line appended to the file lands in the last table.
-fn guess_intent(name: &str, value: &DeValue<'_>, level: Level) -> Intent {
-    let otherwise =
-        if (level == Level::Top || value.is_str()) && !PER_RUN.contains(&name) { Intent::Unknown } else { Intent::Job };
-    table::nearest(name).map_or(otherwise, Intent::Setting)
+fn guess_intent(name: &str, value: &DeValue<'_>, level: SectionLevel) -> IntendedSetting {
+    let otherwise = if (level == SectionLevel::Top || value.is_str()) && !PER_RUN.contains(&name) {
+        IntendedSetting::Unknown
+    } else {
+        IntendedSetting::Job
+    };
+    table::nearest(name).map_or(otherwise, IntendedSetting::Setting)
 }
 
-fn unknown(name: &str, level: Level) -> String {
+fn unknown(name: &str, level: SectionLevel) -> String {
     if PER_RUN.contains(&name) {
         return format!("`{name}` differs between the runs on a key; give --{name} on the command line");
     }
@@ -161,18 +164,20 @@ fn unknown(name: &str, level: Level) -> String {
         let place = misplaced(setting, level).map(|why| format!(", which {why}")).unwrap_or_default();
         return format!("unknown setting{shown}; write `{}`{place}", setting.name());
     }
-    let (intro, known): (_, Vec<_>) = if level == Level::Top {
+    let (intro, known): (_, Vec<_>) = if level == SectionLevel::Top {
         ("the file takes tables such as [keys.\"KEY\"], and", table::file_keys().map(|(name, _)| name).collect())
     } else {
-        ("a table takes", SETTINGS.iter().filter(|it| it.scope() != Scope::Top).map(|it| it.name()).collect())
+        ("a table takes", SETTINGS.iter().filter(|it| it.scope() != SettingScope::Top).map(|it| it.name()).collect())
     };
     format!("unknown setting{shown}; {intro} these long options: {}", known.join(", "))
 }
 
-fn misplaced(setting: &Spec, level: Level) -> Option<&'static str> {
+fn misplaced(setting: &SettingSpec, level: SectionLevel) -> Option<&'static str> {
     match (setting.scope(), level) {
-        (Scope::Table, Level::Top) => Some("belongs to one job; put it in that job's table, below [keys.\"KEY\"]"),
-        (Scope::Top, Level::Glob | Level::Key) => {
+        (SettingScope::Table, SectionLevel::Top) => {
+            Some("belongs to one job; put it in that job's table, below [keys.\"KEY\"]")
+        }
+        (SettingScope::Top, SectionLevel::Glob | SectionLevel::Key) => {
             Some("cannot be chosen by key; put it at the top, above the first table")
         }
         _ => None,
@@ -180,12 +185,12 @@ fn misplaced(setting: &Spec, level: Level) -> Option<&'static str> {
 }
 
 /// The value as text, or `None` if it turns the setting off.
-fn text_at(level: Level, setting: &Spec, value: &DeValue<'_>) -> Result<Option<String>, String> {
+fn text_at(level: SectionLevel, setting: &SettingSpec, value: &DeValue<'_>) -> Result<Option<String>, String> {
     let name = setting.name();
     if let Some(why) = misplaced(setting, level) {
         return Err(format!("`{name}` {why}"));
     }
-    if matches!(value, DeValue::Boolean(false)) && (level != Level::Top || setting.kind() == Kind::Switch) {
+    if matches!(value, DeValue::Boolean(false)) && (level != SectionLevel::Top || setting.kind() == Kind::Switch) {
         return Ok(None);
     }
     let wrong = |want| format!("`{name}` must be {want}; write for example: {}", setting.example());

@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use crate::exit::{Error, ExitKind};
 use crate::settings::given::Given;
-use crate::settings::table::{Spec, URL};
+use crate::settings::table::{SettingSpec, URL};
 
 /// Values by the name of their setting.
 pub(in crate::settings) type Values = BTreeMap<&'static str, Value>;
 
 /// Where a value is set: at the top level, in a glob's table, or in a key's own table.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::settings) enum Level {
+pub(in crate::settings) enum SectionLevel {
     Top,
     Glob,
     Key,
@@ -21,29 +21,29 @@ pub(in crate::settings) enum Level {
 
 #[derive(Clone)]
 pub(in crate::settings) struct Value {
-    setting: &'static Spec,
+    setting: &'static SettingSpec,
     /// The setting's name as the file has it.
     spelling: String,
     /// The value as text, or `None` for `false`, which turns the setting off.
     text: Option<String>,
-    level: Level,
+    level: SectionLevel,
     path: Arc<Path>,
     line: usize,
 }
 
 impl Value {
     pub(super) fn new(
-        setting: &'static Spec,
+        setting: &'static SettingSpec,
         spelling: &str,
         text: Option<String>,
-        level: Level,
+        level: SectionLevel,
         path: Arc<Path>,
         line: usize,
     ) -> Self {
         Self { setting, spelling: spelling.into(), text, level, path, line }
     }
 
-    pub(in crate::settings) fn setting(&self) -> &'static Spec {
+    pub(in crate::settings) fn setting(&self) -> &'static SettingSpec {
         self.setting
     }
 
@@ -59,7 +59,7 @@ impl Value {
         self.text.as_deref().unwrap_or("false")
     }
 
-    pub(in crate::settings) fn level(&self) -> Level {
+    pub(in crate::settings) fn level(&self) -> SectionLevel {
         self.level
     }
 
@@ -85,7 +85,7 @@ impl Value {
     /// Appends a hint to write `false` to `error`, if a table's value looks like an attempt to turn the setting off.
     pub(in crate::settings) fn explained(&self, error: Error) -> Error {
         let means_off = ["", "0", "false", "never", "no", "none", "off"].contains(&self.text().to_lowercase().as_str());
-        if self.level == Level::Top || !means_off {
+        if self.level == SectionLevel::Top || !means_off {
             return error;
         }
         error.code.error(format!("{error}; to turn it off, write {} = false", self.setting.name()))
@@ -94,8 +94,8 @@ impl Value {
 
 /// What an invalid config line was probably meant to set.
 #[derive(Clone, Copy)]
-pub(super) enum Intent {
-    Setting(&'static Spec),
+pub(super) enum IntendedSetting {
+    Setting(&'static SettingSpec),
     /// The line concerns a job, so it was not meant to choose the store.
     Job,
     Unknown,
@@ -104,13 +104,13 @@ pub(super) enum Intent {
 /// A config line that could not be read as a setting.
 pub(in crate::settings) struct Mistake {
     line: usize,
-    intent: Intent,
+    intent: IntendedSetting,
     /// The error message, starting with `FILE:LINE:`.
     message: String,
 }
 
 impl Mistake {
-    pub(super) fn new(path: &Path, line: usize, intent: Intent, why: &str) -> Self {
+    pub(super) fn new(path: &Path, line: usize, intent: IntendedSetting, why: &str) -> Self {
         Self { line, intent, message: format!("{}:{line}: {why}", path.display()) }
     }
 
@@ -118,12 +118,12 @@ impl Mistake {
         ExitKind::Config.error(&self.message)
     }
 
-    pub(in crate::settings) fn is_about(&self, setting: &Spec) -> bool {
-        matches!(self.intent, Intent::Setting(intent) if intent.name() == setting.name())
+    pub(in crate::settings) fn is_about(&self, setting: &SettingSpec) -> bool {
+        matches!(self.intent, IntendedSetting::Setting(intent) if intent.name() == setting.name())
     }
 
     pub(super) fn may_name_store(&self) -> bool {
-        self.is_about(URL) || matches!(self.intent, Intent::Unknown)
+        self.is_about(URL) || matches!(self.intent, IntendedSetting::Unknown)
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use toml::de::DeTable;
 
-use crate::settings::table::{self, Spec, URL};
+use crate::settings::table::{self, SettingSpec, URL};
 use crate::text::{abridged, lookalike};
 
 /// The maximum number of invalid lines to replace. Each costs another parse, and a file with more is probably not a
@@ -31,8 +31,8 @@ impl BadLine {
 
     /// Returns the setting that this line was probably meant to set. Returns `None` if the line may also contain the
     /// store's URL or a table header, as when a line break is missing.
-    pub(super) fn setting(&self) -> Option<&'static Spec> {
-        let has_more = |setting: &&Spec| {
+    pub(super) fn setting(&self) -> Option<&'static SettingSpec> {
+        let has_more = |setting: &&SettingSpec| {
             self.text.contains("[keys") || setting.name() != URL.name() && self.text.to_lowercase().contains(URL.name())
         };
         setting_in(&self.text).filter(|setting| !has_more(setting))
@@ -82,7 +82,7 @@ pub(super) fn line_of(text: impl AsRef<[u8]>, at: usize) -> usize {
     text.as_ref().iter().take(at).filter(|byte| **byte == b'\n').count() + 1
 }
 
-fn setting_in(line: &str) -> Option<&'static Spec> {
+fn setting_in(line: &str) -> Option<&'static SettingSpec> {
     // Ignore a shell's `export`, which would pass for a typo of `expect`.
     table::nearest(line.trim_start().split(['=', ':', ' ', '\t']).next().filter(|word| *word != "export")?)
 }

@@ -15,7 +15,7 @@ use crate::exit::ExitKind;
 use crate::history::{ALREADY_DONE, Cause, History, LogEntry, LogEvent, RunResult, keep_newest};
 use crate::once::JobRecord;
 use crate::once::ambiguity::Ambiguity;
-use crate::once::attempt::{Attempt, Presence, Request, Step};
+use crate::once::attempt::{Attempt, OnceRequest, Presence, Step};
 use crate::once::job::JobNote;
 use crate::report::job::JobView;
 use crate::report::{KeyView, Owner, metrics};
@@ -108,19 +108,19 @@ impl<'a> Product<'a> {
         Process { run, claim, attempt }
     }
 
-    fn answer(&mut self, attempt: &mut Attempt, request: Request, now: u64) {
+    fn answer(&mut self, attempt: &mut Attempt, request: OnceRequest, now: u64) {
         match request {
-            Request::Read(id) => attempt.on_record(0, id.clone(), self.records.get(&id).cloned()),
-            Request::Offer(offer) => {
+            OnceRequest::Read(id) => attempt.on_record(0, id.clone(), self.records.get(&id).cloned()),
+            OnceRequest::Offer(offer) => {
                 let stored = self.records.entry(offer.id.clone()).or_insert_with(|| offer.dated(now));
                 if offer.replaces(stored) {
                     *stored = offer.dated(now);
                 }
                 attempt.on_record(0, offer.id.clone(), Some(stored.clone()));
             }
-            Request::List if self.has(Bug::EditsIgnored) => attempt.on_list(Vec::new()),
-            Request::List => attempt.on_list(self.records.values().cloned().collect()),
-            Request::Probe(record) => {
+            OnceRequest::List if self.has(Bug::EditsIgnored) => attempt.on_list(Vec::new()),
+            OnceRequest::List => attempt.on_list(self.records.values().cloned().collect()),
+            OnceRequest::Probe(record) => {
                 let is_running = self.holder.as_ref().is_some_and(|holder| holder.claim.id == record.claim);
                 attempt.on_presence(record.claim, if is_running { Presence::Running } else { Presence::Over });
             }
@@ -201,7 +201,7 @@ impl<'a> Product<'a> {
         };
         if let Some(attempt) = process.attempt.as_mut().filter(|_| is_recorded) {
             let (_, offer) = attempt.success().unwrap();
-            self.answer(attempt, Request::Offer(offer), now);
+            self.answer(attempt, OnceRequest::Offer(offer), now);
         }
         self.log(&process, note, now);
     }

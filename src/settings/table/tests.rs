@@ -11,9 +11,11 @@ use crate::settings::resolve::resolve;
 /// Generates the rows of the settings table in `docs/configuration.md`.
 fn manual() -> String {
     let mut rows = Vec::<(String, Vec<String>)>::new();
-    for (scope, place) in
-        [(Scope::Top, "above the first table"), (Scope::Table, "in a table"), (Scope::Either, "either")]
-    {
+    for (scope, place) in [
+        (SettingScope::Top, "above the first table"),
+        (SettingScope::Table, "in a table"),
+        (SettingScope::Either, "either"),
+    ] {
         for (groups, words) in [
             (ALL, "all"),
             (&[Doctor, Other], "those that print tables"),
@@ -57,7 +59,7 @@ fn the_settings_are_the_long_options_that_can_have_a_default() {
     wanted.push("accept");
     wanted.sort_unstable();
     assert_eq!(SETTINGS.iter().map(|setting| setting.name).collect::<Vec<_>>(), wanted);
-    for setting in SETTINGS.iter().filter(|setting| setting.scope != Scope::Top && setting.is_used_by(Hold)) {
+    for setting in SETTINGS.iter().filter(|setting| setting.scope != SettingScope::Top && setting.is_used_by(Hold)) {
         assert!(options_of("hold").contains(&setting.name) || ["hold-tree", "skip"].contains(&setting.name));
     }
 }
@@ -92,7 +94,7 @@ fn outcome(cli: &Cli, text: &str) -> Result<(String, String), String> {
 }
 
 /// Returns a config line that gives `setting` a non-default value, and any other line that it needs to take effect.
-fn sample(setting: &Spec) -> (String, &'static str) {
+fn sample(setting: &SettingSpec) -> (String, &'static str) {
     let value = match setting.name {
         "conflict-exit-code" | "wait-replicas" => "0",
         "kill-after" | "pause-at-most" | "store-timeout" | "ttl" => "7",
@@ -133,14 +135,14 @@ fn every_setting_in_every_place_takes_effect_or_something_says_that_it_does_not(
     });
 }
 
-fn check(cli: &Cli, verbose: &Cli, setting: &Spec, place: Option<&str>) {
+fn check(cli: &Cli, verbose: &Cli, setting: &SettingSpec, place: Option<&str>) {
     let group = SubcommandGroup::of(&cli.task);
     let (line, beside) = sample(setting);
     let text = file_with(&line, place, beside);
     let context = format!("{text}{:?}", cli.task);
     let name = format!("`{}`", setting.name);
     let with = outcome(cli, &text);
-    if setting.scope == if place.is_some() { Scope::Top } else { Scope::Table } {
+    if setting.scope == if place.is_some() { SettingScope::Top } else { SettingScope::Table } {
         assert_eq!(with.is_err(), group.takes_lock(), "{context}");
         let said =
             if group == Doctor { mistakes(&text) } else { with.map_or_else(|error| error, |(_, warnings)| warnings) };
@@ -157,7 +159,7 @@ fn check(cli: &Cli, verbose: &Cli, setting: &Spec, place: Option<&str>) {
     assert!(!has_effect || judges_jobs, "{context}");
     // Only `hold` and `acquire` must warn of a job setting that they ignore. Elsewhere the manual's list is enough.
     let is_for_status = group == Hold && place == Some("job") && ["expect", "overdue-after"].contains(&setting.name);
-    if group.takes_lock() && setting.scope != Scope::Top && !is_for_status {
+    if group.takes_lock() && setting.scope != SettingScope::Top && !is_for_status {
         assert!(outcome(verbose, &text).unwrap().1.contains(&name), "{context}");
     }
     assert!(warnings.is_empty() || place == Some("job") && group.takes_lock(), "{warnings}: {context}");
@@ -173,7 +175,7 @@ fn mistakes(text: &str) -> String {
 fn a_table_can_turn_every_setting_of_a_job_off() {
     kit::in_isolation(|| {
         let run = parsed("rlock run -k job -c true");
-        for setting in SETTINGS.iter().filter(|setting| setting.scope != Scope::Top) {
+        for setting in SETTINGS.iter().filter(|setting| setting.scope != SettingScope::Top) {
             let (line, beside) = sample(setting);
             let text = file_with(&line, Some("j*"), beside) + &format!("[keys.job]\n{} = false", setting.name);
             assert_eq!(outcome(&run, &text), outcome(&run, &file_with("", None, beside)), "{text}");
@@ -187,8 +189,9 @@ fn doctor_finds_every_value_that_a_run_refuses_and_no_other_subcommand_stops_at_
     kit::in_isolation(|| {
         let run = parsed("rlock run -k job -c true");
         let others = ["rlock status", "rlock force-release job", "rlock doctor -k job"].map(parsed);
-        let is_for_store =
-            |setting: &Spec| FOR_TLS.iter().chain(FOR_PASSWORD).chain([&URL.spec()]).any(|it| it.name == setting.name);
+        let is_for_store = |setting: &SettingSpec| {
+            FOR_TLS.iter().chain(FOR_PASSWORD).chain([&URL.spec()]).any(|it| it.name == setting.name)
+        };
         for setting in SETTINGS.iter().filter(|setting| !is_for_store(setting)) {
             for value in ["'1h30'", "''", "-1", "0", "true", "99999999999", "1h", "[]"] {
                 for place in [None, Some("j*"), Some("job")] {
@@ -210,7 +213,7 @@ proptest! {
     #[test]
     fn one_slip_in_a_name_still_gets_a_suggestion(setting in 0..SETTINGS.len(), at: prop::sample::Index, other in ".{0,70}") {
         let name = SETTINGS[setting].name;
-        prop_assert_eq!(nearest(&name.to_uppercase().replace('-', "_")).map(Spec::name), Some(name));
+        prop_assert_eq!(nearest(&name.to_uppercase().replace('-', "_")).map(SettingSpec::name), Some(name));
         let mut slipped = name.to_owned();
         slipped.remove(at.index(name.len()));
         prop_assert!(nearest(&slipped).is_some());

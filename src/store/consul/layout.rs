@@ -137,7 +137,7 @@ struct Semaphore {
 
 /// Whether a claim may hold.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Admission {
+pub(super) enum Eligibility {
     /// The claim may hold, together with these sessions.
     Beside(Vec<String>),
     Full,
@@ -271,16 +271,16 @@ impl Subtree {
 
     /// Whether a claim with `limit` may hold. A dead holder still takes a place while its key is in `delayed`, the keys
     /// that Consul's lock delay blocks.
-    pub(super) fn admission(&self, limit: Limit, now_ms: u64, delayed: &[String]) -> Admission {
+    pub(super) fn admission(&self, limit: Limit, now_ms: u64, delayed: &[String]) -> Eligibility {
         let lingering = self.listed.iter().filter(|session| delayed.contains(&self.contender_key(session)));
         let others: Vec<_> = self.sessions(now_ms).chain(lingering).cloned().collect();
         match self.permits {
-            _ if self.has_foreign_value() || delayed.contains(&self.lock_key()) => Admission::Full,
-            _ if others.is_empty() => Admission::Beside(others),
-            _ if limit.is_exclusive() => Admission::Full,
-            Some(permits) if permits != u32::from(limit) => Admission::OtherLimit(permits),
-            Some(_) if limit.allows(others.len() + 1) => Admission::Beside(others),
-            _ => Admission::Full,
+            _ if self.has_foreign_value() || delayed.contains(&self.lock_key()) => Eligibility::Full,
+            _ if others.is_empty() => Eligibility::Beside(others),
+            _ if limit.is_exclusive() => Eligibility::Full,
+            Some(permits) if permits != u32::from(limit) => Eligibility::OtherLimit(permits),
+            Some(_) if limit.allows(others.len() + 1) => Eligibility::Beside(others),
+            _ => Eligibility::Full,
         }
     }
 

@@ -29,7 +29,7 @@ impl Consul {
         let is_acquire = matches!(op, Op::Ask(_));
         self.client.is_urgent = matches!(op, Op::Renew(_)) || !is_acquire && self.is_holding();
         let state = self.claims.entry((key.clone(), id)).or_default();
-        let mut operation = Operation {
+        let mut operation = ClaimOperation {
             client: &mut self.client,
             state,
             dir,
@@ -66,7 +66,7 @@ impl Consul {
 }
 
 /// One operation on one claim. Its retry loops end at the deadline, since every iteration makes a request.
-struct Operation<'a> {
+struct ClaimOperation<'a> {
     client: &'a mut Client,
     state: &'a mut ClaimState,
     dir: String,
@@ -77,7 +77,7 @@ struct Operation<'a> {
     deadline: BootInstant,
 }
 
-impl Operation<'_> {
+impl ClaimOperation<'_> {
     fn read(&mut self) -> StoreResult<Subtree> {
         let tree = self.client.read(&self.dir, self.state.seen.clone().map(|(extent, _)| extent), self.deadline)?;
         self.state.observe(&tree);

@@ -7,8 +7,8 @@ use crate::claim::ClaimId;
 use crate::clock::{BootInstant, ServerClock, wall_ms};
 use crate::key::Key;
 use crate::store::bulk::BulkValues;
-use crate::store::records::{Change, Leaves, Record, RecordName, RecordStore};
-use crate::store::{BackendUrl as _, ClaimOutcome, PastClaim, Query, StoreResult, Visit};
+use crate::store::records::{Leaves, Record, RecordChange, RecordName, RecordStore};
+use crate::store::{BackendUrl as _, ClaimOutcome, PastClaim, SearchQuery, StoreResult, Visit};
 
 impl Consul {
     fn for_records<T>(&mut self, request: impl FnOnce(&mut Client) -> StoreResult<T>) -> StoreResult<T> {
@@ -39,8 +39,10 @@ impl RecordStore for Consul {
         })
     }
 
-    fn commit(&mut self, changes: &[Change], deadline: BootInstant) -> StoreResult<bool> {
-        let op = |change: &Change| KvOp::swap(&self.record_path(&change.name), change.version, change.value.as_deref());
+    fn commit(&mut self, changes: &[RecordChange], deadline: BootInstant) -> StoreResult<bool> {
+        let op = |change: &RecordChange| {
+            KvOp::swap(&self.record_path(&change.name), change.version, change.value.as_deref())
+        };
         let ops: Vec<_> = changes.iter().map(op).collect();
         Ok(matches!(self.for_records(|client| client.write(&ops, deadline))?, Commit::Done(())))
     }
@@ -83,7 +85,7 @@ impl RecordStore for Consul {
         true
     }
 
-    fn search_keys(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()> {
+    fn search_keys(&mut self, query: SearchQuery<'_>, visit: Visit<'_>) -> StoreResult<()> {
         super::inspect::find_keys(&mut self.client, query.pattern, query.request_timeout, visit)
     }
 

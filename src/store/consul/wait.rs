@@ -5,7 +5,7 @@ pub(super) mod queue;
 use std::time::Duration;
 
 use super::Consul;
-use super::layout::{Admission, KvPair, LOCK};
+use super::layout::{Eligibility, KvPair, LOCK};
 use crate::claim::ClaimId;
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
@@ -129,7 +129,7 @@ impl Consul {
         let before = state.lock_index;
         state.observe(&tree);
         Ok(match state.awaits {
-            Some(limit) if tree.admission(limit, now_ms, &[]) != Admission::Full => true,
+            Some(limit) if tree.admission(limit, now_ms, &[]) != Eligibility::Full => true,
             Some(_) => {
                 state.queue.is_settled &= state.lock_index == before;
                 state.lock_index != before

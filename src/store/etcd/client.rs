@@ -34,12 +34,12 @@ pub(super) const PAGE: u64 = 1000;
 pub(super) const MAKE_SPACE: &str = "run etcdctl compact, etcdctl defrag and etcdctl alarm disarm";
 
 /// An error reply.
-struct Rejection {
+struct ErrorReply {
     status: u16,
     message: String,
 }
 
-impl Rejection {
+impl ErrorReply {
     fn wants_login(&self) -> bool {
         NO_TOKEN.iter().any(|phrase| self.message.contains(phrase))
     }
@@ -51,7 +51,7 @@ impl Rejection {
 
 /// Extracts the result or the error from a response.
 /// A result must have etcd's `header`, which distinguishes an empty result from another server's reply.
-fn result_of(method: &str, HttpResponse { status, body, .. }: &HttpResponse) -> Result<Value, Rejection> {
+fn result_of(method: &str, HttpResponse { status, body, .. }: &HttpResponse) -> Result<Value, ErrorReply> {
     let mut json: Value = serde_json::from_slice(body).unwrap_or_default();
     let json = json.get_mut("result").map(Value::take).unwrap_or(json);
     // etcd 3.4 omits the header from the list of alarms.
@@ -59,7 +59,7 @@ fn result_of(method: &str, HttpResponse { status, body, .. }: &HttpResponse) -> 
         return Ok(json);
     }
     let message = [&json["message"], &json["error"]["message"], &json["error"]].into_iter().find_map(Value::as_str);
-    Err(Rejection { status: *status, message: message.unwrap_or(&String::from_utf8_lossy(body)).trim().into() })
+    Err(ErrorReply { status: *status, message: message.unwrap_or(&String::from_utf8_lossy(body)).trim().into() })
 }
 
 /// A client of one cluster.
@@ -216,13 +216,13 @@ impl Client {
         self.endpoints.explain(error, self.has_answered)
     }
 
-    fn decode<T: DeserializeOwned>(&mut self, result: Result<Value, Rejection>) -> StoreResult<T> {
+    fn decode<T: DeserializeOwned>(&mut self, result: Result<Value, ErrorReply>) -> StoreResult<T> {
         let result = result.map_err(|rejection| self.rejected(&rejection))?;
         T::deserialize(result).map_err(|_| Indeterminate(format!("{} sent a malformed reply", self.endpoints)))
     }
 
     /// Sends a request, logging in first if needed. Logs in again and retries once if the auth token has expired.
-    fn send(&mut self, method: &str, request: &Value, deadline: BootInstant) -> StoreResult<Result<Value, Rejection>> {
+    fn send(&mut self, method: &str, request: &Value, deadline: BootInstant) -> StoreResult<Result<Value, ErrorReply>> {
         if self.auth_token.is_some() {
             match self.exchange(method, request, deadline)? {
                 Err(rejection) if rejection.wants_login() => self.auth_token = None,
@@ -261,7 +261,7 @@ impl Client {
         method: &str,
         request: &Value,
         deadline: BootInstant,
-    ) -> StoreResult<Result<Value, Rejection>> {
+    ) -> StoreResult<Result<Value, ErrorReply>> {
         let mut result = result_of(method, &self.post(HttpClient::call, method, request, deadline)?);
         if result.as_ref().is_err_and(|rejection| rejection.status == 404 && !rejection.message.contains("etcdserver"))
         {
@@ -290,14 +290,14 @@ impl Client {
         send(&mut self.http, &request, deadline).map_err(|error| self.explain(&error))
     }
 
-    fn rejected(&mut self, rejection: &Rejection) -> StoreError {
+    fn rejected(&mut self, rejection: &ErrorReply) -> StoreError {
         let detail = format!("HTTP {} {}", rejection.status, shown(&rejection.message, LONGEST_MESSAGE));
         self.classify(rejection, detail.trim_end())
     }
 
     /// Converts an error reply into a `StoreError`, and switches to the next member if that may help.
     /// `detail` is the part of the reply that is safe to print.
-    fn classify(&mut self, rejection: &Rejection, detail: &str) -> StoreError {
+    fn classify(&mut self, rejection: &ErrorReply, detail: &str) -> StoreError {
         let name = &self.endpoints;
         let mentions = |phrase| rejection.message.contains(phrase);
         let user = shown(name.user.as_deref().unwrap_or_default(), LONGEST_MESSAGE);
@@ -353,10 +353,10 @@ impl Client {
 
 #[cfg(test)]
 mod tests {
-    use super::Rejection;
+    use super::ErrorReply;
 
     fn has_no_backend(message: &str) -> bool {
-        Rejection { status: 503, message: message.into() }.has_no_backend()
+        ErrorReply { status: 503, message: message.into() }.has_no_backend()
     }
 
     #[test]

@@ -8,8 +8,8 @@ use crate::claim::ClaimId;
 use crate::clock::{BootInstant, ServerClock};
 use crate::key::Key;
 use crate::store::bulk::BulkValues;
-use crate::store::records::{Change, Leaves, Record, RecordName, RecordStore};
-use crate::store::{ClaimOutcome, PastClaim, Query, StoreResult, Visit};
+use crate::store::records::{Leaves, Record, RecordChange, RecordName, RecordStore};
+use crate::store::{ClaimOutcome, PastClaim, SearchQuery, StoreResult, Visit};
 
 impl Etcd {
     fn for_records<T>(&mut self, request: impl FnOnce(&mut Client) -> StoreResult<T>) -> StoreResult<T> {
@@ -51,10 +51,10 @@ impl RecordStore for Etcd {
         Ok((found.len() == paths.len()).then(|| found.into_iter().map(record).collect()))
     }
 
-    fn commit(&mut self, changes: &[Change], deadline: BootInstant) -> StoreResult<bool> {
+    fn commit(&mut self, changes: &[RecordChange], deadline: BootInstant) -> StoreResult<bool> {
         let mut conditions = Vec::new();
         let mut writes = Vec::new();
-        for Change { name, version, value } in changes {
+        for RecordChange { name, version, value } in changes {
             let path = self.record_path(name).into_bytes();
             conditions.push(api::is_at(&path, version.cast_signed()));
             writes.push(value.as_ref().map_or_else(|| api::delete(&path), |value| api::put(&path, value, 0)));
@@ -101,7 +101,7 @@ impl RecordStore for Etcd {
         false
     }
 
-    fn search_keys(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()> {
+    fn search_keys(&mut self, query: SearchQuery<'_>, visit: Visit<'_>) -> StoreResult<()> {
         self.find_keys(query.pattern, query.request_timeout, visit)
     }
 

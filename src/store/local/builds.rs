@@ -3,10 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::Local;
-use super::client::key_dir::{Access, KeyDir, name_of};
+use super::client::key_dir::{DirAccess, KeyDir, name_of};
 use super::client::root::Root;
 use super::layout::Decoded;
-use super::mirror::task::Task;
+use super::mirror::task::MirrorTask;
 use super::synced::SyncedFiles;
 use super::url::LocalUrl;
 use crate::claim::{AcquireResult, ClaimOptions, HighestBuild, Memory, Op, OpResult};
@@ -21,7 +21,7 @@ pub(super) const BUILDS: SyncedFiles = SyncedFiles::new("builds", timing::BUILD_
 const FORMAT: u8 = 1;
 
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct StoredBuild {
     rlock: u8,
     #[serde(flatten)]
     build: HighestBuild,
@@ -66,7 +66,7 @@ impl Local {
 
     /// Waits until the key's build is stored where it survives a reboot. Sets a warning if that fails.
     pub(super) fn persist_build(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<()> {
-        let caveat = self.make_durable(Task::CopyBuild { name: name_of(key) }, deadline)?;
+        let caveat = self.make_durable(MirrorTask::CopyBuild { name: name_of(key) }, deadline)?;
         self.warning = self.warning.take().or(caveat.map(|caveat| format!("the build number is recorded {caveat}")));
         Ok(())
     }
@@ -76,7 +76,7 @@ impl Local {
         let mirrored = self.mirrored_build(key, deadline)?;
         let key_dir = self.lock_or_create(key, deadline, &host)?;
         let update = self.begin_build(&key_dir, mirrored)?;
-        let (state_file, fifos) = self.read(&key_dir, Access::Write)?;
+        let (state_file, fifos) = self.read(&key_dir, DirAccess::Write)?;
         let Decoded::Known(mut saved) = self.decode(&key_dir, &state_file, Some(key), &fifos)? else {
             return Err(self.url.config(format!("a newer rlock has `{key}`; upgrade this host")));
         };
@@ -102,7 +102,7 @@ impl Local {
         let at_ms = if former_ms > highest.at_ms { former_ms.saturating_add(1) } else { highest.at_ms };
         let text = text_of(HighestBuild { at_ms, ..highest.clone() });
         match BUILDS.replace(&key_dir.root, &key_dir.name, &text) {
-            Ok(()) => self.plan_task(Task::CopyBuild { name: key_dir.name.clone() }),
+            Ok(()) => self.plan_task(MirrorTask::CopyBuild { name: key_dir.name.clone() }),
             Err(errno) => {
                 let error = self.url.failed("write it to the disk", errno);
                 self.warning = Some(format!("the build number is recorded only until a power cut: {error}"));
@@ -143,12 +143,12 @@ pub(super) fn merged_text(
 }
 
 fn text_of(build: HighestBuild) -> Vec<u8> {
-    serde_json::to_vec(&Stored { rlock: FORMAT, build }).expect("a build has only a string and integers")
+    serde_json::to_vec(&StoredBuild { rlock: FORMAT, build }).expect("a build has only a string and integers")
 }
 
 fn read(url: &LocalUrl, root: &Root, name: &str) -> StoreResult<Option<HighestBuild>> {
     let Some(text) = BUILDS.read(root, name).map_err(url.cannot("read the highest build"))? else { return Ok(None) };
-    let Ok(Stored { rlock: FORMAT, build }) = serde_json::from_slice(&text) else {
+    let Ok(StoredBuild { rlock: FORMAT, build }) = serde_json::from_slice(&text) else {
         let what = "the highest build is damaged, or that of a newer rlock";
         return Err(url.config(format!("{what}; upgrade, or let any build run: rm {}", url.quoted(&BUILDS.path(name)))));
     };

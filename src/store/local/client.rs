@@ -12,7 +12,7 @@ use std::sync::Arc;
 use nix::errno::Errno;
 
 use self::host::Host;
-use self::key_dir::{Access, KeyDir, flock, name_of};
+use self::key_dir::{DirAccess, KeyDir, flock, name_of};
 use self::path::{KEYS, READ_DIR, file_id};
 use self::root::Root;
 use super::Local;
@@ -39,7 +39,7 @@ impl Local {
     }
 
     /// Opens and locks the directory `name`, if it exists.
-    pub(super) fn lock(&mut self, name: &str, access: Access, deadline: BootInstant) -> StoreResult<Option<KeyDir>> {
+    pub(super) fn lock(&mut self, name: &str, access: DirAccess, deadline: BootInstant) -> StoreResult<Option<KeyDir>> {
         if self.cancel.is_fired() {
             return Err(StoreError::Cancelled);
         }
@@ -63,7 +63,7 @@ impl Local {
     pub(super) fn lock_or_create(&mut self, key: &Key, deadline: BootInstant, host: &Host) -> StoreResult<KeyDir> {
         let name = name_of(key);
         loop {
-            if let Some(key_dir) = self.lock(&name, Access::Write, deadline)? {
+            if let Some(key_dir) = self.lock(&name, DirAccess::Write, deadline)? {
                 return Ok(key_dir);
             }
             if let Some(root) = self.root(true)? {

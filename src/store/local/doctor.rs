@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use nix::sys::statvfs::statvfs;
 
-use super::mirror::task::Task;
+use super::mirror::task::MirrorTask;
 use super::{Local, builds, once};
 use crate::clock::BootInstant;
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding, trial};
@@ -30,7 +30,7 @@ impl Local {
             node.facts.extend(free.map(|free| ("disk_left_bytes", free.into())));
         }
         report.findings = findings(&self.url.path, free);
-        if let Some((what, fix)) = self.mirror_fault(Task::Check, self.mirror_deadline(step))? {
+        if let Some((what, fix)) = self.mirror_fault(MirrorTask::Check, self.mirror_deadline(step))? {
             let why = "a reboot empties the store, and its records of --once, builds and logs are then lost";
             report.findings.push(Finding::note("persistence", what, why, fix));
         }

@@ -1,7 +1,7 @@
 //! A key's log: one file in `logs`, so that it outlives the key's directory.
 //!
 //! The first line has the size at which the file is next compacted, and the retention limits of its last writer. The
-//! second is a [`Snapshot`], and each further line an entry. A writer, which has the key's directory locked, only
+//! second is a [`ParsedLog`], and each further line an entry. A writer, which has the key's directory locked, only
 //! appends. Readers compute the key's run counters, and take the lock only to see whether an unfinished run still holds
 //! the key.
 //!
@@ -53,7 +53,7 @@ const MEMORY_PER_BYTE: usize = 10;
 
 /// A parsed log: its entries, and the key's run counters.
 #[derive(Default, Serialize, Deserialize)]
-struct Snapshot {
+struct ParsedLog {
     key: String,
     totals: Totals,
     /// The grant entry of each run whose end is not in the log yet.
@@ -61,7 +61,7 @@ struct Snapshot {
     entries: Vec<LogEntry>,
 }
 
-impl Snapshot {
+impl ParsedLog {
     /// Parses the first `size` bytes of a log file. Skips damaged lines.
     fn read(mut file: &File, size: u64) -> io::Result<Self> {
         let (_, retention) = head(file).unwrap_or_default();
@@ -130,7 +130,7 @@ impl FullLog {
         retention: Retention,
         lock: impl FnOnce() -> Option<KeyDir>,
     ) -> io::Result<()> {
-        let mut text = Snapshot::read(&self.file, self.size)?.encode(key.as_str(), retention)?;
+        let mut text = ParsedLog::read(&self.file, self.size)?.encode(key.as_str(), retention)?;
         let stat = self.file.metadata()?;
         let Some(key_dir) = lock() else { return Ok(()) };
         let logs = key_dir.root.dir(LOGS)?;
@@ -209,9 +209,9 @@ pub(super) fn append(
     // that size, the writer that should have compacted the log has been killed or stopped.
     let head = head(&file).filter(|(most, bounds)| size / 3 < most / 2 && *bounds == retention);
     if size == 0 {
-        file.write_all(&Snapshot::default().encode(key.as_str(), retention)?)?;
+        file.write_all(&ParsedLog::default().encode(key.as_str(), retention)?)?;
     } else if head.is_none() {
-        match Snapshot::read(&file, size) {
+        match ParsedLog::read(&file, size) {
             // Leave the compaction to a run that has enough memory.
             Err(error) if error.kind() == io::ErrorKind::OutOfMemory => {}
             log => {
@@ -263,11 +263,11 @@ fn open_to_append(root: &Root, logs: &OwnedFd, name: &str) -> io::Result<(File, 
 }
 
 /// Reads the log `name`. Also returns whether the file is blank: empty, or zeroed as after a power cut.
-fn read_file(root: &Root, name: &str) -> io::Result<(Snapshot, bool)> {
+fn read_file(root: &Root, name: &str) -> io::Result<(ParsedLog, bool)> {
     let (file, size) = open(root, &root.dir(LOGS)?, name, OFlag::O_RDONLY)?;
     let mut start = [0; HEAD];
     file.read_at(&mut start, 0)?;
-    Ok((Snapshot::read(&file, size)?, start == [0; HEAD]))
+    Ok((ParsedLog::read(&file, size)?, start == [0; HEAD]))
 }
 
 /// Whether the log of a locked key has a holder that is still alive.
@@ -277,14 +277,14 @@ pub(super) fn has_live_holder(key_dir: &KeyDir, fifos: &Fifos) -> bool {
 
 /// Reads the store's log `name` and merges it with `mirrored`, its on-disk copy. The caller must read the copy first,
 /// so that entries appended between the two reads count as new.
-fn read(url: &LocalUrl, name: &str, mirrored: Snapshot) -> StoreResult<Snapshot> {
+fn read(url: &LocalUrl, name: &str, mirrored: ParsedLog) -> StoreResult<ParsedLog> {
     let own = url.open(false)?.map(|root| read_in(url, &root, name)).transpose()?;
     Ok(mirror::merged(mirrored, own.unwrap_or_default()))
 }
 
-fn read_in(url: &LocalUrl, root: &Root, name: &str) -> StoreResult<Snapshot> {
+fn read_in(url: &LocalUrl, root: &Root, name: &str) -> StoreResult<ParsedLog> {
     match read_file(root, name) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Snapshot::default()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(ParsedLog::default()),
         Err(error) => Err(url.failed(&format!("read {LOGS}/{name}"), sys::errno_of(&error))),
         // Report an unparsable log as damaged, or it would look as if the job had never run.
         Ok((log, false)) if log.key.is_empty() && log.entries.is_empty() => {
@@ -320,12 +320,12 @@ impl Local {
         Ok(history)
     }
 
-    fn mirrored_log(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Snapshot> {
+    fn mirrored_log(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<ParsedLog> {
         let name = name_of(key);
         self.read_mirror(deadline, move |url, root| read_in(url, root, &name))
     }
 
-    fn merged_log(&mut self, key: &Key, allowed: Duration) -> StoreResult<Snapshot> {
+    fn merged_log(&mut self, key: &Key, allowed: Duration) -> StoreResult<ParsedLog> {
         let mirrored = self.mirrored_log(key, BootInstant::now() + allowed)?;
         read(&self.url, &name_of(key), mirrored)
     }
@@ -351,7 +351,7 @@ impl Local {
 
 /// Returns a `Lost` entry for each unfinished run that has died or whose lease has expired. `holders` says of each
 /// stored holder whether it is dead.
-fn losses(log: &Snapshot, holders: &[(Entry, bool)]) -> Vec<LogEntry> {
+fn losses(log: &ParsedLog, holders: &[(Entry, bool)]) -> Vec<LogEntry> {
     let now_ms = wall_ms();
     let loss = |grant: &LogEntry| match holders.iter().find(|(held, _)| Some(held.id) == grant.id) {
         // Date the loss of a dead holder at its last renewal, which is its last sign of life.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::client::key_dir::{Access, KeyDir, key_in, name_of};
+use super::client::key_dir::{DirAccess, KeyDir, key_in, name_of};
 use super::layout::newer::NewerState;
 use super::layout::{Decoded, queue};
 use super::{Local, builds, history};
@@ -51,8 +51,8 @@ impl Local {
     /// The holders in the state file of `key`, even if their leases have expired, and whether each is known to be dead.
     pub(super) fn stored_holders(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<(Entry, bool)>> {
         let host = self.host()?;
-        let Some(key_dir) = self.lock(&name_of(key), Access::Read, deadline)? else { return Ok(Vec::new()) };
-        let (state_file, fifos) = self.read(&key_dir, Access::Read)?;
+        let Some(key_dir) = self.lock(&name_of(key), DirAccess::Read, deadline)? else { return Ok(Vec::new()) };
+        let (state_file, fifos) = self.read(&key_dir, DirAccess::Read)?;
         let Decoded::Known(saved) = self.decode(&key_dir, &state_file, Some(key), &fifos)? else {
             return Err(self.url.config(format!("a newer rlock has `{key}`")));
         };
@@ -63,8 +63,8 @@ impl Local {
     }
 
     pub(super) fn has_damaged_state_file(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<bool> {
-        let Some(key_dir) = self.lock(&name_of(key), Access::Read, deadline)? else { return Ok(false) };
-        let (state_file, fifos) = self.read(&key_dir, Access::Read)?;
+        let Some(key_dir) = self.lock(&name_of(key), DirAccess::Read, deadline)? else { return Ok(false) };
+        let (state_file, fifos) = self.read(&key_dir, DirAccess::Read)?;
         Ok(self.decode_unless_damaged(&key_dir, &state_file, Some(key), &fifos)?.is_err())
     }
 
@@ -73,8 +73,8 @@ impl Local {
         let name = name_of(key);
         let mut highest = self.synced_build(key, deadline)?;
         let mut store_ms = clock::wall_ms();
-        if let Some(key_dir) = self.lock(&name, Access::Read, deadline)? {
-            let (state_file, fifos) = self.read(&key_dir, Access::Read)?;
+        if let Some(key_dir) = self.lock(&name, DirAccess::Read, deadline)? {
+            let (state_file, fifos) = self.read(&key_dir, DirAccess::Read)?;
             let Decoded::Known(saved) = self.decode(&key_dir, &state_file, Some(key), &fifos)? else { return Ok(None) };
             store_ms = saved.now_us(&host) / 1000;
             highest = builds::later(highest, saved.memory.highest);
@@ -93,8 +93,8 @@ impl Local {
         deadline: BootInstant,
     ) -> StoreResult<Option<(String, KeyStatus)>> {
         let host = self.host()?;
-        let Some(key_dir) = self.lock(name, Access::Read, deadline)? else { return Ok(None) };
-        let (state_file, fifos) = self.read(&key_dir, Access::Read)?;
+        let Some(key_dir) = self.lock(name, DirAccess::Read, deadline)? else { return Ok(None) };
+        let (state_file, fifos) = self.read(&key_dir, DirAccess::Read)?;
         let mut saved = match self.decode(&key_dir, &state_file, key, &fifos)? {
             Decoded::Known(saved) => saved,
             Decoded::Foreign(NewerState { key, token, foreign }) => {

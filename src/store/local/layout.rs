@@ -14,7 +14,7 @@ use self::backlog::Backlog;
 use self::newer::NewerState;
 use self::saved::Saved;
 use self::state_file::{SELF_CONTAINED, StateFile, WITH_QUEUE};
-use super::client::key_dir::{self, Access, KeyDir, key_in};
+use super::client::key_dir::{self, DirAccess, KeyDir, key_in};
 use super::client::path::{CLAIMS, KEYS};
 use super::wait::fifo::Fifos;
 use super::{Local, RECHECK, history};
@@ -36,8 +36,8 @@ pub(super) enum Decoded {
 
 impl Local {
     /// Reads the state file of a locked directory, along with the FIFOs that show which of its claims are alive.
-    pub(super) fn read(&self, key_dir: &KeyDir, access: Access) -> StoreResult<(StateFile, Fifos)> {
-        let state_file = StateFile::read(&key_dir.fd, key_dir.root.sharing, access == Access::Write);
+    pub(super) fn read(&self, key_dir: &KeyDir, access: DirAccess) -> StoreResult<(StateFile, Fifos)> {
+        let state_file = StateFile::read(&key_dir.fd, key_dir.root.sharing, access == DirAccess::Write);
         Ok((state_file.map_err(self.url.cannot("open a record"))?, Fifos::new(&key_dir.root)))
     }
 

@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 use nix::unistd::geteuid;
 
 pub(super) use self::copier::Copier;
-use self::task::Task;
+use self::task::MirrorTask;
 use super::Local;
 use super::client::root::Root;
 use super::url::{LocalUrl, advice_for};
@@ -90,7 +90,7 @@ impl Local {
 
     /// Queues a write to the store's on-disk copy, for [`Self::update_mirror`].
     /// Safe to call while the key's directory is locked.
-    pub(super) fn plan_task(&mut self, task: Task) {
+    pub(super) fn plan_task(&mut self, task: MirrorTask) {
         if self.url.mirror.is_some() {
             self.copier.plan(task);
         }
@@ -107,7 +107,11 @@ impl Local {
     ///
     /// While that disk hangs, this returns `Err` at the `deadline`, so that the caller can renew its leases and retry.
     /// After half of `--store-timeout` it returns the hang as the reason instead, and the job continues.
-    pub(super) fn mirror_fault(&mut self, task: Task, deadline: BootInstant) -> StoreResult<Option<(String, String)>> {
+    pub(super) fn mirror_fault(
+        &mut self,
+        task: MirrorTask,
+        deadline: BootInstant,
+    ) -> StoreResult<Option<(String, String)>> {
         let Some(mirror) = &self.url.mirror else { return Ok(None) };
         self.copier.plan(task);
         let busy_since = self.copier.submit(&self.url, self.retention);
@@ -122,7 +126,7 @@ impl Local {
 
     /// Copies what was just written to the store's on-disk copy, using [`Self::mirror_fault`]. If the data is not
     /// durable, returns the end of a warning that says where the data is stored and how to fix that.
-    pub(super) fn make_durable(&mut self, task: Task, deadline: BootInstant) -> StoreResult<Option<String>> {
+    pub(super) fn make_durable(&mut self, task: MirrorTask, deadline: BootInstant) -> StoreResult<Option<String>> {
         let own = self.url.path.display().to_string();
         if self.url.mirror.is_none() {
             let is_private = self.root.as_ref().is_some_and(|root| sys::fs::is_private_tmp(&self.url.path, &root.fd));

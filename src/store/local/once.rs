@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use super::Local;
 use super::client::key_dir::{KeyDir, name_of};
 use super::client::root::Root;
-use super::mirror::task::Task;
+use super::mirror::task::MirrorTask;
 use super::synced::SyncedFiles;
 use super::url::LocalUrl;
 use crate::clock::{self, BootInstant};
@@ -34,7 +34,7 @@ impl Local {
             _ => self.add_record(&key_dir, records, offer)?,
         };
         drop(key_dir);
-        let caveat = self.make_durable(Task::CopyOnce { name: name_of(key) }, deadline)?;
+        let caveat = self.make_durable(MirrorTask::CopyOnce { name: name_of(key) }, deadline)?;
         if record.done {
             self.warning = caveat.map(|caveat| format!("the success is recorded {caveat}"));
         }
@@ -60,7 +60,7 @@ impl Local {
         ONCE.replace(&key_dir.root, &key_dir.name, text.as_bytes())
             .map_err(self.url.cannot("write the records of --once"))?;
         drop(key_dir);
-        let caveat = self.make_durable(Task::CopyOnce { name: name_of(key) }, deadline)?;
+        let caveat = self.make_durable(MirrorTask::CopyOnce { name: name_of(key) }, deadline)?;
         self.warning = caveat.map(|caveat| format!("the IDs are recorded {caveat}"));
         Ok(())
     }
@@ -79,7 +79,7 @@ impl Local {
         if own.last().map(JobRecord::rank) > mirrored.last().map(JobRecord::rank) {
             // Update the store's on-disk copy now: the record's writer could not,
             // and a run that finds its ID done writes nothing.
-            self.plan_task(Task::CopyOnce { name: name_of(key) });
+            self.plan_task(MirrorTask::CopyOnce { name: name_of(key) });
             self.update_mirror(deadline);
         }
         Ok(merged(mirrored, own).pop())

@@ -5,14 +5,14 @@ use std::time::Duration;
 use super::Local;
 use super::builds::{admits_build, has_build};
 use super::claim_state::ClaimState;
-use super::client::key_dir::{Access, KeyDir, name_of};
+use super::client::key_dir::{DirAccess, KeyDir, name_of};
 use super::history::{self, FullLog};
 use super::inspect::to_wall_clock;
 use super::layout::newer::NewerState;
 use super::layout::queue::QueuePosition;
 use super::layout::saved::Saved;
 use super::layout::{Decoded, queue};
-use super::sweep::Sweep;
+use super::sweep::SweepReason;
 use super::wait::fifo::Fifos;
 use crate::claim::{
     AcquireResult, Applied, ClaimId, Detail, Entry, Event, EventKind, Op, OpResult, ReleaseResult, RenewResult, State,
@@ -46,7 +46,7 @@ impl Local {
         });
         *self.claim_state_mut(op.id()) = claim;
         if result.is_ok() && matches!(op, Op::Drop { id, .. } | Op::Finish { id, .. } if id.bits() % SWEEP_EVERY == 0) {
-            self.sweep(key, Sweep::Routine);
+            self.sweep(key, SweepReason::Routine);
         }
         self.update_mirror(deadline);
         if result.as_ref().is_ok_and(|(result, _)| admits_build(op, result)) {
@@ -72,7 +72,7 @@ impl Local {
         claim.directory = Some(key_dir.identity);
         // Read the build file before opening the state file, because descriptors may be scarce.
         let build = mirrored.map(|mirrored| self.begin_build(&key_dir, mirrored)).transpose()?;
-        let (mut state_file, fifos) = self.read(&key_dir, Access::Write)?;
+        let (mut state_file, fifos) = self.read(&key_dir, DirAccess::Write)?;
         fifos.assume_alive(is_registered.then_some(id));
         let is_rebuilt = state_file.is_broken();
         let decoded = match &claim.backup {
@@ -160,16 +160,16 @@ impl Local {
     fn compact(&mut self, key: &Key, full: Option<FullLog>, deadline: BootInstant) {
         let Some(full) = full else { return };
         let _ = full.compact(key, self.retention, || {
-            self.lock(&name_of(key), Access::Write, deadline.min(BootInstant::now() + COMPACTION_WAIT)).ok()?
+            self.lock(&name_of(key), DirAccess::Write, deadline.min(BootInstant::now() + COMPACTION_WAIT)).ok()?
         });
     }
 
     /// Frees a key whose state file is damaged or from a newer rlock, if the file still matches `shown`.
     pub(super) fn delete_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
         let host = self.host()?;
-        let locked = self.lock(&name_of(key), Access::Write, deadline)?;
+        let locked = self.lock(&name_of(key), DirAccess::Write, deadline)?;
         let Some(key_dir) = locked else { return Ok(false) };
-        let (state_file, fifos) = self.read(&key_dir, Access::Write)?;
+        let (state_file, fifos) = self.read(&key_dir, DirAccess::Write)?;
         let token = match self.decode_unless_damaged(&key_dir, &state_file, Some(key), &fifos)? {
             Ok(Decoded::Foreign(NewerState { token, foreign, .. })) if foreign.seen == shown.seen => token,
             Err(_) if *shown == Foreign::damaged_state_file() => 0,

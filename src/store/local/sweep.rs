@@ -8,11 +8,11 @@
 //! Sweeping is best effort, since a later sweep gets the rest.
 
 use super::client::host::Host;
-use super::client::key_dir::{Access, KeyDir, name_of};
+use super::client::key_dir::{DirAccess, KeyDir, name_of};
 use super::client::root::Root;
 use super::layout::saved::Saved;
 use super::layout::{Decoded, queue};
-use super::mirror::task::Task;
+use super::mirror::task::MirrorTask;
 use super::url::is_disk_full;
 use super::wait::fifo::Fifos;
 use super::{Local, builds, history, once};
@@ -23,13 +23,13 @@ use crate::timing;
 
 /// Why the store is swept.
 #[derive(Clone, Copy)]
-pub(super) enum Sweep {
+pub(super) enum SweepReason {
     Routine,
     /// An operation needs disk space. The sweep stops at this deadline.
     ForSpace(BootInstant),
 }
 
-impl Sweep {
+impl SweepReason {
     /// Creates a sweep for space that may use half of the time left until the operation's `deadline`.
     fn before(deadline: BootInstant) -> Self {
         Self::ForSpace(BootInstant::now() + deadline.left() / 2)
@@ -51,7 +51,7 @@ impl Local {
     /// Sweeps before `key` gets a directory if the disk is nearly full, so that other programs do not run out of space.
     pub(super) fn make_room(&mut self, root: &Root, key: &Key, deadline: BootInstant) {
         if !root.has_room() {
-            self.sweep(key, Sweep::before(deadline));
+            self.sweep(key, SweepReason::before(deadline));
         }
     }
 
@@ -66,14 +66,14 @@ impl Local {
         if !result.as_ref().is_err_and(is_disk_full) {
             return result;
         }
-        self.sweep(key, Sweep::before(deadline));
+        self.sweep(key, SweepReason::before(deadline));
         operation(self)
     }
 
     /// Removes the directories of idle keys, the FIFOs of dead claims, and the logs and records that are not kept.
     ///
     /// Leaves the directory of `in_use`, which this claim or the next needs now.
-    pub(super) fn sweep(&mut self, in_use: &Key, sweep: Sweep) {
+    pub(super) fn sweep(&mut self, in_use: &Key, sweep: SweepReason) {
         let Ok(host) = self.host() else { return };
         let Ok(Some(root)) = self.root(false) else { return };
         let in_use = name_of(in_use);
@@ -85,20 +85,20 @@ impl Local {
             Fifos::new(&root).sweep();
             KeyDir::sweep(&root);
             sweep_records(&root);
-            self.plan_task(Task::Sweep);
+            self.plan_task(MirrorTask::Sweep);
         }
     }
 
-    fn remove_if_idle(&mut self, name: &str, host: &Host, sweep: Sweep) {
+    fn remove_if_idle(&mut self, name: &str, host: &Host, sweep: SweepReason) {
         // The deadline is now, which skips directories that are in use.
-        let Ok(Some(key_dir)) = self.lock(name, Access::Write, BootInstant::now()) else { return };
-        let Ok((state_file, fifos)) = self.read(&key_dir, Access::Read) else { return };
+        let Ok(Some(key_dir)) = self.lock(name, DirAccess::Write, BootInstant::now()) else { return };
+        let Ok((state_file, fifos)) = self.read(&key_dir, DirAccess::Read) else { return };
         let Ok(Decoded::Known(mut saved)) = self.decode(&key_dir, &state_file, None, &fifos) else { return };
         let now_us = saved.now_us(host);
         let expire_and_check = |saved: &mut Saved| {
             saved.expire_dead(&fifos, None, now_us);
             saved.state.at(now_us).serve();
-            if matches!(sweep, Sweep::ForSpace(_)) {
+            if matches!(sweep, SweepReason::ForSpace(_)) {
                 saved.remove_spare_tombstones(now_us);
             }
             saved.is_unused(now_us) && sweep.can_forget(saved.state.number, now_us)

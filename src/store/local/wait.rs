@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use nix::poll::PollFlags;
 
-use self::fifo::{Fifos, Liveness, OwnFifo, is_ready};
+use self::fifo::{ClaimLiveness, Fifos, OwnFifo, is_ready};
 use super::claim_state::ClaimState;
 use super::client::key_dir::{self, KeyDir};
 use super::{Local, RECHECK};
@@ -71,10 +71,10 @@ impl Local {
         for (id, claim) in claims.iter().filter_map(|(_, id)| Some((*id, self.claim_state(*id)?))) {
             fds.extend(claim.fifo.as_ref().map(|fifo| (id, fifo.0.as_fd())));
             for ahead in &claim.watched {
-                match fifos.as_ref().map_or(Liveness::Unknown, |fifos| fifos.liveness(*ahead)) {
-                    Liveness::Dead => return Ok([id].into()),
-                    Liveness::Alive(fd) => watched.push((id, fd)),
-                    Liveness::Unknown => {}
+                match fifos.as_ref().map_or(ClaimLiveness::Unknown, |fifos| fifos.liveness(*ahead)) {
+                    ClaimLiveness::Dead => return Ok([id].into()),
+                    ClaimLiveness::Alive(fd) => watched.push((id, fd)),
+                    ClaimLiveness::Unknown => {}
                 }
             }
         }

@@ -15,10 +15,10 @@ use std::time::Duration;
 pub(super) use self::connection::Row;
 use self::connection::{Connection, Reply};
 use self::connector::Connector;
-use self::errors::Failure;
+use self::errors::ConnectionFailure;
 pub(super) use self::errors::as_outage;
 use self::pooling::Pooling;
-use self::tables::Tables;
+use self::tables::SeenTables;
 use self::unfinished::Unfinished;
 use super::{PostgresUrl, creation, sql};
 use crate::claim::ClaimId;
@@ -52,7 +52,7 @@ pub(super) struct Client {
     /// The round-trip time estimated from timeouts. A successful write resets it.
     guess: Duration,
     pub(super) clock: ServerClock,
-    pub(super) tables: Tables,
+    pub(super) tables: SeenTables,
     /// The server's time in the last reply, and when that reply arrived. See [`ConnectionState::clock`].
     last_reading: Option<(u64, BootInstant)>,
 }
@@ -71,7 +71,7 @@ impl Client {
             write_time: Duration::ZERO,
             guess: Duration::ZERO,
             clock: ServerClock::default(),
-            tables: Tables::default(),
+            tables: SeenTables::default(),
             last_reading: None,
         }
     }
@@ -245,9 +245,9 @@ impl Client {
     fn with_connection<T>(
         &mut self,
         writes: bool,
-        action: impl FnOnce(&mut Connection) -> Result<T, Failure>,
+        action: impl FnOnce(&mut Connection) -> Result<T, ConnectionFailure>,
     ) -> StoreResult<T> {
-        self.connection.as_mut().ok_or_else(Failure::closed).and_then(action).map_err(|failure| {
+        self.connection.as_mut().ok_or_else(ConnectionFailure::closed).and_then(action).map_err(|failure| {
             let error = failure.of_request(&self.connector.name(), writes);
             if error == StoreError::Cancelled {
                 // Keep a connection with a pending reply: on a slow server, the reply comes sooner than a new login.

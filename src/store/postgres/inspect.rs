@@ -9,7 +9,7 @@ use super::{Postgres, recovery, sql};
 use crate::claim::{ClaimId, Op, State};
 use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::store::{Foreign, Found, KeyStatus, Obstacle, Query, StoreError, StoreResult, Visit, bulk, glob};
+use crate::store::{Foreign, Found, KeyStatus, Obstacle, SearchQuery, StoreError, StoreResult, Visit, bulk, glob};
 use crate::timing;
 
 /// Adds a row of [`sql::snapshot`] to `snapshot`. The row with the server's time must come first.
@@ -113,7 +113,7 @@ impl Postgres {
         Ok(grace.into_iter().chain(build).collect())
     }
 
-    pub(super) fn find_keys(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()> {
+    pub(super) fn find_keys(&mut self, query: SearchQuery<'_>, visit: Visit<'_>) -> StoreResult<()> {
         let deadline = || BootInstant::now() + query.request_timeout;
         let mut keys = self.read_keys(&sql::keys_in_use(self.schema()), deadline())?;
         keys.retain(|key| glob::selects(query.pattern, key.as_str()));

@@ -9,8 +9,8 @@ use crate::claim::{ClaimId, Entry};
 use crate::clock::{BootInstant, ServerClock};
 use crate::key::Key;
 use crate::store::bulk::BulkValues;
-use crate::store::records::{ABSENT, Change, Leaves, OwnBuilds, Record, RecordName, RecordStore};
-use crate::store::{ClaimOutcome, Obstacle, PastClaim, Query, Recovers, StoreResult, Visit};
+use crate::store::records::{ABSENT, Leaves, OwnBuilds, Record, RecordChange, RecordName, RecordStore};
+use crate::store::{ClaimOutcome, Obstacle, PastClaim, Recovers, SearchQuery, StoreResult, Visit};
 
 /// How many names one request of a sweep reads.
 const PAGE: usize = 10_000;
@@ -64,7 +64,7 @@ impl RecordStore for Postgres {
 
     /// Applies all `changes` or none.
     /// A missing row cannot be locked, so the primary key decides between racing inserts.
-    fn commit(&mut self, changes: &[Change], deadline: BootInstant) -> StoreResult<bool> {
+    fn commit(&mut self, changes: &[RecordChange], deadline: BootInstant) -> StoreResult<bool> {
         if changes.is_empty() {
             return Ok(true);
         }
@@ -135,7 +135,7 @@ impl RecordStore for Postgres {
         false
     }
 
-    fn search_keys(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()> {
+    fn search_keys(&mut self, query: SearchQuery<'_>, visit: Visit<'_>) -> StoreResult<()> {
         self.find_keys(query, visit)
     }
 

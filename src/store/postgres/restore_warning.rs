@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-use self::call::{Call, Program};
+use self::call::{PgTool, ToolCall};
 use super::PostgresUrl;
 use crate::file::read_within;
 
@@ -20,12 +20,12 @@ const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the warning about the command of these `words`, whose stdin is the file `input`.
 pub(super) fn about(store: &PostgresUrl, words: &[String], input: Option<&str>) -> Option<String> {
-    let call = Call::parse(words, input)?;
+    let call = ToolCall::parse(words, input)?;
     let store = store.clone();
     read_within(READ_TIMEOUT, move || warning(&call, &store))?
 }
 
-fn warning(call: &Call, store: &PostgresUrl) -> Option<String> {
+fn warning(call: &ToolCall, store: &PostgresUrl) -> Option<String> {
     let target = target(call).filter(|target| target.shares_a_server_with(store))?;
     let is_own_database = target.database == store.database;
     let texts = statements(call);
@@ -36,9 +36,9 @@ fn warning(call: &Call, store: &PostgresUrl) -> Option<String> {
         lines.any(|line| statements.iter().any(|statement| line.starts_with(statement)))
     };
     let drops_database = match call.program() {
-        Program::Dropdb => is_own_database && !call.has("force"),
-        Program::PgRestore => call.has("create") && drops("DATABASE", &store.database),
-        Program::Psql => drops("DATABASE", &store.database),
+        PgTool::Dropdb => is_own_database && !call.has("force"),
+        PgTool::PgRestore => call.has("create") && drops("DATABASE", &store.database),
+        PgTool::Psql => drops("DATABASE", &store.database),
     };
     if drops_database {
         return Some(format!(
@@ -55,7 +55,7 @@ fn warning(call: &Call, store: &PostgresUrl) -> Option<String> {
 }
 
 /// Returns the server and the database that the call acts on.
-fn target(call: &Call) -> Option<PostgresUrl> {
+fn target(call: &ToolCall) -> Option<PostgresUrl> {
     // A connection string there names another server.
     if call.value("maintenance-db").is_some_and(|name| name.contains(['=', ':'])) {
         return None;
@@ -64,7 +64,7 @@ fn target(call: &Call) -> Option<PostgresUrl> {
     let names = [("host", "host"), ("port", "port"), ("username", "user")];
     let mut parameters: Vec<_> = names.iter().filter_map(|(option, name)| Some((*name, call.value(option)?))).collect();
     // Only `dropdb` takes no connection string in place of the database.
-    let is_plain = call.program() == Program::Dropdb;
+    let is_plain = call.program() == PgTool::Dropdb;
     let url = ["postgres://", "postgresql://"].iter().find_map(|scheme| database.strip_prefix(scheme));
     if let Some(url) = url
         && !is_plain
@@ -86,7 +86,7 @@ fn target(call: &Call) -> Option<PostgresUrl> {
 }
 
 /// Returns the SQL that the call runs, as far as it may have a DROP.
-fn statements(call: &Call) -> Vec<String> {
+fn statements(call: &ToolCall) -> Vec<String> {
     let commands = call.values("command").map(|text| format!("{text};"));
     call.files().into_iter().filter_map(head).chain(commands).collect()
 }
@@ -110,7 +110,7 @@ mod tests {
         let expanded = |word: &str| word.replace('+', " ").replace("DIR", dir);
         let (line, input) = line.split_once(" <").map_or((line, None), |(line, input)| (line, Some(expanded(input))));
         let words: Vec<_> = line.split(' ').map(expanded).collect();
-        super::warning(&Call::parse(&words, input.as_deref())?, &PostgresUrl::parse("jobs@db1:5432/app").unwrap())
+        super::warning(&ToolCall::parse(&words, input.as_deref())?, &PostgresUrl::parse("jobs@db1:5432/app").unwrap())
     }
 
     #[test]

@@ -45,7 +45,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 
 #[derive(Clone)]
-pub(super) struct Host {
+pub(super) struct UrlHost {
     /// A name, an address, or the directory of a socket.
     pub(super) name: String,
     /// The `hostaddr` parameter: an address to connect to instead of resolving the name.
@@ -53,7 +53,7 @@ pub(super) struct Host {
     port: u16,
 }
 
-impl Host {
+impl UrlHost {
     fn is_local(&self) -> bool {
         let Self { name, .. } = self;
         name == "localhost" || name.starts_with(['/', '@']) || name.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
@@ -73,7 +73,7 @@ impl Host {
 /// The URL of a database, with all that the environment adds to it.
 #[derive(Clone)]
 pub(crate) struct PostgresUrl {
-    pub(super) hosts: Vec<Host>,
+    pub(super) hosts: Vec<UrlHost>,
     pub(super) database: String,
     /// Whether the host, port or database comes from the environment or the user name, and so may differ between runs.
     pub(super) is_partial: bool,
@@ -119,7 +119,7 @@ impl PostgresUrl {
         if given.get("user").is_some() && given.get("dbname").is_none() {
             // The store's name then has the user's name in place of the database.
             let database = utf8_percent_encode(&user, ESCAPED);
-            for Host { port, .. } in &hosts {
+            for UrlHost { port, .. } in &hosts {
                 trace::hide_after(format!(":{port}/"), database.to_string());
             }
         }
@@ -158,13 +158,13 @@ impl PostgresUrl {
 
     /// Returns the host, port, database and user that a `.pgpass` line must match, for the host at index `at`.
     pub(super) fn passfile_fields(&self, at: usize) -> [String; 4] {
-        let Host { name, port, .. } = &self.hosts[at];
+        let UrlHost { name, port, .. } = &self.hosts[at];
         let name = if name == socket_directory() { "localhost" } else { name };
         [name.into(), port.to_string(), self.database.clone(), self.user.clone()]
     }
 
-    pub(super) fn name_of(&self, hosts: &[Host]) -> String {
-        let written = |Host { name, address, port }: &Host| match address.or(name.parse().ok()) {
+    pub(super) fn name_of(&self, hosts: &[UrlHost]) -> String {
+        let written = |UrlHost { name, address, port }: &UrlHost| match address.or(name.parse().ok()) {
             Some(IpAddr::V6(address)) => format!("[{address}]:{port}"),
             Some(address) => format!("{address}:{port}"),
             None => format!("{}:{port}", utf8_percent_encode(name, ESCAPED)),
@@ -176,7 +176,7 @@ impl PostgresUrl {
 
     /// Whether the two URLs have a host and port in common. Names are compared without resolving them.
     pub(super) fn shares_a_server_with(&self, other: &Self) -> bool {
-        let is_same = |a: &Host, b: &Host| a.port == b.port && (a.name == b.name || a.is_local() && b.is_local());
+        let is_same = |a: &UrlHost, b: &UrlHost| a.port == b.port && (a.name == b.name || a.is_local() && b.is_local());
         self.hosts.iter().any(|own| other.hosts.iter().any(|host| is_same(own, host)))
     }
 
@@ -191,7 +191,7 @@ fn socket_directory() -> &'static str {
     Some("/var/run/postgresql").filter(|path| Path::new(path).is_dir()).unwrap_or("/tmp")
 }
 
-fn hosts(given: &Parameters) -> Result<Vec<Host>, String> {
+fn hosts(given: &Parameters) -> Result<Vec<UrlHost>, String> {
     let [names, addresses, ports] =
         ["host", "hostaddr", "port"].map(|name| given.get(name).map_or(Vec::new(), |list| list.split(',').collect()));
     let count = names.len().max(addresses.len()).max(1);
@@ -210,7 +210,7 @@ fn hosts(given: &Parameters) -> Result<Vec<Host>, String> {
             return Err(given.error("host", "is not valid; give a name, an address or the directory of a socket"));
         }
         let port = port.map_or(Some(PORT), |port| digits(port.trim())?.try_into().ok()).filter(|port| *port != 0);
-        Ok(Host {
+        Ok(UrlHost {
             name: name.into(),
             address: address.map(str::parse).transpose().map_err(|_| given.error("hostaddr", "is no IP address"))?,
             port: port.ok_or_else(|| given.error("port", "is not a number from 1 to 65535"))?,

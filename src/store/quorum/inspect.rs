@@ -11,7 +11,7 @@ use super::worker::JobKind;
 use super::{Quorum, tally};
 use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::store::{Backend, Found, Inspection, KeyStatus, Obstacle, Query, StoreResult, Visit};
+use crate::store::{Backend, Found, Inspection, KeyStatus, Obstacle, SearchQuery, StoreResult, Visit};
 
 /// How often a search reports its progress.
 const PROGRESS_EVERY: Duration = Duration::from_millis(50);
@@ -52,24 +52,27 @@ impl Quorum {
     }
 
     /// Searches all servers, and merges what they find.
-    pub(super) fn search_all(&mut self, query: Query<'_>, each: Visit<'_>) -> StoreResult<()> {
-        let Query { scope, pattern, request_timeout } = query;
+    pub(super) fn search_all(&mut self, query: SearchQuery<'_>, each: Visit<'_>) -> StoreResult<()> {
+        let SearchQuery { scope, pattern, request_timeout } = query;
         let pool = self.pool()?;
         let pattern = pattern.map(str::to_owned);
         let (progress, reports) = channel();
         let (other_sender, others) = channel();
         let search = move |store: &mut dyn Backend, _| {
             let mut found = HashMap::new();
-            store.search(Query { scope, pattern: pattern.as_deref(), request_timeout }, &mut |event| match event {
-                Found::Progress(searched, all) => progress.send((searched, all)).is_ok(),
-                Found::Other(other) => other_sender.send(other).is_ok(),
-                // Ignore this case: a Redis store reports a value that it cannot read as another program's lock.
-                Found::Damaged(..) => true,
-                Found::Key(key, inspection) => {
-                    found.insert(key, inspection.status);
-                    true
-                }
-            })?;
+            store.search(
+                SearchQuery { scope, pattern: pattern.as_deref(), request_timeout },
+                &mut |event| match event {
+                    Found::Progress(searched, all) => progress.send((searched, all)).is_ok(),
+                    Found::Other(other) => other_sender.send(other).is_ok(),
+                    // Ignore this case: a Redis store reports a value that it cannot read as another program's lock.
+                    Found::Damaged(..) => true,
+                    Found::Key(key, inspection) => {
+                        found.insert(key, inspection.status);
+                        true
+                    }
+                },
+            )?;
             Ok(found)
         };
         let mut round = pool.send(JobKind::Other, BootInstant::at(Duration::MAX), |_| true, search);

@@ -32,13 +32,13 @@ pub(super) struct WorkerPool {
 }
 
 /// The index of a server, its result, and what it has said about its recovery.
-type Reply<T> = (usize, StoreResult<T>, Option<Recovery>);
+type ServerReply<T> = (usize, StoreResult<T>, Option<Recovery>);
 
 /// One request, and the replies so far.
 pub(super) struct Round<'a, T> {
     pool: &'a WorkerPool,
     /// The replies that are not gathered yet. A channel would compile 10 kB of code for each type of reply.
-    inbox: Arc<Mutex<Vec<Reply<T>>>>,
+    inbox: Arc<Mutex<Vec<ServerReply<T>>>>,
     pub(super) sent: BootInstant,
     deadline: BootInstant,
     pub(super) replies: Vec<Option<StoreResult<T>>>,

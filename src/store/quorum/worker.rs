@@ -30,13 +30,13 @@ pub(super) enum JobKind {
 /// A callback that passes a reply to the requesting thread. It runs after the worker's state has been updated.
 pub(super) type Delivery = Box<dyn FnOnce()>;
 /// A closure that sends a request with a deadline. Returns the outcome, and the callback that delivers the reply.
-type Work = Box<dyn FnOnce(&mut dyn Backend, BootInstant) -> (Outcome<()>, Delivery) + Send>;
+type ServerWork = Box<dyn FnOnce(&mut dyn Backend, BootInstant) -> (Outcome<()>, Delivery) + Send>;
 
 /// A queued request for one server. Unless it is a release, it is skipped if it has not started by `deadline`.
 pub(super) struct WorkerJob {
     pub(super) kind: JobKind,
     pub(super) deadline: BootInstant,
-    pub(super) work: Work,
+    pub(super) work: ServerWork,
 }
 
 /// A server's job queue and status, shared between its worker and the requesting thread.

@@ -8,7 +8,7 @@ use super::log::{Head, OldLog, Part};
 use super::name::{HEAD, OLD_LOG};
 use super::read::{read, read_all, spelling};
 use super::time::{self, Now};
-use super::{ABSENT, Change, MOST_AT_ONCE, RecordName, RecordStore, envelope};
+use super::{ABSENT, MOST_AT_ONCE, RecordChange, RecordName, RecordStore, envelope};
 use crate::clock::BootInstant;
 use crate::history::{Retention, Totals};
 use crate::key::Key;
@@ -46,7 +46,7 @@ fn compact_read(store: &mut dyn RecordStore, key: &Key, mut log: StoredLog, dead
             log.head.settle(&store.inspect(key, deadline)?.holders, time::now_ms(store), &old);
         }
         changes.extend(move_parts(store, name, &mut log.head, now, deadline)?);
-        changes.push(Change::put(RecordName::in_log(name, HEAD), log.version, envelope::encode(&log.head, None)));
+        changes.push(RecordChange::put(RecordName::in_log(name, HEAD), log.version, envelope::encode(&log.head, None)));
         let is_stored = store.commit(&changes, deadline)?;
         // Stop after a conflict: the run that won continues the compaction.
         if !is_stored || log.unread < LEAST_ITEMS {
@@ -79,7 +79,7 @@ pub(super) fn merge(
         }
         let now = Now::of(store, deadline)?;
         changes.extend(move_parts(store, name, &mut log.head, now, deadline)?);
-        changes.push(Change::put(RecordName::in_log(name, HEAD), log.version, envelope::encode(&log.head, None)));
+        changes.push(RecordChange::put(RecordName::in_log(name, HEAD), log.version, envelope::encode(&log.head, None)));
         let is_stored = store.commit(&changes, deadline)?;
         if is_stored && log.unread == 0 {
             return Ok(());
@@ -94,7 +94,7 @@ fn move_parts(
     head: &mut Head,
     now: Now,
     deadline: BootInstant,
-) -> StoreResult<Vec<Change>> {
+) -> StoreResult<Vec<RecordChange>> {
     let oldest_ms = head.expire(now.earliest_ms);
     let mut changes = Vec::new();
     for (at, (stream, most)) in head.streams.iter_mut().zip(head.bounds.of_streams()).enumerate() {
@@ -105,14 +105,14 @@ fn move_parts(
             if !is_dropped {
                 break;
             }
-            changes.extend((record.version != ABSENT).then(|| Change::delete(name, record.version)));
+            changes.extend((record.version != ABSENT).then(|| RecordChange::delete(name, record.version)));
         }
         for (leaf, part) in std::iter::from_fn(|| stream.seal(at, most)).take(MOST_WRITTEN) {
             let name = RecordName::in_parts(key, &leaf);
             // This batch of entries may already exist if the log's summary record was deleted by
             // hand, so read its version.
             let version = store.read_record(&name, deadline)?.version;
-            changes.push(Change::put(name, version, envelope::encode(&part, None)));
+            changes.push(RecordChange::put(name, version, envelope::encode(&part, None)));
         }
     }
     Ok(changes)
@@ -136,15 +136,15 @@ pub(super) fn sweep(store: &mut dyn RecordStore, key: &Key, now: Now, deadline: 
         if envelope::expires_ms(&old.value).is_some_and(|at_ms| at_ms > now.earliest_ms) {
             return Ok(false);
         }
-        deletions.push(Change::delete(old_name, old.version));
+        deletions.push(RecordChange::delete(old_name, old.version));
     }
     if log.version != ABSENT {
         let parts = read_all(store, &RecordName::in_parts(name, ""), |_| true, deadline)?;
-        let parts: Vec<_> = parts.into_iter().map(|(name, part)| Change::delete(name, part.version)).collect();
+        let parts: Vec<_> = parts.into_iter().map(|(name, part)| RecordChange::delete(name, part.version)).collect();
         for chunk in parts.chunks(MOST_AT_ONCE) {
             store.commit(chunk, deadline)?;
         }
-        deletions.push(Change::delete(RecordName::in_log(name, HEAD), log.version));
+        deletions.push(RecordChange::delete(RecordName::in_log(name, HEAD), log.version));
     }
     Ok(!deletions.is_empty() && store.commit(&deletions, deadline)?)
 }

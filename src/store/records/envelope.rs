@@ -56,7 +56,7 @@ impl Unreadable {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Envelope {
+struct RecordEnvelope {
     rlock: u32,
     /// The time after which the record may be deleted.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -64,8 +64,8 @@ struct Envelope {
     deflated: String,
 }
 
-fn parse(value: &[u8], version: u32) -> Option<Envelope> {
-    serde_json::from_slice(value).ok().filter(|envelope: &Envelope| envelope.rlock == version)
+fn parse(value: &[u8], version: u32) -> Option<RecordEnvelope> {
+    serde_json::from_slice(value).ok().filter(|envelope: &RecordEnvelope| envelope.rlock == version)
 }
 
 /// Fails unless `bytes` of memory can be allocated. Call it before work that needs that much.
@@ -78,7 +78,7 @@ pub(super) fn encode<T: Content>(content: &T, expires_ms: Option<u64>) -> Vec<u8
     // Serialisation cannot fail, since all map keys are strings.
     let json = serde_json::to_vec(content).unwrap_or_default();
     let deflated = BASE64_STANDARD.encode(compress_to_vec(&json, LEVEL));
-    serde_json::to_vec(&Envelope { rlock: T::VERSION, expires_ms, deflated }).unwrap_or_default()
+    serde_json::to_vec(&RecordEnvelope { rlock: T::VERSION, expires_ms, deflated }).unwrap_or_default()
 }
 
 pub(super) fn decode<T: Content>(value: &[u8]) -> Result<T, Unreadable> {

@@ -6,12 +6,12 @@ use super::envelope::Unreadable;
 use super::log::{Head, Item, OldLog, Part};
 use super::name::{self, HEAD, ITEM, LOG, OLD_LOG, ONCE, RecordName, SUPERSEDE};
 use super::read::{content, read, read_all, read_oldest, spelling};
-use super::{Change, Record, RecordStore, time};
+use super::{Record, RecordChange, RecordStore, time};
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::history::{History, LossDating, keep_newest};
 use crate::key::Key;
-use crate::store::{Found, Inspection, Query, Scope, StoreResult, Visit, glob};
+use crate::store::{Found, Inspection, Scope, SearchQuery, StoreResult, Visit, glob};
 
 /// A key's log as it is stored: a compacted summary, and the records that runs have appended since.
 #[derive(Default)]
@@ -19,7 +19,7 @@ pub(super) struct StoredLog {
     pub(super) head: Head,
     pub(super) version: u64,
     /// The appended items, oldest first, each with the change that deletes it.
-    pub(super) items: Vec<(Item, Change)>,
+    pub(super) items: Vec<(Item, RecordChange)>,
     /// How many newer items were left out of `items`.
     pub(super) unread: usize,
 }
@@ -47,14 +47,14 @@ impl StoredLog {
             } else {
                 let damaged = || Unreadable::Damaged.error(&store.name(), &store.record_path(&name));
                 let item = Item::decode(&record.value).ok_or_else(damaged)?;
-                log.items.push((item, Change::delete(name, record.version)));
+                log.items.push((item, RecordChange::delete(name, record.version)));
             }
         }
         Ok(log)
     }
 
     /// Folds the appended records into the log's summary, and returns the changes that delete them.
-    pub(super) fn count(&mut self, old: &OldLog) -> Vec<Change> {
+    pub(super) fn count(&mut self, old: &OldLog) -> Vec<RecordChange> {
         let mut deletions = Vec::new();
         for (item, deletion) in self.items.drain(..) {
             self.head.add(&item, old);
@@ -124,7 +124,7 @@ pub(super) fn join(
 }
 
 /// Finds the keys that have a log. [`Scope::Recorded`] adds the keys with `--once` IDs or build numbers.
-pub(super) fn search(store: &mut dyn RecordStore, query: Query<'_>, on_event: Visit<'_>) -> StoreResult<()> {
+pub(super) fn search(store: &mut dyn RecordStore, query: SearchQuery<'_>, on_event: Visit<'_>) -> StoreResult<()> {
     let pattern = query.pattern.map(|pattern| store.canonical_pattern(pattern));
     let deadline = || BootInstant::now() + query.request_timeout;
     let mut folders = vec![LOG, OLD_LOG];

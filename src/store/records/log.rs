@@ -17,9 +17,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-pub(super) use self::item::{Bounds, Item, OpenRun, Release};
+pub(super) use self::item::{Bounds, Item, LoggedRelease, OpenRun};
 pub(super) use self::old::OldLog;
-pub(super) use self::stream::{Part, Stream};
+pub(super) use self::stream::{LogStream, Part};
 use super::envelope::Content;
 use crate::claim::{ClaimId, Entry};
 use crate::clock::ms;
@@ -46,7 +46,7 @@ pub(super) struct Head {
     /// How many entries have ever been added, which is also the next entry's sequence number.
     count: u64,
     /// The log's entries in two streams with separate limits: major entries, and minor entries such as skips.
-    pub(super) streams: [Stream; 2],
+    pub(super) streams: [LogStream; 2],
 }
 
 impl Content for Head {
@@ -92,7 +92,7 @@ impl Head {
         if let Some(note) = note.filter(|note| note.event != LogEvent::Lost || run.is_some()) {
             self.count_run(note.clone(), run.is_some());
         }
-        if let Some((OpenRun { grant, .. }, Release { at_ms, kept_ms, .. })) = run.zip(item.release) {
+        if let Some((OpenRun { grant, .. }, LoggedRelease { at_ms, kept_ms, .. })) = run.zip(item.release) {
             let held_ms = Some(at_ms.saturating_add(kept_ms).saturating_sub(grant.at_ms));
             self.push(LogEntry { at_ms, event: LogEvent::Released, held_ms, waited_ms: None, ..grant });
         }
@@ -128,7 +128,7 @@ impl Head {
     }
 
     fn recent(&self) -> impl Iterator<Item = &LogEntry> {
-        self.streams.iter().flat_map(Stream::recent).map(|(_, entry)| entry)
+        self.streams.iter().flat_map(LogStream::recent).map(|(_, entry)| entry)
     }
 
     fn has_revocation(&self, note: &LogEntry) -> bool {
@@ -236,7 +236,7 @@ impl Head {
         old.close(missing.iter().filter(|id| !self.ended.contains(id)), now_ms);
         let oldest_ms = self.expire(now_ms);
         let mut numbered: Vec<_> = parts.into_iter().flat_map(|part| part.0).collect();
-        numbered.extend(self.streams.iter().flat_map(Stream::recent).cloned());
+        numbered.extend(self.streams.iter().flat_map(LogStream::recent).cloned());
         numbered.retain(|(_, entry)| entry.at_ms >= oldest_ms);
         numbered.sort_by_cached_key(|(number, _)| *number);
         let entries: Vec<_> = numbered.into_iter().map(|(_, entry)| entry).collect();

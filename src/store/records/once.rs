@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::envelope::{self, Content};
 use super::read::{read, spelling};
 use super::time::{self, Now};
-use super::{Change, Record, RecordName, RecordStore};
+use super::{Record, RecordChange, RecordName, RecordStore};
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::once::{self, JobRecord, KEPT_FOR, KEPT_RECORDS};
@@ -66,7 +66,7 @@ pub(super) fn offer(
         records.push(record.clone());
         once::keep_latest(&mut records, KEPT_IN_PART, now.earliest_ms);
         let value = envelope::encode(&records, now.expiry(KEPT_FOR, &part.value));
-        let is_stored = store.commit(&[Change::put(name.clone(), part.version, value)], deadline)?;
+        let is_stored = store.commit(&[RecordChange::put(name.clone(), part.version, value)], deadline)?;
         if is_stored {
             return Ok(record);
         }
@@ -114,7 +114,7 @@ pub(super) fn merge(
             let (part, before) = parts.remove(&name.leaf).unwrap_or_default();
             once::keep_latest(&mut records, KEPT_IN_PART, now.earliest_ms);
             if records != before {
-                changes.push(Change::put(
+                changes.push(RecordChange::put(
                     name,
                     part.version,
                     envelope::encode(&records, now.expiry(KEPT_FOR, &part.value)),

@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use super::bulk::histories;
-use super::log::{OpenRun, Release};
+use super::log::{LoggedRelease, OpenRun};
 use super::name::HEAD;
 use super::read::spelling;
 use super::supersede::{self, Arrival};
@@ -28,8 +28,8 @@ use crate::store::doctor::{DoctorReport, DoctorRequest, Finding};
 use crate::store::transfer::{Transfers, Work};
 use crate::store::{
     Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Intent, Liveness, Locking, LogKind,
-    Obstacle, OpRequest, OptionSupport, Options, Outcome, PastClaim, Query, Records, Recovers, Recovery, Repairs,
-    Scope, StoreError, StoreResult, Visit, Voter, bulk, policy,
+    Obstacle, OpRequest, OptionSupport, Options, Outcome, PastClaim, Records, Recovers, Recovery, Repairs, Scope,
+    SearchQuery, StoreError, StoreResult, Visit, Voter, bulk, policy,
 };
 use crate::timing;
 
@@ -79,7 +79,7 @@ impl ClaimLog {
         self.delays_left = MOST_DELAYS;
         let kept_ms = if let Op::Finish { left_ms, .. } = op { *left_ms } else { 0 };
         self.writer.unlogged.note = note.map(|note| LogEntry { at_ms, ..note.clone() });
-        self.writer.unlogged.release = gives_up.then_some(Release { id: op.id(), at_ms, kept_ms });
+        self.writer.unlogged.release = gives_up.then_some(LoggedRelease { id: op.id(), at_ms, kept_ms });
     }
 }
 
@@ -437,7 +437,7 @@ impl Transfers for Recorded {
 }
 
 impl Backend for Recorded {
-    fn search(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()> {
+    fn search(&mut self, query: SearchQuery<'_>, visit: Visit<'_>) -> StoreResult<()> {
         if query.scope.has_logged_keys() {
             match history::search(self.store.as_mut(), query, visit) {
                 Ok(()) | Err(StoreError::Refused(_)) if query.scope == Scope::Either => {}

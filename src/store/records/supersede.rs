@@ -12,7 +12,7 @@ use super::envelope::{self, Content};
 use super::name::SUPERSEDE;
 use super::read::{read, spelling};
 use super::time::{self, Now};
-use super::{Change, RecordName, RecordStore};
+use super::{RecordChange, RecordName, RecordStore};
 use crate::claim::{AcquireRequest, ClaimId, ClaimOptions, counts_at_grant};
 use crate::clock::BootInstant;
 use crate::key::Key;
@@ -79,7 +79,7 @@ fn update(
         }
         envelope::check_memory(envelope::WORKING_MEMORY)?;
         let value = envelope::encode(&after, Now::of(store, deadline)?.expiry(timing::BUILD_KEPT_FOR, &stored.value));
-        let is_stored = store.commit(&[Change::put(name.clone(), stored.version, value)], deadline)?;
+        let is_stored = store.commit(&[RecordChange::put(name.clone(), stored.version, value)], deadline)?;
         if is_stored {
             return Ok(successor);
         }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::envelope::{self, Content};
 use super::name::{self, LOG, OLD_LOG, ONCE, SUPERSEDE};
 use super::time::Now;
-use super::{Change, MOST_AT_ONCE, RecordName, RecordStore, compact};
+use super::{MOST_AT_ONCE, RecordChange, RecordName, RecordStore, compact};
 use crate::clock::BootInstant;
 use crate::store::{StoreError, StoreResult};
 
@@ -48,7 +48,7 @@ pub(super) fn sweep(store: &mut dyn RecordStore, random: usize) -> StoreResult<(
     folders.rotate_left(random % 4);
     let swept = folders.into_iter().try_for_each(|folder| sweep.folder(folder));
     if sweep.progress != before {
-        let change = Change::put(name, record.version, envelope::encode(&sweep.progress, None));
+        let change = RecordChange::put(name, record.version, envelope::encode(&sweep.progress, None));
         sweep.store.commit(&[change], deadline)?;
     }
     swept
@@ -101,7 +101,7 @@ impl Sweep<'_> {
         for (name, record) in names.into_iter().zip(records) {
             let has_expired = envelope::expires_ms(&record.value).is_some_and(|at| at <= self.now.earliest_ms);
             if has_expired && !self.is_continued(&name)? {
-                deletions.push(Change::delete(name, record.version));
+                deletions.push(RecordChange::delete(name, record.version));
             }
             // Stop early on a slow link, to leave time to commit the deletions found so far.
             if self.deadline.left() < LAST_REQUEST {

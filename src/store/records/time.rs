@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::envelope::{self, Content};
-use super::{Change, RecordName, RecordStore};
+use super::{RecordChange, RecordName, RecordStore};
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::store::StoreResult;
 
@@ -46,7 +46,7 @@ impl Now {
         let old = envelope::decode::<Confirmed>(&record.value).ok();
         let new = old.map_or(Confirmed { at_ms: server_ms, doubted_ms: None }, |old| old.after(server_ms));
         if old != Some(new) {
-            store.commit(&[Change::put(name, record.version, envelope::encode(&new, None))], deadline)?;
+            store.commit(&[RecordChange::put(name, record.version, envelope::encode(&new, None))], deadline)?;
         }
         Ok(new.range(server_ms))
     }

@@ -3,7 +3,7 @@
 use super::log::Item;
 use super::name::ITEM;
 use super::read::spelling;
-use super::{ABSENT, Change, RecordName, RecordStore};
+use super::{ABSENT, RecordChange, RecordName, RecordStore};
 use crate::clock::BootInstant;
 use crate::history::Retention;
 use crate::key::Key;
@@ -46,7 +46,7 @@ impl LogWriter {
         let value = self.unlogged.encode();
         let hash = policy::fnv1a(value.iter().copied().map(u64::from));
         let name = RecordName::in_log(&spelling(store, &self.key), &format!("{ITEM}{:012x}", hash >> 16));
-        let change = [Change::put(name.clone(), ABSENT, value)];
+        let change = [RecordChange::put(name.clone(), ABSENT, value)];
         loop {
             // If the write failed and the item is absent, retry: ZooKeeper may have just removed the empty folder.
             let is_stored = store.commit(&change, deadline)? || store.read_record(&name, deadline)?.version != ABSENT;
@@ -63,6 +63,6 @@ impl LogWriter {
     pub(super) fn undo(&mut self, store: &mut dyn RecordStore, deadline: BootInstant) {
         let Some(name) = self.written.take() else { return };
         let Ok(record) = store.read_record(&name, deadline) else { return };
-        let _ = store.commit(&[Change::delete(name, record.version)], deadline);
+        let _ = store.commit(&[RecordChange::delete(name, record.version)], deadline);
     }
 }

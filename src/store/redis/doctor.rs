@@ -15,7 +15,7 @@ use self::findings::Usage;
 use self::survey::{KVROCKS_SYNC, Survey, THIS_HOST};
 use super::acl::rights::Purpose;
 use super::client::Client;
-use super::client::errors::{self, Obstacle};
+use super::client::errors::{self, CommandObstacle};
 use super::client::reply::{items, text};
 use super::{acl, age, inspect};
 use crate::clock::{self, BootInstant, ms};
@@ -51,7 +51,7 @@ impl Client {
         self.measure(&mut survey, key, step)?;
         self.try_commands(&mut survey, key, usage, step)?;
         if survey.replicas() > Some(0) {
-            survey.lacks_wait = self.attempt(&probe::sample("wait", key), step)? == Err(Obstacle::Lacking);
+            survey.lacks_wait = self.attempt(&probe::sample("wait", key), step)? == Err(CommandObstacle::Lacking);
         }
         for name in acl::for_confirmation(usage.routing.filter(|_| usage.confirms).unwrap_or_default()) {
             let obstacle = self.attempt(&probe::sample(name, key), step)?.err();
@@ -59,7 +59,7 @@ impl Client {
         }
         if usage.request.sit_out.is_some_and(|time| !time.is_zero()) {
             let stats = self.attempt(&age::query(), step)?;
-            survey.steady_age = Some(stats.and_then(|stats| age::steady(&stats).ok_or(Obstacle::Lacking)));
+            survey.steady_age = Some(stats.and_then(|stats| age::steady(&stats).ok_or(CommandObstacle::Lacking)));
         }
         survey.script_info = self.try_script_info(&survey, key, step)?;
         survey.tracking = self.try_tracking(step)?;
@@ -77,7 +77,7 @@ impl Client {
     }
 
     /// Sends a command that the server may lack or deny. Any other error reply counts as `Nil`.
-    fn attempt(&mut self, command: &Cmd, step: Duration) -> StoreResult<Result<Value, Obstacle>> {
+    fn attempt(&mut self, command: &Cmd, step: Duration) -> StoreResult<Result<Value, CommandObstacle>> {
         let deadline = BootInstant::now() + step;
         let reply = match self.exchange(command, step) {
             // Some proxies refuse a command by disconnecting. Count it as missing if that recurs after a PING works.
@@ -85,7 +85,7 @@ impl Client {
                 let _ = self.exchange(&cmd("PING"), step)?;
                 match self.exchange(command, step) {
                     Err(StoreError::Indeterminate(_)) if !deadline.left().is_zero() => {
-                        return Ok(Err(Obstacle::Lacking));
+                        return Ok(Err(CommandObstacle::Lacking));
                     }
                     again => again?,
                 }
@@ -98,11 +98,11 @@ impl Client {
     pub(super) fn read_info(&mut self, survey: &mut Survey, step: Duration) -> StoreResult<()> {
         match self.attempt(&cmd("INFO"), step)? {
             Ok(reply) => survey.add_info(&text(&reply).unwrap_or_default()),
-            Err(obstacle) => survey.is_info_denied = obstacle == Obstacle::Denied,
+            Err(obstacle) => survey.is_info_denied = obstacle == CommandObstacle::Denied,
         }
         for name in SETTINGS {
             let reply = self.attempt(cmd("CONFIG").arg("GET").arg(name), step)?;
-            survey.is_config_denied = reply == Err(Obstacle::Denied);
+            survey.is_config_denied = reply == Err(CommandObstacle::Denied);
             let Ok(reply) = reply else { break };
             survey.info.extend(items(&reply).get(1).and_then(text).map(|value| (name.into(), value.into())));
         }
@@ -130,20 +130,20 @@ impl Client {
         Ok(())
     }
 
-    fn try_script_info(&mut self, survey: &Survey, key: &Key, step: Duration) -> StoreResult<Option<Obstacle>> {
+    fn try_script_info(&mut self, survey: &Survey, key: &Key, step: Duration) -> StoreResult<Option<CommandObstacle>> {
         let script = cmd("EVAL").arg("return type(redis.pcall('INFO', 'server'))").arg(1).arg(key.as_str()).clone();
         let kind = self.attempt(&script, step)?.ok().as_ref().and_then(text).map(|kind| kind == "string");
         // If this user cannot run a script on this key, go by the result of the plain INFO call.
         let works = kind.unwrap_or(survey.get("role").is_some());
-        Ok((!works).then_some(if survey.is_info_denied { Obstacle::Denied } else { Obstacle::Lacking }))
+        Ok((!works).then_some(if survey.is_info_denied { CommandObstacle::Denied } else { CommandObstacle::Lacking }))
     }
 
-    fn try_tracking(&mut self, step: Duration) -> StoreResult<Option<Obstacle>> {
+    fn try_tracking(&mut self, step: Duration) -> StoreResult<Option<CommandObstacle>> {
         let mut obstacle = None;
         for command in [&*cmd("HELLO").arg(3), &*cmd("CLIENT").arg("TRACKING").arg("ON")] {
             obstacle = match self.attempt(command, step) {
                 // A proxy without tracking may return any error, or never reply.
-                Ok(Ok(Value::Nil)) | Err(StoreError::Indeterminate(_)) => Some(Obstacle::Lacking),
+                Ok(Ok(Value::Nil)) | Err(StoreError::Indeterminate(_)) => Some(CommandObstacle::Lacking),
                 reply => reply?.err(),
             };
             if obstacle.is_some() {
@@ -165,9 +165,11 @@ impl Client {
             survey.obstacles.extend(self.attempt(&probe::sample(name, key), step)?.err().map(|found| (name, found)));
         }
         // ASKING and ROLE may be missing: a server without ASKING never redirects with ASK, and INFO replaces ROLE.
-        survey.obstacles.retain(|name, found| !(matches!(*name, "asking" | "role") && *found == Obstacle::Lacking));
+        survey
+            .obstacles
+            .retain(|name, found| !(matches!(*name, "asking" | "role") && *found == CommandObstacle::Lacking));
         self.disconnect();
-        if survey.obstacles.get("eval") == Some(&Obstacle::Lacking) {
+        if survey.obstacles.get("eval") == Some(&CommandObstacle::Lacking) {
             return Ok(());
         }
         let deadline = BootInstant::now() + step;

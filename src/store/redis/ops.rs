@@ -25,7 +25,7 @@ use crate::text::short_ms;
 use crate::timing;
 
 /// The Lua script's decoded reply: recovery information, the result, and any assigned slot or superseding claim.
-type Reply = StoreResult<(Envelope, ScriptReply, Option<Detail>)>;
+type DecodedReply = StoreResult<(Envelope, ScriptReply, Option<Detail>)>;
 
 impl Redis {
     /// Acquires, renews, releases or revokes a claim.
@@ -56,7 +56,7 @@ impl Redis {
     }
 
     /// Updates the claim's client-side state from `reply`, and returns the operation's outcome.
-    fn conclude(&mut self, key: &Key, op: &Op, call: &Call, sent: BootInstant, reply: Reply) -> Outcome {
+    fn conclude(&mut self, key: &Key, op: &Op, call: &Call, sent: BootInstant, reply: DecodedReply) -> Outcome {
         let envelope = envelope_of(&reply);
         let detail = reply.as_ref().ok().and_then(|(.., detail)| detail.clone());
         let recovery =
@@ -138,7 +138,7 @@ impl Redis {
         })
     }
 
-    fn decode(&mut self, op: &Op, value: &Value) -> Reply {
+    fn decode(&mut self, op: &Op, value: &Value) -> DecodedReply {
         if let Some(error) = vote::abstention(self.client.url(), value) {
             return Err(error);
         }
@@ -168,6 +168,6 @@ impl Redis {
     }
 }
 
-fn envelope_of(reply: &Reply) -> Envelope {
+fn envelope_of(reply: &DecodedReply) -> Envelope {
     reply.as_ref().map(|(envelope, ..)| envelope.clone()).unwrap_or_default()
 }

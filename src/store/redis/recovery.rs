@@ -172,7 +172,7 @@ struct ClaimWitness {
 /// What a claim knew of its key's holders before a request. It is restored if the reply cannot be shown to come from
 /// the current master.
 #[derive(Debug)]
-pub(super) struct Snapshot(ClaimId, Option<ClaimWitness>);
+pub(super) struct WitnessSnapshot(ClaimId, Option<ClaimWitness>);
 
 impl Witnesses {
     /// Returns the holders that claim `id` last saw, to send with a request. `None` once its own lease has ended.
@@ -191,18 +191,18 @@ impl Witnesses {
         is_owner && was_stored && is_new
     }
 
-    pub(super) fn snapshot(&self, id: ClaimId) -> Snapshot {
-        Snapshot(id, self.0.get(&id).cloned())
+    pub(super) fn snapshot(&self, id: ClaimId) -> WitnessSnapshot {
+        WitnessSnapshot(id, self.0.get(&id).cloned())
     }
 
     /// Resets what a claim knows of its key's holders to the snapshot, discarding what later replies showed.
-    pub(super) fn restore(&mut self, Snapshot(id, known): Snapshot) {
+    pub(super) fn restore(&mut self, WitnessSnapshot(id, known): WitnessSnapshot) {
         self.0.remove(&id);
         self.0.extend(known.map(|known| (id, known)));
     }
 
     /// Whether a reply since the snapshot has shown the claim a holder or a lease that it did not know.
-    pub(super) fn has_new_holders(&self, Snapshot(id, known): &Snapshot) -> bool {
+    pub(super) fn has_new_holders(&self, WitnessSnapshot(id, known): &WitnessSnapshot) -> bool {
         let Some(ClaimWitness { witness, .. }) = self.0.get(id) else { return false };
         let (count, holders) =
             known.as_ref().map_or((0, &[][..]), |known| (known.witness.count, &known.witness.holders));

@@ -7,7 +7,7 @@ use redis::{Cmd, Value, cmd};
 use super::acl::rights::Purpose;
 use super::client::Client;
 use super::client::connection::Connection;
-use super::client::errors::{self, Obstacle};
+use super::client::errors::{self, CommandObstacle};
 use super::client::reply::text;
 use super::router::topology::endpoint;
 use crate::clock::{BootInstant, ms};
@@ -42,7 +42,7 @@ pub(super) struct Replica {
 
 /// The result of querying a replica directly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Probe {
+pub(super) enum ReplicaProbe {
     /// The replica has the master's writes up to this offset.
     Has(u64),
     /// Nothing listens on the replica's port.
@@ -137,16 +137,20 @@ impl Client {
         count: usize,
         timeout: Duration,
         deadline: BootInstant,
-    ) -> StoreResult<Result<usize, Obstacle>> {
+    ) -> StoreResult<Result<usize, CommandObstacle>> {
         let reply = self.after_write(&wait(count, timeout), deadline)?;
-        Ok(reply.and_then(|reply| redis::from_redis_value(reply).map_err(|_| Obstacle::Lacking)))
+        Ok(reply.and_then(|reply| redis::from_redis_value(reply).map_err(|_| CommandObstacle::Lacking)))
     }
 
     /// Sends `command` on the connection of the last write. Any error reply counts as an unusable command, because
     /// hosted servers word that error in their own ways.
-    pub(super) fn after_write(&mut self, command: &Cmd, deadline: BootInstant) -> StoreResult<Result<Value, Obstacle>> {
+    pub(super) fn after_write(
+        &mut self,
+        command: &Cmd,
+        deadline: BootInstant,
+    ) -> StoreResult<Result<Value, CommandObstacle>> {
         let mut send = |connection: &mut Connection| match command.query(connection) {
-            Err(err) if err.code().is_some() => Ok(Err(errors::obstacle(&err).unwrap_or(Obstacle::Lacking))),
+            Err(err) if err.code().is_some() => Ok(Err(errors::obstacle(&err).unwrap_or(CommandObstacle::Lacking))),
             reply => reply.map(Ok),
         };
         self.request_after_write(None, deadline, &mut send)
@@ -168,16 +172,16 @@ impl Client {
     }
 
     /// Queries a replica for its offset in the replication stream `replid`.
-    pub(super) fn probe(mut self, replid: &str, deadline: BootInstant) -> Probe {
+    pub(super) fn probe(mut self, replid: &str, deadline: BootInstant) -> ReplicaProbe {
         let query = |connection: &mut Connection| cmd("INFO").arg("replication").query::<String>(connection);
         match self.request((Purpose::Replicate, None), deadline, query) {
             Ok(info) => {
                 let own = Replication::parse(&info).filter(|own| own.replid == replid);
-                own.map_or(Probe::Unknown, |own| Probe::Has(own.offset))
+                own.map_or(ReplicaProbe::Unknown, |own| ReplicaProbe::Has(own.offset))
             }
-            Err(_) if self.is_port_closed() => Probe::Closed,
-            Err(StoreError::Indeterminate(_)) => Probe::Silent,
-            Err(_) => Probe::Unknown,
+            Err(_) if self.is_port_closed() => ReplicaProbe::Closed,
+            Err(StoreError::Indeterminate(_)) => ReplicaProbe::Silent,
+            Err(_) => ReplicaProbe::Unknown,
         }
     }
 }

@@ -26,7 +26,7 @@ mod wait;
 use std::mem;
 use std::time::Duration;
 
-use self::confirm::Memory;
+use self::confirm::ConfirmMemory;
 use self::discovery::Discovery;
 use self::topology::{Redirect, Topology, slot};
 use self::url::Deployment;
@@ -76,7 +76,7 @@ struct Router {
     queries_all: bool,
     /// Whether a reply is accepted only with evidence that it came from the current master.
     confirms: bool,
-    memory: Memory,
+    memory: ConfirmMemory,
     /// A key that matched the last search, but was left out as a library's bookkeeping.
     unlisted_side_key: Option<String>,
     /// The masters that were used, the most recent first.
@@ -113,7 +113,7 @@ impl Router {
             queries_all: false,
             confirms: true,
             unlisted_side_key: None,
-            memory: Memory::default(),
+            memory: ConfirmMemory::default(),
             nodes: Vec::new(),
         }
     }

@@ -3,7 +3,7 @@
 use std::iter;
 
 use super::Zk;
-use super::client::jute::{self, Packet, Response};
+use super::client::jute::{self, Packet, ResponseOrCode};
 use super::layout::{LEASES, LockNode, Queue, Recipe};
 use super::records::record;
 use crate::clock::BootInstant;
@@ -17,7 +17,7 @@ const READS: usize = 500;
 
 impl Zk {
     /// Syncs with the leader, and then lists the children of each of `paths`.
-    fn list_all(&mut self, paths: &[String], deadline: BootInstant) -> StoreResult<Vec<Response>> {
+    fn list_all(&mut self, paths: &[String], deadline: BootInstant) -> StoreResult<Vec<ResponseOrCode>> {
         let lists = paths.iter().map(|path| Packet::GetChildren { path, watch: false });
         let packets: Vec<_> = iter::once(Packet::Sync).chain(lists).collect();
         self.session.connect(deadline)?;
@@ -66,7 +66,7 @@ impl Zk {
         deadline: BootInstant,
     ) -> StoreResult<BulkValues<Leaves>> {
         let folders: Vec<_> = starts.iter().map(|start| self.folder_path(start)).collect();
-        let like = |(start, response): (&RecordName, Response)| {
+        let like = |(start, response): (&RecordName, ResponseOrCode)| {
             let mut leaves = response.ok()?.children;
             leaves.retain(|leaf| leaf.starts_with(&start.leaf));
             (leaves.len() < MOST_TOGETHER).then_some(leaves)

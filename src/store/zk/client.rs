@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use self::connection::Connection;
 pub(super) use self::extension::Urgency;
-use self::jute::{Packet, Response, SessionTicket, Znode};
+use self::jute::{Packet, ResponseOrCode, SessionTicket, Znode};
 use super::acl::Identity;
 use super::url::ZkUrl;
 use crate::clock::{BootInstant, ServerClock};
@@ -31,7 +31,7 @@ pub(super) const LONGEST_MS: i32 = i32::MAX;
 pub(super) const PIPELINE: usize = 128;
 
 /// A session, which begins with the first request and is replaced when it has expired.
-pub(super) struct Session {
+pub(super) struct ZkSession {
     pub(super) url: ZkUrl,
     pub(super) options: Options,
     pub(super) cancel: Cancel,
@@ -59,7 +59,7 @@ pub(super) struct Session {
     pub(super) clock: ServerClock,
 }
 
-impl Session {
+impl ZkSession {
     pub(super) fn new(url: &ZkUrl, options: &Options, cancel: &Cancel) -> Self {
         let member = |(host, port): (String, u16)| {
             (host.clone(), port, Dialer::new(Endpoint::Tcp { host, port }, cancel.clone()))
@@ -226,12 +226,16 @@ impl Session {
         &mut self,
         packets: [Packet<'_>; N],
         deadline: BootInstant,
-    ) -> StoreResult<[Response; N]> {
+    ) -> StoreResult<[ResponseOrCode; N]> {
         self.call_all(&packets, deadline)?.try_into().map_err(|_| self.closed())
     }
 
     /// Sends the packets on the open connection, and returns a response for each. The server keeps their order.
-    pub(super) fn call_all(&mut self, packets: &[Packet<'_>], deadline: BootInstant) -> StoreResult<Vec<Response>> {
+    pub(super) fn call_all(
+        &mut self,
+        packets: &[Packet<'_>],
+        deadline: BootInstant,
+    ) -> StoreResult<Vec<ResponseOrCode>> {
         self.call_in_batches(packets, PIPELINE, deadline)
     }
 
@@ -241,7 +245,7 @@ impl Session {
         packets: &[Packet<'_>],
         in_flight: usize,
         deadline: BootInstant,
-    ) -> StoreResult<Vec<Response>> {
+    ) -> StoreResult<Vec<ResponseOrCode>> {
         let mut responses = Vec::new();
         for batch in packets.chunks(in_flight) {
             let sent = BootInstant::now();
@@ -276,7 +280,7 @@ impl Session {
     }
 
     /// Takes the response to the read of `path` that [`Self::post`] sent after its write, if it has arrived.
-    pub(super) fn read_back(&mut self, path: &str) -> Option<Response> {
+    pub(super) fn read_back(&mut self, path: &str) -> Option<ResponseOrCode> {
         self.connection.as_mut()?.read_back.remove(path)
     }
 
@@ -295,7 +299,7 @@ impl Session {
     }
 
     /// The node in a response about `path`; `None` if there is no such node.
-    pub(super) fn found(&mut self, response: Response, path: &str) -> StoreResult<Option<Znode>> {
+    pub(super) fn found(&mut self, response: ResponseOrCode, path: &str) -> StoreResult<Option<Znode>> {
         match response {
             Err(jute::NO_NODE) => Ok(None),
             response => response.map(Some).map_err(|code| self.error(code, path)),

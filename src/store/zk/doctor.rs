@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::time::Duration;
 
 use super::client::jute::Packet;
-use super::client::{GET_CONFIG, LONGEST_MS, Session};
+use super::client::{GET_CONFIG, LONGEST_MS, ZkSession};
 use super::{Zk, tree};
 use crate::claim::{AcquireRequest, ClaimId, Limit, Op, OpResult, ReleaseResult};
 use crate::clock::{BootInstant, ms, wall_ms};
@@ -21,7 +21,7 @@ const LONGEST_STATUS: u64 = 4096;
 impl Zk {
     /// Diagnoses all servers in parallel, each with its own session.
     pub(super) fn diagnosis(&self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<DoctorReport> {
-        let Session { url, options, cancel, .. } = &self.session;
+        let ZkSession { url, options, cancel, .. } = &self.session;
         let results = in_parallel(&url.endpoints.hosts, |host| {
             let mut alone = url.clone();
             alone.endpoints.hosts = vec![host.clone()];
@@ -47,7 +47,7 @@ impl Zk {
 
     /// Detects `hosts` from different ensembles, by resuming one session on each of them.
     fn other_ensemble(&self, hosts: Vec<(String, u16)>, deadline: BootInstant) -> Option<Finding> {
-        let Session { url, options, cancel, .. } = &self.session;
+        let ZkSession { url, options, cancel, .. } = &self.session;
         let moves = hosts.len().checked_sub(1).filter(|moves| *moves > 0)?;
         let mut url = url.clone();
         url.endpoints.hosts = hosts;

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use std::mem;
 use std::time::Duration;
 
-use super::client::jute::{self, ANY_VERSION, Packet, Response, Znode};
-use super::client::{LONGEST_MS, Session};
+use super::client::jute::{self, ANY_VERSION, Packet, ResponseOrCode, Znode};
+use super::client::{LONGEST_MS, ZkSession};
 use super::layout::{LEASES, LockNode, NodeData, Queue, Recipe};
 use super::{ClaimState, Zk};
 use crate::claim::{AcquireRequest, ClaimId, Op, OpResult, RenewRequest, RenewResult};
@@ -97,7 +97,7 @@ impl Zk {
             if self.claims.is_empty() {
                 self.session.close();
             } else {
-                let new = Session::new(&self.session.url, &self.session.options, &self.session.cancel);
+                let new = ZkSession::new(&self.session.url, &self.session.options, &self.session.cancel);
                 self.others.push((mem::replace(&mut self.session, new), mem::take(&mut self.claims)));
             }
             self.session.requested_ms = requested_ms;
@@ -110,7 +110,7 @@ impl Zk {
         key: &Key,
         first: &[Packet<'_>],
         deadline: BootInstant,
-    ) -> StoreResult<(Queue, Vec<Response>)> {
+    ) -> StoreResult<(Queue, Vec<ResponseOrCode>)> {
         self.list_queue_between(key, first, None, deadline)
     }
 
@@ -121,7 +121,7 @@ impl Zk {
         first: &[Packet<'_>],
         last: Option<Packet<'_>>,
         deadline: BootInstant,
-    ) -> StoreResult<(Queue, Vec<Response>)> {
+    ) -> StoreResult<(Queue, Vec<ResponseOrCode>)> {
         let recipe = self.session.url.recipe;
         let path = self.session.url.path(key);
         // List a Curator semaphore's queue before its holders, so as to miss no client: each creates its holder node

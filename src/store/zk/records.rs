@@ -2,14 +2,14 @@
 
 use std::collections::HashMap;
 
-use super::client::jute::{self, AclEntry, CreateMode, NewNode, Packet, Response};
+use super::client::jute::{self, AclEntry, CreateMode, NewNode, Packet, ResponseOrCode};
 use super::{Zk, acl, tree};
 use crate::claim::ClaimId;
 use crate::clock::{BootInstant, ServerClock};
 use crate::key::Key;
 use crate::store::bulk::BulkValues;
-use crate::store::records::{ABSENT, Change, Leaves, Record, RecordName, RecordStore};
-use crate::store::{BackendUrl as _, ClaimOutcome, PastClaim, Query, StoreError, StoreResult, Visit};
+use crate::store::records::{ABSENT, Leaves, Record, RecordChange, RecordName, RecordStore};
+use crate::store::{BackendUrl as _, ClaimOutcome, PastClaim, SearchQuery, StoreError, StoreResult, Visit};
 
 /// The name of the node that contains all records. No key maps to this name.
 pub(super) const ROOT: &str = ":rlock1:records";
@@ -27,8 +27,8 @@ impl Zk {
         format!("{}/{ROOT}/{}", self.session.url.chroot, name.folder)
     }
 
-    /// Like [`Session::found`](super::client::Session::found), but a refusal names the permission that records need.
-    fn found_record(&mut self, response: Response, path: &str) -> StoreResult<Option<jute::Znode>> {
+    /// Like [`found`](super::client::ZkSession::found), but a refusal names the permission that records need.
+    fn found_record(&mut self, response: ResponseOrCode, path: &str) -> StoreResult<Option<jute::Znode>> {
         if !matches!(response, Err(jute::NO_AUTH)) {
             return self.session.found(response, path);
         }
@@ -95,12 +95,14 @@ impl RecordStore for Zk {
         Ok(found.filter(|(_, response)| !matches!(response, Err(jute::NO_NODE))).map(|(name, _)| name).collect())
     }
 
-    fn commit(&mut self, changes: &[Change], deadline: BootInstant) -> StoreResult<bool> {
+    fn commit(&mut self, changes: &[RecordChange], deadline: BootInstant) -> StoreResult<bool> {
         let paths: Vec<_> = changes.iter().map(|change| self.record_path(&change.name)).collect();
         let Some(first) = paths.first() else { return Ok(true) };
         self.session.connect(deadline)?;
         let mut acls = HashMap::new();
-        for Change { name, .. } in changes.iter().filter(|change| change.version == ABSENT && change.value.is_some()) {
+        for RecordChange { name, .. } in
+            changes.iter().filter(|change| change.version == ABSENT && change.value.is_some())
+        {
             if !acls.contains_key(&name.folder) {
                 match self.prepare_folder(name, deadline)? {
                     Ok(acl) => acls.insert(&name.folder, acl),
@@ -166,7 +168,7 @@ impl RecordStore for Zk {
         false
     }
 
-    fn search_keys(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()> {
+    fn search_keys(&mut self, query: SearchQuery<'_>, visit: Visit<'_>) -> StoreResult<()> {
         self.find_keys(query.pattern, query.request_timeout, visit)
     }
 

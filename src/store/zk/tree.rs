@@ -1,6 +1,6 @@
 //! Finds how much of a path exists, and whether this user may create the rest.
 
-use super::client::jute::{self, AclEntry, CreateMode, NewNode, Packet, Response, Znode};
+use super::client::jute::{self, AclEntry, CreateMode, NewNode, Packet, ResponseOrCode, Znode};
 use super::{Zk, acl};
 use crate::clock::BootInstant;
 use crate::store::StoreResult;
@@ -31,7 +31,7 @@ impl Zk {
     }
 
     /// Finds out whether a node could be created below `path`, and changes nothing. See [`allowed`] for the response.
-    pub(super) fn try_create(&mut self, path: &str, deadline: BootInstant) -> StoreResult<Response> {
+    pub(super) fn try_create(&mut self, path: &str, deadline: BootInstant) -> StoreResult<ResponseOrCode> {
         let parent = self.nearest_node(path, deadline)?;
         let path = &format!("{}/:rlock1:trial", parent.path);
         let acl = &acl::of_lock(&parent.acl, self.session.identity());
@@ -41,11 +41,11 @@ impl Zk {
 }
 
 /// Turns a dry run's `BAD_VERSION` into a success: the write has passed all other checks.
-pub(super) fn allowed(code: i32) -> Response {
+pub(super) fn allowed(code: i32) -> ResponseOrCode {
     if code == jute::BAD_VERSION { Ok(Znode::default()) } else { Err(code) }
 }
 
 /// Returns the first error from creating a node's parents, ignoring races with other clients or container removal.
-pub(super) fn refusal(responses: Vec<Response>) -> Option<i32> {
+pub(super) fn refusal(responses: Vec<ResponseOrCode>) -> Option<i32> {
     responses.into_iter().filter_map(Result::err).find(|code| ![jute::NO_NODE, jute::NODE_EXISTS].contains(code))
 }

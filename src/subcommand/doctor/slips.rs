@@ -11,16 +11,16 @@ use crate::registry;
 use crate::report::job::RECENT_ENTRIES;
 use crate::settings::{Audit, Slip};
 use crate::store::doctor::Finding;
-use crate::store::{Backend, Found, Query, Scope, bulk};
-use crate::subcommand::batches::Batches;
-use crate::subcommand::client::Client;
+use crate::store::{Backend, Found, Scope, SearchQuery, bulk};
+use crate::subcommand::batches::KeyBatches;
+use crate::subcommand::client::RetryingClient;
 
 /// How long the search for jobs may take, and then the reading of their logs. A server may have millions of other keys.
 const TIME_LIMIT: Duration = Duration::from_secs(2);
 
 /// Returns notes on the `chosen` key, or else on the config file's keys and the jobs on record. It leaves out the logs
 /// that it cannot read, since `doctor` needs no right to them.
-pub(super) fn findings(client: &mut Client<'_>, audit: &Audit, chosen: Option<&Key>) -> Vec<Finding> {
+pub(super) fn findings(client: &mut RetryingClient<'_>, audit: &Audit, chosen: Option<&Key>) -> Vec<Finding> {
     let limit = TIME_LIMIT.min(client.settings.timeout);
     let search_ends = BootInstant::now() + limit;
     let (mut keys, logged): (BTreeSet<_>, _) = match chosen {
@@ -30,7 +30,7 @@ pub(super) fn findings(client: &mut Client<'_>, audit: &Audit, chosen: Option<&K
     let is_search_cut = search_ends.left().is_zero();
     let mut in_runs = Vec::new();
     let deadline = BootInstant::now() + limit;
-    let mut batches = Batches::new(&logged, bulk::MOST_KEYS);
+    let mut batches = KeyBatches::new(&logged, bulk::MOST_KEYS);
     while let Some(batch) = batches.take_next()
         && BootInstant::now() < deadline
     {
@@ -60,13 +60,15 @@ fn out_of_time() -> Finding {
 fn logged_keys(store: &mut dyn Backend, deadline: BootInstant) -> Vec<Key> {
     let mut keys = BTreeSet::new();
     // After an error, go on with the keys found so far. The diagnosis reports what is wrong with the store.
-    let _ =
-        store.search(Query { scope: Scope::Logged, pattern: None, request_timeout: deadline.left() }, &mut |found| {
+    let _ = store.search(
+        SearchQuery { scope: Scope::Logged, pattern: None, request_timeout: deadline.left() },
+        &mut |found| {
             if let Found::Key(key, _) = found {
                 keys.insert(key);
             }
             BootInstant::now() < deadline
-        });
+        },
+    );
     Vec::from_iter(keys)
 }
 

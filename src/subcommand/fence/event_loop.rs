@@ -9,14 +9,14 @@ use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, poll};
 use nix::unistd::Pid;
 
-use super::state::StateFile;
+use super::state::FenceStateFile;
 use crate::child::Program;
 use crate::clock::{BootInstant, poll_timeout};
 use crate::exit::{Error, Exit, ExitKind};
 use crate::keeper::{Environment, Keeper, KeeperEvent, Spec};
 use crate::report::{self, Logger, Notice};
+use crate::run::command::SupervisedCommand;
 use crate::run::events::{Action, Input};
-use crate::run::job::Job;
 use crate::run::supervisor::Supervisor;
 use crate::signal::Signals;
 
@@ -29,10 +29,10 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 pub(super) const KILL_DELAY: Duration = Duration::from_secs(5);
 
 /// The loop's state, from the wait for the state file to the command's end.
-pub(super) struct EventLoop<'a> {
+pub(super) struct FenceLoop<'a> {
     program: Program,
     signals: Signals,
-    job: Job,
+    command: SupervisedCommand,
     supervisor: Supervisor,
     logger: &'a Logger,
     /// Whether the loop is still waiting for the keeper to report how the command's first process ended.
@@ -43,9 +43,9 @@ pub(super) struct EventLoop<'a> {
     exit: Option<Exit>,
 }
 
-impl<'a> EventLoop<'a> {
+impl<'a> FenceLoop<'a> {
     /// Forks a keeper that holds `state` open. Call it before `logger` has printed anything.
-    pub(super) fn new(program: Program, state: &StateFile<'_>, logger: &'a Logger) -> Result<Self, Error> {
+    pub(super) fn new(program: Program, state: &FenceStateFile<'_>, logger: &'a Logger) -> Result<Self, Error> {
         let signals = Signals::block_all()?;
         let at_entry = signals.at_entry();
         let keep = vec![state.descriptor()];
@@ -57,7 +57,7 @@ impl<'a> EventLoop<'a> {
         // it may not kill have ended.
         keeper.set_deadlines(None, Some(BootInstant::NEVER));
         Ok(Self {
-            job: Job::new(keeper, &program, libc::SIGTERM),
+            command: SupervisedCommand::new(keeper, &program, libc::SIGTERM),
             program,
             signals,
             supervisor: Supervisor::without_lease(KILL_DELAY),
@@ -104,14 +104,14 @@ impl<'a> EventLoop<'a> {
 
     /// Ends the keeper, so that its copy of the lock does not outlive rlock.
     pub(super) fn dismiss(mut self) {
-        self.job.dismiss_keeper();
-        self.job.reap_keeper(&self.signals, |deadline| await_signal(&self.signals, deadline.left()));
+        self.command.dismiss_keeper();
+        self.command.reap_keeper(&self.signals, |deadline| await_signal(&self.signals, deadline.left()));
     }
 
     /// Waits for a signal, an event from the keeper, or the next timed step in supervising the command.
     fn await_events(&mut self) {
         let left = self.supervisor.wake_at().map(BootInstant::left);
-        let keeper = match &self.job.keeper {
+        let keeper = match &self.command.keeper {
             Some(keeper) if self.awaits_keeper => keeper,
             // The process tree is being stopped. Sleep without watching signals, which must not interrupt that.
             _ => return thread::sleep(left.unwrap_or(RETRY_EVERY)),
@@ -127,7 +127,7 @@ impl<'a> EventLoop<'a> {
 
     fn read_signals(&mut self) {
         while let Some(received) = self.signals.read() {
-            let input = self.job.on_signal(received, &self.supervisor);
+            let input = self.command.on_signal(received, &self.supervisor);
             if let Some(input) = input {
                 self.feed(input);
             }
@@ -136,19 +136,19 @@ impl<'a> EventLoop<'a> {
 
     fn read_keeper_events(&mut self) {
         while self.awaits_keeper {
-            let Some(event) = self.job.next_event() else { return };
+            let Some(event) = self.command.next_event() else { return };
             // Read signals before the event: a signal to the process group may precede the command's start, or may have
             // ended it.
             self.read_signals();
             match event {
                 KeeperEvent::Started { pid } => {
-                    self.job.first = Some(Pid::from_raw(pid));
+                    self.command.first = Some(Pid::from_raw(pid));
                     self.feed(Input::Started);
                 }
                 KeeperEvent::Stopped { signal } => self.feed(Input::Stopped(signal)),
                 KeeperEvent::Ended(status) => {
                     self.awaits_keeper = false;
-                    self.job.first = None;
+                    self.command.first = None;
                     self.feed(Input::Ended(status));
                 }
                 // Kill the child that failed to exec: it may not have exited yet, and it shares the lock.
@@ -194,20 +194,20 @@ impl<'a> EventLoop<'a> {
         match action {
             Action::Spawn => self.spawn(),
             Action::Forward(number) => {
-                let not_permitted = self.job.forward(number);
+                let not_permitted = self.command.forward(number);
                 if let Some(first) = not_permitted {
                     self.logger.log(&Notice::NotForwarded(number, &first));
                 }
             }
             Action::StopSelf(number) => {
-                self.job.suspend(number, &self.supervisor, || ());
+                self.command.suspend(number, &self.supervisor, || ());
             }
             Action::SignalTree(number) => {
-                self.job.signal_tree(number, None);
+                self.command.signal_tree(number, None);
             }
             Action::SayTreeStopped(number) => self.logger.log(&Notice::Warning(&report::tree_stopped(number))),
             Action::KillTree { by: deadline } => self.kill_tree(deadline),
-            Action::CountSurvivors | Action::CheckTree => self.feed(Input::Survivors(self.job.count())),
+            Action::CountSurvivors | Action::CheckTree => self.feed(Input::Survivors(self.command.count())),
             // Report the release as done: the kernel unlocks the state file when its last descriptor closes.
             Action::GiveUp | Action::Release { .. } => self.feed(Input::Released),
             Action::Finish(exit) => self.exit = Some(exit),
@@ -217,7 +217,7 @@ impl<'a> EventLoop<'a> {
     }
 
     fn spawn(&mut self) {
-        let Some(keeper) = &mut self.job.keeper else { return };
+        let Some(keeper) = &mut self.command.keeper else { return };
         self.awaits_keeper = true;
         match keeper.spawn(Environment::default()) {
             Ok(()) => keeper.resume(),
@@ -227,16 +227,16 @@ impl<'a> EventLoop<'a> {
 
     fn kill_tree(&mut self, deadline: BootInstant) {
         self.awaits_keeper = false;
-        let survivors = self.job.kill_tree(deadline);
+        let survivors = self.command.kill_tree(deadline);
         if !survivors.is_empty() && !self.has_named_survivors {
-            let survivors = self.job.lasting_survivors();
+            let survivors = self.command.lasting_survivors();
             self.has_named_survivors = !survivors.is_empty();
             if self.has_named_survivors {
                 self.logger.log(&Notice::CannotStop(&survivors));
             }
         }
         // Count the processes again, because a kill that timed out may have missed one.
-        self.feed(Input::Killed { all: self.job.count() == 0 });
+        self.feed(Input::Killed { all: self.command.count() == 0 });
     }
 }
 

@@ -11,11 +11,11 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
 use super::event_loop::KILL_DELAY;
-use super::state::StateFile;
+use super::state::FenceStateFile;
 use crate::child::{Family, Process};
 use crate::clock::BootInstant;
 use crate::exit::{Error, ExitKind};
-use crate::sys::byte_locks::{self, Found};
+use crate::sys::byte_locks::{self, FoundLock};
 use crate::sys::descriptors::Descriptor;
 use crate::sys::{fs, proc};
 
@@ -33,8 +33,8 @@ const WITHOUT_REAL_FLOCK: [&str; 3] = ["NFS", "SMB", "CIFS"];
 pub(super) fn higher_than(token: u64, state: impl AsFd) -> Option<i64> {
     let token = i64::try_from(token).ok().filter(|token| *token < GREATEST_TOKEN)?;
     match byte_locks::find(state, token + 1..=GREATEST_TOKEN) {
-        Found::Byte(higher) => Some(higher),
-        Found::Nothing | Found::Unknown => None,
+        FoundLock::Byte(higher) => Some(higher),
+        FoundLock::Nothing | FoundLock::Unknown => None,
     }
 }
 
@@ -61,7 +61,7 @@ pub(super) struct Eviction {
 }
 
 impl Eviction {
-    pub(super) fn begin(state: &StateFile<'_>, offset: i64) -> Result<Self, Error> {
+    pub(super) fn begin(state: &FenceStateFile<'_>, offset: i64) -> Result<Self, Error> {
         let failed = |error| ExitKind::Os.error(format!("cannot evict on {}: {error}; not run", state.name()));
         let lock = Descriptor::own(state.descriptor()).reopen().map_err(failed)?.into();
         if let Ok(Some(kind)) = fs::shared_file_system(&lock)
@@ -88,7 +88,7 @@ impl Eviction {
 
     /// Kills the processes that still hold the file under a lower token after `STOP_TIMEOUT`. Returns whether it killed
     /// any.
-    pub(super) fn enforce(&mut self, state: &StateFile<'_>) -> Result<bool, Error> {
+    pub(super) fn enforce(&mut self, state: &FenceStateFile<'_>) -> Result<bool, Error> {
         if BootInstant::now() < self.scan_at {
             return Ok(false);
         }

@@ -19,13 +19,13 @@ use crate::text::quoted;
 const FIRST_FD: RawFd = 10;
 
 /// An open state file.
-pub(super) struct StateFile<'a> {
+pub(super) struct FenceStateFile<'a> {
     path: &'a Path,
     /// The open file that holds the flock. It is read-only, because the command inherits it.
     file: File,
 }
 
-impl<'a> StateFile<'a> {
+impl<'a> FenceStateFile<'a> {
     /// Opens the file, creating it if it is missing.
     pub(super) fn open(path: &'a Path) -> Result<Self, Error> {
         if matches!(path.try_exists(), Ok(false)) {
@@ -85,7 +85,7 @@ impl<'a> StateFile<'a> {
     }
 }
 
-impl AsFd for StateFile<'_> {
+impl AsFd for FenceStateFile<'_> {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.file.as_fd()
     }

@@ -10,26 +10,30 @@ use crate::key::Key;
 use crate::report::job::RECENT_ENTRIES;
 use crate::report::{ForceReleaseNotice, Notice, Owner, related_keys, ticked};
 use crate::run::new_claim_id;
-use crate::store::{Certainty, Foreign, OpRequest, RelatedKey, Relation, StoreError};
-use crate::subcommand::client::Client;
+use crate::store::{Certainty, Foreign, KeyRelation, OpRequest, RelatedKey, StoreError};
+use crate::subcommand::client::RetryingClient;
 use crate::text::escape;
 
 /// Returns the keys that are named after `key`, with those of the library whose lock was `found` there.
-fn related(client: &mut Client<'_>, key: &Key, found: Option<&Foreign>) -> anyhow::Result<Vec<RelatedKey>> {
+fn related(client: &mut RetryingClient<'_>, key: &Key, found: Option<&Foreign>) -> anyhow::Result<Vec<RelatedKey>> {
     client.request(|store, deadline| {
         store.shares_keys().map_or(Ok(Vec::new()), |store| store.related_keys(key, found, deadline))
     })
 }
 
 /// Returns the further keys that go, wholly or in part, with the lock `found` at `key`.
-pub(super) fn going_with(client: &mut Client<'_>, key: &Key, found: &Foreign) -> anyhow::Result<Vec<RelatedKey>> {
+pub(super) fn going_with(
+    client: &mut RetryingClient<'_>,
+    key: &Key,
+    found: &Foreign,
+) -> anyhow::Result<Vec<RelatedKey>> {
     let mut keys = related(client, key, Some(found))?;
-    keys.retain(|related| matches!(related.relation, Relation::Part | Relation::Index));
+    keys.retain(|related| matches!(related.relation, KeyRelation::Part | KeyRelation::Index));
     Ok(keys)
 }
 
 /// Returns the line of the prompt that says where the removal will be logged, if that is among the application's keys.
-pub(super) fn where_logged(client: &mut Client<'_>, key: &Key) -> Option<String> {
+pub(super) fn where_logged(client: &mut RetryingClient<'_>, key: &Key) -> Option<String> {
     (client.settings.options.log.entries > 0 && client.store.shares_keys().is_some()).then(|| {
         format!(
             "The log goes into keys that begin with `{}:rlock1:`, unless you pass --log-entries 0.",
@@ -39,7 +43,11 @@ pub(super) fn where_logged(client: &mut Client<'_>, key: &Key) -> Option<String>
 }
 
 impl Removal<'_> {
-    pub(super) fn remove_foreign(&self, client: &mut Client<'_>, found: &Foreign) -> anyhow::Result<Explained<'_>> {
+    pub(super) fn remove_foreign(
+        &self,
+        client: &mut RetryingClient<'_>,
+        found: &Foreign,
+    ) -> anyhow::Result<Explained<'_>> {
         let Self { key, is, was, .. } = self;
         let is_removable = !found.seen.is_empty();
         if !self.force.now {
@@ -83,7 +91,7 @@ impl Removal<'_> {
     /// Removes the further keys that the user was shown, and returns those that went. Adds each error to `warnings`.
     fn remove_further(
         &self,
-        client: &mut Client<'_>,
+        client: &mut RetryingClient<'_>,
         found: &Foreign,
         warnings: &mut BTreeSet<String>,
     ) -> Vec<RelatedKey> {
@@ -111,7 +119,7 @@ impl Removal<'_> {
     }
 
     /// Says what the `outcome` leaves among other programs' keys, and where a missing key may be instead.
-    pub(super) fn note_other_keys(&self, client: &mut Client<'_>, outcome: Verdict) {
+    pub(super) fn note_other_keys(&self, client: &mut RetryingClient<'_>, outcome: Verdict) {
         match &self.target {
             Target::Foreign(found) if outcome == Verdict::ForeignRemoved && self.certainty != Certainty::Known => {
                 self.note_left(client, Some(found));
@@ -128,7 +136,7 @@ impl Removal<'_> {
     }
 
     /// Names the keys that stay beside the key, from which the lock `found`, if any, was removed.
-    fn note_left(&self, client: &mut Client<'_>, found: Option<&Foreign>) {
+    fn note_left(&self, client: &mut RetryingClient<'_>, found: Option<&Foreign>) {
         let sentences: Vec<_> = match related(client, self.key, found) {
             Ok(keys) => {
                 let removal =
@@ -149,7 +157,7 @@ impl Removal<'_> {
     }
 
     /// Logs the removal by sending the entry with the release of an unused claim ID, so that no run counts as failed.
-    fn log_removal(&self, client: &mut Client<'_>) -> anyhow::Result<()> {
+    fn log_removal(&self, client: &mut RetryingClient<'_>) -> anyhow::Result<()> {
         if client.settings.options.log.entries == 0 {
             return Ok(());
         }

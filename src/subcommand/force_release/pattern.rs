@@ -7,8 +7,8 @@ use crate::key::Key;
 use crate::report::ticked;
 use crate::settings::ForceReleaseSettings;
 use crate::store::glob;
-use crate::store::{Found, Query, Scope};
-use crate::subcommand::client::Client;
+use crate::store::{Found, Scope, SearchQuery};
+use crate::subcommand::client::RetryingClient;
 use crate::suggestion;
 
 /// How many matching keys the error names.
@@ -16,7 +16,7 @@ const MOST_NAMED: usize = 10;
 
 /// Fails with 64 if a key with wildcards is not in use itself, but matches keys that are. Ignores store errors, which
 /// the release of that key will report.
-pub(super) fn refuse_any(client: &mut Client<'_>, force: &ForceReleaseSettings) -> Result<(), Error> {
+pub(super) fn refuse_any(client: &mut RetryingClient<'_>, force: &ForceReleaseSettings) -> Result<(), Error> {
     for key in force.keys.iter().filter(|key| glob::has_wildcard(key.as_str()) && force.references.0.is_empty()) {
         if !client.inspect(key).is_ok_and(|status| status.is_unknown()) {
             continue;
@@ -40,7 +40,7 @@ pub(super) fn refuse_any(client: &mut Client<'_>, force: &ForceReleaseSettings) 
 /// Returns rlock's keys in use that match `pattern`, and whether another program's key matches too.
 ///
 /// Shows no progress line: only one Ctrl-C handler can be installed, and the wait for a holder needs it.
-fn in_use(client: &mut Client<'_>, pattern: &str) -> anyhow::Result<(BTreeSet<Key>, bool)> {
+fn in_use(client: &mut RetryingClient<'_>, pattern: &str) -> anyhow::Result<(BTreeSet<Key>, bool)> {
     let mut keys = BTreeSet::new();
     let mut has_foreign = false;
     let mut visit = |event| {
@@ -54,7 +54,7 @@ fn in_use(client: &mut Client<'_>, pattern: &str) -> anyhow::Result<(BTreeSet<Ke
     };
     client.request(|store, deadline| {
         store.search(
-            Query { scope: Scope::InUseOrOther, pattern: Some(pattern), request_timeout: deadline.left() },
+            SearchQuery { scope: Scope::InUseOrOther, pattern: Some(pattern), request_timeout: deadline.left() },
             &mut visit,
         )
     })?;

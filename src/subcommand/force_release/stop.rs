@@ -9,7 +9,7 @@ use crate::exit::ExitKind;
 use crate::lock::claim_file::ClaimFile;
 use crate::report::{ForceReleaseNotice, HolderView, Owner, trace_status};
 use crate::store::KeyStatus;
-use crate::subcommand::client::Client;
+use crate::subcommand::client::RetryingClient;
 use crate::subcommand::paused;
 use crate::timing;
 
@@ -27,7 +27,7 @@ const FIRST_LINE: Duration = Duration::from_secs(2);
 
 /// What a wait has done so far.
 #[derive(Default)]
-struct Progress {
+struct StopProgress {
     /// The store has acknowledged a revocation.
     told: bool,
     is_explained: bool,
@@ -35,12 +35,12 @@ struct Progress {
 
 /// Revokes the targets, and returns when none of them holds the key or the wait times out.
 pub(super) fn stop_and_wait<'a>(
-    client: &mut Client<'_>,
+    client: &mut RetryingClient<'_>,
     removal: &'a Removal<'_>,
     targets: &[Entry],
 ) -> anyhow::Result<Explained<'a>> {
     let Removal { was, .. } = removal;
-    let mut progress = Progress::default();
+    let mut progress = StopProgress::default();
     let released = wait(client, removal, targets, &mut progress);
     client.flush();
     if released.as_ref().is_err_and(|error| ExitKind::of(error) == ExitKind::Interrupted) {
@@ -66,10 +66,10 @@ fn is_acquired_elsewhere(held: &Entry) -> bool {
 
 /// Revokes the targets and polls until none holds the key. Returns the key's status, or `None` on timeout.
 fn wait(
-    client: &mut Client<'_>,
+    client: &mut RetryingClient<'_>,
     removal: &Removal<'_>,
     targets: &[Entry],
-    progress: &mut Progress,
+    progress: &mut StopProgress,
 ) -> anyhow::Result<Option<KeyStatus>> {
     let start = BootInstant::now();
     let mut end = start + removal.force.wait.unwrap_or(PAST_EXPIRY);
@@ -126,7 +126,7 @@ fn wait(
 
 /// Says when the lease of the remaining `holders` ends, and when `--now` is safe. A live holder may look the same as a
 /// dead one, so only the user can know.
-fn explain(client: &Client<'_>, removal: &Removal<'_>, holders: &[HolderView], is_acquired_elsewhere: bool) {
+fn explain(client: &RetryingClient<'_>, removal: &Removal<'_>, holders: &[HolderView], is_acquired_elsewhere: bool) {
     let Some(holder) = holders.iter().max_by_key(|holder| holder.left_ms) else { return };
     let not_renewed = was_overdue(removal, holder);
     client.logger.log(&removal.notice(ForceReleaseNotice::NotReleasedYet { holder, not_renewed }));

@@ -5,7 +5,7 @@ use std::process;
 use crate::ci;
 use crate::report::{Notice, Owner, ticked};
 use crate::subcommand::acquired::Acquired;
-use crate::subcommand::client::Client;
+use crate::subcommand::client::RetryingClient;
 
 /// Whether `claim` follows a CI job, and this process is neither a step of that job nor the claim's renewer.
 pub(super) fn is_outside_job(claim: &Acquired<'_>, owner: &Owner) -> bool {
@@ -15,7 +15,7 @@ pub(super) fn is_outside_job(claim: &Acquired<'_>, owner: &Owner) -> bool {
 
 /// Names the `released` keys if they come from several calls of `acquire`, and one of those follows a CI job.
 /// `RLOCK_CLAIM` collects all claims of a job, so the user may have meant only the last.
-pub(super) fn name_separate_locks(client: &Client<'_>, released: &[&Acquired<'_>]) {
+pub(super) fn name_separate_locks(client: &RetryingClient<'_>, released: &[&Acquired<'_>]) {
     let owners: Vec<_> = released.iter().filter_map(|claim| claim.owner.as_ref()).collect();
     let are_separate = owners.windows(2).any(|pair| (&pair[0].host, pair[0].pid) != (&pair[1].host, pair[1].pid));
     if are_separate && owners.iter().any(|owner| owner.ci_job.is_some()) {

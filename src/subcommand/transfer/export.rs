@@ -13,7 +13,7 @@ use crate::key::Key;
 use crate::report::{self, KeyView, Notice};
 use crate::settings::Settings;
 use crate::store::{Scope, bulk, glob};
-use crate::subcommand::client::Client;
+use crate::subcommand::client::RetryingClient;
 use crate::subcommand::damage::why_damaged;
 use crate::subcommand::search::search;
 use crate::text::instant;
@@ -22,7 +22,7 @@ const REFUSED: &str = "this user may not read the records (-v says why); give a 
                        (see: man rlock-stores, A backup)";
 
 struct Export<'a> {
-    client: Client<'a>,
+    client: RetryingClient<'a>,
     /// For each held key, a warning that its lock is not exported.
     held: BTreeMap<Key, Option<String>>,
     /// The error message for each key that the search found damaged.
@@ -35,7 +35,7 @@ struct Export<'a> {
 }
 
 pub(crate) fn export(settings: &Settings, pattern: Option<&str>) -> anyhow::Result<Exit> {
-    let mut client = Client::open(settings)?;
+    let mut client = RetryingClient::open(settings)?;
     let ((mut keys, held), damage) = search(&mut client, pattern, |search| {
         Ok((search.recorded()?, search.held_as(Scope::InUse, |lock| holder_of(&lock))))
     })?;

@@ -75,12 +75,12 @@ fn checksum(value: &Value) -> String {
 
 /// Reads one export, or several concatenated exports. It continues after an error, since a damaged backup may be the
 /// only copy, and the next export may be another host's.
-pub(super) struct Reader<R> {
+pub(super) struct ExportReader<R> {
     name: String,
     lines: Lines<R>,
     /// A header found at the end of a truncated line, to be returned as the next line.
     glued_header: Option<Vec<u8>>,
-    place: Place,
+    place: FilePosition,
     /// The source store that the last header named.
     source: Option<String>,
     /// The number of consecutive lines so far that were not JSON objects.
@@ -88,7 +88,7 @@ pub(super) struct Reader<R> {
 }
 
 #[derive(Clone, Copy)]
-enum Place {
+enum FilePosition {
     BeforeExport,
     /// Inside an export, with the number of keys read so far.
     InExport(u64),
@@ -97,11 +97,11 @@ enum Place {
     AtEnd,
 }
 
-impl<R: BufRead> Iterator for Reader<R> {
+impl<R: BufRead> Iterator for ExportReader<R> {
     type Item = Result<(Key, Exported), Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        while !matches!(self.place, Place::AtEnd) {
+        while !matches!(self.place, FilePosition::AtEnd) {
             let read = match self.next_line() {
                 Ok(Some(line)) => self.read_line(&line),
                 Ok(None) => self.read_end().map(|()| None),
@@ -115,13 +115,13 @@ impl<R: BufRead> Iterator for Reader<R> {
     }
 }
 
-impl<R: BufRead> Reader<R> {
+impl<R: BufRead> ExportReader<R> {
     pub(super) fn new(name: String, input: R) -> Self {
         Self {
             name,
             lines: Lines::new(input),
             glued_header: None,
-            place: Place::BeforeExport,
+            place: FilePosition::BeforeExport,
             source: None,
             foreign_lines: 0,
         }
@@ -149,47 +149,47 @@ impl<R: BufRead> Reader<R> {
         let number = |name| value.get(name).and_then(Value::as_u64);
         match (self.place, number(HEADER), number(END)) {
             (_, Some(format @ 1..), _) => self.read_header(format, value["store"].as_str()).map(|()| None),
-            (Place::InExport(keys), _, Some(all)) => {
-                self.place = Place::BeforeExport;
+            (FilePosition::InExport(keys), _, Some(all)) => {
+                self.place = FilePosition::BeforeExport;
                 let miscounted =
                     || self.error(&format!("the export should have {all} keys, but has {keys}; export again"));
                 if keys == all { Ok(None) } else { Err(miscounted()) }
             }
-            (Place::InExport(_), ..)
+            (FilePosition::InExport(_), ..)
                 if !value.is_object() && (self.glued_header.is_some() || !self.lines.is_whole()) =>
             {
-                self.place = Place::Skipping;
+                self.place = FilePosition::Skipping;
                 Err(self.error("the export is cut in this line; export again"))
             }
-            (Place::InExport(keys), ..) => {
-                self.place = Place::InExport(keys + 1);
+            (FilePosition::InExport(keys), ..) => {
+                self.place = FilePosition::InExport(keys + 1);
                 decode(value).map(Some).ok_or_else(|| self.damaged(line))
             }
-            (Place::BeforeExport, ..) => {
-                self.place = Place::Skipping;
+            (FilePosition::BeforeExport, ..) => {
+                self.place = FilePosition::Skipping;
                 let advice = "give the output of `rlock export`, uncompressed and unchanged";
                 Err(self.error(&format!("this line is not part of an export; {advice}")))
             }
-            (Place::Skipping | Place::AtEnd, ..) => Ok(None),
+            (FilePosition::Skipping | FilePosition::AtEnd, ..) => Ok(None),
         }
     }
 
     fn read_header(&mut self, format: u64, store: Option<&str>) -> Result<(), Error> {
-        let is_cut = matches!(self.place, Place::InExport(_));
+        let is_cut = matches!(self.place, FilePosition::InExport(_));
         let mut faults = Vec::from_iter(is_cut.then(|| "the export before this line is cut; export again".to_owned()));
         if format == FORMAT {
-            self.place = Place::InExport(0);
+            self.place = FilePosition::InExport(0);
             self.source = store.map(Into::into);
         } else {
-            self.place = Place::Skipping;
+            self.place = FilePosition::Skipping;
             faults.push(format!("format {format} needs a newer rlock; upgrade this host"));
         }
         if faults.is_empty() { Ok(()) } else { Err(self.error(&faults.join("; "))) }
     }
 
     fn read_end(&mut self) -> Result<(), Error> {
-        match mem::replace(&mut self.place, Place::AtEnd) {
-            Place::InExport(_) => Err(self.error("the export is cut after this line; export again")),
+        match mem::replace(&mut self.place, FilePosition::AtEnd) {
+            FilePosition::InExport(_) => Err(self.error("the export is cut after this line; export again")),
             _ if self.lines.number() == 0 => {
                 Err(ExitKind::Config.error(format!("{} is empty; check whether `rlock export` has failed", self.name)))
             }
@@ -198,7 +198,7 @@ impl<R: BufRead> Reader<R> {
     }
 
     fn unreadable(&mut self, error: &io::Error) -> Error {
-        self.place = Place::AtEnd;
+        self.place = FilePosition::AtEnd;
         match error.kind() {
             ErrorKind::InvalidData => self.give_up(&format!("a line may have {} MiB at most", LONGEST_LINE >> 20)),
             ErrorKind::IsADirectory => ExitKind::Usage.error(format!("{} is a directory; name the files", self.name)),
@@ -208,7 +208,7 @@ impl<R: BufRead> Reader<R> {
 
     /// Stops reading, since the input may be endless, and returns an error that says `why`.
     fn give_up(&mut self, why: &str) -> Error {
-        self.place = Place::AtEnd;
+        self.place = FilePosition::AtEnd;
         self.error(&format!("{why}, so the rest is not read; give the output of `rlock export`"))
     }
 
@@ -260,7 +260,7 @@ mod tests {
     }
 
     fn read(bytes: &[u8]) -> Result<Vec<(Key, Exported)>, Error> {
-        Reader::new("f".into(), bytes).collect()
+        ExportReader::new("f".into(), bytes).collect()
     }
 
     #[test]
@@ -286,10 +286,10 @@ mod tests {
     #[test]
     fn an_endless_input_is_refused() {
         for byte in [0, b'x'] {
-            let last = Reader::new("f".into(), io::BufReader::new(io::repeat(byte))).last();
+            let last = ExportReader::new("f".into(), io::BufReader::new(io::repeat(byte))).last();
             assert!(last.unwrap().unwrap_err().to_string().contains("line 1: a line may have 4 MiB"));
         }
-        let last = Reader::new("f".into(), "y\n".repeat(5000).as_bytes()).last();
+        let last = ExportReader::new("f".into(), "y\n".repeat(5000).as_bytes()).last();
         assert!(last.unwrap().unwrap_err().to_string().contains("line 1001: more than 1000 lines"));
     }
 
@@ -314,7 +314,7 @@ mod tests {
             let at = at.index(bytes.len());
             prop_assert!(read(&bytes[..at]).is_err());
             bytes[at] = byte;
-            prop_assert!(Reader::new("f".into(), &bytes[..]).flatten().all(|found| found == sample));
+            prop_assert!(ExportReader::new("f".into(), &bytes[..]).flatten().all(|found| found == sample));
             prop_assert!(read(&bytes).map_or(true, |keys| keys == [sample]));
         }
 
@@ -322,7 +322,7 @@ mod tests {
         fn an_export_is_read_wherever_the_one_before_it_is_cut(at: prop::sample::Index) {
             let (cut, whole) = (file_of(&sample("x")), sample("y"));
             let stream = format!("{}{}", &cut[..at.index(cut.len())], file_of(&whole));
-            prop_assert_eq!(Reader::new("f".into(), stream.as_bytes()).flatten().last(), Some(whole));
+            prop_assert_eq!(ExportReader::new("f".into(), stream.as_bytes()).flatten().last(), Some(whole));
         }
     }
 }

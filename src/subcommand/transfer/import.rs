@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, IsTerminal as _};
 use std::path::{Path, PathBuf};
 
-use super::file::{Exported, Reader};
+use super::file::{ExportReader, Exported};
 use super::refused::Refused;
 use super::spelling::{Respelled, Respeller};
 use super::tally::Tally;
@@ -16,14 +16,14 @@ use crate::registry;
 use crate::report::Notice;
 use crate::settings::Settings;
 use crate::store::Requirement;
-use crate::subcommand::client::Client;
+use crate::subcommand::client::RetryingClient;
 use crate::subcommand::damage::why_damaged;
 
 /// How far a token may be ahead of the store's clock without a warning. That clock is known only to the second.
 const CLOCK_TOLERANCE_MS: u64 = 1000;
 
 struct Import<'a> {
-    client: Client<'a>,
+    client: RetryingClient<'a>,
     respeller: Respeller,
     tally: Tally,
     code: ExitKind,
@@ -40,7 +40,7 @@ pub(crate) fn import(settings: &Settings, files: &[PathBuf]) -> anyhow::Result<E
     let stdin = [STDOUT.into()];
     let files = if files.is_empty() { &stdin } else { files };
     let mut import = Import {
-        client: Client::open(settings)?,
+        client: RetryingClient::open(settings)?,
         respeller: Respeller::default(),
         tally: Tally::new("imported"),
         code: ExitKind::Ok,
@@ -74,18 +74,18 @@ pub(crate) fn import(settings: &Settings, files: &[PathBuf]) -> anyhow::Result<E
     Ok(code.exit())
 }
 
-fn open(path: &Path) -> Result<Reader<Box<dyn BufRead>>, Error> {
+fn open(path: &Path) -> Result<ExportReader<Box<dyn BufRead>>, Error> {
     if path != Path::new(STDOUT) {
         let name = path.display().to_string();
         let unopened =
             |error| ExitKind::Usage.error(format!("cannot open {name}: {error}; name a file of `rlock export`"));
         let file = File::open(path).map_err(unopened)?;
-        return Ok(Reader::new(name, Box::new(BufReader::new(file))));
+        return Ok(ExportReader::new(name, Box::new(BufReader::new(file))));
     }
     if io::stdin().is_terminal() {
         return Err(ExitKind::Usage.error("stdin is a terminal; name a file, or pipe `rlock export` into the import"));
     }
-    Ok(Reader::new("stdin".into(), Box::new(io::stdin().lock())))
+    Ok(ExportReader::new("stdin".into(), Box::new(io::stdin().lock())))
 }
 
 impl Import<'_> {

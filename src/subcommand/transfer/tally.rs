@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::report::{Notice, and_more, ticked};
-use crate::subcommand::client::Client;
+use crate::subcommand::client::RetryingClient;
 use crate::subcommand::search::{PROGRESS_AFTER, PROGRESS_EVERY};
 
 /// How many of the affected keys a warning names, unless `--verbose` is given.
@@ -38,7 +38,7 @@ impl Tally {
         format!("{} {} {}", self.verb, self.keys, if self.keys == 1 { "key" } else { "keys" })
     }
 
-    pub(super) fn show_progress(&mut self, client: &Client<'_>) {
+    pub(super) fn show_progress(&mut self, client: &RetryingClient<'_>) {
         if self.redraw_at.left().is_zero() {
             self.redraw_at = BootInstant::now() + PROGRESS_EVERY;
             client.logger.live(&Notice::Warning(&self.so_far()));
@@ -50,7 +50,7 @@ impl Tally {
     }
 
     /// Prints each collected warning once, with the keys that it applies to.
-    pub(super) fn report(&self, client: &Client<'_>) {
+    pub(super) fn report(&self, client: &RetryingClient<'_>) {
         let most = if client.logger.output().verbose { usize::MAX } else { MOST_NAMED };
         for (text, keys) in &self.remarks {
             let named: Vec<_> = keys.iter().take(most).map(|key| ticked(key.as_str())).collect();

@@ -9,18 +9,18 @@ use crate::history::word;
 use crate::report::job::{JobView, hints};
 use crate::settings::Settings;
 use crate::store::StoreError;
-use crate::subcommand::client::Client;
+use crate::subcommand::client::RetryingClient;
 use crate::subcommand::damage::Damage;
 use crate::subcommand::{jobs, status};
 use crate::text::shown;
 
 #[derive(Clone)]
-pub(super) struct Jobs {
+pub(super) struct WatchedJobs {
     pattern: Option<String>,
     settings: Settings,
 }
 
-impl Jobs {
+impl WatchedJobs {
     pub(super) fn new(settings: &Settings, pattern: Option<String>) -> Self {
         Self { pattern, settings: settings.clone() }
     }
@@ -30,10 +30,10 @@ impl Jobs {
     }
 }
 
-impl Subject for Jobs {
+impl Subject for WatchedJobs {
     type View = JobView;
 
-    fn read(&self, client: &mut Client<'_>, step: Duration) -> Reading<JobView> {
+    fn read(&self, client: &mut RetryingClient<'_>, step: Duration) -> Reading<JobView> {
         client.single_try = Some(step);
         let pattern = self.pattern.as_deref();
         let (jobs, damage) =
@@ -52,13 +52,13 @@ impl Subject for Jobs {
         format!("problems: {} of {}", jobs.iter().filter(|job| job.problem).count(), jobs.len())
     }
 
-    fn body(&self, _: &Client<'_>, jobs: &[JobView], width: usize) -> String {
+    fn body(&self, _: &RetryingClient<'_>, jobs: &[JobView], width: usize) -> String {
         let table =
             status::table(&jobs.iter().filter(|job| self.is_shown(job)).cloned().collect::<Vec<_>>(), Some(width));
         if jobs.iter().any(|job| job.problem) { table + "\nFor advice, omit --watch.\n" } else { table }
     }
 
-    fn changes(&self, _: &Client<'_>, known: &[JobView], latest: &[JobView], _: &Damage) -> Vec<JobView> {
+    fn changes(&self, _: &RetryingClient<'_>, known: &[JobView], latest: &[JobView], _: &Damage) -> Vec<JobView> {
         let known: HashMap<_, _> = known.iter().map(|job| (&job.key, job)).collect();
         let is_news = |job: &&JobView| match known.get(&job.key) {
             // Show a job's recovery from a problem even with `--quiet`.

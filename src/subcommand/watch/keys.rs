@@ -8,17 +8,17 @@ use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::report::{KeyView, and_more};
 use crate::settings::Watched;
-use crate::store::{Backend, Found, Inspection, Query, Scope, StoreError};
-use crate::subcommand::client::Client;
+use crate::store::{Backend, Found, Inspection, Scope, SearchQuery, StoreError};
+use crate::subcommand::client::RetryingClient;
 use crate::subcommand::damage::Damage;
 use crate::subcommand::inspect::{blocks, full_view};
-use crate::subcommand::list::{Row, no_key_in_use, nothing_in_use, table};
+use crate::subcommand::list::{KeyRow, no_key_in_use, nothing_in_use, table};
 use crate::text::shown;
 
 impl Subject for Watched {
     type View = KeyView;
 
-    fn read(&self, client: &mut Client<'_>, step: Duration) -> Reading<KeyView> {
+    fn read(&self, client: &mut RetryingClient<'_>, step: Duration) -> Reading<KeyView> {
         match self {
             Self::Keys(keys) => read_keys(client, keys, step),
             Self::Matching(pattern) => read_matching(client.store.as_mut(), pattern.as_deref(), step),
@@ -29,10 +29,10 @@ impl Subject for Watched {
         format!("{} held", views.iter().filter(|view| !view.free).count())
     }
 
-    fn body(&self, client: &Client<'_>, views: &[KeyView], width: usize) -> String {
+    fn body(&self, client: &RetryingClient<'_>, views: &[KeyView], width: usize) -> String {
         match self {
             Self::Keys(_) => blocks(views, Some(width)),
-            Self::Matching(_) if !views.is_empty() => table(views.iter().map(Row::of).collect(), Some(width)),
+            Self::Matching(_) if !views.is_empty() => table(views.iter().map(KeyRow::of).collect(), Some(width)),
             Self::Matching(pattern) if client.store.features().locks.other_hosts => {
                 nothing_in_use(pattern.as_deref(), "")
             }
@@ -40,7 +40,13 @@ impl Subject for Watched {
         }
     }
 
-    fn changes(&self, client: &Client<'_>, known: &[KeyView], latest: &[KeyView], damage: &Damage) -> Vec<KeyView> {
+    fn changes(
+        &self,
+        client: &RetryingClient<'_>,
+        known: &[KeyView],
+        latest: &[KeyView],
+        damage: &Damage,
+    ) -> Vec<KeyView> {
         let mut known: BTreeMap<_, _> = known.iter().map(|view| (&view.key, change_signature(view))).collect();
         let mut changed = Vec::new();
         for view in latest {
@@ -63,7 +69,7 @@ impl Subject for Watched {
     }
 }
 
-fn read_keys(client: &mut Client<'_>, keys: &[Key], step: Duration) -> Reading<KeyView> {
+fn read_keys(client: &mut RetryingClient<'_>, keys: &[Key], step: Duration) -> Reading<KeyView> {
     let why_damaged = |error: &StoreError| matches!(error, StoreError::Config(_)).then(|| error.to_string());
     Damage::read_each(BTreeSet::from_iter(keys), why_damaged, |key| {
         let status = client.store.inspect(key, BootInstant::now() + step)?;
@@ -75,7 +81,7 @@ fn read_matching(store: &mut dyn Backend, pattern: Option<&str>, step: Duration)
     let mut views = BTreeMap::new();
     let mut damage = Damage::default();
     let name = store.name();
-    store.search(Query { scope: Scope::InUse, pattern, request_timeout: step }, &mut |found| {
+    store.search(SearchQuery { scope: Scope::InUse, pattern, request_timeout: step }, &mut |found| {
         match found {
             Found::Key(key, status) => _ = views.insert(key.clone(), KeyView::of(key.as_str(), &name, &status)),
             Found::Damaged(key, why) => damage.add(&key, why),

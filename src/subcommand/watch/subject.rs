@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::store::StoreResult;
-use crate::subcommand::client::Client;
+use crate::subcommand::client::RetryingClient;
 use crate::subcommand::damage::Damage;
 
 /// One snapshot of the store: a view of each readable key, and the damaged keys.
@@ -15,18 +15,18 @@ pub(super) trait Subject: Clone + Send + 'static {
     type View: Serialize + Send;
 
     /// Reads the current state. Tries each request once, with the timeout `step`.
-    fn read(&self, client: &mut Client<'_>, step: Duration) -> Reading<Self::View>;
+    fn read(&self, client: &mut RetryingClient<'_>, step: Duration) -> Reading<Self::View>;
 
     /// Returns a short summary for the title line, such as `3 held`.
     fn summary(views: &[Self::View]) -> String;
 
     /// The screen below the title, for a terminal of `width` columns.
-    fn body(&self, client: &Client<'_>, views: &[Self::View], width: usize) -> String;
+    fn body(&self, client: &RetryingClient<'_>, views: &[Self::View], width: usize) -> String;
 
     /// Returns the views that changed between `known` and `latest`. Elapsed time and renewals do not count as changes.
     fn changes(
         &self,
-        client: &Client<'_>,
+        client: &RetryingClient<'_>,
         known: &[Self::View],
         latest: &[Self::View],
         damage: &Damage,

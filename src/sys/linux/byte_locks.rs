@@ -8,7 +8,7 @@ use nix::fcntl::{FcntlArg, fcntl};
 
 /// The result of looking for a lock on a range of bytes with [`find`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Found {
+pub(crate) enum FoundLock {
     Nothing,
     /// A lock on the byte at this offset.
     Byte(i64),
@@ -51,11 +51,11 @@ pub(crate) fn await_unlock(fd: impl AsFd, offset: i64) {
 }
 
 /// Looks for a lock that another open file description has on these bytes.
-pub(crate) fn find(fd: impl AsFd, bytes: RangeInclusive<i64>) -> Found {
+pub(crate) fn find(fd: impl AsFd, bytes: RangeInclusive<i64>) -> FoundLock {
     let mut lock = request(libc::F_WRLCK, *bytes.start(), bytes.end() - bytes.start() + 1);
     match fcntl(fd, FcntlArg::F_OFD_GETLK(&mut lock)) {
-        Ok(_) if i32::from(lock.l_type) == libc::F_UNLCK => Found::Nothing,
-        Ok(_) if lock.l_len == 1 => Found::Byte(lock.l_start),
-        _ => Found::Unknown,
+        Ok(_) if i32::from(lock.l_type) == libc::F_UNLCK => FoundLock::Nothing,
+        Ok(_) if lock.l_len == 1 => FoundLock::Byte(lock.l_start),
+        _ => FoundLock::Unknown,
     }
 }

@@ -66,16 +66,16 @@ pub(crate) fn reserve(file: impl AsFd, length: i64) -> nix::Result<()> {
 }
 
 /// How much of a file system's blocks or inodes is left.
-pub(crate) struct Usage {
+pub(crate) struct FileSystemUsage {
     pub(crate) free: u128,
     pub(crate) total: u128,
 }
 
 /// Returns the usage of blocks and of inodes on `directory`'s file system. Blocks reserved for root are not free.
-pub(crate) fn disk_usage(directory: &OwnedFd) -> nix::Result<[Usage; 2]> {
+pub(crate) fn disk_usage(directory: &OwnedFd) -> nix::Result<[FileSystemUsage; 2]> {
     let disk = fstatfs(directory)?;
-    let blocks = Usage { free: disk.blocks_available().into(), total: disk.blocks().into() };
-    let inodes = Usage { free: disk.files_free().into(), total: disk.files().into() };
+    let blocks = FileSystemUsage { free: disk.blocks_available().into(), total: disk.blocks().into() };
+    let inodes = FileSystemUsage { free: disk.files_free().into(), total: disk.files().into() };
     Ok([blocks, inodes])
 }
 

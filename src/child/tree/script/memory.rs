@@ -19,7 +19,7 @@ const PID_BITS: u32 = 22;
 
 /// The stage of a `hold` script's life under its lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum ScriptStage {
     /// The script is still waiting for the lock, and is not signalled in this stage.
     Waiting,
     Running,
@@ -48,12 +48,12 @@ impl SharedMemory {
         Ok(Self { state, has_searched_all, watched, remembered_count, remembered })
     }
 
-    pub(super) fn stage(self) -> Stage {
+    pub(super) fn stage(self) -> ScriptStage {
         match self.state.load(SeqCst) {
-            0 => Stage::Waiting,
-            ADMITTED => Stage::Running,
-            STOPPING => Stage::Refused,
-            _ => Stage::Stopping,
+            0 => ScriptStage::Waiting,
+            ADMITTED => ScriptStage::Running,
+            STOPPING => ScriptStage::Refused,
+            _ => ScriptStage::Stopping,
         }
     }
 

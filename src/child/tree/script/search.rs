@@ -17,7 +17,7 @@ use std::path::PathBuf;
 
 use nix::unistd::Pid;
 
-use super::{Origin, Script};
+use super::{Script, ScriptOrigin};
 use crate::child::tree::family::{Family, Process};
 use crate::child::tree::{SurvivalReason, is_overdue};
 use crate::clock::BootInstant;
@@ -26,7 +26,7 @@ use crate::sys::proc;
 
 /// How a process that may belong to a `hold` script is related to that script.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Relation {
+enum ScriptRelation {
     Orphan,
     BelowOrphan,
     /// A child of an ancestor of `hold`. That ancestor has closed the descriptor given to `hold`, or is never killed.
@@ -35,7 +35,7 @@ enum Relation {
 
 /// One search for a script's processes, which saves each process found in the script's shared memory. Methods return
 /// `None` if the deadline passed while they were handling many processes.
-pub(super) struct Search<'a> {
+pub(super) struct ProcessSearch<'a> {
     script: &'a Script,
     deadline: BootInstant,
     /// The path that copies of the descriptor given to `hold` link to in /proc. It is compared first, because a link is
@@ -47,7 +47,7 @@ pub(super) struct Search<'a> {
     act: &'a mut dyn FnMut(Process),
 }
 
-impl<'a> Search<'a> {
+impl<'a> ProcessSearch<'a> {
     /// Creates a search that calls `on_found` for each process before listing its children, and `act` once all
     /// processes found with it are listed. `act` goes oldest first: a shell must be signalled before its command, or it
     /// would start the next command.
@@ -119,7 +119,7 @@ impl<'a> Search<'a> {
 
     /// Whether `pid` has the descriptor given to `hold`, at its original number or among those that `depth` selects.
     fn has_descriptor(&self, pid: Pid, depth: Option<Depth>) -> bool {
-        let Origin { mark, number, .. } = self.script.origin;
+        let ScriptOrigin { mark, number, .. } = self.script.origin;
         let others = depth.into_iter().flat_map(|depth| depth.descriptors_of(pid));
         let mut descriptors = iter::once(Descriptor { pid, number }).chain(others);
         descriptors.any(|descriptor| descriptor.target() == self.path && mark.is_at(descriptor))
@@ -127,12 +127,12 @@ impl<'a> Search<'a> {
 
     /// Returns the processes that may belong to the `hold` script: the children of its ancestors, and of the process
     /// that inherits its orphans.
-    fn candidates(&self) -> VecDeque<(Pid, Relation)> {
+    fn candidates(&self) -> VecDeque<(Pid, ScriptRelation)> {
         let reaper = self.script.reaper();
         let ancestors = self.script.origin.ancestors.iter().filter(|it| it.stat().is_some()).map(|it| it.pid);
         let mut candidates = VecDeque::new();
         for parent in reaper.into_iter().chain(ancestors.filter(|pid| Some(*pid) != reaper)) {
-            let relation = if Some(parent) == reaper { Relation::Orphan } else { Relation::Sibling };
+            let relation = if Some(parent) == reaper { ScriptRelation::Orphan } else { ScriptRelation::Sibling };
             // Try the newest children first; the kernel lists them last.
             candidates.extend(self.family.children_of(parent).into_iter().rev().map(|pid| (pid, relation)));
         }
@@ -141,7 +141,7 @@ impl<'a> Search<'a> {
 
     /// Adds the `pending` processes that have the descriptor given to `hold`. For an orphan that is younger than the
     /// calling script, also tries other descriptor numbers and its descendants.
-    fn add_orphans(&mut self, mut pending: VecDeque<(Pid, Relation)>) -> Option<()> {
+    fn add_orphans(&mut self, mut pending: VecDeque<(Pid, ScriptRelation)>) -> Option<()> {
         let began = self.script.callers().first().unwrap_or(&self.script.rlock).started;
         while let Some((pid, relation)) = pending.pop_front()
             && !self.is_over()
@@ -150,11 +150,12 @@ impl<'a> Search<'a> {
                 continue;
             }
             let is_young =
-                relation != Relation::Sibling && Process::of(pid).is_some_and(|process| process.started >= began);
-            if self.has_descriptor(pid, (is_young && relation == Relation::Orphan).then_some(Depth::Shallow)) {
+                relation != ScriptRelation::Sibling && Process::of(pid).is_some_and(|process| process.started >= began);
+            if self.has_descriptor(pid, (is_young && relation == ScriptRelation::Orphan).then_some(Depth::Shallow)) {
                 self.add(Process::of(pid))?;
             } else if is_young {
-                pending.extend(self.family.children_of(pid).into_iter().map(|child| (child, Relation::BelowOrphan)));
+                pending
+                    .extend(self.family.children_of(pid).into_iter().map(|child| (child, ScriptRelation::BelowOrphan)));
             }
         }
         Some(())

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use super::Operation;
+use super::ClaimOperation;
 use crate::claim::{AcquireRequest, AcquireResult, Entry, RenewResult};
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::store::consul::client::Commit;
-use crate::store::consul::layout::{Admission, HolderInfo, LAYOUT, MOST_SWEPT, Subtree};
+use crate::store::consul::layout::{Eligibility, HolderInfo, LAYOUT, MOST_SWEPT, Subtree};
 use crate::store::{StoreError, StoreResult};
 use crate::text::shown;
 use crate::timing;
@@ -20,7 +20,7 @@ const DETACHED_AGE: u32 = 15;
 /// How often a waiter with nobody ahead tries again at once after a lost race.
 const RETRIES: u32 = 1;
 
-impl Operation<'_> {
+impl ClaimOperation<'_> {
     /// Tries to acquire the key. While the agent is rate-limiting, a waiter gets its last `Waiting` result again.
     pub(super) fn acquire_unless_throttled(&mut self, request: &AcquireRequest) -> StoreResult<AcquireResult> {
         if self.client.throttle.left(self.began).is_zero() {
@@ -55,7 +55,7 @@ impl Operation<'_> {
         loop {
             // Use the cached state only to attempt a conditional write, never to report that the key is busy.
             let has_room =
-                |tree: &Subtree| matches!(tree.admission(request.limit, wall_ms(), &[]), Admission::Beside(_));
+                |tree: &Subtree| matches!(tree.admission(request.limit, wall_ms(), &[]), Eligibility::Beside(_));
             let cached = self.state.cached.take().filter(has_room);
             let tree = current.take().or(cached).map_or_else(|| self.read(), Ok)?;
             if let Some(held) = self.own(&tree) {
@@ -73,12 +73,12 @@ impl Operation<'_> {
                 delayed.extend(self.client.delayed(abandoned.get(MOST_SWEPT..).unwrap_or_default(), self.deadline)?);
             }
             let others = match tree.admission(request.limit, wall_ms(), &delayed) {
-                Admission::Beside(others) => others,
-                Admission::Full => {
+                Eligibility::Beside(others) => others,
+                Eligibility::Full => {
                     self.state.queue.is_settled &= losses == 0;
                     return self.not_granted(request, &tree);
                 }
-                Admission::OtherLimit(permits) => return Err(self.other_limit(&tree, permits)),
+                Eligibility::OtherLimit(permits) => return Err(self.other_limit(&tree, permits)),
             };
             let holder = self.new_holder(request)?;
             let extent = if request.limit.is_exclusive() { tree.lock_key() } else { self.dir.clone() };
@@ -163,7 +163,7 @@ impl Operation<'_> {
         // Choose when to poll: the session must be renewed, and nothing wakes a waiter when Consul's lock delay or a
         // holder's `--hold-at-least` ends.
         let is_delayed =
-            self.state.queue.ahead.is_none() && tree.admission(request.limit, now_ms, &[]) != Admission::Full;
+            self.state.queue.ahead.is_none() && tree.admission(request.limit, now_ms, &[]) != Eligibility::Full;
         let renewal = timing::renew_every(Duration::from_millis(request.ttl_ms));
         let interval =
             if is_delayed { timing::REFRESH } else { self.state.queue.poll_interval(self.client.http.round_trip()) };

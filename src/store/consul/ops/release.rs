@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::Operation;
+use super::ClaimOperation;
 use crate::claim::{ReleaseResult, RenewResult, RevokeResult};
 use crate::clock::{BootInstant, wall_ms};
 use crate::net::extended_wait;
@@ -13,7 +13,7 @@ use crate::store::consul::layout::{HolderInfo, KvOp, Subtree, tombstone_key};
 use crate::store::consul::wait::queue;
 use crate::timing;
 
-impl Operation<'_> {
+impl ClaimOperation<'_> {
     pub(super) fn release(&mut self) -> StoreResult<ReleaseResult> {
         // Even with no time left, as after a silent store, send one request to end the session and undo a late grant.
         if extended_wait::latest(self.deadline).left().is_zero() && self.state.session.is_some() {

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use super::Operation;
+use super::ClaimOperation;
 use crate::claim::RenewResult;
 use crate::clock::{ms, wall_ms};
 use crate::store::StoreResult;
 use crate::store::consul::client::Commit;
 use crate::store::consul::layout::{HolderInfo, Subtree};
 
-impl Operation<'_> {
+impl ClaimOperation<'_> {
     /// Renews the session, and then rewrites the holder entry.
     /// A deposed leader also renews sessions, so only the write proves that a majority knows the claim.
     pub(super) fn renew(&mut self, ttl_ms: u64, process: bool) -> StoreResult<RenewResult> {

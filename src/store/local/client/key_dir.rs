@@ -48,7 +48,7 @@ const STACK: usize = 64 * 1024;
 
 /// Whether a directory is locked shared, to read, or exclusively, to write.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::store::local) enum Access {
+pub(in crate::store::local) enum DirAccess {
     Read,
     Write,
 }
@@ -168,15 +168,15 @@ pub(super) fn flock(
     url: &LocalUrl,
     mut fd: OwnedFd,
     identity: FileId,
-    access: Access,
+    access: DirAccess,
     deadline: BootInstant,
     cancel: &Cancel,
     queued: &mut QueuedThreads,
 ) -> StoreResult<Locked> {
     let failed = url.cannot("lock a key's directory");
     let (nonblocking, blocking) = match access {
-        Access::Read => (FlockArg::LockSharedNonblock, FlockArg::LockShared),
-        Access::Write => (FlockArg::LockExclusiveNonblock, FlockArg::LockExclusive),
+        DirAccess::Read => (FlockArg::LockSharedNonblock, FlockArg::LockShared),
+        DirAccess::Write => (FlockArg::LockExclusiveNonblock, FlockArg::LockExclusive),
     };
     queued.retain(|_, done| !done.is_fired());
     for pause in PAUSES_US.map(Duration::from_micros) {

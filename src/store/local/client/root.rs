@@ -34,7 +34,7 @@ impl Root {
 
     /// Whether the disk's free blocks and inodes still cover the reserve for locks and other programs.
     pub(in crate::store::local) fn has_room(&self) -> bool {
-        let has_reserve = |usage: &sys::fs::Usage| usage.free >= RESERVE.min(usage.total / 10);
+        let has_reserve = |usage: &sys::fs::FileSystemUsage| usage.free >= RESERVE.min(usage.total / 10);
         sys::fs::disk_usage(&self.fd).is_ok_and(|usages| usages.iter().all(has_reserve))
     }
 

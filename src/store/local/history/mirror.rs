@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom, Write as _};
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
 
-use super::{APPEND, HEAD, LOGS, LONGEST, Snapshot, open, read_file, replace};
+use super::{APPEND, HEAD, LOGS, LONGEST, ParsedLog, open, read_file, replace};
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::history::{LogEntry, LogEvent, Retention};
@@ -16,13 +16,13 @@ use crate::store::local::Local;
 use crate::store::local::client::key_dir::{KeyDir, name_of};
 use crate::store::local::client::path::lstat;
 use crate::store::local::client::root::Root;
-use crate::store::local::mirror::task::Task;
+use crate::store::local::mirror::task::MirrorTask;
 
 /// How much of a copy's end is compared with the store's log: more than the longest entry.
 const COMPARED_BYTES: u64 = 16 << 10;
 
-pub(in crate::store::local) fn task_for(key: &Key) -> Task {
-    Task::CopyLog { name: name_of(key), key: key.to_string() }
+pub(in crate::store::local) fn task_for(key: &Key) -> MirrorTask {
+    MirrorTask::CopyLog { name: name_of(key), key: key.to_string() }
 }
 
 impl Local {
@@ -68,7 +68,7 @@ pub(in crate::store::local) fn copy(
     replace(mirror, name, &mirror.create_dir(LOGS)?, &bytes_of(root, name, 0)?).map(drop)
 }
 
-fn merge_into_store(mirrored: Snapshot, root: &Root, name: &str, key: &str, retention: Retention) -> io::Result<()> {
+fn merge_into_store(mirrored: ParsedLog, root: &Root, name: &str, key: &str, retention: Retention) -> io::Result<()> {
     let own = || or_default(read_file(root, name)).map(|(log, _)| log);
     if continues(&own()?, &mirrored) {
         return Ok(());
@@ -109,13 +109,13 @@ fn identity(entry: &LogEntry) -> (u64, Option<ClaimId>, LogEvent) {
 }
 
 /// Whether the store's `own` log has the last entry of its on-disk copy `mirrored`, and so all that came before it.
-fn continues(own: &Snapshot, mirrored: &Snapshot) -> bool {
+fn continues(own: &ParsedLog, mirrored: &ParsedLog) -> bool {
     mirrored.entries.last().is_some_and(|last| own.entries.iter().rev().any(|entry| identity(entry) == identity(last)))
 }
 
 /// Returns `mirrored`, a log's on-disk copy, plus the newer entries of the store's `own` log. The two can diverge after
 /// a reboot, if a run without access to the copy has started a new log.
-pub(super) fn merged(mut mirrored: Snapshot, own: Snapshot) -> Snapshot {
+pub(super) fn merged(mut mirrored: ParsedLog, own: ParsedLog) -> ParsedLog {
     let has_only_totals = mirrored.entries.is_empty();
     if has_only_totals && mirrored.totals.count() == 0 || continues(&own, &mirrored) {
         return own;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use nix::fcntl::OFlag;
 use nix::unistd::{UnlinkatFlags, unlinkat};
 
-use super::{LOGS, Snapshot, head, open};
+use super::{LOGS, ParsedLog, head, open};
 use crate::history::Retention;
 use crate::store::local::client::path::{lstat, names_in};
 use crate::store::local::client::root::Root;
@@ -69,7 +69,7 @@ fn keep_within_share(root: &Root, logs: &OwnedFd, mut files: Vec<LogFile>) {
 
 /// Whether the log has counted a single run, and none is under way or expected.
 fn is_of_one_run(root: &Root, logs: &OwnedFd, log: &LogFile) -> bool {
-    let read = || open(root, logs, &log.name, OFlag::O_RDONLY).and_then(|(file, size)| Snapshot::read(&file, size));
+    let read = || open(root, logs, &log.name, OFlag::O_RDONLY).and_then(|(file, size)| ParsedLog::read(&file, size));
     log.bytes <= LARGEST_OF_ONE_RUN
         && read()
             .is_ok_and(|log| log.open.is_empty() && log.totals.count() <= 1 && log.totals.overdue_at_ms().is_none())
@@ -83,6 +83,6 @@ fn remove(logs: &OwnedFd, name: &str) {
 fn kept_for(root: &Root, logs: &OwnedFd, name: &str) -> io::Result<Duration> {
     let (file, size) = open(root, logs, name, OFlag::O_RDONLY)?;
     let usual = head(&file).unwrap_or_default().1.of_totals();
-    let log = Snapshot::read(&file, size)?;
+    let log = ParsedLog::read(&file, size)?;
     Ok(log.totals.kept_for(usual, !log.open.is_empty()))
 }

@@ -1,8 +1,8 @@
 //! Reads a state file in the layout of a newer rlock, which counts as another program's lock.
 //!
 //! A state file outlives its claims, so it has to say when it expires. Every later layout must therefore keep the
-//! directory lock, the two copies and their header, begin its text with an [`Envelope`], and read earlier layouts: once
-//! the envelope has expired, this version replaces the file. Without an envelope, a state file never expires.
+//! directory lock, the two copies and their header, begin its text with a [`StateEnvelope`], and read earlier layouts:
+//! once the envelope has expired, this version replaces the file. Without an envelope, a state file never expires.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::store::local::client::host::Host;
 
 /// The JSON object at the start of a later layout's text. It may have more members, and anything may follow it.
 #[derive(Deserialize)]
-struct Envelope {
+struct StateEnvelope {
     key: String,
     /// The boot id, and the store's clock at that boot.
     boot: String,
@@ -38,10 +38,10 @@ pub(in crate::store::local) struct NewerState {
 
 impl NewerState {
     pub(in crate::store::local) fn read(frame: &Frame, host: &Host) -> Self {
-        let envelope = Envelope::deserialize(&mut serde_json::Deserializer::from_slice(&frame.text));
+        let envelope = StateEnvelope::deserialize(&mut serde_json::Deserializer::from_slice(&frame.text));
         let envelope =
             envelope.ok().filter(|found| frame.is_intact() && found.number.max(found.until_ms.unwrap_or(0)) < GREATEST);
-        let left = envelope.as_ref().and_then(|Envelope { boot, origin_us, until_ms, .. }| {
+        let left = envelope.as_ref().and_then(|StateEnvelope { boot, origin_us, until_ms, .. }| {
             // A different boot id may be a container's, so fall back to the wall clock, which both sides share.
             let now_ms = if *boot == host.boot { origin_us.saturating_add(host.uptime_us()) / 1000 } else { wall_ms() };
             until_ms.map(|until_ms| Duration::from_millis(until_ms.saturating_sub(now_ms)))

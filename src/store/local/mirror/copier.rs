@@ -10,7 +10,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
 
-use super::task::Task;
+use super::task::MirrorTask;
 use super::writer::perform;
 use crate::clock::BootInstant;
 use crate::history::Retention;
@@ -24,15 +24,15 @@ use crate::sys::socket::{message_pair, receive_message, send_message};
 /// Runs the writes to the store's on-disk copy in order, in at most one helper process.
 #[derive(Default)]
 pub(in crate::store::local) struct Copier {
-    planned: Vec<Task>,
-    process: Option<Process>,
+    planned: Vec<MirrorTask>,
+    process: Option<CopierProcess>,
     /// Why the last task has failed.
     fault: Option<String>,
     /// Whether a task was dropped because the helper process was too far behind to accept it.
     has_dropped_task: bool,
 }
 
-struct Process {
+struct CopierProcess {
     pid: Pid,
     socket: OwnedFd,
     started: BootInstant,
@@ -40,7 +40,7 @@ struct Process {
 }
 
 impl Copier {
-    pub(super) fn plan(&mut self, task: Task) {
+    pub(super) fn plan(&mut self, task: MirrorTask) {
         self.planned.push(task);
     }
 
@@ -50,7 +50,7 @@ impl Copier {
         self.take_answers();
         // Unit tests start no helper process, because the power cut simulation must see each sync.
         if self.process.is_none() && !self.planned.is_empty() && !cfg!(test) {
-            self.process = Process::start(url, retention);
+            self.process = CopierProcess::start(url, retention);
         }
         self.has_dropped_task = false;
         for task in self.planned.drain(..) {
@@ -86,7 +86,7 @@ impl Copier {
             self.fault = serde_json::from_slice(&answer.unwrap_or_default()).unwrap_or_else(killed);
             process.unanswered -= 1;
         }
-        if let Some(Process { pid, socket, .. }) = self.process.take() {
+        if let Some(CopierProcess { pid, socket, .. }) = self.process.take() {
             drop(socket);
             // Ignore errors: the main thread may have reaped the process first.
             let _ = waitpid(pid, Some(WaitPidFlag::WUNTRACED));
@@ -94,14 +94,14 @@ impl Copier {
     }
 }
 
-impl Process {
+impl CopierProcess {
     fn start(url: &LocalUrl, retention: Retention) -> Option<Self> {
         let (socket, theirs) = message_pair().ok()?;
         let pid = sys::spawn::fork_helper(sys::proc::COPIER_NAME, &theirs, || serve(&theirs, url, retention)).ok()?;
         Some(Self { pid, socket, started: BootInstant::now(), unanswered: 0 })
     }
 
-    fn send(&mut self, task: &Task) -> nix::Result<()> {
+    fn send(&mut self, task: &MirrorTask) -> nix::Result<()> {
         send_message(&self.socket, &serde_json::to_vec(task).unwrap_or_default())?;
         self.unanswered += 1;
         Ok(())
@@ -119,7 +119,7 @@ fn serve(socket: &OwnedFd, url: &LocalUrl, retention: Retention) {
             Err(Errno::EAGAIN | Errno::ECONNRESET) => continue,
             message => message.unwrap_or_default(),
         };
-        let Ok(task) = serde_json::from_slice::<Task>(&message) else { return };
+        let Ok(task) = serde_json::from_slice::<MirrorTask>(&message) else { return };
         let fault = perform(&task, url, retention).err();
         let _ = send_message(socket, &serde_json::to_vec(&fault).unwrap_or_default());
     }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 /// A write to the on-disk copy that keeps a store's records across a reboot. `name` is the file name of a key.
 #[derive(Serialize, Deserialize)]
-pub(in crate::store::local) enum Task {
+pub(in crate::store::local) enum MirrorTask {
     CopyLog {
         name: String,
         key: String,
@@ -21,7 +21,7 @@ pub(in crate::store::local) enum Task {
     Check,
 }
 
-impl Task {
+impl MirrorTask {
     pub(super) fn name(&self) -> Option<&str> {
         match self {
             Self::CopyLog { name, .. } | Self::CopyOnce { name } | Self::CopyBuild { name } => Some(name),

@@ -6,7 +6,7 @@ use nix::fcntl::OFlag;
 use nix::sys::stat::{UtimensatFlags, utimensat};
 use nix::sys::time::TimeSpec;
 
-use super::task::Task;
+use super::task::MirrorTask;
 use crate::history::Retention;
 use crate::store::StoreError;
 use crate::store::local::builds::{self, BUILDS};
@@ -23,7 +23,7 @@ const COPY_LOCKS: &str = ".copying";
 
 /// Runs `task` on the on-disk copy of the store at `url`.
 /// The error says why it failed or why its result is not durable.
-pub(super) fn perform(task: &Task, url: &LocalUrl, retention: Retention) -> Result<(), String> {
+pub(super) fn perform(task: &MirrorTask, url: &LocalUrl, retention: Retention) -> Result<(), String> {
     let Some(mirror_url) = url.mirror.as_deref() else { return Ok(()) };
     let path = mirror_url.path.display();
     // Strip the error's advice, since using another URL would not fix the store's on-disk copy.
@@ -35,22 +35,22 @@ pub(super) fn perform(task: &Task, url: &LocalUrl, retention: Retention) -> Resu
     let Some((root, mirror)) = opened else { return Ok(()) };
     let _lock = task.name().map(|name| lock(&root, name)).transpose().map_err(unwritable)?;
     match task {
-        Task::CopyLog { name, key } => {
+        MirrorTask::CopyLog { name, key } => {
             history::mirror::copy(&root, &mirror, name, key, retention).map_err(|error| sys::errno_of(&error))
         }
-        Task::CopyOnce { name } => {
+        MirrorTask::CopyOnce { name } => {
             let text = once::merged_text((url, &root), (mirror_url, &mirror), name).map_err(unusable)?;
             ONCE.update(&mirror, name, text.as_bytes())
         }
-        Task::CopyBuild { name } => {
+        MirrorTask::CopyBuild { name } => {
             let text = builds::merged_text((url, &root), (mirror_url, &mirror), name).map_err(unusable)?;
             BUILDS.update(&mirror, name, &text)
         }
-        Task::Sweep => {
+        MirrorTask::Sweep => {
             sweep::sweep_records(&mirror);
             Ok(())
         }
-        Task::Check => {
+        MirrorTask::Check => {
             utimensat(&mirror.fd, ".", &TimeSpec::UTIME_NOW, &TimeSpec::UTIME_NOW, UtimensatFlags::FollowSymlink)
         }
     }

@@ -20,7 +20,7 @@ use crate::store::local::client::path::{CLAIMS, is_stale, names_in};
 use crate::store::local::client::root::Root;
 
 /// The state of a claim's processes according to the kernel.
-pub(in crate::store::local) enum Liveness {
+pub(in crate::store::local) enum ClaimLiveness {
     Dead,
     /// At least one process is alive. `poll` reports an error on the descriptor when the last one exits.
     Alive(OwnedFd),
@@ -77,20 +77,20 @@ impl Fifos {
         self.alive.set(id);
     }
 
-    pub(in crate::store::local) fn liveness(&self, id: ClaimId) -> Liveness {
+    pub(in crate::store::local) fn liveness(&self, id: ClaimId) -> ClaimLiveness {
         match self.dir().map(|dir| self.root.sharing.open_fifo(dir, &id.to_string(), OFlag::O_WRONLY)) {
-            Some(Ok(fd)) => Liveness::Alive(fd),
-            Some(Err(Errno::ENXIO)) => Liveness::Dead,
-            _ => Liveness::Unknown,
+            Some(Ok(fd)) => ClaimLiveness::Alive(fd),
+            Some(Err(Errno::ENXIO)) => ClaimLiveness::Dead,
+            _ => ClaimLiveness::Unknown,
         }
     }
 
     pub(in crate::store::local) fn is_alive(&self, id: ClaimId) -> bool {
-        matches!(self.liveness(id), Liveness::Alive(_))
+        matches!(self.liveness(id), ClaimLiveness::Alive(_))
     }
 
     pub(in crate::store::local) fn is_dead(&self, id: ClaimId) -> bool {
-        let is_dead = self.alive.get() != Some(id) && matches!(self.liveness(id), Liveness::Dead);
+        let is_dead = self.alive.get() != Some(id) && matches!(self.liveness(id), ClaimLiveness::Dead);
         if !is_dead {
             self.alive.set(Some(id));
         }
@@ -108,7 +108,7 @@ impl Fifos {
 
     /// Wakes the process that made claim `id`, by writing to the claim's FIFO.
     pub(in crate::store::local) fn wake(&self, id: ClaimId) {
-        if let Liveness::Alive(fd) = self.liveness(id) {
+        if let ClaimLiveness::Alive(fd) = self.liveness(id) {
             // If the FIFO is full, a wake-up is already pending.
             let _ = write(fd, b"!");
         }

@@ -21,13 +21,13 @@ const MOST_ABANDONED: usize = 2;
 /// This is the server's default `authentication_timeout`.
 const KEPT_FOR: Duration = Duration::from_secs(60);
 
-struct Login {
+struct AbandonedLogin {
     server: Option<Endpoint>,
     socket: Socket,
     kept_until: BootInstant,
 }
 
-impl Login {
+impl AbandonedLogin {
     fn is_under_way(&self) -> bool {
         let drained = io::copy(&mut io::Read::take(&self.socket, u16::MAX.into()), &mut io::sink());
         drained.is_err_and(|error| error.kind() == ErrorKind::WouldBlock) && !self.kept_until.left().is_zero()
@@ -36,7 +36,7 @@ impl Login {
 
 /// The logins that rlock has given up, but that a server may still be working on. Clones share the list.
 #[derive(Clone, Default)]
-pub(super) struct AbandonedLogins(Arc<Mutex<Vec<Login>>>);
+pub(super) struct AbandonedLogins(Arc<Mutex<Vec<AbandonedLogin>>>);
 
 impl AbandonedLogins {
     /// Counts the failed login on `stream`, if rlock aborted it. Over TCP, the login counts only if the server has sent
@@ -49,14 +49,14 @@ impl AbandonedLogins {
             && socket.shutdown(Shutdown::Write).is_ok()
         {
             let kept_until = BootInstant::now() + KEPT_FOR;
-            self.logins().push(Login { server: Endpoint::of_peer(stream), socket, kept_until });
+            self.logins().push(AbandonedLogin { server: Endpoint::of_peer(stream), socket, kept_until });
         }
     }
 
     /// Fails if the server behind the new `stream` already has too many abandoned logins.
     pub(super) fn check_room(&self, stream: &Stream) -> io::Result<()> {
         let mut logins = self.logins();
-        logins.retain(Login::is_under_way);
+        logins.retain(AbandonedLogin::is_under_way);
         if logins.iter().filter(|login| login.server == Endpoint::of_peer(stream)).count() < MOST_ABANDONED {
             Ok(())
         } else {
@@ -64,7 +64,7 @@ impl AbandonedLogins {
         }
     }
 
-    fn logins(&self) -> MutexGuard<'_, Vec<Login>> {
+    fn logins(&self) -> MutexGuard<'_, Vec<AbandonedLogin>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -14,7 +14,7 @@ use postgres_protocol::message::backend::{DataRowBody, Header, Message};
 use postgres_protocol::message::frontend;
 
 use super::LONGEST_GUESS;
-use super::errors::{Failure, ServerError};
+use super::errors::{ConnectionFailure, ServerError};
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
@@ -125,7 +125,7 @@ impl Connection {
         self.stream.write_all(&message)
     }
 
-    pub(super) fn receive(&mut self) -> Result<Message, Failure> {
+    pub(super) fn receive(&mut self) -> Result<Message, ConnectionFailure> {
         self.fill(5)?;
         let length = Header::parse(&self.unread)?.map_or(0, |header| header.len().unsigned_abs() as usize) + 1;
         self.received += length;
@@ -133,7 +133,7 @@ impl Connection {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "its reply is too large").into());
         }
         self.fill(length)?;
-        let message = Message::parse(&mut self.unread)?.ok_or_else(Failure::closed)?;
+        let message = Message::parse(&mut self.unread)?.ok_or_else(ConnectionFailure::closed)?;
         if let Some(sent) = self.pending.take_if(|_| matches!(message, Message::ReadyForQuery(_))) {
             self.note_round_trip(sent);
         }
@@ -149,11 +149,11 @@ impl Connection {
         self.round_trip = self.round_trip.min(BootInstant::now().since(sent));
     }
 
-    fn fill(&mut self, length: usize) -> Result<(), Failure> {
+    fn fill(&mut self, length: usize) -> Result<(), ConnectionFailure> {
         let mut buffer = [0; 8192];
         while self.unread.len() < length {
             match self.stream.read(&mut buffer)? {
-                0 => return Err(Failure::closed()),
+                0 => return Err(ConnectionFailure::closed()),
                 count => self.unread.extend_from_slice(&buffer[..count]),
             }
         }
@@ -176,7 +176,7 @@ impl Connection {
         settings: &str,
         statements: &str,
         deadline: BootInstant,
-    ) -> Result<Reply, Failure> {
+    ) -> Result<Reply, ConnectionFailure> {
         let text = format!("{settings}; SELECT pg_is_in_recovery(), pg_backend_pid(), {NOW_US} / 1000; {statements}");
         self.stream.set_deadline(deadline);
         while self.has_pending_reply() {
@@ -198,11 +198,11 @@ impl Connection {
                 }
                 Message::DataRow(body) => reply.rows.push(Row::of(&body)?),
                 Message::ErrorResponse(body) => match ServerError::of(body.fields())? {
-                    error if error.is_fatal => return Err(Failure::Server(error)),
+                    error if error.is_fatal => return Err(ConnectionFailure::Server(error)),
                     error => reply.error = Some(error),
                 },
                 Message::NoticeResponse(body) if ServerError::of(body.fields())?.is_about_standby => {
-                    return Err(Failure::NotReplicated);
+                    return Err(ConnectionFailure::NotReplicated);
                 }
                 Message::ReadyForQuery(_) => return Ok(reply),
                 _ => {}
@@ -231,11 +231,11 @@ impl Connection {
     }
 
     /// Reads the messages that have already arrived, such as notifications. Fails if the server closed the connection.
-    pub(super) fn drain(&mut self, deadline: BootInstant) -> Result<(), Failure> {
+    pub(super) fn drain(&mut self, deadline: BootInstant) -> Result<(), ConnectionFailure> {
         self.stream.set_deadline(deadline);
         while !self.unread.is_empty() || self.stream.is_stale() {
             if let Message::ErrorResponse(body) = self.receive()? {
-                return Err(Failure::Server(ServerError::of(body.fields())?));
+                return Err(ConnectionFailure::Server(ServerError::of(body.fields())?));
             }
         }
         Ok(())
@@ -248,7 +248,7 @@ impl Connection {
         ids: &[ClaimId],
         cancel: &Cancel,
         until: BootInstant,
-    ) -> Result<Option<ClaimId>, Failure> {
+    ) -> Result<Option<ClaimId>, ConnectionFailure> {
         loop {
             self.drain(until + timing::FIRST_PAUSE)?;
             let woken = ids.iter().find_map(|id| self.notified.take(id));

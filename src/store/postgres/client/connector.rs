@@ -10,7 +10,7 @@ use postgres_protocol::message::frontend;
 
 use super::abandoned::AbandonedLogins;
 use super::connection::Connection;
-use super::errors::{Failure, NOT_ADMITTED};
+use super::errors::{ConnectionFailure, NOT_ADMITTED};
 use super::login::log_in;
 use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
@@ -94,9 +94,11 @@ impl Connector {
         let mode = if is_tcp { self.url.security.mode } else { SslMode::Disable };
         let mut result = self.open(mode >= SslMode::Prefer, password.as_deref(), deadline);
         let may_suit_otherwise = match &result {
-            Err(Failure::Server(error)) => error.code == NOT_ADMITTED || mode == SslMode::Allow,
+            Err(ConnectionFailure::Server(error)) => error.code == NOT_ADMITTED || mode == SslMode::Allow,
             // Never fall back to plain text over a TLS feature that only rlock lacks: psql would have encrypted.
-            Err(Failure::Io(error)) => !matches!(TlsFailure::of(error), None | Some(TlsFailure::Unsupported(_))),
+            Err(ConnectionFailure::Io(error)) => {
+                !matches!(TlsFailure::of(error), None | Some(TlsFailure::Unsupported(_)))
+            }
             _ => false,
         };
         let may_drop_tls = mode == SslMode::Prefer && self.url.security.binding != Binding::Require;
@@ -149,7 +151,7 @@ impl Connector {
         asks_for_tls: bool,
         password: Option<&str>,
         deadline: BootInstant,
-    ) -> Result<Connection, Failure> {
+    ) -> Result<Connection, ConnectionFailure> {
         let soon = if self.dialers.len() > 1 { BootInstant::now() + DIAL_AMONG_SEVERAL } else { deadline };
         let mut stream = self.dialers[self.current].dial(deadline.min(soon))?;
         self.has_reached = true;
@@ -166,7 +168,7 @@ impl Connector {
         Ok(connection)
     }
 
-    fn check_peer(&self, stream: &Stream) -> Result<(), Failure> {
+    fn check_peer(&self, stream: &Stream) -> Result<(), ConnectionFailure> {
         if stream.peer().is_some() {
             return Ok(());
         }
@@ -175,11 +177,11 @@ impl Connector {
         if user.ok().flatten().is_some_and(|user| user.name == *wanted) {
             Ok(())
         } else {
-            Err(Failure::Unfit("runs as another user than requirepeer names; check the socket".into()))
+            Err(ConnectionFailure::Unfit("runs as another user than requirepeer names; check the socket".into()))
         }
     }
 
-    fn encrypt(&mut self, stream: &mut Stream, deadline: BootInstant) -> Result<(), Failure> {
+    fn encrypt(&mut self, stream: &mut Stream, deadline: BootInstant) -> Result<(), ConnectionFailure> {
         let mut request = BytesMut::new();
         frontend::ssl_request(&mut request);
         stream.write_all(&request)?;
@@ -187,16 +189,19 @@ impl Connector {
         let mut answer = [0];
         match (stream.read(&mut answer)?, &answer) {
             // An error reply to the TLS request means that the server could not start a process.
-            (0, _) | (_, b"E") => Err(Failure::closed()),
+            (0, _) | (_, b"E") => Err(ConnectionFailure::closed()),
             (_, b"S") => {
                 let session = self.tls.session(&self.url.hosts[self.current].name, deadline);
-                stream
-                    .start_tls(session.map_err(|error| Failure::Own(policy::file_error(&error, self.has_logged_in)))?);
+                stream.start_tls(
+                    session.map_err(|error| ConnectionFailure::Own(policy::file_error(&error, self.has_logged_in)))?,
+                );
                 Ok(stream.handshake(deadline)?)
             }
             (_, b"N") if self.url.security.mode < SslMode::Require => Ok(()),
-            (_, b"N") => Err(Failure::Unfit("offers no TLS; turn its ssl on, or give sslmode=disable".into())),
-            _ => Err(Failure::not_postgres()),
+            (_, b"N") => {
+                Err(ConnectionFailure::Unfit("offers no TLS; turn its ssl on, or give sslmode=disable".into()))
+            }
+            _ => Err(ConnectionFailure::not_postgres()),
         }
     }
 }

@@ -96,7 +96,7 @@ impl ServerError {
 }
 
 /// Why a connection is of no further use.
-pub(super) enum Failure {
+pub(super) enum ConnectionFailure {
     Io(io::Error),
     Server(ServerError),
     NotReplicated,
@@ -107,13 +107,13 @@ pub(super) enum Failure {
     Own(StoreError),
 }
 
-impl From<io::Error> for Failure {
+impl From<io::Error> for ConnectionFailure {
     fn from(error: io::Error) -> Self {
         Self::Io(error)
     }
 }
 
-impl Failure {
+impl ConnectionFailure {
     pub(super) fn closed() -> Self {
         Self::Io(io::Error::new(ErrorKind::UnexpectedEof, "the connection was closed"))
     }

@@ -9,7 +9,7 @@ use postgres_protocol::message::frontend;
 use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
 
 use super::connection::Connection;
-use super::errors::{Failure, ServerError};
+use super::errors::{ConnectionFailure, ServerError};
 use crate::store::postgres::PostgresUrl;
 use crate::store::postgres::url::security::Binding;
 
@@ -30,7 +30,11 @@ const HASHES: [(&[u8], Hash); 9] = [
 /// How many leading bytes of a certificate to search for its signature OID, which follows the serial number.
 const SIGNATURE_WITHIN: usize = 80;
 
-pub(super) fn log_in(connection: &mut Connection, url: &PostgresUrl, password: Option<&str>) -> Result<(), Failure> {
+pub(super) fn log_in(
+    connection: &mut Connection,
+    url: &PostgresUrl,
+    password: Option<&str>,
+) -> Result<(), ConnectionFailure> {
     connection.send(|message| frontend::startup_message(url.startup_parameters(), message))?;
     let request = next(connection)?;
     let certificate = if url.security.binding == Binding::Disable { None } else { connection.stream.certificate() };
@@ -43,11 +47,11 @@ pub(super) fn log_in(connection: &mut Connection, url: &PostgresUrl, password: O
         }
         _ => {
             let why = "wants a login that rlock lacks, such as GSSAPI or OAuth; allow scram-sha-256 in pg_hba.conf";
-            return Err(Failure::Unfit(why.into()));
+            return Err(ConnectionFailure::Unfit(why.into()));
         }
     };
-    url.security.check_login(method, binds).map_err(Failure::Unfit)?;
-    let password = password.map(str::as_bytes).ok_or(Failure::NoPassword);
+    url.security.check_login(method, binds).map_err(ConnectionFailure::Unfit)?;
+    let password = password.map(str::as_bytes).ok_or(ConnectionFailure::NoPassword);
     match request {
         Message::AuthenticationCleartextPassword => send_password(connection, password?)?,
         Message::AuthenticationMd5Password(body) => {
@@ -77,23 +81,24 @@ pub(super) fn log_in(connection: &mut Connection, url: &PostgresUrl, password: O
     }
 }
 
-fn next(connection: &mut Connection) -> Result<Message, Failure> {
+fn next(connection: &mut Connection) -> Result<Message, ConnectionFailure> {
     loop {
         match connection.receive()? {
-            Message::ErrorResponse(body) => return Err(Failure::Server(ServerError::of(body.fields())?)),
+            Message::ErrorResponse(body) => return Err(ConnectionFailure::Server(ServerError::of(body.fields())?)),
             Message::NoticeResponse(_) => {}
             message => return Ok(message),
         }
     }
 }
 
-fn send_password(connection: &mut Connection, password: &[u8]) -> Result<(), Failure> {
+fn send_password(connection: &mut Connection, password: &[u8]) -> Result<(), ConnectionFailure> {
     Ok(connection.send(|message| frontend::password_message(password, message))?)
 }
 
 /// Runs the SCRAM exchange, in which both sides prove that they know the password. Fails if the server does not.
-fn prove(connection: &mut Connection, mechanism: &str, mut scram: ScramSha256) -> Result<(), Failure> {
-    let unproven = || Failure::Unfit("has not proven that it knows the password; check who answers there".into());
+fn prove(connection: &mut Connection, mechanism: &str, mut scram: ScramSha256) -> Result<(), ConnectionFailure> {
+    let unproven =
+        || ConnectionFailure::Unfit("has not proven that it knows the password; check who answers there".into());
     connection.send(|message| frontend::sasl_initial_response(mechanism, scram.message(), message))?;
     let Message::AuthenticationSaslContinue(challenge) = next(connection)? else { return Err(unproven()) };
     scram.update(challenge.data())?;

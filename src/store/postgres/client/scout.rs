@@ -1,7 +1,7 @@
 //! Finds out whether a request that is overdue would do better on a new connection.
 
 use super::Client;
-use super::errors::Failure;
+use super::errors::ConnectionFailure;
 use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
 use crate::net::extended_wait::Scout;
@@ -43,7 +43,7 @@ impl Client {
             return Ok(());
         }
         *was_held_up = true;
-        let error = Failure::Io(Abort::Late.into()).of_request(&self.connector.name(), true);
+        let error = ConnectionFailure::Io(Abort::Late.into()).of_request(&self.connector.name(), true);
         // Try the next host, since the standby may have been promoted.
         self.leave_host();
         Err(error)

@@ -14,7 +14,7 @@ const OF_CHANGED_TABLES: [&str; 3] = [errors::NO_TABLE, "22012", "42P10"];
 
 /// What this process has seen of the tables.
 #[derive(Default)]
-pub(in crate::store::postgres) struct Tables {
+pub(in crate::store::postgres) struct SeenTables {
     origin: Origin,
     /// The sum of the constraints' oids. Unlike the origin, it stays the same when an Aurora server starts.
     constraints: u64,
@@ -28,7 +28,7 @@ pub(in crate::store::postgres) struct Tables {
     missing_since: Option<BootInstant>,
 }
 
-impl Tables {
+impl SeenTables {
     /// Whether the last request found the tables missing or incomplete.
     pub(in crate::store::postgres) fn are_unusable(&self) -> bool {
         self.are_unusable
@@ -162,7 +162,7 @@ impl Client {
     }
 
     /// Stores when the tables of the last request's `snapshot` were first seen. A refusal is no error if
-    /// [`Tables::assumed_first_seen`] has a stand-in.
+    /// [`SeenTables::assumed_first_seen`] has a stand-in.
     pub(in crate::store::postgres) fn store_first_seen(
         &mut self,
         snapshot: &Snapshot,

@@ -6,13 +6,13 @@ const COMMON_OPTIONS: &str = "h,host= p,port= U,username= w,no-password W,passwo
 const WRAPPERS: [&str; 5] = ["env", "nice", "nohup", "time", "timeout"];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Program {
+pub(super) enum PgTool {
     Dropdb,
     PgRestore,
     Psql,
 }
 
-impl Program {
+impl PgTool {
     fn named(path: &str) -> Option<Self> {
         match path.rsplit('/').next()? {
             "dropdb" => Some(Self::Dropdb),
@@ -47,15 +47,15 @@ impl Program {
 
 /// A call of one of the programs, all of whose arguments are understood.
 #[derive(Clone)]
-pub(super) struct Call {
-    program: Program,
+pub(super) struct ToolCall {
+    program: PgTool,
     /// The names and values of the options, in their order. A flag has an empty value.
     options: Vec<(&'static str, String)>,
     operand: Option<String>,
     input: Option<String>,
 }
 
-impl Call {
+impl ToolCall {
     /// Parses `words`, which may begin with assignments and wrappers. `input` is the file that stdin comes from.
     pub(super) fn parse(words: &[String], input: Option<&str>) -> Option<Self> {
         // Any other variable of libpq may choose another server.
@@ -66,7 +66,7 @@ impl Call {
                 words.next_if(|limit| !limit.starts_with('-'))?;
             }
         }
-        let program = Program::named(words.next().filter(|word| !word.contains('='))?)?;
+        let program = PgTool::named(words.next().filter(|word| !word.contains('='))?)?;
         let mut call = Self { program, options: Vec::new(), operand: None, input: input.map(Into::into) };
         while let Some(word) = words.next() {
             if let Some(long) = word.strip_prefix("--") {
@@ -99,7 +99,7 @@ impl Call {
         Some(())
     }
 
-    pub(super) fn program(&self) -> Program {
+    pub(super) fn program(&self) -> PgTool {
         self.program
     }
 
@@ -117,17 +117,17 @@ impl Call {
 
     /// The name or connection string of the database, unless it is left to the environment.
     pub(super) fn database(&self) -> Option<&str> {
-        self.value("dbname").or(self.operand.as_deref().filter(|_| self.program != Program::PgRestore))
+        self.value("dbname").or(self.operand.as_deref().filter(|_| self.program != PgTool::PgRestore))
     }
 
     /// The files whose DROP statements the call runs. `pg_restore` runs them only with `--clean` and `--dbname`.
     pub(super) fn files(&self) -> Vec<&str> {
         match self.program {
-            Program::PgRestore if self.has("clean") && self.has("dbname") => {
+            PgTool::PgRestore if self.has("clean") && self.has("dbname") => {
                 Vec::from_iter(self.operand.as_deref().or(self.input.as_deref()))
             }
-            Program::Psql if self.has("file") || self.has("command") => self.values("file").collect(),
-            Program::Psql => Vec::from_iter(self.input.as_deref()),
+            PgTool::Psql if self.has("file") || self.has("command") => self.values("file").collect(),
+            PgTool::Psql => Vec::from_iter(self.input.as_deref()),
             _ => Vec::new(),
         }
     }

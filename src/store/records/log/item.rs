@@ -32,7 +32,7 @@ impl OpenRun {
 
 /// The part of a log item that says a holder has released its key.
 #[derive(Clone, Copy, Serialize, Deserialize)]
-pub(in crate::store::records) struct Release {
+pub(in crate::store::records) struct LoggedRelease {
     pub(in crate::store::records) id: ClaimId,
     pub(in crate::store::records) at_ms: u64,
     /// How long the key stays held after the release, for `--hold-at-least`.
@@ -83,7 +83,7 @@ pub(in crate::store::records) struct Item {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(in crate::store::records) note: Option<LogEntry>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(in crate::store::records) release: Option<Release>,
+    pub(in crate::store::records) release: Option<LoggedRelease>,
     #[serde(default, skip_serializing_if = "Bounds::is_default")]
     pub(in crate::store::records) bounds: Bounds,
 }

@@ -18,7 +18,7 @@ impl Content for Part {
 }
 
 #[derive(Default, Serialize, Deserialize)]
-pub(in crate::store::records) struct Stream {
+pub(in crate::store::records) struct LogStream {
     /// The number of the oldest stored batch of log entries. The batches are numbered `first..next`.
     first: u32,
     next: u32,
@@ -30,7 +30,7 @@ fn leaf(index: usize, number: u32) -> String {
     format!("{index}-{number:08x}")
 }
 
-impl Stream {
+impl LogStream {
     pub(super) fn push(&mut self, number: u64, entry: LogEntry) {
         self.recent.0.push((number, entry));
     }

@@ -28,7 +28,7 @@ fn end(claim: u64, result: RunResult) -> Item {
     let note = LogEntry { at_ms: claim, id: Some(id(claim)), held_ms: Some(1), ..LogEntry::finished(ExitKind::Ok, 0) };
     let mut item = Item::empty(Bounds::default());
     item.note = Some(LogEntry { result: Some(result), ..note });
-    item.release = Some(Release { id: id(claim), at_ms: claim, kept_ms: 0 });
+    item.release = Some(LoggedRelease { id: id(claim), at_ms: claim, kept_ms: 0 });
     item
 }
 

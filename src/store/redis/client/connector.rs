@@ -10,7 +10,7 @@ use nix::errno::Errno;
 use redis::{Cmd, RedisError, Value, cmd};
 
 use super::connection::Connection;
-use super::errors::{self, Context, Obstacle};
+use super::errors::{self, CommandObstacle, Context};
 use super::peer::Peer;
 use super::reply::{items, text};
 use crate::clock::BootInstant;
@@ -236,7 +236,7 @@ impl Connector {
     /// Fails unless `role`, the reply to ROLE, shows a master. Falls back to INFO if the server lacks ROLE.
     fn check_role(&self, role: Value, connection: &mut Connection) -> StoreResult<()> {
         let is_master = match role.extract_error() {
-            Err(err) if errors::obstacle(&err) == Some(Obstacle::Lacking) => {
+            Err(err) if errors::obstacle(&err) == Some(CommandObstacle::Lacking) => {
                 let info = cmd("INFO").arg("replication").query::<String>(connection);
                 info.map(|info| info.lines().any(|line| line == "role:master"))
             }

@@ -104,7 +104,7 @@ pub(super) fn is_full(err: &RedisError) -> bool {
 
 /// Why a command cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::store::redis) enum Obstacle {
+pub(in crate::store::redis) enum CommandObstacle {
     /// The server lacks the command.
     Lacking,
     /// The user may not run the command.
@@ -114,14 +114,14 @@ pub(in crate::store::redis) enum Obstacle {
 }
 
 /// Returns why the command cannot be used, if `err` says that it is missing or denied.
-pub(in crate::store::redis) fn obstacle(err: &RedisError) -> Option<Obstacle> {
+pub(in crate::store::redis) fn obstacle(err: &RedisError) -> Option<CommandObstacle> {
     let (code, detail) = innermost(err)?;
     match classify(code, detail, false) {
         ErrorClass::NoPermission if detail.contains("to access") || detail.contains("can't access") => {
-            Some(Obstacle::KeyDenied)
+            Some(CommandObstacle::KeyDenied)
         }
-        ErrorClass::NoPermission => Some(Obstacle::Denied),
-        ErrorClass::NoCommand => Some(Obstacle::Lacking),
+        ErrorClass::NoPermission => Some(CommandObstacle::Denied),
+        ErrorClass::NoCommand => Some(CommandObstacle::Lacking),
         _ => None,
     }
 }

@@ -6,7 +6,7 @@ use super::survey::{Survey, THIS_HOST};
 use crate::store::StoreError;
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding};
 use crate::store::redis::acl::{self, rights};
-use crate::store::redis::client::errors::{BYPASS_PROXY, Obstacle};
+use crate::store::redis::client::errors::{BYPASS_PROXY, CommandObstacle};
 use crate::text::{quoted, short, size};
 use crate::{suggestion, timing};
 
@@ -172,7 +172,7 @@ impl Survey {
     }
 
     fn lacking(&self) -> Option<Finding> {
-        let names = self.commands(Obstacle::Lacking);
+        let names = self.commands(CommandObstacle::Lacking);
         let fix = self.enable();
         if names.contains(&"blpop") && names.iter().all(|name| *name == "blpop" || acl::is_read_only(name)) {
             let why = "`run` works, but waiters must poll, so keys pass later; `list` needs SCAN";
@@ -187,12 +187,12 @@ impl Survey {
     }
 
     fn denied(&self, usage: &Usage<'_>) -> Option<Finding> {
-        let names = self.commands(Obstacle::Denied);
+        let names = self.commands(CommandObstacle::Denied);
         unusable("permissions", "the user may not run", &names, usage.grant(&acl::grants(names.clone())))
     }
 
     fn key_denied(&self, usage: &Usage<'_>) -> Option<Finding> {
-        if self.commands(Obstacle::KeyDenied).is_empty() {
+        if self.commands(CommandObstacle::KeyDenied).is_empty() {
             return None;
         }
         Some(if let Some(key) = &usage.request.key {
@@ -328,7 +328,7 @@ mod tests {
         let mut lossy = survey("aof_enabled:0,appendfsync:no,maxmemory_policy:volatile-lru,connected_slaves:2");
         assert_eq!(found(&lossy, 1, 29), "persistence fsync (eviction) (replication)");
         assert_eq!(found(&lossy, 1, 30), "(persistence) (fsync) (eviction)");
-        lossy.script_info = Some(Obstacle::Lacking);
+        lossy.script_info = Some(CommandObstacle::Lacking);
         assert_eq!(found(&lossy, 1, 30), "persistence fsync eviction (replication) (recovery)");
     }
 

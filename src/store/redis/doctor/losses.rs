@@ -6,7 +6,7 @@ use super::findings::Usage;
 use super::survey::{KVROCKS_SYNC, Survey};
 use crate::store::doctor::Finding;
 use crate::store::redis::acl;
-use crate::store::redis::client::errors::Obstacle;
+use crate::store::redis::client::errors::CommandObstacle;
 
 /// The margin in the suggested `--store-timeout`, beyond a recovery grace and a failover of up to one ttl each.
 const SPARE_SECONDS: u64 = 10;
@@ -219,10 +219,10 @@ impl Survey {
                 "the pins of a killed run are not swept: they block nothing, but stay until their key is used again",
             ),
         ];
-        let finding = |(check, obstacle, commands, what, why): (_, Option<Obstacle>, &str, &str, _)| {
+        let finding = |(check, obstacle, commands, what, why): (_, Option<CommandObstacle>, &str, &str, _)| {
             let fix = match obstacle? {
-                Obstacle::Lacking => self.enable(),
-                Obstacle::Denied | Obstacle::KeyDenied => usage.grant(&acl::grants(commands.split(' '))),
+                CommandObstacle::Lacking => self.enable(),
+                CommandObstacle::Denied | CommandObstacle::KeyDenied => usage.grant(&acl::grants(commands.split(' '))),
             };
             Some(Finding::note(check, what, why, fix))
         };
@@ -231,10 +231,12 @@ impl Survey {
 }
 
 /// The finding about a quorum's server on which rlock's Lua script cannot read the uptime.
-fn no_uptime(obstacle: Obstacle, usage: &Usage<'_>) -> Finding {
+fn no_uptime(obstacle: CommandObstacle, usage: &Usage<'_>) -> Finding {
     let fix = match obstacle {
-        Obstacle::Lacking => "use another server or, if all sync every write, add ?quorum-max-ttl=0 to a URL".into(),
-        Obstacle::Denied | Obstacle::KeyDenied => usage.grant("+info"),
+        CommandObstacle::Lacking => {
+            "use another server or, if all sync every write, add ?quorum-max-ttl=0 to a URL".into()
+        }
+        CommandObstacle::Denied | CommandObstacle::KeyDenied => usage.grant("+info"),
     };
     Finding::problem(
         "restart",

@@ -4,7 +4,7 @@ use super::findings::Usage;
 use super::survey::Survey;
 use crate::store::doctor::Finding;
 use crate::store::redis::acl;
-use crate::store::redis::client::errors::Obstacle;
+use crate::store::redis::client::errors::CommandObstacle;
 
 impl Survey {
     /// Returns a finding if nothing prevents a split brain. `min-replicas-to-write` and a cluster's own timeout stop a
@@ -29,8 +29,8 @@ impl Survey {
     pub(super) fn confirmation(&self, usage: &Usage<'_>) -> Option<Finding> {
         let names: Vec<_> = self.confirmation_obstacles.keys().copied().collect();
         let fix = match self.confirmation_obstacles.values().next()? {
-            Obstacle::Lacking => self.enable(),
-            Obstacle::Denied | Obstacle::KeyDenied => usage.grant(&acl::grants(names.clone())),
+            CommandObstacle::Lacking => self.enable(),
+            CommandObstacle::Denied | CommandObstacle::KeyDenied => usage.grant(&acl::grants(names.clone())),
         };
         let what = format!("{} cannot be used", names.join(", ").replace('|', " ").to_uppercase());
         let why = if self.confirmation_obstacles.contains_key("cluster|nodes") {
@@ -44,8 +44,8 @@ impl Survey {
     /// Returns a finding if a quorum server has no monotonic uptime, only an uptime based on its wall clock.
     pub(super) fn steady_clock(&self, usage: &Usage<'_>) -> Option<Finding> {
         let fix = match self.steady_age?.err()? {
-            Obstacle::Lacking => "use a build with jemalloc, or start it only once the clock is set".into(),
-            Obstacle::Denied | Obstacle::KeyDenied => usage.grant("'+memory|malloc-stats'"),
+            CommandObstacle::Lacking => "use a build with jemalloc, or start it only once the clock is set".into(),
+            CommandObstacle::Denied | CommandObstacle::KeyDenied => usage.grant("'+memory|malloc-stats'"),
         };
         let why = "if the clock steps forward after a restart, as at boot, the server votes too soon";
         Some(Finding::note("restart_clock", "MEMORY MALLOC-STATS does not tell the server's age", why, fix))

@@ -5,7 +5,7 @@ use redis::{Cmd, RedisError, RedisResult, Value, cmd};
 use crate::key::Key;
 use crate::store::redis::acl::rights::SCRIPT;
 use crate::store::redis::client::connection::Connection;
-use crate::store::redis::client::errors::{self, Obstacle};
+use crate::store::redis::client::errors::{self, CommandObstacle};
 use crate::store::redis::client::reads::{ReadMode, read};
 use crate::store::redis::layout::side_key;
 
@@ -54,9 +54,9 @@ pub(in crate::store::redis) fn name_missing(connection: &mut Connection, key: &K
     let is_from_script = err.detail().is_some_and(|text| text.contains("user_script"));
     let obstacle = if is_from_script { errors::obstacle(&err) } else { None };
     let start = match obstacle {
-        Some(Obstacle::Denied) => "NOPERM the lock's script may not run",
-        Some(Obstacle::Lacking) => "ERR unknown command in the lock's script,",
-        Some(Obstacle::KeyDenied) | None => return err,
+        Some(CommandObstacle::Denied) => "NOPERM the lock's script may not run",
+        Some(CommandObstacle::Lacking) => "ERR unknown command in the lock's script,",
+        Some(CommandObstacle::KeyDenied) | None => return err,
     };
     let failed = script_commands(connection, key).unwrap_or_default();
     let names: Vec<_> = failed.iter().filter(|(_, err)| errors::obstacle(err) == obstacle).map(|one| one.0).collect();

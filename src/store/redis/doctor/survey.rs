@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::net::dial::Endpoint;
 use crate::store::doctor::{Offset, ServerReport, Tie};
-use crate::store::redis::client::errors::Obstacle;
+use crate::store::redis::client::errors::CommandObstacle;
 use crate::store::redis::router::topology;
 
 /// The machine of a server on a unix socket or a loopback address.
@@ -33,15 +33,15 @@ pub(in crate::store::redis) struct Survey {
     /// Whether the server has replicas but lacks the WAIT command.
     pub(in crate::store::redis) lacks_wait: bool,
     /// What keeps a script from calling INFO. Behind a proxy, that may differ from a plain call.
-    pub(in crate::store::redis) script_info: Option<Obstacle>,
+    pub(in crate::store::redis) script_info: Option<CommandObstacle>,
     /// Why `CLIENT TRACKING`, which reports changes of keys, cannot be used.
-    pub(in crate::store::redis) tracking: Option<Obstacle>,
+    pub(in crate::store::redis) tracking: Option<CommandObstacle>,
     /// The server's uptime on a monotonic clock. Read only for a quorum.
-    pub(in crate::store::redis) steady_age: Option<Result<Duration, Obstacle>>,
+    pub(in crate::store::redis) steady_age: Option<Result<Duration, CommandObstacle>>,
     /// The missing or denied commands that would speed up the check that a server is still the master.
-    pub(in crate::store::redis) confirmation_obstacles: BTreeMap<&'static str, Obstacle>,
+    pub(in crate::store::redis) confirmation_obstacles: BTreeMap<&'static str, CommandObstacle>,
     /// The commands that cannot be used.
-    pub(in crate::store::redis) obstacles: BTreeMap<&'static str, Obstacle>,
+    pub(in crate::store::redis) obstacles: BTreeMap<&'static str, CommandObstacle>,
     /// Why a permitted write failed.
     pub(in crate::store::redis) write_error: Option<String>,
 }
@@ -115,7 +115,7 @@ impl Survey {
         Some(self.number("maxmemory").filter(|most| *most > 0)?.saturating_sub(self.number("used_memory")?))
     }
 
-    pub(in crate::store::redis) fn commands(&self, wanted: Obstacle) -> Vec<&'static str> {
+    pub(in crate::store::redis) fn commands(&self, wanted: CommandObstacle) -> Vec<&'static str> {
         self.obstacles.iter().filter(|(_, found)| **found == wanted).map(|(name, _)| *name).collect()
     }
 

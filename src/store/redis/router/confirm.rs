@@ -28,10 +28,10 @@ use std::time::Duration;
 
 use redis::cmd;
 
-use self::confirmation::{Case, Confirmation, Step, StepResult};
+use self::confirmation::{Case, ConfirmStep, Confirmation, StepResult};
 use self::kind::ReplyKind;
-pub(super) use self::memory::Memory;
-use self::memory::Subject;
+pub(super) use self::memory::ConfirmMemory;
+use self::memory::RequestSubject;
 use super::topology::Topology;
 use super::{Router, Trust};
 use crate::claim::OpResult;
@@ -42,8 +42,8 @@ use crate::net::extended_wait;
 use crate::store::doctor::in_parallel;
 use crate::store::redis::acl;
 use crate::store::redis::client::Client;
-use crate::store::redis::recovery::{Snapshot, Witnesses};
-use crate::store::redis::replicas::Probe;
+use crate::store::redis::recovery::{WitnessSnapshot, Witnesses};
+use crate::store::redis::replicas::ReplicaProbe;
 use crate::store::redis::wait::sleep;
 use crate::store::{OpRequest, StoreError, StoreResult};
 
@@ -54,7 +54,7 @@ const SLOW: Duration = Duration::from_secs(1);
 pub(super) struct Pending<'a> {
     request: OpRequest<'a>,
     sent: BootInstant,
-    before: Snapshot,
+    before: WitnessSnapshot,
 }
 
 impl Router {
@@ -128,7 +128,7 @@ impl Router {
     /// in that reply.
     fn confirm(
         &mut self,
-        subject: Subject,
+        subject: RequestSubject,
         kind: ReplyKind,
         sent: BootInstant,
         deadline: BootInstant,
@@ -187,36 +187,40 @@ impl Router {
     fn run_confirmation(&mut self, confirmation: &mut Confirmation, master: &Endpoint) -> StoreResult<Duration> {
         let deadline = confirmation.deadline();
         let mut rejected_by = String::new();
-        let mut step = Step::ListReplicas;
+        let mut step = ConfirmStep::ListReplicas;
         let mut copies = 0;
         loop {
             let reply = match step {
                 // Pipeline INFO and WAIT on a slow server, where a third round trip could lose the lease.
-                Step::ListReplicas if extended_wait::was_needed() || self.nodes[0].client.round_trip() > Some(SLOW) => {
+                ConfirmStep::ListReplicas
+                    if extended_wait::was_needed() || self.nodes[0].client.round_trip() > Some(SLOW) =>
+                {
                     let count = self.topology.replicas_of(master);
                     let listed;
                     (listed, copies) =
                         self.nodes[0].client.replication_and_copies(count, confirmation::MIN_REPLICA_WAIT, deadline)?;
                     StepResult::Replication(listed)
                 }
-                Step::AwaitReplicas { count, .. } if copies >= count => StepResult::Acknowledged(Ok(copies)),
-                Step::ListReplicas => StepResult::Replication(self.nodes[0].client.replication(deadline)?),
-                Step::CountReplicas => StepResult::Counted(self.own_count_of_replicas(master, deadline)?),
-                Step::AwaitReplicas { count, timeout } => {
+                ConfirmStep::AwaitReplicas { count, .. } if copies >= count => StepResult::Acknowledged(Ok(copies)),
+                ConfirmStep::ListReplicas => StepResult::Replication(self.nodes[0].client.replication(deadline)?),
+                ConfirmStep::CountReplicas => StepResult::Counted(self.own_count_of_replicas(master, deadline)?),
+                ConfirmStep::AwaitReplicas { count, timeout } => {
                     StepResult::Acknowledged(self.nodes[0].client.acknowledged(count, timeout, deadline)?)
                 }
-                Step::ProbeReplicas { endpoints, replid, timeout } => {
+                ConfirmStep::ProbeReplicas { endpoints, replid, timeout } => {
                     StepResult::Probed(self.probe(&endpoints, &replid, BootInstant::now() + timeout))
                 }
-                Step::AskVoters(question) => {
+                ConfirmStep::AskVoters(question) => {
                     let vote = self.ask_voters(master, &question, deadline)?;
                     StepResult::Voted(vote.map_err(|(rejection, voter)| {
                         rejected_by = voter;
                         rejection
                     }))
                 }
-                Step::Pause(time) => sleep(&self.cancel, BootInstant::now() + time).map(|()| StepResult::Paused)?,
-                Step::Done(verdict) => {
+                ConfirmStep::Pause(time) => {
+                    sleep(&self.cancel, BootInstant::now() + time).map(|()| StepResult::Paused)?
+                }
+                ConfirmStep::Done(verdict) => {
                     return verdict.map_err(|rejection| StoreError::Unavailable(format!("{rejected_by} {rejection}")));
                 }
             };
@@ -230,7 +234,7 @@ impl Router {
         Ok(slots.map_or(0, |slots| Topology::of_cluster(&slots, master).replicas_of(master)))
     }
 
-    fn probe(&self, replicas: &[Endpoint], replid: &str, deadline: BootInstant) -> Vec<Probe> {
+    fn probe(&self, replicas: &[Endpoint], replid: &str, deadline: BootInstant) -> Vec<ReplicaProbe> {
         let Self { deployment, options, cancel, .. } = self;
         in_parallel(replicas, |replica| {
             Client::new(deployment.node(replica), options, cancel.clone()).probe(replid, deadline)

@@ -16,7 +16,7 @@ use crate::store::redis::RedisUrl;
 use crate::store::redis::acl::rights::Purpose;
 use crate::store::redis::client::Client;
 use crate::store::redis::client::connection::Connection;
-use crate::store::redis::client::errors::{self, Obstacle};
+use crate::store::redis::client::errors::{self, CommandObstacle};
 use crate::store::redis::client::peer::Peer;
 use crate::store::redis::client::reads::malformed;
 use crate::store::{Options, StoreError, StoreResult};
@@ -30,7 +30,7 @@ const STRAGGLERS: Duration = Duration::from_millis(100);
 const CANCEL_CHECK: Duration = Duration::from_millis(5);
 
 /// A request to one server.
-type Query<'a> = &'a (dyn Fn(&mut Client) -> StoreResult<Topology> + Sync);
+type ServerQuery<'a> = &'a (dyn Fn(&mut Client) -> StoreResult<Topology> + Sync);
 /// A predicate on the topologies received so far.
 type Condition<'a> = &'a dyn Fn(&[Topology]) -> bool;
 
@@ -114,7 +114,7 @@ impl Discovery {
     pub(super) fn poll(
         &mut self,
         needed: usize,
-        ask: Query<'_>,
+        ask: ServerQuery<'_>,
         has_rejected: &dyn Fn() -> bool,
         cancel: &Cancel,
         deadline: BootInstant,
@@ -160,7 +160,7 @@ impl Discovery {
         &mut self,
         needed: usize,
         (stragglers, are_usable): (Duration, Condition<'_>),
-        query: Query<'_>,
+        query: ServerQuery<'_>,
         cancel: &Cancel,
         deadline: BootInstant,
     ) -> (Vec<Topology>, Vec<StoreError>) {
@@ -321,5 +321,5 @@ fn query_sentinel(connection: &mut Connection, service: &str) -> RedisResult<Opt
 /// Whether a sentinel lacks the subcommand that `err` is the reply to.
 pub(super) fn is_unknown_subcommand(err: &RedisError) -> bool {
     let detail = err.detail().unwrap_or_default().to_ascii_lowercase();
-    detail.contains("unknown sentinel subcommand") || errors::obstacle(err) == Some(Obstacle::Lacking)
+    detail.contains("unknown sentinel subcommand") || errors::obstacle(err) == Some(CommandObstacle::Lacking)
 }

@@ -12,7 +12,7 @@ use crate::store::redis::acl::rights::Purpose;
 use crate::store::redis::client::reads::read;
 use crate::store::redis::libraries::release::{self, Evidence};
 use crate::store::redis::script;
-use crate::store::{Foreign, RelatedKey, Relation, SharesKeys, StoreError, StoreResult, Unsearched};
+use crate::store::{Foreign, KeyRelation, RelatedKey, SharesKeys, StoreError, StoreResult, Unsearched};
 
 /// Deletes a string, or a member of a sorted set, unless the lock is held again. Returns 1 if it did.
 /// KEYS: the lock, and the further key. ARGV: that key's type, then the values that the string may have, or the member.
@@ -50,20 +50,23 @@ impl SharesKeys for Router {
             };
             let replies = self.read_beside(&name, [time_left(name.as_str())].into_iter().chain(content), deadline)?;
             let relation = match (evidence, replies.get(1)) {
-                (Evidence::Value(values), Some(Value::BulkString(value))) if values.contains(value) => Relation::Part,
-                (Evidence::Member(_), Some(Value::BulkString(_) | Value::Double(_))) => Relation::Index,
+                (Evidence::Value(values), Some(Value::BulkString(value))) if values.contains(value) => {
+                    KeyRelation::Part
+                }
+                (Evidence::Member(_), Some(Value::BulkString(_) | Value::Double(_))) => KeyRelation::Index,
                 (Evidence::Member(_), _) => continue,
-                (Evidence::Queue, Some(Value::SimpleString(kind))) if kind == "list" => Relation::Queue,
-                _ => Relation::Namesake,
+                (Evidence::Queue, Some(Value::SimpleString(kind))) if kind == "list" => KeyRelation::Queue,
+                _ => KeyRelation::Namesake,
             };
             // No script can check the lock and change a key of another slot in one step.
             let is_elsewhere = self.is_cluster() && slot(&name) != slot(key);
-            let relation = if is_elsewhere && relation != Relation::Queue { Relation::Namesake } else { relation };
+            let relation =
+                if is_elsewhere && relation != KeyRelation::Queue { KeyRelation::Namesake } else { relation };
             found.extend(replies.first().and_then(|reply| existing(name.to_string(), relation, reply)));
         }
         let own: Vec<_> = script::lock_keys(key).filter(|name| name != key.as_str()).collect();
         let replies = self.read_beside(key, own.iter().map(|name| time_left(name)), deadline)?;
-        found.extend(own.into_iter().zip(&replies).filter_map(|(name, reply)| existing(name, Relation::Own, reply)));
+        found.extend(own.into_iter().zip(&replies).filter_map(|(name, reply)| existing(name, KeyRelation::Own, reply)));
         Ok(found)
     }
 
@@ -122,7 +125,7 @@ fn time_left(name: &str) -> Cmd {
 }
 
 /// Describes the key `name`, if the reply to PTTL shows that it exists.
-fn existing(name: String, relation: Relation, reply: &Value) -> Option<RelatedKey> {
+fn existing(name: String, relation: KeyRelation, reply: &Value) -> Option<RelatedKey> {
     let Value::Int(left_ms @ -1..) = reply else { return None };
     Some(RelatedKey { name, relation, left: u64::try_from(*left_ms).ok().map(Duration::from_millis) })
 }

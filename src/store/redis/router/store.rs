@@ -16,8 +16,8 @@ use crate::store::redis::{Redis, libraries};
 use crate::store::transfer::{Transfers, Work};
 use crate::store::{
     Backend, Ballot, Batches, Capabilities, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Liveness,
-    Locking, LogKind, Obstacle, OpRequest, OptionSupport, Outcome, PastClaim, Query, Records, Recovers, Recovery,
-    Repairs, SharesKeys, StoreError, StoreResult, Visit, Voter,
+    Locking, LogKind, Obstacle, OpRequest, OptionSupport, Outcome, PastClaim, Records, Recovers, Recovery, Repairs,
+    SearchQuery, SharesKeys, StoreError, StoreResult, Visit, Voter,
 };
 use crate::timing;
 
@@ -171,7 +171,7 @@ impl Transfers for Router {
 }
 
 impl Backend for Router {
-    fn search(&mut self, query: Query<'_>, visit: Visit<'_>) -> StoreResult<()> {
+    fn search(&mut self, query: SearchQuery<'_>, visit: Visit<'_>) -> StoreResult<()> {
         self.search_for(query.scope, query.pattern, query.request_timeout, visit)
     }
 

@@ -34,7 +34,7 @@ pub(super) struct Topology {
     /// How many sentinels there are, if a sentinel has said so.
     pub(super) sentinels: usize,
     /// The other sentinels, if this sentinel was asked to list them.
-    peers: Vec<Peer>,
+    peers: Vec<OtherSentinel>,
     shards: Vec<Shard>,
     /// The server's last contact with the monitored master, or with the master passed to [`Topology::add_nodes`].
     contact: Contact,
@@ -44,7 +44,7 @@ pub(super) struct Topology {
 
 /// Another sentinel.
 #[derive(Debug)]
-struct Peer {
+struct OtherSentinel {
     id: String,
     endpoint: Option<Endpoint>,
     contact: Contact,
@@ -185,7 +185,7 @@ impl Topology {
 
     /// Adds the reply to `SENTINEL SENTINELS`.
     pub(super) fn add_peers(&mut self, states: &[HashMap<String, String>]) {
-        let peer = |state: &HashMap<String, String>| Peer {
+        let peer = |state: &HashMap<String, String>| OtherSentinel {
             id: state.get("runid").cloned().unwrap_or_default(),
             endpoint: address_in(state),
             contact: Contact::of(state),
@@ -202,7 +202,7 @@ impl Topology {
     /// Whether both views came from one sentinel under two addresses. A sentinel lists every peer but not itself, so
     /// equal lists identify it.
     pub(super) fn has_same_source(&self, other: &Self) -> bool {
-        let is_shared = |peer: &Peer| other.peers.iter().any(|theirs| theirs.id == peer.id);
+        let is_shared = |peer: &OtherSentinel| other.peers.iter().any(|theirs| theirs.id == peer.id);
         !self.peers.is_empty() && self.peers.len() == other.peers.len() && self.peers.iter().all(is_shared)
     }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::io::ErrorKind::{InvalidData, UnexpectedEof};
 use std::io::{self, Read as _, Write as _};
 
-use super::jute::{AUTH_FAILED, EVENT_XID, JuteReader, NEEDS_SASL, Packet, Response, SessionTicket};
+use super::jute::{AUTH_FAILED, EVENT_XID, JuteReader, NEEDS_SASL, Packet, ResponseOrCode, SessionTicket};
 use crate::clock::BootInstant;
 use crate::net::stream::{Abort, Stream};
 
@@ -25,7 +25,7 @@ pub(crate) struct Connection {
     pub(crate) leaves_room: bool,
     /// The paths of the unanswered reads from [`Self::post`], by request id. Their responses go to `read_back`.
     posted: HashMap<i32, String>,
-    pub(crate) read_back: HashMap<String, Response>,
+    pub(crate) read_back: HashMap<String, ResponseOrCode>,
 }
 
 impl Connection {
@@ -73,7 +73,7 @@ impl Connection {
 
     /// Reads the response to `packet`, skipping other responses.
     /// A failed login is returned whichever request it answers.
-    pub(crate) fn receive(&mut self, packet: &Packet<'_>, xid: i32) -> io::Result<Response> {
+    pub(crate) fn receive(&mut self, packet: &Packet<'_>, xid: i32) -> io::Result<ResponseOrCode> {
         loop {
             let frame = self.frame()?;
             let mut from = JuteReader(&frame);

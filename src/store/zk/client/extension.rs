@@ -15,7 +15,7 @@
 use std::io::{Read as _, Write as _};
 use std::time::Duration;
 
-use super::Session;
+use super::ZkSession;
 use crate::clock::BootInstant;
 use crate::net::poll::{self, Abort};
 use crate::store::{StoreError, StoreResult, policy};
@@ -34,7 +34,7 @@ pub(crate) enum Urgency {
     Holder,
 }
 
-impl Session {
+impl ZkSession {
     /// Extends the session, and returns the instant from which its timeout counts: for a holder, at most `age` ago.
     /// That instant is certain only once a write has succeeded on this connection.
     pub(crate) fn extend(

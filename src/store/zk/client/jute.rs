@@ -113,7 +113,7 @@ pub(crate) struct Znode {
 }
 
 /// A response, or its error code.
-pub(crate) type Response = Result<Znode, i32>;
+pub(crate) type ResponseOrCode = Result<Znode, i32>;
 
 /// The credentials for resuming a session. An id of 0 requests a new session, and in a response means "expired".
 #[derive(Clone, Copy, Default)]
@@ -180,7 +180,7 @@ impl Packet<'_> {
     }
 
     /// Reads the body of a response whose header has no error; `None` if it is malformed.
-    pub(crate) fn decode(&self, mut from: JuteReader<'_>) -> Option<Response> {
+    pub(crate) fn decode(&self, mut from: JuteReader<'_>) -> Option<ResponseOrCode> {
         let mut node = Znode::default();
         match self {
             Self::Create(_) => {

@@ -12,12 +12,12 @@
 use std::time::Duration;
 
 use super::kind::ReplyKind;
-use super::memory::{Memory, Subject, Unconfirmed};
+use super::memory::{ConfirmMemory, RequestSubject, Unconfirmed};
 use super::question::{Question, Rejection};
 use crate::clock::BootInstant;
 use crate::net::dial::Endpoint;
-use crate::store::redis::client::errors::Obstacle;
-use crate::store::redis::replicas::{Probe, Replication};
+use crate::store::redis::client::errors::CommandObstacle;
+use crate::store::redis::replicas::{ReplicaProbe, Replication};
 use crate::timing;
 
 /// The shortest wait for replicas to acknowledge a write, before the sentinels or other masters are asked instead. The
@@ -36,7 +36,7 @@ const ROUND_TRIPS: u32 = 8;
 /// A reply to confirm as the current master's, and what the client knows about the server that sent it.
 #[derive(Debug)]
 pub(super) struct Case {
-    pub(super) subject: Subject,
+    pub(super) subject: RequestSubject,
     pub(super) kind: ReplyKind,
     /// When the request was sent.
     pub(super) sent: BootInstant,
@@ -54,7 +54,7 @@ pub(super) struct Case {
 
 /// The next action for the caller to perform. Every step except `Done` yields a [`StepResult`].
 #[derive(Debug)]
-pub(super) enum Step {
+pub(super) enum ConfirmStep {
     /// Read the master's `INFO replication`.
     ListReplicas,
     /// Ask the master how many replicas its own view of the cluster has.
@@ -82,8 +82,8 @@ pub(super) enum StepResult {
     /// The master's `INFO replication`, or `None` if INFO is unavailable.
     Replication(Option<Replication>),
     Counted(usize),
-    Acknowledged(Result<usize, Obstacle>),
-    Probed(Vec<Probe>),
+    Acknowledged(Result<usize, CommandObstacle>),
+    Probed(Vec<ReplicaProbe>),
     /// The verdict of the sentinels or other masters. If enough confirm the master, `Ok` has the number of replicas
     /// that they consider alive.
     Voted(Result<usize, Rejection>),
@@ -92,10 +92,10 @@ pub(super) enum StepResult {
 
 /// The evidence that a server is still the master, gathered since it last listed its replicas.
 #[derive(Debug, Default)]
-struct Round {
+struct MasterEvidence {
     listed: Option<Replication>,
     acknowledged: usize,
-    probes: Option<Vec<Probe>>,
+    probes: Option<Vec<ReplicaProbe>>,
     /// The replication offset that the replicas must reach. It belongs to a try sent `excess` before the current try.
     offset: u64,
     excess: Duration,
@@ -110,7 +110,7 @@ pub(super) struct Confirmation {
     case: Case,
     /// The master's replication offset in the first INFO after the reply that is being checked.
     offset: Option<u64>,
-    round: Round,
+    round: MasterEvidence,
     /// Whether the replicas answered the last probe.
     were_in_reach: Option<bool>,
     is_wait_denied: bool,
@@ -120,8 +120,8 @@ pub(super) struct Confirmation {
 }
 
 impl Confirmation {
-    /// Starts to confirm that a reply came from the current master. The first step is [`Step::ListReplicas`].
-    pub(super) fn new(mut case: Case, memory: &mut Memory, now: BootInstant) -> Self {
+    /// Starts to confirm that a reply came from the current master. The first step is [`ConfirmStep::ListReplicas`].
+    pub(super) fn new(mut case: Case, memory: &mut ConfirmMemory, now: BootInstant) -> Self {
         let needed = (case.round_trip * ROUND_TRIPS).clamp(LEAST_TIME, timing::LONGEST_TRY);
         case.deadline = case.deadline.max(now + needed);
         // Reuse an earlier try's evidence that the server is still the master only for the same server and kind of
@@ -134,7 +134,7 @@ impl Confirmation {
         Self {
             case,
             offset: None,
-            round: Round::default(),
+            round: MasterEvidence::default(),
             were_in_reach: None,
             is_wait_denied: false,
             has_blind_voters: false,
@@ -160,7 +160,7 @@ impl Confirmation {
     }
 
     /// Processes the result of the last step, and returns the next step.
-    pub(super) fn next(&mut self, reply: StepResult, memory: &mut Memory, now: BootInstant) -> Step {
+    pub(super) fn next(&mut self, reply: StepResult, memory: &mut ConfirmMemory, now: BootInstant) -> ConfirmStep {
         match reply {
             StepResult::Replication(listed) => self.on_listed(listed, memory, now),
             StepResult::Counted(count) => {
@@ -169,19 +169,19 @@ impl Confirmation {
             }
             StepResult::Acknowledged(acknowledged) => self.on_acknowledged(acknowledged, memory, now),
             StepResult::Probed(probes) => {
-                self.were_in_reach = Some(probes.iter().all(|probe| matches!(probe, Probe::Has(_))));
+                self.were_in_reach = Some(probes.iter().all(|probe| matches!(probe, ReplicaProbe::Has(_))));
                 self.round.probes = Some(probes);
                 self.evaluate(memory, now)
             }
             StepResult::Voted(Ok(alive)) => self.confirm(alive, memory),
             StepResult::Voted(Err(rejection)) => self.on_rejection(rejection, memory, now),
-            StepResult::Paused => Step::ListReplicas,
+            StepResult::Paused => ConfirmStep::ListReplicas,
         }
     }
 
-    fn on_listed(&mut self, listed: Option<Replication>, memory: &mut Memory, now: BootInstant) -> Step {
+    fn on_listed(&mut self, listed: Option<Replication>, memory: &mut ConfirmMemory, now: BootInstant) -> ConfirmStep {
         self.offset.get_or_insert(listed.as_ref().map_or(0, |listed| listed.offset));
-        self.round = Round { listed, ..Round::default() };
+        self.round = MasterEvidence { listed, ..MasterEvidence::default() };
         let fresh = self.this_try(now);
         let is_alike =
             |unconfirmed: &Unconfirmed| unconfirmed.replid == fresh.replid && unconfirmed.connected == fresh.connected;
@@ -195,25 +195,30 @@ impl Confirmation {
             listed.connected >= self.case.known && self.case.announced.iter().any(is_unlisted)
         };
         if self.round.listed.as_ref().is_some_and(has_others) {
-            Step::CountReplicas
+            ConfirmStep::CountReplicas
         } else {
             self.await_replicas(memory, now)
         }
     }
 
-    fn await_replicas(&mut self, memory: &mut Memory, now: BootInstant) -> Step {
+    fn await_replicas(&mut self, memory: &mut ConfirmMemory, now: BootInstant) -> ConfirmStep {
         match self.responsive() {
             0 => self.evaluate(memory, now),
             count => {
                 let half = self.case.deadline.since(now).saturating_sub(self.case.reply_margin) / 2;
-                Step::AwaitReplicas { count, timeout: self.timeout(now).min(half) }
+                ConfirmStep::AwaitReplicas { count, timeout: self.timeout(now).min(half) }
             }
         }
     }
 
-    fn on_acknowledged(&mut self, reply: Result<usize, Obstacle>, memory: &mut Memory, now: BootInstant) -> Step {
+    fn on_acknowledged(
+        &mut self,
+        reply: Result<usize, CommandObstacle>,
+        memory: &mut ConfirmMemory,
+        now: BootInstant,
+    ) -> ConfirmStep {
         self.round.acknowledged = reply.unwrap_or(0);
-        self.is_wait_denied = reply == Err(Obstacle::Denied);
+        self.is_wait_denied = reply == Err(CommandObstacle::Denied);
         let has_all = self.copies(self.offset.unwrap_or(0)) >= self.responsive();
         // Without WAIT, probe the replicas: that shows their offsets up to a second sooner than the master's INFO.
         let stands_in_for_wait = reply.is_err() && !has_all;
@@ -228,7 +233,7 @@ impl Confirmation {
     }
 
     /// Accepts the master's reply if all replicas have its write, and otherwise asks the sentinels or other masters.
-    fn evaluate(&mut self, memory: &mut Memory, now: BootInstant) -> Step {
+    fn evaluate(&mut self, memory: &mut ConfirmMemory, now: BootInstant) -> ConfirmStep {
         let unconfirmed = self.tracked_try(memory, now);
         let offset = self.offset.unwrap_or(0);
         (self.round.offset, self.round.excess) = if self.copies(offset) >= self.responsive() {
@@ -249,12 +254,12 @@ impl Confirmation {
         if self.round.needs_probes && self.are_others_dead(facts.are_in_reach) {
             self.round.trusts_silence = !self.are_others_dead(None);
             let accounted_for = Some(self.addresses().to_vec());
-            return Step::AskVoters(Question { silence: None, accounted_for, unconfirmed_for });
+            return ConfirmStep::AskVoters(Question { silence: None, accounted_for, unconfirmed_for });
         }
         let has_changed =
             |listed: &&Replication| listed.feeds_replicas() && Some(listed.connected) != known_to_be_connected;
         let accounted_for = listed.filter(has_changed).map(|listed| listed.endpoints.clone());
-        Step::AskVoters(Question {
+        ConfirmStep::AskVoters(Question {
             silence: self.silence(&unconfirmed, unconfirmed_for),
             accounted_for,
             unconfirmed_for,
@@ -263,7 +268,7 @@ impl Confirmation {
 
     /// Returns which try of a repeated request to confirm as handled by the current master. Keeps the first, unless the
     /// replicas have that try's write but not the current write, and its lease may have expired since.
-    fn tracked_try(&self, memory: &mut Memory, now: BootInstant) -> Unconfirmed {
+    fn tracked_try(&self, memory: &mut ConfirmMemory, now: BootInstant) -> Unconfirmed {
         let is_spent = |unconfirmed: &Unconfirmed| {
             let is_answered = self.responsive() > 0 && self.copies(unconfirmed.offset) >= self.responsive();
             let lacks_present = self.copies(self.offset.unwrap_or(0)) < self.responsive();
@@ -309,16 +314,16 @@ impl Confirmation {
         let (Some(listed), Some(probes)) = (&self.round.listed, &self.round.probes) else { return false };
         let trusts_silence = self.case.kind == ReplyKind::Renewal && were_in_reach == Some(true);
         let lacks_only_lost = self.copies(self.round.offset) >= listed.replicas.len();
-        let is_harmless = |probe: &Probe| match probe {
-            Probe::Has(offset) => *offset >= self.round.offset,
-            Probe::Closed => trusts_silence || lacks_only_lost,
-            Probe::Silent => trusts_silence,
-            Probe::Unknown => false,
+        let is_harmless = |probe: &ReplicaProbe| match probe {
+            ReplicaProbe::Has(offset) => *offset >= self.round.offset,
+            ReplicaProbe::Closed => trusts_silence || lacks_only_lost,
+            ReplicaProbe::Silent => trusts_silence,
+            ReplicaProbe::Unknown => false,
         };
         probes.len() >= listed.replicas.len() && probes.iter().all(is_harmless)
     }
 
-    fn on_rejection(&mut self, rejection: Rejection, memory: &mut Memory, now: BootInstant) -> Step {
+    fn on_rejection(&mut self, rejection: Rejection, memory: &mut ConfirmMemory, now: BootInstant) -> ConfirmStep {
         if rejection == Rejection::CannotTell && !self.round.needs_probes {
             self.has_blind_voters = true;
             self.round.needs_probes = true;
@@ -335,12 +340,16 @@ impl Confirmation {
         self.is_delayed = true;
         // While there is time, wait for the sentinels or other masters to ping the master: not every caller retries.
         let has_time = self.case.deadline.since(now) >= PAUSE * 2 + self.case.reply_margin;
-        if has_time && rejection != Rejection::NamesAnother { Step::Pause(PAUSE) } else { Step::Done(Err(rejection)) }
+        if has_time && rejection != Rejection::NamesAnother {
+            ConfirmStep::Pause(PAUSE)
+        } else {
+            ConfirmStep::Done(Err(rejection))
+        }
     }
 
     /// Accepts the reply as the current master's, and updates `memory`. `alive` is how many live replicas the sentinels
     /// or other masters see, or 0 if they were not asked.
-    fn confirm(&self, alive: usize, memory: &mut Memory) -> Step {
+    fn confirm(&self, alive: usize, memory: &mut ConfirmMemory) -> ConfirmStep {
         let listed = self.round.listed.as_ref();
         memory.forget_unconfirmed(self.case.subject);
         memory.replicas(self.replid()).connected = listed.map(|listed| listed.connected);
@@ -352,7 +361,7 @@ impl Confirmation {
             let is_lacked = self.copies(self.round.offset) < candidates;
             memory.set_unreplicated(id, is_lease && is_lacked);
         }
-        Step::Done(Ok(self.round.excess))
+        ConfirmStep::Done(Ok(self.round.excess))
     }
 
     /// Returns the replica addresses to probe. Prefers a cluster's announced addresses, as the master's may be
@@ -362,13 +371,13 @@ impl Confirmation {
         if self.case.announced.len() >= own.len() { &self.case.announced } else { own }
     }
 
-    fn probe(&self, now: BootInstant) -> Option<Step> {
+    fn probe(&self, now: BootInstant) -> Option<ConfirmStep> {
         let listed = self.round.listed.as_ref()?;
         let endpoints = self.addresses().to_vec();
         let timeout = self.timeout(now).max(self.case.round_trip * ROUND_TRIPS / 2);
         let has_time = timeout < self.case.deadline.since(now);
         let replid = listed.replid.clone();
-        (has_time && !endpoints.is_empty()).then_some(Step::ProbeReplicas { endpoints, replid, timeout })
+        (has_time && !endpoints.is_empty()).then_some(ConfirmStep::ProbeReplicas { endpoints, replid, timeout })
     }
 
     fn timeout(&self, now: BootInstant) -> Duration {
@@ -388,7 +397,7 @@ impl Confirmation {
     fn copies(&self, offset: u64) -> usize {
         let reported = self.round.listed.as_ref().map_or(0, |listed| listed.copies(offset));
         let probes = self.round.probes.iter().flatten();
-        let told = probes.filter(|probe| matches!(probe, Probe::Has(has) if *has >= offset)).count();
+        let told = probes.filter(|probe| matches!(probe, ReplicaProbe::Has(has) if *has >= offset)).count();
         self.round.acknowledged.max(reported).max(told)
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::claim::{AcquireResult, Op, OpResult, RenewResult};
 use crate::clock::ms;
-use crate::store::redis::recovery::{Snapshot, Witnesses};
+use crate::store::redis::recovery::{WitnessSnapshot, Witnesses};
 use crate::store::{StoreError, StoreResult};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,7 +54,7 @@ impl ReplyKind {
         mut answer: OpResult,
         verdict: StoreResult<Duration>,
         witnesses: &mut Witnesses,
-        before: Snapshot,
+        before: WitnessSnapshot,
     ) -> StoreResult<OpResult> {
         let excess = match verdict {
             Ok(excess) => excess,

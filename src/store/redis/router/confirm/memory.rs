@@ -13,7 +13,7 @@ use crate::net::dial::Endpoint;
 const WARNING_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// What a request is about: a claim's id, or `None` for a record such as a `--once` ID.
-pub(super) type Subject = Option<ClaimId>;
+pub(super) type RequestSubject = Option<ClaimId>;
 
 /// A reply not yet shown to come from the current master. Kept so that evidence since then counts for a retry.
 #[derive(Clone, Debug)]
@@ -40,8 +40,8 @@ pub(super) struct ReplicaFacts {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::store::redis::router) struct Memory {
-    unconfirmed: HashMap<Subject, Unconfirmed>,
+pub(in crate::store::redis::router) struct ConfirmMemory {
+    unconfirmed: HashMap<RequestSubject, Unconfirmed>,
     /// The facts about each master's replicas, by replication id. The id changes with each promotion and restart.
     replicas: HashMap<String, ReplicaFacts>,
     /// The claims whose latest lease has not reached every live replica.
@@ -50,7 +50,7 @@ pub(in crate::store::redis::router) struct Memory {
     has_trusted_silence: bool,
 }
 
-impl Memory {
+impl ConfirmMemory {
     /// Returns any "busy" reply to claim `id` that is not yet shown to come from the current master, and its sender.
     pub(in crate::store::redis::router) fn refusal(&self, id: ClaimId) -> Option<(Endpoint, OpResult)> {
         match self.unconfirmed.get(&Some(id))? {
@@ -64,15 +64,15 @@ impl Memory {
         !self.unreplicated.is_empty()
     }
 
-    pub(super) fn unconfirmed(&self, subject: Subject) -> Option<&Unconfirmed> {
+    pub(super) fn unconfirmed(&self, subject: RequestSubject) -> Option<&Unconfirmed> {
         self.unconfirmed.get(&subject)
     }
 
-    pub(super) fn set_unconfirmed(&mut self, subject: Subject, unconfirmed: Unconfirmed) {
+    pub(super) fn set_unconfirmed(&mut self, subject: RequestSubject, unconfirmed: Unconfirmed) {
         self.unconfirmed.insert(subject, unconfirmed);
     }
 
-    pub(super) fn forget_unconfirmed(&mut self, subject: Subject) {
+    pub(super) fn forget_unconfirmed(&mut self, subject: RequestSubject) {
         self.unconfirmed.remove(&subject);
     }
 

@@ -6,9 +6,9 @@ mod command;
 use std::time::Duration;
 
 use self::command::Command;
-use super::super::confirmation::{Case, Confirmation, Step, StepResult};
+use super::super::confirmation::{Case, ConfirmStep, Confirmation, StepResult};
 use super::super::kind::ReplyKind;
-use super::super::memory::Memory;
+use super::super::memory::ConfirmMemory;
 use super::super::question::{Question, masters_needed, sentinels_needed};
 use super::laws::claim;
 use super::servers::{Access, ORIGIN_MS, endpoint, server_at};
@@ -16,10 +16,10 @@ use super::world::{Bug, Event, World, boot, time_of};
 use crate::claim::{AcquireRequest, Limit, Op, OpResult};
 use crate::clock::{BootInstant, ms};
 use crate::lock::claimant::{ClaimAction, ClaimConfig, Claimant, Request, Response};
-use crate::store::redis::client::errors::Obstacle;
+use crate::store::redis::client::errors::CommandObstacle;
 use crate::store::redis::recovery::model;
-use crate::store::redis::recovery::{Reclaim, Snapshot, WitnessKind, Witnesses};
-use crate::store::redis::replicas::Probe;
+use crate::store::redis::recovery::{Reclaim, WitnessKind, WitnessSnapshot, Witnesses};
+use crate::store::redis::replicas::ReplicaProbe;
 use crate::store::{ConnectionState, KeyStatus, Outcome, Recovery, StoreError, StoreResult};
 use crate::timing;
 
@@ -39,7 +39,7 @@ struct Confirming {
     confirmation: Confirmation,
     kind: ReplyKind,
     answer: OpResult,
-    before: Snapshot,
+    before: WitnessSnapshot,
 }
 
 #[derive(Default)]
@@ -47,7 +47,7 @@ pub(super) struct Client {
     claimant: Option<Claimant>,
     command: Command,
     witnesses: Witnesses,
-    memory: Memory,
+    memory: ConfirmMemory,
     /// The master and its replicas, as a sentinel or cluster node has last named them.
     topology: Option<(usize, Vec<usize>)>,
     is_suspicious: bool,
@@ -232,7 +232,7 @@ impl World {
         let client = &mut self.clients[run];
         let confirmation = Confirmation::new(case, &mut client.memory, boot(now));
         client.confirming = Some(Confirming { confirmation, kind, answer, before });
-        self.perform(run, Step::ListReplicas);
+        self.perform(run, ConfirmStep::ListReplicas);
     }
 
     fn case(&self, run: usize, kind: ReplyKind, deadline: BootInstant) -> Case {
@@ -254,7 +254,7 @@ impl World {
     }
 
     /// Carries out one step of the check that a reply came from the current master.
-    fn perform(&mut self, run: usize, step: Step) {
+    fn perform(&mut self, run: usize, step: ConfirmStep) {
         self.trace(format_args!("  {step:?}"));
         let master = self.clients[run].master();
         let side = self.servers.plan.runs[run].side;
@@ -262,18 +262,22 @@ impl World {
         let round_trip = self.servers.plan.round_trip;
         let deadline = time_of(self.clients[run].confirming.as_ref().expect("an inquiry").confirmation.deadline());
         let (reply, takes) = match step {
-            Step::Done(verdict) => return self.settle(run, verdict.map_err(|_| no_answer())),
-            Step::ListReplicas | Step::CountReplicas | Step::AwaitReplicas { .. } if !is_up => (None, 0),
-            Step::CountReplicas => (Some(StepResult::Counted(self.servers.own_count(master))), round_trip),
-            Step::ListReplicas => (Some(StepResult::Replication(Some(self.servers.replication(master)))), round_trip),
-            Step::AwaitReplicas { .. } if !self.servers.plan.may_wait => {
-                (Some(StepResult::Acknowledged(Err(Obstacle::Denied))), round_trip)
+            ConfirmStep::Done(verdict) => return self.settle(run, verdict.map_err(|_| no_answer())),
+            ConfirmStep::ListReplicas | ConfirmStep::CountReplicas | ConfirmStep::AwaitReplicas { .. } if !is_up => {
+                (None, 0)
             }
-            Step::AwaitReplicas { count, timeout } => {
+            ConfirmStep::CountReplicas => (Some(StepResult::Counted(self.servers.own_count(master))), round_trip),
+            ConfirmStep::ListReplicas => {
+                (Some(StepResult::Replication(Some(self.servers.replication(master)))), round_trip)
+            }
+            ConfirmStep::AwaitReplicas { .. } if !self.servers.plan.may_wait => {
+                (Some(StepResult::Acknowledged(Err(CommandObstacle::Denied))), round_trip)
+            }
+            ConfirmStep::AwaitReplicas { count, timeout } => {
                 let copies = self.servers.acknowledge(master);
                 (Some(StepResult::Acknowledged(Ok(copies))), round_trip + if copies < count { ms(timeout) } else { 0 })
             }
-            Step::ProbeReplicas { endpoints, replid, timeout } => {
+            ConfirmStep::ProbeReplicas { endpoints, replid, timeout } => {
                 let probe = |at| self.probe(run, server_at(at), &replid);
                 let probes: Vec<_> = endpoints.iter().map(probe).collect();
                 self.clients[run].has_reached_replicas |= self.servers.plan.are_replicas_in_reach
@@ -283,11 +287,11 @@ impl World {
                         .replica_fault
                         .as_ref()
                         .is_none_or(|(_, time)| self.servers.now + 100 < time.start);
-                let takes = if probes.contains(&Probe::Silent) { ms(timeout) } else { 3 * round_trip };
+                let takes = if probes.contains(&ReplicaProbe::Silent) { ms(timeout) } else { 3 * round_trip };
                 (Some(StepResult::Probed(probes)), takes)
             }
-            Step::AskVoters(question) => self.ask_voters(run, question, deadline),
-            Step::Pause(time) => (Some(StepResult::Paused), ms(time)),
+            ConfirmStep::AskVoters(question) => self.ask_voters(run, question, deadline),
+            ConfirmStep::Pause(time) => (Some(StepResult::Paused), ms(time)),
         };
         match reply.filter(|_| self.servers.now + takes <= deadline) {
             Some(reply) => self.resume_at(self.servers.now + takes, run, Resume::Replied(Ok(reply))),
@@ -295,10 +299,10 @@ impl World {
         }
     }
 
-    fn probe(&self, run: usize, replica: usize, replid: &str) -> Probe {
+    fn probe(&self, run: usize, replica: usize, replid: &str) -> ReplicaProbe {
         match self.servers.probe(self.servers.plan.runs[run].side, replica, replid) {
-            Probe::Silent if self.has(Bug::AnySilenceIsDeath) => Probe::Closed,
-            Probe::Silent | Probe::Closed if self.has(Bug::ReplicasAreNotProbed) => Probe::Unknown,
+            ReplicaProbe::Silent if self.has(Bug::AnySilenceIsDeath) => ReplicaProbe::Closed,
+            ReplicaProbe::Silent | ReplicaProbe::Closed if self.has(Bug::ReplicasAreNotProbed) => ReplicaProbe::Unknown,
             probe => probe,
         }
     }

@@ -10,7 +10,7 @@ use crate::clock::ms;
 use crate::net::dial::Endpoint;
 use crate::store::redis::recovery::Witness;
 use crate::store::redis::recovery::model::{Conditions, Keys, Outcome};
-use crate::store::redis::replicas::{Probe, Replica, Replication};
+use crate::store::redis::replicas::{Replica, ReplicaProbe, Replication};
 use crate::store::redis::router::topology::{Contact, View};
 use crate::timing;
 
@@ -342,13 +342,15 @@ impl Servers {
         replicas.len()
     }
 
-    pub(super) fn probe(&self, from: Side, replica: usize, replid: &str) -> Probe {
+    pub(super) fn probe(&self, from: Side, replica: usize, replid: &str) -> ReplicaProbe {
         match self.access(from, replica) {
-            _ if !self.plan.are_replicas_in_reach => Probe::Silent,
-            Access::Silent => Probe::Silent,
-            Access::Refuses => Probe::Closed,
-            Access::Answers if self.all[replica].master.to_string() == replid => Probe::Has(self.all[replica].offset),
-            Access::Answers => Probe::Unknown,
+            _ if !self.plan.are_replicas_in_reach => ReplicaProbe::Silent,
+            Access::Silent => ReplicaProbe::Silent,
+            Access::Refuses => ReplicaProbe::Closed,
+            Access::Answers if self.all[replica].master.to_string() == replid => {
+                ReplicaProbe::Has(self.all[replica].offset)
+            }
+            Access::Answers => ReplicaProbe::Unknown,
         }
     }
 

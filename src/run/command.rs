@@ -1,4 +1,4 @@
-//! The command as a job under its keeper: which signals concern it, and how rlock stops and resumes along with it.
+//! The command under its keeper: which signals concern it, and how rlock stops and resumes along with it.
 //!
 //! The event loops of `run` and `fence` share this, so that both treat signals and job control alike.
 
@@ -26,7 +26,7 @@ const KEEPER_EXIT_TIMEOUT: Duration = Duration::from_millis(200);
 pub(super) const SURVIVOR_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// The keeper and the command, from before the start until the keeper has exited.
-pub(crate) struct Job {
+pub(crate) struct SupervisedCommand {
     /// The handle to the keeper process; `None` once it is dismissed.
     pub(crate) keeper: Option<Keeper>,
     /// The command's first process, while it runs.
@@ -40,7 +40,7 @@ pub(crate) struct Job {
     trace: CommandTrace,
 }
 
-impl Job {
+impl SupervisedCommand {
     /// `keepers_signal` is what the keeper sends to `program` if rlock does not stop it in time.
     pub(crate) fn new(keeper: Keeper, program: &Program, keepers_signal: i32) -> Self {
         Self {
