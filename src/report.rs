@@ -1,4 +1,4 @@
-//! Every line rlock prints, and the report of `run`.
+//! Words rlock's notices and the report of `run`, and prints its messages. An error is worded where it arises.
 //!
 //! Text that did not originate in rlock is escaped and cut, and each line is escaped again as a whole when written.
 
