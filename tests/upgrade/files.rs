@@ -8,18 +8,18 @@ use crate::upgrade::Build::{self, Present};
 use crate::upgrade::LATEST;
 use crate::upgrade::snapshot::Snapshot;
 
-const FIRST: &str = include_str!("fixtures/3073d74-files.txt");
-const SECOND: &str = include_str!("fixtures/2b857de-files.txt");
-const THIRD: &str = include_str!("fixtures/4c7f1f7-files.txt");
-const FOURTH: &str = include_str!("fixtures/6ddf7f6-files.txt");
-const FIFTH: &str = include_str!("fixtures/0effb77-files.txt");
-const SIXTH: &str = include_str!("fixtures/a0ee2a31-files.txt");
-const SEVENTH: &str = include_str!("fixtures/1bd7dd45-files.txt");
+const V0_1_0_BUILD_1: &str = include_str!("fixtures/3073d74-files.txt");
+const V0_1_0_BUILD_2: &str = include_str!("fixtures/2b857de-files.txt");
+const V0_2_0: &str = include_str!("fixtures/4c7f1f7-files.txt");
+const V0_3_0: &str = include_str!("fixtures/6ddf7f6-files.txt");
+const V0_4_0: &str = include_str!("fixtures/0effb77-files.txt");
+const V0_5_0: &str = include_str!("fixtures/a0ee2a31-files.txt");
+const V0_6_0: &str = include_str!("fixtures/1bd7dd45-files.txt");
 const V0_6_1: &str = include_str!("fixtures/880c8290-files.txt");
 
 #[test]
 fn the_fence_state_of_each_release_keeps_its_token() {
-    for text in [SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, V0_6_1] {
+    for text in [V0_1_0_BUILD_2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1] {
         let snapshot = Snapshot::parse(text);
         let section = snapshot.get(&["fence"]);
         let fixture = Fixture::<Directory>::new();
@@ -46,7 +46,7 @@ fn accepts(build: Build, fixture: &Fixture<Directory>, setting: &str) -> bool {
 #[ignore = "slow: takes 3 s"]
 fn every_setting_of_each_release_is_accepted() {
     let fixture = Fixture::<Directory>::new();
-    for text in [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, V0_6_1] {
+    for text in [V0_1_0_BUILD_1, V0_1_0_BUILD_2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1] {
         for setting in Snapshot::parse(text).get(&["config"]).text.lines() {
             assert!(accepts(Present, &fixture, setting), "{setting}");
         }
@@ -56,7 +56,7 @@ fn every_setting_of_each_release_is_accepted() {
 
 #[test]
 fn the_settings_of_each_release_take_effect() {
-    for text in [FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, V0_6_1] {
+    for text in [V0_1_0_BUILD_1, V0_1_0_BUILD_2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1] {
         let snapshot = Snapshot::parse(text);
         let is_chosen = |line: &&str| ["label ", "ttl ", "nonblock "].iter().any(|name| line.starts_with(name));
         let settings: Vec<_> = snapshot.get(&["config"]).text.lines().filter(is_chosen).collect();

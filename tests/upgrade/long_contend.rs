@@ -6,7 +6,9 @@ use kit::{Cluster, ConsulPrefix, Directory, Etcd, Fixture, Postgres, Quorum, Red
 use nix::sys::signal::Signal;
 
 use crate::cli::support::github_job::GitHubJob;
-use crate::upgrade::Build::{self, Fifth, First, Fourth, Present, Second, Seventh, Sixth, Third, V0_6_1};
+use crate::upgrade::Build::{
+    self, Present, V0_1_0Build1, V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1,
+};
 
 const ROUNDS: usize = 10;
 /// Together more than a local record has room for, so that the queue file is used.
@@ -17,12 +19,12 @@ const WRITER: &str = "mkdir inside || echo writer >> overlaps; [ -z \"$(ls reade
     echo $BUILD $RLOCK_TOKEN >> $RLOCK_KEY; sleep 0.01; rmdir inside";
 const READER: &str = "touch readers/$$; sleep 0.01; [ ! -d inside ] || echo writer >> overlaps; rm readers/$$";
 const HOLDER: &str = "echo $RLOCK_TOKEN > $RLOCK_KEY; read -r _ < go";
-/// What the first release says about layout 2.
+/// What 0.1.0's first build says about layout 2.
 const REFUSAL: &str = "a newer rlock keeps its locks here";
 
-/// The first release waits in a directory only until the present build has held the key.
+/// 0.1.0's first build waits in a directory only until the present build has held the key.
 fn refuses<P: TestStore>(build: Build) -> bool {
-    build == First && P::detects_death()
+    build == V0_1_0Build1 && P::detects_death()
 }
 
 fn has_records(fixture: &Fixture<impl TestStore>) -> bool {
@@ -38,35 +40,35 @@ fn upgrade<P: TestStore>(release: Build, store: &str) {
         if !refuses::<P>(other) {
             force_release(&fixture, one, other);
         }
-        if release != First && fixture.capabilities().detached {
+        if release != V0_1_0Build1 && fixture.capabilities().detached {
             steps(&fixture, one, other);
         }
-        if release >= Third {
+        if release >= V0_2_0 {
             once(&fixture, one, other);
         }
-        if release >= Third && fixture.options().supersede {
+        if release >= V0_2_0 && fixture.options().supersede {
             shared_options(&fixture, one, other);
         }
-        if release >= Fourth {
+        if release >= V0_3_0 {
             monitoring(&fixture, one, other);
         }
-        if release >= Fifth {
+        if release >= V0_4_0 {
             transfer(&fixture, one, other);
         }
-        if release >= Sixth {
+        if release >= V0_5_0 {
             named_jobs(&fixture, one, other);
         }
-        if release >= Seventh {
+        if release >= V0_6_0 {
             dismissal(&fixture, one, other);
         }
-        if release >= Seventh && fixture.capabilities().detached {
+        if release >= V0_6_0 && fixture.capabilities().detached {
             own_ci_job(&fixture, one, other);
         }
     }
-    if release >= Sixth && fixture.capabilities().detached {
+    if release >= V0_5_0 && fixture.capabilities().detached {
         same_boot(&fixture, release);
     }
-    if release == Second && fixture.options().next {
+    if release == V0_1_0Build2 && fixture.options().next {
         queue_options(&fixture, release);
         slots(&fixture, release);
     }
@@ -88,7 +90,7 @@ fn contend<P: TestStore>(fixture: &Fixture<P>, release: Build, store: &str) {
         };
         let both = [release, Present];
         let writers = both.repeat(WORKERS).into_iter().map(|build| worker(build, "-x", WRITER));
-        let readers = both.into_iter().filter(|build| *build != First && fixture.takes("-s"));
+        let readers = both.into_iter().filter(|build| *build != V0_1_0Build1 && fixture.takes("-s"));
         let workers = writers.chain(readers.map(|build| worker(build, "-s", READER)));
         let mut threads = Vec::new();
         for (build, runs) in workers {
@@ -186,7 +188,7 @@ fn steps(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
     assert!(second > first);
     other.on(fixture, &format!("force-release --yes --now {key}")).done().code(0);
     one.with(fixture, &["renew", &claim]).done().code(79);
-    if has_records(fixture) && [one, other].contains(&Third) {
+    if has_records(fixture) && [one, other].contains(&V0_2_0) {
         // Only the present build reads both versions of the log.
         let entries = Present.on(fixture, &format!("history --json {key}")).done().code(0).json();
         let shown: Vec<_> = entries.iter().map(|entry| format!("{} {}", entry["event"], entry["token"])).collect();
@@ -195,7 +197,7 @@ fn steps(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
         }
         let stats = Present.on(fixture, &format!("stats --json {key}")).done().code(0).json().remove(0);
         assert_eq!([&stats["busy"], &stats["released"], &stats["lost"]], [1, 1, 0], "{stats}");
-    } else if !has_records(fixture) || one >= Fourth && other >= Fourth {
+    } else if !has_records(fixture) || one >= V0_3_0 && other >= V0_3_0 {
         let [own, mut others] = [one, other].map(|build| {
             let entries = build.on(fixture, &format!("history --json {key}")).done().code(0).json();
             entries.iter().map(|entry| format!("{} {}", entry["event"], entry["token"])).collect::<Vec<_>>()
@@ -203,8 +205,8 @@ fn steps(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
         let skip = "\"finished\" null".to_owned();
         let present = if one == Present { &own } else { &others };
         assert!(present.contains(&skip), "no skip in {present:?}");
-        // On Redis the present build keeps its skips in a stream of their own, which the second release does not read.
-        if one == Second && !own.contains(&skip) {
+        // On Redis the present build keeps its skips in a separate stream, which 0.1.0's second build does not read.
+        if one == V0_1_0Build2 && !own.contains(&skip) {
             others.retain(|entry| *entry != skip);
         }
         assert_eq!(own, others);
@@ -384,15 +386,15 @@ macro_rules! on {
 }
 
 on! {
-    local: Directory, [First, Second, Third, Fourth, Fifth, Sixth, Seventh, V0_6_1];
-    redis: Redis, [First, Second, Third, Fourth, Fifth, Sixth, Seventh, V0_6_1];
-    sentinel: Sentinel, [Second, Third, Fourth, Fifth, Sixth, Seventh, V0_6_1];
-    cluster: Cluster, [Second, Third, Fourth, Fifth, Sixth, Seventh, V0_6_1];
-    quorum: Quorum<3>, [Second, Third, Fourth, Fifth, Sixth, Seventh, V0_6_1];
-    postgres: Postgres, [Fourth, Fifth, Sixth, Seventh, V0_6_1];
-    etcd: Etcd, [Second, Third, Fourth, Fifth, Sixth, Seventh, V0_6_1];
-    zookeeper: ZooKeeper, [Second, Third, Fourth, Fifth, Sixth, Seventh, V0_6_1];
-    consul: ConsulPrefix, [Second, Third, Fourth, Fifth, Sixth, Seventh, V0_6_1];
+    local: Directory, [V0_1_0Build1, V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1];
+    redis: Redis, [V0_1_0Build1, V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1];
+    sentinel: Sentinel, [V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1];
+    cluster: Cluster, [V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1];
+    quorum: Quorum<3>, [V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1];
+    postgres: Postgres, [V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1];
+    etcd: Etcd, [V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1];
+    zookeeper: ZooKeeper, [V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1];
+    consul: ConsulPrefix, [V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1];
 }
 
 #[test]
@@ -400,32 +402,33 @@ on! {
 fn all_builds_take_turns_in_one_directory() {
     let fixture = Fixture::<Directory>::new();
     fixture.fifo("go");
-    // The first release overwrites only one copy of the second's record.
-    let mut tokens = vec![Second.token(&fixture, "job")];
-    let holder = First.run(&fixture, "-k job --ttl 1h", HOLDER).start();
+    // 0.1.0's first build overwrites only one copy of the second's record.
+    let mut tokens = vec![V0_1_0Build2.token(&fixture, "job")];
+    let holder = V0_1_0Build1.run(&fixture, "-k job --ttl 1h", HOLDER).start();
     tokens.push(fixture.written("job").parse().unwrap());
-    let waiters = [First, Present].into_iter().zip(1..).map(|(build, position)| {
+    let waiters = [V0_1_0Build1, Present].into_iter().zip(1..).map(|(build, position)| {
         let waiter = build.run(&fixture, "-q -k job", "echo $RLOCK_TOKEN").start();
         fixture.waiting("job", position);
         waiter
     });
     Present.on(&fixture, "run -n -k job true").done().code(75);
     let waiters: Vec<_> = waiters.collect();
-    Second.on(&fixture, "run -n -k job true").done().code(78);
+    V0_1_0Build2.on(&fixture, "run -n -k job true").done().code(78);
     fixture.go();
     holder.done().is(0, "");
     tokens.extend(waiters.into_iter().map(|waiter| waiter.done().code(0).stdout.trim().parse::<u64>().unwrap()));
     tokens.extend(
-        [Second, Third, Fourth, Fifth, Sixth, Seventh, V0_6_1, Present].map(|build| build.token(&fixture, "job")),
+        [V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, Present]
+            .map(|build| build.token(&fixture, "job")),
     );
-    First.on(&fixture, "run -k job true").done().assert_message(78, &[REFUSAL]);
+    V0_1_0Build1.on(&fixture, "run -k job true").done().assert_message(78, &[REFUSAL]);
     assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
 }
 
 #[test]
 #[ignore = "long: runs the releases, which scripts/upgrades.sh builds"]
 fn redis_is_flushed_and_a_waiter_of_one_build_protects_a_holder_of_the_other() {
-    for (one, other) in [Third, Fourth, Fifth, Sixth, Seventh, V0_6_1]
+    for (one, other) in [V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1]
         .into_iter()
         .flat_map(|release| [(release, Present), (Present, release)])
     {
@@ -448,14 +451,14 @@ fn redis_is_flushed_and_a_waiter_of_one_build_protects_a_holder_of_the_other() {
     }
 }
 
-/// Nothing can keep the first release from running beside a record that the second wrote last.
+/// Nothing can keep 0.1.0's first build from running beside a record that the second wrote last.
 #[test]
 #[ignore = "long: runs the releases, which scripts/upgrades.sh builds"]
-fn a_holder_that_the_first_release_has_overtaken_says_so() {
+fn a_holder_that_0_1_0_build_1_has_overtaken_says_so() {
     let fixture = Fixture::<Directory>::new();
     let holder = fixture.holder_until_go(&["--ttl", "1h"]);
-    Second.on(&fixture, "run -w 100ms -k job true").done().code(75);
-    let _beside = First.run(&fixture, "-n -k job --ttl 1h", "echo in > in; exec sleep 1000").start();
+    V0_1_0Build2.on(&fixture, "run -w 100ms -k job true").done().code(75);
+    let _beside = V0_1_0Build1.run(&fixture, "-n -k job --ttl 1h", "echo in > in; exec sleep 1000").start();
     fixture.written("in");
     assert_eq!(fixture.inspect("job").holders.len(), 2);
     fixture.go();

@@ -14,16 +14,16 @@ mod stored;
 
 use kit::{Cmd, Fixture, TestStore};
 
-/// A build of rlock, oldest first.
+/// A build of rlock, oldest first. Two builds were released as 0.1.0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]
 enum Build {
-    First,
-    Second,
-    Third,
-    Fourth,
-    Fifth,
-    Sixth,
-    Seventh,
+    V0_1_0Build1,
+    V0_1_0Build2,
+    V0_2_0,
+    V0_3_0,
+    V0_4_0,
+    V0_5_0,
+    V0_6_0,
     V0_6_1,
     Present,
 }
@@ -34,13 +34,13 @@ const LATEST: Build = Build::V0_6_1;
 impl Build {
     fn name(self) -> &'static str {
         match self {
-            Self::First => "3073d74",
-            Self::Second => "2b857de",
-            Self::Third => "4c7f1f7",
-            Self::Fourth => "6ddf7f6",
-            Self::Fifth => "0effb77",
-            Self::Sixth => "a0ee2a31",
-            Self::Seventh => "1bd7dd45",
+            Self::V0_1_0Build1 => "3073d74",
+            Self::V0_1_0Build2 => "2b857de",
+            Self::V0_2_0 => "4c7f1f7",
+            Self::V0_3_0 => "6ddf7f6",
+            Self::V0_4_0 => "0effb77",
+            Self::V0_5_0 => "a0ee2a31",
+            Self::V0_6_0 => "1bd7dd45",
             Self::V0_6_1 => "880c8290",
             Self::Present => "present",
         }

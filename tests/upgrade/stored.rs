@@ -251,18 +251,18 @@ fn check<P: Stored>(text: &str) -> Fixture<P> {
 }
 
 #[test]
-fn the_directory_of_the_first_release_is_read_whole() {
-    check::<Directory>(local::FIRST);
+fn reads_the_directory_of_0_1_0_build_1() {
+    check::<Directory>(local::V0_1_0_BUILD_1);
 }
 
 #[test]
-fn the_directory_of_the_second_release_is_read_whole() {
-    check::<Directory>(local::SECOND);
+fn reads_the_directory_of_0_1_0_build_2() {
+    check::<Directory>(local::V0_1_0_BUILD_2);
 }
 
 #[test]
 #[ignore = "needs Redis"]
-fn the_redis_keys_of_the_first_release_are_read_whole() {
+fn reads_the_redis_keys_of_0_1_0_build_1() {
     let text = include_str!("fixtures/3073d74-redis.txt");
     let fixture = check::<Servers<1>>(text);
     // That release kept a log, but could not show it.
@@ -277,230 +277,230 @@ fn the_redis_keys_of_the_first_release_are_read_whole() {
 
 #[test]
 #[ignore = "needs Redis"]
-fn the_redis_keys_of_the_second_release_are_read_whole() {
+fn reads_the_redis_keys_of_0_1_0_build_2() {
     check::<Servers<1>>(include_str!("fixtures/2b857de-redis.txt"));
 }
 
 #[test]
 #[ignore = "needs Redis"]
-fn the_quorum_of_the_second_release_is_read_whole() {
+fn reads_the_quorum_of_0_1_0_build_2() {
     check::<Servers<3>>(include_str!("fixtures/2b857de-quorum.txt"));
 }
 
 #[test]
 #[ignore = "needs etcd"]
-fn the_etcd_keys_of_the_second_release_are_read_whole() {
+fn reads_the_etcd_keys_of_0_1_0_build_2() {
     check::<Etcd>(include_str!("fixtures/2b857de-etcd.txt"));
 }
 
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn the_zookeeper_nodes_of_the_second_release_are_read_whole() {
+fn reads_the_zookeeper_nodes_of_0_1_0_build_2() {
     check::<ZooKeeper>(include_str!("fixtures/2b857de-zk.txt"));
 }
 
 #[test]
 #[ignore = "needs Consul"]
-fn the_consul_keys_of_the_second_release_are_read_whole() {
+fn reads_the_consul_keys_of_0_1_0_build_2() {
     check::<ConsulPrefix>(include_str!("fixtures/2b857de-consul.txt"));
 }
 
 #[test]
-fn the_directory_of_the_third_release_is_read_whole() {
-    check::<Directory>(local::THIRD);
+fn reads_the_directory_of_0_2_0() {
+    check::<Directory>(local::V0_2_0);
 }
 
 #[test]
 #[ignore = "needs Redis"]
-fn the_redis_keys_of_the_third_release_are_read_whole() {
+fn reads_the_redis_keys_of_0_2_0() {
     check::<Servers<1>>(include_str!("fixtures/4c7f1f7-redis.txt"));
 }
 
 #[test]
 #[ignore = "needs Redis"]
-fn the_quorum_of_the_third_release_is_read_whole() {
+fn reads_the_quorum_of_0_2_0() {
     check::<Servers<3>>(include_str!("fixtures/4c7f1f7-quorum.txt"));
 }
 
 #[test]
 #[ignore = "needs etcd"]
-fn the_etcd_keys_of_the_third_release_are_read_whole() {
+fn reads_the_etcd_keys_of_0_2_0() {
     check::<Etcd>(include_str!("fixtures/4c7f1f7-etcd.txt"));
 }
 
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn the_zookeeper_nodes_of_the_third_release_are_read_whole() {
+fn reads_the_zookeeper_nodes_of_0_2_0() {
     check::<ZooKeeper>(include_str!("fixtures/4c7f1f7-zk.txt"));
 }
 
 #[test]
 #[ignore = "needs Consul"]
-fn the_consul_keys_of_the_third_release_are_read_whole() {
+fn reads_the_consul_keys_of_0_2_0() {
     check::<ConsulPrefix>(include_str!("fixtures/4c7f1f7-consul.txt"));
 }
 
 #[test]
-fn the_directory_of_the_fourth_release_is_read_whole() {
-    check::<Directory>(local::FOURTH);
+fn reads_the_directory_of_0_3_0() {
+    check::<Directory>(local::V0_3_0);
 }
 
 #[test]
 #[ignore = "needs Redis"]
-fn the_redis_keys_of_the_fourth_release_are_read_whole() {
+fn reads_the_redis_keys_of_0_3_0() {
     check::<Servers<1>>(include_str!("fixtures/6ddf7f6-redis.txt"));
 }
 
 #[test]
 #[ignore = "needs Redis"]
-fn the_quorum_of_the_fourth_release_is_read_whole() {
+fn reads_the_quorum_of_0_3_0() {
     check::<Servers<3>>(include_str!("fixtures/6ddf7f6-quorum.txt"));
 }
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn the_postgres_tables_of_the_fourth_release_are_read_whole() {
+fn reads_the_postgres_tables_of_0_3_0() {
     check::<Database>(include_str!("fixtures/6ddf7f6-postgres.txt"));
 }
 
 #[test]
 #[ignore = "needs etcd"]
-fn the_etcd_keys_of_the_fourth_release_are_read_whole() {
+fn reads_the_etcd_keys_of_0_3_0() {
     check::<Etcd>(include_str!("fixtures/6ddf7f6-etcd.txt"));
 }
 
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn the_zookeeper_nodes_of_the_fourth_release_are_read_whole() {
+fn reads_the_zookeeper_nodes_of_0_3_0() {
     check::<ZooKeeper>(include_str!("fixtures/6ddf7f6-zk.txt"));
 }
 
 #[test]
 #[ignore = "needs Consul"]
-fn the_consul_keys_of_the_fourth_release_are_read_whole() {
+fn reads_the_consul_keys_of_0_3_0() {
     check::<ConsulPrefix>(include_str!("fixtures/6ddf7f6-consul.txt"));
 }
 
 #[test]
-fn the_directory_of_the_fifth_release_is_read_whole() {
-    check::<Directory>(local::FIFTH);
+fn reads_the_directory_of_0_4_0() {
+    check::<Directory>(local::V0_4_0);
 }
 
 #[test]
 #[ignore = "needs Redis"]
-fn the_redis_keys_of_the_fifth_release_are_read_whole() {
+fn reads_the_redis_keys_of_0_4_0() {
     check::<Servers<1>>(include_str!("fixtures/0effb77-redis.txt"));
 }
 
 #[test]
 #[ignore = "needs Redis"]
-fn the_quorum_of_the_fifth_release_is_read_whole() {
+fn reads_the_quorum_of_0_4_0() {
     check::<Servers<3>>(include_str!("fixtures/0effb77-quorum.txt"));
 }
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn the_postgres_tables_of_the_fifth_release_are_read_whole() {
+fn reads_the_postgres_tables_of_0_4_0() {
     check::<Database>(include_str!("fixtures/0effb77-postgres.txt"));
 }
 
 #[test]
 #[ignore = "needs etcd"]
-fn the_etcd_keys_of_the_fifth_release_are_read_whole() {
+fn reads_the_etcd_keys_of_0_4_0() {
     check::<Etcd>(include_str!("fixtures/0effb77-etcd.txt"));
 }
 
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn the_zookeeper_nodes_of_the_fifth_release_are_read_whole() {
+fn reads_the_zookeeper_nodes_of_0_4_0() {
     check::<ZooKeeper>(include_str!("fixtures/0effb77-zk.txt"));
 }
 
 #[test]
 #[ignore = "needs Consul"]
-fn the_consul_keys_of_the_fifth_release_are_read_whole() {
+fn reads_the_consul_keys_of_0_4_0() {
     check::<ConsulPrefix>(include_str!("fixtures/0effb77-consul.txt"));
 }
 
 #[test]
-fn the_directory_of_the_sixth_release_is_read_whole() {
-    check::<Directory>(local::SIXTH);
+fn reads_the_directory_of_0_5_0() {
+    check::<Directory>(local::V0_5_0);
 }
 
 #[test]
 #[ignore = "needs Redis"]
-fn the_redis_keys_of_the_sixth_release_are_read_whole() {
+fn reads_the_redis_keys_of_0_5_0() {
     check::<Servers<1>>(include_str!("fixtures/a0ee2a31-redis.txt"));
 }
 
 #[test]
 #[ignore = "needs Redis"]
-fn the_quorum_of_the_sixth_release_is_read_whole() {
+fn reads_the_quorum_of_0_5_0() {
     check::<Servers<3>>(include_str!("fixtures/a0ee2a31-quorum.txt"));
 }
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn the_postgres_tables_of_the_sixth_release_are_read_whole() {
+fn reads_the_postgres_tables_of_0_5_0() {
     check::<Database>(include_str!("fixtures/a0ee2a31-postgres.txt"));
 }
 
 #[test]
 #[ignore = "needs etcd"]
-fn the_etcd_keys_of_the_sixth_release_are_read_whole() {
+fn reads_the_etcd_keys_of_0_5_0() {
     check::<Etcd>(include_str!("fixtures/a0ee2a31-etcd.txt"));
 }
 
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn the_zookeeper_nodes_of_the_sixth_release_are_read_whole() {
+fn reads_the_zookeeper_nodes_of_0_5_0() {
     check::<ZooKeeper>(include_str!("fixtures/a0ee2a31-zk.txt"));
 }
 
 #[test]
 #[ignore = "needs Consul"]
-fn the_consul_keys_of_the_sixth_release_are_read_whole() {
+fn reads_the_consul_keys_of_0_5_0() {
     check::<ConsulPrefix>(include_str!("fixtures/a0ee2a31-consul.txt"));
 }
 
 #[test]
-fn the_directory_of_the_seventh_release_is_read_whole() {
-    check::<Directory>(local::SEVENTH);
+fn reads_the_directory_of_0_6_0() {
+    check::<Directory>(local::V0_6_0);
 }
 
 #[test]
 #[ignore = "needs Redis"]
-fn the_redis_keys_of_the_seventh_release_are_read_whole() {
+fn reads_the_redis_keys_of_0_6_0() {
     check::<Servers<1>>(include_str!("fixtures/1bd7dd45-redis.txt"));
 }
 
 #[test]
 #[ignore = "needs Redis"]
-fn the_quorum_of_the_seventh_release_is_read_whole() {
+fn reads_the_quorum_of_0_6_0() {
     check::<Servers<3>>(include_str!("fixtures/1bd7dd45-quorum.txt"));
 }
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn the_postgres_tables_of_the_seventh_release_are_read_whole() {
+fn reads_the_postgres_tables_of_0_6_0() {
     check::<Database>(include_str!("fixtures/1bd7dd45-postgres.txt"));
 }
 
 #[test]
 #[ignore = "needs etcd"]
-fn the_etcd_keys_of_the_seventh_release_are_read_whole() {
+fn reads_the_etcd_keys_of_0_6_0() {
     check::<Etcd>(include_str!("fixtures/1bd7dd45-etcd.txt"));
 }
 
 #[test]
 #[ignore = "needs ZooKeeper"]
-fn the_zookeeper_nodes_of_the_seventh_release_are_read_whole() {
+fn reads_the_zookeeper_nodes_of_0_6_0() {
     check::<ZooKeeper>(include_str!("fixtures/1bd7dd45-zk.txt"));
 }
 
 #[test]
 #[ignore = "needs Consul"]
-fn the_consul_keys_of_the_seventh_release_are_read_whole() {
+fn reads_the_consul_keys_of_0_6_0() {
     check::<ConsulPrefix>(include_str!("fixtures/1bd7dd45-consul.txt"));
 }
 

@@ -60,7 +60,7 @@ impl Local {
     }
 
     /// Retries `operation` for a while if the key's directory has no state file: somebody may be removing the
-    /// directory, or rlock's first version may be creating it. Gives up before `deadline`, so the error is not taken
+    /// directory, or 0.1.0's first build may be creating it. Gives up before `deadline`, so the error is not taken
     /// for a timeout.
     pub(super) fn retry_if_empty<T>(
         &mut self,
@@ -133,7 +133,7 @@ impl Local {
         saved.backlog = if state_file.frame.has_first_checksum { None } else { Some(backlog) };
         let ignored = state_file.ignored.as_ref().and_then(|frame| Saved::parse(&frame.text).ok());
         if let Some(ignored) = ignored.filter(Saved::is_valid) {
-            // Merge in the holders that rlock's first version overlooked, except this process's own: the key was given
+            // Merge in the holders that 0.1.0's first build overlooked, except this process's own: the key was given
             // away, and they must find that they have lost it.
             saved.merge(ignored, |id| self.claim_state(id).is_none());
         }

@@ -13,7 +13,7 @@ fn text(local: &LocalDir, name: &str) -> String {
     fs::read_to_string(local.folder("job").join(name)).unwrap()
 }
 
-/// The first release takes layout 1 with today's checksum for a free key. `tests/upgrade` has its records.
+/// 0.1.0's first build takes layout 1 with today's checksum for a free key. `tests/upgrade` has its records.
 #[test]
 fn the_layout_is_2_with_and_without_the_queue_file() {
     let local = LocalDir::new();

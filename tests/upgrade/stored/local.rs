@@ -13,13 +13,13 @@ use super::{EARLIER_MS, Stored, Tokens};
 use crate::upgrade::Build::Present;
 use crate::upgrade::snapshot::{Snapshot, renumbered};
 
-pub(crate) const FIRST: &str = include_str!("../fixtures/3073d74-local.txt");
-pub(crate) const SECOND: &str = include_str!("../fixtures/2b857de-local.txt");
-pub(crate) const THIRD: &str = include_str!("../fixtures/4c7f1f7-local.txt");
-pub(crate) const FOURTH: &str = include_str!("../fixtures/6ddf7f6-local.txt");
-pub(crate) const FIFTH: &str = include_str!("../fixtures/0effb77-local.txt");
-pub(crate) const SIXTH: &str = include_str!("../fixtures/a0ee2a31-local.txt");
-pub(crate) const SEVENTH: &str = include_str!("../fixtures/1bd7dd45-local.txt");
+pub(crate) const V0_1_0_BUILD_1: &str = include_str!("../fixtures/3073d74-local.txt");
+pub(crate) const V0_1_0_BUILD_2: &str = include_str!("../fixtures/2b857de-local.txt");
+pub(crate) const V0_2_0: &str = include_str!("../fixtures/4c7f1f7-local.txt");
+pub(crate) const V0_3_0: &str = include_str!("../fixtures/6ddf7f6-local.txt");
+pub(crate) const V0_4_0: &str = include_str!("../fixtures/0effb77-local.txt");
+pub(crate) const V0_5_0: &str = include_str!("../fixtures/a0ee2a31-local.txt");
+pub(crate) const V0_6_0: &str = include_str!("../fixtures/1bd7dd45-local.txt");
 pub(crate) const V0_6_1: &str = include_str!("../fixtures/880c8290-local.txt");
 
 /// The size of a slot in the queue file.
@@ -148,12 +148,12 @@ pub(super) fn unused_claim() -> String {
 
 #[test]
 fn the_claim_file_of_each_release_admits_a_step() {
-    admits_a_step(SECOND);
-    admits_a_step(THIRD);
-    admits_a_step(FOURTH);
-    admits_a_step(FIFTH);
-    admits_a_step(SIXTH);
-    admits_a_step(SEVENTH);
+    admits_a_step(V0_1_0_BUILD_2);
+    admits_a_step(V0_2_0);
+    admits_a_step(V0_3_0);
+    admits_a_step(V0_4_0);
+    admits_a_step(V0_5_0);
+    admits_a_step(V0_6_0);
     admits_a_step(V0_6_1);
 }
 

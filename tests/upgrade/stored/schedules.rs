@@ -113,7 +113,7 @@ fn check_on<P: Stored>(text: &str) {
 
 #[test]
 fn the_schedules_in_a_directory_are_judged_as_before() {
-    for text in [local::FIFTH, local::SIXTH, local::SEVENTH, local::V0_6_1] {
+    for text in [local::V0_4_0, local::V0_5_0, local::V0_6_0, local::V0_6_1] {
         let snapshot = Snapshot::parse(text);
         let fixture = Fixture::<Directory>::new();
         local::write_files(&fixture.store.path(), &snapshot, |_, text| text.to_owned());

@@ -24,7 +24,7 @@ pub(in crate::store::local) struct Saved {
     pub(super) origin_us: u64,
     /// The key's token, holders, recently ended claims and first waiters. Further waiters are in the queue file.
     pub(in crate::store::local) state: State,
-    /// The order of the waiters in the queue file. `None` while the key is shared with rlock's first version, which has
+    /// The order of the waiters in the queue file. `None` while the key is shared with 0.1.0's first build, which has
     /// no queue file and could not renew its lease in the later layout. All waiters then stay in the state file.
     pub(super) backlog: Option<Backlog>,
     #[serde(skip)]
@@ -79,8 +79,8 @@ impl Saved {
         matches!(&self.state.holders[..], [held] if held.id == id && held.limit.is_exclusive()).then_some(self)
     }
 
-    /// Upgrades the state file from the format of rlock's first version once no claim but `own` holds the key or has
-    /// yet to learn that it was revoked. Waiters of that version are refused from then on; those that came before `own`
+    /// Upgrades the state file from the format of 0.1.0's first build once no claim but `own` holds the key or has
+    /// yet to learn that it was revoked. Waiters of that build are refused from then on; those that came before `own`
     /// have had their turn.
     pub(in crate::store::local) fn upgrade_if_alone(&mut self, own: Option<ClaimId>) {
         let holders = self.state.holders.iter().map(|held| held.id);
@@ -90,7 +90,7 @@ impl Saved {
         }
     }
 
-    /// Merges in a copy of the state file that rlock's first version could not read: its last token, and the holders
+    /// Merges in a copy of the state file that 0.1.0's first build could not read: its last token, and the holders
     /// for which `is_kept` is true.
     pub(super) fn merge(&mut self, ignored: Self, is_kept: impl Fn(ClaimId) -> bool) {
         self.state.number = self.state.number.max(ignored.state.number);

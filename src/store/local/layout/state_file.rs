@@ -5,9 +5,9 @@
 //! answer the copies are equal, so damage to one loses nothing. Both are preallocated and overwritten in place, so that
 //! a running command's lease can be renewed and released on a full disk.
 //!
-//! Layout 1 was released with two different checksums. The first release (3073d74) treats a file with the second
-//! checksum as a free key, and refuses layout 2. The second release (2b857de) treats a file with the first checksum as
-//! damaged, and reads layout 2. So this version reads all three forms, and writes layout 2 unless the first release is
+//! Layout 1 was released with two different checksums. 0.1.0's first build (3073d74) treats a file with the second
+//! checksum as a free key, and refuses layout 2. Its second build (2b857de) treats a file with the first checksum as
+//! damaged, and reads layout 2. So this version reads all three forms, and writes layout 2 unless the first build is
 //! using the key.
 
 use std::fs::File;
@@ -26,7 +26,7 @@ use crate::sys;
 const NAMES: [&str; 2] = ["a", "b"];
 /// The name of the queue file.
 pub(super) const QUEUE: &str = "queue";
-/// The layout of a state file that contains all its waiters. It is written with the checksum of rlock's first version.
+/// The layout of a state file that contains all its waiters. It is written with the checksum of 0.1.0's first build.
 pub(super) const SELF_CONTAINED: u8 = 1;
 /// The layout of a state file that may have waiters in the queue file, and the latest that this version knows.
 pub(super) const WITH_QUEUE: u8 = 2;
@@ -45,7 +45,7 @@ pub(in crate::store::local) struct Frame {
     /// How many times the state file has been written; 0 if the frame is not intact.
     pub(super) generation: u64,
     pub(in crate::store::local) text: Vec<u8>,
-    /// Whether this copy has the checksum of rlock's first version (3073d74), which the second (2b857de) cannot read.
+    /// Whether this copy has the checksum of 0.1.0's first build (3073d74), which the second (2b857de) cannot read.
     pub(super) has_first_checksum: bool,
 }
 
@@ -80,7 +80,7 @@ impl Frame {
             }
             if let Some(text) = bytes.get(HEAD..end) {
                 // Reject trailing zeros:
-                // the checksum of rlock's first version misses a length that extends into the padding.
+                // the checksum of 0.1.0's first build misses a length that extends into the padding.
                 let has_first_checksum =
                     layout == SELF_CONTAINED && !text.ends_with(&[0]) && first_checksum(generation, text) == sum;
                 if has_first_checksum || checksum(generation, text) == sum {
@@ -106,7 +106,7 @@ impl Frame {
         (self.is_newer() && !self.is_intact(), self.generation)
     }
 
-    /// Whether rlock's first version wrote this copy of the state file without being able to read `other`. It then
+    /// Whether 0.1.0's first build wrote this copy of the state file without being able to read `other`. It then
     /// restarted the write counter `generation` at 1, so that does not show which copy is newer.
     fn ignores(&self, other: &Self) -> bool {
         self.has_first_checksum && other.layout == SELF_CONTAINED && !other.has_first_checksum
@@ -119,7 +119,7 @@ pub(in crate::store::local) struct StateFile {
     /// The content of the current copy. `at` is the index of that copy.
     pub(super) frame: Frame,
     at: usize,
-    /// The state file's other copy, if rlock's first version could not read it and treated the key as free.
+    /// The state file's other copy, if 0.1.0's first build could not read it and treated the key as free.
     /// Its holders may still run.
     pub(super) ignored: Option<Frame>,
     /// The copies that exist, and their sizes in bytes.
@@ -231,7 +231,7 @@ fn checksum(generation: u64, text: &[u8]) -> u64 {
     fnv1a([generation, text.len() as u64].into_iter().chain(words(text)))
 }
 
-/// Computes a state file's checksum as rlock's first version did, without the text's length.
+/// Computes a state file's checksum as 0.1.0's first build did, without the text's length.
 fn first_checksum(generation: u64, text: &[u8]) -> u64 {
     fnv1a([generation].into_iter().chain(words(text)))
 }
