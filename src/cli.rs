@@ -137,11 +137,13 @@ pub fn parse(args: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Cli,
     if let Some(cli) = parse_run(&args) {
         return Ok(cli);
     }
+
     if args.get(1).is_some_and(|word| word == "help") {
         args.remove(1);
         args.truncate(2);
         args.push("--help".into());
     }
+
     let mut command = Cli::command();
     let named = args.iter().skip(1).find_map(|word| command.find_subcommand(word).map(clap::Command::get_name));
     let help = named.map_or("rlock --help".into(), |name| format!("rlock {name} --help"));
@@ -153,6 +155,7 @@ pub fn parse(args: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Cli,
     if matches!(named, Some("history" | "stats")) {
         attach_negative_age(&mut args);
     }
+
     let near = similar_subcommand(&command, &args);
     let help = near.map_or(help, |name| format!("rlock {name} (a similar subcommand), or rlock --help"));
     let matches = command.try_get_matches_from_mut(&args).map_err(|error| {
@@ -163,6 +166,7 @@ pub fn parse(args: impl IntoIterator<Item = impl Into<OsString>>) -> Result<Cli,
             other => other,
         }
     })?;
+
     let mut cli = Cli::from_arg_matches(&matches).map_err(|error| explain(&error, &args, &help))?;
     let own = matches.subcommand().map_or(&matches, |(_, sub)| sub);
     key_option::merge(&mut cli.task, own);

@@ -190,10 +190,12 @@ impl Keeper {
     pub(crate) fn fork_with(spec: Spec, duties: Duties, release: ReleaseCallback<'_>) -> Result<Self, Error> {
         check_proc()?;
         sys::reaper::become_subreaper().map_err(cannot_start)?;
+
         let (ours, theirs) = sys::socket::message_pair().map_err(cannot_start)?;
         let (our_pipe, their_pipe) = sys::spawn::pipe(OFlag::O_CLOEXEC).map_err(cannot_start)?;
         let shared = SharedState::new().map_err(cannot_start)?;
         let unrelated_children = if sys::has_live_children() { proc::children_of(getpid()) } else { Vec::new() };
+
         let Some(pid) = sys::fork().map_err(cannot_start)? else {
             drop(ours);
             drop(our_pipe);
@@ -202,6 +204,7 @@ impl Keeper {
         drop(theirs);
         drop(their_pipe);
         sys::sigcont_on_hangup(our_pipe.as_fd()).map_err(cannot_start)?;
+
         Ok(Self {
             pid,
             socket: ours,

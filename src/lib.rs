@@ -101,6 +101,7 @@ fn dispatch(cli: &Cli) -> anyhow::Result<Exit> {
     if let cli::TaskArgs::Completions { shell } = &cli.task {
         return subcommand::completions::completions(*shell);
     }
+
     settings::trace::start(cli)?;
     if let cli::TaskArgs::Fence(args) = &cli.task {
         settings::trace::header(None);
@@ -114,6 +115,7 @@ fn dispatch(cli: &Cli) -> anyhow::Result<Exit> {
         let keys = settings::hold::keys_to_unlock(args)?;
         return Ok(run::holding::unlock(settings::hold::descriptor(args)?, &keys, wait)?);
     }
+
     let (settings, task) = Settings::read(cli)?;
     match task {
         Task::Run(run) => run::run(&settings, &run),

@@ -94,6 +94,7 @@ impl Url {
                         ssl=False"
                 .into());
         }
+
         // A space may be part of a path, so the text is a list only if a later word has a scheme.
         let urls: Vec<_> = text.split(' ').filter(|url| !url.is_empty()).collect();
         if urls.iter().skip(1).any(|url| has_scheme(url)) {

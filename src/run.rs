@@ -77,20 +77,24 @@ fn supervise(
     // Take over `--report fd:N` before rlock keeps a descriptor that could get that number.
     let file = run.report.as_ref().map(ReportFile::open).transpose();
     let mut reporter = Reporter::new(&context);
+
     let resources = match &file {
         Ok(_) => setup::start(&mut context, &mut reporter, open),
         Err(error) => Err(error.clone().into()),
     };
     let program = resources.as_ref().ok().map(|resources| resources.program.clone());
     let result = resources.and_then(|resources| EventLoop::new(&mut context, &mut reporter, resources).run());
+
     context.clean_up();
     let lagging = context.kept_stderr.take().and_then(KeptStderr::flush);
     context.on_end(&result);
+
     if let (Some(program), Ok(exit), ExitKind::Ok) = (program, &result, context.state.outcome())
         && let Some(hint) = report::failure_hint(program, *exit)
     {
         reporter.warning(&hint);
     }
+
     let ending = Ending::at_exit(&context, &result, reporter.report().why.is_some());
     let summary = reporter.conclude(&context, &ending);
     reporter.trace_not_run(&context);
@@ -99,6 +103,7 @@ fn supervise(
         emptied_stdout::warn(&context, &reporter);
     }
     reporter.finish(&context, &summary, file.unwrap_or_default());
+
     let was_stopped = context.state.outcome() != ExitKind::Ok || context.state.cause().is_some();
     if let Some(relay) = lagging
         && !was_stopped

@@ -262,6 +262,7 @@ impl Settings {
     pub fn read(cli: &Cli) -> Result<(Self, Task), Error> {
         // Read the clock first, so that a slow config file cannot move the run into the next `--once-per` period.
         let started = clock::wall();
+
         if let Some(path) = &cli.global.config {
             Given::global("config", path, cli.global.config_from_environment).input_path()?;
         }
@@ -270,12 +271,14 @@ impl Settings {
         let file = File::load(chosen, limit);
         trace::header(file.as_ref().map_or(Some(chosen.unwrap_or(Path::new(DEFAULT_PATH))), File::existing_path));
         let file = file?;
+
         let top_level = jobs::top_level(cli, &file);
         if zone::is_needed_by(&cli.task) {
             // An invalid timeout in the file is reported below.
             zone::load(store::store_timeout(&cli.global, &top_level).unwrap_or(limit).max(LEAST_FILE_TIMEOUT))?;
         }
         store::choice(&cli.global, &top_level).install();
+
         let (mut settings, task) = resolve(cli, file, started)?;
         if let Some(path) = &settings.store.options.password_file {
             let in_file = top_level.in_file(table::PASSWORD_FILE).filter(|given| path == Path::new(given.text));

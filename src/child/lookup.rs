@@ -23,6 +23,7 @@ pub(super) fn find_in(name: &OsStr, path: &OsStr) -> Result<PathBuf, Error> {
     let files = if has_directory || name.is_empty() { vec![name.into()] } else { files_in(path, name) };
     let mut unusable = None;
     let mut unsearched = None;
+
     for file in files {
         match check_candidate(&file) {
             Candidate::Program => return Ok(file),
@@ -31,6 +32,7 @@ pub(super) fn find_in(name: &OsStr, path: &OsStr) -> Result<PathBuf, Error> {
             Candidate::Unusable(why) => unusable = unusable.or(Some((file, why))),
         }
     }
+
     let code = if unusable.is_some() || unsearched.is_some() { ExitKind::CannotRun } else { ExitKind::NotFound };
     if let Some(hint) = name.to_str().and_then(for_other_tools_operand) {
         return Err(code.error(format!("`{}` is taken for the command, and cannot be run; {hint}", shortened(name))));
@@ -41,6 +43,7 @@ pub(super) fn find_in(name: &OsStr, path: &OsStr) -> Result<PathBuf, Error> {
     {
         return Err(code.error(format!("`{}` cannot be run: {why}", shortened(file.as_os_str()))));
     }
+
     let denied = unsearched.map(|directory| format!(", and this user may not search {directory}")).unwrap_or_default();
     let what = if !has_directory {
         format!("was not found in PATH={}{denied}; give its full path or set PATH", shortened(path))

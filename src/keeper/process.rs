@@ -136,6 +136,7 @@ impl KeeperProcess {
         // Tell rlock that the keeper is ready. rlock then proceeds, so every source of wake-ups must be set up by now.
         send(&socket, &ready).ok()?;
         let (signals, timer) = prepared.ok()?;
+
         Some(Self {
             pause: spec.pause.as_ref().map(|pause| PauseDriver::new(pause, shared)),
             spec,
@@ -170,6 +171,7 @@ impl KeeperProcess {
         loop {
             // Read messages first: rlock may be done, or may have moved the deadlines.
             self.read_instructions();
+
             // Reap paused threads and check the command's first process before reaping orphans: rlock is waiting for
             // its status.
             if let Some(pause) = &mut self.pause {
@@ -182,10 +184,12 @@ impl KeeperProcess {
                 let _ = sys::kill(self.rlock, libc::SIGCONT);
             }
             self.reap_orphans();
+
             self.enforce_deadlines();
             if self.is_orphaned && (self.first.is_none() || self.shared.is_empty()) {
                 self.exit_after(release);
             }
+
             self.send_unsent();
             self.arm_timer();
             self.watch_for_client();
@@ -224,6 +228,7 @@ impl KeeperProcess {
                 Incoming::End => self.is_orphaned = true,
             }
         }
+
         // Spawn only now: if we were stopped, rlock may since have finished or died, or a deadline may have passed.
         let Some(environment) = self.to_spawn.take() else { return };
         self.read_signals();
@@ -260,6 +265,7 @@ impl KeeperProcess {
                 _ => KeeperEvent::Continued,
             });
         }
+
         // Keep the zombie, so that rlock never signals another process that has reused the pid.
         let status = match sys::wait_child(Some(pid), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT) {
             Ok(Some((_, Change::Exited(code)))) => ChildStatus::Code(code),
@@ -269,11 +275,13 @@ impl KeeperProcess {
             // exit, and the key would be held for ever.
             Err(_) => sys::exit_now(ExitKind::Software.number().into()),
         };
+
         // Usually the command exits and leaves no process. Publish that, so that rlock need not scan /proc.
         if matches!(status, ChildStatus::Code(_)) && !sys::has_live_children() {
             self.shared.set_empty();
             self.announcer.close();
         }
+
         self.survey_at = None;
         self.first = Some(FirstProcess { pid, state: FirstState::Ended });
         self.is_first_stopped = false;
@@ -301,12 +309,14 @@ impl KeeperProcess {
         if self.first.is_none() {
             return;
         }
+
         if let Some(deadlines) = deadlines
             && self.kill == KillState::NotDue
             && !self.is_orphaned
         {
             self.drive_pause(deadlines);
         }
+
         let now = BootInstant::now();
         // With `--on-lost pause`, only the pause driver acts on the deadlines.
         let deadlines = if self.pause.is_some() { None } else { deadlines };
@@ -318,6 +328,7 @@ impl KeeperProcess {
         if is_kill_due || (self.is_orphaned && !matches!(self.kill, KillState::InProgress(_))) {
             self.kill = KillState::InProgress(None);
         }
+
         if let KillState::InProgress(previous) = &mut self.kill {
             let previous = previous.take();
             self.kill_tree(previous.as_deref());

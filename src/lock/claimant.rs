@@ -243,6 +243,7 @@ impl Claimant {
     ) {
         self.requests.note_response(&response);
         let recovery = self.recovery.take();
+
         match &mut self.phase {
             Phase::Acquiring => {
                 self.requests.note_requested();
@@ -308,6 +309,7 @@ impl Claimant {
             return;
         };
         self.not_before = now;
+
         match (&mut self.phase, command) {
             (_, ClaimCommand::Renew) => self.schedule.renew_now(now),
             (_, ClaimCommand::ListHolders) => {

@@ -74,6 +74,7 @@ impl LockHandle {
         let (messages, inbox) = channel();
         let awaits_logout = specs.iter().any(|spec| spec.store.features().logs_out);
         let mut workers = Vec::new();
+
         // Spawn in reverse order of acquiring, so that a failure to spawn a thread comes before any request.
         for WorkerSpec { store, cancel, claims } in specs.into_iter().rev() {
             let members = claims.iter().map(|claim| claim.member).collect();
@@ -82,6 +83,7 @@ impl LockHandle {
             thread::Builder::new().name("renewal".into()).spawn(move || worker.run())?;
             workers.push(WorkerHandle { members, commands, cancel });
         }
+
         Ok(Self {
             lock_set,
             workers,
@@ -229,6 +231,7 @@ impl LockHandle {
                 self.is_over = matches!(next.1, ClaimEvent::NotObtained(_) | ClaimEvent::Released(_));
                 return Some(Ok(next));
             }
+
             let received = match self.inbox.try_recv() {
                 Ok(received) => received,
                 Err(_) => self.inbox.recv_timeout(deadline?.left()).ok()?,

@@ -173,9 +173,11 @@ impl StoreWorker {
         if let Some((at, query)) = self.query.take() {
             return Some(WorkerAction::Query(at, query));
         }
+
         let now = BootInstant::now();
         let connection = self.store.connection();
         let is_batching = self.prepare_batch(now, &connection);
+
         let mut sends = Vec::new();
         let mut listen = Vec::new();
         let mut until = None::<BootInstant>;
@@ -201,6 +203,7 @@ impl StoreWorker {
             until = Some(until.map_or(wake_at, |until| until.min(wake_at)));
         }
         self.post_events();
+
         if is_batching && let Some(action) = batch::of(&sends, now) {
             return Some(action);
         }
@@ -256,6 +259,7 @@ impl StoreWorker {
         let WorkerClaim { key, claimant, subject, .. } = &self.claims[at];
         let store = self.store.as_mut();
         let sent = BootInstant::now();
+
         let outcome = if let Request::Op(op) = request {
             let note = claimant.note(self.summary.as_deref(), sent);
             let is_provisional = claimant.is_provisional();
@@ -271,10 +275,12 @@ impl StoreWorker {
             traced::failure(format_args!("{subject}: inspecting"), &status, sent);
             Outcome::of(status, store).map(Response::Look)
         };
+
         let received = BootInstant::now();
         let connection = outcome.connection;
         let error = outcome.result.as_ref().err().cloned();
         self.may_batch = error.is_none() || error == Some(StoreError::Cancelled) && self.may_batch;
+
         if matches!(outcome.result, Ok(Response::Said(OpResult::Ask(AcquireResult::Gone))))
             && outcome.detail.is_none()
             && let Some(entry) = revocation(store, key, claimant.id(), deadline)
@@ -282,6 +288,7 @@ impl StoreWorker {
             self.outbox.send(WorkerMessage::Removed(entry));
         }
         self.deliver_outcome(at, (sent, received), outcome);
+
         match error {
             Some(error @ StoreError::Indeterminate(_)) => {
                 for other in (0..self.claims.len()).filter(|other| *other != at) {

@@ -175,11 +175,13 @@ impl HolderView {
         // A claim of a plain `rlock acquire` is renewed at no fixed times.
         let has_renewer = entry.process && !owner.acquired || owner.ci_job.is_some();
         let every = (has_renewer && !is_revoked).then(|| timing::renew_every(ttl));
+
         // Estimate the last renewal as one ttl before the expiry, but not before the grant: after a hand-over, the
         // lease is shorter than a ttl until the new holder confirms it.
         let renewed_ms = entry.until_ms.saturating_sub(entry.ttl_ms).max(entry.since_ms);
         let since = Duration::from_millis(now_ms.saturating_sub(renewed_ms));
         let is_late = |every: &Duration| since > *every + timing::try_limit(ttl, None, true);
+
         Self {
             claim: entry.id,
             token: entry.limit.is_exclusive().then_some(entry.number),
@@ -244,6 +246,7 @@ impl HolderView {
         if let Some(set) = set(&self.who) {
             line("set", &set);
         }
+
         line("since", &format!("{} ({})", self.since_at, short_ms(self.held_ms)));
         let told = if self.condemned { format!("; told to stop{}", self.when_told) } else { String::new() };
         let late = self.late("; ");
@@ -255,6 +258,7 @@ impl HolderView {
         } else if self.who.acquired {
             line("until", &self.until_at);
         }
+
         if let Some(by) = &self.revoked_by {
             let reason = self.reason.as_ref().map(|reason| format!(": {}", escape(reason)));
             line("revoked", &format!("by {}{}", by.in_full(), reason.unwrap_or_default()));
@@ -304,6 +308,7 @@ impl KeyView {
             .holders
             .iter()
             .map(|entry| HolderView::new(entry, status.condemned.contains(&entry.id), status.now_ms));
+
         let foreign_queue = status
             .foreign_queue
             .iter()
@@ -318,6 +323,7 @@ impl KeyView {
             waited_ms: status.now_ms.saturating_sub(entry.since_ms),
             who: Owner::from_members(&entry.record),
         });
+
         let limit = status.holders.iter().map(|holder| holder.limit).reduce(Limit::stricter);
         let listed = status.queue.len() + status.foreign_queue.len();
         let is_listed = status.servers.is_empty() && !status.is_unordered || status.is_free();
@@ -357,6 +363,7 @@ impl KeyView {
             let _ = writeln!(out, "  {name:<8}{text}");
         };
         line("store", &escape(&self.store));
+
         if self.replica {
             line("caution", "this server is a replica, so it grants no locks; use its master's URL");
         }
@@ -367,6 +374,7 @@ impl KeyView {
         if let Some(failure) = &self.failure {
             line("failed", failure);
         }
+
         if let Some(limit) = self.limit.map(Limit::of) {
             let count = if limit.is_exclusive() { String::new() } else { format!(", {} holding", self.holders.len()) };
             line("kind", &(kind(limit) + &count));
@@ -387,6 +395,7 @@ impl KeyView {
                 line("caution", CAUTION);
             }
         }
+
         if self.is_unordered && !self.free {
             let count = self.waiters.map_or("not shown".into(), |count| format!("{count} waiting"));
             line("queue", &format!("{count}: this store keeps no order among waiters"));
@@ -394,6 +403,7 @@ impl KeyView {
         for (position, text) in self.waiter_lines() {
             line(if position == 1 { "queue" } else { "" }, &format!("{position}. {text}"));
         }
+
         let latest = self.done.iter().chain(&self.started).filter(|_| self.ids.is_empty());
         for once in latest.chain(&self.ids) {
             line(if once.done { "done" } else { "started" }, &once.line());

@@ -81,9 +81,11 @@ fn obtain(
     let parent = context.run.die_with_parent.then(Parent::watch).transpose()?;
     context.begin_provisionally();
     let store = &context.settings.store;
+
     let (stores, _) = setup::create_members(context, |cancel, requirements| setup::open(store, cancel, requirements))?;
     let timer = setup::timer()?;
     let lock = setup::start_workers(context, reporter, stores)?;
+
     let mut acquisition = Acquisition { lock, signals, timer, parent, has_job_ended };
     let result = acquisition.run(context, reporter, format);
     let mut lock = acquisition.lock;
@@ -92,6 +94,7 @@ fn obtain(
         Ok(WaitResult::Failed(exit)) => Ok(AcquireOutcome::Failed(exit)),
         Err(error) => Err(error),
     };
+
     let is_closed = context.members.close_files();
     if is_closed {
         let keys = u32::try_from(context.run.keys.len()).unwrap_or(u32::MAX);
@@ -163,17 +166,20 @@ impl Acquisition<'_> {
             if let Some(exit) = self.interruption(context, reporter) {
                 return Ok(WaitResult::Failed(exit));
             }
+
             self.lock.clear();
             while let Some(input) = claim_events::next_input(context, reporter, &mut self.lock) {
                 if let Some(result) = self.on_input(context, reporter, input, goal) {
                     return Ok(result);
                 }
             }
+
             let since = if let Goal::FullLease(requested) = goal { Some(requested) } else { context.state.granted() };
             let deadline = since.map(|since| since + context.settings.store.timeout);
             if deadline.is_some_and(|deadline| BootInstant::now() >= deadline) {
                 return Ok(lost(context, reporter, Loss::Late));
             }
+
             let check_job_at = self.has_job_ended.map(|_| BootInstant::now() + ci::CHECK_EVERY);
             let until = [deadline, check_job_at, reporter.next_progress_at()].into_iter().flatten().min();
             sleep(&self.timer, until, &[Some(self.signals.as_fd()), self.lock.fd()])

@@ -173,6 +173,7 @@ impl Admission {
         if self.phase != AdmissionPhase::Recording && answer.is_ok() {
             self.plan_after_answer(now);
         }
+
         match (query, answer, &mut self.config.attempt) {
             (Query::Once(request), Err(_), Some(attempt)) if request.is_about_warning() => {
                 attempt.disable_warning_records();
@@ -247,6 +248,7 @@ impl Admission {
         if now >= self.deadline {
             self.config.logs_to_read = 0;
         }
+
         let last = match self.decide()? {
             AdmissionAction::Send(..) if now >= self.deadline => match self.phase {
                 AdmissionPhase::Recording => AdmissionAction::Unconfirmed(self.last_error.clone()),
@@ -266,6 +268,7 @@ impl Admission {
             }
             last => last,
         };
+
         self.phase = AdmissionPhase::Idle;
         Some(last)
     }
@@ -299,6 +302,7 @@ impl Admission {
                 None => return Some(AdmissionAction::Recorded),
             },
         };
+
         // Announce the build after the ID is known not to be done, but before counting the attempt. A skipped run must
         // not raise the highest build, and a superseded run must not use an attempt.
         let is_start = matches!(&step, Step::Ask(_, OnceRequest::Offer(offer)) if !offer.done);
@@ -311,6 +315,7 @@ impl Admission {
                 None => AdmissionAction::Send(self.announced, Query::Announce(record.clone())),
             });
         }
+
         Some(match step {
             Step::Ask(index, request) => AdmissionAction::Send(index, Query::Once(request)),
             Step::Refuse(index, record) => AdmissionAction::Refuse(index, record),

@@ -37,11 +37,13 @@ pub(super) fn release(context: &RunContext<'_>, pid: u32, started: Option<BootIn
     let owned: Vec<_> = members.filter_map(|member| Some((member, member.claim_file.as_ref()?.info()?))).collect();
     let Ok(cancel) = Cancel::new() else { return };
     let mut store = context.settings.store.open_backend(&cancel);
+
     for member in context.members.configured() {
         if let Some(own_file) = &member.claim_file {
             running_step::log(store.as_mut(), &member.key, member.claim, own_file);
         }
     }
+
     if owned.is_empty() || store.liveness().is_some() {
         return;
     }
@@ -49,6 +51,7 @@ pub(super) fn release(context: &RunContext<'_>, pid: u32, started: Option<BootIn
     if !is_closed {
         return;
     }
+
     let deadline = BootInstant::now() + timing::BRIEF_RELEASE;
     let lost = LogEntry {
         held_ms: Some(started.map_or(0, |at| ms(BootInstant::now().since(at)))),
@@ -66,5 +69,6 @@ pub(super) fn release(context: &RunContext<'_>, pid: u32, started: Option<BootIn
         let note = LogEntry { id: Some(id), limit: Some(info.limit), token: Some(info.number), ..lost.clone() };
         let Ok(_) = store.apply(OpRequest::of_owner(&member.key, &op, Some(&note)), deadline).result else { return };
     }
+
     context.members.remove_closed_files();
 }

@@ -59,6 +59,7 @@ pub(super) fn outlook(context: &RunContext<'_>, logs: &[History]) -> Outlook {
     let configured = Configured::default();
     let mut outlook = Outlook::default();
     let mut mentioned = Vec::new();
+
     for (key, log) in run.keys.iter().zip(logs) {
         let health = Health::new(log, Vec::new(), false, &configured);
         let record = context.metadata(StoreLevel::Configured);
@@ -75,6 +76,7 @@ pub(super) fn outlook(context: &RunContext<'_>, logs: &[History]) -> Outlook {
             }
         }
     }
+
     if logs.is_empty() && may_mark(run) && logs_to_read(context) > 0 {
         outlook.warnings.push(LOG_UNREAD.into());
     }

@@ -36,6 +36,7 @@ struct AcquiredView<'a> {
 pub(super) fn text(context: &RunContext<'_>, report: &Report, format: Format) -> String {
     let claim = context.members.references().to_string();
     let Environment { set, unset } = context.environment();
+
     let lines: Vec<String> = match format {
         Format::Word => vec![claim],
         Format::Sh => {
@@ -58,6 +59,7 @@ pub(super) fn text(context: &RunContext<'_>, report: &Report, format: Format) ->
             vec![safe_json(&serde_json::to_string(&view).unwrap_or_default())]
         }
     };
+
     lines.join("\n") + "\n"
 }
 

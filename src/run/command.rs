@@ -82,6 +82,7 @@ impl SupervisedCommand {
             }
             return None;
         }
+
         // Ignore the signal raised by the keeper's socket closing: the loop sees that as a keeper event.
         if received.is_from_descriptor() {
             return None;
@@ -89,6 +90,7 @@ impl SupervisedCommand {
         if received.is_own_size_limit() {
             return None;
         }
+
         let keeper = self.keeper.as_ref();
         if received.signal == libc::SIGCONT {
             let has_resumed = take(&mut self.has_resumed);
@@ -99,6 +101,7 @@ impl SupervisedCommand {
                 return None;
             }
         }
+
         let from_terminal = received.is_from_terminal();
         let from_command = keeper.zip(received.sender).is_some_and(|(keeper, sender)| keeper.is_first(sender));
         Some(Input::Signal { number: received.signal, from_terminal, from_command })

@@ -124,13 +124,16 @@ impl<'a, 'b> EventLoop<'a, 'b> {
                 self.read_keeper_events();
             }
             self.check_script();
+
             self.feed(Input::Tick);
             self.reporter.show_progress();
             self.read_signals();
             self.check_caller();
+
             self.read_claim_events();
             self.drive_admission();
             self.drive_extension();
+
             if let Some(exit) = self.exit {
                 self.report_unreleased();
                 self.reap_keeper();
@@ -507,18 +510,21 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             self.leave_to_readers();
             return Some(Input::Adopted);
         }
+
         self.notice_cut_short();
         let timeout = self.context.settings.store.timeout;
         let retry_until =
             BootInstant::now() + if self.is_hurried { timeout.min(timing::BRIEF_RELEASE) } else { timeout };
         self.planned_release = Some(PlannedRelease { retry_until, keep_until });
         self.note_stop();
+
         let is_recording = self.begin_recording(retry_until);
         // Release before dismissing the keeper, because other runs are waiting for the key.
         if !is_recording {
             self.send_release();
         }
         self.resources.command.dismiss_keeper();
+
         self.command_over();
         self.drive_admission();
         None

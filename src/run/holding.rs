@@ -157,6 +157,7 @@ impl HoldRequest<'_> {
         let timer = setup::timer()?;
         socket.set_nonblocking(true)?;
         let mut message = Vec::new();
+
         loop {
             while let Some(received) = signals.read() {
                 if signal::is_deadly(received.signal) {
@@ -165,6 +166,7 @@ impl HoldRequest<'_> {
                     signal::stop_self(received.signal);
                 }
             }
+
             let ended = sys::wait_child(Some(pid), WaitPidFlag::WEXITED)?;
             let is_closed = socket.read_to_end(&mut message).is_ok();
             if let Some(text) = message.strip_suffix(&[HELD])
@@ -174,6 +176,7 @@ impl HoldRequest<'_> {
                 claim_output::print(text.to_vec())?;
                 return Ok(HoldResult::Granted);
             }
+
             // Before failing, wait briefly for any concurrent `hold` on this descriptor, which may have just won the
             // lock.
             if ended.is_some() {
@@ -187,6 +190,7 @@ impl HoldRequest<'_> {
             if let Some((_, change)) = ended {
                 return self.exit_after(change).map(HoldResult::NotGranted);
             }
+
             if !is_wanted() {
                 return Ok(HoldResult::NotGranted(Exit::Signal(libc::SIGTERM)));
             }
@@ -258,6 +262,7 @@ pub(crate) fn unlock(fd: RawFd, keys: &[Key], wait: Option<Duration>) -> Result<
         let text = format!("descriptor {fd} has no lock on that key; to release its other locks, omit -k");
         return Err(ExitKind::Usage.error(text));
     }
+
     // A lock counts as lost only if its background process has let go while `fd` still has its mark, the byte lock that
     // `hold` set. A concurrent `hold -u` removes the mark before the lock ends.
     let was_held = marks.iter().all(|mark| mark.is_served(&descriptor) || !mark.is_at(Descriptor::own(fd)));
@@ -266,6 +271,7 @@ pub(crate) fn unlock(fd: RawFd, keys: &[Key], wait: Option<Duration>) -> Result<
     }
     let is_released =
         wait_until(wait.unwrap_or(UNLOCK_WAIT), || !marks.iter().any(|mark| mark.is_awaited(&descriptor)));
+
     if !was_held {
         return Err(ExitKind::Lost.error(format!("the lock on descriptor {fd} had already been lost or ended")));
     }

@@ -30,6 +30,7 @@ pub(super) fn write(context: &RunContext<'_>, summary: &LogEntry) {
     if is_store_unfit || context.settings.store.options.log.entries == 0 {
         return;
     }
+
     let summary = LogEntry { record: context.metadata(StoreLevel::Configured), ..summary.clone() };
     let own = |id| LogEntry { id: Some(id), limit: Some(context.run.limit), ..summary.clone() };
     let mut notes: Vec<_> = unlogged(context, &summary).into_iter().map(|(key, id)| (key, id, own(id))).collect();
@@ -37,6 +38,7 @@ pub(super) fn write(context: &RunContext<'_>, summary: &LogEntry) {
     if notes.is_empty() {
         return;
     }
+
     let Ok(cancel) = Cancel::new() else { return };
     let mut store = context.settings.store.open_backend(&cancel);
     if store.features().log == LogKind::None {
@@ -46,6 +48,7 @@ pub(super) fn write(context: &RunContext<'_>, summary: &LogEntry) {
     if let Some(store) = store.recovers() {
         store.set_confirms(false);
     }
+
     let deadline = BootInstant::now() + TIMEOUT;
     for (key, id, note) in notes {
         let release = Op::Drop { id, ttl_ms: 0 };

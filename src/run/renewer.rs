@@ -38,11 +38,13 @@ pub(crate) fn start(
     let signals = Signals::block_all()?;
     let parent = run.die_with_parent.then(Parent::watch).transpose()?;
     let caller = Pid::this();
+
     if let Some(renewer) = sys::fork().map_err(|error| cannot_start(&error))? {
         trace::leave_to_child();
         drop(theirs);
         return await_grant(renewer, &ours, &signals, parent);
     }
+
     background::exit_after(settings, || {
         let unique = setup::new_claim_id()?;
         let job = detach(&theirs).and_then(|()| job.watch(unique)).map_err(|error| cannot_start(&error))?;
@@ -51,6 +53,7 @@ pub(crate) fn start(
             AcquireOutcome::Held(claims) => claims,
             AcquireOutcome::Failed(exit) => return Ok(exit),
         };
+
         trace::step(|| format!("pid {} renews the lock until the CI job ends", Pid::this()));
         report::end_trace();
         // Redirect stdout and stderr to /dev/null, since the CI runner waits until a step's output is closed.
@@ -59,6 +62,7 @@ pub(crate) fn start(
         // Notify the foreground process, and ignore an error: the lock lasts as long as the CI job, even if the step is
         // gone.
         let _ = (&theirs).write_all(&[0]);
+
         follow(*claims, &job)
     })
 }
@@ -79,6 +83,7 @@ fn await_grant(
     let timer = setup::timer()?;
     socket.set_nonblocking(true)?;
     let mut stop_signal = None;
+
     loop {
         while let Some(received) = signals.read() {
             if received.signal == libc::SIGCHLD
@@ -89,6 +94,7 @@ fn await_grant(
                 stop_signal = Some(received.signal);
             }
         }
+
         if parent.as_ref().is_some_and(Parent::is_dead) {
             // Stop the background process that waits for the lock. If it ignores TERM, it gives up once this process
             // has exited.
@@ -98,6 +104,7 @@ fn await_grant(
         if let Some(number) = stop_signal {
             sys::kill(renewer, number)?;
         }
+
         let ended = sys::wait_child(Some(renewer), WaitPidFlag::WEXITED)?;
         let bytes_read = socket.read(&mut [0]).ok();
         match ended {
@@ -107,6 +114,7 @@ fn await_grant(
             None if bytes_read == Some(1) => return Ok(stop_signal.map_or(ExitKind::Ok.exit(), Exit::Signal)),
             None => {}
         }
+
         sleep(&timer, None, &[Some(signals.as_fd()), bytes_read.is_none().then(|| socket.as_fd())])?;
     }
 }

@@ -107,13 +107,16 @@ pub(super) fn start(
         Command::Descriptor(_) => Program::none(),
         Command::Argv(args) => Program::find(args)?,
     };
+
     sys::prepare_heap();
     let signals = Signals::block_all()?;
     let parent = run.die_with_parent.then(Parent::watch).transpose()?;
+
     let (mut stores, mut keep) = create_members(context, open)?;
     if stores.last_mut().is_some_and(OpenStore::suits_provisional_leases) {
         context.begin_provisionally();
     }
+
     let script = context.work.script().cloned();
     keep.extend(script.iter().map(|script| script.file().as_raw_fd()));
     let pause =
@@ -121,6 +124,7 @@ pub(super) fn start(
     let spec = Spec { program: program.clone(), at_entry: signals.at_entry(), signal: run.signal, keep, pause };
     let is_kept = run.keep_stderr && context.settings.store.options.log.entries > 0;
     let mut kept_stderr = is_kept.then(KeptStderr::new).transpose()?;
+
     let pid = std::process::id();
     // A step that ignores TERM, such as a rollback after an abort, must still run.
     let cancels_on_term = ci_job.is_some() || ci::is_jenkins_step() && !signals.at_entry().ignores(libc::SIGTERM);
@@ -132,6 +136,7 @@ pub(super) fn start(
     };
     context.kept_stderr = kept_stderr;
     let keeper = keeper?.with_subject(ticked(run.keys[0].as_str()));
+
     let timer = timer()?;
     warn_of_command(context, reporter);
     let mut lock = start_workers(context, reporter, stores)?;
@@ -140,6 +145,7 @@ pub(super) fn start(
         lock.give_up(BootInstant::now() + SETUP_RELEASE_TIMEOUT);
         return Err(error.into());
     }
+
     let command = SupervisedCommand::new(keeper, &program, run.signal);
     Ok(Resources { program, signals, timer, command, lock, parent, ci_job, cancels_on_term })
 }
@@ -176,6 +182,7 @@ pub(super) fn create_members(
         registry::check_once(configured.store.as_ref())?;
     }
     context.options = registry::check_options(configured.store.as_ref(), run.claim_options())?;
+
     let mut keep = Vec::new();
     let mut local_keys = Vec::new();
     for key in &run.keys {
@@ -195,6 +202,7 @@ pub(super) fn create_members(
         }
         context.members.add(member);
     }
+
     let mut stores = Vec::new();
     if !local_keys.is_empty()
         && let Some(url) = registry::local_level(configured.store.as_ref())
@@ -207,6 +215,7 @@ pub(super) fn create_members(
         stores.push(local);
     }
     stores.push(configured);
+
     keep.extend(context.members.descriptors());
     Ok((stores, keep))
 }
@@ -224,6 +233,7 @@ pub(super) fn start_workers(
     let delay = random_delay(context.run.jitter)?;
     context.begin_wait(delay);
     reporter.begin_wait(context, delay);
+
     let lock_set = context.members.lock_set(context.settings.store.timeout);
     let first = MemberId::from_index(lock_set.first());
     let mut specs = Vec::new();
@@ -232,6 +242,7 @@ pub(super) fn start_workers(
             context.members.ids_at(level).map(|id| worker_claim(context, id, id == first, store.name())).collect();
         specs.push(WorkerSpec { store, cancel, claims });
     }
+
     let lock = LockHandle::start(lock_set, specs, new_cancel()?).map_err(|error| {
         let advice = match sys::errno_of(&error) {
             Errno::EPERM => "if seccomp refuses clone3, upgrade the container runtime or use rlock's static build",
@@ -239,6 +250,7 @@ pub(super) fn start_workers(
         };
         ExitKind::Os.error(format!("cannot start a thread ({advice}): {error}"))
     })?;
+
     context.state.on_workers_started();
     // Start the trace's thread last, in case the host allows no further thread.
     report::show_trace();
@@ -257,6 +269,7 @@ fn worker_claim(context: &RunContext<'_>, id: MemberId, is_first: bool, store: S
         wait: run.wait != Some(Duration::ZERO),
         record: context.metadata(member.level),
     };
+
     let own_ttl_ms = if request.process { ms(run.ttl) } else { request.ttl_ms };
     let adoption = member.outer.as_ref().map(|OuterClaim { id, info, .. }| Adoption {
         id: *id,
@@ -267,6 +280,7 @@ fn worker_claim(context: &RunContext<'_>, id: MemberId, is_first: bool, store: S
         // `acquire` cannot adopt: its `release` would end the enclosing claim.
         is_enough: request.process && info.limit.stricter(run.limit) == info.limit,
     });
+
     let config = ClaimConfig { ask: request, wait: run.wait, store_timeout: context.settings.store.timeout, store };
     let claimant = if is_first { Claimant::new(config, context.began) } else { Claimant::ahead(config, context.began) };
     let claimant =

@@ -208,10 +208,12 @@ impl Relay {
         let is_watched = self.is_to_pipe && self.pipe.is_some();
         let reader = is_watched.then(|| PollFd::new(stderr.as_fd(), PollFlags::empty()));
         let mut fds: Vec<_> = data.into_iter().chain(socket).chain(reader).collect();
+
         // Ignore a failed poll: the next iteration polls again.
         let _ = poll(&mut fds, PollTimeout::NONE);
         let is_ready = has_data && fds[0].any() == Some(true);
         let is_reader_gone = is_watched && fds.last().and_then(PollFd::any) == Some(true);
+
         if is_ready && self.unwritten.is_empty() {
             self.read();
         } else if is_ready {

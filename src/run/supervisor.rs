@@ -224,10 +224,12 @@ impl Supervisor {
             }
             _ => return,
         }
+
         let due = self.lease.as_mut().and_then(|lease| lease.due(now));
         if let Some(action) = due {
             self.apply(action, now);
         }
+
         if self.overrun_at().is_some_and(|at| now >= at) {
             self.overrun(now);
         } else if self.kill_at().is_some_and(|at| now >= at) {
@@ -394,6 +396,7 @@ impl Supervisor {
             self.signalled_in_pause(number, now);
             return;
         }
+
         match self.stage {
             Stage::Acquiring | Stage::Deferred | Stage::Lingering { .. } if number == libc::SIGTSTP => {
                 self.actions.push(Action::StopSelf(number));

@@ -33,6 +33,7 @@ pub(super) fn resolve(cli: &Cli, file: File, started: Duration) -> Result<(Setti
     let canonical = |key: &Key| store.as_ref().ok()?.url.backend().canonical(key);
     let file = file.respelled(canonical);
     let sources = &jobs::in_force(cli, &file, canonical)?;
+
     // A configured `skip` is not silent at a terminal, and no skip is silent with `--again`: a person who starts a job
     // must learn that it did not run.
     let is_skipped_by_file = sources.is_on(table::SKIP) && !io::stderr().is_terminal();
@@ -46,6 +47,7 @@ pub(super) fn resolve(cli: &Cli, file: File, started: Duration) -> Result<(Setti
         quiet: if skip { 2 } else { cli.global.quiet.max(sources.is_on(table::QUIET).into()) },
         verbose: cli.global.verbose || sources.is_on(table::VERBOSE),
     };
+
     let mut input_warnings = Vec::new();
     if let Ok(store) = &store {
         foreign_name::refuse_unusable(&cli.task, store)?;
@@ -56,6 +58,7 @@ pub(super) fn resolve(cli: &Cli, file: File, started: Duration) -> Result<(Setti
     let retire_target = RetireTarget::of(&cli.task)?;
     let store = store?;
     trace::settings(&cli.global, &store, sources);
+
     // Canonicalize the keys. With two spellings, a run could wait for itself, or lock in a different order than others.
     if let Task::Run(run) | Task::Hold(run, _) | Task::Acquire(run, _) = &mut task {
         let spelled = |key: &Key| Some((store.url.backend().canonical(key)?, key.clone()));
@@ -64,6 +67,7 @@ pub(super) fn resolve(cli: &Cli, file: File, started: Duration) -> Result<(Setti
         run.keys.sort();
         run.keys.dedup();
     }
+
     input_warnings.extend(warnings::about(cli, sources, &task, &filter));
     if matches!(&cli.task, TaskArgs::Run(run) if run.keep_stderr) && store.options.log.entries == 0 {
         input_warnings.push("--keep-stderr has no effect without a log; raise --log-entries".into());

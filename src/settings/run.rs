@@ -291,6 +291,7 @@ pub(super) fn run(
         command: Some(args.shell.clone().map_or_else(|| Command::Argv(args.command.clone()), Command::Shell)),
         ..lock
     };
+
     once::resolve(args, sources, &mut run, started, warnings)?;
     run.command_checksum = once::command_checksum(&run, started);
     timetable::resolve(args, sources, &mut run, started, warnings)?;

@@ -33,9 +33,11 @@ pub(super) fn store(Cli { global, task }: &Cli, sources: &Sources) -> Result<Sto
     let url = given.as_ref().map(|given| url(given, global.url_from_environment)).transpose()?;
     // A user without a lock directory gets an error instead of the notice about locking locally.
     let (url, unconfigured) = url.map_or_else(Url::local, |url| (url, false));
+
     let (files, checks) = tls::resolve(global, &url, sources)?;
     let mut options = Options { tls: files, ..Options::default() };
     let mut access = Access { tls: checks, store_timeout: Some(timeout), ..Access::default() };
+
     let fallback = url.backend().client_settings().map_err(|why| ExitKind::Config.error(why))?;
     match password::resolve(global, &url, given.as_ref(), sources)? {
         Password::File(path) => options.password_file = Some(path),
@@ -43,12 +45,14 @@ pub(super) fn store(Cli { global, task }: &Cli, sources: &Sources) -> Result<Sto
         Password::NotApplied { hint } => options.login_hint = Some(hint),
         Password::None => {}
     }
+
     let left_out = joined([access.tls.left_out.take(), fallback.left_out.clone()]);
     fall_back(&fallback, &url, &mut options, &mut access);
     options.login_hint = joined([options.login_hint, left_out.clone()]);
     access.tls.left_out = left_out;
     let url = url.or_access(&access);
     tls::check_ca_is_used(global, &url)?;
+
     options.log = monitoring::retention(global, sources)?;
     let on_cli = match task {
         TaskArgs::Run(run) => run.wait_replicas.as_ref(),
@@ -61,6 +65,7 @@ pub(super) fn store(Cli { global, task }: &Cli, sources: &Sources) -> Result<Sto
     {
         options.replicas = replicas.unwrap_or_default();
     }
+
     let confirms_master = replicas != Some(0);
     let recovery_grace = recovery_grace(global, sources)?;
     Ok(StoreSettings { url, unconfigured, options, timeout, recovery_grace, confirms_master })

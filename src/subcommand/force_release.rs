@@ -102,6 +102,7 @@ pub fn force_release(settings: &Settings, force: &ForceReleaseSettings) -> anyho
     if force.reason.is_some() && client.settings.options.log.entries == 0 {
         client.logger.log(&Notice::Warning("the holder is not told the --reason, since --log-entries is 0"));
     }
+
     let mut worst = ExitKind::Ok.number();
     let mut removals = Vec::new();
     pattern::refuse_any(&mut client, force)?;
@@ -111,11 +112,13 @@ pub fn force_release(settings: &Settings, force: &ForceReleaseSettings) -> anyho
             Err(error) => worst = worst.max(client.failed("force-release", key, error)?.number()),
         }
     }
+
     // Catch Ctrl-C before waiting for a holder, so that an interrupted wait can report whether it was told to stop.
     if !force.now && removals.iter().any(|removal| matches!(removal.target, Target::Holders(_)) && !removal.is_declined)
     {
         catch_sigint(&client.cancel)?;
     }
+
     for removal in &removals {
         let (outcome, why) = match removal.perform(&mut client) {
             Ok(explained) => explained,
@@ -129,6 +132,7 @@ pub fn force_release(settings: &Settings, force: &ForceReleaseSettings) -> anyho
         {
             client.logger.log(&Notice::Warning(&warning));
         }
+
         let code = match outcome {
             Verdict::LeftAlone => ExitKind::No.number(),
             Verdict::NotPassed => ExitKind::Busy.number(),
@@ -139,6 +143,7 @@ pub fn force_release(settings: &Settings, force: &ForceReleaseSettings) -> anyho
             client.note_default_store();
             client.hint_at_list(key);
         }
+
         if settings.output.json {
             let why = removal.notice(why).to_string();
             let view =
@@ -190,9 +195,11 @@ impl<'a> Removal<'a> {
         if status.is_free() {
             status.status.foreign = recovery;
         }
+
         let view = client.view(key, &status);
         let name = shown(key.as_str(), 120);
         client.note_servers(&view);
+
         let named = view.holders.iter().find(|held| Some(held.claim) == claim);
         // Another program's lock is the target even if rlock's holders share the key with it.
         let holders = if view.foreign.is_some() { &[] } else { &view.holders[..] };
@@ -207,11 +214,13 @@ impl<'a> Removal<'a> {
             ([], Some(foreign)) => (foreign.line.clone(), foreign.what.clone()),
             ([], None) => (String::new(), String::new()),
         };
+
         let target = target(&status, claim);
         let further = match &target {
             Target::Foreign(found) if force.now => foreign::going_with(client, key, found)?,
             _ => Vec::new(),
         };
+
         let mut removal = Self {
             key,
             force,
@@ -226,6 +235,7 @@ impl<'a> Removal<'a> {
             was,
             is_declined: false,
         };
+
         if !force.yes {
             removal.is_declined = !removal.confirm(client)?;
         }
@@ -248,6 +258,7 @@ impl<'a> Removal<'a> {
             }
             Target::Foreign(_) | Target::Recovery | Target::Nothing | Target::Another => return Ok(true),
         };
+
         let further = related_keys::removed(&self.further).map(|names| format!("; with it would go {names}"));
         let state = match &self.target {
             Target::Waiter(waiter) => format!("claim {} waits for `{}`", waiter.id, self.name),
@@ -255,6 +266,7 @@ impl<'a> Removal<'a> {
         };
         let log = foreign::where_logged(client, self.key).filter(|_| self.is_unused_by_rlock());
         let log = log.map(|line| line + "\n").unwrap_or_default();
+
         let answer = prompt(&format!("rlock: {}\n{log}{question} [y/N] ", escape(&state)))
             .ok_or_else(|| ExitKind::Usage.error(format!("{state}; no terminal to confirm on: pass --yes")))?;
         Ok(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
@@ -286,6 +298,7 @@ impl<'a> Removal<'a> {
         if self.is_declined {
             return Ok((Verdict::LeftAlone, ForceReleaseNotice::Declined));
         }
+
         // End the claims that the store has lost, as in a failover, only with consent: the user gave `--yes`, or was
         // shown that rlock's own claims hold or block the key. Doing so writes a side key, so skip it for a key that
         // only an application uses.
@@ -293,6 +306,7 @@ impl<'a> Removal<'a> {
         {
             self.end_lost(client)?;
         }
+
         Ok(match &self.target {
             Target::Nothing => (Verdict::NotHeld, ForceReleaseNotice::NotHeld),
             Target::Another => (Verdict::LeftAlone, ForceReleaseNotice::OtherClaim { is }),

@@ -69,20 +69,24 @@ pub(super) fn full_view(
     let mut view = KeyView::of(key.as_str(), &store.name(), status);
     view.paused = paused(store, key, status);
     add_from_log(store, key, status, &mut view);
+
     let deadline = || BootInstant::now() + timing::LONGEST_TRY;
     let records = once::current(store.once_records(key, deadline()).inspect_err(&mut warn).unwrap_or_default());
     let obstacles = store.obstacles(key, deadline()).inspect_err(&mut warn).unwrap_or_default();
     view.replica = obstacles.iter().any(|obstacle| matches!(obstacle, Obstacle::Replica));
+
     let needs_log = view.free || records.iter().any(|record| !record.done);
     let log = if needs_log { recent_log(store, key) } else { History::default() };
     if view.free {
         view.failure = job::last_failure(&log);
     }
+
     (view.done, view.started) = OnceView::latest(&records);
     if is_verbose {
         view.facts.clone_from(&status.facts);
         view.ids = records.iter().map(OnceView::new).collect();
     }
+
     let blocks = Blocks { key: key.as_str(), status, log: &log, configured: &audit.configured_for_retry(key) };
     view.blocks.extend(blocks.lock(settings.url.backend().removal_command(key.as_str(), &settings.options)));
     view.blocks.extend(obstacles.iter().filter_map(|obstacle| blocks.obstacle(obstacle)));

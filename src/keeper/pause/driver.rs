@@ -60,6 +60,7 @@ impl PauseDriver {
             let is_newly_paused = self.is_paused && !was_paused;
             return is_newly_paused.then_some(PauseEvent::Paused(since.since_boot()));
         }
+
         // The pause has failed. Leave the kill to the next step, which rereads the deadlines: after a renewal the
         // command's process tree may run.
         self.shared.set_paused(false);

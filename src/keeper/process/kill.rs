@@ -85,6 +85,7 @@ impl KeeperProcess {
         self.note_cut_short();
         let survey = self.tree.survey(BootInstant::now() + self.survey_time());
         self.may_work_elsewhere |= survey.client.is_some() || self.had_client || !survey.is_complete;
+
         let shared = self.shared;
         let is_first_kill = shared.killed_at().is_none() && shared.is_cut_short();
         let on_sent = |at| {
@@ -100,6 +101,7 @@ impl KeeperProcess {
         if survivors.is_empty() {
             shared.end_first_kill();
         }
+
         // A child that is alive but no survivor may be one that needs no lock.
         if self.is_orphaned && (!self.has_live_process() || survivors.is_empty() && self.tree.count(None) == 0) {
             return shared.set_empty();
@@ -110,12 +112,14 @@ impl KeeperProcess {
         if self.is_orphaned && is_over && !survivors.is_empty() && shared.lease_left().is_zero() {
             sys::exit_now(ExitKind::Ok.number().into());
         }
+
         if survivors.is_empty() && !self.is_orphaned {
             // Unlock the claim files. A frozen rlock shares these locks, and would block its claim's owner for ever.
             for fd in &self.spec.keep {
                 sys::set_file_lock(*fd, libc::F_UNLCK);
             }
         }
+
         // Report a slow process only if it survives two rounds: most are gone by then.
         let is_stuck = |survivor: &&Survivor| {
             survivor.why == SurvivalReason::NotPermitted || previous.unwrap_or_default().contains(survivor)
@@ -125,6 +129,7 @@ impl KeeperProcess {
             self.reported.clone_from(&stuck);
             self.emit(KeeperEvent::Killed { left: stuck });
         }
+
         self.kill =
             if is_over && !self.is_orphaned { KillState::Done } else { KillState::InProgress(Some(capped(survivors))) };
     }

@@ -30,6 +30,7 @@ impl KeeperProcess {
             self.guard_script();
             return Ok(());
         }
+
         let (reader, writer) = sys::spawn::pipe(OFlag::O_CLOEXEC | OFlag::O_NONBLOCK)?;
         let program = &self.spec.program;
         let at_entry = self.spec.at_entry;
@@ -42,12 +43,14 @@ impl KeeperProcess {
             // The child must not keep these descriptors: rlock detects the keeper's death when they close.
             private: [self.socket.as_raw_fd(), self.liveness_pipe.as_raw_fd()],
         };
+
         // The start moves us out of the command's session.
         let services = self.shared.services();
         let (pid, is_killed) = launch.start((&reader, writer), self.socket.as_fd(), is_late)?;
         self.begin_guarding(&[reader.as_raw_fd()]);
         self.first = Some(FirstProcess { pid, state: FirstState::Starting(reader) });
         self.tree = Tree::below(getpid()).keeping([pid]).noting(Some(services.of_command(pid)));
+
         if is_killed {
             // Report the kill unconditionally: the child may be dead already, so `kill_tree` could find no process.
             self.announce_cut();

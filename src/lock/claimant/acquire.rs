@@ -46,6 +46,7 @@ impl Claimant {
         self.accept_ttl(connection);
         self.check_arrival(now, &result);
         self.tries.end_sit_out();
+
         match result {
             AcquireResult::Granted { number: token, left_ms } => self.granted((sent, now), connection, token, left_ms),
             AcquireResult::Waiting { position, lapse_ms, count, holders } => {
@@ -111,12 +112,14 @@ impl Claimant {
             }
             return;
         }
+
         self.events.push(ClaimEvent::Granted {
             number: token,
             sent,
             left: Duration::from_millis(left_ms),
             ttl: self.ttl(),
         });
+
         self.phase = Phase::Holding { token };
         self.token = Some(token);
         self.schedule.restart(self.ttl(), leased);

@@ -52,6 +52,7 @@ impl Claimant {
             let silent = Overdue::Silent { since: self.tries.responded_at(), until: self.tries.store_timeout_at() };
             (WaitLimits { until, first_try, longest_try: timing::LONGEST_WAITERS_TRY }, silent)
         };
+
         match (&self.phase, request_kind) {
             // The wait for a `--once` or `--supersede` reply may outlast the lease, because a `--once` success is still
             // worth storing then.

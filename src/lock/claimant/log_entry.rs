@@ -24,6 +24,7 @@ impl Claimant {
             LogEntry { waited_ms: Some(ms(self.tries.waited(now))), ..LogEntry::finished(outcome, code) }
         };
         let request = &self.config.ask;
+
         let entry = match &self.phase {
             Phase::Acquiring if !request.wait && self.adoption.is_none() => not_obtained(ExitKind::Busy),
             Phase::Leaving(leaving) => match leaving.failure() {
@@ -45,6 +46,7 @@ impl Claimant {
             Phase::Releasing { .. } => summary?.clone(),
             _ => return None,
         };
+
         Some(LogEntry {
             id: Some(request.id),
             limit: Some(request.limit),

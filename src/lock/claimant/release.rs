@@ -54,6 +54,7 @@ impl Claimant {
         response: StoreResult<Response>,
     ) {
         let Phase::Releasing { deadline, may_be_done, keep_until, lease_ends } = &mut self.phase else { return };
+
         // A retried request to keep the key until `keep_until` succeeds until the lease ends, but a retried plain
         // release no longer finds the claim.
         let release = match response {
@@ -80,6 +81,7 @@ impl Claimant {
                 Release::Unanswered(error.to_string())
             }
         };
+
         self.events.push(ClaimEvent::Released(release));
         self.phase = Phase::Over;
     }

@@ -41,13 +41,16 @@ impl StoreWorker {
             .iter()
             .zip(&notes)
             .map(|((at, op), note)| OpRequest::of_owner(&self.claims[*at].key, op, note.as_ref()));
+
         let Some(store) = self.store.batches() else { return };
         let outcomes = store.apply_all(&requests.collect::<Vec<_>>(), deadline);
         let received = BootInstant::now();
+
         let is_interrupted = matches!(outcomes, Err(StoreError::Cancelled));
         let outcomes =
             outcomes.unwrap_or_else(|error| vec![Some(Outcome::new(Err(error), self.store.connection())); ops.len()]);
         self.may_batch = is_interrupted || outcomes.iter().all(|it| matches!(it, Some(Outcome { result: Ok(_), .. })));
+
         for ((at, op), outcome) in ops.iter().zip(outcomes) {
             if let Some(outcome) = outcome {
                 traced::result(&self.claims[*at].subject, op, &outcome.result, sent);

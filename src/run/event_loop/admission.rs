@@ -34,6 +34,7 @@ fn config(context: &RunContext<'_>) -> AdmissionConfig {
             .spelled(run.keys.iter().map(|key| run.spellings.get(key).map(ToString::to_string)))
             .on(invocation, is_tick)
     };
+
     AdmissionConfig {
         attempt: run.once.as_ref().zip(run.invocation.clone()).map(attempt),
         supersedes: run.supersede,
@@ -133,6 +134,7 @@ impl EventLoop<'_, '_> {
     fn perform_admission(&mut self, action: AdmissionAction) {
         let run = self.context.run;
         let ambiguities = |refused| self.admission.as_ref().map(|it| it.ambiguities(refused)).unwrap_or_default();
+
         match action {
             AdmissionAction::Send(index, query) => self.send_query(index, query),
             AdmissionAction::Clear(precheck) => {

@@ -61,8 +61,10 @@ impl MarkedDescriptor {
         if let Ok(Some(name)) = sys::fs::shared_file_system(&copy) {
             return Err(unusable(number, &format!("is on {name}, whose server can hang or lose track of it")));
         }
+
         let mark = Mark::new(i64::from_ne_bytes(setup::random()?));
         mark.set(&copy).map_err(|errno| cannot_lock(number, errno))?;
+
         let own = Descriptor::own(number);
         if !mark.is_at(own) && !own.is_unreadable() {
             mark.remove(&copy);

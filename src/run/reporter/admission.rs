@@ -69,11 +69,13 @@ impl Reporter {
         if run.once.as_ref().is_some_and(|once| placeholder(&once.id).is_some()) {
             ambiguities = vec![UNEXPANDED_ID.into()];
         }
+
         // On a terminal, explain the skip even with `--skip`: somebody is probably trying a crontab line by hand.
         let quiet = self.logger.output().quiet;
         let is_watched = io::stderr().is_terminal() && (quiet < 2 || run.is_skip());
         // With `--supersede`, explain a skip for a finished ID too: another deploy may have replaced that ID's deploy.
         let is_deploy = run.supersede && quiet == 0;
+
         let notice = match record.done {
             _ if is_new_schedule => OnceNotice::NotCaughtUp(record, &ambiguities),
             _ if !ambiguities.is_empty() => OnceNotice::Doubted(record, &ambiguities),

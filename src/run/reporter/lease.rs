@@ -71,6 +71,7 @@ impl Reporter {
         if on_lost.is_some_and(|on_lost| on_lost != OnLost::Warn) {
             self.before_kill();
         }
+
         let error = if loss == Loss::Late { self.select_failed_renewal() } else { None };
         let mut status = context.state.status_at_loss().cloned().unwrap_or_default();
         let own = context.members[self.subject].claim_in_force();
@@ -78,6 +79,7 @@ impl Reporter {
         // Leave the run's own claim out of the reported holders. It is still listed if rlock has declined to reclaim
         // it.
         status.holders.retain(|holder| holder.id != own);
+
         let notice = if let Some(notice) = self.lost_in_pause(context, loss, error.as_deref()) {
             RunNotice::Pause(notice)
         } else if loss == Loss::Gone && is_given_up {
@@ -85,6 +87,7 @@ impl Reporter {
         } else {
             RunNotice::Lost { loss, error: error.as_deref(), look: &status, on_lost }
         };
+
         self.loss.get_or_insert(match loss {
             _ if loss == Loss::Condemned || status.revocation.is_some() => FORCE_RELEASED,
             Loss::Gone if is_given_up => "the store kept losing it",
@@ -94,6 +97,7 @@ impl Reporter {
             _ if error.is_some() => "renewals failed, or were answered too late",
             _ => "not renewed in time: rlock was probably suspended or starved of CPU",
         });
+
         self.explain(context, notice);
         self.report.holder = status.holders.first().map(|other| HolderView::new(other, false, status.now_ms));
     }
@@ -112,6 +116,7 @@ impl Reporter {
         if context.state.outcome() == ExitKind::Lost || !context.state.is_started() {
             return;
         }
+
         let keep = context.run.hold_at_least.is_some();
         match release {
             Release::Done => {}

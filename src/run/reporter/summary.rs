@@ -19,6 +19,7 @@ impl Reporter {
     pub(in crate::run) fn log_entry(&mut self, context: &RunContext<'_>, ending: &Ending) -> LogEntry {
         self.progress.end();
         self.end_hold(context);
+
         let waited_ms = if context.state.granted().is_some() {
             self.report.waited_ms
         } else {
@@ -30,6 +31,7 @@ impl Reporter {
             renewals: Some(self.report.renewals),
             ..ending.log_entry()
         };
+
         let ended_ms = wall_ms();
         let granted_ms =
             entry.held_ms.filter(|_| context.state.is_spawned()).map(|held_ms| ended_ms.saturating_sub(held_ms));

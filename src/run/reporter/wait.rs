@@ -131,6 +131,7 @@ impl Reporter {
         let key = self.key(context);
         let member = &context.members[self.subject];
         let is_first_level = member.level == StoreLevel::LocalFirst;
+
         match failure {
             // rlock gave up the wait itself, and has already printed why.
             AcquireFailure::GivenUp => {}

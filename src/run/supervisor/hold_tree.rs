@@ -54,6 +54,7 @@ impl Supervisor {
         if self.is_cut_short() || self.cause() == Some(StopCause::Signal(libc::SIGTERM)) {
             return;
         }
+
         match self.stage {
             _ if self.is_paused(now) => {
                 self.actions.push(Action::SayParentDied(Some(libc::SIGKILL)));
@@ -72,6 +73,7 @@ impl Supervisor {
             _ if self.is_holding_tree() => self.signal_tree(StopCause::Signal(number), number, now),
             _ => return,
         }
+
         self.actions.push(Action::SayParentDied(self.spawned_at.and(Some(number))));
     }
 }

@@ -108,10 +108,12 @@ impl Local {
             }
         };
         drop(state_file);
+
         queue::load_all(&key_dir, &mut saved).map_err(self.url.cannot("read the queue"))?;
         let store_ms = saved.now_us(&host) / 1000;
         let now_ms = clock::wall_ms();
         drop(key_dir);
+
         let State { number: token, mut holders, mut queue, traces: tombstones } = saved.state;
         for entries in [&mut holders, &mut queue] {
             entries.retain(|entry| entry.until_ms > store_ms && !(entry.process && fifos.is_dead(entry.id)));

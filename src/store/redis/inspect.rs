@@ -50,6 +50,7 @@ pub(super) fn statuses(
             statuses = others;
         }
     }
+
     for (key, status) in keys.iter().zip(&mut statuses) {
         if matches!(status, Err(err) if err.code() == Some("OOM")) {
             *status = snapshot_without_multi(connection, key)?;
@@ -59,6 +60,7 @@ pub(super) fn statuses(
             *status = Ok(foreign);
         }
     }
+
     add_details(connection, *mode, keys, &mut statuses)?;
     Ok(statuses)
 }
@@ -155,6 +157,7 @@ fn decode(key: &Key, values: &[Value]) -> RedisResult<KeyStatus> {
     let kind = text(kind).ok_or_else(malformed)?;
     let &Value::Int(pttl) = pttl else { return Err(malformed()) };
     let left = u64::try_from(pttl).ok().map(Duration::from_millis);
+
     let mut status = KeyStatus {
         now_ms,
         number: text(token).and_then(|text| text.parse().ok()).unwrap_or(0),
@@ -162,9 +165,11 @@ fn decode(key: &Key, values: &[Value]) -> RedisResult<KeyStatus> {
     };
     let foreign =
         |what: &str| Foreign { kind: kind.to_string(), what: what.into(), value: Vec::new(), left, seen: Vec::new() };
+
     let mut waiting: HashMap<_, _> = entries(waiters).flatten().map(|entry| (entry.id, entry)).collect();
     let places = items(queue).iter().filter_map(|id| text(id).and_then(|id| ClaimId::parse(&id)));
     status.queue = places.filter_map(|id| waiting.remove(&id)).filter(|entry| entry.until_ms > now_ms).collect();
+
     let pinned = pinned(pins, &status);
     match (&*kind, value, length) {
         ("none", ..) => status.holders = pinned,
@@ -189,6 +194,7 @@ fn decode(key: &Key, values: &[Value]) -> RedisResult<KeyStatus> {
         }
         _ => status.foreign = Some(foreign("")),
     }
+
     status.holders.retain(|entry| entry.until_ms > now_ms);
     status.holders.sort_by_key(|entry| (entry.since_ms, entry.id));
     if status.foreign.is_none() {
@@ -212,6 +218,7 @@ fn add_details(
             status.holders.iter().map(|held| cmd("ZSCORE").arg(&tombstones).arg(format!("c:{}", held.id)).clone());
         requests.push((key, revocations.collect()));
     }
+
     let mut replies = read(connection, mode, &requests)?.into_iter();
     for (key, status) in keys.iter().zip(statuses.iter_mut()) {
         let Ok(status) = status else { continue };

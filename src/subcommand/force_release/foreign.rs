@@ -57,6 +57,7 @@ impl Removal<'_> {
             let by_hand = client.settings.url.backend().removal_command(key.as_str(), &client.settings.options);
             return Ok((Verdict::LeftAlone, ForceReleaseNotice::Unremovable { is, by_hand }));
         }
+
         // An unanswered attempt may have removed the lock, in which case the retry finds nothing.
         let mut is_unsure = false;
         let removed = client.request(|store, deadline| {
@@ -64,16 +65,19 @@ impl Removal<'_> {
             is_unsure |= matches!(reply, Err(StoreError::Indeterminate(_)));
             reply
         })?;
+
         // Deduplicate the warnings, since each server of a quorum reports its own copy.
         let mut left_undone: BTreeSet<_> = iter::from_fn(|| client.store.take_warning()).collect();
         if !(removed || is_unsure && client.inspect(key)?.foreign.is_none()) {
             return Ok((Verdict::LeftAlone, ForceReleaseNotice::Changed));
         }
+
         let further = self.remove_further(client, found, &mut left_undone);
         let not_logged = self.log_removal(client).err().map(|why| format!("the removal is not on record: {why}"));
         for warning in left_undone.into_iter().chain(not_logged) {
             client.logger.log(&Notice::Warning(&format!("{}: {warning}", ticked(key.as_str()))));
         }
+
         let has_more = !self.view.holders.is_empty() || client.inspect(key).is_ok_and(|now| now.foreign.is_some());
         let notice = match self.certainty {
             Certainty::Known if has_more => ForceReleaseNotice::ForeignRemovedFirst { was },
@@ -105,6 +109,7 @@ impl Removal<'_> {
                 is_unsure |= matches!(reply, Err(StoreError::Indeterminate(_)));
                 reply
             });
+
             let is_there = |keys: Vec<RelatedKey>| keys.iter().any(|key| key.name == further.name);
             match removed {
                 Ok(true) => gone.push(further.clone()),

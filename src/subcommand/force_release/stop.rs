@@ -75,6 +75,7 @@ fn wait(
     let mut end = start + removal.force.wait.unwrap_or(PAST_EXPIRY);
     let mut unrevoked = targets.to_vec();
     let mut pause = FIRST_PAUSE;
+
     loop {
         for held in &unrevoked {
             let (id, ttl_ms) = paused::renewable_for(held);
@@ -88,6 +89,7 @@ fn wait(
                 client.logger.log(&removal.notice(ForceReleaseNotice::Condemned { left_ms }));
             }
         }
+
         let timeout = client.settings.timeout.min(end.left().max(Duration::from_secs(1)));
         let status = client.request_within(timeout, |store, deadline| store.inspect(removal.key, deadline))?.status;
         trace_status(removal.key.as_str(), &status, None);
@@ -96,6 +98,7 @@ fn wait(
         if end.left().is_zero() {
             return Ok(None);
         }
+
         // Release a revoked claim of `rlock acquire` once its local lock file shows that all its steps have ended,
         // which the store cannot tell. No new step can start: its renewal would find the claim revoked.
         for &Entry { id, ttl_ms, .. } in remaining.clone().filter(|held| Owner::from_members(&held.record).acquired) {
@@ -103,6 +106,7 @@ fn wait(
                 client.apply(removal.key, &Op::Drop { id, ttl_ms })?;
             }
         }
+
         let holder = HolderView::new(first, true, status.now_ms);
         let waited = BootInstant::now().since(start);
         if holder.left_ms > ms(LONGEST_BLIND_WAIT) && removal.force.wait.is_none() && is_acquired_elsewhere(first) {
@@ -117,6 +121,7 @@ fn wait(
             let not_renewed = was_overdue(removal, &holder);
             client.logger.live(&removal.notice(ForceReleaseNotice::Waiting { holder: &holder, waited, not_renewed }));
         }
+
         // Repeat any revocation that the store has lost, as in a failover.
         unrevoked = remaining.filter(|held| !status.condemned.contains(&held.id)).cloned().collect();
         client.sleep(pause.min(end.left()))?;

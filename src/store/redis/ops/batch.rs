@@ -30,6 +30,7 @@ impl Redis {
                 self.conclude(key, op, call, sent, Err(error.clone()));
             }
         })?;
+
         let mut results = Vec::new();
         let mut swept_for = None;
         for ((OpRequest { key, op, .. }, call), value) in batch.iter().zip(&calls).zip(&values) {
@@ -46,6 +47,7 @@ impl Redis {
                 swept_for = Some(op.id());
             }
         }
+
         self.replicate_leases(batch, &mut results, deadline);
         if let Some(id) = swept_for {
             self.sweep_sometimes(id, deadline);

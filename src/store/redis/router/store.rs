@@ -44,6 +44,7 @@ impl Locking for Router {
 
     fn apply(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> Outcome {
         self.queries_all |= matches!(request.op, Op::Ask(acquire) if !acquire.process);
+
         let mut detail = None;
         let mut recovery = None;
         let mut pace = None;
@@ -65,6 +66,7 @@ impl Locking for Router {
             recovery = outcome.recovery.or(recovery);
             outcome.result
         });
+
         let is_answered = result.is_ok();
         let result = self.confirmed(pending, result, deadline);
         // Treat an acquire reply that may be a replaced master's like a failover: its time counts against
