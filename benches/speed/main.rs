@@ -19,7 +19,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use contenders::Setup;
 use table::Table;
 
-/// Prints the table and the aims on stdout, and each copy's own figures on stderr.
+/// Prints the table on stdout, and each copy's own figures on stderr.
 #[derive(Parser)]
 struct Options {
     /// What to measure [default: all]
