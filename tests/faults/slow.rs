@@ -71,12 +71,14 @@ fn starts_when_late<S: TestStore>(store: S, port: impl FnOnce(&S) -> u16) {
     assert_survives(&fixture, run);
 }
 
-/// The record of `--once` takes what is left of the lease, so the release comes after that.
+/// The overdue poll and the record of `--once` take three late answers. The lease outlasts those, or the run would
+/// rightly warn, but not the release that follows.
 fn logs_a_success_when_late() {
     let fixture = Fixture::<PgServer>::new();
     let links = Links::before(&fixture.url(), &[fixture.store.port]);
-    let run = job(&fixture, links.url(), &["--once=v1", "--ttl=12s"]);
+    let run = job(&fixture, links.url(), &["--once=v1", "--ttl=21s"]);
     links.set(Way::Late(LATE));
+    sleep(Duration::from_millis(1500));
     fixture.go();
     run.done().is(0, "");
     assert_eq!(fixture.rlock(["status", "--json"]).done().json()[0]["state"], "ok");
@@ -168,6 +170,22 @@ fn a_job_outlasts_postgres_etcd_zk_and_consul_whose_every_answer_is_late() {
         blames_the_store_for_a_loss,
         || starts_when_late(Etcd::start(), |server| server.port),
     ]);
+}
+
+/// The other run's success passes for this run's record, so only the release can tell that the ID ran twice.
+#[test]
+#[ignore = "needs Redis"]
+fn a_run_warns_if_its_lease_expires_before_its_success_is_recorded() {
+    let fixture = Fixture::single();
+    let proxy = Proxy::before(fixture.server().port());
+    let run = job(&fixture, &proxy.url(), &["--once=v1", "--ttl=6s"]);
+    proxy.set(Way::Held, Way::Open);
+    fixture.go();
+    fixture.freed("job");
+    fixture.run("job", &["--once=v1", "echo", "ran"]).done().is(0, "ran\n");
+    proxy.set(Way::Open, Way::Open);
+    let done = run.done().code(0);
+    assert!(done.stderr.contains("another may have run"), "{done:?}");
 }
 
 /// The proxy loses all that the run's present connections carry, and passes later ones.
