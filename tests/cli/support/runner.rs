@@ -6,7 +6,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use kit::{Cmd, Fixture, Running, TestStore, children, is_alive, within};
+use kit::{Cmd, Fixture, Running, TestStore, children, is_alive, until, within};
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::{Pid, getsid};
 use rlock::clock::BootInstant;
@@ -58,6 +58,12 @@ pub(crate) enum Nesting {
 /// The descendants of `pid`, children first, and then itself.
 pub(crate) fn tree(pid: &str) -> Vec<String> {
     children(pid).iter().flat_map(|child| tree(child)).chain([pid.to_owned()]).collect()
+}
+
+fn catches_term(pid: &str) -> bool {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+    let caught = status.lines().find_map(|line| line.strip_prefix("SigCgt:\t")).unwrap();
+    u64::from_str_radix(caught, 16).unwrap() & rlock::sys::bit(libc::SIGTERM) != 0
 }
 
 /// Sends each process TERM, and gives it time to end before the next.
@@ -151,6 +157,8 @@ impl Runner {
             Self::GitHub => escalate(&mut shell, &[Signal::SIGINT, Signal::SIGTERM, Signal::SIGKILL], GITHUB_PAUSE),
             Self::GitLab(Executor::LikeSu, _) => escalate(&mut shell, &[Signal::SIGTERM, Signal::SIGKILL], PAUSE),
             Self::GitLab(Executor::Su, _) => {
+                // su starts the job before it sets its handlers. A TERM in between would end su alone.
+                until("su catches TERM", || catches_term(&pid));
                 let outer = Pid::from_raw(children(&pid)[0].parse().unwrap());
                 assert_eq!(getsid(Some(outer)), Ok(outer), "su has opened no session");
                 killpg(shell.pid(), Signal::SIGTERM).unwrap();
