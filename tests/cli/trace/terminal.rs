@@ -46,6 +46,14 @@ const EDITOR: &str = r#"trap 'echo > got' USR1; read x < go; stty -icanon -echo
     /bin/kill -USR1 "$(cat rlock)"; until [ -e got ]; do sleep 0.05; done; sleep 1; echo editing
     read x < go2; stty icanon echo; read x < go3"#;
 
+/// Whether the process is in the foreground process group of its terminal.
+fn is_in_foreground(pid: &str) -> bool {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
+    let fields: Vec<_> = stat.rsplit(')').next().unwrap().split_whitespace().collect();
+    let (group, foreground_group) = (fields[2], fields[5]);
+    group == foreground_group
+}
+
 #[test]
 #[ignore = "needs tmux"]
 fn the_trace_waits_for_an_editor() {
@@ -62,6 +70,9 @@ fn the_trace_waits_for_an_editor() {
         if !ending.is_empty() {
             fixture.write("fg", "x\n");
         }
+        // In the background, a change of the modes would suspend the editor.
+        let rlock = fixture.written("rlock");
+        kit::until("rlock is in the foreground", || is_in_foreground(&rlock));
         fixture.go();
         terminal.shows("editing");
         assert!(!terminal.screen().contains("got SIGUSR1"), "{}", terminal.screen());
