@@ -149,9 +149,11 @@ fn the_command_reads_the_terminal_and_stops_in_the_background_until_fg() {
     assert_eq!(fixture.written("read"), "typed");
     fs::remove_file(fixture.path("read")).unwrap();
     fs::remove_file(fixture.path("pid")).unwrap();
-    terminal.line(r#""$R" run -k job --ttl 60s -- sh reader &"#);
+    terminal.line(r#""$R" run -k job --ttl 60s -- sh reader & wait"#);
     let pid = fixture.written("pid");
     terminal.shows("rlock: `job`: suspended, so the lock is not being renewed; resume within ");
+    // rlock says so before it stops, and `fg` resumes only a job that the shell has seen stop.
+    terminal.shows("Stopped");
     terminal.line("fg; echo rc=$?");
     // Input typed while the shell is still in raw mode would not end in a newline.
     until("the command resumes", || state(&pid) != Some('T'));
