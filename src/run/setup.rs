@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use nix::errno::Errno;
+use nix::sys::signal::{SigSet, Signal};
 
 use super::after_kill;
 use super::command::SupervisedCommand;
@@ -112,6 +113,14 @@ pub(super) fn start(
     let signals = Signals::block_all()?;
     let parent = run.die_with_parent.then(Parent::watch).transpose()?;
 
+    // A step that ignores TERM, such as a rollback after an abort, must still run.
+    let cancels_on_term = ci_job.is_some() || ci::is_jenkins_step() && !signals.at_entry().ignores(libc::SIGTERM);
+    if cancels_on_term {
+        // An ignored TERM is lost unless it is blocked, so the relay and the keeper must inherit it as blocked. rlock
+        // itself never reads an ignored signal. Blocking fails only for an invalid signal set.
+        let _ = SigSet::from(Signal::SIGTERM).thread_block();
+    }
+
     let (mut stores, mut keep) = create_members(context, open)?;
     if stores.last_mut().is_some_and(OpenStore::suits_provisional_leases) {
         context.begin_provisionally();
@@ -126,8 +135,6 @@ pub(super) fn start(
     let mut kept_stderr = is_kept.then(KeptStderr::new).transpose()?;
 
     let pid = std::process::id();
-    // A step that ignores TERM, such as a rollback after an abort, must still run.
-    let cancels_on_term = ci_job.is_some() || ci::is_jenkins_step() && !signals.at_entry().ignores(libc::SIGTERM);
     let duties = Duties { script, cancels_on_term };
     let fork = || Keeper::fork_with(spec, duties, &|started| after_kill::release(context, pid, started));
     let keeper = match &mut kept_stderr {

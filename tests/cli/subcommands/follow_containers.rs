@@ -74,21 +74,42 @@ fn starts_nothing(fixture: &Fixture, container: &Running, holder: Running) {
     assert!(!fixture.is_held("job"));
 }
 
+/// Runs `lines` as a job of the Docker executor, and sends TERM to the process `name` while the job waits.
+fn cancel_wait_in_docker(lines: &str, name: &str) {
+    let fixture = Fixture::new();
+    let holder = fixture.holder_until_go(&[]);
+    let container = start(&fixture, "exec bash < step_script", lines);
+    fixture.waiting("job", 1);
+    // rlock joins the queue without waiting for its helpers, which name themselves.
+    until("the helper has its name", || !named(&container, name).is_empty());
+    kit::send(&named(&container, name)[0], Signal::SIGTERM);
+    starts_nothing(&fixture, &container, holder);
+}
+
+/// The keeper is the newest process, and the runner gives each process 6 s.
 #[test]
 #[ignore = "needs root"]
 fn dockers_first_signal_ends_the_wait() {
     let hold = "exec 9</dev/null; rlock hold -k job --follow-job 9; touch deployed";
     for lines in [RUN, hold, &format!("trap '' TERM; {RUN}"), &RUN.replace("-k", "--keep-stderr --once=1 -k")] {
-        let fixture = Fixture::new();
-        let holder = fixture.holder_until_go(&[]);
-        let container = start(&fixture, "exec bash < step_script", lines);
-        fixture.waiting("job", 1);
-        // rlock joins the queue without waiting for the keeper, which names itself.
-        until("the keeper has its name", || !named(&container, "lease-keeper").is_empty());
-        // The keeper is the newest process, and the runner gives each process 6 s.
-        kit::send(&named(&container, "lease-keeper")[0], Signal::SIGTERM);
-        starts_nothing(&fixture, &container, holder);
+        cancel_wait_in_docker(lines, "lease-keeper");
     }
+}
+
+/// The keeper calls prctl several times while it sets itself up. strace prolongs those calls.
+#[test]
+#[ignore = "needs root"]
+fn an_ignored_term_counts_while_the_keeper_starts() {
+    let lines = format!("trap '' TERM; strace -Df -o /dev/null --inject=prctl:delay_exit=200ms {RUN}");
+    cancel_wait_in_docker(&lines, "lease-keeper");
+}
+
+/// Until the keeper exists, the relay is the newest process.
+#[test]
+#[ignore = "needs root"]
+fn an_ignored_term_to_the_relay_counts() {
+    let lines = format!("trap '' TERM; {}", RUN.replace("-k", "--keep-stderr -k"));
+    cancel_wait_in_docker(&lines, "stderr-relay");
 }
 
 #[test]
