@@ -13,7 +13,7 @@ export RUST_TEST_THREADS=${RUST_TEST_THREADS:-2}
 # shellcheck source=scripts/common.sh
 source scripts/common.sh
 
-commits=(3073d74 2b857de 4c7f1f7 6ddf7f6 0effb77 a0ee2a31 1bd7dd45 880c8290)
+commits=(3073d74 2b857de 4c7f1f7 6ddf7f6 0effb77 a0ee2a31 1bd7dd45 880c8290 1b0b24e7)
 [[ ${1-} != --capture ]] || commits=("${commits[-1]}")
 
 releases=$(realpath -m "${CARGO_TARGET_DIR:-target}/releases")

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 /// Oldest first.
 pub(crate) const RELEASES: &[&str] =
-    &["3073d74", "2b857de", "4c7f1f7", "6ddf7f6", "0effb77", "a0ee2a31", "1bd7dd45", "880c8290"];
+    &["3073d74", "2b857de", "4c7f1f7", "6ddf7f6", "0effb77", "a0ee2a31", "1bd7dd45", "880c8290", "1b0b24e7"];
 
 /// Of 0.1.0's first build, only the version and the ACL are recorded.
 pub(crate) const FULLY_RECORDED: &[&str] = RELEASES.split_at(1).1;

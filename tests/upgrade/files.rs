@@ -16,10 +16,11 @@ const V0_4_0: &str = include_str!("fixtures/0effb77-files.txt");
 const V0_5_0: &str = include_str!("fixtures/a0ee2a31-files.txt");
 const V0_6_0: &str = include_str!("fixtures/1bd7dd45-files.txt");
 const V0_6_1: &str = include_str!("fixtures/880c8290-files.txt");
+const V0_7_0: &str = include_str!("fixtures/1b0b24e7-files.txt");
 
 #[test]
 fn the_fence_state_of_each_release_keeps_its_token() {
-    for text in [V0_1_0_BUILD_2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1] {
+    for text in [V0_1_0_BUILD_2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0] {
         let snapshot = Snapshot::parse(text);
         let section = snapshot.get(&["fence"]);
         let fixture = Fixture::<Directory>::new();
@@ -46,7 +47,7 @@ fn accepts(build: Build, fixture: &Fixture<Directory>, setting: &str) -> bool {
 #[ignore = "slow: takes 3 s"]
 fn every_setting_of_each_release_is_accepted() {
     let fixture = Fixture::<Directory>::new();
-    for text in [V0_1_0_BUILD_1, V0_1_0_BUILD_2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1] {
+    for text in [V0_1_0_BUILD_1, V0_1_0_BUILD_2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0] {
         for setting in Snapshot::parse(text).get(&["config"]).text.lines() {
             assert!(accepts(Present, &fixture, setting), "{setting}");
         }
@@ -56,7 +57,7 @@ fn every_setting_of_each_release_is_accepted() {
 
 #[test]
 fn the_settings_of_each_release_take_effect() {
-    for text in [V0_1_0_BUILD_1, V0_1_0_BUILD_2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1] {
+    for text in [V0_1_0_BUILD_1, V0_1_0_BUILD_2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0] {
         let snapshot = Snapshot::parse(text);
         let is_chosen = |line: &&str| ["label ", "ttl ", "nonblock "].iter().any(|name| line.starts_with(name));
         let settings: Vec<_> = snapshot.get(&["config"]).text.lines().filter(is_chosen).collect();

@@ -12,8 +12,8 @@ use crate::upgrade::Build::Present;
 use crate::upgrade::snapshot::{Snapshot, renumbered};
 use crate::upgrade::stored::Stored as _;
 use crate::upgrade::stored::local::{
-    Checksum, RecordCopy, V0_1_0_BUILD_1, V0_1_0_BUILD_2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, edited,
-    write_files,
+    Checksum, RecordCopy, V0_1_0_BUILD_1, V0_1_0_BUILD_2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0,
+    edited, write_files,
 };
 
 const OF_BUILD_1: (&str, Checksum) = ("rlock1", Checksum::First);
@@ -87,7 +87,7 @@ fn a_revoked_holder_of_0_1_0_build_1_can_still_read_the_record() {
 
 #[test]
 fn after_a_reboot_the_unchanged_bytes_of_each_release_give_their_last_token() {
-    for text in [V0_1_0_BUILD_1, V0_1_0_BUILD_2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1] {
+    for text in [V0_1_0_BUILD_1, V0_1_0_BUILD_2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0] {
         let snapshot = Snapshot::parse(text);
         let fixture = Fixture::<Directory>::new();
         write_files(&fixture.store.path(), &snapshot, |_, text| text.to_owned());

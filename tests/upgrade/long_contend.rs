@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 
 use crate::cli::support::github_job::GitHubJob;
 use crate::upgrade::Build::{
-    self, Present, V0_1_0Build1, V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1,
+    self, Present, V0_1_0Build1, V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0,
 };
 
 const ROUNDS: usize = 10;
@@ -386,15 +386,15 @@ macro_rules! on {
 }
 
 on! {
-    local: Directory, [V0_1_0Build1, V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1];
-    redis: Redis, [V0_1_0Build1, V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1];
-    sentinel: Sentinel, [V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1];
-    cluster: Cluster, [V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1];
-    quorum: Quorum<3>, [V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1];
-    postgres: Postgres, [V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1];
-    etcd: Etcd, [V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1];
-    zookeeper: ZooKeeper, [V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1];
-    consul: ConsulPrefix, [V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1];
+    local: Directory, [V0_1_0Build1, V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
+    redis: Redis, [V0_1_0Build1, V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
+    sentinel: Sentinel, [V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
+    cluster: Cluster, [V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
+    quorum: Quorum<3>, [V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
+    postgres: Postgres, [V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
+    etcd: Etcd, [V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
+    zookeeper: ZooKeeper, [V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
+    consul: ConsulPrefix, [V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
 }
 
 #[test]
@@ -418,7 +418,7 @@ fn all_builds_take_turns_in_one_directory() {
     holder.done().is(0, "");
     tokens.extend(waiters.into_iter().map(|waiter| waiter.done().code(0).stdout.trim().parse::<u64>().unwrap()));
     tokens.extend(
-        [V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, Present]
+        [V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0, Present]
             .map(|build| build.token(&fixture, "job")),
     );
     V0_1_0Build1.on(&fixture, "run -k job true").done().assert_message(78, &[REFUSAL]);
@@ -428,7 +428,7 @@ fn all_builds_take_turns_in_one_directory() {
 #[test]
 #[ignore = "long: runs the releases, which scripts/upgrades.sh builds"]
 fn redis_is_flushed_and_a_waiter_of_one_build_protects_a_holder_of_the_other() {
-    for (one, other) in [V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1]
+    for (one, other) in [V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0]
         .into_iter()
         .flat_map(|release| [(release, Present), (Present, release)])
     {

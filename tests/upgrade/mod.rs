@@ -25,11 +25,12 @@ enum Build {
     V0_5_0,
     V0_6_0,
     V0_6_1,
+    V0_7_0,
     Present,
 }
 
 /// The release whose fixtures `scripts/upgrades.sh --capture` writes.
-const LATEST: Build = Build::V0_6_1;
+const LATEST: Build = Build::V0_7_0;
 
 impl Build {
     fn name(self) -> &'static str {
@@ -42,6 +43,7 @@ impl Build {
             Self::V0_5_0 => "a0ee2a31",
             Self::V0_6_0 => "1bd7dd45",
             Self::V0_6_1 => "880c8290",
+            Self::V0_7_0 => "1b0b24e7",
             Self::Present => "present",
         }
     }

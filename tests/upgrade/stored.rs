@@ -546,6 +546,47 @@ fn reads_the_consul_keys_of_0_6_1() {
 }
 
 #[test]
+fn reads_the_directory_of_0_7_0() {
+    check::<Directory>(local::V0_7_0);
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn reads_the_redis_keys_of_0_7_0() {
+    check::<Servers<1>>(include_str!("fixtures/1b0b24e7-redis.txt"));
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn reads_the_quorum_of_0_7_0() {
+    check::<Servers<3>>(include_str!("fixtures/1b0b24e7-quorum.txt"));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn reads_the_postgres_tables_of_0_7_0() {
+    check::<Database>(include_str!("fixtures/1b0b24e7-postgres.txt"));
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn reads_the_etcd_keys_of_0_7_0() {
+    check::<Etcd>(include_str!("fixtures/1b0b24e7-etcd.txt"));
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn reads_the_zookeeper_nodes_of_0_7_0() {
+    check::<ZooKeeper>(include_str!("fixtures/1b0b24e7-zk.txt"));
+}
+
+#[test]
+#[ignore = "needs Consul"]
+fn reads_the_consul_keys_of_0_7_0() {
+    check::<ConsulPrefix>(include_str!("fixtures/1b0b24e7-consul.txt"));
+}
+
+#[test]
 #[ignore = "writes fixtures: scripts/upgrades.sh --capture"]
 fn capture_stores() {
     capture::<Directory>("local");

@@ -37,12 +37,19 @@ fn the_export_of_each_store_is_imported_whole() {
         include_str!("../fixtures/1bd7dd45-zk.txt"),
         include_str!("../fixtures/1bd7dd45-consul.txt"),
         local::V0_6_1,
+        local::V0_7_0,
         include_str!("../fixtures/880c8290-redis.txt"),
+        include_str!("../fixtures/1b0b24e7-redis.txt"),
         include_str!("../fixtures/880c8290-quorum.txt"),
+        include_str!("../fixtures/1b0b24e7-quorum.txt"),
         include_str!("../fixtures/880c8290-postgres.txt"),
+        include_str!("../fixtures/1b0b24e7-postgres.txt"),
         include_str!("../fixtures/880c8290-etcd.txt"),
+        include_str!("../fixtures/1b0b24e7-etcd.txt"),
         include_str!("../fixtures/880c8290-zk.txt"),
+        include_str!("../fixtures/1b0b24e7-zk.txt"),
         include_str!("../fixtures/880c8290-consul.txt"),
+        include_str!("../fixtures/1b0b24e7-consul.txt"),
     ] {
         let snapshot = Snapshot::parse(text);
         let fixture = Fixture::<Directory>::new();

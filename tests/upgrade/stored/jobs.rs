@@ -8,8 +8,8 @@ use crate::upgrade::LATEST;
 use crate::upgrade::snapshot::Snapshot;
 
 /// The reports that show these jobs, beside those that every key gets.
-pub(super) const REPORTS: [&str; 4] =
-    ["status expected", "status retired", "status failing", "history --failed mended"];
+pub(super) const REPORTS: [&str; 5] =
+    ["status expected", "status retired", "status failing", "status lost", "history --failed mended"];
 
 /// Returns the keys of the jobs.
 pub(super) fn run_jobs(fixture: &Fixture<impl Stored>) -> Vec<&'static str> {
@@ -34,8 +34,14 @@ pub(super) fn run_jobs(fixture: &Fixture<impl Stored>) -> Vec<&'static str> {
         LATEST.on(fixture, "run -k cleared false").env("RLOCK_CLAIM", claim.trim()).done().code(1);
     }
     succeed("force-release --yes --now cleared");
+
+    // This run logs why it has lost its lease.
+    let lost = super::start(fixture, "-k lost");
+    succeed("force-release --yes lost");
+    lost.done().code(79);
+
     fill_log(fixture);
-    vec!["expected", "daily", "retired", "failing", "tolerated", "named", "mended", "cleared", "compacted"]
+    vec!["expected", "daily", "retired", "failing", "tolerated", "named", "mended", "cleared", "lost", "compacted"]
 }
 
 /// Runs a job until its log has a head and a part, on a store that has those.

@@ -21,6 +21,7 @@ pub(crate) const V0_4_0: &str = include_str!("../fixtures/0effb77-local.txt");
 pub(crate) const V0_5_0: &str = include_str!("../fixtures/a0ee2a31-local.txt");
 pub(crate) const V0_6_0: &str = include_str!("../fixtures/1bd7dd45-local.txt");
 pub(crate) const V0_6_1: &str = include_str!("../fixtures/880c8290-local.txt");
+pub(crate) const V0_7_0: &str = include_str!("../fixtures/1b0b24e7-local.txt");
 
 /// The size of a slot in the queue file.
 const SLOT: usize = 4096;
@@ -155,6 +156,7 @@ fn the_claim_file_of_each_release_admits_a_step() {
     admits_a_step(V0_5_0);
     admits_a_step(V0_6_0);
     admits_a_step(V0_6_1);
+    admits_a_step(V0_7_0);
 }
 
 fn admits_a_step(text: &str) {

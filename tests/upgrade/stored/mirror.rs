@@ -28,6 +28,7 @@ fn roots_copy_keeps_records_builds_and_failures() {
     check(include_str!("../fixtures/a0ee2a31-mirror.txt"));
     check(include_str!("../fixtures/1bd7dd45-mirror.txt"));
     check(include_str!("../fixtures/880c8290-mirror.txt"));
+    check(include_str!("../fixtures/1b0b24e7-mirror.txt"));
 }
 
 fn check(text: &str) {

@@ -9,13 +9,14 @@ use crate::upgrade::Build::Present;
 use crate::upgrade::LATEST;
 use crate::upgrade::snapshot::Snapshot;
 
-const RELEASES: [&str; 6] = [
+const RELEASES: [&str; 7] = [
     include_str!("../fixtures/4c7f1f7-recovery.txt"),
     include_str!("../fixtures/6ddf7f6-recovery.txt"),
     include_str!("../fixtures/0effb77-recovery.txt"),
     include_str!("../fixtures/a0ee2a31-recovery.txt"),
     include_str!("../fixtures/1bd7dd45-recovery.txt"),
     include_str!("../fixtures/880c8290-recovery.txt"),
+    include_str!("../fixtures/1b0b24e7-recovery.txt"),
 ];
 
 #[test]

@@ -113,7 +113,7 @@ fn check_on<P: Stored>(text: &str) {
 
 #[test]
 fn the_schedules_in_a_directory_are_judged_as_before() {
-    for text in [local::V0_4_0, local::V0_5_0, local::V0_6_0, local::V0_6_1] {
+    for text in [local::V0_4_0, local::V0_5_0, local::V0_6_0, local::V0_6_1, local::V0_7_0] {
         let snapshot = Snapshot::parse(text);
         let fixture = Fixture::<Directory>::new();
         local::write_files(&fixture.store.path(), &snapshot, |_, text| text.to_owned());
@@ -131,7 +131,9 @@ fn the_schedules_on_redis_and_a_quorum_are_judged_as_before() {
     check_on::<Servers<1>>(include_str!("../fixtures/1bd7dd45-redis.txt"));
     check_on::<Servers<3>>(include_str!("../fixtures/1bd7dd45-quorum.txt"));
     check_on::<Servers<1>>(include_str!("../fixtures/880c8290-redis.txt"));
+    check_on::<Servers<1>>(include_str!("../fixtures/1b0b24e7-redis.txt"));
     check_on::<Servers<3>>(include_str!("../fixtures/880c8290-quorum.txt"));
+    check_on::<Servers<3>>(include_str!("../fixtures/1b0b24e7-quorum.txt"));
 }
 
 #[test]
@@ -141,4 +143,5 @@ fn the_schedules_on_postgres_are_judged_as_before() {
     check_on::<Database>(include_str!("../fixtures/a0ee2a31-postgres.txt"));
     check_on::<Database>(include_str!("../fixtures/1bd7dd45-postgres.txt"));
     check_on::<Database>(include_str!("../fixtures/880c8290-postgres.txt"));
+    check_on::<Database>(include_str!("../fixtures/1b0b24e7-postgres.txt"));
 }

@@ -21,6 +21,7 @@ fn the_note_of_a_killed_step_is_logged_at_the_release() {
     check(include_str!("../fixtures/a0ee2a31-step.txt"));
     check(include_str!("../fixtures/1bd7dd45-step.txt"));
     check(include_str!("../fixtures/880c8290-step.txt"));
+    check(include_str!("../fixtures/1b0b24e7-step.txt"));
 }
 
 fn check(text: &str) {
