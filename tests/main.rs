@@ -5,7 +5,6 @@
 #![allow(clippy::print_stdout, reason = "seeds and measurements")]
 
 mod cli;
-mod compat;
 mod docs;
 mod faults;
 mod interface;

@@ -1,13 +1,9 @@
 //! The house rules: which file may use which, and what must not appear in the source.
 
-mod edge;
 mod homonyms;
 mod items;
 mod linux;
-mod listing;
-mod names;
 mod paths;
-mod released;
 
 use std::fs;
 use std::path::Path;
@@ -147,8 +143,8 @@ fn src_uses_all_its_public_items() {
 
 #[test]
 #[ignore = "slow: takes 5 s"]
-fn every_private_type_has_its_own_name() {
-    assert_none(homonyms::private_types(&modules()));
+fn every_type_has_its_own_name() {
+    assert_none(homonyms::shared_names(&modules()));
 }
 
 #[test]

@@ -3,7 +3,6 @@
 //!
 //! To record a new release, create its folder and run these tests with `RLOCK_TEST_BINARY` set to its binary and
 //! `RLOCK_RECORD` to the folder's name. Add the output of `--version` and its ACL rules, and list it in `facts.rs`.
-//! With `RLOCK_RECORD`, `tests/docs/tidy/released.rs` records the public Rust items of the source.
 
 mod acl;
 mod exit_codes;

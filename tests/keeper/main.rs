@@ -12,7 +12,6 @@ macro_rules! named {
     };
 }
 
-mod adapters;
 mod busy_trees;
 mod command;
 mod death;
@@ -59,19 +58,8 @@ fn main() -> ExitCode {
     if args.get(1).is_some_and(|word| word == panics::ROLE) {
         return panics::main(&args[2..]);
     }
-    if args.get(1).is_some_and(|word| word == adapters::ROLE) {
-        return adapters::main(&args[1..]);
-    }
-    let tests = [
-        adapters::TESTS,
-        command::TESTS,
-        death::TESTS,
-        panics::TESTS,
-        trees::TESTS,
-        large_trees::TESTS,
-        busy_trees::TESTS,
-    ]
-    .concat();
+    let tests =
+        [command::TESTS, death::TESTS, panics::TESTS, trees::TESTS, large_trees::TESTS, busy_trees::TESTS].concat();
     let timed = [death::TESTS, large_trees::TESTS, busy_trees::TESTS].concat();
     let trials = tests.into_iter().map(trial).chain(timed.into_iter().map(long_form));
     let mut arguments = Arguments::from_args();

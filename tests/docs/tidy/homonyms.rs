@@ -4,31 +4,40 @@ use std::collections::BTreeMap;
 
 use syn::Item;
 
-use super::names::{Names, declared};
+use super::items::has;
 use super::store_of;
 
 /// Each of these has the same role in every store that has it.
 const ROLES: [&str; 5] = ["ClaimState", "Client", "Connection", "Connector", "Survey"];
 
-/// The private types that have the name of another type, as `module::Name`. A public type keeps its released name.
-pub(super) fn private_types(modules: &[(String, syn::File)]) -> Vec<String> {
-    let names = Names::of(modules);
-    let mut by_name = BTreeMap::<String, Vec<(&str, bool)>>::new();
-    for (module, item) in &names.items {
-        if matches!(item, Item::Enum(_) | Item::Struct(_) | Item::Trait(_) | Item::Type(_) | Item::Union(_)) {
-            let (name, is_public) = declared(item).unwrap();
-            by_name.entry(name.to_string()).or_default().push((module, is_public));
+/// The names of the types that `items` declare outside their unit tests.
+fn type_names(items: &[Item]) -> Vec<String> {
+    let of_item = |item: &Item| match item {
+        Item::Enum(syn::ItemEnum { ident, .. })
+        | Item::Struct(syn::ItemStruct { ident, .. })
+        | Item::Trait(syn::ItemTrait { ident, .. })
+        | Item::Type(syn::ItemType { ident, .. })
+        | Item::Union(syn::ItemUnion { ident, .. }) => vec![ident.to_string()],
+        Item::Mod(syn::ItemMod { attrs, content: Some((_, items)), .. }) if !has(attrs, "cfg", &["test"]) => {
+            type_names(items)
+        }
+        _ => Vec::new(),
+    };
+    items.iter().flat_map(of_item).collect()
+}
+
+/// Each name that several types have, with their modules.
+pub(super) fn shared_names(modules: &[(String, syn::File)]) -> BTreeMap<String, Vec<&str>> {
+    let mut by_name = BTreeMap::<_, Vec<_>>::new();
+    for (module, file) in modules {
+        for name in type_names(&file.items) {
+            by_name.entry(name).or_default().push(module.as_str());
         }
     }
 
-    let is_in_store = |module: &str| store_of(&module["crate::".len()..].replace("::", "/")).is_some();
-    let mut found = Vec::new();
-    for (name, types) in by_name {
-        let is_role = ROLES.contains(&&*name) && types.iter().all(|(module, _)| is_in_store(module));
-        if types.len() > 1 && !is_role {
-            let private = types.iter().filter(|(_, is_public)| !is_public);
-            found.extend(private.map(|(module, _)| format!("{module}::{name}")));
-        }
-    }
-    found
+    by_name.retain(|name, modules| {
+        let is_role = ROLES.contains(&name.as_str()) && modules.iter().all(|module| store_of(module).is_some());
+        modules.len() > 1 && !is_role
+    });
+    by_name
 }
