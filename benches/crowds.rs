@@ -15,7 +15,7 @@ use nix::unistd::Pid;
 use rlock::claim::{AcquireRequest, AcquireResult, ClaimOptions, Limit, RenewResult};
 use rlock::clock::BootInstant;
 use rlock::key::Key;
-use rlock::store::Store;
+use rlock::store::Backend;
 
 const SIZES: [u32; 2] = [10, 1000];
 /// Samples behind each median.
@@ -80,7 +80,7 @@ fn median(mut costs: Vec<Cost>) -> String {
 
 /// Many claims on one key, numbered by this process.
 struct Crowd {
-    store: Box<dyn Store>,
+    store: Box<dyn Backend>,
     key: Key,
     options: ClaimOptions,
     redis: Option<Fixture<Redis>>,
@@ -110,7 +110,7 @@ impl Crowd {
     }
 
     fn request(&mut self, claim: u32, limit: Limit, wait: bool) -> AcquireResult {
-        self.store.enrol(id(claim.into()));
+        self.store.register(id(claim.into()));
         let plain = kit::acquire_request(claim.into(), wait);
         let record = self.options.applied_to(&plain.record);
         let request = AcquireRequest { limit, ttl_ms: 3_600_000, record, ..plain };

@@ -28,9 +28,6 @@ pub(crate) use tree::survey::remote_client;
 pub(crate) use tree::{HIDDEN, signal};
 pub use tree::{SurvivalReason, Survivor, Tree};
 
-#[doc(hidden)]
-pub use crate::compat::in_child::*;
-
 const SHELL: &str = "/bin/sh";
 
 /// The C library's search path if PATH is unset.

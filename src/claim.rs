@@ -30,15 +30,10 @@ pub use self::op::{
 };
 
 pub(crate) use self::metadata::{counts_at_grant, with_slot, without_supersede};
-// Public for the simulator.
-#[doc(hidden)]
 pub use self::{
     memory::{Applied, Detail, Displaced, HighestBuild, Memory},
     options::{ClaimOptions, EarlierBuilds},
 };
-
-#[doc(hidden)]
-pub use crate::compat::in_claim::*;
 
 const HEARTBEAT_MS: u64 = timing::HEARTBEAT.as_secs() * 1000;
 const TOMBSTONE_MS: u64 = timing::TOMBSTONE.as_secs() * 1000;

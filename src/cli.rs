@@ -39,9 +39,6 @@ use self::usage_error::{explain, explain_dashed_value, similar_subcommand, wants
 use crate::registry;
 use crate::text::abridged;
 
-#[doc(hidden)]
-pub use crate::compat::in_cli::*;
-
 /// The maximum length of a usage error in characters, however long the argument that it quotes.
 const LONGEST_ERROR: usize = 400;
 

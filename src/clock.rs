@@ -12,9 +12,6 @@ use nix::poll::PollTimeout;
 pub(crate) use self::server::ServerClock;
 use crate::sys;
 
-#[doc(hidden)]
-pub use crate::compat::in_clock::*;
-
 /// An instant of `CLOCK_BOOTTIME`, as the time since boot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BootInstant(Duration);

@@ -4,9 +4,6 @@ use std::fmt;
 
 use serde::{Serialize, Serializer};
 
-#[doc(hidden)]
-pub use crate::compat::in_exit::*;
-
 /// rlock's own exit codes, which follow `sysexits.h`, `timeout` and `env`. A command's exit code passes through.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "`TABLE` describes each code, for users too")]

@@ -40,9 +40,6 @@ use crate::exit::{Error, ExitKind};
 use crate::signal::AtEntry;
 use crate::sys::{self, proc};
 
-#[doc(hidden)]
-pub use crate::compat::in_keeper::*;
-
 /// When the command's tree must be stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Deadlines {

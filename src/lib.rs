@@ -22,7 +22,6 @@ pub mod claim;
 pub mod cli;
 #[doc(hidden)]
 pub mod clock;
-mod compat;
 #[doc(hidden)]
 pub mod exit;
 mod file;
@@ -69,8 +68,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use cli::{Cli, ParseExit};
-#[doc(hidden)]
-pub use compat::in_root::*;
 use exit::{Exit, ExitKind};
 use report::{Logger, Notice};
 use settings::{Monitor, Output, Settings, Task};

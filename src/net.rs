@@ -4,7 +4,7 @@ pub(crate) mod background;
 pub mod cancel;
 pub(crate) mod connect_time;
 pub(crate) mod dial;
-pub(crate) mod extended_wait;
+pub mod extended_wait;
 pub mod http;
 mod loader;
 pub(crate) mod password_command;

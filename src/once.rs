@@ -76,9 +76,9 @@ pub struct OnceRecord {
 /// A [`OnceRecord`] with a description of the job that wrote it. rlock 0.2.0 ignores the description, and drops it when
 /// it rewrites a record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct JobRecord {
+pub struct JobRecord {
     #[serde(flatten)]
-    pub(crate) record: OnceRecord,
+    pub record: OnceRecord,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) job: Option<JobNote>,
 }

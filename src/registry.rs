@@ -1,5 +1,6 @@
 //! The list of stores: which scheme names which, and how each is opened.
 
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,9 +10,6 @@ use crate::store::etcd::EtcdUrl;
 use crate::store::postgres::{Dialect, PostgresUrl};
 use crate::store::redis::Deployment;
 use crate::store::{Access, Backend, BackendUrl, LogKind, Requirement, consul, local, quorum, redis, zk};
-
-#[doc(hidden)]
-pub use crate::compat::in_registry::*;
 
 /// Parses the rest of a URL after its prefix.
 type Parse = fn(&str) -> Result<Url, String>;
@@ -119,14 +117,17 @@ impl Url {
         self.0.servers().iter().all(|server| server.is_among(&named))
     }
 
-    /// Returns the store-specific URL behind its common trait.
-    pub(crate) fn backend(&self) -> &Arc<dyn BackendUrl> {
-        &self.0
-    }
-
     /// The store's name for messages, without user and password.
     pub fn name(&self) -> String {
         self.0.to_string()
+    }
+}
+
+impl Deref for Url {
+    type Target = dyn BackendUrl;
+
+    fn deref(&self) -> &Self::Target {
+        self.0.as_ref()
     }
 }
 

@@ -59,9 +59,6 @@ pub use terminal::Terminal;
 pub(crate) use traced::trace_status;
 pub use view::{ForeignView, HolderView, KeyView, WaiterView};
 
-#[doc(hidden)]
-pub use crate::compat::in_report::*;
-
 /// How long rlock may delay its exit to check a failed program for Windows line endings.
 const HINT_TIMEOUT: Duration = Duration::from_millis(500);
 

@@ -18,6 +18,7 @@ mod emptied_stdout;
 mod enclosing;
 mod ending;
 mod event_loop;
+pub mod events;
 pub(crate) mod held_claims;
 pub(crate) mod holding;
 mod kept_stderr;
@@ -31,10 +32,8 @@ mod script_link;
 mod setup;
 mod state;
 mod stderr_relay;
-mod work;
-// These modules are part of the released Rust interface.
-pub mod events;
 pub mod supervisor;
+mod work;
 
 use crate::exit::{Error, Exit, ExitKind};
 use crate::net::cancel::Cancel;
@@ -50,16 +49,14 @@ use kept_stderr::KeptStderr;
 use reporter::Reporter;
 pub(crate) use setup::new_claim_id;
 
-#[doc(hidden)]
-pub use crate::compat::in_run::*;
-
 /// Runs the command under the lock. An error means that rlock could not request the lock or supervise the command.
 pub fn run(settings: &Settings, run: &RunSettings) -> anyhow::Result<Exit> {
     run_in(settings, run, |cancel, requirements| setup::open(&settings.store, cancel, requirements))
 }
 
-/// Like [`run`], but `open` supplies the store, and must fail if the store does not meet the given requirements.
-pub(crate) fn run_in(
+/// Like [`run`], but `open` supplies the store, and must fail if the store does not meet the given requirements. Tests
+/// use it to put a faulty store under a run.
+pub fn run_in(
     settings: &Settings,
     run: &RunSettings,
     open: impl FnOnce(&Cancel, &[Requirement]) -> Result<Box<dyn Backend>, Error>,

@@ -107,8 +107,8 @@ pub struct StoreSettings {
 
 impl StoreSettings {
     /// Opens the store. It connects on the first request.
-    pub(crate) fn open_backend(&self, cancel: &Cancel) -> Box<dyn Backend> {
-        let mut store = self.url.backend().open(&self.options, cancel);
+    pub fn open(&self, cancel: &Cancel) -> Box<dyn Backend> {
+        let mut store = self.url.open(&self.options, cancel);
         if let Some(store) = store.recovers() {
             store.set_grace(self.recovery_grace);
             store.set_confirms(self.confirms_master);

@@ -3,7 +3,6 @@
 //! They are plain numbers here because nix's type cannot represent real-time signals.
 
 use std::os::fd::{AsFd, BorrowedFd};
-use std::sync::Arc;
 use std::{io, thread};
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -11,7 +10,7 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::unistd::{Pid, getpid, getsid};
 
 use crate::exit::{Error, ExitKind};
-use crate::sys::events::{RawSignalReader, SignalInfo, SignalReader};
+use crate::sys::events::{SignalInfo, SignalReader};
 use crate::sys::signals::FROM_KERNEL;
 use crate::{sys, trace};
 
@@ -80,8 +79,6 @@ impl Received {
 #[derive(Debug)]
 pub struct Signals {
     reader: SignalReader,
-    /// The signals that are blocked and read from the descriptor, one [`sys::bit`] each.
-    blocked: u64,
     at_entry: AtEntry,
 }
 
@@ -98,7 +95,7 @@ impl Signals {
         sys::set_disposition(libc::SIGCHLD, false).map_err(|error| cannot("turn SIGCHLD on", error))?;
         set.thread_block().map_err(|error| cannot("block signals", error))?;
         let reader = SignalReader::new(&set).map_err(|error| cannot("open a descriptor for signals", error))?;
-        Ok(Self { reader, blocked, at_entry: AtEntry { mask, ignored } })
+        Ok(Self { reader, at_entry: AtEntry { mask, ignored } })
     }
 
     /// The next pending signal, if any. Never blocks.
@@ -107,20 +104,6 @@ impl Signals {
         let received = Received { signal, code, sender };
         received.trace();
         Some(received)
-    }
-
-    /// Calls `work` with the signal descriptor, which meanwhile reports only the signals that end or suspend a wait.
-    #[doc(hidden)]
-    #[deprecated(note = "poll `Signals` itself, which is a descriptor")]
-    pub fn lend(&self, work: impl FnOnce(Arc<RawSignalReader>)) {
-        let urgent = (1..=sys::LAST_SIGNAL).filter(|signal| is_deadly(*signal) || *signal == libc::SIGTSTP);
-        let select = |bits: u64| {
-            // Cannot fail on an open descriptor.
-            let _ = self.reader.set_signals(&sys::signal_set(bits & self.blocked));
-        };
-        select(urgent.map(sys::bit).sum());
-        work(self.reader.raw());
-        select(u64::MAX);
     }
 
     /// The signal state that rlock started with.

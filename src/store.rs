@@ -29,40 +29,33 @@ pub(crate) mod records;
 pub mod redis;
 mod shared_keys;
 mod status;
-pub(crate) mod transfer;
+pub mod transfer;
 mod url;
 pub mod zk;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-#[doc(hidden)]
 pub use self::access::Access;
-pub(crate) use self::backend::{
+pub use self::backend::{
     Backend, Batches, Found, Intent, Liveness, Locking, OpRequest, OtherKey, Outcome, Pace, PastClaim, Records,
     Recovers, Repairs, Scope, SearchQuery, Visit, Voter,
 };
-use self::capabilities::MissingFeature;
-#[doc(hidden)]
 pub use self::capabilities::OptionSupport;
-pub use self::capabilities::{Capabilities, Limits, Requirement};
+pub use self::capabilities::{Capabilities, Limits, MissingFeature, Requirement};
 pub use self::error::{StoreError, StoreResult};
-pub(crate) use self::features::{Features, LogKind};
-#[doc(hidden)]
+pub use self::features::{Features, LogKind};
 pub use self::own_client::ClientSettings;
-pub(crate) use self::shared_keys::{KeyRelation, RelatedKey, SharesKeys, Unsearched};
-pub(crate) use self::status::{Certainty, Inspection, Obstacle};
+pub use self::shared_keys::{KeyRelation, RelatedKey, SharesKeys, Unsearched};
+pub use self::status::{Certainty, Inspection, Obstacle};
 pub use self::status::{ClaimOutcome, Foreign, KeyStatus};
-pub(crate) use self::url::BackendUrl;
+pub use self::url::BackendUrl;
 pub use crate::claim::metadata::{LONGEST_RECORD, PAUSE_MEMBER};
 use crate::clock::BootInstant;
 use crate::history::{LogEntry, Retention};
 pub use crate::key::Key;
 pub use crate::net::cancel::Cancel;
 use crate::net::tls::TlsFiles;
-
-#[doc(hidden)]
-pub use crate::compat::in_store::*;
 
 /// A store's settings other than its URL.
 #[derive(Clone, Debug, Default)]
@@ -80,7 +73,6 @@ pub struct Options {
 }
 
 /// How an operation was affected by the store's recovery from data loss.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recovery {
     /// The operation failed during the grace in which holders reclaim their locks. Counts against `--store-timeout`.

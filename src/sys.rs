@@ -15,6 +15,3 @@ mod unix;
 pub use self::linux::*;
 #[cfg(unix)]
 pub use self::unix::*;
-
-#[doc(hidden)]
-pub use crate::compat::in_sys::*;

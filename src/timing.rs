@@ -6,9 +6,6 @@
 
 use std::time::Duration;
 
-#[doc(hidden)]
-pub use crate::compat::in_timing::*;
-
 /// The minimum `--ttl`. In simulation, pauses of rlock itself caused 368 late kills at 1 s, 58 at 2 s and none at 5 s.
 pub const LEAST_TTL: Duration = Duration::from_secs(2);
 

@@ -135,7 +135,7 @@ impl Queue {
             let key = kit::key(&lock.key);
             // The records of a much older commit may be unreadable.
             until("all are queued", || {
-                !store.look(&key, kit::ample()).is_ok_and(|status| status.queue.len() < waiters)
+                !store.inspect(&key, kit::ample()).is_ok_and(|status| status.queue.len() < waiters)
             });
         }
         sleep(SETTLING);

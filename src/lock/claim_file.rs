@@ -33,9 +33,6 @@ use crate::clock::BootInstant;
 use crate::sys::{self, proc};
 use crate::timing;
 
-#[doc(hidden)]
-pub use crate::compat::in_claim_file::*;
-
 /// The folders for claim files. The first is in memory, so it never blocks, and it needs no home directory. Both are
 /// world-writable, but a claim file is created before its random name is published, and other users' files are ignored.
 const FOLDERS: [&str; 2] = [sys::fs::MEMORY_DIR, "/tmp"];

@@ -38,9 +38,6 @@ use crate::exit::ExitKind;
 use crate::store::{ConnectionState, KeyStatus, Recovery, StoreError, StoreResult};
 use crate::timing;
 
-#[doc(hidden)]
-pub use crate::compat::in_claimant::*;
-
 /// What a claim requests, and its timeouts.
 #[derive(Clone, Debug)]
 pub struct ClaimConfig {
@@ -205,13 +202,11 @@ impl Claimant {
     }
 
     /// Notes how the store's recovery from data loss affected a request. Call it just before [`Claimant::on_response`].
-    #[doc(hidden)]
     pub fn recovering(&mut self, recovery: Option<Recovery>) {
         self.recovery = recovery;
     }
 
     /// Sets the slot or superseding claim that came with a response. Call it just before [`Claimant::on_response`].
-    #[doc(hidden)]
     pub fn note_detail(&mut self, detail: Option<Detail>) {
         // Ignore a slot that is reported after the grant: a command keeps the slot that it was started with.
         if matches!(self.phase, Phase::Acquiring) {
@@ -220,7 +215,6 @@ impl Claimant {
     }
 
     /// The claim's slot once it is granted, or the metadata of the claim that has superseded it.
-    #[doc(hidden)]
     pub fn detail(&self) -> Option<&Detail> {
         self.detail.as_ref()
     }

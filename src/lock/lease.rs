@@ -16,9 +16,6 @@ use crate::clock::BootInstant;
 use crate::keeper::Deadlines;
 use crate::timing;
 
-#[doc(hidden)]
-pub use crate::compat::in_lease::*;
-
 /// What to do when the lease is about to be lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnLost {

@@ -13,9 +13,6 @@ use crate::clock::BootInstant;
 use crate::store::StoreError;
 use crate::timing;
 
-#[doc(hidden)]
-pub use crate::compat::in_lock_set::*;
-
 /// An action that the caller must carry out for a lock set.
 #[derive(Debug)]
 pub enum LockSetAction {

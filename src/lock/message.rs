@@ -9,9 +9,6 @@ use crate::clock::BootInstant;
 use crate::store::{KeyStatus, StoreError};
 use crate::timing;
 
-#[doc(hidden)]
-pub use crate::compat::in_message::*;
-
 /// How long a release may take once the deadline for its retries has passed.
 const LATE_RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
 

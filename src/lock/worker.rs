@@ -2,6 +2,8 @@
 
 mod batch;
 mod extended_wait;
+#[cfg(test)]
+mod failing_store;
 
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::time::Duration;
@@ -443,51 +445,12 @@ fn revocation(store: &mut dyn Backend, key: &Key, id: ClaimId, deadline: BootIns
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex, PoisonError};
+    use std::sync::{Arc, Mutex};
 
+    use super::failing_store::FailingStore;
     use super::*;
-    use crate::claim::{AcquireRequest, Limit, OpResult};
-    use crate::compat::FromStore;
+    use crate::claim::{AcquireRequest, Limit};
     use crate::lock::claimant::ClaimConfig;
-    use crate::store::{Capabilities, ConnectionState, Foreign, SearchEvent, Store};
-
-    /// A store that fails every request with one error, and records which claims sent one.
-    struct FailingStore(StoreError, Arc<Mutex<Vec<ClaimId>>>);
-
-    impl Store for FailingStore {
-        fn name(&self) -> String {
-            "failing".into()
-        }
-
-        fn can(&self) -> Capabilities {
-            unreachable!("not called")
-        }
-
-        fn line(&self) -> ConnectionState {
-            ConnectionState::default()
-        }
-
-        fn obey(&mut self, _: &Key, op: &Op, _: BootInstant) -> StoreResult<OpResult> {
-            self.1.lock().unwrap_or_else(PoisonError::into_inner).push(op.id());
-            Err(self.0.clone())
-        }
-
-        fn wait(&mut self, _: &[(&Key, ClaimId)], _: BootInstant) -> StoreResult<Option<ClaimId>> {
-            Err(self.0.clone())
-        }
-
-        fn look(&mut self, _: &Key, _: BootInstant) -> StoreResult<KeyStatus> {
-            Err(self.0.clone())
-        }
-
-        fn search(&mut self, _: Option<&str>, _: Duration, _: &mut dyn FnMut(SearchEvent) -> bool) -> StoreResult<()> {
-            Err(self.0.clone())
-        }
-
-        fn remove_foreign(&mut self, _: &Key, _: &Foreign, _: BootInstant) -> StoreResult<bool> {
-            Err(self.0.clone())
-        }
-    }
 
     /// Runs three claims for `turns` against a store that always fails with `error`. Returns the claim id of each
     /// request sent, and how often each claim reported that the store gave no usable reply.
@@ -510,7 +473,7 @@ mod tests {
         };
         let (messages, inbox) = channel();
         let outbox = Outbox { messages, notifier: Cancel::new().unwrap() };
-        let store = Box::new(FromStore(Box::new(FailingStore(error, Arc::clone(&sent)))));
+        let store = Box::new(FailingStore { error, senders: Arc::clone(&sent) });
         let (mut worker, _commands) =
             StoreWorker::new(store, (0..3).map(claim).collect(), Cancel::new().unwrap(), outbox);
         worker.last = 1;

@@ -20,7 +20,8 @@ use std::time::Duration;
 
 use nix::poll::PollFlags;
 
-pub(crate) use self::scout::{Probe, ReasonCallback, Scout, overdue_peer};
+pub use self::scout::Scout;
+pub(crate) use self::scout::{Probe, ReasonCallback, overdue_peer};
 use super::cancel::Cancel;
 use super::poll::{self, Woken};
 use crate::clock::BootInstant;

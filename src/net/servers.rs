@@ -6,7 +6,7 @@ use super::dial::Endpoint;
 
 /// A server's identity as written in a URL or address, without any DNS look-up.
 #[derive(Clone, Debug)]
-pub(crate) struct Server {
+pub struct Server {
     pub(crate) endpoint: Endpoint,
     pub(crate) is_tls: bool,
     /// For a Redis sentinel, the service name of the master to look up.

@@ -303,7 +303,7 @@ impl ForeignView {
 
 impl KeyView {
     /// The view of `key` with this `status`.
-    pub(crate) fn of(key: &str, store: &str, status: &Inspection) -> Self {
+    pub fn of(key: &str, store: &str, status: &Inspection) -> Self {
         let holders = status
             .holders
             .iter()

@@ -36,7 +36,7 @@ pub(super) fn release(context: &RunContext<'_>, pid: u32, started: Option<BootIn
     let members = context.members.configured();
     let owned: Vec<_> = members.filter_map(|member| Some((member, member.claim_file.as_ref()?.info()?))).collect();
     let Ok(cancel) = Cancel::new() else { return };
-    let mut store = context.settings.store.open_backend(&cancel);
+    let mut store = context.settings.store.open(&cancel);
 
     for member in context.members.configured() {
         if let Some(own_file) = &member.claim_file {

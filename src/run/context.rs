@@ -239,7 +239,7 @@ impl<'a> RunContext<'a> {
 
     /// How long the lease can block the key after an outage; `None` unless the store restarts its leases on recovery.
     pub(super) fn blocks_after_outage(&self) -> Option<Duration> {
-        self.settings.store.url.backend().blocks_after_outage(self.ttl)
+        self.settings.store.url.blocks_after_outage(self.ttl)
     }
 
     /// The time between the first signal and KILL while the lease is held. The default depends on the ttl in force.
@@ -277,7 +277,7 @@ impl<'a> RunContext<'a> {
         let members = self.members.ids_at(StoreLevel::Configured).map(|id| &self.members[id]);
         let claims: Vec<_> = members.map(|it| (&it.key, it.claim_in_force(), it.token.unwrap_or(0))).collect();
         let mut environment = self.environment();
-        environment.set.extend(self.settings.store.url.backend().command_variables(&claims));
+        environment.set.extend(self.settings.store.url.command_variables(&claims));
         environment
     }
 

@@ -54,7 +54,7 @@ fn is_first_warning(context: &RunContext<'_>) -> Option<bool> {
     let words = [&job.keys, run.once_name.as_deref().unwrap_or_default(), &job.cmd, "emptied stdout"];
     let host = owner.host.as_deref().unwrap_or_default();
     let warning_record = WarningRecord::new(&words, member.claim, host, wall_ms(), run.once.as_ref()?.keep);
-    let mut store = context.settings.store.open_backend(&Cancel::new().ok()?);
+    let mut store = context.settings.store.open(&Cancel::new().ok()?);
     let deadline = BootInstant::now() + timing::LONGEST_TRY;
     let earlier = store.read_once(&member.key, &warning_record.record.id, deadline).ok()?;
     let stored = store.offer_once(&member.key, &warning_record.record, deadline).ok()?;

@@ -8,9 +8,6 @@ use crate::exit::Exit;
 use crate::keeper::Deadlines;
 use crate::lock::lease::{LeaseConfig, Loss};
 
-#[doc(hidden)]
-pub use crate::compat::in_events::*;
-
 /// What the user asked for on loss, signals and limits.
 #[derive(Clone, Copy, Debug)]
 pub struct Policy {

@@ -40,7 +40,7 @@ pub(super) fn write(context: &RunContext<'_>, summary: &LogEntry) {
     }
 
     let Ok(cancel) = Cancel::new() else { return };
-    let mut store = context.settings.store.open_backend(&cancel);
+    let mut store = context.settings.store.open(&cancel);
     if store.features().log == LogKind::None {
         return;
     }

@@ -86,7 +86,7 @@ pub(super) fn open(
     cancel: &Cancel,
     requirements: &[Requirement],
 ) -> Result<Box<dyn Backend>, Error> {
-    let store = settings.open_backend(cancel);
+    let store = settings.open(cancel);
     requirements.iter().try_for_each(|requirement| registry::require(store.as_ref(), *requirement))?;
     Ok(store)
 }
@@ -165,7 +165,7 @@ fn warn_of_command(context: &RunContext<'_>, reporter: &Reporter) {
         Some(Command::Argv(args)) => simple_commands::of_arguments(args),
         _ => Vec::new(),
     };
-    let store = context.settings.store.url.backend();
+    let store = &context.settings.store.url;
     if let Some(warning) = commands.iter().find_map(|it| store.warning_about(&it.words, it.input.as_deref())) {
         reporter.warning(&warning);
     }
@@ -215,7 +215,7 @@ pub(super) fn create_members(
         && let Some(url) = registry::local_level(configured.store.as_ref())
     {
         let options = Options { log: options.log, ..Options::default() };
-        let mut local = OpenStore::new(StoreLevel::LocalFirst, |cancel| Ok(url.backend().open(&options, cancel)))?;
+        let mut local = OpenStore::new(StoreLevel::LocalFirst, |cancel| Ok(url.open(&options, cancel)))?;
         for key in local_keys {
             context.members.add(local.new_member(key, &mut keep)?);
         }

@@ -19,7 +19,7 @@ pub(super) fn refuse_unusable(task: &TaskArgs, store: &StoreSettings) -> Result<
         let why = Key::parse(name).err()?;
         // Leave out the advice to write the key differently.
         let fault = why.split(';').next()?;
-        let command = store.url.backend().removal_command(name, &store.options)?;
+        let command = store.url.removal_command(name, &store.options)?;
         Some(format!(
             "the key `{}` {fault}, so rlock cannot use it; if it is another program's lock, and not data, remove it \
              with: {command}",

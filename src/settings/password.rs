@@ -50,7 +50,7 @@ pub(super) fn resolve(
     let name = &given.name;
     if let Some(Given { name: source, .. }) = given_url
         && given.is_from_cli()
-        && url.backend().has_password()
+        && url.has_password()
     {
         let why = format!("would not be used: {source} has a password; remove it from the URL, or drop {name}");
         return Err(given.error(&why));
@@ -59,7 +59,7 @@ pub(super) fn resolve(
     if given.is_from_cli() || sources.own_url().is_some_and(|own| has_same_login(&own, url)) {
         return if is_command { line(&given).map(Password::Command) } else { given.input_path().map(Password::File) };
     }
-    if given_url.is_none() || url.backend().has_password() {
+    if given_url.is_none() || url.has_password() {
         return Ok(Password::None);
     }
     let option = if is_command { "--password-command" } else { "--password-file" };
@@ -69,7 +69,7 @@ pub(super) fn resolve(
 
 /// Whether both URLs have the same servers and user.
 fn has_same_login(one: &Url, other: &Url) -> bool {
-    one.backend().login().is_some() && one.backend().login() == other.backend().login()
+    one.login().is_some() && one.login() == other.login()
 }
 
 fn line(given: &Given<'_>) -> Result<OsString, Error> {

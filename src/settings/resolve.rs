@@ -30,7 +30,7 @@ pub(super) fn resolve(cli: &Cli, file: File, started: Duration) -> Result<(Setti
     file.check_store_is_certain(cli.global.url.is_some())?;
     // Defer an error in the store's settings, so that errors in the other options are reported first.
     let store = store::store(cli, &jobs::top_level(cli, &file));
-    let canonical = |key: &Key| store.as_ref().ok()?.url.backend().canonical(key);
+    let canonical = |key: &Key| store.as_ref().ok()?.url.canonical(key);
     let file = file.respelled(canonical);
     let sources = &jobs::in_force(cli, &file, canonical)?;
 
@@ -61,9 +61,9 @@ pub(super) fn resolve(cli: &Cli, file: File, started: Duration) -> Result<(Setti
 
     // Canonicalize the keys. With two spellings, a run could wait for itself, or lock in a different order than others.
     if let Task::Run(run) | Task::Hold(run, _) | Task::Acquire(run, _) = &mut task {
-        let spelled = |key: &Key| Some((store.url.backend().canonical(key)?, key.clone()));
+        let spelled = |key: &Key| Some((store.url.canonical(key)?, key.clone()));
         run.spellings = run.keys.iter().filter_map(spelled).collect();
-        run.keys = run.keys.drain(..).map(|key| store.url.backend().canonical(&key).unwrap_or(key)).collect();
+        run.keys = run.keys.drain(..).map(|key| store.url.canonical(&key).unwrap_or(key)).collect();
         run.keys.sort();
         run.keys.dedup();
     }

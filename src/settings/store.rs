@@ -38,7 +38,7 @@ pub(super) fn store(Cli { global, task }: &Cli, sources: &Sources) -> Result<Sto
     let mut options = Options { tls: files, ..Options::default() };
     let mut access = Access { tls: checks, store_timeout: Some(timeout), ..Access::default() };
 
-    let fallback = url.backend().client_settings().map_err(|why| ExitKind::Config.error(why))?;
+    let fallback = url.client_settings().map_err(|why| ExitKind::Config.error(why))?;
     match password::resolve(global, &url, given.as_ref(), sources)? {
         Password::File(path) => options.password_file = Some(path),
         Password::Command(line) => access.password_command = Some(PasswordCommand { line, limit: timeout }),
@@ -77,11 +77,11 @@ fn joined(hints: [Option<String>; 2]) -> Option<String> {
 
 /// Fills in missing login and TLS settings from those of the store's native client, such as etcdctl.
 fn fall_back(client: &ClientSettings, url: &Url, options: &mut Options, access: &mut Access) {
-    if !url.backend().has_password() && options.password_file.is_none() && access.password_command.is_none() {
+    if !url.has_password() && options.password_file.is_none() && access.password_command.is_none() {
         options.password_file.clone_from(&client.password_file);
     }
     access.fallback = client.login.clone();
-    let Some(own) = url.backend().tls().first().map(|in_url| in_url.or(&options.tls)) else { return };
+    let Some(own) = url.tls().first().map(|in_url| in_url.or(&options.tls)) else { return };
     // Never pair the native client's private key with a certificate from rlock's own settings.
     let key = if own.cert.is_none() { client.files.key.clone() } else { None };
     access.tls = access.tls.or(&client.checks);
@@ -111,7 +111,7 @@ fn url(given: &Given<'_>, from_environment: bool) -> Result<Url, Error> {
         let why = stray(text).map(|what| format!("{what}; remove it")).or_else(|| wrong_variable(text)).unwrap_or(why);
         given.code.error(format!("{}: the URL {why}", given.name))
     })?;
-    if url.backend().has_password() && given.is_from_cli() {
+    if url.has_password() && given.is_from_cli() {
         let advice = "put the URL in RLOCK_URL or the file, or the password in a --password-file";
         return Err(given.error(&format!("with a password would show it to every user of this host; {advice}")));
     }

@@ -13,7 +13,7 @@ use crate::registry::Url;
 pub(super) fn resolve(global: &Global, url: &Url, sources: &Sources) -> Result<(TlsFiles, TlsChecks), Error> {
     let is_file_for_url =
         sources.in_file(table::URL).is_none() || sources.own_url().is_some_and(|own| url.is_within(&own));
-    let left_out = if is_file_for_url || url.backend().tls().is_empty() { None } else { left_out(sources) };
+    let left_out = if is_file_for_url || url.tls().is_empty() { None } else { left_out(sources) };
     let no_file = Sources::default();
     let sources = if is_file_for_url { sources } else { &no_file };
     let files = files(global, url, sources)?;
@@ -32,7 +32,7 @@ fn left_out(sources: &Sources) -> Option<String> {
 /// Resolves the CA, certificate and key files that apply where `url` names none. Rejects an option that would have no
 /// effect (64), because the user believes that it protects the connection.
 fn files(global: &Global, url: &Url, sources: &Sources) -> Result<TlsFiles, Error> {
-    let mut in_url = url.backend().tls();
+    let mut in_url = url.tls();
     let mut file = |setting: &SettingSpec, on_cli| {
         let Some(given) = sources.get(setting, on_cli) else { return Ok(None) };
         let name = setting.name();
@@ -53,7 +53,7 @@ fn files(global: &Global, url: &Url, sources: &Sources) -> Result<TlsFiles, Erro
 
 /// Resolves `--tls-server-name` and `--tls-insecure`, which apply where `url` does not set them.
 fn checks(global: &Global, url: &Url, sources: &Sources) -> Result<TlsChecks, Error> {
-    let in_url = url.backend().tls_access();
+    let in_url = url.tls_access();
     let mut checks = TlsChecks::default();
     if let Some(given) = sources.get(table::TLS_SERVER_NAME, global.tls_server_name.as_ref()) {
         check_use(&given, "tls-server-name", url, in_url.iter().all(|access| access.tls.server_name.is_some()))?;
@@ -64,7 +64,7 @@ fn checks(global: &Global, url: &Url, sources: &Sources) -> Result<TlsChecks, Er
     }
     if global.tls_insecure {
         let is_overridden = in_url.iter().all(|access| access.tls.is_insecure.is_some());
-        let name = if url.backend().tls().iter().any(|files| files.ca.is_some()) { "tls-ca" } else { "tls-insecure" };
+        let name = if url.tls().iter().any(|files| files.ca.is_some()) { "tls-ca" } else { "tls-insecure" };
         check_use(&Given::from_cli("--tls-insecure", &""), name, url, is_overridden)?;
     }
     let is_insecure_by_file = sources.is_on(table::TLS_INSECURE) && global.tls_ca.is_none();
@@ -74,7 +74,7 @@ fn checks(global: &Global, url: &Url, sources: &Sources) -> Result<TlsChecks, Er
 
 /// Refuses `--tls-ca` if `url`, with all its settings, verifies no server.
 pub(super) fn check_ca_is_used(global: &Global, url: &Url) -> Result<(), Error> {
-    if global.tls_ca.is_some() && url.backend().tls_access().iter().all(|access| access.tls.is_insecure == Some(true)) {
+    if global.tls_ca.is_some() && url.tls_access().iter().all(|access| access.tls.is_insecure == Some(true)) {
         return Err(
             ExitKind::Usage.error("--tls-ca would not be used: verification is turned off; remove tls-insecure")
         );
@@ -84,7 +84,7 @@ pub(super) fn check_ca_is_used(global: &Global, url: &Url) -> Result<(), Error> 
 
 /// Refuses the option `name` on the command line if `url` is not encrypted, or overrides it for every server.
 fn check_use(given: &Given<'_>, name: &str, url: &Url, is_overridden: bool) -> Result<(), Error> {
-    let why = if url.backend().tls().is_empty() {
+    let why = if url.tls().is_empty() {
         format!("{} is not encrypted; use a URL with TLS (see: man rlock-stores, TLS)", url.name())
     } else {
         format!("the URL has its own `{name}`; remove one of them")

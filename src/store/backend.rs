@@ -20,7 +20,7 @@ use crate::net::extended_wait::Scout;
 use crate::once::JobRecord;
 
 /// A store's lock operations. They manage each key's holders, which have leases, and its waiters.
-pub(crate) trait Locking: Send {
+pub trait Locking: Send {
     /// Returns the store's name for messages and reports, without secrets.
     fn name(&self) -> String;
 
@@ -63,7 +63,7 @@ pub(crate) trait Locking: Send {
 }
 
 /// Access to each key's log and `--once` records. Reading them needs no write permission.
-pub(crate) trait Records {
+pub trait Records {
     /// Reads the logs of at most 64 keys: each key's run counters, its `newest` entries, and as many minor entries,
     /// such as skips. A run whose lease has expired counts as lost, even if no operation has noticed that yet. A key
     /// that cannot be read in bulk gets a new timeout of the same length.
@@ -89,7 +89,7 @@ pub(crate) trait Records {
 }
 
 /// The complete interface of a store. Each thread opens its own instance.
-pub(crate) trait Backend: Locking + Records + Transfers {
+pub trait Backend: Locking + Records + Transfers {
     /// Calls `visit` with each matching key, in any order, and with progress updates. If a key is reported twice, the
     /// later status wins.
     fn search(&mut self, query: SearchQuery<'_>, visit: Visit<'_>) -> StoreResult<()>;
@@ -113,7 +113,7 @@ pub(crate) trait Backend: Locking + Records + Transfers {
 }
 
 /// Sends several renewals and releases in one round trip.
-pub(crate) trait Batches {
+pub trait Batches {
     /// Applies the requests in order. An `Err` applies to the whole batch. A request whose outcome is `None` was not
     /// executed, and must be sent alone.
     fn apply_all(&mut self, batch: &[OpRequest<'_>], deadline: BootInstant) -> StoreResult<Vec<Option<Outcome>>>;
@@ -121,7 +121,7 @@ pub(crate) trait Batches {
 
 /// Detects through the kernel that a claim's processes are dead. Each process keeps a copy of a descriptor, and the
 /// claim ends when the last copy closes. A claim without a descriptor relies on its lease alone.
-pub(crate) trait Liveness {
+pub trait Liveness {
     /// Creates the descriptor that keeps a new claim alive. Must be called before the keeper is forked.
     fn register(&mut self, id: ClaimId) -> Option<BorrowedFd<'_>>;
 
@@ -130,7 +130,7 @@ pub(crate) trait Liveness {
 }
 
 /// A store that may lose locks in a restart or failover, and lets its clients restore them.
-pub(crate) trait Recovers {
+pub trait Recovers {
     /// Sets how long a server that has just started or been promoted grants no new lock. The default is zero.
     fn set_grace(&mut self, grace: Duration);
 
@@ -147,7 +147,7 @@ pub(crate) trait Recovers {
 }
 
 /// A store that can detect and replace a key's unreadable state file.
-pub(crate) trait Repairs {
+pub trait Repairs {
     /// Whether the state file of `key` is unreadable. To replace it, pass [`Foreign::damaged_state_file`] to
     /// [`Locking::remove_foreign`].
     fn is_damaged(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<bool>;
@@ -157,7 +157,7 @@ pub(crate) trait Repairs {
 }
 
 /// A store that can act as one server of a quorum.
-pub(crate) trait Voter {
+pub trait Voter {
     /// Applies `op` as part of a quorum. A recently restarted server fails with [`Recovery::SitOut`].
     fn vote(&mut self, key: &Key, op: &Op, ballot: &Ballot, deadline: BootInstant) -> Outcome;
 
@@ -167,25 +167,25 @@ pub(crate) trait Voter {
 
 /// One operation on a claim.
 #[derive(Clone, Copy)]
-pub(crate) struct OpRequest<'a> {
-    pub(crate) key: &'a Key,
-    pub(crate) op: &'a Op,
+pub struct OpRequest<'a> {
+    pub key: &'a Key,
+    pub op: &'a Op,
     /// A log entry with the run's result, written on a best-effort basis. An acquire logs it only if the key is busy.
-    pub(crate) note: Option<&'a LogEntry>,
-    pub(crate) intent: Intent,
+    pub note: Option<&'a LogEntry>,
+    pub intent: Intent,
     /// Whether the request has a short initial ttl, so that a run that dies early blocks the key only briefly. The
     /// lease is later extended to the full ttl.
-    pub(crate) is_provisional: bool,
+    pub is_provisional: bool,
 }
 
 impl<'a> OpRequest<'a> {
-    pub(crate) fn new(key: &'a Key, op: &'a Op) -> Self {
+    pub fn new(key: &'a Key, op: &'a Op) -> Self {
         Self { key, op, note: None, intent: Intent::Other, is_provisional: false }
     }
 
     /// Creates a request from the run that the claim belongs to. `summary` is the run's final log entry, once the run
     /// has ended.
-    pub(crate) fn of_owner(key: &'a Key, op: &'a Op, summary: Option<&'a LogEntry>) -> Self {
+    pub fn of_owner(key: &'a Key, op: &'a Op, summary: Option<&'a LogEntry>) -> Self {
         let intent = if summary.is_some() { Intent::EndOfRun } else { Intent::Other };
         Self { note: summary, intent, ..Self::new(key, op) }
     }
@@ -193,7 +193,7 @@ impl<'a> OpRequest<'a> {
 
 /// Why a claim is ended. The `Op` does not show this, since `release` and `force-release` send the same operations.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Intent {
+pub enum Intent {
     EndOfRun,
     /// `rlock release`, which a script may repeat.
     Release,
@@ -203,19 +203,19 @@ pub(crate) enum Intent {
 
 /// The result of an [`OpRequest`], with the connection state, hints and warning that came with it.
 #[derive(Clone)]
-pub(crate) struct Outcome<T = OpResult> {
-    pub(crate) result: StoreResult<T>,
+pub struct Outcome<T = OpResult> {
+    pub result: StoreResult<T>,
     /// The connection state after the request, including the ttl that the server granted.
-    pub(crate) connection: ConnectionState,
-    pub(crate) detail: Option<Detail>,
-    pub(crate) recovery: Option<Recovery>,
-    pub(crate) pace: Option<Pace>,
-    pub(crate) warning: Option<String>,
+    pub connection: ConnectionState,
+    pub detail: Option<Detail>,
+    pub recovery: Option<Recovery>,
+    pub pace: Option<Pace>,
+    pub warning: Option<String>,
 }
 
 /// A hint from the store about the timing of the claim's next requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Pace {
+pub enum Pace {
     /// The server is up, but at its client limit. A claim that has been queued keeps waiting until `--wait` runs out.
     Full,
     /// The store's grace is longer than this run's `--recovery-grace`, so `--store-timeout` was not chosen to cover it.
@@ -225,7 +225,7 @@ pub(crate) enum Pace {
 }
 
 impl<T> Outcome<T> {
-    pub(crate) fn new(result: StoreResult<T>, connection: ConnectionState) -> Self {
+    pub fn new(result: StoreResult<T>, connection: ConnectionState) -> Self {
         Self { result, connection, detail: None, recovery: None, pace: None, warning: None }
     }
 
@@ -242,25 +242,25 @@ impl<T> Outcome<T> {
 
 /// A claim that no longer holds its key.
 #[derive(Clone, Copy)]
-pub(crate) struct PastClaim<'a> {
-    pub(crate) key: &'a Key,
-    pub(crate) id: ClaimId,
+pub struct PastClaim<'a> {
+    pub key: &'a Key,
+    pub id: ClaimId,
     /// The claim's limit on holders and its token, if it was taken on this host and has not been released here.
-    pub(crate) grant: Option<(Limit, u64)>,
+    pub grant: Option<(Limit, u64)>,
 }
 
 /// The parameters of a search for keys.
 #[derive(Clone, Copy)]
-pub(crate) struct SearchQuery<'a> {
-    pub(crate) scope: Scope,
+pub struct SearchQuery<'a> {
+    pub scope: Scope,
     /// A glob that keys must match. `None` matches every key.
-    pub(crate) pattern: Option<&'a str>,
-    pub(crate) request_timeout: Duration,
+    pub pattern: Option<&'a str>,
+    pub request_timeout: Duration,
 }
 
 /// Which keys a search reports.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Scope {
+pub enum Scope {
     /// Keys that have a holder or a waiter.
     InUse,
     /// Like `InUse`, plus every key that has a log and is held by another program.
@@ -291,7 +291,7 @@ impl Scope {
 
 /// One result of a search.
 #[expect(clippy::large_enum_variant, reason = "passed on once, never stored")]
-pub(crate) enum Found {
+pub enum Found {
     Key(Key, Inspection),
     Other(OtherKey),
     /// A key that cannot be read, and why. It may be held.
@@ -302,9 +302,9 @@ pub(crate) enum Found {
 
 /// Another program's key, which a search has found but not inspected. Keys that never expire sort first.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct OtherKey {
-    pub(crate) expires: bool,
-    pub(crate) key: Key,
+pub struct OtherKey {
+    pub expires: bool,
+    pub key: Key,
 }
 
 impl OtherKey {
@@ -315,4 +315,4 @@ impl OtherKey {
 }
 
 /// A callback for each result of a search. Returning false stops the search.
-pub(crate) type Visit<'a> = &'a mut dyn FnMut(Found) -> bool;
+pub type Visit<'a> = &'a mut dyn FnMut(Found) -> bool;

@@ -48,7 +48,6 @@ pub enum Limits {
 }
 
 /// Which of a claim's options a store acts on. It ignores the others.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OptionSupport {
     /// Whether the holders of permits get slot numbers.
@@ -81,7 +80,7 @@ pub enum Requirement {
 
 /// The part of a [`Requirement`] that a store cannot meet.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum MissingFeature {
+pub enum MissingFeature {
     Queue,
     Revocation,
     Shared,

@@ -39,9 +39,6 @@ use crate::net::cancel::Cancel;
 use crate::net::extended_wait::Scout;
 use crate::timing;
 
-#[doc(hidden)]
-pub use crate::compat::in_consul::*;
-
 /// The Consul store: a client, and the state of this process's claims.
 struct Consul {
     client: Client,

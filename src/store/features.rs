@@ -2,19 +2,19 @@
 
 use super::{Capabilities, MissingFeature, OptionSupport, Requirement};
 
-pub(crate) struct Features {
-    pub(crate) locks: Capabilities,
-    pub(crate) options: OptionSupport,
-    pub(crate) log: LogKind,
+pub struct Features {
+    pub locks: Capabilities,
+    pub options: OptionSupport,
+    pub log: LogKind,
     /// Whether the store must be dropped before the process exits, because its server otherwise logs an error.
-    pub(crate) logs_out: bool,
+    pub logs_out: bool,
     /// Store-specific error messages for unsupported features. They change only the wording, never what is refused.
-    pub(crate) reasons: Vec<(MissingFeature, String)>,
+    pub reasons: Vec<(MissingFeature, String)>,
 }
 
 /// Where a store keeps the logs, and the records of `--once`.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LogKind {
+pub enum LogKind {
     None,
     WithLocks,
     /// Stored apart from the locks, with separate permissions.
@@ -28,7 +28,7 @@ impl Features {
     }
 
     /// Why the store cannot meet `requirement`, and what to do instead; `None` if it can.
-    pub(crate) fn refusal(&self, requirement: Requirement) -> Option<String> {
+    pub fn refusal(&self, requirement: Requirement) -> Option<String> {
         let lacks = self.locks.lacks(requirement);
         let own = self.reasons.iter().find(|(lack, _)| lacks.contains(lack));
         own.map(|(_, reason)| reason.clone()).or_else(|| self.locks.refusal(requirement))

@@ -17,8 +17,6 @@ mod libraries;
 mod once;
 mod ops;
 mod promotion;
-// Public for the simulator.
-#[doc(hidden)]
 pub mod recovery;
 mod replicas;
 mod router;

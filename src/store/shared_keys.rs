@@ -7,7 +7,7 @@ use crate::clock::BootInstant;
 use crate::key::Key;
 
 /// Finds the keys beside another program's lock, and the places that a search has left out.
-pub(crate) trait SharesKeys {
+pub trait SharesKeys {
     /// Returns the existing keys that are named after `key`, as far as this user may read them: those of rlock, and
     /// those of the library whose lock is `shown`.
     fn related_keys(
@@ -27,7 +27,7 @@ pub(crate) trait SharesKeys {
 
 /// A key that is named after a lock.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct RelatedKey {
+pub struct RelatedKey {
     pub(crate) name: String,
     pub(crate) relation: KeyRelation,
     /// Time until the key expires; `None` if it never does.
@@ -36,7 +36,7 @@ pub(crate) struct RelatedKey {
 
 /// What a [`RelatedKey`] has to do with its lock.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum KeyRelation {
+pub enum KeyRelation {
     /// Its content shows that it is a part of the lock.
     Part,
     /// It lists the lock among others.
@@ -50,7 +50,7 @@ pub(crate) enum KeyRelation {
 }
 
 /// The places that a search has left out.
-pub(crate) struct Unsearched {
+pub struct Unsearched {
     /// The server's other databases that have keys; `None` if the server does not say.
     pub(crate) databases: Option<Vec<u32>>,
     /// A matching key that was not listed because a library keeps it beside its locks.

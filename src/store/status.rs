@@ -8,9 +8,9 @@ use crate::claim::{ClaimId, Entry};
 use crate::history::LogEntry;
 
 /// A [`KeyStatus`] with extra fields, which cannot be added to that released type.
-#[derive(Clone, Default)]
-pub(crate) struct Inspection {
-    pub(crate) status: KeyStatus,
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Inspection {
+    pub status: KeyStatus,
     /// The number of waiters, in a store that can count but not list them.
     pub(crate) unlisted_waiters: Option<usize>,
     /// How sure the store is that `status.foreign` is a lock.
@@ -19,7 +19,7 @@ pub(crate) struct Inspection {
 
 /// How sure a store is that another program's value is a lock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Certainty {
+pub enum Certainty {
     /// The value is rlock's own, or takes part in the store's protocol for locks.
     #[default]
     Known,
@@ -120,7 +120,7 @@ impl KeyStatus {
 }
 
 /// A condition other than a lock that delays or refuses runs on a key.
-pub(crate) enum Obstacle {
+pub enum Obstacle {
     /// The server has just started or been promoted, and grants nothing new for this much longer.
     Grace(Duration),
     /// A recovery grace of this length will begin with the next request.

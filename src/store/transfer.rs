@@ -12,7 +12,7 @@ use crate::once::JobRecord;
 /// A key's `--once` records and highest build, which decide whether a run still has work to do.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Work {
+pub struct Work {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) once: Vec<JobRecord>,
     /// The metadata of the claim with the highest build.
@@ -22,7 +22,7 @@ pub(crate) struct Work {
 
 /// A store's support for `export` and `import`. A merge never rolls data back, so it may be repeated, and runs may use
 /// the key meanwhile.
-pub(crate) trait Transfers {
+pub trait Transfers {
     /// Reads the key's `--once` records and build. Needs no write permission. Fails rather than skip unreadable data.
     fn read_work(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Work>;
 

@@ -15,7 +15,7 @@ use crate::net::tls::TlsFiles;
 /// A parsed URL of one kind of store. `Display` names the store for messages; neither it nor `Debug` shows a secret.
 ///
 /// Only methods that most stores do not need have a default. Methods that decide where a secret goes never do.
-pub(crate) trait BackendUrl: fmt::Debug + fmt::Display + Send + Sync {
+pub trait BackendUrl: fmt::Debug + fmt::Display + Send + Sync {
     /// Opens the store, which connects at its first request. `cancel` ends its requests and waits.
     fn open(&self, options: &Options, cancel: &Cancel) -> Box<dyn Backend>;
 

@@ -35,9 +35,6 @@ use crate::net::cancel::Cancel;
 use crate::net::extended_wait::Scout;
 use crate::timing;
 
-#[doc(hidden)]
-pub use crate::compat::in_zk::*;
-
 /// What this process remembers of a claim whose node it has created, or has tried to.
 #[derive(Default)]
 struct ClaimState {

@@ -88,7 +88,7 @@ impl<'a> RetryingClient<'a> {
         for warning in settings.warnings() {
             logger.log(&Notice::Warning(warning));
         }
-        let mut store = settings.store.open_backend(&cancel);
+        let mut store = settings.store.open(&cancel);
         if let Some(store) = store.recovers() {
             store.hold_no_lease();
         }
@@ -173,7 +173,7 @@ impl<'a> RetryingClient<'a> {
         }
         self.sleep(pause.min(end.left()))?;
         if end.left().is_zero() {
-            let advice = self.settings.url.backend().advice(&error);
+            let advice = self.settings.url.advice(&error);
             return Err(error.code().error(Notice::NotDone { last: &error, within: timeout, advice }.to_string()));
         }
         retries.pause = timing::backoff(pause, timing::LONGEST_BACKOFF);

@@ -56,7 +56,7 @@ pub fn doctor(settings: &Settings, doctor: &DoctorSettings) -> anyhow::Result<Ex
         };
         diagnosis.findings.push(Finding::problem("settings", "no store is configured", why, no_store::remedy()));
     }
-    if settings.store.url.backend().tls_access().iter().any(|access| access.tls.is_insecure == Some(true)) {
+    if settings.store.url.tls_access().iter().any(|access| access.tls.is_insecure == Some(true)) {
         let why = "anyone on the network's path can pose as the server, learn the login, and grant a lock twice";
         let fix = "remove tls-insecure, and give the server's certificate or its issuer's with --tls-ca";
         diagnosis.findings.push(Finding::problem(
@@ -82,7 +82,7 @@ pub fn doctor(settings: &Settings, doctor: &DoctorSettings) -> anyhow::Result<Ex
 pub fn acl(settings: &Settings, pattern: &str, subcommands: &[String]) -> anyhow::Result<Exit> {
     // Work without a configured store too: the server's account is often created before any host is set up.
     let url = if settings.store.unconfigured { registry::Url::any_server()? } else { settings.store.url.clone() };
-    let acl = &url.backend().acl(pattern, subcommands, &settings.store.options)?;
+    let acl = &url.acl(pattern, subcommands, &settings.store.options)?;
     RetryingClient::open(settings)?.print([AclView { v: 1, acl }], || format!("{acl}\n"))?;
     Ok(ExitKind::Ok.exit())
 }

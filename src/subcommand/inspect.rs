@@ -88,7 +88,7 @@ pub(super) fn full_view(
     }
 
     let blocks = Blocks { key: key.as_str(), status, log: &log, configured: &audit.configured_for_retry(key) };
-    view.blocks.extend(blocks.lock(settings.url.backend().removal_command(key.as_str(), &settings.options)));
+    view.blocks.extend(blocks.lock(settings.url.removal_command(key.as_str(), &settings.options)));
     view.blocks.extend(obstacles.iter().filter_map(|obstacle| blocks.obstacle(obstacle)));
     view.blocks.extend([true, false].into_iter().filter_map(|done| blocks.once(&records, done)));
     view

@@ -21,7 +21,5 @@ pub use self::fs::{rename_new, set_file_lock};
 pub use self::process::{prepare_heap, raise_priority, restore_priority};
 pub use self::reaper::has_live_children;
 pub use self::signals::{LAST_SIGNAL, ignored_at_entry, parent_at_entry, signal_set};
-#[expect(deprecated, reason = "a released path")]
-pub use self::spawn::close_all_but;
 pub use self::spawn::{Launch, fork};
 pub use self::threads::{pin, stop_thread, unpin};

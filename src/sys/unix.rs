@@ -1,12 +1,12 @@
 //! Safe wrappers for calls that every Unix has, and that std and nix lack.
 
-use std::ffi::{CStr, CString, c_int};
+use std::ffi::c_int;
 use std::mem::MaybeUninit;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 use std::sync::atomic::AtomicU64;
-use std::{env, io, ptr};
+use std::{io, ptr};
 
 use nix::errno::Errno;
 use nix::sys::signal::SigSet;
@@ -152,16 +152,6 @@ pub fn utc_offset(seconds: u64) -> i32 {
     // rlock never changes its environment while it has other threads.
     let local = unsafe { libc::localtime_r(&raw const time, local.as_mut_ptr()).as_ref() };
     local.and_then(|local| local.tm_gmtoff.try_into().ok()).unwrap_or(0)
-}
-
-/// The process's variables, as `NAME=VALUE`. Each call leaks a copy.
-#[doc(hidden)]
-#[deprecated(note = "use `std::env::vars_os`")]
-pub fn environment() -> impl Iterator<Item = &'static CStr> {
-    env::vars_os().filter_map(|(name, value)| {
-        let variable = CString::new([name.as_encoded_bytes(), b"=", value.as_encoded_bytes()].concat()).ok()?;
-        Some(&*Box::leak(variable.into_boxed_c_str()))
-    })
 }
 
 /// The error's number; EIO if it did not come from the operating system.

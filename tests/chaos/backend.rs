@@ -25,7 +25,7 @@ pub(crate) enum Backend {
 impl Backend {
     pub(crate) fn can(self) -> Capabilities {
         let scheme = if let Self::Ensemble(scheme) = self { scheme } else { "redis" };
-        kit::open(&format!("{scheme}://localhost")).0.can()
+        kit::open(&format!("{scheme}://localhost")).0.features().locks
     }
 
     pub(crate) fn limits(self, world: u64) -> &'static [usize] {

@@ -259,7 +259,7 @@ fn sample_keys(url: &str, is_over: &AtomicBool) -> (Vec<Sample>, Vec<(BootInstan
     while !is_over.load(Ordering::Relaxed) {
         for (key, name) in KEYS.into_iter().enumerate() {
             let from = BootInstant::now();
-            let seen = store.look(&Key::parse(name).unwrap(), from + SAMPLE_LIMIT);
+            let seen = store.inspect(&Key::parse(name).unwrap(), from + SAMPLE_LIMIT);
             let to = BootInstant::now();
             if to.since(from) > SLOW {
                 slow.push((from, to));

@@ -1,6 +1,6 @@
 //! The manual's table of features, from what each store says of itself.
 
-use rlock::store::{Limits, Store};
+use rlock::store::{Backend, Limits};
 use rlock::text::short;
 
 use crate::docs::{assert_current, read};
@@ -18,9 +18,9 @@ const STORES: [(&str, &str); 7] = [
     ("Consul", "consul://a"),
 ];
 
-fn column(store: &dyn Store) -> [(&'static str, String); 9] {
-    let locks = store.can();
-    let options = store.option_support();
+fn column(store: &dyn Backend) -> [(&'static str, String); 9] {
+    let locks = store.features().locks;
+    let options = store.features().options;
     let word = |has| String::from(if has { "yes" } else { "no" });
     [
         ("first come, first served", word(locks.ordered)),

@@ -41,7 +41,7 @@ fn the_table_of_exit_codes_is_current() {
 fn the_help_of_run_matches_the_exit_code_table() {
     let command = Cli::command();
     let after = command.find_subcommand("run").unwrap().get_after_long_help().unwrap().to_string();
-    for (code, text) in exit_codes().filter(|(code, _)| *code > 1 && *code != exit::Code::Stale.number()) {
+    for (code, text) in exit_codes().filter(|(code, _)| *code > 1 && *code != exit::ExitKind::Stale.number()) {
         let text = text.split(';').next().unwrap();
         let line = format!("\n  {code:<5}{}", text.replace('`', ""));
         assert!(after.contains(&line), "{line:?} is not in the help of run:\n{after}");

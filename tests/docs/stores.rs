@@ -16,7 +16,7 @@ fn works_on<S: TestStore>(page: &str, index: usize) {
     let path = format!("docs/stores/{page}.md");
     let mut block = blocks(&read(&path)).into_iter().filter(|block| runs(&path, block)).nth(index).unwrap();
     let (start, rest) = block.text.split_once(" -k ").unwrap();
-    rlock::stores::Url::parse(kit::pasted(start).last().unwrap()).unwrap();
+    rlock::registry::Url::parse(kit::pasted(start).last().unwrap()).unwrap();
     block.text = format!("$ \"$R\" run -k {rest}");
     let step = console(&block);
     let done = Fixture::<S>::new().through("sh", &["-c", &step.script]).done();

@@ -11,7 +11,7 @@ use std::path::Path;
 use items::Items;
 
 /// The layers, highest first. A file may use its own layer and those after it, so `net` cannot use any store.
-const LAYERS: &str = "main lib compat subcommand run report health settings cli registry ci lock keeper child signal \
+const LAYERS: &str = "main lib subcommand run report health settings cli registry ci lock keeper child signal \
                       store/* store history once claim key net exit trace clock timing suggestion text file sys";
 
 /// Public items that src does not use, each with the reason to keep it.
@@ -115,9 +115,7 @@ fn dependencies_point_down() {
     assert_none(paths::dependencies(&modules()).iter().flat_map(|(module, used)| {
         let own = layer(module);
         let is_sibling = move |used: &str| layer(used) == own && store_of(used) != store_of(module);
-        // A module re-exports its own old names from there.
         used.iter()
-            .filter(|used| *used != "compat")
             .filter(move |used| layer(used) < own || is_sibling(used))
             .map(move |used| format!("{module} uses {used}"))
     }));
@@ -126,17 +124,13 @@ fn dependencies_point_down() {
 #[test]
 #[ignore = "slow: takes 8 s"]
 fn dependencies_have_no_cycles() {
-    let mut modules = modules();
-    modules.retain(|(module, _)| !is_within(module, "compat"));
-    assert_none(paths::cycles(&paths::dependencies(&modules)));
+    assert_none(paths::cycles(&paths::dependencies(&modules())));
 }
 
 #[test]
 #[ignore = "slow: takes 5 s"]
 fn src_uses_all_its_public_items() {
     let mut unused = Items::of(&modules()).unused();
-    // `edge.rs` forbids the use of these.
-    unused.retain(|item| !item.starts_with("compat/"));
     unused.sort();
     assert_eq!(unused, KEPT_UNUSED);
 }

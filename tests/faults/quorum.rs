@@ -20,7 +20,7 @@ enum Fault {
 }
 
 fn on(server: &Server) -> KeyStatus {
-    open(&server.url()).0.look(&key("job"), ample()).unwrap()
+    open(&server.url()).0.inspect(&key("job"), ample()).unwrap().status
 }
 
 /// When the lease of `job` ends on this server. A vote is no lease.
@@ -152,7 +152,13 @@ fn of_several_that_do_not_wait_exactly_one_wins() {
         // The vote of a rival that has died splits every election, until it expires.
         let vote = Op::Ask(AcquireRequest { ttl_ms: 500, ..kit::acquire_request(1, false) });
         let ballot = Ballot { attempt: 1, ..Ballot::default() };
-        open(&fixture.store.servers()[1].url()).0.vote(&key(&name), &vote, &ballot, ample()).unwrap();
+        open(&fixture.store.servers()[1].url())
+            .0
+            .voter()
+            .unwrap()
+            .vote(&key(&name), &vote, &ballot, ample())
+            .result
+            .unwrap();
         let runs = [(); 6].map(|()| fixture.rlock(["acquire", "-n", "-k", &name]).start());
         let mut codes = runs.map(|run| run.done().status.code().unwrap());
         codes.sort_unstable();

@@ -11,7 +11,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use rlock::clock::BootInstant;
-use rlock::store::{Foreign, Store, StoreError};
+use rlock::store::{Backend, Foreign, StoreError};
 
 use crate::{SECRET, assert_one_short_line, assert_printable, config, entry, mutated, number};
 
@@ -132,7 +132,7 @@ fn bound_memory() {
     setrlimit(Resource::RLIMIT_AS, hard.min(2 << 30), hard).unwrap();
 }
 
-fn every_request(store: &mut dyn Store) -> Vec<StoreError> {
+fn every_request(store: &mut dyn Backend) -> Vec<StoreError> {
     let key = key("k");
     let mut all = Vec::new();
     let mut check = |what, request: &mut dyn FnMut(BootInstant) -> Option<StoreError>| {
@@ -149,14 +149,14 @@ fn every_request(store: &mut dyn Store) -> Vec<StoreError> {
     check("ask", &mut |deadline| store.send_acquire(&key, &acquire_request(1, true), deadline).err());
     check("renew", &mut |deadline| store.send_renew(&key, &renew_request(1), deadline).err());
     check("wait", &mut |deadline| store.wait_for(&key, id(1), deadline).err());
-    check("look", &mut |deadline| store.look(&key, deadline).err());
+    check("look", &mut |deadline| store.inspect(&key, deadline).err());
     check("condemn", &mut |deadline| store.send_revoke(&key, id(1), TTL, deadline).err());
     check("remove", &mut |deadline| store.remove_foreign(&key, &shown, deadline).err());
     check("finish", &mut |deadline| store.send_finish(&key, id(1), TTL, TTL, deadline).err());
     check("drop", &mut |deadline| store.send_release(&key, id(1), TTL, deadline).err());
     // A listing takes many requests, and this server may never run out of keys.
     let mut left = 50;
-    let listed = store.list(None, Duration::from_millis(10), &mut |_| {
+    let listed = store.list(None, Duration::from_millis(10), &mut |_, _| {
         left -= 1;
         left > 0
     });

@@ -8,17 +8,17 @@ use kit::{Calls as _, Server, TTL, acquire_request, after, ample, id, key, open,
 use proptest::collection::vec;
 use proptest::prelude::*;
 use rlock::claim::{AcquireRequest, Limit};
-use rlock::store::{Store, StoreError};
+use rlock::store::{Backend, StoreError};
 use serde_json::Value;
 
 use crate::{assert_printable, config, entry, mutated, number};
 
 /// Runs every operation and returns the errors.
-fn every_operation(store: &mut dyn Store) -> Vec<(&'static str, StoreError)> {
+fn every_operation(store: &mut dyn Backend) -> Vec<(&'static str, StoreError)> {
     let key = key("k");
     let mut all = Vec::new();
     let mut note = |what, error: Option<StoreError>| all.extend(error.map(|error| (what, error)));
-    note("look", store.look(&key, ample()).err());
+    note("look", store.inspect(&key, ample()).err());
     note("ask", store.send_acquire(&key, &acquire_request(1, true), ample()).err());
     note("ask again", store.send_acquire(&key, &acquire_request(2, false), ample()).err());
     note("renew", store.send_renew(&key, &renew_request(1), ample()).err());
@@ -26,9 +26,9 @@ fn every_operation(store: &mut dyn Store) -> Vec<(&'static str, StoreError)> {
     note("wait", store.wait_for(&key, id(1), after(1)).err());
     note("condemn", store.send_revoke(&key, id(2), TTL, ample()).err());
     note("finish", store.send_finish(&key, id(1), TTL, TTL, ample()).err());
-    note("list", store.list(None, TTL, &mut |_| true).err());
+    note("list", store.list(None, TTL, &mut |_, _| true).err());
     note("drop", store.send_release(&key, id(1), TTL, ample()).err());
-    note("look again", store.look(&key, ample()).err());
+    note("look again", store.inspect(&key, ample()).err());
     all
 }
 

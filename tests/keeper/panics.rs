@@ -1,78 +1,22 @@
 //! A whole run on a local store that is wrapped to panic on a request.
 
+mod store;
+
 use std::env;
 use std::ffi::OsString;
 use std::fs;
-use std::os::fd::BorrowedFd;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use kit::{Directory, Fixture};
-use rlock::claim::{ClaimId, Op, OpResult};
-use rlock::clock::BootInstant;
-use rlock::key::Key;
 use rlock::settings::{Settings, Task};
-use rlock::store::{Capabilities, ConnectionState, Foreign, KeyStatus, Options, SearchEvent, Store, StoreResult};
+
+use self::store::Panics;
 
 /// The first argument that makes this program act as rlock.
 pub(crate) const ROLE: &str = "rlock-that-panics";
 
 pub(crate) const TESTS: &[crate::Test] =
     named![a_panic_in_a_renewal_is_a_lost_lease, a_panic_in_an_acquire_is_an_internal_error,];
-
-/// A store that panics on a renewal or, with `at_once`, on the acquire.
-struct Panics {
-    store: Box<dyn Store>,
-    at_once: bool,
-}
-
-impl Store for Panics {
-    fn can(&self) -> Capabilities {
-        self.store.can()
-    }
-
-    fn enrol(&mut self, id: ClaimId) -> Option<BorrowedFd<'_>> {
-        self.store.enrol(id)
-    }
-
-    fn name(&self) -> String {
-        self.store.name()
-    }
-
-    fn line(&self) -> ConnectionState {
-        self.store.line()
-    }
-
-    fn obey(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<OpResult> {
-        match op {
-            Op::Ask(_) => assert!(!self.at_once, "an ask\nthat failed"),
-            Op::Renew(_) => panic!("a renewal\nthat failed"),
-            _ => {}
-        }
-        self.store.obey(key, op, deadline)
-    }
-
-    fn look(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
-        self.store.look(key, deadline)
-    }
-
-    fn search(
-        &mut self,
-        pattern: Option<&str>,
-        step: Duration,
-        each: &mut dyn FnMut(SearchEvent) -> bool,
-    ) -> StoreResult<()> {
-        self.store.search(pattern, step, each)
-    }
-
-    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
-        self.store.remove_foreign(key, shown, deadline)
-    }
-
-    fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
-        self.store.wait(claims, until)
-    }
-}
 
 /// Acts as rlock on the store in `RLOCK_URL`. The argument says when to panic.
 pub(crate) fn main(args: &[OsString]) -> ExitCode {
@@ -82,8 +26,8 @@ pub(crate) fn main(args: &[OsString]) -> ExitCode {
     let args = ["rlock", "run", "--report=report", "-kjob", "--ttl=6s", "--config=/dev/null", "-c", line];
     let cli = rlock::cli::parse(args.map(OsString::from)).map_err(|_| "usage").unwrap();
     let (settings, Task::Run(run)) = Settings::read(&cli).unwrap() else { panic!("not a run") };
-    let exit = rlock::run::run_on(&settings, &run, |cancel| {
-        Box::new(Panics { store: settings.store.url.open(&Options::default(), cancel), at_once })
+    let exit = rlock::run::run_in(&settings, &run, |cancel, _| {
+        Ok(Box::new(Panics { store: settings.store.open(cancel), at_once }))
     });
     ExitCode::from(exit.unwrap().shown())
 }

@@ -7,7 +7,7 @@ use rlock::claim::{
 };
 use rlock::clock::{BootInstant, ms};
 use rlock::key::Key;
-use rlock::store::{Listed, SearchEvent, Store, StoreResult};
+use rlock::store::{Backend, Found, KeyStatus, OpRequest, Scope, SearchQuery, StoreError, StoreResult};
 
 macro_rules! unwrap_result {
     ($result:expr, $kind:ident) => {
@@ -18,8 +18,8 @@ macro_rules! unwrap_result {
     };
 }
 
-fn obey(store: &mut (impl Store + ?Sized), key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<OpResult> {
-    crate::group::in_turn(&store.name(), || store.obey(key, op, deadline))
+fn send(store: &mut (impl Backend + ?Sized), key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<OpResult> {
+    crate::group::in_turn(&store.name(), || store.apply(OpRequest::new(key, op), deadline).result)
 }
 
 pub trait Calls {
@@ -54,22 +54,32 @@ pub trait Calls {
     ) -> StoreResult<RevokeResult>;
     /// Whether something may have changed for the claim.
     fn wait_for(&mut self, key: &Key, id: ClaimId, until: BootInstant) -> StoreResult<bool>;
-    fn list(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Listed) -> bool) -> StoreResult<()>;
+    /// Calls `each` with the keys in use, until it returns false. A damaged key is an error.
+    fn list(
+        &mut self,
+        pattern: Option<&str>,
+        step: Duration,
+        each: &mut dyn FnMut(Key, KeyStatus) -> bool,
+    ) -> StoreResult<()>;
+    /// Keeps the claim alive for as long as this store is open, if the store can tell. Returns whether it can.
+    fn register(&mut self, id: ClaimId) -> bool;
+    /// Does nothing on a store that loses no locks.
+    fn set_grace(&mut self, grace: Duration);
     fn is_up(&self) -> bool;
 }
 
-impl<S: Store + ?Sized> Calls for S {
+impl<S: Backend + ?Sized> Calls for S {
     fn send_acquire(
         &mut self,
         key: &Key,
         request: &AcquireRequest,
         deadline: BootInstant,
     ) -> StoreResult<AcquireResult> {
-        unwrap_result!(obey(self, key, &Op::Ask(request.clone()), deadline), Ask)
+        unwrap_result!(send(self, key, &Op::Ask(request.clone()), deadline), Ask)
     }
 
     fn send_renew(&mut self, key: &Key, request: &RenewRequest, deadline: BootInstant) -> StoreResult<RenewResult> {
-        unwrap_result!(obey(self, key, &Op::Renew(request.clone()), deadline), Renew)
+        unwrap_result!(send(self, key, &Op::Renew(request.clone()), deadline), Renew)
     }
 
     fn send_release(
@@ -79,7 +89,7 @@ impl<S: Store + ?Sized> Calls for S {
         ttl: Duration,
         deadline: BootInstant,
     ) -> StoreResult<ReleaseResult> {
-        unwrap_result!(obey(self, key, &Op::Drop { id, ttl_ms: ms(ttl) }, deadline), Drop)
+        unwrap_result!(send(self, key, &Op::Drop { id, ttl_ms: ms(ttl) }, deadline), Drop)
     }
 
     fn send_finish(
@@ -90,7 +100,7 @@ impl<S: Store + ?Sized> Calls for S {
         ttl: Duration,
         deadline: BootInstant,
     ) -> StoreResult<RenewResult> {
-        unwrap_result!(obey(self, key, &Op::Finish { id, left_ms: ms(left), ttl_ms: ms(ttl) }, deadline), Renew)
+        unwrap_result!(send(self, key, &Op::Finish { id, left_ms: ms(left), ttl_ms: ms(ttl) }, deadline), Renew)
     }
 
     fn send_revoke(
@@ -100,21 +110,42 @@ impl<S: Store + ?Sized> Calls for S {
         ttl: Duration,
         deadline: BootInstant,
     ) -> StoreResult<RevokeResult> {
-        unwrap_result!(obey(self, key, &Op::Condemn { id, ttl_ms: ms(ttl) }, deadline), Condemn)
+        unwrap_result!(send(self, key, &Op::Condemn { id, ttl_ms: ms(ttl) }, deadline), Condemn)
     }
 
     fn wait_for(&mut self, key: &Key, id: ClaimId, until: BootInstant) -> StoreResult<bool> {
         Ok(self.wait(&[(key, id)], until)?.is_some_and(|called| called == id))
     }
 
-    fn list(&mut self, pattern: Option<&str>, step: Duration, each: &mut dyn FnMut(Listed) -> bool) -> StoreResult<()> {
-        self.search(pattern, step, &mut |find| match find {
-            SearchEvent::Key(listed) => each(*listed),
-            SearchEvent::Searched(..) => true,
-        })
+    fn list(
+        &mut self,
+        pattern: Option<&str>,
+        step: Duration,
+        each: &mut dyn FnMut(Key, KeyStatus) -> bool,
+    ) -> StoreResult<()> {
+        let mut result = Ok(());
+        self.search(SearchQuery { scope: Scope::InUse, pattern, request_timeout: step }, &mut |found| match found {
+            Found::Key(key, status) => each(key, status.status),
+            Found::Damaged(_, why) => {
+                result = Err(StoreError::Config(why));
+                true
+            }
+            Found::Other(_) | Found::Progress(..) => true,
+        })?;
+        result
+    }
+
+    fn register(&mut self, id: ClaimId) -> bool {
+        self.liveness().and_then(|store| store.register(id)).is_some()
+    }
+
+    fn set_grace(&mut self, grace: Duration) {
+        if let Some(store) = self.recovers() {
+            store.set_grace(grace);
+        }
     }
 
     fn is_up(&self) -> bool {
-        self.line().is_up
+        self.connection().is_up
     }
 }

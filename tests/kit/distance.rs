@@ -9,6 +9,7 @@ use rlock::claim::{Limit, Op};
 use rlock::exit::ExitKind;
 use rlock::history::LogEntry;
 use rlock::key::Key;
+use rlock::store::OpRequest;
 
 use crate::{Calls as _, Cmd, Fate, Proxy, acquire_request, ample, id, key, open};
 
@@ -30,7 +31,10 @@ pub fn log_runs(url: &str, runs_of: impl Fn(u128) -> u128) {
             store.send_acquire(&key, &acquire_request(claim, false), ample()).unwrap();
             let end = LogEntry::finished(ExitKind::Ok, (run % 3 == 0).into());
             let note = LogEntry { id: Some(id(claim)), limit: Some(Limit::EXCLUSIVE), held_ms: Some(1), ..end };
-            store.obey_noted(&key, &Op::Drop { id: id(claim), ttl_ms: 0 }, Some(&note), ample()).unwrap();
+            store
+                .apply(OpRequest::of_owner(&key, &Op::Drop { id: id(claim), ttl_ms: 0 }, Some(&note)), ample())
+                .result
+                .unwrap();
         }
     }
 }

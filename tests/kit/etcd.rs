@@ -208,7 +208,7 @@ impl EtcdCluster {
     pub fn await_health(&self) {
         for member in &self.members {
             let mut store = crate::open(&member.url()).0;
-            until("a member serves", || store.look(&crate::key("health"), crate::after(1000)).is_ok());
+            until("a member serves", || store.inspect(&crate::key("health"), crate::after(1000)).is_ok());
         }
     }
 }

@@ -8,6 +8,7 @@ use std::os::unix::fs::{FileTypeExt as _, OpenOptionsExt as _, PermissionsExt as
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::Calls as _;
 use nix::fcntl::OFlag;
 use nix::sys::stat::Mode;
 use nix::unistd::mkfifo;
@@ -15,7 +16,7 @@ use rlock::claim::{Entry, Limit};
 use rlock::clock::BootInstant;
 use rlock::key::Key;
 use rlock::report::Owner;
-use rlock::store::{Capabilities, KeyStatus, OptionSupport, Requirement, SearchEvent, Store, StoreResult};
+use rlock::store::{Backend, Capabilities, KeyStatus, OptionSupport, Requirement, StoreResult};
 use serde_json::Value;
 
 use crate::leftovers::Leftovers;
@@ -95,7 +96,7 @@ pub struct Fixture<P> {
     _leftovers: Leftovers,
     pub store: P,
     pub dir: tempfile::TempDir,
-    client: RefCell<Box<dyn Store>>,
+    client: RefCell<Box<dyn Backend>>,
 }
 
 impl<P: TestStore> Fixture<P> {
@@ -120,11 +121,11 @@ impl<P: TestStore> Fixture<P> {
     }
 
     pub fn capabilities(&self) -> Capabilities {
-        self.client.borrow().can()
+        self.client.borrow().features().locks
     }
 
     pub fn options(&self) -> OptionSupport {
-        self.client.borrow().option_support()
+        self.client.borrow().features().options
     }
 
     /// Whether the store grants claims with this limit.
@@ -270,14 +271,17 @@ impl<P: TestStore> Fixture<P> {
     }
 
     pub fn try_inspect(&self, key: &str) -> StoreResult<KeyStatus> {
-        self.client.borrow_mut().look(&Key::parse(key).unwrap(), BootInstant::now() + PATIENCE)
+        self.client
+            .borrow_mut()
+            .inspect(&Key::parse(key).unwrap(), BootInstant::now() + PATIENCE)
+            .map(|found| found.status)
     }
 
     /// The keys that somebody holds or waits for.
     pub fn keys(&self) -> Vec<String> {
         let mut keys = Vec::new();
-        let listed = self.client.borrow_mut().search(None, PATIENCE, &mut |find| {
-            keys.extend(if let SearchEvent::Key(listed) = find { Some(listed.key.to_string()) } else { None });
+        let listed = self.client.borrow_mut().list(None, PATIENCE, &mut |key, _| {
+            keys.push(key.to_string());
             true
         });
         listed.unwrap();

@@ -10,7 +10,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rlock::clock::BootInstant;
 use rlock::history::MOST_ENTRIES;
-use rlock::store::{SearchEvent, Store};
+use rlock::store::{Backend, Found, Scope, SearchQuery};
 
 use crate::{PROMPT, children, open, within};
 
@@ -76,7 +76,7 @@ impl Drop for Leftovers {
 }
 
 /// An open claim file names its store. A closed one is empty, but its name ends with a claim that the store has logged.
-fn remove_claim_files(store: &mut dyn Store) {
+fn remove_claim_files(store: &mut dyn Backend) {
     let name = serde_json::Value::from(store.name()).to_string();
     let logged = LazyCell::new(|| logged_claims(store));
     for file in CLAIM_FOLDERS.into_iter().flat_map(entries).filter(|file| is_claim_file(file)) {
@@ -91,12 +91,15 @@ fn remove_claim_files(store: &mut dyn Store) {
 }
 
 /// The IDs of the claims in the store's logs. There are none if the test has frozen or damaged its store.
-fn logged_claims(store: &mut dyn Store) -> Vec<String> {
+fn logged_claims(store: &mut dyn Backend) -> Vec<String> {
     let mut keys = Vec::new();
-    let _ = store.search_logs(None, READ_TIMEOUT, &mut |event| {
-        keys.extend(if let SearchEvent::Key(listed) = event { Some(listed.key) } else { None });
-        keys.len() < MOST_KEYS
-    });
+    let _ = store.search(
+        SearchQuery { scope: Scope::Logged, pattern: None, request_timeout: READ_TIMEOUT },
+        &mut |found| {
+            keys.extend(if let Found::Key(key, _) = found { Some(key) } else { None });
+            keys.len() < MOST_KEYS
+        },
+    );
     let logs = store.history(&keys, MOST_ENTRIES, BootInstant::now() + READ_TIMEOUT).unwrap_or_default();
     logs.iter().flat_map(|log| &log.entries).filter_map(|entry| Some(entry.id?.to_string())).collect()
 }

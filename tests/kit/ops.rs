@@ -8,20 +8,20 @@ use rlock::history::Retention;
 use rlock::key::Key;
 use rlock::net::cancel::Cancel;
 use rlock::registry::Url;
-use rlock::store::{Options, Store};
+use rlock::store::{Backend, Options};
 
 use crate::{Random, Server, promptly};
 
 pub const TTL: Duration = Duration::from_secs(30);
 
 /// A store at `url`, and its cancel handle.
-pub fn open(url: &str) -> (Box<dyn Store>, Cancel) {
+pub fn open(url: &str) -> (Box<dyn Backend>, Cancel) {
     let cancel = Cancel::new().unwrap();
     (Url::parse(url).unwrap().open(&Options::default(), &cancel), cancel)
 }
 
 /// Like [`open`], for a store that sends no request for its log.
-pub fn open_unlogged(url: &str) -> Box<dyn Store> {
+pub fn open_unlogged(url: &str) -> Box<dyn Backend> {
     let options = Options { log: Retention { entries: 0, ..Retention::default() }, ..Options::default() };
     Url::parse(url).unwrap().open(&options, &Cancel::new().unwrap())
 }
@@ -60,9 +60,9 @@ pub fn after(ms: u64) -> BootInstant {
 }
 
 /// Makes the server close the store's connection, so that the next request reconnects.
-pub fn cut(server: &Server, store: &dyn Store) {
+pub fn cut(server: &Server, store: &dyn Backend) {
     redis::cmd("CLIENT").arg(&["KILL", "TYPE", "normal"]).exec(&mut server.connect()).unwrap();
-    promptly("the connection is closed", || !store.line().is_up);
+    promptly("the connection is closed", || !store.connection().is_up);
 }
 
 /// Any options that a new claim may have. Build numbers are few, so that equal ones meet.

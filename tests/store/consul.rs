@@ -217,7 +217,7 @@ fn one_lock_delay_among_many_dead_holders_keeps_out_every_other_limit() {
         put(&format!("{dir}/.lock?flags=16210313421097356768"), json!({"Limit": 91, "Holders": holders}));
         destroy(&place, session);
         let mut store = open(&place.url()).0;
-        let is_free = store.inspect("job").is_free();
+        let is_free = store.status("job").is_free();
         for limit in [1, 2] {
             let result = store.send_acquire(
                 &key("job"),
@@ -285,7 +285,7 @@ fn a_longer_ttl_keeps_the_token_and_a_kept_key_passes_on_time() {
         let token = expect!(store.send_acquire(&job, &AcquireRequest { limit, ..acquire_request(1, false) }, ample()), Ok(AcquireResult::Granted { number: token, .. }) => token);
         other.send_renew(&job, &RenewRequest { ttl_ms: 90_000, ..kit::renew_request(1) }, ample()).unwrap();
         expect!(store.try_renew("job", 1), Ok(RenewResult::Renewed { left_ms: 90_000, .. }));
-        assert_eq!((store.inspect("job").holders[0].number, place.sessions("job").len()), (token, 1));
+        assert_eq!((store.status("job").holders[0].number, place.sessions("job").len()), (token, 1));
         let end = BootInstant::now() + Duration::from_millis(298);
         store.send_finish(&job, id(1), Duration::from_millis(300), TTL, ample()).unwrap();
         assert_eq!(store.try_renew("job", 1), Ok(RenewResult::Gone));

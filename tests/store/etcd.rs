@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex};
 
 use kit::{Calls as _, Etcd, Fate, Proxy, TTL, TestStore as _, ample, etcd_url, id, key, open, until};
 use rlock::claim::{AcquireResult, RenewRequest, RenewResult};
-use rlock::store::ClaimOutcome;
+use rlock::store::{ClaimOutcome, OpRequest, PastClaim};
 
 use crate::store::support::{StoreExt as _, runs};
 
@@ -67,7 +67,10 @@ fn a_release_on_the_wrong_key_leaves_the_claim_alone() {
     let etcd = Etcd::start();
     let [mut holder, mut other] = runs(&etcd.url());
     holder.acquire("job", 1);
-    other.obey(&key("typo"), &rlock::claim::Op::Drop { id: id(1), ttl_ms: 2000 }, ample()).unwrap();
+    other
+        .apply(OpRequest::new(&key("typo"), &rlock::claim::Op::Drop { id: id(1), ttl_ms: 2000 }), ample())
+        .result
+        .unwrap();
     expect!(holder.try_renew("job", 1), Ok(RenewResult::Renewed { .. }));
 }
 
@@ -124,7 +127,7 @@ fn late_requests_revive_nothing() {
     for request in late {
         let mut stream = TcpStream::connect(("127.0.0.1", etcd.port)).unwrap();
         stream.write_all(&request).and_then(|()| stream.read_exact(&mut [0])).unwrap();
-        assert!(store.inspect("job").is_unknown());
+        assert!(store.status("job").is_unknown());
     }
     assert_eq!(store.try_acquire("job", 1), Ok(AcquireResult::Gone));
 }
@@ -139,7 +142,7 @@ fn a_late_revocation_does_not_end_a_later_grant() {
     first.release("job", 1);
     second.acquire("job", 2);
     etcd.client(&["lease", "revoke", &ticket("", 2)[1..]]).done();
-    assert!(!first.inspect("job").is_free());
+    assert!(!first.status("job").is_free());
 }
 
 #[test]
@@ -189,7 +192,7 @@ fn a_paused_claim_is_restored_only_if_history_shows_no_other_holder() {
             ..kit::renew_request(claim.into())
         };
         assert_eq!(paused.send_renew(&key(name), &renew, ample()), Ok(wanted), "{name}");
-        assert_eq!(other.inspect(name).holders.pop().map(|held| held.number), (wanted == restored).then_some(token));
+        assert_eq!(other.status(name).holders.pop().map(|held| held.number), (wanted == restored).then_some(token));
     }
 }
 
@@ -253,7 +256,8 @@ fn another_host_tells_a_release_from_any_other_end() {
     fixture.store.etcdctl("del --prefix job");
     let mut store = open(&fixture.store.url()).0;
     let verdicts = [&released, &revoked, &expired].map(|claim| {
-        store.retrace(&key("job"), id(u128::from_str_radix(&claim[..32], 16).unwrap()), None, ample()).unwrap().unwrap()
+        let id = id(u128::from_str_radix(&claim[..32], 16).unwrap());
+        store.trace(PastClaim { key: &key("job"), id, grant: None }, ample()).unwrap().unwrap()
     });
     let [overtaken, alone] = [true, false].map(|was_overtaken| ClaimOutcome::Expired { was_overtaken });
     assert_eq!(verdicts, [ClaimOutcome::Released, overtaken, alone]);

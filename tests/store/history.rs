@@ -8,7 +8,7 @@ use rlock::claim::{AcquireRequest, Op, RenewRequest};
 use rlock::history::RunResult::{Busy, Failed, ForceReleased, Lost, Succeeded};
 use rlock::history::{History, LogEntry, LogEvent, MOST_ENTRIES, Retention, RunResult};
 use rlock::registry::Url;
-use rlock::store::{Options, SearchEvent, Store};
+use rlock::store::{Backend, Found, Intent, OpRequest, Options, Scope, SearchQuery};
 
 use crate::store::support::StoreExt as _;
 
@@ -21,17 +21,22 @@ fn note(claim: u128, result: RunResult) -> LogEntry {
 }
 
 /// Sends the operation twice, as after a lost reply.
-fn send(store: &mut dyn Store, op: &Op, result: RunResult) {
+fn send(store: &mut dyn Backend, op: &Op, result: RunResult) {
+    let note = note(op.id().bits(), result);
+    let intent = if result == ForceReleased { Intent::ForceRelease } else { Intent::EndOfRun };
     for _ in 0..2 {
-        store.obey_noted(&key("job"), op, Some(&note(op.id().bits(), result)), ample()).unwrap();
+        store
+            .apply(OpRequest { note: Some(&note), intent, ..OpRequest::new(&key("job"), op) }, ample())
+            .result
+            .unwrap();
     }
 }
 
-fn finish(store: &mut dyn Store, claim: u128, result: RunResult) {
+fn finish(store: &mut dyn Backend, claim: u128, result: RunResult) {
     send(store, &Op::Drop { id: id(claim), ttl_ms: 30_000 }, result);
 }
 
-fn history(store: &mut dyn Store) -> History {
+fn history(store: &mut dyn Backend) -> History {
     let [unused, job] = store.history(&[key("unused"), key("job")], MOST_ENTRIES, ample()).unwrap().try_into().unwrap();
     assert_eq!(unused, History { now_ms: unused.now_ms, ..History::default() });
     job
@@ -45,8 +50,8 @@ pub(crate) fn the_log_counts_each_run_once(url: &str) {
     finish(store, 1, Succeeded);
     // On ZooKeeper, every request of its own store would extend this lease.
     let brief = Op::Ask(AcquireRequest { ttl_ms: 2000, ..acquire_request(3, false) });
-    open(url).0.obey(&key("job"), &brief, ample()).unwrap();
-    until("the lease has expired", || store.inspect("job").is_free());
+    open(url).0.apply(OpRequest::new(&key("job"), &brief), ample()).result.unwrap();
+    until("the lease has expired", || store.status("job").is_free());
     store.acquire("job", 4);
     expect!(history(store).totals.runs.get(&Lost), Some(1));
     finish(store, 3, Lost);
@@ -75,10 +80,22 @@ fn a_run_that_restores_its_expired_claim_is_not_counted_as_lost() {
     let server = kit::Server::start();
     for url in [directory.url(), server.url()] {
         let store = &mut *open(&url).0;
-        store.obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 50, ..acquire_request(1, false) }), ample()).unwrap();
-        until("the lease has expired", || store.inspect("job").is_free());
-        let token = Some(store.inspect("job").number);
-        store.obey(&key("job"), &Op::Renew(RenewRequest { number: token, ..kit::renew_request(1) }), ample()).unwrap();
+        store
+            .apply(
+                OpRequest::new(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 50, ..acquire_request(1, false) })),
+                ample(),
+            )
+            .result
+            .unwrap();
+        until("the lease has expired", || store.status("job").is_free());
+        let token = Some(store.status("job").number);
+        store
+            .apply(
+                OpRequest::new(&key("job"), &Op::Renew(RenewRequest { number: token, ..kit::renew_request(1) })),
+                ample(),
+            )
+            .result
+            .unwrap();
         finish(store, 1, Succeeded);
         assert_eq!(history(store).totals.runs, [(Succeeded, 1)].into(), "{url}");
     }
@@ -91,12 +108,24 @@ fn a_run_that_was_counted_as_lost_also_counts_as_a_success_if_it_resumes_and_suc
     let server = kit::Server::start();
     for url in [directory.url(), server.url()] {
         let store = &mut *open(&url).0;
-        store.obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 50, ..acquire_request(1, false) }), ample()).unwrap();
-        until("the lease has expired", || store.inspect("job").is_free());
+        store
+            .apply(
+                OpRequest::new(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 50, ..acquire_request(1, false) })),
+                ample(),
+            )
+            .result
+            .unwrap();
+        until("the lease has expired", || store.status("job").is_free());
         // Any other claim's request finds the expired lease.
         finish(store, 2, Busy);
-        let token = Some(store.inspect("job").number);
-        store.obey(&key("job"), &Op::Renew(RenewRequest { number: token, ..kit::renew_request(1) }), ample()).unwrap();
+        let token = Some(store.status("job").number);
+        store
+            .apply(
+                OpRequest::new(&key("job"), &Op::Renew(RenewRequest { number: token, ..kit::renew_request(1) })),
+                ample(),
+            )
+            .result
+            .unwrap();
         finish(store, 1, Succeeded);
         let totals = history(store).totals;
         assert_eq!(totals.runs, [(Succeeded, 1), (Busy, 1), (Lost, 1)].into(), "{url}");
@@ -116,11 +145,18 @@ fn a_local_log_stays_small_and_is_swept_after_its_own_retention() {
     quarterly.acquire("quarterly", 1);
     quarterly.release("quarterly", 1);
     for name in ["failed", "failed long ago"] {
-        store.obey_noted(&key(name), &Op::Drop { id: id(1), ttl_ms: 0 }, Some(&note(1, Failed)), ample()).unwrap();
+        store
+            .apply(OpRequest::of_owner(&key(name), &Op::Drop { id: id(1), ttl_ms: 0 }, Some(&note(1, Failed))), ample())
+            .result
+            .unwrap();
     }
     store.acquire("unfinished", 1001);
     store
-        .obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 3_600_000, ..acquire_request(1, false) }), ample())
+        .apply(
+            OpRequest::new(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 3_600_000, ..acquire_request(1, false) })),
+            ample(),
+        )
+        .result
         .unwrap();
     (2..1000).for_each(|claim| send(&mut *store, &Op::Ask(acquire_request(claim, false)), Busy));
     assert!(log("job").metadata().unwrap().len() < 100_000);
@@ -143,7 +179,11 @@ fn entries_that_are_appended_during_a_local_compaction_are_kept() {
     let url = &place.url();
     let store = &mut *open(&place.url()).0;
     store
-        .obey(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 3_600_000, ..acquire_request(1, false) }), ample())
+        .apply(
+            OpRequest::new(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 3_600_000, ..acquire_request(1, false) })),
+            ample(),
+        )
+        .result
         .unwrap();
     std::thread::scope(|scope| {
         for first in [1000, 2000, 3000] {
@@ -152,7 +192,7 @@ fn entries_that_are_appended_during_a_local_compaction_are_kept() {
                 for claim in first..first + 400 {
                     let op = Op::Ask(acquire_request(claim, false));
                     let note = note(claim, Busy);
-                    store.obey_noted(&key("job"), &op, Some(&note), ample()).unwrap();
+                    store.apply(OpRequest::of_owner(&key("job"), &op, Some(&note)), ample()).result.unwrap();
                 }
             });
         }
@@ -206,10 +246,15 @@ pub(crate) fn the_totals_outlast_a_flood_of_entries(url: &str) {
     for (pattern, wanted) in [("j*", &[key("job")][..]), ("k*", &[])] {
         let mut found = Vec::new();
         let mut add = |find| {
-            found.extend(if let SearchEvent::Key(listed) = find { Some(listed.key) } else { None });
+            found.extend(if let Found::Key(key, _) = find { Some(key) } else { None });
             true
         };
-        store.search_logs(Some(pattern), ample().left(), &mut add).unwrap();
+        store
+            .search(
+                SearchQuery { scope: Scope::Logged, pattern: Some(pattern), request_timeout: ample().left() },
+                &mut add,
+            )
+            .unwrap();
         assert_eq!(found, wanted);
     }
 }

@@ -15,7 +15,7 @@ use std::path::PathBuf;
 
 use kit::{promptly, record};
 use rlock::claim::ClaimId;
-use rlock::store::Store;
+use rlock::store::Backend;
 
 use crate::store::support::{StoreExt as _, is_misconfigured};
 
@@ -50,7 +50,7 @@ impl LocalDir {
         format!("local:{}", self.root().display())
     }
 
-    fn open(&self) -> Box<dyn Store> {
+    fn open(&self) -> Box<dyn Backend> {
         kit::open(&self.url()).0
     }
 

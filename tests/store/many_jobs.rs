@@ -6,7 +6,7 @@ use kit::{Calls as _, Distance, Fixture, TTL, TestStore, acquire_request, ample,
 use rlock::claim::AcquireRequest;
 use rlock::history::{History, MOST_ENTRIES};
 use rlock::key::Key;
-use rlock::store::Store;
+use rlock::store::Backend;
 
 const MOST_ROUND_TRIPS: u64 = 30;
 /// A lease that outlasts the test.
@@ -60,7 +60,7 @@ fn a_hundred_jobs_take_thirty_round_trips<P: TestStore>(fixture: &Fixture<P>) {
 }
 
 /// A store that holds `keys`, with claims from `first` on.
-fn acquire(url: &str, keys: &[Key], first: u128, ttl_ms: u64) -> Box<dyn Store> {
+fn acquire(url: &str, keys: &[Key], first: u128, ttl_ms: u64) -> Box<dyn Backend> {
     let mut store = open(url).0;
     for (claim, key) in (first..).zip(keys) {
         let request = AcquireRequest { ttl_ms, ..acquire_request(claim, false) };

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use kit::{Directory, Random, TestStore as _, ample, id, key, open};
 use rlock::once::OnceRecord;
-use rlock::store::Store;
+use rlock::store::Backend;
 
 use crate::store::support::StoreExt as _;
 
@@ -24,8 +24,8 @@ pub(crate) fn record(name: &str) -> OnceRecord {
     }
 }
 
-pub(crate) fn offer(store: &mut dyn Store, record: &OnceRecord) -> OnceRecord {
-    let stored = store.offer_once(&key("job"), record, ample()).unwrap();
+pub(crate) fn offer(store: &mut dyn Backend, record: &OnceRecord) -> OnceRecord {
+    let stored = store.offer_once(&key("job"), &record.clone().into(), ample()).unwrap().record;
     assert!(stored.at_ms > 1_700_000_000_000, "{stored:?}");
     OnceRecord { at_ms: 0, ..stored }
 }
@@ -79,7 +79,8 @@ fn the_last_thousand_ids_are_kept_and_any_within_its_two_periods() {
             );
         }
         offer(store, &record("1099"));
-        let mut kept: Vec<_> = store.once_records(&key("job"), ample()).unwrap().into_iter().map(|it| it.id).collect();
+        let mut kept: Vec<_> =
+            store.once_records(&key("job"), ample()).unwrap().into_iter().map(|it| it.record.id).collect();
         kept.sort_by_key(|name| name.parse::<u32>().ok());
         let wanted = ["period".to_owned()].into_iter().chain((100..1100).map(|at: u32| at.to_string()));
         assert_eq!(kept, wanted.collect::<Vec<_>>(), "{url}");
@@ -92,7 +93,7 @@ fn local_records_are_swept_after_400_days() {
     let store = &mut *open(&place.url()).0;
     let file = |name| place.path().join("once").join(name);
     for (name, days) in [("recent", 399), ("old", 401)] {
-        store.offer_once(&key(name), &record("a"), ample()).unwrap();
+        store.offer_once(&key(name), &record("a").into(), ample()).unwrap();
         File::open(file(name)).unwrap().set_modified(SystemTime::now() - Duration::from_secs(days * 86_400)).unwrap();
     }
     // The release of this id sweeps.

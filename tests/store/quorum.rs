@@ -125,9 +125,9 @@ fn a_late_undo_spares_a_claim_that_was_renewed() {
         ("undone", [&vote, &write_back, &undo, &write_back], false),
     ] {
         for (op, ballot) in broadcasts {
-            store.vote(&key(name), op, ballot, kit::ample()).unwrap();
+            store.voter().unwrap().vote(&key(name), op, ballot, kit::ample()).result.unwrap();
         }
-        assert_eq!(store.look(&key(name), kit::ample()).unwrap().is_free(), !holds, "{name}");
+        assert_eq!(store.inspect(&key(name), kit::ample()).unwrap().is_free(), !holds, "{name}");
     }
 }
 

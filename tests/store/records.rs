@@ -9,6 +9,7 @@ use rlock::claim::Op;
 use rlock::exit::ExitKind;
 use rlock::history::LogEntry;
 use rlock::once::OnceRecord;
+use rlock::store::OpRequest;
 use serde_json::{Value, json};
 
 use crate::store::once::{offer, record};
@@ -40,7 +41,11 @@ fn records<P: OtherClient>(fixture: &Fixture<P>) -> BTreeMap<String, String> {
 fn tidy<P: OtherClient>(fixture: &Fixture<P>, turn: u128) {
     let id = id(32 * turn);
     let note = LogEntry { id: Some(id), ..LogEntry::finished(ExitKind::Ok, 0) };
-    open(&fixture.url()).0.obey_noted(&key("tidy"), &Op::Drop { id, ttl_ms: 0 }, Some(&note), ample()).unwrap();
+    open(&fixture.url())
+        .0
+        .apply(OpRequest::of_owner(&key("tidy"), &Op::Drop { id, ttl_ms: 0 }, Some(&note)), ample())
+        .result
+        .unwrap();
 }
 
 fn a_queue_and_a_crowd_of_skips_are_counted_exactly<P: OtherClient>(fixture: &Fixture<P>) {
@@ -151,6 +156,6 @@ fn a_part_keeps_its_latest_ids_and_any_within_its_two_periods<P: OtherClient>(fi
     for name in &names {
         offer(store, &record(name));
     }
-    let kept: Vec<_> = store.once_records(&key("job"), ample()).unwrap().into_iter().map(|it| it.id).collect();
+    let kept: Vec<_> = store.once_records(&key("job"), ample()).unwrap().into_iter().map(|it| it.record.id).collect();
     assert_eq!(kept, [&["period".to_owned()], &names[5..]].concat());
 }

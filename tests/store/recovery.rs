@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use kit::{Calls as _, Server, TTL, acquire_request, ample, id, key, renew_request, until};
 use redis::FromRedisValue;
-use rlock::claim::{AcquireRequest, AcquireResult, ClaimOptions, Limit, RenewRequest, RenewResult};
+use rlock::claim::{AcquireRequest, AcquireResult, ClaimOptions, Limit, Op, OpResult, RenewRequest, RenewResult};
 use rlock::history::LogEvent;
 use rlock::store::redis::script::side_key;
-use rlock::store::{Recovery, Store, StoreError, StoreResult};
+use rlock::store::{Backend, OpRequest, Recovery, StoreError, StoreResult};
 
 use crate::store::support::{StoreExt as _, run};
 
@@ -16,9 +16,9 @@ const HOUR: Duration = Duration::from_secs(3600);
 const HOUR_MS: i64 = 3_600_000;
 const VOLATILE: [&str; 1] = ["maxmemory-policy volatile-lru"];
 
-fn open(server: &Server, grace: Duration) -> Box<dyn Store> {
+fn open(server: &Server, grace: Duration) -> Box<dyn Backend> {
     let mut store = kit::open(&server.url()).0;
-    store.set_recovery_grace(grace);
+    store.set_grace(grace);
     store
 }
 
@@ -43,20 +43,27 @@ fn evict_all(server: &Server) {
     }
 }
 
-fn acquire_with(store: &mut dyn Store, claim: u128, limit: u32, wait: bool) -> AcquireResult {
+fn acquire_with(store: &mut dyn Backend, claim: u128, limit: u32, wait: bool) -> AcquireResult {
     store
         .send_acquire(&key(JOB), &AcquireRequest { limit: Limit::of(limit), ..acquire_request(claim, wait) }, ample())
         .unwrap()
 }
 
 #[track_caller]
-fn share(store: &mut dyn Store, claim: u128, limit: u32) {
+fn share(store: &mut dyn Backend, claim: u128, limit: u32) {
     expect!(acquire_with(store, claim, limit, false), AcquireResult::Granted { .. });
 }
 
+/// Returns whether the renewal has restored the claim, and what the store says of its recovery.
 #[track_caller]
-fn reclaims(store: &mut dyn Store, claim: u128) {
-    expect!(store.try_renew(JOB, claim), Ok(RenewResult::Renewed { restored: true, .. }));
+fn renews(store: &mut dyn Backend, request: RenewRequest) -> (bool, Option<Recovery>) {
+    let outcome = store.apply(OpRequest::new(&key(JOB), &Op::Renew(request)), ample());
+    expect!(outcome.result, Ok(OpResult::Renew(RenewResult::Renewed { restored, .. })) => (restored, outcome.recovery))
+}
+
+#[track_caller]
+fn reclaims(store: &mut dyn Backend, claim: u128) -> Option<Recovery> {
+    expect!(renews(store, renew_request(claim)), (true, recovery) => recovery)
 }
 
 #[track_caller]
@@ -81,14 +88,13 @@ fn pinned_holders_outlast_the_eviction_of_every_key_with_a_ttl() {
         for claim in 1..=limit {
             share(store, claim.into(), limit);
         }
-        let holders = store.inspect(JOB).holders;
+        let holders = store.status(JOB).holders;
         assert_eq!(keys_without_ttl(&server), [side("pins")]);
         evict_all(&server);
         expect!(acquire_with(store, 3, limit, false), AcquireResult::Busy { holders: found, .. } => assert_eq!(found, holders));
         assert!(query::<i64>(&server, &["PTTL", JOB]) > 0, "other clients see a key with a TTL");
         for claim in 1..=limit {
-            expect!(store.try_renew(JOB, claim.into()), Ok(RenewResult::Renewed { restored: false, .. }));
-            assert_eq!(store.recovery(), None);
+            assert_eq!(renews(store, renew_request(claim.into())), (false, None));
             store.release(JOB, claim.into());
         }
         assert_eq!(keys_without_ttl(&server), [""; 0]);
@@ -115,7 +121,7 @@ fn a_shared_holder_whose_token_was_evicted_is_not_taken_for_overtaken() {
     store.release(JOB, 1);
     share(store, 2, 0);
     run(&server, &["DEL", &side("token")]);
-    until("the token's millisecond has passed", || store.inspect(JOB).now_ms > token / 1000);
+    until("the token's millisecond has passed", || store.status(JOB).now_ms > token / 1000);
     expect!(acquire_with(store, 3, 0, false), AcquireResult::Granted { number: 0, .. });
     store.try_renew(JOB, 2).unwrap();
     run(&server, &["DEL", JOB]);
@@ -166,11 +172,11 @@ fn a_server_that_has_just_started_only_lets_holders_reclaim() {
     let new = &mut *open(&server, HOUR);
     let token = holder.acquire(JOB, 1);
     server.restart();
-    is_deferred(new.try_acquire(JOB, 2));
-    assert_eq!(new.recovery(), Some(Recovery::Grace));
+    let outcome = new.apply(OpRequest::new(&key(JOB), &Op::Ask(acquire_request(2, false))), ample());
+    is_deferred(outcome.result);
+    assert_eq!(outcome.recovery, Some(Recovery::Grace));
     until("the holder has noticed", || !holder.is_up());
-    reclaims(holder, 1);
-    assert_eq!(holder.recovery(), None, "nobody else can have held the key");
+    assert_eq!(reclaims(holder, 1), None, "nobody else can have held the key");
     expect!(new.try_acquire(JOB, 2), Ok(AcquireResult::Busy { holders, .. }) => assert_eq!(holders[0].number, token));
     holder.release(JOB, 1);
     is_deferred(new.try_acquire(JOB, 2));
@@ -397,8 +403,7 @@ fn an_unproven_reclaim_is_in_the_log_and_the_totals() {
     store.acquire(JOB, 1);
     for _ in 0..2 {
         run(&server, &["DEL", JOB]);
-        reclaims(store, 1);
-        assert_eq!(store.recovery(), Some(Recovery::UnprovenReclaim));
+        assert_eq!(reclaims(store, 1), Some(Recovery::UnprovenReclaim));
     }
     let history = store.history(&[key(JOB)], 10, ample()).unwrap().remove(0);
     let restored = history.entries.iter().filter(|entry| entry.event == LogEvent::Restored);
@@ -418,9 +423,7 @@ fn an_expiry_or_a_release_is_no_loss() {
     store.enqueue(JOB, 3);
     server.step_clock(HOUR_MS);
     // The client still counts on its lease, like one whose request was delayed.
-    let late = store.send_renew(&key(JOB), &RenewRequest { number: token, ..renew_request(2) }, ample());
-    expect!(late, Ok(RenewResult::Renewed { restored: true, .. }));
-    assert_eq!(store.recovery(), None);
+    assert_eq!(renews(store, RenewRequest { number: token, ..renew_request(2) }), (true, None));
     server.step_clock(2 * HOUR_MS);
     store.acquire(JOB, 3);
 }
@@ -484,7 +487,7 @@ fn after_a_rollback_a_permit_displaces_the_holder_that_had_left_and_not_one_with
     server.step_clock(HOUR_MS);
     server.restart();
     until("the holder has noticed", || !store.is_up());
-    store.set_recovery_grace(HOUR);
+    store.set_grace(HOUR);
     reclaims(store, 3);
-    assert_eq!(store.inspect(JOB).holders.iter().map(|held| held.id).collect::<Vec<_>>(), [id(1), id(3)]);
+    assert_eq!(store.status(JOB).holders.iter().map(|held| held.id).collect::<Vec<_>>(), [id(1), id(3)]);
 }

@@ -6,12 +6,12 @@ mod sentinel;
 
 use kit::Server;
 use rlock::claim::RenewResult;
-use rlock::store::Store;
+use rlock::store::Backend;
 
 use crate::store::support::StoreExt as _;
 
 #[track_caller]
-fn still_holds(store: &mut dyn Store, name: &str, claim: u128) {
+fn still_holds(store: &mut dyn Backend, name: &str, claim: u128) {
     expect!(store.try_renew(name, claim), Ok(RenewResult::Renewed { restored: false, .. }));
 }
 

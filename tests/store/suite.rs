@@ -1,11 +1,11 @@
-//! What every store must do behind the `Store` trait. A test of an optional feature asks the store whether it has that
+//! What every store must do behind the `Backend` trait. A test of an optional feature asks the store whether it has that
 //! feature.
 
 use std::thread;
 
 use kit::{Calls as _, TTL, acquire_request, after, ample, id, key, open};
 use rlock::claim::{AcquireRequest, AcquireResult, Entry, Limit, RenewResult, RevokeResult};
-use rlock::store::{Requirement, Store, StoreError};
+use rlock::store::{Backend, Requirement, StoreError};
 
 use crate::store::history::{the_log_counts_each_run_once, the_totals_outlast_a_flood_of_entries};
 use crate::store::once::the_highest_record_stays_whatever_the_order_of_the_offers;
@@ -58,19 +58,19 @@ suite!(quorum_of_3, kit::Quorum<3>, ignore = "needs Redis");
 suite!(quorum_of_5, kit::Quorum<5>, ignore = "needs Redis");
 suite!(tls, kit::Tls, ignore = "needs openssl");
 
-fn supports(store: &dyn Store, limit: Limit, detached: bool) -> bool {
-    store.can().refusal(Requirement::Claim { limit, ttl: TTL, detached, replicas: 0 }).is_none()
+fn supports(store: &dyn Backend, limit: Limit, detached: bool) -> bool {
+    store.features().locks.refusal(Requirement::Claim { limit, ttl: TTL, detached, replicas: 0 }).is_none()
 }
 
 fn inspecting_shows_the_holder_and_the_queue(url: &str) {
     let mut store = open(url).0;
-    let free = store.inspect("job");
+    let free = store.status("job");
     assert!(free.is_free() && free.queue.is_empty() && free.number == 0 && free.now_ms > 1_700_000_000_000);
     let token = store.acquire("job", 1);
     let (positions, queue) =
-        if store.can().ordered { ([1, 2, 3], vec![id(2), id(3), id(4)]) } else { ([0; 3], vec![]) };
+        if store.features().locks.ordered { ([1, 2, 3], vec![id(2), id(3), id(4)]) } else { ([0; 3], vec![]) };
     assert_eq!([2, 3, 4].map(|claim| store.enqueue("job", claim)), positions);
-    let status = store.inspect("job");
+    let status = store.status("job");
     let ids = |entries: &[Entry]| entries.iter().map(|entry| entry.id).collect::<Vec<_>>();
     assert_eq!((ids(&status.holders), ids(&status.queue)), (vec![id(1)], queue));
     assert_eq!((status.number, &status.holders[0].record), (token, &acquire_request(1, false).record));
@@ -83,7 +83,7 @@ fn every_key_can_be_held_found_and_released(url: &str) {
     let sorted = [".", "a b/c", "a*b?[c]\\d", "a{b}c", "it's \"quoted\"", &long, "schlüssel-鍵", "{tag}", &wide];
     for (claim, name) in (1..).zip(sorted) {
         store.acquire(name, claim);
-        expect!(&store.inspect(name).holders[..], [held] if held.id == id(claim));
+        expect!(&store.status(name).holders[..], [held] if held.id == id(claim));
     }
     assert_eq!(store.names(None), sorted);
     assert_eq!(store.names(Some("*o*")), ["it's \"quoted\""]);
@@ -94,10 +94,10 @@ fn every_key_can_be_held_found_and_released(url: &str) {
 fn a_release_wakes_only_the_next_waiter(url: &str) {
     let [mut holder, mut first, mut second] = runs(url);
     let token = holder.acquire("job", 1);
-    let is_ordered = holder.can().ordered;
+    let is_ordered = holder.features().locks.ordered;
     assert_eq!((first.enqueue("job", 2), second.enqueue("job", 3)), if is_ordered { (1, 2) } else { (0, 0) });
     holder.release("job", 1);
-    let polls = !is_ordered && first.rest(0, None) < WAKE_UP;
+    let polls = !is_ordered && first.refresh_interval(0, None) < WAKE_UP;
     if !polls {
         first.is_woken("job", 2);
     }
@@ -110,12 +110,12 @@ fn a_release_wakes_only_the_next_waiter(url: &str) {
 
 fn a_revoked_holder_is_woken_and_cannot_renew(url: &str) {
     let [mut holder, mut other] = runs(url);
-    kit::needs!(other.can().condemn);
+    kit::needs!(other.features().locks.condemn);
     holder.acquire("job", 1);
     expect!(other.send_revoke(&key("job"), id(1), TTL, ample()), Ok(RevokeResult::Marked { .. }));
     holder.is_woken("job", 1);
     assert_eq!(holder.try_renew("job", 1), Ok(RenewResult::Condemned));
-    assert_eq!(other.inspect("job").condemned, [id(1)]);
+    assert_eq!(other.status("job").condemned, [id(1)]);
 }
 
 fn wake_ups_come_sooner_than_a_refresh(url: &str) {
@@ -123,7 +123,7 @@ fn wake_ups_come_sooner_than_a_refresh(url: &str) {
     holder.acquire("job", 1);
     waiter.enqueue("job", 2);
     holder.release("job", 1);
-    let polls = !waiter.can().ordered && waiter.rest(0, None) < WAKE_UP;
+    let polls = !waiter.features().locks.ordered && waiter.refresh_interval(0, None) < WAKE_UP;
     assert!(polls || waiter.wakes("job", 2) < without_waiting());
     waiter.acquire("job", 2);
     holder.send_revoke(&key("job"), id(2), TTL, ample()).unwrap();
@@ -137,11 +137,11 @@ fn one_store_waits_for_several_claims_on_several_keys(url: &str) {
     ours.acquire("a", 1);
     for (name, claim) in [("b", 2), ("c", 3)] {
         other.acquire(name, 10 + claim);
-        ours.enrol(id(claim));
-        assert_eq!(ours.enqueue(name, claim), usize::from(ours.can().ordered));
+        ours.register(id(claim));
+        assert_eq!(ours.enqueue(name, claim), usize::from(ours.features().locks.ordered));
     }
     assert_eq!(ours.wait(&all, after(50)), Ok(None));
-    if !ours.can().ordered {
+    if !ours.features().locks.ordered {
         // The waiters poll, and the holder beside them must still hear of its revocation.
         other.send_revoke(&key("a"), id(1), TTL, ample()).unwrap();
         kit::promptly("the holder is woken", || ours.wait(&all, after(20)) == Ok(Some(id(1))));
@@ -174,7 +174,7 @@ fn a_limit_admits_that_many_holders(url: &str) {
                 store.send_acquire(&key(name), &AcquireRequest { limit, ..acquire_request(claim, false) }, ample())
             });
             let granted = answers.filter(|result| matches!(result, Ok(AcquireResult::Granted { .. }))).count();
-            assert_eq!((granted, store.inspect(name).holders.len()), (holders, holders), "{name}");
+            assert_eq!((granted, store.status(name).holders.len()), (holders, holders), "{name}");
         }
     }
 }
@@ -185,20 +185,20 @@ fn a_detached_claim_outlives_its_store(url: &str) {
     holder.acquire("job", 1);
     expect!(holder.send_finish(&key("job"), id(1), TTL, TTL, ample()), Ok(RenewResult::Renewed { .. }));
     drop(holder);
-    assert!(!other.inspect("job").is_free());
+    assert!(!other.status("job").is_free());
 }
 
 fn a_cancel_ends_a_wait_and_every_request_until_cleared(url: &str) {
     let (mut store, cancel) = open(url);
-    store.enrol(id(1));
+    store.register(id(1));
     store.acquire("job", 1);
     thread::scope(|scope| {
         scope.spawn(|| cancel.fire());
         assert_eq!(store.wait_for(&key("job"), id(1), ample()), Err(StoreError::Cancelled));
     });
     assert_eq!(store.try_renew("job", 1), Err(StoreError::Cancelled));
-    assert_eq!(store.look(&key("job"), ample()), Err(StoreError::Cancelled));
-    assert_eq!(store.list(None, TTL, &mut |_| true), Err(StoreError::Cancelled));
+    assert_eq!(store.inspect(&key("job"), ample()), Err(StoreError::Cancelled));
+    assert_eq!(store.list(None, TTL, &mut |_, _| true), Err(StoreError::Cancelled));
     cancel.clear();
     store.release("job", 1);
 }

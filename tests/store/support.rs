@@ -7,7 +7,8 @@ use std::time::Duration;
 use kit::{Calls as _, TTL, acquire_request, after, ample, id, key, renew_request};
 use rlock::claim::{AcquireResult, OpResult, ReleaseResult, RenewResult};
 use rlock::clock::BootInstant;
-use rlock::store::{KeyStatus, Listed, Store, StoreError, StoreResult};
+use rlock::key::Key;
+use rlock::store::{Backend, KeyStatus, StoreError, StoreResult};
 
 /// Less than the second after which a local store checks by itself, so only a real wake-up is this fast.
 pub(crate) const WAKE_UP: Duration = Duration::from_millis(900);
@@ -41,7 +42,7 @@ macro_rules! expect {
     };
 }
 
-pub(crate) trait StoreExt: Store {
+pub(crate) trait StoreExt: Backend {
     /// Asks without waiting.
     fn try_acquire(&mut self, name: &str, claim: u128) -> StoreResult<AcquireResult> {
         self.send_acquire(&key(name), &acquire_request(claim, false), ample())
@@ -69,16 +70,16 @@ pub(crate) trait StoreExt: Store {
     }
 
     #[track_caller]
-    fn inspect(&mut self, name: &str) -> KeyStatus {
-        self.look(&key(name), ample()).unwrap()
+    fn status(&mut self, name: &str) -> KeyStatus {
+        self.inspect(&key(name), ample()).unwrap().status
     }
 
     /// The keys that a search finds, sorted.
     fn names(&mut self, pattern: Option<&str>) -> Vec<String> {
         let mut names = Vec::new();
-        let mut add = |listed: Listed| {
-            assert!(listed.look.holders.len() == 1 || listed.look.foreign.is_some(), "{listed:?}");
-            names.push(listed.key.to_string());
+        let mut add = |key: Key, status: KeyStatus| {
+            assert!(status.holders.len() == 1 || status.foreign.is_some(), "{key}: {status:?}");
+            names.push(key.to_string());
             true
         };
         self.list(pattern, ample().left(), &mut add).unwrap();
@@ -107,13 +108,13 @@ pub(crate) trait StoreExt: Store {
     }
 }
 
-impl StoreExt for dyn Store + '_ {}
+impl StoreExt for dyn Backend + '_ {}
 
-/// One store for each of the claims 1 to `N`, with that claim enrolled, as `N` runs would have them.
-pub(crate) fn runs<const N: usize>(url: &str) -> [Box<dyn Store>; N] {
+/// One store for each of the claims 1 to `N`, with that claim registered, as `N` runs would have them.
+pub(crate) fn runs<const N: usize>(url: &str) -> [Box<dyn Backend>; N] {
     std::array::from_fn(|at| {
         let mut store = kit::open(url).0;
-        store.enrol(id(at as u128 + 1));
+        store.register(id(at as u128 + 1));
         store
     })
 }

@@ -1,6 +1,6 @@
 //! Tokens strictly grow, even if the store forgets the last one.
 
-use kit::{Directory, Server, TestStore as _, open, until};
+use kit::{Calls as _, Directory, Server, TestStore as _, open, until};
 
 use crate::store::support::{StoreExt as _, run};
 
@@ -8,7 +8,7 @@ use crate::store::support::{StoreExt as _, run};
 fn hand_over_many_times(url: &str, count: u64) {
     let enrolled = |claim| {
         let mut store = open(url).0;
-        store.enrol(kit::id(claim));
+        store.register(kit::id(claim));
         store
     };
     let mut holder = enrolled(1);
@@ -52,7 +52,7 @@ fn grow_despite(url: &str, remembers: bool, mut disturb: impl FnMut()) {
     let mut last = 0;
     for claim in 1..=10 {
         let mut store = open(url).0;
-        assert_eq!(store.inspect("job").number, if remembers { last } else { 0 });
+        assert_eq!(store.status("job").number, if remembers { last } else { 0 });
         let token = store.acquire("job", claim);
         assert!(token > last, "{token} after {last}");
         last = token;

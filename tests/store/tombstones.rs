@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use kit::{Calls as _, Directory, Server, TestStore as _, ample, id, key, record};
 use rlock::claim::{AcquireRequest, AcquireResult, MANY_TRACES, Op, RenewRequest, RenewResult};
-use rlock::store::Store;
+use rlock::store::{Backend, OpRequest};
 
 use crate::store::support::StoreExt as _;
 
@@ -12,7 +12,7 @@ const DAY_MS: u64 = 86_400_000;
 
 /// Runs `jobs` with a ttl of a day, evenly over the `minutes` that `skip` moves the store's clock by, ten seconds at a
 /// time. Claim 0 is forced out when the key has many tombstones already.
-fn churn(store: &mut dyn Store, jobs: usize, minutes: usize, mut skip: impl FnMut()) {
+fn churn(store: &mut dyn Backend, jobs: usize, minutes: usize, mut skip: impl FnMut()) {
     let job = key("job");
     let request = |claim| AcquireRequest { ttl_ms: DAY_MS, ..kit::acquire_request(claim, false) };
     for nth in 1..=jobs {
@@ -24,12 +24,12 @@ fn churn(store: &mut dyn Store, jobs: usize, minutes: usize, mut skip: impl FnMu
         let id = id(claim);
         let ttl_ms = 0;
         let ending = if nth % 2 == 0 { Op::Drop { id, ttl_ms } } else { Op::Finish { id, left_ms: 0, ttl_ms } };
-        store.obey(&job, &ending, ample()).unwrap();
+        store.apply(OpRequest::new(&job, &ending), ample()).result.unwrap();
         if nth % (jobs / minutes / 6) == 0 {
             skip();
         }
     }
-    let token = Some(store.inspect("job").number);
+    let token = Some(store.status("job").number);
     for claim in [0, jobs as u128] {
         assert_eq!(store.send_acquire(&job, &request(claim), ample()), Ok(AcquireResult::Gone));
         assert_eq!(

@@ -9,14 +9,14 @@ use std::sync::{Arc, Mutex};
 use kit::{Calls as _, Fate, Proxy, TTL, ZkServer, ZooKeeper};
 use kit::{acquire_request, after, ample, id, key, open, promptly, until};
 use rlock::claim::{AcquireRequest, AcquireResult, RenewResult};
-use rlock::store::{Store, StoreError};
+use rlock::store::{Backend, StoreError};
 
 use crate::store::support::{StoreExt as _, runs};
 
 type Fixture = kit::Fixture<ZooKeeper>;
 
 /// Asks with a lease of four seconds.
-fn acquire_briefly(store: &mut dyn Store, name: &str, claim: u128) -> AcquireResult {
+fn acquire_briefly(store: &mut dyn Backend, name: &str, claim: u128) -> AcquireResult {
     store.send_acquire(&key(name), &AcquireRequest { ttl_ms: 4000, ..acquire_request(claim, true) }, ample()).unwrap()
 }
 
@@ -193,7 +193,7 @@ fn a_hand_over_takes_as_many_requests_with_200_waiters_as_with_10() {
             all[2..].iter_mut().all(|(claim, store)| store.wait_for(&key("job"), id(*claim), after(1)) == Ok(false))
         );
         // This follows the requests that the grant did not wait for, and takes two itself.
-        all[1].1.look(&key("free"), ample()).unwrap();
+        all[1].1.inspect(&key("free"), ample()).unwrap();
         // Reading the count is a request too.
         received() - before - 2 - 1
     });

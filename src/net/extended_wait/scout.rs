@@ -19,7 +19,7 @@ const MEMORY: usize = 4 << 20;
 /// Probes the store once, with a deadline. Returns `Ok` if the overdue request should be resent, or else the reason.
 pub(crate) type Probe = Box<dyn FnMut(BootInstant) -> Result<(), String>>;
 /// Opens a second client that probes the store until the given [`Cancel`] fires.
-pub(crate) type Scout = Box<dyn Fn(&Cancel) -> Probe + Sync>;
+pub type Scout = Box<dyn Fn(&Cancel) -> Probe + Sync>;
 /// A callback that receives each reason why the store has not replied yet.
 pub(crate) type ReasonCallback = Box<dyn Fn(String) + Sync>;
 

@@ -144,7 +144,7 @@ impl Reporter {
     pub(in crate::run) fn may_stay_held(&self, context: &RunContext<'_>, claims: &ClaimList) {
         let Some((_, first)) = claims.0.first() else { return };
         let ttl = context.run.ttl;
-        let after_outage = context.settings.store.url.backend().blocks_after_outage(ttl);
+        let after_outage = context.settings.store.url.blocks_after_outage(ttl);
         self.logger.log(&Notice::Run(first.as_str(), RunNotice::MayStayHeld { claims, ttl, after_outage }));
     }
 

@@ -154,7 +154,7 @@ impl Reporter {
             }
             AcquireFailure::Removed => self.removed(context),
             AcquireFailure::Silent { after, last } => {
-                let advice = if is_first_level { None } else { context.settings.store.url.backend().advice(&last) };
+                let advice = if is_first_level { None } else { context.settings.store.url.advice(&last) };
                 self.explain_with(&Notice::StoreTimedOut { last: &last, after, advice });
             }
             AcquireFailure::Failed(error) => self.explain_with(&Notice::StoreFailed(&error)),

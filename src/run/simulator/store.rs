@@ -97,7 +97,7 @@ impl Locking for Client {
     }
 
     fn features(&self) -> Features {
-        let local = registry::Url::local().0.backend().open(&Options::default(), &Cancel::new().unwrap()).features();
+        let local = registry::Url::local().0.open(&Options::default(), &Cancel::new().unwrap()).features();
         Features { options: OptionSupport::default(), ..local }
     }
 

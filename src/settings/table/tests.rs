@@ -89,7 +89,7 @@ fn outcome(cli: &Cli, text: &str) -> Result<(String, String), String> {
     let file = File::parse(Path::new("f"), text).unwrap();
     let (settings, task) = resolve(cli, file, Duration::ZERO).map_err(|error| error.to_string())?;
     let store = &settings.store;
-    let effects = (store, store.url.backend().tls_access(), settings.output, &settings.expected, task);
+    let effects = (store, store.url.tls_access(), settings.output, &settings.expected, task);
     Ok((format!("{effects:?}"), settings.input_warnings.join("\n")))
 }
 

@@ -7,9 +7,6 @@ use crate::clock::{BootInstant, ms};
 use crate::store::Ballot;
 use crate::timing;
 
-#[doc(hidden)]
-pub use crate::compat::in_contender::*;
-
 /// A request for every server.
 pub type Broadcast = (Op, Ballot);
 

@@ -176,7 +176,6 @@ pub fn read(op: &Op, value: &Value) -> Result<ScriptReply, String> {
 }
 
 /// Decodes the extra detail of a reply, if any: the assigned slot, or the metadata of the superseding claim.
-#[doc(hidden)]
 pub fn detail(value: &Value) -> Option<Detail> {
     let fields = items(value);
     match &*text(fields.first()?)? {

@@ -54,7 +54,7 @@ impl Removal<'_> {
             return Ok((Verdict::LeftAlone, ForceReleaseNotice::Foreign { is, is_removable }));
         }
         if !is_removable {
-            let by_hand = client.settings.url.backend().removal_command(key.as_str(), &client.settings.options);
+            let by_hand = client.settings.url.removal_command(key.as_str(), &client.settings.options);
             return Ok((Verdict::LeftAlone, ForceReleaseNotice::Unremovable { is, by_hand }));
         }
 
@@ -144,8 +144,7 @@ impl Removal<'_> {
     fn note_left(&self, client: &mut RetryingClient<'_>, found: Option<&Foreign>) {
         let sentences: Vec<_> = match related(client, self.key, found) {
             Ok(keys) => {
-                let removal =
-                    |name: &str| client.settings.url.backend().removal_command(name, &client.settings.options);
+                let removal = |name: &str| client.settings.url.removal_command(name, &client.settings.options);
                 let advice = related_keys::stuck_queue(&keys, removal);
                 related_keys::left(&keys, self.is_unused_by_rlock()).chain(advice).collect()
             }

@@ -50,7 +50,7 @@ pub(crate) fn export(settings: &Settings, pattern: Option<&str>) -> anyhow::Resu
     let damaged: HashMap<_, _> = damage.keys().map(|(key, why)| (key.clone(), why.clone())).collect();
     keys.extend(held.keys().chain(damaged.keys()).cloned());
     let named = settings.filter.patterns(pattern).filter_map(|pattern| Key::parse(&glob::literal(pattern?)?).ok());
-    let named: BTreeSet<_> = named.map(|key| settings.store.url.backend().canonical(&key).unwrap_or(key)).collect();
+    let named: BTreeSet<_> = named.map(|key| settings.store.url.canonical(&key).unwrap_or(key)).collect();
     keys.extend(named.iter().cloned());
 
     let mut export =

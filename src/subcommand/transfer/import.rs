@@ -95,7 +95,7 @@ impl Import<'_> {
             match item {
                 Ok((key, exported)) => {
                     let source_merges = reader.source().is_some_and(registry::merges_spellings);
-                    let canonical = |key: &Key| self.client.settings.url.backend().canonical(key);
+                    let canonical = |key: &Key| self.client.settings.url.canonical(key);
                     if let Some(respelled) = self.respeller.add(key, exported, source_merges, canonical) {
                         self.import_key(&respelled)?;
                     }

@@ -4,16 +4,13 @@
 
 use std::ffi::c_int;
 use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd};
-use std::sync::Arc;
 use std::time::Duration;
 use std::{io, iter};
 
 use nix::poll::{PollFd, ppoll};
 use nix::sys::eventfd::{EfdFlags, EventFd};
 use nix::sys::signal::{SigEvent, SigSet, SigevNotify, Signal};
-use nix::sys::signalfd::SfdFlags;
-/// The raw signalfd, which two deprecated methods have in their signatures. Other code uses [`SignalReader`].
-pub(crate) use nix::sys::signalfd::SignalFd as RawSignalReader;
+use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::sys::time::TimeSpec;
 use nix::sys::timer::{self, Expiration, TimerSetTimeFlags};
 use nix::sys::timerfd::{self, TimerFd, TimerFlags};
@@ -24,7 +21,7 @@ use crate::sys::unix::check;
 
 /// A descriptor that is readable while one of a set of blocked signals is pending.
 #[derive(Debug)]
-pub(crate) struct SignalReader(Arc<RawSignalReader>);
+pub(crate) struct SignalReader(SignalFd);
 
 /// A signal, with what the kernel knows about its origin.
 pub(crate) struct SignalInfo {
@@ -37,8 +34,7 @@ pub(crate) struct SignalInfo {
 
 impl SignalReader {
     pub(crate) fn new(signals: &SigSet) -> nix::Result<Self> {
-        let fd = RawSignalReader::with_flags(signals, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
-        Ok(Self(Arc::new(fd)))
+        SignalFd::with_flags(signals, SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK).map(Self)
     }
 
     /// Takes the next pending signal, if any. Never blocks.
@@ -47,15 +43,6 @@ impl SignalReader {
         let has_sender = matches!(info.ssi_code, libc::SI_USER | libc::SI_QUEUE | libc::SI_TKILL) && info.ssi_pid != 0;
         let sender = has_sender.then(|| Pid::from_raw(info.ssi_pid.cast_signed()));
         Some(SignalInfo { signal: info.ssi_signo.cast_signed(), code: info.ssi_code, sender })
-    }
-
-    /// Replaces the set of signals.
-    pub(crate) fn set_signals(&self, signals: &SigSet) -> nix::Result<()> {
-        self.0.set_mask(signals)
-    }
-
-    pub(crate) fn raw(&self) -> Arc<RawSignalReader> {
-        Arc::clone(&self.0)
     }
 }
 

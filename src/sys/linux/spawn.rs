@@ -207,15 +207,6 @@ fn exec(launch: &Launch, ExecArrays { argv, shell_argv, environment }: &ExecArra
     Errno::last_raw()
 }
 
-/// Closes every descriptor except the standard streams and those in `keep`.
-#[doc(hidden)]
-#[deprecated(note = "it closes descriptors that other values own; mark them close-on-exec instead")]
-pub fn close_all_but(keep: &[RawFd]) {
-    // SAFETY: not checked. This function was published without `unsafe`, so its caller must ensure that no closed
-    // descriptor is used.
-    unsafe { close_unlisted(keep) }
-}
-
 /// In the child of [`fork`], closes what it has inherited except the standard streams and `keep`, which must list all
 /// that the child uses. Does nothing in any other process, where the owners of those descriptors are still at work.
 pub(crate) fn close_inherited(keep: &[RawFd]) {

@@ -93,7 +93,9 @@ impl Operator {
         let mut waiter = job();
         let mut store = open(&self.url).0;
         until("the second job waits", || {
-            waiter.is_over() || !store.can().ordered || store.look(&key("job"), ample()).unwrap().queue.len() == 1
+            waiter.is_over()
+                || !store.features().locks.ordered
+                || store.inspect(&key("job"), ample()).unwrap().queue.len() == 1
         });
         let master = fault();
         let mut client = redis::Client::open(master.unix_url()).unwrap();
@@ -153,7 +155,7 @@ fn a_server_that_cannot_be_changed_outwaits_the_leases_that_it_forgot() {
     assert_eq!(operator.follow_all(&servers, &["give "]), "");
     operator.jobs_survive(|| {
         operator.rlock("acquire -k kept").done().code(0);
-        let end_ms = open(&operator.url).0.look(&key("kept"), ample()).unwrap().holders[0].until_ms;
+        let end_ms = open(&operator.url).0.inspect(&key("kept"), ample()).unwrap().holders[0].until_ms;
         servers[0].restart();
         let mut run = operator.rlock("run -q -k kept");
         run.0.args(["date", "+%s%3N"]);

@@ -5,7 +5,7 @@ use std::io::Read as _;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, chown};
 
 use kit::group::{self, GROUP};
-use kit::{Cmd, Running, copied, until};
+use kit::{Calls as _, Cmd, Running, copied, until};
 use nix::sys::signal::Signal;
 use nix::unistd::geteuid;
 
@@ -157,7 +157,7 @@ fn nothing_that_a_member_plants_makes_root_touch_another_store() {
     ] {
         // The next waiter needs the queue file.
         let mut store = kit::open(&fixture.url()).0;
-        store.enrol(kit::id(1));
+        store.register(kit::id(1));
         for claim in 1..=5 {
             kit::Calls::send_acquire(&mut *store, &kit::key("job"), &kit::acquire_request(claim, true), kit::ample())
                 .unwrap();

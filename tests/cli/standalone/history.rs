@@ -7,6 +7,7 @@ use std::time::Duration;
 use kit::{Directory, Fixture, Proxy, Redis, Server, Way, acquire_request, ample, id, key, until};
 use rlock::claim::{AcquireRequest, Op};
 use rlock::clock::BootInstant;
+use rlock::store::OpRequest;
 use serde_json::json;
 
 use crate::cli::support::manual;
@@ -202,16 +203,19 @@ fn a_watch_follows_locks_the_window_and_the_store_and_leaves_the_terminal_clean(
     let mut store = kit::open(&server.url()).0;
     for at in 0..200 {
         store
-            .obey(
-                &key(&format!("job{at:03}")),
-                &Op::Ask(AcquireRequest { ttl_ms: 600_000, ..acquire_request(1, false) }),
+            .apply(
+                OpRequest::new(
+                    &key(&format!("job{at:03}")),
+                    &Op::Ask(AcquireRequest { ttl_ms: 600_000, ..acquire_request(1, false) }),
+                ),
                 ample(),
             )
+            .result
             .unwrap();
     }
     terminal.shows("and 180 more lines");
     terminal.shows("job000");
-    store.obey(&key("job000"), &Op::Drop { id: id(1), ttl_ms: 1 }, ample()).unwrap();
+    store.apply(OpRequest::new(&key("job000"), &Op::Drop { id: id(1), ttl_ms: 1 }), ample()).result.unwrap();
     terminal.shows("199 held");
     terminal.resize(40, 10);
     terminal.shows("and 193 more lines");

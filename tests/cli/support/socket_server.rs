@@ -5,7 +5,7 @@ use std::process::{Child, Command, Stdio};
 
 use kit::{Calls as _, Cmd, Done, Watchdog, ample, key};
 use rlock::claim::{AcquireRequest, AcquireResult};
-use rlock::store::{KeyStatus, Store};
+use rlock::store::{Backend, KeyStatus};
 
 use crate::cli::program;
 
@@ -21,7 +21,7 @@ impl Server {
         self.0.unix_url()
     }
 
-    pub(crate) fn open(&self) -> Box<dyn Store> {
+    pub(crate) fn open(&self) -> Box<dyn Backend> {
         kit::open(&self.url()).0
     }
 
@@ -44,7 +44,7 @@ impl Server {
     }
 
     pub(crate) fn status(&self, name: &str) -> KeyStatus {
-        self.open().look(&key(name), ample()).unwrap()
+        self.open().inspect(&key(name), ample()).unwrap().status
     }
 
     pub(crate) fn rlock(&self, args: &[&str]) -> Done {

@@ -23,11 +23,6 @@ pub(crate) fn has(attributes: &[Attribute], name: &str, words: &[&str]) -> bool 
     lists.any(|list| list.path.is_ident(name) && words.iter().any(|word| list.tokens.to_string().contains(word)))
 }
 
-/// A deprecated item is kept for programs written against a release, and src must not use it.
-fn is_deprecated(attributes: &[Attribute]) -> bool {
-    attributes.iter().any(|attribute| attribute.path().is_ident("deprecated"))
-}
-
 impl Items {
     pub(crate) fn of(files: &[(String, syn::File)]) -> Self {
         let mut items = Self::default();
@@ -61,7 +56,6 @@ impl Visit<'_> for Items {
     fn visit_item(&mut self, item: &Item) {
         match item {
             Item::Mod(module) if has(&module.attrs, "cfg", &["test"]) => return,
-            Item::Fn(item) if is_deprecated(&item.attrs) => return,
             Item::Fn(item) => self.declare(&item.vis, item.sig.ident.to_string()),
             Item::Const(item) => self.declare(&item.vis, item.ident.to_string()),
             Item::Static(item) => self.declare(&item.vis, item.ident.to_string()),
@@ -105,7 +99,6 @@ impl Visit<'_> for Items {
         let outer = std::mem::replace(&mut self.owner, owner.to_string());
         for item in &block.items {
             match item {
-                ImplItem::Fn(f) if is_deprecated(&f.attrs) => continue,
                 ImplItem::Fn(f) if f.sig.receiver().is_some() => self.declare(&f.vis, format!(".{}()", f.sig.ident)),
                 ImplItem::Fn(f) => self.declare(&f.vis, format!("{owner}::{}", f.sig.ident)),
                 ImplItem::Const(item) => self.declare(&item.vis, format!("{owner}::{}", item.ident)),
@@ -175,8 +168,7 @@ impl Visit<'_> for Items {
 fn planted_faults_are_found() {
     let declares = "pub struct S { pub read: u8, pub written: u8 } pub enum E { Made, Matched } pub struct Idle;
         impl Idle { pub fn new() {} pub fn idle(self) {} } impl S { pub fn new() {} pub fn called(self) {} }
-        pub const SHOWN: u8 = 1; pub const SPARE: u8 = 2; pub fn tested() {}
-        #[deprecated] pub fn former() { SPARE }";
+        pub const SHOWN: u8 = 1; pub const SPARE: u8 = 2; pub fn tested() {}";
     let uses = r#"#[cfg(test)] mod tests { fn t() { tested() } }
         fn f() { S::new().written = 1; format!("{SHOWN}{}", s.read); matches!(E::Made, E::Matched if s.called()); }"#;
     let items = Items::of(&super::parse([("a", declares), ("b", uses)]));

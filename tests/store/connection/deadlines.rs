@@ -9,14 +9,14 @@ use kit::{
 };
 use rlock::claim::AcquireResult;
 use rlock::clock::BootInstant;
-use rlock::store::{Store, StoreError};
+use rlock::store::{Backend, StoreError};
 
 use crate::store::support::{StoreExt as _, assume_an_idle_machine, tolerance};
 
 /// Runs `request` with a deadline in a second, which leaves time to send it, and checks that it fails then.
 pub(super) fn ends_in_time<T: std::fmt::Debug>(
-    store: &mut dyn Store,
-    request: impl FnOnce(&mut dyn Store, BootInstant) -> Result<T, StoreError>,
+    store: &mut dyn Backend,
+    request: impl FnOnce(&mut dyn Backend, BootInstant) -> Result<T, StoreError>,
 ) -> StoreError {
     let deadline = after(1000);
     let error = request(store, deadline).expect_err("there is no answer");
@@ -37,7 +37,10 @@ fn a_peer_that_drips_a_byte_at_a_time() {
     });
     expect!(&error, StoreError::Indeterminate(text) if text.contains("did not answer in time"));
     assert!(!store.is_up());
-    expect!(ends_in_time(&mut *store, |store, deadline| store.look(&key("k"), deadline)), StoreError::Indeterminate(_));
+    expect!(
+        ends_in_time(&mut *store, |store, deadline| store.inspect(&key("k"), deadline)),
+        StoreError::Indeterminate(_)
+    );
 }
 
 #[test]
@@ -46,7 +49,7 @@ fn a_peer_that_accepts_and_says_nothing() {
     for login in ["", ":pw@"] {
         let (mut store, _) = open(&format!("redis://{login}{}", listener.local_addr().unwrap()));
         ends_in_time(&mut *store, |store, deadline| store.send_renew(&key("k"), &renew_request(1), deadline));
-        ends_in_time(&mut *store, |store, deadline| store.list(None, deadline.left(), &mut |_| true));
+        ends_in_time(&mut *store, |store, deadline| store.list(None, deadline.left(), &mut |_, _| true));
     }
 }
 
@@ -92,8 +95,8 @@ fn a_cancel_ends_a_request_and_a_wait_at_once() {
     let server = Server::start();
     let (mut store, cancel) = open(&server.url());
     store.try_acquire("k", 1).unwrap();
-    let waits = |store: &mut dyn Store| store.wait_for(&key("k"), id(1), ample()).map(drop);
-    let acquires = |store: &mut dyn Store| store.try_acquire("k", 1).map(drop);
+    let waits = |store: &mut dyn Backend| store.wait_for(&key("k"), id(1), ample()).map(drop);
+    let acquires = |store: &mut dyn Backend| store.try_acquire("k", 1).map(drop);
     for frozen in [false, true] {
         if frozen {
             server.freeze();
@@ -135,7 +138,7 @@ fn a_wait_times_out_and_keeps_the_connection() {
             assert!(woken.is_err() || deadline.left().is_zero());
             assert!(BootInstant::now().since(deadline) < tolerance());
             // A wait is no round trip.
-            woken.is_ok() && store.is_up() && store.line().round_trip.unwrap() < Duration::from_millis(300)
+            woken.is_ok() && store.is_up() && store.connection().round_trip.unwrap() < Duration::from_millis(300)
         });
     }
     // If the server is gone, the wait fails at once.
@@ -191,7 +194,7 @@ fn an_acquire_that_a_frozen_server_carries_out_later_leaves_no_ghost() {
     for closed in [false, true] {
         let proxy = Proxy::before(server.port());
         let (mut store, _) = open(&proxy.url());
-        store.inspect("k");
+        store.status("k");
         other.try_renew("x", 9).unwrap();
         server.freeze();
         let bits = 1 + u128::from(closed);
@@ -210,7 +213,7 @@ fn an_acquire_that_a_frozen_server_carries_out_later_leaves_no_ghost() {
             tombstone.arg("k:rlock1:gone:{k}").arg(id(bits).to_string());
             tombstone.query::<Option<String>>(&mut redis).unwrap().is_some()
         });
-        assert!(other.inspect("k").is_free());
+        assert!(other.status("k").is_free());
         other.acquire("k", 7 + bits);
         other.send_release(&key("k"), id(7 + bits), TTL, ample()).unwrap();
     }
@@ -241,7 +244,7 @@ fn each_of_two_unanswered_acquires_is_followed_by_its_own_release() {
     server.thaw();
     for (name, _) in claims {
         promptly("the key was granted and released", || {
-            let status = other.inspect(name);
+            let status = other.status(name);
             status.number > 0 && status.is_free()
         });
     }

@@ -2,12 +2,12 @@
 
 use kit::{Server, ample, key, open};
 use rlock::claim::AcquireResult;
-use rlock::store::{Foreign, Store};
+use rlock::store::{Backend, Foreign};
 
 use crate::store::support::{StoreExt as _, is_misconfigured, run};
 
-fn seen(store: &mut dyn Store, text: &str) -> Foreign {
-    store.inspect(text).foreign.expect(text)
+fn seen(store: &mut dyn Backend, text: &str) -> Foreign {
+    store.status(text).foreign.expect(text)
 }
 
 #[test]
@@ -73,11 +73,11 @@ fn only_what_was_shown_is_removed() {
         }
         run(&server, change);
         assert_eq!(store.remove_foreign(&key("k"), &shown, ample()), Ok(false), "{change:?}");
-        assert!(store.inspect("k").foreign.is_some());
+        assert!(store.status("k").foreign.is_some());
         run(&server, &["DEL", "k"]);
         run(&server, set);
         assert_eq!(store.remove_foreign(&key("k"), &shown, ample()), Ok(true), "{set:?}");
-        assert!(store.inspect("k").is_free());
+        assert!(store.status("k").is_free());
         assert_eq!(store.remove_foreign(&key("k"), &shown, ample()), Ok(false));
     }
     let long = "x".repeat(5000);

@@ -17,7 +17,7 @@ fn a_marker_whose_holders_were_evicted_is_foreign_and_can_be_removed_until_one_r
         store.send_acquire(&key("s"), &shared, ample()).unwrap();
     }
     redis::cmd("DEL").arg("s:rlock1:holders:{s}").exec(&mut server.connect()).unwrap();
-    let lost = store.inspect("s").foreign.unwrap();
+    let lost = store.status("s").foreign.unwrap();
     assert!(lost.what.contains("lost") && lost.left.is_some());
     store.try_renew("s", 5).unwrap();
     assert_eq!(store.remove_foreign(&key("s"), &lost, ample()), Ok(false));
@@ -30,7 +30,7 @@ fn a_marker_whose_holders_were_evicted_is_foreign_and_can_be_removed_until_one_r
 fn expired_entries_are_not_shown() {
     let server = Server::start();
     let (mut store, _) = open(&server.url());
-    let now_ms = store.inspect("k").now_ms;
+    let now_ms = store.status("k").now_ms;
     let text = |bits, until_ms| {
         let limit = Limit::EXCLUSIVE;
         let process = true;
@@ -45,14 +45,14 @@ fn expired_entries_are_not_shown() {
         put.cmd("HSET").arg("k:rlock1:waiters:{k}").arg(id(bits).to_string()).arg(text(bits, until_ms)).ignore();
     }
     put.exec(&mut server.connect()).unwrap();
-    let status = store.inspect("k");
+    let status = store.status("k");
     assert!(status.is_free() && status.queue.len() == 1 && status.queue[0].id == id(3), "{status:?}");
     // An expired revocation is ignored.
     let mut put = redis::pipe();
     put.cmd("SET").arg("k").arg(text(1, now_ms + 60_000)).ignore();
     put.cmd("ZADD").arg("k:rlock1:gone:{k}").arg(now_ms - 1).arg(format!("c:{}", id(1))).ignore();
     put.exec(&mut server.connect()).unwrap();
-    let status = store.inspect("k");
+    let status = store.status("k");
     assert!(status.holders.len() == 1 && status.condemned.is_empty(), "{status:?}");
 }
 
@@ -74,7 +74,7 @@ fn ten_thousand_waiters_are_seen() {
             server.set_clock(-i64::try_from(BootInstant::now().since(began).as_millis()).unwrap() * 9 / 10);
         }
     }
-    let status = store.inspect("k");
+    let status = store.status("k");
     assert_eq!((status.queue.len(), status.queue[9_999].id), (10_000, id(10_001)));
 }
 
@@ -101,7 +101,7 @@ fn three_locks_among_a_hundred_thousand_foreign_keys() {
     assert_eq!(store.names(Some("*")), ["job:a", "job:b", "other"]);
     assert_eq!(store.names(Some("job:*:*")), [""; 0]);
     let mut count = 0;
-    let mut stop = |_| {
+    let mut stop = |_, _| {
         count += 1;
         false
     };

@@ -23,7 +23,7 @@ fn found(url: &str, check: &str) -> String {
         grace: TTL / 6,
         sit_out: None,
     };
-    let findings = open(url).0.examine(&request, PATIENCE).unwrap().findings;
+    let findings = open(url).0.diagnose(&request, PATIENCE).unwrap().findings;
     findings.into_iter().filter(|finding| finding.check == check).map(|finding| finding.what).collect()
 }
 
@@ -114,7 +114,7 @@ fn a_policy_is_found_exactly_if_it_evicts_a_held_lock() {
         assert!(found(&server.url(), "memory").starts_with("0 B of"), "{policy}");
         // Under the other policies, the lock is pinned.
         let is_lost = policy.starts_with("allkeys");
-        assert_eq!(store.inspect(policy).is_free(), is_lost, "{policy}");
+        assert_eq!(store.status(policy).is_free(), is_lost, "{policy}");
         run(&server, &["CONFIG", "SET", "maxmemory", "100mb"]);
         // Unless another has taken the key meanwhile, the next renewal repairs the damage.
         let renewal = store.send_renew(

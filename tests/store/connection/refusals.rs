@@ -10,7 +10,7 @@ use kit::{Calls as _, Server, TTL, acquire_request, ample, cut, id, key, open, p
 use rlock::claim::{AcquireRequest, AcquireResult, Limit, RenewResult};
 use rlock::net::cancel::Cancel;
 use rlock::registry::Url;
-use rlock::store::{Options, Store, StoreError};
+use rlock::store::{Backend, Options, StoreError};
 
 use crate::store::support::{StoreExt as _, is_misconfigured};
 
@@ -23,7 +23,7 @@ fn paste(server: &Server, command: &str) {
     redis::Cmd::new().arg(kit::pasted(command)).exec(&mut server.connect()).unwrap();
 }
 
-fn as_user(server: &Server, login: &str) -> Box<dyn Store> {
+fn as_user(server: &Server, login: &str) -> Box<dyn Backend> {
     open(&format!("redis://{login}@127.0.0.1:{}", server.port())).0
 }
 
@@ -47,7 +47,7 @@ fn a_login_is_refused_in_the_servers_words() {
     run(&server, "CONFIG SET requirepass secret");
     let mut none = open(&server.url()).0;
     assert!(refused(none.try_acquire("k", 1)).contains("wants a login"));
-    assert!(refused(none.look(&key("k"), ample())).contains("--password-file"));
+    assert!(refused(none.inspect(&key("k"), ample())).contains("--password-file"));
     for login in ["app:hunter2", "nobody:hunter2", ":hunter2", "app"] {
         let text = refused(as_user(&server, login).try_acquire("k", 1));
         assert!(text.contains("WRONGPASS invalid username-password pair") && !text.contains("hunter2"), "{text}");
@@ -98,7 +98,7 @@ fn the_acl_suggested_for_a_removal_suffices() {
     for set in ["SET k x", "HSET k a b"] {
         run(&server, "DEL k");
         run(&server, set);
-        let shown = open(&server.url()).0.inspect("k").foreign.unwrap();
+        let shown = open(&server.url()).0.status("k").foreign.unwrap();
         run(&server, "ACL SETUSER app reset on >pw");
         let mut app = as_user(&server, "app:pw");
         let text = refused(app.remove_foreign(&key("k"), &shown, ample()));
@@ -112,9 +112,9 @@ fn the_acl_suggested_for_a_removal_suffices() {
 fn the_acl_suggested_for_select_suffices() {
     let server = Server::with(&["user app on >pw ~* &* +@all -select"]);
     let url = format!("redis://app:pw@127.0.0.1:{}/3", server.port());
-    let text = refused(open(&url).0.look(&key("k"), ample()));
+    let text = refused(open(&url).0.inspect(&key("k"), ample()));
     paste(&server, rule(&text));
-    open(&url).0.inspect("k");
+    open(&url).0.status("k");
 }
 
 #[test]
@@ -125,31 +125,31 @@ fn a_password_file_is_read_again_at_each_connect() {
     let file = dir.path().join("password");
     let url = Url::parse(&format!("redis://app@127.0.0.1:{}", server.port())).unwrap();
     let mut store = url.open(&with_file(&file), &Cancel::new().unwrap());
-    let config = |store: &mut dyn Store, part: &str| is_misconfigured(store.look(&key("k"), ample()), part);
+    let config = |store: &mut dyn Backend, part: &str| is_misconfigured(store.inspect(&key("k"), ample()), part);
     config(&mut *store, "No such file");
     std::fs::write(&file, "\n").unwrap();
     config(&mut *store, "has an empty line and no password; write");
     std::fs::write(&file, "x".repeat(16_385)).unwrap();
     config(&mut *store, "16384");
     std::fs::write(&file, "first\n").unwrap();
-    store.inspect("k");
+    store.status("k");
     run(&server, "ACL SETUSER app >second <first");
     std::fs::write(&file, "second").unwrap();
     cut(&server, store.as_ref());
-    store.inspect("k");
+    store.status("k");
     // Opening a FIFO would block until it has a writer.
     std::fs::remove_file(&file).unwrap();
     nix::unistd::mkfifo(&file, nix::sys::stat::Mode::S_IRWXU).unwrap();
     config(&mut *url.open(&with_file(&file), &Cancel::new().unwrap()), "not a regular file");
     // A file that once worked is probably being replaced, so the error is temporary.
     cut(&server, store.as_ref());
-    assert!(unavailable(store.look(&key("k"), ample())).contains("not a regular file"));
+    assert!(unavailable(store.inspect(&key("k"), ample())).contains("not a regular file"));
     std::fs::remove_file(&file).unwrap();
-    assert!(unavailable(store.look(&key("k"), ample())).contains("No such file"));
+    assert!(unavailable(store.inspect(&key("k"), ample())).contains("No such file"));
     std::fs::write(&file, "").unwrap();
-    assert!(unavailable(store.look(&key("k"), ample())).contains("is empty; write"));
+    assert!(unavailable(store.inspect(&key("k"), ample())).contains("is empty; write"));
     std::fs::write(&file, "second").unwrap();
-    store.inspect("k");
+    store.status("k");
 }
 
 /// The ACL command that a refusal suggests.
@@ -160,7 +160,7 @@ fn rule(text: &str) -> &str {
 /// Runs every operation, and passes its error, if any, to `check`.
 fn every_operation(
     server: &Server,
-    store: &mut dyn Store,
+    store: &mut dyn Backend,
     name: &str,
     check: &mut dyn FnMut(&str, Option<StoreError>),
 ) {
@@ -172,7 +172,7 @@ fn every_operation(
     // The wake-up is there already, so the wait needs no short deadline.
     server.query::<()>(&["RPUSH", &rlock::store::redis::script::wake_key(&key, id(1)), "1"]);
     check("wait", store.wait_for(&key, id(1), ample()).err());
-    check("look", store.look(&key, ample()).err());
+    check("look", store.inspect(&key, ample()).err());
     check("condemn", store.send_revoke(&key, id(1), TTL, ample()).err());
     check("drop", store.send_release(&key, id(1), TTL, ample()).err());
     check("finish", store.send_finish(&key, id(2), Duration::ZERO, TTL, ample()).err());
@@ -193,7 +193,7 @@ fn the_suggested_acl_covers_exactly_the_key() {
         let text = refused(app.try_acquire(name, 1));
         paste(&server, rule(&text));
         assert!(app.try_acquire(name, 1).is_ok(), "{text}");
-        let text = refused(app.look(&key(name), ample()));
+        let text = refused(app.inspect(&key(name), ample()));
         paste(&server, rule(&text));
         every_operation(&server, &mut *app, name, &mut |what, error| assert_eq!(error, None, "{what} of {name}"));
         // Another key is not covered.
@@ -201,8 +201,8 @@ fn the_suggested_acl_covers_exactly_the_key() {
         assert!(text.contains("'~other' '~other:rlock1:*'"), "{text}");
         let text = refused(app.wait_for(&key("other"), id(1), ample()));
         assert!(text.contains("~other:rlock1:*"), "{text}");
-        refused(app.look(&key("other"), ample()));
-        let text = refused(app.list(None, TTL, &mut |_| true));
+        refused(app.inspect(&key("other"), ample()));
+        let text = refused(app.list(None, TTL, &mut |_, _| true));
         paste(&server, &rule(&text).replace(" '~*'", ""));
         // Keys that the user may not read are skipped.
         open(&server.url()).0.try_acquire("other", 1).unwrap();
@@ -217,7 +217,7 @@ fn each_command_that_is_missing_is_a_refusal() {
     let server = Server::with(&["user app on >pw"]);
     let mut app = as_user(&server, "app:pw");
     let change = refused(app.try_acquire("k", 1));
-    let inspect = refused(app.look(&key("k"), ample()));
+    let inspect = refused(app.inspect(&key("k"), ample()));
     let change = rule(&change).to_owned();
     let inspect = rule(&inspect).to_owned();
     let args = change.split(' ').chain(inspect.split(' '));
@@ -264,12 +264,12 @@ fn a_replica_and_a_demoted_master() {
     unavailable(store.send_finish(&key("k"), id(1), TTL, TTL, ample()));
     assert!(unavailable(store.wait_for(&key("k"), id(1), ample())).contains("READONLY"));
     run(&master, "SET k x");
-    promptly("the key is replicated", || store.inspect("k").foreign.is_some());
-    let shown = store.inspect("k").foreign.unwrap();
+    promptly("the key is replicated", || store.status("k").foreign.is_some());
+    let shown = store.status("k").foreign.unwrap();
     assert!(unavailable(store.remove_foreign(&key("k"), &shown, ample())).contains("READONLY"));
     // Nor may it report that the key has changed.
     run(&master, "SET k yy");
-    promptly("the change is replicated", || store.inspect("k").foreign != Some(shown.clone()));
+    promptly("the change is replicated", || store.status("k").foreign != Some(shown.clone()));
     unavailable(store.remove_foreign(&key("k"), &shown, ample()));
     run(&server, "REPLICAOF NO ONE");
     run(&server, "DEL k");
@@ -326,7 +326,7 @@ fn a_server_that_is_loading_and_one_that_is_busy() {
 fn a_server_with_no_room_for_another_client() {
     let server = Server::start();
     let mut store = open(&server.url()).0;
-    store.inspect("k");
+    store.status("k");
     cut(&server, store.as_ref());
     let mut held = server.connect();
     redis::cmd("CONFIG").arg(&["SET", "maxclients", "1"]).exec(&mut held).unwrap();

@@ -60,8 +60,8 @@ fn a_refused_login_writes_nothing() {
             );
         }
         store.send_release(&key("held"), kit::id(1), kit::TTL, kit::ample()).unwrap_err();
-        let held = own.inspect("held");
-        assert!(own.inspect("free").is_unknown() && held.queue.is_empty() && !held.is_free(), "{login}");
+        let held = own.status("held");
+        assert!(own.status("free").is_unknown() && held.queue.is_empty() && !held.is_free(), "{login}");
     }
     assert_eq!(server.calls("evalsha"), scripts);
 }

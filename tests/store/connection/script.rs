@@ -10,10 +10,10 @@ use crate::store::support::{StoreExt as _, is_misconfigured};
 fn the_script_is_sent_once_and_again_when_it_was_lost() {
     let server = Server::start();
     let (mut store, _) = open(&server.url());
-    assert!(!store.is_up() && store.line().round_trip.is_none());
+    assert!(!store.is_up() && store.connection().round_trip.is_none());
     store.acquire("k", 1);
     assert_eq!((server.calls("evalsha"), server.calls("eval")), (1, 1));
-    assert!(store.is_up() && store.line().round_trip.is_some());
+    assert!(store.is_up() && store.connection().round_trip.is_some());
     let mut other = open(&server.unix_url()).0;
     for _ in 0..3 {
         expect!(store.try_renew("k", 1), Ok(RenewResult::Renewed { restored: false, .. }));
@@ -61,7 +61,7 @@ fn a_record_that_is_not_utf8_keeps_the_key_busy() {
     let at = value.windows(3).position(|part| part == b"db1").unwrap();
     value[at] = 0xff;
     redis::cmd("SET").arg("k").arg(&value).arg("KEEPTTL").exec(&mut redis).unwrap();
-    let status = store.inspect("k");
+    let status = store.status("k");
     assert!(status.foreign.is_none() && status.holders[0].id == id(1), "{status:?}");
     let result = store.try_acquire("k", 2);
     expect!(&result, Ok(AcquireResult::Busy { holders, .. }) if *holders == status.holders);

@@ -17,13 +17,13 @@ fn a_handshake_and_a_request_end_at_their_deadline() {
     for way in [Way::Held, Way::Drip(Duration::from_millis(30))] {
         let proxy = Proxy::before(tls.port());
         let (mut store, cancel) = open(&tls.url_at(proxy.port()));
-        store.inspect("k");
+        store.status("k");
         proxy.set(Way::Open, way);
         for why in ["did not answer in time", "(TLS handshake) did not answer in time"] {
-            let error = ends_in_time(&mut *store, |store, deadline| store.look(&key("k"), deadline));
+            let error = ends_in_time(&mut *store, |store, deadline| store.inspect(&key("k"), deadline));
             expect!(&error, StoreError::Indeterminate(text) if text.ends_with(why));
         }
-        let looking = std::thread::spawn(move || store.look(&key("k"), ample()));
+        let looking = std::thread::spawn(move || store.inspect(&key("k"), ample()));
         promptly("the third handshake begins", || proxy.made() == 3);
         cancel.fire();
         assert_eq!(looking.join().unwrap(), Err(StoreError::Cancelled));
@@ -52,7 +52,7 @@ fn a_frozen_server_gets_the_release_behind_the_acquire() {
     store.send_acquire(&key("k"), &acquire_request(2, true), after(1000)).unwrap_err();
     store.send_release(&key("k"), id(2), TTL, after(1000)).unwrap_err();
     server.thaw();
-    promptly("the key is granted and released", || Some(store.inspect("k")).filter(|k| k.number > 0 && k.is_unknown()));
+    promptly("the key is granted and released", || Some(store.status("k")).filter(|k| k.number > 0 && k.is_unknown()));
 }
 
 /// The tickets arrive on a connection that owes a reply. If they passed for that reply, no release would follow the
@@ -79,7 +79,7 @@ fn session_tickets_do_not_cost_a_connection() {
     // Another timeout makes the store sort out its unanswered connections.
     store.send_acquire(&key("other"), &acquire_request(3, true), after(1000)).unwrap_err();
     let clients = || redis::cmd("CLIENT").arg("LIST").query::<String>(&mut server.connect()).unwrap();
-    store.look(&key("k"), ample()).unwrap();
+    store.inspect(&key("k"), ample()).unwrap();
     promptly("both requests are blocked", || clients().matches(" flags=b ").count() >= 2);
     assert_eq!(clients().matches(" flags=b ").count(), 2, "{}", clients());
 }

@@ -1,13 +1,13 @@
 //! What a waiter sends, near the head and far back.
 
 use kit::{Calls as _, Proxy, Server, Way, after, id, key, open};
-use rlock::store::Store;
+use rlock::store::Backend;
 use rlock::timing;
 
 use crate::store::support::StoreExt as _;
 
 /// A server on which claim 1 holds, and that claim's store.
-fn held() -> (Server, Box<dyn Store>) {
+fn held() -> (Server, Box<dyn Backend>) {
     let server = Server::start();
     let mut holder = open(&server.url()).0;
     holder.acquire("k", 1);
@@ -36,7 +36,7 @@ fn a_waiter_far_back_blocks_once_and_then_asks_without_a_gap() {
     for claim in 2..=last {
         store.enqueue("k", claim);
     }
-    assert_eq!(store.rest(1000, None), timing::CROWD_REFRESH);
+    assert_eq!(store.refresh_interval(1000, None), timing::CROWD_REFRESH);
     // Under load the reply may be late, which also leads straight to an acquire request.
     assert_ne!(store.wait_for(&key("k"), id(last), after(2500)), Ok(false));
     assert_eq!(server.calls("blpop"), 1);

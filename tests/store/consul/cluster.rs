@@ -45,7 +45,7 @@ impl Scenario {
         let mut store = kit::open(&self.url(0)).0;
         let now_ms = rlock::clock::wall_ms();
         until("the holder has renewed", || {
-            let status = store.look(&kit::key("job"), kit::after(1000));
+            let status = store.inspect(&kit::key("job"), kit::after(1000));
             status.is_ok_and(|status| status.holders[0].until_ms > now_ms + status.holders[0].ttl_ms)
         });
     }

@@ -155,7 +155,7 @@ fn a_waiter_whose_role_leaves_out_the_root_is_removed_by_one_that_has_it() {
     let mut root = open(&url("root:root")).0;
     root.acquire("job/a", 1);
     let waiter = fixture.run("job/a", &["-q", "true"]).env("RLOCK_URL", url("app:hunter2")).start();
-    let claim = until("it waits", || root.inspect("job/a").queue.pop()).id.to_string();
+    let claim = until("it waits", || root.status("job/a").queue.pop()).id.to_string();
     fixture
         .rlock(["force-release", "-y", "--claim", &claim, "job/a"])
         .env("RLOCK_URL", url("root:root"))

@@ -6,6 +6,7 @@ use kit::{
     Ensemble as _, EtcdCluster, Fixture, Running, TestStore as _, after, etcd_url, key, open, send, until, within,
 };
 use nix::sys::signal::Signal;
+use rlock::store::OpRequest;
 
 use crate::store::support::StoreExt as _;
 
@@ -74,8 +75,8 @@ fn a_frozen_leader_disturbs_nobody() {
     crowd.holds_for(TTL);
     ports.rotate_left(crowd.leader);
     let mut store = open(&etcd_url(&ports)).0;
-    store.look(&key("job"), after(500)).unwrap_err();
-    assert_ne!(store.inspect("job").facts[1], entry, "the holder has a lease that the old leader does not know");
+    store.inspect(&key("job"), after(500)).unwrap_err();
+    assert_ne!(store.status("job").facts[1], entry, "the holder has a lease that the old leader does not know");
     send(&pid, Signal::SIGCONT);
     crowd.ends(0);
 }
@@ -138,5 +139,8 @@ fn a_leader_that_is_cut_off_renews_nothing() {
     let mut store = open(&cluster.members[leader].url()).0;
     store.acquire("job", 1);
     cluster.isolate(leader, true);
-    store.obey(&key("job"), &rlock::claim::Op::Renew(kit::renew_request(1)), after(500)).unwrap_err();
+    store
+        .apply(OpRequest::new(&key("job"), &rlock::claim::Op::Renew(kit::renew_request(1))), after(500))
+        .result
+        .unwrap_err();
 }

@@ -8,7 +8,7 @@ use kit::{
 };
 use nix::sys::signal::Signal;
 use rlock::claim::{AcquireRequest, AcquireResult, Limit, RenewResult, RevokeResult};
-use rlock::store::Store;
+use rlock::store::Backend;
 
 use super::{Fixture, ticket};
 use crate::store::support::StoreExt as _;
@@ -18,7 +18,7 @@ fn metric(etcd: &Etcd, name: &str) -> u64 {
 }
 
 /// One store for each of these claims, which are numbered from 0. Each has asked twice, and watches.
-fn queue(etcd: &Etcd, url: &str, claims: &[AcquireRequest]) -> Vec<Box<dyn Store>> {
+fn queue(etcd: &Etcd, url: &str, claims: &[AcquireRequest]) -> Vec<Box<dyn Backend>> {
     let mut all: Vec<_> = claims.iter().map(|_| open(url).0).collect();
     let mut acquire_all = || {
         for (request, store) in claims.iter().zip(&mut all) {
@@ -57,7 +57,7 @@ fn requests_for_hand_overs(waiters: u128) -> (u64, u64) {
             after(2)
         ) == Ok(false)));
         sums = (sums.0 + between - before, sums.1 + requests() - between);
-        assert_eq!(all[0].inspect("job").number, token);
+        assert_eq!(all[0].status("job").number, token);
     }
     sums
 }
@@ -148,7 +148,7 @@ fn a_successor_on_a_short_lease_gets_its_full_ttl() {
     let claims = [acquire_request(0, true), AcquireRequest { ttl_ms: 3_600_000, ..acquire_request(1, true) }];
     let mut all = queue(&etcd, &etcd.url(), &claims);
     all[0].release("job", 0);
-    let token = all[0].inspect("job").number;
+    let token = all[0].status("job").number;
     all[1].wakes("job", 1);
     assert_eq!(
         all[1].send_acquire(&key("job"), &claims[1], ample()),

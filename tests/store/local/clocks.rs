@@ -3,6 +3,7 @@
 use kit::{Calls as _, acquire_request, ample, id, key, record};
 use rlock::claim::{AcquireRequest, AcquireResult};
 use rlock::clock::wall_ms;
+use rlock::store::OpRequest;
 
 use super::{HOUR_MS, LocalDir};
 use crate::store::support::{StoreExt as _, is_misconfigured, runs};
@@ -34,7 +35,7 @@ fn a_reboot_ends_claims_but_keeps_the_token() {
     local.await_death(id(1));
     of_another_boot(&local);
     record::change(&local.folder("job"), |record| record["state"]["number"] = 9_000_000_000_000_000_u64.into());
-    assert!(local.open().inspect("job").is_free());
+    assert!(local.open().status("job").is_free());
     assert_eq!(local.open().acquire("job", 2), 9_000_000_000_000_001);
 }
 
@@ -48,11 +49,11 @@ fn a_live_claim_under_another_boot_id_blocks_the_key() {
     local.refuses(&["`job` is in use under another boot id", &id(1).to_string()]);
     let mut other = local.open();
     for (store, claim) in [(holder, id(1)), (waiter, id(2))] {
-        is_misconfigured(other.look(&key("job"), ample()), &claim.to_string());
+        is_misconfigured(other.inspect(&key("job"), ample()), &claim.to_string());
         drop(store);
         local.await_death(claim);
     }
-    assert!(other.inspect("job").is_free());
+    assert!(other.status("job").is_free());
 }
 
 /// The lease is then measured by the wall clock, the only one that both boots share.
@@ -79,9 +80,9 @@ fn displayed_times_follow_the_wall_clock_when_it_is_set() {
             held[name] = (held[name].as_u64().expect("a number") - HOUR_MS).into();
         }
     });
-    let status = store.inspect("job");
+    let status = store.status("job");
     let near = |a: u64, b: u64| a.abs_diff(b) < 10_000;
-    assert!(near(status.now_ms, wall_ms()) && near(store.line().now_ms, wall_ms()));
+    assert!(near(status.now_ms, wall_ms()) && near(store.connection().now_ms, wall_ms()));
     let held = &status.holders[0];
     let was = &state.holders[0];
     assert!(near(held.since_ms, was.since_ms) && near(held.until_ms, was.until_ms), "{held:?} {was:?}");
@@ -116,7 +117,7 @@ fn the_token_outlasts_the_pause_of_an_overtaken_claim() {
     let mut store = local.open();
     let record = format!("\"{}\":86400000", rlock::store::PAUSE_MEMBER);
     let op = rlock::claim::Op::Ask(rlock::claim::AcquireRequest { record, ..kit::acquire_request(1, false) });
-    store.obey(&kit::key("job"), &op, kit::ample()).unwrap();
+    store.apply(OpRequest::new(&kit::key("job"), &op), kit::ample()).result.unwrap();
     local.advance("job", HOUR_MS);
     store.acquire("job", 2);
     store.release("job", 2);

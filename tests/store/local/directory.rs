@@ -19,7 +19,7 @@ use crate::store::support::{StoreExt as _, assume_an_idle_machine, is_misconfigu
 fn reading_creates_no_directory() {
     let local = LocalDir::missing();
     let mut store = local.open();
-    assert!(store.inspect("job").is_free() && store.names(None).is_empty());
+    assert!(store.status("job").is_free() && store.names(None).is_empty());
     assert!(!local.root().exists());
     assert!(store.acquire("job", 1) > 1_000_000_000_000_000, "the first token is the time in microseconds");
 }
@@ -42,7 +42,7 @@ fn the_wait_for_a_locked_directory_times_out() {
     cancel.clear();
     expect!(store.try_renew("job", 1), Ok(RenewResult::Renewed { .. }));
     let others_read = lock(FlockArg::LockShared);
-    assert!(!store.inspect("job").is_free());
+    assert!(!store.status("job").is_free());
     drop(others_read);
 }
 
@@ -111,7 +111,7 @@ fn a_directory_that_is_not_ours_alone_is_refused() {
     let link = local.dir.path().join("link");
     symlink(local.dir.path(), &link).expect("a link");
     let url = format!("local:{}/below", link.display());
-    is_misconfigured(open(&url).0.look(&key("job"), ample()), "`link` is a symbolic link");
+    is_misconfigured(open(&url).0.inspect(&key("job"), ample()), "`link` is a symbolic link");
 }
 
 #[test]
@@ -192,7 +192,7 @@ fn every_claim_of_a_store_is_woken_when_the_directory_is_deleted() {
     let local = LocalDir::new();
     let mut store = local.open();
     for (name, claim) in [("a", 1), ("b", 2), ("b", 2)] {
-        assert!(store.enrol(id(claim)).is_some(), "enrolling again must not close the FIFO");
+        assert!(store.register(id(claim)), "enrolling again must not close the FIFO");
         store.acquire(name, claim);
     }
     fs::remove_dir_all(local.root()).expect("a removal");

@@ -13,18 +13,18 @@ fn a_claim_ends_with_the_last_copy_of_its_descriptor() {
     let local = LocalDir::new();
     let mut holder = local.open();
     let mut other = local.open();
-    let kept = holder.enrol(id(1)).expect("a descriptor").try_clone_to_owned().expect("a copy");
-    other.enrol(id(2));
+    let kept = holder.liveness().unwrap().register(id(1)).expect("a descriptor").try_clone_to_owned().expect("a copy");
+    other.register(id(2));
     holder.acquire("job", 1);
     assert_eq!(other.enqueue("job", 2), 1);
     drop(holder);
     // The copy plays the keeper of a killed rlock.
     other.stays_asleep("job", 2);
-    assert!(!other.inspect("job").is_free());
+    assert!(!other.status("job").is_free());
     let closing = std::thread::spawn(move || drop(kept));
     other.wakes("job", 2);
     closing.join().expect("the end of the thread");
-    assert!(other.inspect("job").is_free());
+    assert!(other.status("job").is_free());
     other.acquire("job", 2);
     assert!(!local.fifo(id(1)).exists());
 }
@@ -35,16 +35,17 @@ fn each_claim_of_a_store_lives_and_ends_by_itself() {
     let local = LocalDir::new();
     let mut ours = local.open();
     let mut other = local.open();
-    let [of_a, of_b] = [1, 2].map(|claim| ours.enrol(id(claim)).unwrap().try_clone_to_owned().unwrap());
+    let [of_a, of_b] =
+        [1, 2].map(|claim| ours.liveness().unwrap().register(id(claim)).unwrap().try_clone_to_owned().unwrap());
     ours.acquire("a", 1);
     ours.acquire("b", 2);
     ours.release("a", 1);
     assert!(!local.fifo(id(1)).exists() && local.fifo(id(2)).exists());
     other.acquire("a", 4);
     drop((ours, of_a));
-    assert!(!other.inspect("b").is_free());
+    assert!(!other.status("b").is_free());
     drop(of_b);
-    promptly("the key is free", || other.inspect("b").is_free());
+    promptly("the key is free", || other.status("b").is_free());
 }
 
 #[test]
@@ -60,7 +61,7 @@ fn dead_waiters_leave_the_queue_and_the_one_behind_them_is_woken() {
     drop(a);
     last.wakes("job", 5);
     assert_eq!(last.enqueue("job", 5), 1);
-    assert_eq!(last.inspect("job").queue.len(), 1);
+    assert_eq!(last.status("job").queue.len(), 1);
 }
 
 #[test]
@@ -81,7 +82,7 @@ fn only_a_release_by_another_store_leaves_a_tombstone() {
     let local = LocalDir::new();
     let take = |claim, by_owner: bool| {
         let mut owner = local.open();
-        owner.enrol(id(claim));
+        owner.register(id(claim));
         owner.acquire("job", claim);
         let mut ends = if by_owner { owner } else { local.open() };
         ends.release("job", claim);

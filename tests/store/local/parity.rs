@@ -5,13 +5,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::{Child, Command, Stdio};
 
-use kit::{Random, acquire_request, ample, id, key, promptly, record, renew_request};
+use kit::{Calls as _, Random, acquire_request, ample, id, key, promptly, record, renew_request};
 use rlock::claim::{
     AcquireRequest, AcquireResult, Applied, ClaimId, ClaimOptions, Detail, Entry, Limit, Memory, Op, OpResult,
     ReleaseResult, RenewRequest, State,
 };
 
-use rlock::store::{Store, StoreError};
+use rlock::store::{Backend, OpRequest, StoreError};
 
 use super::{LocalDir, since_boot_us};
 use crate::store::support::kind;
@@ -104,15 +104,18 @@ fn now_us(origin_us: u64) -> u64 {
 
 /// Applies `op` to the store, and requires the model to agree at one of the instants at which the store may have run
 /// it.
-fn both(local: &LocalDir, store: &mut dyn Store, own: Option<ClaimId>, model: &mut State, op: &Op) -> OpResult {
+fn both(local: &LocalDir, store: &mut dyn Backend, own: Option<ClaimId>, model: &mut State, op: &Op) -> OpResult {
     let since_boot = since_boot_us();
     let before = local.origin_us("job").map(|origin| origin + since_boot);
     let memory = record::memory(&local.folder("job"));
     // One store plays all claims here, and a store that has waited briefly takes an empty record for a deleted one.
-    let mut obey = || kit::group::in_turn(&local.url(), || store.obey(&key("job"), op, ample()));
-    let result = promptly("the store answers", || match obey() {
-        Err(StoreError::Unavailable(_)) if record::state(&local.folder("job")) == State::default() => None,
-        result => Some(plain(result.unwrap())),
+    let mut apply = || kit::group::in_turn(&local.url(), || store.apply(OpRequest::new(&key("job"), op), ample()));
+    let (result, detail) = promptly("the store answers", || {
+        let outcome = apply();
+        match outcome.result {
+            Err(StoreError::Unavailable(_)) if record::state(&local.folder("job")) == State::default() => None,
+            result => Some((plain(result.unwrap()), outcome.detail)),
+        }
     });
     let origin = local.origin_us("job").unwrap();
     let after = now_us(origin);
@@ -126,7 +129,7 @@ fn both(local: &LocalDir, store: &mut dyn Store, own: Option<ClaimId>, model: &m
         let mut memory = memory.clone();
         (on_model(op, &mut state, &mut memory, now_us, own), state, memory)
     };
-    let actual = ((result.clone(), store.detail()), left.clone(), record::memory(&local.folder("job")));
+    let actual = ((result.clone(), detail), left.clone(), record::memory(&local.folder("job")));
     let agrees = granted.chain(each_ms).any(|now_us| at(now_us) == actual);
     assert!(agrees, "{op:?} on {model:#?}\nthe rule: {:#?}\nthe store: {actual:#?}", at(after));
     *model = left;
@@ -159,7 +162,7 @@ fn the_store_and_the_locking_rule_agree() {
         let limits = rng.pick(&LIMITS);
         // Two stores, so that no state can hide in one of them. The first has its own claim.
         let mut stores = [local.open(), local.open()];
-        assert!(stores[0].enrol(id(1)).is_some());
+        assert!(stores[0].register(id(1)));
         let mut model = State::default();
         let options = rng.percent(50).then(|| rng.bits());
         for _ in 0..ROUND_LENGTH {
@@ -200,7 +203,7 @@ fn the_store_and_the_locking_rule_agree_on_large_queues() {
                         limit: Limit::of(rng.pick(limits)),
                         ..acquire_request((2 * claims - 1).into(), true)
                     };
-                    assert!(owner.enrol(new.id).is_some());
+                    assert!(owner.register(new.id));
                     Op::Ask(new)
                 }
                 3 => Op::Drop { id: holder, ttl_ms: 0 },
@@ -226,8 +229,8 @@ fn the_store_and_the_locking_rule_agree_on_large_queues() {
 struct Alive(Child);
 
 impl Alive {
-    fn start(store: &mut dyn Store, claim: ClaimId) -> Self {
-        let fd = store.enrol(claim).expect("a descriptor").try_clone_to_owned().expect("a copy");
+    fn start(store: &mut dyn Backend, claim: ClaimId) -> Self {
+        let fd = store.liveness().unwrap().register(claim).expect("a descriptor").try_clone_to_owned().expect("a copy");
         let child = Command::new("sleep").arg("1000").stdin(Stdio::from(fd)).spawn().expect("sleep");
         Self(child)
     }
@@ -284,7 +287,7 @@ fn killed_processes_vanish_without_changing_the_replies_to_others() {
             if local.origin_us("job").is_some() {
                 local.set_clock("job", *first_us.get_or_insert(local.now_us("job")));
             }
-            let result = local.open().obey(&key("job"), &op, ample()).unwrap();
+            let result = local.open().apply(OpRequest::new(&key("job"), &op), ample()).result.unwrap();
             let left = record::state(&local.folder("job"));
             let now_us = left.number.max(now_us(local.origin_us("job").unwrap()));
             let right = model.at(now_us).apply(&op);

@@ -7,34 +7,34 @@ use std::os::unix::fs::FileExt as _;
 use kit::{Calls as _, TTL, acquire_request, ample, id, key, record};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use rlock::claim::{AcquireRequest, Limit, ReleaseResult};
-use rlock::store::Store;
+use rlock::store::Backend;
 
 use super::{HOUR_MS, LocalDir};
 use crate::store::support::{StoreExt as _, runs};
 
 /// Claim 1 holds `job`, and the claims up to `last` wait. Those from 6 on are in the queue file.
-pub(super) fn crowd(local: &LocalDir, last: u128) -> Box<dyn Store> {
+pub(super) fn crowd(local: &LocalDir, last: u128) -> Box<dyn Backend> {
     let mut store = local.open();
     store.acquire("job", 1);
     join(store.as_mut(), 2..=last);
     store
 }
 
-fn join(store: &mut dyn Store, claims: RangeInclusive<u128>) {
+fn join(store: &mut dyn Backend, claims: RangeInclusive<u128>) {
     for claim in claims {
-        assert!(store.enrol(id(claim)).is_some());
+        assert!(store.register(id(claim)));
         store.enqueue("job", claim);
     }
 }
 
-pub(super) fn hand_over(store: &mut dyn Store, holder: u128) {
+pub(super) fn hand_over(store: &mut dyn Backend, holder: u128) {
     store.release("job", holder);
     store.acquire("job", holder + 1);
 }
 
 /// The holders, then the waiters.
-fn order(store: &mut dyn Store) -> Vec<u128> {
-    let status = store.inspect("job");
+fn order(store: &mut dyn Backend) -> Vec<u128> {
+    let status = store.status("job");
     status.holders.iter().chain(&status.queue).map(|entry| entry.id.bits()).collect()
 }
 
@@ -90,7 +90,12 @@ fn ten_waiters_and_a_thousand_cost_the_same() {
                     expect!(store.send_release(&key("job"), id(middle), TTL, ample()), Ok(ReleaseResult::Waited(_)));
                 }),
             ),
-            ("busy", cost(|| (store.enrol(id(9999)).is_some(), store.try_acquire("job", 9999).unwrap()))),
+            (
+                "busy",
+                cost(|| {
+                    (store.liveness().unwrap().register(id(9999)).is_some(), store.try_acquire("job", 9999).unwrap())
+                }),
+            ),
         ]
     });
     println!("{few:?}\n{many:?}");
@@ -224,7 +229,7 @@ fn a_release_that_grants_the_whole_queue_needs_no_disk_space() {
     let sizes = || ["a", "b"].map(|name| fs::metadata(local.folder("job").join(name)).unwrap().len());
     let before = sizes();
     store.release("job", 1);
-    assert_eq!((store.inspect("job").holders.len(), sizes()), (100, before));
+    assert_eq!((store.status("job").holders.len(), sizes()), (100, before));
     assert!(!local.folder("job").join("queue").exists());
 }
 

@@ -91,7 +91,7 @@ fn a_later_layout_holds_until_its_envelope_expires_and_tokens_still_grow() {
         store.release("swept", 0x100);
         assert_eq!(store.names(None), ["job"]);
         record::write_later(&local.folder("job"), Some(0));
-        kit::promptly("the key is free", || store.inspect("job").is_free());
+        kit::promptly("the key is free", || store.status("job").is_free());
         assert_eq!(store.acquire("job", 2), record::LATER_TOKEN + 1);
     }
 }
@@ -101,13 +101,13 @@ fn a_later_layout_without_an_end_is_removed_only_if_unchanged() {
     let local = LocalDir::new();
     let mut store = crowd(&local, 1);
     record::write_later(&local.folder("job"), None);
-    let shown = store.inspect("job").foreign.unwrap();
+    let shown = store.status("job").foreign.unwrap();
     for name in ["a", "b"] {
         fs::write(local.folder("job").join(name), "rlock9 with neither header nor envelope").unwrap();
         assert_eq!(store.remove_foreign(&key("job"), &shown, ample()), Ok(false));
     }
     expect!(store.try_acquire("job", 2), Ok(AcquireResult::Busy { count: 0, .. }));
-    let changed = store.inspect("job").foreign.unwrap();
+    let changed = store.status("job").foreign.unwrap();
     assert_eq!((shown.left, changed.left, store.names(None)), (None, None, vec!["job".into()]));
     assert_eq!(store.remove_foreign(&key("job"), &changed, ample()), Ok(true));
     store.acquire("job", 3);

@@ -89,7 +89,7 @@ fn nothing_is_granted_in_the_grace_and_permits_reclaim_in_any_order() {
     fixture.store.crash();
 
     for store in &mut stores[..3] {
-        store.set_recovery_grace(Duration::from_secs(600));
+        store.set_grace(Duration::from_secs(600));
     }
     expect!(stores[1].try_acquire("late", 5), Err(StoreError::Unavailable(why)) if why.contains("reclaim"));
     let shown = fixture.rlock(["inspect", "--url", &url, "--recovery-grace=10m", "late"]).done().stdout;
@@ -97,7 +97,7 @@ fn nothing_is_granted_in_the_grace_and_permits_reclaim_in_any_order() {
     for (at, claim) in [(2, 3), (0, 1)] {
         expect!(stores[at].try_renew("job", claim), Ok(RenewResult::Renewed { restored: true, .. }));
     }
-    assert_eq!(stores[1].inspect("job").holders.iter().map(|held| held.id).collect::<Vec<_>>(), [id(3), id(1)]);
+    assert_eq!(stores[1].status("job").holders.iter().map(|held| held.id).collect::<Vec<_>>(), [id(3), id(1)]);
 
     expect!(stores[3].try_renew("late", 4), Ok(RenewResult::Renewed { restored: true, .. }));
     stores[3].release("late", 4);

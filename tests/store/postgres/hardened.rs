@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use kit::Calls as _;
 use rlock::store::StoreError;
 
 use super::session::Session;
@@ -115,7 +116,7 @@ fn a_role_that_only_reads_the_records_locks_while_their_origin_matches() {
     server.sql("UPDATE rlock.rlock_records SET value = '' WHERE name = 'first-seen'");
     server.sql("UPDATE rlock.rlock_epoch SET began_ms = extract(epoch FROM now()) * 1000 - 1000");
     let [mut first] = runs(&url);
-    first.set_recovery_grace(Duration::from_millis(1));
+    first.set_grace(Duration::from_millis(1));
     expect!(first.try_acquire("a", 1), Err(StoreError::Unavailable(why)) if why.contains("have been restored"));
     server.sql("UPDATE rlock.rlock_epoch SET began_ms = began_ms - 30000");
     first.acquire("a", 1);

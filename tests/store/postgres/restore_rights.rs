@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use kit::{Killed, postgres_url, until};
+use kit::{Calls as _, Killed, postgres_url, until};
 use rlock::claim::RenewResult;
 use rlock::store::StoreError;
 
@@ -85,7 +85,7 @@ fn a_login_that_sets_a_role_blocks_no_first_run() {
     fixture.store.sql("CREATE USER secure PASSWORD 'secret' NOINHERIT IN ROLE app; ALTER USER secure SET role = app");
     let url = other_role(fixture.store.port);
     let [mut first] = runs(&url);
-    first.inspect("job");
+    first.status("job");
     assert_eq!(connections(&fixture.store, "usename = 'secure'"), 1);
     fixture.run("job", &["--store-timeout=10s", "true"]).env("RLOCK_URL", &url).done().is(0, "");
 }
@@ -119,7 +119,7 @@ fn a_reader_on_a_holders_pooled_connection_does_not_hide_it() {
     as_owner(&fixture, RESTORE).done().code(0);
     fixture.rlock(["status"]).env("RLOCK_URL", &url).done().code(77);
     let [mut newcomer] = runs(&fixture.url());
-    newcomer.set_recovery_grace(Duration::from_secs(3));
+    newcomer.set_grace(Duration::from_secs(3));
     expect!(newcomer.try_acquire("job", 2), Err(StoreError::Unavailable(why)) if why.contains("have been restored"));
     holder.try_renew("job", 1).unwrap_err();
     expect!(newcomer.try_acquire("job", 2), Err(StoreError::Unavailable(why)) if why.contains("the role secure"));
@@ -135,7 +135,7 @@ fn each_sight_of_a_locked_out_session_begins_the_whole_grace_anew() {
     holder.acquire("job", 1);
     as_owner(&fixture, RESTORE).done().code(0);
     let [mut newcomer] = runs(&fixture.url());
-    newcomer.set_recovery_grace(Duration::from_millis(1));
+    newcomer.set_grace(Duration::from_millis(1));
     newcomer.try_acquire("job", 2).unwrap_err();
     fixture.store.sql("UPDATE rlock.rlock_records SET version = version - 60000 WHERE name = 'first-seen'");
     drop(holder);
@@ -175,7 +175,7 @@ fn a_dump_from_before_the_first_run_shows_its_restore() {
         as_owner(&fixture, RESTORE).done().code(0);
         let mut restore = Session::open(&fixture.store, if is_of_0_5_0 { "pg_restore" } else { "shop" });
         restore.run("SELECT");
-        newcomer.set_recovery_grace(Duration::from_millis(1));
+        newcomer.set_grace(Duration::from_millis(1));
         expect!(newcomer.try_acquire("job", 2), Err(StoreError::Unavailable(why)) if why.contains("been restored"));
         expect!(holder.try_renew("job", 1), Ok(RenewResult::Renewed { restored: true, .. }));
     }
@@ -211,7 +211,7 @@ fn new_tables_have_only_the_usual_grace() {
             fixture.store.sql(&acl(&fixture, &fixture.url()));
         }
         let [mut first] = runs(&fixture.url());
-        first.set_recovery_grace(Duration::from_secs(20));
+        first.set_grace(Duration::from_secs(20));
         expect!(first.try_acquire("job", 1), Err(StoreError::Unavailable(why)) if why.contains("has new tables"));
     }
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use kit::Calls as _;
 use rlock::claim::{AcquireResult, RenewResult};
 
 use super::session::Session;
@@ -46,7 +47,7 @@ fn unsafe_moments(program: &str, options: &str) -> Vec<String> {
         let renewed = holder.try_renew("job", 1);
         assert!(matches!(renewed, Ok(RenewResult::Renewed { .. }) | Err(_)), "after {statement}: {renewed:?}");
         let [mut newcomer] = runs(&fixture.url());
-        newcomer.set_recovery_grace(Duration::ZERO);
+        newcomer.set_grace(Duration::ZERO);
         let answer = newcomer.try_acquire("job", claim);
         assert!(!matches!(answer, Ok(AcquireResult::Granted { .. })), "an overlap after {statement}");
         if tables() != before {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use kit::Calls as _;
 use kit::until;
 use rlock::claim::RenewResult;
 use rlock::store::StoreError;
@@ -71,8 +72,8 @@ fn a_grace_follows_whatever_has_lost_the_claims() {
         let [mut holder, mut newcomer] = runs(&fixture.url());
         holder.acquire("job", 1);
         as_owner(&fixture, loss).done().code(0);
-        holder.set_recovery_grace(Duration::from_secs(600));
-        newcomer.set_recovery_grace(Duration::from_secs(600));
+        holder.set_grace(Duration::from_secs(600));
+        newcomer.set_grace(Duration::from_secs(600));
         until("it meets a grace", || match newcomer.try_acquire("job", 2) {
             Err(StoreError::Unavailable(why)) => why.contains("reclaim"),
             other => panic!("{loss}: {other:?}"),
@@ -171,7 +172,7 @@ fn tables_that_replace_those_of_a_holder_behind_a_pooler_begin_with_a_grace() {
         holder.acquire("job", 1);
         as_owner(&fixture, &format!("PGAPPNAME=shop psql {pooled} -c 'DROP SCHEMA rlock CASCADE'")).done().code(0);
         let [mut newcomer] = runs(&if is_newcomer_pooled { pooled } else { fixture.url() });
-        newcomer.set_recovery_grace(Duration::from_secs(600));
+        newcomer.set_grace(Duration::from_secs(600));
         expect!(newcomer.try_acquire("job", 2), Err(StoreError::Unavailable(why)) if why.contains("reclaim"));
         expect!(holder.try_renew("job", 1), Ok(RenewResult::Renewed { restored: true, .. }));
     }

@@ -11,7 +11,7 @@ use rlock::clock::wall_ms;
 use rlock::exit::ExitKind;
 use rlock::history::{LogEntry, MOST_ENTRIES, Retention};
 use rlock::registry::Url;
-use rlock::store::{Cancel, Options, Store};
+use rlock::store::{Backend, Cancel, OpRequest, Options};
 use serde_json::{Value, json};
 
 use super::{counts, records, tidy};
@@ -29,15 +29,18 @@ on_record_stores!(
 
 const DAY_MS: u64 = 86_400_000;
 
-fn open_keeping(url: &str, entries: usize) -> Box<dyn Store> {
+fn open_keeping(url: &str, entries: usize) -> Box<dyn Backend> {
     let options = Options { log: Retention { entries, ..Retention::default() }, ..Options::default() };
     Url::parse(url).unwrap().open(&options, &Cancel::new().unwrap())
 }
 
 /// Logs a run that has failed before its first request.
-fn log_failure(store: &mut dyn Store, claim: u128) {
+fn log_failure(store: &mut dyn Backend, claim: u128) {
     let note = LogEntry { id: Some(id(claim)), ..LogEntry::finished(ExitKind::Ok, 1) };
-    store.obey_noted(&key("job"), &Op::Drop { id: id(claim), ttl_ms: 0 }, Some(&note), ample()).unwrap();
+    store
+        .apply(OpRequest::of_owner(&key("job"), &Op::Drop { id: id(claim), ttl_ms: 0 }, Some(&note)), ample())
+        .result
+        .unwrap();
 }
 
 /// A record of version 1.

@@ -42,7 +42,7 @@ fn frozen_nodes_of_other_shards_cost_no_timeout_but_fail_a_list() {
     still_holds(&mut *store, "a", 1);
     store.release("a", 1);
     assert!(BootInstant::now().since(began) < without_waiting());
-    expect!(open(&place.url()).0.list(None, WAKE_UP, &mut |_| true), Err(StoreError::Indeterminate(_)));
+    expect!(open(&place.url()).0.list(None, WAKE_UP, &mut |_, _| true), Err(StoreError::Indeterminate(_)));
 }
 
 #[test]
@@ -51,13 +51,13 @@ fn a_moved_slot_is_followed_by_its_holder_and_its_waiter() {
     let place = Cluster::start();
     let [mut holder, mut waiter, mut looker] = runs(&place.url());
     let token = holder.acquire("job", 1);
-    assert_eq!((waiter.enqueue("job", 2), looker.inspect("job").queue.len()), (1, 1));
+    assert_eq!((waiter.enqueue("job", 2), looker.status("job").queue.len()), (1, 1));
     thread::scope(|scope| {
         scope.spawn(|| waiter.wakes("job", 2));
         place.migrate("job", 0, 1).finish();
     });
     still_holds(&mut *holder, "job", 1);
-    assert_eq!((looker.inspect("job").queue.len(), waiter.enqueue("job", 2)), (1, 1));
+    assert_eq!((looker.status("job").queue.len(), waiter.enqueue("job", 2)), (1, 1));
     waiter.stays_asleep("job", 2);
     holder.release("job", 1);
     waiter.is_woken("job", 2);
@@ -81,8 +81,11 @@ fn a_lock_that_is_split_between_two_masters_is_neither_free_nor_lost() {
         for name in names {
             expect!(holder.try_renew("job", 1), Err(StoreError::Unavailable(text)) if text.contains("slot 2906"));
             expect!(other.try_acquire("job", 2), Err(StoreError::Unavailable(_)));
-            expect!(other.look(&key("job"), ample()), Err(StoreError::Unavailable(_)));
-            expect!(holder.offer_once(&key("job"), &started, ample()), Ok(OnceRecord { done: true, .. }) | Err(_));
+            expect!(other.inspect(&key("job"), ample()), Err(StoreError::Unavailable(_)));
+            expect!(
+                holder.offer_once(&key("job"), &started.clone().into(), ample()).map(|it| it.record),
+                Ok(OnceRecord { done: true, .. }) | Err(_)
+            );
             migration.carry(&name);
         }
         assert_eq!(offer(&mut *holder, &started), done);
@@ -101,12 +104,12 @@ fn a_lock_works_on_the_importing_master_before_the_migration_ends() {
     holder.acquire("job", 1);
     let shared = AcquireRequest { limit: Limit::SHARED, ..acquire_request(2, true) };
     expect!(waiter.send_acquire(&key("job"), &shared, ample()), Ok(AcquireResult::Waiting { position: 1, .. }));
-    assert_eq!((waiter.inspect("job").holders[0].id, waiter.names(None)), (id(1), vec!["job".to_owned()]));
+    assert_eq!((waiter.status("job").holders[0].id, waiter.names(None)), (id(1), vec!["job".to_owned()]));
     holder.release("job", 1);
     waiter.is_woken("job", 2);
     expect!(waiter.send_acquire(&key("job"), &shared, ample()), Ok(AcquireResult::Granted { .. }));
     waiter.release("job", 2);
-    assert!(holder.inspect("job").is_free() && migration.remaining().is_empty());
+    assert!(holder.status("job").is_free() && migration.remaining().is_empty());
     assert!(!holder.history(&[key("a"), key("job")], 9, ample()).unwrap()[1].entries.is_empty());
 }
 

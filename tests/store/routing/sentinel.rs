@@ -23,7 +23,7 @@ fn one_sentinel_is_enough_to_start_and_none_to_go_on() {
     let mut store = open(&place.url()).0;
     store.acquire("job", 1);
     place.sentinels()[2].freeze();
-    let error = open(&place.url()).0.look(&key("job"), after(600));
+    let error = open(&place.url()).0.inspect(&key("job"), after(600));
     expect!(error, Err(StoreError::Indeterminate(text)) if text.contains("redis+sentinel://"));
     still_holds(&mut *store, "job", 1);
     kit::cut(&place.servers()[0], &*store);
@@ -39,7 +39,7 @@ fn a_cancel_ends_the_wait_for_frozen_sentinels() {
     let deadline = kit::ample();
     std::thread::scope(|scope| {
         scope.spawn(|| cancel.fire());
-        assert_eq!(store.look(&key("job"), deadline), Err(StoreError::Cancelled));
+        assert_eq!(store.inspect(&key("job"), deadline), Err(StoreError::Cancelled));
     });
     assert!(!deadline.left().is_zero());
 }
@@ -70,7 +70,7 @@ fn a_demoted_master_is_unavailable_even_if_it_takes_writes() {
     expect!(store.try_renew("job", 1), Err(StoreError::Unavailable(text)) if text.contains("READONLY"));
     master.query::<()>(&["CONFIG", "SET", "replica-read-only", "no"]);
     expect!(store.try_renew("job", 1), Err(StoreError::Unavailable(text)) if text.contains("replica"));
-    expect!(store.look(&key("job"), kit::ample()), Err(StoreError::Unavailable(_)));
+    expect!(store.inspect(&key("job"), kit::ample()), Err(StoreError::Unavailable(_)));
 }
 
 #[test]

@@ -125,10 +125,10 @@ fn a_holder_and_a_waiter_outlast_a_new_password() {
     fixture.written("up");
     let waiter = run("true");
     let mut root = open(&url_as(&fixture, "root:pw")).0;
-    until("it waits", || root.inspect("job").queue.len() == 1);
+    until("it waits", || root.status("job").queue.len() == 1);
     fixture.store.kazoo(&format!("zk.add_auth('digest', 'root:pw')\nzk.set_acls('/job', {})", allow("new")));
     fixture.secret("password", "new");
-    let mut renewed_until = || root.inspect("job").holders.first().expect("the holder").until_ms;
+    let mut renewed_until = || root.status("job").holders.first().expect("the holder").until_ms;
     let first = renewed_until();
     until("the holder has outlived its lease", || renewed_until() > first + 6000);
     fixture.go();

@@ -160,7 +160,7 @@ fn a_deposed_leader_that_thaws_ends_no_claim() {
         }
         proxy.set(kit::Way::Held, kit::Way::Open);
         // Only one fails over to the old leader, which answers no read while the other's write is pending.
-        [&mut holder, &mut waiter][round % 2].look(&key(job), after(50)).unwrap_err();
+        [&mut holder, &mut waiter][round % 2].inspect(&key(job), after(50)).unwrap_err();
         proxy.set(kit::Way::Open, kit::Way::Open);
         std::thread::scope(|scope| {
             let renewal = scope.spawn(|| until("an answer", || holder.try_renew(job, 1).ok()));

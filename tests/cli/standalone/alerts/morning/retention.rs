@@ -6,6 +6,7 @@ use std::time::Duration;
 use kit::{ample, id, key, open};
 use rlock::claim::Op;
 use rlock::clock::ms;
+use rlock::store::OpRequest;
 
 use super::{Site, has, on_both_stores};
 
@@ -29,7 +30,7 @@ fn idle(site: &Site, days: u32) {
     let log = File::open(site.fixture.store.path().join("logs/job")).unwrap();
     log.set_modified(log.metadata().unwrap().modified().unwrap() - time).unwrap();
     let (mut store, _) = open(&site.fixture.url());
-    store.obey(&key("other"), &Op::Drop { id: id(SWEEPER), ttl_ms: 0 }, ample()).unwrap();
+    store.apply(OpRequest::new(&key("other"), &Op::Drop { id: id(SWEEPER), ttl_ms: 0 }), ample()).result.unwrap();
 }
 
 #[track_caller]

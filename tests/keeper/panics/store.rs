@@ -1,0 +1,147 @@
+//! A wrapper that makes a store panic.
+
+use std::time::Duration;
+
+use rlock::claim::{ClaimId, Op};
+use rlock::clock::BootInstant;
+use rlock::history::{History, Totals};
+use rlock::key::Key;
+use rlock::net::extended_wait::Scout;
+use rlock::once::JobRecord;
+use rlock::store::doctor::{DoctorReport, DoctorRequest};
+use rlock::store::transfer::{Transfers, Work};
+use rlock::store::{
+    Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Liveness, Locking, Obstacle,
+    OpRequest, Outcome, PastClaim, Records, Recovers, Repairs, SearchQuery, StoreResult, Visit, Voter,
+};
+
+/// A store that panics on a renewal or, with `at_once`, on the acquire.
+pub(super) struct Panics {
+    pub(super) store: Box<dyn Backend>,
+    pub(super) at_once: bool,
+}
+
+impl Locking for Panics {
+    fn name(&self) -> String {
+        self.store.name()
+    }
+
+    fn features(&self) -> Features {
+        self.store.features()
+    }
+
+    fn connection(&self) -> ConnectionState {
+        self.store.connection()
+    }
+
+    fn scout(&self, keys: &[&Key]) -> Option<Scout> {
+        self.store.scout(keys)
+    }
+
+    fn apply(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> Outcome {
+        match request.op {
+            Op::Ask(_) => assert!(!self.at_once, "an ask\nthat failed"),
+            Op::Renew(_) => panic!("a renewal\nthat failed"),
+            _ => {}
+        }
+        self.store.apply(request, deadline)
+    }
+
+    fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
+        self.store.wait(claims, until)
+    }
+
+    fn refresh_interval(&self, position: usize, next_expiry: Option<Duration>) -> Duration {
+        self.store.refresh_interval(position, next_expiry)
+    }
+
+    fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Inspection> {
+        self.store.inspect(key, deadline)
+    }
+
+    fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {
+        self.store.remove_foreign(key, shown, deadline)
+    }
+
+    fn diagnose(&mut self, request: &DoctorRequest, request_timeout: Duration) -> StoreResult<DoctorReport> {
+        self.store.diagnose(request, request_timeout)
+    }
+
+    fn take_warning(&mut self) -> Option<String> {
+        self.store.take_warning()
+    }
+}
+
+impl Records for Panics {
+    fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {
+        self.store.history(keys, newest, deadline)
+    }
+
+    fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<JobRecord>> {
+        self.store.read_once(key, id, deadline)
+    }
+
+    fn offer_once(&mut self, key: &Key, offer: &JobRecord, deadline: BootInstant) -> StoreResult<JobRecord> {
+        self.store.offer_once(key, offer, deadline)
+    }
+
+    fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
+        self.store.once_records(key, deadline)
+    }
+
+    fn trace(&mut self, claim: PastClaim<'_>, deadline: BootInstant) -> StoreResult<Option<ClaimOutcome>> {
+        self.store.trace(claim, deadline)
+    }
+}
+
+impl Transfers for Panics {
+    fn read_work(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Work> {
+        self.store.read_work(key, deadline)
+    }
+
+    fn merge_once(&mut self, key: &Key, records: &[JobRecord], deadline: BootInstant) -> StoreResult<()> {
+        self.store.merge_once(key, records, deadline)
+    }
+
+    fn merge_build(&mut self, key: &Key, metadata: &str, deadline: BootInstant) -> StoreResult<()> {
+        self.store.merge_build(key, metadata, deadline)
+    }
+
+    fn merge_totals(&mut self, key: &Key, totals: &Totals, deadline: BootInstant) -> StoreResult<()> {
+        self.store.merge_totals(key, totals, deadline)
+    }
+
+    fn has_clock_tokens(&self) -> bool {
+        self.store.has_clock_tokens()
+    }
+}
+
+impl Backend for Panics {
+    fn search(&mut self, query: SearchQuery<'_>, visit: Visit<'_>) -> StoreResult<()> {
+        self.store.search(query, visit)
+    }
+
+    fn obstacles(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<Obstacle>> {
+        self.store.obstacles(key, deadline)
+    }
+
+    fn batches(&mut self) -> Option<&mut dyn Batches> {
+        self.store.batches()
+    }
+
+    fn liveness(&mut self) -> Option<&mut dyn Liveness> {
+        self.store.liveness()
+    }
+
+    fn recovers(&mut self) -> Option<&mut dyn Recovers> {
+        self.store.recovers()
+    }
+
+    fn repairs(&mut self) -> Option<&mut dyn Repairs> {
+        self.store.repairs()
+    }
+
+    fn voter(&mut self) -> Option<&mut dyn Voter> {
+        self.store.voter()
+    }
+}
