@@ -105,11 +105,6 @@ impl Program {
         &self.argv
     }
 
-    /// The file name for display, without directory or arguments.
-    pub fn name(&self) -> String {
-        self.path.file_name().unwrap_or(self.path.as_os_str()).to_string_lossy().into_owned()
-    }
-
     /// Returns a warning for a failed command that is a script with CRLF line endings, or a shell line that begins with
     /// such a script. The errors that `env` and the shell print do not show this cause.
     pub(crate) fn line_end_warning(&self) -> Option<String> {
@@ -159,7 +154,6 @@ mod tests {
     fn the_shell_gets_its_text_as_one_argument() {
         let program = Program::shell("echo 'a b'; exit 3".into()).unwrap();
         assert_eq!(program.argv(), ["/bin/sh", "-c", "echo 'a b'; exit 3"]);
-        assert_eq!(program.name(), "sh");
     }
 
     #[test]

@@ -11,10 +11,10 @@
 
 mod entry;
 mod memory;
-pub(crate) mod metadata;
+pub mod metadata;
 mod op;
 mod options;
-pub mod order;
+pub(crate) mod order;
 mod queue;
 #[cfg(test)]
 mod simulator;

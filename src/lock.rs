@@ -7,13 +7,13 @@
 
 pub(crate) mod boot;
 pub mod claim_file;
-pub mod claimant;
+pub(crate) mod claimant;
 pub(crate) mod handle;
 pub mod inherited;
-pub mod lease;
-pub mod lock_set;
+pub(crate) mod lease;
+pub(crate) mod lock_set;
 pub(crate) mod member;
-pub mod message;
+pub(crate) mod message;
 mod pause;
 pub(crate) mod query;
 mod renewal_schedule;

@@ -18,7 +18,7 @@ mod emptied_stdout;
 mod enclosing;
 mod ending;
 mod event_loop;
-pub mod events;
+pub(crate) mod events;
 pub(crate) mod held_claims;
 pub(crate) mod holding;
 mod kept_stderr;
@@ -32,7 +32,7 @@ mod script_link;
 mod setup;
 mod state;
 mod stderr_relay;
-pub mod supervisor;
+pub(crate) mod supervisor;
 mod work;
 
 use crate::exit::{Error, Exit, ExitKind};

@@ -147,17 +147,11 @@ impl Tree {
 
     /// Sends `signal` to every process once, then SIGCONT so that stopped ones can handle it. Returns the processes
     /// that we may not signal.
-    pub fn signal(&self, signal: i32) -> Vec<Survivor> {
-        self.signal_until(signal, BootInstant::NEVER).unwrap_or_default()
-    }
-
-    /// Like [`Tree::signal`], but gives up on a large tree once half of the time until `kill_at` has passed. It then
-    /// returns `None`: sending KILL will be just as slow, so the caller should start now.
+    ///
+    /// Gives up on a large tree once half of the time until `kill_at` has passed. It then returns `None`: sending KILL
+    /// will be just as slow, so the caller should start now.
     pub(crate) fn signal_before(&self, signal: i32, kill_at: BootInstant) -> Option<Vec<Survivor>> {
-        self.signal_until(signal, BootInstant::now() + kill_at.left() / 2)
-    }
-
-    fn signal_until(&self, signal: i32, deadline: BootInstant) -> Option<Vec<Survivor>> {
+        let deadline = BootInstant::now() + kill_at.left() / 2;
         if let Some(script) = &self.script {
             return script.signal(signal, deadline);
         }

@@ -7,7 +7,7 @@ use super::Limit;
 
 /// Counts how many of a key's claims hold it, given the number of holders that each allows, oldest claim first. The
 /// holders are the longest prefix whose length is within each of its limits.
-pub fn holding(limits: impl IntoIterator<Item = Limit>) -> usize {
+pub(crate) fn holding(limits: impl IntoIterator<Item = Limit>) -> usize {
     let mut strictest = Limit::SHARED;
     let mut count = 0;
     for limit in limits {
@@ -22,7 +22,7 @@ pub fn holding(limits: impl IntoIterator<Item = Limit>) -> usize {
 
 /// Given how many holders each claim on a key allows, returns the indices of the fewest claims of which one must leave
 /// before the last can hold. Empty if it holds. The nearest claims are chosen, so that a release wakes few waiters.
-pub fn blockers(limits: &[Limit]) -> Vec<usize> {
+pub(crate) fn blockers(limits: &[Limit]) -> Vec<usize> {
     let strictest = limits.iter().copied().fold(Limit::SHARED, Limit::stricter);
     if strictest.allows(limits.len()) {
         return Vec::new();

@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use self::acquire_schedule::AcquireSchedule;
 pub(crate) use self::admission::PrecheckResult;
-pub use self::adopt::Adoption;
+pub(crate) use self::adopt::Adoption;
 pub(super) use self::extended_wait::RequestKind;
 use self::holders::{AfterInspect, Holders};
 use self::lease_checks::LeaseChecks;
@@ -40,7 +40,7 @@ use crate::timing;
 
 /// What a claim requests, and its timeouts.
 #[derive(Clone, Debug)]
-pub struct ClaimConfig {
+pub(crate) struct ClaimConfig {
     /// The acquire request.
     pub ask: AcquireRequest,
     /// How long to wait for the key; `None` for no limit. Zero if `ask.wait` is false.
@@ -53,7 +53,7 @@ pub struct ClaimConfig {
 
 /// A request to the store, about the claim's key.
 #[derive(Clone, Debug)]
-pub enum Request {
+pub(crate) enum Request {
     /// An operation on the lock, such as acquiring, renewing or releasing it.
     Op(Op),
     /// Inspect the key.
@@ -63,7 +63,7 @@ pub enum Request {
 /// The response to a [`Request`].
 #[derive(Clone, Debug)]
 #[expect(clippy::large_enum_variant, reason = "passed on once, never stored")]
-pub enum Response {
+pub(crate) enum Response {
     /// The result of an operation.
     Said(OpResult),
     /// The status of the key.
@@ -72,7 +72,7 @@ pub enum Response {
 
 /// The next thing that a worker must do for a claim.
 #[derive(Debug)]
-pub enum ClaimAction {
+pub(crate) enum ClaimAction {
     /// Sleep until this instant.
     Rest(BootInstant),
     /// Send this request, and time out at this instant.
@@ -112,7 +112,7 @@ enum Phase {
 
 /// The state of one claim.
 #[derive(Debug)]
-pub struct Claimant {
+pub(crate) struct Claimant {
     config: ClaimConfig,
     adoption: Option<Adoption>,
     phase: Phase,
@@ -140,7 +140,7 @@ pub struct Claimant {
 
 impl Claimant {
     /// Creates a claimant that starts acquiring at `began`.
-    pub fn new(config: ClaimConfig, began: BootInstant) -> Self {
+    pub(crate) fn new(config: ClaimConfig, began: BootInstant) -> Self {
         Self {
             tries: AcquireSchedule::new(&config, began),
             schedule: RenewalSchedule::new(Duration::from_millis(config.ask.ttl_ms), began),
@@ -163,12 +163,12 @@ impl Claimant {
 
     /// Creates a claimant that waits for [`ClaimCommand::Ask`] before its first request. Its `--wait` still counts from
     /// `began`.
-    pub fn ahead(config: ClaimConfig, began: BootInstant) -> Self {
+    pub(crate) fn ahead(config: ClaimConfig, began: BootInstant) -> Self {
         Self { phase: Phase::Pending, ..Self::new(config, began) }
     }
 
     /// The id of the adopted claim, or of the claimant's own.
-    pub fn id(&self) -> ClaimId {
+    pub(crate) fn id(&self) -> ClaimId {
         self.adoption.map_or(self.config.ask.id, |adoption| adoption.id)
     }
 
@@ -177,12 +177,12 @@ impl Claimant {
     }
 
     /// Takes the pending events.
-    pub fn take_events(&mut self) -> Vec<ClaimEvent> {
+    pub(crate) fn take_events(&mut self) -> Vec<ClaimEvent> {
         mem::take(&mut self.events)
     }
 
     /// Returns the action that is due at `now`.
-    pub fn next(&mut self, now: BootInstant, connection: &ConnectionState) -> ClaimAction {
+    pub(crate) fn next(&mut self, now: BootInstant, connection: &ConnectionState) -> ClaimAction {
         if now < self.not_before {
             return ClaimAction::Rest(self.not_before);
         }
@@ -202,12 +202,12 @@ impl Claimant {
     }
 
     /// Notes how the store's recovery from data loss affected a request. Call it just before [`Claimant::on_response`].
-    pub fn recovering(&mut self, recovery: Option<Recovery>) {
+    pub(crate) fn recovering(&mut self, recovery: Option<Recovery>) {
         self.recovery = recovery;
     }
 
     /// Sets the slot or superseding claim that came with a response. Call it just before [`Claimant::on_response`].
-    pub fn note_detail(&mut self, detail: Option<Detail>) {
+    pub(crate) fn note_detail(&mut self, detail: Option<Detail>) {
         // Ignore a slot that is reported after the grant: a command keeps the slot that it was started with.
         if matches!(self.phase, Phase::Acquiring) {
             self.detail = detail;
@@ -215,7 +215,7 @@ impl Claimant {
     }
 
     /// The claim's slot once it is granted, or the metadata of the claim that has superseded it.
-    pub fn detail(&self) -> Option<&Detail> {
+    pub(crate) fn detail(&self) -> Option<&Detail> {
         self.detail.as_ref()
     }
 
@@ -228,7 +228,7 @@ impl Claimant {
     }
 
     /// Handles the response to the request sent at `sent`. `rest` gives the time until a waiter repeats its request.
-    pub fn on_response(
+    pub(crate) fn on_response(
         &mut self,
         (sent, now): (BootInstant, BootInstant),
         connection: &ConnectionState,
@@ -270,7 +270,7 @@ impl Claimant {
 
     /// Handles the end of a wait for a wake-up that was to time out at `until`. `woken` is whether this claim was
     /// woken.
-    pub fn listened(&mut self, now: BootInstant, until: BootInstant, woken: StoreResult<bool>) {
+    pub(crate) fn listened(&mut self, now: BootInstant, until: BootInstant, woken: StoreResult<bool>) {
         let is_acquiring = matches!(self.phase, Phase::Acquiring);
         let listened_to = self.tries.listen_until().unwrap_or(until);
         self.tries.stop_listening();
@@ -294,7 +294,7 @@ impl Claimant {
 
     /// Called when the main thread has interrupted the worker's request or wait. Applies the main thread's order to
     /// this claim, such as to release or renew. With `None`, the claim carries on with what it was doing.
-    pub fn interrupted(&mut self, command: Option<ClaimCommand>, now: BootInstant) {
+    pub(crate) fn interrupted(&mut self, command: Option<ClaimCommand>, now: BootInstant) {
         let is_delayed = matches!(self.phase, Phase::Acquiring) && !self.requests.has_requested();
         let Some(command) = command else {
             if !is_delayed {

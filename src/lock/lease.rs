@@ -39,7 +39,7 @@ impl OnLost {
 
 /// The timing of a lease.
 #[derive(Clone, Copy, Debug)]
-pub struct LeaseConfig {
+pub(crate) struct LeaseConfig {
     /// How long a renewal lasts.
     pub ttl: Duration,
     /// The kill delay: the time between `--signal` and KILL.
@@ -61,7 +61,7 @@ pub enum Loss {
 
 /// What must be done to the command now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LeaseAction {
+pub(crate) enum LeaseAction {
     /// Warn that the lease will be lost.
     AtRisk {
         /// When the last answered request was sent.
@@ -95,7 +95,7 @@ enum LeaseState {
 
 /// A held lease, from the grant to its end.
 #[derive(Clone, Debug)]
-pub struct Lease {
+pub(crate) struct Lease {
     config: LeaseConfig,
     deadline: BootInstant,
     /// When the last answered request was sent.
@@ -109,7 +109,7 @@ pub struct Lease {
 
 impl Lease {
     /// The lease granted to the request sent at `sent`, with `left` remaining at the store.
-    pub fn granted(config: LeaseConfig, sent: BootInstant, left: Duration) -> Self {
+    pub(crate) fn granted(config: LeaseConfig, sent: BootInstant, left: Duration) -> Self {
         Self {
             config,
             deadline: config.deadline(sent, left),
@@ -121,12 +121,12 @@ impl Lease {
     }
 
     /// The instant after which this run must not act as the holder.
-    pub fn deadline(&self) -> BootInstant {
+    pub(crate) fn deadline(&self) -> BootInstant {
         self.deadline
     }
 
     /// When the lease expires in the store, and the key may pass to another claim.
-    pub fn ends_at(&self) -> BootInstant {
+    pub(crate) fn ends_at(&self) -> BootInstant {
         self.deadline + timing::margin(self.config.ttl)
     }
 
@@ -140,13 +140,13 @@ impl Lease {
     }
 
     /// Whether the command may still start or continue: no signal is due.
-    pub fn is_held(&self, now: BootInstant) -> bool {
+    pub(crate) fn is_held(&self, now: BootInstant) -> bool {
         self.state == LeaseState::Held && now < self.first_due()
     }
 
     /// Applies a successful renewal that was sent at `sent`. It never shortens the lease or cancels a shutdown in
     /// progress.
-    pub fn renewed(&mut self, sent: BootInstant, left: Duration) {
+    pub(crate) fn renewed(&mut self, sent: BootInstant, left: Duration) {
         self.deadline = self.deadline.max(self.config.deadline(sent, left));
         if sent > self.sent {
             self.sent = sent;
@@ -160,7 +160,7 @@ impl Lease {
     }
 
     /// Whether the keeper may have paused the command's process tree, so that nothing must continue it.
-    pub fn is_paused(&self, now: BootInstant) -> bool {
+    pub(crate) fn is_paused(&self, now: BootInstant) -> bool {
         match self.state {
             LeaseState::Held => self.config.on_lost.pause_at_most().is_some() && now >= self.first_due(),
             state => matches!(state, LeaseState::Paused(_)),
@@ -173,7 +173,7 @@ impl Lease {
     }
 
     /// Ends a pause if the renewals so far leave time to run. Returns whether it did.
-    pub fn resume(&mut self, now: BootInstant) -> bool {
+    pub(crate) fn resume(&mut self, now: BootInstant) -> bool {
         let resumes = matches!(self.state, LeaseState::Paused(_)) && now < self.first_due();
         if resumes {
             self.state = LeaseState::Held;
@@ -182,7 +182,7 @@ impl Lease {
     }
 
     /// Records the number of processes and threads in the command's process tree. A larger tree must be killed earlier.
-    pub fn counted(&mut self, tasks: usize) {
+    pub(crate) fn counted(&mut self, tasks: usize) {
         self.tasks = tasks;
         let latest = self.kill_by_deadline();
         if let LeaseState::Signalled { kill_at, .. } = &mut self.state {
@@ -191,7 +191,7 @@ impl Lease {
     }
 
     /// Handles a loss that the store has confirmed, and returns what to do to the command.
-    pub fn lost(&mut self, loss: Loss, now: BootInstant) -> Option<LeaseAction> {
+    pub(crate) fn lost(&mut self, loss: Loss, now: BootInstant) -> Option<LeaseAction> {
         if self.is_paused(now) {
             return Some(self.finish_with(LeaseAction::Kill(loss)));
         }
@@ -206,7 +206,7 @@ impl Lease {
     }
 
     /// Returns the action that is due at `now`. Call this first after every wait.
-    pub fn due(&mut self, now: BootInstant) -> Option<LeaseAction> {
+    pub(crate) fn due(&mut self, now: BootInstant) -> Option<LeaseAction> {
         match self.state {
             LeaseState::Held if now < self.first_due() => self.at_risk(now),
             LeaseState::Held => match self.config.on_lost {
@@ -233,7 +233,7 @@ impl Lease {
     }
 
     /// When to call [`Lease::due`] next.
-    pub fn next_at(&self) -> Option<BootInstant> {
+    pub(crate) fn next_at(&self) -> Option<BootInstant> {
         match self.state {
             LeaseState::Held if self.has_warned => Some(self.first_due()),
             LeaseState::Held => Some(self.risk_at()),
@@ -244,7 +244,7 @@ impl Lease {
     }
 
     /// When the keeper must act if rlock cannot; `None` if it never must.
-    pub fn deadlines(&self) -> Option<Deadlines> {
+    pub(crate) fn deadlines(&self) -> Option<Deadlines> {
         match (self.state, self.config.on_lost) {
             (LeaseState::Signalled { kill_at, .. }, _) => Some(Deadlines { signal_at: None, kill_at }),
             (LeaseState::Over, _) | (_, OnLost::Warn) => None,
@@ -309,7 +309,7 @@ impl LeaseConfig {
     /// Adapts the config to an adopted claim's `ttl`. A kill delay that equals the default is assumed not to be the
     /// user's choice, and follows the new ttl.
     #[must_use]
-    pub fn with_ttl(self, ttl: Duration) -> Self {
+    pub(crate) fn with_ttl(self, ttl: Duration) -> Self {
         let chosen = Some(self.grace).filter(|grace| *grace != timing::grace(self.ttl));
         Self { ttl, grace: timing::kill_delay_within(ttl, chosen), ..self }
     }

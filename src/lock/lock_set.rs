@@ -15,7 +15,7 @@ use crate::timing;
 
 /// An action that the caller must carry out for a lock set.
 #[derive(Debug)]
-pub enum LockSetAction {
+pub(crate) enum LockSetAction {
     /// Send this claim a command.
     Order(usize, ClaimCommand),
     /// Pass this event, which concerns this claim, to the rest of the run.
@@ -53,7 +53,7 @@ impl Grant {
 
 /// The state of a set of claims.
 #[derive(Debug)]
-pub struct LockSet {
+pub(crate) struct LockSet {
     members: Vec<MemberState>,
     /// The claims in the order of acquiring.
     acquire_order: Vec<usize>,
@@ -83,7 +83,7 @@ pub struct LockSet {
 impl LockSet {
     /// A lock set of `count` claims, named by their indices, which are also the order of acquiring unless
     /// [`Self::sorted_by`] changes it. The first is already acquiring.
-    pub fn of(count: usize, store_timeout: Duration) -> Self {
+    pub(crate) fn of(count: usize, store_timeout: Duration) -> Self {
         let mut members = vec![MemberState::Pending; count];
         members[0] = MemberState::Acquiring;
         Self {
@@ -106,26 +106,26 @@ impl LockSet {
     /// Declares the first `count` claims to be the local claims of `--local-first`. They are released last, or the
     /// host's next waiter would find this run in its way on the server, and `--hold-at-least` does not keep them.
     #[must_use]
-    pub fn with_first_level(self, count: usize) -> Self {
+    pub(crate) fn with_first_level(self, count: usize) -> Self {
         Self { first_level: count, ..self }
     }
 
     /// Orders the claims by `key`, with a key's local claim before its remote claim. Acquiring all local claims first
     /// would deadlock with a run that holds `a` and then nests a `--local-first` run on `b`.
     #[must_use]
-    pub fn sorted_by<K: Ord>(mut self, key: impl Fn(usize) -> K) -> Self {
+    pub(crate) fn sorted_by<K: Ord>(mut self, key: impl Fn(usize) -> K) -> Self {
         self.acquire_order.sort_by_key(|index| key(*index));
         self.members.swap(0, self.acquire_order[0]);
         self
     }
 
     /// The claim that acquires without waiting for [`ClaimCommand::Ask`].
-    pub fn first(&self) -> usize {
+    pub(crate) fn first(&self) -> usize {
         self.acquire_order[0]
     }
 
     /// Whether every claim that held has had its release answered.
-    pub fn has_released_all(&self) -> bool {
+    pub(crate) fn has_released_all(&self) -> bool {
         !self.members.iter().any(|member| matches!(member, MemberState::Held(_))) && self.unreleased.is_empty()
     }
 
@@ -135,7 +135,7 @@ impl LockSet {
     }
 
     /// The claims' fencing tokens. Complete once the set is granted.
-    pub fn tokens(&self) -> Vec<u64> {
+    pub(crate) fn tokens(&self) -> Vec<u64> {
         self.grants().map(|grant| grant.token).collect()
     }
 
@@ -154,7 +154,7 @@ impl LockSet {
     }
 
     /// Handles an event of the claim at `index`, and returns the resulting actions.
-    pub fn on_event(&mut self, index: usize, event: ClaimEvent, now: BootInstant) -> Vec<LockSetAction> {
+    pub(crate) fn on_event(&mut self, index: usize, event: ClaimEvent, now: BootInstant) -> Vec<LockSetAction> {
         match (event, self.members[index]) {
             (ClaimEvent::Granted { number: token, sent, left, ttl }, _) => {
                 self.members[index] = MemberState::Held(Grant { token, sent, left, ttl });
@@ -216,7 +216,7 @@ impl LockSet {
 
     /// Passes the main thread's order to the claims, last first. After [`ClaimCommand::Leave`], held claims send no
     /// more events.
-    pub fn on_command(&mut self, command: ClaimCommand) -> Vec<LockSetAction> {
+    pub(crate) fn on_command(&mut self, command: ClaimCommand) -> Vec<LockSetAction> {
         self.is_ending = true;
         for member in &mut self.members {
             // End the claims that will send no final event. A claim that is acquiring reports its own end.

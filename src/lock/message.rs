@@ -1,7 +1,5 @@
 //! The messages between the main thread and a claimant.
 
-#![expect(missing_docs, reason = "each case describes its fields")]
-
 use std::time::Duration;
 
 use super::lease::Loss;
@@ -14,7 +12,7 @@ const LATE_RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A command from the main thread to a claimant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ClaimCommand {
+pub(crate) enum ClaimCommand {
     /// Leave the queue or release, retrying until the deadline `by`. If `keep_until` is in the future, the lease ends
     /// then instead. A release that is under way only has its deadline shortened to `by`.
     Release { by: BootInstant, keep_until: Option<BootInstant> },
@@ -30,20 +28,20 @@ pub enum ClaimCommand {
 
 impl ClaimCommand {
     /// Returns the command to leave the queue, or to release a grant that arrived meanwhile.
-    pub fn give_up(now: BootInstant) -> Self {
+    pub(crate) fn give_up(now: BootInstant) -> Self {
         Self::Release { by: now + timing::BRIEF_RELEASE, keep_until: None }
     }
 
     /// Returns the command to release. Retries end at `deadline`, but there is always time for one try: the claim may
     /// have been restored after rlock was stopped.
-    pub fn release(deadline: BootInstant, now: BootInstant, keep_until: Option<BootInstant>) -> Self {
+    pub(crate) fn release(deadline: BootInstant, now: BootInstant, keep_until: Option<BootInstant>) -> Self {
         Self::Release { by: deadline.max(now + LATE_RELEASE_TIMEOUT), keep_until }
     }
 }
 
 /// An event from a claimant.
 #[derive(Clone, Debug)]
-pub enum ClaimEvent {
+pub(crate) enum ClaimEvent {
     /// The claim is queued at `position`, counted from 1, behind the holders in `held`.
     Waiting { position: usize, held: Box<KeyStatus> },
     /// The store has given no usable reply since the instant `since`. The claimant retries up to `until`.
@@ -73,7 +71,7 @@ pub enum ClaimEvent {
 
 /// How a wait ends without the key.
 #[derive(Clone, Debug)]
-pub enum AcquireFailure {
+pub(crate) enum AcquireFailure {
     /// The store reported that the key is `held`; `waited` is the `--wait` that ran out, `None` with `-n`.
     Busy { held: Box<KeyStatus>, waited: Option<Duration> },
     /// More were `waiting` than `--max-queue` allows.
@@ -94,7 +92,7 @@ pub enum AcquireFailure {
 
 /// How a release ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Release {
+pub(crate) enum Release {
     /// The claim was released: the key is free, or has passed to the next waiter.
     Done,
     /// The key stays held until `until_ms` of the store's clock, in milliseconds since 1970.

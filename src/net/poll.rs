@@ -15,7 +15,7 @@ const SLICE: Duration = Duration::from_millis(500);
 
 /// Why a wait ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Woken {
+pub(crate) enum Woken {
     /// A descriptor is ready, or reports an error or a hang-up.
     Ready,
     /// The wait was cancelled. The cancellation flag stays set.
@@ -53,7 +53,7 @@ impl From<Abort> for io::Error {
 
 /// Waits until one of `fds` is ready, the cancel fires or the deadline passes. The cancel takes precedence, then the
 /// deadline: otherwise a peer that always has one more byte could extend the wait forever.
-pub fn wait(fds: &[(&dyn AsFd, PollFlags)], cancel: &Cancel, deadline: BootInstant) -> Woken {
+pub(crate) fn wait(fds: &[(&dyn AsFd, PollFlags)], cancel: &Cancel, deadline: BootInstant) -> Woken {
     let mut polled: Vec<_> = fds.iter().map(|(fd, events)| PollFd::new(fd.as_fd(), *events)).collect();
     polled.push(PollFd::new(cancel.as_fd(), PollFlags::POLLIN));
     loop {

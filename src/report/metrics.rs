@@ -11,9 +11,8 @@ use std::path::Path;
 use super::job::JobView;
 use super::{KeyView, Report};
 use crate::clock::{self, wall_ms};
-use crate::history::{BUCKETS_MS, Cause, Histogram, History, RunResult, RunVerdict, Totals, word};
+use crate::history::{BUCKETS_MS, Cause, Histogram, RunResult, RunVerdict, Totals, word};
 use crate::key::Key;
-use crate::settings::Configured;
 
 const UNPROVEN_HELP: &str = "How often a lost lock was taken again although another run may have held it meanwhile.";
 
@@ -92,16 +91,7 @@ fn quoted(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n"))
 }
 
-/// Formats the state and run counters of `keys` as Prometheus metrics.
-pub fn of_keys(keys: &[(KeyView, Totals)], has_log: bool) -> String {
-    let job = |(view, totals): &(KeyView, Totals)| {
-        let log = History { entries: Vec::new(), totals: totals.clone(), now_ms: wall_ms() };
-        JobView::new(&view.key, &log, Some(view), &Configured::default())
-    };
-    of_jobs(keys, &keys.iter().map(job).collect::<Vec<_>>(), has_log)
-}
-
-/// Like [`of_keys`], but takes each key's health from `jobs`.
+/// Formats the state and run counters of `keys`, and the health of their `jobs`, as Prometheus metrics.
 pub(crate) fn of_jobs(keys: &[(KeyView, Totals)], jobs: &[JobView], has_log: bool) -> String {
     let mut out = Exposition::default();
     let totals = || keys.iter().map(|(view, totals)| (view.key.as_str(), totals));
@@ -139,8 +129,8 @@ pub(crate) fn of_jobs(keys: &[(KeyView, Totals)], jobs: &[JobView], has_log: boo
 }
 
 /// Formats the metrics of a finished run. `result` is used if the report has none. No metric name is shared with
-/// [`of_keys`], since a collector rejects duplicates.
-pub fn of_run(keys: &[Key], report: &Report, result: Option<RunResult>) -> String {
+/// [`of_jobs`], since a collector rejects duplicates.
+pub(crate) fn of_run(keys: &[Key], report: &Report, result: Option<RunResult>) -> String {
     let mut out = Exposition::default();
     let is_timeout = report.cause == Some(Cause::TimedOut);
     let result = report.result.or(result.map(RunVerdict::Result));
@@ -164,7 +154,7 @@ pub fn of_run(keys: &[Key], report: &Report, result: Option<RunResult>) -> Strin
 
 /// Replaces `path` in one step, with a file that everybody can read: the collector runs as another user. Fails if
 /// `path` is a link or a device, such as `/dev/stdout`, which the rename would destroy.
-pub fn replace(path: &Path, text: &str) -> io::Result<()> {
+pub(crate) fn replace(path: &Path, text: &str) -> io::Result<()> {
     if path.symlink_metadata().is_ok_and(|stat| !stat.is_file()) {
         return Err(io::Error::other("it is not a regular file"));
     }

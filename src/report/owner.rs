@@ -152,7 +152,7 @@ impl Owner {
     }
 
     /// Returns the claim metadata: a JSON object without its braces, of at most
-    /// [`LONGEST_RECORD`](crate::store::LONGEST_RECORD) bytes.
+    /// [`LONGEST_RECORD`](crate::claim::metadata::LONGEST_RECORD) bytes.
     pub fn to_members(&self) -> String {
         self.stored().to_members()
     }
@@ -310,7 +310,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::store::LONGEST_RECORD;
+    use crate::claim::metadata::LONGEST_RECORD;
 
     fn db1() -> Owner {
         let text = |text: &str| Some(text.to_owned());

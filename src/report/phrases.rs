@@ -56,7 +56,7 @@ pub fn and_more(more: usize) -> String {
 }
 
 /// Returns a hint such as `see: rlock inspect job:backup`, quoted so that it is safe to paste.
-pub fn inspect_hint(key: &str) -> String {
+pub(crate) fn inspect_hint(key: &str) -> String {
     format!("see: {}", suggestion::command("inspect", &[key]))
 }
 

@@ -37,7 +37,7 @@ impl Shrink {
 }
 
 /// Aligns rows in columns two spaces apart.
-pub fn aligned(rows: &[Vec<String>]) -> String {
+pub(crate) fn aligned(rows: &[Vec<String>]) -> String {
     let widths = widths(rows);
     let line = |row: &Vec<String>| {
         let padded = |(cell, width): (&String, &usize)| cell.clone() + &" ".repeat(width - columns(cell));

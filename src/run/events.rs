@@ -10,7 +10,7 @@ use crate::lock::lease::{LeaseConfig, Loss};
 
 /// What the user asked for on loss, signals and limits.
 #[derive(Clone, Copy, Debug)]
-pub struct Policy {
+pub(crate) struct Policy {
     /// The lease's configuration.
     pub plan: LeaseConfig,
     /// The first signal when the lease is lost.
@@ -27,7 +27,7 @@ pub struct Policy {
 
 /// An event for the `Supervisor`, the state machine that decides what a run does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Input {
+pub(crate) enum Input {
     /// Time has passed; perhaps much, after a stop or a suspend.
     Tick,
     /// rlock received a signal.
@@ -82,7 +82,7 @@ pub enum Input {
 
 /// An action for the event loop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Action {
+pub(crate) enum Action {
     /// Leave the queue; [`Input::NotObtained`] or [`Input::Released`] follows.
     GiveUp,
     /// Have the keeper start the command; [`Input::Started`] or [`Input::NotStarted`] follows.

@@ -28,7 +28,7 @@ const KILL_EVERY: Duration = Duration::from_millis(100);
 
 /// The state machine that takes a run from the wait for its lock, through its command, to the release.
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
-pub struct Supervisor {
+pub(crate) struct Supervisor {
     policy: Policy,
     /// The time between the first signal and KILL while the lease is held. A lost lease may allow less.
     kill_delay: Duration,
@@ -55,7 +55,7 @@ pub struct Supervisor {
 
 impl Supervisor {
     /// A run that has just requested the key.
-    pub fn new(policy: Policy) -> Self {
+    pub(crate) fn new(policy: Policy) -> Self {
         Self {
             policy,
             kill_delay: policy.plan.grace,
@@ -81,12 +81,12 @@ impl Supervisor {
     }
 
     /// The lease, once granted.
-    pub fn lease(&self) -> Option<&Lease> {
+    pub(crate) fn lease(&self) -> Option<&Lease> {
         self.lease.as_ref()
     }
 
     /// The exit status that the run will end with, as far as is known.
-    pub fn exit(&self) -> Exit {
+    pub(crate) fn exit(&self) -> Exit {
         self.exit
     }
 
@@ -96,7 +96,7 @@ impl Supervisor {
     }
 
     /// When the next [`Input::Tick`] is due.
-    pub fn wake_at(&self) -> Option<BootInstant> {
+    pub(crate) fn wake_at(&self) -> Option<BootInstant> {
         let lease = if self.stage.has_command() { self.lease.as_ref().and_then(Lease::next_at) } else { None };
         let stage = match self.stage {
             Stage::Draining { count_at: at } | Stage::Late { until: at } | Stage::Lingering { retry_at: at } => {
@@ -140,7 +140,7 @@ impl Supervisor {
     }
 
     /// Handles `input` at `now`, and returns the actions to perform.
-    pub fn next(&mut self, input: Input, now: BootInstant) -> Vec<Action> {
+    pub(crate) fn next(&mut self, input: Input, now: BootInstant) -> Vec<Action> {
         // Check the lease's deadline before handling the input, which may be stale after a stall. Skip the check for
         // the keeper's events and anything read along with them: a command whose end is reported before the keeper's
         // own signals has ended in time. An `Input::Tick` follows these events.

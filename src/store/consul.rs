@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use self::client::Client;
 use self::layout::Subtree;
-pub use self::url::ConsulUrl;
+pub(crate) use self::url::ConsulUrl;
 use self::wait::BlockingQuery;
 use self::wait::queue::{POLL_INTERVAL, QueuePlace};
 use super::doctor::{DoctorReport, DoctorRequest};

@@ -5,7 +5,7 @@ use std::thread::{Builder, scope};
 use std::time::Duration;
 
 use super::{Locking, OpRequest, StoreError, StoreResult};
-use crate::claim::{AcquireRequest, ClaimId, Limit, Op, OpResult};
+use crate::claim::{AcquireRequest, ClaimId, Limit, Op};
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;
 use crate::text::{short, short_ms};
@@ -226,19 +226,8 @@ pub(super) fn trial(
     process: bool,
     request_timeout: Duration,
 ) -> StoreResult<DoctorReport> {
-    trial_by(store.name(), request, process, request_timeout, |op, deadline| {
-        store.apply(OpRequest::new(&request.scratch, op), deadline).result
-    })
-}
-
-/// Like [`trial`], but sends the operations through `apply`. `name` is the store's name in the report.
-pub(crate) fn trial_by(
-    name: String,
-    request: &DoctorRequest,
-    process: bool,
-    request_timeout: Duration,
-    mut apply: impl FnMut(&Op, BootInstant) -> StoreResult<OpResult>,
-) -> StoreResult<DoctorReport> {
+    let name = store.name();
+    let mut apply = |op: &Op, deadline| store.apply(OpRequest::new(&request.scratch, op), deadline).result;
     let id = request.id;
     let ttl_ms = ms(request.ttl);
     let acquire = AcquireRequest { id, limit: Limit::EXCLUSIVE, ttl_ms, process, wait: false, record: String::new() };

@@ -8,8 +8,7 @@ use nix::errno::Errno;
 
 use super::StoreError::{self, Cancelled, Config, Indeterminate};
 use super::access::PasswordSource;
-use super::{Access, Options, StoreResult, own_client, policy};
-use crate::file::read_password;
+use super::{Access, Options, own_client, policy};
 use crate::net::cancel::Cancel;
 use crate::net::dial::Endpoint;
 use crate::net::http::{HttpClient, HttpError, authority};
@@ -21,7 +20,7 @@ use crate::text::decode_path;
 
 /// The members of a cluster, and the login. `Display` and `Debug` show the scheme and the hosts.
 #[derive(Clone)]
-pub struct Endpoints {
+pub(crate) struct Endpoints {
     /// The scheme without TLS; with TLS it gets an `s`.
     scheme: &'static str,
     /// The hosts and ports, at least one.
@@ -42,7 +41,7 @@ pub struct Endpoints {
 impl Endpoints {
     /// Parses the part after `scheme://`. `parameter` takes a name and a value from the query, and returns whether it
     /// knows the name. The error completes the sentence "the URL …".
-    pub fn parse(
+    pub(crate) fn parse(
         rest: &str,
         scheme_and_port: (&'static str, u16),
         is_tls: bool,
@@ -113,7 +112,7 @@ impl Endpoints {
     }
 
     /// Creates an HTTP client for the cluster's members.
-    pub fn client(&self, options: &Options, cancel: &Cancel) -> HttpClient {
+    pub(crate) fn client(&self, options: &Options, cancel: &Cancel) -> HttpClient {
         match &self.socket {
             Some(path) => HttpClient::on_socket(path, cancel),
             None => HttpClient::new(&self.hosts, None, cancel).with_tls(self.tls_client(options, cancel)),
@@ -142,19 +141,8 @@ impl Endpoints {
         Self { user, access, ..self.clone() }
     }
 
-    /// Returns the URL's password, or else reads the password file. Once the store `has_answered`, an unreadable file
-    /// is a transient error, since it is probably being rewritten.
-    pub fn password(&self, options: &Options, has_answered: bool) -> StoreResult<Option<String>> {
-        match (&self.password, &options.password_file) {
-            (None, Some(path)) => {
-                read_password(path).map(Some).map_err(|error| policy::file_error(&error.into(), has_answered))
-            }
-            (password, _) => Ok(password.clone()),
-        }
-    }
-
     /// Turns `error` into a [`StoreError`]. If the store `has_answered`, what looks like misconfiguration is transient.
-    pub fn explain(&self, HttpError { member, is_sent, cause }: &HttpError, has_answered: bool) -> StoreError {
+    pub(crate) fn explain(&self, HttpError { member, is_sent, cause }: &HttpError, has_answered: bool) -> StoreError {
         let name = if self.hosts.len() > 1 { format!("{self} (last tried: {member})") } else { self.to_string() };
         let scheme = self.scheme;
         let errno = Errno::from_raw(cause.raw_os_error().unwrap_or_default());

@@ -12,7 +12,7 @@ mod doctor;
 mod facts;
 mod history;
 mod inspect;
-mod layout;
+pub mod layout;
 mod libraries;
 mod once;
 mod ops;

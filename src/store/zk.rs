@@ -22,7 +22,7 @@ use std::time::Duration;
 use self::client::ZkSession;
 use self::layout::{NodeData, Recipe};
 use self::ops::NOT_DETACHED;
-pub use self::url::ZkUrl;
+pub(crate) use self::url::ZkUrl;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
     Capabilities, ConnectionState, Features, Foreign, Inspection, Limits, Locking, MissingFeature, OpRequest, Options,

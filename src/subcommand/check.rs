@@ -53,7 +53,7 @@ struct CheckView {
 
 /// Prints a line per key, worst first, and returns the highest exit code. With no keys, checks all keys. With no
 /// thresholds, applies the rules of `status`.
-pub fn check(settings: &Settings, keys: &[Key], most: Thresholds) -> anyhow::Result<Exit> {
+pub(crate) fn check(settings: &Settings, keys: &[Key], most: Thresholds) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
     let mut views = match keys {
         [] => check_all(&mut client, settings, most),

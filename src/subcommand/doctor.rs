@@ -28,7 +28,7 @@ struct AclView<'a> {
 }
 
 /// Diagnoses the store. Exits 1 if there are problems; fails if the store cannot be judged.
-pub fn doctor(settings: &Settings, doctor: &DoctorSettings) -> anyhow::Result<Exit> {
+pub(crate) fn doctor(settings: &Settings, doctor: &DoctorSettings) -> anyhow::Result<Exit> {
     // Turn the log off, so that the test lock does not appear in the statistics.
     let mut settings = settings.clone();
     settings.store.options.log.entries = 0;
@@ -79,7 +79,7 @@ pub fn doctor(settings: &Settings, doctor: &DoctorSettings) -> anyhow::Result<Ex
 }
 
 /// Prints the command that grants what `subcommands` (all, if empty) need on the keys that match `pattern`.
-pub fn acl(settings: &Settings, pattern: &str, subcommands: &[String]) -> anyhow::Result<Exit> {
+pub(crate) fn acl(settings: &Settings, pattern: &str, subcommands: &[String]) -> anyhow::Result<Exit> {
     // Work without a configured store too: the server's account is often created before any host is set up.
     let url = if settings.store.unconfigured { registry::Url::any_server()? } else { settings.store.url.clone() };
     let acl = &url.acl(pattern, subcommands, &settings.store.options)?;

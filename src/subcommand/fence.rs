@@ -32,7 +32,7 @@ const EXIT_FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Records the token and runs the command with the state file locked. Fails with 76 if the file has a higher token;
 /// exits 75 if it is still locked after the wait.
-pub fn fence(args: &FenceArgs, quiet: u8) -> anyhow::Result<Exit> {
+pub(crate) fn fence(args: &FenceArgs, quiet: u8) -> anyhow::Result<Exit> {
     let token = parse_token(&args.token)?;
     check_state_path(&args.state)?;
     let wait = cli_wait(args.nonblock, args.wait.as_ref())?;

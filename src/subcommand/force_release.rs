@@ -94,7 +94,7 @@ struct ReleaseView<'a> {
 /// Confirms all keys first, so that the user need not stay, then releases them in order. Exits with the highest code of
 /// any key: 0 if released or not held, 1 if left alone, 75 if the wait timed out. An error for one key does not stop
 /// the others.
-pub fn force_release(settings: &Settings, force: &ForceReleaseSettings) -> anyhow::Result<Exit> {
+pub(crate) fn force_release(settings: &Settings, force: &ForceReleaseSettings) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
     if !force.now {
         registry::require(client.store.as_ref(), Requirement::Condemn)?;

@@ -76,7 +76,7 @@ struct EntryView<'a> {
 }
 
 /// Prints the selected log entries of `keys`, oldest first. With no keys, covers every key that has a log.
-pub fn history(settings: &Settings, keys: &[Key], selection: Selection) -> anyhow::Result<Exit> {
+pub(crate) fn history(settings: &Settings, keys: &[Key], selection: Selection) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
     let width = Screen::width();
     let is_folded = width.is_some() && !settings.output.json;

@@ -21,7 +21,7 @@ use crate::{once, timing};
 const CONTINUATION: &str = "          ";
 
 /// Prints the state of each key. Exits 1 if any of them is free.
-pub fn inspect(settings: &Settings, keys: &[Key]) -> anyhow::Result<Exit> {
+pub(crate) fn inspect(settings: &Settings, keys: &[Key]) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
     let mut is_partly_damaged = false;
     let (views, damage) = Damage::read_each(keys, why_damaged, |key| read(&mut client, key, &mut is_partly_damaged))?;

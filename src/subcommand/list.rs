@@ -50,7 +50,7 @@ impl KeyRow {
 }
 
 /// Prints a line for each key that matches `pattern`, sorted by key.
-pub fn list(settings: &Settings, pattern: Option<&str>) -> anyhow::Result<Exit> {
+pub(crate) fn list(settings: &Settings, pattern: Option<&str>) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
     let (is_empty, damage) =
         if settings.output.json { print_json(&mut client, pattern)? } else { print_table(&mut client, pattern)? };

@@ -15,7 +15,7 @@ use crate::settings::Settings;
 use crate::store::{LogKind, glob};
 
 /// Prints the metrics, or replaces `output` with them (73 if that fails). If the store fails, the old file stays.
-pub fn metrics(settings: &Settings, pattern: Option<&str>, output: Option<&Path>) -> anyhow::Result<Exit> {
+pub(crate) fn metrics(settings: &Settings, pattern: Option<&str>, output: Option<&Path>) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
     let mut logs = BTreeMap::new();
     let keeps_log = client.store.features().log != LogKind::None;

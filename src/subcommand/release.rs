@@ -38,7 +38,7 @@ use crate::timing;
 
 /// Releases `claims` in reverse order, and returns the highest exit code: 79 if a claim expired and another got its
 /// key.
-pub fn release(settings: &Settings, claims: &ClaimList) -> anyhow::Result<Exit> {
+pub(crate) fn release(settings: &Settings, claims: &ClaimList) -> anyhow::Result<Exit> {
     release_within(settings, claims, None)
 }
 

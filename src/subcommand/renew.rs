@@ -18,7 +18,7 @@ use crate::timing;
 
 /// Renews each claim for `ttl`, or for its own ttl, but never restores a lost claim. Returns the highest exit code: 79
 /// if a claim no longer holds.
-pub fn renew(settings: &Settings, claims: &ClaimList, ttl: Option<Duration>) -> anyhow::Result<Exit> {
+pub(crate) fn renew(settings: &Settings, claims: &ClaimList, ttl: Option<Duration>) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
     if let Some(ttl) = ttl {
         registry::check_renewal(client.store.as_ref(), ttl)?;

@@ -84,7 +84,7 @@ struct SpreadView {
 }
 
 /// Prints a line for each key that has a log and matches `pattern`, sorted by key.
-pub fn stats(settings: &Settings, pattern: Option<&str>, since: Option<Duration>) -> anyhow::Result<Exit> {
+pub(crate) fn stats(settings: &Settings, pattern: Option<&str>, since: Option<Duration>) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
     let mut views = Vec::new();
     let ((), damage) = search(&mut client, pattern, |search| {

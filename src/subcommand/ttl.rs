@@ -29,7 +29,7 @@ struct TtlView<'a> {
 }
 
 /// Prints the time left, one line per key, labelled if there are several. Exits 1 if any key is free.
-pub fn ttl(settings: &Settings, keys: &[Key], ms: bool) -> anyhow::Result<Exit> {
+pub(crate) fn ttl(settings: &Settings, keys: &[Key], ms: bool) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
     let (views, damage) =
         Damage::read_each(keys, why_damaged, |key| client.inspect(key).map(|status| client.view(key, &status)))?;

@@ -38,7 +38,7 @@ struct ChangeView<'a, V> {
 }
 
 /// Shows the `watched` keys until `q`, a signal, a closed pipe, a damaged key or a permanent error.
-pub fn watch(settings: &Settings, watched: &Watched) -> anyhow::Result<Exit> {
+pub(crate) fn watch(settings: &Settings, watched: &Watched) -> anyhow::Result<Exit> {
     follow(settings, watched)
 }
 

@@ -4,8 +4,8 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use redis::Value;
 use rlock::claim::ClaimId;
+use rlock::store::redis::layout::parse_entry;
 use rlock::store::redis::recovery::{Envelope, Reclaim};
-use rlock::store::redis::script::parse_entry;
 
 use crate::{config, entry, mutated};
 

@@ -6,7 +6,7 @@ use rlock::key::Key;
 use rlock::lock::inherited::ClaimList;
 use rlock::registry::Url;
 use rlock::report::Owner;
-use rlock::store::redis::script::{Stored, entry_text, key_of, parse_entry, side_key};
+use rlock::store::redis::layout::{Stored, entry_text, key_of, parse_entry, side_key};
 
 use crate::{SECRET, assert_printable, config, entry, mutated};
 

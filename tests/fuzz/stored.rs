@@ -36,12 +36,12 @@ fn every_operation(store: &mut dyn Backend) -> Vec<(&'static str, StoreError)> {
 fn put() -> impl Strategy<Value = Vec<Vec<u8>>> {
     let words = |words: &[&str]| words.iter().map(|word| word.as_bytes().to_vec()).collect::<Vec<_>>();
     let side = |name: &str| format!("k:rlock1:{name}:{{k}}");
-    let text = || prop_oneof![4 => mutated(entry()), 1 => vec(any::<u8>(), 0..60), 1 => Just(rlock::store::redis::script::MARKER.as_bytes().to_vec())];
+    let text = || prop_oneof![4 => mutated(entry()), 1 => vec(any::<u8>(), 0..60), 1 => Just(rlock::store::redis::layout::MARKER.as_bytes().to_vec())];
     let claim = || prop_oneof![3 => (0..4_u128).prop_map(|bits| format!("{bits:032x}")), 1 => (0..4_u128).prop_map(|bits| format!("c:{bits:032x}")), 1 => ".{0,40}"];
     let end = |start: Vec<Vec<u8>>, last: Vec<u8>| start.into_iter().chain([last]).collect::<Vec<_>>();
     prop_oneof![
         4 => text().prop_map(move |text| end(words(&["SET", "k"]), text)),
-        1 => Just(words(&["SET", "k", rlock::store::redis::script::MARKER])),
+        1 => Just(words(&["SET", "k", rlock::store::redis::layout::MARKER])),
         3 => (prop::sample::select(vec!["waiters", "holders"]), claim(), text())
             .prop_map(move |(name, id, text)| end(words(&["HSET", &side(name), &id]), text)),
         3 => (prop::sample::select(vec!["queue", "gone", "index"]), number(), claim())

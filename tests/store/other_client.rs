@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use kit::{ConsulPrefix, Etcd, PgServer, TestStore, ZooKeeper};
+use rlock::net::cancel::Cancel;
 use rlock::net::http::{HttpClient, HttpRequest};
-use rlock::store::Cancel;
 use serde_json::json;
 
 /// A path, its value, and whether it ends with its writer's lease or session.

@@ -13,6 +13,7 @@ use rlock::history::Retention;
 use rlock::key::Key;
 use rlock::store::quorum::contender::{Broadcast, Contender, try_ends};
 use rlock::store::quorum::tally::{self, Election};
+use rlock::store::redis::layout;
 use rlock::store::redis::script::{self, Call};
 use rlock::store::{Ballot, StoreResult};
 
@@ -305,9 +306,9 @@ impl World<'_> {
         }
         let copies = self.servers.iter().filter(|Voter { key, ahead, .. }| {
             let mut reads = redis::pipe();
-            reads.get(key.as_str()).hget(script::side_key(key, "holders"), request.id.to_string());
+            reads.get(key.as_str()).hget(layout::side_key(key, "holders"), request.id.to_string());
             let texts: Vec<Option<String>> = reads.query(self.redis).unwrap();
-            let mut entries = texts.iter().flatten().filter_map(|text| script::parse_entry(text));
+            let mut entries = texts.iter().flatten().filter_map(|text| layout::parse_entry(text));
             entries.any(|held| {
                 held.id == request.id
                     && !contender.holds(BootInstant::at(Duration::from_millis(held.until_ms - ms(*ahead))))

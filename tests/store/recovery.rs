@@ -6,7 +6,7 @@ use kit::{Calls as _, Server, TTL, acquire_request, ample, id, key, renew_reques
 use redis::FromRedisValue;
 use rlock::claim::{AcquireRequest, AcquireResult, ClaimOptions, Limit, Op, OpResult, RenewRequest, RenewResult};
 use rlock::history::LogEvent;
-use rlock::store::redis::script::side_key;
+use rlock::store::redis::layout::side_key;
 use rlock::store::{Backend, OpRequest, Recovery, StoreError, StoreResult};
 
 use crate::store::support::{StoreExt as _, run};

@@ -6,6 +6,7 @@ use rlock::claim::{
     AcquireRequest, AcquireResult, ClaimId, Limit, Op, OpResult, ReleaseResult, RenewRequest, RenewResult, RevokeResult,
 };
 use rlock::key::Key;
+use rlock::store::redis::layout;
 use rlock::store::redis::script::{self, Call};
 
 const FIRST: ClaimId = ClaimId::from_bits(1);
@@ -52,10 +53,10 @@ fn everything(connection: &mut Connection, key: &Key) {
     expect!(revoked, OpResult::Condemn(RevokeResult::Marked { .. }));
     expect!(result_of(connection, key, &release_op(FIRST)), OpResult::Drop(ReleaseResult::Held(_)));
     for id in [FIRST, SECOND] {
-        let woken: u64 = redis::cmd("LLEN").arg(script::wake_key(key, id)).query(connection).expect("LLEN");
+        let woken: u64 = redis::cmd("LLEN").arg(layout::wake_key(key, id)).query(connection).expect("LLEN");
         assert_eq!(woken, 1, "{id}");
     }
-    let events: u64 = redis::cmd("XLEN").arg(script::side_key(key, "log")).query(connection).expect("XLEN");
+    let events: u64 = redis::cmd("XLEN").arg(layout::side_key(key, "log")).query(connection).expect("XLEN");
     assert_eq!(events, 4, "acquired, condemned, released, acquired");
     let finished = result_of(connection, key, &Op::Finish { id: SECOND, left_ms: 0, ttl_ms: 30_000 });
     expect!(finished, OpResult::Renew(RenewResult::Renewed { left_ms: 0, .. }));
@@ -121,7 +122,7 @@ fn renew_and_release_work_when_out_of_memory() {
     run(&mut connection, &job(), &renew(FIRST)).expect("renewed");
     run(&mut connection, &job(), &release_op(FIRST)).expect("dropped");
     let value: String = redis::cmd("GET").arg("job:backup").query(&mut connection).expect("GET");
-    assert_eq!(script::parse_entry(&value).expect("an entry").id, SECOND);
+    assert_eq!(layout::parse_entry(&value).expect("an entry").id, SECOND);
 }
 
 #[test]
@@ -171,7 +172,7 @@ fn the_log_keeps_its_last_entries() {
         run(&mut connection, &job(), &acquire_op(id, Limit::EXCLUSIVE)).expect("granted");
         run(&mut connection, &job(), &release_op(id)).expect("dropped");
     }
-    let log = script::side_key(&job(), "log");
+    let log = layout::side_key(&job(), "log");
     let events: u64 = redis::cmd("XLEN").arg(&log).query(&mut connection).expect("XLEN");
     assert_eq!(events, 64);
 }
@@ -211,7 +212,7 @@ fn a_thousand_holders_and_waiters_take_no_more_commands_than_ten() {
 fn an_index_that_disagrees_with_the_holders_is_rebuilt() {
     let server = Server::start();
     let mut connection = server.connect();
-    let holders = script::side_key(&job(), "holders");
+    let holders = layout::side_key(&job(), "holders");
     for id in [FIRST, SECOND] {
         result_of(&mut connection, &job(), &acquire_op(id, Limit::SHARED));
     }

@@ -9,7 +9,7 @@ use crate::store::{ConnectionState, KeyStatus};
 
 /// An enclosing claim that this run tries to adopt. The run already has a shared lock on its claim file.
 #[derive(Clone, Copy, Debug)]
-pub struct Adoption {
+pub(crate) struct Adoption {
     /// The id of the enclosing claim.
     pub id: ClaimId,
     /// The fencing token of the enclosing claim.
@@ -36,7 +36,7 @@ impl Adoption {
 impl Claimant {
     /// Makes the claimant try `adoption` before it acquires a claim of its own. An adopter never releases.
     #[must_use]
-    pub fn adopting(self, adoption: Option<Adoption>) -> Self {
+    pub(crate) fn adopting(self, adoption: Option<Adoption>) -> Self {
         Self { adoption, ..self }
     }
 

@@ -11,14 +11,14 @@ impl Claimant {
     /// Sets the most waiters that the claim will queue behind (`--max-queue`), and the exit code to log if it is not
     /// obtained.
     #[must_use]
-    pub fn when_busy(mut self, max_queue: Option<usize>, busy_code: u8) -> Self {
+    pub(crate) fn when_busy(mut self, max_queue: Option<usize>, busy_code: u8) -> Self {
         self.holders.set_max_queue(max_queue);
         Self { busy_code, ..self }
     }
 
     /// Returns the log entry to send with the next operation. `summary` is the run's final entry, once the main thread
     /// has set it. Without it, a key that is released because another key of its set is busy gets no entry here.
-    pub fn note(&self, summary: Option<&LogEntry>, now: BootInstant) -> Option<LogEntry> {
+    pub(crate) fn note(&self, summary: Option<&LogEntry>, now: BootInstant) -> Option<LogEntry> {
         let not_obtained = |outcome: ExitKind| {
             let code = if outcome == ExitKind::Busy { self.busy_code } else { outcome.number() };
             LogEntry { waited_ms: Some(ms(self.tries.waited(now))), ..LogEntry::finished(outcome, code) }
@@ -57,7 +57,7 @@ impl Claimant {
     }
 
     /// Whether the lease is lost, and the next inspection is meant to find out why.
-    pub fn is_lost(&self) -> bool {
+    pub(crate) fn is_lost(&self) -> bool {
         matches!(self.phase, Phase::InspectingLoss(_))
     }
 }

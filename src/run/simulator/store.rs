@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::net::cancel::Cancel;
 use kit::jobs::Shown;
 
 use super::{Bug, Kind, World};
@@ -16,7 +17,7 @@ use crate::store::bulk::BulkValues;
 use crate::store::doctor::{DoctorReport, DoctorRequest};
 use crate::store::records::{Leaves, Record, RecordChange, RecordName, RecordStore, Recorded};
 use crate::store::{
-    Backend as _, Cancel, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, KeyStatus, Locking, Obstacle,
+    Backend as _, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, KeyStatus, Locking, Obstacle,
     OpRequest, OptionSupport, Options, Outcome, PastClaim, Records as _, SearchQuery, StoreError, StoreResult, Visit,
 };
 use crate::{claim, once, registry};

@@ -8,7 +8,7 @@ use crate::signal;
 
 impl Supervisor {
     /// Whether the keeper may have paused the command.
-    pub fn is_paused(&self, now: BootInstant) -> bool {
+    pub(crate) fn is_paused(&self, now: BootInstant) -> bool {
         self.stage.has_command() && self.lease.as_ref().is_some_and(|lease| lease.is_paused(now))
     }
 

@@ -29,7 +29,7 @@ const LEAST_TTL: Duration = Duration::from_secs(10);
 
 /// The agents of one Consul datacenter, and how to lock there.
 #[derive(Clone, Debug)]
-pub struct ConsulUrl {
+pub(crate) struct ConsulUrl {
     pub(super) endpoints: Endpoints,
     /// What every key starts with: nothing, or a path that ends in a slash.
     pub(super) prefix: String,
@@ -44,7 +44,7 @@ pub struct ConsulUrl {
 
 impl ConsulUrl {
     /// Parses the part after `consul://` or `consuls://`. The error completes the sentence "the URL …".
-    pub fn parse(rest: &str, is_tls: bool) -> Result<Self, String> {
+    pub(crate) fn parse(rest: &str, is_tls: bool) -> Result<Self, String> {
         let [mut node, mut datacenter, mut namespace, mut prefix] = [const { None }; 4];
         let mut least_ttl = LEAST_TTL;
         let mut lock_delay = None;

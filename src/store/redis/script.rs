@@ -10,6 +10,7 @@ use redis::{Arg, Cmd, Value};
 use super::age::AGE_KEY;
 use super::client::reply::{items, text};
 use super::layout::{ONCE_KEY, RECOVERY_KEYS, digits};
+use super::layout::{parse_entry, side_key, wake_key};
 use crate::claim::{
     AcquireRequest, AcquireResult, ClaimId, Detail, Entry, Limit, Op, OpResult, ReleaseResult, RenewRequest,
     RenewResult, RevokeResult,
@@ -19,8 +20,6 @@ use crate::history::{LogEntry, Retention, word};
 use crate::key::Key;
 use crate::store::Ballot;
 use crate::text::cut;
-
-pub use super::layout::{LONGEST_VALUE, MARKER, Stored, entry_text, key_of, parse_entry, side_key, wake_key};
 
 /// The source of the Lua lock script. Each part uses the parts before it. Any edit, even to a comment, changes
 /// [`SHA1`].
@@ -234,6 +233,7 @@ pub(super) fn entry(value: &Value) -> Option<Entry> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::store::redis::layout::{LONGEST_VALUE, MARKER};
     use crate::timing;
 
     #[test]

@@ -24,7 +24,7 @@ const ENCODED: &str = ":rlock1:";
 
 /// An ensemble, and how locks are laid out in it.
 #[derive(Clone, Debug)]
-pub struct ZkUrl {
+pub(crate) struct ZkUrl {
     pub(super) endpoints: Endpoints,
     /// The path under which all keys lie, or empty for the root.
     pub(super) chroot: String,
@@ -33,7 +33,7 @@ pub struct ZkUrl {
 
 impl ZkUrl {
     /// Parses the part after `zk://` or `zks://`. The error completes the sentence "the URL …".
-    pub fn parse(rest: &str, is_tls: bool) -> Result<Self, String> {
+    pub(crate) fn parse(rest: &str, is_tls: bool) -> Result<Self, String> {
         let mut recipe = None;
         let endpoints = Endpoints::parse(rest, ("zk", if is_tls { 2281 } else { 2181 }), is_tls, |name, value| {
             if name != "layout" {

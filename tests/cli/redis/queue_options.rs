@@ -1,7 +1,7 @@
 //! What slots, builds and freezes keep on a Redis server.
 
 use nix::sys::signal::Signal;
-use rlock::store::redis::script::side_key;
+use rlock::store::redis::layout::side_key;
 
 use super::Fixture;
 use crate::cli::locks::slots::holder;

@@ -7,7 +7,7 @@ use std::{env, fs, thread};
 
 use kit::{Cmd, Fixture, Running, Server, Starter, TestStore, until};
 use rlock::key::Key;
-use rlock::store::redis::script::side_key;
+use rlock::store::redis::layout::side_key;
 
 /// Takes one of the files in `$2` with flock(1) in mode `$1`, or records an overlap. Ends with its input.
 const DETECTS_OVERLAP: &str = r#"for file in $2; do exec 9>>"judge$file"; flock -n $1 9 && break; done || echo "$2" >> overlaps

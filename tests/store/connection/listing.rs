@@ -3,7 +3,8 @@
 use kit::{Calls as _, Server, TTL, acquire_request, ample, id, key, open};
 use rlock::claim::{Entry, Limit, Op};
 use rlock::clock::BootInstant;
-use rlock::store::redis::script::{Call, entry_text};
+use rlock::store::redis::layout::entry_text;
+use rlock::store::redis::script::Call;
 
 use crate::store::support::StoreExt as _;
 

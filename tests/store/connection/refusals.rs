@@ -170,7 +170,7 @@ fn every_operation(
     check("busy", store.send_acquire(&key, &acquire_request(3, false), ample()).err());
     check("renew", store.send_renew(&key, &renew_request(1), ample()).err());
     // The wake-up is there already, so the wait needs no short deadline.
-    server.query::<()>(&["RPUSH", &rlock::store::redis::script::wake_key(&key, id(1)), "1"]);
+    server.query::<()>(&["RPUSH", &rlock::store::redis::layout::wake_key(&key, id(1)), "1"]);
     check("wait", store.wait_for(&key, id(1), ample()).err());
     check("look", store.inspect(&key, ample()).err());
     check("condemn", store.send_revoke(&key, id(1), TTL, ample()).err());

@@ -10,8 +10,9 @@ use rlock::claim::Op;
 use rlock::clock::wall_ms;
 use rlock::exit::ExitKind;
 use rlock::history::{LogEntry, MOST_ENTRIES, Retention};
+use rlock::net::cancel::Cancel;
 use rlock::registry::Url;
-use rlock::store::{Backend, Cancel, OpRequest, Options};
+use rlock::store::{Backend, OpRequest, Options};
 use serde_json::{Value, json};
 
 use super::{counts, records, tidy};

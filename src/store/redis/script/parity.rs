@@ -12,6 +12,7 @@ mod readback;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::store::redis::layout;
 use kit::with_expiry;
 use kit::{Random, Server};
 use redis::{Cmd, Value};
@@ -178,7 +179,7 @@ impl Comparison {
 
     fn commands(&mut self, model: usize, step: &Step) -> (Vec<Cmd>, Vec<ClaimId>) {
         let key = self.models[model].key.clone();
-        let side = |name| script::side_key(&key, name);
+        let side = |name| layout::side_key(&key, name);
         let mut commands = vec![];
         if step.expire {
             let mut expire = redis::cmd("EVALSHA");
@@ -204,7 +205,7 @@ impl Comparison {
             state.arg(side(name));
         }
         for id in &ids {
-            state.arg(script::wake_key(&key, *id));
+            state.arg(layout::wake_key(&key, *id));
         }
         for id in &ids {
             let taken = self.rng.percent(30);

@@ -1,11 +1,11 @@
 //! What other programs, operators and eviction do to a key: as commands for the server, and as a change to the model.
 
+use crate::store::redis::layout;
 use kit::Random;
 use redis::Cmd;
 
 use crate::claim::{ClaimId, Entry, Limit, MANY_TRACES, State, Tombstone};
 use crate::key::Key;
-use crate::store::redis::script;
 
 /// Represents another program's value among the model's holders.
 pub(crate) const FOREIGN: ClaimId = ClaimId::from_bits(u128::MAX);
@@ -52,12 +52,12 @@ impl Interference {
             Self::Set(end) => vec![set.arg("PXAT").arg(end).clone()],
             Self::Hash => vec![del, Cmd::hset(key.as_str(), "field", 1)],
             Self::Tombstones(end) => {
-                let gone = script::side_key(key, "gone");
+                let gone = layout::side_key(key, "gone");
                 let members: Vec<_> = other_claims().map(|id| (end, id.to_string())).collect();
                 let expire = redis::cmd("PEXPIREAT").arg(&gone).arg(end).clone();
                 vec![Cmd::del(&gone), Cmd::zadd_multiple(&gone, &members), expire]
             }
-            Self::Evict(name) => vec![Cmd::del(script::side_key(key, name))],
+            Self::Evict(name) => vec![Cmd::del(layout::side_key(key, name))],
         }
     }
 
@@ -96,15 +96,15 @@ fn foreign(until_ms: u64) -> Entry {
 
 /// A value that is not rlock's, often a near miss of an entry.
 fn foreign_value(rng: &mut Random) -> String {
-    let near = script::entry_text(&foreign(0));
+    let near = layout::entry_text(&foreign(0));
     match rng.below(8) {
-        0 => "x".repeat(script::LONGEST_VALUE + 1),
+        0 => "x".repeat(layout::LONGEST_VALUE + 1),
         1 => near.replace(r#""rlock":1"#, r#""rlock":2"#),
         2 => near.replace("ffff", "FFFF"),
         3 => near.replace(r#""process":0"#, r#""process":7"#),
         4 => near.replace('}', ""),
         5 => String::new(),
-        6 => near.replace('}', &format!(r#","label":"{}"}}"#, "x".repeat(script::LONGEST_VALUE))),
+        6 => near.replace('}', &format!(r#","label":"{}"}}"#, "x".repeat(layout::LONGEST_VALUE))),
         _ => "4f2b-another-library".into(),
     }
 }

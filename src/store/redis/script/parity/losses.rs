@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::store::redis::layout;
 use kit::with_expiry;
 use kit::{Random, Server};
 use redis::{Cmd, Value};
@@ -176,7 +177,7 @@ impl<'a> Round<'a> {
     }
 
     fn side(&self, name: &str) -> String {
-        script::side_key(&self.key, name)
+        layout::side_key(&self.key, name)
     }
 
     fn names(&self) -> Vec<String> {
@@ -400,7 +401,7 @@ fn pins(reply: &Value) -> Option<Pins> {
             "k" => Role::Kept,
             _ => Role::Waits,
         };
-        (ClaimId::parse(id).unwrap(), (role, script::parse_entry(&text[1..]).unwrap()))
+        (ClaimId::parse(id).unwrap(), (role, layout::parse_entry(&text[1..]).unwrap()))
     };
     Some(Pins { since_ms, claims: fields.iter().map(claim).collect() })
 }

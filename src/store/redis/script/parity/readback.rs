@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use redis::Value;
 
 use crate::claim::{ClaimId, Displaced, Entry, HighestBuild, Memory, Tombstone};
-use crate::store::redis::script::{self, Stored};
+use crate::store::redis::layout;
+use crate::store::redis::layout::Stored;
 
 /// Reads all of one key's state atomically. KEYS: the key, seven of its helper keys, then wake lists. ARGV: 1 for each
 /// wake list to consume, as a woken client would. It keeps keys from expiring in real time, and empties the log so that
@@ -93,7 +94,7 @@ type MemoryReply = (BTreeMap<u32, String>, Option<String>, Vec<(String, i64)>, i
 pub(crate) fn read(value: Value, ids: &[ClaimId], fresh: &[ClaimId]) -> Result<Readback, String> {
     let reply: StateReply = redis::from_redis_value(value).map_err(|error| error.to_string())?;
     let (kind, value, aside, order, waiters, token, gone, log, ends, lists, real_ms, remembered) = reply;
-    let entry = |text: &String| script::parse_entry(text).ok_or_else(|| format!("not an entry: {text}"));
+    let entry = |text: &String| layout::parse_entry(text).ok_or_else(|| format!("not an entry: {text}"));
     let (foreign, holders) = match Stored::of(&value) {
         _ if kind != "string" => (kind != "none", vec![]),
         Stored::Holder(held) => (false, vec![*held]),
