@@ -2,6 +2,7 @@
 //! that return rlock's types are of no use here.
 
 pub(crate) mod clock;
+pub(crate) mod stored;
 
 use kit::Random;
 use proptest::prelude::ProptestConfig;

@@ -62,3 +62,14 @@ pub(crate) fn log_killed(store: &mut dyn Backend, key: &Key, adopted: ClaimId, f
 fn now_ms() -> u64 {
     ms(BootInstant::now().since_boot())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::stored::assert_stored_as;
+
+    #[test]
+    fn a_note_keeps_its_stored_form() {
+        assert_stored_as::<RunningStep>(r#"{"step":1,"started_ms":2,"entry":$LOG_ENTRY}"#);
+    }
+}

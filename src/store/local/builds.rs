@@ -159,3 +159,14 @@ fn read(url: &LocalUrl, root: &Root, name: &str) -> StoreResult<Option<HighestBu
 pub(super) fn damage(url: &LocalUrl, root: &Root) -> Vec<StoreError> {
     BUILDS.list(root).iter().flatten().filter_map(|name| read(url, root, name).err()).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::stored::assert_stored_as;
+
+    #[test]
+    fn a_build_keeps_its_stored_form() {
+        assert_stored_as::<StoredBuild>(r#"{"rlock":1,"record":"r","at_ms":2}"#);
+    }
+}

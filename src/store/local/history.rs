@@ -412,3 +412,14 @@ pub(super) fn search(store: &mut Local, pattern: Option<&str>, step: Duration, e
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::stored::assert_stored_as;
+
+    #[test]
+    fn a_compacted_log_keeps_its_stored_form() {
+        assert_stored_as::<ParsedLog>(r#"{"key":"k","totals":$TOTALS,"open":{$ID:$LOG_ENTRY},"entries":[$LOG_ENTRY]}"#);
+    }
+}

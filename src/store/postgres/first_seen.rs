@@ -90,6 +90,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::testing::stored::assert_stored_as;
 
     const HOUR_MS: u64 = 3_600_000;
 
@@ -117,5 +118,10 @@ mod tests {
                 prop_assert!(seen.wait_for_rights_left(now_ms + 600_000).is_zero());
             }
         }
+    }
+
+    #[test]
+    fn an_incarnation_keeps_its_stored_form() {
+        assert_stored_as::<Incarnation>(r#"{"constraints":1,"is_restored":true}"#);
     }
 }

@@ -177,3 +177,15 @@ impl Snapshot {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::stored::assert_stored_as;
+
+    #[test]
+    fn the_rows_keep_their_stored_form() {
+        assert_stored_as::<Header>(r#"{"token":7,"memory":$MEMORY}"#);
+        assert_stored_as::<Claim>(r#"{"holds":$ENTRY,"waits":$ENTRY,"mark":$TOMBSTONE,"epoch":1}"#);
+    }
+}

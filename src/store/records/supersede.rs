@@ -196,3 +196,14 @@ fn is_present(store: &mut dyn RecordStore, key: &Key, id: ClaimId, deadline: Boo
     let status = store.inspect(key, deadline)?;
     Ok(status.queue.iter().chain(&status.holders).any(|entry| entry.id == id))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::stored::assert_stored_as;
+
+    #[test]
+    fn the_state_keeps_its_stored_form() {
+        assert_stored_as::<SupersedeState>(r#"{"last":[$ID,"a"],"unlike":[$ID,"b"],"highest":"c"}"#);
+    }
+}

@@ -99,6 +99,7 @@ mod tests {
     use proptest::sample::select;
 
     use super::*;
+    use crate::testing::stored::assert_stored_as;
 
     const DAY_MS: u64 = 24 * HOUR_MS;
     const START_MS: u64 = 1000 * DAY_MS;
@@ -133,5 +134,10 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn the_confirmed_time_keeps_its_stored_form() {
+        assert_stored_as::<Confirmed>(r#"{"at_ms":1,"doubted_ms":2}"#);
     }
 }

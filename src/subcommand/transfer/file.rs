@@ -249,6 +249,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::testing::stored::assert_stored_as;
 
     fn sample(text: &str) -> (Key, Exported) {
         let work = Work { build: Some(text.into()), ..Work::default() };
@@ -324,5 +325,12 @@ mod tests {
             let stream = format!("{}{}", &cut[..at.index(cut.len())], file_of(&whole));
             prop_assert_eq!(ExportReader::new("f".into(), stream.as_bytes()).flatten().last(), Some(whole));
         }
+    }
+
+    #[test]
+    fn a_line_keeps_its_stored_form() {
+        assert_stored_as::<Exported>(
+            r#"{"build":"r","totals":$TOTALS,"token":7,"limits":[1],"held":"h","unread":"u"}"#,
+        );
     }
 }

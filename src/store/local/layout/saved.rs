@@ -229,3 +229,17 @@ pub(super) fn is_superseding(op: &Op) -> bool {
 pub(super) fn is_in_range(entry: &Entry) -> bool {
     [entry.number, entry.since_ms, entry.until_ms, entry.ttl_ms].iter().all(|n| *n <= GREATEST)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::stored::assert_stored_as;
+
+    #[test]
+    fn a_state_keeps_its_stored_form() {
+        assert_stored_as::<Saved>(
+            r#"{"boot":"b","key":"k","origin_us":1,"state":$STATE,
+                "backlog":{"runs":[[0,2]],"longest":3,"has_strays":true},"keep_until_us":4,"memory":$MEMORY}"#,
+        );
+    }
+}

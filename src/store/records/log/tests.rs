@@ -10,6 +10,7 @@ use crate::exit::ExitKind;
 use crate::history::{Cause, RunResult};
 use crate::report::Owner;
 use crate::store::records::envelope;
+use crate::testing::stored::assert_stored_as;
 
 fn id(claim: u64) -> ClaimId {
     ClaimId::from_bits(claim.into())
@@ -187,4 +188,21 @@ proptest! {
         *at.get_mut(&mut value) = byte;
         runs(head_of(Item::decode(&value).as_slice(), &OldLog::default()), OldLog::default());
     }
+}
+
+#[test]
+fn a_log_keeps_its_stored_form() {
+    assert_stored_as::<Head>(
+        r#"{"bounds":{"entries":1,"age_ms":2},"former_age":{"age_ms":3,"until_ms":4},"last_ms":5,"totals":$TOTALS,
+            "open":{$ID:{"grant":$LOG_ENTRY,"until_ms":2}},"missing":[$ID],"ended":[$ID],
+            "mended":{"reader_release":1,"writer_release":2,"retirement":3},"count":6,
+            "streams":[{"first":1,"next":2,"recent":[[3,$LOG_ENTRY]]},{"first":0,"next":0,"recent":[]}]}"#,
+    );
+    assert_stored_as::<Item>(
+        r#"{"rlock":2,"grant":{"grant":$LOG_ENTRY,"until_ms":2},"note":$LOG_ENTRY,
+            "release":{"id":$ID,"at_ms":1,"kept_ms":2},"bounds":{"entries":1,"age_ms":2}}"#,
+    );
+    assert_stored_as::<OldLog>(
+        r#"{"age_ms":1,"totals":$TOTALS,"open":{$ID:{"grant":$LOG_ENTRY,"until_ms":2}},"entries":[$LOG_ENTRY]}"#,
+    );
 }
