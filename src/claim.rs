@@ -123,7 +123,7 @@ impl Transaction<'_> {
     /// Applies `op` to the key.
     pub fn apply(&mut self, op: &Op) -> OpResult {
         match op {
-            Op::Ask(request) => OpResult::Ask(self.acquire(request)),
+            Op::Acquire(request) => OpResult::Acquire(self.acquire(request)),
             Op::Renew(request) => OpResult::Renew(self.renew(request)),
             Op::Drop { id, ttl_ms } => OpResult::Drop(self.release(*id, *ttl_ms)),
             Op::Finish { id, left_ms, ttl_ms } => OpResult::Renew(self.finish(*id, *left_ms, *ttl_ms)),

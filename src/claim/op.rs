@@ -121,11 +121,11 @@ pub enum RevokeResult {
 /// One operation on one claim. All are idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Op {
-    /// Acquire. See [`crate::claim::Transaction::acquire`].
-    Ask(AcquireRequest),
-    /// Renew. See [`crate::claim::Transaction::renew`].
+    /// See [`crate::claim::Transaction::acquire`].
+    Acquire(AcquireRequest),
+    /// See [`crate::claim::Transaction::renew`].
     Renew(RenewRequest),
-    /// Release. See [`crate::claim::Transaction::release`].
+    /// See [`crate::claim::Transaction::release`].
     Drop {
         /// The claim to release.
         id: ClaimId,
@@ -143,7 +143,7 @@ pub enum Op {
         /// requests. The claim's owner passes 0 if it has no request in flight.
         ttl_ms: u64,
     },
-    /// Revoke. See [`crate::claim::Transaction::revoke`].
+    /// See [`crate::claim::Transaction::revoke`].
     Condemn {
         /// The claim to revoke.
         id: ClaimId,
@@ -157,7 +157,7 @@ impl Op {
     /// The claim that the operation applies to.
     pub fn id(&self) -> ClaimId {
         match self {
-            Self::Ask(AcquireRequest { id, .. })
+            Self::Acquire(AcquireRequest { id, .. })
             | Self::Renew(RenewRequest { id, .. })
             | Self::Drop { id, .. }
             | Self::Finish { id, .. }
@@ -170,7 +170,7 @@ impl Op {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OpResult {
     /// The result of an acquire request.
-    Ask(AcquireResult),
+    Acquire(AcquireResult),
     /// The result of a renewal, or of a release that `--hold-at-least` delays.
     Renew(RenewResult),
     /// The result of a release.

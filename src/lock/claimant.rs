@@ -42,8 +42,8 @@ use crate::timing;
 #[derive(Clone, Debug)]
 pub(crate) struct ClaimConfig {
     /// The acquire request.
-    pub ask: AcquireRequest,
-    /// How long to wait for the key; `None` for no limit. Zero if `ask.wait` is false.
+    pub request: AcquireRequest,
+    /// How long to wait for the key; `None` for no limit. Zero if `request.wait` is false.
     pub wait: Option<Duration>,
     /// How long to retry without a reply from the store (`--store-timeout`).
     pub store_timeout: Duration,
@@ -143,7 +143,7 @@ impl Claimant {
     pub(crate) fn new(config: ClaimConfig, began: BootInstant) -> Self {
         Self {
             tries: AcquireSchedule::new(&config, began),
-            schedule: RenewalSchedule::new(Duration::from_millis(config.ask.ttl_ms), began),
+            schedule: RenewalSchedule::new(Duration::from_millis(config.request.ttl_ms), began),
             adoption: None,
             busy_code: ExitKind::Busy.number(),
             token: None,
@@ -161,7 +161,7 @@ impl Claimant {
         }
     }
 
-    /// Creates a claimant that waits for [`ClaimCommand::Ask`] before its first request. Its `--wait` still counts from
+    /// Creates a claimant that waits for [`ClaimCommand::Acquire`] before its first request. Its `--wait` still counts from
     /// `began`.
     pub(crate) fn ahead(config: ClaimConfig, began: BootInstant) -> Self {
         Self { phase: Phase::Pending, ..Self::new(config, began) }
@@ -169,11 +169,11 @@ impl Claimant {
 
     /// The id of the adopted claim, or of the claimant's own.
     pub(crate) fn id(&self) -> ClaimId {
-        self.adoption.map_or(self.config.ask.id, |adoption| adoption.id)
+        self.adoption.map_or(self.config.request.id, |adoption| adoption.id)
     }
 
     fn ttl(&self) -> Duration {
-        Duration::from_millis(self.adoption.map_or(self.config.ask.ttl_ms, |adoption| adoption.ttl_ms))
+        Duration::from_millis(self.adoption.map_or(self.config.request.ttl_ms, |adoption| adoption.ttl_ms))
     }
 
     /// Takes the pending events.
@@ -222,8 +222,8 @@ impl Claimant {
     /// The claim's metadata, including its assigned slot.
     fn metadata(&self) -> String {
         match self.detail {
-            Some(Detail::Slot(slot)) => with_slot(&self.config.ask.record, slot),
-            _ => self.config.ask.record.clone(),
+            Some(Detail::Slot(slot)) => with_slot(&self.config.request.record, slot),
+            _ => self.config.request.record.clone(),
         }
     }
 
@@ -245,7 +245,7 @@ impl Claimant {
                 self.tries.note_recovery(recovery, now);
                 self.tries.note_try(now.since(sent));
                 match response {
-                    Ok(Response::Said(OpResult::Ask(result))) => {
+                    Ok(Response::Said(OpResult::Acquire(result))) => {
                         self.on_acquire_result(sent, now, connection, rest, result);
                     }
                     Ok(Response::Said(OpResult::Renew(result))) => {
@@ -310,7 +310,7 @@ impl Claimant {
                 self.holders.list_all();
                 self.tries.stop_listening();
             }
-            (Phase::Pending, ClaimCommand::Ask) => {
+            (Phase::Pending, ClaimCommand::Acquire) => {
                 self.phase = Phase::Acquiring;
                 self.tries.reset_store_timeout(now);
             }
@@ -333,7 +333,7 @@ impl Claimant {
                 *deadline = sooner.min(*deadline);
             }
             (Phase::Leaving(leaving), ClaimCommand::Release { by: sooner, .. }) => leaving.end_retries_by(sooner),
-            (Phase::Leaving(_) | Phase::Releasing { .. } | Phase::Over, _) | (_, ClaimCommand::Ask) => {}
+            (Phase::Leaving(_) | Phase::Releasing { .. } | Phase::Over, _) | (_, ClaimCommand::Acquire) => {}
         }
     }
 }

@@ -119,7 +119,7 @@ impl LockSet {
         self
     }
 
-    /// The claim that acquires without waiting for [`ClaimCommand::Ask`].
+    /// The claim that acquires without waiting for [`ClaimCommand::Acquire`].
     pub(crate) fn first(&self) -> usize {
         self.acquire_order[0]
     }
@@ -162,7 +162,7 @@ impl LockSet {
                     self.acquire_order.iter().copied().find(|index| self.members[*index] == MemberState::Pending);
                 let Some(next) = next else { return self.start(index, now) };
                 self.members[next] = MemberState::Acquiring;
-                vec![LockSetAction::Order(next, ClaimCommand::Ask)]
+                vec![LockSetAction::Order(next, ClaimCommand::Acquire)]
             }
             (ClaimEvent::Renewed { sent, left, restored }, MemberState::Held(grant)) => {
                 let is_extended = self.extensions.get(&index).is_some_and(|ttl| timing::is_full_lease(left, *ttl));

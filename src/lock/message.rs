@@ -19,7 +19,7 @@ pub(crate) enum ClaimCommand {
     /// Stop and leave the key as it is.
     Leave,
     /// Begin to acquire: the claims before this one are held.
-    Ask,
+    Acquire,
     /// Report every holder once: the result of an acquire request may list only the first few.
     ListHolders,
     /// Renew the lease now, ahead of schedule.

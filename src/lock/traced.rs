@@ -32,14 +32,14 @@ pub(crate) fn apply(store: &mut dyn Backend, request: OpRequest<'_>, deadline: B
 /// Traces the answer to `op` on the key `subject`, or its failure.
 pub(super) fn result(subject: &str, op: &Op, result: &StoreResult<OpResult>, sent: BootInstant) {
     let request = match op {
-        Op::Ask(_) => "acquiring",
+        Op::Acquire(_) => "acquiring",
         Op::Renew(_) => "renewing",
         Op::Drop { .. } | Op::Finish { .. } => "releasing",
         Op::Condemn { .. } => "revoking",
     };
     answer(subject, op, result, sent);
     // An acquire request is a poll, which may fail in the same way for a whole grace or outage.
-    if let (Op::Ask(_), Err(error)) = (op, result)
+    if let (Op::Acquire(_), Err(error)) = (op, result)
         && (*error == StoreError::Cancelled || !trace::is_new_error(state_of(subject), error))
     {
         return;
@@ -60,7 +60,7 @@ fn answer(subject: &str, op: &Op, result: &StoreResult<OpResult>, sent: BootInst
     let text = || format!("{subject}: {} ({})", describe(op, result), trace::since(sent));
     match result {
         // The run's reporter traces a wait, since it can describe the holders.
-        OpResult::Ask(AcquireResult::Waiting { .. }) => {}
+        OpResult::Acquire(AcquireResult::Waiting { .. }) => {}
         OpResult::Renew(RenewResult::Renewed { restored: false, .. }) if IS_WAITING.load(Ordering::Relaxed) => {
             trace::success(format_args!("renewal of {subject}"), text);
         }
@@ -72,14 +72,14 @@ fn describe(op: &Op, result: &OpResult) -> String {
     // Round a lease up, since some stores answer with a few milliseconds less than the ttl.
     let lease = |left_ms: u64| short_ms(left_ms.div_ceil(100).saturating_mul(100));
     match *result {
-        OpResult::Ask(AcquireResult::Granted { number, left_ms }) => match op {
-            Op::Ask(request) if request.limit.is_exclusive() => {
+        OpResult::Acquire(AcquireResult::Granted { number, left_ms }) => match op {
+            Op::Acquire(request) if request.limit.is_exclusive() => {
                 format!("acquired for {}, token {number}", lease(left_ms))
             }
             _ => format!("acquired for {}, not exclusively", lease(left_ms)),
         },
-        OpResult::Ask(AcquireResult::Waiting { .. } | AcquireResult::Busy { .. }) => "busy".into(),
-        OpResult::Ask(AcquireResult::Gone) => "removed from the queue".into(),
+        OpResult::Acquire(AcquireResult::Waiting { .. } | AcquireResult::Busy { .. }) => "busy".into(),
+        OpResult::Acquire(AcquireResult::Gone) => "removed from the queue".into(),
         OpResult::Renew(RenewResult::Renewed { left_ms, restored }) => match op {
             Op::Finish { .. } => format!("kept for another {} (--hold-at-least)", lease(left_ms)),
             _ if restored => format!("restored for {}, after an expiry or a loss of data", lease(left_ms)),

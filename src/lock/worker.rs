@@ -283,7 +283,7 @@ impl StoreWorker {
         let error = outcome.result.as_ref().err().cloned();
         self.may_batch = error.is_none() || error == Some(StoreError::Cancelled) && self.may_batch;
 
-        if matches!(outcome.result, Ok(Response::Said(OpResult::Ask(AcquireResult::Gone))))
+        if matches!(outcome.result, Ok(Response::Said(OpResult::Acquire(AcquireResult::Gone))))
             && outcome.detail.is_none()
             && let Some(entry) = revocation(store, key, claimant.id(), deadline)
         {
@@ -295,7 +295,7 @@ impl StoreWorker {
             Some(error @ StoreError::Indeterminate(_)) => {
                 for other in (0..self.claims.len()).filter(|other| *other != at) {
                     let due = self.claims[other].claimant.next(received, &connection);
-                    if matches!(due, ClaimAction::Send(Request::Op(Op::Ask(_) | Op::Renew(_)), _)) {
+                    if matches!(due, ClaimAction::Send(Request::Op(Op::Acquire(_) | Op::Renew(_)), _)) {
                         self.deliver_outcome(other, (sent, received), Outcome::new(Err(error.clone()), connection));
                     }
                 }
@@ -461,12 +461,8 @@ mod tests {
             let limit = Limit::EXCLUSIVE;
             let record = String::new();
             let request = AcquireRequest { id, limit, ttl_ms: 30_000, process: true, wait: true, record };
-            let config = ClaimConfig {
-                ask: request,
-                wait: None,
-                store_timeout: Duration::from_secs(30),
-                store: "failing".into(),
-            };
+            let config =
+                ClaimConfig { request, wait: None, store_timeout: Duration::from_secs(30), store: "failing".into() };
             let claimant = Claimant::new(config, BootInstant::now());
             let member = MemberId::from_index(at.into());
             WorkerClaim { member, key: Key::parse("job").unwrap(), claimant, subject: "job".into() }

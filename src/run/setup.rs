@@ -288,7 +288,7 @@ fn worker_claim(context: &RunContext<'_>, id: MemberId, is_first: bool, store: S
         is_enough: request.process && info.limit.stricter(run.limit) == info.limit,
     });
 
-    let config = ClaimConfig { ask: request, wait: run.wait, store_timeout: context.settings.store.timeout, store };
+    let config = ClaimConfig { request, wait: run.wait, store_timeout: context.settings.store.timeout, store };
     let claimant = if is_first { Claimant::new(config, context.began) } else { Claimant::ahead(config, context.began) };
     let claimant =
         claimant.adopting(adoption).when_busy(run.max_queue, run.busy_code).held_back(context.precheck.is_none());

@@ -231,7 +231,7 @@ pub(super) fn trial(
     let id = request.id;
     let ttl_ms = ms(request.ttl);
     let acquire = AcquireRequest { id, limit: Limit::EXCLUSIVE, ttl_ms, process, wait: false, record: String::new() };
-    apply(&Op::Ask(acquire), BootInstant::now() + request_timeout)?;
+    apply(&Op::Acquire(acquire), BootInstant::now() + request_timeout)?;
     // Time only the release, because the acquire also had to connect.
     let start = BootInstant::now();
     apply(&Op::Drop { id, ttl_ms }, start + request_timeout)?;

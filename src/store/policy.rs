@@ -74,10 +74,10 @@ pub(super) fn result_if_held_by(newer: &Foreign, op: &Op) -> OpResult {
     let lapse_ms = newer.left.map(ms);
     let holders = Vec::new();
     match op {
-        Op::Ask(request) if request.wait => {
-            OpResult::Ask(AcquireResult::Waiting { position: 1, lapse_ms, count: 0, holders })
+        Op::Acquire(request) if request.wait => {
+            OpResult::Acquire(AcquireResult::Waiting { position: 1, lapse_ms, count: 0, holders })
         }
-        Op::Ask(_) => OpResult::Ask(AcquireResult::Busy { count: 0, holders }),
+        Op::Acquire(_) => OpResult::Acquire(AcquireResult::Busy { count: 0, holders }),
         Op::Renew(_) | Op::Finish { .. } => OpResult::Renew(RenewResult::Gone),
         Op::Drop { .. } => OpResult::Drop(ReleaseResult::Unknown),
         Op::Condemn { .. } => OpResult::Condemn(RevokeResult::Unknown),

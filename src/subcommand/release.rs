@@ -266,8 +266,8 @@ impl Acquired<'_> {
         let ttl_ms = ms(timing::LEAST_TTL);
         let acquire =
             AcquireRequest { id, limit: Limit::EXCLUSIVE, ttl_ms, process: false, wait: false, record: String::new() };
-        let response = client.apply(self.key, &Op::Ask(acquire))?;
+        let response = client.apply(self.key, &Op::Acquire(acquire))?;
         client.apply(self.key, &Op::Drop { id, ttl_ms })?;
-        Ok(response == OpResult::Ask(AcquireResult::Gone))
+        Ok(response == OpResult::Acquire(AcquireResult::Gone))
     }
 }

@@ -150,7 +150,7 @@ fn of_several_that_do_not_wait_exactly_one_wins() {
     let mut names = (0..).map(|at| format!("key{at}"));
     let has_winner = |name: String| {
         // The vote of a rival that has died splits every election, until it expires.
-        let vote = Op::Ask(AcquireRequest { ttl_ms: 500, ..kit::acquire_request(1, false) });
+        let vote = Op::Acquire(AcquireRequest { ttl_ms: 500, ..kit::acquire_request(1, false) });
         let ballot = Ballot { attempt: 1, ..Ballot::default() };
         open(&fixture.store.servers()[1].url())
             .0

@@ -75,7 +75,7 @@ impl<S: Backend + ?Sized> Calls for S {
         request: &AcquireRequest,
         deadline: BootInstant,
     ) -> StoreResult<AcquireResult> {
-        unwrap_result!(send(self, key, &Op::Ask(request.clone()), deadline), Ask)
+        unwrap_result!(send(self, key, &Op::Acquire(request.clone()), deadline), Acquire)
     }
 
     fn send_renew(&mut self, key: &Key, request: &RenewRequest, deadline: BootInstant) -> StoreResult<RenewResult> {

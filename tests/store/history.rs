@@ -45,11 +45,11 @@ fn history(store: &mut dyn Backend) -> History {
 pub(crate) fn the_log_counts_each_run_once(url: &str) {
     let store = &mut *open(url).0;
     // The note of an acquire request that is granted is not logged.
-    send(store, &Op::Ask(acquire_request(1, false)), Busy);
-    send(store, &Op::Ask(acquire_request(2, false)), Busy);
+    send(store, &Op::Acquire(acquire_request(1, false)), Busy);
+    send(store, &Op::Acquire(acquire_request(2, false)), Busy);
     finish(store, 1, Succeeded);
     // On ZooKeeper, every request of its own store would extend this lease.
-    let brief = Op::Ask(AcquireRequest { ttl_ms: 2000, ..acquire_request(3, false) });
+    let brief = Op::Acquire(AcquireRequest { ttl_ms: 2000, ..acquire_request(3, false) });
     open(url).0.apply(OpRequest::new(&key("job"), &brief), ample()).result.unwrap();
     until("the lease has expired", || store.status("job").is_free());
     store.acquire("job", 4);
@@ -82,7 +82,7 @@ fn a_run_that_restores_its_expired_claim_is_not_counted_as_lost() {
         let store = &mut *open(&url).0;
         store
             .apply(
-                OpRequest::new(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 50, ..acquire_request(1, false) })),
+                OpRequest::new(&key("job"), &Op::Acquire(AcquireRequest { ttl_ms: 50, ..acquire_request(1, false) })),
                 ample(),
             )
             .result
@@ -110,7 +110,7 @@ fn a_run_that_was_counted_as_lost_also_counts_as_a_success_if_it_resumes_and_suc
         let store = &mut *open(&url).0;
         store
             .apply(
-                OpRequest::new(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 50, ..acquire_request(1, false) })),
+                OpRequest::new(&key("job"), &Op::Acquire(AcquireRequest { ttl_ms: 50, ..acquire_request(1, false) })),
                 ample(),
             )
             .result
@@ -153,12 +153,15 @@ fn a_local_log_stays_small_and_is_swept_after_its_own_retention() {
     store.acquire("unfinished", 1001);
     store
         .apply(
-            OpRequest::new(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 3_600_000, ..acquire_request(1, false) })),
+            OpRequest::new(
+                &key("job"),
+                &Op::Acquire(AcquireRequest { ttl_ms: 3_600_000, ..acquire_request(1, false) }),
+            ),
             ample(),
         )
         .result
         .unwrap();
-    (2..1000).for_each(|claim| send(&mut *store, &Op::Ask(acquire_request(claim, false)), Busy));
+    (2..1000).for_each(|claim| send(&mut *store, &Op::Acquire(acquire_request(claim, false)), Busy));
     assert!(log("job").metadata().unwrap().len() < 100_000);
     assert_eq!(history(&mut *store).totals.count(), 998);
     finish(&mut *store, 1, Succeeded);
@@ -180,7 +183,10 @@ fn entries_that_are_appended_during_a_local_compaction_are_kept() {
     let store = &mut *open(&place.url()).0;
     store
         .apply(
-            OpRequest::new(&key("job"), &Op::Ask(AcquireRequest { ttl_ms: 3_600_000, ..acquire_request(1, false) })),
+            OpRequest::new(
+                &key("job"),
+                &Op::Acquire(AcquireRequest { ttl_ms: 3_600_000, ..acquire_request(1, false) }),
+            ),
             ample(),
         )
         .result
@@ -190,7 +196,7 @@ fn entries_that_are_appended_during_a_local_compaction_are_kept() {
             scope.spawn(move || {
                 let mut store = open(url).0;
                 for claim in first..first + 400 {
-                    let op = Op::Ask(acquire_request(claim, false));
+                    let op = Op::Acquire(acquire_request(claim, false));
                     let note = note(claim, Busy);
                     store.apply(OpRequest::of_owner(&key("job"), &op, Some(&note)), ample()).result.unwrap();
                 }
@@ -237,7 +243,7 @@ pub(crate) fn the_totals_outlast_a_flood_of_entries(url: &str) {
     store.acquire("job", 1);
     finish(store, 1, Succeeded);
     store.acquire("job", 2);
-    (3..203).for_each(|claim| send(store, &Op::Ask(acquire_request(claim, false)), Busy));
+    (3..203).for_each(|claim| send(store, &Op::Acquire(acquire_request(claim, false)), Busy));
     finish(store, 2, Failed);
     let History { entries, totals, .. } = history(store);
     // Three entries for each of the two runs, and the latest skips.

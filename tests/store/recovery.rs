@@ -172,7 +172,7 @@ fn a_server_that_has_just_started_only_lets_holders_reclaim() {
     let new = &mut *open(&server, HOUR);
     let token = holder.acquire(JOB, 1);
     server.restart();
-    let outcome = new.apply(OpRequest::new(&key(JOB), &Op::Ask(acquire_request(2, false))), ample());
+    let outcome = new.apply(OpRequest::new(&key(JOB), &Op::Acquire(acquire_request(2, false))), ample());
     is_deferred(outcome.result);
     assert_eq!(outcome.recovery, Some(Recovery::Grace));
     until("the holder has noticed", || !holder.is_up());

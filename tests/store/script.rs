@@ -17,7 +17,7 @@ fn job() -> Key {
 }
 
 fn acquire_op(id: ClaimId, limit: Limit) -> Op {
-    Op::Ask(AcquireRequest { id, limit, ..kit::acquire_request(0, true) })
+    Op::Acquire(AcquireRequest { id, limit, ..kit::acquire_request(0, true) })
 }
 
 fn renew(id: ClaimId) -> Op {
@@ -44,9 +44,9 @@ fn set(connection: &mut Connection, args: &[&str]) {
 /// One of each operation on `key`, with a hand-over and shared holders.
 fn everything(connection: &mut Connection, key: &Key) {
     let granted = result_of(connection, key, &acquire_op(FIRST, Limit::EXCLUSIVE));
-    expect!(granted, OpResult::Ask(AcquireResult::Granted { number: 1_700_000_000_000_000.., left_ms: 30_000 }));
+    expect!(granted, OpResult::Acquire(AcquireResult::Granted { number: 1_700_000_000_000_000.., left_ms: 30_000 }));
     let waiting = result_of(connection, key, &acquire_op(SECOND, Limit::SHARED));
-    expect!(waiting, OpResult::Ask(AcquireResult::Waiting { position: 1, count: 1, .. }));
+    expect!(waiting, OpResult::Acquire(AcquireResult::Waiting { position: 1, count: 1, .. }));
     let renewed = result_of(connection, key, &renew(FIRST));
     assert_eq!(renewed, OpResult::Renew(RenewResult::Renewed { left_ms: 30_000, restored: false }));
     let revoked = result_of(connection, key, &Op::Condemn { id: FIRST, ttl_ms: 30_000 });
@@ -92,7 +92,7 @@ fn a_refused_log_or_wake_up_undoes_nothing() {
     run(&mut connection, &job(), &release_op(FIRST)).expect("dropped");
     expect!(
         result_of(&mut connection, &job(), &acquire_op(SECOND, Limit::EXCLUSIVE)),
-        OpResult::Ask(AcquireResult::Granted { .. })
+        OpResult::Acquire(AcquireResult::Granted { .. })
     );
 }
 
@@ -159,7 +159,7 @@ fn expiry_follows_the_servers_clock() {
     set(&mut connection, &["SET", "job:other", "somebody", "PX", "20000"]);
     let other = Key::parse("job:other").expect("a key");
     let waiting = result_of(&mut connection, &other, &acquire_op(FIRST, Limit::SHARED));
-    expect!(waiting, OpResult::Ask(AcquireResult::Waiting { lapse_ms: Some(1..=20_000), count: 0, .. }));
+    expect!(waiting, OpResult::Acquire(AcquireResult::Waiting { lapse_ms: Some(1..=20_000), count: 0, .. }));
 }
 
 #[test]
@@ -194,7 +194,7 @@ fn commands_in_a_crowd(size: u32) -> u64 {
     }
     expect!(
         result_of(&mut connection, &job(), &acquire_op(first_waiter, limit)),
-        OpResult::Ask(AcquireResult::Granted { .. })
+        OpResult::Acquire(AcquireResult::Granted { .. })
     );
     let stats: redis::InfoDict = redis::cmd("INFO").arg("stats").query(&mut connection).expect("INFO");
     assert_eq!(server.calls("hvals"), 0, "an operation read a whole hash");
@@ -222,7 +222,7 @@ fn an_index_that_disagrees_with_the_holders_is_rebuilt() {
         set(&mut connection, &["HSET", &holders, &FIRST.to_string(), &text]);
         result_of(&mut connection, &job(), &acquire_op(kit::id(3), Limit::SHARED));
         let writer = result_of(&mut connection, &job(), &acquire_op(kit::id(4), Limit::EXCLUSIVE));
-        expect!(writer, OpResult::Ask(AcquireResult::Waiting { count, .. }) if count == holding);
+        expect!(writer, OpResult::Acquire(AcquireResult::Waiting { count, .. }) if count == holding);
     }
 }
 
@@ -256,7 +256,7 @@ fn a_step_back_of_the_clock_in_the_middle_of_the_script_loses_no_holder() {
             Call::of(&job(), &acquire_op(FIRST, limit)).command("EVAL", &source).exec(&mut connection).expect("EVAL");
         });
         let rival = result_of(&mut connection, &job(), &acquire_op(SECOND, Limit::EXCLUSIVE));
-        expect!(rival, OpResult::Ask(AcquireResult::Waiting { .. }));
+        expect!(rival, OpResult::Acquire(AcquireResult::Waiting { .. }));
     }
 }
 

@@ -162,7 +162,7 @@ impl World {
         let acquires = matches!(phase, Phase::New | Phase::Acquiring);
         let holds = phase == Phase::Holding && until_ms > self.now_ms;
         let ops = [
-            (acquires, Op::Ask(AcquireRequest { id, limit, ttl_ms, process, wait, record: String::new() })),
+            (acquires, Op::Acquire(AcquireRequest { id, limit, ttl_ms, process, wait, record: String::new() })),
             (holds, Op::Renew(RenewRequest { id, limit, ttl_ms, process, number: Some(token), record: String::new() })),
             (holds || phase == Phase::Finished, Op::Finish { id, left_ms: 3_000, ttl_ms }),
             (matches!(phase, Phase::Acquiring | Phase::Holding | Phase::Lost), Op::Drop { id, ttl_ms }),
@@ -172,7 +172,7 @@ impl World {
 
     fn send(&self, client: usize, op: &Op) -> Option<Self> {
         let (mut world, phase) = match op {
-            Op::Ask(_) => (self.spend(|budget| &mut budget.acquires)?, Phase::Acquiring),
+            Op::Acquire(_) => (self.spend(|budget| &mut budget.acquires)?, Phase::Acquiring),
             Op::Renew(_) => (self.spend(|budget| &mut budget.renews)?, Phase::Holding),
             Op::Drop { .. } => (self.spend(|budget| &mut budget.releases)?, Phase::Done),
             Op::Finish { .. } => (self.spend(|budget| &mut budget.finishes)?, Phase::Finished),
@@ -211,7 +211,7 @@ impl World {
         if is_received && !client.has_ended() {
             let mut holds = |left_ms: u64| client.until_ms = client.until_ms.max(request.sent_ms + left_ms.min(TTL_MS));
             match result {
-                OpResult::Ask(AcquireResult::Granted { number: token, left_ms }) => {
+                OpResult::Acquire(AcquireResult::Granted { number: token, left_ms }) => {
                     holds(left_ms);
                     client.token = token;
                     if client.phase == Phase::Acquiring {
@@ -220,7 +220,7 @@ impl World {
                 }
                 OpResult::Renew(RenewResult::Renewed { left_ms, .. }) if is_renewal => holds(left_ms),
                 OpResult::Renew(_) if is_renewal => client.phase = Phase::Lost,
-                OpResult::Ask(AcquireResult::Gone) => client.phase = Phase::Lost,
+                OpResult::Acquire(AcquireResult::Gone) => client.phase = Phase::Lost,
                 _ => {}
             }
         }

@@ -61,7 +61,7 @@ fn holders_stay(old: &State, new: &State, op: &Op, now_ms: u64) -> bool {
                     *left_ms == 0 || tombstone(old, by).is_some_and(|before| before.condemned)
                 }
                 Op::Condemn { .. } => !held.process,
-                Op::Ask(_) | Op::Renew(_) => false,
+                Op::Acquire(_) | Op::Renew(_) => false,
             };
         held.until_ms <= now_ms || own || find(&new.holders, held.id).is_some()
     })
@@ -69,7 +69,7 @@ fn holders_stay(old: &State, new: &State, op: &Op, now_ms: u64) -> bool {
 
 fn waiters_stay(old: &State, new: &State, op: &Op, now_ms: u64) -> bool {
     old.queue.iter().all(|waiter| {
-        let own = waiter.id == op.id() && !matches!(op, Op::Ask(AcquireRequest { wait: true, .. }) | Op::Renew(_));
+        let own = waiter.id == op.id() && !matches!(op, Op::Acquire(AcquireRequest { wait: true, .. }) | Op::Renew(_));
         let is_present = find(&new.queue, waiter.id).or_else(|| find(&new.holders, waiter.id)).is_some();
         waiter.until_ms <= now_ms || own || is_present
     })
@@ -151,6 +151,6 @@ fn tombstones_are_left(old: &State, new: &State, op: &Op, now_ms: u64) -> bool {
     match op {
         Op::Drop { .. } | Op::Finish { .. } => is_released,
         Op::Condemn { .. } => left,
-        Op::Ask(_) | Op::Renew(_) => true,
+        Op::Acquire(_) | Op::Renew(_) => true,
     }
 }

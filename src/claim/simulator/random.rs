@@ -28,7 +28,7 @@ fn moves() -> impl Strategy<Value = Vec<(u64, Op)>> {
             let limit = Limit::EXCLUSIVE;
             let record = String::new();
             let op = match kind {
-                0..6 => Op::Ask(AcquireRequest { id, limit, ttl_ms, process, wait, record }),
+                0..6 => Op::Acquire(AcquireRequest { id, limit, ttl_ms, process, wait, record }),
                 6..9 => Op::Renew(RenewRequest { id, limit, ttl_ms, process, number: token, record }),
                 9..11 => Op::Drop { id, ttl_ms },
                 11 => Op::Finish { id, left_ms, ttl_ms },
@@ -54,19 +54,19 @@ fn shows(state: &State, now_ms: u64, op: &Op, result: &OpResult) -> bool {
         (Op::Renew(renew), OpResult::Renew(renewal)) if is_overtaken(renew) && *renewal != RenewResult::Condemned => {
             *renewal == RenewResult::Gone
         }
-        (Op::Ask(request), OpResult::Ask(AcquireResult::Granted { left_ms, .. })) => {
+        (Op::Acquire(request), OpResult::Acquire(AcquireResult::Granted { left_ms, .. })) => {
             holds_for(*left_ms) && *left_ms >= request.ttl_ms
         }
-        (Op::Ask(request), OpResult::Ask(AcquireResult::Waiting { position, lapse_ms, count, holders })) => {
+        (Op::Acquire(request), OpResult::Acquire(AcquireResult::Waiting { position, lapse_ms, count, holders })) => {
             request.wait
                 && (state.queue[position - 1].id, state.queue[position - 1].until_ms) == (id, now_ms + 10_000)
                 && (*count, holders) == (state.holders.len(), &state.holders)
                 && *lapse_ms == holders.iter().map(|held| held.until_ms - now_ms).min()
         }
-        (Op::Ask(request), OpResult::Ask(AcquireResult::Busy { holders, .. })) => {
+        (Op::Acquire(request), OpResult::Acquire(AcquireResult::Busy { holders, .. })) => {
             !request.wait && *holders == state.holders && !is_present(state, id)
         }
-        (_, OpResult::Ask(AcquireResult::Gone)) => state.traces.iter().any(|tombstone| tombstone.id == id),
+        (_, OpResult::Acquire(AcquireResult::Gone)) => state.traces.iter().any(|tombstone| tombstone.id == id),
         (Op::Renew(renew), OpResult::Renew(RenewResult::Renewed { left_ms, .. })) => {
             holds_for(*left_ms) && *left_ms >= renew.ttl_ms && held.is_some_and(|held| held.process || !renew.process)
         }
@@ -89,7 +89,7 @@ fn complete(op: &Op, limits: &[u32], granted: &[u64]) -> Op {
     let at = claim(op.id());
     let limit = Limit::of(limits[at]);
     match op.clone() {
-        Op::Ask(request) => Op::Ask(AcquireRequest { limit, ..request }),
+        Op::Acquire(request) => Op::Acquire(AcquireRequest { limit, ..request }),
         Op::Renew(renew) => {
             let token = renew.number.map(|token| if token == GRANTED { granted[at] } else { token });
             Op::Renew(RenewRequest { limit, number: token, ..renew })
@@ -111,7 +111,7 @@ let mut granted = [0; 6];
             let op = complete(op, &limits, &granted);
 let before = state.clone();
             let result = state.at(now_ms * 1000).apply(&op);
-            if let OpResult::Ask(AcquireResult::Granted { number: token, .. }) = result {
+            if let OpResult::Acquire(AcquireResult::Granted { number: token, .. }) = result {
                 granted[claim(op.id())] = token;
             }
             prop_assert!(shows(&state, now_ms, &op, &result), "{:?} returned {:?} and left {:#?}", op, result, state);

@@ -26,7 +26,7 @@ impl Claimant {
         }
         let op = match self.adoption {
             Some(adoption) => Op::Renew(self.renew_request(adoption.number)),
-            None => Op::Ask(self.config.ask.clone()),
+            None => Op::Acquire(self.config.request.clone()),
         };
         ClaimAction::Send(Request::Op(op), self.try_deadline(now, connection))
     }
@@ -71,7 +71,7 @@ impl Claimant {
     fn check_arrival(&mut self, now: BootInstant, result: &AcquireResult) {
         if self.tries.may_be_forgotten(now)
             && *result != AcquireResult::Gone
-            && ClaimOptions::of(&self.config.ask.record).goes_by_arrival()
+            && ClaimOptions::of(&self.config.request.record).goes_by_arrival()
         {
             let what = "this run was out of touch for over a minute, so it may pass a newer one; give --supersede=N";
             self.events.push(ClaimEvent::Warning(what.into()));
@@ -80,14 +80,14 @@ impl Claimant {
 
     /// Switches to the ttl that the server grants, with a warning, if it differs from `--ttl`.
     fn accept_ttl(&mut self, connection: &ConnectionState) {
-        let Some(granted) = connection.ttl.filter(|granted| ms(*granted) != self.config.ask.ttl_ms) else { return };
+        let Some(granted) = connection.ttl.filter(|granted| ms(*granted) != self.config.request.ttl_ms) else { return };
         let requested = self.ttl().as_secs_f64();
         let shown = granted.as_secs_f64();
         let store = &self.config.store;
         let warning =
             format!("{store} grants a lease of {shown}s, not {requested}s; give --ttl {shown}s to silence this");
         self.events.push(ClaimEvent::Warning(warning));
-        self.config.ask.ttl_ms = ms(granted);
+        self.config.request.ttl_ms = ms(granted);
     }
 
     pub(super) fn granted(
@@ -133,7 +133,7 @@ impl Claimant {
     fn lengthen_provisional_ttl(&mut self, now: BootInstant) {
         let Some(full) = self.full_ttl.filter(|full| self.is_provisional() && self.ttl() < *full) else { return };
         let doubled = self.ttl() * 2;
-        self.config.ask.ttl_ms = ms(if timing::is_full_lease(doubled, full) { full } else { doubled });
+        self.config.request.ttl_ms = ms(if timing::is_full_lease(doubled, full) { full } else { doubled });
         self.tries.reset_store_timeout(now);
     }
 

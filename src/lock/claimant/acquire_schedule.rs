@@ -54,7 +54,7 @@ pub(super) struct AcquireSchedule {
 impl AcquireSchedule {
     pub(super) fn new(config: &ClaimConfig, began: BootInstant) -> Self {
         Self {
-            may_wait: config.ask.wait,
+            may_wait: config.request.wait,
             wait: config.wait,
             store_timeout: config.store_timeout,
             began,
@@ -259,7 +259,7 @@ mod tests {
     /// Returns the schedule of a waiter that was queued at `now` and has seen no slow reply.
     fn waiter(now: BootInstant) -> AcquireSchedule {
         let id = ClaimId::from_bits(1);
-        let ask = AcquireRequest {
+        let request = AcquireRequest {
             id,
             limit: Limit::of(1),
             ttl_ms: 30_000,
@@ -267,7 +267,7 @@ mod tests {
             wait: true,
             record: String::new(),
         };
-        let config = ClaimConfig { ask, wait: None, store_timeout: MS(600_000), store: "the store".into() };
+        let config = ClaimConfig { request, wait: None, store_timeout: MS(600_000), store: "the store".into() };
         let mut schedule = AcquireSchedule::new(&config, now);
         schedule.queued(now, timing::REFRESH);
         schedule

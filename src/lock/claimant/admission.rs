@@ -27,7 +27,7 @@ impl Claimant {
     pub(in crate::lock) fn finish_precheck(&mut self, precheck: PrecheckResult, now: BootInstant) {
         match precheck {
             PrecheckResult::Acquire => {}
-            PrecheckResult::WaitInTurn => self.config.ask.record = without_supersede(&self.config.ask.record),
+            PrecheckResult::WaitInTurn => self.config.request.record = without_supersede(&self.config.request.record),
             PrecheckResult::OnlyLog => self.requests.note_requested(),
         }
         self.is_held_back = precheck == PrecheckResult::OnlyLog;

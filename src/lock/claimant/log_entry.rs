@@ -23,7 +23,7 @@ impl Claimant {
             let code = if outcome == ExitKind::Busy { self.busy_code } else { outcome.number() };
             LogEntry { waited_ms: Some(ms(self.tries.waited(now))), ..LogEntry::finished(outcome, code) }
         };
-        let request = &self.config.ask;
+        let request = &self.config.request;
 
         let entry = match &self.phase {
             Phase::Acquiring if !request.wait && self.adoption.is_none() => not_obtained(ExitKind::Busy),

@@ -38,7 +38,7 @@ impl Claimant {
     /// The operation that ends the claim, at once or after `keep_for`.
     pub(super) fn release_op(&self, keep_for: Option<Duration>) -> Op {
         let id = self.id();
-        let ttl_ms = self.requests.tombstone_ms(self.config.ask.ttl_ms);
+        let ttl_ms = self.requests.tombstone_ms(self.config.request.ttl_ms);
         match keep_for {
             Some(left) => Op::Finish { id, left_ms: ms(left), ttl_ms },
             None => Op::Drop { id, ttl_ms },

@@ -23,7 +23,7 @@ impl Claimant {
         // Renew more often where the store's wake-ups are unreliable: they reach only one of a claim's processes, and
         // never a claim of `rlock acquire`. While the connection is down they may be lost, and a restarted server may
         // have lost the claim.
-        if self.adoption.is_some() || !self.config.ask.process || !connection.is_up {
+        if self.adoption.is_some() || !self.config.request.process || !connection.is_up {
             self.schedule.listener_lost(now);
         }
         if self.adoption.is_some_and(|adoption| adoption.has_owner) {
@@ -57,7 +57,7 @@ impl Claimant {
     /// Replaces the short initial ttl with `ttl`, and renews at once.
     pub(in crate::lock) fn extend(&mut self, ttl: Duration, now: BootInstant) {
         self.full_ttl = None;
-        self.config.ask.ttl_ms = ms(ttl);
+        self.config.request.ttl_ms = ms(ttl);
         self.interrupted(Some(ClaimCommand::Renew), now);
     }
 
@@ -67,7 +67,7 @@ impl Claimant {
     }
 
     pub(super) fn renew_request(&self, token: u64) -> RenewRequest {
-        let AcquireRequest { limit, process, .. } = self.config.ask;
+        let AcquireRequest { limit, process, .. } = self.config.request;
         let process = process && self.adoption.is_none_or(|adoption| adoption.is_enough);
         let token = self.adoption.is_none().then_some(token);
         // Strip `--supersede` from an adopter's renewal, or the store would take it to mean that the build is about to

@@ -225,7 +225,7 @@ impl World {
             let record = String::new();
             let queues = wait != Some(Duration::ZERO);
             let request = AcquireRequest { id, limit, ttl_ms: ms(ttl), process: true, wait: queues, record };
-            let config = ClaimConfig { ask: request, wait, store_timeout: STORE_TIMEOUT, store: "sim".into() };
+            let config = ClaimConfig { request, wait, store_timeout: STORE_TIMEOUT, store: "sim".into() };
             let begin = if place == lock_set.first() { Claimant::new } else { Claimant::ahead };
             (store, begin(config, now).adopting(outer.and_then(|outer| self.runs[outer].adoption(store))))
         };

@@ -212,11 +212,11 @@ impl Owner {
             wait: self.run.job.waits,
             record: if self.waits_in_turn { without_supersede(&self.metadata()) } else { self.metadata() },
         };
-        let outcome = self.apply(world, self.held, &Op::Ask(request));
+        let outcome = self.apply(world, self.held, &Op::Acquire(request));
         match (outcome.result, outcome.detail) {
             (_, Some(Detail::Superseded(successor))) => self.give_way(world, &successor),
-            (Ok(OpResult::Ask(AcquireResult::Granted { .. })), _) => self.held += 1,
-            (Ok(OpResult::Ask(AcquireResult::Waiting { .. })), _) => {
+            (Ok(OpResult::Acquire(AcquireResult::Granted { .. })), _) => self.held += 1,
+            (Ok(OpResult::Acquire(AcquireResult::Waiting { .. })), _) => {
                 let stalls = self.run.queued.is_none() && self.run.job.fault == Some(Fault::Stalled);
                 self.run.queued.get_or_insert(world.tick());
                 self.sleep(world, if stalls { STALL_MS } else { 100 });

@@ -33,7 +33,7 @@ impl Server {
     pub(super) fn apply(&mut self, world: &World, key: &Key, op: &Op) -> Applied {
         let mut op = op.clone();
         match &mut op {
-            Op::Ask(request) if world.kind == Kind::Records => request.record = without_supersede(&request.record),
+            Op::Acquire(request) if world.kind == Kind::Records => request.record = without_supersede(&request.record),
             Op::Renew(request) if world.kind == Kind::Records => request.record.clear(),
             _ => {}
         }

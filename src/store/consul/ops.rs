@@ -26,7 +26,7 @@ impl Consul {
         let OpRequest { key, op, intent, .. } = request;
         let dir = self.client.url.dir(key)?;
         let id = op.id();
-        let is_acquire = matches!(op, Op::Ask(_));
+        let is_acquire = matches!(op, Op::Acquire(_));
         self.client.is_urgent = matches!(op, Op::Renew(_)) || !is_acquire && self.is_holding();
         let state = self.claims.entry((key.clone(), id)).or_default();
         let mut operation = ClaimOperation {
@@ -40,7 +40,7 @@ impl Consul {
             deadline,
         };
         let result = match op {
-            Op::Ask(request) => operation.acquire_unless_throttled(request).map(OpResult::Ask),
+            Op::Acquire(request) => operation.acquire_unless_throttled(request).map(OpResult::Acquire),
             Op::Renew(request) => operation.renew(request.ttl_ms, request.process).map(OpResult::Renew),
             Op::Drop { .. } => operation.release().map(OpResult::Drop),
             Op::Finish { left_ms, .. } => operation.finish(*left_ms).map(OpResult::Renew),
@@ -55,7 +55,7 @@ impl Consul {
         match result {
             // Drop the blocking queries, since they went to the agent that has just failed.
             Err(StoreError::Indeterminate(_)) => self.claims.values_mut().for_each(|state| state.query = None),
-            Ok(OpResult::Drop(_) | OpResult::Ask(AcquireResult::Busy { .. })) => {
+            Ok(OpResult::Drop(_) | OpResult::Acquire(AcquireResult::Busy { .. })) => {
                 self.claims.remove(&(key.clone(), id));
             }
             _ => {}

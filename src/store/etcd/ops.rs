@@ -22,7 +22,7 @@ impl Etcd {
     pub(super) fn operate(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> StoreResult<OpResult> {
         let OpRequest { key, op, note, intent, is_provisional } = request;
         self.is_provisional = is_provisional;
-        if !matches!(op, Op::Ask(_) | Op::Renew(_)) {
+        if !matches!(op, Op::Acquire(_) | Op::Renew(_)) {
             let is_release = matches!(intent, Intent::EndOfRun | Intent::Release);
             self.claim_state(key, op.id()).tombstone_value = is_release.then_some(layout::RELEASED);
             // Treat a skipped run as its claim's creator even if it requested nothing. Otherwise every skip would leave
@@ -32,17 +32,17 @@ impl Etcd {
         }
         let began = BootInstant::now();
         let result = match op {
-            Op::Ask(request) => {
-                self.acquire(key, request, self.acquire_deadline(request.id, deadline)).map(OpResult::Ask)
+            Op::Acquire(request) => {
+                self.acquire(key, request, self.acquire_deadline(request.id, deadline)).map(OpResult::Acquire)
             }
             Op::Renew(request) => self.renew(key, request, deadline).map(OpResult::Renew),
             &Op::Drop { id, ttl_ms } => self.release(key, id, ttl_ms, deadline).map(OpResult::Drop),
             &Op::Finish { id, left_ms, ttl_ms } => self.finish(key, id, left_ms, ttl_ms, deadline).map(OpResult::Renew),
             &Op::Condemn { id, ttl_ms } => self.revoke(key, id, ttl_ms, deadline).map(OpResult::Condemn),
         };
-        let is_failed_acquire = matches!(op, Op::Ask(_)) && result.is_err();
+        let is_failed_acquire = matches!(op, Op::Acquire(_)) && result.is_err();
         self.failed_after = if is_failed_acquire { BootInstant::now().since(began) } else { Duration::ZERO };
-        let is_queued = matches!(result, Ok(OpResult::Ask(AcquireResult::Waiting { .. })));
+        let is_queued = matches!(result, Ok(OpResult::Acquire(AcquireResult::Waiting { .. })));
         self.queued_after = if is_queued { BootInstant::now().since(began) } else { Duration::ZERO };
         if result.is_err() {
             self.claim_state(key, op.id()).has_unanswered_request = true;

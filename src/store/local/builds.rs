@@ -114,7 +114,7 @@ impl Local {
 /// Whether the result of `op` depends on the highest build, or may change it.
 pub(super) fn has_build(op: &Op) -> bool {
     match op {
-        Op::Ask(request) => ClaimOptions::of(&request.record).build.is_some(),
+        Op::Acquire(request) => ClaimOptions::of(&request.record).build.is_some(),
         Op::Renew(request) => request.is_announcement(),
         _ => false,
     }
@@ -123,8 +123,8 @@ pub(super) fn has_build(op: &Op) -> bool {
 /// Whether work under `--supersede=N` may start after this `result`. A run starts after the renewal that tells the
 /// store its build number, and `rlock acquire` after its grant.
 pub(super) fn admits_build(op: &Op, result: &OpResult) -> bool {
-    let is_granted = matches!(result, OpResult::Ask(AcquireResult::Granted { .. }));
-    has_build(op) && if let Op::Ask(request) = op { is_granted && !request.process } else { true }
+    let is_granted = matches!(result, OpResult::Acquire(AcquireResult::Granted { .. }));
+    has_build(op) && if let Op::Acquire(request) = op { is_granted && !request.process } else { true }
 }
 
 /// Returns the more recent build, or `second` on a tie. Numbers are not compared, because `--again` lowers the build.

@@ -151,7 +151,7 @@ pub(super) fn entries(
     events: &[Event],
     now_ms: u64,
 ) -> Vec<LogEntry> {
-    let is_noted = !matches!(op, Op::Ask(_)) || matches!(result, OpResult::Ask(AcquireResult::Busy { .. }));
+    let is_noted = !matches!(op, Op::Acquire(_)) || matches!(result, OpResult::Acquire(AcquireResult::Busy { .. }));
     let note = if is_noted { note } else { None };
     let own = events.iter().position(|event| matches!(event.what, EventKind::Released | EventKind::Condemned));
     let (before, after) = events.split_at(own.unwrap_or(events.len()));

@@ -86,7 +86,7 @@ impl Local {
                 return Ok((self.apply_to_newer(&newer, (&key_dir, &fifos), key, op, note, claim), None));
             }
         };
-        if matches!(op, Op::Ask(_)) && saved.state == State::default() && claim.yields_to_holder() {
+        if matches!(op, Op::Acquire(_)) && saved.state == State::default() && claim.yields_to_holder() {
             return Err(self.url.unavailable(format!("the directory of `{key}` was removed while in use")));
         }
         claim.replaced_at = None;
@@ -199,7 +199,7 @@ fn complete(
     is_rebuilt: bool,
 ) {
     match result {
-        OpResult::Ask(result) => claim.note_result(result, position, &saved.state.holders),
+        OpResult::Acquire(result) => claim.note_result(result, position, &saved.state.holders),
         OpResult::Renew(RenewResult::Renewed { restored, .. }) => *restored |= is_rebuilt,
         _ => {}
     }
@@ -219,21 +219,21 @@ fn wake_affected(fifos: &Fifos, events: Vec<Event>, displaced: Vec<ClaimId>, id:
 
 /// Whether an operation with this result ends its claim.
 fn ends_claim(op: &Op, result: &OpResult) -> bool {
-    matches!(result, OpResult::Ask(AcquireResult::Busy { .. } | AcquireResult::Gone))
+    matches!(result, OpResult::Acquire(AcquireResult::Busy { .. } | AcquireResult::Gone))
         || matches!(op, Op::Drop { .. } | Op::Finish { .. })
 }
 
 /// Whether the claim's FIFO can be removed after this result. A claim that outlives its process, as with
 /// `rlock acquire`, needs its FIFO only to wait; if the FIFO stayed, the claim would look dead once a step had ended.
 fn is_done_with_fifo(op: &Op, result: &OpResult) -> bool {
-    let is_granted = matches!(result, OpResult::Ask(AcquireResult::Granted { .. }));
-    let has_no_process = matches!(op, Op::Ask(request) if !request.process);
+    let is_granted = matches!(result, OpResult::Acquire(AcquireResult::Granted { .. }));
+    let has_no_process = matches!(op, Op::Acquire(request) if !request.process);
     ends_claim(op, result) || is_granted && has_no_process
 }
 
 fn entries_of(result: &mut OpResult) -> &mut [Entry] {
     match result {
-        OpResult::Ask(AcquireResult::Waiting { holders, .. } | AcquireResult::Busy { holders, .. }) => holders,
+        OpResult::Acquire(AcquireResult::Waiting { holders, .. } | AcquireResult::Busy { holders, .. }) => holders,
         OpResult::Drop(ReleaseResult::Held(entry) | ReleaseResult::Waited(entry)) => std::slice::from_mut(entry),
         _ => &mut [],
     }

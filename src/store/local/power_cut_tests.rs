@@ -144,7 +144,7 @@ impl Machine {
         self.store.register(id).unwrap();
         let record = format!(r#"{options}"pid":1"#);
         let request = AcquireRequest { id, limit: Limit::EXCLUSIVE, ttl_ms: TTL_MS, process, wait: true, record };
-        let OpResult::Ask(result) = self.apply(&Op::Ask(request), None) else { unreachable!() };
+        let OpResult::Acquire(result) = self.apply(&Op::Acquire(request), None) else { unreachable!() };
         (id, result)
     }
 

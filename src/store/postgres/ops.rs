@@ -51,7 +51,7 @@ impl Postgres {
     /// Makes the errors of a restore transient for a run that already waits or holds, and so has had its rights.
     fn outage_once_queued(&self, op: &Op, error: StoreError) -> StoreError {
         match error {
-            _ if self.claims.is_empty() || !matches!(op, Op::Ask(_)) => error,
+            _ if self.claims.is_empty() || !matches!(op, Op::Acquire(_)) => error,
             StoreError::Config(why) if self.client.tables.are_unusable() => StoreError::Unavailable(why),
             _ => client::as_outage(error),
         }
@@ -65,7 +65,7 @@ impl Postgres {
             let sent = BootInstant::now();
             let snapshot = self.prepared_snapshot(key, Some(op), waiter_limit, deadline)?;
             // Check the memory after the first request, since a login may start threads whose stacks stay mapped.
-            if matches!(op, Op::Ask(_)) && !policy::has_memory(WORKING_MEMORY) {
+            if matches!(op, Op::Acquire(_)) && !policy::has_memory(WORKING_MEMORY) {
                 return Err(StoreError::ProcessLimit("out of memory for the store's requests (see ulimit -v)".into()));
             }
             if let Some(newer) = &snapshot.newer {
@@ -84,13 +84,13 @@ impl Postgres {
             // Give an acquire a server-side deadline, so that a frozen server cannot grant it after the client has
             // given up. Other operations may apply late.
             let left_us = ms(extended_wait::latest(deadline).left()) * 1000;
-            let by_us = if matches!(op, Op::Ask(_)) { snapshot.now_us + left_us } else { NUMBER_LIMIT };
+            let by_us = if matches!(op, Op::Acquire(_)) { snapshot.now_us + left_us } else { NUMBER_LIMIT };
             let woken = self.to_wake(key, op, &snapshot, &decision);
             let mut commit = sql::commit(self.schema(), key, &plan, op.id(), &woken, by_us);
             let pace = self.protect_lease(&mut commit, op, &decision.applied.result, snapshot.now_ms());
             let rows = self.client.write(&commit, deadline)?;
             if let [_, counted] = &rows[..] {
-                if let OpResult::Ask(AcquireResult::Waiting { position, .. }) = &mut decision.applied.result {
+                if let OpResult::Acquire(AcquireResult::Waiting { position, .. }) = &mut decision.applied.result {
                     *position = counted.parse::<usize>(0)?.max(1);
                 }
                 self.remember((key, op), &snapshot, &plan, &decision.applied.result, sent);
@@ -190,12 +190,12 @@ impl Postgres {
         let put = plan.puts.iter().find(|put| put.id == id).map(|put| (put.version, &put.claim));
         let kept = snapshot.row(id).filter(|row| !plan.deletions.contains(&(id, row.version)));
         let Some((version, claim)) = put.or(kept.map(|row| (row.version, &row.claim))) else { return };
-        if claim.entry().is_none() || !matches!(op, Op::Ask(_) | Op::Renew(_)) {
+        if claim.entry().is_none() || !matches!(op, Op::Acquire(_) | Op::Renew(_)) {
             return;
         }
         let known_lease = claim.holds.clone().map(|entry| KnownLease::of(entry, snapshot, sent));
         let place = match result {
-            OpResult::Ask(AcquireResult::Waiting { position, .. }) => {
+            OpResult::Acquire(AcquireResult::Waiting { position, .. }) => {
                 Some(Place::after(before.and_then(|claim| claim.place), *position, sent))
             }
             _ => None,

@@ -69,7 +69,7 @@ pub(super) fn has_enough_waiters(snapshot: &Snapshot, op: &Op, waiter_limit: usi
 /// Whether `op` compares its claim with every waiter, as `--supersede` does.
 fn needs_whole_queue(snapshot: &Snapshot, op: &Op) -> bool {
     match op {
-        Op::Ask(request) => {
+        Op::Acquire(request) => {
             let has_place = snapshot.row(request.id).is_some_and(|row| row.claim.until_ms() > snapshot.now_ms());
             ClaimOptions::of(&request.record).supersede && !has_place
         }
@@ -121,7 +121,7 @@ impl Plan {
             header: changes_key.then(|| (version, header.clone())),
             deletions: gone.iter().map(|row| (row.id, row.version)).collect(),
             kept_until_ms: kept_until_ms(snapshot.now_ms(), header, &puts),
-            is_durable: changes_key || !matches!(applied.result, OpResult::Ask(AcquireResult::Waiting { .. })),
+            is_durable: changes_key || !matches!(applied.result, OpResult::Acquire(AcquireResult::Waiting { .. })),
             puts,
         }
     }

@@ -27,7 +27,7 @@ const FLAG_RENEWED_AFTER: Duration = Duration::from_secs(86_400);
 /// Returns the ttl of `op` if it was granted or renewed a lease.
 fn leased_ttl(op: &Op, result: &OpResult) -> Option<Duration> {
     match (op, result) {
-        (Op::Ask(request), OpResult::Ask(AcquireResult::Granted { .. })) => Some(request.ttl_ms),
+        (Op::Acquire(request), OpResult::Acquire(AcquireResult::Granted { .. })) => Some(request.ttl_ms),
         (Op::Renew(request), OpResult::Renew(RenewResult::Renewed { .. })) => Some(request.ttl_ms),
         _ => None,
     }

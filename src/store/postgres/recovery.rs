@@ -55,7 +55,7 @@ pub(super) fn decide(
     }
 
     // During the grace, hide the queue from the locking rule, so that no waiter is granted the key.
-    let hides_queue = is_in_grace && !matches!(op, Op::Ask(_));
+    let hides_queue = is_in_grace && !matches!(op, Op::Acquire(_));
     let hidden = if hides_queue { mem::take(&mut state.queue) } else { Vec::new() };
     let mut memory = snapshot.header.memory.clone();
     let mut applied = memory.apply(&mut state, op, snapshot.now_us);
@@ -88,7 +88,7 @@ fn restore_renewals(state: &mut State, own: &Entry, now_ms: u64, left: Duration)
 }
 
 fn grants(applied: &Applied) -> bool {
-    matches!(applied.result, OpResult::Ask(AcquireResult::Granted { .. }))
+    matches!(applied.result, OpResult::Acquire(AcquireResult::Granted { .. }))
         || applied.events.iter().any(|event| matches!(event.what, EventKind::Served | EventKind::Restored))
 }
 

@@ -35,7 +35,7 @@ impl Contender {
     pub fn vote(&mut self, request: &AcquireRequest, round_trip: Duration) -> Broadcast {
         self.tries += 1;
         let ttl_ms = ms(round_trip * 20).max(50).min(request.ttl_ms);
-        (Op::Ask(AcquireRequest { ttl_ms, wait: false, ..request.clone() }), self.ballot())
+        (Op::Acquire(AcquireRequest { ttl_ms, wait: false, ..request.clone() }), self.ballot())
     }
 
     /// Returns the claim's token and the request that writes it to the servers. `proposed` is the votes' greatest

@@ -24,7 +24,7 @@ impl Quorum {
         recovery: &mut Option<Recovery>,
         deadline: BootInstant,
     ) -> StoreResult<OpResult> {
-        if let Op::Ask(AcquireRequest { limit, ttl_ms, .. }) | Op::Renew(RenewRequest { limit, ttl_ms, .. }) = *op {
+        if let Op::Acquire(AcquireRequest { limit, ttl_ms, .. }) | Op::Renew(RenewRequest { limit, ttl_ms, .. }) = *op {
             let ttl = Duration::from_millis(ttl_ms).max(timing::LEAST_TTL);
             if let Some(why) = self.features().refusal(Requirement::Claim { limit, ttl, detached: false, replicas: 0 })
             {
@@ -35,8 +35,10 @@ impl Quorum {
         let id = op.id();
         let result = match op {
             // Never wait for overdue votes: the votes of a try must be close together in time (see `try_ends`).
-            Op::Ask(request) => extended_wait::without(|| self.acquire(&pool, key, request, note, recovery, deadline))
-                .map(OpResult::Ask),
+            Op::Acquire(request) => {
+                extended_wait::without(|| self.acquire(&pool, key, request, note, recovery, deadline))
+                    .map(OpResult::Acquire)
+            }
             Op::Renew(renew) => {
                 let was_woken = self.woken.remove(&id);
                 pool.renew(key, renew, self.contender(key, id), was_woken, deadline).map(OpResult::Renew)

@@ -55,20 +55,20 @@ pub(super) fn is_vote(entry: &Entry) -> bool {
 /// Whether a server refused the key because of a holder or another program's value, rather than because a rival has
 /// briefly reserved it while trying for a majority.
 pub(super) fn is_blocked(result: &OpResult) -> bool {
-    matches!(result, OpResult::Ask(AcquireResult::Busy { holders, .. }) if holders.is_empty() || !holders.iter().all(is_vote))
+    matches!(result, OpResult::Acquire(AcquireResult::Busy { holders, .. }) if holders.is_empty() || !holders.iter().all(is_vote))
 }
 
 /// Counts the votes. `None` if too few servers have answered to tell.
 pub fn election(replies: &Replies<OpResult>) -> Option<Election> {
     let proposals = successes(replies).filter_map(|result| match result {
-        OpResult::Ask(AcquireResult::Granted { number: token, .. }) => Some(*token),
+        OpResult::Acquire(AcquireResult::Granted { number: token, .. }) => Some(*token),
         _ => None,
     });
     let needed = majority(replies);
     let won = proposals.clone().count();
     let blocked = successes(replies).filter(|result| is_blocked(result)).count();
     let outstanding = replies.iter().filter(|reply| reply.is_none()).count();
-    if successes(replies).any(|result| *result == OpResult::Ask(AcquireResult::Gone)) {
+    if successes(replies).any(|result| *result == OpResult::Acquire(AcquireResult::Gone)) {
         Some(Election::Gone)
     } else if won >= needed {
         proposals.max().map(Election::Won)
@@ -168,7 +168,7 @@ mod tests {
             let limit = Limit::EXCLUSIVE;
             let record = String::new();
             let held = Entry { id, limit, process: true, number: 1, since_ms: 0, until_ms: 9, ttl_ms, record };
-            OpResult::Ask(AcquireResult::Busy { count: 1, holders: vec![held] })
+            OpResult::Acquire(AcquireResult::Busy { count: 1, holders: vec![held] })
         };
         let one = |(at, letter): (usize, char)| match letter {
             'x' => Err(StoreError::Indeterminate(format!("s{at} is down"))),
@@ -176,12 +176,12 @@ mod tests {
             'y' => Err(StoreError::Unavailable(format!("s{at} has just started, so it has no vote for another 5m"))),
             'h' => Ok(busy(9)),
             'v' => Ok(busy(0)),
-            't' => Ok(OpResult::Ask(AcquireResult::Gone)),
+            't' => Ok(OpResult::Acquire(AcquireResult::Gone)),
             'g' => Ok(OpResult::Renew(RenewResult::Gone)),
             'c' => Ok(OpResult::Renew(RenewResult::Condemned)),
             'r' | 'R' => Ok(OpResult::Renew(RenewResult::Renewed { left_ms: 9, restored: letter == 'R' })),
             digit => {
-                Ok(OpResult::Ask(AcquireResult::Granted { number: digit.to_digit(10).unwrap().into(), left_ms: 9 }))
+                Ok(OpResult::Acquire(AcquireResult::Granted { number: digit.to_digit(10).unwrap().into(), left_ms: 9 }))
             }
         };
         letters.char_indices().map(|letter| (letter.1 != '.').then(|| one(letter))).collect()

@@ -120,14 +120,14 @@ impl Recorded {
                 arrival.contend(self.store.as_mut(), request.key, acquire, acquire.wait, deadline).transpose();
             if let Some(refusal) = refusal {
                 let detail = refusal.clone().ok().map(Detail::Superseded);
-                let result = refusal.map(|_| OpResult::Ask(AcquireResult::Gone));
+                let result = refusal.map(|_| OpResult::Acquire(AcquireResult::Gone));
                 return Outcome { detail, ..Outcome::of(result, self.store.as_mut()) };
             }
         }
         let mut outcome = self.store.apply(request, deadline);
         let is_granted = match outcome.result {
-            Ok(OpResult::Ask(AcquireResult::Granted { .. })) => true,
-            Ok(OpResult::Ask(AcquireResult::Waiting { .. })) => false,
+            Ok(OpResult::Acquire(AcquireResult::Granted { .. })) => true,
+            Ok(OpResult::Acquire(AcquireResult::Waiting { .. })) => false,
             _ => return outcome,
         };
         let successor = if options.goes_by_arrival() {
@@ -139,7 +139,7 @@ impl Recorded {
             Ok(None) => outcome.result,
             Ok(Some(successor)) => {
                 outcome.detail = Some(Detail::Superseded(successor));
-                Ok(OpResult::Ask(AcquireResult::Gone))
+                Ok(OpResult::Acquire(AcquireResult::Gone))
             }
             // Release the claim, since the caller takes these errors to mean that nothing was stored.
             Err(error @ (StoreError::Refused(_) | StoreError::Config(_) | StoreError::ProcessLimit(_))) => {
@@ -226,7 +226,7 @@ impl Recorded {
         self.log_losses(key, deadline);
         let now_ms = time::now_ms(self.store.as_ref());
         match outcome.result {
-            Ok(OpResult::Ask(AcquireResult::Granted { number: token, left_ms })) if !claim.is_granted => {
+            Ok(OpResult::Acquire(AcquireResult::Granted { number: token, left_ms })) if !claim.is_granted => {
                 let waited_ms = Some(if claim.has_waited { ms(BootInstant::now().since(claim.began)) } else { 0 });
                 let entry = entry(LogEvent::Acquired, acquire.id, acquire.limit, Some(token), &acquire.record);
                 claim.grant(LogEntry { waited_ms, ..entry }, left_ms, now_ms);
@@ -240,8 +240,8 @@ impl Recorded {
                     }
                 }
             }
-            Ok(OpResult::Ask(AcquireResult::Waiting { .. })) => claim.has_waited = true,
-            Ok(OpResult::Ask(AcquireResult::Busy { .. })) => {
+            Ok(OpResult::Acquire(AcquireResult::Waiting { .. })) => claim.has_waited = true,
+            Ok(OpResult::Acquire(AcquireResult::Busy { .. })) => {
                 claim.end(request, false, now_ms);
                 return Outcome { warning: self.conclude(claim, request, deadline).or(outcome.warning), ..outcome };
             }
@@ -322,12 +322,12 @@ impl Locking for Recorded {
 
     fn apply(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> Outcome {
         match request.op {
-            Op::Ask(acquire) if self.retention.entries == 0 => self.contend(request, acquire, deadline),
+            Op::Acquire(acquire) if self.retention.entries == 0 => self.contend(request, acquire, deadline),
             Op::Renew(renew) if renew.is_announcement() && !self.store_supersedes() => {
                 self.announce(request, &renew.record, deadline)
             }
             _ if self.retention.entries == 0 => self.store.apply(request, deadline),
-            Op::Ask(acquire) => self.acquire(request, acquire, deadline),
+            Op::Acquire(acquire) => self.acquire(request, acquire, deadline),
             Op::Renew(renew) => self.renew(request, renew, deadline),
             Op::Drop { .. } | Op::Finish { .. } | Op::Condemn { .. } => self.end(request, deadline),
         }

@@ -43,10 +43,10 @@ impl Claims {
     pub(super) fn record_state(&mut self, op: &Op, result: &StoreResult<OpResult>) -> bool {
         let state = match (op, result) {
             _ if is_leased(op, result) => Some(ClaimState::Holds),
-            (Op::Ask(_), Ok(OpResult::Ask(AcquireResult::Waiting { position: 1, count: 0, .. }))) => {
+            (Op::Acquire(_), Ok(OpResult::Acquire(AcquireResult::Waiting { position: 1, count: 0, .. }))) => {
                 Some(ClaimState::BehindForeign)
             }
-            (Op::Ask(_), Ok(_)) | (Op::Drop { .. }, _) => None,
+            (Op::Acquire(_), Ok(_)) | (Op::Drop { .. }, _) => None,
             _ => return false,
         };
         match state {
@@ -87,7 +87,7 @@ impl Claims {
     /// Remembers the claim of `op` if `result` leaves it queued, and forgets it otherwise.
     pub(super) fn record_waiter(&mut self, op: &Op, result: &StoreResult<OpResult>, is_recovering: bool) {
         let before = self.waiter.take_if(|waiter| waiter.id == op.id());
-        let (Op::Ask(request), Ok(OpResult::Ask(AcquireResult::Waiting { position, count, holders, .. }))) =
+        let (Op::Acquire(request), Ok(OpResult::Acquire(AcquireResult::Waiting { position, count, holders, .. }))) =
             (op, result)
         else {
             return;
@@ -130,7 +130,7 @@ impl Claims {
 pub(super) fn is_leased(op: &Op, result: &StoreResult<OpResult>) -> bool {
     matches!(
         (op, result),
-        (Op::Ask(_), Ok(OpResult::Ask(AcquireResult::Granted { .. })))
+        (Op::Acquire(_), Ok(OpResult::Acquire(AcquireResult::Granted { .. })))
             | (Op::Renew(_), Ok(OpResult::Renew(RenewResult::Renewed { .. })))
     )
 }

@@ -517,7 +517,7 @@ impl Client {
     /// every waiter would reconnect to a lagging server each second, and the server would never catch up.
     pub(super) fn await_overdue_pop(&mut self, op: &Op, deadline: BootInstant) -> StoreResult<()> {
         let is_overdue = mem::take(&mut self.is_pop_overdue);
-        if is_overdue && matches!(op, Op::Ask(_)) && self.connection.is_none() {
+        if is_overdue && matches!(op, Op::Acquire(_)) && self.connection.is_none() {
             let half_time = BootInstant::now() + deadline.left() / 2;
             self.connection = extended_wait::without(|| self.unanswered.recover(half_time))?;
         }

@@ -85,7 +85,7 @@ impl Redis {
     /// Releases a grant if `error` says that WAIT is denied or missing, because the caller then assumes that nothing
     /// was granted. Best effort.
     fn give_back(&mut self, key: &Key, op: &Op, error: &StoreError, deadline: BootInstant) {
-        if let (Op::Ask(request), StoreError::Refused(_) | StoreError::Config(_)) = (op, error) {
+        if let (Op::Acquire(request), StoreError::Refused(_) | StoreError::Config(_)) = (op, error) {
             let deadline = deadline.max(BootInstant::now() + timing::FINAL_RELEASE_TIMEOUT);
             self.operate(OpRequest::new(key, &Op::Drop { id: request.id, ttl_ms: request.ttl_ms }), deadline);
         }

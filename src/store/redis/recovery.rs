@@ -236,7 +236,7 @@ impl Witnesses {
         if let Some(own) = &envelope.own {
             let left = Duration::from_millis(own.until_ms.saturating_sub(now_ms));
             remember(WitnessKind::Own, 1, vec![own.clone()], Some(sent + left));
-        } else if let OpResult::Ask(AcquireResult::Waiting { count, holders, .. }) = &result {
+        } else if let OpResult::Acquire(AcquireResult::Waiting { count, holders, .. }) = &result {
             let kind = if envelope.awaited_ms > 0 { WitnessKind::Recovering } else { WitnessKind::Seen };
             remember(kind, *count, holders.clone(), None);
         }

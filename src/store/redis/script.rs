@@ -82,7 +82,7 @@ impl Call {
         let empty = Self { keys, retention: Retention::default(), note: String::new(), args: Vec::new() };
         let call = |name: &str, ttl_ms: &u64| empty.with(&name).with(&op.id()).with(ttl_ms);
         match op {
-            Op::Ask(AcquireRequest { limit, ttl_ms, process, wait, record, .. }) => {
+            Op::Acquire(AcquireRequest { limit, ttl_ms, process, wait, record, .. }) => {
                 call("ask", ttl_ms).with_claim(*limit, *process, record).with(&u8::from(*wait))
             }
             Op::Renew(RenewRequest { limit, ttl_ms, process, number: token, record, .. }) => {
@@ -192,17 +192,17 @@ fn result(op: &Op, status: &str, fields: &[Value]) -> Option<OpResult> {
     let holders = |from| fields.get(from..)?.iter().map(entry).collect::<Option<_>>();
     let removed = |at| fields.get(at).and_then(entry).map(Box::new);
     Some(match (op, status) {
-        (Op::Ask(_), "granted") => {
-            OpResult::Ask(AcquireResult::Granted { number: integer(fields, 2)?, left_ms: integer(fields, 3)? })
+        (Op::Acquire(_), "granted") => {
+            OpResult::Acquire(AcquireResult::Granted { number: integer(fields, 2)?, left_ms: integer(fields, 3)? })
         }
-        (Op::Ask(_), "waiting") => OpResult::Ask(AcquireResult::Waiting {
+        (Op::Acquire(_), "waiting") => OpResult::Acquire(AcquireResult::Waiting {
             position: count(2)?,
             lapse_ms: if fields.get(3)? == &Value::Int(-1) { None } else { Some(integer(fields, 3)?) },
             count: count(4)?,
             holders: holders(5)?,
         }),
-        (Op::Ask(_), "busy") => OpResult::Ask(AcquireResult::Busy { count: count(2)?, holders: holders(3)? }),
-        (Op::Ask(_), "gone") => OpResult::Ask(AcquireResult::Gone),
+        (Op::Acquire(_), "busy") => OpResult::Acquire(AcquireResult::Busy { count: count(2)?, holders: holders(3)? }),
+        (Op::Acquire(_), "gone") => OpResult::Acquire(AcquireResult::Gone),
         (Op::Renew(_) | Op::Finish { .. }, "renewed") => {
             OpResult::Renew(RenewResult::Renewed { left_ms: integer(fields, 2)?, restored: integer(fields, 3)? == 1 })
         }
@@ -252,7 +252,8 @@ mod tests {
         let limit = Limit::EXCLUSIVE;
         let ttl_ms = 30_000;
         let record = String::new();
-        let acquire = Op::Ask(AcquireRequest { id, limit, ttl_ms, process: true, wait: true, record: record.clone() });
+        let acquire =
+            Op::Acquire(AcquireRequest { id, limit, ttl_ms, process: true, wait: true, record: record.clone() });
         let renew = Op::Renew(RenewRequest { id, limit, ttl_ms, process: true, number: None, record });
         let ops = [renew, Op::Drop { id, ttl_ms }, Op::Finish { id, left_ms: 1, ttl_ms }, Op::Condemn { id, ttl_ms }];
         let bulk = |text: &str| Value::BulkString(text.into());
@@ -274,7 +275,8 @@ mod tests {
             }
         }
         let good = Value::Array(vec![bulk("waiting"), Value::Int(7), Value::Int(2), Value::Int(-1), Value::Int(9)]);
-        let result = OpResult::Ask(AcquireResult::Waiting { position: 2, lapse_ms: None, count: 9, holders: vec![] });
+        let result =
+            OpResult::Acquire(AcquireResult::Waiting { position: 2, lapse_ms: None, count: 9, holders: vec![] });
         assert_eq!(read(&acquire, &good), Ok(ScriptReply { said: result, now_ms: 7 }));
         assert!(ops.iter().all(|op| read(op, &good).is_err()), "an answer to another operation");
     }

@@ -144,7 +144,7 @@ impl Zk {
         let before = wall_ms();
         let acquire =
             AcquireRequest { id, limit: Limit::SHARED, ttl_ms, process: true, wait: false, record: String::new() };
-        self.operate(&request.scratch, &Op::Ask(acquire), deadline)?;
+        self.operate(&request.scratch, &Op::Acquire(acquire), deadline)?;
         let error_ms = wall_ms().saturating_sub(before).div_ceil(2);
         let result = self.operate(&request.scratch, &Op::Drop { id, ttl_ms }, deadline)?;
         let OpResult::Drop(ReleaseResult::Held(held)) = result else { return Ok(None) };

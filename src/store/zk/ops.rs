@@ -45,7 +45,7 @@ impl ClaimState {
 impl Zk {
     pub(super) fn operate(&mut self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<OpResult> {
         let claim = (key.clone(), op.id());
-        if let Op::Ask(AcquireRequest { ttl_ms, .. }) | Op::Renew(RenewRequest { ttl_ms, .. }) = op {
+        if let Op::Acquire(AcquireRequest { ttl_ms, .. }) | Op::Renew(RenewRequest { ttl_ms, .. }) = op {
             self.choose_session(&claim, Some(*ttl_ms));
             self.expire_revoked(deadline)?;
         } else {
@@ -53,7 +53,7 @@ impl Zk {
         }
         let mut state = self.claims.remove(&claim).unwrap_or_default();
         let result = match op {
-            Op::Ask(request) => self.acquire(key, request, &mut state, deadline).map(OpResult::Ask),
+            Op::Acquire(request) => self.acquire(key, request, &mut state, deadline).map(OpResult::Acquire),
             Op::Renew(request) => self.renew(key, request, &mut state, deadline).map(OpResult::Renew),
             Op::Drop { id, .. } => self.release(key, *id, &state, deadline).map(OpResult::Drop),
             Op::Condemn { id, .. } => self.revoke(key, *id, deadline).map(OpResult::Condemn),
@@ -69,8 +69,8 @@ impl Zk {
         };
         let is_over = match (op, &result) {
             (Op::Drop { .. }, result) => result != &Err(StoreError::Cancelled),
-            (Op::Ask(_), Err(StoreError::Config(_) | StoreError::Refused(_))) => true,
-            (Op::Ask(_), result) => result.is_ok() && state.session == 0,
+            (Op::Acquire(_), Err(StoreError::Config(_) | StoreError::Refused(_))) => true,
+            (Op::Acquire(_), result) => result.is_ok() && state.session == 0,
             _ => false,
         };
         if is_over && self.claims.is_empty() {

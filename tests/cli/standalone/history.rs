@@ -206,7 +206,7 @@ fn a_watch_follows_locks_the_window_and_the_store_and_leaves_the_terminal_clean(
             .apply(
                 OpRequest::new(
                     &key(&format!("job{at:03}")),
-                    &Op::Ask(AcquireRequest { ttl_ms: 600_000, ..acquire_request(1, false) }),
+                    &Op::Acquire(AcquireRequest { ttl_ms: 600_000, ..acquire_request(1, false) }),
                 ),
                 ample(),
             )

@@ -40,7 +40,7 @@ impl Locking for Panics {
 
     fn apply(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> Outcome {
         match request.op {
-            Op::Ask(_) => assert!(!self.at_once, "an ask\nthat failed"),
+            Op::Acquire(_) => assert!(!self.at_once, "an ask\nthat failed"),
             Op::Renew(_) => panic!("a renewal\nthat failed"),
             _ => {}
         }

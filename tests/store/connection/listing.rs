@@ -68,7 +68,7 @@ fn ten_thousand_waiters_are_seen() {
     let mut fill = redis::pipe();
     for bits in 2..10_002 {
         let waiter = rlock::claim::AcquireRequest { record: record.clone(), ..acquire_request(bits, true) };
-        fill.add_command(Call::of(&key("k"), &Op::Ask(waiter)).by_name()).ignore();
+        fill.add_command(Call::of(&key("k"), &Op::Acquire(waiter)).by_name()).ignore();
         if fill.len() == 500 {
             std::mem::take(&mut fill).exec(&mut server.connect()).unwrap();
             // Slow the server's clock to a tenth, or on a busy machine the first heartbeats expire meanwhile.

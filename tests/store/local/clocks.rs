@@ -116,7 +116,7 @@ fn the_token_outlasts_the_pause_of_an_overtaken_claim() {
     let local = LocalDir::new();
     let mut store = local.open();
     let record = format!("\"{}\":86400000", rlock::claim::metadata::PAUSE_MEMBER);
-    let op = rlock::claim::Op::Ask(rlock::claim::AcquireRequest { record, ..kit::acquire_request(1, false) });
+    let op = rlock::claim::Op::Acquire(rlock::claim::AcquireRequest { record, ..kit::acquire_request(1, false) });
     store.apply(OpRequest::new(&kit::key("job"), &op), kit::ample()).result.unwrap();
     local.advance("job", HOUR_MS);
     store.acquire("job", 2);

@@ -32,7 +32,8 @@ fn on_model(
     let Applied { result, detail, .. } = memory.apply(model, op, now_us);
     let is_over = matches!(
         (op, &result),
-        (_, OpResult::Ask(AcquireResult::Busy { .. } | AcquireResult::Gone)) | (Op::Drop { .. } | Op::Finish { .. }, _)
+        (_, OpResult::Acquire(AcquireResult::Busy { .. } | AcquireResult::Gone))
+            | (Op::Drop { .. } | Op::Finish { .. }, _)
     );
     let ended = op.id();
     if is_over && Some(ended) == own {
@@ -47,7 +48,7 @@ fn on_model(
 fn with_options(mut op: Op, seed: u64, rng: &mut Random) -> Op {
     let options = kit::random_options(&mut Random::of(&[seed, op.id().to_string().bytes().map(u64::from).sum()]));
     match &mut op {
-        Op::Ask(request) => request.record = options.applied_to(&request.record),
+        Op::Acquire(request) => request.record = options.applied_to(&request.record),
         Op::Renew(request) => {
             request.record = ClaimOptions { slot: Some(rng.pick(&[1, 1, 2])), ..options }.applied_to(&request.record);
         }
@@ -63,7 +64,7 @@ fn random(state: &State, claim: ClaimId, limits: &[u32], rng: &mut Random) -> Op
     let record = "\"host\":\"h\"".to_owned();
     let held = state.holders.iter().find(|held| held.id == claim);
     match rng.below(100) {
-        0..50 => Op::Ask(AcquireRequest { id: claim, limit, ttl_ms, process, wait: rng.percent(75), record }),
+        0..50 => Op::Acquire(AcquireRequest { id: claim, limit, ttl_ms, process, wait: rng.percent(75), record }),
         50..70 => {
             let known = held.map_or(state.number, |held| held.number);
             let token = rng.percent(80).then(|| (known + rng.pick(&[0, 3])).saturating_sub(rng.pick(&[0, 0, 0, 1])));
@@ -82,7 +83,7 @@ fn plain(mut result: OpResult) -> OpResult {
         entry.until_ms = 0;
     };
     match &mut result {
-        OpResult::Ask(AcquireResult::Waiting { holders, .. } | AcquireResult::Busy { holders, .. }) => {
+        OpResult::Acquire(AcquireResult::Waiting { holders, .. } | AcquireResult::Busy { holders, .. }) => {
             holders.iter_mut().for_each(strip);
         }
         OpResult::Drop(ReleaseResult::Held(entry) | ReleaseResult::Waited(entry)) => strip(entry),
@@ -204,14 +205,14 @@ fn the_store_and_the_locking_rule_agree_on_large_queues() {
                         ..acquire_request((2 * claims - 1).into(), true)
                     };
                     assert!(owner.register(new.id));
-                    Op::Ask(new)
+                    Op::Acquire(new)
                 }
                 3 => Op::Drop { id: holder, ttl_ms: 0 },
                 _ => random(&model, rng.pick(&[any, holder, waiter, waiter, waiter]), limits, &mut rng),
             };
             let op = if round % 4 < 2 { with_options(op, round, &mut rng) } else { op };
             // In every other round only the owner asks, as in real use. It then never searches the queue.
-            if rng.percent(20) && (round % 2 == 1 || !matches!(op, Op::Ask(_))) {
+            if rng.percent(20) && (round % 2 == 1 || !matches!(op, Op::Acquire(_))) {
                 both(&local, local.open().as_mut(), None, &mut model, &op);
             } else {
                 both(&local, owner.as_mut(), Some(op.id()), &mut model, &op);
@@ -278,7 +279,7 @@ fn killed_processes_vanish_without_changing_the_replies_to_others() {
                 continue;
             }
             let op = match rng.below(10) {
-                0..6 => Op::Ask(AcquireRequest { id: claim, ttl_ms: 60_000, ..acquire_request(0, true) }),
+                0..6 => Op::Acquire(AcquireRequest { id: claim, ttl_ms: 60_000, ..acquire_request(0, true) }),
                 6..8 => Op::Renew(RenewRequest { id: claim, ttl_ms: 60_000, ..renew_request(0) }),
                 _ => Op::Drop { id: claim, ttl_ms: 0 },
             };
@@ -311,7 +312,7 @@ fn killed_processes_vanish_without_changing_the_replies_to_others() {
 /// The reply without times and positions: a dead waiter in mid-queue is removed only when its turn comes.
 fn sketch(result: &OpResult) -> String {
     match result {
-        OpResult::Ask(AcquireResult::Waiting { holders, .. }) => {
+        OpResult::Acquire(AcquireResult::Waiting { holders, .. }) => {
             format!("waiting for {:?}", holders.iter().map(|held| held.id).collect::<Vec<_>>())
         }
         OpResult::Drop(ReleaseResult::Held(entry) | ReleaseResult::Waited(entry)) => {

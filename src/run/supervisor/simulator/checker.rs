@@ -209,7 +209,7 @@ impl Checker {
         // Exempt the claim from the guarantees again when `force-release --now` reaches the server. Restoring the claim
         // after a data loss may have cleared `exempt` while that request was in flight.
         self.claims[by].exempt |= is_release && self.claims[by].forced && !self.claims[by].release_sent;
-        if matches!(op, Op::Ask(_)) && find(&state.queue, by).is_some() {
+        if matches!(op, Op::Acquire(_)) && find(&state.queue, by).is_some() {
             self.last_rank += 1;
             self.claims[by].queued.get_or_insert((self.last_rank, self.now));
         }
@@ -242,7 +242,7 @@ impl Checker {
                 self.keys[key].free_since = self.keys[key].free_since.max(ended);
             }
         }
-        let removes = removes || matches!(op, Op::Ask(ask) if !ask.wait);
+        let removes = removes || matches!(op, Op::Acquire(ask) if !ask.wait);
         // Waiters keep their order, which saves a search for each of them.
         let mut kept = state.queue.iter().peekable();
         let moved = old.queue.iter().filter(|old| kept.next_if(|new| new.id == old.id).is_none());
@@ -250,7 +250,7 @@ impl Checker {
             let at = testing::claim(waiter.id);
             if waiter.until_ms <= now_ms {
                 self.count_if_missed(at);
-            } else if matches!(op, Op::Ask(_)) && self.may_displace(by, at) {
+            } else if matches!(op, Op::Acquire(_)) && self.may_displace(by, at) {
                 self.claims[at].disturbed = true;
             } else {
                 self.require(removes && at == by, format_args!("waiter {at} was removed by {op:?} of {by}"));
@@ -324,7 +324,7 @@ impl Checker {
 /// Checks of what the simulated runs and their commands do.
 impl Checker {
     pub(crate) fn on_send(&mut self, by: usize, op: &Op) {
-        let is_reuse = self.claims[by].release_sent && matches!(op, Op::Ask(_) | Op::Renew(_));
+        let is_reuse = self.claims[by].release_sent && matches!(op, Op::Acquire(_) | Op::Renew(_));
         self.require(!is_reuse, format_args!("{by} uses its id after its release: {op:?}"));
         self.claims[by].release_sent |= matches!(op, Op::Drop { .. });
     }

@@ -87,7 +87,7 @@ impl Owner {
             (Waits::Reply { sent }, Woken::Response(response, round_trip)) => {
                 self.connection.round_trips = [Some(round_trip), self.connection.round_trips[0]];
                 self.connection.queued = match response {
-                    Response::Op(OpResult::Ask(AcquireResult::Waiting { .. }), _) => Some(now),
+                    Response::Op(OpResult::Acquire(AcquireResult::Waiting { .. }), _) => Some(now),
                     _ => None,
                 };
                 let received = match response {

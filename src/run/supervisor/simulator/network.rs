@@ -173,7 +173,7 @@ impl World {
             (Response::Status, Vec::new(), Vec::new())
         };
         self.checker.on_reply(&self.server.keys[key], key);
-        if matches!(response, Response::Op(OpResult::Ask(AcquireResult::Granted { .. }), _)) {
+        if matches!(response, Response::Op(OpResult::Acquire(AcquireResult::Granted { .. }), _)) {
             self.checker.on_confirm(&self.server.keys[key], claim);
         }
         if self.trace {

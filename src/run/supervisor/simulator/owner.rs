@@ -136,7 +136,7 @@ impl World {
             return;
         }
         let config = ClaimConfig {
-            ask: acquire_request,
+            request: acquire_request,
             wait: spec.wait,
             store_timeout: spec.store_timeout,
             store: "sim".into(),
@@ -395,7 +395,7 @@ impl World {
             Some(Bug::RenewAfterRelease) if token != 0 => {
                 Op::Renew(crate::claim::RenewRequest { id, limit, ttl_ms, process, number: Some(token), record })
             }
-            Some(Bug::IdUsedAgain) => Op::Ask(AcquireRequest { id, limit, ttl_ms, process, wait: true, record }),
+            Some(Bug::IdUsedAgain) => Op::Acquire(AcquireRequest { id, limit, ttl_ms, process, wait: true, record }),
             _ => return,
         };
         self.owners[owner].turn += 1;

@@ -79,8 +79,8 @@ pub(in crate::store::local) fn apply<T>(
     let own = hint.slot.and_then(|slot| backlog.index_of(slot));
     // Confirming a grant or renewing a lease normally moves no waiter,
     // and loading the first waiter is enough to verify that.
-    let is_extension = matches!(op, Op::Ask(_) | Op::Renew(_)) && saved.has_holder(id);
-    let centres = [Some(0), own, (matches!(op, Op::Ask(_)) && !is_extension).then(|| backlog.len())];
+    let is_extension = matches!(op, Op::Acquire(_) | Op::Renew(_)) && saved.has_holder(id);
+    let centres = [Some(0), own, (matches!(op, Op::Acquire(_)) && !is_extension).then(|| backlog.len())];
     let mut reach = if is_extension { 1 } else { FIRST_REACH };
     if is_superseding(op) {
         reach = backlog.len();

@@ -132,12 +132,12 @@ impl Saved {
 
     /// Applies `op` to the key's state, after expiring claims whose processes have died. Also returns those claims.
     pub(in crate::store::local) fn apply(&mut self, op: &Op, fifos: &Fifos, now_us: u64) -> (Applied, Vec<ClaimId>) {
-        if let Op::Ask(AcquireRequest { record, .. }) | Op::Renew(RenewRequest { record, .. }) = op
+        if let Op::Acquire(AcquireRequest { record, .. }) | Op::Renew(RenewRequest { record, .. }) = op
             && may_pause(record)
         {
             self.keep_until_us = Some(now_us + us(timing::GREATEST_TTL + timing::LONGEST_PAUSE));
         }
-        let may_queue = matches!(op, Op::Ask(_)) && !self.has_holder(op.id());
+        let may_queue = matches!(op, Op::Acquire(_)) && !self.has_holder(op.id());
         let requester = may_queue.then_some(op.id());
         let mut expired = self.expire_dead(fifos, requester, now_us);
         if may_queue && is_superseding(op) {
@@ -221,7 +221,7 @@ impl Saved {
 
 /// Whether `op` is for a run with `--supersede`, and so may remove other waiters from the queue.
 pub(super) fn is_superseding(op: &Op) -> bool {
-    matches!(op, Op::Ask(request) if ClaimOptions::of(&request.record).supersede)
+    matches!(op, Op::Acquire(request) if ClaimOptions::of(&request.record).supersede)
         || matches!(op, Op::Renew(request) if request.is_announcement())
 }
 

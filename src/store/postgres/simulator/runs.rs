@@ -101,9 +101,9 @@ impl Run {
         let Self { id, limit, .. } = *self;
         let record = ClaimOptions { wants_slot: u32::from(limit) == 3, ..ClaimOptions::default() }.applied_to("");
         let request = AcquireRequest { id, limit, ttl_ms: TTL_MS, process: true, wait: true, record };
-        match server.apply(&Op::Ask(request), None)? {
-            Some((OpResult::Ask(AcquireResult::Granted { .. }), known_lease)) => self.hold(server, known_lease),
-            Some((OpResult::Ask(AcquireResult::Gone), _)) => self.phase = Phase::Over,
+        match server.apply(&Op::Acquire(request), None)? {
+            Some((OpResult::Acquire(AcquireResult::Granted { .. }), known_lease)) => self.hold(server, known_lease),
+            Some((OpResult::Acquire(AcquireResult::Gone), _)) => self.phase = Phase::Over,
             _ => {}
         }
         Ok(())

@@ -95,7 +95,7 @@ impl Server {
 
     fn check_holders(&mut self, op: &Op, has_lease: bool, decision: &Decision, is_in_grace: bool) -> Verdict {
         let (before, after) = (self.holders(), &decision.state.holders);
-        let is_granted = matches!(decision.applied.result, OpResult::Ask(AcquireResult::Granted { .. }));
+        let is_granted = matches!(decision.applied.result, OpResult::Acquire(AcquireResult::Granted { .. }));
         require(!(is_in_grace && is_granted), "nothing is granted in the grace")?;
         require(decision.header.token >= self.tables.header.token, "the token never falls")?;
         require_room(after)?;

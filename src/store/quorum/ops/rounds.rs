@@ -32,7 +32,7 @@ impl WorkerPool {
         chosen: impl Fn(usize) -> bool,
     ) -> Round<'_, OpResult> {
         let kind = match op {
-            Op::Ask(_) => JobKind::Vote(op.id()),
+            Op::Acquire(_) => JobKind::Vote(op.id()),
             Op::Renew(_) => JobKind::Lease(op.id()),
             Op::Condemn { .. } => JobKind::Other,
             _ if ballot.attempt > 0 => JobKind::Undo(op.id()),
@@ -82,7 +82,7 @@ impl WorkerPool {
                 let is_won = matches!(tally::election(&votes.replies), Some(Election::Won(_)));
                 let is_held = matches!(result, Ok(Some(AcquireResult::Busy { .. })));
                 let chosen = |at: usize| match &votes.replies[at] {
-                    Some(reply) => is_won || matches!(reply, Ok(OpResult::Ask(AcquireResult::Granted { .. }))),
+                    Some(reply) => is_won || matches!(reply, Ok(OpResult::Acquire(AcquireResult::Granted { .. }))),
                     None => !is_held,
                 };
                 let mut undone = self.propose(key, undo, BootInstant::now() + timing::FINAL_RELEASE_TIMEOUT, chosen);
@@ -164,7 +164,7 @@ impl WorkerPool {
     /// Returns the `Busy` reply of the server at index `at`, with times on this host's clock.
     /// Omits claims that have only reserved the key while they try for a majority.
     fn busy(&self, at: usize, votes: &Round<'_, OpResult>) -> Option<AcquireResult> {
-        let Some(Ok(OpResult::Ask(AcquireResult::Busy { count, holders: all }))) = &votes.replies[at] else {
+        let Some(Ok(OpResult::Acquire(AcquireResult::Busy { count, holders: all }))) = &votes.replies[at] else {
             return None;
         };
         let there_ms = self.workers[at].state().connection.now_ms;

@@ -324,7 +324,7 @@ impl Script<'_> {
         }
         self.awaited_left();
         let is_holder = is_own || matches!(self.op, Op::Renew(_));
-        if (is_holder || matches!(self.op, Op::Ask(_)))
+        if (is_holder || matches!(self.op, Op::Acquire(_)))
             && let Some(held) = self.find(self.id)
         {
             let was_awaited = self.keys.awaited.remove(&Awaited::Claim(self.id)).is_some();
@@ -529,7 +529,7 @@ impl Script<'_> {
             return;
         }
         let ttl_ms = match self.op {
-            Op::Ask(ask) => ask.ttl_ms,
+            Op::Acquire(ask) => ask.ttl_ms,
             Op::Renew(renew) => renew.ttl_ms,
             Op::Drop { ttl_ms, .. } | Op::Finish { ttl_ms, .. } | Op::Condemn { ttl_ms, .. } => *ttl_ms,
         };
@@ -566,8 +566,9 @@ impl Script<'_> {
         }
         let is_renewed = matches!(result, OpResult::Renew(RenewResult::Renewed { .. }));
         let is_finished = is_renewed && matches!(self.op, Op::Finish { .. });
-        let is_leased = is_renewed && !is_finished || matches!(result, OpResult::Ask(AcquireResult::Granted { .. }));
-        let is_waiting = matches!(result, OpResult::Ask(AcquireResult::Waiting { .. }));
+        let is_leased =
+            is_renewed && !is_finished || matches!(result, OpResult::Acquire(AcquireResult::Granted { .. }));
+        let is_waiting = matches!(result, OpResult::Acquire(AcquireResult::Waiting { .. }));
         self.keys.has_token |= is_leased || is_waiting;
         self.note_token_creation(is_waiting);
         self.follow_with_pins(&before, &events, is_leased.then_some(Role::Holds).or(is_finished.then_some(Role::Kept)));
@@ -577,9 +578,9 @@ impl Script<'_> {
             self.keys.pins.take_if(|pins| pins.claims.is_empty());
         }
         let left = self.awaited_left();
-        let is_refused = is_waiting || matches!(result, OpResult::Ask(AcquireResult::Busy { .. }));
+        let is_refused = is_waiting || matches!(result, OpResult::Acquire(AcquireResult::Busy { .. }));
         let put_off_ms = match self.op {
-            Op::Ask(ask) if is_refused && self.fits(ask.limit) => self.grace_left(),
+            Op::Acquire(ask) if is_refused && self.fits(ask.limit) => self.grace_left(),
             Op::Renew(renew) if !is_renewed && !had_trace && self.find(self.id).is_none() && self.fits(renew.limit) => {
                 let is_latest = renew.number.is_none_or(|number| number >= self.keys.state.number);
                 if is_latest && self.may_take_back(&renew.record) {
@@ -622,21 +623,22 @@ impl Script<'_> {
         let mut applied = self.keys.memory.apply(&mut self.keys.state, self.op, self.conditions.now_us);
         self.keys.state.holders.retain(|held| held.id != BLOCKER);
         // Serve the queue again, because the operation may have ended the last awaited claim.
-        if !matches!(self.op, Op::Ask(_) | Op::Renew(_)) && !self.is_on() && marker.is_none() {
+        if !matches!(self.op, Op::Acquire(_) | Op::Renew(_)) && !self.is_on() && marker.is_none() {
             let mut step = self.keys.state.at(self.conditions.now_us);
             step.serve();
             applied.events.extend(step.events);
         }
-        let is_witness = matches!(applied.result, OpResult::Ask(AcquireResult::Waiting { position: 1 | 2, .. }));
-        if let OpResult::Ask(AcquireResult::Busy { count, holders } | AcquireResult::Waiting { count, holders, .. }) =
-            &mut applied.result
+        let is_witness = matches!(applied.result, OpResult::Acquire(AcquireResult::Waiting { position: 1 | 2, .. }));
+        if let OpResult::Acquire(
+            AcquireResult::Busy { count, holders } | AcquireResult::Waiting { count, holders, .. },
+        ) = &mut applied.result
         {
             holders.retain(|held| held.id != BLOCKER);
             *count = holders.len();
             holders.sort_by_key(|held| (held.since_ms, held.id));
             holders.truncate(if is_witness { MOST_WITNESSED } else { MOST_SHOWN });
         }
-        if let OpResult::Ask(AcquireResult::Waiting { lapse_ms, count, .. }) = &mut applied.result {
+        if let OpResult::Acquire(AcquireResult::Waiting { lapse_ms, count, .. }) = &mut applied.result {
             match self.blocked_left() {
                 0 if *count == 0 => *lapse_ms = marker.map(|until| until - self.now),
                 0 => {}
@@ -666,7 +668,7 @@ impl Script<'_> {
                 self.pin(own_role.unwrap_or(Role::Holds), held);
             }
         }
-        if matches!(self.op, Op::Ask(_))
+        if matches!(self.op, Op::Acquire(_))
             && !self.has_trace()
             && let Some(waiter) = self.waiter(self.id).cloned()
         {

@@ -43,12 +43,12 @@ impl Locking for Router {
     }
 
     fn apply(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> Outcome {
-        self.queries_all |= matches!(request.op, Op::Ask(acquire) if !acquire.process);
+        self.queries_all |= matches!(request.op, Op::Acquire(acquire) if !acquire.process);
 
         let mut detail = None;
         let mut recovery = None;
         let mut pace = None;
-        let is_acquire = matches!(request.op, Op::Ask(_));
+        let is_acquire = matches!(request.op, Op::Acquire(_));
         let refusal = self.memory.refusal(request.op.id()).filter(|_| is_acquire);
         let pending = self.pending(request);
         let result = self.route_request(request.key, is_acquire, deadline, |node| {

@@ -239,7 +239,7 @@ impl Comparison {
             return Err(format!("the rule answers  {expected:?}\nthe script answers {result:?}, {detail:?}"));
         }
         let stands = match (&step.op, &step.result) {
-            (Op::Ask(_), OpResult::Ask(reply)) => {
+            (Op::Acquire(_), OpResult::Acquire(reply)) => {
                 matches!(reply, AcquireResult::Granted { .. } | AcquireResult::Waiting { .. })
             }
             (Op::Renew(_), OpResult::Renew(reply)) => matches!(reply, RenewResult::Renewed { .. }),
@@ -264,8 +264,8 @@ impl Comparison {
 /// Sets the time until expiry in `result` to the expected time if the two are close and another program's value blocks
 /// the key. Such a value expires by the server's real clock, not the test's.
 fn by_the_tests_clock(result: &mut OpResult, expected: &OpResult, real_ms: u64, now_ms: u64, foreign: bool) {
-    if let OpResult::Ask(AcquireResult::Waiting { lapse_ms: Some(lapse), .. }) = result
-        && let OpResult::Ask(AcquireResult::Waiting { lapse_ms: Some(right), .. }) = expected
+    if let OpResult::Acquire(AcquireResult::Waiting { lapse_ms: Some(lapse), .. }) = result
+        && let OpResult::Acquire(AcquireResult::Waiting { lapse_ms: Some(right), .. }) = expected
         && foreign
         && (*lapse + real_ms).abs_diff(*right + now_ms) < SLOW_MS
     {

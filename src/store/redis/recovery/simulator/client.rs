@@ -70,7 +70,7 @@ impl World {
             wait: spec.wait != Some(Duration::ZERO),
             record: options.applied_to(""),
         };
-        let config = ClaimConfig { ask: request, wait: spec.wait, store_timeout: STORE_TIMEOUT, store: "sim".into() };
+        let config = ClaimConfig { request, wait: spec.wait, store_timeout: STORE_TIMEOUT, store: "sim".into() };
         self.clients[client].claimant = Some(Claimant::new(config, boot(self.now)).adopting(adoption));
         self.proceed(client);
     }

@@ -218,7 +218,7 @@ impl Laws {
         let shows_loss = is_recovering || envelope.reclaim != Reclaim::None;
         self.require(!shows_loss || self.last_loss.is_some(), format_args!("{op:?} looks like a loss"));
         match (result, &message.witness) {
-            (OpResult::Ask(AcquireResult::Granted { .. }), Some(witness)) => self.check_witness(keys, by, witness),
+            (OpResult::Acquire(AcquireResult::Granted { .. }), Some(witness)) => self.check_witness(keys, by, witness),
             (OpResult::Renew(RenewResult::Gone), Some(witness)) if witness.kind == WitnessKind::Own => {
                 self.check_refusal(keys, by, witness);
             }
@@ -229,7 +229,7 @@ impl Laws {
             // tell a token that was lost from one that was never raised.
             self.check_told(by, envelope.reclaim, renew.number == Some(0) && message.witness.is_none());
         }
-        if let OpResult::Ask(AcquireResult::Granted { left_ms, .. })
+        if let OpResult::Acquire(AcquireResult::Granted { left_ms, .. })
         | OpResult::Renew(RenewResult::Renewed { left_ms, .. }) = result
         {
             self.note_lease(by, *left_ms, envelope.reclaim);

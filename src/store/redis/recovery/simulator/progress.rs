@@ -61,12 +61,12 @@ impl Progress {
             self.refused_since_ms = None;
         }
         match (op, result) {
-            (Op::Ask(request), OpResult::Ask(AcquireResult::Waiting { position: 1, .. }))
+            (Op::Acquire(request), OpResult::Acquire(AcquireResult::Waiting { position: 1, .. }))
                 if keys.marker_until_ms.is_none() && self.has_room(now_ms, keys, request.limit) =>
             {
                 return now_ms - *self.refused_since_ms.get_or_insert(now_ms);
             }
-            (_, OpResult::Ask(AcquireResult::Waiting { position: 1, .. } | AcquireResult::Granted { .. })) => {
+            (_, OpResult::Acquire(AcquireResult::Waiting { position: 1, .. } | AcquireResult::Granted { .. })) => {
                 self.refused_since_ms = None;
             }
             (Op::Condemn { id, .. }, _) if keys.awaited.contains_key(&Awaited::Claim(*id)) => {}

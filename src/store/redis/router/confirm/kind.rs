@@ -36,12 +36,12 @@ impl ReplyKind {
         let is_running = matches!(op, Op::Renew(request) if request.process && !request.is_announcement());
         match answer {
             OpResult::Renew(RenewResult::Renewed { .. }) if is_running => Some(Self::Renewal),
-            OpResult::Ask(AcquireResult::Granted { .. }) | OpResult::Renew(RenewResult::Renewed { .. }) => {
+            OpResult::Acquire(AcquireResult::Granted { .. }) | OpResult::Renew(RenewResult::Renewed { .. }) => {
                 Some(Self::Grant)
             }
-            OpResult::Ask(AcquireResult::Waiting { .. }) => shows_new_holders.then_some(Self::Holders),
-            OpResult::Ask(AcquireResult::Busy { .. }) => Some(Self::Busy(answer.clone())),
-            OpResult::Ask(AcquireResult::Gone) => Some(Self::Gone),
+            OpResult::Acquire(AcquireResult::Waiting { .. }) => shows_new_holders.then_some(Self::Holders),
+            OpResult::Acquire(AcquireResult::Busy { .. }) => Some(Self::Busy(answer.clone())),
+            OpResult::Acquire(AcquireResult::Gone) => Some(Self::Gone),
             OpResult::Drop(_) => Some(Self::Release),
             OpResult::Renew(_) | OpResult::Condemn(_) => None,
         }
@@ -63,7 +63,7 @@ impl ReplyKind {
                 return if *self == Self::Holders && error != StoreError::Cancelled { Ok(answer) } else { Err(error) };
             }
         };
-        if let OpResult::Ask(AcquireResult::Granted { left_ms, .. })
+        if let OpResult::Acquire(AcquireResult::Granted { left_ms, .. })
         | OpResult::Renew(RenewResult::Renewed { left_ms, .. }) = &mut answer
         {
             *left_ms = left_ms.saturating_sub(ms(excess));

@@ -147,7 +147,7 @@ impl KeyModel {
         let op = match rng.below(if self.calm { 78 } else { 100 }) {
             0..50 => {
                 let record = ClaimOptions { slot: None, ..options }.applied_to(owner);
-                Op::Ask(AcquireRequest { id, limit, ttl_ms, process, wait: rng.percent(75), record })
+                Op::Acquire(AcquireRequest { id, limit, ttl_ms, process, wait: rng.percent(75), record })
             }
             50..75 => {
                 let any = rng.pick(&[None, Some(last), Some(last.saturating_sub(1)), Some(last + 1000)]);
@@ -159,7 +159,7 @@ impl KeyModel {
             _ => Op::Condemn { id, ttl_ms: reach_ms },
         };
         let applied = self.memory.apply(&mut self.state, &op, now_us);
-        if let OpResult::Ask(AcquireResult::Granted { number: token, .. }) = applied.result {
+        if let OpResult::Acquire(AcquireResult::Granted { number: token, .. }) = applied.result {
             self.clients[at].token = Some(token);
         }
         if let Some(Detail::Slot(slot)) = applied.detail {
@@ -167,7 +167,7 @@ impl KeyModel {
         }
         let over = matches!(
             applied.result,
-            OpResult::Ask(AcquireResult::Gone) | OpResult::Renew(RenewResult::Gone) | OpResult::Drop(_)
+            OpResult::Acquire(AcquireResult::Gone) | OpResult::Renew(RenewResult::Gone) | OpResult::Drop(_)
         );
         // Sometimes replace the claim, mostly after it has ended. An ended claim that stays sends late requests.
         if rng.percent(if over { 50 } else { 2 }) {
@@ -237,7 +237,7 @@ impl KeyModel {
 
 /// Trims a reply to what the Lua script sends: at most eight holders, and none that stands for another program's value.
 fn shown(mut result: OpResult) -> OpResult {
-    if let OpResult::Ask(AcquireResult::Busy { count, holders } | AcquireResult::Waiting { count, holders, .. }) =
+    if let OpResult::Acquire(AcquireResult::Busy { count, holders } | AcquireResult::Waiting { count, holders, .. }) =
         &mut result
     {
         holders.retain(|held| held.id != FOREIGN);
@@ -245,7 +245,7 @@ fn shown(mut result: OpResult) -> OpResult {
         holders.sort_by_key(|held| (held.since_ms, held.id));
         holders.truncate(8);
     }
-    if let OpResult::Ask(AcquireResult::Waiting { lapse_ms, .. }) = &mut result {
+    if let OpResult::Acquire(AcquireResult::Waiting { lapse_ms, .. }) = &mut result {
         *lapse_ms = lapse_ms.filter(|lapse| *lapse < NEVER / 4);
     }
     result

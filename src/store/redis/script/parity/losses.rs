@@ -268,7 +268,7 @@ impl<'a> Round<'a> {
         let record = ClaimOptions { slot: *slot, ..ClaimOptions::of(&record) }.applied_to("");
         let reach_ms = self.random.pick(&[0, ttl_ms]);
         let op = match self.random.below(if self.is_calm { 84 } else { 100 }) {
-            0..76 if token.is_none() => Op::Ask(request.clone()),
+            0..76 if token.is_none() => Op::Acquire(request.clone()),
             0..76 => Op::Renew(RenewRequest { id, limit, ttl_ms, process, number: *token, record }),
             76..80 => Op::Renew(RenewRequest { id, limit, ttl_ms, process, number: None, record }),
             80..93 => Op::Drop { id, ttl_ms: reach_ms },
@@ -289,13 +289,13 @@ impl<'a> Round<'a> {
         let now_ms = self.conditions.now_us / 1000;
         let result = self.witnesses.on_reply(op, self.boot(), now_ms, &outcome.envelope, outcome.result.clone());
         let at = self.clients.iter().position(|client| client.request.id == op.id()).unwrap();
-        if let OpResult::Ask(AcquireResult::Granted { number: token, .. }) = result {
+        if let OpResult::Acquire(AcquireResult::Granted { number: token, .. }) = result {
             self.clients[at].token = Some(token);
             self.clients[at].slot = if let Some(Detail::Slot(slot)) = outcome.detail { Some(slot) } else { None };
         }
         let is_over = matches!(
             result,
-            OpResult::Ask(AcquireResult::Gone) | OpResult::Renew(RenewResult::Gone) | OpResult::Drop(_)
+            OpResult::Acquire(AcquireResult::Gone) | OpResult::Renew(RenewResult::Gone) | OpResult::Drop(_)
         );
         if self.random.percent(if is_over { 80 } else { 2 }) {
             self.clients[at] = self.client();
@@ -365,7 +365,7 @@ impl Turn {
         let envelope = &self.outcome.envelope;
         let awaits = |wanted: fn(&Awaited) -> bool| self.keys.awaited.keys().any(wanted);
         for (name, applies) in [
-            ("ask put off", envelope.put_off_ms > 0 && matches!(self.op, Op::Ask(_))),
+            ("ask put off", envelope.put_off_ms > 0 && matches!(self.op, Op::Acquire(_))),
             ("renewal put off", envelope.put_off_ms > 0 && matches!(self.op, Op::Renew(_))),
             ("proven", envelope.reclaim == Reclaim::Proven),
             ("unproven", envelope.reclaim == Reclaim::Unproven),

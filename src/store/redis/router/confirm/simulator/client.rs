@@ -98,7 +98,7 @@ impl World {
     fn begin(&mut self, run: usize) {
         let spec = self.servers.plan.runs[run];
         let limit = if spec.is_shared { Limit::SHARED } else { Limit::EXCLUSIVE };
-        let ask = AcquireRequest {
+        let request = AcquireRequest {
             id: claim(run),
             limit,
             ttl_ms: spec.ttl,
@@ -106,7 +106,7 @@ impl World {
             wait: true,
             record: String::new(),
         };
-        let config = ClaimConfig { ask, wait: None, store_timeout: Duration::from_secs(60), store: "sim".into() };
+        let config = ClaimConfig { request, wait: None, store_timeout: Duration::from_secs(60), store: "sim".into() };
         self.clients[run].claimant = Some(Claimant::new(config, boot(self.servers.now)));
         self.proceed(run);
     }
