@@ -125,7 +125,7 @@ impl Transaction<'_> {
         match op {
             Op::Acquire(request) => OpResult::Acquire(self.acquire(request)),
             Op::Renew(request) => OpResult::Renew(self.renew(request)),
-            Op::Drop { id, ttl_ms } => OpResult::Drop(self.release(*id, *ttl_ms)),
+            Op::Release { id, ttl_ms } => OpResult::Release(self.release(*id, *ttl_ms)),
             Op::Finish { id, left_ms, ttl_ms } => OpResult::Renew(self.finish(*id, *left_ms, *ttl_ms)),
             Op::Condemn { id, ttl_ms } => OpResult::Condemn(self.revoke(*id, *ttl_ms)),
         }
@@ -308,7 +308,7 @@ impl Transaction<'_> {
             }
             _ => {
                 self.remove(id, ttl_ms);
-                RevokeResult::Dropped
+                RevokeResult::Released
             }
         };
         self.serve();

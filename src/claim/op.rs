@@ -113,7 +113,7 @@ pub enum RevokeResult {
         left_ms: u64,
     },
     /// The claim was released at once: it was a waiter, or a holder with no running rlock that must stop a command.
-    Dropped,
+    Released,
     /// The store does not currently know the claim; the revocation is stored anyway.
     Unknown,
 }
@@ -126,7 +126,7 @@ pub enum Op {
     /// See [`crate::claim::Transaction::renew`].
     Renew(RenewRequest),
     /// See [`crate::claim::Transaction::release`].
-    Drop {
+    Release {
         /// The claim to release.
         id: ClaimId,
         /// The lease that a delayed request of the claim could still obtain, and so how long the store must refuse such
@@ -159,7 +159,7 @@ impl Op {
         match self {
             Self::Acquire(AcquireRequest { id, .. })
             | Self::Renew(RenewRequest { id, .. })
-            | Self::Drop { id, .. }
+            | Self::Release { id, .. }
             | Self::Finish { id, .. }
             | Self::Condemn { id, .. } => *id,
         }
@@ -174,7 +174,7 @@ pub enum OpResult {
     /// The result of a renewal, or of a release that `--hold-at-least` delays.
     Renew(RenewResult),
     /// The result of a release.
-    Drop(ReleaseResult),
+    Release(ReleaseResult),
     /// The result of a revocation.
     Condemn(RevokeResult),
 }

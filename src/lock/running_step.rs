@@ -43,7 +43,7 @@ pub(crate) fn begin(own_file: &ClaimFile, entry: LogEntry) {
 pub(crate) fn log(store: &mut dyn Backend, key: &Key, own_id: ClaimId, own_file: &ClaimFile) {
     let Some(RunningStep { started_ms, entry, .. }) = RunningStep::read(own_file) else { return };
     let entry = LogEntry { held_ms: Some(now_ms().saturating_sub(started_ms)), ..entry };
-    let carrier = Op::Drop { id: own_id, ttl_ms: 0 };
+    let carrier = Op::Release { id: own_id, ttl_ms: 0 };
     let deadline = BootInstant::now() + timing::LONGEST_TRY;
     if store.apply(OpRequest::of_owner(key, &carrier, Some(&entry)), deadline).result.is_ok() {
         own_file.remove();

@@ -34,7 +34,7 @@ pub(super) fn result(subject: &str, op: &Op, result: &StoreResult<OpResult>, sen
     let request = match op {
         Op::Acquire(_) => "acquiring",
         Op::Renew(_) => "renewing",
-        Op::Drop { .. } | Op::Finish { .. } => "releasing",
+        Op::Release { .. } | Op::Finish { .. } => "releasing",
         Op::Condemn { .. } => "revoking",
     };
     answer(subject, op, result, sent);
@@ -87,9 +87,9 @@ fn describe(op: &Op, result: &OpResult) -> String {
         },
         OpResult::Renew(RenewResult::Condemned) => "not renewed, because of a force-release".into(),
         OpResult::Renew(RenewResult::Gone) => "not renewed, because the lock has ended".into(),
-        OpResult::Drop(ReleaseResult::Held(_)) | OpResult::Condemn(RevokeResult::Dropped) => "released".into(),
-        OpResult::Drop(ReleaseResult::Waited(_)) => "left the queue".into(),
-        OpResult::Drop(ReleaseResult::Unknown) | OpResult::Condemn(RevokeResult::Unknown) => {
+        OpResult::Release(ReleaseResult::Held(_)) | OpResult::Condemn(RevokeResult::Released) => "released".into(),
+        OpResult::Release(ReleaseResult::Waited(_)) => "left the queue".into(),
+        OpResult::Release(ReleaseResult::Unknown) | OpResult::Condemn(RevokeResult::Unknown) => {
             "nothing to release".into()
         }
         OpResult::Condemn(RevokeResult::Marked { left_ms }) => {

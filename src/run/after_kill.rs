@@ -64,7 +64,7 @@ pub(super) fn release(context: &RunContext<'_>, pid: u32, started: Option<BootIn
         let ttl_ms = info.ttl_ms;
         let op = match started.zip(context.run.hold_at_least).map(|(at, least)| ms((at + least).left())) {
             Some(left_ms @ 1..) => Op::Finish { id, left_ms, ttl_ms },
-            _ => Op::Drop { id, ttl_ms },
+            _ => Op::Release { id, ttl_ms },
         };
         let note = LogEntry { id: Some(id), limit: Some(info.limit), token: Some(info.number), ..lost.clone() };
         let Ok(_) = store.apply(OpRequest::of_owner(&member.key, &op, Some(&note)), deadline).result else { return };

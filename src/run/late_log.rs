@@ -51,7 +51,7 @@ pub(super) fn write(context: &RunContext<'_>, summary: &LogEntry) {
 
     let deadline = BootInstant::now() + TIMEOUT;
     for (key, id, note) in notes {
-        let release = Op::Drop { id, ttl_ms: 0 };
+        let release = Op::Release { id, ttl_ms: 0 };
         let Ok(_) = store.apply(OpRequest::of_owner(key, &release, Some(&note)), deadline).result else { return };
     }
 }

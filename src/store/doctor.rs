@@ -234,7 +234,7 @@ pub(super) fn trial(
     apply(&Op::Acquire(acquire), BootInstant::now() + request_timeout)?;
     // Time only the release, because the acquire also had to connect.
     let start = BootInstant::now();
-    apply(&Op::Drop { id, ttl_ms }, start + request_timeout)?;
+    apply(&Op::Release { id, ttl_ms }, start + request_timeout)?;
     let node = ServerReport { name, round_trip: Some(BootInstant::now().since(start)), ..ServerReport::default() };
     Ok(DoctorReport { nodes: vec![node], ..DoctorReport::default() })
 }

@@ -79,7 +79,7 @@ pub(super) fn result_if_held_by(newer: &Foreign, op: &Op) -> OpResult {
         }
         Op::Acquire(_) => OpResult::Acquire(AcquireResult::Busy { count: 0, holders }),
         Op::Renew(_) | Op::Finish { .. } => OpResult::Renew(RenewResult::Gone),
-        Op::Drop { .. } => OpResult::Drop(ReleaseResult::Unknown),
+        Op::Release { .. } => OpResult::Release(ReleaseResult::Unknown),
         Op::Condemn { .. } => OpResult::Condemn(RevokeResult::Unknown),
     }
 }

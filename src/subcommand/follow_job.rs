@@ -75,7 +75,7 @@ fn log_survivors(
     for (_, key) in &claims.0 {
         let id = new_claim_id()?;
         let note = LogEntry::outlived(id, Owner::here(run).to_members(), why.clone());
-        let carrier = Op::Drop { id, ttl_ms: 0 };
+        let carrier = Op::Release { id, ttl_ms: 0 };
         client
             .request(|store, deadline| store.apply(OpRequest::of_owner(key, &carrier, Some(&note)), deadline).result)?;
     }

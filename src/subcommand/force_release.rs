@@ -316,7 +316,7 @@ impl<'a> Removal<'a> {
             Target::Recovery => (Verdict::LeftAlone, ForceReleaseNotice::Foreign { is, is_removable: true }),
             Target::Foreign(found) => self.remove_foreign(client, found)?,
             &Target::Waiter(ref waiter @ Entry { id, ttl_ms, .. }) => {
-                client.apply_forced(self.key, &Op::Drop { id, ttl_ms }, &self.log_entry(waiter))?;
+                client.apply_forced(self.key, &Op::Release { id, ttl_ms }, &self.log_entry(waiter))?;
                 (Verdict::WaiterRemoved, ForceReleaseNotice::WaiterRemoved(id))
             }
             Target::Holders(targets) if self.force.now => {
@@ -345,7 +345,7 @@ impl<'a> Removal<'a> {
 
     fn release_now(&self, client: &mut RetryingClient<'_>, held: &Entry) -> anyhow::Result<()> {
         let (id, ttl_ms) = paused::renewable_for(held);
-        let release = Op::Drop { id, ttl_ms };
+        let release = Op::Release { id, ttl_ms };
         let entry = self.log_entry(held);
         // Revoking wakes the holder immediately; it would notice a release only at its next renewal.
         if registry::require(client.store.as_ref(), Requirement::Condemn).is_ok() {

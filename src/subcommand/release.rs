@@ -144,7 +144,7 @@ impl Acquired<'_> {
         // Release outright if no run can be using the claim: we have locked the local file that such a run would lock,
         // or the host of the `acquire` has rebooted. Only a run in the same boot can adopt the claim.
         let op = if self.file.is_some() || owner.boot.is_some_and(boot::is_over) {
-            Some(Op::Drop { id, ttl_ms: 0 })
+            Some(Op::Release { id, ttl_ms: 0 })
         } else {
             // Without a lock on the claim's local file, a run could adopt the claim at any moment. So revoke the claim,
             // which releases it only if no run has adopted it.
@@ -253,7 +253,7 @@ impl Acquired<'_> {
         let held_ms = held_ms.or(Some(0));
         let log_entry =
             LogEntry { id, limit, token, held_ms, record, ..LogEntry::finished(ExitKind::Lost, code.number()) };
-        let op = Op::Drop { id: self.id, ttl_ms: ms(timing::LEAST_TTL) };
+        let op = Op::Release { id: self.id, ttl_ms: ms(timing::LEAST_TTL) };
         client
             .store
             .apply(OpRequest::of_owner(self.key, &op, Some(&log_entry)), BootInstant::now() + timing::LONGEST_TRY);
@@ -267,7 +267,7 @@ impl Acquired<'_> {
         let acquire =
             AcquireRequest { id, limit: Limit::EXCLUSIVE, ttl_ms, process: false, wait: false, record: String::new() };
         let response = client.apply(self.key, &Op::Acquire(acquire))?;
-        client.apply(self.key, &Op::Drop { id, ttl_ms })?;
+        client.apply(self.key, &Op::Release { id, ttl_ms })?;
         Ok(response == OpResult::Acquire(AcquireResult::Gone))
     }
 }

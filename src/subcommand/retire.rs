@@ -60,7 +60,7 @@ fn retire_one(client: &mut RetryingClient<'_>, key: &Key, settings: &Settings) -
     let id = new_claim_id()?;
     let new_note = if target.is_whole_key() { LogEntry::retirement } else { LogEntry::dismissal };
     let note = new_note(id, Owner::this_process(None).to_members()).with_ends(&ends);
-    let release = Op::Drop { id, ttl_ms: 0 };
+    let release = Op::Release { id, ttl_ms: 0 };
     client.request(|store, deadline| store.apply(OpRequest::of_owner(key, &release, Some(&note)), deadline).result)?;
     // Read the log back, because log writes are best effort.
     let later = client.history(key, RECENT_ENTRIES)?;

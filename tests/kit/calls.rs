@@ -89,7 +89,7 @@ impl<S: Backend + ?Sized> Calls for S {
         ttl: Duration,
         deadline: BootInstant,
     ) -> StoreResult<ReleaseResult> {
-        unwrap_result!(send(self, key, &Op::Drop { id, ttl_ms: ms(ttl) }, deadline), Drop)
+        unwrap_result!(send(self, key, &Op::Release { id, ttl_ms: ms(ttl) }, deadline), Release)
     }
 
     fn send_finish(

@@ -32,7 +32,7 @@ pub fn log_runs(url: &str, runs_of: impl Fn(u128) -> u128) {
             let end = LogEntry::finished(ExitKind::Ok, (run % 3 == 0).into());
             let note = LogEntry { id: Some(id(claim)), limit: Some(Limit::EXCLUSIVE), held_ms: Some(1), ..end };
             store
-                .apply(OpRequest::of_owner(&key, &Op::Drop { id: id(claim), ttl_ms: 0 }, Some(&note)), ample())
+                .apply(OpRequest::of_owner(&key, &Op::Release { id: id(claim), ttl_ms: 0 }, Some(&note)), ample())
                 .result
                 .unwrap();
         }

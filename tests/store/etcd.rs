@@ -68,7 +68,7 @@ fn a_release_on_the_wrong_key_leaves_the_claim_alone() {
     let [mut holder, mut other] = runs(&etcd.url());
     holder.acquire("job", 1);
     other
-        .apply(OpRequest::new(&key("typo"), &rlock::claim::Op::Drop { id: id(1), ttl_ms: 2000 }), ample())
+        .apply(OpRequest::new(&key("typo"), &rlock::claim::Op::Release { id: id(1), ttl_ms: 2000 }), ample())
         .result
         .unwrap();
     expect!(holder.try_renew("job", 1), Ok(RenewResult::Renewed { .. }));

@@ -33,7 +33,7 @@ fn send(store: &mut dyn Backend, op: &Op, result: RunResult) {
 }
 
 fn finish(store: &mut dyn Backend, claim: u128, result: RunResult) {
-    send(store, &Op::Drop { id: id(claim), ttl_ms: 30_000 }, result);
+    send(store, &Op::Release { id: id(claim), ttl_ms: 30_000 }, result);
 }
 
 fn history(store: &mut dyn Backend) -> History {
@@ -146,7 +146,10 @@ fn a_local_log_stays_small_and_is_swept_after_its_own_retention() {
     quarterly.release("quarterly", 1);
     for name in ["failed", "failed long ago"] {
         store
-            .apply(OpRequest::of_owner(&key(name), &Op::Drop { id: id(1), ttl_ms: 0 }, Some(&note(1, Failed))), ample())
+            .apply(
+                OpRequest::of_owner(&key(name), &Op::Release { id: id(1), ttl_ms: 0 }, Some(&note(1, Failed))),
+                ample(),
+            )
             .result
             .unwrap();
     }

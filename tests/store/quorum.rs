@@ -218,7 +218,7 @@ impl World<'_> {
                 self.send(at, Phase::Voting, &vote);
             }
             Phase::Holding if self.rng.one_in(2) => {
-                self.send(at, Phase::Idle, &(Op::Drop { id, ttl_ms }, Ballot::default()));
+                self.send(at, Phase::Idle, &(Op::Release { id, ttl_ms }, Ballot::default()));
                 self.clients[at] = self.client();
             }
             Phase::Holding => {
@@ -254,7 +254,7 @@ impl World<'_> {
         let call = call.with(&stats).with(&uptime).with(&us(self.now.since_boot() + *ahead));
         // The reply of a server that sits out is no answer.
         let reply = script::read(op, &call.command("EVALSHA", self.sha).query(self.redis).unwrap());
-        if matches!(op, Op::Drop { .. }) {
+        if matches!(op, Op::Release { .. }) {
             self.check_majority(message.client);
         }
         self.network.extend(reply.map(|reply| Message { result: Some(reply.said), ..message }));

@@ -43,7 +43,7 @@ fn tidy<P: OtherClient>(fixture: &Fixture<P>, turn: u128) {
     let note = LogEntry { id: Some(id), ..LogEntry::finished(ExitKind::Ok, 0) };
     open(&fixture.url())
         .0
-        .apply(OpRequest::of_owner(&key("tidy"), &Op::Drop { id, ttl_ms: 0 }, Some(&note)), ample())
+        .apply(OpRequest::of_owner(&key("tidy"), &Op::Release { id, ttl_ms: 0 }, Some(&note)), ample())
         .result
         .unwrap();
 }

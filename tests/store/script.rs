@@ -25,7 +25,7 @@ fn renew(id: ClaimId) -> Op {
 }
 
 const fn release_op(id: ClaimId) -> Op {
-    Op::Drop { id, ttl_ms: 30_000 }
+    Op::Release { id, ttl_ms: 30_000 }
 }
 
 fn run(connection: &mut Connection, key: &Key, op: &Op) -> RedisResult<Value> {
@@ -51,7 +51,7 @@ fn everything(connection: &mut Connection, key: &Key) {
     assert_eq!(renewed, OpResult::Renew(RenewResult::Renewed { left_ms: 30_000, restored: false }));
     let revoked = result_of(connection, key, &Op::Condemn { id: FIRST, ttl_ms: 30_000 });
     expect!(revoked, OpResult::Condemn(RevokeResult::Marked { .. }));
-    expect!(result_of(connection, key, &release_op(FIRST)), OpResult::Drop(ReleaseResult::Held(_)));
+    expect!(result_of(connection, key, &release_op(FIRST)), OpResult::Release(ReleaseResult::Held(_)));
     for id in [FIRST, SECOND] {
         let woken: u64 = redis::cmd("LLEN").arg(layout::wake_key(key, id)).query(connection).expect("LLEN");
         assert_eq!(woken, 1, "{id}");

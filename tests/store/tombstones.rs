@@ -23,7 +23,7 @@ fn churn(store: &mut dyn Backend, jobs: usize, minutes: usize, mut skip: impl Fn
         }
         let id = id(claim);
         let ttl_ms = 0;
-        let ending = if nth % 2 == 0 { Op::Drop { id, ttl_ms } } else { Op::Finish { id, left_ms: 0, ttl_ms } };
+        let ending = if nth % 2 == 0 { Op::Release { id, ttl_ms } } else { Op::Finish { id, left_ms: 0, ttl_ms } };
         store.apply(OpRequest::new(&job, &ending), ample()).result.unwrap();
         if nth % (jobs / minutes / 6) == 0 {
             skip();

@@ -165,7 +165,7 @@ impl World {
             (acquires, Op::Acquire(AcquireRequest { id, limit, ttl_ms, process, wait, record: String::new() })),
             (holds, Op::Renew(RenewRequest { id, limit, ttl_ms, process, number: Some(token), record: String::new() })),
             (holds || phase == Phase::Finished, Op::Finish { id, left_ms: 3_000, ttl_ms }),
-            (matches!(phase, Phase::Acquiring | Phase::Holding | Phase::Lost), Op::Drop { id, ttl_ms }),
+            (matches!(phase, Phase::Acquiring | Phase::Holding | Phase::Lost), Op::Release { id, ttl_ms }),
         ];
         ops.into_iter().filter_map(|(is_allowed, op)| is_allowed.then_some(op))
     }
@@ -174,7 +174,7 @@ impl World {
         let (mut world, phase) = match op {
             Op::Acquire(_) => (self.spend(|budget| &mut budget.acquires)?, Phase::Acquiring),
             Op::Renew(_) => (self.spend(|budget| &mut budget.renews)?, Phase::Holding),
-            Op::Drop { .. } => (self.spend(|budget| &mut budget.releases)?, Phase::Done),
+            Op::Release { .. } => (self.spend(|budget| &mut budget.releases)?, Phase::Done),
             Op::Finish { .. } => (self.spend(|budget| &mut budget.finishes)?, Phase::Finished),
             Op::Condemn { .. } => unreachable!("only operators revoke"),
         };
@@ -194,7 +194,7 @@ impl World {
         }
         if let Some(mut world) = self.spend(|budget| &mut budget.forces) {
             world.clients[client].forced = true;
-            all.push((format!("{client} is forced out"), world.deliver(&request(Op::Drop { id, ttl_ms }), false)?));
+            all.push((format!("{client} is forced out"), world.deliver(&request(Op::Release { id, ttl_ms }), false)?));
         }
         Ok(())
     }

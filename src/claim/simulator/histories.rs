@@ -266,7 +266,7 @@ fn revoking_releases_a_claim_without_a_process_unless_a_run_renewed_it() {
     };
     let mut store = Store::exclusive();
     acquired(&mut store);
-    assert_eq!(store.revoked(A), RevokeResult::Dropped);
+    assert_eq!(store.revoked(A), RevokeResult::Released);
     assert!(store.holders().is_empty());
     let mut store = Store::exclusive();
     let token = acquired(&mut store);

@@ -56,7 +56,7 @@ fn holders_stay(old: &State, new: &State, op: &Op, now_ms: u64) -> bool {
     old.holders.iter().all(|held| {
         let own = held.id == by
             && match op {
-                Op::Drop { .. } => true,
+                Op::Release { .. } => true,
                 Op::Finish { left_ms, .. } => {
                     *left_ms == 0 || tombstone(old, by).is_some_and(|before| before.condemned)
                 }
@@ -149,7 +149,7 @@ fn tombstones_are_left(old: &State, new: &State, op: &Op, now_ms: u64) -> bool {
     let left = tombstone(new, by).is_some_and(|after| after.until_ms >= lease + 60_000);
     let is_released = left && tombstone(new, by).is_some_and(|after| !after.condemned);
     match op {
-        Op::Drop { .. } | Op::Finish { .. } => is_released,
+        Op::Release { .. } | Op::Finish { .. } => is_released,
         Op::Condemn { .. } => left,
         Op::Acquire(_) | Op::Renew(_) => true,
     }

@@ -30,7 +30,7 @@ fn moves() -> impl Strategy<Value = Vec<(u64, Op)>> {
             let op = match kind {
                 0..6 => Op::Acquire(AcquireRequest { id, limit, ttl_ms, process, wait, record }),
                 6..9 => Op::Renew(RenewRequest { id, limit, ttl_ms, process, number: token, record }),
-                9..11 => Op::Drop { id, ttl_ms },
+                9..11 => Op::Release { id, ttl_ms },
                 11 => Op::Finish { id, left_ms, ttl_ms },
                 _ => Op::Condemn { id, ttl_ms },
             };
@@ -78,7 +78,7 @@ fn shows(state: &State, now_ms: u64, op: &Op, result: &OpResult) -> bool {
             left_ms <= most && (holds_for(*left_ms) || held.is_none() && *left_ms == 0)
         }
         (_, OpResult::Condemn(RevokeResult::Marked { .. })) => held.is_some_and(|held| held.process),
-        (_, OpResult::Drop(ReleaseResult::Held(was) | ReleaseResult::Waited(was))) => {
+        (_, OpResult::Release(ReleaseResult::Held(was) | ReleaseResult::Waited(was))) => {
             was.id == id && !is_present(state, id)
         }
         _ => !is_present(state, id),

@@ -41,7 +41,7 @@ impl Claimant {
         let ttl_ms = self.requests.tombstone_ms(self.config.request.ttl_ms);
         match keep_for {
             Some(left) => Op::Finish { id, left_ms: ms(left), ttl_ms },
-            None => Op::Drop { id, ttl_ms },
+            None => Op::Release { id, ttl_ms },
         }
     }
 
@@ -61,7 +61,7 @@ impl Claimant {
             Ok(Response::Said(OpResult::Renew(RenewResult::Renewed { left_ms, .. }))) => {
                 Release::Kept { until_ms: connection.now_ms + left_ms }
             }
-            Ok(Response::Said(OpResult::Renew(RenewResult::Condemned) | OpResult::Drop(ReleaseResult::Held(_)))) => {
+            Ok(Response::Said(OpResult::Renew(RenewResult::Condemned) | OpResult::Release(ReleaseResult::Held(_)))) => {
                 Release::Done
             }
             // An earlier try may have succeeded and lost only its reply.

@@ -12,7 +12,7 @@ pub(super) fn of(sends: &[(usize, Request, BootInstant)], now: BootInstant) -> O
     let mut ops = Vec::new();
     let mut soonest = None::<BootInstant>;
     for (at, request, deadline) in sends {
-        if let Request::Op(op @ (Op::Renew(_) | Op::Drop { .. } | Op::Finish { .. })) = request
+        if let Request::Op(op @ (Op::Renew(_) | Op::Release { .. } | Op::Finish { .. })) = request
             && *deadline > now
         {
             ops.push((*at, op.clone()));

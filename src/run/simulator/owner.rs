@@ -338,7 +338,7 @@ impl Owner {
 
     fn end(&mut self, world: &World, verdict: Verdict) {
         for index in (0..self.keys.len()).rev() {
-            self.apply(world, index, &Op::Drop { id: claim(self.index), ttl_ms: TTL_MS });
+            self.apply(world, index, &Op::Release { id: claim(self.index), ttl_ms: TTL_MS });
         }
         self.run.verdict = Some(verdict);
         self.run.logged.push(verdict);

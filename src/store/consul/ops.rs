@@ -42,7 +42,7 @@ impl Consul {
         let result = match op {
             Op::Acquire(request) => operation.acquire_unless_throttled(request).map(OpResult::Acquire),
             Op::Renew(request) => operation.renew(request.ttl_ms, request.process).map(OpResult::Renew),
-            Op::Drop { .. } => operation.release().map(OpResult::Drop),
+            Op::Release { .. } => operation.release().map(OpResult::Release),
             Op::Finish { left_ms, .. } => operation.finish(*left_ms).map(OpResult::Renew),
             Op::Condemn { .. } => operation.revoke().map(OpResult::Condemn),
         };
@@ -55,7 +55,7 @@ impl Consul {
         match result {
             // Drop the blocking queries, since they went to the agent that has just failed.
             Err(StoreError::Indeterminate(_)) => self.claims.values_mut().for_each(|state| state.query = None),
-            Ok(OpResult::Drop(_) | OpResult::Acquire(AcquireResult::Busy { .. })) => {
+            Ok(OpResult::Release(_) | OpResult::Acquire(AcquireResult::Busy { .. })) => {
                 self.claims.remove(&(key.clone(), id));
             }
             _ => {}

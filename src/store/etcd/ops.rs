@@ -36,7 +36,7 @@ impl Etcd {
                 self.acquire(key, request, self.acquire_deadline(request.id, deadline)).map(OpResult::Acquire)
             }
             Op::Renew(request) => self.renew(key, request, deadline).map(OpResult::Renew),
-            &Op::Drop { id, ttl_ms } => self.release(key, id, ttl_ms, deadline).map(OpResult::Drop),
+            &Op::Release { id, ttl_ms } => self.release(key, id, ttl_ms, deadline).map(OpResult::Release),
             &Op::Finish { id, left_ms, ttl_ms } => self.finish(key, id, left_ms, ttl_ms, deadline).map(OpResult::Renew),
             &Op::Condemn { id, ttl_ms } => self.revoke(key, id, ttl_ms, deadline).map(OpResult::Condemn),
         };

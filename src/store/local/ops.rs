@@ -45,7 +45,9 @@ impl Local {
             store.retry_if_empty(deadline, |store| store.try_operation(key, deadline, op, note, &mut claim))
         });
         *self.claim_state_mut(op.id()) = claim;
-        if result.is_ok() && matches!(op, Op::Drop { id, .. } | Op::Finish { id, .. } if id.bits() % SWEEP_EVERY == 0) {
+        if result.is_ok()
+            && matches!(op, Op::Release { id, .. } | Op::Finish { id, .. } if id.bits() % SWEEP_EVERY == 0)
+        {
             self.sweep(key, SweepReason::Routine);
         }
         self.update_mirror(deadline);
@@ -220,7 +222,7 @@ fn wake_affected(fifos: &Fifos, events: Vec<Event>, displaced: Vec<ClaimId>, id:
 /// Whether an operation with this result ends its claim.
 fn ends_claim(op: &Op, result: &OpResult) -> bool {
     matches!(result, OpResult::Acquire(AcquireResult::Busy { .. } | AcquireResult::Gone))
-        || matches!(op, Op::Drop { .. } | Op::Finish { .. })
+        || matches!(op, Op::Release { .. } | Op::Finish { .. })
 }
 
 /// Whether the claim's FIFO can be removed after this result. A claim that outlives its process, as with
@@ -234,7 +236,7 @@ fn is_done_with_fifo(op: &Op, result: &OpResult) -> bool {
 fn entries_of(result: &mut OpResult) -> &mut [Entry] {
     match result {
         OpResult::Acquire(AcquireResult::Waiting { holders, .. } | AcquireResult::Busy { holders, .. }) => holders,
-        OpResult::Drop(ReleaseResult::Held(entry) | ReleaseResult::Waited(entry)) => std::slice::from_mut(entry),
+        OpResult::Release(ReleaseResult::Held(entry) | ReleaseResult::Waited(entry)) => std::slice::from_mut(entry),
         _ => &mut [],
     }
 }

@@ -158,7 +158,7 @@ impl Machine {
 
     fn release(&mut self, id: ClaimId) {
         let note = LogEntry { id: Some(id), result: Some(RunResult::Succeeded), ..LogEntry::finished(ExitKind::Ok, 0) };
-        self.apply(&Op::Drop { id, ttl_ms: 0 }, Some(&note));
+        self.apply(&Op::Release { id, ttl_ms: 0 }, Some(&note));
         self.acknowledged.runs += 1;
     }
 

@@ -68,7 +68,7 @@ impl Postgres {
         deadline: BootInstant,
     ) -> StoreResult<Option<Snapshot>> {
         // An operation that ends a claim also reads the oldest rows of ended claims, to delete any that have expired.
-        let with_ended = matches!(op, Some(Op::Drop { .. } | Op::Finish { .. } | Op::Condemn { .. }));
+        let with_ended = matches!(op, Some(Op::Release { .. } | Op::Finish { .. } | Op::Condemn { .. }));
         let statement = sql::snapshot(self.schema(), key, op.map(Op::id), waiter_limit, with_ended);
         let Some(rows) = self.client.read(&statement, deadline)? else { return Ok(None) };
         let mut snapshot = Snapshot::default();

@@ -51,7 +51,7 @@ impl Contender {
     /// Returns `None` while an earlier grant is valid, because an acquire request must never shorten a lease.
     pub fn undo(&self, request: &AcquireRequest, now: BootInstant) -> Option<Broadcast> {
         let ballot = Ballot { attempt: self.tries, ..Ballot::default() };
-        (!self.holds(now)).then_some((Op::Drop { id: request.id, ttl_ms: request.ttl_ms }, ballot))
+        (!self.holds(now)).then_some((Op::Release { id: request.id, ttl_ms: request.ttl_ms }, ballot))
     }
 
     /// Returns a renewal request whose replies are accepted until `deadline`. While the lease is valid, no rival can

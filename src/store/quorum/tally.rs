@@ -105,7 +105,7 @@ pub fn renewal(replies: &Replies<OpResult>) -> Option<RenewResult> {
 /// Counts the replies to a release or a revocation. Any majority includes a server that knew the claim, if it held.
 pub(super) fn removal(replies: &Replies<OpResult>) -> Option<OpResult> {
     let weight = |result: &&OpResult| match result {
-        OpResult::Drop(ReleaseResult::Unknown) | OpResult::Condemn(RevokeResult::Unknown) => None,
+        OpResult::Release(ReleaseResult::Unknown) | OpResult::Condemn(RevokeResult::Unknown) => None,
         OpResult::Condemn(RevokeResult::Marked { left_ms }) => Some(left_ms.saturating_add(1)),
         _ => Some(0),
     };

@@ -143,7 +143,7 @@ impl Recorded {
             }
             // Release the claim, since the caller takes these errors to mean that nothing was stored.
             Err(error @ (StoreError::Refused(_) | StoreError::Config(_) | StoreError::ProcessLimit(_))) => {
-                let release = Op::Drop { id: acquire.id, ttl_ms: 0 };
+                let release = Op::Release { id: acquire.id, ttl_ms: 0 };
                 let deadline = BootInstant::now() + timing::FINAL_RELEASE_TIMEOUT;
                 self.store.apply(OpRequest::new(request.key, &release), deadline);
                 Err(error)
@@ -329,7 +329,7 @@ impl Locking for Recorded {
             _ if self.retention.entries == 0 => self.store.apply(request, deadline),
             Op::Acquire(acquire) => self.acquire(request, acquire, deadline),
             Op::Renew(renew) => self.renew(request, renew, deadline),
-            Op::Drop { .. } | Op::Finish { .. } | Op::Condemn { .. } => self.end(request, deadline),
+            Op::Release { .. } | Op::Finish { .. } | Op::Condemn { .. } => self.end(request, deadline),
         }
     }
 

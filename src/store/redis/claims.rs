@@ -46,7 +46,7 @@ impl Claims {
             (Op::Acquire(_), Ok(OpResult::Acquire(AcquireResult::Waiting { position: 1, count: 0, .. }))) => {
                 Some(ClaimState::BehindForeign)
             }
-            (Op::Acquire(_), Ok(_)) | (Op::Drop { .. }, _) => None,
+            (Op::Acquire(_), Ok(_)) | (Op::Release { .. }, _) => None,
             _ => return false,
         };
         match state {

@@ -43,7 +43,7 @@ impl Redis {
             self.give_back(key, op, &error, deadline);
             outcome.result = Err(error);
         }
-        if envelope.has_pins && matches!(op, Op::Drop { .. }) {
+        if envelope.has_pins && matches!(op, Op::Release { .. }) {
             self.sweep_sometimes(op.id(), deadline);
         }
         outcome
@@ -87,7 +87,7 @@ impl Redis {
     fn give_back(&mut self, key: &Key, op: &Op, error: &StoreError, deadline: BootInstant) {
         if let (Op::Acquire(request), StoreError::Refused(_) | StoreError::Config(_)) = (op, error) {
             let deadline = deadline.max(BootInstant::now() + timing::FINAL_RELEASE_TIMEOUT);
-            self.operate(OpRequest::new(key, &Op::Drop { id: request.id, ttl_ms: request.ttl_ms }), deadline);
+            self.operate(OpRequest::new(key, &Op::Release { id: request.id, ttl_ms: request.ttl_ms }), deadline);
         }
     }
 
@@ -159,7 +159,7 @@ impl Redis {
         if !self.claims.is_any_behind_foreign() {
             self.watch = Watch::Unset;
         }
-        if matches!(op, Op::Drop { .. }) && result.as_ref().is_err_and(|error| *error != StoreError::Cancelled) {
+        if matches!(op, Op::Release { .. }) && result.as_ref().is_err_and(|error| *error != StoreError::Cancelled) {
             // Resend the release, so that a request in flight runs before it or finds its tombstone. EVALSHA goes
             // first, as the server may stop reading a closed connection. EVAL follows, as nobody will handle NOSCRIPT.
             let release = [call.by_name(), call.by_text()].map(|form| form.get_packed_command()).concat();

@@ -44,7 +44,7 @@ const MOST_SHOWN: usize = 200;
 /// Returns the names of all Redis keys of the lock `key`, except the lists that receive its claims' wake-ups.
 pub(super) fn lock_keys(key: &Key) -> impl Iterator<Item = String> {
     let id = ClaimId::from_bits(0);
-    let keys = Call::of(key, &Op::Drop { id, ttl_ms: 0 }).keys;
+    let keys = Call::of(key, &Op::Release { id, ttl_ms: 0 }).keys;
     let others = RECOVERY_KEYS.into_iter().chain([ONCE_KEY]).map(|name| side_key(key, name));
     keys.into_iter().filter(move |name| *name != wake_key(key, id)).chain(others)
 }
@@ -89,7 +89,7 @@ impl Call {
                 let token = token.map(|token| token.to_string()).unwrap_or_default();
                 call("renew", ttl_ms).with_claim(*limit, *process, record).with(&token)
             }
-            Op::Drop { ttl_ms, .. } => call("drop", ttl_ms),
+            Op::Release { ttl_ms, .. } => call("drop", ttl_ms),
             Op::Finish { left_ms, ttl_ms, .. } => call("finish", ttl_ms).with(left_ms),
             Op::Condemn { ttl_ms, .. } => call("condemn", ttl_ms),
         }
@@ -208,11 +208,11 @@ fn result(op: &Op, status: &str, fields: &[Value]) -> Option<OpResult> {
         }
         (Op::Renew(_) | Op::Finish { .. }, "condemned") => OpResult::Renew(RenewResult::Condemned),
         (Op::Renew(_) | Op::Finish { .. }, "gone") => OpResult::Renew(RenewResult::Gone),
-        (Op::Drop { .. }, "held") => OpResult::Drop(ReleaseResult::Held(removed(2)?)),
-        (Op::Drop { .. }, "waited") => OpResult::Drop(ReleaseResult::Waited(removed(2)?)),
-        (Op::Drop { .. }, "unknown") => OpResult::Drop(ReleaseResult::Unknown),
+        (Op::Release { .. }, "held") => OpResult::Release(ReleaseResult::Held(removed(2)?)),
+        (Op::Release { .. }, "waited") => OpResult::Release(ReleaseResult::Waited(removed(2)?)),
+        (Op::Release { .. }, "unknown") => OpResult::Release(ReleaseResult::Unknown),
         (Op::Condemn { .. }, "marked") => OpResult::Condemn(RevokeResult::Marked { left_ms: integer(fields, 2)? }),
-        (Op::Condemn { .. }, "dropped") => OpResult::Condemn(RevokeResult::Dropped),
+        (Op::Condemn { .. }, "dropped") => OpResult::Condemn(RevokeResult::Released),
         (Op::Condemn { .. }, "unknown") => OpResult::Condemn(RevokeResult::Unknown),
         _ => return None,
     })
@@ -240,7 +240,7 @@ mod tests {
     fn a_malformed_reply_is_truncated_at_a_character_boundary() {
         for shift in 0..4 {
             let text = format!("{}{}", "x".repeat(shift), "鍵".repeat(200));
-            let release = Op::Drop { id: ClaimId::from_bits(1), ttl_ms: 1 };
+            let release = Op::Release { id: ClaimId::from_bits(1), ttl_ms: 1 };
             let error = read(&release, &Value::Array(vec![Value::BulkString(text.into())])).unwrap_err();
             assert!(error.contains('鍵') && error.len() < 300, "{error}");
         }
@@ -255,7 +255,8 @@ mod tests {
         let acquire =
             Op::Acquire(AcquireRequest { id, limit, ttl_ms, process: true, wait: true, record: record.clone() });
         let renew = Op::Renew(RenewRequest { id, limit, ttl_ms, process: true, number: None, record });
-        let ops = [renew, Op::Drop { id, ttl_ms }, Op::Finish { id, left_ms: 1, ttl_ms }, Op::Condemn { id, ttl_ms }];
+        let ops =
+            [renew, Op::Release { id, ttl_ms }, Op::Finish { id, left_ms: 1, ttl_ms }, Op::Condemn { id, ttl_ms }];
         let bulk = |text: &str| Value::BulkString(text.into());
         for bad in [
             Value::Nil,

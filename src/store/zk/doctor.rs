@@ -146,8 +146,8 @@ impl Zk {
             AcquireRequest { id, limit: Limit::SHARED, ttl_ms, process: true, wait: false, record: String::new() };
         self.operate(&request.scratch, &Op::Acquire(acquire), deadline)?;
         let error_ms = wall_ms().saturating_sub(before).div_ceil(2);
-        let result = self.operate(&request.scratch, &Op::Drop { id, ttl_ms }, deadline)?;
-        let OpResult::Drop(ReleaseResult::Held(held)) = result else { return Ok(None) };
+        let result = self.operate(&request.scratch, &Op::Release { id, ttl_ms }, deadline)?;
+        let OpResult::Release(ReleaseResult::Held(held)) = result else { return Ok(None) };
         Ok(Some(Offset { ahead_ms: held.since_ms.wrapping_sub(before + error_ms).cast_signed(), error_ms }))
     }
 

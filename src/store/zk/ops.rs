@@ -55,20 +55,20 @@ impl Zk {
         let result = match op {
             Op::Acquire(request) => self.acquire(key, request, &mut state, deadline).map(OpResult::Acquire),
             Op::Renew(request) => self.renew(key, request, &mut state, deadline).map(OpResult::Renew),
-            Op::Drop { id, .. } => self.release(key, *id, &state, deadline).map(OpResult::Drop),
+            Op::Release { id, .. } => self.release(key, *id, &state, deadline).map(OpResult::Release),
             Op::Condemn { id, .. } => self.revoke(key, *id, deadline).map(OpResult::Condemn),
             Op::Finish { .. } => Err(StoreError::Config(format!("{}: {NOT_DETACHED}", self.session.url))),
         };
         let result = match result {
             // Treat a refusal as transient once the claim has a node: the password is probably being rotated.
-            Err(StoreError::Refused(text)) if state.path.is_some() && !matches!(op, Op::Drop { .. }) => {
+            Err(StoreError::Refused(text)) if state.path.is_some() && !matches!(op, Op::Release { .. }) => {
                 self.session.log_in_again();
                 Err(StoreError::Unavailable(text))
             }
             result => result,
         };
         let is_over = match (op, &result) {
-            (Op::Drop { .. }, result) => result != &Err(StoreError::Cancelled),
+            (Op::Release { .. }, result) => result != &Err(StoreError::Cancelled),
             (Op::Acquire(_), Err(StoreError::Config(_) | StoreError::Refused(_))) => true,
             (Op::Acquire(_), result) => result.is_ok() && state.session == 0,
             _ => false,

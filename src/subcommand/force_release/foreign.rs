@@ -170,7 +170,7 @@ impl Removal<'_> {
         let outcome = Some(word(Verdict::ForeignRemoved));
         let entry =
             self.signed(LogEntry { event: LogEvent::Condemned, id: Some(id), record, outcome, ..LogEntry::default() });
-        let carrier = Op::Drop { id, ttl_ms: 0 };
+        let carrier = Op::Release { id, ttl_ms: 0 };
         let request = OpRequest::of_owner(self.key, &carrier, Some(&entry));
         client.request(|store, deadline| store.apply(request, deadline).result)?;
         // Read the entry back, because log writes are best effort.

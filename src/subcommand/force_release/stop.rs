@@ -103,7 +103,7 @@ fn wait(
         // which the store cannot tell. No new step can start: its renewal would find the claim revoked.
         for &Entry { id, ttl_ms, .. } in remaining.clone().filter(|held| Owner::from_members(&held.record).acquired) {
             if status.condemned.contains(&id) && ClaimFile::find(id).is_some_and(ClaimFile::is_vacant) {
-                client.apply(removal.key, &Op::Drop { id, ttl_ms })?;
+                client.apply(removal.key, &Op::Release { id, ttl_ms })?;
             }
         }
 

@@ -215,7 +215,7 @@ fn a_watch_follows_locks_the_window_and_the_store_and_leaves_the_terminal_clean(
     }
     terminal.shows("and 180 more lines");
     terminal.shows("job000");
-    store.apply(OpRequest::new(&key("job000"), &Op::Drop { id: id(1), ttl_ms: 1 }), ample()).result.unwrap();
+    store.apply(OpRequest::new(&key("job000"), &Op::Release { id: id(1), ttl_ms: 1 }), ample()).result.unwrap();
     terminal.shows("199 held");
     terminal.resize(40, 10);
     terminal.shows("and 193 more lines");

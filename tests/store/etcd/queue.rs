@@ -82,7 +82,7 @@ fn a_successor_that_was_removed_is_granted_nothing() {
         let etcd = Etcd::start();
         let mut all = queue(&etcd, &etcd.url(), &[0, 1, 2].map(|claim| acquire_request(claim, true)));
         if is_revoked {
-            assert_eq!(all[2].send_revoke(&key("job"), id(1), TTL, ample()), Ok(RevokeResult::Dropped));
+            assert_eq!(all[2].send_revoke(&key("job"), id(1), TTL, ample()), Ok(RevokeResult::Released));
         } else {
             etcd.etcdctl(&format!("del {}", ticket("job", 1)));
         }

@@ -33,7 +33,7 @@ fn on_model(
     let is_over = matches!(
         (op, &result),
         (_, OpResult::Acquire(AcquireResult::Busy { .. } | AcquireResult::Gone))
-            | (Op::Drop { .. } | Op::Finish { .. }, _)
+            | (Op::Release { .. } | Op::Finish { .. }, _)
     );
     let ended = op.id();
     if is_over && Some(ended) == own {
@@ -70,7 +70,7 @@ fn random(state: &State, claim: ClaimId, limits: &[u32], rng: &mut Random) -> Op
             let token = rng.percent(80).then(|| (known + rng.pick(&[0, 3])).saturating_sub(rng.pick(&[0, 0, 0, 1])));
             Op::Renew(RenewRequest { id: claim, limit, ttl_ms, process, number: token, record })
         }
-        70..88 => Op::Drop { id: claim, ttl_ms },
+        70..88 => Op::Release { id: claim, ttl_ms },
         88..93 => Op::Finish { id: claim, left_ms: rng.pick(&[0, 1_000, 40_000]), ttl_ms },
         _ => Op::Condemn { id: claim, ttl_ms },
     }
@@ -86,7 +86,7 @@ fn plain(mut result: OpResult) -> OpResult {
         OpResult::Acquire(AcquireResult::Waiting { holders, .. } | AcquireResult::Busy { holders, .. }) => {
             holders.iter_mut().for_each(strip);
         }
-        OpResult::Drop(ReleaseResult::Held(entry) | ReleaseResult::Waited(entry)) => strip(entry),
+        OpResult::Release(ReleaseResult::Held(entry) | ReleaseResult::Waited(entry)) => strip(entry),
         _ => {}
     }
     result
@@ -207,7 +207,7 @@ fn the_store_and_the_locking_rule_agree_on_large_queues() {
                     assert!(owner.register(new.id));
                     Op::Acquire(new)
                 }
-                3 => Op::Drop { id: holder, ttl_ms: 0 },
+                3 => Op::Release { id: holder, ttl_ms: 0 },
                 _ => random(&model, rng.pick(&[any, holder, waiter, waiter, waiter]), limits, &mut rng),
             };
             let op = if round % 4 < 2 { with_options(op, round, &mut rng) } else { op };
@@ -281,7 +281,7 @@ fn killed_processes_vanish_without_changing_the_replies_to_others() {
             let op = match rng.below(10) {
                 0..6 => Op::Acquire(AcquireRequest { id: claim, ttl_ms: 60_000, ..acquire_request(0, true) }),
                 6..8 => Op::Renew(RenewRequest { id: claim, ttl_ms: 60_000, ..renew_request(0) }),
-                _ => Op::Drop { id: claim, ttl_ms: 0 },
+                _ => Op::Release { id: claim, ttl_ms: 0 },
             };
             // The clock stands still between operations, or a grant could expire between the store's step and the
             // model's.
@@ -299,7 +299,7 @@ fn killed_processes_vanish_without_changing_the_replies_to_others() {
             };
             assert!(left.holders.iter().all(|held| !dead.contains(&held.id)), "a dead claim holds: {left:#?}");
             assert_eq!(shape(&alive(left, &dead)), shape(&model), "{op:?}");
-            if matches!(op, Op::Drop { .. }) {
+            if matches!(op, Op::Release { .. }) {
                 processes.remove(&claim);
                 local.await_death(claim);
                 dead.insert(claim);
@@ -315,7 +315,7 @@ fn sketch(result: &OpResult) -> String {
         OpResult::Acquire(AcquireResult::Waiting { holders, .. }) => {
             format!("waiting for {:?}", holders.iter().map(|held| held.id).collect::<Vec<_>>())
         }
-        OpResult::Drop(ReleaseResult::Held(entry) | ReleaseResult::Waited(entry)) => {
+        OpResult::Release(ReleaseResult::Held(entry) | ReleaseResult::Waited(entry)) => {
             format!("{} {}", kind(result), entry.id)
         }
         result => kind(result),

@@ -39,7 +39,7 @@ fn open_keeping(url: &str, entries: usize) -> Box<dyn Backend> {
 fn log_failure(store: &mut dyn Backend, claim: u128) {
     let note = LogEntry { id: Some(id(claim)), ..LogEntry::finished(ExitKind::Ok, 1) };
     store
-        .apply(OpRequest::of_owner(&key("job"), &Op::Drop { id: id(claim), ttl_ms: 0 }, Some(&note)), ample())
+        .apply(OpRequest::of_owner(&key("job"), &Op::Release { id: id(claim), ttl_ms: 0 }, Some(&note)), ample())
         .result
         .unwrap();
 }

@@ -46,7 +46,7 @@ const CAUGHT_BY: [(Bug, &str); 13] = [
     (Bug::DeadlineFromUnanswered, "deadline later than its lease"),
     (Bug::IdUsedAgain, "uses its id after its release"),
     (Bug::NoRelease, "got the key after its run ended"),
-    (Bug::ReleaseOfAnybody, "was removed by Drop"),
+    (Bug::ReleaseOfAnybody, "was removed by Release"),
     (Bug::SignalToOnePid, "runs without a lease"),
     (Bug::NoKeeper, "died after its lease"),
     (Bug::HeartbeatIgnored, "was free"),

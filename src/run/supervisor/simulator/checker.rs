@@ -185,7 +185,7 @@ impl Checker {
     pub(crate) fn on_op(&mut self, server: &Server, by: usize, op: &Op, old: &State, events: &[Event]) {
         let key = self.claims[by].key;
         let state = &server.keys[key];
-        let is_release = matches!(op, Op::Drop { .. });
+        let is_release = matches!(op, Op::Release { .. });
         self.check_removals(server, by, op, old);
         self.check_queue(&state.queue, server.now_ms(self.now));
         for event in events {
@@ -232,7 +232,7 @@ impl Checker {
         let now_ms = server.now_ms(self.now);
         let state = &server.keys[key];
         let lacks = |entries: &[Entry], old: &Entry| entries.iter().all(|entry| entry.id != old.id);
-        let removes = matches!(op, Op::Drop { .. } | Op::Condemn { .. });
+        let removes = matches!(op, Op::Release { .. } | Op::Condemn { .. });
         for holder in old.holders.iter().filter(|old| lacks(&state.holders, old)) {
             let at = testing::claim(holder.id);
             let expired = holder.until_ms <= now_ms;
@@ -326,7 +326,7 @@ impl Checker {
     pub(crate) fn on_send(&mut self, by: usize, op: &Op) {
         let is_reuse = self.claims[by].release_sent && matches!(op, Op::Acquire(_) | Op::Renew(_));
         self.require(!is_reuse, format_args!("{by} uses its id after its release: {op:?}"));
-        self.claims[by].release_sent |= matches!(op, Op::Drop { .. });
+        self.claims[by].release_sent |= matches!(op, Op::Release { .. });
     }
 
     /// Checks that the `deadline` by which run `at` stops its command is no later than its lease's expiry on the

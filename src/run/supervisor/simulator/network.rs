@@ -113,7 +113,7 @@ impl World {
     /// connection that has an unanswered request.
     pub(crate) fn unanswered(&mut self, owner: usize, turn: u64) {
         let Some(PendingRequest { call, arrives }) = self.owners[owner].pending.take() else { return };
-        let Some(arrives) = arrives.or_else(|| matches!(call, Call::Op(Op::Drop { .. })).then(Vec::new)) else {
+        let Some(arrives) = arrives.or_else(|| matches!(call, Call::Op(Op::Release { .. })).then(Vec::new)) else {
             return;
         };
         match call {
@@ -124,7 +124,7 @@ impl World {
                 }
             }
             Call::Inspect => {}
-            Call::Op(Op::Drop { .. }) => {
+            Call::Op(Op::Release { .. }) => {
                 for before in std::mem::take(&mut self.owners[owner].unanswered) {
                     let at = (before + 1).max(self.now + self.plan.latency);
                     let message = Message { claim: owner, turn: None, call: call.clone(), sent: self.now };

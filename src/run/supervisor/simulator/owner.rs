@@ -177,7 +177,7 @@ impl World {
             let is_up = one.connection.is_up;
             let is_cancel_fired = one.is_cancel_fired;
             match due {
-                ClaimAction::Send(Request::Op(Op::Drop { .. }), _)
+                ClaimAction::Send(Request::Op(Op::Release { .. }), _)
                     if self.bug == Some(Bug::NoRelease) && one.token == 0 =>
                 {
                     one.waits = Waits::Reply { sent: now };

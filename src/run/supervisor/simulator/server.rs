@@ -45,7 +45,7 @@ impl Server {
         let state = &mut self.keys[key];
         let memory = &mut self.memories[key];
         match (self.bug, &mut op) {
-            (Some(Bug::ReleaseOfAnybody), Op::Drop { id, .. }) => {
+            (Some(Bug::ReleaseOfAnybody), Op::Release { id, .. }) => {
                 *id = state.holders.first().map_or(*id, |held| held.id);
             }
             (Some(Bug::SlotNotRestored), Op::Renew(renew)) => {

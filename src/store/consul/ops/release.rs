@@ -62,7 +62,7 @@ impl ClaimOperation<'_> {
             let left_ms = holder.claim.ttl_ms.saturating_mul(TTLS_TO_EXPIRY.into());
             if !holder.claim.process {
                 if self.leave(&tree, &holder, tree.vacate(&holder.session))? {
-                    return Ok(RevokeResult::Dropped);
+                    return Ok(RevokeResult::Released);
                 }
             } else if self.commits(&tree, &tree.update(&HolderInfo { revoked: true, ..holder }))? {
                 return Ok(RevokeResult::Marked { left_ms });

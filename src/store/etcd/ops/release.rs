@@ -103,7 +103,7 @@ impl Etcd {
                     return Ok(RevokeResult::Marked { left_ms: self.client.time_to_live(ticket.lease, deadline)? });
                 }
             } else if self.delete(&ticket, deadline)? {
-                return Ok(RevokeResult::Dropped);
+                return Ok(RevokeResult::Released);
             }
         }
     }

@@ -83,7 +83,7 @@ impl Run {
                 self.acts_at_ms += TTL_MS;
             }
             (roll, known_lease) if roll < 12 || roll < 25 && known_lease.is_some() => {
-                server.apply(&Op::Drop { id: self.id, ttl_ms: TTL_MS }, known_lease.as_ref())?;
+                server.apply(&Op::Release { id: self.id, ttl_ms: TTL_MS }, known_lease.as_ref())?;
                 self.phase = Phase::Over;
             }
             (_, None) => return self.ask(server),

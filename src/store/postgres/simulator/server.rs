@@ -66,7 +66,7 @@ impl Server {
         let is_in_grace = self.now_ms() < began_ms + ms(RECOVERY_GRACE);
         let Some(decision) = decide(&self.tables, op, known, RECOVERY_GRACE, self.now()) else {
             self.seen.insert("a grant put off");
-            require(!matches!(op, Op::Drop { .. } | Op::Condemn { .. }), "a claim can always be ended")?;
+            require(!matches!(op, Op::Release { .. } | Op::Condemn { .. }), "a claim can always be ended")?;
             return require(is_in_grace, "only the grace puts a request off").map(|()| None);
         };
         if self.is_traced {

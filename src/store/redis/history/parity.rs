@@ -94,7 +94,7 @@ impl Script {
     }
 
     fn command(&self, at_us: u64, event: &Event) -> Cmd {
-        let call = Call::of(&self.key, &Op::Drop { id: event.id(), ttl_ms: 0 }).with(&at_us);
+        let call = Call::of(&self.key, &Op::Release { id: event.id(), ttl_ms: 0 }).with(&at_us);
         let call = match event {
             Event::Grant(_) => call.with(&"grant").logging(RETENTION, None),
             Event::Loss(held) => {

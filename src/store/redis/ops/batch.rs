@@ -43,7 +43,7 @@ impl Redis {
             let outcome = self.conclude(key, op, call, sent, reply);
             results.push(Some(Outcome { warning: self.warning.take(), ..outcome }));
             self.wake_missed(key, &envelope, deadline);
-            if envelope.has_pins && matches!(op, Op::Drop { .. }) {
+            if envelope.has_pins && matches!(op, Op::Release { .. }) {
                 swept_for = Some(op.id());
             }
         }

@@ -531,7 +531,7 @@ impl Script<'_> {
         let ttl_ms = match self.op {
             Op::Acquire(ask) => ask.ttl_ms,
             Op::Renew(renew) => renew.ttl_ms,
-            Op::Drop { ttl_ms, .. } | Op::Finish { ttl_ms, .. } | Op::Condemn { ttl_ms, .. } => *ttl_ms,
+            Op::Release { ttl_ms, .. } | Op::Finish { ttl_ms, .. } | Op::Condemn { ttl_ms, .. } => *ttl_ms,
         };
         let is_known = self.has_trace() || self.find(self.id).is_some() || self.waiter(self.id).is_some();
         let mut is_loss = self.now < witness.seen_ms + ttl_ms.min(ms(timing::WINDOW)) && !is_known;
@@ -656,7 +656,7 @@ impl Script<'_> {
         }
         let after = self.keys.state.clone();
         let ids = before.holders.iter().chain(&before.queue).map(|entry| entry.id);
-        let has_ended = matches!(self.op, Op::Drop { .. } | Op::Finish { .. });
+        let has_ended = matches!(self.op, Op::Release { .. } | Op::Finish { .. });
         for id in ids.chain(events.iter().map(|event| event.entry.id)).chain(has_ended.then_some(self.id)) {
             if after.holders.iter().chain(&after.queue).all(|entry| entry.id != id) {
                 self.unpin(id);

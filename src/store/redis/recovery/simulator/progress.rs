@@ -70,7 +70,7 @@ impl Progress {
                 self.refused_since_ms = None;
             }
             (Op::Condemn { id, .. }, _) if keys.awaited.contains_key(&Awaited::Claim(*id)) => {}
-            (Op::Drop { id, .. } | Op::Condemn { id, .. }, _) => {
+            (Op::Release { id, .. } | Op::Condemn { id, .. }, _) => {
                 self.released.insert(*id);
             }
             _ => {}

@@ -42,7 +42,7 @@ impl ReplyKind {
             OpResult::Acquire(AcquireResult::Waiting { .. }) => shows_new_holders.then_some(Self::Holders),
             OpResult::Acquire(AcquireResult::Busy { .. }) => Some(Self::Busy(answer.clone())),
             OpResult::Acquire(AcquireResult::Gone) => Some(Self::Gone),
-            OpResult::Drop(_) => Some(Self::Release),
+            OpResult::Release(_) => Some(Self::Release),
             OpResult::Renew(_) | OpResult::Condemn(_) => None,
         }
     }

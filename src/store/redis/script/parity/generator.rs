@@ -154,7 +154,7 @@ impl KeyModel {
                 let token = if rng.percent(60) { token } else { any };
                 Op::Renew(RenewRequest { id, limit, ttl_ms, process, number: token, record: options.applied_to(owner) })
             }
-            75..87 => Op::Drop { id, ttl_ms: reach_ms },
+            75..87 => Op::Release { id, ttl_ms: reach_ms },
             87..94 => Op::Finish { id, left_ms: rng.pick(&[0, 1, 500, 4000, 40_000]), ttl_ms: reach_ms },
             _ => Op::Condemn { id, ttl_ms: reach_ms },
         };
@@ -167,7 +167,7 @@ impl KeyModel {
         }
         let over = matches!(
             applied.result,
-            OpResult::Acquire(AcquireResult::Gone) | OpResult::Renew(RenewResult::Gone) | OpResult::Drop(_)
+            OpResult::Acquire(AcquireResult::Gone) | OpResult::Renew(RenewResult::Gone) | OpResult::Release(_)
         );
         // Sometimes replace the claim, mostly after it has ended. An ended claim that stays sends late requests.
         if rng.percent(if over { 50 } else { 2 }) {
@@ -192,7 +192,7 @@ impl KeyModel {
         }
         // A release deletes the wake list, unless the claim was revoked and still needs that wake-up.
         let is_revoked = previous.traces.iter().any(|it| it.id == id && it.condemned && it.until_ms > now);
-        if matches!(op, Op::Drop { .. }) && !is_revoked {
+        if matches!(op, Op::Release { .. }) && !is_revoked {
             self.wakes.remove(&id);
             fresh.retain(|woken| *woken != id);
         }

@@ -271,7 +271,7 @@ impl<'a> Round<'a> {
             0..76 if token.is_none() => Op::Acquire(request.clone()),
             0..76 => Op::Renew(RenewRequest { id, limit, ttl_ms, process, number: *token, record }),
             76..80 => Op::Renew(RenewRequest { id, limit, ttl_ms, process, number: None, record }),
-            80..93 => Op::Drop { id, ttl_ms: reach_ms },
+            80..93 => Op::Release { id, ttl_ms: reach_ms },
             93..98 => Op::Finish { id, left_ms: self.random.pick(&[0, 500, 40_000]), ttl_ms: reach_ms },
             _ => Op::Condemn { id, ttl_ms: reach_ms },
         };
@@ -295,7 +295,7 @@ impl<'a> Round<'a> {
         }
         let is_over = matches!(
             result,
-            OpResult::Acquire(AcquireResult::Gone) | OpResult::Renew(RenewResult::Gone) | OpResult::Drop(_)
+            OpResult::Acquire(AcquireResult::Gone) | OpResult::Renew(RenewResult::Gone) | OpResult::Release(_)
         );
         if self.random.percent(if is_over { 80 } else { 2 }) {
             self.clients[at] = self.client();

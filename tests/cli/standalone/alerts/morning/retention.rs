@@ -30,7 +30,7 @@ fn idle(site: &Site, days: u32) {
     let log = File::open(site.fixture.store.path().join("logs/job")).unwrap();
     log.set_modified(log.metadata().unwrap().modified().unwrap() - time).unwrap();
     let (mut store, _) = open(&site.fixture.url());
-    store.apply(OpRequest::new(&key("other"), &Op::Drop { id: id(SWEEPER), ttl_ms: 0 }), ample()).result.unwrap();
+    store.apply(OpRequest::new(&key("other"), &Op::Release { id: id(SWEEPER), ttl_ms: 0 }), ample()).result.unwrap();
 }
 
 #[track_caller]
