@@ -52,7 +52,8 @@ pub struct Tombstone {
     /// When the store may forget that the claim was released or revoked.
     pub until_ms: u64,
     /// True if the claim was revoked and can no longer renew; false if it was released and is gone for good.
-    pub condemned: bool,
+    #[serde(rename = "condemned")]
+    pub revoked: bool,
 }
 
 /// Everything a store keeps for one key.
@@ -91,7 +92,7 @@ pub enum EventKind {
     /// The lease expired.
     Lost,
     /// The claim was revoked, and needs a wake-up.
-    Condemned,
+    Revoked,
 }
 
 impl State {
@@ -127,7 +128,7 @@ impl Transaction<'_> {
             Op::Renew(request) => OpResult::Renew(self.renew(request)),
             Op::Release { id, ttl_ms } => OpResult::Release(self.release(*id, *ttl_ms)),
             Op::Finish { id, left_ms, ttl_ms } => OpResult::Renew(self.finish(*id, *left_ms, *ttl_ms)),
-            Op::Condemn { id, ttl_ms } => OpResult::Condemn(self.revoke(*id, *ttl_ms)),
+            Op::Revoke { id, ttl_ms } => OpResult::Revoke(self.revoke(*id, *ttl_ms)),
         }
     }
 
@@ -213,7 +214,7 @@ impl Transaction<'_> {
     pub fn renew(&mut self, request: &RenewRequest) -> RenewResult {
         self.serve();
         match self.tombstone(request.id) {
-            Some(tombstone) if tombstone.condemned => return RenewResult::Condemned,
+            Some(tombstone) if tombstone.revoked => return RenewResult::Revoked,
             Some(_) => return RenewResult::Gone,
             None => {}
         }
@@ -262,13 +263,13 @@ impl Transaction<'_> {
     /// Makes a holder's lease expire in `left_ms` and forbids renewal. A revoked claim is released instead.
     pub fn finish(&mut self, id: ClaimId, left_ms: u64, ttl_ms: u64) -> RenewResult {
         self.serve();
-        let revoked = self.tombstone(id).map(|tombstone| tombstone.condemned);
+        let revoked = self.tombstone(id).map(|tombstone| tombstone.revoked);
         let is_revoked = revoked == Some(true);
         let position = if is_revoked { None } else { self.holder_index(id) };
         let Some(at) = position else {
             self.remove(id, ttl_ms);
             self.serve();
-            return if is_revoked { RenewResult::Condemned } else { RenewResult::Gone };
+            return if is_revoked { RenewResult::Revoked } else { RenewResult::Gone };
         };
         let mut end = self.now_ms() + left_ms;
         let held = &mut self.state.holders[at];
@@ -299,8 +300,8 @@ impl Transaction<'_> {
                 let held = self.state.holders[at].clone();
                 let left_ms = held.until_ms - now;
                 self.upsert_tombstone(id, held.until_ms + ttl_ms.saturating_sub(held.ttl_ms) + TOMBSTONE_MS, true);
-                self.emit(EventKind::Condemned, held);
-                RevokeResult::Marked { left_ms }
+                self.emit(EventKind::Revoked, held);
+                RevokeResult::Revoked { left_ms }
             }
             None if self.waiter_index(id).is_none() => {
                 self.upsert_tombstone(id, now + ttl_ms + TOMBSTONE_MS, true);
@@ -337,7 +338,7 @@ impl Transaction<'_> {
         self.memory.displaced.retain(|displaced| displaced.until_ms > now);
         while let Some(at) = self.state.holders.iter().position(|held| held.until_ms <= now) {
             let held = self.state.holders.remove(at);
-            let finished = self.tombstone(held.id).is_some_and(|tombstone| !tombstone.condemned);
+            let finished = self.tombstone(held.id).is_some_and(|tombstone| !tombstone.revoked);
             if !finished {
                 self.emit(EventKind::Lost, held);
             }
@@ -409,9 +410,9 @@ impl Transaction<'_> {
     fn upsert_tombstone(&mut self, id: ClaimId, until_ms: u64, revoked: bool) {
         if let Some(tombstone) = self.state.traces.iter_mut().find(|tombstone| tombstone.id == id) {
             tombstone.until_ms = tombstone.until_ms.max(until_ms);
-            tombstone.condemned &= revoked;
+            tombstone.revoked &= revoked;
         } else {
-            self.state.traces.push(Tombstone { id, until_ms, condemned: revoked });
+            self.state.traces.push(Tombstone { id, until_ms, revoked });
         }
     }
 

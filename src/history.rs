@@ -106,7 +106,8 @@ pub enum LogEvent {
     /// The lease expired.
     Lost,
     /// force-release revoked the claim.
-    Condemned,
+    #[serde(rename = "condemned")]
+    Revoked,
     /// A run reported its own end.
     #[default]
     Finished,

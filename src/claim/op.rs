@@ -88,7 +88,7 @@ pub enum RenewResult {
         restored: bool,
     },
     /// The claim was revoked; its lease runs until it expires and cannot be extended.
-    Condemned,
+    Revoked,
     /// The claim no longer holds the key.
     Gone,
 }
@@ -108,7 +108,7 @@ pub enum ReleaseResult {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RevokeResult {
     /// The claim was revoked, and holds the key for at most `left_ms` more.
-    Marked {
+    Revoked {
         /// The remaining lease.
         left_ms: u64,
     },
@@ -144,7 +144,7 @@ pub enum Op {
         ttl_ms: u64,
     },
     /// See [`crate::claim::Transaction::revoke`].
-    Condemn {
+    Revoke {
         /// The claim to revoke.
         id: ClaimId,
         /// How long the store must remember the revocation: the claim's lease as the caller saw it, plus its
@@ -161,7 +161,7 @@ impl Op {
             | Self::Renew(RenewRequest { id, .. })
             | Self::Release { id, .. }
             | Self::Finish { id, .. }
-            | Self::Condemn { id, .. } => *id,
+            | Self::Revoke { id, .. } => *id,
         }
     }
 }
@@ -176,5 +176,5 @@ pub enum OpResult {
     /// The result of a release.
     Release(ReleaseResult),
     /// The result of a revocation.
-    Condemn(RevokeResult),
+    Revoke(RevokeResult),
 }

@@ -97,7 +97,7 @@ impl Losses {
         let mut own_log = History::default();
         own_log.totals.loss_dating.clone_from(&log.totals.loss_dating);
         let is_loss =
-            |entry: &&LogEntry| matches!(entry.event, LogEvent::Lost | LogEvent::Condemned) || entry.reports_loss();
+            |entry: &&LogEntry| matches!(entry.event, LogEvent::Lost | LogEvent::Revoked) || entry.reports_loss();
         let losses = log.entries.iter().chain(log.totals.kept_failures()).filter(is_loss);
         let mut by_claim: HashMap<_, _> = losses.map(|loss| (loss.id, own_log.clone())).collect();
 

@@ -56,7 +56,7 @@ pub enum Loss {
     /// The store says that the claim no longer holds.
     Gone,
     /// Somebody revoked the claim (`force-release`).
-    Condemned,
+    Revoked,
 }
 
 /// What must be done to the command now.
@@ -415,8 +415,8 @@ mod tests {
     #[test]
     fn a_definite_loss_signals_at_once_and_kills_after_the_grace() {
         let mut early = lease(OnLost::Terminate);
-        assert_eq!(early.lost(Loss::Condemned, at(1_000)), Some(LeaseAction::Signal(Loss::Condemned)));
-        assert_eq!(early.due(at(6_000)), Some(LeaseAction::Kill(Loss::Condemned)));
+        assert_eq!(early.lost(Loss::Revoked, at(1_000)), Some(LeaseAction::Signal(Loss::Revoked)));
+        assert_eq!(early.due(at(6_000)), Some(LeaseAction::Kill(Loss::Revoked)));
         let mut late = lease(OnLost::Terminate);
         assert_eq!(late.lost(Loss::Gone, at(24_390)), Some(LeaseAction::Signal(Loss::Gone)));
         assert_eq!(late.next_at(), Some(at(29_390)));

@@ -35,7 +35,7 @@ pub(super) fn result(subject: &str, op: &Op, result: &StoreResult<OpResult>, sen
         Op::Acquire(_) => "acquiring",
         Op::Renew(_) => "renewing",
         Op::Release { .. } | Op::Finish { .. } => "releasing",
-        Op::Condemn { .. } => "revoking",
+        Op::Revoke { .. } => "revoking",
     };
     answer(subject, op, result, sent);
     // An acquire request is a poll, which may fail in the same way for a whole grace or outage.
@@ -85,14 +85,14 @@ fn describe(op: &Op, result: &OpResult) -> String {
             _ if restored => format!("restored for {}, after an expiry or a loss of data", lease(left_ms)),
             _ => format!("renewed for {}", lease(left_ms)),
         },
-        OpResult::Renew(RenewResult::Condemned) => "not renewed, because of a force-release".into(),
+        OpResult::Renew(RenewResult::Revoked) => "not renewed, because of a force-release".into(),
         OpResult::Renew(RenewResult::Gone) => "not renewed, because the lock has ended".into(),
-        OpResult::Release(ReleaseResult::Held(_)) | OpResult::Condemn(RevokeResult::Released) => "released".into(),
+        OpResult::Release(ReleaseResult::Held(_)) | OpResult::Revoke(RevokeResult::Released) => "released".into(),
         OpResult::Release(ReleaseResult::Waited(_)) => "left the queue".into(),
-        OpResult::Release(ReleaseResult::Unknown) | OpResult::Condemn(RevokeResult::Unknown) => {
+        OpResult::Release(ReleaseResult::Unknown) | OpResult::Revoke(RevokeResult::Unknown) => {
             "nothing to release".into()
         }
-        OpResult::Condemn(RevokeResult::Marked { left_ms }) => {
+        OpResult::Revoke(RevokeResult::Revoked { left_ms }) => {
             format!("told the holder to stop, lease {} left", lease(left_ms))
         }
     }

@@ -118,8 +118,8 @@ impl Blocks<'_> {
 
     /// Says how the `block` of the holders ends, if all of them were told to stop and force-release would only wait.
     fn after_revocation(&self, block: &BlockView) -> Option<String> {
-        let KeyStatus { holders, condemned, .. } = self.status;
-        if self.release().is_some() || !holders.iter().all(|held| condemned.contains(&held.id)) {
+        let KeyStatus { holders, revoked, .. } = self.status;
+        if self.release().is_some() || !holders.iter().all(|held| revoked.contains(&held.id)) {
             return None;
         }
         let advice = now_advice(holders.iter().map(|held| Owner::from_members(&held.record)));

@@ -146,7 +146,7 @@ impl Notice<'_> {
         use RunNotice::{CountsAsZero, Delayed, HoldingTree, Kept, NotRenewed, Obtained, Restored, Unrenewed};
         match self {
             Self::Run(_, CountsAsZero(_) | Delayed(_) | HoldingTree(_) | Restored | NotRenewed(_) | Kept { .. })
-            | Self::ForceRelease(_, ForceReleaseNotice::Condemned { .. }) => Level::Verbose,
+            | Self::ForceRelease(_, ForceReleaseNotice::Revoked { .. }) => Level::Verbose,
             Self::Queued { .. }
             | Self::StoreSilent { .. }
             | Self::Retried { .. }
@@ -293,7 +293,7 @@ mod tests {
             lost(Loss::Late, OnLost::Terminate),
             "`k`: the lease is lost: not renewed in time (no answer); stopping the command (see: rlock inspect k)"
         );
-        assert!(lost(Loss::Condemned, OnLost::Kill).contains("force-release"));
+        assert!(lost(Loss::Revoked, OnLost::Kill).contains("force-release"));
         assert!(lost(Loss::Gone, OnLost::Warn).contains("no longer has this lock; the command runs on"));
     }
 }

@@ -103,7 +103,8 @@ pub struct HolderView {
     /// Time since the last renewal, if a renewal is overdue.
     pub not_renewed_ms: Option<u64>,
     /// Whether `force-release` has revoked the claim, which tells the holder to stop.
-    pub condemned: bool,
+    #[serde(rename = "condemned")]
+    pub revoked: bool,
     /// From `inspect`: who revoked the claim with `force-release`, if the log says.
     pub revoked_by: Option<Owner>,
     /// From `inspect`: the --reason of the `force-release` that revoked the claim.
@@ -194,7 +195,7 @@ impl HolderView {
             ttl_ms: entry.ttl_ms,
             renew_every_ms: every.map(ms),
             not_renewed_ms: every.filter(is_late).map(|_| ms(since)),
-            condemned: is_revoked,
+            revoked: is_revoked,
             revoked_by: None,
             reason: None,
             outlived: None,
@@ -218,7 +219,7 @@ impl HolderView {
 
     /// Whether `acquire --follow-job` has made the claim, and renews it on time.
     pub(super) fn is_followed(&self) -> bool {
-        self.who.ci_job.is_some() && !self.condemned && self.not_renewed_ms.is_none()
+        self.who.ci_job.is_some() && !self.revoked && self.not_renewed_ms.is_none()
     }
 
     /// Describes a former holder, as in `backup@db1 pid 4121 (pg_dump) for 12m`.
@@ -228,7 +229,7 @@ impl HolderView {
 
     /// Describes a current holder, as in `backup@db1 pid 4121 (pg_dump) for 12m, lease 21s left`.
     pub fn line(&self) -> String {
-        let told = if self.condemned { ", told to stop" } else { "" };
+        let told = if self.revoked { ", told to stop" } else { "" };
         format!("{}{}, lease {} left{told}{}", self.past(), self.end(), short_ms(self.left_ms), self.late(", "))
     }
 
@@ -248,7 +249,7 @@ impl HolderView {
         }
 
         line("since", &format!("{} ({})", self.since_at, short_ms(self.held_ms)));
-        let told = if self.condemned { format!("; told to stop{}", self.when_told) } else { String::new() };
+        let told = if self.revoked { format!("; told to stop{}", self.when_told) } else { String::new() };
         let late = self.late("; ");
         line("lease", &format!("{} left of {}{told}{late}", short_ms(self.left_ms), short_ms(self.ttl_ms)));
         if let Some(why) = &self.outlived {
@@ -307,7 +308,7 @@ impl KeyView {
         let holders = status
             .holders
             .iter()
-            .map(|entry| HolderView::new(entry, status.condemned.contains(&entry.id), status.now_ms));
+            .map(|entry| HolderView::new(entry, status.revoked.contains(&entry.id), status.now_ms));
 
         let foreign_queue = status
             .foreign_queue

@@ -13,7 +13,7 @@ use crate::store::KeyStatus;
 /// Returns the kind of deadlock if the claims of this process's CI job, without any other holder, keep `run` from the
 /// key with this `status`.
 pub(super) fn deadlock(run: &RunSettings, status: &KeyStatus) -> Option<Deadlock> {
-    let unrevoked = status.holders.iter().filter(|holder| !status.condemned.contains(&holder.id));
+    let unrevoked = status.holders.iter().filter(|holder| !status.revoked.contains(&holder.id));
     let own: Vec<_> = unrevoked.filter(|holder| lasts_as_long_as_own_job(holder)).collect();
     let held = own.iter().map(|holder| holder.limit).reduce(Limit::stricter)?;
     let strictest = held.stricter(run.limit);

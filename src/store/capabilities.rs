@@ -73,7 +73,7 @@ pub enum Requirement {
         replicas: u32,
     },
     /// The subcommand revokes a claim, which makes its holder stop.
-    Condemn,
+    Revoke,
     /// The subcommand counts the waiters, for `--max-queue`.
     Queue,
 }
@@ -132,7 +132,7 @@ impl Capabilities {
         let has_permits = matches!(self.limits, Limits::Any | Limits::ExclusiveAndPermits);
         let checks = match requirement {
             Requirement::Queue => vec![(MissingFeature::Queue, !self.ordered)],
-            Requirement::Condemn => vec![(MissingFeature::Revocation, !self.condemn)],
+            Requirement::Revoke => vec![(MissingFeature::Revocation, !self.condemn)],
             Requirement::Claim { limit, ttl, detached, replicas } => vec![
                 (MissingFeature::Shared, limit == Limit::SHARED && !has_shared),
                 (MissingFeature::Permits, u32::from(limit) > 1 && !has_permits),
@@ -176,7 +176,7 @@ mod tests {
             ("over 1m", claim(Limit::EXCLUSIVE, 61, false, 0)),
             ("--hold-at-least", claim(Limit::EXCLUSIVE, 30, true, 0)),
             ("--wait-replicas", claim(Limit::EXCLUSIVE, 30, false, 1)),
-            ("--now", capabilities.refusal(Requirement::Condemn).unwrap_or_default()),
+            ("--now", capabilities.refusal(Requirement::Revoke).unwrap_or_default()),
         ] {
             assert!(refusal.contains(why), "{refusal}");
         }

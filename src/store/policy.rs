@@ -80,7 +80,7 @@ pub(super) fn result_if_held_by(newer: &Foreign, op: &Op) -> OpResult {
         Op::Acquire(_) => OpResult::Acquire(AcquireResult::Busy { count: 0, holders }),
         Op::Renew(_) | Op::Finish { .. } => OpResult::Renew(RenewResult::Gone),
         Op::Release { .. } => OpResult::Release(ReleaseResult::Unknown),
-        Op::Condemn { .. } => OpResult::Condemn(RevokeResult::Unknown),
+        Op::Revoke { .. } => OpResult::Revoke(RevokeResult::Unknown),
     }
 }
 

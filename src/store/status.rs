@@ -54,7 +54,7 @@ pub struct KeyStatus {
     /// Whether waiters race for the key, so that the queue is empty however many there are.
     pub is_unordered: bool,
     /// The revoked claims among holders and waiters.
-    pub condemned: Vec<ClaimId>,
+    pub revoked: Vec<ClaimId>,
     /// The log's entry on who revoked the caller's own claim. No store sets it.
     pub revocation: Option<Box<LogEntry>>,
     /// The key's last token, or 0 if unknown.

@@ -214,7 +214,7 @@ impl<'a> RetryingClient<'a> {
         }
         // Make the store remember the claim's end for long: a disconnected waiter could return and restore the claim.
         let ttl_ms = ms(timing::GREATEST_TTL);
-        self.apply(key, &if unused { Op::Release { id, ttl_ms } } else { Op::Condemn { id, ttl_ms } }).map(drop)
+        self.apply(key, &if unused { Op::Release { id, ttl_ms } } else { Op::Revoke { id, ttl_ms } }).map(drop)
     }
 
     pub(super) fn history(&mut self, key: &Key, newest: usize) -> anyhow::Result<History> {

@@ -97,7 +97,7 @@ struct ReleaseView<'a> {
 pub(crate) fn force_release(settings: &Settings, force: &ForceReleaseSettings) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
     if !force.now {
-        registry::require(client.store.as_ref(), Requirement::Condemn)?;
+        registry::require(client.store.as_ref(), Requirement::Revoke)?;
     }
     if force.reason.is_some() && client.settings.options.log.entries == 0 {
         client.logger.log(&Notice::Warning("the holder is not told the --reason, since --log-entries is 0"));
@@ -280,7 +280,7 @@ impl<'a> Removal<'a> {
     fn log_entry(&self, claim: &Entry) -> LogEntry {
         let holder = self.view.holders.iter().find(|holder| holder.claim == claim.id);
         let held_ms = holder.map(|holder| holder.held_ms + ms(BootInstant::now().since(self.seen)));
-        self.signed(LogEntry { held_ms, ..LogEntry::about(LogEvent::Condemned, claim) })
+        self.signed(LogEntry { held_ms, ..LogEntry::about(LogEvent::Revoked, claim) })
     }
 
     /// Adds who has forced the release, and why.
@@ -348,8 +348,8 @@ impl<'a> Removal<'a> {
         let release = Op::Release { id, ttl_ms };
         let entry = self.log_entry(held);
         // Revoking wakes the holder immediately; it would notice a release only at its next renewal.
-        if registry::require(client.store.as_ref(), Requirement::Condemn).is_ok() {
-            match client.apply_forced(self.key, &Op::Condemn { id, ttl_ms }, &entry) {
+        if registry::require(client.store.as_ref(), Requirement::Revoke).is_ok() {
+            match client.apply_forced(self.key, &Op::Revoke { id, ttl_ms }, &entry) {
                 // If revoking is refused, release directly: ZooKeeper may let a user delete a node but not change it.
                 Err(error) if ExitKind::of(&error) == ExitKind::Refused => {
                     return client.apply_forced(self.key, &release, &entry).map(drop);

@@ -129,7 +129,7 @@ fn recent_log(store: &mut dyn Backend, key: &Key) -> History {
 
 /// Adds who has told a holder to stop, when and why, and why a lock outlives its CI job, if the log can be read.
 fn add_from_log(store: &mut dyn Backend, key: &Key, status: &Inspection, view: &mut KeyView) {
-    if !view.holders.iter().any(|holder| holder.condemned || holder.who.ci_job.is_some()) {
+    if !view.holders.iter().any(|holder| holder.revoked || holder.who.ci_job.is_some()) {
         return;
     }
     let logs = store.history(slice::from_ref(key), MOST_ENTRIES, BootInstant::now() + timing::LONGEST_TRY);

@@ -148,7 +148,7 @@ impl Acquired<'_> {
         } else {
             // Without a lock on the claim's local file, a run could adopt the claim at any moment. So revoke the claim,
             // which releases it only if no run has adopted it.
-            (!held.process).then_some(Op::Condemn { id, ttl_ms: 0 })
+            (!held.process).then_some(Op::Revoke { id, ttl_ms: 0 })
         };
         let result = Some(RunResult::Released);
         let held_ms = Some(status.now_ms.saturating_sub(held.since_ms));
@@ -174,7 +174,7 @@ impl Acquired<'_> {
             self.file.iter().for_each(ClaimFile::reopen);
         }
         Ok(match response.transpose()? {
-            None | Some(OpResult::Condemn(RevokeResult::Marked { .. })) => {
+            None | Some(OpResult::Revoke(RevokeResult::Revoked { .. })) => {
                 let left_ms = held.until_ms.saturating_sub(status.now_ms);
                 self.report(client, ClaimNotice::AdoptedElsewhere { who: &owner, left_ms }, ExitKind::Busy)
             }

@@ -67,10 +67,10 @@ impl Acquired<'_> {
         // Look for a revocation in the log. A failed read only makes the message less specific.
         let logs = client.store.history(slice::from_ref(key), MOST_ENTRIES, BootInstant::now() + timing::LONGEST_TRY);
         let why = match logs.iter().flatten().find_map(|log| log.revocation(id)) {
-            None if result != Some(OpResult::Renew(RenewResult::Condemned)) => {
+            None if result != Some(OpResult::Renew(RenewResult::Revoked)) => {
                 ClaimNotice::NotRenewed { store: &client.store.name() }
             }
-            revocation => ClaimNotice::Condemned(revocation),
+            revocation => ClaimNotice::Revoked(revocation),
         };
         Ok(self.report(client, why, ExitKind::Lost))
     }

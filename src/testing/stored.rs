@@ -81,7 +81,7 @@ fn logs_keep_their_stored_form() {
 #[test]
 fn events_results_and_causes_keep_their_stored_words() {
     use {Cause as C, LogEvent as E, RunResult as R};
-    let events = [E::Acquired, E::Released, E::Restored, E::Lost, E::Condemned, E::Finished];
+    let events = [E::Acquired, E::Released, E::Restored, E::Lost, E::Revoked, E::Finished];
     assert_eq!(events.map(word).join(" "), "acquired released restored lost condemned finished");
     let results = [R::Succeeded, R::Failed, R::Busy, R::Lost, R::ForceReleased, R::Released];
     assert_eq!(results.map(word).join(" "), "succeeded failed busy lost force_released released");

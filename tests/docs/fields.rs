@@ -37,6 +37,7 @@ pub(crate) fn documented((module, name): Type) -> Vec<(String, String)> {
     let mut text = Vec::new();
     let mut is_flat = false;
     let mut is_left_out = false;
+    let mut renamed = None;
     for line in lines.skip(1).take_while(|line| *line != "}").map(str::trim) {
         if let Some(sentence) = line.strip_prefix("/// ") {
             text.push(sentence);
@@ -44,10 +45,12 @@ pub(crate) fn documented((module, name): Type) -> Vec<(String, String)> {
         }
         is_flat |= line == "#[serde(flatten)]";
         is_left_out |= line == "#[serde(skip)]";
+        renamed = line.strip_prefix("#[serde(rename = \"").and_then(|rest| rest.strip_suffix("\")]")).or(renamed);
         if line.starts_with('#') || line.is_empty() {
             continue;
         }
         let comment = std::mem::take(&mut text).join(" ");
+        let name_in_json = renamed.take();
         let flattens = std::mem::take(&mut is_flat);
         if std::mem::take(&mut is_left_out) {
             continue;
@@ -55,7 +58,9 @@ pub(crate) fn documented((module, name): Type) -> Vec<(String, String)> {
         let field = line.trim_start_matches("pub(crate) ").trim_start_matches("pub(super) ").trim_start_matches("pub ");
         match field.trim_end_matches(',').split_once(": ") {
             Some(_) if flattens => found.extend(documented(OWNER)),
-            Some((field, kind)) => found.push((field.to_owned(), format!("{comment} ({})", in_json(kind)))),
+            Some((field, kind)) => {
+                found.push((name_in_json.unwrap_or(field).to_owned(), format!("{comment} ({})", in_json(kind))))
+            }
             None => found.push((snake(line.trim_end_matches(',')), comment)),
         }
     }

@@ -146,14 +146,14 @@ fn every_request(store: &mut dyn Backend) -> Vec<StoreError> {
     };
     let shown =
         Foreign { kind: "string".into(), what: String::new(), value: vec![], left: None, seen: vec![b"x".to_vec()] };
-    check("ask", &mut |deadline| store.send_acquire(&key, &acquire_request(1, true), deadline).err());
+    check("acquire", &mut |deadline| store.send_acquire(&key, &acquire_request(1, true), deadline).err());
     check("renew", &mut |deadline| store.send_renew(&key, &renew_request(1), deadline).err());
     check("wait", &mut |deadline| store.wait_for(&key, id(1), deadline).err());
-    check("look", &mut |deadline| store.inspect(&key, deadline).err());
-    check("condemn", &mut |deadline| store.send_revoke(&key, id(1), TTL, deadline).err());
+    check("inspect", &mut |deadline| store.inspect(&key, deadline).err());
+    check("revoke", &mut |deadline| store.send_revoke(&key, id(1), TTL, deadline).err());
     check("remove", &mut |deadline| store.remove_foreign(&key, &shown, deadline).err());
     check("finish", &mut |deadline| store.send_finish(&key, id(1), TTL, TTL, deadline).err());
-    check("drop", &mut |deadline| store.send_release(&key, id(1), TTL, deadline).err());
+    check("release", &mut |deadline| store.send_release(&key, id(1), TTL, deadline).err());
     // A listing takes many requests, and this server may never run out of keys.
     let mut left = 50;
     let listed = store.list(None, Duration::from_millis(10), &mut |_, _| {

@@ -18,17 +18,17 @@ fn every_operation(store: &mut dyn Backend) -> Vec<(&'static str, StoreError)> {
     let key = key("k");
     let mut all = Vec::new();
     let mut note = |what, error: Option<StoreError>| all.extend(error.map(|error| (what, error)));
-    note("look", store.inspect(&key, ample()).err());
-    note("ask", store.send_acquire(&key, &acquire_request(1, true), ample()).err());
-    note("ask again", store.send_acquire(&key, &acquire_request(2, false), ample()).err());
+    note("inspect", store.inspect(&key, ample()).err());
+    note("acquire", store.send_acquire(&key, &acquire_request(1, true), ample()).err());
+    note("acquire again", store.send_acquire(&key, &acquire_request(2, false), ample()).err());
     note("renew", store.send_renew(&key, &renew_request(1), ample()).err());
     note("renew another", store.send_renew(&key, &renew_request(3), ample()).err());
     note("wait", store.wait_for(&key, id(1), after(1)).err());
-    note("condemn", store.send_revoke(&key, id(2), TTL, ample()).err());
+    note("revoke", store.send_revoke(&key, id(2), TTL, ample()).err());
     note("finish", store.send_finish(&key, id(1), TTL, TTL, ample()).err());
     note("list", store.list(None, TTL, &mut |_, _| true).err());
-    note("drop", store.send_release(&key, id(1), TTL, ample()).err());
-    note("look again", store.inspect(&key, ample()).err());
+    note("release", store.send_release(&key, id(1), TTL, ample()).err());
+    note("inspect again", store.inspect(&key, ample()).err());
     all
 }
 

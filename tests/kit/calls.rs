@@ -110,7 +110,7 @@ impl<S: Backend + ?Sized> Calls for S {
         ttl: Duration,
         deadline: BootInstant,
     ) -> StoreResult<RevokeResult> {
-        unwrap_result!(send(self, key, &Op::Condemn { id, ttl_ms: ms(ttl) }, deadline), Condemn)
+        unwrap_result!(send(self, key, &Op::Revoke { id, ttl_ms: ms(ttl) }, deadline), Revoke)
     }
 
     fn wait_for(&mut self, key: &Key, id: ClaimId, until: BootInstant) -> StoreResult<bool> {

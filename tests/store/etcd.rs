@@ -168,7 +168,7 @@ fn a_paused_claim_is_restored_only_if_history_shows_no_other_holder() {
         ("idle", restored),
         ("taken", RenewResult::Gone),
         ("compacted", RenewResult::Gone),
-        ("revoked", RenewResult::Condemned),
+        ("revoked", RenewResult::Revoked),
     ];
     for (claim, (name, wanted)) in (1..).zip(cases) {
         let token = paused.acquire(name, claim.into());

@@ -13,7 +13,7 @@ use rlock::store::{Backend, Found, Intent, OpRequest, Options, Scope, SearchQuer
 use crate::store::support::StoreExt as _;
 
 fn note(claim: u128, result: RunResult) -> LogEntry {
-    let event = if result == ForceReleased { LogEvent::Condemned } else { LogEvent::Finished };
+    let event = if result == ForceReleased { LogEvent::Revoked } else { LogEvent::Finished };
     let id = Some(id(claim));
     let held_ms = (result != Busy).then_some(500);
     let token = Some(1_700_000_000_000_001);
@@ -55,7 +55,7 @@ pub(crate) fn the_log_counts_each_run_once(url: &str) {
     store.acquire("job", 4);
     expect!(history(store).totals.runs.get(&Lost), Some(1));
     finish(store, 3, Lost);
-    send(store, &Op::Condemn { id: id(4), ttl_ms: 30_000 }, ForceReleased);
+    send(store, &Op::Revoke { id: id(4), ttl_ms: 30_000 }, ForceReleased);
     finish(store, 4, Lost);
     store.acquire("job", 5);
     finish(store, 5, Failed);

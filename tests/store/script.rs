@@ -49,8 +49,8 @@ fn everything(connection: &mut Connection, key: &Key) {
     expect!(waiting, OpResult::Acquire(AcquireResult::Waiting { position: 1, count: 1, .. }));
     let renewed = result_of(connection, key, &renew(FIRST));
     assert_eq!(renewed, OpResult::Renew(RenewResult::Renewed { left_ms: 30_000, restored: false }));
-    let revoked = result_of(connection, key, &Op::Condemn { id: FIRST, ttl_ms: 30_000 });
-    expect!(revoked, OpResult::Condemn(RevokeResult::Marked { .. }));
+    let revoked = result_of(connection, key, &Op::Revoke { id: FIRST, ttl_ms: 30_000 });
+    expect!(revoked, OpResult::Revoke(RevokeResult::Revoked { .. }));
     expect!(result_of(connection, key, &release_op(FIRST)), OpResult::Release(ReleaseResult::Held(_)));
     for id in [FIRST, SECOND] {
         let woken: u64 = redis::cmd("LLEN").arg(layout::wake_key(key, id)).query(connection).expect("LLEN");
@@ -136,7 +136,7 @@ fn a_replica_says_so_on_every_path() {
         renew(FIRST),
         release_op(FIRST),
         Op::Finish { id: FIRST, left_ms: 0, ttl_ms: 30_000 },
-        Op::Condemn { id: FIRST, ttl_ms: 30_000 },
+        Op::Revoke { id: FIRST, ttl_ms: 30_000 },
     ] {
         let refused = run(&mut connection, &job(), &op).expect_err("a replica takes no writes");
         // Redis 6 wraps whatever stops a script.
@@ -187,8 +187,7 @@ fn commands_in_a_crowd(size: u32) -> u64 {
     set(&mut connection, &["SCRIPT", "LOAD", script::SOURCE]);
     crowd.fold(&mut redis::pipe(), redis::Pipeline::add_command).exec(&mut connection).expect("a crowd");
     set(&mut connection, &["CONFIG", "RESETSTAT"]);
-    for op in
-        [acquire_op(kit::id(0), limit), renew(FIRST), Op::Condemn { id: FIRST, ttl_ms: 30_000 }, release_op(FIRST)]
+    for op in [acquire_op(kit::id(0), limit), renew(FIRST), Op::Revoke { id: FIRST, ttl_ms: 30_000 }, release_op(FIRST)]
     {
         result_of(&mut connection, &job(), &op);
     }

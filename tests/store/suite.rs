@@ -112,10 +112,10 @@ fn a_revoked_holder_is_woken_and_cannot_renew(url: &str) {
     let [mut holder, mut other] = runs(url);
     kit::needs!(other.features().locks.condemn);
     holder.acquire("job", 1);
-    expect!(other.send_revoke(&key("job"), id(1), TTL, ample()), Ok(RevokeResult::Marked { .. }));
+    expect!(other.send_revoke(&key("job"), id(1), TTL, ample()), Ok(RevokeResult::Revoked { .. }));
     holder.is_woken("job", 1);
-    assert_eq!(holder.try_renew("job", 1), Ok(RenewResult::Condemned));
-    assert_eq!(other.status("job").condemned, [id(1)]);
+    assert_eq!(holder.try_renew("job", 1), Ok(RenewResult::Revoked));
+    assert_eq!(other.status("job").revoked, [id(1)]);
 }
 
 fn wake_ups_come_sooner_than_a_refresh(url: &str) {
@@ -147,7 +147,7 @@ fn one_store_waits_for_several_claims_on_several_keys(url: &str) {
         kit::promptly("the holder is woken", || ours.wait(&all, after(20)) == Ok(Some(id(1))));
         other.release("c", 13);
         ours.acquire("c", 3);
-        return assert_eq!(ours.try_renew("a", 1), Ok(RenewResult::Condemned));
+        return assert_eq!(ours.try_renew("a", 1), Ok(RenewResult::Revoked));
     }
     thread::scope(|scope| {
         scope.spawn(|| other.release("c", 13));

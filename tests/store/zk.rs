@@ -100,7 +100,7 @@ fn a_revoked_claim_ends_although_its_session_lives_on() {
     acquire_briefly(&mut *holder, "job", 1);
     acquire_briefly(&mut *holder, "kept", 2);
     other.send_revoke(&key("job"), id(1), TTL, ample()).unwrap();
-    assert_eq!(holder.try_renew("job", 1), Ok(RenewResult::Condemned));
+    assert_eq!(holder.try_renew("job", 1), Ok(RenewResult::Revoked));
     promptly("the key is free", || holder.try_renew("kept", 2).is_ok() && !fixture.is_held("job"));
     assert!(fixture.is_held("kept"));
 }
@@ -133,7 +133,7 @@ fn a_grant_waits_for_no_write_and_that_write_hides_no_eviction() {
         }
         drop(no_writes);
         next.wakes("job", 2);
-        assert_eq!(next.try_renew("job", 2), Ok(if is_revoked { RenewResult::Condemned } else { RenewResult::Gone }));
+        assert_eq!(next.try_renew("job", 2), Ok(if is_revoked { RenewResult::Revoked } else { RenewResult::Gone }));
     }
 }
 

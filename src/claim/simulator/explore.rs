@@ -102,7 +102,7 @@ impl World {
         for entry in holders.into_iter().chain(&self.store.queue) {
             (entry.id, entry.number, entry.since_ms, entry.until_ms, entry.process).hash(&mut hasher);
         }
-        let mut tombstones: Vec<_> = self.store.traces.iter().map(|t| (t.id, t.until_ms, t.condemned)).collect();
+        let mut tombstones: Vec<_> = self.store.traces.iter().map(|t| (t.id, t.until_ms, t.revoked)).collect();
         tombstones.sort();
         tombstones.hash(&mut hasher);
         hasher.finish()
@@ -176,7 +176,7 @@ impl World {
             Op::Renew(_) => (self.spend(|budget| &mut budget.renews)?, Phase::Holding),
             Op::Release { .. } => (self.spend(|budget| &mut budget.releases)?, Phase::Done),
             Op::Finish { .. } => (self.spend(|budget| &mut budget.finishes)?, Phase::Finished),
-            Op::Condemn { .. } => unreachable!("only operators revoke"),
+            Op::Revoke { .. } => unreachable!("only operators revoke"),
         };
         world.clients[client].phase = phase;
         Some(world)
@@ -190,7 +190,7 @@ impl World {
         if let Some(mut world) = self.spend(|budget| &mut budget.revocations) {
             // Revoking a claim that no running rlock renews removes it at once, so it counts as forced out.
             world.clients[client].forced |= self.store.holders.iter().any(|held| held.id == id && !held.process);
-            all.push((format!("{client} is revoked"), world.deliver(&request(Op::Condemn { id, ttl_ms }), false)?));
+            all.push((format!("{client} is revoked"), world.deliver(&request(Op::Revoke { id, ttl_ms }), false)?));
         }
         if let Some(mut world) = self.spend(|budget| &mut budget.forces) {
             world.clients[client].forced = true;

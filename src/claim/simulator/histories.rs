@@ -100,15 +100,15 @@ fn a_late_renewal_after_a_finish_restores_nothing() {
 fn a_renewal_in_flight_does_not_restore_a_revoked_and_evicted_claim() {
     let mut store = Store::exclusive();
     let token = store.granted(A);
-    assert_eq!(store.revoked(A), RevokeResult::Marked { left_ms: TTL });
+    assert_eq!(store.revoked(A), RevokeResult::Revoked { left_ms: TTL });
     store.evicted();
-    assert_eq!(store.renews(A, token), RenewResult::Condemned);
+    assert_eq!(store.renews(A, token), RenewResult::Revoked);
     // The revocation also applies to a claim that the store does not currently know.
     let mut store = Store::exclusive();
     let token = store.granted(A);
     store.evicted();
     assert_eq!(store.revoked(A), RevokeResult::Unknown);
-    assert_eq!(store.renews(A, token), RenewResult::Condemned);
+    assert_eq!(store.renews(A, token), RenewResult::Revoked);
     store.pass(TTL + 60_000);
     assert_eq!(store.renews(A, token), restored(TTL));
 }
@@ -235,7 +235,7 @@ fn finishing_a_revoked_claim_releases_it() {
     store.granted(A);
     store.waits(B, 1);
     store.revoked(A);
-    assert_eq!(store.finishes(A, 20_000), RenewResult::Condemned);
+    assert_eq!(store.finishes(A, 20_000), RenewResult::Revoked);
     assert_eq!(store.holders(), [B]);
 }
 
@@ -245,9 +245,9 @@ fn a_revoked_holder_keeps_its_lease_but_cannot_renew() {
     let token = store.granted(A);
     store.waits(B, 1);
     store.pass(9_000);
-    assert_eq!(store.revoked(A), RevokeResult::Marked { left_ms: TTL - 9_000 });
+    assert_eq!(store.revoked(A), RevokeResult::Revoked { left_ms: TTL - 9_000 });
     store.waits(B, 1);
-    assert_eq!(store.renews(A, token), RenewResult::Condemned);
+    assert_eq!(store.renews(A, token), RenewResult::Revoked);
     assert_eq!(store.acquires(A, true), AcquireResult::Gone);
     for _ in 0..2 {
         store.pass(9_000);
@@ -271,7 +271,7 @@ fn revoking_releases_a_claim_without_a_process_unless_a_run_renewed_it() {
     let mut store = Store::exclusive();
     let token = acquired(&mut store);
     store.renews(A, token);
-    assert!(matches!(store.revoked(A), RevokeResult::Marked { .. }));
+    assert!(matches!(store.revoked(A), RevokeResult::Revoked { .. }));
 }
 
 #[test]

@@ -57,10 +57,8 @@ fn holders_stay(old: &State, new: &State, op: &Op, now_ms: u64) -> bool {
         let own = held.id == by
             && match op {
                 Op::Release { .. } => true,
-                Op::Finish { left_ms, .. } => {
-                    *left_ms == 0 || tombstone(old, by).is_some_and(|before| before.condemned)
-                }
-                Op::Condemn { .. } => !held.process,
+                Op::Finish { left_ms, .. } => *left_ms == 0 || tombstone(old, by).is_some_and(|before| before.revoked),
+                Op::Revoke { .. } => !held.process,
                 Op::Acquire(_) | Op::Renew(_) => false,
             };
         held.until_ms <= now_ms || own || find(&new.holders, held.id).is_some()
@@ -134,7 +132,7 @@ fn tokens_grow(old: &State, new: &State, op: &Op) -> bool {
 fn tombstones_persist(old: &State, new: &State, now_ms: u64) -> bool {
     let persist = old.traces.iter().filter(|before| before.until_ms > now_ms).all(|before| {
         tombstone(new, before.id)
-            .is_some_and(|after| after.until_ms >= before.until_ms && (before.condemned || !after.condemned))
+            .is_some_and(|after| after.until_ms >= before.until_ms && (before.revoked || !after.revoked))
     });
     let out = new.queue.iter().all(|waiter| tombstone(new, waiter.id).is_none());
     let kept_out = |id| tombstone(old, id).is_some_and(|before| before.until_ms > now_ms);
@@ -147,10 +145,10 @@ fn tombstones_are_left(old: &State, new: &State, op: &Op, now_ms: u64) -> bool {
     let by = op.id();
     let lease = find(&old.holders, by).map_or(0, |held| held.until_ms).max(now_ms);
     let left = tombstone(new, by).is_some_and(|after| after.until_ms >= lease + 60_000);
-    let is_released = left && tombstone(new, by).is_some_and(|after| !after.condemned);
+    let is_released = left && tombstone(new, by).is_some_and(|after| !after.revoked);
     match op {
         Op::Release { .. } | Op::Finish { .. } => is_released,
-        Op::Condemn { .. } => left,
+        Op::Revoke { .. } => left,
         Op::Acquire(_) | Op::Renew(_) => true,
     }
 }

@@ -32,7 +32,7 @@ fn moves() -> impl Strategy<Value = Vec<(u64, Op)>> {
                 6..9 => Op::Renew(RenewRequest { id, limit, ttl_ms, process, number: token, record }),
                 9..11 => Op::Release { id, ttl_ms },
                 11 => Op::Finish { id, left_ms, ttl_ms },
-                _ => Op::Condemn { id, ttl_ms },
+                _ => Op::Revoke { id, ttl_ms },
             };
             (pause_ms, op)
         },
@@ -51,7 +51,7 @@ fn shows(state: &State, now_ms: u64, op: &Op, result: &OpResult) -> bool {
     let holds_for = |left_ms| held.is_some_and(|held| held.until_ms == now_ms + left_ms);
     let is_overtaken = |renew: &RenewRequest| renew.number.zip(held).is_some_and(|(token, held)| token < held.number);
     match (op, result) {
-        (Op::Renew(renew), OpResult::Renew(renewal)) if is_overtaken(renew) && *renewal != RenewResult::Condemned => {
+        (Op::Renew(renew), OpResult::Renew(renewal)) if is_overtaken(renew) && *renewal != RenewResult::Revoked => {
             *renewal == RenewResult::Gone
         }
         (Op::Acquire(request), OpResult::Acquire(AcquireResult::Granted { left_ms, .. })) => {
@@ -70,14 +70,14 @@ fn shows(state: &State, now_ms: u64, op: &Op, result: &OpResult) -> bool {
         (Op::Renew(renew), OpResult::Renew(RenewResult::Renewed { left_ms, .. })) => {
             holds_for(*left_ms) && *left_ms >= renew.ttl_ms && held.is_some_and(|held| held.process || !renew.process)
         }
-        (Op::Renew(_), OpResult::Renew(RenewResult::Condemned)) => {
-            state.traces.iter().any(|tombstone| tombstone.id == id && tombstone.condemned)
+        (Op::Renew(_), OpResult::Renew(RenewResult::Revoked)) => {
+            state.traces.iter().any(|tombstone| tombstone.id == id && tombstone.revoked)
         }
         (Op::Renew(_), OpResult::Renew(RenewResult::Gone)) => held.is_none() || !state.traces.is_empty(),
         (Op::Finish { left_ms: most, .. }, OpResult::Renew(RenewResult::Renewed { left_ms, .. })) => {
             left_ms <= most && (holds_for(*left_ms) || held.is_none() && *left_ms == 0)
         }
-        (_, OpResult::Condemn(RevokeResult::Marked { .. })) => held.is_some_and(|held| held.process),
+        (_, OpResult::Revoke(RevokeResult::Revoked { .. })) => held.is_some_and(|held| held.process),
         (_, OpResult::Release(ReleaseResult::Held(was) | ReleaseResult::Waited(was))) => {
             was.id == id && !is_present(state, id)
         }
@@ -132,7 +132,7 @@ let mut now_ms = START_MS;
             let once = state.clone();
             state.at(now_ms * 1000).apply(&op);
             prop_assert_eq!((&once.holders, &once.queue, once.number), (&state.holders, &state.queue, state.number));
-            let tombstones = |state: &State| state.traces.iter().map(|t| (t.id, t.condemned)).collect::<Vec<_>>();
+            let tombstones = |state: &State| state.traces.iter().map(|t| (t.id, t.revoked)).collect::<Vec<_>>();
             prop_assert_eq!(tombstones(&once), tombstones(&state));
         }
     }

@@ -61,7 +61,7 @@ impl Claimant {
             Ok(Response::Said(OpResult::Renew(RenewResult::Renewed { left_ms, .. }))) => {
                 Release::Kept { until_ms: connection.now_ms + left_ms }
             }
-            Ok(Response::Said(OpResult::Renew(RenewResult::Condemned) | OpResult::Release(ReleaseResult::Held(_)))) => {
+            Ok(Response::Said(OpResult::Renew(RenewResult::Revoked) | OpResult::Release(ReleaseResult::Held(_)))) => {
                 Release::Done
             }
             // An earlier try may have succeeded and lost only its reply.

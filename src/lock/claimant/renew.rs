@@ -88,7 +88,7 @@ impl Claimant {
                 self.check_round_trips(connection);
                 return self.check_clock(connection);
             }
-            RenewResult::Condemned => Loss::Condemned,
+            RenewResult::Revoked => Loss::Revoked,
             RenewResult::Gone => Loss::Gone,
         };
         self.phase = Phase::InspectingLoss(loss);

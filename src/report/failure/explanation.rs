@@ -21,7 +21,7 @@ pub(crate) struct Explanation {
 impl Explanation {
     /// Explains the entry `run` of `log`. Returns `None` if rlock did not end the run.
     pub(crate) fn of(run: &LogEntry, log: &History) -> Option<Self> {
-        let is_revoked = run.result == Some(RunResult::ForceReleased) || run.event == LogEvent::Condemned;
+        let is_revoked = run.result == Some(RunResult::ForceReleased) || run.event == LogEvent::Revoked;
         let is_removed_waiter = run.result == Some(RunResult::Busy) && has_revocation(run, log);
         if is_revoked || is_removed_waiter {
             Some(Self::plain(FORCE_RELEASED))

@@ -88,7 +88,7 @@ pub enum ClaimNotice<'a> {
         store: &'a str,
     },
     /// Not renewed because the claim was revoked, with the log entry if there is one.
-    Condemned(Option<&'a LogEntry>),
+    Revoked(Option<&'a LogEntry>),
     /// A renewal did not shorten a freeze, whose remaining lease is longer than the requested ttl.
     NotShortened {
         left_ms: u64,
@@ -132,7 +132,7 @@ impl ClaimNotice<'_> {
             Self::NotRenewed { store } => {
                 format!("not renewed: the claim has expired or was released in {store}; stop the work ({hint})")
             }
-            Self::Condemned(entry) => format!("not renewed: {}; stop the work and release ({hint})", revoked(entry)),
+            Self::Revoked(entry) => format!("not renewed: {}; stop the work and release ({hint})", revoked(entry)),
             Self::NotShortened { left_ms, has_next } => format!(
                 "not shortened: the lease has {} left; to end it sooner, {}release this claim",
                 short_ms(left_ms),

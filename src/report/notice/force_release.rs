@@ -36,7 +36,7 @@ pub enum ForceReleaseNotice<'a> {
     Changed,
     WaiterRemoved(ClaimId),
     /// The claim was revoked.
-    Condemned {
+    Revoked {
         left_ms: u64,
     },
     Waiting {
@@ -118,7 +118,7 @@ impl ForceReleaseNotice<'_> {
             }
             Self::Changed => format!("{key} has changed since it was shown; left alone ({hint})"),
             Self::WaiterRemoved(id) => format!("claim {id} waited for {key}; removed"),
-            Self::Condemned { left_ms } => format!("told to stop; its lease has {} left", short_ms(left_ms)),
+            Self::Revoked { left_ms } => format!("told to stop; its lease has {} left", short_ms(left_ms)),
             Self::Waiting { holder, waited, not_renewed } => waiting(&key, holder, waited) + overdue(not_renewed),
             Self::NotReleasedYet { holder, not_renewed } => not_released_yet(&key, holder) + overdue(not_renewed),
             Self::NowAdvice(holders) => now_advice(holders.iter().map(|holder| holder.who.clone())),

@@ -241,7 +241,7 @@ fn cause(loss: Loss, error: Option<&str>, status: &KeyStatus) -> String {
     }
     match loss {
         Loss::Late => format!("not renewed in time ({})", error.unwrap_or(STARVED)),
-        Loss::Condemned => "somebody ran force-release".into(),
+        Loss::Revoked => "somebody ran force-release".into(),
         Loss::Gone if status.is_free() => "the store no longer has this lock".into(),
         Loss::Gone => format!("the key is now {}", held_by(status)),
     }

@@ -89,7 +89,7 @@ impl Reporter {
         };
 
         self.loss.get_or_insert(match loss {
-            _ if loss == Loss::Condemned || status.revocation.is_some() => FORCE_RELEASED,
+            _ if loss == Loss::Revoked || status.revocation.is_some() => FORCE_RELEASED,
             Loss::Gone if is_given_up => "the store kept losing it",
             Loss::Gone if matches!(notice, RunNotice::Pause(_)) => "another run held the key during a pause",
             Loss::Gone if status.is_free() => "the store no longer had it",

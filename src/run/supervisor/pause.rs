@@ -116,6 +116,6 @@ mod tests {
 
     #[test]
     fn a_running_tree_whose_claim_is_revoked_may_clean_up() {
-        assert!(running(PAUSE).next(Input::Lost(Loss::Condemned), at(9)).contains(&Action::SignalTree(libc::SIGTERM)));
+        assert!(running(PAUSE).next(Input::Lost(Loss::Revoked), at(9)).contains(&Action::SignalTree(libc::SIGTERM)));
     }
 }

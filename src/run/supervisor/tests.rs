@@ -88,7 +88,7 @@ fn a_start_that_hangs_is_bounded_as_well() {
 #[test]
 fn a_lease_that_is_lost_meanwhile_overrides_max_runtime() {
     let mut run = bounded(Some(Duration::from_secs(10)), None);
-    assert!(run.next(Input::Lost(Loss::Condemned), at(9_000)).contains(&Action::SignalTree(TERM)));
+    assert!(run.next(Input::Lost(Loss::Revoked), at(9_000)).contains(&Action::SignalTree(TERM)));
     assert_eq!(run.next(Input::Tick, at(10_001)), []);
     assert_eq!(run.wake_at(), Some(at(14_000)), "an instant in the past would make the loop spin");
     assert_eq!(run.next(Input::Ended(ChildStatus::Code(0)), at(10_002)), [Action::CountSurvivors]);
@@ -105,7 +105,7 @@ fn hold_at_least_counts_from_the_start_unless_the_lease_is_lost() {
     assert_eq!(run.next(Input::Released, at(10)), [Action::Finish(Exit::Code(3))]);
 
     let mut lost = bounded(None, Some(minute));
-    let _ = lost.next(Input::Lost(Loss::Condemned), at(5));
+    let _ = lost.next(Input::Lost(Loss::Revoked), at(5));
     let _ = lost.next(Input::Ended(ChildStatus::Code(0)), at(9));
     assert_eq!(lost.next(Input::Survivors(0), at(9)), [RELEASE]);
 
@@ -226,7 +226,7 @@ fn a_command_that_obeys_the_first_signal_still_ends_with_79() {
 /// The release is still needed: a delayed acquire request may yet reach a store that has lost the claim.
 #[test]
 fn a_claim_that_was_removed_is_released_all_the_same() {
-    for loss in [Loss::Gone, Loss::Condemned] {
+    for loss in [Loss::Gone, Loss::Revoked] {
         let mut run = running(OnLost::Terminate);
         let actions = run.next(Input::Lost(loss), at(100));
         assert_eq!(actions[..2], [Action::SayLost(loss), Action::SignalTree(TERM)]);
@@ -324,7 +324,7 @@ fn survivors_of_a_stop_signal_keep_the_key_held_too() {
 
 #[test]
 fn a_lease_that_is_lost_meanwhile_leaves_survivors_to_the_keeper() {
-    for (input, ms) in [(Input::Tick, 24_398), (Input::Lost(Loss::Condemned), 6_050)] {
+    for (input, ms) in [(Input::Tick, 24_398), (Input::Lost(Loss::Revoked), 6_050)] {
         let mut run = outlived(OnLost::Terminate);
         let actions = run.next(input, at(ms));
         assert!(matches!(actions[..], [Action::SayLost(_), Action::KillTree { .. }, ..]), "{actions:?}");
@@ -448,6 +448,6 @@ fn a_lingering_owner_that_must_stop_ends_its_tree_and_never_releases_under_an_ad
 
 #[test]
 fn a_loss_is_not_missed_when_it_arrives_as_the_release_is_retried() {
-    let actions = lingering(None).next(Input::Lost(Loss::Condemned), at(125));
-    assert_eq!(actions[..2], [Action::SayLost(Loss::Condemned), Action::SignalTree(TERM)]);
+    let actions = lingering(None).next(Input::Lost(Loss::Revoked), at(125));
+    assert_eq!(actions[..2], [Action::SayLost(Loss::Revoked), Action::SignalTree(TERM)]);
 }

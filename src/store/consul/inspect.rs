@@ -50,7 +50,7 @@ fn status_of(client: &mut Client, tree: &Subtree, known: Known, deadline: BootIn
     status.facts.extend(tree.lock().map(|lock| ("flags".into(), format!("{:#x}", lock.flags))));
     for holder in tree.holders(status.now_ms) {
         status.holders.push(holder.claim.clone());
-        status.condemned.extend(holder.revoked.then_some(holder.claim.id));
+        status.revoked.extend(holder.revoked.then_some(holder.claim.id));
         status
             .facts
             .push(("session".into(), format!("{}, lock delay {}", holder.session, short_ms(holder.lock_delay_ms))));

@@ -44,7 +44,7 @@ impl Consul {
             Op::Renew(request) => operation.renew(request.ttl_ms, request.process).map(OpResult::Renew),
             Op::Release { .. } => operation.release().map(OpResult::Release),
             Op::Finish { left_ms, .. } => operation.finish(*left_ms).map(OpResult::Renew),
-            Op::Condemn { .. } => operation.revoke().map(OpResult::Condemn),
+            Op::Revoke { .. } => operation.revoke().map(OpResult::Revoke),
         };
         if is_acquire && matches!(result, Err(StoreError::Refused(_))) {
             // End the session now, since no release follows a refusal. If this fails too, the session expires.

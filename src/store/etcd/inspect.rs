@@ -62,7 +62,7 @@ impl Etcd {
         let is_timed = status.holders.len() < MOST_TIMED;
         let left_ms = if is_timed { self.client.time_to_live(ticket.lease, deadline)? } else { claim.ttl_ms };
         status.holders.push(ticket.entry(status.now_ms.saturating_add(left_ms)));
-        status.condemned.extend((claim.state == TicketState::Revoked).then_some(claim.id));
+        status.revoked.extend((claim.state == TicketState::Revoked).then_some(claim.id));
         if claim.limit.is_exclusive() {
             status.number = claim.token;
         }

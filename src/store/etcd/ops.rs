@@ -38,7 +38,7 @@ impl Etcd {
             Op::Renew(request) => self.renew(key, request, deadline).map(OpResult::Renew),
             &Op::Release { id, ttl_ms } => self.release(key, id, ttl_ms, deadline).map(OpResult::Release),
             &Op::Finish { id, left_ms, ttl_ms } => self.finish(key, id, left_ms, ttl_ms, deadline).map(OpResult::Renew),
-            &Op::Condemn { id, ttl_ms } => self.revoke(key, id, ttl_ms, deadline).map(OpResult::Condemn),
+            &Op::Revoke { id, ttl_ms } => self.revoke(key, id, ttl_ms, deadline).map(OpResult::Revoke),
         };
         let is_failed_acquire = matches!(op, Op::Acquire(_)) && result.is_err();
         self.failed_after = if is_failed_acquire { BootInstant::now().since(began) } else { Duration::ZERO };

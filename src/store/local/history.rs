@@ -153,10 +153,10 @@ pub(super) fn entries(
 ) -> Vec<LogEntry> {
     let is_noted = !matches!(op, Op::Acquire(_)) || matches!(result, OpResult::Acquire(AcquireResult::Busy { .. }));
     let note = if is_noted { note } else { None };
-    let own = events.iter().position(|event| matches!(event.what, EventKind::Released | EventKind::Condemned));
+    let own = events.iter().position(|event| matches!(event.what, EventKind::Released | EventKind::Revoked));
     let (before, after) = events.split_at(own.unwrap_or(events.len()));
     // Skip the revocation event if the caller gave a log entry, `note`, which has it too and says who requested it.
-    let after = after.iter().filter(|event| event.what != EventKind::Condemned || note.is_none());
+    let after = after.iter().filter(|event| event.what != EventKind::Revoked || note.is_none());
     let is_kept = matches!(op, Op::Finish { .. });
     // A run whose expired claim is restored at once is not over.
     let restored = events.iter().find(|event| event.what == EventKind::Restored).map(|event| event.entry.id);
@@ -175,7 +175,7 @@ fn entry(Event { what: kind, entry }: &Event, is_kept: bool, now_ms: u64) -> Log
             LogEntry { waited_ms: until(now_ms), ..LogEntry::about(LogEvent::Acquired, entry) }
         }
         EventKind::Restored => held(LogEvent::Restored, now_ms),
-        EventKind::Condemned => held(LogEvent::Condemned, now_ms),
+        EventKind::Revoked => held(LogEvent::Revoked, now_ms),
         EventKind::Released => {
             held(LogEvent::Released, if is_kept && !entry.process { entry.until_ms } else { now_ms })
         }

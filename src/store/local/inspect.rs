@@ -121,13 +121,10 @@ impl Local {
         }
         let revocations = tombstones
             .iter()
-            .filter(|tombstone| tombstone.condemned && tombstone.until_ms > store_ms)
+            .filter(|tombstone| tombstone.revoked && tombstone.until_ms > store_ms)
             .map(|tombstone| tombstone.id);
         let revoked = revocations.filter(|id| holders.iter().any(|held| held.id == *id)).collect();
-        Ok(Some((
-            saved.key,
-            KeyStatus { holders, queue, condemned: revoked, number: token, now_ms, ..KeyStatus::default() },
-        )))
+        Ok(Some((saved.key, KeyStatus { holders, queue, revoked, number: token, now_ms, ..KeyStatus::default() })))
     }
 }
 

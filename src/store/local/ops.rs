@@ -213,7 +213,7 @@ fn wake_affected(fifos: &Fifos, events: Vec<Event>, displaced: Vec<ClaimId>, id:
         fifos.wake(waiter);
     }
     for Event { what: kind, entry } in events {
-        if kind == EventKind::Condemned || kind == EventKind::Served && entry.id != id {
+        if kind == EventKind::Revoked || kind == EventKind::Served && entry.id != id {
             fifos.wake(entry.id);
         }
     }

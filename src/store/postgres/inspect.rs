@@ -53,9 +53,9 @@ pub(super) fn status_of(snapshot: Snapshot) -> KeyStatus {
     let State { number, mut holders, mut queue, traces: tombstones } = snapshot.state();
     holders.retain(|held| held.until_ms > now_ms);
     queue.retain(|waiter| waiter.until_ms > now_ms);
-    let revoked = tombstones.iter().filter(|it| it.condemned).map(|it| it.id);
-    let condemned = revoked.filter(|id| holders.iter().any(|held| held.id == *id)).collect();
-    KeyStatus { holders, queue, condemned, number, foreign: snapshot.newer, now_ms, ..KeyStatus::default() }
+    let revoked = tombstones.iter().filter(|it| it.revoked).map(|it| it.id);
+    let revoked = revoked.filter(|id| holders.iter().any(|held| held.id == *id)).collect();
+    KeyStatus { holders, queue, revoked, number, foreign: snapshot.newer, now_ms, ..KeyStatus::default() }
 }
 
 impl Postgres {
@@ -68,7 +68,7 @@ impl Postgres {
         deadline: BootInstant,
     ) -> StoreResult<Option<Snapshot>> {
         // An operation that ends a claim also reads the oldest rows of ended claims, to delete any that have expired.
-        let with_ended = matches!(op, Some(Op::Release { .. } | Op::Finish { .. } | Op::Condemn { .. }));
+        let with_ended = matches!(op, Some(Op::Release { .. } | Op::Finish { .. } | Op::Revoke { .. }));
         let statement = sql::snapshot(self.schema(), key, op.map(Op::id), waiter_limit, with_ended);
         let Some(rows) = self.client.read(&statement, deadline)? else { return Ok(None) };
         let mut snapshot = Snapshot::default();

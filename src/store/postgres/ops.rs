@@ -170,7 +170,7 @@ impl Postgres {
     fn to_wake(&self, key: &Key, op: &Op, snapshot: &Snapshot, Decision { applied, .. }: &Decision) -> Vec<ClaimId> {
         let id = op.id();
         let served = applied.events.iter().filter(|event| event.what == EventKind::Served).map(|event| event.entry.id);
-        let is_forced_out = matches!(op, Op::Release { .. } | Op::Condemn { .. })
+        let is_forced_out = matches!(op, Op::Release { .. } | Op::Revoke { .. })
             && !self.claims.contains_key(&(key.clone(), id))
             && snapshot.row(id).is_some_and(|row| row.claim.entry().is_some());
         let others = served.chain(applied.displaced.iter().copied()).filter(|other| *other != id);

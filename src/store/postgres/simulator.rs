@@ -84,9 +84,9 @@ impl World {
         let run = &mut self.runs[at];
         let id = run.id();
         let op =
-            if self.random.one_in(2) { Op::Condemn { id, ttl_ms: TTL_MS } } else { Op::Release { id, ttl_ms: TTL_MS } };
+            if self.random.one_in(2) { Op::Revoke { id, ttl_ms: TTL_MS } } else { Op::Release { id, ttl_ms: TTL_MS } };
         // A holder whose grant was lost may still be shown as a waiter, and is then removed at once.
-        if let Some((OpResult::Release(_) | OpResult::Condemn(RevokeResult::Released), _)) =
+        if let Some((OpResult::Release(_) | OpResult::Revoke(RevokeResult::Released), _)) =
             self.server.apply(&op, None)?
         {
             run.end_command();

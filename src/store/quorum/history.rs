@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn an_event_that_one_server_missed_keeps_its_place_whatever_the_clocks() {
-        let events = [LogEvent::Acquired, LogEvent::Condemned, LogEvent::Finished];
+        let events = [LogEvent::Acquired, LogEvent::Revoked, LogEvent::Finished];
         let whole = log(&events.clone().map(|event| (1, event)));
         for skew_ms in [0, 5, 10] {
             let mut missed = History { now_ms: 5, ..whole.clone() };

@@ -93,8 +93,8 @@ pub fn renewal(replies: &Replies<OpResult>) -> Option<RenewResult> {
     });
     let needed = majority(replies);
     let restored = leases.clone().filter(|(_, restored)| *restored).count() >= needed;
-    if count(RenewResult::Condemned) > 0 {
-        Some(RenewResult::Condemned)
+    if count(RenewResult::Revoked) > 0 {
+        Some(RenewResult::Revoked)
     } else if leases.clone().count() >= needed {
         leases.min().map(|(left_ms, _)| RenewResult::Renewed { left_ms, restored })
     } else {
@@ -105,8 +105,8 @@ pub fn renewal(replies: &Replies<OpResult>) -> Option<RenewResult> {
 /// Counts the replies to a release or a revocation. Any majority includes a server that knew the claim, if it held.
 pub(super) fn removal(replies: &Replies<OpResult>) -> Option<OpResult> {
     let weight = |result: &&OpResult| match result {
-        OpResult::Release(ReleaseResult::Unknown) | OpResult::Condemn(RevokeResult::Unknown) => None,
-        OpResult::Condemn(RevokeResult::Marked { left_ms }) => Some(left_ms.saturating_add(1)),
+        OpResult::Release(ReleaseResult::Unknown) | OpResult::Revoke(RevokeResult::Unknown) => None,
+        OpResult::Revoke(RevokeResult::Revoked { left_ms }) => Some(left_ms.saturating_add(1)),
         _ => Some(0),
     };
     if has_majority(replies) { successes(replies).max_by_key(weight).cloned() } else { None }
@@ -178,7 +178,7 @@ mod tests {
             'v' => Ok(busy(0)),
             't' => Ok(OpResult::Acquire(AcquireResult::Gone)),
             'g' => Ok(OpResult::Renew(RenewResult::Gone)),
-            'c' => Ok(OpResult::Renew(RenewResult::Condemned)),
+            'c' => Ok(OpResult::Renew(RenewResult::Revoked)),
             'r' | 'R' => Ok(OpResult::Renew(RenewResult::Renewed { left_ms: 9, restored: letter == 'R' })),
             digit => {
                 Ok(OpResult::Acquire(AcquireResult::Granted { number: digit.to_digit(10).unwrap().into(), left_ms: 9 }))
@@ -219,7 +219,7 @@ mod tests {
         let results = ["rR.", "RRg", "gg.", "rrc", "rgx", "rr..."].map(|letters| renewal(&replies(letters)));
         assert_eq!(
             results,
-            [renewed(false), renewed(true), Some(RenewResult::Gone), Some(RenewResult::Condemned), None, None]
+            [renewed(false), renewed(true), Some(RenewResult::Gone), Some(RenewResult::Revoked), None, None]
         );
     }
 

@@ -133,7 +133,7 @@ impl Head {
 
     fn has_revocation(&self, note: &LogEntry) -> bool {
         let is_same = |entry: &LogEntry| (entry.id, &entry.by, &entry.reason) == (note.id, &note.by, &note.reason);
-        note.event == LogEvent::Condemned && self.recent().any(|it| it.event == note.event && is_same(it))
+        note.event == LogEvent::Revoked && self.recent().any(|it| it.event == note.event && is_same(it))
     }
 
     fn add_grant(&mut self, run: &OpenRun, old: &OldLog) {

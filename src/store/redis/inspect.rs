@@ -226,7 +226,7 @@ fn add_details(
         // An expired revocation stays in the set until the next operation sweeps it.
         let now_ms = status.now_ms;
         let is_live = |score: &Value| text(score).and_then(|end| end.parse().ok()).is_some_and(|end: u64| end > now_ms);
-        status.condemned = scores.into_iter().filter(|(_, score)| is_live(score)).map(|(id, _)| id).collect();
+        status.revoked = scores.into_iter().filter(|(_, score)| is_live(score)).map(|(id, _)| id).collect();
         if let Some(held) = status.foreign.as_mut().filter(|held| held.what.is_empty()) {
             foreign::describe(connection, mode, key, held)?;
         }

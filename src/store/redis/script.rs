@@ -91,7 +91,7 @@ impl Call {
             }
             Op::Release { ttl_ms, .. } => call("drop", ttl_ms),
             Op::Finish { left_ms, ttl_ms, .. } => call("finish", ttl_ms).with(left_ms),
-            Op::Condemn { ttl_ms, .. } => call("condemn", ttl_ms),
+            Op::Revoke { ttl_ms, .. } => call("condemn", ttl_ms),
         }
     }
 
@@ -206,14 +206,14 @@ fn result(op: &Op, status: &str, fields: &[Value]) -> Option<OpResult> {
         (Op::Renew(_) | Op::Finish { .. }, "renewed") => {
             OpResult::Renew(RenewResult::Renewed { left_ms: integer(fields, 2)?, restored: integer(fields, 3)? == 1 })
         }
-        (Op::Renew(_) | Op::Finish { .. }, "condemned") => OpResult::Renew(RenewResult::Condemned),
+        (Op::Renew(_) | Op::Finish { .. }, "condemned") => OpResult::Renew(RenewResult::Revoked),
         (Op::Renew(_) | Op::Finish { .. }, "gone") => OpResult::Renew(RenewResult::Gone),
         (Op::Release { .. }, "held") => OpResult::Release(ReleaseResult::Held(removed(2)?)),
         (Op::Release { .. }, "waited") => OpResult::Release(ReleaseResult::Waited(removed(2)?)),
         (Op::Release { .. }, "unknown") => OpResult::Release(ReleaseResult::Unknown),
-        (Op::Condemn { .. }, "marked") => OpResult::Condemn(RevokeResult::Marked { left_ms: integer(fields, 2)? }),
-        (Op::Condemn { .. }, "dropped") => OpResult::Condemn(RevokeResult::Released),
-        (Op::Condemn { .. }, "unknown") => OpResult::Condemn(RevokeResult::Unknown),
+        (Op::Revoke { .. }, "marked") => OpResult::Revoke(RevokeResult::Revoked { left_ms: integer(fields, 2)? }),
+        (Op::Revoke { .. }, "dropped") => OpResult::Revoke(RevokeResult::Released),
+        (Op::Revoke { .. }, "unknown") => OpResult::Revoke(RevokeResult::Unknown),
         _ => return None,
     })
 }
@@ -255,8 +255,7 @@ mod tests {
         let acquire =
             Op::Acquire(AcquireRequest { id, limit, ttl_ms, process: true, wait: true, record: record.clone() });
         let renew = Op::Renew(RenewRequest { id, limit, ttl_ms, process: true, number: None, record });
-        let ops =
-            [renew, Op::Release { id, ttl_ms }, Op::Finish { id, left_ms: 1, ttl_ms }, Op::Condemn { id, ttl_ms }];
+        let ops = [renew, Op::Release { id, ttl_ms }, Op::Finish { id, left_ms: 1, ttl_ms }, Op::Revoke { id, ttl_ms }];
         let bulk = |text: &str| Value::BulkString(text.into());
         for bad in [
             Value::Nil,

@@ -54,7 +54,7 @@ impl Zk {
                 (None, false) => status.foreign_queue.push((at + 1 - holding, describe_foreign(name, node))),
             }
             if NodeData::of(node).revoked {
-                status.condemned.extend(name.id);
+                status.revoked.extend(name.id);
             }
             status.facts.push(("node".into(), format!("{}, session {:#x}", name.path, node.stat.owner)));
         }

@@ -56,7 +56,7 @@ impl Zk {
             Op::Acquire(request) => self.acquire(key, request, &mut state, deadline).map(OpResult::Acquire),
             Op::Renew(request) => self.renew(key, request, &mut state, deadline).map(OpResult::Renew),
             Op::Release { id, .. } => self.release(key, *id, &state, deadline).map(OpResult::Release),
-            Op::Condemn { id, .. } => self.revoke(key, *id, deadline).map(OpResult::Condemn),
+            Op::Revoke { id, .. } => self.revoke(key, *id, deadline).map(OpResult::Revoke),
             Op::Finish { .. } => Err(StoreError::Config(format!("{}: {NOT_DETACHED}", self.session.url))),
         };
         let result = match result {

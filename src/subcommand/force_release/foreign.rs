@@ -169,7 +169,7 @@ impl Removal<'_> {
         let record = Owner { label: Some(self.was.clone()), ..Owner::default() }.to_members();
         let outcome = Some(word(Verdict::ForeignRemoved));
         let entry =
-            self.signed(LogEntry { event: LogEvent::Condemned, id: Some(id), record, outcome, ..LogEntry::default() });
+            self.signed(LogEntry { event: LogEvent::Revoked, id: Some(id), record, outcome, ..LogEntry::default() });
         let carrier = Op::Release { id, ttl_ms: 0 };
         let request = OpRequest::of_owner(self.key, &carrier, Some(&entry));
         client.request(|store, deadline| store.apply(request, deadline).result)?;

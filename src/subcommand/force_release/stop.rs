@@ -80,13 +80,13 @@ fn wait(
         for held in &unrevoked {
             let (id, ttl_ms) = paused::renewable_for(held);
             let sent = BootInstant::now();
-            let result = client.apply_forced(removal.key, &Op::Condemn { id, ttl_ms }, &removal.log_entry(held))?;
+            let result = client.apply_forced(removal.key, &Op::Revoke { id, ttl_ms }, &removal.log_entry(held))?;
             progress.told = true;
             if removal.force.wait.is_none()
-                && let OpResult::Condemn(RevokeResult::Marked { left_ms }) = result
+                && let OpResult::Revoke(RevokeResult::Revoked { left_ms }) = result
             {
                 end = end.max(sent + Duration::from_millis(left_ms) + PAST_EXPIRY);
-                client.logger.log(&removal.notice(ForceReleaseNotice::Condemned { left_ms }));
+                client.logger.log(&removal.notice(ForceReleaseNotice::Revoked { left_ms }));
             }
         }
 
@@ -102,7 +102,7 @@ fn wait(
         // Release a revoked claim of `rlock acquire` once its local lock file shows that all its steps have ended,
         // which the store cannot tell. No new step can start: its renewal would find the claim revoked.
         for &Entry { id, ttl_ms, .. } in remaining.clone().filter(|held| Owner::from_members(&held.record).acquired) {
-            if status.condemned.contains(&id) && ClaimFile::find(id).is_some_and(ClaimFile::is_vacant) {
+            if status.revoked.contains(&id) && ClaimFile::find(id).is_some_and(ClaimFile::is_vacant) {
                 client.apply(removal.key, &Op::Release { id, ttl_ms })?;
             }
         }
@@ -123,7 +123,7 @@ fn wait(
         }
 
         // Repeat any revocation that the store has lost, as in a failover.
-        unrevoked = remaining.filter(|held| !status.condemned.contains(&held.id)).cloned().collect();
+        unrevoked = remaining.filter(|held| !status.revoked.contains(&held.id)).cloned().collect();
         client.sleep(pause.min(end.left()))?;
         pause = timing::backoff(pause, LONGEST_PAUSE);
     }

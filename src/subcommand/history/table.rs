@@ -108,7 +108,7 @@ fn what_happened(entry: &LogEntry, losses: &History) -> Vec<String> {
         return vec![format!("{what}{unproven}")];
     }
     if let Some(explanation) = Explanation::of(entry, losses) {
-        let foreign = entry.outcome.as_deref().filter(|_| entry.event == LogEvent::Condemned).map(in_words);
+        let foreign = entry.outcome.as_deref().filter(|_| entry.event == LogEvent::Revoked).map(in_words);
         return iter::once(explanation.to_string()).chain(foreign).collect();
     }
     let outcome = match entry.outcome.as_deref() {

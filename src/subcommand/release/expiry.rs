@@ -24,7 +24,7 @@ fn entries_of(log: &History, id: ClaimId) -> impl DoubleEndedIterator<Item = &Lo
 }
 
 fn is_lost(log: &History, id: ClaimId) -> bool {
-    log.totals.has_lost(id) || entries_of(log, id).any(|entry| entry.event == LogEvent::Condemned)
+    log.totals.has_lost(id) || entries_of(log, id).any(|entry| entry.event == LogEvent::Revoked)
 }
 
 /// Whether the log shows an earlier release of the claim.
@@ -68,7 +68,7 @@ fn has_conflicting_grant(log: &History, id: ClaimId, limit: Limit) -> bool {
                     return true;
                 }
             }
-            LogEvent::Released | LogEvent::Lost | LogEvent::Finished | LogEvent::Condemned => {
+            LogEvent::Released | LogEvent::Lost | LogEvent::Finished | LogEvent::Revoked => {
                 others.remove(&entry.id);
             }
             LogEvent::Other(_) => {}

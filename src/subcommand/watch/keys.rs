@@ -93,7 +93,7 @@ fn read_matching(store: &mut dyn Backend, pattern: Option<&str>, step: Duration)
 }
 
 fn change_signature(view: &KeyView) -> impl PartialEq {
-    let holders: Vec<_> = view.holders.iter().map(|holder| (holder.claim, holder.condemned, holder.ended)).collect();
+    let holders: Vec<_> = view.holders.iter().map(|holder| (holder.claim, holder.revoked, holder.ended)).collect();
     let waiters: Vec<_> = view.queue.iter().map(|waiter| waiter.claim).collect();
     let paused: Vec<_> = view.paused.iter().map(|run| run.claim).collect();
     (holders, waiters, paused, view.waiting(), view.foreign.as_ref().map(|foreign| &foreign.value))

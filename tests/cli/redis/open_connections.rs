@@ -187,7 +187,7 @@ fn a_revoked_grant_whose_reply_was_lost_is_released() {
     let waiter = fixture.run("job", &["-q", "--ttl", "1h", "--", "touch", "ran"]).env("RLOCK_URL", proxy.url()).start();
     fixture.held("job");
     let force = fixture.rlock(["force-release", "-q", "--yes", "job"]).start();
-    until("it is revoked", || !fixture.inspect("job").condemned.is_empty());
+    until("it is revoked", || !fixture.inspect("job").revoked.is_empty());
     swallows.store(false, Ordering::SeqCst);
     waiter.done().assert_message(75, &["force-release"]);
     force.done().assert_message(0, &["was held by", "it is free"]);

@@ -21,7 +21,7 @@ const TTL: Duration = Duration::from_secs(60);
 fn hold_until_revoked(server: &Server, dying: Duration) {
     let mut store = server.open();
     let renew = RenewRequest { ttl_ms: 60_000, ..kit::renew_request(1) };
-    promptly("it is told to stop", || store.send_renew(&key("k"), &renew, ample()) == Ok(RenewResult::Condemned));
+    promptly("it is told to stop", || store.send_renew(&key("k"), &renew, ample()) == Ok(RenewResult::Revoked));
     assert!(!server.status("k").is_free());
     sleep(dying);
     store.send_release(&key("k"), ID, TTL, ample()).unwrap();
@@ -45,7 +45,7 @@ fn confirmation_without_a_terminal_is_64() {
     let ended = server.rlock(&["force-release", "k"]);
     ended.assert_only_message(64, "`k` is held by backup@db1 pid 4121 (pg_dump) for");
     ended.assert_only_message(64, "pass --yes");
-    assert_eq!(server.status("k").condemned, []);
+    assert_eq!(server.status("k").revoked, []);
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn several_keys_are_released_in_turn() {
     server.cli(&["SET", "s", "x"]);
     // If one key cannot be confirmed, none is released.
     server.rlock(&["force-release", "free", "a", "b"]).assert_only_message(64, "`a` is held by");
-    assert_eq!(server.status("a").condemned, []);
+    assert_eq!(server.status("a").revoked, []);
     let ended = server.rlock(&["force-release", "-yq", "-w", "9", "free", "a", "s", "c"]);
     let lines: Vec<_> = ended.stderr.lines().collect();
     assert_eq!((ended.status.code(), lines.len()), (Some(1), 4), "{ended:?}");
@@ -147,7 +147,7 @@ fn a_mark_that_the_store_lost_is_set_again() {
     server.acquire("k", 1, 60_000, DB1);
     let ended = thread::scope(|scope| {
         scope.spawn(|| {
-            promptly("it is marked", || !server.status("k").condemned.is_empty());
+            promptly("it is marked", || !server.status("k").revoked.is_empty());
             assert_eq!(server.cli(&["DEL", "k:rlock1:gone:{k}"]), "1");
             hold_until_revoked(&server, Duration::ZERO);
         });
@@ -215,7 +215,7 @@ fn only_the_named_claim_is_removed() {
     server.rlock(&["force-release", "k", "-y", "--claim", &name(2)]).assert_only_message(0, "waited for `k`; removed");
     assert_eq!(server.acquire("k", 2, 60_000, ""), AcquireResult::Gone);
     let status = server.status("k");
-    assert!(status.queue.is_empty() && status.condemned.is_empty() && status.holders[0].id == ID);
+    assert!(status.queue.is_empty() && status.revoked.is_empty() && status.holders[0].id == ID);
 }
 
 #[test]
@@ -282,7 +282,7 @@ fn on_a_terminal_it_shows_the_holder_and_asks() {
         );
         assert!(ended.stdout.contains("`k` was left alone"), "{ended:?}");
     }
-    assert_eq!(server.status("k").condemned, []);
+    assert_eq!(server.status("k").revoked, []);
     let ended = server.on_terminal(&["force-release", "k", "--now"], "y\n");
     assert!(ended.status.code() == Some(0) && ended.stdout.contains("freed at once"), "{ended:?}");
     assert!(server.status("k").is_free());
@@ -310,7 +310,7 @@ fn a_signal_ends_the_wait_and_the_holder_stays_revoked() {
     };
     let printed = signalled(Signal::SIGINT);
     assert!(printed.contains("the holder of `k` has already been told to stop"), "{printed}");
-    assert_eq!(server.status("k").condemned, [ID]);
+    assert_eq!(server.status("k").revoked, [ID]);
     for plain in [Signal::SIGTERM, Signal::SIGHUP] {
         assert_eq!(signalled(plain), "", "their default action is kept");
     }

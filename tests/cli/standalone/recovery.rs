@@ -376,7 +376,7 @@ fn an_evicted_holder_is_still_shown_excludes_others_and_can_be_force_released() 
         fixture.run("job", &["-n", "true"]).done().code(75);
         evict(&fixture);
         let force = fixture.rlock(["force-release", "--yes", "job"]).start();
-        until("it is revoked", || !fixture.inspect("job").condemned.is_empty());
+        until("it is revoked", || !fixture.inspect("job").revoked.is_empty());
         run.signal(Signal::SIGCONT);
         run.done().assert_own_message(79, &["force-release"]);
         force.done().assert_message(0, &["was held by"]);

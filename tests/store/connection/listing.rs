@@ -54,7 +54,7 @@ fn expired_entries_are_not_shown() {
     put.cmd("ZADD").arg("k:rlock1:gone:{k}").arg(now_ms - 1).arg(format!("c:{}", id(1))).ignore();
     put.exec(&mut server.connect()).unwrap();
     let status = store.status("k");
-    assert!(status.holders.len() == 1 && status.condemned.is_empty(), "{status:?}");
+    assert!(status.holders.len() == 1 && status.revoked.is_empty(), "{status:?}");
 }
 
 #[test]

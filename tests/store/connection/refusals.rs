@@ -165,22 +165,22 @@ fn every_operation(
     check: &mut dyn FnMut(&str, Option<StoreError>),
 ) {
     let key = key(name);
-    check("ask", store.send_acquire(&key, &acquire_request(1, false), ample()).err());
+    check("acquire", store.send_acquire(&key, &acquire_request(1, false), ample()).err());
     check("queue", store.send_acquire(&key, &acquire_request(2, true), ample()).err());
     check("busy", store.send_acquire(&key, &acquire_request(3, false), ample()).err());
     check("renew", store.send_renew(&key, &renew_request(1), ample()).err());
     // The wake-up is there already, so the wait needs no short deadline.
     server.query::<()>(&["RPUSH", &rlock::store::redis::layout::wake_key(&key, id(1)), "1"]);
     check("wait", store.wait_for(&key, id(1), ample()).err());
-    check("look", store.inspect(&key, ample()).err());
-    check("condemn", store.send_revoke(&key, id(1), TTL, ample()).err());
-    check("drop", store.send_release(&key, id(1), TTL, ample()).err());
+    check("inspect", store.inspect(&key, ample()).err());
+    check("revoke", store.send_revoke(&key, id(1), TTL, ample()).err());
+    check("release", store.send_release(&key, id(1), TTL, ample()).err());
     check("finish", store.send_finish(&key, id(2), Duration::ZERO, TTL, ample()).err());
     check(
         "share",
         store.send_acquire(&key, &AcquireRequest { limit: Limit::SHARED, ..acquire_request(4, false) }, ample()).err(),
     );
-    check("drop a share", store.send_release(&key, id(4), TTL, ample()).err());
+    check("release a share", store.send_release(&key, id(4), TTL, ample()).err());
 }
 
 #[test]

@@ -72,7 +72,7 @@ fn random(state: &State, claim: ClaimId, limits: &[u32], rng: &mut Random) -> Op
         }
         70..88 => Op::Release { id: claim, ttl_ms },
         88..93 => Op::Finish { id: claim, left_ms: rng.pick(&[0, 1_000, 40_000]), ttl_ms },
-        _ => Op::Condemn { id: claim, ttl_ms },
+        _ => Op::Revoke { id: claim, ttl_ms },
     }
 }
 

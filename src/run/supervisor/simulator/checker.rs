@@ -232,7 +232,7 @@ impl Checker {
         let now_ms = server.now_ms(self.now);
         let state = &server.keys[key];
         let lacks = |entries: &[Entry], old: &Entry| entries.iter().all(|entry| entry.id != old.id);
-        let removes = matches!(op, Op::Release { .. } | Op::Condemn { .. });
+        let removes = matches!(op, Op::Release { .. } | Op::Revoke { .. });
         for holder in old.holders.iter().filter(|old| lacks(&state.holders, old)) {
             let at = testing::claim(holder.id);
             let expired = holder.until_ms <= now_ms;

@@ -180,7 +180,7 @@ impl World {
             let events: Vec<_> = events.iter().map(|event| (event.what, event.entry.id)).collect();
             println!("  reply to {claim}: {response:?}, {events:?}");
         }
-        let woken = events.iter().filter(|event| matches!(event.what, EventKind::Served | EventKind::Condemned));
+        let woken = events.iter().filter(|event| matches!(event.what, EventKind::Served | EventKind::Revoked));
         for id in woken.map(|event| event.entry.id).chain(displaced) {
             if let Some((who, turn)) = self.server.wake(self.now, id) {
                 self.respond(who, Some(turn), &Response::WakeUp(true), self.now);

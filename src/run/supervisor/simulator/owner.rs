@@ -156,7 +156,7 @@ impl World {
         self.owners[owner].pending = None;
         if matches!(
             woken,
-            Woken::Response(Response::Op(OpResult::Renew(RenewResult::Gone | RenewResult::Condemned), _), _)
+            Woken::Response(Response::Op(OpResult::Renew(RenewResult::Gone | RenewResult::Revoked), _), _)
         ) {
             self.expect_death(owner);
         }

@@ -199,7 +199,7 @@ impl World {
         let id = held.id;
         let ttl_ms = held.ttl_ms;
         let claim = crate::testing::claim(id);
-        let call = Call::Op(if at_once { Op::Release { id, ttl_ms } } else { Op::Condemn { id, ttl_ms } });
+        let call = Call::Op(if at_once { Op::Release { id, ttl_ms } } else { Op::Revoke { id, ttl_ms } });
         self.checker.on_force(claim, at_once);
         let message = Message { claim, turn: None, call, sent: self.now };
         self.after(self.plan.latency, SimEvent::Arrives(message));

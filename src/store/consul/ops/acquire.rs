@@ -65,7 +65,7 @@ impl ClaimOperation<'_> {
                     }
                     // The holder's session has just ended, so acquire from scratch.
                     RenewResult::Gone if !held.finished => continue,
-                    RenewResult::Condemned | RenewResult::Gone => AcquireResult::Gone,
+                    RenewResult::Revoked | RenewResult::Gone => AcquireResult::Gone,
                 });
             }
             if has_room(&tree) {

@@ -42,7 +42,7 @@ impl ClaimOperation<'_> {
         let until_ms = wall_ms() + left_ms;
         while let Some((mut holder, tree)) = self.find()? {
             if holder.revoked {
-                return self.release().map(|_| RenewResult::Condemned);
+                return self.release().map(|_| RenewResult::Revoked);
             }
             let is_repeated = holder.finished;
             holder.finished = true;
@@ -65,7 +65,7 @@ impl ClaimOperation<'_> {
                     return Ok(RevokeResult::Released);
                 }
             } else if self.commits(&tree, &tree.update(&HolderInfo { revoked: true, ..holder }))? {
-                return Ok(RevokeResult::Marked { left_ms });
+                return Ok(RevokeResult::Revoked { left_ms });
             }
         }
         Ok(RevokeResult::Unknown)

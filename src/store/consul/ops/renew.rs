@@ -16,7 +16,7 @@ impl ClaimOperation<'_> {
         self.state.awaits = None;
         while let Some((mut holder, tree)) = self.find_cached()?.filter(|(holder, _)| !holder.finished) {
             if holder.revoked {
-                return Ok(RenewResult::Condemned);
+                return Ok(RenewResult::Revoked);
             }
             let grows = ttl_ms > holder.claim.ttl_ms;
             let left_ms = ttl_ms.max(holder.claim.ttl_ms);

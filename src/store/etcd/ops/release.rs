@@ -70,7 +70,7 @@ impl Etcd {
             let (Some(mut ticket), _) = self.read_ticket(key, id, deadline)? else { break RenewResult::Gone };
             match ticket.claim.state {
                 TicketState::Queued => break RenewResult::Gone,
-                TicketState::Revoked => break RenewResult::Condemned,
+                TicketState::Revoked => break RenewResult::Revoked,
                 TicketState::Finished => return Ok(RenewResult::Renewed { left_ms, restored: false }),
                 TicketState::Granted => {}
             }
@@ -100,7 +100,7 @@ impl Etcd {
             if ticket.claim.process && ticket.claim.state != TicketState::Queued {
                 ticket.claim.state = TicketState::Revoked;
                 if self.rewrite(&ticket, deadline)?.is_some() {
-                    return Ok(RevokeResult::Marked { left_ms: self.client.time_to_live(ticket.lease, deadline)? });
+                    return Ok(RevokeResult::Revoked { left_ms: self.client.time_to_live(ticket.lease, deadline)? });
                 }
             } else if self.delete(&ticket, deadline)? {
                 return Ok(RevokeResult::Released);

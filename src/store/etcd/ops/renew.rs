@@ -35,7 +35,7 @@ impl Etcd {
             };
             let claim = &mut ticket.claim;
             match claim.state {
-                TicketState::Revoked => return Ok(RenewResult::Condemned),
+                TicketState::Revoked => return Ok(RenewResult::Revoked),
                 // The token must match. Another token means that a delayed acquire has recreated the claim.
                 TicketState::Granted if request.number.is_none_or(|token| token == claim.token) => {}
                 _ => return Ok(RenewResult::Gone),
@@ -85,7 +85,7 @@ impl Etcd {
     ) -> StoreResult<Option<RenewResult>> {
         let RenewRequest { id, limit, ttl_ms, process, number: token, record } = request.clone();
         if let Some(tombstone) = self.read_tombstone(key, id, 0, deadline)? {
-            return Ok(Some(if tombstone == REVOKED { RenewResult::Condemned } else { RenewResult::Gone }));
+            return Ok(Some(if tombstone == REVOKED { RenewResult::Revoked } else { RenewResult::Gone }));
         }
         let may_be_revoked = self.visible_tombstones(key, id).is_empty();
         if token.is_none() || !may_pause(&record) || may_be_revoked {

@@ -24,7 +24,7 @@ fn op(kind: u8, claim: u8) -> Op {
     let record = options.applied_to("");
     match kind {
         0 | 1 => Op::Release { id, ttl_ms: 0 },
-        2 => Op::Condemn { id, ttl_ms: 0 },
+        2 => Op::Revoke { id, ttl_ms: 0 },
         3 => Op::Finish { id, left_ms: 900, ttl_ms: 0 },
         4 | 5 => Op::Renew(RenewRequest { id, limit, ttl_ms: 5000, process: true, number: None, record }),
         _ => Op::Acquire(AcquireRequest { id, limit, ttl_ms: 5000, process: true, wait: kind > 6, record }),

@@ -117,7 +117,7 @@ impl Run {
         match server.apply(&Op::Renew(request), Some(known_lease))? {
             Some((OpResult::Renew(RenewResult::Renewed { .. }), known_lease)) => self.hold(server, known_lease),
             // A revoked holder's command may keep running until the lease ends.
-            Some((OpResult::Renew(RenewResult::Condemned), _)) => {}
+            Some((OpResult::Renew(RenewResult::Revoked), _)) => {}
             refusal => {
                 require(!is_protected, "a holder keeps its lock")?;
                 self.phase = if refusal.is_some() { Phase::Over } else { self.phase };

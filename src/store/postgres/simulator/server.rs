@@ -66,7 +66,7 @@ impl Server {
         let is_in_grace = self.now_ms() < began_ms + ms(RECOVERY_GRACE);
         let Some(decision) = decide(&self.tables, op, known, RECOVERY_GRACE, self.now()) else {
             self.seen.insert("a grant put off");
-            require(!matches!(op, Op::Release { .. } | Op::Condemn { .. }), "a claim can always be ended")?;
+            require(!matches!(op, Op::Release { .. } | Op::Revoke { .. }), "a claim can always be ended")?;
             return require(is_in_grace, "only the grace puts a request off").map(|()| None);
         };
         if self.is_traced {
@@ -102,7 +102,7 @@ impl Server {
         let tombstones = self.tables.state().traces;
         for new in after.iter().filter(|new| before.iter().all(|old| old.id != new.id)) {
             require(!is_in_grace || new.id == op.id() && has_lease, "only a lease that lasts enters in the grace")?;
-            require(tombstones.iter().all(|it| it.id != new.id || it.condemned), "a released claim stays away")?;
+            require(tombstones.iter().all(|it| it.id != new.id || it.revoked), "a released claim stays away")?;
             require(decision.header.token >= new.number, "the key's token is at least a holder's")?;
         }
         for old in before.iter().filter(|old| old.id != op.id() && after.iter().all(|new| new.id != old.id)) {

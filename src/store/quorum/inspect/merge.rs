@@ -29,7 +29,7 @@ fn agreed(statuses: &[&KeyStatus], needed: usize) -> KeyStatus {
         let shift = |then_ms: u64| then_ms.saturating_add(now_ms).saturating_sub(status.now_ms);
         for held in &status.holders {
             let copy = Entry { since_ms: shift(held.since_ms), until_ms: shift(held.until_ms), ..held.clone() };
-            claims.entry(held.id).or_default().push((copy, status.condemned.contains(&held.id)));
+            claims.entry(held.id).or_default().push((copy, status.revoked.contains(&held.id)));
         }
     }
     let mut merged = KeyStatus {
@@ -40,7 +40,7 @@ fn agreed(statuses: &[&KeyStatus], needed: usize) -> KeyStatus {
     for (id, mut copies) in claims.into_iter().filter(|(_, copies)| copies.len() >= needed) {
         copies.sort_by_cached_key(|(copy, _)| Reverse(copy.until_ms));
         // Show a claim as revoked only if every copy is, so that `force-release` retries until then.
-        merged.condemned.extend(copies.iter().all(|(_, is_revoked)| *is_revoked).then_some(id));
+        merged.revoked.extend(copies.iter().all(|(_, is_revoked)| *is_revoked).then_some(id));
         merged.holders.push(copies.iter().fold(copies[needed - 1].0.clone(), |held, (copy, _)| Entry {
             process: held.process || copy.process,
             number: held.number.max(copy.number),

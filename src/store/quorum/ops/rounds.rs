@@ -34,7 +34,7 @@ impl WorkerPool {
         let kind = match op {
             Op::Acquire(_) => JobKind::Vote(op.id()),
             Op::Renew(_) => JobKind::Lease(op.id()),
-            Op::Condemn { .. } => JobKind::Other,
+            Op::Revoke { .. } => JobKind::Other,
             _ if ballot.attempt > 0 => JobKind::Undo(op.id()),
             _ => JobKind::Release(op.id()),
         };
@@ -267,7 +267,7 @@ impl WorkerPool {
             }
         })?;
         let unconfirmed: Vec<_> = (0..self.workers.len()).filter(|at| may_hold(&self.workers[*at].state())).collect();
-        if !unconfirmed.is_empty() && !matches!(op, Op::Condemn { .. }) {
+        if !unconfirmed.is_empty() && !matches!(op, Op::Revoke { .. }) {
             // Resend with an expired deadline: the request is written after the unanswered ones, and awaits no reply.
             for at in &unconfirmed {
                 self.workers[*at].interrupt();

@@ -49,7 +49,7 @@ impl OldLog {
 
     /// Returns the result of a claim that began in the new log, if release 0.2.0 has logged its end in this log.
     pub(super) fn result_of(&self, id: ClaimId) -> Option<RunResult> {
-        if self.entries.iter().any(|entry| entry.id == Some(id) && entry.event == LogEvent::Condemned) {
+        if self.entries.iter().any(|entry| entry.id == Some(id) && entry.event == LogEvent::Revoked) {
             return Some(RunResult::ForceReleased);
         }
         self.totals.has_finished(id).then_some(RunResult::Released)

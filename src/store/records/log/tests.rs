@@ -83,7 +83,7 @@ fn a_claim_that_one_version_acquires_and_the_other_releases_counts_once() {
 
 #[test]
 fn a_claim_that_only_the_old_log_shows_as_force_released_is_not_lost() {
-    let revocation = LogEntry { at_ms: 2, event: LogEvent::Condemned, id: Some(id(1)), ..LogEntry::default() };
+    let revocation = LogEntry { at_ms: 2, event: LogEvent::Revoked, id: Some(id(1)), ..LogEntry::default() };
     let old = serde_json::from_value(json!({"age_ms": 99, "totals": {}, "open": {}, "entries": [revocation]})).unwrap();
     let head = head_of(&[grant(1, Limit::EXCLUSIVE), grant(3, Limit::EXCLUSIVE)], &old);
     assert_eq!(runs(head, old), [(RunResult::ForceReleased, 1), (RunResult::Lost, 1)].into());

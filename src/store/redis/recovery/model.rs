@@ -199,7 +199,7 @@ impl Script<'_> {
     }
 
     fn has_tombstone(&self, id: ClaimId) -> bool {
-        self.keys.state.traces.iter().any(|trace| trace.id == id && !trace.condemned)
+        self.keys.state.traces.iter().any(|trace| trace.id == id && !trace.revoked)
     }
 
     fn fits(&self, limit: Limit) -> bool {
@@ -467,7 +467,7 @@ impl Script<'_> {
     }
 
     fn is_released(&self, seen: &Entry, witness: &Witness) -> bool {
-        let is_revoked = self.keys.state.traces.iter().any(|trace| trace.id == seen.id && trace.condemned);
+        let is_revoked = self.keys.state.traces.iter().any(|trace| trace.id == seen.id && trace.revoked);
         self.has_tombstone(seen.id) && !self.has(Flaw::TombstonesIgnored)
             || is_revoked && !seen.process && !self.has(Flaw::RevocationIgnored)
             || self.was_cleared(witness)
@@ -531,7 +531,7 @@ impl Script<'_> {
         let ttl_ms = match self.op {
             Op::Acquire(ask) => ask.ttl_ms,
             Op::Renew(renew) => renew.ttl_ms,
-            Op::Release { ttl_ms, .. } | Op::Finish { ttl_ms, .. } | Op::Condemn { ttl_ms, .. } => *ttl_ms,
+            Op::Release { ttl_ms, .. } | Op::Finish { ttl_ms, .. } | Op::Revoke { ttl_ms, .. } => *ttl_ms,
         };
         let is_known = self.has_trace() || self.find(self.id).is_some() || self.waiter(self.id).is_some();
         let mut is_loss = self.now < witness.seen_ms + ttl_ms.min(ms(timing::WINDOW)) && !is_known;

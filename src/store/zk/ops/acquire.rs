@@ -68,7 +68,7 @@ impl Zk {
                 RenewResult::Renewed { left_ms, .. } => {
                     AcquireResult::Granted { number: state.data.token.unwrap_or(0), left_ms }
                 }
-                RenewResult::Condemned => AcquireResult::Gone,
+                RenewResult::Revoked => AcquireResult::Gone,
                 RenewResult::Gone => self.confirm_removal(state, deadline)?,
             });
         }

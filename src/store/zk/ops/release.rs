@@ -61,7 +61,7 @@ impl Zk {
                 let old = NodeData::of(&node);
                 let version = node.stat.version;
                 // Report a full ttl left for a holder: the renewal that finds it revoked still extends its session.
-                result = if is_waiter { RevokeResult::Released } else { RevokeResult::Marked { left_ms: old.ttl_ms } };
+                result = if is_waiter { RevokeResult::Released } else { RevokeResult::Revoked { left_ms: old.ttl_ms } };
                 let data = &NodeData { revoked: true, ..old }.encode();
                 let packet = match (old.revoked, is_waiter && was_flagged) {
                     (false, _) => Packet::SetData { path, data, version },

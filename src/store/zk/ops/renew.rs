@@ -63,7 +63,7 @@ impl Zk {
             match refusal {
                 _ if state.data.revoked => {
                     state.expires.get_or_insert(began + timeout);
-                    return Ok(RenewResult::Condemned);
+                    return Ok(RenewResult::Revoked);
                 }
                 None => return Ok(state.renewed(timeout, (began, extended))),
                 // Retry with the node's actual version: an unanswered write succeeded, or the ensemble has lost writes.
@@ -92,7 +92,7 @@ impl Zk {
             let data = NodeData::of(&node);
             let session = self.session.id();
             if data.revoked {
-                return Ok(Some(RenewResult::Condemned));
+                return Ok(Some(RenewResult::Revoked));
             }
             let sibling = &queue.nodes[at].path;
             let path = queue.nodes[at].adopter_path(session);

@@ -251,7 +251,7 @@ impl Events {
             held_ms: Some(self.duration_ms()),
             by: Some(self.owner().to_members()),
             reason: Some("stuck".into()),
-            ..LogEntry::about(LogEvent::Condemned, claim)
+            ..LogEntry::about(LogEvent::Revoked, claim)
         }
     }
 

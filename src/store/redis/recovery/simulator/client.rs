@@ -255,7 +255,7 @@ impl World {
                 // Let every second client run `rlock release` on another host, where it lacks the claim's file and so
                 // revokes the claim.
                 let is_same_host = client.is_multiple_of(2);
-                let op = Some(if is_same_host { Op::Release { id, ttl_ms: 0 } } else { Op::Condemn { id, ttl_ms: 0 } });
+                let op = Some(if is_same_host { Op::Release { id, ttl_ms: 0 } } else { Op::Revoke { id, ttl_ms: 0 } });
                 self.send(Message { client, turn: 0, op, witness: None, sent: self.now, epoch: self.epoch });
             }
             (Command::Runs, role) => {

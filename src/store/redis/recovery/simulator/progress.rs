@@ -69,8 +69,8 @@ impl Progress {
             (_, OpResult::Acquire(AcquireResult::Waiting { position: 1, .. } | AcquireResult::Granted { .. })) => {
                 self.refused_since_ms = None;
             }
-            (Op::Condemn { id, .. }, _) if keys.awaited.contains_key(&Awaited::Claim(*id)) => {}
-            (Op::Release { id, .. } | Op::Condemn { id, .. }, _) => {
+            (Op::Revoke { id, .. }, _) if keys.awaited.contains_key(&Awaited::Claim(*id)) => {}
+            (Op::Release { id, .. } | Op::Revoke { id, .. }, _) => {
                 self.released.insert(*id);
             }
             _ => {}

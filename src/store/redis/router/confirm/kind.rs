@@ -43,7 +43,7 @@ impl ReplyKind {
             OpResult::Acquire(AcquireResult::Busy { .. }) => Some(Self::Busy(answer.clone())),
             OpResult::Acquire(AcquireResult::Gone) => Some(Self::Gone),
             OpResult::Release(_) => Some(Self::Release),
-            OpResult::Renew(_) | OpResult::Condemn(_) => None,
+            OpResult::Renew(_) | OpResult::Revoke(_) => None,
         }
     }
 

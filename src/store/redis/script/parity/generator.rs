@@ -156,7 +156,7 @@ impl KeyModel {
             }
             75..87 => Op::Release { id, ttl_ms: reach_ms },
             87..94 => Op::Finish { id, left_ms: rng.pick(&[0, 1, 500, 4000, 40_000]), ttl_ms: reach_ms },
-            _ => Op::Condemn { id, ttl_ms: reach_ms },
+            _ => Op::Revoke { id, ttl_ms: reach_ms },
         };
         let applied = self.memory.apply(&mut self.state, &op, now_us);
         if let OpResult::Acquire(AcquireResult::Granted { number: token, .. }) = applied.result {
@@ -185,13 +185,13 @@ impl KeyModel {
         if self.state.queue.iter().chain(served).any(is_new) && !previous.queue.iter().any(is_new) {
             self.wakes.remove(&id);
         }
-        let woken = events.iter().filter(|event| matches!(event.what, EventKind::Served | EventKind::Condemned));
+        let woken = events.iter().filter(|event| matches!(event.what, EventKind::Served | EventKind::Revoked));
         let mut fresh: Vec<_> = woken.map(|event| event.entry.id).chain(displaced).collect();
         for id in &fresh {
             *self.wakes.entry(*id).or_default() += 1;
         }
         // A release deletes the wake list, unless the claim was revoked and still needs that wake-up.
-        let is_revoked = previous.traces.iter().any(|it| it.id == id && it.condemned && it.until_ms > now);
+        let is_revoked = previous.traces.iter().any(|it| it.id == id && it.revoked && it.until_ms > now);
         if matches!(op, Op::Release { .. }) && !is_revoked {
             self.wakes.remove(&id);
             fresh.retain(|woken| *woken != id);
@@ -223,7 +223,7 @@ impl KeyModel {
                 EventKind::Released => ("released", if finished { entry.until_ms.max(now) } else { now }),
                 EventKind::Restored => ("restored", now),
                 EventKind::Lost => ("lost", entry.until_ms),
-                EventKind::Condemned => ("condemned", now),
+                EventKind::Revoked => ("condemned", now),
             };
             (word.to_owned(), entry.id, entry.number, until.saturating_sub(entry.since_ms))
         });

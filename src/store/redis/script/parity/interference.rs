@@ -68,7 +68,7 @@ impl Interference {
             Self::SetIfFree(end) | Self::Set(end) => *holders = vec![foreign(end)],
             Self::Hash => *holders = vec![foreign(NEVER)],
             Self::Tombstones(until_ms) => {
-                *tombstones = other_claims().map(|id| Tombstone { id, until_ms, condemned: false }).collect();
+                *tombstones = other_claims().map(|id| Tombstone { id, until_ms, revoked: false }).collect();
             }
             // An exclusive holder is stored in the key itself. Other holders leave only a placeholder there, which now
             // counts as another program's value.

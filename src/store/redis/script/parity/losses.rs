@@ -273,7 +273,7 @@ impl<'a> Round<'a> {
             76..80 => Op::Renew(RenewRequest { id, limit, ttl_ms, process, number: None, record }),
             80..93 => Op::Release { id, ttl_ms: reach_ms },
             93..98 => Op::Finish { id, left_ms: self.random.pick(&[0, 500, 40_000]), ttl_ms: reach_ms },
-            _ => Op::Condemn { id, ttl_ms: reach_ms },
+            _ => Op::Revoke { id, ttl_ms: reach_ms },
         };
         // Sometimes omit the holders that the client last saw, as in a request from another process.
         let is_known = self.random.percent(92);

@@ -151,7 +151,7 @@ fn id(text: &str) -> Result<ClaimId, String> {
 
 fn tombstone((member, until_ms): &(String, u64)) -> Result<Tombstone, String> {
     let plain = member.strip_prefix("c:");
-    Ok(Tombstone { id: id(plain.unwrap_or(member))?, until_ms: *until_ms, condemned: plain.is_some() })
+    Ok(Tombstone { id: id(plain.unwrap_or(member))?, until_ms: *until_ms, revoked: plain.is_some() })
 }
 
 fn event(fields: &BTreeMap<String, String>) -> Option<(String, ClaimId, u64, u64)> {
