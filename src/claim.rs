@@ -60,7 +60,8 @@ pub struct Tombstone {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
     /// The last token issued. It only grows.
-    pub number: u64,
+    #[serde(rename = "number")]
+    pub last_token: u64,
     /// The claims that hold the key.
     pub holders: Vec<Entry>,
     /// The waiters, oldest first.
@@ -154,7 +155,7 @@ impl Transaction<'_> {
             self.assign_slot(at);
             self.memory.forget_replaced_build(&self.state.holders[at]);
             let left_ms = self.extend(at, request.ttl_ms);
-            return AcquireResult::Granted { number: self.state.holders[at].number, left_ms };
+            return AcquireResult::Granted { token: self.state.holders[at].token, left_ms };
         }
         let position = self.waiter_index(request.id);
         let Some(at) = position.filter(|_| request.wait) else {
@@ -182,8 +183,7 @@ impl Transaction<'_> {
             return;
         }
         let since_ms = self.now_ms();
-        let entry =
-            Entry { id, limit, process, number: 0, since_ms, until_ms: since_ms + HEARTBEAT_MS, ttl_ms, record };
+        let entry = Entry { id, limit, process, token: 0, since_ms, until_ms: since_ms + HEARTBEAT_MS, ttl_ms, record };
         // A superseded claim that rejoins the queue with `--again` supersedes no other waiter.
         if options.supersede && self.successor_of(id).is_none() {
             self.displace(id, &entry.record);
@@ -225,18 +225,18 @@ impl Transaction<'_> {
             // A newer token or another slot means that the lease expired and a delayed acquire request got a new lease.
             // Others may have held the key in between.
             let has_other_slot = slot.is_some() && slot != ClaimOptions::of(&held.record).slot;
-            if has_other_slot || request.number.is_some_and(|token| token < held.number) {
+            if has_other_slot || request.token.is_some_and(|token| token < held.token) {
                 return RenewResult::Gone;
             }
             held.process |= request.process;
-            held.number = held.number.max(request.number.unwrap_or(0));
-            self.state.number = self.state.number.max(held.number);
+            held.token = held.token.max(request.token.unwrap_or(0));
+            self.state.last_token = self.state.last_token.max(held.token);
             let successor = if request.is_announcement() { self.announce(request) } else { None };
             let left_ms = self.extend(at, request.ttl_ms);
             self.detail = successor.map(Detail::Superseded).or(self.detail.take());
             return RenewResult::Renewed { left_ms, restored: false };
         }
-        let Some(token) = request.number.filter(|token| *token >= self.state.number) else {
+        let Some(token) = request.token.filter(|token| *token >= self.state.last_token) else {
             return RenewResult::Gone;
         };
         let has_slot = slot.is_none_or(|slot| self.may_take_back(request.id, slot));
@@ -244,8 +244,8 @@ impl Transaction<'_> {
             return RenewResult::Gone;
         }
         let RenewRequest { id, limit, ttl_ms, process, record, .. } = request.clone();
-        let entry = Entry { id, limit, process, number: token, since_ms: now, until_ms: now + ttl_ms, ttl_ms, record };
-        self.state.number = token;
+        let entry = Entry { id, limit, process, token, since_ms: now, until_ms: now + ttl_ms, ttl_ms, record };
+        self.state.last_token = token;
         self.emit(EventKind::Restored, entry.clone());
         self.state.holders.push(entry);
         RenewResult::Renewed { left_ms: self.extend(self.state.holders.len() - 1, ttl_ms), restored: true }
@@ -367,9 +367,9 @@ impl Transaction<'_> {
     /// one. Using the store's clock in microseconds as a floor keeps tokens growing even if the counter is lost.
     fn grant(&mut self, mut entry: Entry, lease_ms: u64, kind: EventKind) {
         if entry.limit.is_exclusive() {
-            self.state.number = (self.state.number + 1).max(self.now_us);
+            self.state.last_token = (self.state.last_token + 1).max(self.now_us);
         }
-        entry.number = self.state.number;
+        entry.token = self.state.last_token;
         let at = self.state.holders.len();
         self.state.holders.push(entry);
         self.assign_slot(at);

@@ -256,7 +256,7 @@ impl LogEntry {
     pub fn about(event: LogEvent, claim: &Entry) -> Self {
         let id = Some(claim.id);
         let limit = Some(claim.limit);
-        let token = Some(claim.number);
+        let token = Some(claim.token);
         Self { event, id, limit, token, record: claim.record.clone(), ..Self::default() }
     }
 

@@ -109,7 +109,8 @@ pub struct Entry {
     /// Whether a running rlock renews the claim, and will stop its command if the claim is revoked.
     pub process: bool,
     /// The claim's token: the key's last token at the grant (a fencing token, if exclusive); 0 while waiting.
-    pub number: u64,
+    #[serde(rename = "number")]
+    pub token: u64,
     /// When the claim was granted or, for a waiter, queued.
     pub since_ms: u64,
     /// When a holder's lease expires, or when a waiter loses its place unless it asks again.

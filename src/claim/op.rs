@@ -26,7 +26,7 @@ pub enum AcquireResult {
     /// The claim holds the key.
     Granted {
         /// The claim's token: the key's last token at the grant.
-        number: u64,
+        token: u64,
         /// The remaining lease.
         left_ms: u64,
     },
@@ -64,7 +64,7 @@ pub struct RenewRequest {
     /// Whether a running rlock will stop its command if the claim is revoked. A renewal can set this, but not clear it.
     pub process: bool,
     /// The token with which to restore the claim if the store has lost it. A run that adopted the claim passes `None`.
-    pub number: Option<u64>,
+    pub token: Option<u64>,
     /// The claim's metadata, in case the claim must be restored.
     pub record: String,
 }
@@ -73,7 +73,7 @@ impl RenewRequest {
     /// Whether this renewal tells the store that a `--supersede=N` run is about to start its command, so that N is
     /// recorded as the highest build. Such a renewal has a build number and no token.
     pub(crate) fn is_announcement(&self) -> bool {
-        self.number.is_none() && ClaimOptions::of(&self.record).build.is_some()
+        self.token.is_none() && ClaimOptions::of(&self.record).build.is_some()
     }
 }
 

@@ -67,7 +67,8 @@ pub struct ClaimInfo {
     /// The length of the claim's lease.
     pub ttl_ms: u64,
     /// The fencing token of the claim's grant.
-    pub number: u64,
+    #[serde(rename = "number")]
+    pub token: u64,
     /// Whether `rlock acquire` made the claim, in which case no process owns it.
     pub acquired: bool,
     /// The claim's metadata, present only if the run that owns the claim has `--on-lost pause`.
@@ -410,7 +411,7 @@ mod tests {
             key: "k".into(),
             limit: Limit::EXCLUSIVE,
             ttl_ms: 1,
-            number: 7,
+            token: 7,
             acquired: false,
             record: None,
         });
@@ -422,7 +423,7 @@ mod tests {
         let folder = kit::tempdir();
         let [a, b] = ["a", "b"].map(|name| opened(folder.path(), name));
         let adopter = closed(folder.path(), "b");
-        assert_eq!(adopter.enter().unwrap().number, 7);
+        assert_eq!(adopter.enter().unwrap().token, 7);
         assert!(!ClaimFile::close_all(&[&a, &b]));
         let second = closed(folder.path(), "a");
         assert!(second.enter().is_some());
@@ -439,7 +440,7 @@ mod tests {
         let before = fs::read(&closing.path).unwrap();
         closing.begin_closing().unwrap();
         assert!(closed(folder.path(), "a").enter().is_none());
-        assert_eq!(closing.kept_info().unwrap().number, 7);
+        assert_eq!(closing.kept_info().unwrap().token, 7);
         // Every version of rlock adopts a claim only if its file parses as `ClaimInfo`.
         assert!(serde_json::from_slice::<ClaimInfo>(&fs::read(&closing.path).unwrap()).is_err());
         closing.reopen();

@@ -37,7 +37,7 @@ impl PausedView {
         let ours = ClaimFile::paused().filter(|(_, info, _)| info.key == key && info.store == store);
         ours.map(|(claim, info, [held, paused])| Self {
             claim,
-            token: info.limit.is_exclusive().then_some(info.number),
+            token: info.limit.is_exclusive().then_some(info.token),
             limit: info.limit.into(),
             held_ms: ms(held),
             paused_ms: Some(ms(paused)),
@@ -55,8 +55,8 @@ impl PausedView {
         // Take the last token from the log if needed, since some stores forget it once the key is free.
         let grants =
             log.iter().filter(|entry| entry.event == LogEvent::Acquired && entry.limit == Some(Limit::EXCLUSIVE));
-        let last_token = if status.number == 0 { grants.filter_map(|entry| entry.token).next_back() } else { None };
-        for entry in log.iter().filter(|entry| entry.token >= last_token.or(Some(status.number))) {
+        let last_token = if status.last_token == 0 { grants.filter_map(|entry| entry.token).next_back() } else { None };
+        for entry in log.iter().filter(|entry| entry.token >= last_token.or(Some(status.last_token))) {
             let is_first = done.insert(entry.id);
             if is_first {
                 runs.extend(Self::of_entry(entry, status.now_ms));

@@ -185,7 +185,7 @@ impl HolderView {
 
         Self {
             claim: entry.id,
-            token: entry.limit.is_exclusive().then_some(entry.number),
+            token: entry.limit.is_exclusive().then_some(entry.token),
             limit: entry.limit.into(),
             kind: kind_name(entry.limit),
             since_at: instant(entry.since_ms),
@@ -335,7 +335,7 @@ impl KeyView {
             free: status.is_free(),
             kind: limit.map(kind_name),
             limit: limit.map(Into::into),
-            token: (status.number > 0).then_some(status.number),
+            token: (status.last_token > 0).then_some(status.last_token),
             left_ms: status.left().map(ms),
             holders: holders.collect(),
             queue: queue.collect(),

@@ -66,7 +66,7 @@ pub(super) fn release(context: &RunContext<'_>, pid: u32, started: Option<BootIn
             Some(left_ms @ 1..) => Op::Finish { id, left_ms, ttl_ms },
             _ => Op::Release { id, ttl_ms },
         };
-        let note = LogEntry { id: Some(id), limit: Some(info.limit), token: Some(info.number), ..lost.clone() };
+        let note = LogEntry { id: Some(id), limit: Some(info.limit), token: Some(info.token), ..lost.clone() };
         let Ok(_) = store.apply(OpRequest::of_owner(&member.key, &op, Some(&note)), deadline).result else { return };
     }
 

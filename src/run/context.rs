@@ -142,7 +142,7 @@ impl<'a> RunContext<'a> {
             key: key.to_string(),
             limit: self.run.limit,
             ttl_ms: ms(self.run.ttl),
-            number: token,
+            token,
             acquired: self.owner.acquired,
             record: record.clone(),
         });

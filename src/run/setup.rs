@@ -280,7 +280,7 @@ fn worker_claim(context: &RunContext<'_>, id: MemberId, is_first: bool, store: S
     let own_ttl_ms = if request.process { ms(run.ttl) } else { request.ttl_ms };
     let adoption = member.outer.as_ref().map(|OuterClaim { id, info, .. }| Adoption {
         id: *id,
-        number: info.number,
+        token: info.token,
         // Renew an adopted freeze with the run's own ttl: the freeze's ttl would postpone its end with every renewal.
         ttl_ms: if info.ttl_ms > ms(timing::GREATEST_TTL) { own_ttl_ms } else { info.ttl_ms },
         has_owner: !info.acquired,

@@ -58,7 +58,7 @@ pub struct KeyStatus {
     /// The log's entry on who revoked the caller's own claim. No store sets it.
     pub revocation: Option<Box<LogEntry>>,
     /// The key's last token, or 0 if unknown.
-    pub number: u64,
+    pub last_token: u64,
     /// Another program's lock on the key. Where programs can share a key, it may stand beside holders.
     pub foreign: Option<Foreign>,
     /// Other programs' waiters, oldest first: the position among all waiters, from 1, and a description.

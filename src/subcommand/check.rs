@@ -114,7 +114,7 @@ fn check_each(client: &mut RetryingClient<'_>, settings: &Settings, keys: &[Key]
 fn inspect_literal(client: &mut RetryingClient<'_>, key: &Key) -> anyhow::Result<Inspection> {
     let state = client.inspect(key)?;
     // Reject a glob: as a literal key it would always be free, so the check would always pass.
-    let is_glob = key.as_str().contains('*') && state.is_unknown() && state.number == 0;
+    let is_glob = key.as_str().contains('*') && state.is_unknown() && state.last_token == 0;
     if is_glob && !client.history(key, 0).is_ok_and(|log| log.totals.count() > 0) {
         return Err(ExitKind::Usage.error(Notice::NotAPattern(key.as_str()).to_string()).into());
     }

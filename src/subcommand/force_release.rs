@@ -426,7 +426,7 @@ mod tests {
         let id = ClaimId::from_bits(id);
         let limit = Limit::EXCLUSIVE;
         let record = String::new();
-        Entry { id, limit, process: true, number: 1, since_ms: 0, until_ms: 9, ttl_ms: 9, record }
+        Entry { id, limit, process: true, token: 1, since_ms: 0, until_ms: 9, ttl_ms: 9, record }
     }
 
     fn found(claim: Option<u128>, status: &KeyStatus) -> Target {

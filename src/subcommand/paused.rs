@@ -40,7 +40,7 @@ pub(super) fn add_paused(status: &mut KeyStatus, paused: &[PausedView]) {
             id: run.claim,
             limit: Limit::of(run.limit),
             process: true,
-            number: run.token.unwrap_or(0),
+            token: run.token.unwrap_or(0),
             since_ms: status.now_ms.saturating_sub(run.held_ms),
             until_ms: status.now_ms,
             ttl_ms: 0,

@@ -206,8 +206,8 @@ impl Acquired<'_> {
         if is_released(&log, self.id) {
             return Ok(ClaimResult::RELEASED_BEFORE);
         }
-        let has_newer_token = info.as_ref().is_some_and(|info| status.number > info.number);
-        let grant = info.as_ref().map(|info| (info.limit, info.number));
+        let has_newer_token = info.as_ref().is_some_and(|info| status.last_token > info.token);
+        let grant = info.as_ref().map(|info| (info.limit, info.token));
         let retraced =
             client.request(|store, deadline| store.trace(PastClaim { key: self.key, id: self.id, grant }, deadline))?;
         // After an unanswered release, only the store knows whether it took effect. If the store has looked and cannot

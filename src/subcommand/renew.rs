@@ -51,7 +51,7 @@ impl Acquired<'_> {
                 limit: held.limit,
                 ttl_ms,
                 process: false,
-                number: None,
+                token: None,
                 record: String::new(),
             })
         });

@@ -265,7 +265,7 @@ fn sample_keys(url: &str, is_over: &AtomicBool) -> (Vec<Sample>, Vec<(BootInstan
                 slow.push((from, to));
             }
             let Ok(seen) = seen else { continue };
-            let holders = seen.holders.iter().map(|entry| (entry.id.to_string(), entry.number)).collect();
+            let holders = seen.holders.iter().map(|entry| (entry.id.to_string(), entry.token)).collect();
             let queue = seen.queue.iter().map(|entry| entry.id.to_string()).collect();
             samples.push(Sample { key, from, to, holders, queue });
         }

@@ -163,13 +163,13 @@ fn an_answer_that_no_replica_has_puts_nobody_back() {
     other.send_acquire(&key("seen"), &acquire_request(1, false), ample()).unwrap();
     until("it waits", || matches!(ask("seen", 2), Ok(AcquireResult::Waiting { .. })));
     until("its grant is not replicated", || matches!(ask("own", 3), Err(StoreError::NotReplicated(_))));
-    let token = other.inspect(&key("own"), ample()).unwrap().number;
+    let token = other.inspect(&key("own"), ample()).unwrap().last_token;
 
     server.query::<()>(&["FLUSHALL"]);
     for (name, claim) in [("seen", 2), ("own", 3)] {
         kit::promptly("it is granted anew", || matches!(ask(name, claim), Err(StoreError::NotReplicated(_))));
         let holders = other.inspect(&key(name), ample()).unwrap().status.holders;
-        assert!(matches!(&holders[..], [held] if held.id == id(claim) && held.number > token), "{holders:?}");
+        assert!(matches!(&holders[..], [held] if held.id == id(claim) && held.token > token), "{holders:?}");
     }
 }
 

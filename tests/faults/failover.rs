@@ -194,7 +194,7 @@ fn an_unreplicated_lock_is_granted_twice<P: Replicated>() {
     let first =
         fixture.holder("job", &["--ttl", "10m", "--", "sh", "-c", DETECTS_OVERLAP, "sh", "first", EXITS_ON_TERM]);
     let pid = fixture.written("pid");
-    let token = fixture.held("job").number;
+    let token = fixture.held("job").token;
     // Or it might reach the new master first, and restore its claim.
     first.signal(Signal::SIGSTOP);
     fixture.store.inject(Fault::Killed);

@@ -65,10 +65,10 @@ proptest! {
         numbers in [0..1_u64 << 53, 0..1 << 53, 0..1 << 53, 0..1 << 53],
         record in prop_oneof![Just(String::new()), "\"[a-z]{1,5}\":.{0,60}"],
     ) {
-        let [number, since_ms, until_ms, ttl_ms] = numbers;
+        let [token, since_ms, until_ms, ttl_ms] = numbers;
         let id = ClaimId::from_bits(bits);
 let limit = Limit::of(limit);
-        let entry = Entry { id, limit, process, number, since_ms, until_ms, ttl_ms, record };
+        let entry = Entry { id, limit, process, token, since_ms, until_ms, ttl_ms, record };
         prop_assert_eq!(parse_entry(&entry_text(&entry)), Some(entry));
     }
 

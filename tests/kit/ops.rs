@@ -45,7 +45,7 @@ pub fn renew_request(bits: u128) -> RenewRequest {
         limit: Limit::EXCLUSIVE,
         ttl_ms: 30_000,
         process: true,
-        number: None,
+        token: None,
         record: String::new(),
     }
 }

@@ -282,10 +282,10 @@ fn a_longer_ttl_keeps_the_token_and_a_kept_key_passes_on_time() {
         let place = ConsulPrefix::start();
         let [mut store, mut other] = runs(&place.url());
         let job = key("job");
-        let token = expect!(store.send_acquire(&job, &AcquireRequest { limit, ..acquire_request(1, false) }, ample()), Ok(AcquireResult::Granted { number: token, .. }) => token);
+        let token = expect!(store.send_acquire(&job, &AcquireRequest { limit, ..acquire_request(1, false) }, ample()), Ok(AcquireResult::Granted { token, .. }) => token);
         other.send_renew(&job, &RenewRequest { ttl_ms: 90_000, ..kit::renew_request(1) }, ample()).unwrap();
         expect!(store.try_renew("job", 1), Ok(RenewResult::Renewed { left_ms: 90_000, .. }));
-        assert_eq!((store.status("job").holders[0].number, place.sessions("job").len()), (token, 1));
+        assert_eq!((store.status("job").holders[0].token, place.sessions("job").len()), (token, 1));
         let end = BootInstant::now() + Duration::from_millis(298);
         store.send_finish(&job, id(1), Duration::from_millis(300), TTL, ample()).unwrap();
         assert_eq!(store.try_renew("job", 1), Ok(RenewResult::Gone));

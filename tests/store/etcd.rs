@@ -35,7 +35,7 @@ fn a_refused_try_writes_no_key_and_a_run_leaves_nothing() {
     let fixture = Fixture::new();
     let holder = fixture.holder_until_go(&["-kj", "--log-entries=0"]);
     let before = revision(&fixture.store);
-    assert_eq!(fixture.held("job").number, before);
+    assert_eq!(fixture.held("job").token, before);
     for kind in ["-x", "-s", "--permits=2"] {
         fixture.run("job", &["-n", kind, "--log-entries=0", "true"]).done().assert_message(75, &["held by"]);
     }
@@ -54,9 +54,9 @@ fn the_lease_in_force_is_told_and_can_grow() {
     let fixture = Fixture::new();
     let done = fixture.rlock(["acquire", "-k", "job", "--ttl", "20.5"]).done();
     assert!(done.status.success() && done.stderr.contains("a lease of 21s, not 20.5s"), "{done:?}");
-    let token = fixture.held("job").number;
+    let token = fixture.held("job").token;
     fixture.rlock(["renew", "--ttl", "1h", done.stdout.trim()]).done().is(0, "");
-    assert!(fixture.left("job").as_secs() > 3500 && fixture.held("job").number == token);
+    assert!(fixture.left("job").as_secs() > 3500 && fixture.held("job").token == token);
     fixture.rlock(["release", done.stdout.trim()]).done().is(0, "");
     assert!(!fixture.is_held("job"));
 }
@@ -187,12 +187,12 @@ fn a_paused_claim_is_restored_only_if_history_shows_no_other_holder() {
             _ => {}
         }
         let renew = RenewRequest {
-            number: Some(token),
+            token: Some(token),
             record: r#""pause_at_most_ms":9"#.into(),
             ..kit::renew_request(claim.into())
         };
         assert_eq!(paused.send_renew(&key(name), &renew, ample()), Ok(wanted), "{name}");
-        assert_eq!(other.status(name).holders.pop().map(|held| held.number), (wanted == restored).then_some(token));
+        assert_eq!(other.status(name).holders.pop().map(|held| held.token), (wanted == restored).then_some(token));
     }
 }
 

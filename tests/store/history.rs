@@ -88,12 +88,9 @@ fn a_run_that_restores_its_expired_claim_is_not_counted_as_lost() {
             .result
             .unwrap();
         until("the lease has expired", || store.status("job").is_free());
-        let token = Some(store.status("job").number);
+        let token = Some(store.status("job").last_token);
         store
-            .apply(
-                OpRequest::new(&key("job"), &Op::Renew(RenewRequest { number: token, ..kit::renew_request(1) })),
-                ample(),
-            )
+            .apply(OpRequest::new(&key("job"), &Op::Renew(RenewRequest { token, ..kit::renew_request(1) })), ample())
             .result
             .unwrap();
         finish(store, 1, Succeeded);
@@ -118,12 +115,9 @@ fn a_run_that_was_counted_as_lost_also_counts_as_a_success_if_it_resumes_and_suc
         until("the lease has expired", || store.status("job").is_free());
         // Any other claim's request finds the expired lease.
         finish(store, 2, Busy);
-        let token = Some(store.status("job").number);
+        let token = Some(store.status("job").last_token);
         store
-            .apply(
-                OpRequest::new(&key("job"), &Op::Renew(RenewRequest { number: token, ..kit::renew_request(1) })),
-                ample(),
-            )
+            .apply(OpRequest::new(&key("job"), &Op::Renew(RenewRequest { token, ..kit::renew_request(1) })), ample())
             .result
             .unwrap();
         finish(store, 1, Succeeded);

@@ -224,9 +224,9 @@ impl World<'_> {
             Phase::Holding => {
                 one.deadline = self.now + Duration::from_millis(600);
                 // An adopter renews without the token.
-                let number = self.rng.percent(70).then_some(one.token);
+                let token = self.rng.percent(70).then_some(one.token);
                 let renewal =
-                    one.contender.renewal(&RenewRequest { id, limit, ttl_ms, process, number, record }, one.deadline);
+                    one.contender.renewal(&RenewRequest { id, limit, ttl_ms, process, token, record }, one.deadline);
                 self.send(at, Phase::Renewing, &renewal);
             }
             _ if self.rng.percent(70) => {}

@@ -122,7 +122,7 @@ fn a_shared_holder_whose_token_was_evicted_is_not_taken_for_overtaken() {
     share(store, 2, 0);
     run(&server, &["DEL", &side("token")]);
     until("the token's millisecond has passed", || store.status(JOB).now_ms > token / 1000);
-    expect!(acquire_with(store, 3, 0, false), AcquireResult::Granted { number: 0, .. });
+    expect!(acquire_with(store, 3, 0, false), AcquireResult::Granted { token: 0, .. });
     store.try_renew(JOB, 2).unwrap();
     run(&server, &["DEL", JOB]);
     expect!(store.try_acquire(JOB, 4), Ok(AcquireResult::Busy { count: 2, .. }));
@@ -177,7 +177,7 @@ fn a_server_that_has_just_started_only_lets_holders_reclaim() {
     assert_eq!(outcome.recovery, Some(Recovery::Grace));
     until("the holder has noticed", || !holder.is_up());
     assert_eq!(reclaims(holder, 1), None, "nobody else can have held the key");
-    expect!(new.try_acquire(JOB, 2), Ok(AcquireResult::Busy { holders, .. }) => assert_eq!(holders[0].number, token));
+    expect!(new.try_acquire(JOB, 2), Ok(AcquireResult::Busy { holders, .. }) => assert_eq!(holders[0].token, token));
     holder.release(JOB, 1);
     is_deferred(new.try_acquire(JOB, 2));
     server.step_clock(4 * HOUR_MS);
@@ -423,7 +423,7 @@ fn an_expiry_or_a_release_is_no_loss() {
     store.enqueue(JOB, 3);
     server.step_clock(HOUR_MS);
     // The client still counts on its lease, like one whose request was delayed.
-    assert_eq!(renews(store, RenewRequest { number: token, ..renew_request(2) }), (true, None));
+    assert_eq!(renews(store, RenewRequest { token, ..renew_request(2) }), (true, None));
     server.step_clock(2 * HOUR_MS);
     store.acquire(JOB, 3);
 }

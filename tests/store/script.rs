@@ -44,7 +44,7 @@ fn set(connection: &mut Connection, args: &[&str]) {
 /// One of each operation on `key`, with a hand-over and shared holders.
 fn everything(connection: &mut Connection, key: &Key) {
     let granted = result_of(connection, key, &acquire_op(FIRST, Limit::EXCLUSIVE));
-    expect!(granted, OpResult::Acquire(AcquireResult::Granted { number: 1_700_000_000_000_000.., left_ms: 30_000 }));
+    expect!(granted, OpResult::Acquire(AcquireResult::Granted { token: 1_700_000_000_000_000.., left_ms: 30_000 }));
     let waiting = result_of(connection, key, &acquire_op(SECOND, Limit::SHARED));
     expect!(waiting, OpResult::Acquire(AcquireResult::Waiting { position: 1, count: 1, .. }));
     let renewed = result_of(connection, key, &renew(FIRST));

@@ -65,7 +65,7 @@ fn supports(store: &dyn Backend, limit: Limit, detached: bool) -> bool {
 fn inspecting_shows_the_holder_and_the_queue(url: &str) {
     let mut store = open(url).0;
     let free = store.status("job");
-    assert!(free.is_free() && free.queue.is_empty() && free.number == 0 && free.now_ms > 1_700_000_000_000);
+    assert!(free.is_free() && free.queue.is_empty() && free.last_token == 0 && free.now_ms > 1_700_000_000_000);
     let token = store.acquire("job", 1);
     let (positions, queue) =
         if store.features().locks.ordered { ([1, 2, 3], vec![id(2), id(3), id(4)]) } else { ([0; 3], vec![]) };
@@ -73,7 +73,7 @@ fn inspecting_shows_the_holder_and_the_queue(url: &str) {
     let status = store.status("job");
     let ids = |entries: &[Entry]| entries.iter().map(|entry| entry.id).collect::<Vec<_>>();
     assert_eq!((ids(&status.holders), ids(&status.queue)), (vec![id(1)], queue));
-    assert_eq!((status.number, &status.holders[0].record), (token, &acquire_request(1, false).record));
+    assert_eq!((status.last_token, &status.holders[0].record), (token, &acquire_request(1, false).record));
 }
 
 fn every_key_can_be_held_found_and_released(url: &str) {

@@ -55,7 +55,7 @@ pub(crate) trait StoreExt: Backend {
     /// Returns the token.
     #[track_caller]
     fn acquire(&mut self, name: &str, claim: u128) -> u64 {
-        expect!(self.try_acquire(name, claim), Ok(AcquireResult::Granted { number: token, .. }) => token)
+        expect!(self.try_acquire(name, claim), Ok(AcquireResult::Granted { token, .. }) => token)
     }
 
     /// Returns the position in the queue, from 1.

@@ -52,7 +52,7 @@ fn grow_despite(url: &str, remembers: bool, mut disturb: impl FnMut()) {
     let mut last = 0;
     for claim in 1..=10 {
         let mut store = open(url).0;
-        assert_eq!(store.status("job").number, if remembers { last } else { 0 });
+        assert_eq!(store.status("job").last_token, if remembers { last } else { 0 });
         let token = store.acquire("job", claim);
         assert!(token > last, "{token} after {last}");
         last = token;

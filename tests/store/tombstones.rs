@@ -29,11 +29,11 @@ fn churn(store: &mut dyn Backend, jobs: usize, minutes: usize, mut skip: impl Fn
             skip();
         }
     }
-    let token = Some(store.status("job").number);
+    let token = Some(store.status("job").last_token);
     for claim in [0, jobs as u128] {
         assert_eq!(store.send_acquire(&job, &request(claim), ample()), Ok(AcquireResult::Gone));
         assert_eq!(
-            store.send_renew(&job, &RenewRequest { number: token, ..kit::renew_request(claim) }, ample()),
+            store.send_renew(&job, &RenewRequest { token, ..kit::renew_request(claim) }, ample()),
             Ok(RenewResult::Gone)
         );
     }

@@ -30,7 +30,7 @@ fn a_create_whose_response_is_lost_makes_one_node() {
         Proxy::on_replies(fixture.store.port, move |chunk| if is_created(chunk) { Fate::Close } else { Fate::Pass });
     let mut store = open(&fixture.store.url_at(proxy.port())).0;
     expect!(store.try_acquire("job", 1), Err(StoreError::Indeterminate(_)));
-    assert_eq!(fixture.held("job").number, store.acquire("job", 1));
+    assert_eq!(fixture.held("job").token, store.acquire("job", 1));
 }
 
 #[test]
@@ -84,12 +84,12 @@ fn after_its_session_a_holder_is_lost_and_a_waiter_starts_over() {
 fn an_adopter_keeps_the_key_when_its_owners_session_ends() {
     let fixture = Fixture::new();
     let [mut owner, mut adopter, mut other] = runs(&fixture.url());
-    let token = expect!(acquire_briefly(&mut *owner, "job", 1), AcquireResult::Granted { number: token, .. } => token);
+    let token = expect!(acquire_briefly(&mut *owner, "job", 1), AcquireResult::Granted { token, .. } => token);
     acquire_briefly(&mut *owner, "witness", 9);
     other.enqueue("job", 3);
     expect!(adopter.try_renew("job", 1), Ok(RenewResult::Renewed { left_ms: 30_000, .. }));
     fixture.freed("witness");
-    assert_eq!((fixture.held("job").number, other.enqueue("job", 3)), (token, 1));
+    assert_eq!((fixture.held("job").token, other.enqueue("job", 3)), (token, 1));
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn a_grant_waits_for_no_write_and_that_write_hides_no_eviction() {
         next.enqueue("job", 2);
         let no_writes = barrier.lock();
         other.release("job", 1);
-        assert_eq!(next.acquire("job", 2), fixture.held("job").number);
+        assert_eq!(next.acquire("job", 2), fixture.held("job").token);
         if is_revoked {
             other.send_revoke(&key("job"), id(2), TTL, ample()).unwrap();
         } else {

@@ -92,7 +92,7 @@ fn after_a_reboot_the_unchanged_bytes_of_each_release_give_their_last_token() {
         let fixture = Fixture::<Directory>::new();
         write_files(&fixture.store.path(), &snapshot, |_, text| text.to_owned());
         let then: Value = serde_json::from_str(&snapshot.get(&["inspect", "kept"]).text).unwrap();
-        assert_eq!(then["holders"][0]["token"], fixture.inspect("kept").number);
+        assert_eq!(then["holders"][0]["token"], fixture.inspect("kept").last_token);
     }
 }
 
@@ -107,7 +107,7 @@ fn both_holders_count_where_0_1_0_build_1_has_ignored_build_2() {
     fs::write(fixture.store.path().join("keys/step/a"), overwritten).unwrap();
     let status = fixture.inspect("step");
     assert_eq!(status.holders.iter().map(|held| held.id).collect::<Vec<_>>(), [second.id, first.held("kept").id]);
-    assert_eq!(status.number, second.number.max(first.inspect("kept").number));
+    assert_eq!(status.last_token, second.token.max(first.inspect("kept").last_token));
     Present.on(&fixture, "run -n -k step true").done().code(75);
     assert_eq!(fixture.inspect("step").holders.len(), 2);
     assert_format(&fixture, "step", OF_BUILD_1);

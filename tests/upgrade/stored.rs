@@ -245,7 +245,7 @@ fn check<P: Stored>(text: &str) -> Fixture<P> {
             Present.with(&fixture, &["force-release", "--now", "--yes", key]).done().code(0);
         }
         let last = then["token"].as_u64().map_or(0, |token| *tokens.get(&token).unwrap_or(&token));
-        assert!(Present.token(&fixture, key) > last.max(status.number), "{key}");
+        assert!(Present.token(&fixture, key) > last.max(status.last_token), "{key}");
     }
     fixture
 }

@@ -95,12 +95,12 @@ impl World {
     /// A hash that is equal for equivalent states of the simulation, to avoid exploring a state twice.
     fn fingerprint(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
-        (self.now_ms, &self.clients, &self.in_flight, &self.budget, self.store.number).hash(&mut hasher);
+        (self.now_ms, &self.clients, &self.in_flight, &self.budget, self.store.last_token).hash(&mut hasher);
         let mut holders: Vec<_> = self.store.holders.iter().collect();
         holders.sort_by_key(|held| held.id);
         holders.len().hash(&mut hasher);
         for entry in holders.into_iter().chain(&self.store.queue) {
-            (entry.id, entry.number, entry.since_ms, entry.until_ms, entry.process).hash(&mut hasher);
+            (entry.id, entry.token, entry.since_ms, entry.until_ms, entry.process).hash(&mut hasher);
         }
         let mut tombstones: Vec<_> = self.store.traces.iter().map(|t| (t.id, t.until_ms, t.revoked)).collect();
         tombstones.sort();
@@ -163,7 +163,7 @@ impl World {
         let holds = phase == Phase::Holding && until_ms > self.now_ms;
         let ops = [
             (acquires, Op::Acquire(AcquireRequest { id, limit, ttl_ms, process, wait, record: String::new() })),
-            (holds, Op::Renew(RenewRequest { id, limit, ttl_ms, process, number: Some(token), record: String::new() })),
+            (holds, Op::Renew(RenewRequest { id, limit, ttl_ms, process, token: Some(token), record: String::new() })),
             (holds || phase == Phase::Finished, Op::Finish { id, left_ms: 3_000, ttl_ms }),
             (matches!(phase, Phase::Acquiring | Phase::Holding | Phase::Lost), Op::Release { id, ttl_ms }),
         ];
@@ -211,7 +211,7 @@ impl World {
         if is_received && !client.has_ended() {
             let mut holds = |left_ms: u64| client.until_ms = client.until_ms.max(request.sent_ms + left_ms.min(TTL_MS));
             match result {
-                OpResult::Acquire(AcquireResult::Granted { number: token, left_ms }) => {
+                OpResult::Acquire(AcquireResult::Granted { token, left_ms }) => {
                     holds(left_ms);
                     client.token = token;
                     if client.phase == Phase::Acquiring {

@@ -42,7 +42,7 @@ impl Store {
 
     fn granted(&mut self, id: ClaimId) -> u64 {
         match self.acquires(id, true) {
-            AcquireResult::Granted { number: token, .. } => token,
+            AcquireResult::Granted { token, .. } => token,
             other => panic!("{id} got {other:?}"),
         }
     }
@@ -56,7 +56,7 @@ impl Store {
         let limit = self.limit;
         let ttl_ms = self.ttl_ms;
         let token = Some(token);
-        let renew = RenewRequest { id, limit, ttl_ms, process: true, number: token, record: String::new() };
+        let renew = RenewRequest { id, limit, ttl_ms, process: true, token, record: String::new() };
         self.state.at(self.now_ms * 1000).renew(&renew)
     }
 

@@ -107,24 +107,24 @@ fn tokens_grow(old: &State, new: &State, op: &Op) -> bool {
     // A renewal may raise its own claim's token.
     let raised = |before: &Entry| match op {
         Op::Renew(renew) if renew.id == before.id && tombstone(old, by).is_none() => {
-            before.number.max(renew.number.unwrap_or(0))
+            before.token.max(renew.token.unwrap_or(0))
         }
-        _ => before.number,
+        _ => before.token,
     };
     let kept = old.holders.iter().all(|before| {
         find(&new.holders, before.id)
-            .is_none_or(|after| after.number == raised(before) || after.since_ms > before.since_ms)
+            .is_none_or(|after| after.token == raised(before) || after.since_ms > before.since_ms)
     });
     // The token may rise without a new holder: one operation can both grant a claim and remove it.
     let own = matches!(op, Op::Renew(_)) || find(&old.queue, by).is_some_and(|waiter| waiter.limit.is_exclusive());
-    let exclusive = |held: &Entry| held.limit.is_exclusive() && held.number == new.number;
-    let due = new.number == old.number || own || new.holders.iter().any(exclusive);
+    let exclusive = |held: &Entry| held.limit.is_exclusive() && held.token == new.last_token;
+    let due = new.last_token == old.last_token || own || new.holders.iter().any(exclusive);
     let given = arrived.all(|held| match op {
-        Op::Renew(_) => held.number >= old.number,
-        _ if held.limit.is_exclusive() => held.number > old.number && held.number == new.number,
-        _ => held.number <= new.number,
+        Op::Renew(_) => held.token >= old.last_token,
+        _ if held.limit.is_exclusive() => held.token > old.last_token && held.token == new.last_token,
+        _ => held.token <= new.last_token,
     });
-    new.number >= old.number && kept && given && due
+    new.last_token >= old.last_token && kept && given && due
 }
 
 /// Checks that tombstones, the notes of released and revoked claims, last until they expire and keep those claims from

@@ -29,7 +29,7 @@ fn moves() -> impl Strategy<Value = Vec<(u64, Op)>> {
             let record = String::new();
             let op = match kind {
                 0..6 => Op::Acquire(AcquireRequest { id, limit, ttl_ms, process, wait, record }),
-                6..9 => Op::Renew(RenewRequest { id, limit, ttl_ms, process, number: token, record }),
+                6..9 => Op::Renew(RenewRequest { id, limit, ttl_ms, process, token, record }),
                 9..11 => Op::Release { id, ttl_ms },
                 11 => Op::Finish { id, left_ms, ttl_ms },
                 _ => Op::Revoke { id, ttl_ms },
@@ -49,7 +49,7 @@ fn shows(state: &State, now_ms: u64, op: &Op, result: &OpResult) -> bool {
     let id = op.id();
     let held = state.holders.iter().find(|held| held.id == id);
     let holds_for = |left_ms| held.is_some_and(|held| held.until_ms == now_ms + left_ms);
-    let is_overtaken = |renew: &RenewRequest| renew.number.zip(held).is_some_and(|(token, held)| token < held.number);
+    let is_overtaken = |renew: &RenewRequest| renew.token.zip(held).is_some_and(|(token, held)| token < held.token);
     match (op, result) {
         (Op::Renew(renew), OpResult::Renew(renewal)) if is_overtaken(renew) && *renewal != RenewResult::Revoked => {
             *renewal == RenewResult::Gone
@@ -91,8 +91,8 @@ fn complete(op: &Op, limits: &[u32], granted: &[u64]) -> Op {
     match op.clone() {
         Op::Acquire(request) => Op::Acquire(AcquireRequest { limit, ..request }),
         Op::Renew(renew) => {
-            let token = renew.number.map(|token| if token == GRANTED { granted[at] } else { token });
-            Op::Renew(RenewRequest { limit, number: token, ..renew })
+            let token = renew.token.map(|token| if token == GRANTED { granted[at] } else { token });
+            Op::Renew(RenewRequest { limit, token, ..renew })
         }
         op => op,
     }
@@ -111,7 +111,7 @@ let mut granted = [0; 6];
             let op = complete(op, &limits, &granted);
 let before = state.clone();
             let result = state.at(now_ms * 1000).apply(&op);
-            if let OpResult::Acquire(AcquireResult::Granted { number: token, .. }) = result {
+            if let OpResult::Acquire(AcquireResult::Granted { token, .. }) = result {
                 granted[claim(op.id())] = token;
             }
             prop_assert!(shows(&state, now_ms, &op, &result), "{:?} returned {:?} and left {:#?}", op, result, state);
@@ -131,7 +131,7 @@ let mut now_ms = START_MS;
             state.at(now_ms * 1000).apply(&op);
             let once = state.clone();
             state.at(now_ms * 1000).apply(&op);
-            prop_assert_eq!((&once.holders, &once.queue, once.number), (&state.holders, &state.queue, state.number));
+            prop_assert_eq!((&once.holders, &once.queue, once.last_token), (&state.holders, &state.queue, state.last_token));
             let tombstones = |state: &State| state.traces.iter().map(|t| (t.id, t.revoked)).collect::<Vec<_>>();
             prop_assert_eq!(tombstones(&once), tombstones(&state));
         }

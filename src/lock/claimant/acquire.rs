@@ -25,7 +25,7 @@ impl Claimant {
             return self.next(now, connection);
         }
         let op = match self.adoption {
-            Some(adoption) => Op::Renew(self.renew_request(adoption.number)),
+            Some(adoption) => Op::Renew(self.renew_request(adoption.token)),
             None => Op::Acquire(self.config.request.clone()),
         };
         ClaimAction::Send(Request::Op(op), self.try_deadline(now, connection))
@@ -48,7 +48,7 @@ impl Claimant {
         self.tries.end_sit_out();
 
         match result {
-            AcquireResult::Granted { number: token, left_ms } => self.granted((sent, now), connection, token, left_ms),
+            AcquireResult::Granted { token, left_ms } => self.granted((sent, now), connection, token, left_ms),
             AcquireResult::Waiting { position, lapse_ms, count, holders } => {
                 self.requests.note_queued();
                 let until = self.tries.queued(now, rest(position, lapse_ms.map(Duration::from_millis)));

@@ -47,6 +47,6 @@ impl Claimant {
     /// unless the claim holds.
     pub(in crate::lock) fn announcement(&self, metadata: String) -> Option<Op> {
         let Phase::Holding { token } = self.phase else { return None };
-        Some(Op::Renew(RenewRequest { number: None, record: metadata, ..self.renew_request(token) }))
+        Some(Op::Renew(RenewRequest { token: None, record: metadata, ..self.renew_request(token) }))
     }
 }

@@ -13,7 +13,7 @@ pub(crate) struct Adoption {
     /// The id of the enclosing claim.
     pub id: ClaimId,
     /// The fencing token of the enclosing claim.
-    pub number: u64,
+    pub token: u64,
     /// The ttl of the enclosing claim, which the adopter uses instead of its own.
     pub ttl_ms: u64,
     /// Whether a running process owns the claim. If so, the adopter must not listen for the store's wake-ups, or it
@@ -27,7 +27,7 @@ impl Adoption {
     /// Whether the enclosing run has restored its claim after the store lost its data, or still can because the key is
     /// untouched.
     pub(super) fn may_be_restored(&self, status: &KeyStatus) -> bool {
-        let is_untouched = status.is_unknown() && status.number == 0;
+        let is_untouched = status.is_unknown() && status.last_token == 0;
         let is_restored = status.holders.iter().any(|holder| holder.id == self.id && holder.process);
         self.has_owner && (is_untouched || is_restored)
     }
@@ -43,7 +43,7 @@ impl Claimant {
     /// Treats an adopted claim that the store has lost as a failed renewal, to give the enclosing run time to restore
     /// it. The lease's deadline still applies.
     pub(super) fn await_restore(&mut self, adoption: Adoption, sent: BootInstant, now: BootInstant) {
-        self.phase = Phase::Holding { token: adoption.number };
+        self.phase = Phase::Holding { token: adoption.token };
         self.schedule.try_failed(sent, now);
         let error = "the store has lost the claim, and its owner has not restored it";
         self.events.push(ClaimEvent::NotRenewed(error.into()));
@@ -65,7 +65,7 @@ impl Claimant {
                 // already warned about it.
                 let ttl_ms = connection.ttl.map_or(adoption.ttl_ms, |granted| ms(granted).min(adoption.ttl_ms));
                 self.adoption = Some(Adoption { ttl_ms, ..adoption });
-                self.granted((sent, now), connection, adoption.number, left_ms);
+                self.granted((sent, now), connection, adoption.token, left_ms);
             }
             _ => {
                 self.holders.set_missed_claim((result == RenewResult::Gone).then(|| self.id()));

@@ -73,7 +73,7 @@ impl Claimant {
         // Strip `--supersede` from an adopter's renewal, or the store would take it to mean that the build is about to
         // start.
         let record = if token.is_some() { self.metadata() } else { without_supersede(&self.metadata()) };
-        RenewRequest { id: self.id(), limit, ttl_ms: ms(self.ttl()), process, number: token, record }
+        RenewRequest { id: self.id(), limit, ttl_ms: ms(self.ttl()), process, token, record }
     }
 
     pub(super) fn on_renew_result(&mut self, sent: BootInstant, connection: &ConnectionState, result: RenewResult) {

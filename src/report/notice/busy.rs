@@ -93,7 +93,7 @@ mod tests {
         let id = ClaimId::from_bits(1);
         let limit = Limit::EXCLUSIVE;
         let until_ms = 741_000;
-        let entry = Entry { id, limit, process: true, number: 7, since_ms: 0, until_ms, ttl_ms: 30_000, record };
+        let entry = Entry { id, limit, process: true, token: 7, since_ms: 0, until_ms, ttl_ms: 30_000, record };
         KeyStatus { holders: vec![entry; holders], now_ms: 720_000, ..KeyStatus::default() }
     }
 

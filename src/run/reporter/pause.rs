@@ -50,7 +50,8 @@ impl Reporter {
     ) -> Option<PauseNotice<'e>> {
         let since = self.paused_since?;
         let at_most = context.run.on_lost.pause_at_most()?;
-        let last_token = context.state.status_at_loss().filter(|status| status.is_free()).map(|status| status.number);
+        let last_token =
+            context.state.status_at_loss().filter(|status| status.is_free()).map(|status| status.last_token);
         match loss {
             Loss::Late if BootInstant::now() >= since + at_most => Some(PauseNotice::Expired { at_most, error }),
             Loss::Gone if last_token > context.members[self.subject].token => Some(PauseNotice::Overtaken),

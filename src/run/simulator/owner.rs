@@ -144,7 +144,7 @@ impl Owner {
             limit: self.limit(),
             ttl_ms: TTL_MS,
             process: true,
-            number: None,
+            token: None,
             record: metadata,
         })
     }

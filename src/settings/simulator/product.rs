@@ -91,7 +91,7 @@ impl<'a> Product<'a> {
             id: self.next_id(),
             limit: run.limit,
             process: true,
-            number: 1,
+            token: 1,
             since_ms: now,
             until_ms: now + TTL,
             ttl_ms: TTL,

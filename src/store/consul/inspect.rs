@@ -44,8 +44,8 @@ pub(super) fn key_status(client: &mut Client, key: &Key, deadline: BootInstant) 
 
 fn status_of(client: &mut Client, tree: &Subtree, known: Known, deadline: BootInstant) -> StoreResult<Inspection> {
     let mut status = KeyStatus { now_ms: wall_ms(), is_unordered: true, ..KeyStatus::default() };
-    status.number =
-        tree.holder_infos.iter().rfind(|holder| holder.claim.limit.is_exclusive()).map_or(0, |last| last.claim.number);
+    status.last_token =
+        tree.holder_infos.iter().rfind(|holder| holder.claim.limit.is_exclusive()).map_or(0, |last| last.claim.token);
     status.facts.push(("path".into(), tree.lock_key()));
     status.facts.extend(tree.lock().map(|lock| ("flags".into(), format!("{:#x}", lock.flags))));
     for holder in tree.holders(status.now_ms) {

@@ -177,14 +177,14 @@ impl Subtree {
                 tree.lock().map(|lock| lock.session.clone()).into_iter().filter(|id| !id.is_empty()).collect();
         }
         tree.holder_infos = tree.pairs.iter().filter_map(|pair| tree.parse_holder(pair)).collect();
-        tree.holder_infos.sort_by_cached_key(|holder| holder.claim.number);
+        tree.holder_infos.sort_by_cached_key(|holder| holder.claim.token);
         tree
     }
 
     fn parse_holder(&self, pair: &KvPair) -> Option<HolderInfo> {
         let mut holder: HolderInfo = serde_json::from_slice(&pair.bytes()).ok()?;
-        if holder.claim.number == 0 {
-            holder.claim.number = pair.create_index;
+        if holder.claim.token == 0 {
+            holder.claim.token = pair.create_index;
         }
         (holder.rlock == LAYOUT && pair.key == self.holder_key(holder.claim.id)).then_some(holder)
     }

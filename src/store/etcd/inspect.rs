@@ -64,7 +64,7 @@ impl Etcd {
         status.holders.push(ticket.entry(status.now_ms.saturating_add(left_ms)));
         status.revoked.extend((claim.state == TicketState::Revoked).then_some(claim.id));
         if claim.limit.is_exclusive() {
-            status.number = claim.token;
+            status.last_token = claim.token;
         }
         Ok(())
     }

@@ -230,7 +230,7 @@ impl Ticket {
 
     pub(super) fn entry(&self, until_ms: u64) -> Entry {
         let TicketValue { id, limit, process, token, since_ms, ttl_ms, record, .. } = self.claim.clone();
-        Entry { id, limit, process, number: token, since_ms, until_ms, ttl_ms, record }
+        Entry { id, limit, process, token, since_ms, until_ms, ttl_ms, record }
     }
 }
 

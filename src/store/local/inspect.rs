@@ -99,7 +99,7 @@ impl Local {
             Decoded::Known(saved) => saved,
             Decoded::Foreign(NewerState { key, token, foreign }) => {
                 let status = KeyStatus {
-                    number: token,
+                    last_token: token,
                     foreign: Some(foreign),
                     now_ms: clock::wall_ms(),
                     ..KeyStatus::default()
@@ -114,7 +114,7 @@ impl Local {
         let now_ms = clock::wall_ms();
         drop(key_dir);
 
-        let State { number: token, mut holders, mut queue, traces: tombstones } = saved.state;
+        let State { last_token: token, mut holders, mut queue, traces: tombstones } = saved.state;
         for entries in [&mut holders, &mut queue] {
             entries.retain(|entry| entry.until_ms > store_ms && !(entry.process && fifos.is_dead(entry.id)));
             to_wall_clock(entries, store_ms, now_ms);
@@ -124,7 +124,7 @@ impl Local {
             .filter(|tombstone| tombstone.revoked && tombstone.until_ms > store_ms)
             .map(|tombstone| tombstone.id);
         let revoked = revocations.filter(|id| holders.iter().any(|held| held.id == *id)).collect();
-        Ok(Some((saved.key, KeyStatus { holders, queue, revoked, number: token, now_ms, ..KeyStatus::default() })))
+        Ok(Some((saved.key, KeyStatus { holders, queue, revoked, last_token: token, now_ms, ..KeyStatus::default() })))
     }
 }
 

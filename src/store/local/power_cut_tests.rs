@@ -150,9 +150,9 @@ impl Machine {
 
     fn take(&mut self, options: &str, process: bool) -> ClaimId {
         let (id, result) = self.ask(options, process);
-        let AcquireResult::Granted { number, .. } = result else { panic!("{result:?}") };
-        assert!(number > self.acknowledged.token);
-        self.acknowledged.token = number;
+        let AcquireResult::Granted { token, .. } = result else { panic!("{result:?}") };
+        assert!(token > self.acknowledged.token);
+        self.acknowledged.token = token;
         id
     }
 
@@ -249,7 +249,7 @@ const STEPS: [(&str, Step); 14] = [
     }),
     ("an announcement", |machine, held| {
         let (id, record) = (held.unwrap(), format!(r#"{}"pid":1"#, deploy(9)));
-        let request = RenewRequest { id, limit: Limit::EXCLUSIVE, ttl_ms: TTL_MS, process: true, number: None, record };
+        let request = RenewRequest { id, limit: Limit::EXCLUSIVE, ttl_ms: TTL_MS, process: true, token: None, record };
         machine.apply(&Op::Renew(request), None);
         machine.acknowledged.build = Some(9);
     }),

@@ -101,7 +101,7 @@ impl Local {
             if matches!(sweep, SweepReason::ForSpace(_)) {
                 saved.remove_spare_tombstones(now_us);
             }
-            saved.is_unused(now_us) && sweep.can_forget(saved.state.number, now_us)
+            saved.is_unused(now_us) && sweep.can_forget(saved.state.last_token, now_us)
         };
         // Check the state file alone first, to avoid reading the queue file of a busy key.
         if !expire_and_check(&mut saved) {

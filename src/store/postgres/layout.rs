@@ -117,7 +117,7 @@ impl Claim {
 
     /// Whether all parts of the stored claim belong to `id`, and have numbers in range.
     pub(super) fn is_valid(&self, id: ClaimId) -> bool {
-        let is_valid = |it: &Entry| it.id == id && it.number.max(it.until_ms).max(it.ttl_ms) < NUMBER_LIMIT;
+        let is_valid = |it: &Entry| it.id == id && it.token.max(it.until_ms).max(it.ttl_ms) < NUMBER_LIMIT;
         self.holds.iter().chain(&self.waits).all(is_valid)
             && self.mark.iter().all(|it| it.id == id && it.until_ms < NUMBER_LIMIT)
     }
@@ -170,7 +170,7 @@ impl Snapshot {
     pub(super) fn state(&self) -> State {
         let claims = || self.rows.iter().map(|row| &row.claim);
         State {
-            number: self.header.token,
+            last_token: self.header.token,
             holders: claims().filter_map(|claim| claim.holds.clone()).collect(),
             queue: claims().filter_map(|claim| claim.waits.clone()).collect(),
             traces: claims().filter_map(|claim| claim.mark.clone()).collect(),

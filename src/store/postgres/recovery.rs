@@ -75,7 +75,7 @@ pub(super) fn decide(
             recovery = Some(Recovery::UnseenReclaim);
         }
     }
-    Some(Decision { header: Header { token: state.number, memory }, state, applied, recovery })
+    Some(Decision { header: Header { token: state.last_token, memory }, state, applied, recovery })
 }
 
 /// Extends the stored lease of `own` to `left`, the time that the holder relies on.
@@ -102,7 +102,7 @@ fn with_reclaimed(snapshot: &Snapshot, own: &Entry, left: Duration) -> Option<St
     state.holders.retain(|held| held.until_ms > now_ms);
     let is_there = state.holders.iter().any(|held| (held.id, held.since_ms) == (own.id, own.since_ms));
     let has_ended = state.traces.iter().any(|it| it.id == own.id && !it.revoked);
-    if is_there || has_ended || state.number > own.number {
+    if is_there || has_ended || state.last_token > own.token {
         return None;
     }
     state.queue.retain(|waiter| waiter.id != own.id);
@@ -125,7 +125,7 @@ fn with_reclaimed(snapshot: &Snapshot, own: &Entry, left: Duration) -> Option<St
             .id;
         state.holders.retain(|held| held.id != old);
     }
-    state.number = own.number;
+    state.last_token = own.token;
     state.holders.push(Entry { until_ms: now_ms + ms(left), ..own.clone() });
     Some(state)
 }

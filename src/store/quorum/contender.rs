@@ -43,7 +43,7 @@ impl Contender {
     pub fn write_back(&mut self, request: &AcquireRequest, proposed: u64, now: BootInstant) -> (u64, Broadcast) {
         self.token = self.token.max(proposed);
         let AcquireRequest { id, limit, ttl_ms, process, record, .. } = request.clone();
-        let renew = RenewRequest { id, limit, ttl_ms, process, number: Some(self.token), record };
+        let renew = RenewRequest { id, limit, ttl_ms, process, token: Some(self.token), record };
         (self.token, (Op::Renew(renew), Ballot { waited: now.since(self.began), ..self.ballot() }))
     }
 
@@ -57,7 +57,7 @@ impl Contender {
     /// Returns a renewal request whose replies are accepted until `deadline`. While the lease is valid, no rival can
     /// hold the key, so a restarted server may restore the claim at once. A claim thus survives a rolling restart.
     pub fn renewal(&self, renew: &RenewRequest, deadline: BootInstant) -> Broadcast {
-        let sit_out = if renew.number.is_none() || self.holds(deadline) { Duration::ZERO } else { self.sit_out };
+        let sit_out = if renew.token.is_none() || self.holds(deadline) { Duration::ZERO } else { self.sit_out };
         (Op::Renew(renew.clone()), Ballot { sit_out, ..Ballot::default() })
     }
 

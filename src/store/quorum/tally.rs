@@ -61,7 +61,7 @@ pub(super) fn is_blocked(result: &OpResult) -> bool {
 /// Counts the votes. `None` if too few servers have answered to tell.
 pub fn election(replies: &Replies<OpResult>) -> Option<Election> {
     let proposals = successes(replies).filter_map(|result| match result {
-        OpResult::Acquire(AcquireResult::Granted { number: token, .. }) => Some(*token),
+        OpResult::Acquire(AcquireResult::Granted { token, .. }) => Some(*token),
         _ => None,
     });
     let needed = majority(replies);
@@ -167,7 +167,7 @@ mod tests {
             let id = ClaimId::from_bits(1);
             let limit = Limit::EXCLUSIVE;
             let record = String::new();
-            let held = Entry { id, limit, process: true, number: 1, since_ms: 0, until_ms: 9, ttl_ms, record };
+            let held = Entry { id, limit, process: true, token: 1, since_ms: 0, until_ms: 9, ttl_ms, record };
             OpResult::Acquire(AcquireResult::Busy { count: 1, holders: vec![held] })
         };
         let one = |(at, letter): (usize, char)| match letter {
@@ -181,7 +181,7 @@ mod tests {
             'c' => Ok(OpResult::Renew(RenewResult::Revoked)),
             'r' | 'R' => Ok(OpResult::Renew(RenewResult::Renewed { left_ms: 9, restored: letter == 'R' })),
             digit => {
-                Ok(OpResult::Acquire(AcquireResult::Granted { number: digit.to_digit(10).unwrap().into(), left_ms: 9 }))
+                Ok(OpResult::Acquire(AcquireResult::Granted { token: digit.to_digit(10).unwrap().into(), left_ms: 9 }))
             }
         };
         letters.char_indices().map(|letter| (letter.1 != '.').then(|| one(letter))).collect()

@@ -226,7 +226,7 @@ impl Recorded {
         self.log_losses(key, deadline);
         let now_ms = time::now_ms(self.store.as_ref());
         match outcome.result {
-            Ok(OpResult::Acquire(AcquireResult::Granted { number: token, left_ms })) if !claim.is_granted => {
+            Ok(OpResult::Acquire(AcquireResult::Granted { token, left_ms })) if !claim.is_granted => {
                 let waited_ms = Some(if claim.has_waited { ms(BootInstant::now().since(claim.began)) } else { 0 });
                 let entry = entry(LogEvent::Acquired, acquire.id, acquire.limit, Some(token), &acquire.record);
                 claim.grant(LogEntry { waited_ms, ..entry }, left_ms, now_ms);
@@ -257,7 +257,7 @@ impl Recorded {
         self.log_losses(request.key, deadline);
         if let Ok(OpResult::Renew(RenewResult::Renewed { left_ms, restored: true })) = outcome.result {
             let mut claim = self.take_claim(request.key, renew.id);
-            let entry = entry(LogEvent::Restored, renew.id, renew.limit, renew.number, &renew.record);
+            let entry = entry(LogEvent::Restored, renew.id, renew.limit, renew.token, &renew.record);
             let unproven = (outcome.recovery == Some(Recovery::UnprovenReclaim)).then(|| LogEntry::UNPROVEN.into());
             claim.grant(LogEntry { outcome: unproven, ..entry }, left_ms, time::now_ms(self.store.as_ref()));
             self.claims.insert((request.key.clone(), renew.id), claim);

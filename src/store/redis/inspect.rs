@@ -160,7 +160,7 @@ fn decode(key: &Key, values: &[Value]) -> RedisResult<KeyStatus> {
 
     let mut status = KeyStatus {
         now_ms,
-        number: text(token).and_then(|text| text.parse().ok()).unwrap_or(0),
+        last_token: text(token).and_then(|text| text.parse().ok()).unwrap_or(0),
         ..KeyStatus::default()
     };
     let foreign =
@@ -239,7 +239,7 @@ fn pinned(pins: &Value, status: &KeyStatus) -> Vec<Entry> {
     let holder = |pin: &Value| layout::parse_entry(text(pin)?.strip_prefix(['h', 'k'])?);
     // Skip a holder if an exclusive grant came after its own, like `is_overtaken` in `recovery.lua`.
     let is_overtaken = |held: &Entry| {
-        held.number < status.number && (held.limit.is_exclusive() || held.since_ms * 1000 <= status.number)
+        held.token < status.last_token && (held.limit.is_exclusive() || held.since_ms * 1000 <= status.last_token)
     };
     items(pins).iter().filter_map(holder).filter(|held| held.until_ms > status.now_ms && !is_overtaken(held)).collect()
 }

@@ -60,7 +60,7 @@ pub fn key_of(side: &str, name: &str) -> Option<Key> {
 /// start and expiry of the hold or wait, in milliseconds since 1970 on the store's clock; `ttl_ms`: the lease per
 /// renewal. The claim's metadata follows as further members, if any, such as `"host":"db1","pid":4121`.
 pub fn entry_text(entry: &Entry) -> String {
-    let Entry { id, limit, process, number: token, since_ms, until_ms, ttl_ms, record } = entry;
+    let Entry { id, limit, process, token, since_ms, until_ms, ttl_ms, record } = entry;
     let limit = u32::from(*limit);
     let process = u8::from(*process);
     let comma = if record.is_empty() { "" } else { "," };
@@ -85,16 +85,7 @@ pub fn parse_entry(text: &str) -> Option<Entry> {
     let since_ms = digits(value(r#","until_ms":"#)?)?;
     let until_ms = digits(value(r#","ttl_ms":"#)?)?;
     let (ttl_ms, record) = rest.split_once(',').unwrap_or((rest, ""));
-    Some(Entry {
-        id,
-        limit,
-        process,
-        number: token,
-        since_ms,
-        until_ms,
-        ttl_ms: digits(ttl_ms)?,
-        record: record.to_owned(),
-    })
+    Some(Entry { id, limit, process, token, since_ms, until_ms, ttl_ms: digits(ttl_ms)?, record: record.to_owned() })
 }
 
 pub(super) fn digits(text: &str) -> Option<u64> {
@@ -150,7 +141,7 @@ mod tests {
             id: ClaimId::from_bits(0xab),
             limit: Limit::EXCLUSIVE,
             process: true,
-            number: 1_700_000_000_000_000,
+            token: 1_700_000_000_000_000,
             since_ms: 1_700_000_000_000,
             until_ms: 1_700_000_030_000,
             ttl_ms: 30_000,

@@ -183,7 +183,7 @@ impl Witnesses {
     /// Whether a renewal by the run that acquired a claim shows that the claim expired and was restored unnoticed: the
     /// entry's start time differs from the start time in the last reply.
     pub(super) fn has_missed_reclaim(&self, op: &Op, envelope: &Envelope, result: &OpResult) -> bool {
-        let is_owner = matches!(op, Op::Renew(request) if request.number.is_some());
+        let is_owner = matches!(op, Op::Renew(request) if request.token.is_some());
         let was_stored = matches!(result, OpResult::Renew(RenewResult::Renewed { restored: false, .. }));
         let known = self.0.get(&op.id()).filter(|known| known.witness.kind == WitnessKind::Own);
         let last = known.and_then(|known| known.witness.holders.first());

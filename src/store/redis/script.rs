@@ -85,7 +85,7 @@ impl Call {
             Op::Acquire(AcquireRequest { limit, ttl_ms, process, wait, record, .. }) => {
                 call("ask", ttl_ms).with_claim(*limit, *process, record).with(&u8::from(*wait))
             }
-            Op::Renew(RenewRequest { limit, ttl_ms, process, number: token, record, .. }) => {
+            Op::Renew(RenewRequest { limit, ttl_ms, process, token, record, .. }) => {
                 let token = token.map(|token| token.to_string()).unwrap_or_default();
                 call("renew", ttl_ms).with_claim(*limit, *process, record).with(&token)
             }
@@ -193,7 +193,7 @@ fn result(op: &Op, status: &str, fields: &[Value]) -> Option<OpResult> {
     let removed = |at| fields.get(at).and_then(entry).map(Box::new);
     Some(match (op, status) {
         (Op::Acquire(_), "granted") => {
-            OpResult::Acquire(AcquireResult::Granted { number: integer(fields, 2)?, left_ms: integer(fields, 3)? })
+            OpResult::Acquire(AcquireResult::Granted { token: integer(fields, 2)?, left_ms: integer(fields, 3)? })
         }
         (Op::Acquire(_), "waiting") => OpResult::Acquire(AcquireResult::Waiting {
             position: count(2)?,
@@ -254,7 +254,7 @@ mod tests {
         let record = String::new();
         let acquire =
             Op::Acquire(AcquireRequest { id, limit, ttl_ms, process: true, wait: true, record: record.clone() });
-        let renew = Op::Renew(RenewRequest { id, limit, ttl_ms, process: true, number: None, record });
+        let renew = Op::Renew(RenewRequest { id, limit, ttl_ms, process: true, token: None, record });
         let ops = [renew, Op::Release { id, ttl_ms }, Op::Finish { id, left_ms: 1, ttl_ms }, Op::Revoke { id, ttl_ms }];
         let bulk = |text: &str| Value::BulkString(text.into());
         for bad in [

@@ -61,7 +61,7 @@ impl Zk {
         // Count this process's own tokens towards the key's highest token. Otherwise a run that has adopted a claim
         // would wait for that claim to be restored once it is lost.
         let own = self.claims.iter().filter(|((other, _), _)| other == key).filter_map(|(_, state)| state.data.token);
-        status.number = status.holders.iter().map(|held| held.number).chain(own).max().unwrap_or(0);
+        status.last_token = status.holders.iter().map(|held| held.token).chain(own).max().unwrap_or(0);
         Some(status)
     }
 

@@ -185,7 +185,7 @@ pub(super) fn entry(name: &LockNode, node: &Znode, holds: bool) -> Option<Entry>
         id: name.id?,
         limit: name.limit,
         process: true,
-        number: token,
+        token,
         since_ms: if holds { since_ms? } else { node.stat.ctime_ms },
         until_ms,
         ttl_ms,

@@ -98,7 +98,7 @@ fn a_directory_that_is_removed_while_it_is_held_and_waited_for_changes_nothing()
         let again = fixture.held("job");
         let took = BootInstant::now().since(removed);
         println!("taken again after {took:?}");
-        assert_eq!((again.id, again.number), (held.id, held.number));
+        assert_eq!((again.id, again.token), (held.id, held.token));
         fixture.waiting("job", 1);
     }
     fixture.go();
@@ -223,7 +223,7 @@ fn a_holder_rewrites_a_corrupt_record_at_its_next_renewal() {
         until("the record is intact", || fixture.rlock(["inspect", "job"]).done().status.code() == Some(0));
         fixture.run("job", &["-n", "--", "touch", "ran"]).done().code(75);
         let again = fixture.held("job");
-        assert_eq!((again.id, again.number), (held.id, held.number));
+        assert_eq!((again.id, again.token), (held.id, held.token));
         fixture.go();
         let done = holder.done().code(0);
         assert!(done.stderr.contains("taken again"), "{how}: {done:?}");

@@ -134,7 +134,7 @@ fn one_busy_key_is_named_and_undoes_the_set() {
         assert_eq!(fixture.reports("report").pop().unwrap()["outcome"], "busy");
         assert_undone(&fixture);
     }
-    assert_eq!(fixture.inspect("c").number, 0, "c was never taken");
+    assert_eq!(fixture.inspect("c").last_token, 0, "c was never taken");
 }
 
 #[test]
@@ -163,7 +163,7 @@ fn a_held_key_is_renewed_while_the_next_is_awaited() {
     assert_eq!(fixture.held("a").id, first.id);
     stop(blocker);
     set.done().is(0, "");
-    assert_eq!(fixture.report()["token"], first.number);
+    assert_eq!(fixture.report()["token"], first.token);
 }
 
 #[test]

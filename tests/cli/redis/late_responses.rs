@@ -78,7 +78,7 @@ fn an_adopter_reclaims_an_acquired_claim_that_the_server_lost() {
         adopter.done().code(79);
         return assert!(!fixture.is_held("job"));
     }
-    assert_eq!(fixture.held("job").number.to_string(), token);
+    assert_eq!(fixture.held("job").token.to_string(), token);
     adopter.await_message();
     inner.exit(5);
     adopter.done().assert_message(5, &["had lost the lock"]);

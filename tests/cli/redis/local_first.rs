@@ -58,12 +58,12 @@ fn the_command_and_the_report_see_only_the_servers_claims() {
     let seen = fixture.written("seen");
     let a = fixture.held("a");
     let job = fixture.held("job");
-    assert_eq!(seen, format!("a job {} {} {}@a,{}@job", a.number, job.number, a.id, job.id));
+    assert_eq!(seen, format!("a job {} {} {}@a,{}@job", a.token, job.token, a.id, job.id));
     assert_eq!(host.keys().len(), 2);
     fixture.go();
     run.done().is(0, "");
     let report = fixture.report();
-    assert!(report["store"] == fixture.name() && report["token"] == a.number, "{report}");
+    assert!(report["store"] == fixture.name() && report["token"] == a.token, "{report}");
     assert_eq!(report["claims"].as_array().unwrap().len(), 2, "{report}");
 }
 

@@ -26,7 +26,7 @@ fn a_command_four_times_as_long_as_its_ttl_keeps_the_lock() {
         let [now] = &status.holders[..] else { panic!("{status:?}") };
         let left = now.until_ms.saturating_sub(status.now_ms);
         assert!((1..=ttl * 1000).contains(&left), "its lease has {left} ms left");
-        assert_eq!((now.id, now.number), (held.id, held.number));
+        assert_eq!((now.id, now.token), (held.id, held.token));
         sleep(Duration::from_millis(20));
     }
     run.done().is(0, "");

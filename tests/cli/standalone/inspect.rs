@@ -17,7 +17,7 @@ fn inspect_shows_who_holds_and_who_waits() {
     server.acquire("job:a", 2, 60_000, DB2);
     server.acquire("job:a", 3, 60_000, "");
     let shown = server.rlock(&["inspect", "job:a"]);
-    let token = server.status("job:a").holders[0].number;
+    let token = server.status("job:a").holders[0].token;
     assert_eq!((shown.status.code(), shown.stderr.as_str()), (Some(0), ""), "{shown:?}");
     let mut lines: Vec<&str> = shown.stdout.lines().collect();
     assert_eq!((lines[0], lines.remove(2)), ("job:a", "  kind    exclusive"));

@@ -513,7 +513,7 @@ fn a_command_does_not_start_on_an_expired_lease_that_is_reclaimed_without_proof(
         fixture.redis::<()>(&["DEL", "job:rlock1:token:{job}"]);
         if is_reply_lost {
             // As a renewal does that arrives after the run has given up on it.
-            let late = RenewRequest { id: held.id, number: Some(held.number), ..kit::renew_request(0) };
+            let late = RenewRequest { id: held.id, token: Some(held.token), ..kit::renew_request(0) };
             kit::open(&fixture.url()).0.send_renew(&kit::key("job"), &late, kit::ample()).unwrap();
             assert!(is_stored(&fixture, held.id));
         }

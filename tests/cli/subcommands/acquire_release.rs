@@ -98,11 +98,11 @@ fn every_format_carries_the_claim_the_key_and_the_token() {
         ] {
             let out = script(&format!("{import}; {show}"));
             let claim = out.lines().next().unwrap();
-            assert_eq!(out, format!("{claim}\n{key}\n{}\n", fixture.held(key).number).repeat(2));
+            assert_eq!(out, format!("{claim}\n{key}\n{}\n", fixture.held(key).token).repeat(2));
             release(&fixture, claim).is(0, "");
         }
         let json = fixture.rlock(["acquire", &format!("--key={key}"), "--format=json"]).done().json().remove(0);
-        assert!(json["v"] == 1 && json["key"] == key && json["token"] == fixture.held(key).number, "{json}");
+        assert!(json["v"] == 1 && json["key"] == key && json["token"] == fixture.held(key).token, "{json}");
         release(&fixture, json["claim"].as_str().unwrap()).is(0, "");
     }
     assert!(fixture.keys().is_empty() && !fixture.path("wrong").exists());

@@ -109,9 +109,9 @@ fn a_retired_job_keeps_its_lock_and_its_ids_and_returns_with_a_run() {
     assert!(!rlock(&fixture, "metrics").stdout.contains("\nrlock_due"));
     assert!(rlock(&fixture, "history job").stdout.contains(" retired "));
     let holder = fixture.holder_until_go(&[]);
-    let token = fixture.held("job").number;
+    let token = fixture.held("job").token;
     rlock(&fixture, "retire job").is(0, "");
-    assert_eq!(fixture.held("job").number, token);
+    assert_eq!(fixture.held("job").token, token);
     fixture.go();
     holder.done().is(0, "");
     rlock(&fixture, "run -k job --once v1 true").is(0, "");

@@ -245,7 +245,7 @@ fn each_of_two_unanswered_acquires_is_followed_by_its_own_release() {
     for (name, _) in claims {
         promptly("the key was granted and released", || {
             let status = other.status(name);
-            status.number > 0 && status.is_free()
+            status.last_token > 0 && status.is_free()
         });
     }
 }

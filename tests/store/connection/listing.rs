@@ -36,7 +36,7 @@ fn expired_entries_are_not_shown() {
         let limit = Limit::EXCLUSIVE;
         let process = true;
         let record = String::new();
-        let entry = Entry { id: id(bits), limit, process, number: 5, since_ms: 1, until_ms, ttl_ms: 1, record };
+        let entry = Entry { id: id(bits), limit, process, token: 5, since_ms: 1, until_ms, ttl_ms: 1, record };
         entry_text(&entry)
     };
     let mut put = redis::pipe();

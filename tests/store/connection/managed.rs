@@ -119,7 +119,7 @@ fn a_policy_is_found_exactly_if_it_evicts_a_held_lock() {
         // Unless another has taken the key meanwhile, the next renewal repairs the damage.
         let renewal = store.send_renew(
             &key(policy),
-            &rlock::claim::RenewRequest { number: Some(token), ..kit::renew_request(1) },
+            &rlock::claim::RenewRequest { token: Some(token), ..kit::renew_request(1) },
             ample(),
         );
         assert_eq!(expect!(renewal, Ok(RenewResult::Renewed { restored, .. }) => restored), is_lost, "{policy}");

@@ -52,7 +52,9 @@ fn a_frozen_server_gets_the_release_behind_the_acquire() {
     store.send_acquire(&key("k"), &acquire_request(2, true), after(1000)).unwrap_err();
     store.send_release(&key("k"), id(2), TTL, after(1000)).unwrap_err();
     server.thaw();
-    promptly("the key is granted and released", || Some(store.status("k")).filter(|k| k.number > 0 && k.is_unknown()));
+    promptly("the key is granted and released", || {
+        Some(store.status("k")).filter(|k| k.last_token > 0 && k.is_unknown())
+    });
 }
 
 /// The tickets arrive on a connection that owes a reply. If they passed for that reply, no release would follow the

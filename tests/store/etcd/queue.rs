@@ -50,14 +50,15 @@ fn requests_for_hand_overs(waiters: u128) -> (u64, u64) {
         all.remove(0).release("job", claim);
         let between = requests();
         all[0].wakes("job", claim + 1);
-        let token = expect!(all[0].send_acquire(&key("job"), next, ample()), Ok(AcquireResult::Granted { number: token, .. }) => token);
+        let token =
+            expect!(all[0].send_acquire(&key("job"), next, ample()), Ok(AcquireResult::Granted { token, .. }) => token);
         assert!((claim + 2..).zip(&mut all[1..]).all(|(claim, store)| store.wait_for(
             &key("job"),
             id(claim),
             after(2)
         ) == Ok(false)));
         sums = (sums.0 + between - before, sums.1 + requests() - between);
-        assert_eq!(all[0].status("job").number, token);
+        assert_eq!(all[0].status("job").last_token, token);
     }
     sums
 }
@@ -133,7 +134,7 @@ fn a_waiter_that_was_stopped_does_not_trust_its_receipt() {
     waiter.signal(Signal::SIGSTOP);
     thread::sleep(Duration::from_millis(600));
     store.release("job", 59);
-    assert_ne!(fixture.held("job").number, 0);
+    assert_ne!(fixture.held("job").token, 0);
     fixture.store.etcdctl("del --prefix job/");
     store.acquire("job", 99);
     waiter.signal(Signal::SIGCONT);
@@ -148,11 +149,11 @@ fn a_successor_on_a_short_lease_gets_its_full_ttl() {
     let claims = [acquire_request(0, true), AcquireRequest { ttl_ms: 3_600_000, ..acquire_request(1, true) }];
     let mut all = queue(&etcd, &etcd.url(), &claims);
     all[0].release("job", 0);
-    let token = all[0].status("job").number;
+    let token = all[0].status("job").last_token;
     all[1].wakes("job", 1);
     assert_eq!(
         all[1].send_acquire(&key("job"), &claims[1], ample()),
-        Ok(AcquireResult::Granted { number: token, left_ms: 3_600_000 })
+        Ok(AcquireResult::Granted { token, left_ms: 3_600_000 })
     );
 }
 

@@ -159,7 +159,7 @@ fn after_the_directory_is_deleted_the_holder_gets_its_key_back_first() {
     let spared = waiter.send_acquire(&key("job"), &acquire_request(2, true), ample());
     expect!(&spared, Err(StoreError::Unavailable(text)) if text.contains("was removed"));
     assert!(holder.wakes("job", 1) < Duration::from_secs(1) + tolerance());
-    let again = holder.send_renew(&key("job"), &RenewRequest { number: Some(token), ..renew_request(1) }, ample());
+    let again = holder.send_renew(&key("job"), &RenewRequest { token: Some(token), ..renew_request(1) }, ample());
     expect!(again, Ok(RenewResult::Renewed { restored: true, .. }));
     assert_eq!(waiter.enqueue("job", 2), 1);
     // The holder's FIFO is gone, so it polls once a second.
@@ -181,7 +181,7 @@ fn a_waiter_gets_a_deleted_key_if_the_holder_does_not_come_back() {
         result => expect!(result, Ok(AcquireResult::Granted { .. }) => true),
     });
     expect!(
-        holder.send_renew(&key("job"), &RenewRequest { number: Some(1), ..renew_request(1) }, ample()),
+        holder.send_renew(&key("job"), &RenewRequest { token: Some(1), ..renew_request(1) }, ample()),
         Ok(RenewResult::Gone)
     );
 }

@@ -66,9 +66,9 @@ fn random(state: &State, claim: ClaimId, limits: &[u32], rng: &mut Random) -> Op
     match rng.below(100) {
         0..50 => Op::Acquire(AcquireRequest { id: claim, limit, ttl_ms, process, wait: rng.percent(75), record }),
         50..70 => {
-            let known = held.map_or(state.number, |held| held.number);
+            let known = held.map_or(state.last_token, |held| held.token);
             let token = rng.percent(80).then(|| (known + rng.pick(&[0, 3])).saturating_sub(rng.pick(&[0, 0, 0, 1])));
-            Op::Renew(RenewRequest { id: claim, limit, ttl_ms, process, number: token, record })
+            Op::Renew(RenewRequest { id: claim, limit, ttl_ms, process, token, record })
         }
         70..88 => Op::Release { id: claim, ttl_ms },
         88..93 => Op::Finish { id: claim, left_ms: rng.pick(&[0, 1_000, 40_000]), ttl_ms },
@@ -123,7 +123,8 @@ fn both(local: &LocalDir, store: &mut dyn Backend, own: Option<ClaimId>, model: 
     let before = before.unwrap_or(origin + since_boot);
     let left = record::state(&local.folder("job"));
     // An operation's first grant gets the instant as its token; further grants count up from there.
-    let granted = (0..4).map(|more| left.number.saturating_sub(more)).filter(|token| (before..=after).contains(token));
+    let granted =
+        (0..4).map(|more| left.last_token.saturating_sub(more)).filter(|token| (before..=after).contains(token));
     let each_ms = (before / 1000..=after / 1000).map(|ms| (ms * 1000).max(before));
     let at = |now_us| {
         let mut state = model.clone();
@@ -290,7 +291,7 @@ fn killed_processes_vanish_without_changing_the_replies_to_others() {
             }
             let result = local.open().apply(OpRequest::new(&key("job"), &op), ample()).result.unwrap();
             let left = record::state(&local.folder("job"));
-            let now_us = left.number.max(now_us(local.origin_us("job").unwrap()));
+            let now_us = left.last_token.max(now_us(local.origin_us("job").unwrap()));
             let right = model.at(now_us).apply(&op);
             assert_eq!(sketch(&result), sketch(&right), "{op:?}");
             let shape = |state: &State| {

@@ -55,7 +55,7 @@ fn a_standby_answers_nothing_and_a_holder_reclaims_from_it_once_promoted() {
     detach(&fixture, &standby);
     fixture.rlock(["release", stale.trim()]).done().code(0);
     fixture.written("began");
-    let token = fixture.held("job").number;
+    let token = fixture.held("job").token;
     fixture.run("job", &["--url", &standby.url(), "--skip", "--store-timeout=2s", "true"]).done().code(69);
     let refusal = kit::open(&standby.url()).0.try_acquire("job", 9);
     expect!(refusal, Err(StoreError::Unavailable(why)) if why.contains("is a standby"));
@@ -63,7 +63,7 @@ fn a_standby_answers_nothing_and_a_holder_reclaims_from_it_once_promoted() {
     fixture.store.crash();
     standby.promote();
     let promoted = Fixture::at(standby);
-    until("the holder has reclaimed", || promoted.held("job").number == token);
+    until("the holder has reclaimed", || promoted.held("job").token == token);
     promoted.run("job", &["-n", "true"]).done().code(75);
     fixture.go();
     holder.done().code(0);

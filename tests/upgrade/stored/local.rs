@@ -170,7 +170,7 @@ fn admits_a_step(text: &str) {
     let file = claim_file(&claim);
     fs::copy(fixture.path("gate"), &file).unwrap();
     let claim = format!("{claim}@step");
-    let token = fixture.held("step").number;
+    let token = fixture.held("step").token;
     let step = Present.run(&fixture, "-n -k step", "echo $RLOCK_TOKEN").env("RLOCK_CLAIM", &claim).done();
     Present.with(&fixture, &["release", &claim]).done().is(0, "");
     fs::remove_file(file).unwrap();

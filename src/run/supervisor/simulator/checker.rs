@@ -193,9 +193,9 @@ impl Checker {
             match event.what {
                 EventKind::Acquired | EventKind::Served => self.check_grant(at, &event.entry),
                 EventKind::Restored => {
-                    self.check_restore(at, event.entry.number, state.queue.len());
+                    self.check_restore(at, event.entry.token, state.queue.len());
                     for held in state.holders.iter().filter(|held| held.id != event.entry.id) {
-                        self.claims[testing::claim(held.id)].joined_by = event.entry.number;
+                        self.claims[testing::claim(held.id)].joined_by = event.entry.token;
                     }
                 }
                 EventKind::Lost => self.count_if_missed(at),
@@ -276,9 +276,9 @@ impl Checker {
         self.claims[at].granted = true;
         self.check_build(at);
         if entry.limit.is_exclusive() {
-            self.keys[key].stored_token = entry.number;
-            let last = std::mem::replace(&mut self.keys[key].granted_token, entry.number);
-            self.require(entry.number > last, format_args!("token {} of {at} is not above {last}", entry.number));
+            self.keys[key].stored_token = entry.token;
+            let last = std::mem::replace(&mut self.keys[key].granted_token, entry.token);
+            self.require(entry.token > last, format_args!("token {} of {at} is not above {last}", entry.token));
         }
         let is_unavoidable = (release_sent || duplicated) && !release_arrived;
         self.require(!exited || is_unavoidable, format_args!("{at} got the key after its run ended"));

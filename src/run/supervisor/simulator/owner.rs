@@ -393,7 +393,7 @@ impl World {
         let token = self.owners[owner].token;
         let stray = match self.bug {
             Some(Bug::RenewAfterRelease) if token != 0 => {
-                Op::Renew(crate::claim::RenewRequest { id, limit, ttl_ms, process, number: Some(token), record })
+                Op::Renew(crate::claim::RenewRequest { id, limit, ttl_ms, process, token: Some(token), record })
             }
             Some(Bug::IdUsedAgain) => Op::Acquire(AcquireRequest { id, limit, ttl_ms, process, wait: true, record }),
             _ => return,

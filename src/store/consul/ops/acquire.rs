@@ -60,9 +60,7 @@ impl ClaimOperation<'_> {
             let tree = current.take().or(cached).map_or_else(|| self.read(), Ok)?;
             if let Some(held) = self.own(&tree) {
                 return Ok(match self.renew(request.ttl_ms, false)? {
-                    RenewResult::Renewed { left_ms, .. } => {
-                        AcquireResult::Granted { number: held.claim.number, left_ms }
-                    }
+                    RenewResult::Renewed { left_ms, .. } => AcquireResult::Granted { token: held.claim.token, left_ms },
                     // The holder's session has just ended, so acquire from scratch.
                     RenewResult::Gone if !held.finished => continue,
                     RenewResult::Revoked | RenewResult::Gone => AcquireResult::Gone,
@@ -116,7 +114,7 @@ impl ClaimOperation<'_> {
     fn granted(&mut self, held: &HolderInfo, fresh: &HolderInfo) -> AcquireResult {
         self.state.awaits = None;
         self.state.queue.granted();
-        AcquireResult::Granted { number: held.claim.number, left_ms: fresh.claim.until_ms - fresh.claim.since_ms }
+        AcquireResult::Granted { token: held.claim.token, left_ms: fresh.claim.until_ms - fresh.claim.since_ms }
     }
 
     /// Builds the holder entry to store for a grant. Its lease is what the session had left when this operation began.
@@ -126,7 +124,7 @@ impl ClaimOperation<'_> {
         let AcquireRequest { id, limit, ttl_ms, process, record, .. } = request.clone();
         let since_ms = wall_ms();
         let until_ms = since_ms + ttl_ms.saturating_sub(ms(self.began.since(renewed)));
-        let claim = Entry { id, limit, process, number: 0, since_ms, until_ms, ttl_ms, record };
+        let claim = Entry { id, limit, process, token: 0, since_ms, until_ms, ttl_ms, record };
         let lock_delay_ms = ms(self.client.url.lock_delay(Duration::from_millis(ttl_ms)));
         Ok(HolderInfo { rlock: LAYOUT, claim, session, lock_delay_ms, revoked: false, finished: false })
     }

@@ -97,10 +97,7 @@ impl Etcd {
             state.seen = Some((ticket, renewed));
             state.watcher.wait_behind(listing.blockers(at));
             if holds {
-                return Ok(AcquireResult::Granted {
-                    number: token,
-                    left_ms: ttl_ms.saturating_sub(ms(began.since(renewed))),
-                });
+                return Ok(AcquireResult::Granted { token, left_ms: ttl_ms.saturating_sub(ms(began.since(renewed))) });
             }
             if has_kept_place && listing.is_partial {
                 self.find_successor(key, request.id, deadline)?;

@@ -37,7 +37,7 @@ impl Etcd {
             match claim.state {
                 TicketState::Revoked => return Ok(RenewResult::Revoked),
                 // The token must match. Another token means that a delayed acquire has recreated the claim.
-                TicketState::Granted if request.number.is_none_or(|token| token == claim.token) => {}
+                TicketState::Granted if request.token.is_none_or(|token| token == claim.token) => {}
                 _ => return Ok(RenewResult::Gone),
             }
             if request.ttl_ms > claim.ttl_ms {
@@ -83,7 +83,7 @@ impl Etcd {
         request: &RenewRequest,
         deadline: BootInstant,
     ) -> StoreResult<Option<RenewResult>> {
-        let RenewRequest { id, limit, ttl_ms, process, number: token, record } = request.clone();
+        let RenewRequest { id, limit, ttl_ms, process, token, record } = request.clone();
         if let Some(tombstone) = self.read_tombstone(key, id, 0, deadline)? {
             return Ok(Some(if tombstone == REVOKED { RenewResult::Revoked } else { RenewResult::Gone }));
         }

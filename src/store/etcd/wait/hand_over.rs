@@ -67,6 +67,6 @@ impl Etcd {
         }
         *ticket = ticket.clone().granted(wall_ms()).written_at(event.mod_revision);
         state.watcher.wait_behind([].into());
-        Some(AcquireResult::Granted { number: ticket.claim.token, left_ms: ticket.claim.ttl_ms - ms(age) })
+        Some(AcquireResult::Granted { token: ticket.claim.token, left_ms: ticket.claim.ttl_ms - ms(age) })
     }
 }

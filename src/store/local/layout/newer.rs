@@ -21,8 +21,8 @@ struct StateEnvelope {
     /// The boot id, and the store's clock at that boot.
     boot: String,
     origin_us: u64,
-    /// The last token.
-    number: u64,
+    #[serde(rename = "number")]
+    last_token: u64,
     /// When the last lease expires on the store's clock: in the past if the key is free, absent if never.
     until_ms: Option<u64>,
 }
@@ -39,8 +39,9 @@ pub(in crate::store::local) struct NewerState {
 impl NewerState {
     pub(in crate::store::local) fn read(frame: &Frame, host: &Host) -> Self {
         let envelope = StateEnvelope::deserialize(&mut serde_json::Deserializer::from_slice(&frame.text));
-        let envelope =
-            envelope.ok().filter(|found| frame.is_intact() && found.number.max(found.until_ms.unwrap_or(0)) < GREATEST);
+        let envelope = envelope
+            .ok()
+            .filter(|found| frame.is_intact() && found.last_token.max(found.until_ms.unwrap_or(0)) < GREATEST);
         let left = envelope.as_ref().and_then(|StateEnvelope { boot, origin_us, until_ms, .. }| {
             // A different boot id may be a container's, so fall back to the wall clock, which both sides share.
             let now_ms = if *boot == host.boot { origin_us.saturating_add(host.uptime_us()) / 1000 } else { wall_ms() };
@@ -53,7 +54,7 @@ impl NewerState {
             left,
             seen: vec![Frame::encode(frame.layout, frame.generation, &frame.text)],
         };
-        let (key, token) = envelope.map_or((None, 0), |envelope| (Some(envelope.key), envelope.number));
+        let (key, token) = envelope.map_or((None, 0), |envelope| (Some(envelope.key), envelope.last_token));
         Self { key, token, foreign }
     }
 

@@ -40,7 +40,7 @@ pub(in crate::store::local) struct Saved {
 impl Saved {
     pub(in crate::store::local) fn new(host: &Host, key: &str, token: u64) -> Self {
         let origin_us = us(wall()).saturating_sub(host.uptime_us());
-        let state = State { number: token, ..State::default() };
+        let state = State { last_token: token, ..State::default() };
         let backlog = Some(Backlog::default());
         Self {
             boot: host.boot.to_owned(),
@@ -57,7 +57,7 @@ impl Saved {
     /// What remains of a state file from an earlier boot: the last token and the highest build.
     pub(super) fn after_reboot(self, host: &Host) -> Self {
         let memory = Memory { highest: self.memory.highest, ..Memory::default() };
-        Self { memory, ..Self::new(host, &self.key, self.state.number) }
+        Self { memory, ..Self::new(host, &self.key, self.state.last_token) }
     }
 
     pub(in crate::store::local) fn parse(text: &[u8]) -> serde_json::Result<Self> {
@@ -93,7 +93,7 @@ impl Saved {
     /// Merges in a copy of the state file that 0.1.0's first build could not read: its last token, and the holders
     /// for which `is_kept` is true.
     pub(super) fn merge(&mut self, ignored: Self, is_kept: impl Fn(ClaimId) -> bool) {
-        self.state.number = self.state.number.max(ignored.state.number);
+        self.state.last_token = self.state.last_token.max(ignored.state.last_token);
         if ignored.boot != self.boot {
             return;
         }
@@ -112,7 +112,7 @@ impl Saved {
 
     /// Whether every number is in the range that rlock writes, so that adding two cannot overflow.
     pub(super) fn is_valid(&self) -> bool {
-        let State { number: token, holders, queue, traces: tombstones } = &self.state;
+        let State { last_token: token, holders, queue, traces: tombstones } = &self.state;
         let mut others = tombstones.iter().map(|tombstone| tombstone.until_ms).chain([*token, self.origin_us]);
         holders.iter().chain(queue).all(is_in_range)
             && others.all(|n| n <= GREATEST)
@@ -227,7 +227,7 @@ pub(super) fn is_superseding(op: &Op) -> bool {
 
 /// Whether every number of a claim is in the range that rlock writes.
 pub(super) fn is_in_range(entry: &Entry) -> bool {
-    [entry.number, entry.since_ms, entry.until_ms, entry.ttl_ms].iter().all(|n| *n <= GREATEST)
+    [entry.token, entry.since_ms, entry.until_ms, entry.ttl_ms].iter().all(|n| *n <= GREATEST)
 }
 
 #[cfg(test)]

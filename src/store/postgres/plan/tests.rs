@@ -26,7 +26,7 @@ fn op(kind: u8, claim: u8) -> Op {
         0 | 1 => Op::Release { id, ttl_ms: 0 },
         2 => Op::Revoke { id, ttl_ms: 0 },
         3 => Op::Finish { id, left_ms: 900, ttl_ms: 0 },
-        4 | 5 => Op::Renew(RenewRequest { id, limit, ttl_ms: 5000, process: true, number: None, record }),
+        4 | 5 => Op::Renew(RenewRequest { id, limit, ttl_ms: 5000, process: true, token: None, record }),
         _ => Op::Acquire(AcquireRequest { id, limit, ttl_ms: 5000, process: true, wait: kind > 6, record }),
     }
 }
@@ -105,11 +105,11 @@ proptest! {
             let Some((id, stale)) = clients.insert(client, (op.id(), plan(&tables, &op, version))) else { continue };
             let before = tables.state();
             commit(&mut tables, stale);
-            let State { number, holders, .. } = tables.state();
+            let State { last_token, holders, .. } = tables.state();
             let slots: Vec<_> = holders.iter().filter_map(|held| ClaimOptions::of(&held.record).slot).collect();
             prop_assert_eq!(order::holding(holders.iter().map(|held| held.limit)), holders.len());
             prop_assert_eq!(slots.iter().collect::<HashSet<_>>().len(), slots.len());
-            prop_assert!(number >= before.number);
+            prop_assert!(last_token >= before.last_token);
             for held in before.holders.iter().filter(|held| held.id != id && held.until_ms > tables.now_ms()) {
                 prop_assert!(holders.contains(held));
             }

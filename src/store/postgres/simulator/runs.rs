@@ -111,8 +111,8 @@ impl Run {
 
     fn renew(&mut self, server: &mut Server, known_lease: &KnownLease, is_prompt: bool) -> Verdict {
         let Self { id, limit, .. } = *self;
-        let (number, record) = (Some(known_lease.entry.number), known_lease.entry.record.clone());
-        let request = RenewRequest { id, limit, ttl_ms: TTL_MS, process: true, number, record };
+        let (token, record) = (Some(known_lease.entry.token), known_lease.entry.record.clone());
+        let request = RenewRequest { id, limit, ttl_ms: TTL_MS, process: true, token, record };
         let is_protected = self.protected(server, is_prompt).is_some();
         match server.apply(&Op::Renew(request), Some(known_lease))? {
             Some((OpResult::Renew(RenewResult::Renewed { .. }), known_lease)) => self.hold(server, known_lease),

@@ -103,7 +103,7 @@ impl Server {
         for new in after.iter().filter(|new| before.iter().all(|old| old.id != new.id)) {
             require(!is_in_grace || new.id == op.id() && has_lease, "only a lease that lasts enters in the grace")?;
             require(tombstones.iter().all(|it| it.id != new.id || it.revoked), "a released claim stays away")?;
-            require(decision.header.token >= new.number, "the key's token is at least a holder's")?;
+            require(decision.header.token >= new.token, "the key's token is at least a holder's")?;
         }
         for old in before.iter().filter(|old| old.id != op.id() && after.iter().all(|new| new.id != old.id)) {
             self.seen.insert("a holder displaced");

@@ -34,7 +34,7 @@ fn agreed(statuses: &[&KeyStatus], needed: usize) -> KeyStatus {
     }
     let mut merged = KeyStatus {
         now_ms,
-        number: statuses.iter().map(|status| status.number).max().unwrap_or(0),
+        last_token: statuses.iter().map(|status| status.last_token).max().unwrap_or(0),
         ..KeyStatus::default()
     };
     for (id, mut copies) in claims.into_iter().filter(|(_, copies)| copies.len() >= needed) {
@@ -43,7 +43,7 @@ fn agreed(statuses: &[&KeyStatus], needed: usize) -> KeyStatus {
         merged.revoked.extend(copies.iter().all(|(_, is_revoked)| *is_revoked).then_some(id));
         merged.holders.push(copies.iter().fold(copies[needed - 1].0.clone(), |held, (copy, _)| Entry {
             process: held.process || copy.process,
-            number: held.number.max(copy.number),
+            token: held.token.max(copy.token),
             since_ms: held.since_ms.min(copy.since_ms),
             ..held
         }));
@@ -66,7 +66,7 @@ mod tests {
         let limit = Limit::EXCLUSIVE;
         let record = String::new();
         let until_ms = now_ms + left_ms;
-        let held = Entry { id, limit, process: true, number: 1, since_ms: now_ms, until_ms, ttl_ms: 99, record };
+        let held = Entry { id, limit, process: true, token: 1, since_ms: now_ms, until_ms, ttl_ms: 99, record };
         KeyStatus { holders: vec![held], now_ms, ..KeyStatus::default() }
     }
 

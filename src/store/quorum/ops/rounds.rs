@@ -158,7 +158,7 @@ impl WorkerPool {
             round.gather(BootInstant::now() + BootInstant::now().since(began) / 8, |_| false)?;
             round.settle(|state| if state.connection.is_up { straggler_timeout(state) } else { Duration::ZERO })?;
         }
-        Ok(Some(AcquireResult::Granted { number: token, left_ms }))
+        Ok(Some(AcquireResult::Granted { token, left_ms }))
     }
 
     /// Returns the `Busy` reply of the server at index `at`, with times on this host's clock.
@@ -188,7 +188,7 @@ impl WorkerPool {
     ) -> StoreResult<RenewResult> {
         // A renewal without a token cannot restore the claim on a server that lacks it, so detect such servers.
         let is_missing = |replies: &tally::Replies<OpResult>| {
-            renew.number.is_none()
+            renew.token.is_none()
                 && tally::successes(replies).any(|result| *result == OpResult::Renew(RenewResult::Gone))
         };
         let mut round =
@@ -233,8 +233,8 @@ impl WorkerPool {
         deadline: BootInstant,
     ) -> StoreResult<Option<Round<'_, OpResult>>> {
         let held = self.inspect(key, deadline)?.status.holders.into_iter().find(|held| held.id == renew.id);
-        Ok(held.map(|Entry { limit, number: token, record, .. }| {
-            let restoring = RenewRequest { limit, number: Some(token), record, ..renew.clone() };
+        Ok(held.map(|Entry { limit, token, record, .. }| {
+            let restoring = RenewRequest { limit, token: Some(token), record, ..renew.clone() };
             self.propose(key, contender.renewal(&restoring, extended_wait::latest(deadline)), deadline, |_| true)
         }))
     }

@@ -150,7 +150,7 @@ impl Keys {
             Evicted::Holders => self.marker_until_ms = holders.drain(..).map(|held| held.until_ms).max(),
             Evicted::Queue => self.state.queue.clear(),
             Evicted::Token => {
-                self.state.number = 0;
+                self.state.last_token = 0;
                 self.has_token = false;
             }
             Evicted::Gone => self.state.traces.clear(),
@@ -250,7 +250,7 @@ impl Script<'_> {
     }
 
     fn keep_token(&mut self, number: u64) {
-        self.keys.state.number = number;
+        self.keys.state.last_token = number;
         self.keys.has_token = true;
     }
 
@@ -331,9 +331,9 @@ impl Script<'_> {
             if was_awaited && is_holder {
                 self.reclaimed();
             } else if was_awaited && held.limit.is_exclusive() {
-                let number = self.conditions.now_us.max(self.keys.state.number + 1);
-                self.keep_token(number);
-                self.put(Role::Holds, Entry { number, ..held });
+                let token = self.conditions.now_us.max(self.keys.state.last_token + 1);
+                self.keep_token(token);
+                self.put(Role::Holds, Entry { token, ..held });
             }
         }
     }
@@ -344,8 +344,8 @@ impl Script<'_> {
     }
 
     fn is_overtaken(&self, entry: &Entry) -> bool {
-        let number = self.keys.state.number;
-        entry.number < number && (entry.limit.is_exclusive() || entry.since_ms * 1000 <= number)
+        let number = self.keys.state.last_token;
+        entry.token < number && (entry.limit.is_exclusive() || entry.since_ms * 1000 <= number)
     }
 
     fn unconfirmed(&self) -> Option<Entry> {
@@ -394,7 +394,7 @@ impl Script<'_> {
 
     fn put_back(&mut self, role: Role, entry: Entry) {
         self.keys.state.queue.retain(|waiter| waiter.id != entry.id);
-        self.keep_token(self.keys.state.number.max(entry.number));
+        self.keep_token(self.keys.state.last_token.max(entry.token));
         self.put(role, entry);
     }
 
@@ -450,10 +450,10 @@ impl Script<'_> {
     fn withdraw_grant(&mut self, seen: &Entry) -> bool {
         let served = if self.has(Flaw::GrantKept) || self.has_tombstone(self.id) { None } else { self.find(self.id) };
         if self.is_overtaken(seen) {
-            if !served.as_ref().is_some_and(|it| it.limit.is_exclusive() && it.number == self.keys.state.number) {
+            if !served.as_ref().is_some_and(|it| it.limit.is_exclusive() && it.token == self.keys.state.last_token) {
                 return false;
             }
-            self.keep_token(seen.number);
+            self.keep_token(seen.token);
         }
         if let Some(served) = served {
             self.leave(self.id);
@@ -515,14 +515,14 @@ impl Script<'_> {
     }
 
     fn restore_from_waiter(&mut self, witness: &Witness) {
-        let number = self.keys.state.number;
+        let number = self.keys.state.last_token;
         let oldest = &witness.holders[0];
-        let has_gone_back = number < oldest.number && number > 0;
+        let has_gone_back = number < oldest.token && number > 0;
         let is_recent = self.now < witness.seen_ms + ms(timing::TOMBSTONE);
         let is_token_new = is_recent && self.keys.token_created_ms > Some(witness.seen_ms);
-        let has_forgotten = number < oldest.number || !self.keys.has_token || is_token_new;
-        if number < oldest.number && self.find(oldest.id).is_some() {
-            self.keep_token(oldest.number);
+        let has_forgotten = number < oldest.token || !self.keys.has_token || is_token_new;
+        if number < oldest.token && self.find(oldest.id).is_some() {
+            self.keep_token(oldest.token);
         }
         let was_pinned = self.keys.pins.as_ref().is_some_and(|pins| pins.since_ms <= witness.seen_ms);
         if was_pinned && !has_gone_back && self.began() <= witness.seen_ms || self.has(Flaw::WaitersIgnored) {
@@ -558,10 +558,10 @@ impl Script<'_> {
         let Applied { result, detail, events, .. } = self.apply();
         self.keys.has_token |= events.iter().any(|event| event.what == EventKind::Served);
         let is_restored = matches!(result, OpResult::Renew(RenewResult::Renewed { restored: true, .. }));
-        let number = self.keys.state.number;
+        let number = self.keys.state.last_token;
         let is_exclusive = matches!(self.op, Op::Renew(renew) if renew.limit.is_exclusive());
         let may_be_old = is_exclusive && number < self.began() * 1000;
-        if is_restored && (!self.keys.has_token || before.number != number || may_be_old) {
+        if is_restored && (!self.keys.has_token || before.last_token != number || may_be_old) {
             self.reclaimed();
         }
         let is_renewed = matches!(result, OpResult::Renew(RenewResult::Renewed { .. }));
@@ -582,7 +582,7 @@ impl Script<'_> {
         let put_off_ms = match self.op {
             Op::Acquire(ask) if is_refused && self.fits(ask.limit) => self.grace_left(),
             Op::Renew(renew) if !is_renewed && !had_trace && self.find(self.id).is_none() && self.fits(renew.limit) => {
-                let is_latest = renew.number.is_none_or(|number| number >= self.keys.state.number);
+                let is_latest = renew.token.is_none_or(|number| number >= self.keys.state.last_token);
                 if is_latest && self.may_take_back(&renew.record) {
                     self.grace_left().max(self.blocked_left())
                 } else {
@@ -598,7 +598,7 @@ impl Script<'_> {
     }
 
     fn note_token_creation(&mut self, is_waiting: bool) {
-        if self.lacked_token && self.keys.state.number < self.conditions.now_us && self.keys.has_token {
+        if self.lacked_token && self.keys.state.last_token < self.conditions.now_us && self.keys.has_token {
             self.keys.token_created_ms = Some(self.now);
         } else if is_waiting {
             self.keys.token_created_ms.take_if(|at| *at > self.now);
@@ -613,7 +613,7 @@ impl Script<'_> {
                 id: BLOCKER,
                 limit: Limit::EXCLUSIVE,
                 process: false,
-                number: 0,
+                token: 0,
                 since_ms: 0,
                 until_ms: u64::MAX,
                 ttl_ms: 0,

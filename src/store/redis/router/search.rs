@@ -56,7 +56,7 @@ impl Router {
             status = self.inspect(key, BootInstant::now() + step)?;
             let is_recovering = status.foreign.as_ref().is_some_and(|found| found.kind == Foreign::RECOVERY);
             let is_only_foreign =
-                !is_recovering && status.number == 0 && status.holders.is_empty() && status.queue.is_empty();
+                !is_recovering && status.last_token == 0 && status.holders.is_empty() && status.queue.is_empty();
             if status.is_unknown() {
                 status = Inspection::default();
             } else if !is_only_foreign || wanted == Scope::InUseOrOther {

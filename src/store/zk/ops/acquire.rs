@@ -66,7 +66,7 @@ impl Zk {
             };
             return Ok(match renewal {
                 RenewResult::Renewed { left_ms, .. } => {
-                    AcquireResult::Granted { number: state.data.token.unwrap_or(0), left_ms }
+                    AcquireResult::Granted { token: state.data.token.unwrap_or(0), left_ms }
                 }
                 RenewResult::Revoked => AcquireResult::Gone,
                 RenewResult::Gone => self.confirm_removal(state, deadline)?,

@@ -187,7 +187,7 @@ impl Events {
             limit: Limit::of(self.random.pick(self.limits)),
             process: true,
             // Use a token with more digits than cjson preserves.
-            number: self.now_ms * 1000 + 1,
+            token: self.now_ms * 1000 + 1,
             since_ms: self.now_ms,
             until_ms: self.now_ms + self.duration_ms(),
             ttl_ms: 30_000,
@@ -237,7 +237,7 @@ impl Events {
         LogEntry {
             id: Some(claim.id),
             limit: Some(claim.limit),
-            token: Some(claim.number),
+            token: Some(claim.token),
             record: claim.record.clone(),
             held_ms: Some(self.duration_ms()),
             waited_ms: Some(self.duration_ms()),

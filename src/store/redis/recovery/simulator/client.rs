@@ -57,7 +57,7 @@ impl World {
             _ if owner.is_killed => return,
             Role::Adopts(_) if owner.command != Command::Runs => return,
             Role::Adopts(at) => {
-                Some(Adoption { id: testing::id(at), number: owner.token, ttl_ms, has_owner: true, is_enough: true })
+                Some(Adoption { id: testing::id(at), token: owner.token, ttl_ms, has_owner: true, is_enough: true })
             }
             _ => None,
         };

@@ -227,7 +227,7 @@ impl Laws {
         if let (Op::Renew(renew), OpResult::Renew(RenewResult::Renewed { .. })) = (op, result) {
             // Check that the holder was warned of any overlap. A paused claim with token 0 is excused, since it cannot
             // tell a token that was lost from one that was never raised.
-            self.check_told(by, envelope.reclaim, renew.number == Some(0) && message.witness.is_none());
+            self.check_told(by, envelope.reclaim, renew.token == Some(0) && message.witness.is_none());
         }
         if let OpResult::Acquire(AcquireResult::Granted { left_ms, .. })
         | OpResult::Renew(RenewResult::Renewed { left_ms, .. }) = result

@@ -211,7 +211,7 @@ impl World {
                 let status = KeyStatus {
                     holders: state.holders,
                     queue: state.queue,
-                    number: state.number,
+                    last_token: state.last_token,
                     ..KeyStatus::default()
                 };
                 Response::Status(Box::new(status))

@@ -142,7 +142,7 @@ impl KeyModel {
         let ttl_ms = rng.pick(&[2000, 2500, 5000, 30_000]);
         let process = rng.percent(75);
         let owner = rng.pick(&["", r#""host":"db1","pid":4121"#, r#""host":"a, \"b\"}","label":"ü""#]);
-        let last = self.state.number;
+        let last = self.state.last_token;
         let reach_ms = if rng.percent(50) { 0 } else { ttl_ms };
         let op = match rng.below(if self.calm { 78 } else { 100 }) {
             0..50 => {
@@ -152,14 +152,14 @@ impl KeyModel {
             50..75 => {
                 let any = rng.pick(&[None, Some(last), Some(last.saturating_sub(1)), Some(last + 1000)]);
                 let token = if rng.percent(60) { token } else { any };
-                Op::Renew(RenewRequest { id, limit, ttl_ms, process, number: token, record: options.applied_to(owner) })
+                Op::Renew(RenewRequest { id, limit, ttl_ms, process, token, record: options.applied_to(owner) })
             }
             75..87 => Op::Release { id, ttl_ms: reach_ms },
             87..94 => Op::Finish { id, left_ms: rng.pick(&[0, 1, 500, 4000, 40_000]), ttl_ms: reach_ms },
             _ => Op::Revoke { id, ttl_ms: reach_ms },
         };
         let applied = self.memory.apply(&mut self.state, &op, now_us);
-        if let OpResult::Acquire(AcquireResult::Granted { number: token, .. }) = applied.result {
+        if let OpResult::Acquire(AcquireResult::Granted { token, .. }) = applied.result {
             self.clients[at].token = Some(token);
         }
         if let Some(Detail::Slot(slot)) = applied.detail {
@@ -225,9 +225,9 @@ impl KeyModel {
                 EventKind::Lost => ("lost", entry.until_ms),
                 EventKind::Revoked => ("condemned", now),
             };
-            (word.to_owned(), entry.id, entry.number, until.saturating_sub(entry.since_ms))
+            (word.to_owned(), entry.id, entry.token, until.saturating_sub(entry.since_ms))
         });
-        let State { queue, number: token, traces: tombstones, .. } = self.state.clone();
+        let State { queue, last_token: token, traces: tombstones, .. } = self.state.clone();
         let foreign = self.foreign().is_some();
         let wakes = self.wakes.clone();
         let memory = readback::canonical(self.memory.clone());

@@ -61,7 +61,7 @@ impl Interference {
         }
     }
 
-    pub(crate) fn apply(self, State { holders, number: token, traces: tombstones, queue }: &mut State) {
+    pub(crate) fn apply(self, State { holders, last_token: token, traces: tombstones, queue }: &mut State) {
         match self {
             Self::Delete => holders.clear(),
             Self::SetIfFree(_) if !holders.is_empty() => {}
@@ -91,7 +91,7 @@ fn other_claims() -> impl Iterator<Item = ClaimId> {
 fn foreign(until_ms: u64) -> Entry {
     let limit = Limit::EXCLUSIVE;
     let record = String::new();
-    Entry { id: FOREIGN, limit, process: false, number: 0, since_ms: 0, until_ms, ttl_ms: 0, record }
+    Entry { id: FOREIGN, limit, process: false, token: 0, since_ms: 0, until_ms, ttl_ms: 0, record }
 }
 
 /// A value that is not rlock's, often a near miss of an entry.

@@ -269,8 +269,8 @@ impl<'a> Round<'a> {
         let reach_ms = self.random.pick(&[0, ttl_ms]);
         let op = match self.random.below(if self.is_calm { 84 } else { 100 }) {
             0..76 if token.is_none() => Op::Acquire(request.clone()),
-            0..76 => Op::Renew(RenewRequest { id, limit, ttl_ms, process, number: *token, record }),
-            76..80 => Op::Renew(RenewRequest { id, limit, ttl_ms, process, number: None, record }),
+            0..76 => Op::Renew(RenewRequest { id, limit, ttl_ms, process, token: *token, record }),
+            76..80 => Op::Renew(RenewRequest { id, limit, ttl_ms, process, token: None, record }),
             80..93 => Op::Release { id, ttl_ms: reach_ms },
             93..98 => Op::Finish { id, left_ms: self.random.pick(&[0, 500, 40_000]), ttl_ms: reach_ms },
             _ => Op::Revoke { id, ttl_ms: reach_ms },
@@ -289,7 +289,7 @@ impl<'a> Round<'a> {
         let now_ms = self.conditions.now_us / 1000;
         let result = self.witnesses.on_reply(op, self.boot(), now_ms, &outcome.envelope, outcome.result.clone());
         let at = self.clients.iter().position(|client| client.request.id == op.id()).unwrap();
-        if let OpResult::Acquire(AcquireResult::Granted { number: token, .. }) = result {
+        if let OpResult::Acquire(AcquireResult::Granted { token, .. }) = result {
             self.clients[at].token = Some(token);
             self.clients[at].slot = if let Some(Detail::Slot(slot)) = outcome.detail { Some(slot) } else { None };
         }
@@ -340,7 +340,7 @@ impl Turn {
         let readback = readback::read(replies[1].clone(), &[], &[])?;
         let readback::Snapshot { foreign, holders, queue, token, tombstones, memory, .. } = readback.seen;
         let found = Keys {
-            state: crate::claim::State { number: token, holders, queue, traces: tombstones },
+            state: crate::claim::State { last_token: token, holders, queue, traces: tombstones },
             memory,
             has_token: readback.listed,
             token_created_ms: redis::from_redis_value(replies[6].clone()).unwrap(),
