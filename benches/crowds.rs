@@ -112,8 +112,8 @@ impl Crowd {
     fn request(&mut self, claim: u32, limit: Limit, wait: bool) -> AcquireResult {
         self.store.register(id(claim.into()));
         let plain = kit::acquire_request(claim.into(), wait);
-        let record = self.options.applied_to(&plain.record);
-        let request = AcquireRequest { limit, ttl_ms: 3_600_000, record, ..plain };
+        let metadata = self.options.applied_to(&plain.metadata);
+        let request = AcquireRequest { limit, ttl_ms: 3_600_000, metadata, ..plain };
         self.store.send_acquire(&self.key, &request, ample()).unwrap()
     }
 

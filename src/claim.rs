@@ -176,17 +176,18 @@ impl Transaction<'_> {
 
     /// Grants the key to a new claim, or queues it if it waits.
     fn admit(&mut self, request: &AcquireRequest) {
-        let AcquireRequest { id, limit, ttl_ms, process, record, wait } = request.clone();
-        let options = ClaimOptions::of(&record);
+        let AcquireRequest { id, limit, ttl_ms, process, metadata, wait } = request.clone();
+        let options = ClaimOptions::of(&metadata);
         let is_granted = self.waiters_before(options) == 0 && self.may_hold(limit);
         if !is_granted && !wait {
             return;
         }
         let since_ms = self.now_ms();
-        let entry = Entry { id, limit, process, token: 0, since_ms, until_ms: since_ms + HEARTBEAT_MS, ttl_ms, record };
+        let entry =
+            Entry { id, limit, process, token: 0, since_ms, until_ms: since_ms + HEARTBEAT_MS, ttl_ms, metadata };
         // A superseded claim that rejoins the queue with `--again` supersedes no other waiter.
         if options.supersede && self.successor_of(id).is_none() {
-            self.displace(id, &entry.record);
+            self.displace(id, &entry.metadata);
         }
         if is_granted {
             self.grant(entry, ttl_ms, EventKind::Acquired);
@@ -204,7 +205,7 @@ impl Transaction<'_> {
         held.until_ms = held.until_ms.max(now + ttl_ms);
         held.ttl_ms = held.ttl_ms.max(ttl_ms);
         self.memory.remember(held, now);
-        self.detail = ClaimOptions::of(&held.record).slot.map(Detail::Slot);
+        self.detail = ClaimOptions::of(&held.metadata).slot.map(Detail::Slot);
         held.until_ms - now
     }
 
@@ -219,12 +220,12 @@ impl Transaction<'_> {
             None => {}
         }
         let now = self.now_ms();
-        let slot = ClaimOptions::of(&request.record).slot;
+        let slot = ClaimOptions::of(&request.metadata).slot;
         if let Some(at) = self.holder_index(request.id) {
             let held = &mut self.state.holders[at];
             // A newer token or another slot means that the lease expired and a delayed acquire request got a new lease.
             // Others may have held the key in between.
-            let has_other_slot = slot.is_some() && slot != ClaimOptions::of(&held.record).slot;
+            let has_other_slot = slot.is_some() && slot != ClaimOptions::of(&held.metadata).slot;
             if has_other_slot || request.token.is_some_and(|token| token < held.token) {
                 return RenewResult::Gone;
             }
@@ -243,8 +244,8 @@ impl Transaction<'_> {
         if !self.state.queue.is_empty() || !self.may_hold(request.limit) || !has_slot {
             return RenewResult::Gone;
         }
-        let RenewRequest { id, limit, ttl_ms, process, record, .. } = request.clone();
-        let entry = Entry { id, limit, process, token, since_ms: now, until_ms: now + ttl_ms, ttl_ms, record };
+        let RenewRequest { id, limit, ttl_ms, process, metadata, .. } = request.clone();
+        let entry = Entry { id, limit, process, token, since_ms: now, until_ms: now + ttl_ms, ttl_ms, metadata };
         self.state.last_token = token;
         self.emit(EventKind::Restored, entry.clone());
         self.state.holders.push(entry);
@@ -440,9 +441,9 @@ mod tests {
     #[test]
     fn the_state_round_trips_through_json() {
         let mut state = State::default();
-        let record = r#""host":"a""#.to_owned();
+        let metadata = r#""host":"a""#.to_owned();
         let id = ClaimId::from_bits(7);
-        let request = AcquireRequest { id, limit: Limit::of(2), ttl_ms: 2_000, process: true, wait: true, record };
+        let request = AcquireRequest { id, limit: Limit::of(2), ttl_ms: 2_000, process: true, wait: true, metadata };
         state.at(5_000_000).acquire(&request);
         state.at(5_000_000).revoke(id, 2_000);
         let text = serde_json::to_string(&state).expect("JSON");

@@ -107,8 +107,8 @@ impl<'a> Health<'a> {
         configured: &'a Configured,
     ) -> Self {
         grants.sort_by_cached_key(|grant| grant.at_ms);
-        let is_held = grants.first().map_or(is_foreign, |oldest| metadata::is_acquired(&oldest.record));
-        grants.retain(|grant| !metadata::is_acquired(&grant.record));
+        let is_held = grants.first().map_or(is_foreign, |oldest| metadata::is_acquired(&oldest.metadata));
+        grants.retain(|grant| !metadata::is_acquired(&grant.metadata));
         let mut jobs = log.totals.current_jobs().cloned().unwrap_or_default();
         let mut running = Vec::new();
         for grant in grants.iter().filter(|grant| Some(grant.at_ms) > log.totals.last_retirement_ms()) {
@@ -196,7 +196,7 @@ impl<'a> Health<'a> {
     }
 
     fn stuck<'b>(&self, grant: &'b LogEntry) -> Option<Problem<'b>> {
-        let own_ms = OwnerMembers::of(&grant.record).and_then(|owner| owner.warn_held_ms);
+        let own_ms = OwnerMembers::of(&grant.metadata).and_then(|owner| owner.warn_held_ms);
         let most_ms = own_ms.or(self.configured.warn_held.map(ms))?;
         (self.log.now_ms.saturating_sub(grant.at_ms) > most_ms).then_some(Problem::Stuck(grant, most_ms))
     }
@@ -209,5 +209,5 @@ impl<'a> Health<'a> {
 
 /// The host of a run, if its metadata names it.
 pub(crate) fn host_of(run: &LogEntry) -> Option<String> {
-    OwnerMembers::of(&run.record)?.host
+    OwnerMembers::of(&run.metadata)?.host
 }

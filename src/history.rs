@@ -224,7 +224,8 @@ pub struct LogEntry {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waited_ms: Option<u64>,
     /// The claim's metadata, which describes its owner.
-    pub record: String,
+    #[serde(rename = "record")]
+    pub metadata: String,
     /// The result under which the run is counted. The store clears it if an earlier entry has counted the run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub result: Option<RunResult>,
@@ -257,7 +258,7 @@ impl LogEntry {
         let id = Some(claim.id);
         let limit = Some(claim.limit);
         let token = Some(claim.token);
-        Self { event, id, limit, token, record: claim.record.clone(), ..Self::default() }
+        Self { event, id, limit, token, metadata: claim.metadata.clone(), ..Self::default() }
     }
 
     /// Creates the `finished` entry of a run that ends with this outcome and exit code.
@@ -399,7 +400,7 @@ impl LogEntry {
 
     /// Whether the entry is about an `acquire` or a `hold`, which can be released but never succeed.
     fn cannot_succeed(&self) -> bool {
-        metadata::is_acquire_or_hold(&self.record)
+        metadata::is_acquire_or_hold(&self.metadata)
     }
 
     /// Whether the command ran to its end and exited with 0.
@@ -414,7 +415,7 @@ impl LogEntry {
 
     /// Whether both entries report the same end of a run. Ignores timestamps, which may differ between servers.
     pub(crate) fn is_same_end(&self, other: &Self) -> bool {
-        (self.id, &self.event, self.result, &self.record) == (other.id, &other.event, other.result, &other.record)
+        (self.id, &self.event, self.result, &self.metadata) == (other.id, &other.event, other.result, &other.metadata)
             && (!self.is_step() || self.held_ms == other.held_ms)
     }
 
@@ -446,7 +447,7 @@ impl LogEntry {
     pub(crate) fn is_minor(&self) -> bool {
         let is_grant_or_release =
             matches!(self.event, LogEvent::Acquired | LogEvent::Released) && self.result.is_none();
-        self.is_skip() || is_grant_or_release && metadata::may_skip_after_grant(&self.record)
+        self.is_skip() || is_grant_or_release && metadata::may_skip_after_grant(&self.metadata)
     }
 
     /// Whether a claim was restored although somebody else may have held the key meanwhile.

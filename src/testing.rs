@@ -28,7 +28,7 @@ pub(crate) fn acquire_request(bits: u128, wait: bool) -> AcquireRequest {
         ttl_ms: kit_request.ttl_ms,
         process: kit_request.process,
         wait,
-        record: kit_request.record,
+        metadata: kit_request.metadata,
     }
 }
 

@@ -119,7 +119,8 @@ pub struct Entry {
     pub ttl_ms: u64,
     /// The claim's metadata: its options, if any, and a description of its owner. Every store preserves it verbatim.
     /// Adding a field that older releases must not ignore needs a new version number for the stored format.
-    pub record: String,
+    #[serde(rename = "record")]
+    pub metadata: String,
 }
 
 #[cfg(test)]

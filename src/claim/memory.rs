@@ -23,7 +23,8 @@ pub struct Memory {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HighestBuild {
     /// The claim's metadata, which contains the build number.
-    pub record: String,
+    #[serde(rename = "record")]
+    pub metadata: String,
     /// When this build last got a lease.
     pub at_ms: u64,
 }
@@ -77,18 +78,18 @@ impl Memory {
 
     /// Notes the slot and the build number of a holder that gets a lease.
     pub(super) fn remember(&mut self, held: &Entry, now_ms: u64) {
-        let options = ClaimOptions::of(&held.record);
+        let options = ClaimOptions::of(&held.metadata);
         self.slots.extend(options.slot.map(|slot| (slot, held.id)));
-        let is_overtaken = self.highest.as_ref().is_some_and(|highest| options.is_below(&highest.record));
-        if counts_at_grant(&held.record) && !is_overtaken {
-            self.highest = Some(HighestBuild { record: held.record.clone(), at_ms: now_ms });
+        let is_overtaken = self.highest.as_ref().is_some_and(|highest| options.is_below(&highest.metadata));
+        if counts_at_grant(&held.metadata) && !is_overtaken {
+            self.highest = Some(HighestBuild { metadata: held.metadata.clone(), at_ms: now_ms });
         }
     }
 
     /// Forgets the highest build if this holder replaces it with `--again`. Call it only at the grant: by the time of a
     /// renewal, a higher build may have held the key concurrently.
     pub(super) fn forget_replaced_build(&mut self, held: &Entry) {
-        let options = ClaimOptions::of(&held.record);
+        let options = ClaimOptions::of(&held.metadata);
         if options.build.is_some() && !options.earlier_builds.count() {
             self.highest = None;
         }
@@ -100,6 +101,6 @@ impl Memory {
             return None;
         }
         let highest = self.highest.as_ref()?;
-        options.is_below(&highest.record).then_some(&highest.record)
+        options.is_below(&highest.metadata).then_some(&highest.metadata)
     }
 }

@@ -15,7 +15,7 @@ use super::options::{ClaimOptions, EarlierBuilds};
 use crate::text::cut_with_ellipsis;
 
 /// The maximum length of a claim's metadata, in bytes.
-pub const LONGEST_RECORD: usize = 1024;
+pub const LONGEST_METADATA: usize = 1024;
 
 /// The metadata field that says how long `--on-lost pause` may pause the claim's command. A store must keep the key's
 /// last token for that long.
@@ -128,17 +128,17 @@ impl OwnerMembers {
 
     /// Encodes these details of a claim's owner as the claim's metadata, without options such as `--supersede`.
     pub(crate) fn to_members(&self) -> String {
-        self.members_within(LONGEST_RECORD)
+        self.members_within(LONGEST_METADATA)
     }
 
     /// Encodes `options` and the owner as a claim's metadata.
     pub(crate) fn to_metadata(&self, options: ClaimOptions) -> String {
         let reserved = if options == ClaimOptions::default() { 0 } else { LONGEST_OPTIONS };
-        options.applied_to(&self.members_within(LONGEST_RECORD - reserved))
+        options.applied_to(&self.members_within(LONGEST_METADATA - reserved))
     }
 
     fn members_within(&self, longest: usize) -> String {
-        let mut most = LONGEST_RECORD;
+        let mut most = LONGEST_METADATA;
         loop {
             let members = self.members(most);
             if members.len() <= longest || most == 0 {

@@ -17,7 +17,7 @@ pub struct AcquireRequest {
     /// Whether to queue if the key cannot be granted at once.
     pub wait: bool,
     /// The claim's metadata: its options and a description of its owner.
-    pub record: String,
+    pub metadata: String,
 }
 
 /// The result of an acquire request.
@@ -66,14 +66,14 @@ pub struct RenewRequest {
     /// The token with which to restore the claim if the store has lost it. A run that adopted the claim passes `None`.
     pub token: Option<u64>,
     /// The claim's metadata, in case the claim must be restored.
-    pub record: String,
+    pub metadata: String,
 }
 
 impl RenewRequest {
     /// Whether this renewal tells the store that a `--supersede=N` run is about to start its command, so that N is
     /// recorded as the highest build. Such a renewal has a build number and no token.
     pub(crate) fn is_announcement(&self) -> bool {
-        self.token.is_none() && ClaimOptions::of(&self.record).build.is_some()
+        self.token.is_none() && ClaimOptions::of(&self.metadata).build.is_some()
     }
 }
 

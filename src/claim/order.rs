@@ -54,7 +54,7 @@ mod tests {
                     } else {
                         let id = ClaimId::from_bits(bits);
     let limit = Limit::of(limit);
-                        state.at(1).acquire(&AcquireRequest { id, limit, ttl_ms: 2000, process: true, wait: true, record: String::new() });
+                        state.at(1).acquire(&AcquireRequest { id, limit, ttl_ms: 2000, process: true, wait: true, metadata: String::new() });
                         list.push((id, limit));
                     }
                     let holders: Vec<_> = state.holders.iter().map(|held| (held.id, held.limit)).collect();

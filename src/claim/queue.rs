@@ -10,12 +10,12 @@ use super::{AcquireRequest, ClaimId, ClaimOptions, Entry, HEARTBEAT_MS, RenewReq
 impl Transaction<'_> {
     /// How many waiters stay ahead of a new claim with `options`.
     pub(super) fn waiters_before(&self, options: ClaimOptions) -> usize {
-        self.state.queue.iter().take_while(|waiter| !options.next || ClaimOptions::of(&waiter.record).next).count()
+        self.state.queue.iter().take_while(|waiter| !options.next || ClaimOptions::of(&waiter.metadata).next).count()
     }
 
     /// Returns the metadata of a claim that supersedes the claim of `request`, which must not be in the queue yet.
     pub(super) fn newer_than(&self, request: &AcquireRequest) -> Option<String> {
-        let options = ClaimOptions::of(&request.record);
+        let options = ClaimOptions::of(&request.metadata);
         if !options.supersede || !options.earlier_builds.count() {
             return None;
         }
@@ -25,16 +25,16 @@ impl Transaction<'_> {
         let waiters = self.state.queue.iter().filter(|waiter| waiter.until_ms > self.now_ms());
         // Look for higher builds among the holders too: a waiter that was handed the key has its build recorded only at
         // its next request.
-        let rivals = waiters.chain(&self.state.holders).filter(|other| options.is_below(&other.record));
-        let highest = rivals.max_by_key(|other| (ClaimOptions::of(&other.record).build, other.id));
-        highest.map(|other| other.record.as_str()).or(self.memory.higher_than(options)).map(Into::into)
+        let rivals = waiters.chain(&self.state.holders).filter(|other| options.is_below(&other.metadata));
+        let highest = rivals.max_by_key(|other| (ClaimOptions::of(&other.metadata).build, other.id));
+        highest.map(|other| other.metadata.as_str()).or(self.memory.higher_than(options)).map(Into::into)
     }
 
     /// Remembers a claim that has `--supersede` without a build number, so that a later claim supersedes it even if it
     /// has lost its place in the queue.
     pub(super) fn note_arrival(&mut self, request: &AcquireRequest) {
         let id = request.id;
-        if ClaimOptions::of(&request.record).goes_by_arrival() {
+        if ClaimOptions::of(&request.metadata).goes_by_arrival() {
             let successor = self.successor_of(id).unwrap_or_default();
             self.set_successor(id, &successor, self.now_ms() + HEARTBEAT_MS + TOMBSTONE_MS);
         }
@@ -43,11 +43,11 @@ impl Transaction<'_> {
     /// Records the build of a `--supersede=N` run that is about to start its command as the key's highest. If a higher
     /// build is on record, returns that build's metadata instead.
     pub(super) fn announce(&mut self, request: &RenewRequest) -> Option<String> {
-        if let Some(higher) = self.memory.higher_than(ClaimOptions::of(&request.record)) {
+        if let Some(higher) = self.memory.higher_than(ClaimOptions::of(&request.metadata)) {
             return Some(higher.into());
         }
-        self.memory.highest = Some(HighestBuild { record: request.record.clone(), at_ms: self.now_ms() });
-        self.displace(request.id, &request.record);
+        self.memory.highest = Some(HighestBuild { metadata: request.metadata.clone(), at_ms: self.now_ms() });
+        self.displace(request.id, &request.metadata);
         self.serve();
         None
     }
@@ -60,7 +60,7 @@ impl Transaction<'_> {
         for arrival in arrivals {
             self.set_successor(arrival.claim, metadata, arrival.until_ms);
         }
-        let is_older = |waiter: &mut Entry| options.displaces(ClaimOptions::of(&waiter.record));
+        let is_older = |waiter: &mut Entry| options.displaces(ClaimOptions::of(&waiter.metadata));
         let waiters: Vec<_> = self.state.queue.extract_if(.., is_older).collect();
         for waiter in waiters {
             let until_ms = self.now_ms() + waiter.ttl_ms + TOMBSTONE_MS;

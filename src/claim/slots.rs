@@ -11,14 +11,14 @@ use super::{ClaimId, ClaimOptions, Transaction};
 impl Transaction<'_> {
     /// Gives the holder at this index a slot, if it wants one and has none.
     pub(super) fn assign_slot(&mut self, at: usize) {
-        let options = ClaimOptions::of(&self.state.holders[at].record);
+        let options = ClaimOptions::of(&self.state.holders[at].metadata);
         if !options.wants_slot || options.slot.is_some() {
             return;
         }
         let taken = self.taken_slots();
         let lowest = (1..u32::MAX).find(|slot| !taken.contains(slot)).unwrap_or(u32::MAX);
         let held = &mut self.state.holders[at];
-        held.record = with_slot(&held.record, lowest);
+        held.metadata = with_slot(&held.metadata, lowest);
     }
 
     /// Whether the expired claim `id` may have `slot` again, because no other claim has had it since.
@@ -27,6 +27,6 @@ impl Transaction<'_> {
     }
 
     fn taken_slots(&self) -> BTreeSet<u32> {
-        self.state.holders.iter().filter_map(|held| ClaimOptions::of(&held.record).slot).collect()
+        self.state.holders.iter().filter_map(|held| ClaimOptions::of(&held.metadata).slot).collect()
     }
 }

@@ -20,7 +20,7 @@ pub(crate) struct Caveat {
 impl Health<'_> {
     /// The jobs whose present period the success of `run` would mark as done.
     pub(crate) fn marked_by(&self, run: &LogEntry) -> Vec<JobSchedule> {
-        let Some(owner) = OwnerMembers::of(&run.record) else { return Vec::new() };
+        let Some(owner) = OwnerMembers::of(&run.metadata) else { return Vec::new() };
         let open = self.jobs().filter_map(|(line, _)| self.present_id(&line).or_else(|| self.open_id(&line)));
         let marked: Vec<_> = open.filter(|open| open.is_marked_by(&owner)).collect();
         // Along with a period, a success ends the failure of an earlier retry that had another command.
@@ -30,7 +30,7 @@ impl Health<'_> {
 
     /// What `success` would not achieve. If it counts for a named or scheduled job, other jobs are not meant.
     pub(crate) fn caveats(&self, success: &LogEntry) -> Vec<Caveat> {
-        let Some(owner) = OwnerMembers::of(&success.record) else { return Vec::new() };
+        let Some(owner) = OwnerMembers::of(&success.metadata) else { return Vec::new() };
         let counted = self.jobs.clone().add(success, true);
         let has_no_job = counted.iter().all(|line| *line == JobSchedule::default());
         let caveat = |(line, job): (JobSchedule, &Job)| {

@@ -64,8 +64,8 @@ impl Health<'_> {
     fn deadline_of(&self, excused_ms: Option<u64>, line: JobSchedule, job: &Job) -> Option<Deadline> {
         let counts_holds = self.configured.counts_holds && self.is_configured(&line);
         let hold_ms = if counts_holds { self.log.totals.last_hold_ms.map(|[_, ended_ms]| ended_ms) } else { None };
-        let is_running =
-            self.running.contains(&line) || counts_holds && self.runs.iter().any(|run| metadata::is_hold(&run.record));
+        let is_running = self.running.contains(&line)
+            || counts_holds && self.runs.iter().any(|run| metadata::is_hold(&run.metadata));
         let settled_ms = hold_ms.max(excused_ms);
         let (due, first_limit_ms) = job.due(settled_ms);
         let usual = Deadline::new(job.expected(), job.success_ms().max(settled_ms), due, is_running)?;

@@ -52,7 +52,7 @@ impl Health<'_> {
     /// The job's present period, or else the ID of its failed run. `None` if that is done, or the job has no ID.
     pub(crate) fn open_id(&self, line: &JobSchedule) -> Option<OnceId> {
         let failure = self.failure_of(line);
-        let failed = failure.as_ref().and_then(|run| OwnerMembers::of(&run.record));
+        let failed = failure.as_ref().and_then(|run| OwnerMembers::of(&run.metadata));
         let failed_ms = failure.map_or(0, |run| run.at_ms);
         if let Some(present) = self.present_id(line) {
             // A failed run with `--again` has reopened a period that was done.
@@ -81,7 +81,7 @@ impl Health<'_> {
         let once_per = self.once_per(line).filter(|once_per| !once_per.is_cron())?;
         let failure = self.failure_of(line);
         let period = if let Some(run) = &failure {
-            self.past_period(line, &OwnerMembers::of(&run.record)?.once?)?
+            self.past_period(line, &OwnerMembers::of(&run.metadata)?.once?)?
         } else {
             let previous = once_per.at(present.period.as_ref()?.start_ms().checked_sub(1)?)?;
             let job = self.job(line)?;
@@ -104,7 +104,7 @@ impl Health<'_> {
             matches!(run.verdict(), Some(RunVerdict::AlreadyDone | RunVerdict::Result(RunResult::Succeeded)))
         };
         let later = self.log.entries.iter().filter(|run| run.at_ms > since_ms).filter(is_done);
-        later.filter_map(|run| OwnerMembers::of(&run.record)).any(|run| open.is_marked_by(&run))
+        later.filter_map(|run| OwnerMembers::of(&run.metadata)).any(|run| open.is_marked_by(&run))
     }
 
     /// The present periods that a job's schedule may run again, since the job's success by hand has not marked them.
@@ -128,6 +128,6 @@ pub(crate) fn attempts_left(log: &History, id: &str, job: &JobSchedule) -> Optio
     let unresolved = log.totals.failures();
     let runs = unresolved.iter().chain(log.totals.kept_failures()).chain(&log.entries);
     let stating = runs.filter(|run| run.attempts_left().is_some());
-    let of_id = stating.filter(|run| OwnerMembers::of(&run.record).is_some_and(|run| has_id(&run, id, job)));
+    let of_id = stating.filter(|run| OwnerMembers::of(&run.metadata).is_some_and(|run| has_id(&run, id, job)));
     of_id.max_by_key(|run| run.at_ms)?.attempts_left()
 }

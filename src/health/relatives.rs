@@ -19,7 +19,7 @@ impl Health<'_> {
         let own = self.job(line);
         // An edit hands the last success on to the new schedule, so an older success may not be the relative's own.
         let since_ms = failure.as_ref().map(|run| run.at_ms).or(own.map(Job::at_ms));
-        let failed_id = failure.and_then(|run| OwnerMembers::of(&run.record)?.once);
+        let failed_id = failure.and_then(|run| OwnerMembers::of(&run.metadata)?.once);
         let is_related = |(other, job): &(JobSchedule, &Job)| match own {
             Some(own) if line.is_scheduled() => {
                 let is_same_job = line.given_name().is_some() || job.has_command_of(own);

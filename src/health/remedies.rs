@@ -72,7 +72,7 @@ impl Health<'_> {
 
     fn retries(&self, line: &JobSchedule) -> Vec<Remedy> {
         let once_per = self.once_per(line);
-        let failed = self.failure_of(line).and_then(|run| OwnerMembers::of(&run.record));
+        let failed = self.failure_of(line).and_then(|run| OwnerMembers::of(&run.metadata));
         let failed_id = failed.and_then(|run| run.once);
         let has_id = once_per.is_some() || failed_id.as_ref().is_some_and(|id| !line.is_scheduled() || !is_period(id));
         match self.open_id(line) {
@@ -92,7 +92,7 @@ impl Health<'_> {
 
     /// Dismisses the job's problems on all its keys, if a name or a schedule can select it on the other keys.
     fn dismissal(&self, line: &JobSchedule) -> Remedy {
-        let logged_keys = || Some(KeySet::of(&OwnerMembers::of(&self.latest_run(line)?.record)?));
+        let logged_keys = || Some(KeySet::of(&OwnerMembers::of(&self.latest_run(line)?.metadata)?));
         let keys = self.once_per(line).map(|it| it.keys().clone()).or_else(logged_keys).unwrap_or_default();
         let target = |job| RetireTarget { job, dismiss: true, ..RetireTarget::default() };
         if keys != KeySet::default() && *line != JobSchedule::default() {

@@ -38,7 +38,7 @@ impl RetiredItems {
 impl LogEntry {
     /// Creates the entry that retires a whole key. `metadata` is the caller's metadata, and `id` an unused claim id.
     pub(crate) fn retirement(id: ClaimId, metadata: String) -> Self {
-        Self { event: LogEvent::Other(RETIRED.into()), id: Some(id), record: metadata, ..Self::default() }
+        Self { event: LogEvent::Other(RETIRED.into()), id: Some(id), metadata, ..Self::default() }
     }
 
     pub(crate) fn dismissal(id: ClaimId, metadata: String) -> Self {

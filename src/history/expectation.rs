@@ -30,11 +30,11 @@ impl Expectation {
     /// to end a retirement.
     pub(super) fn after(self, run: &LogEntry) -> Self {
         let at_ms = run.at_ms;
-        let Some(every_ms) = metadata::expect_ms(&run.record) else {
+        let Some(every_ms) = metadata::expect_ms(&run.metadata) else {
             return if self.retired { Self { at_ms, ..Self::default() } } else { self };
         };
         let is_done = matches!(run.verdict(), Some(RunVerdict::AlreadyDone | RunVerdict::Result(RunResult::Succeeded)));
-        let due_ms = match (metadata::due_ms(&run.record), self.every_ms) {
+        let due_ms = match (metadata::due_ms(&run.metadata), self.every_ms) {
             (Some(_), 1..) if !is_done => return self,
             (Some(due_ms), _) => due_ms,
             (None, 0) => at_ms.saturating_add(every_ms),
@@ -58,7 +58,7 @@ mod tests {
     use crate::exit::ExitKind;
 
     fn run(at_ms: u64, code: u8, members: &str) -> LogEntry {
-        LogEntry { at_ms, record: format!(r#""pid":1{members}"#), ..LogEntry::finished(ExitKind::Ok, code) }
+        LogEntry { at_ms, metadata: format!(r#""pid":1{members}"#), ..LogEntry::finished(ExitKind::Ok, code) }
     }
 
     #[test]

@@ -185,10 +185,10 @@ mod tests {
 
     /// Adds a success of the command `args` under a `timetable`.
     fn run(jobs: &mut Jobs, at_ms: u64, timetable: u64, args: u64) {
-        let record = format!(
+        let metadata = format!(
             r#""host":"h","expect_ms":9,"due_ms":9,"timetable":{timetable},"schedule":"{timetable}","args":{args}"#
         );
-        jobs.add(&LogEntry { at_ms, record, ..LogEntry::finished(ExitKind::Ok, 0) }, true);
+        jobs.add(&LogEntry { at_ms, metadata, ..LogEntry::finished(ExitKind::Ok, 0) }, true);
     }
 
     fn monitored(jobs: &Jobs) -> Vec<String> {
@@ -211,9 +211,9 @@ mod tests {
         for (period_ms, lines) in [(9, &["@2"][..]), (99, &["@1", "@2"])] {
             let mut jobs = Jobs::default();
             for (number, every_ms) in [(1, 9), (2, period_ms)] {
-                let record =
+                let metadata =
                     format!(r#""pid":1,"expect_ms":{every_ms},"due_ms":9,"timetable":{number},"args":{number}"#);
-                jobs.add(&LogEntry { record, ..LogEntry::finished(ExitKind::Ok, 0) }, true);
+                jobs.add(&LogEntry { metadata, ..LogEntry::finished(ExitKind::Ok, 0) }, true);
             }
             assert_eq!(monitored(&jobs), lines);
         }

@@ -13,7 +13,7 @@ impl LogEntry {
         Self {
             event: LogEvent::Other(OUTLIVED.into()),
             id: Some(id),
-            record: metadata,
+            metadata,
             result: Some(RunResult::Released),
             reason: Some(why),
             ..Self::default()
@@ -29,6 +29,9 @@ impl History {
     /// Why the holder with this `metadata` still has the key, if its CI job has ended.
     pub(crate) fn why_outlived(&self, metadata: &str) -> Option<&str> {
         let job = |metadata| OwnerMembers::of(metadata).map(|owner| (owner.host, owner.pid, owner.ci_job));
-        self.entries.iter().rfind(|it| it.why_outlived().is_some() && job(&it.record) == job(metadata))?.why_outlived()
+        self.entries
+            .iter()
+            .rfind(|it| it.why_outlived().is_some() && job(&it.metadata) == job(metadata))?
+            .why_outlived()
     }
 }

@@ -334,7 +334,7 @@ impl Totals {
                 serde_json::from_slice(text.as_bytes()).is_ok_and(|it: LogEntry| it.cannot_succeed())
             };
             self.failure_slot(entry).take_if(is_resolved);
-            if metadata::is_hold(&entry.record) {
+            if metadata::is_hold(&entry.metadata) {
                 self.last_hold_ms = Some([entry.at_ms.saturating_sub(entry.held_ms.unwrap_or(0)), entry.at_ms]);
             }
         }

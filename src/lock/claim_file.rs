@@ -72,7 +72,8 @@ pub struct ClaimInfo {
     /// Whether `rlock acquire` made the claim, in which case no process owns it.
     pub acquired: bool,
     /// The claim's metadata, present only if the run that owns the claim has `--on-lost pause`.
-    pub record: Option<String>,
+    #[serde(rename = "record")]
+    pub metadata: Option<String>,
 }
 
 /// The lock file that a claim's owner shares with its adopters. *Open* means that it admits adopters, not that a
@@ -413,7 +414,7 @@ mod tests {
             ttl_ms: 1,
             token: 7,
             acquired: false,
-            record: None,
+            metadata: None,
         });
         claim_file
     }

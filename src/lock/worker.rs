@@ -459,8 +459,8 @@ mod tests {
         let claim = |at: u8| {
             let id = ClaimId::from_bits(at.into());
             let limit = Limit::EXCLUSIVE;
-            let record = String::new();
-            let request = AcquireRequest { id, limit, ttl_ms: 30_000, process: true, wait: true, record };
+            let metadata = String::new();
+            let request = AcquireRequest { id, limit, ttl_ms: 30_000, process: true, wait: true, metadata };
             let config =
                 ClaimConfig { request, wait: None, store_timeout: Duration::from_secs(30), store: "failing".into() };
             let claimant = Claimant::new(config, BootInstant::now());

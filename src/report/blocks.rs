@@ -122,7 +122,7 @@ impl Blocks<'_> {
         if self.release().is_some() || !holders.iter().all(|held| revoked.contains(&held.id)) {
             return None;
         }
-        let advice = now_advice(holders.iter().map(|held| Owner::from_members(&held.record)));
+        let advice = now_advice(holders.iter().map(|held| Owner::from_members(&held.metadata)));
         let left = short_ms(block.left_ms?);
         let then = if self.status.queue.is_empty() { "be free" } else { "pass to a waiter" };
         Some(format!("the key will {then} in {left} at the latest, at {}; {advice}", block.until_at.as_ref()?))
@@ -132,7 +132,7 @@ impl Blocks<'_> {
     fn release(&self) -> Option<String> {
         let [held] = &self.status.holders[..] else { return None };
         let claim = ClaimList(vec![(held.id, Key::parse(self.key).ok()?)]).to_string();
-        (Owner::from_members(&held.record).is_unattended() && !held.process)
+        (Owner::from_members(&held.metadata).is_unattended() && !held.process)
             .then(|| suggestion::command("release", &[&claim]))
     }
 

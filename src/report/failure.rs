@@ -37,14 +37,14 @@ pub(super) fn label(run: &LogEntry, log: &History) -> String {
 }
 
 fn attempts_remark(run: &LogEntry, log: &History) -> String {
-    let owner = Owner::from_members(&run.record);
+    let owner = Owner::from_members(&run.metadata);
     let id = owner.once.as_deref().filter(|id| attempts_left(log, id, &run.line()) == Some(0));
     let id = id.map(|id| brief_id(StoredId { id, name: owner.once_name.as_deref(), keys: None }));
     id.map(|id| format!(", no attempts left for {id}")).unwrap_or_default()
 }
 
 fn text(run: &LogEntry, log: &History, explanation: Option<Explanation>, remark: &str) -> String {
-    let host = host(Owner::from_members(&run.record));
+    let host = host(Owner::from_members(&run.metadata));
     let is_revoked =
         run.result == Some(RunResult::ForceReleased) || explanation.as_ref().is_some_and(Explanation::is_force_release);
     let start = explanation.map_or_else(|| format!("{} on {host}", how(run)), |explanation| explanation.on(&host));

@@ -176,7 +176,7 @@ pub(crate) fn health<'a>(log: &'a History, lock: Option<&KeyView>, configured: &
         event: LogEvent::Acquired,
         id: Some(holder.claim),
         limit: Some(Limit::of(holder.limit)),
-        record: holder.who.to_members(),
+        metadata: holder.who.to_members(),
         ..LogEntry::default()
     };
     let grants = lock.iter().flat_map(|lock| &lock.holders).filter(|holder| !holder.ended).map(grant).collect();

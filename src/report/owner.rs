@@ -152,7 +152,7 @@ impl Owner {
     }
 
     /// Returns the claim metadata: a JSON object without its braces, of at most
-    /// [`LONGEST_RECORD`](crate::claim::metadata::LONGEST_RECORD) bytes.
+    /// [`LONGEST_METADATA`](crate::claim::metadata::LONGEST_METADATA) bytes.
     pub fn to_members(&self) -> String {
         self.stored().to_members()
     }
@@ -310,7 +310,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::claim::metadata::LONGEST_RECORD;
+    use crate::claim::metadata::LONGEST_METADATA;
 
     fn db1() -> Owner {
         let text = |text: &str| Some(text.to_owned());
@@ -376,9 +376,9 @@ mod tests {
             let earlier_builds = crate::claim::EarlierBuilds::Replaced;
             let slot = Some(u32::MAX);
             let longest = ClaimOptions { wants_slot: true, slot, supersede: true, build, earlier_builds, next: true };
-            prop_assert!(owner.to_metadata(longest).len() <= LONGEST_RECORD);
+            prop_assert!(owner.to_metadata(longest).len() <= LONGEST_METADATA);
             let members = owner.to_members();
-            prop_assert!(members.len() <= LONGEST_RECORD);
+            prop_assert!(members.len() <= LONGEST_METADATA);
             let back = Owner::from_members(&members);
             prop_assert_eq!(back.pid, Some(1));
             let label = owner.label.unwrap();

@@ -41,7 +41,7 @@ impl PausedView {
             limit: info.limit.into(),
             held_ms: ms(held),
             paused_ms: Some(ms(paused)),
-            who: Owner::from_members(&info.record.unwrap_or_default()),
+            who: Owner::from_members(&info.metadata.unwrap_or_default()),
         })
         .collect()
     }
@@ -68,7 +68,7 @@ impl PausedView {
     /// Builds the view from a log entry. Returns `None` unless the run had `--on-lost pause`.
     fn of_entry(entry: &LogEntry, now_ms: u64) -> Option<Self> {
         let limit = entry.limit?;
-        let owner = Owner::from_members(&entry.record);
+        let owner = Owner::from_members(&entry.metadata);
         owner.pause_at_most_ms?;
         let token = if limit.is_exclusive() { entry.token } else { None };
         let held_ms = now_ms.saturating_sub(entry.at_ms);

@@ -74,7 +74,7 @@ fn holders(held: &KeyStatus, after_lease_of_run: &str) -> String {
     let Some(first) = held.holders.first() else {
         return format!("held by {}", held.foreign.as_ref().map_or("something that is not rlock's".into(), foreign));
     };
-    let owner = Owner::from_members(&first.record);
+    let owner = Owner::from_members(&first.metadata);
     let name = owner.shown();
     let more = and_more(held.holders.len() - 1 + held.more);
     let left = short_ms(first.until_ms.saturating_sub(held.now_ms));

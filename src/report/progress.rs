@@ -124,7 +124,7 @@ impl WaitProgress {
 
 fn is_frozen(held: &KeyStatus) -> bool {
     let is_long = |holder: &&Entry| holder.until_ms > held.now_ms + ms(FREEZE);
-    held.holders.first().filter(is_long).is_some_and(|holder| Owner::from_members(&holder.record).is_unattended())
+    held.holders.first().filter(is_long).is_some_and(|holder| Owner::from_members(&holder.metadata).is_unattended())
 }
 
 /// Tracks the "waiting" messages printed so far, other than those redrawn in place, to decide when the next is due.

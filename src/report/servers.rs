@@ -36,7 +36,7 @@ impl ServerView {
         let (state, text) = match (&error, &status.holders[..], &status.foreign) {
             (Some(error), ..) => ("unknown", error.trim_start_matches(server).trim_start_matches([':', ' ']).into()),
             (_, [first, more @ ..], _) => {
-                let owner = Owner::from_members(&first.record).shown() + &and_more(more.len());
+                let owner = Owner::from_members(&first.metadata).shown() + &and_more(more.len());
                 ("held", format!("{owner}, {} left", short_ms(left_ms.unwrap_or_default())))
             }
             (.., Some(foreign)) => ("foreign", phrases::foreign(foreign)),

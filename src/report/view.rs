@@ -172,7 +172,7 @@ impl HolderView {
     /// Builds the view of a holder, as of `now_ms` on the store's clock.
     pub fn new(entry: &Entry, is_revoked: bool, now_ms: u64) -> Self {
         let ttl = Duration::from_millis(entry.ttl_ms);
-        let owner = Owner::from_members(&entry.record);
+        let owner = Owner::from_members(&entry.metadata);
         // A claim of a plain `rlock acquire` is renewed at no fixed times.
         let has_renewer = entry.process && !owner.acquired || owner.ci_job.is_some();
         let every = (has_renewer && !is_revoked).then(|| timing::renew_every(ttl));
@@ -322,7 +322,7 @@ impl KeyView {
             claim: entry.id,
             since_at: instant(entry.since_ms),
             waited_ms: status.now_ms.saturating_sub(entry.since_ms),
-            who: Owner::from_members(&entry.record),
+            who: Owner::from_members(&entry.metadata),
         });
 
         let limit = status.holders.iter().map(|holder| holder.limit).reduce(Limit::stricter);

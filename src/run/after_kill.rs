@@ -26,7 +26,7 @@ pub(super) fn prepare(context: &RunContext<'_>) {
 
 /// Builds the log entry of a killed run. It has no exit code, since only rlock's parent learns how rlock ended.
 fn lost(metadata: String) -> LogEntry {
-    LogEntry { record: metadata, code: None, ..LogEntry::finished(ExitKind::Lost, 0) }
+    LogEntry { metadata, code: None, ..LogEntry::finished(ExitKind::Lost, 0) }
 }
 
 /// Logs and releases the claims of the killed rlock process `pid`. Runs in the keeper, on its copy of the context, once

@@ -62,9 +62,9 @@ pub(super) fn outlook(context: &RunContext<'_>, logs: &[History]) -> Outlook {
 
     for (key, log) in run.keys.iter().zip(logs) {
         let health = Health::new(log, Vec::new(), false, &configured);
-        let record = context.metadata(StoreLevel::Configured);
+        let metadata = context.metadata(StoreLevel::Configured);
         let success =
-            LogEntry { at_ms: log.now_ms, limit: Some(run.limit), record, ..LogEntry::finished(ExitKind::Ok, 0) };
+            LogEntry { at_ms: log.now_ms, limit: Some(run.limit), metadata, ..LogEntry::finished(ExitKind::Ok, 0) };
         if *key == run.keys[0] {
             outlook.marked = health.marked_by(&success);
         }

@@ -136,7 +136,7 @@ impl<'a> RunContext<'a> {
     /// Handles the grant of all keys: stores the `tokens` and `ttl`, and lets nested runs adopt the claims.
     pub(super) fn on_granted(&mut self, tokens: Vec<u64>, ttl: Duration) {
         let store = self.settings.store.url.name();
-        let record = self.owner.pause_at_most_ms.map(|_| self.owner.to_members());
+        let metadata = self.owner.pause_at_most_ms.map(|_| self.owner.to_members());
         self.members.granted(tokens, |key, token| ClaimInfo {
             store: store.clone(),
             key: key.to_string(),
@@ -144,7 +144,7 @@ impl<'a> RunContext<'a> {
             ttl_ms: ms(self.run.ttl),
             token,
             acquired: self.owner.acquired,
-            record: record.clone(),
+            metadata: metadata.clone(),
         });
         self.ttl = ttl;
         self.state.on_granted();
@@ -175,7 +175,7 @@ impl<'a> RunContext<'a> {
     /// has closed the descriptor of a GitLab job's `hold` may be in the background, and mean to wait.
     pub(super) fn is_held_by_own_job(&self, member: MemberId, status: &KeyStatus) -> bool {
         let is_jobs_hold = |pid| Mark::served_by(pid).is_some_and(Mark::is_in_lineage) && ci::is_of_gitlab(pid);
-        let holds = status.holders.iter().filter(|holder| metadata::is_hold(&holder.record));
+        let holds = status.holders.iter().filter(|holder| metadata::is_hold(&holder.metadata));
         let mut pids = holds.filter_map(|holder| self.local_pid(holder));
         self.own_jobs_lock(member, status).is_some() || self.run.reenter && pids.any(is_jobs_hold)
     }
@@ -187,7 +187,7 @@ impl<'a> RunContext<'a> {
 
     /// The pid of the rlock that owns `holder`, if that runs on this host.
     fn local_pid(&self, holder: &Entry) -> Option<Pid> {
-        let owner = Owner::from_members(&holder.record);
+        let owner = Owner::from_members(&holder.metadata);
         if owner.host == self.owner.host { owner.pid?.try_into().ok().map(Pid::from_raw) } else { None }
     }
 

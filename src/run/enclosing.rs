@@ -121,7 +121,7 @@ impl Enclosing {
     /// Returns the kind of deadlock if `holder` encloses this run, so that waiting could never end. `here` describes
     /// this run.
     pub(super) fn deadlock(&self, key: &Key, holder: &Entry, here: &Owner) -> Option<Deadlock> {
-        let owner = Owner::from_members(&holder.record);
+        let owner = Owner::from_members(&holder.metadata);
         if self.has(key, holder.id) {
             // An inherited claim deadlocks only if this run cannot reach the local file needed to adopt it. If it could
             // and still waits, the claim is being released or revoked.

@@ -31,7 +31,7 @@ pub(super) fn write(context: &RunContext<'_>, summary: &LogEntry) {
         return;
     }
 
-    let summary = LogEntry { record: context.metadata(StoreLevel::Configured), ..summary.clone() };
+    let summary = LogEntry { metadata: context.metadata(StoreLevel::Configured), ..summary.clone() };
     let own = |id| LogEntry { id: Some(id), limit: Some(context.run.limit), ..summary.clone() };
     let mut notes: Vec<_> = unlogged(context, &summary).into_iter().map(|(key, id)| (key, id, own(id))).collect();
     notes.extend(context.run.keys.iter().filter_map(|key| step(context, key, &summary)));

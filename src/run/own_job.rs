@@ -33,7 +33,7 @@ pub(super) fn deadlock(run: &RunSettings, status: &KeyStatus) -> Option<Deadlock
 
 /// Whether `holder` is a claim of this process's CI job that is still being renewed, and is not being released.
 fn lasts_as_long_as_own_job(holder: &Entry) -> bool {
-    let owner = Owner::from_members(&holder.record);
+    let owner = Owner::from_members(&holder.metadata);
     let renewer = || Process::of(Pid::from_raw(owner.pid?.try_into().ok()?))?.stat();
     owner.ci_job.is_some_and(|job| ci::is_in_job(job, holder.id))
         && renewer().is_some()

@@ -274,7 +274,7 @@ fn worker_claim(context: &RunContext<'_>, id: MemberId, is_first: bool, store: S
         ttl_ms: ms(if is_provisional { context.ttl } else { run.ttl }),
         process: run.command.is_some(),
         wait: run.wait != Some(Duration::ZERO),
-        record: context.metadata(member.level),
+        metadata: context.metadata(member.level),
     };
 
     let own_ttl_ms = if request.process { ms(run.ttl) } else { request.ttl_ms };

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use super::given::Given;
-use crate::claim::metadata::LONGEST_RECORD;
+use crate::claim::metadata::LONGEST_METADATA;
 use crate::cli::{MonitorArgs, TaskArgs};
 use crate::exit::{Error, ExitKind};
 use crate::history::jobs::JobSchedule;
@@ -43,6 +43,6 @@ impl RetireTarget {
 
 fn text(option: &str, value: Option<&OsString>) -> Result<Option<String>, Error> {
     let Some(given) = value.map(|value| Given::from_cli(option, value)) else { return Ok(None) };
-    given.check_length(LONGEST_RECORD)?;
+    given.check_length(LONGEST_METADATA)?;
     Ok(Some(given.utf8()?.into()))
 }

@@ -230,7 +230,7 @@ pub(super) fn trial(
     let mut apply = |op: &Op, deadline| store.apply(OpRequest::new(&request.scratch, op), deadline).result;
     let id = request.id;
     let ttl_ms = ms(request.ttl);
-    let acquire = AcquireRequest { id, limit: Limit::EXCLUSIVE, ttl_ms, process, wait: false, record: String::new() };
+    let acquire = AcquireRequest { id, limit: Limit::EXCLUSIVE, ttl_ms, process, wait: false, metadata: String::new() };
     apply(&Op::Acquire(acquire), BootInstant::now() + request_timeout)?;
     // Time only the release, because the acquire also had to connect.
     let start = BootInstant::now();

@@ -115,7 +115,7 @@ pub(super) fn is_lost(held: &Entry, now_ms: u64) -> bool {
 }
 
 pub(super) fn lost_at_ms(held: &Entry) -> u64 {
-    let pause_ms = metadata::pause_at_most_ms(&held.record).unwrap_or(0);
+    let pause_ms = metadata::pause_at_most_ms(&held.metadata).unwrap_or(0);
     held.until_ms.saturating_add(pause_ms)
 }
 
@@ -127,7 +127,7 @@ pub(super) fn loss(held: &Entry) -> LogEntry {
 
 /// Whether the holder's command is over, and only `--hold-at-least` keeps the key.
 pub(super) fn has_ended(held: &Entry) -> bool {
-    !held.process && !metadata::is_acquired(&held.record)
+    !held.process && !metadata::is_acquired(&held.metadata)
 }
 
 /// Whether this many bytes can be allocated. Check first: a failed allocation aborts the process, which may hold a

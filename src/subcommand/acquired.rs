@@ -51,7 +51,7 @@ impl<'a> Acquired<'a> {
                     continue;
                 }
             };
-            claim.owner = claim.entry(&status).map(|held| Owner::from_members(&held.record));
+            claim.owner = claim.entry(&status).map(|held| Owner::from_members(&held.metadata));
             match (&claim.owner, &info) {
                 (Some(owner), _) if !owner.acquired => {}
                 (None, Some(info)) if info.key != key.as_str() => return refuse(key, ClaimNotice::OtherKey),

@@ -374,14 +374,14 @@ fn inspect_even_if_damaged(client: &mut RetryingClient<'_>, key: &Key) -> anyhow
 }
 
 fn passed_at_once<'a>(was: &'a str, targets: &[Entry]) -> ForceReleaseNotice<'a> {
-    if !may_run(targets) && targets.iter().any(|held| Owner::from_members(&held.record).acquired) {
+    if !may_run(targets) && targets.iter().any(|held| Owner::from_members(&held.metadata).acquired) {
         return ForceReleaseNotice::AcquiredPassedAtOnce { was };
     }
     ForceReleaseNotice::PassedAtOnce { was, may_run: may_run(targets) }
 }
 
 fn follows_job(held: &Entry) -> bool {
-    Owner::from_members(&held.record).ci_job.is_some()
+    Owner::from_members(&held.metadata).ci_job.is_some()
 }
 
 /// Whether any target still has a command. `--hold-at-least` keeps a key after its command has exited.
@@ -425,8 +425,8 @@ mod tests {
     fn entry(id: u128) -> Entry {
         let id = ClaimId::from_bits(id);
         let limit = Limit::EXCLUSIVE;
-        let record = String::new();
-        Entry { id, limit, process: true, token: 1, since_ms: 0, until_ms: 9, ttl_ms: 9, record }
+        let metadata = String::new();
+        Entry { id, limit, process: true, token: 1, since_ms: 0, until_ms: 9, ttl_ms: 9, metadata }
     }
 
     fn found(claim: Option<u128>, status: &KeyStatus) -> Target {

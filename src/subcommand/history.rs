@@ -199,6 +199,6 @@ fn view<'a>(key: &'a str, entry: &'a LogEntry) -> EntryView<'a> {
         killed_late_ms: entry.killed_late_ms(),
         loss: entry.loss(),
         unknown: entry.newer_fields(),
-        owner: Owner::from_members(&entry.record),
+        owner: Owner::from_members(&entry.metadata),
     }
 }

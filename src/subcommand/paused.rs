@@ -28,7 +28,7 @@ pub(super) fn paused(store: &mut dyn Backend, key: &Key, status: &KeyStatus) -> 
 /// Returns the claim id, and for how many milliseconds the claim could still renew: the sum of its ttl, its
 /// `--pause-at-most` and an allowance for clock drift.
 pub(super) fn renewable_for(held: &Entry) -> (ClaimId, u64) {
-    let pause_ms = Owner::from_members(&held.record).pause_at_most_ms.unwrap_or(0).min(ms(timing::LONGEST_PAUSE));
+    let pause_ms = Owner::from_members(&held.metadata).pause_at_most_ms.unwrap_or(0).min(ms(timing::LONGEST_PAUSE));
     (held.id, held.ttl_ms + pause_ms + pause_ms / 100)
 }
 
@@ -44,7 +44,7 @@ pub(super) fn add_paused(status: &mut KeyStatus, paused: &[PausedView]) {
             since_ms: status.now_ms.saturating_sub(run.held_ms),
             until_ms: status.now_ms,
             ttl_ms: 0,
-            record: run.who.to_members(),
+            metadata: run.who.to_members(),
         }));
     }
 }

@@ -140,7 +140,7 @@ impl Acquired<'_> {
         was_open: bool,
     ) -> anyhow::Result<ClaimResult> {
         let id = self.id;
-        let owner = Owner::from_members(&held.record);
+        let owner = Owner::from_members(&held.metadata);
         // Release outright if no run can be using the claim: we have locked the local file that such a run would lock,
         // or the host of the `acquire` has rebooted. Only a run in the same boot can adopt the claim.
         let op = if self.file.is_some() || owner.boot.is_some_and(boot::is_over) {
@@ -248,11 +248,11 @@ impl Acquired<'_> {
     /// Logs the release of an expired claim, so that a repeated release on any host exits 0. Best effort.
     fn log_late_release(&self, client: &mut RetryingClient<'_>, log: &History, code: ExitKind) {
         let last = log.entries.iter().rfind(|entry| entry.id == Some(self.id) && !entry.is_step());
-        let LogEntry { limit, token, held_ms, record, .. } = last.cloned().unwrap_or_default();
+        let LogEntry { limit, token, held_ms, metadata, .. } = last.cloned().unwrap_or_default();
         let id = Some(self.id);
         let held_ms = held_ms.or(Some(0));
         let log_entry =
-            LogEntry { id, limit, token, held_ms, record, ..LogEntry::finished(ExitKind::Lost, code.number()) };
+            LogEntry { id, limit, token, held_ms, metadata, ..LogEntry::finished(ExitKind::Lost, code.number()) };
         let op = Op::Release { id: self.id, ttl_ms: ms(timing::LEAST_TTL) };
         client
             .store
@@ -264,8 +264,14 @@ impl Acquired<'_> {
     fn has_tombstone(&self, client: &mut RetryingClient<'_>) -> anyhow::Result<bool> {
         let id = self.id;
         let ttl_ms = ms(timing::LEAST_TTL);
-        let acquire =
-            AcquireRequest { id, limit: Limit::EXCLUSIVE, ttl_ms, process: false, wait: false, record: String::new() };
+        let acquire = AcquireRequest {
+            id,
+            limit: Limit::EXCLUSIVE,
+            ttl_ms,
+            process: false,
+            wait: false,
+            metadata: String::new(),
+        };
         let response = client.apply(self.key, &Op::Acquire(acquire))?;
         client.apply(self.key, &Op::Release { id, ttl_ms })?;
         Ok(response == OpResult::Acquire(AcquireResult::Gone))

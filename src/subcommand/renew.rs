@@ -52,7 +52,7 @@ impl Acquired<'_> {
                 ttl_ms,
                 process: false,
                 token: None,
-                record: String::new(),
+                metadata: String::new(),
             })
         });
         let result = renewal.map(|renewal| client.apply(key, &renewal)).transpose()?;

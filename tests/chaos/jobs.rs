@@ -118,7 +118,7 @@ impl<P: TestStore> World<P> {
             let waiters = KEYS
                 .iter()
                 .flat_map(|key| kit::until("the store answers", || self.fixture.try_inspect(key).ok()).queue);
-            let labels: Vec<_> = waiters.filter_map(|waiter| Owner::from_members(&waiter.record).label).collect();
+            let labels: Vec<_> = waiters.filter_map(|waiter| Owner::from_members(&waiter.metadata).label).collect();
             for process in &mut processes {
                 if !process.is_queued && labels.contains(&process.index.to_string()) {
                     self.on_queued(process, &plan[process.index], now_ms);

@@ -63,12 +63,12 @@ proptest! {
     fn an_entry_round_trips(
         (bits, limit, process) in (any::<u128>(), any::<u32>(), any::<bool>()),
         numbers in [0..1_u64 << 53, 0..1 << 53, 0..1 << 53, 0..1 << 53],
-        record in prop_oneof![Just(String::new()), "\"[a-z]{1,5}\":.{0,60}"],
+        metadata in prop_oneof![Just(String::new()), "\"[a-z]{1,5}\":.{0,60}"],
     ) {
         let [token, since_ms, until_ms, ttl_ms] = numbers;
         let id = ClaimId::from_bits(bits);
 let limit = Limit::of(limit);
-        let entry = Entry { id, limit, process, token, since_ms, until_ms, ttl_ms, record };
+        let entry = Entry { id, limit, process, token, since_ms, until_ms, ttl_ms, metadata };
         prop_assert_eq!(parse_entry(&entry_text(&entry)), Some(entry));
     }
 
@@ -77,7 +77,7 @@ let limit = Limit::of(limit);
         if let Stored::Holder(entry) = Stored::of(&bytes) {
             let text = entry_text(&entry);
             prop_assert_eq!(Some(*entry.clone()), parse_entry(&text));
-            let shown = Owner::from_members(&entry.record).shown();
+            let shown = Owner::from_members(&entry.metadata).shown();
             prop_assert!(!shown.is_empty() && !shown.contains(char::is_control));
         }
     }

@@ -190,7 +190,7 @@ impl<P: TestStore> Fixture<P> {
         let line = args.join("=");
         let is_provisional =
             |held: &Entry| held.ttl_ms == 30_000 && line.contains("--ttl=") && !line.contains("--ttl=30");
-        let is_own = |held: &Entry| Owner::from_members(&held.record).pid == pid && !is_provisional(held);
+        let is_own = |held: &Entry| Owner::from_members(&held.metadata).pid == pid && !is_provisional(held);
         until(&format!("the run holds {key}"), || self.inspect(key).holders.iter().any(is_own));
         run
     }

@@ -35,8 +35,8 @@ pub fn id(bits: u128) -> ClaimId {
 }
 
 pub fn acquire_request(bits: u128, wait: bool) -> AcquireRequest {
-    let record = r#""host":"db1","pid":7"#.to_owned();
-    AcquireRequest { id: id(bits), limit: Limit::EXCLUSIVE, ttl_ms: 30_000, process: true, wait, record }
+    let metadata = r#""host":"db1","pid":7"#.to_owned();
+    AcquireRequest { id: id(bits), limit: Limit::EXCLUSIVE, ttl_ms: 30_000, process: true, wait, metadata }
 }
 
 pub fn renew_request(bits: u128) -> RenewRequest {
@@ -46,7 +46,7 @@ pub fn renew_request(bits: u128) -> RenewRequest {
         ttl_ms: 30_000,
         process: true,
         token: None,
-        record: String::new(),
+        metadata: String::new(),
     }
 }
 

@@ -188,7 +188,7 @@ fn a_paused_claim_is_restored_only_if_history_shows_no_other_holder() {
         }
         let renew = RenewRequest {
             token: Some(token),
-            record: r#""pause_at_most_ms":9"#.into(),
+            metadata: r#""pause_at_most_ms":9"#.into(),
             ..kit::renew_request(claim.into())
         };
         assert_eq!(paused.send_renew(&key(name), &renew, ample()), Ok(wanted), "{name}");

@@ -67,7 +67,7 @@ pub(crate) fn the_log_counts_each_run_once(url: &str) {
     assert_eq!((totals.held.count, &totals.held.buckets[..3]), (4, &[0, 3, 4][..]));
     let [acquired, finished, released] = &entries[entries.len() - 3..] else { unreachable!() };
     assert_eq!([&acquired.event, &released.event], [&LogEvent::Acquired, &LogEvent::Released]);
-    assert_eq!(acquired.record, acquire_request(5, false).record);
+    assert_eq!(acquired.metadata, acquire_request(5, false).metadata);
     assert_eq!(*finished, LogEntry { at_ms: finished.at_ms, unknown: finished.unknown.clone(), ..note(5, Failed) });
     assert_eq!(finished.unknown["earlier"]["busy"], 1);
     assert!(now_ms.abs_diff(finished.at_ms) < 60_000);

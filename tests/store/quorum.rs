@@ -210,7 +210,7 @@ impl World<'_> {
     /// The client begins something, or loses patience.
     fn act(&mut self, at: usize) {
         let one = &mut self.clients[at];
-        let AcquireRequest { id, limit, ttl_ms, process, record, .. } = one.request.clone();
+        let AcquireRequest { id, limit, ttl_ms, process, metadata, .. } = one.request.clone();
         match one.phase {
             Phase::Idle => {
                 one.deadline = try_ends(self.now);
@@ -226,7 +226,7 @@ impl World<'_> {
                 // An adopter renews without the token.
                 let token = self.rng.percent(70).then_some(one.token);
                 let renewal =
-                    one.contender.renewal(&RenewRequest { id, limit, ttl_ms, process, token, record }, one.deadline);
+                    one.contender.renewal(&RenewRequest { id, limit, ttl_ms, process, token, metadata }, one.deadline);
                 self.send(at, Phase::Renewing, &renewal);
             }
             _ if self.rng.percent(70) => {}

@@ -449,8 +449,8 @@ fn after_the_clock_is_set_back_no_waiter_takes_a_slot_from_its_holder() {
     let server = Server::with_own_clock(&[]);
     let store = &mut *open(&server, Duration::from_millis(1));
     let mut request = |claim, ttl_ms| {
-        let record = ClaimOptions { wants_slot: true, ..ClaimOptions::default() }.applied_to("");
-        let request = AcquireRequest { limit: Limit::of(2), ttl_ms, record, ..acquire_request(claim, true) };
+        let metadata = ClaimOptions { wants_slot: true, ..ClaimOptions::default() }.applied_to("");
+        let request = AcquireRequest { limit: Limit::of(2), ttl_ms, metadata, ..acquire_request(claim, true) };
         store.send_acquire(&key(JOB), &request, ample()).unwrap()
     };
     server.step_clock(2 * HOUR_MS);

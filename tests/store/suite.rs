@@ -73,7 +73,7 @@ fn inspecting_shows_the_holder_and_the_queue(url: &str) {
     let status = store.status("job");
     let ids = |entries: &[Entry]| entries.iter().map(|entry| entry.id).collect::<Vec<_>>();
     assert_eq!((ids(&status.holders), ids(&status.queue)), (vec![id(1)], queue));
-    assert_eq!((status.last_token, &status.holders[0].record), (token, &acquire_request(1, false).record));
+    assert_eq!((status.last_token, &status.holders[0].metadata), (token, &acquire_request(1, false).metadata));
 }
 
 fn every_key_can_be_held_found_and_released(url: &str) {

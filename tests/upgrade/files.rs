@@ -65,7 +65,7 @@ fn the_settings_of_each_release_take_effect() {
         fixture.secret("config.toml", &settings.join("\n"));
         let holder = fixture.holder_until_go(&["--config", "config.toml"]);
         let held = fixture.held("job");
-        assert!(held.ttl_ms == 30_000 && held.record.contains(r#""label":"nightly""#), "{held:?}");
+        assert!(held.ttl_ms == 30_000 && held.metadata.contains(r#""label":"nightly""#), "{held:?}");
         Present.on(&fixture, "--config config.toml run -k job true").done().code(75);
         fixture.go();
         holder.done().is(0, "");

@@ -8,7 +8,7 @@ use crate::claim::{AcquireRequest, Memory, Op, State};
 fn a_waiter_that_is_displaced_again_is_remembered_as_long_as_its_new_tombstone() {
     let superseding = |claim| {
         Op::Acquire(AcquireRequest {
-            record: format!(r#""supersede":true,"build":{claim}"#),
+            metadata: format!(r#""supersede":true,"build":{claim}"#),
             ..crate::testing::acquire_request(claim, true)
         })
     };

@@ -162,8 +162,11 @@ impl World {
         let acquires = matches!(phase, Phase::New | Phase::Acquiring);
         let holds = phase == Phase::Holding && until_ms > self.now_ms;
         let ops = [
-            (acquires, Op::Acquire(AcquireRequest { id, limit, ttl_ms, process, wait, record: String::new() })),
-            (holds, Op::Renew(RenewRequest { id, limit, ttl_ms, process, token: Some(token), record: String::new() })),
+            (acquires, Op::Acquire(AcquireRequest { id, limit, ttl_ms, process, wait, metadata: String::new() })),
+            (
+                holds,
+                Op::Renew(RenewRequest { id, limit, ttl_ms, process, token: Some(token), metadata: String::new() }),
+            ),
             (holds || phase == Phase::Finished, Op::Finish { id, left_ms: 3_000, ttl_ms }),
             (matches!(phase, Phase::Acquiring | Phase::Holding | Phase::Lost), Op::Release { id, ttl_ms }),
         ];

@@ -36,8 +36,8 @@ impl Store {
     fn acquires(&mut self, id: ClaimId, wait: bool) -> AcquireResult {
         let limit = self.limit;
         let ttl_ms = self.ttl_ms;
-        let record = String::new();
-        self.state.at(self.now_ms * 1000).acquire(&AcquireRequest { id, limit, ttl_ms, process: true, wait, record })
+        let metadata = String::new();
+        self.state.at(self.now_ms * 1000).acquire(&AcquireRequest { id, limit, ttl_ms, process: true, wait, metadata })
     }
 
     fn granted(&mut self, id: ClaimId) -> u64 {
@@ -56,7 +56,7 @@ impl Store {
         let limit = self.limit;
         let ttl_ms = self.ttl_ms;
         let token = Some(token);
-        let renew = RenewRequest { id, limit, ttl_ms, process: true, token, record: String::new() };
+        let renew = RenewRequest { id, limit, ttl_ms, process: true, token, metadata: String::new() };
         self.state.at(self.now_ms * 1000).renew(&renew)
     }
 

@@ -26,10 +26,10 @@ fn moves() -> impl Strategy<Value = Vec<(u64, Op)>> {
     let one = (pause, id, 0..13_u8, ttl, any::<(bool, bool)>(), token, left).prop_map(
         |(pause_ms, id, kind, ttl_ms, (process, wait), token, left_ms)| {
             let limit = Limit::EXCLUSIVE;
-            let record = String::new();
+            let metadata = String::new();
             let op = match kind {
-                0..6 => Op::Acquire(AcquireRequest { id, limit, ttl_ms, process, wait, record }),
-                6..9 => Op::Renew(RenewRequest { id, limit, ttl_ms, process, token, record }),
+                0..6 => Op::Acquire(AcquireRequest { id, limit, ttl_ms, process, wait, metadata }),
+                6..9 => Op::Renew(RenewRequest { id, limit, ttl_ms, process, token, metadata }),
                 9..11 => Op::Release { id, ttl_ms },
                 11 => Op::Finish { id, left_ms, ttl_ms },
                 _ => Op::Revoke { id, ttl_ms },

@@ -14,7 +14,7 @@ pub(super) struct Run<'a> {
 impl<'a> Run<'a> {
     /// Extracts the run's metadata, job name and schedule from `entry`; `None` if the metadata cannot be parsed.
     pub(super) fn of(entry: &'a LogEntry) -> Option<Self> {
-        let owner = OwnerMembers::of(&entry.record)?;
+        let owner = OwnerMembers::of(&entry.metadata)?;
         let name = owner.once_name.clone().unwrap_or_else(|| default_name(entry).into());
         // Ignore the interval from a run of rlock 0.3.0 that has a due time: it is only the length of the next period,
         // which does not identify a schedule.

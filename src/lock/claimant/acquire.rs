@@ -71,7 +71,7 @@ impl Claimant {
     fn check_arrival(&mut self, now: BootInstant, result: &AcquireResult) {
         if self.tries.may_be_forgotten(now)
             && *result != AcquireResult::Gone
-            && ClaimOptions::of(&self.config.request.record).goes_by_arrival()
+            && ClaimOptions::of(&self.config.request.metadata).goes_by_arrival()
         {
             let what = "this run was out of touch for over a minute, so it may pass a newer one; give --supersede=N";
             self.events.push(ClaimEvent::Warning(what.into()));

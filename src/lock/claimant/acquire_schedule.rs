@@ -265,7 +265,7 @@ mod tests {
             ttl_ms: 30_000,
             process: true,
             wait: true,
-            record: String::new(),
+            metadata: String::new(),
         };
         let config = ClaimConfig { request, wait: None, store_timeout: MS(600_000), store: "the store".into() };
         let mut schedule = AcquireSchedule::new(&config, now);

@@ -27,7 +27,9 @@ impl Claimant {
     pub(in crate::lock) fn finish_precheck(&mut self, precheck: PrecheckResult, now: BootInstant) {
         match precheck {
             PrecheckResult::Acquire => {}
-            PrecheckResult::WaitInTurn => self.config.request.record = without_supersede(&self.config.request.record),
+            PrecheckResult::WaitInTurn => {
+                self.config.request.metadata = without_supersede(&self.config.request.metadata)
+            }
             PrecheckResult::OnlyLog => self.requests.note_requested(),
         }
         self.is_held_back = precheck == PrecheckResult::OnlyLog;
@@ -47,6 +49,6 @@ impl Claimant {
     /// unless the claim holds.
     pub(in crate::lock) fn announcement(&self, metadata: String) -> Option<Op> {
         let Phase::Holding { token } = self.phase else { return None };
-        Some(Op::Renew(RenewRequest { token: None, record: metadata, ..self.renew_request(token) }))
+        Some(Op::Renew(RenewRequest { token: None, metadata, ..self.renew_request(token) }))
     }
 }

@@ -51,7 +51,7 @@ impl Claimant {
             id: Some(request.id),
             limit: Some(request.limit),
             token: self.token,
-            record: self.metadata(),
+            metadata: self.metadata(),
             ..entry
         })
     }

@@ -72,8 +72,8 @@ impl Claimant {
         let token = self.adoption.is_none().then_some(token);
         // Strip `--supersede` from an adopter's renewal, or the store would take it to mean that the build is about to
         // start.
-        let record = if token.is_some() { self.metadata() } else { without_supersede(&self.metadata()) };
-        RenewRequest { id: self.id(), limit, ttl_ms: ms(self.ttl()), process, token, record }
+        let metadata = if token.is_some() { self.metadata() } else { without_supersede(&self.metadata()) };
+        RenewRequest { id: self.id(), limit, ttl_ms: ms(self.ttl()), process, token, metadata }
     }
 
     pub(super) fn on_renew_result(&mut self, sent: BootInstant, connection: &ConnectionState, result: RenewResult) {

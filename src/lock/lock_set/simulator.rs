@@ -222,9 +222,9 @@ impl World {
         let member = |(place, store): (usize, usize)| {
             let id = ClaimId::from_bits((self.runs.len() * 10 + place) as u128);
             let limit = Limit::of(if place > 0 && self.bug == Some(Bug::LimitOfFirstOnly) { 0 } else { limit });
-            let record = String::new();
+            let metadata = String::new();
             let queues = wait != Some(Duration::ZERO);
-            let request = AcquireRequest { id, limit, ttl_ms: ms(ttl), process: true, wait: queues, record };
+            let request = AcquireRequest { id, limit, ttl_ms: ms(ttl), process: true, wait: queues, metadata };
             let config = ClaimConfig { request, wait, store_timeout: STORE_TIMEOUT, store: "sim".into() };
             let begin = if place == lock_set.first() { Claimant::new } else { Claimant::ahead };
             (store, begin(config, now).adopting(outer.and_then(|outer| self.runs[outer].adoption(store))))

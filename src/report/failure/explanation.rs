@@ -50,7 +50,7 @@ impl Explanation {
         }
 
         let end = log.lease_end(run);
-        let is_unattended = Owner::from_members(&run.record).is_unattended();
+        let is_unattended = Owner::from_members(&run.metadata).is_unattended();
         let (why, advice) = match (report, reason) {
             // The lease was restored, or the claim went back to the queue.
             (None, _) if run.result.is_none() => return Self::plain("the lease expired"),

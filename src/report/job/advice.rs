@@ -144,7 +144,7 @@ impl Adviser<'_> {
         if *is_of_host {
             return "the job succeeds elsewhere, but keeps failing on one host".into();
         }
-        let Some(id) = Owner::from_members(&run.record).once else {
+        let Some(id) = Owner::from_members(&run.metadata).once else {
             return format!("a run has failed at {}", self.time(line, self.log.happened_ms(run)));
         };
         let period = self.health.zone(line).and_then(|zone| Interval::named(&id, &zone));

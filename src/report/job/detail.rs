@@ -14,7 +14,7 @@ pub(super) fn cause(problem: &Problem<'_>, log: &History) -> (String, Option<Str
         Problem::Misconfigured(refusal) => (escape(&refusal.to_string()), None),
         Problem::Failing(failed) => (failure(failed, log), host_of(&failed.run)),
         Problem::Stuck(grant, most_ms) => {
-            let place = host(Owner::from_members(&grant.record));
+            let place = host(Owner::from_members(&grant.metadata));
             (format!("held for more than {} on {place}", short_ms(*most_ms)), host_of(grant))
         }
         Problem::Overdue(missed) => {

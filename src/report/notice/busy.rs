@@ -89,11 +89,11 @@ mod tests {
     const HELD: &str = "held by backup@db1 pid 4121 (pg_dump) for 12m, lease 21s left";
 
     fn held(holders: usize) -> KeyStatus {
-        let record = r#""host":"db1","pid":4121,"user":"backup","cmd":"pg_dump""#.into();
+        let metadata = r#""host":"db1","pid":4121,"user":"backup","cmd":"pg_dump""#.into();
         let id = ClaimId::from_bits(1);
         let limit = Limit::EXCLUSIVE;
         let until_ms = 741_000;
-        let entry = Entry { id, limit, process: true, token: 7, since_ms: 0, until_ms, ttl_ms: 30_000, record };
+        let entry = Entry { id, limit, process: true, token: 7, since_ms: 0, until_ms, ttl_ms: 30_000, metadata };
         KeyStatus { holders: vec![entry; holders], now_ms: 720_000, ..KeyStatus::default() }
     }
 

@@ -178,7 +178,7 @@ fn successor(before: &[HolderView], status: &KeyStatus) -> String {
         ([next, more @ ..], _) => {
             let how =
                 if before.iter().any(|held| held.claim == next.id) { "is still held by" } else { "has passed to" };
-            format!("{how} {}{}", Owner::from_members(&next.record).shown(), and_more(more.len()))
+            format!("{how} {}{}", Owner::from_members(&next.metadata).shown(), and_more(more.len()))
         }
         ([], Some(foreign)) => format!("is now {}", shown(&foreign.what, MOST_SHOWN)),
         ([], None) => "is free".into(),

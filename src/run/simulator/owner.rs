@@ -139,14 +139,7 @@ impl Owner {
 
     fn renewal(&self, metadata: String) -> Op {
         let id = claim(self.adopted.unwrap_or(self.index));
-        Op::Renew(RenewRequest {
-            id,
-            limit: self.limit(),
-            ttl_ms: TTL_MS,
-            process: true,
-            token: None,
-            record: metadata,
-        })
+        Op::Renew(RenewRequest { id, limit: self.limit(), ttl_ms: TTL_MS, process: true, token: None, metadata })
     }
 
     fn note(&self, world: &World) -> JobNote {
@@ -210,7 +203,7 @@ impl Owner {
             ttl_ms: TTL_MS,
             process: true,
             wait: self.run.job.waits,
-            record: if self.waits_in_turn { without_supersede(&self.metadata()) } else { self.metadata() },
+            metadata: if self.waits_in_turn { without_supersede(&self.metadata()) } else { self.metadata() },
         };
         let outcome = self.apply(world, self.held, &Op::Acquire(request));
         match (outcome.result, outcome.detail) {

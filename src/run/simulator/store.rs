@@ -33,8 +33,10 @@ impl Server {
     pub(super) fn apply(&mut self, world: &World, key: &Key, op: &Op) -> Applied {
         let mut op = op.clone();
         match &mut op {
-            Op::Acquire(request) if world.kind == Kind::Records => request.record = without_supersede(&request.record),
-            Op::Renew(request) if world.kind == Kind::Records => request.record.clear(),
+            Op::Acquire(request) if world.kind == Kind::Records => {
+                request.metadata = without_supersede(&request.metadata)
+            }
+            Op::Renew(request) if world.kind == Kind::Records => request.metadata.clear(),
             _ => {}
         }
         let (state, memory) = self.locks.entry(key.clone()).or_default();
@@ -56,7 +58,7 @@ pub(super) fn shown(world: &World, key: &str) -> Shown {
     let records = once::current(store.once_records(&key, NO_DEADLINE).unwrap());
     let highest = match store.obstacles(&key, NO_DEADLINE).unwrap().pop() {
         Some(Obstacle::Build(record, _)) => Some(record),
-        _ => world.server.borrow().locks[&key].1.highest.clone().map(|highest| highest.record),
+        _ => world.server.borrow().locks[&key].1.highest.clone().map(|highest| highest.metadata),
     };
     Shown {
         ids: records.iter().map(OnceView::new).map(|view| (view.name, view.id.parse().unwrap(), view.done)).collect(),

@@ -95,7 +95,7 @@ impl<'a> Product<'a> {
             since_ms: now,
             until_ms: now + TTL,
             ttl_ms: TTL,
-            record: owner.to_metadata(run.claim_options()),
+            metadata: owner.to_metadata(run.claim_options()),
         };
         let attempt = run.once.as_ref().zip(run.invocation.clone()).map(|(once, mut invocation)| {
             invocation.ambiguities.extend(run.period_doubt.clone().map(Ambiguity::OtherPeriod));
@@ -173,9 +173,9 @@ impl<'a> Product<'a> {
     }
 
     fn log(&mut self, process: &Process, note: LogEntry, now: u64) {
-        let Entry { id, limit, record, .. } = process.claim.clone();
+        let Entry { id, limit, metadata, .. } = process.claim.clone();
         let is_open = note.held_ms.is_some();
-        let entry = LogEntry { at_ms: now, id: Some(id), limit: Some(limit), record, ..note };
+        let entry = LogEntry { at_ms: now, id: Some(id), limit: Some(limit), metadata, ..note };
         self.log.entries.extend(self.log.totals.add(entry, is_open));
         keep_newest(&mut self.log.entries, ENTRIES, 0);
         self.log.totals.forget_failures_before(now);

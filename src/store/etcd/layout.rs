@@ -161,7 +161,8 @@ pub(super) struct TicketValue {
     pub(super) ttl_ms: u64,
     /// The Raft term in which the lease may be kept alive. In any other term the claim must move to a new lease.
     pub(super) term: u64,
-    pub(super) record: String,
+    #[serde(rename = "record")]
+    pub(super) metadata: String,
     /// Whether the process that made the claim looks under [`ROOT`] for the key which shows that the claim has ended.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) sees_root: bool,
@@ -229,8 +230,8 @@ impl Ticket {
     }
 
     pub(super) fn entry(&self, until_ms: u64) -> Entry {
-        let TicketValue { id, limit, process, token, since_ms, ttl_ms, record, .. } = self.claim.clone();
-        Entry { id, limit, process, token, since_ms, until_ms, ttl_ms, record }
+        let TicketValue { id, limit, process, token, since_ms, ttl_ms, metadata, .. } = self.claim.clone();
+        Entry { id, limit, process, token, since_ms, until_ms, ttl_ms, metadata }
     }
 }
 

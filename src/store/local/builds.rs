@@ -81,8 +81,8 @@ impl Local {
             return Err(self.url.config(format!("a newer rlock has `{key}`; upgrade this host")));
         };
         let update = update.merged_into(&mut saved.memory);
-        if is_higher(build, saved.memory.highest.as_ref().map(|highest| highest.record.as_str())) {
-            saved.memory.highest = Some(HighestBuild { record: build.into(), at_ms: saved.now_us(&host) / 1000 });
+        if is_higher(build, saved.memory.highest.as_ref().map(|highest| highest.metadata.as_str())) {
+            saved.memory.highest = Some(HighestBuild { metadata: build.into(), at_ms: saved.now_us(&host) / 1000 });
             self.write(&key_dir, state_file, &saved, true)?;
         }
         self.finish_build(&key_dir, Some(update), &saved.memory);
@@ -95,7 +95,7 @@ impl Local {
     /// warning.
     pub(super) fn finish_build(&mut self, key_dir: &KeyDir, update: Option<BuildUpdate>, memory: &Memory) {
         let (Some(BuildUpdate { synced, former_ms }), Some(highest)) = (update, &memory.highest) else { return };
-        if synced.is_some_and(|synced| synced.record == highest.record) {
+        if synced.is_some_and(|synced| synced.metadata == highest.metadata) {
             return;
         }
         // Never date the new build before the previous build, even if the clock has been set back.
@@ -114,7 +114,7 @@ impl Local {
 /// Whether the result of `op` depends on the highest build, or may change it.
 pub(super) fn has_build(op: &Op) -> bool {
     match op {
-        Op::Acquire(request) => ClaimOptions::of(&request.record).build.is_some(),
+        Op::Acquire(request) => ClaimOptions::of(&request.metadata).build.is_some(),
         Op::Renew(request) => request.is_announcement(),
         _ => false,
     }

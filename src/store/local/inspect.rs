@@ -81,7 +81,7 @@ impl Local {
         }
         Ok(highest.map(|highest| {
             let age = Duration::from_millis(store_ms.saturating_sub(highest.at_ms));
-            Obstacle::Build(highest.record, Some(timing::BUILD_KEPT_FOR.saturating_sub(age)))
+            Obstacle::Build(highest.metadata, Some(timing::BUILD_KEPT_FOR.saturating_sub(age)))
         }))
     }
 

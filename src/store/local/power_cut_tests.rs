@@ -142,8 +142,8 @@ impl Machine {
     fn ask(&mut self, options: &str, process: bool) -> (ClaimId, AcquireResult) {
         let id = ClaimId::from_bits(u128::from(getrandom::u64().unwrap()) | 1);
         self.store.register(id).unwrap();
-        let record = format!(r#"{options}"pid":1"#);
-        let request = AcquireRequest { id, limit: Limit::EXCLUSIVE, ttl_ms: TTL_MS, process, wait: true, record };
+        let metadata = format!(r#"{options}"pid":1"#);
+        let request = AcquireRequest { id, limit: Limit::EXCLUSIVE, ttl_ms: TTL_MS, process, wait: true, metadata };
         let OpResult::Acquire(result) = self.apply(&Op::Acquire(request), None) else { unreachable!() };
         (id, result)
     }
@@ -249,7 +249,8 @@ const STEPS: [(&str, Step); 14] = [
     }),
     ("an announcement", |machine, held| {
         let (id, record) = (held.unwrap(), format!(r#"{}"pid":1"#, deploy(9)));
-        let request = RenewRequest { id, limit: Limit::EXCLUSIVE, ttl_ms: TTL_MS, process: true, token: None, record };
+        let request =
+            RenewRequest { id, limit: Limit::EXCLUSIVE, ttl_ms: TTL_MS, process: true, token: None, metadata: record };
         machine.apply(&Op::Renew(request), None);
         machine.acknowledged.build = Some(9);
     }),

@@ -24,8 +24,8 @@ impl OwnBuilds for Postgres {
             let snapshot = self.prepared_snapshot(key, None, 0, deadline)?;
             let mut header = snapshot.header.clone();
             let stored =
-                header.memory.highest.replace(HighestBuild { record: metadata.into(), at_ms: snapshot.now_ms() });
-            if !is_higher(metadata, stored.map(|stored| stored.record).as_deref()) {
+                header.memory.highest.replace(HighestBuild { metadata: metadata.into(), at_ms: snapshot.now_ms() });
+            if !is_higher(metadata, stored.map(|stored| stored.metadata).as_deref()) {
                 return Ok(());
             }
             let plan = Plan::of_header(&snapshot, header, new_version()?);

@@ -108,7 +108,7 @@ impl Postgres {
         let grace = left.map(if snapshot.epoch.is_some() { Obstacle::Grace } else { Obstacle::PendingGrace });
         let build = snapshot.header.memory.highest.map(|highest| {
             let age = Duration::from_millis(now_ms.saturating_sub(highest.at_ms));
-            Obstacle::Build(highest.record, Some(timing::BUILD_KEPT_FOR.saturating_sub(age)))
+            Obstacle::Build(highest.metadata, Some(timing::BUILD_KEPT_FOR.saturating_sub(age)))
         });
         Ok(grace.into_iter().chain(build).collect())
     }

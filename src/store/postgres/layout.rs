@@ -105,7 +105,7 @@ impl Claim {
     pub(super) fn role(&self) -> &'static str {
         match (&self.holds, &self.waits) {
             (Some(_), _) => "holder",
-            (_, Some(waiter)) if ClaimOptions::of(&waiter.record).next => "next",
+            (_, Some(waiter)) if ClaimOptions::of(&waiter.metadata).next => "next",
             (_, Some(_)) => "waiter",
             _ => "ended",
         }

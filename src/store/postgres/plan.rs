@@ -71,7 +71,7 @@ fn needs_whole_queue(snapshot: &Snapshot, op: &Op) -> bool {
     match op {
         Op::Acquire(request) => {
             let has_place = snapshot.row(request.id).is_some_and(|row| row.claim.until_ms() > snapshot.now_ms());
-            ClaimOptions::of(&request.record).supersede && !has_place
+            ClaimOptions::of(&request.metadata).supersede && !has_place
         }
         Op::Renew(request) => request.is_announcement(),
         _ => false,

@@ -108,8 +108,8 @@ fn with_reclaimed(snapshot: &Snapshot, own: &Entry, left: Duration) -> Option<St
     state.queue.retain(|waiter| waiter.id != own.id);
     state.holders.retain(|held| held.id != own.id);
 
-    let slot = ClaimOptions::of(&own.record).slot;
-    let has_slot = |held: &Entry| slot.is_some() && ClaimOptions::of(&held.record).slot == slot;
+    let slot = ClaimOptions::of(&own.metadata).slot;
+    let has_slot = |held: &Entry| slot.is_some() && ClaimOptions::of(&held.metadata).slot == slot;
     let is_rival = |held: &Entry| has_slot(held) || held.limit.is_exclusive() || own.limit.is_exclusive();
     state.holders.retain(|held| !(is_rival(held) && snapshot.is_old(held.id)));
     if state.holders.iter().any(is_rival) {

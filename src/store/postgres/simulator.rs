@@ -33,7 +33,7 @@ fn require(holds: bool, law: &'static str) -> Verdict {
 }
 
 fn require_room(holders: &[Entry]) -> Verdict {
-    let slots: Vec<_> = holders.iter().filter_map(|held| ClaimOptions::of(&held.record).slot).collect();
+    let slots: Vec<_> = holders.iter().filter_map(|held| ClaimOptions::of(&held.metadata).slot).collect();
     require(order::holding(holders.iter().map(|held| held.limit)) == holders.len(), "no limit is exceeded")?;
     require(slots.iter().collect::<HashSet<_>>().len() == slots.len(), "no slot is shared")
 }

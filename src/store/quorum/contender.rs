@@ -42,8 +42,8 @@ impl Contender {
     /// token.
     pub fn write_back(&mut self, request: &AcquireRequest, proposed: u64, now: BootInstant) -> (u64, Broadcast) {
         self.token = self.token.max(proposed);
-        let AcquireRequest { id, limit, ttl_ms, process, record, .. } = request.clone();
-        let renew = RenewRequest { id, limit, ttl_ms, process, token: Some(self.token), record };
+        let AcquireRequest { id, limit, ttl_ms, process, metadata, .. } = request.clone();
+        let renew = RenewRequest { id, limit, ttl_ms, process, token: Some(self.token), metadata };
         (self.token, (Op::Renew(renew), Ballot { waited: now.since(self.began), ..self.ballot() }))
     }
 

@@ -166,8 +166,8 @@ mod tests {
         let busy = |ttl_ms| {
             let id = ClaimId::from_bits(1);
             let limit = Limit::EXCLUSIVE;
-            let record = String::new();
-            let held = Entry { id, limit, process: true, token: 1, since_ms: 0, until_ms: 9, ttl_ms, record };
+            let metadata = String::new();
+            let held = Entry { id, limit, process: true, token: 1, since_ms: 0, until_ms: 9, ttl_ms, metadata };
             OpResult::Acquire(AcquireResult::Busy { count: 1, holders: vec![held] })
         };
         let one = |(at, letter): (usize, char)| match letter {

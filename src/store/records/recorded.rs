@@ -110,7 +110,7 @@ impl Recorded {
 
     /// Sends an acquire request, and returns `Gone` if the claim is superseded. The claim's run then releases it.
     fn contend(&mut self, request: OpRequest<'_>, acquire: &AcquireRequest, deadline: BootInstant) -> Outcome {
-        let options = ClaimOptions::of(&acquire.record);
+        let options = ClaimOptions::of(&acquire.metadata);
         if !options.supersede || self.store_supersedes() {
             return self.store.apply(request, deadline);
         }
@@ -228,7 +228,7 @@ impl Recorded {
         match outcome.result {
             Ok(OpResult::Acquire(AcquireResult::Granted { token, left_ms })) if !claim.is_granted => {
                 let waited_ms = Some(if claim.has_waited { ms(BootInstant::now().since(claim.began)) } else { 0 });
-                let entry = entry(LogEvent::Acquired, acquire.id, acquire.limit, Some(token), &acquire.record);
+                let entry = entry(LogEvent::Acquired, acquire.id, acquire.limit, Some(token), &acquire.metadata);
                 claim.grant(LogEntry { waited_ms, ..entry }, left_ms, now_ms);
                 if !(claim.has_waited || extended_wait::was_needed()) || !acquire.process {
                     let limit = timing::LONGEST_TRY.min(Duration::from_millis(acquire.ttl_ms) / GRANT_SHARE);
@@ -257,7 +257,7 @@ impl Recorded {
         self.log_losses(request.key, deadline);
         if let Ok(OpResult::Renew(RenewResult::Renewed { left_ms, restored: true })) = outcome.result {
             let mut claim = self.take_claim(request.key, renew.id);
-            let entry = entry(LogEvent::Restored, renew.id, renew.limit, renew.token, &renew.record);
+            let entry = entry(LogEvent::Restored, renew.id, renew.limit, renew.token, &renew.metadata);
             let unproven = (outcome.recovery == Some(Recovery::UnprovenReclaim)).then(|| LogEntry::UNPROVEN.into());
             claim.grant(LogEntry { outcome: unproven, ..entry }, left_ms, time::now_ms(self.store.as_ref()));
             self.claims.insert((request.key.clone(), renew.id), claim);
@@ -298,7 +298,7 @@ fn tidies(id: ClaimId) -> bool {
 }
 
 fn entry(event: LogEvent, id: ClaimId, limit: Limit, token: Option<u64>, metadata: &str) -> LogEntry {
-    LogEntry { event, id: Some(id), limit: Some(limit), token, record: metadata.into(), ..LogEntry::default() }
+    LogEntry { event, id: Some(id), limit: Some(limit), token, metadata: metadata.into(), ..LogEntry::default() }
 }
 
 impl Locking for Recorded {
@@ -324,7 +324,7 @@ impl Locking for Recorded {
         match request.op {
             Op::Acquire(acquire) if self.retention.entries == 0 => self.contend(request, acquire, deadline),
             Op::Renew(renew) if renew.is_announcement() && !self.store_supersedes() => {
-                self.announce(request, &renew.record, deadline)
+                self.announce(request, &renew.metadata, deadline)
             }
             _ if self.retention.entries == 0 => self.store.apply(request, deadline),
             Op::Acquire(acquire) => self.acquire(request, acquire, deadline),

@@ -49,8 +49,8 @@ impl SupersedeState {
     }
 
     fn enter(&mut self, request: &AcquireRequest) {
-        let before = self.last.replace((request.id, request.record.clone()));
-        self.unlike = before.filter(|(_, other)| !is_like(&request.record, other)).or(self.unlike.take());
+        let before = self.last.replace((request.id, request.metadata.clone()));
+        self.unlike = before.filter(|(_, other)| !is_like(&request.metadata, other)).or(self.unlike.take());
     }
 
     fn higher_than(&self, options: ClaimOptions) -> Option<String> {
@@ -109,7 +109,7 @@ impl Arrival {
         deadline: BootInstant,
     ) -> Successor {
         let newer = update(store, key, deadline, |_, state| {
-            let (last, record) = state.last_like(&request.record).cloned().unzip();
+            let (last, record) = state.last_like(&request.metadata).cloned().unzip();
             if *self == Self::New {
                 *self = Self::After(last);
             }
@@ -124,7 +124,7 @@ impl Arrival {
         if may_enter {
             *self = Self::Entered;
         }
-        Ok(newer.filter(|_| ClaimOptions::of(&request.record).earlier_builds.count()))
+        Ok(newer.filter(|_| ClaimOptions::of(&request.metadata).earlier_builds.count()))
     }
 }
 
@@ -136,12 +136,12 @@ pub(super) fn contend(
     is_granted: bool,
     deadline: BootInstant,
 ) -> Successor {
-    let options = ClaimOptions::of(&request.record);
+    let options = ClaimOptions::of(&request.metadata);
     update(store, key, deadline, |store, state| {
         if let Some(higher) = state.higher_than(options) {
             return Ok(Some(higher));
         }
-        match state.last_like(&request.record) {
+        match state.last_like(&request.metadata) {
             Some((_, record)) if ClaimOptions::of(record).build == options.build => {}
             Some((_, record)) if options.is_below(record) && !options.earlier_builds.count() => {}
             Some((id, record)) if options.is_below(record) && is_present(store, key, *id, deadline)? => {
@@ -149,8 +149,8 @@ pub(super) fn contend(
             }
             _ => state.enter(request),
         }
-        if is_granted && counts_at_grant(&request.record) {
-            state.highest = Some(request.record.clone());
+        if is_granted && counts_at_grant(&request.metadata) {
+            state.highest = Some(request.metadata.clone());
         }
         Ok(None)
     })

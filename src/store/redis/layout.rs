@@ -60,12 +60,12 @@ pub fn key_of(side: &str, name: &str) -> Option<Key> {
 /// start and expiry of the hold or wait, in milliseconds since 1970 on the store's clock; `ttl_ms`: the lease per
 /// renewal. The claim's metadata follows as further members, if any, such as `"host":"db1","pid":4121`.
 pub fn entry_text(entry: &Entry) -> String {
-    let Entry { id, limit, process, token, since_ms, until_ms, ttl_ms, record } = entry;
+    let Entry { id, limit, process, token, since_ms, until_ms, ttl_ms, metadata } = entry;
     let limit = u32::from(*limit);
     let process = u8::from(*process);
-    let comma = if record.is_empty() { "" } else { "," };
+    let comma = if metadata.is_empty() { "" } else { "," };
     format!(
-        r#"{{"rlock":1,"id":"{id}","limit":{limit},"process":{process},"token":{token},"since_ms":{since_ms},"until_ms":{until_ms},"ttl_ms":{ttl_ms}{comma}{record}}}"#
+        r#"{{"rlock":1,"id":"{id}","limit":{limit},"process":{process},"token":{token},"since_ms":{since_ms},"until_ms":{until_ms},"ttl_ms":{ttl_ms}{comma}{metadata}}}"#
     )
 }
 
@@ -84,8 +84,17 @@ pub fn parse_entry(text: &str) -> Option<Entry> {
     let token = digits(value(r#","since_ms":"#)?)?;
     let since_ms = digits(value(r#","until_ms":"#)?)?;
     let until_ms = digits(value(r#","ttl_ms":"#)?)?;
-    let (ttl_ms, record) = rest.split_once(',').unwrap_or((rest, ""));
-    Some(Entry { id, limit, process, token, since_ms, until_ms, ttl_ms: digits(ttl_ms)?, record: record.to_owned() })
+    let (ttl_ms, metadata) = rest.split_once(',').unwrap_or((rest, ""));
+    Some(Entry {
+        id,
+        limit,
+        process,
+        token,
+        since_ms,
+        until_ms,
+        ttl_ms: digits(ttl_ms)?,
+        metadata: metadata.to_owned(),
+    })
 }
 
 pub(super) fn digits(text: &str) -> Option<u64> {
@@ -145,7 +154,7 @@ mod tests {
             since_ms: 1_700_000_000_000,
             until_ms: 1_700_000_030_000,
             ttl_ms: 30_000,
-            record: metadata.to_owned(),
+            metadata: metadata.to_owned(),
         }
     }
 
@@ -209,7 +218,7 @@ mod tests {
         let at = value.iter().position(|byte| *byte == b'?').expect("the mark");
         value[at] = 0xff;
         let Stored::Holder(held) = Stored::of(&value) else { panic!("not a holder") };
-        assert_eq!(held.record, "\"host\":\"db\u{fffd}\"");
+        assert_eq!(held.metadata, "\"host\":\"db\u{fffd}\"");
         assert_eq!(script::entry(&Value::BulkString(value)), Some(*held));
     }
 }

@@ -82,12 +82,12 @@ impl Call {
         let empty = Self { keys, retention: Retention::default(), note: String::new(), args: Vec::new() };
         let call = |name: &str, ttl_ms: &u64| empty.with(&name).with(&op.id()).with(ttl_ms);
         match op {
-            Op::Acquire(AcquireRequest { limit, ttl_ms, process, wait, record, .. }) => {
-                call("ask", ttl_ms).with_claim(*limit, *process, record).with(&u8::from(*wait))
+            Op::Acquire(AcquireRequest { limit, ttl_ms, process, wait, metadata, .. }) => {
+                call("ask", ttl_ms).with_claim(*limit, *process, metadata).with(&u8::from(*wait))
             }
-            Op::Renew(RenewRequest { limit, ttl_ms, process, token, record, .. }) => {
+            Op::Renew(RenewRequest { limit, ttl_ms, process, token, metadata, .. }) => {
                 let token = token.map(|token| token.to_string()).unwrap_or_default();
-                call("renew", ttl_ms).with_claim(*limit, *process, record).with(&token)
+                call("renew", ttl_ms).with_claim(*limit, *process, metadata).with(&token)
             }
             Op::Release { ttl_ms, .. } => call("drop", ttl_ms),
             Op::Finish { left_ms, ttl_ms, .. } => call("finish", ttl_ms).with(left_ms),
@@ -251,10 +251,10 @@ mod tests {
         let id = ClaimId::from_bits(1);
         let limit = Limit::EXCLUSIVE;
         let ttl_ms = 30_000;
-        let record = String::new();
+        let metadata = String::new();
         let acquire =
-            Op::Acquire(AcquireRequest { id, limit, ttl_ms, process: true, wait: true, record: record.clone() });
-        let renew = Op::Renew(RenewRequest { id, limit, ttl_ms, process: true, token: None, record });
+            Op::Acquire(AcquireRequest { id, limit, ttl_ms, process: true, wait: true, metadata: metadata.clone() });
+        let renew = Op::Renew(RenewRequest { id, limit, ttl_ms, process: true, token: None, metadata });
         let ops = [renew, Op::Release { id, ttl_ms }, Op::Finish { id, left_ms: 1, ttl_ms }, Op::Revoke { id, ttl_ms }];
         let bulk = |text: &str| Value::BulkString(text.into());
         for bad in [

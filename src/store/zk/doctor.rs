@@ -143,7 +143,7 @@ impl Zk {
         let ttl_ms = ms(request.ttl);
         let before = wall_ms();
         let acquire =
-            AcquireRequest { id, limit: Limit::SHARED, ttl_ms, process: true, wait: false, record: String::new() };
+            AcquireRequest { id, limit: Limit::SHARED, ttl_ms, process: true, wait: false, metadata: String::new() };
         self.operate(&request.scratch, &Op::Acquire(acquire), deadline)?;
         let error_ms = wall_ms().saturating_sub(before).div_ceil(2);
         let result = self.operate(&request.scratch, &Op::Release { id, ttl_ms }, deadline)?;

@@ -156,7 +156,8 @@ pub(super) struct NodeData {
     pub(super) token: Option<u64>,
     #[serde(rename = "condemned")]
     pub(super) revoked: bool,
-    pub(super) record: String,
+    #[serde(rename = "record")]
+    pub(super) metadata: String,
 }
 
 impl NodeData {
@@ -177,7 +178,7 @@ impl NodeData {
 
 /// The claim in `node`; `None` if it is another program's.
 pub(super) fn entry(name: &LockNode, node: &Znode, holds: bool) -> Option<Entry> {
-    let NodeData { ttl_ms, since_ms, token, record, .. } = NodeData::of(node);
+    let NodeData { ttl_ms, since_ms, token, metadata, .. } = NodeData::of(node);
     // Estimate the lease's end from the last write, which each renewal makes. The server reveals no session's expiry.
     let until_ms = node.stat.mtime_ms.saturating_add(ttl_ms);
     let token = if holds { token.unwrap_or(0) } else { 0 };
@@ -189,7 +190,7 @@ pub(super) fn entry(name: &LockNode, node: &Znode, holds: bool) -> Option<Entry>
         since_ms: if holds { since_ms? } else { node.stat.ctime_ms },
         until_ms,
         ttl_ms,
-        record,
+        metadata,
     })
 }
 

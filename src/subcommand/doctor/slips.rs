@@ -79,7 +79,7 @@ fn in_last_runs(log: &History) -> Vec<Slip> {
     let mut slips = Vec::new();
     for name in names {
         let last = log.entries.iter().rfind(|entry| entry.result.is_some() && entry.line().name() == name);
-        let Some(run) = last.and_then(|entry| OwnerMembers::of(&entry.record)) else { continue };
+        let Some(run) = last.and_then(|entry| OwnerMembers::of(&entry.metadata)) else { continue };
         slips.extend(run.once.as_deref().and_then(Slip::in_id));
         slips.extend(run.once_name.as_deref().and_then(Slip::in_name));
     }

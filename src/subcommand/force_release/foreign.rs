@@ -166,10 +166,10 @@ impl Removal<'_> {
             return Ok(());
         }
         let id = new_claim_id()?;
-        let record = Owner { label: Some(self.was.clone()), ..Owner::default() }.to_members();
+        let metadata = Owner { label: Some(self.was.clone()), ..Owner::default() }.to_members();
         let outcome = Some(word(Verdict::ForeignRemoved));
         let entry =
-            self.signed(LogEntry { event: LogEvent::Revoked, id: Some(id), record, outcome, ..LogEntry::default() });
+            self.signed(LogEntry { event: LogEvent::Revoked, id: Some(id), metadata, outcome, ..LogEntry::default() });
         let carrier = Op::Release { id, ttl_ms: 0 };
         let request = OpRequest::of_owner(self.key, &carrier, Some(&entry));
         client.request(|store, deadline| store.apply(request, deadline).result)?;

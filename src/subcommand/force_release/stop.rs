@@ -61,7 +61,7 @@ pub(super) fn stop_and_wait<'a>(
 
 /// Whether `held` comes from `rlock acquire` by another host or user, so that this process cannot see its steps end.
 fn is_acquired_elsewhere(held: &Entry) -> bool {
-    Owner::from_members(&held.record).acquired && ClaimFile::find(held.id).is_none()
+    Owner::from_members(&held.metadata).acquired && ClaimFile::find(held.id).is_none()
 }
 
 /// Revokes the targets and polls until none holds the key. Returns the key's status, or `None` on timeout.
@@ -101,7 +101,7 @@ fn wait(
 
         // Release a revoked claim of `rlock acquire` once its local lock file shows that all its steps have ended,
         // which the store cannot tell. No new step can start: its renewal would find the claim revoked.
-        for &Entry { id, ttl_ms, .. } in remaining.clone().filter(|held| Owner::from_members(&held.record).acquired) {
+        for &Entry { id, ttl_ms, .. } in remaining.clone().filter(|held| Owner::from_members(&held.metadata).acquired) {
             if status.revoked.contains(&id) && ClaimFile::find(id).is_some_and(ClaimFile::is_vacant) {
                 client.apply(removal.key, &Op::Release { id, ttl_ms })?;
             }

@@ -73,7 +73,7 @@ fn without_details(mut rows: Vec<Vec<String>>, width: usize, is_one_key: bool) -
 
 fn rows(lines: &[&Line<'_>]) -> Vec<Vec<String>> {
     let row = |Line { key, entry, losses, folded }: &&Line<'_>| {
-        let owner = Owner::from_members(&entry.record);
+        let owner = Owner::from_members(&entry.metadata);
         let waited = entry.waited_ms.map_or("-".into(), short_ms);
         let held = entry.held_ms.map_or("-".into(), short_ms);
         let (event, details) = match folded {

@@ -14,7 +14,7 @@ fn a_claim_with_unknown_fields_is_respected_shown_and_preserved() {
         let fixture = Fixture::new();
         kit::needs!(fixture.capabilities().ordered);
         let (mut later, _) = kit::open(&fixture.url());
-        let claim = AcquireRequest { limit, record: LATER.into(), ..kit::acquire_request(1, true) };
+        let claim = AcquireRequest { limit, metadata: LATER.into(), ..kit::acquire_request(1, true) };
         let assert_shown = || {
             let text = fixture.rlock(["inspect", "job"]).done().code(0).stdout;
             assert!(text.contains("eve@db9 pid 77 (next)"), "{text}");
@@ -25,7 +25,7 @@ fn a_claim_with_unknown_fields_is_respected_shown_and_preserved() {
         assert_shown();
         fixture.go();
         holder.done().is(0, "");
-        assert_eq!(fixture.inspect("job").holders[0].record, LATER);
+        assert_eq!(fixture.inspect("job").holders[0].metadata, LATER);
         assert!(matches!(later.send_acquire(&key("job"), &claim, ample()), Ok(AcquireResult::Granted { .. })));
 
         assert_shown();
@@ -37,7 +37,7 @@ fn a_claim_with_unknown_fields_is_respected_shown_and_preserved() {
             .code(if fixture.capabilities().detached { 0 } else { 78 });
         fixture.rlock(["force-release", "--yes", "-w0.1", "job"]).done().code(75);
         let [held] = &fixture.inspect("job").holders[..] else { panic!("not the only holder") };
-        assert_eq!((held.id, held.limit, held.record.as_str()), (id(1), limit, LATER));
+        assert_eq!((held.id, held.limit, held.metadata.as_str()), (id(1), limit, LATER));
     }
 }
 

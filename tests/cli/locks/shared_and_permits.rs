@@ -166,7 +166,7 @@ fn real_runs_follow_the_model() {
     let mut model = State::default();
     let mut runs = BTreeMap::new();
     let labels = |entries: &[Entry]| -> Vec<_> {
-        entries.iter().map(|entry| Owner::from_members(&entry.record).label.unwrap()).collect()
+        entries.iter().map(|entry| Owner::from_members(&entry.metadata).label.unwrap()).collect()
     };
     for step in 0..kit::env_number("RLOCK_OPS").unwrap_or(150) {
         if rng.index(12) < runs.len() {
@@ -178,8 +178,9 @@ fn real_runs_follow_the_model() {
             let limit = rng.pick(&[0, 0, 0, 1, 2, 3, 3, 5]);
             let wait = rng.percent(70);
             let run = start(&fixture, &name, &[&option(limit), if wait { "-w1h" } else { "-n" }]);
-            let record = format!(r#""label":"{name}""#);
-            let request = AcquireRequest { limit: Limit::of(limit), record, ..kit::acquire_request(step.into(), wait) };
+            let metadata = format!(r#""label":"{name}""#);
+            let request =
+                AcquireRequest { limit: Limit::of(limit), metadata, ..kit::acquire_request(step.into(), wait) };
             if let AcquireResult::Busy { .. } = model.at(0).acquire(&request) {
                 run.done().code(75);
             } else {

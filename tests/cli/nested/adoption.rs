@@ -70,7 +70,7 @@ fn an_adopter_neither_releases_the_claim_nor_changes_its_ttl_or_owner() {
             done.is(3, "");
         }
         let after = fixture.held("job");
-        assert_eq!((after.id, after.ttl_ms, &after.record), (before.id, 60_000, &before.record), "{options:?}");
+        assert_eq!((after.id, after.ttl_ms, &after.metadata), (before.id, 60_000, &before.metadata), "{options:?}");
         assert!(after.until_ms >= before.until_ms && outer.is_running() && fixture.keys() == ["job"], "{options:?}");
     }
     around(&fixture, &["--max-runtime", "50ms"], "sleep 100").env("RLOCK_CLAIM", &claim).done().code(124);

@@ -297,7 +297,7 @@ fn a_stop_signal_aborts_a_start_that_a_frozen_keeper_never_carries_out() {
     fixture.go();
     holder.done().code(0);
     let pid = format!("\"pid\":{}", run.pid());
-    let granted = until("it holds", || Some(fixture.held("job")).filter(|held| held.record.contains(&pid)));
+    let granted = until("it holds", || Some(fixture.held("job")).filter(|held| held.metadata.contains(&pid)));
     // A signal that races the grant would only end the wait, so await a renewal, which comes long after the start
     // order. Merely confirming the 3 s window extends the lease by 3 s.
     until("it is renewed", || fixture.held("job").until_ms > granted.until_ms + 4_000);

@@ -12,7 +12,7 @@ fn deploy(fixture: &Fixture<impl TestStore>, name: &str, option: &str) -> Cmd {
 }
 
 fn waits(fixture: &Fixture<impl TestStore>, name: &str) -> bool {
-    fixture.inspect("job").queue.iter().any(|waiter| Owner::from_members(&waiter.record).label.unwrap() == name)
+    fixture.inspect("job").queue.iter().any(|waiter| Owner::from_members(&waiter.metadata).label.unwrap() == name)
 }
 
 /// The older waiter gets only its first replies, until the newer one waits.

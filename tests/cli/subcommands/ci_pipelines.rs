@@ -74,7 +74,7 @@ fn takes_turns_and_stops_when_cancelled(runner: Runner, script: &str, id: &str) 
     };
     let running = job("sleep 100", 0);
     let pid = fixture.written("pids");
-    assert!(fixture.held("job:deploy").record.contains("4711\""));
+    assert!(fixture.held("job:deploy").metadata.contains("4711\""));
     let waiting = job("true", 1);
     let failing = job("false", 2);
     let passing = job("echo deployed", 3);

@@ -30,7 +30,7 @@ fn script(fixture: &Fixture, text: &str) -> Cmd {
 }
 
 fn background_rlock(fixture: &Fixture) -> String {
-    Owner::from_members(&fixture.held("job").record).pid.unwrap().to_string()
+    Owner::from_members(&fixture.held("job").metadata).pid.unwrap().to_string()
 }
 
 fn results(fixture: &Fixture) -> Vec<String> {
@@ -136,7 +136,7 @@ fn a_script_that_has_died_of_term_was_not_killed_late() {
     let text = "exec 9> file 2> said; hold --ttl 6s --kill-after 2s 9 || exit; echo > began; exec sleep 100";
     let script = in_shell(&fixture, "sh", text).start();
     fixture.written("began");
-    let rlock = rlock::report::Owner::from_members(&fixture.held("job").record).pid.unwrap().to_string();
+    let rlock = rlock::report::Owner::from_members(&fixture.held("job").metadata).pid.unwrap().to_string();
     crate::cli::support::suspend::stop_between_operations(&rlock);
     script.ended();
     fixture.freed("job");

@@ -33,11 +33,11 @@ impl Server {
     }
 
     /// Takes a key, or a place in its queue.
-    pub(crate) fn acquire(&self, name: &str, id: u128, ttl_ms: u64, record: &str) -> AcquireResult {
+    pub(crate) fn acquire(&self, name: &str, id: u128, ttl_ms: u64, metadata: &str) -> AcquireResult {
         self.open()
             .send_acquire(
                 &key(name),
-                &AcquireRequest { ttl_ms, record: record.into(), ..kit::acquire_request(id, true) },
+                &AcquireRequest { ttl_ms, metadata: metadata.into(), ..kit::acquire_request(id, true) },
                 ample(),
             )
             .unwrap()

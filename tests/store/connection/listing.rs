@@ -35,8 +35,8 @@ fn expired_entries_are_not_shown() {
     let text = |bits, until_ms| {
         let limit = Limit::EXCLUSIVE;
         let process = true;
-        let record = String::new();
-        let entry = Entry { id: id(bits), limit, process, token: 5, since_ms: 1, until_ms, ttl_ms: 1, record };
+        let metadata = String::new();
+        let entry = Entry { id: id(bits), limit, process, token: 5, since_ms: 1, until_ms, ttl_ms: 1, metadata };
         entry_text(&entry)
     };
     let mut put = redis::pipe();
@@ -64,10 +64,10 @@ fn ten_thousand_waiters_are_seen() {
     let began = BootInstant::now();
     let (mut store, _) = open(&server.url());
     store.try_acquire("k", 1).unwrap();
-    let record = format!(r#""label":"{}""#, "x".repeat(1000));
+    let metadata = format!(r#""label":"{}""#, "x".repeat(1000));
     let mut fill = redis::pipe();
     for bits in 2..10_002 {
-        let waiter = rlock::claim::AcquireRequest { record: record.clone(), ..acquire_request(bits, true) };
+        let waiter = rlock::claim::AcquireRequest { metadata: metadata.clone(), ..acquire_request(bits, true) };
         fill.add_command(Call::of(&key("k"), &Op::Acquire(waiter)).by_name()).ignore();
         if fill.len() == 500 {
             std::mem::take(&mut fill).exec(&mut server.connect()).unwrap();

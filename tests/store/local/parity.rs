@@ -48,9 +48,10 @@ fn on_model(
 fn with_options(mut op: Op, seed: u64, rng: &mut Random) -> Op {
     let options = kit::random_options(&mut Random::of(&[seed, op.id().to_string().bytes().map(u64::from).sum()]));
     match &mut op {
-        Op::Acquire(request) => request.record = options.applied_to(&request.record),
+        Op::Acquire(request) => request.metadata = options.applied_to(&request.metadata),
         Op::Renew(request) => {
-            request.record = ClaimOptions { slot: Some(rng.pick(&[1, 1, 2])), ..options }.applied_to(&request.record);
+            request.metadata =
+                ClaimOptions { slot: Some(rng.pick(&[1, 1, 2])), ..options }.applied_to(&request.metadata);
         }
         _ => {}
     }
@@ -61,14 +62,14 @@ fn random(state: &State, claim: ClaimId, limits: &[u32], rng: &mut Random) -> Op
     let limit = Limit::of(rng.pick(limits));
     let ttl_ms = rng.pick(&[2_000, 5_000, 30_000]);
     let process = rng.percent(70);
-    let record = "\"host\":\"h\"".to_owned();
+    let metadata = "\"host\":\"h\"".to_owned();
     let held = state.holders.iter().find(|held| held.id == claim);
     match rng.below(100) {
-        0..50 => Op::Acquire(AcquireRequest { id: claim, limit, ttl_ms, process, wait: rng.percent(75), record }),
+        0..50 => Op::Acquire(AcquireRequest { id: claim, limit, ttl_ms, process, wait: rng.percent(75), metadata }),
         50..70 => {
             let known = held.map_or(state.last_token, |held| held.token);
             let token = rng.percent(80).then(|| (known + rng.pick(&[0, 3])).saturating_sub(rng.pick(&[0, 0, 0, 1])));
-            Op::Renew(RenewRequest { id: claim, limit, ttl_ms, process, token, record })
+            Op::Renew(RenewRequest { id: claim, limit, ttl_ms, process, token, metadata })
         }
         70..88 => Op::Release { id: claim, ttl_ms },
         88..93 => Op::Finish { id: claim, left_ms: rng.pick(&[0, 1_000, 40_000]), ttl_ms },

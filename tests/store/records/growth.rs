@@ -91,7 +91,7 @@ fn a_log_of_any_size_stops_no_run_under_a_memory_limit<P: OtherClient>(fixture: 
     let enough = (8..200).find(|mib| run(*mib).status.success()).unwrap() + 4;
     let entry = |claim| {
         let note = LogEntry { at_ms: wall_ms(), id: Some(id(claim)), ..LogEntry::finished(ExitKind::Ok, 0) };
-        LogEntry { record: format!(r#""label":"{}""#, "x".repeat(200)), ..note }.to_json()
+        LogEntry { metadata: format!(r#""label":"{}""#, "x".repeat(200)), ..note }.to_json()
     };
     write_old_log(fixture, 5000, &(1..=5000).map(entry).collect::<Vec<_>>().join(","), u64::MAX);
     // A backlog, of claims whose ids do not make them compact.

@@ -125,7 +125,7 @@ impl World {
             ttl_ms,
             process: true,
             wait,
-            record: spec.options.applied_to(""),
+            metadata: spec.options.applied_to(""),
         }
     }
 
@@ -389,13 +389,13 @@ impl World {
     fn finish(&mut self, owner: usize) {
         self.owners[owner].is_over = true;
         self.checker.on_exit(owner);
-        let AcquireRequest { id, limit, ttl_ms, process, record, .. } = self.acquire_request(owner);
+        let AcquireRequest { id, limit, ttl_ms, process, metadata, .. } = self.acquire_request(owner);
         let token = self.owners[owner].token;
         let stray = match self.bug {
             Some(Bug::RenewAfterRelease) if token != 0 => {
-                Op::Renew(crate::claim::RenewRequest { id, limit, ttl_ms, process, token: Some(token), record })
+                Op::Renew(crate::claim::RenewRequest { id, limit, ttl_ms, process, token: Some(token), metadata })
             }
-            Some(Bug::IdUsedAgain) => Op::Acquire(AcquireRequest { id, limit, ttl_ms, process, wait: true, record }),
+            Some(Bug::IdUsedAgain) => Op::Acquire(AcquireRequest { id, limit, ttl_ms, process, wait: true, metadata }),
             _ => return,
         };
         self.owners[owner].turn += 1;

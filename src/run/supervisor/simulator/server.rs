@@ -49,7 +49,7 @@ impl Server {
                 *id = state.holders.first().map_or(*id, |held| held.id);
             }
             (Some(Bug::SlotNotRestored), Op::Renew(renew)) => {
-                renew.record = ClaimOptions::default().applied_to(&renew.record);
+                renew.metadata = ClaimOptions::default().applied_to(&renew.metadata);
             }
             _ => {}
         }

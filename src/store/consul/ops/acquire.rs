@@ -121,10 +121,10 @@ impl ClaimOperation<'_> {
     fn new_holder(&mut self, request: &AcquireRequest) -> StoreResult<HolderInfo> {
         // `acquire` needs a fresher session than a run, since no process renews its lease afterwards.
         let (session, renewed) = self.session(request, if request.process { GRANT_AGE } else { DETACHED_AGE })?;
-        let AcquireRequest { id, limit, ttl_ms, process, record, .. } = request.clone();
+        let AcquireRequest { id, limit, ttl_ms, process, metadata, .. } = request.clone();
         let since_ms = wall_ms();
         let until_ms = since_ms + ttl_ms.saturating_sub(ms(self.began.since(renewed)));
-        let claim = Entry { id, limit, process, token: 0, since_ms, until_ms, ttl_ms, record };
+        let claim = Entry { id, limit, process, token: 0, since_ms, until_ms, ttl_ms, metadata };
         let lock_delay_ms = ms(self.client.url.lock_delay(Duration::from_millis(ttl_ms)));
         Ok(HolderInfo { rlock: LAYOUT, claim, session, lock_delay_ms, revoked: false, finished: false })
     }

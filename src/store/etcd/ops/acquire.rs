@@ -233,7 +233,7 @@ impl Etcd {
         token: u64,
         deadline: BootInstant,
     ) -> StoreResult<Ticket> {
-        let AcquireRequest { id, limit, ttl_ms, process, record, .. } = request.clone();
+        let AcquireRequest { id, limit, ttl_ms, process, metadata, .. } = request.clone();
         let sent = BootInstant::now();
         // Reuse a fresh lease from an interrupted attempt, instead of asking a slow server for another.
         if let Some((unstored @ Ticket { created: 0, .. }, leased)) = &self.claim_state(key, id).seen
@@ -258,7 +258,7 @@ impl Etcd {
             since_ms,
             ttl_ms,
             term,
-            record,
+            metadata,
             sees_root: false,
             unknown,
         };

@@ -83,17 +83,17 @@ impl Etcd {
         request: &RenewRequest,
         deadline: BootInstant,
     ) -> StoreResult<Option<RenewResult>> {
-        let RenewRequest { id, limit, ttl_ms, process, token, record } = request.clone();
+        let RenewRequest { id, limit, ttl_ms, process, token, metadata } = request.clone();
         if let Some(tombstone) = self.read_tombstone(key, id, 0, deadline)? {
             return Ok(Some(if tombstone == REVOKED { RenewResult::Revoked } else { RenewResult::Gone }));
         }
         let may_be_revoked = self.visible_tombstones(key, id).is_empty();
-        if token.is_none() || !may_pause(&record) || may_be_revoked {
+        if token.is_none() || !may_pause(&metadata) || may_be_revoked {
             return Ok(Some(RenewResult::Gone));
         }
         let listing = self.create_ticket(
             key,
-            &AcquireRequest { id, limit, ttl_ms, process, wait: false, record },
+            &AcquireRequest { id, limit, ttl_ms, process, wait: false, metadata },
             token,
             deadline,
         )?;

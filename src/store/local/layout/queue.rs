@@ -176,7 +176,7 @@ fn store(
     // freed blocks stay in use until the state file is written.
     let free = backlog.free_slot();
     let mut waiters = std::mem::take(&mut state.queue).into_iter().peekable();
-    state.queue = iter::from_fn(|| waiters.next_if(|waiter| ClaimOptions::of(&waiter.record).next)).collect();
+    state.queue = iter::from_fn(|| waiters.next_if(|waiter| ClaimOptions::of(&waiter.metadata).next)).collect();
     state.queue.extend(front.iter().filter_map(|id| waiters.next_if(|waiter| waiter.id == *id)));
     for QueueSlot { slot_number, waiter: before, .. } in slots {
         let Some(waiter) = before.as_ref().and_then(|before| waiters.next_if(|waiter| waiter.id == before.id)) else {

@@ -132,8 +132,8 @@ impl Saved {
 
     /// Applies `op` to the key's state, after expiring claims whose processes have died. Also returns those claims.
     pub(in crate::store::local) fn apply(&mut self, op: &Op, fifos: &Fifos, now_us: u64) -> (Applied, Vec<ClaimId>) {
-        if let Op::Acquire(AcquireRequest { record, .. }) | Op::Renew(RenewRequest { record, .. }) = op
-            && may_pause(record)
+        if let Op::Acquire(AcquireRequest { metadata, .. }) | Op::Renew(RenewRequest { metadata, .. }) = op
+            && may_pause(metadata)
         {
             self.keep_until_us = Some(now_us + us(timing::GREATEST_TTL + timing::LONGEST_PAUSE));
         }
@@ -144,7 +144,7 @@ impl Saved {
             // Remove dead superseding waiters from the whole queue, so that no build is refused in favour of a dead
             // build.
             let is_dead_rival =
-                |waiter: &mut Entry| ClaimOptions::of(&waiter.record).supersede && fifos.is_dead(waiter.id);
+                |waiter: &mut Entry| ClaimOptions::of(&waiter.metadata).supersede && fifos.is_dead(waiter.id);
             expired.extend(self.state.queue.extract_if(.., is_dead_rival).map(|waiter| waiter.id));
         }
         let mut applied = self.memory.apply(&mut self.state, op, now_us);
@@ -221,7 +221,7 @@ impl Saved {
 
 /// Whether `op` is for a run with `--supersede`, and so may remove other waiters from the queue.
 pub(super) fn is_superseding(op: &Op) -> bool {
-    matches!(op, Op::Acquire(request) if ClaimOptions::of(&request.record).supersede)
+    matches!(op, Op::Acquire(request) if ClaimOptions::of(&request.metadata).supersede)
         || matches!(op, Op::Renew(request) if request.is_announcement())
 }
 

@@ -21,13 +21,13 @@ fn op(kind: u8, claim: u8) -> Op {
         next: claim % 7 == 1,
         ..ClaimOptions::default()
     };
-    let record = options.applied_to("");
+    let metadata = options.applied_to("");
     match kind {
         0 | 1 => Op::Release { id, ttl_ms: 0 },
         2 => Op::Revoke { id, ttl_ms: 0 },
         3 => Op::Finish { id, left_ms: 900, ttl_ms: 0 },
-        4 | 5 => Op::Renew(RenewRequest { id, limit, ttl_ms: 5000, process: true, token: None, record }),
-        _ => Op::Acquire(AcquireRequest { id, limit, ttl_ms: 5000, process: true, wait: kind > 6, record }),
+        4 | 5 => Op::Renew(RenewRequest { id, limit, ttl_ms: 5000, process: true, token: None, metadata }),
+        _ => Op::Acquire(AcquireRequest { id, limit, ttl_ms: 5000, process: true, wait: kind > 6, metadata }),
     }
 }
 
@@ -106,7 +106,7 @@ proptest! {
             let before = tables.state();
             commit(&mut tables, stale);
             let State { last_token, holders, .. } = tables.state();
-            let slots: Vec<_> = holders.iter().filter_map(|held| ClaimOptions::of(&held.record).slot).collect();
+            let slots: Vec<_> = holders.iter().filter_map(|held| ClaimOptions::of(&held.metadata).slot).collect();
             prop_assert_eq!(order::holding(holders.iter().map(|held| held.limit)), holders.len());
             prop_assert_eq!(slots.iter().collect::<HashSet<_>>().len(), slots.len());
             prop_assert!(last_token >= before.last_token);

@@ -99,8 +99,8 @@ impl Run {
 
     fn ask(&mut self, server: &mut Server) -> Verdict {
         let Self { id, limit, .. } = *self;
-        let record = ClaimOptions { wants_slot: u32::from(limit) == 3, ..ClaimOptions::default() }.applied_to("");
-        let request = AcquireRequest { id, limit, ttl_ms: TTL_MS, process: true, wait: true, record };
+        let metadata = ClaimOptions { wants_slot: u32::from(limit) == 3, ..ClaimOptions::default() }.applied_to("");
+        let request = AcquireRequest { id, limit, ttl_ms: TTL_MS, process: true, wait: true, metadata };
         match server.apply(&Op::Acquire(request), None)? {
             Some((OpResult::Acquire(AcquireResult::Granted { .. }), known_lease)) => self.hold(server, known_lease),
             Some((OpResult::Acquire(AcquireResult::Gone), _)) => self.phase = Phase::Over,
@@ -111,8 +111,8 @@ impl Run {
 
     fn renew(&mut self, server: &mut Server, known_lease: &KnownLease, is_prompt: bool) -> Verdict {
         let Self { id, limit, .. } = *self;
-        let (token, record) = (Some(known_lease.entry.token), known_lease.entry.record.clone());
-        let request = RenewRequest { id, limit, ttl_ms: TTL_MS, process: true, token, record };
+        let (token, metadata) = (Some(known_lease.entry.token), known_lease.entry.metadata.clone());
+        let request = RenewRequest { id, limit, ttl_ms: TTL_MS, process: true, token, metadata };
         let is_protected = self.protected(server, is_prompt).is_some();
         match server.apply(&Op::Renew(request), Some(known_lease))? {
             Some((OpResult::Renew(RenewResult::Renewed { .. }), known_lease)) => self.hold(server, known_lease),

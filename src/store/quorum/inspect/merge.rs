@@ -64,9 +64,9 @@ mod tests {
     fn holding(id: u128, now_ms: u64, left_ms: u64) -> KeyStatus {
         let id = ClaimId::from_bits(id);
         let limit = Limit::EXCLUSIVE;
-        let record = String::new();
+        let metadata = String::new();
         let until_ms = now_ms + left_ms;
-        let held = Entry { id, limit, process: true, token: 1, since_ms: now_ms, until_ms, ttl_ms: 99, record };
+        let held = Entry { id, limit, process: true, token: 1, since_ms: now_ms, until_ms, ttl_ms: 99, metadata };
         KeyStatus { holders: vec![held], now_ms, ..KeyStatus::default() }
     }
 

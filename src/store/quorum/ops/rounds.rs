@@ -233,8 +233,8 @@ impl WorkerPool {
         deadline: BootInstant,
     ) -> StoreResult<Option<Round<'_, OpResult>>> {
         let held = self.inspect(key, deadline)?.status.holders.into_iter().find(|held| held.id == renew.id);
-        Ok(held.map(|Entry { limit, token, record, .. }| {
-            let restoring = RenewRequest { limit, token: Some(token), record, ..renew.clone() };
+        Ok(held.map(|Entry { limit, token, metadata, .. }| {
+            let restoring = RenewRequest { limit, token: Some(token), metadata, ..renew.clone() };
             self.propose(key, contender.renewal(&restoring, extended_wait::latest(deadline)), deadline, |_| true)
         }))
     }

@@ -107,16 +107,16 @@ fn a_loss_in_the_old_log_is_taken_back_if_the_run_had_ended_in_the_new_one() {
 
 /// Returns the log entry that ends an `acquire`. `claim` is both its id and its time.
 fn acquire(claim: u64, limit: Limit, result: RunResult) -> LogEntry {
-    let record = Owner { pid: Some(1), cmd: Some(ACQUIRE.into()), ..Owner::default() }.to_members();
+    let metadata = Owner { pid: Some(1), cmd: Some(ACQUIRE.into()), ..Owner::default() }.to_members();
     let cause = (result == RunResult::Busy).then_some(Cause::TimedOut);
-    LogEntry { limit: Some(limit), record, held_ms: None, ..end(claim, result).note.unwrap() }.with_cause(cause)
+    LogEntry { limit: Some(limit), metadata, held_ms: None, ..end(claim, result).note.unwrap() }.with_cause(cause)
 }
 
 #[test]
 fn a_failure_in_the_old_log_ends_as_it_would_in_one_log() {
     let timeout = |limit| acquire(5, limit, RunResult::Busy);
     let release = |at_ms, limit| acquire(at_ms, limit, RunResult::Released);
-    let failed_run = LogEntry { record: String::new(), ..acquire(5, Limit::EXCLUSIVE, RunResult::Failed) };
+    let failed_run = LogEntry { metadata: String::new(), ..acquire(5, Limit::EXCLUSIVE, RunResult::Failed) };
     let retirement = |at_ms| LogEntry { at_ms, ..LogEntry::retirement(id(at_ms), String::new()) };
     for (failure, notes, is_ended) in [
         (timeout(Limit::EXCLUSIVE), vec![release(6, Limit::EXCLUSIVE)], true),

@@ -99,7 +99,7 @@ impl Script {
             Event::Grant(_) => call.with(&"grant").logging(RETENTION, None),
             Event::Loss(held) => {
                 let call = call.with(&"loss").with(&u32::from(held.limit)).with(&held.token);
-                call.with(&(held.until_ms - held.since_ms)).with(&held.record).logging(RETENTION, None)
+                call.with(&(held.until_ms - held.since_ms)).with(&held.metadata).logging(RETENTION, None)
             }
             Event::Note(note) => call.with(&"note").logging(RETENTION, Some(note)),
         };

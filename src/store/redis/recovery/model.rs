@@ -211,7 +211,7 @@ impl Script<'_> {
     /// Returns the current holder of the slot named in the claim metadata `metadata`.
     fn slot_holder(&self, metadata: &str) -> Option<Entry> {
         let slot = ClaimOptions::of(metadata).slot.filter(|_| !self.has(Flaw::SlotIgnored))?;
-        self.keys.state.holders.iter().find(|held| ClaimOptions::of(&held.record).slot == Some(slot)).cloned()
+        self.keys.state.holders.iter().find(|held| ClaimOptions::of(&held.metadata).slot == Some(slot)).cloned()
     }
 
     fn may_take_back(&self, metadata: &str) -> bool {
@@ -363,7 +363,7 @@ impl Script<'_> {
     }
 
     fn make_room(&mut self, entry: &Entry, is_own: bool, may_be_behind: bool) -> bool {
-        if let Some(rival) = self.slot_holder(&entry.record) {
+        if let Some(rival) = self.slot_holder(&entry.metadata) {
             if !self.has_ended(&rival, entry, may_be_behind) {
                 return false;
             }
@@ -409,7 +409,7 @@ impl Script<'_> {
                 continue;
             }
             self.keys.marker_until_ms = None;
-            if self.fits(entry.limit) && self.slot_holder(&entry.record).is_none() {
+            if self.fits(entry.limit) && self.slot_holder(&entry.metadata).is_none() {
                 self.put_back(role, entry);
             }
         }
@@ -418,7 +418,7 @@ impl Script<'_> {
     fn restore_own(&mut self, own: &Entry) {
         let held = self.find(self.id);
         let has_expired = own.until_ms <= self.now && !self.has(Flaw::ExpiryIsLoss);
-        let slot = |entry: &Entry| ClaimOptions::of(&entry.record).slot;
+        let slot = |entry: &Entry| ClaimOptions::of(&entry.metadata).slot;
         let same_grant = held.clone().filter(|held| held.since_ms >= own.since_ms || slot(held) == slot(own));
         if has_expired || same_grant.as_ref().is_some_and(|held| held.until_ms >= own.until_ms) {
             return;
@@ -504,7 +504,7 @@ impl Script<'_> {
             self.put(Role::Holds, Entry { until_ms, ttl_ms: seen.ttl_ms, process: seen.process, ..held });
         } else if is_running && self.make_room(seen, false, may_be_behind) {
             self.put_back(Role::Holds, Entry { until_ms, ..seen.clone() });
-        } else if is_running && self.slot_holder(&seen.record).is_some() {
+        } else if is_running && self.slot_holder(&seen.metadata).is_some() {
             return true;
         }
         if is_running && !seen.process && self.find(seen.id).is_some() {
@@ -583,7 +583,7 @@ impl Script<'_> {
             Op::Acquire(ask) if is_refused && self.fits(ask.limit) => self.grace_left(),
             Op::Renew(renew) if !is_renewed && !had_trace && self.find(self.id).is_none() && self.fits(renew.limit) => {
                 let is_latest = renew.token.is_none_or(|number| number >= self.keys.state.last_token);
-                if is_latest && self.may_take_back(&renew.record) {
+                if is_latest && self.may_take_back(&renew.metadata) {
                     self.grace_left().max(self.blocked_left())
                 } else {
                     0
@@ -617,7 +617,7 @@ impl Script<'_> {
                 since_ms: 0,
                 until_ms: u64::MAX,
                 ttl_ms: 0,
-                record: String::new(),
+                metadata: String::new(),
             });
         }
         let mut applied = self.keys.memory.apply(&mut self.keys.state, self.op, self.conditions.now_us);

@@ -35,8 +35,11 @@ impl Zk {
         }
         if state.session != self.session.id() {
             // Start over at the back of the queue: any earlier node of this claim has ended with its session.
-            let data =
-                NodeData { ttl_ms: ms(self.session.timeout()), record: request.record.clone(), ..NodeData::default() };
+            let data = NodeData {
+                ttl_ms: ms(self.session.timeout()),
+                metadata: request.metadata.clone(),
+                ..NodeData::default()
+            };
             *state = ClaimState { data, ..ClaimState::default() };
         }
         let (listed, czxid) = match state.path.clone() {

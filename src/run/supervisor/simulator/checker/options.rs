@@ -36,7 +36,7 @@ impl Checker {
     }
 
     pub(super) fn check_queue(&mut self, queue: &[Entry], now_ms: u64) {
-        let options: Vec<_> = queue.iter().map(|waiter| ClaimOptions::of(&waiter.record)).collect();
+        let options: Vec<_> = queue.iter().map(|waiter| ClaimOptions::of(&waiter.metadata)).collect();
         let unnumbered = options.iter().filter(|it| it.supersede && it.build.is_none()).count();
         self.require(unnumbered <= 1, format_args!("{unnumbered} superseding claims without a number wait"));
         let live = queue.iter().zip(options).filter(|(waiter, _)| waiter.until_ms > now_ms);

@@ -176,7 +176,7 @@ impl Events {
             self.timetable = timetable(&mut self.random);
         }
         let granted_ms = self.random.percent(70).then_some(claim.since_ms);
-        let is_scheduled = metadata::due_ms(&claim.record).is_some() || self.random.one_in(9);
+        let is_scheduled = metadata::due_ms(&claim.metadata).is_some() || self.random.one_in(9);
         is_scheduled.then(|| self.timetable.due(claim.since_ms, granted_ms, self.now_ms))?
     }
 
@@ -191,7 +191,7 @@ impl Events {
             since_ms: self.now_ms,
             until_ms: self.now_ms + self.duration_ms(),
             ttl_ms: 30_000,
-            record: self.owner().to_metadata(options),
+            metadata: self.owner().to_metadata(options),
         }
     }
 
@@ -227,7 +227,7 @@ impl Events {
 
     fn end(&mut self, claim: &Entry) -> LogEntry {
         let mut end = self.exit();
-        if metadata::is_acquire_or_hold(&claim.record) && end.result == Some(RunResult::Succeeded) {
+        if metadata::is_acquire_or_hold(&claim.metadata) && end.result == Some(RunResult::Succeeded) {
             end = LogEntry { result: Some(RunResult::Released), outcome: Some("released".into()), code: None, ..end };
         }
         LogEntry { renewals: self.random.percent(80).then_some(3), ..self.note(claim, end) }
@@ -238,7 +238,7 @@ impl Events {
             id: Some(claim.id),
             limit: Some(claim.limit),
             token: Some(claim.token),
-            record: claim.record.clone(),
+            metadata: claim.metadata.clone(),
             held_ms: Some(self.duration_ms()),
             waited_ms: Some(self.duration_ms()),
             ..end.with_due(self.due(claim))

@@ -68,7 +68,7 @@ impl World {
             ttl_ms,
             process: spec.role != Role::Acquires,
             wait: spec.wait != Some(Duration::ZERO),
-            record: options.applied_to(""),
+            metadata: options.applied_to(""),
         };
         let config = ClaimConfig { request, wait: spec.wait, store_timeout: STORE_TIMEOUT, store: "sim".into() };
         self.clients[client].claimant = Some(Claimant::new(config, boot(self.now)).adopting(adoption));

@@ -235,7 +235,7 @@ impl Laws {
             self.note_lease(by, *left_ms, envelope.reclaim);
         }
         let mut taken = BTreeSet::new();
-        let mut slots = keys.state.holders.iter().filter_map(|held| ClaimOptions::of(&held.record).slot);
+        let mut slots = keys.state.holders.iter().filter_map(|held| ClaimOptions::of(&held.metadata).slot);
         self.require(slots.all(|slot| taken.insert(slot)), format_args!("a holder has the slot of another"));
         self.check_end(keys, is_recovering);
         let now_ms = CLOCK.wall_us(self.now) / 1000;
@@ -247,7 +247,7 @@ impl Laws {
     /// Notes a grant, and flags each missing holder whose place it takes, if that overlap is of a tolerated kind.
     fn note_grant(&mut self, keys: &Keys, granted: &Entry) {
         let by = testing::claim(granted.id);
-        let slot = ClaimOptions::of(&granted.record).slot;
+        let slot = ClaimOptions::of(&granted.metadata).slot;
         self.claims[by].granted_at = self.now;
         // A server that rolled back to when a running holder still waited may grant it another token or slot. The
         // holder then counts as passed over in favour of itself.

@@ -146,13 +146,13 @@ impl KeyModel {
         let reach_ms = if rng.percent(50) { 0 } else { ttl_ms };
         let op = match rng.below(if self.calm { 78 } else { 100 }) {
             0..50 => {
-                let record = ClaimOptions { slot: None, ..options }.applied_to(owner);
-                Op::Acquire(AcquireRequest { id, limit, ttl_ms, process, wait: rng.percent(75), record })
+                let metadata = ClaimOptions { slot: None, ..options }.applied_to(owner);
+                Op::Acquire(AcquireRequest { id, limit, ttl_ms, process, wait: rng.percent(75), metadata })
             }
             50..75 => {
                 let any = rng.pick(&[None, Some(last), Some(last.saturating_sub(1)), Some(last + 1000)]);
                 let token = if rng.percent(60) { token } else { any };
-                Op::Renew(RenewRequest { id, limit, ttl_ms, process, token, record: options.applied_to(owner) })
+                Op::Renew(RenewRequest { id, limit, ttl_ms, process, token, metadata: options.applied_to(owner) })
             }
             75..87 => Op::Release { id, ttl_ms: reach_ms },
             87..94 => Op::Finish { id, left_ms: rng.pick(&[0, 1, 500, 4000, 40_000]), ttl_ms: reach_ms },

@@ -90,8 +90,8 @@ fn other_claims() -> impl Iterator<Item = ClaimId> {
 
 fn foreign(until_ms: u64) -> Entry {
     let limit = Limit::EXCLUSIVE;
-    let record = String::new();
-    Entry { id: FOREIGN, limit, process: false, token: 0, since_ms: 0, until_ms, ttl_ms: 0, record }
+    let metadata = String::new();
+    Entry { id: FOREIGN, limit, process: false, token: 0, since_ms: 0, until_ms, ttl_ms: 0, metadata }
 }
 
 /// A value that is not rlock's, often a near miss of an entry.

@@ -172,8 +172,8 @@ impl<'a> Round<'a> {
         let request = crate::testing::acquire_request(self.random.bits().into(), self.random.percent(85));
         let options =
             if self.has_options { crate::testing::random_options(&mut self.random) } else { ClaimOptions::default() };
-        let record = options.applied_to("");
-        Client { request: AcquireRequest { limit, ttl_ms, process, record, ..request }, token: None, slot: None }
+        let metadata = options.applied_to("");
+        Client { request: AcquireRequest { limit, ttl_ms, process, metadata, ..request }, token: None, slot: None }
     }
 
     fn side(&self, name: &str) -> String {
@@ -264,13 +264,13 @@ impl<'a> Round<'a> {
     fn request(&mut self) -> (Op, Option<Witness>) {
         let among = if self.is_calm { CLIENTS } else { 5 };
         let Client { request, token, slot } = &self.clients[self.random.index(among)];
-        let AcquireRequest { id, limit, ttl_ms, process, record, .. } = request.clone();
-        let record = ClaimOptions { slot: *slot, ..ClaimOptions::of(&record) }.applied_to("");
+        let AcquireRequest { id, limit, ttl_ms, process, metadata, .. } = request.clone();
+        let metadata = ClaimOptions { slot: *slot, ..ClaimOptions::of(&metadata) }.applied_to("");
         let reach_ms = self.random.pick(&[0, ttl_ms]);
         let op = match self.random.below(if self.is_calm { 84 } else { 100 }) {
             0..76 if token.is_none() => Op::Acquire(request.clone()),
-            0..76 => Op::Renew(RenewRequest { id, limit, ttl_ms, process, token: *token, record }),
-            76..80 => Op::Renew(RenewRequest { id, limit, ttl_ms, process, token: None, record }),
+            0..76 => Op::Renew(RenewRequest { id, limit, ttl_ms, process, token: *token, metadata }),
+            76..80 => Op::Renew(RenewRequest { id, limit, ttl_ms, process, token: None, metadata }),
             80..93 => Op::Release { id, ttl_ms: reach_ms },
             93..98 => Op::Finish { id, left_ms: self.random.pick(&[0, 500, 40_000]), ttl_ms: reach_ms },
             _ => Op::Revoke { id, ttl_ms: reach_ms },

@@ -133,7 +133,7 @@ fn memory((slots, build, displaced, slots_end, displaced_end): MemoryReply) -> R
     });
     Ok(canonical(Memory {
         slots: slots.iter().map(|(slot, claim)| Ok((*slot, id(claim)?))).collect::<Result<_, String>>()?,
-        highest: build.map(|tail| HighestBuild { record: tail[1..].into(), at_ms: 0 }),
+        highest: build.map(|tail| HighestBuild { metadata: tail[1..].into(), at_ms: 0 }),
         displaced: displaced.collect::<Result<_, String>>()?,
     }))
 }

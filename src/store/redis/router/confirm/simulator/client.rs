@@ -104,7 +104,7 @@ impl World {
             ttl_ms: spec.ttl,
             process: true,
             wait: true,
-            record: String::new(),
+            metadata: String::new(),
         };
         let config = ClaimConfig { request, wait: None, store_timeout: Duration::from_secs(60), store: "sim".into() };
         self.clients[run].claimant = Some(Claimant::new(config, boot(self.servers.now)));
