@@ -197,7 +197,7 @@ pub struct DoctorSettings {
     /// The ttl of the runs that the store is checked for.
     pub ttl: Duration,
     /// The kill delay: the time between the first signal and KILL.
-    pub grace: Duration,
+    pub kill_delay: Duration,
     /// Whether `doctor` prints when a run would renew its lease, and stop its command if renewals failed.
     pub shows_timeline: bool,
     /// The checks whose findings do not count.

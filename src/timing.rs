@@ -222,20 +222,20 @@ pub const COUNTING: Duration = Duration::from_millis(20);
 pub const KEEPER_LATER: Duration = Duration::from_millis(25);
 
 /// The default `--kill-after`: ttl/6, at most 5 s. It trades time for a clean shutdown against time to renew.
-pub fn grace(ttl: Duration) -> Duration {
+pub fn default_kill_delay(ttl: Duration) -> Duration {
     (ttl / 6).min(Duration::from_secs(5))
 }
 
 /// The longest kill delay (`--kill-after`) when the lease is being lost. Above ttl/3, a single late renewal would make
 /// rlock tell the command to stop.
-pub fn greatest_grace(ttl: Duration) -> Duration {
+pub fn greatest_kill_delay(ttl: Duration) -> Duration {
     ttl / 3
 }
 
 /// The kill delay for a lease of `ttl`, which may be an adopted claim's: `chosen` capped for that ttl, or else the
 /// default.
 pub(crate) fn kill_delay_within(ttl: Duration, chosen: Option<Duration>) -> Duration {
-    chosen.map_or(grace(ttl), |chosen| chosen.min(greatest_grace(ttl)))
+    chosen.map_or(default_kill_delay(ttl), |chosen| chosen.min(greatest_kill_delay(ttl)))
 }
 
 /// The maximum `--pause-at-most`. Stores remember a key's last token for longer, so a run that was paused during an
@@ -299,10 +299,11 @@ mod tests {
         let ttl = Duration::from_secs(30);
         assert_eq!(margin(ttl), MS(302));
         assert_eq!(slack(ttl, 0), MS(300));
-        assert_eq!(grace(ttl), MS(5000));
+        assert_eq!(default_kill_delay(ttl), MS(5000));
         assert_eq!(renew_every(ttl), MS(10_000));
         assert_eq!(try_limit(ttl, None, true), MS(2000));
-        let noticed = renew_every(ttl) + grace(ttl) + slack(ttl, 0) + margin(ttl) + try_limit(ttl, None, true);
+        let noticed =
+            renew_every(ttl) + default_kill_delay(ttl) + slack(ttl, 0) + margin(ttl) + try_limit(ttl, None, true);
         assert_eq!(noticed + MS(12_398), ttl);
     }
 
@@ -312,7 +313,7 @@ mod tests {
         assert_eq!(slack(ttl, 1000), MS(150));
         assert_eq!(slack(ttl, 8000), MS(500));
         for ttl in [2, 3, 5, 30, 86_400].map(Duration::from_secs) {
-            let needed = renew_every(ttl) + greatest_grace(ttl) + try_limit(ttl, None, true) + margin(ttl);
+            let needed = renew_every(ttl) + greatest_kill_delay(ttl) + try_limit(ttl, None, true) + margin(ttl);
             assert!(needed + slack(ttl, usize::MAX) < ttl, "{ttl:?}");
             assert!(slack(ttl, usize::MAX) <= (ttl / MOST_SLACK).max(slack(ttl, 0)));
         }
@@ -348,6 +349,9 @@ mod tests {
         assert_eq!(rest(11, Some(WINDOW)), MS(1200));
         assert_eq!(rest(1000, Some(MS(5))), MS(1004));
         assert_eq!(rest(usize::MAX, Some(WINDOW)), LONGEST_REFRESH);
-        assert!(renew_every(LEAST_TTL) + grace(LEAST_TTL) + slack(LEAST_TTL, 0) + margin(LEAST_TTL) < LEAST_TTL);
+        assert!(
+            renew_every(LEAST_TTL) + default_kill_delay(LEAST_TTL) + slack(LEAST_TTL, 0) + margin(LEAST_TTL)
+                < LEAST_TTL
+        );
     }
 }

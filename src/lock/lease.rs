@@ -43,7 +43,7 @@ pub(crate) struct LeaseConfig {
     /// How long a renewal lasts.
     pub ttl: Duration,
     /// The kill delay: the time between `--signal` and KILL.
-    pub grace: Duration,
+    pub kill_delay: Duration,
     /// What to do when the lease is about to be lost.
     pub on_lost: OnLost,
 }
@@ -257,11 +257,11 @@ impl Lease {
 
     fn first_due(&self) -> BootInstant {
         match self.config.on_lost {
-            OnLost::Terminate => self.kill_by_deadline().before(self.config.grace),
+            OnLost::Terminate => self.kill_by_deadline().before(self.config.kill_delay),
             // Pause well before KILL is due: a process in a disk write stops late or never, and must still be killed in
             // time.
             OnLost::Pause(_) => {
-                self.kill_by_deadline().before(self.config.grace.max(timing::slack(self.config.ttl, self.tasks)))
+                self.kill_by_deadline().before(self.config.kill_delay.max(timing::slack(self.config.ttl, self.tasks)))
             }
             OnLost::Kill => self.kill_by_deadline(),
             OnLost::Warn => self.deadline,
@@ -287,14 +287,14 @@ impl Lease {
         let LeaseConfig { ttl, on_lost, .. } = self.config;
         let slack = timing::slack(ttl, self.tasks);
         // `--on-lost kill` has no kill delay, so a large process tree can use that time to be killed earlier.
-        let spare = if on_lost == OnLost::Kill { timing::grace(ttl) } else { Duration::ZERO };
+        let spare = if on_lost == OnLost::Kill { timing::default_kill_delay(ttl) } else { Duration::ZERO };
         self.deadline.before(timing::time_to_die(self.tasks).clamp(slack, slack + spare))
     }
 
     /// Returns the action that sends `--signal`, and schedules KILL after the kill delay, or sooner if the deadline
     /// requires. Later renewals do not cancel it.
     fn signal(&mut self, loss: Loss, now: BootInstant) -> LeaseAction {
-        let kill_at = (now + self.config.grace).min(self.kill_by_deadline().max(now));
+        let kill_at = (now + self.config.kill_delay).min(self.kill_by_deadline().max(now));
         self.state = LeaseState::Signalled { loss, kill_at };
         LeaseAction::Signal(loss)
     }
@@ -310,8 +310,8 @@ impl LeaseConfig {
     /// user's choice, and follows the new ttl.
     #[must_use]
     pub(crate) fn with_ttl(self, ttl: Duration) -> Self {
-        let chosen = Some(self.grace).filter(|grace| *grace != timing::grace(self.ttl));
-        Self { ttl, grace: timing::kill_delay_within(ttl, chosen), ..self }
+        let chosen = Some(self.kill_delay).filter(|grace| *grace != timing::default_kill_delay(self.ttl));
+        Self { ttl, kill_delay: timing::kill_delay_within(ttl, chosen), ..self }
     }
 
     fn deadline(&self, sent: BootInstant, left: Duration) -> BootInstant {
@@ -331,13 +331,13 @@ mod tests {
     }
 
     fn lease(on_lost: OnLost) -> Lease {
-        Lease::granted(LeaseConfig { ttl: TTL, grace: KILL_DELAY, on_lost }, at(0), TTL)
+        Lease::granted(LeaseConfig { ttl: TTL, kill_delay: KILL_DELAY, on_lost }, at(0), TTL)
     }
 
     #[test]
     fn the_deadline_counts_from_the_request_and_never_exceeds_the_ttl() {
         assert_eq!(lease(OnLost::Terminate).deadline(), at(30_000 - 302));
-        let config = LeaseConfig { ttl: TTL, grace: KILL_DELAY, on_lost: OnLost::Kill };
+        let config = LeaseConfig { ttl: TTL, kill_delay: KILL_DELAY, on_lost: OnLost::Kill };
         assert_eq!(Lease::granted(config, at(0), Duration::from_secs(3)).deadline(), at(3_000 - 302));
         assert_eq!(Lease::granted(config, at(0), Duration::from_secs(3600)).deadline(), at(30_000 - 302));
     }
@@ -445,7 +445,7 @@ mod tests {
     #[test]
     fn without_a_first_signal_a_large_tree_may_take_a_third_of_the_ttl() {
         let ttl = Duration::from_secs(3);
-        let config = LeaseConfig { ttl, grace: timing::grace(ttl), on_lost: OnLost::Kill };
+        let config = LeaseConfig { ttl, kill_delay: timing::default_kill_delay(ttl), on_lost: OnLost::Kill };
         let mut lease = Lease::granted(config, BootInstant::at(ttl), ttl);
         for (tasks, early_ms) in [(0, 100), (14_000, 700), (timing::MOST_TASKS, 1000)] {
             lease.counted(tasks);

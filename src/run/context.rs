@@ -244,7 +244,7 @@ impl<'a> RunContext<'a> {
 
     /// The time between the first signal and KILL while the lease is held. The default depends on the ttl in force.
     pub(super) fn kill_delay(&self) -> Duration {
-        if self.run.is_grace_chosen { self.run.grace } else { timing::grace(self.ttl) }
+        if self.run.is_kill_delay_chosen { self.run.kill_delay } else { timing::default_kill_delay(self.ttl) }
     }
 
     /// Returns the `RLOCK_*` environment variables that describe the lock to a command.

@@ -90,9 +90,9 @@ pub(super) struct EventLoop<'a, 'b> {
 
 impl<'a, 'b> EventLoop<'a, 'b> {
     pub(super) fn new(context: &'a mut RunContext<'b>, reporter: &'a mut Reporter, resources: Resources) -> Self {
-        let RunSettings { ttl, grace, on_lost, signal, forward, max_runtime, hold_at_least, hold_tree, .. } =
+        let RunSettings { ttl, kill_delay, on_lost, signal, forward, max_runtime, hold_at_least, hold_tree, .. } =
             *context.run;
-        let config = LeaseConfig { ttl, grace, on_lost };
+        let config = LeaseConfig { ttl, kill_delay, on_lost };
         let policy = Policy { plan: config, signal, forward, max_runtime, hold_at_least, hold_tree };
         Self {
             context,

@@ -58,7 +58,7 @@ impl Supervisor {
     pub(crate) fn new(policy: Policy) -> Self {
         Self {
             policy,
-            kill_delay: policy.plan.grace,
+            kill_delay: policy.plan.kill_delay,
             stage: Stage::Acquiring,
             lease: None,
             stopping: None,
@@ -77,7 +77,7 @@ impl Supervisor {
     /// Sets the time between the first signal and KILL. Call it after [`Input::Ttl`], before the grant or renewal.
     pub(super) fn set_kill_delay(&mut self, kill_delay: Duration) {
         self.kill_delay = kill_delay;
-        self.policy.plan.grace = timing::kill_delay_within(self.policy.plan.ttl, Some(kill_delay));
+        self.policy.plan.kill_delay = timing::kill_delay_within(self.policy.plan.ttl, Some(kill_delay));
     }
 
     /// The lease, once granted.
@@ -167,7 +167,7 @@ impl Supervisor {
             Input::ParentDied(number) => self.parent_died(number, now),
             Input::Ttl(ttl) => {
                 self.policy.plan = self.policy.plan.with_ttl(ttl);
-                self.kill_delay = self.policy.plan.grace;
+                self.kill_delay = self.policy.plan.kill_delay;
             }
             // Retry a postponed release only on a timer event. Retrying before another input would enter `Releasing`,
             // which ignores that input.
@@ -415,7 +415,7 @@ impl Supervisor {
                 let is_starting = self.stage == Stage::Starting;
                 if signal::is_stop(number) {
                     // Schedule KILL during the start, which can hang on a dead file server or a stopped child.
-                    self.stop_later(number, is_starting.then(|| now + self.policy.plan.grace));
+                    self.stop_later(number, is_starting.then(|| now + self.policy.plan.kill_delay));
                 }
                 let forward = self.policy.forward && !from_command && signal::is_forwardable(number);
                 if forward && is_starting {

@@ -156,7 +156,7 @@ fn doctor(args: &DoctorArgs, sources: &Sources) -> Result<Task, Error> {
         in_force: if args.key.is_some() { in_force } else { Vec::new() },
         key: args.key.as_deref().map(key).transpose()?,
         ttl,
-        grace: timing::kill_delay_within(ttl, Some(run::kill_delay(args.kill_after.as_ref(), sources, ttl)?)),
+        kill_delay: timing::kill_delay_within(ttl, Some(run::kill_delay(args.kill_after.as_ref(), sources, ttl)?)),
         shows_timeline: args.ttl.is_some() || args.kill_after.is_some(),
         accepted: sources.value(table::ACCEPT, args.accept.as_ref())?.unwrap_or_default(),
     }))

@@ -67,9 +67,9 @@ pub struct RunSettings {
     /// The signal that precedes KILL when a lost lease or `--max-runtime` stops the command.
     pub signal: i32,
     /// The kill delay: the time between the first signal and KILL.
-    pub grace: Duration,
+    pub kill_delay: Duration,
     /// Whether the user set `--kill-after`. If not, the kill delay follows the ttl of an adopted claim.
-    pub is_grace_chosen: bool,
+    pub is_kill_delay_chosen: bool,
     /// How long the command may run.
     pub max_runtime: Option<Duration>,
     /// How long after the command's start the lock is kept, if the command ends sooner.
@@ -204,8 +204,8 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result
         label: sources.value(table::LABEL, args.label.as_ref())?,
         on_lost: OnLost::Terminate,
         signal: libc::SIGTERM,
-        grace: timing::grace(ttl),
-        is_grace_chosen: false,
+        kill_delay: timing::default_kill_delay(ttl),
+        is_kill_delay_chosen: false,
         max_runtime: None,
         hold_at_least: None,
         hold_tree: false,
@@ -269,8 +269,8 @@ pub(super) fn run(
         local_first: args.local_first || sources.is_on(table::LOCAL_FIRST),
         on_lost: on_lost(args, sources)?,
         signal: sources.value(table::SIGNAL, args.signal.as_ref())?.unwrap_or(libc::SIGTERM),
-        grace: kill_delay(args.kill_after.as_ref(), sources, lock.ttl)?,
-        is_grace_chosen: sources.get(table::KILL_AFTER, args.kill_after.as_ref()).is_some(),
+        kill_delay: kill_delay(args.kill_after.as_ref(), sources, lock.ttl)?,
+        is_kill_delay_chosen: sources.get(table::KILL_AFTER, args.kill_after.as_ref()).is_some(),
         max_runtime: sources.value(table::MAX_RUNTIME, args.max_runtime.as_ref())?.flatten(),
         hold_at_least: hold_at_least.filter(|least| !least.is_zero()),
         hold_tree: args.hold_tree || sources.is_on(table::HOLD_TREE),
@@ -336,5 +336,5 @@ fn on_lost(args: &RunArgs, sources: &Sources) -> Result<OnLost, Error> {
 }
 
 pub(super) fn kill_delay(on_cli: Option<&String>, sources: &Sources, ttl: Duration) -> Result<Duration, Error> {
-    Ok(sources.value(table::KILL_AFTER, on_cli)?.unwrap_or_else(|| timing::grace(ttl)))
+    Ok(sources.value(table::KILL_AFTER, on_cli)?.unwrap_or_else(|| timing::default_kill_delay(ttl)))
 }

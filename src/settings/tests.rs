@@ -48,7 +48,7 @@ const S: fn(u64) -> Duration = Duration::from_secs;
 #[test]
 fn the_defaults_match_the_manual() {
     let run = run("", "");
-    assert_eq!((run.ttl, run.grace, run.wait, run.busy_code), (S(30), S(5), None, 75));
+    assert_eq!((run.ttl, run.kill_delay, run.wait, run.busy_code), (S(30), S(5), None, 75));
     assert_eq!((run.on_lost, run.signal, run.forward, run.report), (OnLost::Terminate, 15, true, None));
     assert_eq!(run.command, Some(Command::Argv(vec!["cmd".into()])));
     let (settings, _) = resolved("list", "").unwrap();
@@ -60,11 +60,11 @@ fn options_override_the_file_which_overrides_the_defaults() {
     let file = "ttl = 60\nsignal = 'INT'\nkill-after = '2s'\non-lost = 'kill'\nconflict-exit-code = 3\nlabel = 'f'\n\
                 no-forward = true\nreport = '/r'\nstore-timeout = '5s'\n";
     let from_file = run("", file);
-    assert_eq!((from_file.ttl, from_file.signal, from_file.grace), (S(60), 2, S(2)));
+    assert_eq!((from_file.ttl, from_file.signal, from_file.kill_delay), (S(60), 2, S(2)));
     assert_eq!((from_file.on_lost, from_file.busy_code, from_file.forward), (OnLost::Kill, 3, false));
     assert_eq!((from_file.label.as_deref(), from_file.report), (Some("f"), Some(ReportTarget::File("/r".into()))));
     let typed = run("--ttl 20 --signal HUP --kill-after 1 --on-lost warn -E 4 --label o", file);
-    assert_eq!((typed.ttl, typed.signal, typed.grace), (S(20), 1, S(1)));
+    assert_eq!((typed.ttl, typed.signal, typed.kill_delay), (S(20), 1, S(1)));
     assert_eq!((typed.on_lost, typed.busy_code, typed.label.as_deref()), (OnLost::Warn, 4, Some("o")));
     assert_eq!((store("", file).timeout, store("--store-timeout 0.5", file).timeout), (S(5), S(1) / 2));
 }
@@ -84,9 +84,9 @@ fn durations_must_be_in_range() {
 
 #[test]
 fn the_time_to_stop_may_exceed_the_ttl() {
-    let kill_delays = ["--kill-after 2m", "--kill-after 0", "--ttl 2"].map(|options| run(options, "").grace);
+    let kill_delays = ["--kill-after 2m", "--kill-after 0", "--ttl 2"].map(|options| run(options, "").kill_delay);
     assert_eq!(kill_delays, [S(120), S(0), S(2) / 6]);
-    assert_eq!(run("--ttl 10", "kill-after = 50").grace, S(50));
+    assert_eq!(run("--ttl 10", "kill-after = 50").kill_delay, S(50));
 }
 
 #[test]

@@ -38,7 +38,7 @@ pub struct DoctorRequest {
     /// The lease that jobs take.
     pub ttl: Duration,
     /// The jobs' kill delay: the time between the first signal and KILL.
-    pub grace: Duration,
+    pub kill_delay: Duration,
     /// For one server of a quorum: how long it has no vote after a restart.
     pub sit_out: Option<Duration>,
 }
@@ -47,7 +47,7 @@ impl DoctorRequest {
     /// Returns the shortest ttl in seconds, a multiple of 10, with which a holder survives an outage of `outage_ms`.
     /// Takes into account that the default kill delay grows with the ttl.
     pub(crate) fn ttl_surviving(&self, outage_ms: u64) -> Option<u64> {
-        let survived = |ttl| timing::survived_outage(ttl, self.grace.max(timing::grace(ttl)), None);
+        let survived = |ttl| timing::survived_outage(ttl, self.kill_delay.max(timing::default_kill_delay(ttl)), None);
         (10..=timing::GREATEST_TTL.as_secs())
             .step_by(10)
             .find(|ttl| ms(survived(Duration::from_secs(*ttl))) >= outage_ms)
@@ -247,7 +247,14 @@ mod tests {
         pub(crate) fn example() -> Self {
             let scratch = Key::parse("k").unwrap();
             let ttl = Duration::from_secs(30);
-            Self { key: None, scratch, id: ClaimId::from_bits(1), ttl, grace: timing::grace(ttl), sit_out: None }
+            Self {
+                key: None,
+                scratch,
+                id: ClaimId::from_bits(1),
+                ttl,
+                kill_delay: timing::default_kill_delay(ttl),
+                sit_out: None,
+            }
         }
     }
 

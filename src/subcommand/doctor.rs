@@ -36,8 +36,14 @@ pub(crate) fn doctor(settings: &Settings, doctor: &DoctorSettings) -> anyhow::Re
     let random = getrandom::u64().map_err(|error| ExitKind::Os.error(format!("cannot get random numbers: {error}")))?;
     let scratch = Key::parse(SCRATCH_KEY).map_err(|why| ExitKind::Software.error(why))?;
     let id = ClaimId::from_bits(random.into());
-    let request =
-        DoctorRequest { key: doctor.key.clone(), scratch, id, ttl: doctor.ttl, grace: doctor.grace, sit_out: None };
+    let request = DoctorRequest {
+        key: doctor.key.clone(),
+        scratch,
+        id,
+        ttl: doctor.ttl,
+        kill_delay: doctor.kill_delay,
+        sit_out: None,
+    };
     let refusal = registry::run_refusal(client.store.as_ref(), doctor.ttl, settings.store.options.replicas);
     let in_file = config::findings(&settings.audit, client.store.as_ref(), refusal.as_deref());
     let diagnosis = client.request(|store, deadline| store.diagnose(&request, deadline.left()));
@@ -69,7 +75,8 @@ pub(crate) fn doctor(settings: &Settings, doctor: &DoctorSettings) -> anyhow::Re
     diagnosis.conclude(doctor.ttl);
     debug_assert!(diagnosis.findings.iter().all(|finding| CHECKS.split(' ').any(|name| name == finding.check)));
     let slowest = diagnosis.nodes.iter().filter_map(|node| node.round_trip).max();
-    let view = DoctorView::new(client.store.name(), &diagnosis, TimelineView::new(doctor.ttl, doctor.grace, slowest));
+    let view =
+        DoctorView::new(client.store.name(), &diagnosis, TimelineView::new(doctor.ttl, doctor.kill_delay, slowest));
     let view = view.accepting(&doctor.accepted).with_settings(&doctor.in_force);
     let view = view.with_connect_time(connect_time::longest());
     client.print([&view], || view.text(doctor.shows_timeline))?;

@@ -286,18 +286,18 @@ impl<'a> Checker<'a> {
         let ttl = run.plan.ttl;
         let why = &run.report["why"];
         let one_try = timing::try_limit(ttl, None, true);
-        let unused = timing::grace(ttl) + timing::slack(ttl, 0) + timing::margin(ttl) + one_try * 2;
+        let unused = timing::default_kill_delay(ttl) + timing::slack(ttl, 0) + timing::margin(ttl) + one_try * 2;
         let tolerance = (ttl * 2 / 3).saturating_sub(unused);
         // A stopped command logs nothing, and rlock may keep trying to release after a loss: look back from the log.
         let last = [number, number + NESTED].into_iter().filter_map(|run| Some(self.life(run)?.to)).max();
         // A set that still waits has no deadline: it hears of a loss only when the store answers again, however late.
         let each = run.claims().filter_map(|claim| self.first_lapse(claim, ttl));
         let lapsed = each.fold(run.to.before(LEAVING), BootInstant::min);
-        let from = last.unwrap_or(lapsed).before(ttl + timing::grace(ttl));
+        let from = last.unwrap_or(lapsed).before(ttl + timing::default_kill_delay(ttl));
         // A paused command may be seen alive long after the outage that paused it.
         let last_beat = self.stretches.iter().filter(|life| life.run == number).map(|life| life.to).max();
         let paused = if run.report["pauses"] == 0 { None } else { last_beat };
-        let from = paused.map_or(from, |at| at.before(ttl + timing::grace(ttl)));
+        let from = paused.map_or(from, |at| at.before(ttl + timing::default_kill_delay(ttl)));
         let faults = self.faults(run, from, run.to);
         let Outage { injected, with_delays } = self.outage(run, from, run.to);
         if injected >= tolerance {

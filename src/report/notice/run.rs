@@ -202,7 +202,7 @@ fn lost_too_often(on_lost: Option<OnLost>) -> String {
 
 fn overran(run: &RunSettings) -> String {
     let most = short(run.max_runtime.unwrap_or_default());
-    let kill_delay = short(run.grace);
+    let kill_delay = short(run.kill_delay);
     let signal = signal::name(run.signal);
     let then = if run.signal == libc::SIGKILL { String::new() } else { format!(", then KILL after {kill_delay}") };
     format!(

@@ -61,7 +61,7 @@ impl Reporter {
         if self.paused_since.is_some() {
             self.explain(context, RunNotice::Pause(PauseNotice::Overran));
         } else {
-            let in_force = RunSettings { grace: context.kill_delay(), ..context.run.clone() };
+            let in_force = RunSettings { kill_delay: context.kill_delay(), ..context.run.clone() };
             self.explain(context, RunNotice::Overran(&in_force));
         }
     }

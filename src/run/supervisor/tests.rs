@@ -13,7 +13,7 @@ pub(super) fn at(ms: u64) -> BootInstant {
 }
 
 pub(super) fn run(on_lost: OnLost) -> Supervisor {
-    let plan = LeaseConfig { ttl: TTL, grace: Duration::from_secs(5), on_lost };
+    let plan = LeaseConfig { ttl: TTL, kill_delay: Duration::from_secs(5), on_lost };
     Supervisor::new(Policy {
         plan,
         signal: TERM,

@@ -209,7 +209,7 @@ fn shared_database(schema: &Schema) -> Finding {
 
 /// Notes a ttl that is too short to survive a failover on RDS. Its standby loses no commit, so a longer ttl is enough.
 fn hosted(survey: &Survey, request: &DoctorRequest) -> Option<Finding> {
-    let survived = timing::survived_outage(request.ttl, request.grace, None);
+    let survived = timing::survived_outage(request.ttl, request.kill_delay, None);
     let [takes, ttl, outage] = [RDS_FAILOVER, request.ttl, survived].map(short);
     let what = format!("a failover on RDS can take {takes}, and a ttl of {ttl} survives an outage of {outage}");
     let why = "when the primary fails, commands are stopped (79)";

@@ -86,7 +86,7 @@ mod tests {
     #[test]
     fn a_default_lease_outlasts_the_refusal() {
         let ttl = Duration::from_secs(30);
-        let stopping = timing::grace(ttl) + timing::slack(ttl, 0) + timing::margin(ttl);
+        let stopping = timing::default_kill_delay(ttl) + timing::slack(ttl, 0) + timing::margin(ttl);
         assert!(renew_after(ttl).unwrap() + REFUSES_FOR + timing::REFRESH * 5 + stopping <= ttl);
         assert!(renew_after(ttl * 2) > Some(timing::renew_every(ttl * 2)));
         assert_eq!(renew_after(ttl / 2), None);

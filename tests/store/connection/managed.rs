@@ -20,7 +20,7 @@ fn found(url: &str, check: &str) -> String {
         scratch: key("scratch"),
         id: id(9),
         ttl: TTL,
-        grace: TTL / 6,
+        kill_delay: TTL / 6,
         sit_out: None,
     };
     let findings = open(url).0.diagnose(&request, PATIENCE).unwrap().findings;

@@ -376,7 +376,7 @@ impl World {
     /// look up the new holder first.
     fn expect_death(&mut self, owner: usize) {
         let lease = self.plan.owners[owner].lease;
-        let time = nanos(lease.grace + timing::slack(lease.ttl, 0));
+        let time = nanos(lease.kill_delay + timing::slack(lease.ttl, 0));
         let inspection = nanos(timing::FIRST_PAUSE * 4);
         self.after(time + time / 100 + inspection + 3 * LATE, SimEvent::MustBeDead(owner));
     }

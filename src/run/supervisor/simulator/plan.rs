@@ -155,7 +155,7 @@ impl Plan {
         let mut plan = Self::of_kind(seed, Kind::Quiet, None);
         let mut spec = plan.owners[0].clone();
         let ttl = Duration::from_secs(ttl_s);
-        let lease = Lease { ttl, grace: timing::grace(ttl), on_lost: OnLost::Terminate };
+        let lease = Lease { ttl, kill_delay: timing::default_kill_delay(ttl), on_lost: OnLost::Terminate };
         spec = Spec { limit: 1, lease, wait: None, work: 3600 * S, dies_in: 0, rest: 0, ..spec };
         plan.keys = 20;
         plan.latency = MS / 5;
@@ -238,9 +238,9 @@ impl Plan {
     fn owner(random: &mut Random, kind: Kind, key: usize, limit: u32, ttl: u64, span: Time) -> Spec {
         let ttl = Duration::from_secs(ttl);
         let kill_delay = match random.below(4) {
-            0 => timing::greatest_grace(ttl),
+            0 => timing::greatest_kill_delay(ttl),
             1 => Duration::from_millis(random.below(500)),
-            _ => timing::grace(ttl),
+            _ => timing::default_kill_delay(ttl),
         };
         let on_lost = match random.below(12) {
             0 => OnLost::Pause(Duration::from_secs(3)),
@@ -274,7 +274,7 @@ impl Plan {
             key,
             limit,
             options: ClaimOptions::default(),
-            lease: Lease { ttl, grace: kill_delay, on_lost },
+            lease: Lease { ttl, kill_delay, on_lost },
             wait,
             store_timeout: Duration::from_secs(random.pick(&[30, 30, 8, 120])),
             clock: clock(random, ahead),

@@ -48,7 +48,7 @@ fn clock_gap(master: &Survey, replica: &Survey, request: &DoctorRequest) -> Opti
 
 fn slow_failover(server: &Survey, setting: &str, request: &DoctorRequest) -> Option<Finding> {
     let takes_ms = server.number(setting)?.saturating_add(ELECTION_MS);
-    let survived_ms = ms(timing::survived_outage(request.ttl, request.grace, None));
+    let survived_ms = ms(timing::survived_outage(request.ttl, request.kill_delay, None));
     let [takes, ttl, survived] = [takes_ms, ms(request.ttl), survived_ms].map(short_ms);
     let what = format!("a failover takes about {takes}, and a ttl of {ttl} survives an outage of {survived}");
     let why = "when a master fails, commands may be stopped (79); a repeated election can outlast the advised ttl too";
@@ -129,7 +129,8 @@ mod tests {
     fn the_advised_ttl_ends_the_finding() {
         let fix = |detection_ms: u64, ttl| {
             let ttl = std::time::Duration::from_secs(ttl);
-            let request = DoctorRequest { ttl, grace: timing::grace(ttl), ..DoctorRequest::example() };
+            let request =
+                DoctorRequest { ttl, kill_delay: timing::default_kill_delay(ttl), ..DoctorRequest::example() };
             slow_failover(&server(&format!("limit:{detection_ms}"), "", 0), "limit", &request)
                 .map(|finding| finding.fix)
         };

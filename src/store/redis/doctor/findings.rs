@@ -223,8 +223,8 @@ impl Survey {
     }
 
     fn maintenance(&self, usage: &Usage<'_>) -> Option<Finding> {
-        let DoctorRequest { ttl, grace, sit_out, .. } = *usage.request;
-        let survived = timing::survived_outage(ttl, grace, None);
+        let DoctorRequest { ttl, kill_delay, sit_out, .. } = *usage.request;
+        let survived = timing::survived_outage(ttl, kill_delay, None);
         let what =
             format!("the server seems hosted, and a ttl of {} survives an outage of {}", short(ttl), short(survived));
         let why = "a provider's maintenance or repair can take 30s, and then commands are stopped (79)";

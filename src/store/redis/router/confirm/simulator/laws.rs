@@ -90,7 +90,7 @@ impl World {
         let plan = &self.servers.plan;
         let spec = plan.runs[run];
         let ttl = Duration::from_millis(spec.ttl);
-        let survived = ms(timing::survived_outage(ttl, timing::grace(ttl), None));
+        let survived = ms(timing::survived_outage(ttl, timing::default_kill_delay(ttl), None));
         // Without CLUSTER NODES, a live replica that has lost its master looks like the beginning of a failover, whose
         // timeout rlock cannot read. So does any silent replica that the client has never reached.
         let is_ambiguous = plan.replica_fault.as_ref().is_some_and(|(fault, _)| {

@@ -67,7 +67,7 @@ impl World {
     /// Returns when the command must get its first stop signal unless the lease is renewed.
     fn late_at(&self, run: usize) -> u64 {
         let ttl = self.ttl(run);
-        self.clients[run].command.deadline.saturating_sub(ms(timing::grace(ttl) + timing::slack(ttl, 0)))
+        self.clients[run].command.deadline.saturating_sub(ms(timing::default_kill_delay(ttl) + timing::slack(ttl, 0)))
     }
 
     fn extend(&mut self, run: usize, sent: BootInstant, left: Duration) {
@@ -108,7 +108,7 @@ impl World {
         if self.clients[run].command.stage == Stage::Runs {
             self.check_stop(run);
             self.clients[run].command.stage = Stage::Stopping;
-            let killed_at = self.servers.now + ms(timing::grace(self.ttl(run)));
+            let killed_at = self.servers.now + ms(timing::default_kill_delay(self.ttl(run)));
             self.at(killed_at.min(self.clients[run].command.deadline), run, Event::Dies);
         }
     }
