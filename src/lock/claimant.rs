@@ -57,7 +57,7 @@ pub(crate) enum Request {
     /// An operation on the lock, such as acquiring, renewing or releasing it.
     Op(Op),
     /// Inspect the key.
-    Look,
+    Inspect,
 }
 
 /// The response to a [`Request`].
@@ -65,9 +65,9 @@ pub(crate) enum Request {
 #[expect(clippy::large_enum_variant, reason = "passed on once, never stored")]
 pub(crate) enum Response {
     /// The result of an operation.
-    Said(OpResult),
+    Op(OpResult),
     /// The status of the key.
-    Look(KeyStatus),
+    Inspect(KeyStatus),
 }
 
 /// The next thing that a worker must do for a claim.
@@ -189,11 +189,11 @@ impl Claimant {
         match self.phase {
             Phase::Acquiring if self.is_held_back => ClaimAction::Await,
             Phase::Acquiring => self.next_acquire(now, connection),
-            Phase::InspectingHolders { .. } => ClaimAction::Send(Request::Look, self.try_deadline(now, connection)),
+            Phase::InspectingHolders { .. } => ClaimAction::Send(Request::Inspect, self.try_deadline(now, connection)),
             Phase::Leaving(ref leaving) => ClaimAction::Send(Request::Op(self.release_op(None)), leaving.deadline()),
             Phase::Holding { token } => self.next_renewal(token, now, connection),
             Phase::InspectingLoss(_) => {
-                ClaimAction::Send(Request::Look, now + self.try_limit(connection).min(timing::FIRST_PAUSE * 4))
+                ClaimAction::Send(Request::Inspect, now + self.try_limit(connection).min(timing::FIRST_PAUSE * 4))
             }
             Phase::Pending | Phase::Lost => ClaimAction::Await,
             Phase::Releasing { deadline, keep_until, .. } => self.next_release(deadline, keep_until, now, connection),
@@ -245,10 +245,10 @@ impl Claimant {
                 self.tries.note_recovery(recovery, now);
                 self.tries.note_try(now.since(sent));
                 match response {
-                    Ok(Response::Said(OpResult::Acquire(result))) => {
+                    Ok(Response::Op(OpResult::Acquire(result))) => {
                         self.on_acquire_result(sent, now, connection, rest, result);
                     }
-                    Ok(Response::Said(OpResult::Renew(result))) => {
+                    Ok(Response::Op(OpResult::Renew(result))) => {
                         self.on_adopt_result((sent, now), connection, result);
                     }
                     Ok(_) => {}
@@ -258,7 +258,7 @@ impl Claimant {
             Phase::InspectingHolders { .. } => self.on_holders_inspected(now, connection, response),
             Phase::Leaving(_) => self.on_leave_response(now, response.err()),
             Phase::Holding { .. } => match response {
-                Ok(Response::Said(OpResult::Renew(result))) => self.on_renew_result(sent, connection, result),
+                Ok(Response::Op(OpResult::Renew(result))) => self.on_renew_result(sent, connection, result),
                 Ok(_) | Err(StoreError::Cancelled) => {}
                 Err(error) => self.on_renew_error(sent, now, connection, &error),
             },

@@ -268,14 +268,14 @@ impl StoreWorker {
             let request = OpRequest { is_provisional, ..OpRequest::of_owner(key, op, note.as_ref()) };
             let outcome = store.apply(request, deadline);
             traced::result(subject, op, &outcome.result, sent);
-            outcome.map(Response::Said)
+            outcome.map(Response::Op)
         } else {
             let status = store.inspect(key, deadline).map(|inspection| KeyStatus {
                 revocation: if claimant.is_lost() { revocation(store, key, claimant.id(), deadline) } else { None },
                 ..inspection.status
             });
             traced::failure(format_args!("{subject}: inspecting"), &status, sent);
-            Outcome::of(status, store).map(Response::Look)
+            Outcome::of(status, store).map(Response::Inspect)
         };
 
         let received = BootInstant::now();
@@ -283,7 +283,7 @@ impl StoreWorker {
         let error = outcome.result.as_ref().err().cloned();
         self.may_batch = error.is_none() || error == Some(StoreError::Cancelled) && self.may_batch;
 
-        if matches!(outcome.result, Ok(Response::Said(OpResult::Acquire(AcquireResult::Gone))))
+        if matches!(outcome.result, Ok(Response::Op(OpResult::Acquire(AcquireResult::Gone))))
             && outcome.detail.is_none()
             && let Some(entry) = revocation(store, key, claimant.id(), deadline)
         {
@@ -344,7 +344,7 @@ impl StoreWorker {
         let op = self.claims[at].claimant.announcement(metadata)?;
         let sent = BootInstant::now();
         let outcome = self.store.apply(OpRequest::new(&self.claims[at].key, &op), deadline);
-        self.deliver_outcome(at, (sent, BootInstant::now()), outcome.clone().map(Response::Said));
+        self.deliver_outcome(at, (sent, BootInstant::now()), outcome.clone().map(Response::Op));
         outcome.result.map(|result| Answer::of_announcement(&result, outcome.detail)).transpose()
     }
 

@@ -257,7 +257,7 @@ impl World<'_> {
         if matches!(op, Op::Release { .. }) {
             self.check_majority(message.client);
         }
-        self.network.extend(reply.map(|reply| Message { result: Some(reply.said), ..message }));
+        self.network.extend(reply.map(|reply| Message { result: Some(reply.result), ..message }));
     }
 
     fn receive(&mut self, Message { client: at, server, round, result, .. }: Message) {

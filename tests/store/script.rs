@@ -33,7 +33,7 @@ fn run(connection: &mut Connection, key: &Key, op: &Op) -> RedisResult<Value> {
 }
 
 fn result_of(connection: &mut Connection, key: &Key, op: &Op) -> OpResult {
-    script::read(op, &run(connection, key, op).expect("an answer")).expect("a valid reply").said
+    script::read(op, &run(connection, key, op).expect("an answer")).expect("a valid reply").result
 }
 
 fn set(connection: &mut Connection, args: &[&str]) {

@@ -166,7 +166,7 @@ impl Claimant {
         let Phase::InspectingHolders { began, then } = mem::replace(&mut self.phase, Phase::Acquiring) else {
             return;
         };
-        let status = if let Ok(Response::Look(status)) = response { Some(status) } else { None };
+        let status = if let Ok(Response::Inspect(status)) = response { Some(status) } else { None };
         let then = self.holders.inspected(self.id(), began, status, then);
         self.proceed(now, connection, then);
     }

@@ -24,7 +24,7 @@ impl Claimant {
         // store may have forgotten a newer token.
         let is_refused = lacks_proof && self.has_expired(sent) && !is_in_use;
         if is_refused {
-            result = Ok(Response::Said(OpResult::Renew(RenewResult::Gone)));
+            result = Ok(Response::Op(OpResult::Renew(RenewResult::Gone)));
         }
         self.note_detail(detail);
         self.recovering(recovery);

@@ -58,10 +58,10 @@ impl Claimant {
         // A retried request to keep the key until `keep_until` succeeds until the lease ends, but a retried plain
         // release no longer finds the claim.
         let release = match response {
-            Ok(Response::Said(OpResult::Renew(RenewResult::Renewed { left_ms, .. }))) => {
+            Ok(Response::Op(OpResult::Renew(RenewResult::Renewed { left_ms, .. }))) => {
                 Release::Kept { until_ms: connection.now_ms + left_ms }
             }
-            Ok(Response::Said(OpResult::Renew(RenewResult::Revoked) | OpResult::Release(ReleaseResult::Held(_)))) => {
+            Ok(Response::Op(OpResult::Renew(RenewResult::Revoked) | OpResult::Release(ReleaseResult::Held(_)))) => {
                 Release::Done
             }
             // An earlier try may have succeeded and lost only its reply.

@@ -117,7 +117,7 @@ impl Claimant {
         now: BootInstant,
         response: StoreResult<Response>,
     ) {
-        let status = if let Ok(Response::Look(status)) = response { Some(Box::new(status)) } else { None };
+        let status = if let Ok(Response::Inspect(status)) = response { Some(Box::new(status)) } else { None };
         if loss == Loss::Gone
             && let Some(status) = &status
             && let Some(adoption) = self.adoption

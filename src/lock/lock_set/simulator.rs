@@ -305,9 +305,9 @@ impl World {
         let arrives = !(is_frozen || is_lost && self.random.one_in(2));
         let response = match request {
             Request::Op(op) if arrives => {
-                Response::Said(self.states[store].at((1_000_000 + self.now_ms) * 1000).apply(&op))
+                Response::Op(self.states[store].at((1_000_000 + self.now_ms) * 1000).apply(&op))
             }
-            _ => Response::Look(KeyStatus::default()),
+            _ => Response::Inspect(KeyStatus::default()),
         };
         if is_lost { Err(StoreError::Indeterminate("lost".into())) } else { Ok(response) }
     }

@@ -54,7 +54,7 @@ impl StoreWorker {
         for ((at, op), outcome) in ops.iter().zip(outcomes) {
             if let Some(outcome) = outcome {
                 traced::result(&self.claims[*at].subject, op, &outcome.result, sent);
-                self.deliver_outcome(*at, (sent, received), outcome.map(Response::Said));
+                self.deliver_outcome(*at, (sent, received), outcome.map(Response::Op));
             }
         }
         if is_interrupted {

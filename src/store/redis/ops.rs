@@ -60,7 +60,7 @@ impl Redis {
         let envelope = envelope_of(&reply);
         let detail = reply.as_ref().ok().and_then(|(.., detail)| detail.clone());
         let recovery =
-            reply.as_ref().ok().and_then(|(_, reply, _)| self.witnesses.recovery_in(key, op, &envelope, &reply.said));
+            reply.as_ref().ok().and_then(|(_, reply, _)| self.witnesses.recovery_in(key, op, &envelope, &reply.result));
         let result = reply.and_then(|(_, reply, _)| self.take_reply(key, op, sent, &envelope, reply));
         self.claims.record_entry(op.id(), envelope.own.filter(|_| result.is_ok()));
         self.claims.record_waiter(op, &result, envelope.awaited_ms > 0);
@@ -109,7 +109,7 @@ impl Redis {
             let outlook = format!("runs have {left} to reclaim it, and acquired claims are put back");
             self.warning = Some(format!("{name} has lost the lock `{key}`; {outlook}"));
         }
-        Ok(self.witnesses.with(key, |witnesses| witnesses.on_reply(op, sent, reply.now_ms, envelope, reply.said)))
+        Ok(self.witnesses.with(key, |witnesses| witnesses.on_reply(op, sent, reply.now_ms, envelope, reply.result)))
     }
 
     /// Runs the Lua lock script. If a promotion's grace defers the request but has already passed on another key, ends

@@ -160,7 +160,7 @@ impl fmt::Display for Call {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScriptReply {
     /// The result of the operation.
-    pub said: OpResult,
+    pub result: OpResult,
     /// The server's clock at the time, in milliseconds since 1970.
     pub now_ms: u64,
 }
@@ -168,7 +168,7 @@ pub struct ScriptReply {
 /// Decodes the reply to `op`. The error quotes a malformed reply.
 pub fn read(op: &Op, value: &Value) -> Result<ScriptReply, String> {
     let decode = |fields: &[Value]| {
-        Some(ScriptReply { said: result(op, &text(fields.first()?)?, fields)?, now_ms: integer(fields, 1)? })
+        Some(ScriptReply { result: result(op, &text(fields.first()?)?, fields)?, now_ms: integer(fields, 1)? })
     };
     let quoted = || format!("{value:?}").escape_debug().to_string();
     decode(items(value)).ok_or_else(|| format!("unexpected reply from the server: {}", cut(&quoted(), MOST_SHOWN)))
@@ -277,7 +277,7 @@ mod tests {
         let good = Value::Array(vec![bulk("waiting"), Value::Int(7), Value::Int(2), Value::Int(-1), Value::Int(9)]);
         let result =
             OpResult::Acquire(AcquireResult::Waiting { position: 2, lapse_ms: None, count: 9, holders: vec![] });
-        assert_eq!(read(&acquire, &good), Ok(ScriptReply { said: result, now_ms: 7 }));
+        assert_eq!(read(&acquire, &good), Ok(ScriptReply { result, now_ms: 7 }));
         assert!(ops.iter().all(|op| read(op, &good).is_err()), "an answer to another operation");
     }
 

@@ -93,9 +93,9 @@ impl Owner {
                 let received = match response {
                     Response::Op(result, detail) => {
                         claimant.note_detail(detail);
-                        claimant::Response::Said(result)
+                        claimant::Response::Op(result)
                     }
-                    _ => claimant::Response::Look(KeyStatus::default()),
+                    _ => claimant::Response::Inspect(KeyStatus::default()),
                 };
                 claimant.on_response((sent, now), &self.connection.shown(), rest, Ok(received));
             }

@@ -58,7 +58,7 @@ impl Redis {
         let call = Call::of_ballot(key, op, ballot).logging(self.retention, ballot.note.as_ref());
         let value = self.call(key, op, &call, deadline);
         let sits_out = value.as_ref().is_ok_and(|value| items(value).first().and_then(text).as_deref() == Some(YOUNG));
-        let result = value.and_then(|value| self.decode(op, &value)).map(|(_, reply, _)| reply.said);
+        let result = value.and_then(|value| self.decode(op, &value)).map(|(_, reply, _)| reply.result);
         self.record_result(key, op, &call, &result);
         Outcome { recovery: sits_out.then_some(Recovery::SitOut), ..Outcome::new(result, self.connection()) }
     }

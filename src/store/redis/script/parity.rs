@@ -221,7 +221,7 @@ impl Comparison {
     fn compare(&mut self, sent: &Sent, reply: &Value, state: Value) -> Result<(), String> {
         let step = &sent.step;
         let readback = readback::read(state, &sent.ids, &step.fresh)?;
-        let script::ScriptReply { said: mut result, now_ms } = script::read(&step.op, reply)?;
+        let script::ScriptReply { mut result, now_ms } = script::read(&step.op, reply)?;
         if now_ms != sent.now_us / 1000 {
             return Err(format!("it answers at {now_ms}"));
         }

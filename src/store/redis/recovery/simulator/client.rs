@@ -154,7 +154,7 @@ impl World {
         self.clients[client].epoch = if matches!(response, Response::Failed) { 0 } else { self.epoch };
         let (recovery, reply) = match response {
             Response::Done(outcome, now_ms) => self.take_reply(client, *outcome, now_ms),
-            Response::Status(status) => (None, Ok(claimant::Response::Look(*status))),
+            Response::Status(status) => (None, Ok(claimant::Response::Inspect(*status))),
             Response::Failed => (None, Err(StoreError::Indeterminate("no answer".into()))),
         };
         let connection = self.connection(client);
@@ -187,7 +187,7 @@ impl World {
         let reported = one.witnesses.on_reply(op, boot(one.sent), now_ms, &envelope, result.clone());
         self.laws.on_result(testing::claim(op.id()), &result, &reported);
         let recovery = (envelope.reclaim == Reclaim::Unproven).then_some(Recovery::UnprovenReclaim);
-        (recovery, Ok(claimant::Response::Said(reported)))
+        (recovery, Ok(claimant::Response::Op(reported)))
     }
 
     fn handle_event(&mut self, client: usize, event: &ClaimEvent) {

@@ -329,7 +329,7 @@ impl Turn {
 
     fn compare(&self, replies: &[Value]) -> Result<(), String> {
         let (envelope, inner) = Envelope::open(&replies[0]);
-        let result = script::read(&self.op, inner)?.said;
+        let result = script::read(&self.op, inner)?.result;
         let found = (&result, &script::detail(inner), &envelope);
         if found != (&self.outcome.result, &self.outcome.detail, &self.outcome.envelope) {
             return Err(format!("the model answers  {:?}\nthe script answers {found:?}", self.outcome));

@@ -197,8 +197,8 @@ impl World {
         client.is_suspicious = access != Some(Access::Answers);
         match (access, request) {
             (Some(Access::Answers), Request::Op(op)) => self.operate(run, &op, deadline),
-            (Some(Access::Answers), Request::Look) => {
-                self.after_round_trip(run, Resume::Answered(Ok(Response::Look(KeyStatus::default()))));
+            (Some(Access::Answers), Request::Inspect) => {
+                self.after_round_trip(run, Resume::Answered(Ok(Response::Inspect(KeyStatus::default()))));
             }
             (Some(Access::Refuses), _) => self.after_round_trip(run, Resume::Answered(Err(no_answer()))),
             _ => self.resume_at(time_of(deadline), run, Resume::Answered(Err(no_answer()))),
@@ -226,7 +226,7 @@ impl World {
         let answer = client.witnesses.on_reply(op, boot(now), ORIGIN_MS + now, &envelope, result);
         let Some(kind) = ReplyKind::of(op, &answer, client.witnesses.has_new_holders(&before)) else {
             client.memory.forget_unconfirmed(Some(op.id()));
-            return self.after_round_trip(run, Resume::Answered(Ok(Response::Said(answer))));
+            return self.after_round_trip(run, Resume::Answered(Ok(Response::Op(answer))));
         };
         let case = self.case(run, kind.clone(), deadline);
         let client = &mut self.clients[run];
@@ -350,7 +350,7 @@ impl World {
 
     fn settle(&mut self, run: usize, verdict: StoreResult<Duration>) {
         let result = self.settled(run, verdict);
-        self.conclude(run, result.map(Response::Said));
+        self.conclude(run, result.map(Response::Op));
     }
 
     fn settled(&mut self, run: usize, mut verdict: StoreResult<Duration>) -> StoreResult<OpResult> {
