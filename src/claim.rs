@@ -42,7 +42,7 @@ const WINDOW_MS: u64 = timing::WINDOW.as_secs() * 1000;
 /// A tombstone keeps delayed requests from reviving an ended claim. Once a key has this many, that of a claim that its
 /// owner ended lasts just a minute. So a key has at most this many, plus those of the last minute and of claims that
 /// were forced out or had a request go unanswered. Otherwise ten runs a second with a ttl of a day would leave 864,600.
-pub const MANY_TRACES: usize = 64;
+pub const MANY_TOMBSTONES: usize = 64;
 
 /// What remains of a released or revoked claim, to keep a delayed request from reviving it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,7 +67,8 @@ pub struct State {
     /// The waiters, oldest first.
     pub queue: Vec<Entry>,
     /// The released and revoked claims, which are remembered so that delayed requests cannot revive them.
-    pub traces: Vec<Tombstone>,
+    #[serde(rename = "traces")]
+    pub tombstones: Vec<Tombstone>,
 }
 
 /// An effect of an operation, for the log and for wake-ups.
@@ -335,7 +336,7 @@ impl Transaction<'_> {
     pub fn serve(&mut self) {
         self.shorten();
         let now = self.now_ms();
-        self.state.traces.retain(|tombstone| tombstone.until_ms > now);
+        self.state.tombstones.retain(|tombstone| tombstone.until_ms > now);
         self.memory.displaced.retain(|displaced| displaced.until_ms > now);
         while let Some(at) = self.state.holders.iter().position(|held| held.until_ms <= now) {
             let held = self.state.holders.remove(at);
@@ -402,23 +403,23 @@ impl Transaction<'_> {
     /// to renew until `reach_ms`. If the owner left by itself, remembering that long only serves to recognise a
     /// repeated `release`.
     fn add_tombstone(&mut self, id: ClaimId, ttl_ms: u64, end_ms: u64, reach_ms: u64) {
-        let is_brief = ttl_ms == 0 && self.state.traces.len() >= MANY_TRACES;
+        let is_brief = ttl_ms == 0 && self.state.tombstones.len() >= MANY_TOMBSTONES;
         self.upsert_tombstone(id, if is_brief { end_ms } else { end_ms.max(reach_ms) } + TOMBSTONE_MS, false);
     }
 
     /// Remembers until at least `until_ms` that claim `id` was released or revoked. A release overrides a revocation,
     /// never the reverse.
     fn upsert_tombstone(&mut self, id: ClaimId, until_ms: u64, revoked: bool) {
-        if let Some(tombstone) = self.state.traces.iter_mut().find(|tombstone| tombstone.id == id) {
+        if let Some(tombstone) = self.state.tombstones.iter_mut().find(|tombstone| tombstone.id == id) {
             tombstone.until_ms = tombstone.until_ms.max(until_ms);
             tombstone.revoked &= revoked;
         } else {
-            self.state.traces.push(Tombstone { id, until_ms, revoked });
+            self.state.tombstones.push(Tombstone { id, until_ms, revoked });
         }
     }
 
     fn tombstone(&self, id: ClaimId) -> Option<&Tombstone> {
-        self.state.traces.iter().find(|tombstone| tombstone.id == id)
+        self.state.tombstones.iter().find(|tombstone| tombstone.id == id)
     }
 
     fn holder_index(&self, id: ClaimId) -> Option<usize> {

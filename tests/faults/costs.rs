@@ -66,7 +66,7 @@ fn long_every_hand_over_costs_two_requests_or_three() {
 fn on_a_busy_key_only_a_claim_that_may_come_back_gets_a_lasting_tombstone() {
     let fixture = Fixture::single();
     let gone = "job:rlock1:gone:{job}";
-    for other in 0..rlock::claim::MANY_TRACES {
+    for other in 0..rlock::claim::MANY_TOMBSTONES {
         fixture.redis::<()>(&["ZADD", gone, "9000000000000", &other.to_string()]);
     }
     let in_an_hour = (rlock::clock::wall_ms() + 3_600_000).to_string();

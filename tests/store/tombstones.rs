@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kit::{Calls as _, Directory, Server, TestStore as _, ample, id, key, record};
-use rlock::claim::{AcquireRequest, AcquireResult, MANY_TRACES, Op, RenewRequest, RenewResult};
+use rlock::claim::{AcquireRequest, AcquireResult, MANY_TOMBSTONES, Op, RenewRequest, RenewResult};
 use rlock::store::{Backend, OpRequest};
 
 use crate::store::support::StoreExt as _;
@@ -16,7 +16,7 @@ fn churn(store: &mut dyn Backend, jobs: usize, minutes: usize, mut skip: impl Fn
     let job = key("job");
     let request = |claim| AcquireRequest { ttl_ms: DAY_MS, ..kit::acquire_request(claim, false) };
     for nth in 1..=jobs {
-        let claim = if nth == MANY_TRACES + 2 { 0 } else { nth as u128 };
+        let claim = if nth == MANY_TOMBSTONES + 2 { 0 } else { nth as u128 };
         expect!(store.send_acquire(&job, &request(claim), ample()), Ok(AcquireResult::Granted { .. }));
         if claim == 0 {
             store.send_release(&job, id(0), Duration::from_millis(DAY_MS), ample()).unwrap();
@@ -52,7 +52,7 @@ fn ten_jobs_a_second_on_redis() {
     let [count, bytes]: [usize; 2] =
         [server.query(&["ZCARD", gone]), server.query(&["MEMORY", "USAGE", gone, "SAMPLES", "0"])];
     println!("{count} tombstones, {bytes} bytes");
-    assert!(count <= MANY_TRACES + 1 + 600 && bytes < 128 << 10, "{count} tombstones, {bytes} bytes");
+    assert!(count <= MANY_TOMBSTONES + 1 + 600 && bytes < 128 << 10, "{count} tombstones, {bytes} bytes");
 }
 
 /// As with `acquire` and `release`: a run leaves no tombstone here at all.
@@ -66,8 +66,8 @@ fn a_job_a_second_on_the_local_store() {
             saved["origin_us"] = (saved["origin_us"].as_u64().unwrap() + 10_000_000).into();
         });
     });
-    let count = record::state(&folder).traces.len();
+    let count = record::state(&folder).tombstones.len();
     let bytes = record::read(&folder).unwrap().to_string().len();
     println!("{count} tombstones, {bytes} bytes");
-    assert!(count <= MANY_TRACES + 1 + 60 && bytes < 16 << 10, "{count} tombstones, {bytes} bytes");
+    assert!(count <= MANY_TOMBSTONES + 1 + 60 && bytes < 16 << 10, "{count} tombstones, {bytes} bytes");
 }

@@ -19,6 +19,6 @@ fn a_waiter_that_is_displaced_again_is_remembered_as_long_as_its_new_tombstone()
             memory.apply(&mut state, &superseding(claim), now_us);
         }
         let remembered: Vec<_> = memory.displaced.iter().map(|it| (it.claim, it.until_ms)).collect();
-        assert_eq!(remembered, [(crate::testing::id(2), state.traces[0].until_ms)]);
+        assert_eq!(remembered, [(crate::testing::id(2), state.tombstones[0].until_ms)]);
     }
 }

@@ -102,7 +102,7 @@ impl World {
         for entry in holders.into_iter().chain(&self.store.queue) {
             (entry.id, entry.token, entry.since_ms, entry.until_ms, entry.process).hash(&mut hasher);
         }
-        let mut tombstones: Vec<_> = self.store.traces.iter().map(|t| (t.id, t.until_ms, t.revoked)).collect();
+        let mut tombstones: Vec<_> = self.store.tombstones.iter().map(|t| (t.id, t.until_ms, t.revoked)).collect();
         tombstones.sort();
         tombstones.hash(&mut hasher);
         hasher.finish()

@@ -32,7 +32,7 @@ fn find(entries: &[Entry], id: ClaimId) -> Option<&Entry> {
 }
 
 fn tombstone(state: &State, id: ClaimId) -> Option<&Tombstone> {
-    state.traces.iter().find(|tombstone| tombstone.id == id)
+    state.tombstones.iter().find(|tombstone| tombstone.id == id)
 }
 
 fn all_different(new: &State) -> bool {
@@ -130,7 +130,7 @@ fn tokens_grow(old: &State, new: &State, op: &Op) -> bool {
 /// Checks that tombstones, the notes of released and revoked claims, last until they expire and keep those claims from
 /// returning, and that a release never reverts to a revocation.
 fn tombstones_persist(old: &State, new: &State, now_ms: u64) -> bool {
-    let persist = old.traces.iter().filter(|before| before.until_ms > now_ms).all(|before| {
+    let persist = old.tombstones.iter().filter(|before| before.until_ms > now_ms).all(|before| {
         tombstone(new, before.id)
             .is_some_and(|after| after.until_ms >= before.until_ms && (before.revoked || !after.revoked))
     });

@@ -66,14 +66,14 @@ fn shows(state: &State, now_ms: u64, op: &Op, result: &OpResult) -> bool {
         (Op::Acquire(request), OpResult::Acquire(AcquireResult::Busy { holders, .. })) => {
             !request.wait && *holders == state.holders && !is_present(state, id)
         }
-        (_, OpResult::Acquire(AcquireResult::Gone)) => state.traces.iter().any(|tombstone| tombstone.id == id),
+        (_, OpResult::Acquire(AcquireResult::Gone)) => state.tombstones.iter().any(|tombstone| tombstone.id == id),
         (Op::Renew(renew), OpResult::Renew(RenewResult::Renewed { left_ms, .. })) => {
             holds_for(*left_ms) && *left_ms >= renew.ttl_ms && held.is_some_and(|held| held.process || !renew.process)
         }
         (Op::Renew(_), OpResult::Renew(RenewResult::Revoked)) => {
-            state.traces.iter().any(|tombstone| tombstone.id == id && tombstone.revoked)
+            state.tombstones.iter().any(|tombstone| tombstone.id == id && tombstone.revoked)
         }
-        (Op::Renew(_), OpResult::Renew(RenewResult::Gone)) => held.is_none() || !state.traces.is_empty(),
+        (Op::Renew(_), OpResult::Renew(RenewResult::Gone)) => held.is_none() || !state.tombstones.is_empty(),
         (Op::Finish { left_ms: most, .. }, OpResult::Renew(RenewResult::Renewed { left_ms, .. })) => {
             left_ms <= most && (holds_for(*left_ms) || held.is_none() && *left_ms == 0)
         }
@@ -132,7 +132,7 @@ let mut now_ms = START_MS;
             let once = state.clone();
             state.at(now_ms * 1000).apply(&op);
             prop_assert_eq!((&once.holders, &once.queue, once.last_token), (&state.holders, &state.queue, state.last_token));
-            let tombstones = |state: &State| state.traces.iter().map(|t| (t.id, t.revoked)).collect::<Vec<_>>();
+            let tombstones = |state: &State| state.tombstones.iter().map(|t| (t.id, t.revoked)).collect::<Vec<_>>();
             prop_assert_eq!(tombstones(&once), tombstones(&state));
         }
     }

@@ -114,7 +114,7 @@ impl Local {
         let now_ms = clock::wall_ms();
         drop(key_dir);
 
-        let State { last_token: token, mut holders, mut queue, traces: tombstones } = saved.state;
+        let State { last_token: token, mut holders, mut queue, tombstones } = saved.state;
         for entries in [&mut holders, &mut queue] {
             entries.retain(|entry| entry.until_ms > store_ms && !(entry.process && fifos.is_dead(entry.id)));
             to_wall_clock(entries, store_ms, now_ms);

@@ -50,7 +50,7 @@ pub(super) fn add(snapshot: &mut Snapshot, row: &Row) -> Option<()> {
 
 pub(super) fn status_of(snapshot: Snapshot) -> KeyStatus {
     let now_ms = snapshot.now_ms();
-    let State { last_token, mut holders, mut queue, traces: tombstones } = snapshot.state();
+    let State { last_token, mut holders, mut queue, tombstones } = snapshot.state();
     holders.retain(|held| held.until_ms > now_ms);
     queue.retain(|waiter| waiter.until_ms > now_ms);
     let revoked = tombstones.iter().filter(|it| it.revoked).map(|it| it.id);

@@ -173,7 +173,7 @@ impl Snapshot {
             last_token: self.header.token,
             holders: claims().filter_map(|claim| claim.holds.clone()).collect(),
             queue: claims().filter_map(|claim| claim.waits.clone()).collect(),
-            traces: claims().filter_map(|claim| claim.mark.clone()).collect(),
+            tombstones: claims().filter_map(|claim| claim.mark.clone()).collect(),
         }
     }
 }

@@ -147,11 +147,11 @@ fn difference<'a>(snapshot: &'a Snapshot, op: &Op, state: &State, version: u64) 
 }
 
 fn claims_of(state: &State) -> Vec<(ClaimId, Claim)> {
-    let tombstones: HashMap<_, _> = state.traces.iter().map(|it| (it.id, it)).collect();
+    let tombstones: HashMap<_, _> = state.tombstones.iter().map(|it| (it.id, it)).collect();
     let base = |id| Claim { mark: tombstones.get(&id).copied().cloned(), ..Claim::default() };
     let holders = state.holders.iter().map(|it| (it.id, Claim { holds: Some(it.clone()), ..base(it.id) }));
     let waiters = state.queue.iter().map(|it| (it.id, Claim { waits: Some(it.clone()), ..base(it.id) }));
-    let ended = state.traces.iter().map(|it| (it.id, base(it.id)));
+    let ended = state.tombstones.iter().map(|it| (it.id, base(it.id)));
     let mut seen = HashSet::new();
     holders.chain(waiters).chain(ended).filter(|(id, _)| seen.insert(*id)).collect()
 }

@@ -101,7 +101,7 @@ fn with_reclaimed(snapshot: &Snapshot, own: &Entry, left: Duration) -> Option<St
     let mut state = snapshot.state();
     state.holders.retain(|held| held.until_ms > now_ms);
     let is_there = state.holders.iter().any(|held| (held.id, held.since_ms) == (own.id, own.since_ms));
-    let has_ended = state.traces.iter().any(|it| it.id == own.id && !it.revoked);
+    let has_ended = state.tombstones.iter().any(|it| it.id == own.id && !it.revoked);
     if is_there || has_ended || state.last_token > own.token {
         return None;
     }

@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::first_seen::RECORD as FIRST_SEEN;
 use super::layout::{CONSTRAINT_ORIGIN, INDEX_ORIGIN, Schema};
 use super::plan::{Conditions, Plan, Put};
-use crate::claim::{ClaimId, MANY_TRACES};
+use crate::claim::{ClaimId, MANY_TOMBSTONES};
 use crate::key::Key;
 
 pub(super) const NOW_US: &str = "(extract(epoch FROM clock_timestamp()) * 1000000)::bigint";
@@ -85,7 +85,7 @@ pub(super) fn snapshot(
 ) -> String {
     let key = key_of(key);
     let own = own.map(|id| id.to_string()).unwrap_or_default();
-    let ended = if with_ended { MANY_TRACES } else { 0 };
+    let ended = if with_ended { MANY_TOMBSTONES } else { 0 };
     format!(
         "WITH claims AS (SELECT role, claim, version, arrival, until_ms, value \
            FROM {schema}.rlock_claims WHERE key = {key}) \

@@ -298,7 +298,7 @@ mod tests {
             ("BUILD_AGE", ms(timing::BUILD_KEPT_FOR)),
             ("WEEK", 7 * 86_400_000),
             ("SECOND", 1000),
-            ("MANY_TOMBSTONES", crate::claim::MANY_TRACES as u64),
+            ("MANY_TOMBSTONES", crate::claim::MANY_TOMBSTONES as u64),
             ("LONGEST_VALUE", LONGEST_VALUE as u64),
             ("MOST_SHOWN", crate::store::redis::recovery::SEEN_BY_ALL as u64),
             ("MOST_MINOR", crate::history::MOST_MINOR_ENTRIES as u64),

@@ -86,7 +86,7 @@ fn only_a_release_by_another_store_leaves_a_tombstone() {
         owner.acquire("job", claim);
         let mut ends = if by_owner { owner } else { local.open() };
         ends.release("job", claim);
-        record::state(&local.folder("job")).traces
+        record::state(&local.folder("job")).tombstones
     };
     for claim in 1..20 {
         assert_eq!(take(claim, true), []);

@@ -38,7 +38,7 @@ fn on_model(
     let ended = op.id();
     if is_over && Some(ended) == own {
         let holds = model.holders.iter().any(|held| held.id == ended);
-        model.traces.retain(|trace| trace.id != ended || holds);
+        model.tombstones.retain(|trace| trace.id != ended || holds);
         memory.displaced.retain(|displaced| displaced.claim != ended);
     }
     (plain(result), detail)
@@ -144,7 +144,7 @@ fn pass(local: &LocalDir, model: &State, rng: &mut Random) {
     let Some(origin_us) = local.origin_us("job") else { return };
     let now_ms = now_us(origin_us) / 1000;
     let ends = model.holders.iter().chain(&model.queue).map(|entry| entry.until_ms);
-    let next = ends.chain(model.traces.iter().map(|trace| trace.until_ms)).filter(|end| *end > now_ms).min();
+    let next = ends.chain(model.tombstones.iter().map(|trace| trace.until_ms)).filter(|end| *end > now_ms).min();
     let ms = match rng.below(100) {
         0..60 => return,
         60..80 => rng.below(2_000),

@@ -312,7 +312,7 @@ impl Checker {
             state.at(end_us).serve();
             // Advance another 10 s, since a waiter that was just granted the key still has time to take it up.
             state.at(end_us + 10_000_000).serve();
-            let is_empty = state.holders.is_empty() && state.queue.is_empty() && state.traces.is_empty();
+            let is_empty = state.holders.is_empty() && state.queue.is_empty() && state.tombstones.is_empty();
             self.require(is_empty, format_args!("something never expires: {state:?}"));
         }
         for at in 0..self.claims.len() {

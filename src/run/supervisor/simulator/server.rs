@@ -56,7 +56,7 @@ impl Server {
         let applied = memory.apply(state, &op, now_us);
         match self.bug {
             Some(Bug::HeartbeatIgnored) => state.queue.iter_mut().for_each(|waiter| waiter.until_ms = now_us),
-            Some(Bug::NoTombstone) => state.traces.clear(),
+            Some(Bug::NoTombstone) => state.tombstones.clear(),
             Some(Bug::BuildForgotten) => memory.highest = None,
             Some(Bug::SlotUseForgotten) => memory.slots.clear(),
             _ => {}

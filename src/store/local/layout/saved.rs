@@ -74,7 +74,7 @@ impl Saved {
     /// No other claim can change that part of the state.
     pub(in crate::store::local) fn into_backup(mut self, id: ClaimId) -> Option<Self> {
         self.state.queue = Vec::new();
-        self.state.traces = Vec::new();
+        self.state.tombstones = Vec::new();
         self.backlog = Some(Backlog::default());
         matches!(&self.state.holders[..], [held] if held.id == id && held.limit.is_exclusive()).then_some(self)
     }
@@ -84,7 +84,7 @@ impl Saved {
     /// have had their turn.
     pub(in crate::store::local) fn upgrade_if_alone(&mut self, own: Option<ClaimId>) {
         let holders = self.state.holders.iter().map(|held| held.id);
-        let revoked = self.state.traces.iter().map(|tombstone| tombstone.id);
+        let revoked = self.state.tombstones.iter().map(|tombstone| tombstone.id);
         if holders.chain(revoked).all(|id| Some(id) == own) {
             self.backlog.get_or_insert_default();
         }
@@ -112,7 +112,7 @@ impl Saved {
 
     /// Whether every number is in the range that rlock writes, so that adding two cannot overflow.
     pub(super) fn is_valid(&self) -> bool {
-        let State { last_token: token, holders, queue, traces: tombstones } = &self.state;
+        let State { last_token: token, holders, queue, tombstones } = &self.state;
         let mut others = tombstones.iter().map(|tombstone| tombstone.until_ms).chain([*token, self.origin_us]);
         holders.iter().chain(queue).all(is_in_range)
             && others.all(|n| n <= GREATEST)
@@ -192,26 +192,26 @@ impl Saved {
     /// KiB.
     pub(in crate::store::local) fn remove_tombstone(&mut self, id: ClaimId) {
         let holds = self.has_holder(id);
-        self.state.traces.retain(|tombstone| tombstone.id != id || holds);
+        self.state.tombstones.retain(|tombstone| tombstone.id != id || holds);
         self.memory.displaced.retain(|displaced| displaced.claim != id);
     }
 
     /// Limits the note that claim `id` has ended to a minute from `now_us`, unless the claim still holds the key.
     pub(in crate::store::local) fn shorten_tombstone(&mut self, id: ClaimId, now_us: u64) {
         let holds = self.has_holder(id);
-        for tombstone in self.state.traces.iter_mut().filter(|tombstone| tombstone.id == id && !holds) {
+        for tombstone in self.state.tombstones.iter_mut().filter(|tombstone| tombstone.id == id && !holds) {
             tombstone.until_ms = tombstone.until_ms.min(now_us / 1000 + ms(timing::TOMBSTONE));
         }
     }
 
     /// Forgets the ended claims whose leases would have expired by now. They are kept only to refuse late requests.
     pub(in crate::store::local) fn remove_spare_tombstones(&mut self, now_us: u64) {
-        self.state.traces.retain(|tombstone| tombstone.until_ms > now_us / 1000 + ms(timing::TOMBSTONE));
+        self.state.tombstones.retain(|tombstone| tombstone.until_ms > now_us / 1000 + ms(timing::TOMBSTONE));
     }
 
     /// Whether the state file contains only the last token, and no paused claim or later build needs it.
     pub(in crate::store::local) fn is_unused(&self, now_us: u64) -> bool {
-        let State { holders, queue, traces: tombstones, .. } = &self.state;
+        let State { holders, queue, tombstones, .. } = &self.state;
         let build_until_ms = self.memory.highest.as_ref().map(|it| it.at_ms.saturating_add(ms(timing::BUILD_KEPT_FOR)));
         let is_needed = self.keep_until_us >= Some(now_us) || build_until_ms >= Some(now_us / 1000);
         let may_return = self.memory.displaced.iter().any(|displaced| displaced.until_ms > now_us / 1000);

@@ -90,7 +90,7 @@ proptest! {
             memory.apply(&mut whole, &op, tables.now_us);
             let plan = plan(&tables, &op, version);
             prop_assert!(commit(&mut tables, plan));
-            prop_assert_eq!(&State { traces: whole.traces.clone(), ..tables.state() }, &whole);
+            prop_assert_eq!(&State { tombstones: whole.tombstones.clone(), ..tables.state() }, &whole);
             prop_assert_eq!(&tables.header.memory, &memory);
         }
     }

@@ -99,7 +99,7 @@ impl Server {
         require(!(is_in_grace && is_granted), "nothing is granted in the grace")?;
         require(decision.header.token >= self.tables.header.token, "the token never falls")?;
         require_room(after)?;
-        let tombstones = self.tables.state().traces;
+        let tombstones = self.tables.state().tombstones;
         for new in after.iter().filter(|new| before.iter().all(|old| old.id != new.id)) {
             require(!is_in_grace || new.id == op.id() && has_lease, "only a lease that lasts enters in the grace")?;
             require(tombstones.iter().all(|it| it.id != new.id || it.revoked), "a released claim stays away")?;

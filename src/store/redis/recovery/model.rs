@@ -153,7 +153,7 @@ impl Keys {
                 self.state.last_token = 0;
                 self.has_token = false;
             }
-            Evicted::Gone => self.state.traces.clear(),
+            Evicted::Gone => self.state.tombstones.clear(),
             Evicted::Awaited => self.awaited.clear(),
         }
     }
@@ -161,7 +161,7 @@ impl Keys {
     pub(crate) fn execute(&mut self, conditions: Conditions, op: &Op, witness: Option<&Witness>) -> Outcome {
         let now = conditions.now_us / 1000;
         self.expire(now);
-        self.state.traces.retain(|trace| trace.until_ms > now);
+        self.state.tombstones.retain(|trace| trace.until_ms > now);
         let lacked_token = !self.has_token;
         let mut script = Script { keys: self, conditions, now, op, id: op.id(), reclaim: Reclaim::None, lacked_token };
         script.restore(witness);
@@ -195,11 +195,11 @@ impl Script<'_> {
     }
 
     fn has_trace(&self) -> bool {
-        self.keys.state.traces.iter().any(|trace| trace.id == self.id)
+        self.keys.state.tombstones.iter().any(|trace| trace.id == self.id)
     }
 
     fn has_tombstone(&self, id: ClaimId) -> bool {
-        self.keys.state.traces.iter().any(|trace| trace.id == id && !trace.revoked)
+        self.keys.state.tombstones.iter().any(|trace| trace.id == id && !trace.revoked)
     }
 
     fn fits(&self, limit: Limit) -> bool {
@@ -273,7 +273,7 @@ impl Script<'_> {
         awaited.retain(|who, ends| match who {
             _ if *ends <= self.now => false,
             Awaited::Claim(id) => !self.has_tombstone(*id) || self.has(Flaw::TombstonesIgnored),
-            Awaited::Count(total) => self.keys.state.holders.len() + self.keys.state.traces.len() < *total,
+            Awaited::Count(total) => self.keys.state.holders.len() + self.keys.state.tombstones.len() < *total,
             Awaited::Hash => true,
         });
         self.keys.awaited = awaited;
@@ -467,7 +467,7 @@ impl Script<'_> {
     }
 
     fn is_released(&self, seen: &Entry, witness: &Witness) -> bool {
-        let is_revoked = self.keys.state.traces.iter().any(|trace| trace.id == seen.id && trace.revoked);
+        let is_revoked = self.keys.state.tombstones.iter().any(|trace| trace.id == seen.id && trace.revoked);
         self.has_tombstone(seen.id) && !self.has(Flaw::TombstonesIgnored)
             || is_revoked && !seen.process && !self.has(Flaw::RevocationIgnored)
             || self.was_cleared(witness)

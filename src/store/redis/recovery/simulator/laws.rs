@@ -270,7 +270,7 @@ impl Laws {
         let lost_at = *claim.losses.last()?;
         let is_in_grace = self.up_at.is_some_and(|up_at| self.now < up_at + self.grace);
         // To a waiter, a claim kept by `--hold-at-least` looks released if it is evicted while its tombstone stays.
-        let has_tombstone = keys.state.traces.iter().any(|trace| trace.id == testing::id(at));
+        let has_tombstone = keys.state.tombstones.iter().any(|trace| trace.id == testing::id(at));
         if is_in_grace || claim.is_pinned || self.now < claim.named_until && !has_tombstone {
             None
         } else if !claim.has_process {

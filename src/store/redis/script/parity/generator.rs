@@ -82,7 +82,7 @@ impl KeyModel {
     /// The next expiry of a lease, a heartbeat or a tombstone.
     pub(crate) fn next_end(&self, now_ms: u64) -> Option<u64> {
         let entries = self.state.holders.iter().chain(&self.state.queue).map(|entry| entry.until_ms);
-        let tombstones = self.state.traces.iter().map(|tombstone| tombstone.until_ms);
+        let tombstones = self.state.tombstones.iter().map(|tombstone| tombstone.until_ms);
         entries.chain(tombstones).filter(|end| *end > now_ms && *end < NEVER).min()
     }
 
@@ -191,7 +191,7 @@ impl KeyModel {
             *self.wakes.entry(*id).or_default() += 1;
         }
         // A release deletes the wake list, unless the claim was revoked and still needs that wake-up.
-        let is_revoked = previous.traces.iter().any(|it| it.id == id && it.revoked && it.until_ms > now);
+        let is_revoked = previous.tombstones.iter().any(|it| it.id == id && it.revoked && it.until_ms > now);
         if matches!(op, Op::Release { .. }) && !is_revoked {
             self.wakes.remove(&id);
             fresh.retain(|woken| *woken != id);
@@ -227,7 +227,7 @@ impl KeyModel {
             };
             (word.to_owned(), entry.id, entry.token, until.saturating_sub(entry.since_ms))
         });
-        let State { queue, last_token: token, traces: tombstones, .. } = self.state.clone();
+        let State { queue, last_token: token, tombstones, .. } = self.state.clone();
         let foreign = self.foreign().is_some();
         let wakes = self.wakes.clone();
         let memory = readback::canonical(self.memory.clone());

@@ -4,7 +4,7 @@ use crate::store::redis::layout;
 use kit::Random;
 use redis::Cmd;
 
-use crate::claim::{ClaimId, Entry, Limit, MANY_TRACES, State, Tombstone};
+use crate::claim::{ClaimId, Entry, Limit, MANY_TOMBSTONES, State, Tombstone};
 use crate::key::Key;
 
 /// Represents another program's value among the model's holders.
@@ -21,7 +21,7 @@ pub(crate) enum Interference {
     Set(u64),
     /// Replaces the key with a hash.
     Hash,
-    /// Other claims leave nearly [`MANY_TRACES`] tombstones, with this expiry.
+    /// Other claims leave nearly [`MANY_TOMBSTONES`] tombstones, with this expiry.
     Tombstones(u64),
     /// Deletes the Redis key that stores this part of the lock, such as `queue`.
     Evict(&'static str),
@@ -61,7 +61,7 @@ impl Interference {
         }
     }
 
-    pub(crate) fn apply(self, State { holders, last_token: token, traces: tombstones, queue }: &mut State) {
+    pub(crate) fn apply(self, State { holders, last_token: token, tombstones, queue }: &mut State) {
         match self {
             Self::Delete => holders.clear(),
             Self::SetIfFree(_) if !holders.is_empty() => {}
@@ -85,7 +85,7 @@ impl Interference {
 }
 
 fn other_claims() -> impl Iterator<Item = ClaimId> {
-    (1..MANY_TRACES as u128).map(ClaimId::from_bits)
+    (1..MANY_TOMBSTONES as u128).map(ClaimId::from_bits)
 }
 
 fn foreign(until_ms: u64) -> Entry {

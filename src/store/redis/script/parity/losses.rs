@@ -340,7 +340,7 @@ impl Turn {
         let readback = readback::read(replies[1].clone(), &[], &[])?;
         let readback::Snapshot { foreign, holders, queue, token, tombstones, memory, .. } = readback.seen;
         let found = Keys {
-            state: crate::claim::State { last_token: token, holders, queue, traces: tombstones },
+            state: crate::claim::State { last_token: token, holders, queue, tombstones },
             memory,
             has_token: readback.listed,
             token_created_ms: redis::from_redis_value(replies[6].clone()).unwrap(),
@@ -353,7 +353,7 @@ impl Turn {
         let mut expected = self.keys.clone();
         expected.memory = readback::canonical(expected.memory);
         expected.state.holders.sort_by_key(|held| held.id);
-        expected.state.traces.sort_by_key(|tombstone| tombstone.id);
+        expected.state.tombstones.sort_by_key(|tombstone| tombstone.id);
         if found == expected {
             Ok(())
         } else {
