@@ -26,7 +26,7 @@ pub struct PauseSpec {
     pub at_most: Duration,
     /// The run's claim files. The keeper sets their mode to [`PAUSED_MODE`] during a pause, so that `inspect` sees the
     /// pause even if rlock is stopped.
-    pub gates: Vec<RawFd>,
+    pub claim_files: Vec<RawFd>,
 }
 
 /// A change in a pause. Instants are times since boot, because rlock may read them much later.

@@ -128,8 +128,10 @@ pub(super) fn start(
 
     let script = context.work.script().cloned();
     keep.extend(script.iter().map(|script| script.file().as_raw_fd()));
-    let pause =
-        run.on_lost.pause_at_most().map(|at_most| PauseSpec { at_most, gates: context.members.own_descriptors() });
+    let pause = run
+        .on_lost
+        .pause_at_most()
+        .map(|at_most| PauseSpec { at_most, claim_files: context.members.own_descriptors() });
     let spec = Spec { program: program.clone(), at_entry: signals.at_entry(), signal: run.signal, keep, pause };
     let is_kept = run.keep_stderr && context.settings.store.options.log.entries > 0;
     let mut kept_stderr = is_kept.then(KeptStderr::new).transpose()?;

@@ -28,7 +28,7 @@ impl PauseDriver {
             rule: PauseRule::new(spec.at_most),
             freezer: Freezer::default(),
             shared,
-            claim_files: spec.gates.clone(),
+            claim_files: spec.claim_files.clone(),
             is_paused: false,
         }
     }
