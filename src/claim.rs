@@ -169,7 +169,7 @@ impl Transaction<'_> {
         self.state.queue[at].until_ms = now + HEARTBEAT_MS;
         AcquireResult::Waiting {
             position: at + 1,
-            lapse_ms: self.state.holders.iter().map(|held| held.until_ms - now).min(),
+            next_expiry_ms: self.state.holders.iter().map(|held| held.until_ms - now).min(),
             count: self.state.holders.len(),
             holders: self.state.holders.clone(),
         }

@@ -35,7 +35,7 @@ pub enum AcquireResult {
         /// The position in the queue, from 1; 0 in a store that keeps no order.
         position: usize,
         /// Time until the first holder's lease expires unless renewed; `None` if the key never expires.
-        lapse_ms: Option<u64>,
+        next_expiry_ms: Option<u64>,
         /// The number of holders.
         count: usize,
         /// The holders, or the first few of many; empty if another program has stored a value under the key.

@@ -150,8 +150,8 @@ impl Locking for Local {
         self.await_wake_up(claims, until)
     }
 
-    fn refresh_interval(&self, position: usize, lapse: Option<Duration>) -> Duration {
-        wait::refresh_interval(position, lapse)
+    fn refresh_interval(&self, position: usize, next_expiry: Option<Duration>) -> Duration {
+        wait::refresh_interval(position, next_expiry)
     }
 
     fn take_warning(&mut self) -> Option<String> {

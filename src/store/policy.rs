@@ -71,11 +71,11 @@ pub(super) fn file_error(error: &io::Error, has_answered: bool) -> StoreError {
 /// The result of `op` on a key that a `newer` rlock holds. Nothing can be written, so there is no queue: every waiter
 /// polls as if it were the first.
 pub(super) fn result_if_held_by(newer: &Foreign, op: &Op) -> OpResult {
-    let lapse_ms = newer.left.map(ms);
+    let next_expiry_ms = newer.left.map(ms);
     let holders = Vec::new();
     match op {
         Op::Acquire(request) if request.wait => {
-            OpResult::Acquire(AcquireResult::Waiting { position: 1, lapse_ms, count: 0, holders })
+            OpResult::Acquire(AcquireResult::Waiting { position: 1, next_expiry_ms, count: 0, holders })
         }
         Op::Acquire(_) => OpResult::Acquire(AcquireResult::Busy { count: 0, holders }),
         Op::Renew(_) | Op::Finish { .. } => OpResult::Renew(RenewResult::Gone),

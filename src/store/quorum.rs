@@ -153,8 +153,8 @@ impl Locking for Quorum {
         Ok(servers.iter().any(|(_, removed)| *removed == Ok(true)))
     }
 
-    fn refresh_interval(&self, _: usize, lapse: Option<Duration>) -> Duration {
-        lapse.map_or(self.pause, |lapse| lapse.min(self.pause))
+    fn refresh_interval(&self, _: usize, next_expiry: Option<Duration>) -> Duration {
+        next_expiry.map_or(self.pause, |next_expiry| next_expiry.min(self.pause))
     }
 
     fn take_warning(&mut self) -> Option<String> {

@@ -83,13 +83,13 @@ impl Redis {
         }
     }
 
-    fn refresh_interval(&self, position: usize, lapse: Option<Duration>) -> Duration {
+    fn refresh_interval(&self, position: usize, next_expiry: Option<Duration>) -> Duration {
         if self.facts.is_old() || self.fallback.is_on(BootInstant::now()) {
-            timing::rest(position, lapse)
+            timing::rest(position, next_expiry)
         } else if self.claims.is_in_long_wait() {
-            timing::rest_in_long_wait(position, lapse)
+            timing::rest_in_long_wait(position, next_expiry)
         } else {
-            timing::rest_in_crowd(position, lapse)
+            timing::rest_in_crowd(position, next_expiry)
         }
     }
 }

@@ -159,7 +159,7 @@ fn expiry_follows_the_servers_clock() {
     set(&mut connection, &["SET", "job:other", "somebody", "PX", "20000"]);
     let other = Key::parse("job:other").expect("a key");
     let waiting = result_of(&mut connection, &other, &acquire_op(FIRST, Limit::SHARED));
-    expect!(waiting, OpResult::Acquire(AcquireResult::Waiting { lapse_ms: Some(1..=20_000), count: 0, .. }));
+    expect!(waiting, OpResult::Acquire(AcquireResult::Waiting { next_expiry_ms: Some(1..=20_000), count: 0, .. }));
 }
 
 #[test]

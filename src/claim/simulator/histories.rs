@@ -203,7 +203,9 @@ fn setting_the_clock_back_leaves_a_finished_lease_unchanged() {
     store.granted(A);
     assert_eq!(store.finishes(A, HOUR), RenewResult::Renewed { left_ms: HOUR, restored: false });
     store.now_ms -= HOUR;
-    assert!(matches!(store.acquires(B, true), AcquireResult::Waiting { lapse_ms: Some(left), .. } if left == 2 * HOUR));
+    assert!(
+        matches!(store.acquires(B, true), AcquireResult::Waiting { next_expiry_ms: Some(left), .. } if left == 2 * HOUR)
+    );
 }
 
 #[test]

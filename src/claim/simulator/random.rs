@@ -57,11 +57,14 @@ fn shows(state: &State, now_ms: u64, op: &Op, result: &OpResult) -> bool {
         (Op::Acquire(request), OpResult::Acquire(AcquireResult::Granted { left_ms, .. })) => {
             holds_for(*left_ms) && *left_ms >= request.ttl_ms
         }
-        (Op::Acquire(request), OpResult::Acquire(AcquireResult::Waiting { position, lapse_ms, count, holders })) => {
+        (
+            Op::Acquire(request),
+            OpResult::Acquire(AcquireResult::Waiting { position, next_expiry_ms, count, holders }),
+        ) => {
             request.wait
                 && (state.queue[position - 1].id, state.queue[position - 1].until_ms) == (id, now_ms + 10_000)
                 && (*count, holders) == (state.holders.len(), &state.holders)
-                && *lapse_ms == holders.iter().map(|held| held.until_ms - now_ms).min()
+                && *next_expiry_ms == holders.iter().map(|held| held.until_ms - now_ms).min()
         }
         (Op::Acquire(request), OpResult::Acquire(AcquireResult::Busy { holders, .. })) => {
             !request.wait && *holders == state.holders && !is_present(state, id)

@@ -49,9 +49,9 @@ impl Claimant {
 
         match result {
             AcquireResult::Granted { token, left_ms } => self.granted((sent, now), connection, token, left_ms),
-            AcquireResult::Waiting { position, lapse_ms, count, holders } => {
+            AcquireResult::Waiting { position, next_expiry_ms, count, holders } => {
                 self.requests.note_queued();
-                let until = self.tries.queued(now, rest(position, lapse_ms.map(Duration::from_millis)));
+                let until = self.tries.queued(now, rest(position, next_expiry_ms.map(Duration::from_millis)));
                 self.note_holders(now, connection, count, holders, AfterInspect::Wait { position, until });
             }
             AcquireResult::Busy { count, holders } => {

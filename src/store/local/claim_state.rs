@@ -71,7 +71,7 @@ impl ClaimState {
     pub(super) fn note_result(&mut self, result: &mut AcquireResult, queued: Option<QueuePosition>, holders: &[Entry]) {
         self.watched.clear();
         self.is_waiting = matches!(result, AcquireResult::Waiting { .. });
-        let AcquireResult::Waiting { position, lapse_ms, .. } = result else { return };
+        let AcquireResult::Waiting { position, next_expiry_ms, .. } = result else { return };
         if let Some(queued) = queued {
             let ahead = queued.ahead.as_ref().map_or(holders, std::slice::from_ref);
             self.watched.extend(ahead.iter().filter(|entry| entry.process).map(|entry| entry.id).take(MOST_WATCHED));
@@ -79,7 +79,7 @@ impl ClaimState {
         } else {
             // The claim was granted the key later in this same operation, so make it retry at once.
             *position = 1;
-            *lapse_ms = Some(0);
+            *next_expiry_ms = Some(0);
         }
     }
 }

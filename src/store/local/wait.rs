@@ -106,11 +106,11 @@ impl Local {
 
 /// Returns how long the waiter at `position` sleeps between requests. Only the first waiter wakes when the next lease
 /// expires, after `lapse`: the others learn of deaths from the kernel.
-pub(super) fn refresh_interval(position: usize, lapse: Option<Duration>) -> Duration {
+pub(super) fn refresh_interval(position: usize, next_expiry: Option<Duration>) -> Duration {
     let behind = u32::try_from(position.saturating_sub(1)).unwrap_or(u32::MAX);
     let refresh = (timing::REFRESH + REFRESH_PER_POSITION.saturating_mul(behind)).min(LONGEST_REFRESH);
-    match lapse {
-        Some(lapse) if behind == 0 => lapse.min(refresh),
+    match next_expiry {
+        Some(next_expiry) if behind == 0 => next_expiry.min(refresh),
         _ => refresh,
     }
 }

@@ -71,8 +71,8 @@ impl Quorum {
             AcquireResult::Busy { count, holders } if request.wait => {
                 self.pause = pool.backoff(contender);
                 self.waiting.insert(request.id);
-                let lapse_ms = holders.iter().map(|held| held.until_ms.saturating_sub(clock::wall_ms())).min();
-                AcquireResult::Waiting { position: 0, lapse_ms, count, holders }
+                let next_expiry_ms = holders.iter().map(|held| held.until_ms.saturating_sub(clock::wall_ms())).min();
+                AcquireResult::Waiting { position: 0, next_expiry_ms, count, holders }
             }
             busy @ AcquireResult::Busy { .. } => {
                 // No single server knows that the overall result is busy, so send the log entry with a request that

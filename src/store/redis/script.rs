@@ -197,7 +197,7 @@ fn result(op: &Op, status: &str, fields: &[Value]) -> Option<OpResult> {
         }
         (Op::Acquire(_), "waiting") => OpResult::Acquire(AcquireResult::Waiting {
             position: count(2)?,
-            lapse_ms: if fields.get(3)? == &Value::Int(-1) { None } else { Some(integer(fields, 3)?) },
+            next_expiry_ms: if fields.get(3)? == &Value::Int(-1) { None } else { Some(integer(fields, 3)?) },
             count: count(4)?,
             holders: holders(5)?,
         }),
@@ -276,7 +276,7 @@ mod tests {
         }
         let good = Value::Array(vec![bulk("waiting"), Value::Int(7), Value::Int(2), Value::Int(-1), Value::Int(9)]);
         let result =
-            OpResult::Acquire(AcquireResult::Waiting { position: 2, lapse_ms: None, count: 9, holders: vec![] });
+            OpResult::Acquire(AcquireResult::Waiting { position: 2, next_expiry_ms: None, count: 9, holders: vec![] });
         assert_eq!(read(&acquire, &good), Ok(ScriptReply { result, now_ms: 7 }));
         assert!(ops.iter().all(|op| read(op, &good).is_err()), "an answer to another operation");
     }

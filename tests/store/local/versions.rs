@@ -85,7 +85,7 @@ fn a_later_layout_holds_until_its_envelope_expires_and_tokens_still_grow() {
         }
         record::write_later(&local.folder("job"), Some(HOUR_MS));
         let result = store.send_acquire(&key("job"), &acquire_request(2, true), ample());
-        expect!(result, Ok(AcquireResult::Waiting { lapse_ms: Some(ms), count: 0, .. }) if ms.abs_diff(HOUR_MS) < 60_000);
+        expect!(result, Ok(AcquireResult::Waiting { next_expiry_ms: Some(ms), count: 0, .. }) if ms.abs_diff(HOUR_MS) < 60_000);
         assert_eq!(store.try_renew("job", 1), Ok(RenewResult::Gone));
         store.acquire("swept", 0x100);
         store.release("swept", 0x100);

@@ -35,7 +35,7 @@ impl ClaimOperation<'_> {
             return Err(self.client.over_limit());
         };
         *self.poll_interval = self.client.throttle.left(BootInstant::now());
-        Ok(AcquireResult::Waiting { position, lapse_ms: None, count, holders })
+        Ok(AcquireResult::Waiting { position, next_expiry_ms: None, count, holders })
     }
 
     fn acquire(&mut self, request: &AcquireRequest) -> StoreResult<AcquireResult> {
@@ -167,8 +167,8 @@ impl ClaimOperation<'_> {
             if is_delayed { timing::REFRESH } else { self.state.queue.poll_interval(self.client.http.round_trip()) };
         let finished = tree.holders(now_ms).filter(|holder| holder.finished);
         *self.poll_interval = interval.min(renewal).max(self.client.throttle.interval());
-        let lapse_ms = finished.map(|holder| holder.claim.until_ms - now_ms).min();
-        let result = AcquireResult::Waiting { position: 0, lapse_ms, count, holders };
+        let next_expiry_ms = finished.map(|holder| holder.claim.until_ms - now_ms).min();
+        let result = AcquireResult::Waiting { position: 0, next_expiry_ms, count, holders };
         self.state.last_wait = Some(result.clone());
         self.session(request, WAITER_AGE).map(|_| result)
     }

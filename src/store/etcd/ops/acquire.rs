@@ -104,8 +104,13 @@ impl Etcd {
             }
             let count = listing.holding;
             let holders = self.named_holders(&listing, deadline)?;
-            let lapse_ms = holders.first().map(|first| first.until_ms.saturating_sub(wall_ms()));
-            return Ok(AcquireResult::Waiting { position: at + listing.skipped - count + 1, lapse_ms, count, holders });
+            let next_expiry_ms = holders.first().map(|first| first.until_ms.saturating_sub(wall_ms()));
+            return Ok(AcquireResult::Waiting {
+                position: at + listing.skipped - count + 1,
+                next_expiry_ms,
+                count,
+                holders,
+            });
         }
     }
 

@@ -638,11 +638,11 @@ impl Script<'_> {
             holders.sort_by_key(|held| (held.since_ms, held.id));
             holders.truncate(if is_witness { MOST_WITNESSED } else { MOST_SHOWN });
         }
-        if let OpResult::Acquire(AcquireResult::Waiting { lapse_ms, count, .. }) = &mut applied.result {
+        if let OpResult::Acquire(AcquireResult::Waiting { next_expiry_ms, count, .. }) = &mut applied.result {
             match self.blocked_left() {
-                0 if *count == 0 => *lapse_ms = marker.map(|until| until - self.now),
+                0 if *count == 0 => *next_expiry_ms = marker.map(|until| until - self.now),
                 0 => {}
-                blocked => *lapse_ms = Some(blocked),
+                blocked => *next_expiry_ms = Some(blocked),
             }
         }
         applied

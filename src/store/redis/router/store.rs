@@ -106,8 +106,8 @@ impl Locking for Router {
         self.delete_foreign(key, shown, deadline)
     }
 
-    fn refresh_interval(&self, position: usize, lapse: Option<Duration>) -> Duration {
-        self.nodes.first().map_or(timing::REFRESH, |node| node.refresh_interval(position, lapse))
+    fn refresh_interval(&self, position: usize, next_expiry: Option<Duration>) -> Duration {
+        self.nodes.first().map_or(timing::REFRESH, |node| node.refresh_interval(position, next_expiry))
     }
 
     fn take_warning(&mut self) -> Option<String> {

@@ -264,12 +264,12 @@ impl Comparison {
 /// Sets the time until expiry in `result` to the expected time if the two are close and another program's value blocks
 /// the key. Such a value expires by the server's real clock, not the test's.
 fn by_the_tests_clock(result: &mut OpResult, expected: &OpResult, real_ms: u64, now_ms: u64, foreign: bool) {
-    if let OpResult::Acquire(AcquireResult::Waiting { lapse_ms: Some(lapse), .. }) = result
-        && let OpResult::Acquire(AcquireResult::Waiting { lapse_ms: Some(right), .. }) = expected
+    if let OpResult::Acquire(AcquireResult::Waiting { next_expiry_ms: Some(next_expiry), .. }) = result
+        && let OpResult::Acquire(AcquireResult::Waiting { next_expiry_ms: Some(right), .. }) = expected
         && foreign
-        && (*lapse + real_ms).abs_diff(*right + now_ms) < SLOW_MS
+        && (*next_expiry + real_ms).abs_diff(*right + now_ms) < SLOW_MS
     {
-        *lapse = *right;
+        *next_expiry = *right;
     }
 }
 

@@ -54,8 +54,9 @@ impl Redis {
             let is_check_due = may_be_granted && !reads_wake_lists;
             reads_wake_lists = may_be_granted || claims.len() > 1 || matches!(self.watch, Watch::Tracking(..));
             // Redis counts whole milliseconds: add one, or the next read comes just too early.
-            let lapse = key_left.map_or(until, |left| until.min(BootInstant::now() + left + Duration::from_millis(1)));
-            if !is_check_due && self.await_change(lapse)? {
+            let next_expiry =
+                key_left.map_or(until, |left| until.min(BootInstant::now() + left + Duration::from_millis(1)));
+            if !is_check_due && self.await_change(next_expiry)? {
                 return Ok(Some(id));
             }
         }

@@ -101,8 +101,8 @@ impl Zk {
         if self.claims.is_empty() && self.session.check_room(deadline).is_err() {
             self.session.next_member();
         }
-        let lapse_ms = holders.iter().map(|held| held.until_ms.saturating_sub(wall_ms())).min();
-        Ok(AcquireResult::Waiting { position: at + 1 - queue.holding, lapse_ms, count: queue.holding, holders })
+        let next_expiry_ms = holders.iter().map(|held| held.until_ms.saturating_sub(wall_ms())).min();
+        Ok(AcquireResult::Waiting { position: at + 1 - queue.holding, next_expiry_ms, count: queue.holding, holders })
     }
 
     /// Returns the key's queue, and the `czxid` of the claim's node if that exists, in one round trip. On a new

@@ -245,8 +245,8 @@ fn shown(mut result: OpResult) -> OpResult {
         holders.sort_by_key(|held| (held.since_ms, held.id));
         holders.truncate(8);
     }
-    if let OpResult::Acquire(AcquireResult::Waiting { lapse_ms, .. }) = &mut result {
-        *lapse_ms = lapse_ms.filter(|lapse| *lapse < NEVER / 4);
+    if let OpResult::Acquire(AcquireResult::Waiting { next_expiry_ms, .. }) = &mut result {
+        *next_expiry_ms = next_expiry_ms.filter(|next_expiry| *next_expiry < NEVER / 4);
     }
     result
 }
