@@ -38,7 +38,7 @@ pub(super) fn resolve(
             run.period_begins_ms = interval.start.as_millisecond().try_into().ok();
             let stored_zone = if matches!(period, Period::Fixed(_)) { Zone::utc() } else { Zone::local() };
             run.once_per = Some(OncePer::rule(&stored_zone.posix(started), &period.text()));
-            run.period_doubt = ambiguity(&period, &interval, &zone, now);
+            run.period_ambiguity = ambiguity(&period, &interval, &zone, now);
             (interval.id.clone(), period.kept_for(&interval))
         }
         _ if args.again && !matches!(args.lock.supersede, Some(Some(_))) => {

@@ -109,7 +109,7 @@ pub struct RunSettings {
     /// When the period of `--once-per` begins, in milliseconds since 1970.
     pub period_begins_ms: Option<u64>,
     /// Why the scheduler may have meant another `--once-per` period. A skipped run warns of it.
-    pub period_doubt: Option<String>,
+    pub period_ambiguity: Option<String>,
     /// The start time, time zone and schedule that `--once` works with. Set whenever `once` is set.
     pub(crate) invocation: Option<Invocation>,
     /// How often the job should succeed.
@@ -224,7 +224,7 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result
         once_name: None,
         once_per: None,
         period_begins_ms: None,
-        period_doubt: None,
+        period_ambiguity: None,
         invocation: None,
         expect: None,
         next_period_ends_ms: None,

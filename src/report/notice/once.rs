@@ -20,12 +20,12 @@ pub enum OnceNotice<'a> {
     /// Like `AlreadyDone`, but always printed: on a terminal or in a deploy, somebody expects the command to run.
     DoneInView(&'a OnceRecord),
     /// The run is skipped because of this record, which may belong to another job or period. The strings say why.
-    Doubted(&'a OnceRecord, &'a [String]),
+    Ambiguous(&'a OnceRecord, &'a [String]),
     Awaited(&'a OnceRecord),
     StillRuns(&'a OnceRecord),
     RetryCannotSupersede,
     /// The command starts, but may repeat work that is done. The string says why.
-    RunsInDoubt(&'a str),
+    RunsDespite(&'a str),
     /// Like `NoAttemptsLeft`, but always printed.
     NoAttemptsInView(&'a OnceRecord),
     /// The period of this record began before its schedule was installed. The strings say what follows from that.
@@ -65,10 +65,10 @@ impl OnceNotice<'_> {
                 "{}; not run (to retry it, omit --attempts, or give --unset attempts if the config file has it)",
                 state(record)
             ),
-            Self::Doubted(record, ambiguities) => {
+            Self::Ambiguous(record, ambiguities) => {
                 format!("{}; not run, but {}", state(record), ambiguities.join(", and "))
             }
-            Self::RunsInDoubt(ambiguity) => format!("the command runs, but {ambiguity}"),
+            Self::RunsDespite(ambiguity) => format!("the command runs, but {ambiguity}"),
             Self::NotRecorded { id, why } => {
                 format!("the command exited with 0, but {} {}; it may run again", ticked(id), why.text())
             }

@@ -27,7 +27,7 @@ fn config(context: &RunContext<'_>) -> AdmissionConfig {
     let claims = members.configured().map(|member| (member.claim, member.adopted()));
     let host = owner.host.clone().unwrap_or_default();
     let attempt = |(once, mut invocation): (_, Invocation)| {
-        invocation.ambiguities.extend(run.period_doubt.clone().map(Ambiguity::OtherPeriod));
+        invocation.ambiguities.extend(run.period_ambiguity.clone().map(Ambiguity::OtherPeriod));
         invocation.ambiguities.extend(env::var_os(inherited::AGAIN).map(|_| Ambiguity::OuterAgain));
         let is_tick = (invocation.cadence.is_some() || run.is_skip()) && !by_hand::is_watched(context);
         Attempt::new(once, run.once_name.as_deref(), context.job_note(&invocation), host, claims)

@@ -22,7 +22,7 @@ impl Reporter {
     pub(in crate::run) fn admitted(&mut self, key: &Key, attempt: Option<u32>, ambiguities: &[Ambiguity]) {
         self.report.attempt = attempt;
         for text in self.warn_of_settings(ambiguities) {
-            self.logger.log(&Notice::Once(key.as_str(), &OnceNotice::RunsInDoubt(&text)));
+            self.logger.log(&Notice::Once(key.as_str(), &OnceNotice::RunsDespite(&text)));
         }
     }
 
@@ -65,7 +65,7 @@ impl Reporter {
         let run = context.run;
         let is_new_schedule = ambiguities.iter().any(|it| matches!(it, Ambiguity::Counted { .. }));
         let mut ambiguities = self.warn_of_settings(ambiguities);
-        // This replaces the other doubts. It is said at every skip, since each may drop different work.
+        // This replaces the other ambiguities. It is said at every skip, since each may drop different work.
         if run.once.as_ref().is_some_and(|once| placeholder(&once.id).is_some()) {
             ambiguities = vec![UNEXPANDED_ID.into()];
         }
@@ -78,7 +78,7 @@ impl Reporter {
 
         let notice = match record.done {
             _ if is_new_schedule => OnceNotice::NotCaughtUp(record, &ambiguities),
-            _ if !ambiguities.is_empty() => OnceNotice::Doubted(record, &ambiguities),
+            _ if !ambiguities.is_empty() => OnceNotice::Ambiguous(record, &ambiguities),
             true if is_watched || is_deploy => OnceNotice::DoneInView(record),
             true => OnceNotice::AlreadyDone(record),
             false if is_watched || self.logger.output().verbose => OnceNotice::NoAttemptsInView(record),

@@ -26,7 +26,7 @@ const FEW_SEEDS: u64 = 20;
 enum Bug {
     OtherSchedulesUnseen,
     OneProgramForAll,
-    DoubtsUnsaid,
+    AmbiguitiesUnsaid,
     MarksLost,
     CopiesLost,
 }
@@ -101,7 +101,7 @@ impl World {
             self.decide(&mut attempt, Attempt::under_lock, tick)
         });
         tick.has_started = refused.is_none();
-        if self.bug != Some(Bug::DoubtsUnsaid) {
+        if self.bug != Some(Bug::AmbiguitiesUnsaid) {
             tick.said = attempt.ambiguities(refused.as_ref()).iter().map(Ambiguity::text).collect();
         }
         if let Some((_, success)) = attempt.success().filter(|_| !tick.fails) {
@@ -138,7 +138,7 @@ fn a_planted_bug_about_edits_or_doubts_is_caught() {
     for (what, bug) in [
         ("caught up a time before it was installed", Bug::OtherSchedulesUnseen),
         ("was repeated in silence", Bug::OtherSchedulesUnseen),
-        ("was dropped in silence", Bug::DoubtsUnsaid),
+        ("was dropped in silence", Bug::AmbiguitiesUnsaid),
         ("had a doubt without a cause", Bug::OneProgramForAll),
         ("said a doubt again", Bug::MarksLost),
         ("listed the records with nothing to do", Bug::CopiesLost),

@@ -98,7 +98,7 @@ impl<'a> Product<'a> {
             metadata: owner.to_metadata(run.claim_options()),
         };
         let attempt = run.once.as_ref().zip(run.invocation.clone()).map(|(once, mut invocation)| {
-            invocation.ambiguities.extend(run.period_doubt.clone().map(Ambiguity::OtherPeriod));
+            invocation.ambiguities.extend(run.period_ambiguity.clone().map(Ambiguity::OtherPeriod));
             let odd = self.has(Bug::OtherArguments) && self.claims % 2 == 1;
             let args = [PROGRAM.as_bytes(), if odd { b"-v" } else { b"-q" }];
             let note = JobNote::new(&run.keys, PROGRAM, &args, run.period_begins_ms).on(&invocation, &args);
