@@ -93,7 +93,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         let RunSettings { ttl, kill_delay, on_lost, signal, forward, max_runtime, hold_at_least, hold_tree, .. } =
             *context.run;
         let config = LeaseConfig { ttl, kill_delay, on_lost };
-        let policy = Policy { plan: config, signal, forward, max_runtime, hold_at_least, hold_tree };
+        let policy = Policy { lease: config, signal, forward, max_runtime, hold_at_least, hold_tree };
         Self {
             context,
             reporter,

@@ -12,7 +12,7 @@ use crate::lock::lease::{LeaseConfig, Loss};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Policy {
     /// The lease's configuration.
-    pub plan: LeaseConfig,
+    pub lease: LeaseConfig,
     /// The first signal when the lease is lost.
     pub signal: i32,
     /// Whether signals are forwarded to the command.

@@ -58,7 +58,7 @@ impl Supervisor {
     pub(crate) fn new(policy: Policy) -> Self {
         Self {
             policy,
-            kill_delay: policy.plan.kill_delay,
+            kill_delay: policy.lease.kill_delay,
             stage: Stage::Acquiring,
             lease: None,
             stopping: None,
@@ -77,7 +77,7 @@ impl Supervisor {
     /// Sets the time between the first signal and KILL. Call it after [`Input::Ttl`], before the grant or renewal.
     pub(super) fn set_kill_delay(&mut self, kill_delay: Duration) {
         self.kill_delay = kill_delay;
-        self.policy.plan.kill_delay = timing::kill_delay_within(self.policy.plan.ttl, Some(kill_delay));
+        self.policy.lease.kill_delay = timing::kill_delay_within(self.policy.lease.ttl, Some(kill_delay));
     }
 
     /// The lease, once granted.
@@ -166,8 +166,8 @@ impl Supervisor {
             }
             Input::ParentDied(number) => self.parent_died(number, now),
             Input::Ttl(ttl) => {
-                self.policy.plan = self.policy.plan.with_ttl(ttl);
-                self.kill_delay = self.policy.plan.kill_delay;
+                self.policy.lease = self.policy.lease.with_ttl(ttl);
+                self.kill_delay = self.policy.lease.kill_delay;
             }
             // Retry a postponed release only on a timer event. Retrying before another input would enter `Releasing`,
             // which ignores that input.
@@ -248,7 +248,7 @@ impl Supervisor {
     }
 
     fn granted(&mut self, sent: BootInstant, left: Duration, now: BootInstant) {
-        self.lease = Some(Lease::granted(self.policy.plan, sent, left));
+        self.lease = Some(Lease::granted(self.policy.lease, sent, left));
         if self.stage == Stage::Acquiring {
             self.start_if_held(now);
         }
@@ -267,7 +267,7 @@ impl Supervisor {
 
     fn renewed(&mut self, sent: BootInstant, left: Duration, now: BootInstant) {
         let Some(lease) = &mut self.lease else { return };
-        lease.set_config(self.policy.plan);
+        lease.set_config(self.policy.lease);
         lease.renewed(sent, left);
         if self.stage == Stage::Deferred {
             return;
@@ -415,7 +415,7 @@ impl Supervisor {
                 let is_starting = self.stage == Stage::Starting;
                 if signal::is_stop(number) {
                     // Schedule KILL during the start, which can hang on a dead file server or a stopped child.
-                    self.stop_later(number, is_starting.then(|| now + self.policy.plan.kill_delay));
+                    self.stop_later(number, is_starting.then(|| now + self.policy.lease.kill_delay));
                 }
                 let forward = self.policy.forward && !from_command && signal::is_forwardable(number);
                 if forward && is_starting {
@@ -474,7 +474,7 @@ impl Supervisor {
         self.stage = Stage::Killing;
         // If the lease is lost, keep killing until its deadline. If it is held, kill for only ttl/10 of the ttl/3 or
         // more that remains, because rlock notices no renewals meanwhile. Survivors are killed again later.
-        let ttl = self.policy.plan.ttl;
+        let ttl = self.policy.lease.ttl;
         let deadline = self.lease.as_ref().map_or(now, Lease::deadline);
         let kill_until = if self.is_lost() { deadline } else { now + ttl / 10 };
         let kill_until = kill_until.max(now + timing::slack(ttl, 0));

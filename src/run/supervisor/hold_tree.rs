@@ -62,7 +62,7 @@ impl Supervisor {
             }
             Stage::Acquiring | Stage::Deferred | Stage::Late { .. } => self.signalled(libc::SIGTERM, false, false, now),
             Stage::Starting => {
-                self.stop_later(number, Some(now + self.policy.plan.kill_delay));
+                self.stop_later(number, Some(now + self.policy.lease.kill_delay));
                 self.early_signals.push(number);
             }
             Stage::Running => {

@@ -15,7 +15,7 @@ impl Supervisor {
     pub(crate) fn without_lease(kill_delay: Duration) -> Self {
         Self::new(Policy {
             // A zero ttl is safe: here it only sets the timeout of one round of killing, which has a minimum.
-            plan: LeaseConfig { ttl: Duration::ZERO, kill_delay, on_lost: OnLost::Terminate },
+            lease: LeaseConfig { ttl: Duration::ZERO, kill_delay, on_lost: OnLost::Terminate },
             signal: libc::SIGTERM,
             forward: true,
             max_runtime: None,

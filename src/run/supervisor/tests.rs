@@ -13,9 +13,9 @@ pub(super) fn at(ms: u64) -> BootInstant {
 }
 
 pub(super) fn run(on_lost: OnLost) -> Supervisor {
-    let plan = LeaseConfig { ttl: TTL, kill_delay: Duration::from_secs(5), on_lost };
+    let lease = LeaseConfig { ttl: TTL, kill_delay: Duration::from_secs(5), on_lost };
     Supervisor::new(Policy {
-        plan,
+        lease,
         signal: TERM,
         forward: true,
         max_runtime: None,

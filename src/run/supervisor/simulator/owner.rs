@@ -66,7 +66,7 @@ impl Owner {
             unanswered: Vec::new(),
             cut: (0, 0),
             run: Supervisor::new(Policy {
-                plan: spec.lease,
+                lease: spec.lease,
                 signal: TERM,
                 forward: true,
                 max_runtime: None,
