@@ -310,7 +310,7 @@ impl LeaseConfig {
     /// user's choice, and follows the new ttl.
     #[must_use]
     pub(crate) fn with_ttl(self, ttl: Duration) -> Self {
-        let chosen = Some(self.kill_delay).filter(|grace| *grace != timing::default_kill_delay(self.ttl));
+        let chosen = Some(self.kill_delay).filter(|delay| *delay != timing::default_kill_delay(self.ttl));
         Self { ttl, kill_delay: timing::kill_delay_within(ttl, chosen), ..self }
     }
 

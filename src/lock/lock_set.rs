@@ -156,7 +156,7 @@ impl LockSet {
     /// Handles an event of the claim at `index`, and returns the resulting actions.
     pub(crate) fn on_event(&mut self, index: usize, event: ClaimEvent, now: BootInstant) -> Vec<LockSetAction> {
         match (event, self.members[index]) {
-            (ClaimEvent::Granted { number: token, sent, left, ttl }, _) => {
+            (ClaimEvent::Granted { token, sent, left, ttl }, _) => {
                 self.members[index] = MemberState::Held(Grant { token, sent, left, ttl });
                 let next =
                     self.acquire_order.iter().copied().find(|index| self.members[*index] == MemberState::Pending);
@@ -246,7 +246,7 @@ impl LockSet {
             return self.delay(index, now);
         }
         self.is_granted = true;
-        self.deferred.insert(0, LockSetAction::Tell(index, ClaimEvent::Granted { number: token, sent, left, ttl }));
+        self.deferred.insert(0, LockSetAction::Tell(index, ClaimEvent::Granted { token, sent, left, ttl }));
         mem::take(&mut self.deferred)
     }
 

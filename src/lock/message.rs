@@ -47,7 +47,7 @@ pub(crate) enum ClaimEvent {
     /// The store has given no usable reply since the instant `since`. The claimant retries up to `until`.
     Silent { error: String, since: BootInstant, until: BootInstant },
     /// The request sent at `sent` was granted with the fencing token `number` and `left` of a lease of `ttl`.
-    Granted { number: u64, sent: BootInstant, left: Duration, ttl: Duration },
+    Granted { token: u64, sent: BootInstant, left: Duration, ttl: Duration },
     /// The enclosing claim no longer holds, so the claimant acquires one of its own.
     NotAdopted,
     /// The ttl is short for a store whose fastest round trip took this long.

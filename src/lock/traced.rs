@@ -72,9 +72,9 @@ fn describe(op: &Op, result: &OpResult) -> String {
     // Round a lease up, since some stores answer with a few milliseconds less than the ttl.
     let lease = |left_ms: u64| short_ms(left_ms.div_ceil(100).saturating_mul(100));
     match *result {
-        OpResult::Acquire(AcquireResult::Granted { token: number, left_ms }) => match op {
+        OpResult::Acquire(AcquireResult::Granted { token: granted, left_ms }) => match op {
             Op::Acquire(request) if request.limit.is_exclusive() => {
-                format!("acquired for {}, token {number}", lease(left_ms))
+                format!("acquired for {}, token {granted}", lease(left_ms))
             }
             _ => format!("acquired for {}, not exclusively", lease(left_ms)),
         },

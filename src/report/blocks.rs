@@ -151,8 +151,8 @@ impl Blocks<'_> {
                 let reason = "new runs: servers that have just started have no vote for ?quorum-max-ttl=".into();
                 self.view(BlockKind::SitOut, reason, Some(*left), None)
             }
-            Obstacle::Build(record, left) => {
-                let owner = Owner::from_members(record);
+            Obstacle::Build(metadata, left) => {
+                let owner = Owner::from_members(metadata);
                 let reason = format!("--supersede below build {} of {}", owner.build.unwrap_or(0), owner.shown());
                 self.view(BlockKind::Build, reason, *left, Some(self.run_with("--supersede=N --again")))
             }

@@ -325,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_is_members_of_json_and_reads_back() {
+    fn metadata_is_members_of_json_and_reads_back() {
         let text = r#""host":"db1","pid":4121,"user":"backup","cmd":"pg_dump","label":"nightly""#;
         assert_eq!(db1().to_members(), text);
         assert_eq!(Owner::from_members(text), db1());
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn other_records_are_taken_as_far_as_they_go() {
+    fn other_metadata_is_taken_as_far_as_it_goes() {
         for (record, shown) in [
             ("", "somebody"),
             ("no json", "somebody"),
@@ -370,7 +370,7 @@ mod tests {
         #![proptest_config(crate::testing::scaled_cases(256))]
 
         #[test]
-        fn a_record_fits_and_is_json_whatever_it_holds(host: String, user: String, cmd: String, label in "\\PC{0,2000}", control in "[\\x00-\\x1f\"]{0,1500}") {
+        fn metadata_fits_and_is_json_whatever_it_holds(host: String, user: String, cmd: String, label in "\\PC{0,2000}", control in "[\\x00-\\x1f\"]{0,1500}") {
             let owner = Owner { once: Some(cmd.clone()), pause_at_most_ms: Some(86_400_000), acquired: true, set: vec![host.clone(); 64], set_size: 64, host: Some(host), pid: Some(1), user: Some(user), cmd: Some(cmd), label: Some(label + &control), ..Owner::default() };
             let build = Some(ClaimOptions::GREATEST_BUILD);
             let earlier_builds = crate::claim::EarlierBuilds::Replaced;
@@ -387,7 +387,7 @@ mod tests {
         }
 
         #[test]
-        fn no_record_is_too_strange(metadata: String) {
+        fn no_metadata_is_too_strange(metadata: String) {
             let shown = Owner::from_members(&metadata).shown();
             prop_assert!(!shown.chars().any(char::is_control));
         }

@@ -178,6 +178,6 @@ impl Foreign {
 impl Obstacle {
     /// Returns the metadata of the highest build, or `None` for any other obstacle.
     pub(super) fn into_build(self) -> Option<String> {
-        if let Self::Build(record, _) = self { Some(record) } else { None }
+        if let Self::Build(metadata, _) = self { Some(metadata) } else { None }
     }
 }

@@ -20,15 +20,15 @@ fn the_options_keep_their_stored_form() {
 }
 
 #[test]
-fn only_a_member_of_the_record_allows_a_pause() {
+fn only_a_member_of_the_metadata_allows_a_pause() {
     assert!(may_pause(r#""pid":7,"pause_at_most_ms":9"#));
-    for record in ["", r#""label":"pause_at_most_ms""#, r#""label":"\"pause_at_most_ms\":9""#] {
-        assert!(!may_pause(record), "{record}");
+    for metadata in ["", r#""label":"pause_at_most_ms""#, r#""label":"\"pause_at_most_ms\":9""#] {
+        assert!(!may_pause(metadata), "{metadata}");
     }
 }
 
 /// A copy of the metadata encoder of 0.3.0, which shares no constants with the current encoder.
-fn released_record(owner: &Owner, options: ClaimOptions) -> String {
+fn released_metadata(owner: &Owner, options: ClaimOptions) -> String {
     let longest = if options == ClaimOptions::default() { 1024 } else { 928 };
     let mut most = 1024;
     while most > 0 && released_members(owner, most).len() > longest {
@@ -105,10 +105,10 @@ proptest! {
 
     #[test]
     fn the_bytes_are_those_of_the_release(owner in owners(ANY_TEXT), options in options()) {
-        let plain = released_record(&owner, ClaimOptions::default());
+        let plain = released_metadata(&owner, ClaimOptions::default());
         prop_assert_eq!(&owner.to_members(), &plain);
         prop_assert_eq!(owner.to_metadata(ClaimOptions::default()), plain);
-        prop_assert_eq!(owner.to_metadata(options), released_record(&owner, options));
+        prop_assert_eq!(owner.to_metadata(options), released_metadata(&owner, options));
     }
 
     #[test]
@@ -116,15 +116,15 @@ proptest! {
         // Every owner that rlock describes has a pid.
         let owner = Owner { pid: Some(1), ..owner };
         prop_assert_eq!(&Owner::from_members(&owner.to_members()), &owner);
-        let record = owner.to_metadata(options);
-        prop_assert_eq!(expect_ms(&record), owner.expect_ms);
-        prop_assert_eq!(due_ms(&record), owner.due_ms);
-        prop_assert_eq!(pause_at_most_ms(&record), owner.pause_at_most_ms);
-        prop_assert_eq!(may_pause(&record), owner.pause_at_most_ms.is_some());
-        prop_assert_eq!(is_acquired(&record), owner.acquired);
-        prop_assert_eq!(is_acquire_or_hold(&record), matches!(owner.cmd.as_deref(), Some(ACQUIRE | HOLD)));
+        let metadata = owner.to_metadata(options);
+        prop_assert_eq!(expect_ms(&metadata), owner.expect_ms);
+        prop_assert_eq!(due_ms(&metadata), owner.due_ms);
+        prop_assert_eq!(pause_at_most_ms(&metadata), owner.pause_at_most_ms);
+        prop_assert_eq!(may_pause(&metadata), owner.pause_at_most_ms.is_some());
+        prop_assert_eq!(is_acquired(&metadata), owner.acquired);
+        prop_assert_eq!(is_acquire_or_hold(&metadata), matches!(owner.cmd.as_deref(), Some(ACQUIRE | HOLD)));
         let may_skip = owner.once.is_some() || owner.set_size > 0 && !owner.acquired;
-        prop_assert_eq!(may_skip_after_grant(&record), may_skip);
+        prop_assert_eq!(may_skip_after_grant(&metadata), may_skip);
     }
 
     #[test]
@@ -147,13 +147,13 @@ proptest! {
         let slot = slot.filter(|slot| *slot > 0);
         let earlier_builds = EarlierBuilds::of(again);
         let options = ClaimOptions { wants_slot, slot, supersede, build, earlier_builds, next };
-        let record = options.applied_to(&owner);
-        prop_assert_eq!(ClaimOptions::split(&record), (options, owner.as_str()));
-        prop_assert_eq!(ClaimOptions::default().applied_to(&record), owner);
+        let metadata = options.applied_to(&owner);
+        prop_assert_eq!(ClaimOptions::split(&metadata), (options, owner.as_str()));
+        prop_assert_eq!(ClaimOptions::default().applied_to(&metadata), owner);
     }
 
     #[test]
-    fn no_record_is_too_strange(record in r#"("(slot|build|next|supersede)":[0-9a-zü-]{0,24},?){0,4}.{0,5}"#) {
-        prop_assert!(record.ends_with(ClaimOptions::split(&record).1));
+    fn no_metadata_is_too_strange(metadata in r#"("(slot|build|next|supersede)":[0-9a-zü-]{0,24},?){0,4}.{0,5}"#) {
+        prop_assert!(metadata.ends_with(ClaimOptions::split(&metadata).1));
     }
 }

@@ -113,12 +113,7 @@ impl Claimant {
             return;
         }
 
-        self.events.push(ClaimEvent::Granted {
-            number: token,
-            sent,
-            left: Duration::from_millis(left_ms),
-            ttl: self.ttl(),
-        });
+        self.events.push(ClaimEvent::Granted { token, sent, left: Duration::from_millis(left_ms), ttl: self.ttl() });
 
         self.phase = Phase::Holding { token };
         self.token = Some(token);

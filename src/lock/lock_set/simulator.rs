@@ -522,7 +522,7 @@ fn a_set_that_is_never_fresh_gives_up() {
     let gave_up = (0..100).zip((0..3).cycle()).find_map(|(turn, member)| {
         let sent = at(turn * 400);
         let now = at(turn * 400 + 400);
-        let granted = ClaimEvent::Granted { number: 1, sent, left: ttl, ttl };
+        let granted = ClaimEvent::Granted { token: 1, sent, left: ttl, ttl };
         let event = if turn < 3 { granted } else { ClaimEvent::Renewed { sent, left: ttl, restored: false } };
         matches!(
             lock_set.on_event(member, event, now)[..],

@@ -248,9 +248,9 @@ const STEPS: [(&str, Step); 14] = [
         machine.acknowledged.build = Some(7);
     }),
     ("an announcement", |machine, held| {
-        let (id, record) = (held.unwrap(), format!(r#"{}"pid":1"#, deploy(9)));
+        let (id, metadata) = (held.unwrap(), format!(r#"{}"pid":1"#, deploy(9)));
         let request =
-            RenewRequest { id, limit: Limit::EXCLUSIVE, ttl_ms: TTL_MS, process: true, token: None, metadata: record };
+            RenewRequest { id, limit: Limit::EXCLUSIVE, ttl_ms: TTL_MS, process: true, token: None, metadata };
         machine.apply(&Op::Renew(request), None);
         machine.acknowledged.build = Some(9);
     }),

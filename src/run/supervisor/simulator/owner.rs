@@ -266,7 +266,7 @@ impl World {
         let counted_from = |sent| if self.bug == Some(Bug::DeadlineFromReply) { now } else { sent };
         let detail = self.owners[owner].claimant.as_ref().and_then(Claimant::detail).cloned();
         Some(match event {
-            ClaimEvent::Granted { number: token, sent, left, .. } => {
+            ClaimEvent::Granted { token, sent, left, .. } => {
                 self.owners[owner].token = token;
                 self.checker.claims[owner].slot = if let Some(Detail::Slot(slot)) = detail { Some(slot) } else { None };
                 Input::Granted { sent: counted_from(sent), left }
@@ -383,7 +383,8 @@ impl World {
 
     pub(crate) fn must_be_dead(&mut self, owner: usize) {
         let one = &self.owners[owner];
-        self.checker.require(!one.runs() || one.was_stopped, format_args!("the command of {owner} outlives the grace"));
+        self.checker
+            .require(!one.runs() || one.was_stopped, format_args!("the command of {owner} outlives the kill delay"));
     }
 
     fn finish(&mut self, owner: usize) {

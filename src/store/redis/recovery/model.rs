@@ -249,8 +249,8 @@ impl Script<'_> {
         self.keys.state.holders.retain(|held| held.id != id);
     }
 
-    fn keep_token(&mut self, number: u64) {
-        self.keys.state.last_token = number;
+    fn keep_token(&mut self, last_token: u64) {
+        self.keys.state.last_token = last_token;
         self.keys.has_token = true;
     }
 
@@ -344,8 +344,8 @@ impl Script<'_> {
     }
 
     fn is_overtaken(&self, entry: &Entry) -> bool {
-        let number = self.keys.state.last_token;
-        entry.token < number && (entry.limit.is_exclusive() || entry.since_ms * 1000 <= number)
+        let last_token = self.keys.state.last_token;
+        entry.token < last_token && (entry.limit.is_exclusive() || entry.since_ms * 1000 <= last_token)
     }
 
     fn unconfirmed(&self) -> Option<Entry> {
@@ -515,13 +515,13 @@ impl Script<'_> {
     }
 
     fn restore_from_waiter(&mut self, witness: &Witness) {
-        let number = self.keys.state.last_token;
+        let last_token = self.keys.state.last_token;
         let oldest = &witness.holders[0];
-        let has_gone_back = number < oldest.token && number > 0;
+        let has_gone_back = last_token < oldest.token && last_token > 0;
         let is_recent = self.now < witness.seen_ms + ms(timing::TOMBSTONE);
         let is_token_new = is_recent && self.keys.token_created_ms > Some(witness.seen_ms);
-        let has_forgotten = number < oldest.token || !self.keys.has_token || is_token_new;
-        if number < oldest.token && self.find(oldest.id).is_some() {
+        let has_forgotten = last_token < oldest.token || !self.keys.has_token || is_token_new;
+        if last_token < oldest.token && self.find(oldest.id).is_some() {
             self.keep_token(oldest.token);
         }
         let was_pinned = self.keys.pins.as_ref().is_some_and(|pins| pins.since_ms <= witness.seen_ms);
@@ -558,10 +558,10 @@ impl Script<'_> {
         let Applied { result, detail, events, .. } = self.apply();
         self.keys.has_token |= events.iter().any(|event| event.what == EventKind::Served);
         let is_restored = matches!(result, OpResult::Renew(RenewResult::Renewed { restored: true, .. }));
-        let number = self.keys.state.last_token;
+        let last_token = self.keys.state.last_token;
         let is_exclusive = matches!(self.op, Op::Renew(renew) if renew.limit.is_exclusive());
-        let may_be_old = is_exclusive && number < self.began() * 1000;
-        if is_restored && (!self.keys.has_token || before.last_token != number || may_be_old) {
+        let may_be_old = is_exclusive && last_token < self.began() * 1000;
+        if is_restored && (!self.keys.has_token || before.last_token != last_token || may_be_old) {
             self.reclaimed();
         }
         let is_renewed = matches!(result, OpResult::Renew(RenewResult::Renewed { .. }));
@@ -582,7 +582,7 @@ impl Script<'_> {
         let put_off_ms = match self.op {
             Op::Acquire(ask) if is_refused && self.fits(ask.limit) => self.grace_left(),
             Op::Renew(renew) if !is_renewed && !had_trace && self.find(self.id).is_none() && self.fits(renew.limit) => {
-                let is_latest = renew.token.is_none_or(|number| number >= self.keys.state.last_token);
+                let is_latest = renew.token.is_none_or(|token| token >= self.keys.state.last_token);
                 if is_latest && self.may_take_back(&renew.metadata) {
                     self.grace_left().max(self.blocked_left())
                 } else {

@@ -199,7 +199,7 @@ impl World {
                 self.laws.count("adopters");
             }
             ClaimEvent::NotAdopted | ClaimEvent::Lost(..) if is_adopter => self.clients[client].claimant = None,
-            ClaimEvent::Granted { number: token, sent, left, .. } => self.start(client, token, sent, left),
+            ClaimEvent::Granted { token, sent, left, .. } => self.start(client, token, sent, left),
             ClaimEvent::Renewed { sent, left, .. } if !is_adopter => {
                 self.extend(client, sent, left);
                 let one = &mut self.clients[client];

@@ -46,7 +46,7 @@ impl Command {
 impl World {
     pub(super) fn on_claim_event(&mut self, run: usize, event: &ClaimEvent) {
         match *event {
-            ClaimEvent::Granted { number: token, sent, left, .. } => {
+            ClaimEvent::Granted { token, sent, left, .. } => {
                 let stall = self.servers.plan.runs[run].stall;
                 let stage = if stall > 0 { Stage::Stalled } else { Stage::Granted };
                 self.clients[run].command = Command { stage, token, deadline: 0 };
