@@ -270,9 +270,9 @@ impl StoreWorker {
             traced::result(subject, op, &outcome.result, sent);
             outcome.map(Response::Op)
         } else {
-            let status = store.inspect(key, deadline).map(|inspection| KeyStatus {
+            let status = store.inspect(key, deadline).map(|status| KeyStatus {
                 revocation: if claimant.is_lost() { revocation(store, key, claimant.id(), deadline) } else { None },
-                ..inspection.status
+                ..status
             });
             traced::failure(format_args!("{subject}: inspecting"), &status, sent);
             Outcome::of(status, store).map(Response::Inspect)

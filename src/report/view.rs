@@ -14,7 +14,7 @@ use super::{OnceView, Owner, PausedView};
 use crate::claim::{ClaimId, Entry, Limit};
 use crate::clock::ms;
 use crate::history::LogEntry;
-use crate::store::{Certainty, Foreign, Inspection};
+use crate::store::{Certainty, Foreign, KeyStatus};
 use crate::text::{escape, instant, short_ms, shown, shown_bytes};
 use crate::timing;
 
@@ -304,7 +304,7 @@ impl ForeignView {
 
 impl KeyView {
     /// The view of `key` with this `status`.
-    pub fn of(key: &str, store: &str, status: &Inspection) -> Self {
+    pub fn of(key: &str, store: &str, status: &KeyStatus) -> Self {
         let holders = status
             .holders
             .iter()

@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::transfer::Transfers;
 use super::{
-    Ballot, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Obstacle, Recovery, SharesKeys, StoreResult,
+    Ballot, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Obstacle, Recovery, SharesKeys, StoreResult,
 };
 use crate::claim::{ClaimId, Detail, Limit, Op, OpResult};
 use crate::clock::BootInstant;
@@ -47,7 +47,7 @@ pub trait Locking: Send {
     fn refresh_interval(&self, position: usize, next_expiry: Option<Duration>) -> Duration;
 
     /// Reads the holders and waiters of `key`. Needs no write permission.
-    fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Inspection>;
+    fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus>;
 
     /// Removes another program's lock if it still equals `shown`. Returns false if it has changed.
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool>;
@@ -292,7 +292,7 @@ impl Scope {
 /// One result of a search.
 #[expect(clippy::large_enum_variant, reason = "passed on once, never stored")]
 pub enum Found {
-    Key(Key, Inspection),
+    Key(Key, KeyStatus),
     Other(OtherKey),
     /// A key that cannot be read, and why. It may be held.
     Damaged(Key, String),

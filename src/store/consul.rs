@@ -29,7 +29,7 @@ use self::wait::BlockingQuery;
 use self::wait::queue::{POLL_INTERVAL, QueuePlace};
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
-    Capabilities, ConnectionState, Features, Foreign, Inspection, Limits, Locking, MissingFeature, OpRequest, Options,
+    Capabilities, ConnectionState, Features, Foreign, KeyStatus, Limits, Locking, MissingFeature, OpRequest, Options,
     Outcome, StoreResult,
 };
 use crate::claim::{AcquireResult, ClaimId, Limit};
@@ -138,7 +138,7 @@ impl Locking for Consul {
         self.await_wake_up(claims, until)
     }
 
-    fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Inspection> {
+    fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
         if self.is_throttled() && self.claims.iter().any(|((other, _), state)| other == key && !state.is_granted) {
             return Err(self.client.over_limit());
         }

@@ -27,7 +27,7 @@ use self::wait::Watcher;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::endpoints::Endpoints;
 use super::{
-    Capabilities, Certainty, ConnectionState, Features, Foreign, Inspection, Limits, Locking, OpRequest, Options,
+    Capabilities, Certainty, ConnectionState, Features, Foreign, KeyStatus, Limits, Locking, OpRequest, Options,
     Outcome, StoreResult,
 };
 use crate::claim::ClaimId;
@@ -141,11 +141,11 @@ impl Locking for Etcd {
         self.await_wake_up(claims, until)
     }
 
-    fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Inspection> {
+    fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
         let status = self.key_status(key, deadline)?;
         // A key that rlock would not remove has content of its own.
         let may_be_data = status.foreign.as_ref().is_some_and(|found| found.seen.is_empty());
-        Ok(Inspection { certainty: if may_be_data { Certainty::MayBeData } else { Certainty::Known }, ..status.into() })
+        Ok(KeyStatus { certainty: if may_be_data { Certainty::MayBeData } else { Certainty::Known }, ..status })
     }
 
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {

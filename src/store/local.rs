@@ -46,7 +46,7 @@ use self::mirror::Copier;
 pub(crate) use self::url::LocalUrl;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
-    Backend, Batches, Capabilities, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Liveness, Locking,
+    Backend, Batches, Capabilities, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Liveness, Locking,
     LogKind, Obstacle, OpRequest, OptionSupport, Outcome, PastClaim, Records, Recovers, Repairs, Scope, SearchQuery,
     StoreResult, Visit, Voter,
 };
@@ -134,8 +134,8 @@ impl Locking for Local {
         }
     }
 
-    fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Inspection> {
-        self.key_status(key, deadline).map(Inspection::from)
+    fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
+        self.key_status(key, deadline)
     }
 
     fn diagnose(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {

@@ -34,7 +34,7 @@ pub(crate) use self::url::{Dialect, PostgresUrl};
 use self::wait::Place;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
-    Capabilities, ConnectionState, Features, Foreign, Inspection, Locking, MissingFeature, OpRequest, OptionSupport,
+    Capabilities, ConnectionState, Features, Foreign, KeyStatus, Locking, MissingFeature, OpRequest, OptionSupport,
     Outcome, Pace, Recovers, StoreResult,
 };
 use crate::claim::{ClaimId, Entry};
@@ -106,8 +106,8 @@ impl Locking for Postgres {
         wait::rest(position, next_expiry)
     }
 
-    fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Inspection> {
-        self.key_status(key, deadline).map(Inspection::from)
+    fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
+        self.key_status(key, deadline)
     }
 
     fn remove_foreign(&mut self, key: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {

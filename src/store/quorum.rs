@@ -40,7 +40,7 @@ use self::pool::{STRAGGLER, WorkerPool};
 pub(crate) use self::url::QuorumUrl;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
-    Backend, Batches, Capabilities, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Limits, Liveness,
+    Backend, Batches, Capabilities, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Limits, Liveness,
     Locking, LogKind, Obstacle, OpRequest, Options, Outcome, Pace, PastClaim, Records, Recovers, Repairs, SearchQuery,
     SharesKeys, StoreResult, Visit, Voter, policy,
 };
@@ -137,7 +137,7 @@ impl Locking for Quorum {
         self.await_wake_up(claims, until)
     }
 
-    fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Inspection> {
+    fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
         self.pool()?.inspect(key, deadline)
     }
 

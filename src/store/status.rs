@@ -1,21 +1,10 @@
 //! The state of a key, as a store reports it.
 
-use std::ops::Deref;
 use std::time::Duration;
 
 use super::{StoreResult, policy};
 use crate::claim::{ClaimId, Entry};
 use crate::history::LogEntry;
-
-/// A [`KeyStatus`] with extra fields, which cannot be added to that released type.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Inspection {
-    pub status: KeyStatus,
-    /// The number of waiters, in a store that can count but not list them.
-    pub(crate) unlisted_waiters: Option<usize>,
-    /// How sure the store is that `status.foreign` is a lock.
-    pub(crate) certainty: Certainty,
-}
 
 /// How sure a store is that another program's value is a lock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -26,20 +15,6 @@ pub enum Certainty {
     /// The value has the name or the structure of a library's lock.
     Recognised,
     MayBeData,
-}
-
-impl From<KeyStatus> for Inspection {
-    fn from(status: KeyStatus) -> Self {
-        Self { status, unlisted_waiters: None, certainty: Certainty::Known }
-    }
-}
-
-impl Deref for Inspection {
-    type Target = KeyStatus;
-
-    fn deref(&self) -> &KeyStatus {
-        &self.status
-    }
 }
 
 /// Who holds a key and who waits for it.
@@ -53,6 +28,8 @@ pub struct KeyStatus {
     pub queue: Vec<Entry>,
     /// Whether waiters race for the key, so that the queue is empty however many there are.
     pub is_unordered: bool,
+    /// The number of waiters, in a store that can count but not list them.
+    pub unlisted_waiters: Option<usize>,
     /// The revoked claims among holders and waiters.
     pub revoked: Vec<ClaimId>,
     /// The log's entry on who revoked the caller's own claim. No store sets it.
@@ -61,6 +38,8 @@ pub struct KeyStatus {
     pub last_token: u64,
     /// Another program's lock on the key. Where programs can share a key, it may stand beside holders.
     pub foreign: Option<Foreign>,
+    /// How sure the store is that `foreign` is a lock.
+    pub certainty: Certainty,
     /// Other programs' waiters, oldest first: the position among all waiters, from 1, and a description.
     pub foreign_queue: Vec<(usize, String)>,
     /// Store-specific details for `inspect -v`: a name of at most 7 letters, and a text.

@@ -25,7 +25,7 @@ use self::ops::NOT_DETACHED;
 pub(crate) use self::url::ZkUrl;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
-    Capabilities, ConnectionState, Features, Foreign, Inspection, Limits, Locking, MissingFeature, OpRequest, Options,
+    Capabilities, ConnectionState, Features, Foreign, KeyStatus, Limits, Locking, MissingFeature, OpRequest, Options,
     Outcome, StoreResult,
 };
 use crate::claim::ClaimId;
@@ -127,8 +127,8 @@ impl Locking for Zk {
         self.await_wake_up(claims, until)
     }
 
-    fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Inspection> {
-        self.key_status(key, deadline).map(Inspection::from)
+    fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
+        self.key_status(key, deadline)
     }
 
     fn remove_foreign(&mut self, _: &Key, shown: &Foreign, deadline: BootInstant) -> StoreResult<bool> {

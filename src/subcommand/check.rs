@@ -16,7 +16,7 @@ use crate::registry;
 use crate::report::job::{self, JobView, RECENT_ENTRIES};
 use crate::report::{HolderView, KeyView, Notice};
 use crate::settings::{Settings, Thresholds};
-use crate::store::{Inspection, KeyStatus, Requirement, glob};
+use crate::store::{KeyStatus, Requirement, glob};
 use crate::text::{escape, short, short_ms};
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -111,7 +111,7 @@ fn check_each(client: &mut RetryingClient<'_>, settings: &Settings, keys: &[Key]
     views
 }
 
-fn inspect_literal(client: &mut RetryingClient<'_>, key: &Key) -> anyhow::Result<Inspection> {
+fn inspect_literal(client: &mut RetryingClient<'_>, key: &Key) -> anyhow::Result<KeyStatus> {
     let state = client.inspect(key)?;
     // Reject a glob: as a literal key it would always be free, so the check would always pass.
     let is_glob = key.as_str().contains('*') && state.is_unknown() && state.last_token == 0;

@@ -15,7 +15,7 @@ use crate::net::poll::{self, Woken};
 use crate::report::{self, ClaimNotice, KeyView, Logger, Notice, Screen, related_keys};
 use crate::settings::{Audit, Filter, Settings, StoreSettings};
 use crate::store::StoreError::Cancelled;
-use crate::store::{Backend, Inspection, Intent, OpRequest, StoreError, StoreResult, glob};
+use crate::store::{Backend, Intent, KeyStatus, OpRequest, StoreError, StoreResult, glob};
 use crate::text::safe_json;
 use crate::{sys, timing, trace};
 
@@ -224,13 +224,13 @@ impl<'a> RetryingClient<'a> {
             .unwrap_or_default())
     }
 
-    pub(super) fn inspect(&mut self, key: &Key) -> anyhow::Result<Inspection> {
+    pub(super) fn inspect(&mut self, key: &Key) -> anyhow::Result<KeyStatus> {
         let inspection = self.request(|store, deadline| store.inspect(key, deadline))?;
         report::trace_status(key.as_str(), &inspection, None);
         Ok(inspection)
     }
 
-    pub(super) fn view(&self, key: &Key, status: &Inspection) -> KeyView {
+    pub(super) fn view(&self, key: &Key, status: &KeyStatus) -> KeyView {
         KeyView::of(key.as_str(), &self.store.name(), status)
     }
 

@@ -23,7 +23,7 @@ use crate::registry;
 use crate::report::related_keys::{self, CAUTION};
 use crate::report::{ForceReleaseNotice, ForeignView, HolderView, KeyView, Notice, Owner, ServerView, and_more};
 use crate::settings::{ForceReleaseSettings, Settings};
-use crate::store::{Certainty, Foreign, Inspection, KeyStatus, RelatedKey, Requirement, StoreError};
+use crate::store::{Certainty, Foreign, KeyStatus, RelatedKey, Requirement, StoreError};
 use crate::text::{cut_with_ellipsis, escape, shown};
 
 /// How many bytes of `--reason` are kept.
@@ -189,11 +189,11 @@ impl<'a> Removal<'a> {
     ) -> anyhow::Result<Self> {
         let mut status =
             if force.now && claim.is_none() { inspect_even_if_damaged(client, key) } else { client.inspect(key) }?;
-        let recovery = status.status.take_recovery();
+        let recovery = status.take_recovery();
         let paused = paused::paused(client.store.as_mut(), key, &status);
-        paused::add_paused(&mut status.status, &paused);
+        paused::add_paused(&mut status, &paused);
         if status.is_free() {
-            status.status.foreign = recovery;
+            status.foreign = recovery;
         }
 
         let view = client.view(key, &status);
@@ -362,7 +362,7 @@ impl<'a> Removal<'a> {
 }
 
 /// Inspects `key`. Reports unreadable lock state as another program's lock, if the store can remove it.
-fn inspect_even_if_damaged(client: &mut RetryingClient<'_>, key: &Key) -> anyhow::Result<Inspection> {
+fn inspect_even_if_damaged(client: &mut RetryingClient<'_>, key: &Key) -> anyhow::Result<KeyStatus> {
     client.request(|store, deadline| match store.inspect(key, deadline) {
         Err(error @ StoreError::Config(_)) => {
             let is_damaged = store.repairs().map_or(Ok(false), |store| store.is_damaged(key, deadline))?;

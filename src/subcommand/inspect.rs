@@ -13,7 +13,7 @@ use crate::report::blocks::Blocks;
 use crate::report::table::wrapped;
 use crate::report::{KeyView, Notice, OnceView, PauseNotice, PausedView, RunNotice, Screen, job};
 use crate::settings::{Audit, Settings, StoreSettings};
-use crate::store::{Backend, Inspection, Obstacle, StoreError};
+use crate::store::{Backend, KeyStatus, Obstacle, StoreError};
 use crate::text::columns;
 use crate::{once, timing};
 
@@ -62,7 +62,7 @@ pub(super) fn full_view(
     settings: &StoreSettings,
     audit: &Audit,
     key: &Key,
-    status: &Inspection,
+    status: &KeyStatus,
     is_verbose: bool,
     mut warn: impl FnMut(&StoreError),
 ) -> KeyView {
@@ -128,7 +128,7 @@ fn recent_log(store: &mut dyn Backend, key: &Key) -> History {
 }
 
 /// Adds who has told a holder to stop, when and why, and why a lock outlives its CI job, if the log can be read.
-fn add_from_log(store: &mut dyn Backend, key: &Key, status: &Inspection, view: &mut KeyView) {
+fn add_from_log(store: &mut dyn Backend, key: &Key, status: &KeyStatus, view: &mut KeyView) {
     if !view.holders.iter().any(|holder| holder.revoked || holder.who.ci_job.is_some()) {
         return;
     }

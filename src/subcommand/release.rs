@@ -109,7 +109,7 @@ fn has_room(status: &KeyStatus, limit: Limit) -> bool {
 
 impl Acquired<'_> {
     fn release(&self, client: &mut RetryingClient<'_>, files: &ClaimFileListing) -> anyhow::Result<ClaimResult> {
-        let mut status = client.inspect(self.key)?.status;
+        let mut status = client.inspect(self.key)?;
         status.take_recovery();
         running_step::log_killed(client.store.as_mut(), self.key, self.id, files);
         // Note whether the claim's local file still lets runs adopt it. If not, an earlier release has sent its

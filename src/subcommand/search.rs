@@ -15,7 +15,7 @@ use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::report::job::RECENT_ENTRIES;
 use crate::report::{KeyView, Logger, Notice};
-use crate::store::{Found, Inspection, OtherKey, Scope, SearchQuery, bulk};
+use crate::store::{Found, KeyStatus, OtherKey, Scope, SearchQuery, bulk};
 use crate::sys;
 
 /// How long a search runs before it shows a progress line.
@@ -134,7 +134,7 @@ impl<'a, 'b> KeySearch<'a, 'b> {
     }
 
     /// The keys that have a holder, a waiter or a log.
-    pub(super) fn known(&mut self) -> anyhow::Result<BTreeMap<Key, Inspection>> {
+    pub(super) fn known(&mut self) -> anyhow::Result<BTreeMap<Key, KeyStatus>> {
         self.find(Scope::Either, |_, status| status)
     }
 
@@ -195,7 +195,7 @@ impl<'a, 'b> KeySearch<'a, 'b> {
         Ok(keys)
     }
 
-    fn find<T>(&mut self, scope: Scope, keep: impl Fn(&Key, Inspection) -> T) -> anyhow::Result<BTreeMap<Key, T>> {
+    fn find<T>(&mut self, scope: Scope, keep: impl Fn(&Key, KeyStatus) -> T) -> anyhow::Result<BTreeMap<Key, T>> {
         let mut found = BTreeMap::new();
         self.scan(scope, &mut |key, status| {
             let kept = keep(&key, status);
@@ -206,7 +206,7 @@ impl<'a, 'b> KeySearch<'a, 'b> {
 
     /// Passes each key in `scope` to `add`, which returns whether the key is new. A store may return a key twice, and a
     /// failed search starts over.
-    fn scan(&mut self, scope: Scope, add: &mut dyn FnMut(Key, Inspection) -> bool) -> anyhow::Result<()> {
+    fn scan(&mut self, scope: Scope, add: &mut dyn FnMut(Key, KeyStatus) -> bool) -> anyhow::Result<()> {
         let mut found = 0;
         let mut visit = |event| match event {
             Found::Key(key, status) => {

@@ -126,9 +126,6 @@ fn the_manual_lists_exactly_the_serialized_fields() {
     };
     let report = Report::new(&Key::parse("k").unwrap(), "local:".into());
     assert_eq!(names(REPORT), written(serde_json::to_value(&report).unwrap()));
-    assert_eq!(
-        names(KEY),
-        written(serde_json::to_value(KeyView::of("k", "local:", &KeyStatus::default().into())).unwrap())
-    );
+    assert_eq!(names(KEY), written(serde_json::to_value(KeyView::of("k", "local:", &KeyStatus::default())).unwrap()));
     assert_eq!(serde_json::to_value(rlock::exit::ExitKind::MaxRuntime).unwrap(), "max_runtime");
 }

@@ -168,7 +168,7 @@ fn an_answer_that_no_replica_has_puts_nobody_back() {
     server.query::<()>(&["FLUSHALL"]);
     for (name, claim) in [("seen", 2), ("own", 3)] {
         kit::promptly("it is granted anew", || matches!(ask(name, claim), Err(StoreError::NotReplicated(_))));
-        let holders = other.inspect(&key(name), ample()).unwrap().status.holders;
+        let holders = other.inspect(&key(name), ample()).unwrap().holders;
         assert!(matches!(&holders[..], [held] if held.id == id(claim) && held.token > token), "{holders:?}");
     }
 }

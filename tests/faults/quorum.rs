@@ -20,7 +20,7 @@ enum Fault {
 }
 
 fn on(server: &Server) -> KeyStatus {
-    open(&server.url()).0.inspect(&key("job"), ample()).unwrap().status
+    open(&server.url()).0.inspect(&key("job"), ample()).unwrap()
 }
 
 /// When the lease of `job` ends on this server. A vote is no lease.

@@ -125,7 +125,7 @@ impl<S: Backend + ?Sized> Calls for S {
     ) -> StoreResult<()> {
         let mut result = Ok(());
         self.search(SearchQuery { scope: Scope::InUse, pattern, request_timeout: step }, &mut |found| match found {
-            Found::Key(key, status) => each(key, status.status),
+            Found::Key(key, status) => each(key, status),
             Found::Damaged(_, why) => {
                 result = Err(StoreError::Config(why));
                 true

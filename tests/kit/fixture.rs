@@ -271,10 +271,7 @@ impl<P: TestStore> Fixture<P> {
     }
 
     pub fn try_inspect(&self, key: &str) -> StoreResult<KeyStatus> {
-        self.client
-            .borrow_mut()
-            .inspect(&Key::parse(key).unwrap(), BootInstant::now() + PATIENCE)
-            .map(|found| found.status)
+        self.client.borrow_mut().inspect(&Key::parse(key).unwrap(), BootInstant::now() + PATIENCE)
     }
 
     /// The keys that somebody holds or waits for.

@@ -71,7 +71,7 @@ pub(crate) trait StoreExt: Backend {
 
     #[track_caller]
     fn status(&mut self, name: &str) -> KeyStatus {
-        self.inspect(&key(name), ample()).unwrap().status
+        self.inspect(&key(name), ample()).unwrap()
     }
 
     /// The keys that a search finds, sorted.

@@ -12,7 +12,7 @@ use crate::once::JobRecord;
 use crate::store::doctor::{DoctorReport, DoctorRequest};
 use crate::store::transfer::{Transfers, Work};
 use crate::store::{
-    Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Liveness, Locking, Obstacle,
+    Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Liveness, Locking, Obstacle,
     OpRequest, Outcome, PastClaim, Records, Recovers, Repairs, SearchQuery, StoreError, StoreResult, Visit, Voter,
 };
 
@@ -53,7 +53,7 @@ impl Locking for FailingStore {
         Duration::ZERO
     }
 
-    fn inspect(&mut self, _: &Key, _: BootInstant) -> StoreResult<Inspection> {
+    fn inspect(&mut self, _: &Key, _: BootInstant) -> StoreResult<KeyStatus> {
         Err(self.error.clone())
     }
 

@@ -17,8 +17,8 @@ use crate::store::bulk::BulkValues;
 use crate::store::doctor::{DoctorReport, DoctorRequest};
 use crate::store::records::{Leaves, Record, RecordChange, RecordName, RecordStore, Recorded};
 use crate::store::{
-    Backend as _, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, KeyStatus, Locking, Obstacle,
-    OpRequest, OptionSupport, Options, Outcome, PastClaim, Records as _, SearchQuery, StoreError, StoreResult, Visit,
+    Backend as _, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Locking, Obstacle, OpRequest,
+    OptionSupport, Options, Outcome, PastClaim, Records as _, SearchQuery, StoreError, StoreResult, Visit,
 };
 use crate::{claim, once, registry};
 
@@ -118,13 +118,13 @@ impl Locking for Client {
         Outcome { detail, ..Outcome::of(applied.map(|applied| applied.result), self) }
     }
 
-    fn inspect(&mut self, key: &Key, _: BootInstant) -> StoreResult<Inspection> {
+    fn inspect(&mut self, key: &Key, _: BootInstant) -> StoreResult<KeyStatus> {
         self.call(|server, world| {
             let State { mut holders, mut queue, .. } = server.locks.entry(key.clone()).or_default().0.clone();
             for entries in [&mut holders, &mut queue] {
                 entries.retain(|entry| entry.until_ms > world.now_ms.get());
             }
-            KeyStatus { holders, queue, ..KeyStatus::default() }.into()
+            KeyStatus { holders, queue, ..KeyStatus::default() }
         })
     }
 

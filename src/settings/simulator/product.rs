@@ -216,7 +216,7 @@ impl<'a> Product<'a> {
     fn lock(&self, now: u64) -> KeyView {
         let holder = self.holder.as_ref().filter(|_| !self.has(Bug::HolderNotSeen));
         let holders = Vec::from_iter(holder.map(|holder| Entry { until_ms: now + TTL, ..holder.claim.clone() }));
-        KeyView::of(self.key, "", &KeyStatus { holders, now_ms: now, ..KeyStatus::default() }.into())
+        KeyView::of(self.key, "", &KeyStatus { holders, now_ms: now, ..KeyStatus::default() })
     }
 
     /// What `status` shows on a host that has no config file. `None` if it leaves the key out.

@@ -12,7 +12,7 @@ use super::wait::queue;
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
 use crate::store::bulk::BulkValues;
-use crate::store::{Certainty, Foreign, Found, Inspection, KeyStatus, StoreError, StoreResult, Visit, bulk, glob};
+use crate::store::{Certainty, Foreign, Found, KeyStatus, StoreError, StoreResult, Visit, bulk, glob};
 use crate::text::{short, short_ms, shown};
 
 /// How much of a key's name is shown, in characters.
@@ -36,13 +36,13 @@ struct Known {
     has_no_delay: bool,
 }
 
-pub(super) fn key_status(client: &mut Client, key: &Key, deadline: BootInstant) -> StoreResult<Inspection> {
+pub(super) fn key_status(client: &mut Client, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
     let tree = client.read(&client.url.dir(key)?, None, deadline)?;
     client.confirm(&tree, deadline)?;
     status_of(client, &tree, Known::default(), deadline)
 }
 
-fn status_of(client: &mut Client, tree: &Subtree, known: Known, deadline: BootInstant) -> StoreResult<Inspection> {
+fn status_of(client: &mut Client, tree: &Subtree, known: Known, deadline: BootInstant) -> StoreResult<KeyStatus> {
     let mut status = KeyStatus { now_ms: wall_ms(), is_unordered: true, ..KeyStatus::default() };
     status.last_token =
         tree.holder_infos.iter().rfind(|holder| holder.claim.limit.is_exclusive()).map_or(0, |last| last.claim.token);
@@ -84,7 +84,7 @@ fn status_of(client: &mut Client, tree: &Subtree, known: Known, deadline: BootIn
     }
     status.facts.extend(unlisted_waiters.map(|count| ("waiters".into(), count.to_string())));
     let certainty = if tree.has_foreign_value() { Certainty::MayBeData } else { Certainty::Known };
-    Ok(Inspection { status, unlisted_waiters, certainty })
+    Ok(KeyStatus { unlisted_waiters, certainty, ..status })
 }
 
 /// Describes another program's session. `more` counts further foreign holders. `info` is `None` if the ACL hides it.

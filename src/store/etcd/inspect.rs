@@ -117,7 +117,7 @@ impl Etcd {
             for (key, listing) in bulk::attempt(keys, || self.listings(keys, deadline())) {
                 let listing = listing.map_or_else(|| self.read_listing(key, deadline()), Ok)?;
                 let status = self.status_of(&listing, deadline())?;
-                if !status.is_unknown() && !on_event(Found::Key(key.clone(), status.into())) {
+                if !status.is_unknown() && !on_event(Found::Key(key.clone(), status)) {
                     return Ok(false);
                 }
             }

@@ -36,7 +36,7 @@ use crate::history::{
     History, LogEntry, LogEvent, LossDating, MOST_MINOR_ENTRIES, Retention, RunResult, Totals, keep_newest,
 };
 use crate::key::Key;
-use crate::store::{Found, Inspection, StoreError, StoreResult, Visit, glob, policy};
+use crate::store::{Found, KeyStatus, StoreError, StoreResult, Visit, glob, policy};
 use crate::{sys, timing};
 
 /// The subdirectory with one log per key.
@@ -403,7 +403,7 @@ pub(super) fn search(store: &mut Local, pattern: Option<&str>, step: Duration, e
             key => Key::parse(&key?)
                 .ok()
                 .filter(|key| glob::selects(pattern, key.as_str()))
-                .map(|key| Found::Key(key, Inspection::default())),
+                .map(|key| Found::Key(key, KeyStatus::default())),
         };
         let goes_on = found.is_none_or(&mut *each);
         if !goes_on || !each(Found::Progress(searched, Some(names.len() as u64))) {

@@ -34,7 +34,7 @@ impl Local {
             let deadline = BootInstant::now() + step;
             let found = match self.retry_if_empty(deadline, |store| store.inspect_dir(&name, None, deadline)) {
                 Ok(Some((key, status))) if !status.is_unknown() && glob::selects(pattern, &key) => {
-                    Key::parse(&key).ok().map(|key| Found::Key(key, status.into()))
+                    Key::parse(&key).ok().map(|key| Found::Key(key, status))
                 }
                 Ok(_) => None,
                 Err(StoreError::Config(why)) => history::damaged(&self.url, &name, pattern, why),

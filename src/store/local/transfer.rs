@@ -13,7 +13,7 @@ use crate::history::Totals;
 use crate::key::Key;
 use crate::once::JobRecord;
 use crate::store::transfer::{Transfers, Work};
-use crate::store::{Backend as _, Found, Inspection, Obstacle, StoreResult, Visit, glob};
+use crate::store::{Backend as _, Found, KeyStatus, Obstacle, StoreResult, Visit, glob};
 
 impl Transfers for Local {
     fn read_work(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Work> {
@@ -54,7 +54,7 @@ impl Local {
             let in_log = history::key_named(&self.url, &name).ok().filter(|key| !key.is_empty());
             let key = in_log.or_else(|| Some(self.inspect_dir(&name, None, BootInstant::now() + step).ok()??.0));
             let found = match key.and_then(|key| Key::parse(&key).ok()) {
-                Some(key) => glob::selects(pattern, key.as_str()).then(|| Found::Key(key, Inspection::default())),
+                Some(key) => glob::selects(pattern, key.as_str()).then(|| Found::Key(key, KeyStatus::default())),
                 None => Key::parse(&name).ok().map(|name| {
                     Found::Damaged(name, "only the start of this long key is known; export it by its whole name".into())
                 }),

@@ -121,7 +121,7 @@ impl Postgres {
             for (key, status) in bulk::attempt(keys, || self.statuses(keys, deadline())) {
                 let found = match status.map_or_else(|| self.key_status(key, deadline()), Ok) {
                     Ok(status) if status.is_unknown() => continue,
-                    Ok(status) => Found::Key(key.clone(), status.into()),
+                    Ok(status) => Found::Key(key.clone(), status),
                     Err(StoreError::Config(why)) => Found::Damaged(key.clone(), why),
                     Err(error) => return Err(error),
                 };

@@ -11,19 +11,18 @@ use super::worker::JobKind;
 use super::{Quorum, tally};
 use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::store::{Backend, Found, Inspection, KeyStatus, Obstacle, SearchQuery, StoreResult, Visit};
+use crate::store::{Backend, Found, KeyStatus, Obstacle, SearchQuery, StoreResult, Visit};
 
 /// How often a search reports its progress.
 const PROGRESS_EVERY: Duration = Duration::from_millis(50);
 
 impl WorkerPool {
-    pub(super) fn inspect(&self, key: &Key, deadline: BootInstant) -> StoreResult<Inspection> {
+    pub(super) fn inspect(&self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
         let key = key.clone();
         let servers = self.query_all(deadline, move |store, deadline| store.inspect(&key, deadline))?;
-        let statuses = servers.iter().map(|(name, found)| (name.clone(), found.clone().map(|found| found.status)));
-        let status = merge::status(statuses.collect());
+        let status = merge::status(servers.clone());
         let source = servers.iter().flat_map(|(_, found)| found).find(|found| found.foreign == status.foreign);
-        Ok(Inspection { certainty: source.map(|found| found.certainty).unwrap_or_default(), ..status.into() })
+        Ok(KeyStatus { certainty: source.map(|found| found.certainty).unwrap_or_default(), ..status })
     }
 
     /// Probes the servers while another request is overdue, and fails only if a majority is silent. An immediate
@@ -67,8 +66,8 @@ impl Quorum {
                     Found::Other(other) => other_sender.send(other).is_ok(),
                     // Ignore this case: a Redis store reports a value that it cannot read as another program's lock.
                     Found::Damaged(..) => true,
-                    Found::Key(key, inspection) => {
-                        found.insert(key, inspection.status);
+                    Found::Key(key, status) => {
+                        found.insert(key, status);
                         true
                     }
                 },
@@ -104,12 +103,12 @@ impl Quorum {
             // Inspect the key if the servers disagree: it may have changed between their searches, and a search misses
             // a key that has only another program's value.
             if !status.is_free() && status.servers.iter().flat_map(|(_, view)| view).any(KeyStatus::is_free) {
-                status = pool.inspect(key, BootInstant::now() + request_timeout)?.status;
+                status = pool.inspect(key, BootInstant::now() + request_timeout)?;
             }
             if !scope.has_logged_keys() && status.is_free() {
                 continue;
             }
-            if !each(Found::Key(key.clone(), status.into())) {
+            if !each(Found::Key(key.clone(), status)) {
                 break;
             }
         }

@@ -11,7 +11,7 @@ use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::history::{History, LossDating, keep_newest};
 use crate::key::Key;
-use crate::store::{Found, Inspection, Scope, SearchQuery, StoreResult, Visit, glob};
+use crate::store::{Found, KeyStatus, Scope, SearchQuery, StoreResult, Visit, glob};
 
 /// A key's log as it is stored: a compacted summary, and the records that runs have appended since.
 #[derive(Default)]
@@ -142,7 +142,7 @@ pub(super) fn search(store: &mut dyn RecordStore, query: SearchQuery<'_>, on_eve
         keys.extend(leaves.iter().filter_map(|leaf| name::key_of(leaf.split('.').next()?)));
     }
     for key in keys.into_iter().filter(|key| glob::selects(pattern, key.as_str())) {
-        if !on_event(Found::Key(key, Inspection::default())) {
+        if !on_event(Found::Key(key, KeyStatus::default())) {
             break;
         }
     }

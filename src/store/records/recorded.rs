@@ -27,7 +27,7 @@ use crate::once::JobRecord;
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding};
 use crate::store::transfer::{Transfers, Work};
 use crate::store::{
-    Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Intent, Liveness, Locking, LogKind,
+    Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, Intent, KeyStatus, Liveness, Locking, LogKind,
     Obstacle, OpRequest, OptionSupport, Options, Outcome, PastClaim, Records, Recovers, Recovery, Repairs, Scope,
     SearchQuery, StoreError, StoreResult, Visit, Voter, bulk, policy,
 };
@@ -346,7 +346,7 @@ impl Locking for Recorded {
         self.store.wait(claims, until)
     }
 
-    fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Inspection> {
+    fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
         self.store.inspect(key, deadline)
     }
 

@@ -119,7 +119,7 @@ impl Zk {
             let deadline = || BootInstant::now() + request_timeout;
             for (key, status) in bulk::attempt(&keys, || self.statuses(&keys, deadline())) {
                 let status = status.map_or_else(|| self.key_status(key, deadline()), Ok)?;
-                if !status.is_unknown() && !on_event(Found::Key(key.clone(), status.into())) {
+                if !status.is_unknown() && !on_event(Found::Key(key.clone(), status)) {
                     return Ok(());
                 }
             }

@@ -91,7 +91,7 @@ fn wait(
         }
 
         let timeout = client.settings.timeout.min(end.left().max(Duration::from_secs(1)));
-        let status = client.request_within(timeout, |store, deadline| store.inspect(removal.key, deadline))?.status;
+        let status = client.request_within(timeout, |store, deadline| store.inspect(removal.key, deadline))?;
         trace_status(removal.key.as_str(), &status, None);
         let remaining = status.holders.iter().filter(|held| targets.iter().any(|target| target.id == held.id));
         let Some(first) = remaining.clone().next() else { return Ok(Some(status)) };

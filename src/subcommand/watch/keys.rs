@@ -8,7 +8,7 @@ use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::report::{KeyView, and_more};
 use crate::settings::Watched;
-use crate::store::{Backend, Found, Inspection, Scope, SearchQuery, StoreError};
+use crate::store::{Backend, Found, KeyStatus, Scope, SearchQuery, StoreError};
 use crate::subcommand::client::RetryingClient;
 use crate::subcommand::damage::Damage;
 use crate::subcommand::inspect::{blocks, full_view};
@@ -54,7 +54,7 @@ impl Subject for Watched {
             changed.extend((before != Some(change_signature(view))).then(|| view.clone()));
         }
         let gone = known.into_keys().flat_map(|key| Key::parse(key)).filter(|key| !damage.has(key));
-        gone.map(|key| client.view(&key, &Inspection::default())).chain(changed).collect()
+        gone.map(|key| client.view(&key, &KeyStatus::default())).chain(changed).collect()
     }
 
     fn line(view: &KeyView) -> String {

@@ -44,7 +44,7 @@ impl Server {
     }
 
     pub(crate) fn status(&self, name: &str) -> KeyStatus {
-        self.open().inspect(&key(name), ample()).unwrap().status
+        self.open().inspect(&key(name), ample()).unwrap()
     }
 
     pub(crate) fn rlock(&self, args: &[&str]) -> Done {

@@ -11,7 +11,7 @@ use rlock::once::JobRecord;
 use rlock::store::doctor::{DoctorReport, DoctorRequest};
 use rlock::store::transfer::{Transfers, Work};
 use rlock::store::{
-    Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Liveness, Locking, Obstacle,
+    Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Liveness, Locking, Obstacle,
     OpRequest, Outcome, PastClaim, Records, Recovers, Repairs, SearchQuery, StoreResult, Visit, Voter,
 };
 
@@ -55,7 +55,7 @@ impl Locking for Panics {
         self.store.refresh_interval(position, next_expiry)
     }
 
-    fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Inspection> {
+    fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
         self.store.inspect(key, deadline)
     }
 

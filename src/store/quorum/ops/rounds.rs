@@ -232,7 +232,7 @@ impl WorkerPool {
         contender: &Contender,
         deadline: BootInstant,
     ) -> StoreResult<Option<Round<'_, OpResult>>> {
-        let held = self.inspect(key, deadline)?.status.holders.into_iter().find(|held| held.id == renew.id);
+        let held = self.inspect(key, deadline)?.holders.into_iter().find(|held| held.id == renew.id);
         Ok(held.map(|Entry { limit, token, metadata, .. }| {
             let restoring = RenewRequest { limit, token: Some(token), metadata, ..renew.clone() };
             self.propose(key, contender.renewal(&restoring, extended_wait::latest(deadline)), deadline, |_| true)

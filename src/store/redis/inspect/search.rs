@@ -14,7 +14,7 @@ use crate::store::redis::client::errors::BYPASS_PROXY;
 use crate::store::redis::client::reply::items;
 use crate::store::redis::layout::{BUILD_KEY, LOG_KEYS, ONCE_KEY, key_of};
 use crate::store::redis::{Redis, inspect};
-use crate::store::{Found, Inspection, KeyStatus, Scope, StoreError, StoreResult, Visit, bulk, glob};
+use crate::store::{Found, KeyStatus, Scope, StoreError, StoreResult, Visit, bulk, glob};
 
 /// Keys per SCAN: a few milliseconds of server time. `cargo bench --bench load` measures it.
 const STEP: u64 = 3000;
@@ -129,7 +129,7 @@ impl<'a> Search<'a> {
         for keys in candidates.chunks(bulk::MOST_KEYS) {
             for (key, status) in self.inspect(store, keys)? {
                 self.reported.insert(key.clone());
-                if !each(Found::Key(key, status.into())) {
+                if !each(Found::Key(key, status)) {
                     return Ok(false);
                 }
             }
@@ -139,7 +139,7 @@ impl<'a> Search<'a> {
             logged.extend(self.keys_with(&[ONCE_KEY, BUILD_KEY], names));
         }
         logged.retain(|key| self.reported.insert(key.clone()));
-        Ok(logged.into_iter().all(|key| each(Found::Key(key, Inspection::default()))))
+        Ok(logged.into_iter().all(|key| each(Found::Key(key, KeyStatus::default()))))
     }
 
     /// Returns the matching locks that have a helper key among `names`, of a kind in `sides`, such as `token`.

@@ -8,7 +8,7 @@ use crate::clock::BootInstant;
 use crate::history::Totals;
 use crate::key::Key;
 use crate::store::redis::inspect::search::Search;
-use crate::store::{Foreign, Found, Inspection, Locking as _, Records as _, Scope, StoreResult, Visit, glob};
+use crate::store::{Foreign, Found, KeyStatus, Locking as _, Records as _, Scope, StoreResult, Visit, glob};
 
 impl Router {
     /// Calls `each` with the `wanted` keys that match `pattern`, until it returns false.
@@ -50,15 +50,15 @@ impl Router {
     }
 
     /// The status that a scan would report for `key`, if any.
-    fn look_up(&mut self, wanted: Scope, key: &Key, step: Duration) -> StoreResult<Option<Inspection>> {
-        let mut status = Inspection::default();
+    fn look_up(&mut self, wanted: Scope, key: &Key, step: Duration) -> StoreResult<Option<KeyStatus>> {
+        let mut status = KeyStatus::default();
         if wanted.has_keys_in_use() {
             status = self.inspect(key, BootInstant::now() + step)?;
             let is_recovering = status.foreign.as_ref().is_some_and(|found| found.kind == Foreign::RECOVERY);
             let is_only_foreign =
                 !is_recovering && status.last_token == 0 && status.holders.is_empty() && status.queue.is_empty();
             if status.is_unknown() {
-                status = Inspection::default();
+                status = KeyStatus::default();
             } else if !is_only_foreign || wanted == Scope::InUseOrOther {
                 return Ok(Some(status));
             }

@@ -15,7 +15,7 @@ use crate::store::redis::history::history;
 use crate::store::redis::{Redis, libraries};
 use crate::store::transfer::{Transfers, Work};
 use crate::store::{
-    Backend, Ballot, Batches, Capabilities, ClaimOutcome, ConnectionState, Features, Foreign, Inspection, Liveness,
+    Backend, Ballot, Batches, Capabilities, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Liveness,
     Locking, LogKind, Obstacle, OpRequest, OptionSupport, Outcome, PastClaim, Records, Recovers, Recovery, Repairs,
     SearchQuery, SharesKeys, StoreError, StoreResult, Visit, Voter,
 };
@@ -92,10 +92,10 @@ impl Locking for Router {
         }
     }
 
-    fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Inspection> {
+    fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
         let status = self.route(key, deadline, |node| node.client.inspect(key, deadline))?;
         let certainty = status.foreign.as_ref().map(|found| libraries::certainty(key, found)).unwrap_or_default();
-        Ok(Inspection { certainty, ..status.into() })
+        Ok(KeyStatus { certainty, ..status })
     }
 
     fn diagnose(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
