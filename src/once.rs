@@ -14,7 +14,6 @@ pub(crate) mod period;
 pub(crate) mod schedule;
 
 use std::collections::BTreeMap;
-use std::ops::Deref;
 use std::time::Duration;
 
 use jiff::tz::TimeZone;
@@ -71,33 +70,12 @@ pub struct OnceRecord {
     pub at_ms: u64,
     /// The minimum time to keep the record, from [`Once::keep`].
     pub keep_ms: u64,
-}
-
-/// A [`OnceRecord`] with a description of the job that wrote it. rlock 0.2.0 ignores the description, and drops it when
-/// it rewrites a record.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct JobRecord {
-    #[serde(flatten)]
-    pub record: OnceRecord,
+    /// The job that wrote the record. rlock 0.2.0 has stored none.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) job: Option<JobNote>,
+    pub job: Option<JobNote>,
 }
 
-impl From<OnceRecord> for JobRecord {
-    fn from(record: OnceRecord) -> Self {
-        Self { record, job: None }
-    }
-}
-
-impl Deref for JobRecord {
-    type Target = OnceRecord;
-
-    fn deref(&self) -> &OnceRecord {
-        &self.record
-    }
-}
-
-impl JobRecord {
+impl OnceRecord {
     /// Parses a stored record; `None` if it is damaged, or in a later format.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         serde_json::from_slice(text.as_bytes()).ok().filter(|record: &Self| record.rlock == FORMAT)
@@ -149,7 +127,7 @@ impl JobRecord {
     pub(crate) fn dated(&self, now_ms: u64) -> Self {
         let mut dated = self.clone();
         if dated.at_ms == 0 {
-            dated.record.at_ms = now_ms;
+            dated.at_ms = now_ms;
         }
         dated
     }
@@ -157,13 +135,13 @@ impl JobRecord {
 
 /// Returns the most advanced record of each job and ID, oldest first: a job can have two, with and without its keys in
 /// the ID. Omits the records that only note a printed warning.
-pub(crate) fn current(mut records: Vec<JobRecord>) -> Vec<JobRecord> {
-    let identity = |record: &JobRecord| {
+pub(crate) fn current(mut records: Vec<OnceRecord>) -> Vec<OnceRecord> {
+    let identity = |record: &OnceRecord| {
         let stored = StoredId::parse(&record.id);
         StoredId { keys: stored.keys.or(record.job.as_ref().map(|job| job.keys.as_str())), ..stored }.to_string()
     };
     records.retain(|record| !ambiguity::is_warning_record(&record.id));
-    records.sort_by_key(JobRecord::rank);
+    records.sort_by_key(OnceRecord::rank);
     let by_job: BTreeMap<_, _> = records.into_iter().map(|record| (identity(&record), record)).collect();
     let mut current: Vec<_> = by_job.into_values().collect();
     current.sort_by_cached_key(|record| record.at_ms);
@@ -171,14 +149,14 @@ pub(crate) fn current(mut records: Vec<JobRecord>) -> Vec<JobRecord> {
 }
 
 /// Drops the oldest of a key's `records` if there are too many. They must be sorted oldest first.
-pub(crate) fn trim(records: &mut Vec<JobRecord>, now_ms: u64) {
+pub(crate) fn trim(records: &mut Vec<OnceRecord>, now_ms: u64) {
     if records.len() > KEPT_RECORDS + SPARE_RECORDS {
         keep_latest(records, KEPT_RECORDS, now_ms);
     }
 }
 
 /// Keeps the last `count` records, and older records whose `keep_ms` has not yet passed.
-pub(crate) fn keep_latest(records: &mut Vec<JobRecord>, count: usize, now_ms: u64) {
+pub(crate) fn keep_latest(records: &mut Vec<OnceRecord>, count: usize, now_ms: u64) {
     let latest = records.split_off(records.len().saturating_sub(count));
     records.retain(|record| record.at_ms.saturating_add(record.keep_ms) > now_ms);
     records.extend(latest);
@@ -193,35 +171,38 @@ mod tests {
     fn record(id: String) -> OnceRecord {
         let claim = ClaimId::from_bits(1);
         let host = "db1".into();
-        OnceRecord { rlock: FORMAT, id, round: 0, done: true, attempts: 1, claim, host, at_ms: 7, keep_ms: 0 }
+        OnceRecord {
+            rlock: FORMAT,
+            id,
+            round: 0,
+            done: true,
+            attempts: 1,
+            claim,
+            host,
+            at_ms: 7,
+            keep_ms: 0,
+            job: None,
+        }
     }
 
     proptest! {
         #[test]
         fn a_record_is_one_line_and_reads_back(id: String, round: u32, done: bool, attempts: u32) {
-            let record = JobRecord::from(OnceRecord { round, done, attempts, ..record(id) });
+            let record = OnceRecord { round, done, attempts, ..record(id) };
             let text = record.to_json();
             prop_assert!(!text.contains('\n'));
-            prop_assert_eq!(JobRecord::parse(&text), Some(record));
+            prop_assert_eq!(OnceRecord::parse(&text), Some(record));
         }
 
         #[test]
         fn no_part_of_a_record_is_a_record(id: String, end: prop::sample::Index) {
-            let text = JobRecord::from(record(id)).to_json();
-            prop_assert_eq!(JobRecord::parse(crate::text::cut(&text, end.index(text.len()))), None);
+            let text = record(id).to_json();
+            prop_assert_eq!(OnceRecord::parse(crate::text::cut(&text, end.index(text.len()))), None);
         }
     }
 
     #[test]
-    fn a_note_keeps_its_stored_form_and_the_released_parser_reads_past_it() {
-        let note = r#""job":{"v":1,"keys":"0a","key_count":2,"cmd":"save","args":7,"after":[0,1,false],"begins_ms":9}"#;
-        let text = JobRecord::from(record("a".into())).to_json().replace('}', &format!(",{note}}}"));
-        assert_eq!(JobRecord::parse(&text).unwrap().to_json(), text);
-        assert_eq!(serde_json::from_str::<OnceRecord>(&text).unwrap(), record("a".into()));
-    }
-
-    #[test]
     fn a_later_format_is_not_read() {
-        assert_eq!(JobRecord::parse(&JobRecord::from(OnceRecord { rlock: 2, ..record("a".into()) }).to_json()), None);
+        assert_eq!(OnceRecord::parse(&OnceRecord { rlock: 2, ..record("a".into()) }.to_json()), None);
     }
 }

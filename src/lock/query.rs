@@ -4,7 +4,7 @@ use crate::claim::{Detail, OpResult, RenewResult};
 use crate::clock::BootInstant;
 use crate::history::History;
 use crate::key::Key;
-use crate::once::JobRecord;
+use crate::once::OnceRecord;
 use crate::once::attempt::{OnceRequest, Presence};
 use crate::store::{Backend, StoreError, StoreResult};
 
@@ -21,8 +21,8 @@ pub(crate) enum Query {
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "a run has one at a time")]
 pub(crate) enum Answer {
-    Record(Option<JobRecord>),
-    Records(Vec<JobRecord>),
+    Record(Option<OnceRecord>),
+    Records(Vec<OnceRecord>),
     Presence(Presence),
     Log(Box<History>),
     /// The metadata of a claim with a higher build number, if there is such a claim.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use jiff::ZonedDateTime;
 
 use super::job::{JobMatch, JobNote, digest};
-use super::{FORMAT, JobRecord, OnceRecord};
+use super::{FORMAT, OnceRecord};
 use crate::claim::ClaimId;
 use crate::clock::ms;
 
@@ -60,7 +60,7 @@ impl Ambiguity {
 
 impl JobNote {
     /// Returns a reason to suspect that `record`, which skips this run, belongs to another job or period.
-    pub(super) fn ambiguity(&self, record: &JobRecord) -> Option<Ambiguity> {
+    pub(super) fn ambiguity(&self, record: &OnceRecord) -> Option<Ambiguity> {
         let other = record.job.as_ref()?;
         match self.match_record(record) {
             JobMatch::Other => Some(Ambiguity::OtherProgram(other.cmd.clone())),
@@ -75,7 +75,7 @@ impl JobNote {
 /// A stored record that suppresses repeats of a warning. Its `round` is the day number, so it is written at most once a
 /// day.
 pub(crate) struct WarningRecord {
-    pub(crate) record: JobRecord,
+    pub(crate) record: OnceRecord,
     remembered_days: u32,
 }
 
@@ -99,12 +99,13 @@ impl WarningRecord {
             // Backdate this record of a warning, or older rlock versions would show it as the job's last success.
             at_ms: 1,
             keep_ms: now_ms.saturating_add(remembered_ms),
+            job: None,
         };
-        Self { record: record.into(), remembered_days: days(remembered_ms) }
+        Self { record, remembered_days: days(remembered_ms) }
     }
 
     /// Whether the `stored` warning record is recent enough to suppress the warning.
-    pub(crate) fn is_known_from(&self, stored: &JobRecord) -> bool {
+    pub(crate) fn is_known_from(&self, stored: &OnceRecord) -> bool {
         self.record.round.saturating_sub(stored.round) <= self.remembered_days
     }
 }

@@ -16,7 +16,7 @@ use super::ambiguity::is_warning_record;
 use super::edit::PriorRecord;
 use super::invocation::Invocation;
 use super::job::{JobNote, StoredId};
-use super::{FORMAT, JobRecord, Once, OnceRecord};
+use super::{FORMAT, Once, OnceRecord};
 use crate::claim::ClaimId;
 use crate::clock::ms;
 
@@ -34,7 +34,7 @@ pub(crate) struct Attempt {
     /// Whether a scheduler started the run, in which case only new warnings are printed.
     is_tick: bool,
     /// The store's records of warnings that other runs have already printed, by record ID.
-    warnings_found: HashMap<String, JobRecord>,
+    warnings_found: HashMap<String, OnceRecord>,
     has_listed: bool,
     prior_record: Option<PriorRecord>,
 }
@@ -47,11 +47,11 @@ struct KeyState {
     /// How the job writes this key, on a store that takes `/a/b` and `a/b` for the same key.
     spelling: Option<String>,
     /// The store's last answer for each stored ID.
-    answers: HashMap<String, Option<JobRecord>>,
+    answers: HashMap<String, Option<OnceRecord>>,
 }
 
 impl KeyState {
-    fn record(&self, id: &str) -> Option<&JobRecord> {
+    fn record(&self, id: &str) -> Option<&OnceRecord> {
         self.answers.get(id)?.as_ref()
     }
 }
@@ -71,11 +71,11 @@ pub(crate) enum Presence {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum OnceRequest {
     Read(String),
-    Offer(JobRecord),
+    Offer(OnceRecord),
     /// List all records of the key.
     List,
     /// Find out whether this record's attempt is still running.
-    Probe(JobRecord),
+    Probe(OnceRecord),
 }
 
 impl OnceRequest {
@@ -95,9 +95,9 @@ pub(crate) enum Step {
     /// Request the lock or, under the lock, start the command.
     Proceed,
     /// Wait for the result of this record's attempt, which is still running.
-    Await(usize, JobRecord),
+    Await(usize, OnceRecord),
     /// Skip the command: the ID is done, or has no attempts left.
-    Refuse(usize, JobRecord),
+    Refuse(usize, OnceRecord),
 }
 
 impl Attempt {
@@ -141,7 +141,7 @@ impl Attempt {
     }
 
     /// Notes the `record` that the store holds under `id` after a read or write on the key at `index`.
-    pub(crate) fn on_record(&mut self, index: usize, id: String, record: Option<JobRecord>) {
+    pub(crate) fn on_record(&mut self, index: usize, id: String, record: Option<OnceRecord>) {
         let answers = &mut self.keys[index].answers;
         if is_warning_record(&id) && !answers.contains_key(&id) {
             self.warnings_found.extend(record.clone().map(|found| (id.clone(), found)));
@@ -208,7 +208,7 @@ impl Attempt {
 
     /// Whether `record` belongs to a job with this run's keys. `None` if rlock 0.2.0 wrote it: such a record names no
     /// keys, and counts for every job.
-    fn is_own(&self, record: &JobRecord) -> Option<bool> {
+    fn is_own(&self, record: &OnceRecord) -> Option<bool> {
         Some(record.job.as_ref()?.keys == self.note.keys)
     }
 
@@ -225,17 +225,17 @@ impl Attempt {
 
     /// This job's `--once` record on `key`. It may be stored under the plain ID or under an ID that also names the
     /// job's keys. If both exist, the more advanced one counts.
-    fn record_on<'a>(&self, key: &'a KeyState) -> Option<&'a JobRecord> {
+    fn record_on<'a>(&self, key: &'a KeyState) -> Option<&'a OnceRecord> {
         let common = key.record(&self.once.id).filter(|common| self.is_own(common) != Some(false));
         key.record(&self.separate_id(&self.note)).into_iter().chain(common).max_by_key(|record| record.rank())
     }
 
-    fn records(&self) -> impl Iterator<Item = (usize, &JobRecord)> {
+    fn records(&self) -> impl Iterator<Item = (usize, &OnceRecord)> {
         self.keys.iter().enumerate().filter_map(|(index, key)| Some((index, self.record_on(key)?)))
     }
 
     /// The records that this attempt has written, with the indices of their keys.
-    fn started(&self) -> impl Iterator<Item = (usize, &JobRecord)> {
+    fn started(&self) -> impl Iterator<Item = (usize, &OnceRecord)> {
         self.records().filter(|(index, record)| record.claim == self.keys[*index].claim)
     }
 
@@ -269,7 +269,7 @@ impl Attempt {
     }
 
     /// Returns the next record to write so that the store counts this attempt on `key`.
-    fn start(&self, key: &KeyState) -> JobRecord {
+    fn start(&self, key: &KeyState) -> OnceRecord {
         let earlier = self.record_on(key);
         let (round, attempts) = match earlier {
             None => (0, 1),
@@ -286,6 +286,7 @@ impl Attempt {
             host: self.host.clone(),
             at_ms: 0,
             keep_ms: ms(self.once.keep),
+            job: None,
         };
         if let Some(others) = key.record(&self.once.id).filter(|common| Some(*common) != earlier) {
             // Use a higher `round` than the other job's record of this ID, so that the store prefers ours. That also
@@ -297,18 +298,16 @@ impl Attempt {
                 return copy;
             }
         }
-        let after = key.record(&record.id).map(JobRecord::rank).unwrap_or_default();
-        JobRecord {
-            record,
-            job: Some(JobNote { after, under: key.adopted, spelling: key.spelling.clone(), ..self.note.clone() }),
-        }
+        let after = key.record(&record.id).map(OnceRecord::rank).unwrap_or_default();
+        let job = JobNote { after, under: key.adopted, spelling: key.spelling.clone(), ..self.note.clone() };
+        OnceRecord { job: Some(job), ..record }
     }
 
     /// Returns a backup of another job's record `common`, which this job is about to overwrite. The backup's ID names
     /// that job's keys. `None` if no backup is needed.
-    fn missing_copy(&self, key: &KeyState, common: &JobRecord) -> Option<JobRecord> {
+    fn missing_copy(&self, key: &KeyState, common: &OnceRecord) -> Option<OnceRecord> {
         let mut copy = common.clone();
-        copy.record.id = self.separate_id(common.job.as_ref()?);
+        copy.id = self.separate_id(common.job.as_ref()?);
         // Base this backup of the other job's record on its latest state, so that it replaces any older backup.
         copy.job.as_mut()?.after = common.rank();
         let is_kept = key.record(&copy.id).is_some_and(|kept| kept.rank() >= copy.rank());
@@ -323,10 +322,9 @@ impl Attempt {
 
     /// Returns the next record to write after the command has succeeded, with its key's index; `None` once all are
     /// written.
-    pub(crate) fn success(&self) -> Option<(usize, JobRecord)> {
+    pub(crate) fn success(&self) -> Option<(usize, OnceRecord)> {
         let (index, started) = self.started().find(|(_, record)| !record.done)?;
-        let record = OnceRecord { done: true, at_ms: 0, ..started.record.clone() };
-        Some((index, JobRecord { record, job: started.job.clone() }))
+        Some((index, OnceRecord { done: true, at_ms: 0, ..started.clone() }))
     }
 
     /// Whether a newer attempt that has not succeeded kept this run's success from being stored. Call it after sending

@@ -7,7 +7,7 @@
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, ZonedDateTime};
 
-use super::JobRecord;
+use super::OnceRecord;
 use super::ambiguity::Ambiguity;
 use super::job::{JobMatch, JobNote, StoredId};
 use super::period::{Interval, Period};
@@ -25,7 +25,7 @@ pub(crate) struct Cadence {
 /// The job's record under another schedule, for a period that is not over.
 #[derive(Clone, Debug)]
 pub(super) struct PriorRecord {
-    pub(super) record: JobRecord,
+    pub(super) record: OnceRecord,
     /// Whether the record counts for the current period. If not, the run starts and may repeat the work.
     pub(super) counts: bool,
     pub(super) ambiguity: Ambiguity,
@@ -51,7 +51,7 @@ impl Cadence {
     }
 
     /// Whether a run under this schedule has written the record. Two cron expressions can share some of their IDs.
-    pub(super) fn has_written(&self, record: &JobRecord) -> bool {
+    pub(super) fn has_written(&self, record: &OnceRecord) -> bool {
         let checksum = record.job.as_ref().and_then(|job| job.schedule);
         (checksum.is_none() || checksum == self.checksum()) && self.period.has_id(period_id(record))
     }
@@ -60,18 +60,18 @@ impl Cadence {
     /// job. `note` and `name` identify the job, and `most_attempts` is the run's `--attempts`.
     pub(super) fn prior_record(
         &self,
-        records: &[JobRecord],
+        records: &[OnceRecord],
         (note, name): (&JobNote, Option<&str>),
         most_attempts: Option<u32>,
     ) -> Option<PriorRecord> {
-        let has_keys = |record: &&JobRecord| record.job.as_ref().is_none_or(|job| job.keys == note.keys);
+        let has_keys = |record: &&OnceRecord| record.job.as_ref().is_none_or(|job| job.keys == note.keys);
         let of_job = records.iter().filter(|record| StoredId::parse(&record.id).name == name).filter(has_keys);
         if of_job.clone().any(|record| self.has_written(record)) {
             return None;
         }
         // Ignore successes with zero attempts, which are copies from another schedule.
-        let has_succeeded = |record: &JobRecord| record.done && record.attempts > 0;
-        let is_used_up = |record: &JobRecord| most_attempts.is_some_and(|most| record.attempts >= most);
+        let has_succeeded = |record: &OnceRecord| record.done && record.attempts > 0;
+        let is_used_up = |record: &OnceRecord| most_attempts.is_some_and(|most| record.attempts >= most);
         let record = of_job
             .filter(|record| note.match_record(record) == JobMatch::Same && self.is_current(record))
             .filter(|record| has_succeeded(record) || is_used_up(record))
@@ -93,7 +93,7 @@ impl Cadence {
     }
 
     /// Whether the record's period contains the current time.
-    fn is_current(&self, record: &JobRecord) -> bool {
+    fn is_current(&self, record: &OnceRecord) -> bool {
         Interval::named(period_id(record), &self.zone).is_some_and(|it| (it.start..it.end).contains(&self.now))
     }
 
@@ -102,6 +102,6 @@ impl Cadence {
     }
 }
 
-fn period_id(record: &JobRecord) -> &str {
+fn period_id(record: &OnceRecord) -> &str {
     StoredId::parse(&record.id).id
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
-use super::{JobRecord, LONGEST_ID};
+use super::{LONGEST_ID, OnceRecord};
 use crate::claim::ClaimId;
 use crate::key::Key;
 use crate::text::{cut, shown};
@@ -54,7 +54,7 @@ impl fmt::Display for StoredId<'_> {
 
 /// The part of a record that describes the job and the attempt that wrote it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct JobNote {
+pub struct JobNote {
     pub(super) v: u8,
     /// A digest of the job's keys.
     pub(crate) keys: String,
@@ -119,7 +119,7 @@ impl JobNote {
     }
 
     /// Compares this job with the job that wrote `record`. For a job with a `--name`, the command is ignored.
-    pub(super) fn match_record(&self, record: &JobRecord) -> JobMatch {
+    pub(super) fn match_record(&self, record: &OnceRecord) -> JobMatch {
         let Some(other) = &record.job else { return JobMatch::Unsure };
         let is_named = StoredId::parse(&record.id).name.is_some();
         let has_same_args = other.args == self.args || other.timeless.is_some() && other.timeless == self.timeless;

@@ -5,18 +5,18 @@
 
 use std::collections::BTreeMap;
 
-use super::JobRecord;
+use super::OnceRecord;
 use super::job::StoredId;
 
 /// Merges `imported` into `stored`, and returns all records, oldest first. No stored record changes its ID, or falls in
-/// [`JobRecord::rank`], the order that decides which of two records a store keeps.
-pub(crate) fn merged(stored: &[JobRecord], imported: &[JobRecord]) -> Vec<JobRecord> {
+/// [`OnceRecord::rank`], the order that decides which of two records a store keeps.
+pub(crate) fn merged(stored: &[OnceRecord], imported: &[OnceRecord]) -> Vec<OnceRecord> {
     let mut by_id: BTreeMap<_, _> = stored.iter().map(|record| (record.id.clone(), record.clone())).collect();
     let mut imported = imported.to_vec();
     // Sort by ID, so that a plain `--once` ID is merged before its variants that also name a job's keys.
     imported.sort_by(|a, b| a.id.cmp(&b.id));
     for mut new in imported {
-        new.record.id = place_of(&new, &by_id);
+        new.id = place_of(&new, &by_id);
         by_id.entry(new.id.clone()).and_modify(|old| *old = winner(old, &new)).or_insert(new);
     }
     let mut all: Vec<_> = by_id.into_values().collect();
@@ -26,7 +26,7 @@ pub(crate) fn merged(stored: &[JobRecord], imported: &[JobRecord]) -> Vec<JobRec
 
 /// Returns the ID under which the record's job will look for it: the plain `--once` ID, plus a digest of the job's keys
 /// if another job has the plain ID in `by_id`.
-fn place_of(record: &JobRecord, by_id: &BTreeMap<String, JobRecord>) -> String {
+fn place_of(record: &OnceRecord, by_id: &BTreeMap<String, OnceRecord>) -> String {
     let id = StoredId::parse(&record.id);
     let common = StoredId { keys: None, ..id }.to_string();
     let owner = by_id.get(&common).and_then(|common| common.job.as_ref());
@@ -37,9 +37,9 @@ fn place_of(record: &JobRecord, by_id: &BTreeMap<String, JobRecord>) -> String {
     }
 }
 
-fn winner(old: &JobRecord, new: &JobRecord) -> JobRecord {
+fn winner(old: &OnceRecord, new: &OnceRecord) -> OnceRecord {
     // Only a later `--again` undoes a success.
-    let undoes = |start: &JobRecord, done: &JobRecord| start.round > done.round && start.at_ms >= done.at_ms;
+    let undoes = |start: &OnceRecord, done: &OnceRecord| start.round > done.round && start.at_ms >= done.at_ms;
     let is_new_better = match (old.done, new.done) {
         (true, true) => (new.at_ms, new.rank()) > (old.at_ms, old.rank()),
         (true, false) => undoes(new, old),
@@ -48,7 +48,7 @@ fn winner(old: &JobRecord, new: &JobRecord) -> JobRecord {
     };
     let mut winner = if is_new_better { new.clone() } else { old.clone() };
     // Never go below the counters of `old`, or a quorum would prefer the record of a server that missed the import.
-    (winner.record.round, winner.record.attempts, _) = winner.rank().max(old.rank());
+    (winner.round, winner.attempts, _) = winner.rank().max(old.rank());
     winner
 }
 
@@ -60,23 +60,21 @@ mod tests {
     use crate::claim::ClaimId;
     use crate::key::Key;
     use crate::once::job::JobNote;
-    use crate::once::{FORMAT, OnceRecord, current};
+    use crate::once::{FORMAT, current};
 
-    fn record(key: &str, (round, attempts, done): (u32, u32, bool), at_ms: u64) -> JobRecord {
+    fn record(key: &str, (round, attempts, done): (u32, u32, bool), at_ms: u64) -> OnceRecord {
         let claim = ClaimId::from_bits(at_ms.into());
         let host = String::new();
-        JobRecord {
-            record: OnceRecord {
-                rlock: FORMAT,
-                id: "v1".into(),
-                round,
-                done,
-                attempts,
-                claim,
-                host,
-                at_ms,
-                keep_ms: 0,
-            },
+        OnceRecord {
+            rlock: FORMAT,
+            id: "v1".into(),
+            round,
+            done,
+            attempts,
+            claim,
+            host,
+            at_ms,
+            keep_ms: 0,
             job: Some(JobNote::new(&[Key::parse(key).unwrap()], "dump", &[], None)),
         }
     }
@@ -94,7 +92,7 @@ mod tests {
     #[test]
     fn jobs_with_other_keys_keep_their_own_records() {
         let both = merged(&[record("a", (0, 1, true), 1)], &[record("b", (0, 2, false), 2)]);
-        let ranks: Vec<_> = current(both).iter().map(JobRecord::rank).collect();
+        let ranks: Vec<_> = current(both).iter().map(OnceRecord::rank).collect();
         assert_eq!(ranks, [(0, 1, true), (0, 2, false)]);
     }
 
@@ -103,7 +101,7 @@ mod tests {
         fn no_rank_falls_and_a_repeat_changes_nothing(
             all in prop::collection::vec(("[ab]", (0..3_u32, 1..4_u32, any::<bool>()), 1..20_u64), 1..8),
         ) {
-            let mut stored = Vec::<JobRecord>::new();
+            let mut stored = Vec::<OnceRecord>::new();
             for (key, rank, at_ms) in all {
                 let imported = [record(&key, rank, at_ms)];
                 let after = merged(&stored, &imported);

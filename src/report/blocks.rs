@@ -13,7 +13,7 @@ use crate::key::Key;
 use crate::lock::inherited::ClaimList;
 use crate::once::job::StoredId;
 use crate::once::period::is_period;
-use crate::once::{self, JobRecord};
+use crate::once::{self, OnceRecord};
 use crate::settings::Configured;
 use crate::store::{Foreign, KeyStatus, Obstacle, glob};
 use crate::suggestion;
@@ -161,8 +161,8 @@ impl Blocks<'_> {
 
     /// Describes the `--once` IDs that are done or, if `done` is false, that have attempts without a success. Ignores
     /// attempts in past periods, which no scheduled run requests again.
-    pub(crate) fn once(&self, records: &[JobRecord], done: bool) -> Option<BlockView> {
-        let is_over = |record: &JobRecord| record.period_ends_ms().is_some_and(|end| end <= self.status.now_ms);
+    pub(crate) fn once(&self, records: &[OnceRecord], done: bool) -> Option<BlockView> {
+        let is_over = |record: &OnceRecord| record.period_ends_ms().is_some_and(|end| end <= self.status.now_ms);
         let alike = records.iter().filter(|record| record.done == done && (done || !is_over(record)));
         let last = alike.clone().max_by_key(|record| record.at_ms)?;
         let stored = StoredId::parse(&last.id);
@@ -180,7 +180,7 @@ impl Blocks<'_> {
     }
 
     /// The text and the command that repeat the work of a `record` that is done.
-    fn repeat(&self, record: &JobRecord) -> (String, String) {
+    fn repeat(&self, record: &OnceRecord) -> (String, String) {
         let stored = StoredId::parse(&record.id);
         let other_keys = if record.job.as_ref().is_some_and(|job| job.key_count > 1) { "--key=OTHER... " } else { "" };
         let name = stored.name.map(|name| format!(" --name={}", quoted(name))).unwrap_or_default();
@@ -189,7 +189,7 @@ impl Blocks<'_> {
     }
 
     /// The text and the command that retry the ID of a `record` without a success.
-    fn retry(&self, record: &JobRecord) -> (String, String) {
+    fn retry(&self, record: &OnceRecord) -> (String, String) {
         let StoredId { id, name, .. } = StoredId::parse(&record.id);
         let effect = if is_period(id) {
             "replaces any later run of that period, and is a further run once that is over"

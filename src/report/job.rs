@@ -20,7 +20,7 @@ use crate::claim::Limit;
 use crate::exit::Error;
 use crate::health::{Health, JobState};
 use crate::history::{History, LogEntry, LogEvent, RECENT_RUNS, RunResult, RunVerdict};
-use crate::once::JobRecord;
+use crate::once::OnceRecord;
 use crate::once::job::StoredId;
 use crate::settings::Configured;
 use crate::text::{escape, instant, local_time, local_zone, short_ms, shown};
@@ -184,7 +184,7 @@ pub(crate) fn health<'a>(log: &'a History, lock: Option<&KeyView>, configured: &
 }
 
 /// Returns the command that retries the ID of `record`, unless only `status` can say what to do.
-pub(crate) fn retry(key: &str, log: &History, configured: &Configured, record: &JobRecord) -> Option<String> {
+pub(crate) fn retry(key: &str, log: &History, configured: &Configured, record: &OnceRecord) -> Option<String> {
     let adviser = Adviser { key, log, health: &health(log, None, configured), configured };
     adviser.plain_retry(StoredId::parse(&record.id), record.job.as_ref().is_none_or(|job| job.key_count <= 1))
 }

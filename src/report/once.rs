@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use crate::once::JobRecord;
+use crate::once::OnceRecord;
 use crate::once::job::{LONGEST_NAME, StoredId};
 use crate::text::{instant, shown};
 
@@ -29,13 +29,13 @@ pub struct OnceView {
 
 impl OnceView {
     /// Returns the ID that was done last, and the ID that was started last if it is newer and has no success.
-    pub(crate) fn latest(records: &[JobRecord]) -> (Option<Self>, Option<Self>) {
+    pub(crate) fn latest(records: &[OnceRecord]) -> (Option<Self>, Option<Self>) {
         let done = records.iter().filter(|record| record.done).max_by_key(|record| record.at_ms);
         let started = records.iter().max_by_key(|record| record.at_ms).filter(|record| !record.done);
         (done.map(Self::new), started.map(Self::new))
     }
 
-    pub(crate) fn new(record: &JobRecord) -> Self {
+    pub(crate) fn new(record: &OnceRecord) -> Self {
         let StoredId { id, name, .. } = StoredId::parse(&record.id);
         Self {
             id: id.into(),

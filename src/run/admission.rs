@@ -10,7 +10,7 @@ use crate::clock::BootInstant;
 use crate::history::History;
 use crate::lock::claimant::PrecheckResult;
 use crate::lock::query::{Answer, Query};
-use crate::once::JobRecord;
+use crate::once::OnceRecord;
 use crate::once::ambiguity::Ambiguity;
 use crate::once::attempt::{Attempt, OnceRequest, Step};
 use crate::report::job::RECENT_ENTRIES;
@@ -31,13 +31,13 @@ pub(super) enum AdmissionAction {
     /// Start the command. The field is the attempt's number under `--once`.
     Admit(Option<u32>),
     /// Skip the run: this record shows that its `--once` ID is done, or has no attempts left.
-    Refuse(usize, JobRecord),
+    Refuse(usize, OnceRecord),
     /// Skip the run: a higher build has superseded it. The string is that build's claim metadata.
     GiveWay(usize, String),
     /// Start waiting for the result of another attempt, which runs under the same adopted claim.
-    Await(usize, JobRecord),
+    Await(usize, OnceRecord),
     /// Give up: `--wait` has expired while another attempt is still running.
-    Busy(usize, JobRecord),
+    Busy(usize, OnceRecord),
     /// The `--once` or `--supersede=N` check failed or timed out. The fields are the store's last error and the time
     /// spent.
     Undecided(StoreError, Duration),
@@ -128,7 +128,7 @@ impl Admission {
     }
 
     /// Returns the reasons why the decision to run or skip may be wrong. See [`Attempt::ambiguities`].
-    pub(super) fn ambiguities(&self, refused: Option<&JobRecord>) -> Vec<Ambiguity> {
+    pub(super) fn ambiguities(&self, refused: Option<&OnceRecord>) -> Vec<Ambiguity> {
         self.config.attempt.as_ref().map(|attempt| attempt.ambiguities(refused)).unwrap_or_default()
     }
 
@@ -187,7 +187,7 @@ impl Admission {
                 attempt.on_record(index, id, record);
             }
             (Query::Once(OnceRequest::Offer(offer)), Ok(Answer::Record(record)), Some(attempt)) => {
-                attempt.on_record(index, offer.record.id, record);
+                attempt.on_record(index, offer.id, record);
             }
             (_, Ok(Answer::Records(records)), Some(attempt)) => attempt.on_list(records),
             (Query::Once(OnceRequest::Probe(record)), Ok(Answer::Presence(presence)), Some(attempt)) => {

@@ -10,7 +10,7 @@ use crate::history::LogEntry;
 use crate::key::Key;
 use crate::lock::claim_file::{ClaimFile, ClaimInfo};
 use crate::lock::inherited::{self, ClaimList};
-use crate::once::JobRecord;
+use crate::once::OnceRecord;
 use crate::once::attempt::Presence;
 use crate::once::job::StoredId;
 use crate::report::{Deadlock, Owner};
@@ -87,7 +87,7 @@ impl Enclosing {
 
     /// Checks locally whether the attempt in `record` is still running. Returns `None` if the store must be asked.
     /// `here` describes this run, and `adopted` is the claim that it has adopted on the record's key.
-    pub(super) fn presence(&self, record: &JobRecord, adopted: Option<ClaimId>, here: &Owner) -> Option<Presence> {
+    pub(super) fn presence(&self, record: &OnceRecord, adopted: Option<ClaimId>, here: &Owner) -> Option<Presence> {
         if adopted.is_some_and(|adopted| adopted == record.claim || self.is_inside_user_of(record.claim)) {
             return Some(Presence::Enclosing);
         }

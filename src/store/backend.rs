@@ -17,7 +17,7 @@ use crate::clock::BootInstant;
 use crate::history::{History, LogEntry};
 use crate::key::Key;
 use crate::net::extended_wait::Scout;
-use crate::once::JobRecord;
+use crate::once::OnceRecord;
 
 /// A store's lock operations. They manage each key's holders, which have leases, and its waiters.
 pub trait Locking: Send {
@@ -70,17 +70,17 @@ pub trait Records {
     fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>>;
 
     /// Reads the `--once` record with this stored ID on behalf of a run. An unreadable record is an error.
-    fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<JobRecord>>;
+    fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<OnceRecord>>;
 
     /// Stores `offer` unless the key has a more advanced `--once` record for its ID, such as a later attempt, and
     /// returns the record that is now stored. Unlike a write to the log, this is never best effort.
-    fn offer_once(&mut self, key: &Key, offer: &JobRecord, deadline: BootInstant) -> StoreResult<JobRecord>;
+    fn offer_once(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord>;
 
     /// The key's records of `--once`, in any order.
-    fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>>;
+    fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>>;
 
     /// Like [`Self::once_records`], but for a run, whose permissions and routing may differ from those of `inspect`.
-    fn list_once(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
+    fn list_once(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
         self.once_records(key, deadline)
     }
 

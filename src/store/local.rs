@@ -57,7 +57,7 @@ use crate::key::Key;
 use crate::net::background::Background;
 use crate::net::cancel::Cancel;
 use crate::net::extended_wait::Scout;
-use crate::once::JobRecord;
+use crate::once::OnceRecord;
 
 /// How soon a claim notices that its directory was deleted, or a revocation that its FIFO could not report.
 const RECHECK: Duration = Duration::from_secs(1);
@@ -165,15 +165,15 @@ impl Records for Local {
         keys.iter().map(|key| self.read_log(key, newest, deadline, allowed)).collect()
     }
 
-    fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<JobRecord>> {
+    fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<OnceRecord>> {
         self.read_once_record(key, id, deadline)
     }
 
-    fn offer_once(&mut self, key: &Key, offer: &JobRecord, deadline: BootInstant) -> StoreResult<JobRecord> {
+    fn offer_once(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
         self.retry_if_full(key, deadline, |store| store.offer(key, offer, deadline))
     }
 
-    fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
+    fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
         self.read_once_records(key, deadline)
     }
 

@@ -50,7 +50,7 @@ use crate::history::History;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::extended_wait::Scout;
-use crate::once::JobRecord;
+use crate::once::OnceRecord;
 use crate::timing;
 
 /// A store of independent Redis servers, of which a majority decides.
@@ -167,19 +167,19 @@ impl Records for Quorum {
         self.read_logs(keys, newest, deadline)
     }
 
-    fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<JobRecord>> {
+    fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<OnceRecord>> {
         self.read_once_record(key, id, deadline)
     }
 
-    fn offer_once(&mut self, key: &Key, offer: &JobRecord, deadline: BootInstant) -> StoreResult<JobRecord> {
+    fn offer_once(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
         self.offer(key, offer, deadline)
     }
 
-    fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
+    fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
         self.read_once_records(key, deadline, |store, key, deadline| store.once_records(key, deadline))
     }
 
-    fn list_once(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
+    fn list_once(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
         self.read_once_records(key, deadline, |store, key, deadline| store.list_once(key, deadline))
     }
 

@@ -7,14 +7,14 @@ use crate::claim::ClaimOptions;
 use crate::clock::BootInstant;
 use crate::history::Totals;
 use crate::key::Key;
-use crate::once::JobRecord;
+use crate::once::OnceRecord;
 
 /// A key's `--once` records and highest build, which decide whether a run still has work to do.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Work {
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) once: Vec<JobRecord>,
+    pub(crate) once: Vec<OnceRecord>,
     /// The metadata of the claim with the highest build.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) build: Option<String>,
@@ -27,7 +27,7 @@ pub trait Transfers {
     fn read_work(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Work>;
 
     /// Merges `records` into the key's `--once` records, by the rules of [`once::merge`](crate::once::merge).
-    fn merge_once(&mut self, key: &Key, records: &[JobRecord], deadline: BootInstant) -> StoreResult<()>;
+    fn merge_once(&mut self, key: &Key, records: &[OnceRecord], deadline: BootInstant) -> StoreResult<()>;
 
     /// Stores the build in the claim metadata `metadata` if it [`is_higher`]. Only for a store that has `--supersede`.
     fn merge_build(&mut self, key: &Key, metadata: &str, deadline: BootInstant) -> StoreResult<()>;

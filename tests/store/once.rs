@@ -21,11 +21,12 @@ pub(crate) fn record(name: &str) -> OnceRecord {
         host,
         at_ms: 0,
         keep_ms: 0,
+        job: None,
     }
 }
 
 pub(crate) fn offer(store: &mut dyn Backend, record: &OnceRecord) -> OnceRecord {
-    let stored = store.offer_once(&key("job"), &record.clone().into(), ample()).unwrap().record;
+    let stored = store.offer_once(&key("job"), record, ample()).unwrap();
     assert!(stored.at_ms > 1_700_000_000_000, "{stored:?}");
     OnceRecord { at_ms: 0, ..stored }
 }
@@ -79,8 +80,7 @@ fn the_last_thousand_ids_are_kept_and_any_within_its_two_periods() {
             );
         }
         offer(store, &record("1099"));
-        let mut kept: Vec<_> =
-            store.once_records(&key("job"), ample()).unwrap().into_iter().map(|it| it.record.id).collect();
+        let mut kept: Vec<_> = store.once_records(&key("job"), ample()).unwrap().into_iter().map(|it| it.id).collect();
         kept.sort_by_key(|name| name.parse::<u32>().ok());
         let wanted = ["period".to_owned()].into_iter().chain((100..1100).map(|at: u32| at.to_string()));
         assert_eq!(kept, wanted.collect::<Vec<_>>(), "{url}");
@@ -93,7 +93,7 @@ fn local_records_are_swept_after_400_days() {
     let store = &mut *open(&place.url()).0;
     let file = |name| place.path().join("once").join(name);
     for (name, days) in [("recent", 399), ("old", 401)] {
-        store.offer_once(&key(name), &record("a").into(), ample()).unwrap();
+        store.offer_once(&key(name), &record("a"), ample()).unwrap();
         File::open(file(name)).unwrap().set_modified(SystemTime::now() - Duration::from_secs(days * 86_400)).unwrap();
     }
     // The release of this id sweeps.

@@ -156,6 +156,6 @@ fn a_part_keeps_its_latest_ids_and_any_within_its_two_periods<P: OtherClient>(fi
     for name in &names {
         offer(store, &record(name));
     }
-    let kept: Vec<_> = store.once_records(&key("job"), ample()).unwrap().into_iter().map(|it| it.record.id).collect();
+    let kept: Vec<_> = store.once_records(&key("job"), ample()).unwrap().into_iter().map(|it| it.id).collect();
     assert_eq!(kept, [&["period".to_owned()], &names[5..]].concat());
 }

@@ -8,7 +8,7 @@ use crate::clock::BootInstant;
 use crate::history::{History, Totals};
 use crate::key::Key;
 use crate::net::extended_wait::Scout;
-use crate::once::JobRecord;
+use crate::once::OnceRecord;
 use crate::store::doctor::{DoctorReport, DoctorRequest};
 use crate::store::transfer::{Transfers, Work};
 use crate::store::{
@@ -75,15 +75,15 @@ impl Records for FailingStore {
         Err(self.error.clone())
     }
 
-    fn read_once(&mut self, _: &Key, _: &str, _: BootInstant) -> StoreResult<Option<JobRecord>> {
+    fn read_once(&mut self, _: &Key, _: &str, _: BootInstant) -> StoreResult<Option<OnceRecord>> {
         Err(self.error.clone())
     }
 
-    fn offer_once(&mut self, _: &Key, _: &JobRecord, _: BootInstant) -> StoreResult<JobRecord> {
+    fn offer_once(&mut self, _: &Key, _: &OnceRecord, _: BootInstant) -> StoreResult<OnceRecord> {
         Err(self.error.clone())
     }
 
-    fn once_records(&mut self, _: &Key, _: BootInstant) -> StoreResult<Vec<JobRecord>> {
+    fn once_records(&mut self, _: &Key, _: BootInstant) -> StoreResult<Vec<OnceRecord>> {
         Err(self.error.clone())
     }
 
@@ -97,7 +97,7 @@ impl Transfers for FailingStore {
         Err(self.error.clone())
     }
 
-    fn merge_once(&mut self, _: &Key, _: &[JobRecord], _: BootInstant) -> StoreResult<()> {
+    fn merge_once(&mut self, _: &Key, _: &[OnceRecord], _: BootInstant) -> StoreResult<()> {
         Err(self.error.clone())
     }
 

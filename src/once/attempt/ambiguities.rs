@@ -2,16 +2,16 @@
 //! omits a warning that another run has already stored.
 
 use super::{Attempt, OnceRequest, Step};
+use crate::once::OnceRecord;
 use crate::once::ambiguity::{Ambiguity, WarningRecord};
 use crate::once::job::StoredId;
-use crate::once::{JobRecord, OnceRecord};
 
 impl Attempt {
     /// The warnings to print. `refused` is the record that skips the run, or `None` if the command starts.
-    pub(crate) fn ambiguities(&self, refused: Option<&JobRecord>) -> Vec<Ambiguity> {
+    pub(crate) fn ambiguities(&self, refused: Option<&OnceRecord>) -> Vec<Ambiguity> {
         let is_new = |ambiguity: &Ambiguity| {
             self.warning_record(ambiguity).is_none_or(|warning_record| {
-                let OnceRecord { id, claim, .. } = &warning_record.record.record;
+                let OnceRecord { id, claim, .. } = &warning_record.record;
                 let was_known = self.warnings_found.get(id).is_some_and(|found| warning_record.is_known_from(found));
                 !was_known && self.keys[0].record(id).is_none_or(|stored| stored.claim == *claim)
             })
@@ -35,7 +35,7 @@ impl Attempt {
         };
         let request = self.all_ambiguities(refused).filter_map(|ambiguity| self.warning_record(&ambiguity)).find_map(
             |WarningRecord { record, .. }| match self.keys[0].answers.get(&record.id) {
-                None => Some(OnceRequest::Read(record.record.id)),
+                None => Some(OnceRequest::Read(record.id)),
                 Some(stored) if stored.as_ref().is_some_and(|stored| stored.rank() >= record.rank()) => None,
                 Some(_) => Some(OnceRequest::Offer(record)),
             },
@@ -43,7 +43,7 @@ impl Attempt {
         request.map_or(last, |request| Step::Ask(0, request))
     }
 
-    fn all_ambiguities(&self, refused: Option<&JobRecord>) -> impl Iterator<Item = Ambiguity> {
+    fn all_ambiguities(&self, refused: Option<&OnceRecord>) -> impl Iterator<Item = Ambiguity> {
         let is_refused = refused.is_some();
         let prior_record = self.prior_record.as_ref().filter(|prior_record| prior_record.counts == is_refused);
         let of_records =

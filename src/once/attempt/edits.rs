@@ -8,7 +8,7 @@ use super::{Attempt, KeyState, OnceRequest, Step};
 use crate::clock::ms;
 use crate::once::edit::Cadence;
 use crate::once::job::{JobNote, StoredId};
-use crate::once::{self, JobRecord, OnceRecord};
+use crate::once::{self, OnceRecord};
 
 impl Attempt {
     fn cadence(&self) -> Option<&Cadence> {
@@ -19,7 +19,7 @@ impl Attempt {
     }
 
     /// Handles the store's reply to [`OnceRequest::List`].
-    pub(crate) fn on_list(&mut self, records: Vec<JobRecord>) {
+    pub(crate) fn on_list(&mut self, records: Vec<OnceRecord>) {
         let job = (&self.note, StoredId::parse(&self.once.id).name);
         self.prior_record =
             self.cadence().and_then(|it| it.prior_record(&once::current(records), job, self.once.attempts));
@@ -60,19 +60,17 @@ impl Attempt {
 
     /// Copies `original`, a record of another `--once-per` schedule, to this period's ID. A copied success has zero
     /// attempts, so that the store prefers an attempt that starts concurrently.
-    fn copy(&self, original: &JobRecord, key: &KeyState) -> JobRecord {
+    fn copy(&self, original: &OnceRecord, key: &KeyState) -> OnceRecord {
         let is_taken = key.record(&self.once.id).is_some();
-        let record = OnceRecord {
+        let JobNote { ends_ms, schedule, .. } = self.note;
+        let spelling = key.spelling.clone();
+        OnceRecord {
             id: if is_taken { self.separate_id(&self.note) } else { self.once.id.clone() },
             round: 0,
             attempts: if original.done { 0 } else { original.attempts },
             keep_ms: ms(self.once.keep),
-            ..original.record.clone()
-        };
-        let JobNote { ends_ms, schedule, .. } = self.note;
-        let spelling = key.spelling.clone();
-        let note =
-            original.job.clone().map(|note| JobNote { after: (0, 0, false), ends_ms, schedule, spelling, ..note });
-        JobRecord { record, job: note }
+            job: original.job.clone().map(|note| JobNote { after: (0, 0, false), ends_ms, schedule, spelling, ..note }),
+            ..original.clone()
+        }
     }
 }

@@ -8,7 +8,7 @@ use crate::key::Key;
 
 /// An in-memory store: the records by key and stored ID.
 #[derive(Default)]
-struct Store(BTreeMap<(char, String), JobRecord>);
+struct Store(BTreeMap<(char, String), OnceRecord>);
 
 /// A run: its keys, one letter each, and its attempt.
 struct Run(Vec<char>, Attempt);

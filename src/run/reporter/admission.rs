@@ -7,7 +7,7 @@ use super::Reporter;
 use crate::key::Key;
 use crate::lock::claimant::PrecheckResult;
 use crate::lock::member::MemberId;
-use crate::once::JobRecord;
+use crate::once::OnceRecord;
 use crate::once::ambiguity::Ambiguity;
 use crate::report::{NotRecorded, Notice, OnceNotice, RunNotice};
 use crate::run::by_hand::Outlook;
@@ -59,7 +59,7 @@ impl Reporter {
         &mut self,
         context: &RunContext<'_>,
         key: &Key,
-        record: &JobRecord,
+        record: &OnceRecord,
         ambiguities: &[Ambiguity],
     ) {
         let run = context.run;
@@ -87,7 +87,7 @@ impl Reporter {
         self.not_admitted(key, &notice);
     }
 
-    pub(in crate::run) fn awaits(&mut self, key: &Key, record: &JobRecord) {
+    pub(in crate::run) fn awaits(&mut self, key: &Key, record: &OnceRecord) {
         self.progress.end();
         self.logger.log(&Notice::Once(key.as_str(), &OnceNotice::Awaited(record)));
     }

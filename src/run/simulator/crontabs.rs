@@ -16,7 +16,7 @@ use crate::once::invocation::Invocation;
 use crate::once::job::JobNote;
 use crate::once::period::Period;
 use crate::once::schedule::Schedule;
-use crate::once::{JobRecord, Once};
+use crate::once::{Once, OnceRecord};
 
 /// The Unix time at which the simulation starts: Monday, 2027-03-01.
 const MONDAY_SECS: u64 = 1_803_859_200;
@@ -33,7 +33,7 @@ enum Bug {
 
 struct World {
     bug: Option<Bug>,
-    records: BTreeMap<String, JobRecord>,
+    records: BTreeMap<String, OnceRecord>,
 }
 
 fn period(crontabs::Schedule { hours, shift }: crontabs::Schedule) -> Period {
@@ -71,7 +71,7 @@ impl World {
                 let stored = self.records.get(&offer.id).filter(|stored| !offer.replaces(stored));
                 let kept = stored.cloned().unwrap_or_else(|| offer.dated(now_ms(tick)));
                 self.records.extend((!is_lost).then(|| (kept.id.clone(), kept.clone())));
-                attempt.on_record(0, offer.record.id, Some(kept));
+                attempt.on_record(0, offer.id, Some(kept));
             }
             OnceRequest::List => {
                 tick.has_listed = true;
@@ -83,7 +83,7 @@ impl World {
     }
 
     /// Drives `attempt` to a decision. Returns the record that makes the run skip, or `None` if it may proceed.
-    fn decide(&mut self, attempt: &mut Attempt, next: fn(&Attempt) -> Step, tick: &mut Tick) -> Option<JobRecord> {
+    fn decide(&mut self, attempt: &mut Attempt, next: fn(&Attempt) -> Step, tick: &mut Tick) -> Option<OnceRecord> {
         loop {
             match next(attempt) {
                 Step::Ask(_, request) => self.answer(attempt, request, tick),

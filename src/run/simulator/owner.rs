@@ -16,7 +16,7 @@ use crate::lock::claimant::PrecheckResult;
 use crate::lock::query::{Answer, Query};
 use crate::once::attempt::{Attempt, OnceRequest, Presence};
 use crate::once::job::JobNote;
-use crate::once::{JobRecord, Once};
+use crate::once::{Once, OnceRecord};
 use crate::report;
 use crate::run::admission::{Admission, AdmissionAction, AdmissionConfig, AdmissionPhase};
 use crate::store::records::Recorded;
@@ -224,7 +224,7 @@ impl Owner {
     }
 
     /// Simulates how a run finds out, from local lock files, whether the attempt in `record` is still running.
-    fn presence(&self, world: &World, record: &JobRecord) -> Option<Presence> {
+    fn presence(&self, world: &World, record: &OnceRecord) -> Option<Presence> {
         if record.claim == claim(self.index) {
             return Some(if world.has(Bug::NestedRunRecords) { Presence::Over } else { Presence::Enclosing });
         }

@@ -13,7 +13,7 @@ use crate::claim::{ClaimId, Entry};
 use crate::cli::{self, Cli};
 use crate::exit::ExitKind;
 use crate::history::{ALREADY_DONE, Cause, History, LogEntry, LogEvent, RunResult, keep_newest};
-use crate::once::JobRecord;
+use crate::once::OnceRecord;
 use crate::once::ambiguity::Ambiguity;
 use crate::once::attempt::{Attempt, OnceRequest, Presence, Step};
 use crate::once::job::JobNote;
@@ -50,7 +50,7 @@ pub(super) struct Product<'a> {
     /// A cache of parsed command lines, keyed by their text.
     lines: BTreeMap<String, Cli>,
     claims: u128,
-    records: BTreeMap<String, JobRecord>,
+    records: BTreeMap<String, OnceRecord>,
     log: History,
     holder: Option<Process>,
 }

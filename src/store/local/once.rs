@@ -10,15 +10,15 @@ use super::synced::SyncedFiles;
 use super::url::LocalUrl;
 use crate::clock::{self, BootInstant};
 use crate::key::Key;
-use crate::once::{self, JobRecord, KEPT_FOR};
+use crate::once::{self, KEPT_FOR, OnceRecord};
 use crate::store::{StoreError, StoreResult};
 
 pub(super) const ONCE: SyncedFiles = SyncedFiles::new("once", KEPT_FOR);
 
 impl Local {
-    pub(super) fn offer(&mut self, key: &Key, offer: &JobRecord, deadline: BootInstant) -> StoreResult<JobRecord> {
+    pub(super) fn offer(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
         let host = self.host()?;
-        let is_same_attempt = |stored: &JobRecord| stored.id == offer.id && stored.claim == offer.claim;
+        let is_same_attempt = |stored: &OnceRecord| stored.id == offer.id && stored.claim == offer.claim;
         // Skip reading the store's on-disk copy if this attempt's start is stored: storing it has already merged the
         // copy into the store.
         let has_started =
@@ -42,7 +42,12 @@ impl Local {
     }
 
     /// Writes the key's `records`, with `offer` replacing any record of its ID. Returns the offer as it was stored.
-    fn add_record(&self, key_dir: &KeyDir, mut records: Vec<JobRecord>, offer: &JobRecord) -> StoreResult<JobRecord> {
+    fn add_record(
+        &self,
+        key_dir: &KeyDir,
+        mut records: Vec<OnceRecord>,
+        offer: &OnceRecord,
+    ) -> StoreResult<OnceRecord> {
         let is_new = records.is_empty();
         let record = offer.dated(clock::wall_ms());
         records.retain(|other| other.id != record.id);
@@ -52,7 +57,7 @@ impl Local {
         Ok(record)
     }
 
-    pub(super) fn import_once(&mut self, key: &Key, imported: &[JobRecord], deadline: BootInstant) -> StoreResult<()> {
+    pub(super) fn import_once(&mut self, key: &Key, imported: &[OnceRecord], deadline: BootInstant) -> StoreResult<()> {
         let host = self.host()?;
         let mirrored = self.mirrored_records(key, "", deadline)?;
         let key_dir = self.lock_or_create(key, deadline, &host)?;
@@ -72,11 +77,11 @@ impl Local {
         key: &Key,
         id: &str,
         deadline: BootInstant,
-    ) -> StoreResult<Option<JobRecord>> {
+    ) -> StoreResult<Option<OnceRecord>> {
         let id_member = format!(r#""id":{},"#, serde_json::Value::from(id));
         let own = self.own_records(key, &id_member)?;
         let mirrored = self.mirrored_records(key, &id_member, deadline)?;
-        if own.last().map(JobRecord::rank) > mirrored.last().map(JobRecord::rank) {
+        if own.last().map(OnceRecord::rank) > mirrored.last().map(OnceRecord::rank) {
             // Update the store's on-disk copy now: the record's writer could not,
             // and a run that finds its ID done writes nothing.
             self.plan_task(MirrorTask::CopyOnce { name: name_of(key) });
@@ -85,18 +90,18 @@ impl Local {
         Ok(merged(mirrored, own).pop())
     }
 
-    pub(super) fn read_once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
+    pub(super) fn read_once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
         let own = self.own_records(key, "")?;
         Ok(merged(self.mirrored_records(key, "", deadline)?, own))
     }
 
     /// The store's records whose lines contain `part`.
-    fn own_records(&mut self, key: &Key, part: &str) -> StoreResult<Vec<JobRecord>> {
+    fn own_records(&mut self, key: &Key, part: &str) -> StoreResult<Vec<OnceRecord>> {
         self.root(false)?.map_or(Ok(Vec::new()), |root| read(&self.url, &root, &name_of(key), part))
     }
 
     /// Reads the key's `--once` records whose lines contain `part` from the store's on-disk copy.
-    fn mirrored_records(&mut self, key: &Key, part: &str, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
+    fn mirrored_records(&mut self, key: &Key, part: &str, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
         let name = name_of(key);
         let part = part.to_owned();
         self.read_mirror(deadline, move |url, root| read(url, root, &name, &part))
@@ -113,18 +118,19 @@ pub(super) fn merged_text(
 }
 
 /// Encodes `records` as JSON lines, leaving out expired and excess records.
-fn text_of(mut records: Vec<JobRecord>) -> String {
+fn text_of(mut records: Vec<OnceRecord>) -> String {
     once::trim(&mut records, clock::wall_ms());
     records.iter().map(|record| record.to_json() + "\n").collect()
 }
 
 /// Reads the records whose lines contain `part`. An unparsable line is an error, since it may be any ID's success.
-fn read(url: &LocalUrl, root: &Root, name: &str, part: &str) -> StoreResult<Vec<JobRecord>> {
+fn read(url: &LocalUrl, root: &Root, name: &str, part: &str) -> StoreResult<Vec<OnceRecord>> {
     let Some(bytes) = ONCE.read(root, name).map_err(url.cannot("read the records of --once"))? else {
         return Ok(Vec::new());
     };
     let text = str::from_utf8(&bytes).ok().filter(|text| !text.is_empty());
-    let records = text.and_then(|text| text.lines().filter(|line| line.contains(part)).map(JobRecord::parse).collect());
+    let records =
+        text.and_then(|text| text.lines().filter(|line| line.contains(part)).map(OnceRecord::parse).collect());
     records.ok_or_else(|| {
         let what = "the records of --once are damaged, or those of a newer rlock";
         url.config(format!(
@@ -141,8 +147,8 @@ pub(super) fn damage(url: &LocalUrl, root: &Root) -> Vec<StoreError> {
 
 /// Merges the `--once` records of the store and its on-disk copy, keeping the more advanced record of each ID. They can
 /// diverge after a reboot, if a run without access to the copy has started a new file.
-fn merged(mut mirrored: Vec<JobRecord>, mut own: Vec<JobRecord>) -> Vec<JobRecord> {
-    let ranks = |records: &[JobRecord]| -> HashMap<_, _> {
+fn merged(mut mirrored: Vec<OnceRecord>, mut own: Vec<OnceRecord>) -> Vec<OnceRecord> {
+    let ranks = |records: &[OnceRecord]| -> HashMap<_, _> {
         records.iter().map(|record| (record.id.clone(), record.rank())).collect()
     };
     if mirrored.is_empty() {

@@ -20,7 +20,7 @@ use crate::exit::ExitKind;
 use crate::history::{LogEntry, Retention, RunResult};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
-use crate::once::{JobRecord, OnceRecord};
+use crate::once::OnceRecord;
 use crate::store::{Liveness as _, Locking as _, OpRequest, Records as _};
 use crate::sys::fs::MEMORY_DIR;
 use crate::sys::proc;
@@ -90,7 +90,7 @@ enum Damage {
 struct Acknowledged {
     token: u64,
     build: Option<u64>,
-    record: Option<JobRecord>,
+    record: Option<OnceRecord>,
     runs: u64,
 }
 
@@ -169,8 +169,9 @@ impl Machine {
 
     fn offer(&mut self, round: u32, done: bool) {
         let (id, claim, host) = ("v1".into(), ClaimId::from_bits(1), "db1".into());
-        let record = OnceRecord { rlock: 1, id, round, done, attempts: 1, claim, host, at_ms: 0, keep_ms: 0 };
-        self.acknowledged.record = Some(self.store.offer_once(&key(), &record.into(), soon()).unwrap());
+        let record =
+            OnceRecord { rlock: 1, id, round, done, attempts: 1, claim, host, at_ms: 0, keep_ms: 0, job: None };
+        self.acknowledged.record = Some(self.store.offer_once(&key(), &record, soon()).unwrap());
     }
 
     fn logged_runs(&mut self) -> u64 {

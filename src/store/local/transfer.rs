@@ -11,7 +11,7 @@ use super::{Local, history};
 use crate::clock::BootInstant;
 use crate::history::Totals;
 use crate::key::Key;
-use crate::once::JobRecord;
+use crate::once::OnceRecord;
 use crate::store::transfer::{Transfers, Work};
 use crate::store::{Backend as _, Found, KeyStatus, Obstacle, StoreResult, Visit, glob};
 
@@ -21,7 +21,7 @@ impl Transfers for Local {
         Ok(Work { once: self.read_once_records(key, deadline)?, build })
     }
 
-    fn merge_once(&mut self, key: &Key, records: &[JobRecord], deadline: BootInstant) -> StoreResult<()> {
+    fn merge_once(&mut self, key: &Key, records: &[OnceRecord], deadline: BootInstant) -> StoreResult<()> {
         self.retry_if_full(key, deadline, |store| store.import_once(key, records, deadline))
     }
 

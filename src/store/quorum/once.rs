@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use super::Quorum;
 use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::once::JobRecord;
+use crate::once::OnceRecord;
 use crate::once::ambiguity::is_warning_record;
 use crate::store::{Backend, StoreResult};
 
 /// Returns the most advanced of the servers' `--once` records for one ID. In a tie, a rival's record beats this run's
 /// `offer`. Records that decide which run prints a warning are ordered by claim id instead: both runs must pick the
 /// same winner, or neither would warn.
-fn highest<'a>(records: &'a [JobRecord], offer: Option<&JobRecord>) -> Option<&'a JobRecord> {
+fn highest<'a>(records: &'a [OnceRecord], offer: Option<&OnceRecord>) -> Option<&'a OnceRecord> {
     let standing = records.iter().filter(|record| !records.iter().any(|other| other.done && record.has_missed(other)));
     standing.max_by_key(|record| {
         let is_rival = offer.is_some_and(|offer| record.claim != offer.claim);
@@ -26,7 +26,7 @@ impl Quorum {
         key: &Key,
         id: &str,
         deadline: BootInstant,
-    ) -> StoreResult<Option<JobRecord>> {
+    ) -> StoreResult<Option<OnceRecord>> {
         let name = (key.clone(), id.to_owned());
         let servers =
             self.pool()?.query_all(deadline, move |store, deadline| store.read_once(&name.0, &name.1, deadline))?;
@@ -34,7 +34,7 @@ impl Quorum {
         let records: Vec<_> = answers.iter().flatten().cloned().collect();
         let Some(highest) = highest(&records, None) else { return Ok(None) };
         // Read repair: update any server that was down or has restarted, before the others can lose the record too.
-        if answers.iter().any(|answer| answer.as_ref().map(JobRecord::rank) < Some(highest.rank())) {
+        if answers.iter().any(|answer| answer.as_ref().map(OnceRecord::rank) < Some(highest.rank())) {
             self.offer_to_all(key, highest, deadline)?;
         }
         Ok(Some(highest.clone()))
@@ -42,7 +42,7 @@ impl Quorum {
 
     /// Asks all servers to store the `--once` record `offer`, and returns the ID's most advanced record on any server.
     /// The result is `offer` only if every server that replied has accepted it.
-    pub(super) fn offer(&mut self, key: &Key, offer: &JobRecord, deadline: BootInstant) -> StoreResult<JobRecord> {
+    pub(super) fn offer(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
         let answers = self.offer_to_all(key, offer, deadline)?;
         let highest = highest(&answers, Some(offer)).unwrap_or(offer);
         if answers.iter().any(|record| record.rank() < highest.rank()) {
@@ -51,7 +51,7 @@ impl Quorum {
         Ok(highest.clone())
     }
 
-    fn offer_to_all(&mut self, key: &Key, offer: &JobRecord, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
+    fn offer_to_all(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
         let key = key.clone();
         let offer = offer.clone();
         let servers =
@@ -64,8 +64,8 @@ impl Quorum {
         &mut self,
         key: &Key,
         deadline: BootInstant,
-        list: fn(&mut dyn Backend, &Key, BootInstant) -> StoreResult<Vec<JobRecord>>,
-    ) -> StoreResult<Vec<JobRecord>> {
+        list: fn(&mut dyn Backend, &Key, BootInstant) -> StoreResult<Vec<OnceRecord>>,
+    ) -> StoreResult<Vec<OnceRecord>> {
         let key = key.clone();
         let servers = self.pool()?.query_all(deadline, move |store, deadline| list(store, &key, deadline))?;
         let mut by_id = BTreeMap::<_, Vec<_>>::new();

@@ -4,7 +4,7 @@ use super::Quorum;
 use crate::clock::BootInstant;
 use crate::history::Totals;
 use crate::key::Key;
-use crate::once::JobRecord;
+use crate::once::OnceRecord;
 use crate::store::transfer::{Transfers, Work};
 use crate::store::{Locking as _, StoreError, StoreResult};
 
@@ -15,7 +15,7 @@ impl Transfers for Quorum {
         Ok(Work { once, build: None })
     }
 
-    fn merge_once(&mut self, key: &Key, records: &[JobRecord], deadline: BootInstant) -> StoreResult<()> {
+    fn merge_once(&mut self, key: &Key, records: &[OnceRecord], deadline: BootInstant) -> StoreResult<()> {
         let key = key.clone();
         let records = records.to_vec();
         self.pool()?.query_all(deadline, move |store, deadline| store.merge_once(&key, &records, deadline)).map(drop)

@@ -8,7 +8,7 @@ use super::time::{self, Now};
 use super::{Record, RecordChange, RecordName, RecordStore};
 use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::once::{self, JobRecord, KEPT_FOR, KEPT_RECORDS};
+use crate::once::{self, KEPT_FOR, KEPT_RECORDS, OnceRecord};
 use crate::store::{StoreResult, policy};
 
 const PARTS: usize = 16;
@@ -18,7 +18,7 @@ const KEPT_IN_PART: usize = 2 * KEPT_RECORDS / PARTS;
 /// How many records of `--once` IDs one request writes, limited by Consul's transaction size.
 const WRITTEN_TOGETHER: usize = 4;
 
-impl Content for Vec<JobRecord> {
+impl Content for Vec<OnceRecord> {
     const VERSION: u32 = 1;
 }
 
@@ -37,11 +37,11 @@ pub(super) fn find(
     key: &Key,
     id: &str,
     deadline: BootInstant,
-) -> StoreResult<Option<JobRecord>> {
+) -> StoreResult<Option<OnceRecord>> {
     let name = name_of(store, key, id);
     envelope::check_memory(envelope::WORKING_MEMORY)?;
     store.confirm(deadline)?;
-    let (_, records): (_, Vec<JobRecord>) = read(store, &name, deadline)?;
+    let (_, records): (_, Vec<OnceRecord>) = read(store, &name, deadline)?;
     Ok(records.into_iter().find(|record| record.id == id))
 }
 
@@ -50,13 +50,13 @@ pub(super) fn find(
 pub(super) fn offer(
     store: &mut dyn RecordStore,
     key: &Key,
-    offer: &JobRecord,
+    offer: &OnceRecord,
     deadline: BootInstant,
-) -> StoreResult<JobRecord> {
+) -> StoreResult<OnceRecord> {
     let name = name_of(store, key, &offer.id);
     envelope::check_memory(envelope::WORKING_MEMORY)?;
     loop {
-        let (part, mut records): (_, Vec<JobRecord>) = read(store, &name, deadline)?;
+        let (part, mut records): (_, Vec<OnceRecord>) = read(store, &name, deadline)?;
         if let Some(stored) = records.iter().find(|stored| stored.id == offer.id && !offer.replaces(stored)) {
             return store.confirm(deadline).map(|()| stored.clone());
         }
@@ -78,7 +78,7 @@ fn read_parts(
     store: &mut dyn RecordStore,
     key: &Key,
     deadline: BootInstant,
-) -> StoreResult<BTreeMap<String, (Record, Vec<JobRecord>)>> {
+) -> StoreResult<BTreeMap<String, (Record, Vec<OnceRecord>)>> {
     let start = RecordName::once(&spelling(store, key));
     let all = (0..PARTS).map(|part| start.sibling(format!("{}{part:x}", start.leaf))).collect();
     let mut parts = BTreeMap::new();
@@ -89,7 +89,7 @@ fn read_parts(
 }
 
 /// Reads all `--once` records of `key`.
-pub(super) fn all(store: &mut dyn RecordStore, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
+pub(super) fn all(store: &mut dyn RecordStore, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
     Ok(read_parts(store, key, deadline)?.into_values().flat_map(|(_, records)| records).collect())
 }
 
@@ -97,7 +97,7 @@ pub(super) fn all(store: &mut dyn RecordStore, key: &Key, deadline: BootInstant)
 pub(super) fn merge(
     store: &mut dyn RecordStore,
     key: &Key,
-    imported: &[JobRecord],
+    imported: &[OnceRecord],
     deadline: BootInstant,
 ) -> StoreResult<()> {
     'reading: loop {

@@ -23,7 +23,7 @@ use crate::clock::{BootInstant, ms};
 use crate::history::{History, LogEntry, LogEvent, Retention, Totals};
 use crate::key::Key;
 use crate::net::extended_wait::{self, Scout};
-use crate::once::JobRecord;
+use crate::once::OnceRecord;
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding};
 use crate::store::transfer::{Transfers, Work};
 use crate::store::{
@@ -389,16 +389,16 @@ impl Records for Recorded {
         read.into_iter().map(|(key, log)| log.map_or_else(|| alone(key), Ok)).collect()
     }
 
-    fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<JobRecord>> {
+    fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<OnceRecord>> {
         once::find(self.store.as_mut(), key, id, deadline)
     }
 
-    fn offer_once(&mut self, key: &Key, offer: &JobRecord, deadline: BootInstant) -> StoreResult<JobRecord> {
+    fn offer_once(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
         once::offer(self.store.as_mut(), key, offer, deadline)
     }
 
     /// Reads a key's `--once` records. Returns an empty list if the login may not read records.
-    fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
+    fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
         match once::all(self.store.as_mut(), key, deadline) {
             Err(StoreError::Refused(_)) => Ok(Vec::new()),
             all => all,
@@ -416,7 +416,7 @@ impl Transfers for Recorded {
         Ok(Work { once: once::all(self.store.as_mut(), key, deadline)?, build })
     }
 
-    fn merge_once(&mut self, key: &Key, records: &[JobRecord], deadline: BootInstant) -> StoreResult<()> {
+    fn merge_once(&mut self, key: &Key, records: &[OnceRecord], deadline: BootInstant) -> StoreResult<()> {
         once::merge(self.store.as_mut(), key, records, deadline)
     }
 

@@ -10,15 +10,15 @@ use super::layout::{ONCE_KEY, side_key};
 use super::script;
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;
-use crate::once::{JobRecord, KEPT_FOR, KEPT_RECORDS, SPARE_RECORDS};
+use crate::once::{KEPT_FOR, KEPT_RECORDS, OnceRecord, SPARE_RECORDS};
 use crate::store::{StoreError, StoreResult};
 use crate::text::quoted;
 
 /// The script that reads and writes `--once` records. It is short, so it is sent whole instead of by its digest.
 pub(super) const SOURCE: &str = include_str!("lua/once.lua");
 
-fn readable(records: &Value) -> Vec<JobRecord> {
-    items(records).iter().filter_map(|one| JobRecord::parse(&text(one)?)).collect()
+fn readable(records: &Value) -> Vec<OnceRecord> {
+    items(records).iter().filter_map(|one| OnceRecord::parse(&text(one)?)).collect()
 }
 
 impl Client {
@@ -27,14 +27,14 @@ impl Client {
         key: &Key,
         id: &str,
         deadline: BootInstant,
-    ) -> StoreResult<Option<JobRecord>> {
+    ) -> StoreResult<Option<OnceRecord>> {
         match self.call_once(key, id, "", deadline)? {
             Value::Nil => Ok(None),
             reply => self.parse_once(key, id, &reply).map(Some),
         }
     }
 
-    pub(super) fn offer(&mut self, key: &Key, offer: &JobRecord, deadline: BootInstant) -> StoreResult<JobRecord> {
+    pub(super) fn offer(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
         let reply = self.call_once(key, &offer.id, &offer.to_json(), deadline)?;
         let stored = self.parse_once(key, &offer.id, &reply)?;
         if stored.claim == offer.claim {
@@ -43,7 +43,7 @@ impl Client {
         Ok(stored)
     }
 
-    pub(super) fn list_once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
+    pub(super) fn list_once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
         self.call_once(key, "", "", deadline).map(|reply| readable(&reply))
     }
 
@@ -57,8 +57,8 @@ impl Client {
         self.request((Purpose::Change, Some(key)), deadline, |connection| command.query(connection))
     }
 
-    fn parse_once(&self, key: &Key, id: &str, reply: &Value) -> StoreResult<JobRecord> {
-        text(reply).and_then(|text| JobRecord::parse(&text)).filter(|stored| stored.id == id).ok_or_else(|| {
+    fn parse_once(&self, key: &Key, id: &str, reply: &Value) -> StoreResult<OnceRecord> {
+        text(reply).and_then(|text| OnceRecord::parse(&text)).filter(|stored| stored.id == id).ok_or_else(|| {
             let what = "the record of this --once is damaged, or that of a newer rlock";
             // Quote an ID that contains a tab as JSON, whose escapes redis-cli understands.
             let field = if id.contains('\t') { serde_json::Value::from(id).to_string() } else { quoted(id) };
@@ -67,7 +67,7 @@ impl Client {
         })
     }
 
-    pub(super) fn read_once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
+    pub(super) fn read_once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
         let request = [(key, vec![cmd("HVALS").arg(side_key(key, ONCE_KEY)).clone()])];
         self.read_keys((Purpose::Inspect, Some(key)), deadline, |connection, mode| {
             match &read(connection, *mode, &request)?[..] {

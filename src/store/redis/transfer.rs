@@ -14,7 +14,7 @@ use super::{history, script};
 use crate::clock::{BootInstant, ms};
 use crate::history::{LogEntry, Retention, Totals};
 use crate::key::Key;
-use crate::once::{self, JobRecord, merge};
+use crate::once::{self, OnceRecord, merge};
 use crate::store::transfer::{Work, is_higher};
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
@@ -41,7 +41,7 @@ impl Client {
     }
 
     /// Merges imported `--once` records into the stored records. Leaves trimming to the next run that adds an ID.
-    pub(super) fn merge_once(&mut self, key: &Key, records: &[JobRecord], deadline: BootInstant) -> StoreResult<()> {
+    pub(super) fn merge_once(&mut self, key: &Key, records: &[OnceRecord], deadline: BootInstant) -> StoreResult<()> {
         self.update(key, &[ONCE_KEY], deadline, |client| {
             let [reply] = client.read_sides(key, &[on_side("HVALS", key, ONCE_KEY)], deadline)?;
             let stored = client.records_in(key, &reply)?;
@@ -136,8 +136,8 @@ impl Client {
         })
     }
 
-    fn records_in(&self, key: &Key, reply: &Value) -> StoreResult<Vec<JobRecord>> {
-        let records: Option<Vec<_>> = items(reply).iter().map(|one| JobRecord::parse(&text(one)?)).collect();
+    fn records_in(&self, key: &Key, reply: &Value) -> StoreResult<Vec<OnceRecord>> {
+        let records: Option<Vec<_>> = items(reply).iter().map(|one| OnceRecord::parse(&text(one)?)).collect();
         records.ok_or_else(|| {
             let what = "has a record that is damaged, or that of a newer rlock; upgrade, or remove it with HDEL";
             StoreError::Config(format!("{}: {} {what}", self.name(), side_key(key, ONCE_KEY)))

@@ -3,14 +3,14 @@
 use std::collections::{BTreeSet, HashMap};
 
 use crate::key::Key;
-use crate::once::JobRecord;
+use crate::once::OnceRecord;
 
 /// The exported keys of each multi-key job, indexed by the digest and the size of the job's full key set.
 #[derive(Default)]
 pub(super) struct KeySets(HashMap<(String, usize), BTreeSet<Key>>);
 
 impl KeySets {
-    pub(super) fn add(&mut self, key: &Key, records: &[JobRecord]) {
+    pub(super) fn add(&mut self, key: &Key, records: &[OnceRecord]) {
         for job in records.iter().filter_map(|record| record.job.as_ref()).filter(|job| job.key_count > 1) {
             self.0.entry((job.keys.clone(), job.key_count)).or_default().insert(key.clone());
         }

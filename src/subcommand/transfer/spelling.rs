@@ -8,7 +8,7 @@ use std::mem;
 
 use super::file::Exported;
 use crate::key::Key;
-use crate::once::JobRecord;
+use crate::once::OnceRecord;
 use crate::once::job::{JobNote, StoredId, keys_digest};
 
 const UNKNOWN_SPELLING: &str = "the old store ignores a leading slash, but the new store does not; make sure that each \
@@ -95,8 +95,8 @@ fn spellings_in(exported: &Exported) -> Vec<Key> {
 }
 
 /// Rewrites a `--once` record for a job that locks `keys`: their count, and their hash, which its ID may also contain.
-fn set_keys(JobRecord { record, job }: &mut JobRecord, keys: &BTreeSet<&Key>) {
-    let Some(job) = job else { return };
+fn set_keys(record: &mut OnceRecord, keys: &BTreeSet<&Key>) {
+    let Some(job) = &mut record.job else { return };
     job.keys = keys_digest(keys.iter().copied());
     job.key_count = keys.len();
     let id = StoredId::parse(&record.id);

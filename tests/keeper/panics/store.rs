@@ -7,7 +7,7 @@ use rlock::clock::BootInstant;
 use rlock::history::{History, Totals};
 use rlock::key::Key;
 use rlock::net::extended_wait::Scout;
-use rlock::once::JobRecord;
+use rlock::once::OnceRecord;
 use rlock::store::doctor::{DoctorReport, DoctorRequest};
 use rlock::store::transfer::{Transfers, Work};
 use rlock::store::{
@@ -77,15 +77,15 @@ impl Records for Panics {
         self.store.history(keys, newest, deadline)
     }
 
-    fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<JobRecord>> {
+    fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<OnceRecord>> {
         self.store.read_once(key, id, deadline)
     }
 
-    fn offer_once(&mut self, key: &Key, offer: &JobRecord, deadline: BootInstant) -> StoreResult<JobRecord> {
+    fn offer_once(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
         self.store.offer_once(key, offer, deadline)
     }
 
-    fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
+    fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
         self.store.once_records(key, deadline)
     }
 
@@ -99,7 +99,7 @@ impl Transfers for Panics {
         self.store.read_work(key, deadline)
     }
 
-    fn merge_once(&mut self, key: &Key, records: &[JobRecord], deadline: BootInstant) -> StoreResult<()> {
+    fn merge_once(&mut self, key: &Key, records: &[OnceRecord], deadline: BootInstant) -> StoreResult<()> {
         self.store.merge_once(key, records, deadline)
     }
 

@@ -82,10 +82,7 @@ fn a_lock_that_is_split_between_two_masters_is_neither_free_nor_lost() {
             expect!(holder.try_renew("job", 1), Err(StoreError::Unavailable(text)) if text.contains("slot 2906"));
             expect!(other.try_acquire("job", 2), Err(StoreError::Unavailable(_)));
             expect!(other.inspect(&key("job"), ample()), Err(StoreError::Unavailable(_)));
-            expect!(
-                holder.offer_once(&key("job"), &started.clone().into(), ample()).map(|it| it.record),
-                Ok(OnceRecord { done: true, .. }) | Err(_)
-            );
+            expect!(holder.offer_once(&key("job"), &started, ample()), Ok(OnceRecord { done: true, .. }) | Err(_));
             migration.carry(&name);
         }
         assert_eq!(offer(&mut *holder, &started), done);

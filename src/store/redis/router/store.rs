@@ -9,7 +9,7 @@ use crate::clock::{self, BootInstant};
 use crate::history::{History, Totals};
 use crate::key::Key;
 use crate::net::extended_wait::Scout;
-use crate::once::JobRecord;
+use crate::once::OnceRecord;
 use crate::store::doctor::{DoctorReport, DoctorRequest};
 use crate::store::redis::history::history;
 use crate::store::redis::{Redis, libraries};
@@ -124,21 +124,21 @@ impl Records for Router {
         }
     }
 
-    fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<JobRecord>> {
+    fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<OnceRecord>> {
         let stored = self.route(key, deadline, |node| node.client.read_once_record(key, id, deadline))?;
         self.confirm_record(deadline).map(|()| stored)
     }
 
-    fn offer_once(&mut self, key: &Key, offer: &JobRecord, deadline: BootInstant) -> StoreResult<JobRecord> {
+    fn offer_once(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
         let stored = self.route(key, deadline, |node| node.client.offer(key, offer, deadline))?;
         self.confirm_record(deadline).map(|()| stored)
     }
 
-    fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
+    fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
         self.route(key, deadline, |node| node.client.read_once_records(key, deadline))
     }
 
-    fn list_once(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<JobRecord>> {
+    fn list_once(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
         self.route(key, deadline, |node| node.client.list_once_records(key, deadline))
     }
 
@@ -152,7 +152,7 @@ impl Transfers for Router {
         self.route(key, deadline, |node| node.client.read_work(key, deadline))
     }
 
-    fn merge_once(&mut self, key: &Key, records: &[JobRecord], deadline: BootInstant) -> StoreResult<()> {
+    fn merge_once(&mut self, key: &Key, records: &[OnceRecord], deadline: BootInstant) -> StoreResult<()> {
         self.route(key, deadline, |node| node.client.merge_once(key, records, deadline))?;
         self.confirm_record(deadline)
     }
