@@ -174,7 +174,7 @@ fn uncontended<P: TestStore>(fixture: &Fixture<P>, name: &str, runs: usize, thei
 
 fn contended<P: TestStore>(fixture: &Fixture<P>, name: &str, rounds: usize, theirs: Contender<'_>) {
     let arrive = || {
-        if !fixture.capabilities().ordered {
+        if !fixture.features().ordered {
             return thread::sleep(ARRIVING);
         }
         until("all wait", || {

@@ -9,7 +9,7 @@ use crate::exit::{Error, ExitKind};
 use crate::store::etcd::EtcdUrl;
 use crate::store::postgres::{Dialect, PostgresUrl};
 use crate::store::redis::Deployment;
-use crate::store::{Access, Backend, BackendUrl, LogKind, Requirement, consul, local, quorum, redis, zk};
+use crate::store::{Access, Backend, BackendUrl, Requirement, consul, local, quorum, redis, zk};
 
 /// Parses the rest of a URL after its prefix.
 type Parse = fn(&str) -> Result<Url, String>;
@@ -178,48 +178,33 @@ pub fn joined(urls: &[&str]) -> Option<String> {
 
 /// Fails if the store cannot meet `requirement`. Sends no request.
 pub(crate) fn require(store: &dyn Backend, requirement: Requirement) -> Result<(), Error> {
-    refuse(&store.name(), store.features().refusal(requirement))
-}
-
-/// Turns a `refusal`, if any, into a configuration error that names the store.
-pub(crate) fn refuse(name: &str, refusal: Option<String>) -> Result<(), Error> {
-    refusal.map_or(Ok(()), |why| Err(ExitKind::Config.error(format!("{name}: {why}"))))
+    let refusal = store.features().refusal(requirement);
+    refusal.map_or(Ok(()), |why| Err(ExitKind::Config.error(format!("{}: {why}", store.name()))))
 }
 
 /// Fails if the store does not support the detached claims of `acquire`, which `renew` and `release` act on.
 pub(crate) fn require_detached(store: &dyn Backend) -> Result<(), Error> {
-    let capabilities = store.features().locks;
-    let claim =
-        Requirement::Claim { limit: Limit::EXCLUSIVE, ttl: capabilities.least_ttl, detached: true, replicas: 0 };
-    if capabilities.detached { Ok(()) } else { require(store, claim) }
+    let features = store.features();
+    let claim = Requirement::Claim { limit: Limit::EXCLUSIVE, ttl: features.least_ttl, detached: true, replicas: 0 };
+    if features.detached { Ok(()) } else { require(store, claim) }
 }
 
 /// Refuses a `renew --ttl` that `acquire` would refuse, unless it is merely too short: no lease is ever shortened.
 pub(crate) fn check_renewal(store: &dyn Backend, ttl: Duration) -> Result<(), Error> {
-    let ttl = ttl.max(store.features().locks.least_ttl);
+    let ttl = ttl.max(store.features().least_ttl);
     require(store, Requirement::Claim { limit: Limit::EXCLUSIVE, ttl, detached: true, replicas: 0 })
-}
-
-/// Refuses `--once` on a store that could not remember a success.
-pub(crate) fn check_once(store: &dyn Backend) -> Result<(), Error> {
-    let why = "--once and --once-per are not supported; use a store that keeps a log";
-    refuse(&store.name(), (store.features().log == LogKind::None).then(|| why.into()))
 }
 
 /// Returns the claim options to use on `store`. Drops an unsupported slot request, since permits work without slots.
 /// Fails for an unsupported `--supersede` or `--next`.
 pub(crate) fn check_options(store: &dyn Backend, options: ClaimOptions) -> Result<ClaimOptions, Error> {
-    let support = store.features().options;
+    let features = store.features();
     let (option, others) = match options {
-        ClaimOptions { supersede: true, .. } if !support.supersede => ("--supersede", "etcd, ZooKeeper, "),
-        ClaimOptions { next: true, .. } if !support.next => ("--next", ""),
-        _ => return Ok(ClaimOptions { wants_slot: options.wants_slot && support.slots, ..options }),
+        ClaimOptions { supersede: true, .. } if !features.supersede => ("--supersede", "etcd, ZooKeeper, "),
+        ClaimOptions { next: true, .. } if !features.next => ("--next", ""),
+        _ => return Ok(ClaimOptions { wants_slot: options.wants_slot && features.slots, ..options }),
     };
-    let why = if store.features().locks.ordered {
-        "orders waiters by their arrival alone"
-    } else {
-        "keeps no order among waiters"
-    };
+    let why = if features.ordered { "orders waiters by their arrival alone" } else { "keeps no order among waiters" };
     let advice =
         format!("omit {option}, or use a local store, PostgreSQL, {others}one Redis server, Sentinel or Cluster");
     Err(ExitKind::Config.error(format!("{}: this store {why}; {advice}", store.name())))
@@ -232,7 +217,7 @@ pub(crate) fn run_refusal(store: &dyn Backend, ttl: Duration, replicas: u32) -> 
 
 /// Returns the local store that `--local-first` locks before `store`; `None` if `store` is itself local.
 pub(crate) fn local_level(store: &dyn Backend) -> Option<Url> {
-    store.features().locks.other_hosts.then(|| Url::new(local::LocalUrl::first_level()))
+    store.features().other_hosts.then(|| Url::new(local::LocalUrl::first_level()))
 }
 
 #[cfg(test)]

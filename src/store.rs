@@ -12,7 +12,6 @@
 mod access;
 mod backend;
 pub(crate) mod bulk;
-mod capabilities;
 pub(crate) mod consul;
 pub mod doctor;
 pub(crate) mod endpoints;
@@ -41,10 +40,8 @@ pub use self::backend::{
     Backend, Batches, Found, Intent, Liveness, Locking, OpRequest, OtherKey, Outcome, Pace, PastClaim, Records,
     Recovers, Repairs, Scope, SearchQuery, Visit, Voter,
 };
-pub use self::capabilities::OptionSupport;
-pub use self::capabilities::{Capabilities, Limits, MissingFeature, Requirement};
 pub use self::error::{StoreError, StoreResult};
-pub use self::features::{Features, LogKind};
+pub use self::features::{Features, Limits, MissingFeature, Requirement};
 pub use self::own_client::ClientSettings;
 pub use self::shared_keys::{KeyRelation, RelatedKey, SharesKeys, Unsearched};
 pub use self::status::{Certainty, ClaimOutcome, Foreign, KeyStatus, Obstacle};

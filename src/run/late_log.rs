@@ -17,7 +17,7 @@ use crate::history::{LogEntry, RunResult};
 use crate::key::Key;
 use crate::lock::claimant::PrecheckResult;
 use crate::net::cancel::Cancel;
-use crate::store::{LogKind, OpRequest};
+use crate::store::OpRequest;
 
 /// How long writing the missing log entries may delay the exit.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -41,9 +41,6 @@ pub(super) fn write(context: &RunContext<'_>, summary: &LogEntry) {
 
     let Ok(cancel) = Cancel::new() else { return };
     let mut store = context.settings.store.open(&cancel);
-    if store.features().log == LogKind::None {
-        return;
-    }
     // Do not ask the replicas to confirm who is master: a frozen replica would leave no time to log on the other keys.
     if let Some(store) = store.recovers() {
         store.set_confirms(false);

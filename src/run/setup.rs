@@ -60,7 +60,7 @@ impl OpenStore {
     /// Whether it helps on this store to start with a short lease, so that a run that dies early blocks the key only
     /// briefly. A ZooKeeper lease cannot grow later, and a local lease ends with its process anyway.
     fn suits_provisional_leases(&mut self) -> bool {
-        self.store.features().locks.detached && self.store.liveness().is_none()
+        self.store.features().detached && self.store.liveness().is_none()
     }
 
     /// Creates a new claim on `key`. If the store detects a holder's death by the closing of a descriptor, adds that
@@ -187,9 +187,6 @@ pub(super) fn create_members(
     let options = &context.settings.store.options;
     let requirements = run.requirements(options.replicas);
     let mut configured = OpenStore::new(StoreLevel::Configured, |cancel| open(cancel, &requirements))?;
-    if run.once.is_some() {
-        registry::check_once(configured.store.as_ref())?;
-    }
     context.options = registry::check_options(configured.store.as_ref(), run.claim_options())?;
 
     let mut keep = Vec::new();

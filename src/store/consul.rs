@@ -29,8 +29,8 @@ use self::wait::BlockingQuery;
 use self::wait::queue::{POLL_INTERVAL, QueuePlace};
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
-    Capabilities, ConnectionState, Features, Foreign, KeyStatus, Limits, Locking, MissingFeature, OpRequest, Options,
-    Outcome, StoreResult,
+    ConnectionState, Features, Foreign, KeyStatus, Limits, Locking, MissingFeature, OpRequest, Options, Outcome,
+    StoreResult,
 };
 use crate::claim::{AcquireResult, ClaimId, Limit};
 use crate::clock::{BootInstant, wall_ms};
@@ -99,23 +99,16 @@ impl Locking for Consul {
 
     fn features(&self) -> Features {
         let is_limited = self.client.url.limits_ttl();
-        let locks = Capabilities {
+        let why = "leases over 1m are not supported, since the key passes 1m after the holder's agent leaves; give a \
+                   shorter --ttl, or ?node= (see: man rlock-consul)";
+        Features {
             least_ttl: self.client.url.least_ttl,
             greatest_ttl: if is_limited { url::LONGEST_DELAY } else { timing::GREATEST_TTL },
             limits: Limits::ExclusiveAndPermits,
             ordered: false,
             grant_window: true,
-            condemn: true,
-            detached: true,
-            remembers: false,
-            replicas: false,
-            other_hosts: true,
-        };
-        let why = "leases over 1m are not supported, since the key passes 1m after the holder's agent leaves; give a \
-                   shorter --ttl, or ?node= (see: man rlock-consul)";
-        Features {
             reasons: Vec::from_iter(is_limited.then(|| (MissingFeature::LongTtl, why.into()))),
-            ..Features::of(locks)
+            ..Features::plain()
         }
     }
 

@@ -27,8 +27,7 @@ use self::wait::Watcher;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::endpoints::Endpoints;
 use super::{
-    Capabilities, Certainty, ConnectionState, Features, Foreign, KeyStatus, Limits, Locking, OpRequest, Options,
-    Outcome, StoreResult,
+    Certainty, ConnectionState, Features, Foreign, KeyStatus, Locking, OpRequest, Options, Outcome, StoreResult,
 };
 use crate::claim::ClaimId;
 use crate::clock::{self, BootInstant};
@@ -106,18 +105,7 @@ impl Locking for Etcd {
     }
 
     fn features(&self) -> Features {
-        Features::of(Capabilities {
-            least_ttl: timing::LEAST_TTL,
-            greatest_ttl: timing::GREATEST_ACQUIRED_TTL,
-            limits: Limits::Any,
-            ordered: true,
-            grant_window: false,
-            condemn: true,
-            detached: true,
-            remembers: false,
-            replicas: false,
-            other_hosts: true,
-        })
+        Features::plain()
     }
 
     fn connection(&self) -> ConnectionState {

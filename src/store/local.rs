@@ -46,9 +46,8 @@ use self::mirror::Copier;
 pub(crate) use self::url::LocalUrl;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
-    Backend, Batches, Capabilities, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Liveness, Locking,
-    LogKind, Obstacle, OpRequest, OptionSupport, Outcome, PastClaim, Records, Recovers, Repairs, Scope, SearchQuery,
-    StoreResult, Visit, Voter,
+    Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Liveness, Locking, Obstacle,
+    OpRequest, Outcome, PastClaim, Records, Recovers, Repairs, Scope, SearchQuery, StoreResult, Visit, Voter,
 };
 use crate::claim::ClaimId;
 use crate::clock::{self, BootInstant};
@@ -110,9 +109,7 @@ impl Local {
 
 impl Locking for Local {
     fn features(&self) -> Features {
-        let locks = Capabilities { replicas: false, other_hosts: false, ..Capabilities::ALL };
-        let options = OptionSupport { slots: true, supersede: true, next: true };
-        Features { locks, options, log: LogKind::WithLocks, logs_out: false, reasons: Vec::new() }
+        Features { replicas: false, other_hosts: false, ..Features::all() }
     }
 
     fn name(&self) -> String {

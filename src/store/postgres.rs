@@ -34,8 +34,8 @@ pub(crate) use self::url::{Dialect, PostgresUrl};
 use self::wait::Place;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
-    Capabilities, ConnectionState, Features, Foreign, KeyStatus, Locking, MissingFeature, OpRequest, OptionSupport,
-    Outcome, Pace, Recovers, StoreResult,
+    ConnectionState, Features, Foreign, KeyStatus, Locking, MissingFeature, OpRequest, Outcome, Pace, Recovers,
+    StoreResult,
 };
 use crate::claim::{ClaimId, Entry};
 use crate::clock::BootInstant;
@@ -74,13 +74,12 @@ impl Locking for Postgres {
     }
 
     fn features(&self) -> Features {
-        let locks = Capabilities { replicas: false, ..Capabilities::ALL };
         let replicas = "the server's synchronous_standby_names says which replicas to wait for; omit --wait-replicas";
         Features {
-            options: OptionSupport { slots: true, supersede: true, next: true },
+            replicas: false,
             logs_out: true,
             reasons: vec![(MissingFeature::Replicas, replicas.into())],
-            ..Features::of(locks)
+            ..Features::all()
         }
     }
 

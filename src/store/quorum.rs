@@ -40,9 +40,9 @@ use self::pool::{STRAGGLER, WorkerPool};
 pub(crate) use self::url::QuorumUrl;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
-    Backend, Batches, Capabilities, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Limits, Liveness,
-    Locking, LogKind, Obstacle, OpRequest, Options, Outcome, Pace, PastClaim, Records, Recovers, Repairs, SearchQuery,
-    SharesKeys, StoreResult, Visit, Voter, policy,
+    Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Limits, Liveness, Locking, Obstacle,
+    OpRequest, Options, Outcome, Pace, PastClaim, Records, Recovers, Repairs, SearchQuery, SharesKeys, StoreResult,
+    Visit, Voter, policy,
 };
 use crate::claim::ClaimId;
 use crate::clock::{self, BootInstant};
@@ -92,19 +92,15 @@ impl Locking for Quorum {
     }
 
     fn features(&self) -> Features {
-        let locks = Capabilities {
-            least_ttl: timing::LEAST_TTL,
+        Features {
             greatest_ttl: self.url.max_ttl.unwrap_or(timing::GREATEST_ACQUIRED_TTL),
             limits: Limits::ExclusiveAndShared,
             ordered: false,
             grant_window: true,
-            condemn: true,
-            detached: true,
             remembers: true,
-            replicas: false,
-            other_hosts: true,
-        };
-        Features { log: LogKind::WithLocks, reasons: self.reasons(), ..Features::of(locks) }
+            reasons: self.reasons(),
+            ..Features::plain()
+        }
     }
 
     fn connection(&self) -> ConnectionState {

@@ -25,8 +25,7 @@ use self::ops::NOT_DETACHED;
 pub(crate) use self::url::ZkUrl;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
-    Capabilities, ConnectionState, Features, Foreign, KeyStatus, Limits, Locking, MissingFeature, OpRequest, Options,
-    Outcome, StoreResult,
+    ConnectionState, Features, Foreign, KeyStatus, Locking, MissingFeature, OpRequest, Options, Outcome, StoreResult,
 };
 use crate::claim::ClaimId;
 use crate::clock::{BootInstant, wall_ms};
@@ -86,22 +85,10 @@ impl Locking for Zk {
     }
 
     fn features(&self) -> Features {
-        let locks = Capabilities {
-            least_ttl: timing::LEAST_TTL,
-            greatest_ttl: timing::GREATEST_TTL,
-            limits: Limits::Any,
-            ordered: true,
-            grant_window: false,
-            condemn: true,
-            detached: false,
-            remembers: false,
-            replicas: false,
-            other_hosts: true,
-        };
         let no_replicas = "a majority has every grant anyway; omit --wait-replicas";
         let reasons =
             vec![(MissingFeature::Detached, NOT_DETACHED.into()), (MissingFeature::Replicas, no_replicas.into())];
-        Features { reasons, ..Features::of(locks) }
+        Features { greatest_ttl: timing::GREATEST_TTL, detached: false, reasons, ..Features::plain() }
     }
 
     fn connection(&self) -> ConnectionState {

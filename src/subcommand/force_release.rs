@@ -19,11 +19,10 @@ use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, Exit, ExitKind};
 use crate::history::{LogEntry, LogEvent, RunResult};
 use crate::key::Key;
-use crate::registry;
 use crate::report::related_keys::{self, CAUTION};
 use crate::report::{ForceReleaseNotice, ForeignView, HolderView, KeyView, Notice, Owner, ServerView, and_more};
 use crate::settings::{ForceReleaseSettings, Settings};
-use crate::store::{Certainty, Foreign, KeyStatus, RelatedKey, Requirement, StoreError};
+use crate::store::{Certainty, Foreign, KeyStatus, RelatedKey, StoreError};
 use crate::text::{cut_with_ellipsis, escape, shown};
 
 /// How many bytes of `--reason` are kept.
@@ -96,9 +95,6 @@ struct ReleaseView<'a> {
 /// the others.
 pub(crate) fn force_release(settings: &Settings, force: &ForceReleaseSettings) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
-    if !force.now {
-        registry::require(client.store.as_ref(), Requirement::Revoke)?;
-    }
     if force.reason.is_some() && client.settings.options.log.entries == 0 {
         client.logger.log(&Notice::Warning("the holder is not told the --reason, since --log-entries is 0"));
     }
@@ -348,15 +344,13 @@ impl<'a> Removal<'a> {
         let release = Op::Release { id, ttl_ms };
         let entry = self.log_entry(held);
         // Revoking wakes the holder immediately; it would notice a release only at its next renewal.
-        if registry::require(client.store.as_ref(), Requirement::Revoke).is_ok() {
-            match client.apply_forced(self.key, &Op::Revoke { id, ttl_ms }, &entry) {
-                // If revoking is refused, release directly: ZooKeeper may let a user delete a node but not change it.
-                Err(error) if ExitKind::of(&error) == ExitKind::Refused => {
-                    return client.apply_forced(self.key, &release, &entry).map(drop);
-                }
-                revoked => revoked?,
-            };
-        }
+        match client.apply_forced(self.key, &Op::Revoke { id, ttl_ms }, &entry) {
+            // If revoking is refused, release directly: ZooKeeper may let a user delete a node but not change it.
+            Err(error) if ExitKind::of(&error) == ExitKind::Refused => {
+                return client.apply_forced(self.key, &release, &entry).map(drop);
+            }
+            revoked => revoked?,
+        };
         client.apply(self.key, &release).map(drop)
     }
 }

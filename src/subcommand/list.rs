@@ -56,7 +56,7 @@ pub(crate) fn list(settings: &Settings, pattern: Option<&str>) -> anyhow::Result
         if settings.output.json { print_json(&mut client, pattern)? } else { print_table(&mut client, pattern)? };
     if is_empty && damage.is_empty() {
         client.note_default_store();
-        if client.store.features().locks.other_hosts {
+        if client.store.features().other_hosts {
             client.log_if_terminal(&nothing_in_use(pattern, &format!(" in {}", client.store.name())));
             client.note_unsearched();
         } else {

@@ -12,15 +12,14 @@ use crate::key::Key;
 use crate::report::job::JobView;
 use crate::report::{self, Notice, metrics};
 use crate::settings::Settings;
-use crate::store::{LogKind, glob};
+use crate::store::glob;
 
 /// Prints the metrics, or replaces `output` with them (73 if that fails). If the store fails, the old file stays.
 pub(crate) fn metrics(settings: &Settings, pattern: Option<&str>, output: Option<&Path>) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
     let mut logs = BTreeMap::new();
-    let keeps_log = client.store.features().log != LogKind::None;
     // A separately stored log is optional, so that a user who may read only the locks still gets metrics.
-    let is_optional = client.store.features().log == LogKind::Separate;
+    let is_optional = client.store.features().separate_log;
     let ((mut found, has_log), mut damage) = search(&mut client, pattern, |search| {
         let mut found = search.known()?;
         let is_refused =
@@ -34,10 +33,10 @@ pub(crate) fn metrics(settings: &Settings, pattern: Option<&str>, output: Option
         match search
             .read_logs(&keys, 0, |key, log| logs.extend([(key.clone(), History { entries: Vec::new(), ..log })]))
         {
-            // The store, or this server, keeps no log.
+            // This server keeps no log.
             Err(error) if ExitKind::of(&error) == ExitKind::Config => Ok((found, false)),
             Err(error) if ExitKind::of(&error) == ExitKind::Refused && is_optional => Ok((found, false)),
-            read => read.map(|()| (found, keeps_log)),
+            read => read.map(|()| (found, true)),
         }
     })?;
     // Omit damaged keys: zeros would claim that the key is free, or never ran.

@@ -59,7 +59,7 @@ impl Acquired<'_> {
         if let Some(OpResult::Renew(RenewResult::Renewed { left_ms, .. })) = result {
             self.file.iter().for_each(|file| file.keep_for(Duration::from_millis(left_ms)));
             if ttl.is_some_and(|ttl| is_longer_freeze(Duration::from_millis(left_ms), ttl)) {
-                let has_next = client.store.features().options.next;
+                let has_next = client.store.features().next;
                 client.logger.log(&Notice::Claim(key.as_str(), ClaimNotice::NotShortened { left_ms, has_next }));
             }
             return Ok(ClaimResult::renewed(left_ms));

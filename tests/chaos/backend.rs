@@ -1,6 +1,6 @@
 //! The kinds of store that a world runs on.
 
-use rlock::store::{Capabilities, Limits};
+use rlock::store::{Features, Limits};
 
 use crate::history::SHARED;
 
@@ -23,13 +23,13 @@ pub(crate) enum Backend {
 }
 
 impl Backend {
-    pub(crate) fn can(self) -> Capabilities {
+    pub(crate) fn features(self) -> Features {
         let scheme = if let Self::Ensemble(scheme) = self { scheme } else { "redis" };
-        kit::open(&format!("{scheme}://localhost")).0.features().locks
+        kit::open(&format!("{scheme}://localhost")).0.features()
     }
 
     pub(crate) fn limits(self, world: u64) -> &'static [usize] {
-        let mixtures = if self.can().limits == Limits::Any { MIXTURES } else { UNMIXED };
+        let mixtures = if self.features().limits == Limits::Any { MIXTURES } else { UNMIXED };
         mixtures[usize::try_from(world).unwrap() % mixtures.len()]
     }
 }

@@ -90,7 +90,7 @@ impl<P: TestStore> World<P> {
     }
 
     fn mix(&self) -> Mix {
-        let options = self.fixture.options();
+        let options = self.fixture.features();
         let names = self.fixture.rlock(["run", "--help"]).done().stdout.contains("--once-name");
         Mix { supersede: options.supersede, next: options.next, names }
     }
@@ -167,7 +167,7 @@ impl<P: TestStore> World<P> {
     /// Where a claim cannot outlive its process, a run lends its own.
     fn freeze(&self, job: &Job) -> Cmd {
         let options = format!("-q -k a -k b --ttl=30s --log-entries=500 {}", if job.next { "--next" } else { "" });
-        let script = if self.fixture.capabilities().detached {
+        let script = if self.fixture.features().detached {
             format!(r#"RLOCK_CLAIM=$("$R" acquire {options}); {LEND}; "$R" release --log-entries=500 "$RLOCK_CLAIM""#)
         } else {
             format!(r#""$R" run {options} -c '{LEND}'"#)
@@ -180,7 +180,7 @@ impl<P: TestStore> World<P> {
         identity.extend(job.name.map(|name| format!("--once-name={name}")));
         let once = |id| if job.is_periodic { "--once-per=day".into() } else { format!("--once={}", self.date(id)) };
         identity.extend(job.id.map(once));
-        let ttl = if job.fault.is_some() { FAULTY_TTL.max(self.fixture.capabilities().least_ttl) } else { TTL };
+        let ttl = if job.fault.is_some() { FAULTY_TTL.max(self.fixture.features().least_ttl) } else { TTL };
         let mut command = self.fixture.rlock(["run", "-q", "--log-entries=500"]);
         command.0.args([format!("--label={index}"), format!("--report=report{index}"), format!("--ttl={ttl:?}")]);
         command.0.args(&identity).args(options(job)).args([&format!("./{}", job.program), "-c", COMMAND]);

@@ -118,7 +118,8 @@ impl Plan {
         let on_lost = if random.one_in(4) { "kill" } else { "terminate" };
         let on_lost = if self.jobs == Jobs::Warned { "warn" } else { on_lost };
         let mut max_runtime = random.one_in(12).then_some(Duration::from_secs(1));
-        let hold_at_least = (random.one_in(12) && self.backend.can().detached).then_some(Duration::from_millis(500));
+        let hold_at_least =
+            (random.one_in(12) && self.backend.features().detached).then_some(Duration::from_millis(500));
         let mut job = Job::random(&mut random, number, vec![key], 1);
         match self.jobs {
             Jobs::Any => {}

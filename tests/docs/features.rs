@@ -19,19 +19,18 @@ const STORES: [(&str, &str); 7] = [
 ];
 
 fn column(store: &dyn Backend) -> [(&'static str, String); 9] {
-    let locks = store.features().locks;
-    let options = store.features().options;
+    let features = store.features();
     let word = |has| String::from(if has { "yes" } else { "no" });
     [
-        ("first come, first served", word(locks.ordered)),
-        ("shared locks", word(matches!(locks.limits, Limits::Any | Limits::ExclusiveAndShared))),
-        ("permits", word(matches!(locks.limits, Limits::Any | Limits::ExclusiveAndPermits))),
-        ("slots", word(options.slots)),
-        ("`acquire`, `--hold-at-least`", word(locks.detached)),
-        ("`--supersede`", word(options.supersede)),
-        ("`--next`", word(options.next)),
-        ("least ttl", short(locks.least_ttl)),
-        ("greatest ttl", short(locks.greatest_ttl)),
+        ("first come, first served", word(features.ordered)),
+        ("shared locks", word(matches!(features.limits, Limits::Any | Limits::ExclusiveAndShared))),
+        ("permits", word(matches!(features.limits, Limits::Any | Limits::ExclusiveAndPermits))),
+        ("slots", word(features.slots)),
+        ("`acquire`, `--hold-at-least`", word(features.detached)),
+        ("`--supersede`", word(features.supersede)),
+        ("`--next`", word(features.next)),
+        ("least ttl", short(features.least_ttl)),
+        ("greatest ttl", short(features.greatest_ttl)),
     ]
 }
 

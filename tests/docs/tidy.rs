@@ -16,10 +16,9 @@ const LAYERS: &str = "main lib subcommand run report health settings cli registr
 
 /// Public items that src does not use, each with the reason to keep it.
 const KEPT_UNUSED: &[&str] = &[
-    "cli/lock: .exclusive",                  // names the default; clap only checks it for conflicts
-    "store/capabilities: .grant_window",     // the suites ask a store what to expect of it
-    "store/capabilities: .remembers",        // likewise
-    "store/capabilities: Limits::Exclusive", // part of the port; every present store can do more
+    "cli/lock: .exclusive",          // names the default; clap only checks it for conflicts
+    "store/features: .grant_window", // the suites ask a store what to expect of it
+    "store/features: .remembers",    // likewise
 ];
 
 /// The path (relative to the package) and text of every file at or below these paths.
@@ -81,11 +80,10 @@ fn layer(module: &str) -> usize {
 
 /// The store that a module belongs to. No store may use another.
 fn store_of(module: &str) -> Option<&str> {
-    const SHARED: [&str; 16] = [
+    const SHARED: [&str; 15] = [
         "access",
         "backend",
         "bulk",
-        "capabilities",
         "doctor",
         "endpoints",
         "error",

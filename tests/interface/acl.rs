@@ -83,7 +83,7 @@ impl<'a, P: TestStore> Limited<'a, P> {
         self.rlock("run -k job:a -w 2.3 true").done().code(75);
         let waiter = self.rlock("run -k job:a true").start();
         // A quorum stores nothing of a waiter.
-        if self.0.capabilities().ordered {
+        if self.0.features().ordered {
             self.0.waiting("job:a", 1);
         }
         for line in ["inspect job:a", "ttl --json job:a", "list"] {

@@ -95,16 +95,16 @@ fn options_and_steps<P: TestStore>(fixture: &Fixture<P>, facts: &mut Facts) {
     }
     output(fixture, "run -k tolerant --success-codes 1 --report report false");
     facts.add_output(fixture, "history tolerant");
-    if fixture.options().slots {
+    if fixture.features().slots {
         output(fixture, "run -k pool --permits 2 --report report true");
     }
-    if fixture.options().supersede {
+    if fixture.features().supersede {
         let _holder = started(fixture, typed(fixture, "run -k deploy --supersede=2 --ttl 1h"));
         typed(fixture, "run -k deploy --supersede=1 --report report true").done().code(75);
         let _waiter = fixture.waiter("deploy", 1, &["--supersede=3", "true"]);
         facts.add_output(fixture, "inspect deploy");
     }
-    if fixture.capabilities().detached {
+    if fixture.features().detached {
         let claim = output(fixture, "acquire -k step --ttl 1h");
         for subcommand in ["renew", "release", "release", "renew"] {
             facts.add_output(fixture, &format!("{subcommand} {claim}"));

@@ -16,7 +16,7 @@ use rlock::claim::{Entry, Limit};
 use rlock::clock::BootInstant;
 use rlock::key::Key;
 use rlock::report::Owner;
-use rlock::store::{Backend, Capabilities, KeyStatus, OptionSupport, Requirement, StoreResult};
+use rlock::store::{Backend, Features, KeyStatus, Requirement, StoreResult};
 use serde_json::Value;
 
 use crate::leftovers::Leftovers;
@@ -120,18 +120,14 @@ impl<P: TestStore> Fixture<P> {
         self.client.borrow().name()
     }
 
-    pub fn capabilities(&self) -> Capabilities {
-        self.client.borrow().features().locks
-    }
-
-    pub fn options(&self) -> OptionSupport {
-        self.client.borrow().features().options
+    pub fn features(&self) -> Features {
+        self.client.borrow().features()
     }
 
     /// Whether the store grants claims with this limit.
     pub fn grants(&self, limit: Limit) -> bool {
-        let can = self.capabilities();
-        can.refusal(Requirement::Claim { limit, ttl: can.least_ttl, detached: false, replicas: 0 }).is_none()
+        let features = self.features();
+        features.refusal(Requirement::Claim { limit, ttl: features.least_ttl, detached: false, replicas: 0 }).is_none()
     }
 
     /// Whether the store grants what `-x`, `-s` or `--permits=N` asks for.
@@ -303,7 +299,7 @@ impl<P: TestStore> Fixture<P> {
 
     /// Waits until `key` has exactly `count` waiters.
     pub fn waiting(&self, key: &str, count: usize) {
-        if !self.capabilities().ordered {
+        if !self.features().ordered {
             return self.store.await_contenders(key, count);
         }
         until(&format!("{count} wait for {key}"), || self.inspect(key).queue.len() == count);

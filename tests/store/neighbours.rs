@@ -57,7 +57,7 @@ fn use_key<P: OtherClient>(fixture: &Fixture<P>, key: &str) {
     rlock("force-release -y --now #").code(0);
     holder.done().code(79);
     waiter.done().is(0, "");
-    if fixture.capabilities().detached {
+    if fixture.features().detached {
         let claim = rlock("acquire -n -k #").code(0).stdout;
         for subcommand in ["renew", "release", "release"] {
             fixture.rlock([subcommand, claim.trim()]).done().is(0, "");

@@ -59,7 +59,7 @@ suite!(quorum_of_5, kit::Quorum<5>, ignore = "needs Redis");
 suite!(tls, kit::Tls, ignore = "needs openssl");
 
 fn supports(store: &dyn Backend, limit: Limit, detached: bool) -> bool {
-    store.features().locks.refusal(Requirement::Claim { limit, ttl: TTL, detached, replicas: 0 }).is_none()
+    store.features().refusal(Requirement::Claim { limit, ttl: TTL, detached, replicas: 0 }).is_none()
 }
 
 fn inspecting_shows_the_holder_and_the_queue(url: &str) {
@@ -68,7 +68,7 @@ fn inspecting_shows_the_holder_and_the_queue(url: &str) {
     assert!(free.is_free() && free.queue.is_empty() && free.last_token == 0 && free.now_ms > 1_700_000_000_000);
     let token = store.acquire("job", 1);
     let (positions, queue) =
-        if store.features().locks.ordered { ([1, 2, 3], vec![id(2), id(3), id(4)]) } else { ([0; 3], vec![]) };
+        if store.features().ordered { ([1, 2, 3], vec![id(2), id(3), id(4)]) } else { ([0; 3], vec![]) };
     assert_eq!([2, 3, 4].map(|claim| store.enqueue("job", claim)), positions);
     let status = store.status("job");
     let ids = |entries: &[Entry]| entries.iter().map(|entry| entry.id).collect::<Vec<_>>();
@@ -94,7 +94,7 @@ fn every_key_can_be_held_found_and_released(url: &str) {
 fn a_release_wakes_only_the_next_waiter(url: &str) {
     let [mut holder, mut first, mut second] = runs(url);
     let token = holder.acquire("job", 1);
-    let is_ordered = holder.features().locks.ordered;
+    let is_ordered = holder.features().ordered;
     assert_eq!((first.enqueue("job", 2), second.enqueue("job", 3)), if is_ordered { (1, 2) } else { (0, 0) });
     holder.release("job", 1);
     let polls = !is_ordered && first.refresh_interval(0, None) < WAKE_UP;
@@ -110,7 +110,6 @@ fn a_release_wakes_only_the_next_waiter(url: &str) {
 
 fn a_revoked_holder_is_woken_and_cannot_renew(url: &str) {
     let [mut holder, mut other] = runs(url);
-    kit::needs!(other.features().locks.condemn);
     holder.acquire("job", 1);
     expect!(other.send_revoke(&key("job"), id(1), TTL, ample()), Ok(RevokeResult::Revoked { .. }));
     holder.is_woken("job", 1);
@@ -123,7 +122,7 @@ fn wake_ups_come_sooner_than_a_refresh(url: &str) {
     holder.acquire("job", 1);
     waiter.enqueue("job", 2);
     holder.release("job", 1);
-    let polls = !waiter.features().locks.ordered && waiter.refresh_interval(0, None) < WAKE_UP;
+    let polls = !waiter.features().ordered && waiter.refresh_interval(0, None) < WAKE_UP;
     assert!(polls || waiter.wakes("job", 2) < without_waiting());
     waiter.acquire("job", 2);
     holder.send_revoke(&key("job"), id(2), TTL, ample()).unwrap();
@@ -138,10 +137,10 @@ fn one_store_waits_for_several_claims_on_several_keys(url: &str) {
     for (name, claim) in [("b", 2), ("c", 3)] {
         other.acquire(name, 10 + claim);
         ours.register(id(claim));
-        assert_eq!(ours.enqueue(name, claim), usize::from(ours.features().locks.ordered));
+        assert_eq!(ours.enqueue(name, claim), usize::from(ours.features().ordered));
     }
     assert_eq!(ours.wait(&all, after(50)), Ok(None));
-    if !ours.features().locks.ordered {
+    if !ours.features().ordered {
         // The waiters poll, and the holder beside them must still hear of its revocation.
         other.send_revoke(&key("a"), id(1), TTL, ample()).unwrap();
         kit::promptly("the holder is woken", || ours.wait(&all, after(20)) == Ok(Some(id(1))));

@@ -61,7 +61,7 @@ fn stores_merge_in_any_order<S: TestStore>(new: &Fixture<S>) {
         after(&["run -k a --once v1 true", "run -k b false", "run -k c --once v1 true", "run -k d --supersede=5 true"]),
     ];
     for host in [0, 1, 0] {
-        import(new, &export(&hosts[host])).code((!new.options().supersede).into());
+        import(new, &export(&hosts[host])).code((!new.features().supersede).into());
     }
     assert_eq!([state(new, "a"), state(new, "b")], ["ok", "failing"]);
     for keys in ["-k a", "-k c", "-k c -k x"] {
@@ -69,13 +69,13 @@ fn stores_merge_in_any_order<S: TestStore>(new: &Fixture<S>) {
         let skipped = rlock(new, &line).code(0);
         assert!(skipped.json()[0]["outcome"] == "already_done" && skipped.stderr.is_empty(), "{skipped:?}");
     }
-    rlock(new, "run -k d --supersede=6 true").code(if new.options().supersede { 75 } else { 78 });
+    rlock(new, "run -k d --supersede=6 true").code(if new.features().supersede { 75 } else { 78 });
 }
 
 fn keys_without_a_log_are_found<S: TestStore>(old: &Fixture<S>) {
     rlock(old, "export").code(1);
     rlock(old, "run --log-entries 0 -k job:é --once v1 true").code(0);
-    let option = if old.options().supersede { "--supersede=7" } else { "--once=v7" };
+    let option = if old.features().supersede { "--supersede=7" } else { "--once=v7" };
     rlock(old, &format!("run --log-entries 0 -k other {option} true")).code(0);
     assert_eq!(keys_in(&rlock(old, "export").code(0)), ["job:é", "other"]);
     assert_eq!(keys_in(&rlock(old, "export 'job:*'").code(0)), ["job:é"]);

@@ -40,13 +40,13 @@ fn upgrade<P: TestStore>(release: Build, store: &str) {
         if !refuses::<P>(other) {
             force_release(&fixture, one, other);
         }
-        if release != V0_1_0Build1 && fixture.capabilities().detached {
+        if release != V0_1_0Build1 && fixture.features().detached {
             steps(&fixture, one, other);
         }
         if release >= V0_2_0 {
             once(&fixture, one, other);
         }
-        if release >= V0_2_0 && fixture.options().supersede {
+        if release >= V0_2_0 && fixture.features().supersede {
             shared_options(&fixture, one, other);
         }
         if release >= V0_3_0 {
@@ -61,14 +61,14 @@ fn upgrade<P: TestStore>(release: Build, store: &str) {
         if release >= V0_6_0 {
             dismissal(&fixture, one, other);
         }
-        if release >= V0_6_0 && fixture.capabilities().detached {
+        if release >= V0_6_0 && fixture.features().detached {
             own_ci_job(&fixture, one, other);
         }
     }
-    if release >= V0_5_0 && fixture.capabilities().detached {
+    if release >= V0_5_0 && fixture.features().detached {
         same_boot(&fixture, release);
     }
-    if release == V0_1_0Build2 && fixture.options().next {
+    if release == V0_1_0Build2 && fixture.features().next {
         queue_options(&fixture, release);
         slots(&fixture, release);
     }
@@ -137,7 +137,7 @@ fn hand_over<P: TestStore>(fixture: &Fixture<P>, one: Build, other: Build) {
         busy.code(75);
         assert_eq!(other.on(fixture, &format!("inspect --json {key}")).done().code(0).json()[0]["token"], token);
         waiter = Some(other.run(fixture, &format!("-q -k {key}"), "echo $RLOCK_TOKEN; touch ran").start());
-        if fixture.capabilities().ordered {
+        if fixture.features().ordered {
             fixture.waiting(&key, 1);
         }
     }
@@ -307,11 +307,11 @@ fn shared_options(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
     let run = |build: Build, option: &str| {
         build.run(fixture, &format!("-k {key} {option}"), &format!("echo {option} $RLOCK_SLOT >> {order}"))
     };
-    let kind = if fixture.options().slots { "--permits=2" } else { "-x" };
+    let kind = if fixture.features().slots { "--permits=2" } else { "-x" };
     let mut runs = vec![one.run(fixture, &format!("-k {key} {kind}"), HOLDER).start()];
     fixture.written(&key);
     let mut expected = Vec::new();
-    if fixture.options().slots {
+    if fixture.features().slots {
         run(other, kind).done().code(0);
         expected.push("--permits=2 2");
     }
@@ -319,7 +319,7 @@ fn shared_options(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
     fixture.waiting(&key, 1);
     runs.push(run(other, "--supersede=2").start());
     assert!(displaced.done().code(75).stderr.contains("by build 2"));
-    if fixture.options().next {
+    if fixture.features().next {
         runs.push(run(one, "--next").start());
         fixture.waiting(&key, 2);
         expected.push("--next");

@@ -75,13 +75,13 @@ fn run_jobs<P: Stored>(fixture: &Fixture<P>) -> (Vec<&'static str>, Vec<Running>
     let pool = if fixture.has_permits() { "-k pool --permits 2" } else { "-k pool -s" };
     let mut runs = Vec::from(["-k job --label nightly", "-k a/b", pool, pool].map(|options| start(fixture, options)));
     LATEST.on(fixture, "run -k job --skip true").done().code(0);
-    let waiters = if fixture.capabilities().ordered { P::WAITERS } else { 0 };
+    let waiters = if fixture.features().ordered { P::WAITERS } else { 0 };
     for position in 1..=waiters {
         let kind = if position == 2 { "-s" } else { "-x" };
         runs.push(LATEST.on(fixture, &format!("run -k job --ttl 1h {kind} true")).start());
         fixture.waiting("job", position);
     }
-    if fixture.capabilities().detached {
+    if fixture.features().detached {
         LATEST.on(fixture, "run -k kept --hold-at-least 1h true").done().code(0);
         // The first claim leaves a tombstone.
         let claim = LATEST.on(fixture, "acquire -k step").done().code(0).stdout;
@@ -95,7 +95,7 @@ fn run_jobs<P: Stored>(fixture: &Fixture<P>) -> (Vec<&'static str>, Vec<Running>
 
 fn capture<P: Stored>(name: &str) {
     let fixture = Fixture::<P>::new();
-    let ci_job = fixture.capabilities().detached.then(|| ci_jobs::run_jobs(&fixture));
+    let ci_job = fixture.features().detached.then(|| ci_jobs::run_jobs(&fixture));
     let (mut keys, _runs) = run_jobs(&fixture);
     keys.extend(ci_job.iter().flat_map(|_| ci_jobs::KEYS));
     for key in &keys {
@@ -231,7 +231,7 @@ fn check<P: Stored>(text: &str) -> Fixture<P> {
             assert!(listed.contains(key), "{key}: {listed:?}");
             Present.with(&fixture, &["run", "-n", "-k", key, "true"]).done().code(75);
         }
-        if ["job", "deploy"].contains(&key.as_str()) && fixture.capabilities().ordered {
+        if ["job", "deploy"].contains(&key.as_str()) && fixture.features().ordered {
             // Its waiters would get it next.
             assert_eq!(status.queue.len(), then["queue"].as_array().unwrap().len());
             assert!(status.queue.len() >= if key == "job" { 2 } else { 1 });

@@ -17,8 +17,8 @@ use crate::store::bulk::BulkValues;
 use crate::store::doctor::{DoctorReport, DoctorRequest};
 use crate::store::records::{Leaves, Record, RecordChange, RecordName, RecordStore, Recorded};
 use crate::store::{
-    Backend as _, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Locking, Obstacle, OpRequest,
-    OptionSupport, Options, Outcome, PastClaim, Records as _, SearchQuery, StoreError, StoreResult, Visit,
+    Backend as _, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Locking, Obstacle, OpRequest, Options,
+    Outcome, PastClaim, Records as _, SearchQuery, StoreError, StoreResult, Visit,
 };
 use crate::{claim, once, registry};
 
@@ -101,7 +101,7 @@ impl Locking for Client {
 
     fn features(&self) -> Features {
         let local = registry::Url::local().0.open(&Options::default(), &Cancel::new().unwrap()).features();
-        Features { options: OptionSupport::default(), ..local }
+        Features { slots: false, supersede: false, next: false, ..local }
     }
 
     fn connection(&self) -> ConnectionState {

@@ -27,9 +27,9 @@ use crate::once::OnceRecord;
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding};
 use crate::store::transfer::{Transfers, Work};
 use crate::store::{
-    Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, Intent, KeyStatus, Liveness, Locking, LogKind,
-    Obstacle, OpRequest, OptionSupport, Options, Outcome, PastClaim, Records, Recovers, Recovery, Repairs, Scope,
-    SearchQuery, StoreError, StoreResult, Visit, Voter, bulk, policy,
+    Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, Intent, KeyStatus, Liveness, Locking, Obstacle,
+    OpRequest, Options, Outcome, PastClaim, Records, Recovers, Recovery, Repairs, Scope, SearchQuery, StoreError,
+    StoreResult, Visit, Voter, bulk, policy,
 };
 use crate::timing;
 
@@ -98,11 +98,11 @@ impl Recorded {
     }
 
     fn store_supersedes(&self) -> bool {
-        self.store.features().options.supersede
+        self.store.features().supersede
     }
 
     fn read_obstacles(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<Obstacle>> {
-        if !self.features().options.supersede || self.store_supersedes() {
+        if !self.features().supersede || self.store_supersedes() {
             return self.store.obstacles(key, deadline);
         }
         supersede::highest_build(self.store.as_mut(), key, deadline).map(Vec::from_iter)
@@ -308,8 +308,7 @@ impl Locking for Recorded {
 
     fn features(&self) -> Features {
         let features = self.store.features();
-        let options = OptionSupport { supersede: features.locks.ordered, ..features.options };
-        Features { options, log: LogKind::Separate, ..features }
+        Features { supersede: features.ordered, separate_log: true, ..features }
     }
 
     fn connection(&self) -> ConnectionState {

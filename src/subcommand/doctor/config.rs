@@ -37,8 +37,7 @@ pub(super) fn findings(audit: &Audit, store: &dyn Backend, known: Option<&str>) 
 
 /// Returns why `store` cannot support `run`. Ignores `--wait-replicas`, which is not per job and is checked separately.
 fn refusal(store: &dyn Backend, run: &RunSettings) -> Option<Error> {
-    let of_lock = run.requirements(0).into_iter().find_map(|requirement| registry::require(store, requirement).err());
-    of_lock.or_else(|| run.once.as_ref().and_then(|_| registry::check_once(store).err()))
+    run.requirements(0).into_iter().find_map(|requirement| registry::require(store, requirement).err())
 }
 
 /// Prints the problems among `findings` as warnings. Used when the store fails, so that there is no report.

@@ -143,7 +143,7 @@ impl Import<'_> {
             self.client.request(|store, deadline| store.merge_once(key, &work.once, deadline))?;
         }
         match &work.build {
-            Some(_) if !self.client.store.features().options.supersede => {
+            Some(_) if !self.client.store.features().supersede => {
                 self.leave_out(key, "the build number is left out, since the new store lacks --supersede".into());
             }
             Some(build) => self.client.request(|store, deadline| store.merge_build(key, build, deadline))?,
@@ -172,7 +172,7 @@ impl Import<'_> {
     /// Returns a warning if the new store does not support the kinds of lock that the key's recent runs took.
     fn unusable(&self, exported: &Exported) -> Option<String> {
         let features = self.client.store.features();
-        let ttl = features.locks.least_ttl;
+        let ttl = features.least_ttl;
         let claim = |limit: &u32| Requirement::Claim { limit: Limit::of(*limit), ttl, detached: false, replicas: 0 };
         let why = exported.limits.iter().find_map(|limit| features.refusal(claim(limit)))?;
         Some(format!("the new store will refuse some runs: {why}"))

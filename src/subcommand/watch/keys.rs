@@ -33,9 +33,7 @@ impl Subject for Watched {
         match self {
             Self::Keys(_) => blocks(views, Some(width)),
             Self::Matching(_) if !views.is_empty() => table(views.iter().map(KeyRow::of).collect(), Some(width)),
-            Self::Matching(pattern) if client.store.features().locks.other_hosts => {
-                nothing_in_use(pattern.as_deref(), "")
-            }
+            Self::Matching(pattern) if client.store.features().other_hosts => nothing_in_use(pattern.as_deref(), ""),
             Self::Matching(pattern) => no_key_in_use(pattern.as_deref()),
         }
     }

@@ -142,7 +142,7 @@ impl Partition {
     fn hold(&self, host: usize, key: &str) -> (usize, Running) {
         let fixture = &self.world.fixture;
         let ttl = if self.shape.has_majority(host) { TTL } else { TTL / 3 };
-        let limit = if key == "slot" && fixture.options().slots { "--permits=2" } else { "-x" };
+        let limit = if key == "slot" && fixture.features().slots { "--permits=2" } else { "-x" };
         let run = fixture.run(key, &["-q", limit, &format!("--ttl={ttl:?}"), "-c", HOLD]);
         (host, self.start(host, fixture.store.with_clock(host, run)))
     }

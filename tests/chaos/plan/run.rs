@@ -85,7 +85,7 @@ impl RunPlan {
     /// A run that may adopt one or all of this run's claims.
     fn inner(&self, random: &mut Random, backend: Backend) -> Self {
         let keys = if random.one_in(2) { self.job.keys.clone() } else { vec![random.pick(&self.job.keys)] };
-        let less = if backend.can().limits == Limits::Any { SHARED } else { self.job.limit };
+        let less = if backend.features().limits == Limits::Any { SHARED } else { self.job.limit };
         let limit = random.pick(&[self.job.limit, self.job.limit, less]);
         let job = Job::random(random, self.job.run + NESTED, keys.clone(), limit);
         let ttl = Duration::from_secs(random.pick(&[2, 5]));

@@ -94,7 +94,7 @@ impl Operator {
         let mut store = open(&self.url).0;
         until("the second job waits", || {
             waiter.is_over()
-                || !store.features().locks.ordered
+                || !store.features().ordered
                 || store.inspect(&key("job"), ample()).unwrap().queue.len() == 1
         });
         let master = fault();

@@ -15,7 +15,7 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 #[test]
 fn a_freeze_goes_before_the_queue_and_tells_blocked_runs_why() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.options().next);
+    kit::needs!(fixture.features().next);
     let holder = fixture.holder_until_go(&[]);
     let deploy = fixture.through("sh", &["-c", r#"exec "$R" run -k job touch deployed 2> waited"#]).start();
     assert!(fixture.written("waited").contains("is held by"));
@@ -43,7 +43,7 @@ fn a_freeze_goes_before_the_queue_and_tells_blocked_runs_why() {
 #[test]
 fn waiters_that_go_next_keep_their_own_order() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.options().next);
+    kit::needs!(fixture.features().next);
     let holder = fixture.holder_until_go(&[]);
     // More than a local record has room for.
     let waiter = |at: usize| {
@@ -61,8 +61,8 @@ fn waiters_that_go_next_keep_their_own_order() {
 #[test]
 fn acquire_and_renew_take_up_to_thirty_days_where_the_store_does() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
-    if fixture.capabilities().greatest_ttl < DAY * 30 {
+    kit::needs!(fixture.features().detached);
+    if fixture.features().greatest_ttl < DAY * 30 {
         return fixture.rlock(["acquire", "-k", "job", "--ttl=30d"]).done().assert_only_message(78, "--ttl");
     }
     let claim = acquire(&fixture, &["--ttl=3d"]);
@@ -71,14 +71,14 @@ fn acquire_and_renew_take_up_to_thirty_days_where_the_store_does() {
     assert!(fixture.left("job") > DAY * 29);
     let advice = fixture.rlock(["renew", &claim, "--ttl=3d"]).done();
     advice.assert_message(0, &["not shortened", "release this claim"]);
-    assert_eq!(advice.stderr.contains("--next"), fixture.options().next, "{advice:?}");
+    assert_eq!(advice.stderr.contains("--next"), fixture.features().next, "{advice:?}");
     fixture.rlock(["release", &claim]).done().is(0, "");
 }
 
 #[test]
 fn renew_says_that_it_cannot_shorten_a_freeze_and_its_advice_can() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.options().next);
+    kit::needs!(fixture.features().next);
     let claim = acquire(&fixture, &["--ttl=30d"]);
     fixture.rlock(["renew", &claim, "--ttl=3d"]).done().assert_message(0, &["not shortened", "29d", "--next"]);
     let deploy = fixture.waiter("job", 1, &["-q", "touch", "deployed"]);
@@ -94,7 +94,7 @@ fn renew_says_that_it_cannot_shorten_a_freeze_and_its_advice_can() {
 #[test]
 fn a_fix_under_a_freeze_leaves_its_end_where_it_was() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.options().next);
+    kit::needs!(fixture.features().next);
     let claim = acquire(&fixture, &["--ttl=3d"]);
     let fix = |args| fixture.run("job", args).env("RLOCK_CLAIM", &claim).done();
     // Time has to pass, or a renewal would not show.
@@ -111,7 +111,7 @@ fn a_fix_under_a_freeze_leaves_its_end_where_it_was() {
 #[ignore = "needs root"]
 fn another_host_is_told_how_to_end_a_freeze_that_a_fix_has_used() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.options().next);
+    kit::needs!(fixture.features().next);
     let claim = acquire(&fixture, &["--ttl=3d"]);
     fixture.run("job", &["true"]).env("RLOCK_CLAIM", &claim).done().is(0, "");
     let force = |option| fixture.rlock(["force-release", "--yes", option, "job"]).under(&ELSEWHERE).done();
@@ -124,7 +124,7 @@ fn another_host_is_told_how_to_end_a_freeze_that_a_fix_has_used() {
 #[test]
 fn an_acquire_that_is_killed_before_it_has_printed_leaves_only_short_leases() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let _holder = fixture.holder_until_go(&[]);
     let (_reader, full) = kit::full_pipe();
     let mut unread = fixture.rlock(["acquire", "-q", "-k", "unread", "--ttl=1h"]);

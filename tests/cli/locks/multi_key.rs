@@ -70,7 +70,7 @@ fn the_environment_and_the_report_list_the_keys_sorted_and_once() {
 fn inspect_shows_the_set_of_a_holder_and_of_a_waiter() {
     let (fixture, _blocker, _set) = halfway(&[]);
     for (key, list) in [("a", "holders"), ("b", "queue")] {
-        kit::needs!(list == "holders" || fixture.capabilities().ordered);
+        kit::needs!(list == "holders" || fixture.features().ordered);
         let claim = &fixture.rlock(["inspect", "--json", key]).done().json()[0][list][0];
         assert_eq!(json!([claim["set"], claim["set_size"]]), json!([["a", "b", "c"], 3]));
         let text = fixture.rlock(["inspect", key]).done().stdout;
@@ -101,7 +101,7 @@ fn the_largest_set_of_the_longest_keys_is_held_and_shown() {
 fn keys_are_released_in_reverse_after_a_run_and_after_a_failed_wait() {
     for is_blocked in [false, true] {
         let fixture = Fixture::new();
-        kit::needs!(fixture.capabilities().ordered);
+        kit::needs!(fixture.features().ordered);
         let _blocker = is_blocked.then(|| fixture.holder("z", &STAYS));
         let set = fixture.holder("d", &["-kb", "-kz", "-ka", "-kc", "-c", "echo > ran; exec sleep 600"]);
         until("it runs or waits", || fixture.path("ran").exists() || !fixture.inspect("z").queue.is_empty());
@@ -168,7 +168,7 @@ fn a_held_key_is_renewed_while_the_next_is_awaited() {
 
 #[test]
 fn a_long_lease_is_a_short_one_until_the_command_starts() {
-    kit::needs!(Fixture::new().capabilities().detached);
+    kit::needs!(Fixture::new().features().detached);
     let fixture = Fixture::new();
     let blocker = fixture.holder("b", &STAYS);
     let set = fixture.waiter("b", 1, &["-qka", "--ttl=3m", "-c", "echo > began; exec sleep 600"]);
@@ -225,7 +225,7 @@ fn a_revocation_halfway_is_noticed_before_the_next_renewal() {
 #[test]
 fn removal_from_the_queue_halfway_leaves_nothing() {
     let (fixture, _blocker, set) = halfway(&[]);
-    kit::needs!(fixture.capabilities().ordered);
+    kit::needs!(fixture.features().ordered);
     let claim = fixture.inspect("b").queue[0].id.to_string();
     fixture.rlock(["force-release", "--yes", "--claim", &claim, "b"]).done().code(0);
     set.done().assert_message(75, &["`b`"]);
@@ -251,7 +251,7 @@ fn losing_one_key_stops_the_command_before_any_key_passes() {
 
 #[test]
 fn hold_at_least_keeps_every_key_but_only_after_a_run() {
-    kit::needs!(Fixture::new().capabilities().detached);
+    kit::needs!(Fixture::new().features().detached);
     let (fixture, blocker, set) = halfway(&["--hold-at-least=1h"]);
     stop(set);
     assert_undone(&fixture);

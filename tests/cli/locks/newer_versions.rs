@@ -12,7 +12,7 @@ const LATER: &str = r#""zone":{"id":"x","limit":9,"until_ms":1},"host":"db9","pi
 fn a_claim_with_unknown_fields_is_respected_shown_and_preserved() {
     for limit in [Limit::EXCLUSIVE, Limit::SHARED, Limit::of(2)] {
         let fixture = Fixture::new();
-        kit::needs!(fixture.capabilities().ordered);
+        kit::needs!(fixture.features().ordered);
         let (mut later, _) = kit::open(&fixture.url());
         let claim = AcquireRequest { limit, metadata: LATER.into(), ..kit::acquire_request(1, true) };
         let assert_shown = || {
@@ -31,10 +31,11 @@ fn a_claim_with_unknown_fields_is_respected_shown_and_preserved() {
         assert_shown();
         fixture.run("job", &["-q", "-w0.2", "true"]).done().assert_message(75, &["eve@db9 pid 77 (next)"]);
         fixture.run("job", &["-n", "-s", "true"]).done().code(if limit.is_exclusive() { 75 } else { 0 });
-        fixture
-            .rlock(["renew", &format!("{}@job", id(1)), "--ttl=1h"])
-            .done()
-            .code(if fixture.capabilities().detached { 0 } else { 78 });
+        fixture.rlock(["renew", &format!("{}@job", id(1)), "--ttl=1h"]).done().code(if fixture.features().detached {
+            0
+        } else {
+            78
+        });
         fixture.rlock(["force-release", "--yes", "-w0.1", "job"]).done().code(75);
         let [held] = &fixture.inspect("job").holders[..] else { panic!("not the only holder") };
         assert_eq!((held.id, held.limit, held.metadata.as_str()), (id(1), limit, LATER));

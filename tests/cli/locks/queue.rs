@@ -11,7 +11,7 @@ use super::Fixture;
 #[ignore = "slow: takes 15 s"]
 fn a_hundred_waiters_run_in_order_and_no_two_at_once() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().ordered);
+    kit::needs!(fixture.features().ordered);
     let holder = fixture.holder_until_go(&[]);
     let waiters: Vec<_> = (1..=100)
         .map(|at| {
@@ -77,7 +77,7 @@ fn the_end_of_a_reported_wait_is_reported_too() {
 #[test]
 fn a_wait_is_reported_once_a_minute_however_the_queue_moves() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().ordered);
+    kit::needs!(fixture.features().ordered);
     let began = BootInstant::now();
     let before: Vec<_> = (0..8)
         .map(|at| {

@@ -9,7 +9,7 @@ use crate::cli::support::manual::{example, shell};
 #[test]
 fn each_job_gets_another_member_of_a_named_pool() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.options().slots);
+    kit::needs!(fixture.features().slots);
     fixture.write("work", "#!/bin/sh\necho $1 >> used\nuntil [ -e done-$1 ]; do sleep 0.02; done\n");
     fixture.through("install", &["work", "migrate.sh"]).done().is(0, "");
     let recipe = example("jobs/locks.md", "A named pool");

@@ -65,7 +65,7 @@ fn most_at_once(fixture: &Fixture) -> usize {
 #[test]
 fn a_stream_of_readers_does_not_starve_a_writer() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().ordered);
+    kit::needs!(fixture.features().ordered);
     // A reader leaves only after another has entered, or once a writer waits: the key is never free by chance.
     let relay = "echo $$ > last; while [ \"$(cat last)\" = $$ ] && [ ! -e queued ]; do sleep 0.01; done";
     let reader = logged(0, relay);
@@ -123,7 +123,7 @@ fn two_hundred_contenders_use_all_permits_and_no_more() {
 #[ignore = "slow: takes 4 s"]
 fn racing_kinds_keep_every_limit() {
     let fixture = Fixture::new();
-    let limits = match fixture.capabilities().limits {
+    let limits = match fixture.features().limits {
         Limits::ExclusiveAndPermits => vec![1, 1, 3, 3, 3, 3, 3, 3],
         _ => vec![0, 0, 0, 0, 1, 2, 2, 3, 3, 5, 5, 5],
     };
@@ -141,7 +141,7 @@ fn racing_kinds_keep_every_limit() {
 #[test]
 fn the_smallest_limit_governs_while_its_claim_holds() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().limits == Limits::Any);
+    kit::needs!(fixture.features().limits == Limits::Any);
     let _five = enter(&fixture, "five", &["--permits", "5"]);
     let two = enter(&fixture, "two", &["--permits", "2"]);
     let codes =
@@ -160,7 +160,7 @@ fn the_smallest_limit_governs_while_its_claim_holds() {
 fn real_runs_follow_the_model() {
     let fixture = Fixture::new();
     let seed = kit::seed();
-    kit::needs!(fixture.capabilities().ordered);
+    kit::needs!(fixture.features().ordered);
     println!("RLOCK_SEED={seed}");
     let mut rng = Random::new(seed);
     let mut model = State::default();
@@ -233,7 +233,7 @@ fn only_an_exclusive_run_gets_a_token() {
 #[test]
 fn inspect_and_list_show_every_claim_and_the_limit_in_force() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().ordered);
+    kit::needs!(fixture.features().ordered);
     let view = |command| fixture.rlock([command, "--json", "job"]).done().json().remove(0);
     let kind = |view: &Value| json!([view["kind"], view["limit"]]);
     assert_eq!(kind(&view("inspect")), json!([null, null]));

@@ -25,7 +25,7 @@ pub(crate) fn holder(fixture: &kit::Fixture<impl kit::TestStore>, name: &str, sl
 #[test]
 fn a_command_gets_the_lowest_free_slot() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.options().slots);
+    kit::needs!(fixture.features().slots);
     let [_first, second, _third] = ["1", "2", "3"].map(|slot| holder(&fixture, slot, slot));
     let key = fixture.rlock(["inspect", "--json", "job"]).done().json().remove(0);
     let slots: BTreeSet<_> = key["holders"].as_array().unwrap().iter().map(|held| held["slot"].as_u64()).collect();
@@ -46,14 +46,14 @@ fn a_command_gets_the_lowest_free_slot() {
 fn permits_work_without_a_slot_where_the_store_has_none() {
     let fixture = Fixture::new();
     kit::needs!(fixture.has_permits());
-    let expected = if fixture.options().slots { "1\n" } else { "none\n" };
+    let expected = if fixture.features().slots { "1\n" } else { "none\n" };
     fixture.run("job", &["--permits=2", "-c", PRINT]).env("RLOCK_SLOT", "7").done().is(0, expected);
 }
 
 #[test]
 fn acquire_prints_its_slot_and_a_nested_run_has_the_same() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.options().slots);
+    kit::needs!(fixture.features().slots);
     let _first = holder(&fixture, "first", "1");
     let acquire = |format| fixture.rlock(["acquire", "-k", "job", "--permits=3", "--ttl=1h", format]).done().code(0);
     assert!(acquire("--format=env").stdout.lines().any(|line| line == "RLOCK_SLOT=2"));
@@ -71,7 +71,7 @@ fn acquire_prints_its_slot_and_a_nested_run_has_the_same() {
 fn a_paused_command_resumes_only_if_nobody_has_used_its_slot() {
     for is_used in [false, true] {
         let fixture = Fixture::new();
-        kit::needs!(fixture.options().slots);
+        kit::needs!(fixture.features().slots);
         let (run, command) = Beating::start(&fixture, pausing(&fixture, &["--permits=3"]));
         run.signal(Signal::SIGSTOP);
         let beats = command.outlives_lease();
@@ -97,7 +97,7 @@ const USE_SLOT: &str = "exec 9< slot$RLOCK_SLOT; flock -n -E 99 9; [ $? != 99 ] 
 /// Ten runs at a time compete for four permits, while they are signalled and revoked, and a server pauses.
 fn contend(grants: usize) {
     let fixture = Fixture::new();
-    kit::needs!(fixture.options().slots);
+    kit::needs!(fixture.features().slots);
     let seed = kit::seed();
     println!("RLOCK_SEED={seed}");
     let mut random = Random::new(seed);

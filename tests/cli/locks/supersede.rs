@@ -27,7 +27,7 @@ fn build(fixture: &Fixture, number: u64, options: &[&str]) -> Done {
 #[test]
 fn a_waiter_displaces_only_the_waiters_that_supersede_too() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.options().supersede);
+    kit::needs!(fixture.features().supersede);
     let holder = fixture.holder_until_go(&["--supersede"]);
     let old = deploy(&fixture, "old", &["--supersede", "--report=report"]);
     queued(&fixture, &["old"]);
@@ -55,7 +55,7 @@ fn a_waiter_displaces_only_the_waiters_that_supersede_too() {
 #[test]
 fn the_highest_build_wins_and_an_equal_one_runs_again() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.options().supersede);
+    kit::needs!(fixture.features().supersede);
     let holder = fixture.holder_until_go(&["--supersede=9"]);
     build(&fixture, 8, &[]).assert_message(75, &["build 8 is superseded by build 9 of "]);
     let waiter = deploy(&fixture, "11", &["--supersede=11"]);
@@ -79,7 +79,7 @@ fn the_highest_build_wins_and_an_equal_one_runs_again() {
 #[test]
 fn a_run_with_again_does_not_erase_a_higher_build_that_came_after_it() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.options().slots);
+    kit::needs!(fixture.features().slots);
     fixture.fifo("go");
     let options = ["--permits=2", "--ttl=6s", "--supersede=5", "--again", "-c", "echo > up; read x < go"];
     let rollback = fixture.run("job", &options).start();
@@ -95,7 +95,7 @@ fn a_run_with_again_does_not_erase_a_higher_build_that_came_after_it() {
 #[test]
 fn a_rollback_an_equal_build_and_a_run_without_a_number_each_get_their_turn() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.options().supersede);
+    kit::needs!(fixture.features().supersede);
     let mut runs = vec![fixture.holder_until_go(&[])];
     let all = ["9", "unnumbered", "equal", "back", "later"];
     let options = ["--supersede=9", "--supersede", "--supersede=9", "--supersede=5 --again", "--supersede=9"];
@@ -114,7 +114,7 @@ fn a_rollback_an_equal_build_and_a_run_without_a_number_each_get_their_turn() {
 #[test]
 fn a_repeat_of_a_deploy_that_is_done_or_running_displaces_nobody() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.options().supersede);
+    kit::needs!(fixture.features().supersede);
     let done = || deploy(&fixture, "done", &["--supersede", "--once=done"]).done().is(0, "");
     done();
     fixture.fifo("go");
@@ -136,7 +136,7 @@ fn a_repeat_of_a_deploy_that_is_done_or_running_displaces_nobody() {
 #[test]
 fn a_build_that_finds_its_id_done_raises_no_number() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.options().supersede);
+    kit::needs!(fixture.features().supersede);
     let holder = fixture.holder_until_go(&[]);
     let first = deploy(&fixture, "9", &["--once=a"]);
     queued(&fixture, &["9"]);
@@ -155,7 +155,7 @@ fn a_build_that_finds_its_id_done_raises_no_number() {
 #[test]
 fn a_fix_that_adopts_a_claim_supersedes_older_builds_and_leaves_newer_ones() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.options().supersede);
+    kit::needs!(fixture.features().supersede);
     fixture.fifo("go");
     let freeze = fixture.run("job", &["-c", "echo $RLOCK_CLAIM > claim; read x < go"]).start();
     let claim = fixture.written("claim");
@@ -176,7 +176,7 @@ fn a_fix_that_adopts_a_claim_supersedes_older_builds_and_leaves_newer_ones() {
 #[test]
 fn a_build_that_gave_up_its_wait_supersedes_no_later_one() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.options().supersede);
+    kit::needs!(fixture.features().supersede);
     let holder = fixture.holder_until_go(&[]);
     let cancelled = deploy(&fixture, "9", &["--supersede=9"]);
     queued(&fixture, &["9"]);
@@ -192,7 +192,7 @@ fn a_build_that_gave_up_its_wait_supersedes_no_later_one() {
 #[test]
 fn of_fifty_deploys_in_random_order_only_the_highest_runs() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.options().supersede);
+    kit::needs!(fixture.features().supersede);
     let seed = kit::seed();
     println!("RLOCK_SEED={seed}");
     let mut random = Random::new(seed);
@@ -216,7 +216,7 @@ fn of_fifty_deploys_in_random_order_only_the_highest_runs() {
 #[test]
 fn acquire_supersedes_and_is_superseded() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.options().supersede && fixture.capabilities().detached);
+    kit::needs!(fixture.features().supersede && fixture.features().detached);
     let holder = fixture.holder_until_go(&[]);
     let acquire = |option| fixture.rlock(["acquire", "-q", "-k", "early", "-k", "job", "--permits=2", option]).start();
     let old = acquire("--supersede=1");
@@ -232,7 +232,7 @@ fn acquire_supersedes_and_is_superseded() {
 #[test]
 fn a_store_that_cannot_reorder_its_waiters_says_so() {
     let fixture = Fixture::new();
-    for (option, is_supported) in [("--supersede", fixture.options().supersede), ("--next", fixture.options().next)] {
+    for (option, is_supported) in [("--supersede", fixture.features().supersede), ("--next", fixture.features().next)] {
         let done = fixture.run("job", &[option, "echo", "ran"]).done();
         if is_supported {
             done.is(0, "ran\n");

@@ -61,7 +61,7 @@ fn an_adopter_neither_releases_the_claim_nor_changes_its_ttl_or_owner() {
     for options in [["--ttl", "2s"], ["--ttl", "1h"], ["--hold-at-least", "1s"], ["--label", "mine"], ["-k", "more"]] {
         let done = around(&fixture, &options, "exit 3").env("RLOCK_CLAIM", &claim).done();
         if options.concat().contains("--hold-at-least") {
-            if fixture.capabilities().detached {
+            if fixture.features().detached {
                 done.assert_message(3, &["not kept"]);
             } else {
                 done.assert_message(78, &["--hold-at-least"]);
@@ -305,7 +305,7 @@ fn a_stale_or_made_up_claim_gains_nothing() {
 #[test]
 fn a_waiting_or_finished_claim_is_not_adopted() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let finished = around(&fixture, &["--hold-at-least", "1h"], "printf $RLOCK_CLAIM").done().code(0).stdout;
     let _waiter = fixture.waiter("job", 1, &["true"]);
     for reference in fixture.inspect("job").queue.iter().map(|waiter| format!("{}@job", waiter.id)).chain([finished]) {
@@ -338,7 +338,7 @@ fn waiting_for_an_ancestor_is_refused_at_once() {
         ("-x", "acquire -k job"),
     ] {
         let is_refused = inner.contains(" -s ") && !fixture.takes("-s")
-            || inner.starts_with("acquire") && !fixture.capabilities().detached;
+            || inner.starts_with("acquire") && !fixture.features().detached;
         if !fixture.takes(outer) || is_refused {
             continue;
         }
@@ -355,7 +355,7 @@ fn waiting_for_an_ancestor_is_refused_at_once() {
 #[test]
 fn waiting_for_an_ancestor_that_is_an_adopter_is_refused_too() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let adopter = around(&fixture, &[], r#"env -u RLOCK_CLAIM "$R" run -qw 5 -k job echo"#);
     adopter
         .env("RLOCK_CLAIM", crate::cli::subcommands::acquire_release::acquire(&fixture, &[]))
@@ -418,7 +418,7 @@ fn a_frozen_adopter_holds_its_owner_back_only_until_its_command_is_dead() {
 #[test]
 fn nothing_inside_a_run_can_prolong_its_lease() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     around(&fixture, &[], r#""$R" renew --ttl 24h $RLOCK_CLAIM"#)
         .done()
         .assert_message(64, &["belongs to an `rlock run`"]);

@@ -172,6 +172,6 @@ fn an_adopter_starts_at_every_step_of_the_owners_end() {
 #[test]
 #[ignore = "needs root"]
 fn an_adopter_starts_at_every_step_of_a_release() {
-    kit::needs!(super::Fixture::new().capabilities().detached);
+    kit::needs!(super::Fixture::new().features().detached);
     resumed_and_killed(Paused::Release);
 }

@@ -36,7 +36,7 @@ fn a_wait_shows_one_line_that_is_gone_when_the_command_runs() {
     for word in ["`job`", "lease ", " left unless renewed ", "waited ", &pid, "(sh)"] {
         assert!(line.contains(word), "{word:?} in {line}");
     }
-    assert_eq!(line.contains(", position 1"), fixture.capabilities().ordered, "{line}");
+    assert_eq!(line.contains(", position 1"), fixture.features().ordered, "{line}");
     // The line is updated in place.
     until("the line changes", || terminal.shows(": held by ") != line);
     assert_eq!(terminal.screen().matches("rlock:").count(), 1, "{}", terminal.screen());

@@ -78,7 +78,7 @@ fn rlock_gets_its_share_without_change_notifications() {
 #[ignore = "needs Redis"]
 fn the_first_waiter_retries_whenever_the_key_has_changed() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().ordered);
+    kit::needs!(fixture.features().ordered);
     let is_tracking = || fixture.redis::<String>(&["CLIENT", "LIST"]).contains(" flags=t");
     fixture.redis::<()>(&["SET", "job", "0"]);
     let waiter = fixture.waiter("job", 1, &["--", "true"]);
@@ -104,7 +104,7 @@ fn the_first_waiter_retries_whenever_the_key_has_changed() {
 #[ignore = "needs Redis"]
 fn a_key_that_stays_held_costs_little_and_only_its_first_waiter_watches() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().ordered);
+    kit::needs!(fixture.features().ordered);
     fixture.redis::<()>(&["SET", "job", "x"]);
     let waiters: Vec<_> = (0..4).map(|_| fixture.run("job", &["--", "true"]).start()).collect();
     fixture.waiting("job", 4);
@@ -162,7 +162,7 @@ fn the_first_waiter_takes_a_key_that_expires() {
 #[ignore = "needs Redis"]
 fn a_watch_reconnects() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().ordered);
+    kit::needs!(fixture.features().ordered);
     fixture.redis::<()>(&["SET", "job", "x"]);
     let waiter = fixture.run("job", &["--", "true"]).start();
     for times in 1..=3 {

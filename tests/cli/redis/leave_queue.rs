@@ -77,7 +77,7 @@ fn holder(fixture: &Fixture) -> Running {
 fn a_waiter_far_back_leaves_in_time_with_only_one_connection() {
     for (deny, allow) in DENIALS {
         let fixture = Fixture::new();
-        kit::needs!(fixture.capabilities().ordered);
+        kit::needs!(fixture.features().ordered);
         let _holder = holder(&fixture);
         is_once_below(MOST_AFTER_SIGNAL, || {
             queue_up(&fixture);
@@ -97,7 +97,7 @@ fn a_waiter_far_back_leaves_in_time_with_only_one_connection() {
 #[ignore = "needs Redis"]
 fn no_blocking_read_outlasts_the_time_allowed_for_leaving() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().ordered);
+    kit::needs!(fixture.features().ordered);
     let _holder = holder(&fixture);
     queue_up(&fixture);
     let port = fixture.server().port().to_string();
@@ -123,7 +123,7 @@ fn no_blocking_read_outlasts_the_time_allowed_for_leaving() {
 #[ignore = "needs Redis"]
 fn a_waiter_leaves_a_frozen_store_in_time() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().ordered);
+    kit::needs!(fixture.features().ordered);
     let _holder = holder(&fixture);
     is_once_below(MOST_AFTER_SIGNAL, || {
         let waiter = waiter(&fixture);

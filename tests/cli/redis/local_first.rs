@@ -129,7 +129,7 @@ fn an_unreachable_server_frees_the_local_key_and_runs_nothing() {
 fn the_next_on_the_host_steps_in_for_a_killed_waiter() {
     let fixture = Fixture::new();
     let host = boot();
-    kit::needs!(fixture.capabilities().ordered);
+    kit::needs!(fixture.features().ordered);
     let _holder = fixture.holder_until_go(&[]);
     let first = start(&fixture, &host, &["--ttl=1h", "true"]);
     fixture.waiting("job", 1);

@@ -116,7 +116,7 @@ fn a_terminated_waiter_with_only_one_connection_leaves_no_ghost() {
         let fixture = Fixture::new();
         let run = holder(&fixture, &[]);
         let waiter = fixture.waiter("job", 1, &["-q", "--", "touch", "ran"]);
-        listening(&fixture, 1 + usize::from(fixture.capabilities().ordered));
+        listening(&fixture, 1 + usize::from(fixture.features().ordered));
         deny(&fixture);
         waiter.signal(Signal::SIGTERM);
         waiter.done().died(Signal::SIGTERM);

@@ -405,7 +405,7 @@ fn the_status_line_updates_while_the_server_is_silent() {
 
 /// How the first waiter's line ends.
 fn position(fixture: &Fixture) -> &'static str {
-    if fixture.capabilities().ordered {
+    if fixture.features().ordered {
         ", position 1 in the queue (--wait sets a limit)"
     } else {
         " (--wait sets a limit)"

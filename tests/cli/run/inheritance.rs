@@ -45,7 +45,7 @@ fn the_environment_is_as_given_plus_three() {
     let value = |name: &str| done.stdout.lines().find_map(|line| line.strip_prefix(&format!("{name}="))).unwrap();
     assert_eq!(value("RLOCK_KEY"), "job:a b");
     // A token that rlock keeps itself starts from the clock; the others are the server's count of writes.
-    let floor = if fixture.capabilities().remembers { 1_000_000_000_000_000 } else { 0 };
+    let floor = if fixture.features().remembers { 1_000_000_000_000_000 } else { 0 };
     assert!(value("RLOCK_TOKEN").parse::<u64>().unwrap() > floor);
     let (id, key) = value("RLOCK_CLAIM").split_once('@').unwrap();
     assert_eq!((id.len(), key), (32, "job:a%20b"));

@@ -205,7 +205,7 @@ fn a_run_with_nothing_to_do_takes_no_lock() {
     }
     run(&fixture, "--once=a echo ran").is(0, "");
     run(&fixture, "--once=b --attempts=1 false").assert_only_message(75, "has no success");
-    if fixture.capabilities().detached {
+    if fixture.features().detached {
         let kept = || fixture.run("kept", &["--once=a", "--attempts=1", "--hold-at-least=1h", "false"]).done();
         kept().is(1, "");
         kept().assert_only_message(75, "has no success");
@@ -226,7 +226,7 @@ fn a_run_waits_for_the_result_of_the_last_attempt() {
 #[test]
 fn a_step_that_fails_after_its_nested_run_is_retried() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let script = r#"export RLOCK_CLAIM=$("$R" acquire -k job)
         for code in 1 0 0; do
             CODE=$code "$R" run -k job --once=a -c '"$R" run -k job --once=a echo ran; exit $CODE'

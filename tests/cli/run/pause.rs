@@ -19,7 +19,7 @@ fn stopped<'a, P: kit::TestStore>(fixture: &'a kit::Fixture<P>, args: &[&str]) -
 #[test]
 fn the_keeper_pauses_and_a_reader_in_between_does_no_harm() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().remembers);
+    kit::needs!(fixture.features().remembers);
     let (run, tree) = stopped(&fixture, &["-k", "other"]);
     send(&run.keeper(), SIGSTOP);
     let beats = tree.outlives_lease();
@@ -42,7 +42,7 @@ fn one_overtaken_key_kills_the_command_while_it_is_stopped() {
     killpg(run.pid(), SIGCONT).unwrap();
     tree.dies_after(beats);
     let overtaken = "`other`: the lease is lost: another run held the key during the pause";
-    ends(run, 79, if fixture.capabilities().remembers { overtaken } else { "the lease is lost" });
+    ends(run, 79, if fixture.features().remembers { overtaken } else { "the lease is lost" });
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn force_release_keeps_a_paused_command_from_resuming() {
     fixture.rlock(["force-release", "--yes", "job"]).done().assert_message(0, &["was held by"]);
     run.signal(SIGCONT);
     tree.dies_after(beats);
-    ends(run, 79, if fixture.capabilities().remembers { " ran force-release" } else { "the lease is lost" });
+    ends(run, 79, if fixture.features().remembers { " ran force-release" } else { "the lease is lost" });
 }
 
 #[test]
@@ -83,7 +83,7 @@ fn a_paused_tree_dies_even_if_rlock_and_its_keeper_are_killed_together() {
 #[test]
 fn a_process_that_was_stopped_before_stays_stopped() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().remembers);
+    kit::needs!(fixture.features().remembers);
     let (run, tree) = stopped(&fixture, &[]);
     send(&tree.pids[1], SIGSTOP);
     let beats = tree.outlives_lease();
@@ -98,7 +98,7 @@ fn a_process_that_was_stopped_before_stays_stopped() {
 #[test]
 fn parents_do_not_notice_that_their_children_were_paused() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().remembers);
+    kit::needs!(fixture.features().remembers);
     fixture.write("beater", beater());
     fixture.write("parents", "for (1..8) { fork or next; waitpid -1, 2; exit !!${^CHILD_ERROR_NATIVE} } exec @ARGV");
     let options = ["--on-lost=pause", "--ttl=6s", "--kill-after=2s", "--report=report"];
@@ -125,7 +125,7 @@ fn a_command_with_a_nested_run_is_killed_in_time() {
 #[ignore = "needs tmux"]
 fn ctrl_z_may_outlast_the_lease_and_fg_waits_for_the_store() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().remembers);
+    kit::needs!(fixture.features().remembers);
     let terminal = Terminal::open(&fixture);
     fixture.write("beater", beater());
     terminal.line(&format!(r#""$R" run -k job {} perl beater"#, OPTIONS.join(" ")));
@@ -161,7 +161,7 @@ fn threads_and_a_parent_in_vfork_are_paused_resumed_and_killed() {
             pause();
         }"#;
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().remembers);
+    kit::needs!(fixture.features().remembers);
     fixture.write("forker.c", SOURCE);
     fixture.through("cc", &["-pthread", "-o", "forker", "forker.c"]).done().code(0);
     let run = fixture.run("job", &[&OPTIONS[..], &["./forker"]].concat()).start();

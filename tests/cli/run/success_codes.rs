@@ -95,7 +95,7 @@ fn a_command_that_was_told_to_stop_has_not_succeeded() {
 #[test]
 fn a_step_with_a_listed_code_is_no_failure() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let job = r#"export RLOCK_CLAIM=$("$R" acquire -q -k job)
         "$R" run -k job --success-codes 1 false; "$R" release $RLOCK_CLAIM"#;
     fixture.through("bash", &["-ec", job]).done().is(0, "");

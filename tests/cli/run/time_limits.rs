@@ -50,7 +50,7 @@ fn an_overrun_is_124_even_after_a_clean_exit_and_a_timely_command_keeps_its_code
 #[test]
 fn a_kept_lock_outlives_its_run_says_so_and_ends_by_itself() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let began = BootInstant::now();
     let args = ["--hold-at-least", "6s", "--ttl", "20s", "--", "sh", "-c", "exit 4"];
     fixture.run("job", &args).done().is(4, "");
@@ -74,7 +74,7 @@ fn a_kept_lock_outlives_its_run_says_so_and_ends_by_itself() {
 #[test]
 fn a_kept_lock_may_outlast_its_ttl_but_not_a_longer_run() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     fixture.run("long", &["--ttl", "6s", "--hold-at-least", "1h", "--", "true"]).done().is(0, "");
     assert!(fixture.left("long") > Duration::from_secs(3_590));
     // There is no process to notify, so the key is freed at once.
@@ -89,7 +89,7 @@ fn a_kept_lock_may_outlast_its_ttl_but_not_a_longer_run() {
 #[test]
 fn the_report_of_a_kept_lock_says_until_when_it_is_kept() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let args = ["-v", "--hold-at-least", "1h", "--report", "report", "--", "true"];
     let printed = fixture.run("job", &args).done().code(0).stderr;
     let kept = fixture.report()["kept_until_at"].as_str().unwrap().to_owned();

@@ -336,7 +336,7 @@ fn with_only_the_keeper_stopped_rlock_keeps_renewing() {
 
 #[test]
 fn a_waiter_that_was_killed_at_the_head_costs_the_next_at_most_4_s() {
-    kit::needs!(Fixture::new().capabilities().grant_window);
+    kit::needs!(Fixture::new().features().grant_window);
     let took = hand_over(&Fixture::new(), 1);
     assert!(took <= allowed(Duration::from_secs(4)), "{took:?}");
 }
@@ -344,7 +344,7 @@ fn a_waiter_that_was_killed_at_the_head_costs_the_next_at_most_4_s() {
 #[test]
 #[ignore = "slow: takes 12 s"]
 fn ten_dead_waiters_cost_the_next_at_most_15_s() {
-    kit::needs!(Fixture::new().capabilities().grant_window);
+    kit::needs!(Fixture::new().features().grant_window);
     let took = hand_over(&Fixture::new(), 10);
     assert!(took <= allowed(Duration::from_secs(15)), "{took:?}");
 }

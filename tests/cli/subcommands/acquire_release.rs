@@ -26,7 +26,7 @@ fn release(fixture: &Fixture, claim: &str) -> Done {
 #[test]
 fn a_key_is_held_from_acquire_to_release() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let claim = acquire(&fixture, &[]);
     assert_eq!(claim, format!("{}@job", fixture.held("job").id));
     fixture.run("job", &["-n", "echo"]).done().assert_only_message(75, "`job`");
@@ -50,7 +50,7 @@ fn a_key_is_held_from_acquire_to_release() {
 #[test]
 fn renew_uses_the_claims_ttl_and_never_shortens_the_lease() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let claim = acquire(&fixture, &["--ttl=20s"]);
     let before = fixture.held("job");
     fixture.rlock(["renew", &claim]).done().is(0, "");
@@ -65,7 +65,7 @@ fn renew_uses_the_claims_ttl_and_never_shortens_the_lease() {
 
 #[test]
 fn a_lapsed_claim_is_not_restored_and_its_release_is_79_if_another_got_the_key() {
-    kit::needs!(Fixture::new().capabilities().detached);
+    kit::needs!(Fixture::new().features().detached);
     let fixtures = [(); 3].map(|()| Fixture::new());
     let claims = fixtures.each_ref().map(|fixture| acquire(fixture, &["--ttl=2s"]));
     for (fixture, claim) in fixtures.iter().zip(&claims) {
@@ -85,7 +85,7 @@ fn a_lapsed_claim_is_not_restored_and_its_release_is_79_if_another_got_the_key()
 #[test]
 fn every_format_carries_the_claim_the_key_and_the_token() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     for key in ["job", "-it's a,b@c %41 $(touch wrong) `x` \"\\ 鍵"] {
         let script = |line: &str| {
             let line = format!(r#"{line}; "$R" run -n --key="$0" printenv RLOCK_CLAIM RLOCK_KEY RLOCK_TOKEN"#);
@@ -111,7 +111,7 @@ fn every_format_carries_the_claim_the_key_and_the_token() {
 #[test]
 fn claims_add_up_in_the_environment_and_one_argument_releases_them_all() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     kit::needs!(fixture.takes("-s"));
     let line = "eval \"$(\"$R\" acquire -k b -k a --format sh)\"; echo \"$RLOCK_KEY\"; \
                 eval \"$(\"$R\" acquire -s -k c --format sh)\"; echo ${RLOCK_TOKEN-unset}; \
@@ -127,7 +127,7 @@ fn claims_add_up_in_the_environment_and_one_argument_releases_them_all() {
 #[test]
 fn losing_one_key_of_a_set_fails_renew_but_release_frees_the_others() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let claims = acquire(&fixture, &["-k", "a", "-k", "z"]);
     fixture.rlock(["force-release", "--yes", "-w", "5s", "job"]).done().code(0);
     fixture.rlock(["renew", &claims, "--ttl=1h"]).done().assert_only_message(79, "`job`");
@@ -139,7 +139,7 @@ fn losing_one_key_of_a_set_fails_renew_but_release_frees_the_others() {
 #[test]
 fn malformed_claim_references_are_refused_and_touch_nothing() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let claim = acquire(&fixture, &[]);
     let id = fixture.held("job").id.to_string();
     release(&fixture, "").is(0, "");
@@ -168,7 +168,7 @@ fn malformed_claim_references_are_refused_and_touch_nothing() {
 #[test]
 fn a_signal_ends_a_waiting_acquire_and_leaves_nothing() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let claim = acquire(&fixture, &[]);
     let waiter = || fixture.rlock(["acquire", "-k", "a", "-k", "job", "--ttl=1h"]);
     for signal in [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGUSR1] {
@@ -190,7 +190,7 @@ fn a_signal_ends_a_waiting_acquire_and_leaves_nothing() {
 #[test]
 fn an_acquire_killed_in_the_queue_does_not_cost_its_ttl() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let claim = acquire(&fixture, &[]);
     let killed = fixture.rlock(["acquire", "-k", "job", "--ttl=1h"]).start();
     fixture.waiting("job", 1);
@@ -202,7 +202,7 @@ fn an_acquire_killed_in_the_queue_does_not_cost_its_ttl() {
 #[test]
 fn a_claim_that_cannot_be_printed_is_released() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     fixture.fifo("pipe");
     for line in [r#""$R" acquire -k job > /dev/full"#, r#"exec 3<> pipe 4> pipe 3<&-; "$R" acquire -k job >&4"#] {
         let done = fixture.through("sh", &["-c", line]).done();
@@ -213,7 +213,7 @@ fn a_claim_that_cannot_be_printed_is_released() {
 #[test]
 fn the_claim_outlives_a_step_that_adopted_it_however_that_ends() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let claim = acquire(&fixture, &["--ttl=1h"]);
     for line in ["true", "kill -KILL $PPID", "read -r _ _ _ up _ < /proc/$PPID/stat; kill -KILL $up", "false"] {
         let script = format!("echo $RLOCK_CLAIM; echo in > in; while test -e in; do sleep 0.02; done; {line}");
@@ -232,7 +232,7 @@ fn the_claim_outlives_a_step_that_adopted_it_however_that_ends() {
 #[test]
 fn release_waits_for_adopters() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let inner = Job::new(&fixture, "inner");
     let claim = acquire(&fixture, &["--ttl=6s"]);
     let adopter = inner.run("job", &[]).env("RLOCK_CLAIM", &claim).start();
@@ -252,7 +252,7 @@ fn release_waits_for_adopters() {
 #[test]
 fn a_release_that_may_not_wait_names_the_adopter_and_leaves_every_claim_intact() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let inner = Job::new(&fixture, "inner");
     let claims = acquire(&fixture, &["-ka", "--ttl=1h"]);
     let adopter = inner.run("job", &[]).env("RLOCK_CLAIM", &claims).start();
@@ -285,7 +285,7 @@ fn a_release_that_may_not_wait_names_the_adopter_and_leaves_every_claim_intact()
 #[test]
 fn a_claim_of_another_store_does_not_keep_the_others_held() {
     let [fixture, other] = [(); 2].map(|()| Fixture::new());
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let claims = format!("{},{}", acquire(&other, &[]), acquire(&fixture, &[]));
     release(&fixture, &claims).assert_only_message(78, "--url");
     assert!(!fixture.is_held("job") && other.is_held("job"));
@@ -303,7 +303,7 @@ fn patterns_match_characters() {
 #[test]
 fn a_release_under_a_running_command_is_refused() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let line = r#""$R" release $RLOCK_CLAIM; code=$?; "$R" ttl job > /dev/null && exit $code"#;
     let run = || fixture.run("job", &["-c", line]).env("R", program());
     run().done().assert_only_message(64, "`job`");
@@ -317,7 +317,7 @@ fn a_release_under_a_running_command_is_refused() {
 #[ignore = "needs root"]
 fn another_host_can_renew_and_release_but_not_under_an_adopter() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let claim = acquire(&fixture, &[]);
     for verb in ["renew", "release", "release"] {
         fixture.rlock([verb, &claim]).under(&ELSEWHERE).done().is(0, "");
@@ -364,7 +364,7 @@ fn an_adopted_claim_is_released_after_a_reboot_of_its_own_host_only() {
 #[test]
 fn force_release_of_an_adopted_claim_stops_the_command_before_the_key_passes() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let [inner, stranger] = ["inner", "stranger"].map(|name| Job::new(&fixture, name));
     let claim = acquire(&fixture, &["--ttl=6s"]);
     let adopter = fixture.run("job", &["-c", "trap '' TERM; sh inner"]).env("RLOCK_CLAIM", &claim).start();
@@ -374,7 +374,7 @@ fn force_release_of_an_adopted_claim_stops_the_command_before_the_key_passes() {
     adopter.done().assert_message(79, &["force-release"]);
     fixture.rlock(["renew", &claim]).done().assert_only_message(79, "`job`");
     // Without a queue, the next run could rightly win the free key with a claim of its own.
-    if !fixture.capabilities().ordered {
+    if !fixture.features().ordered {
         stranger.inside();
     }
     let late = fixture.run("job", &["-n", "echo"]).env("RLOCK_CLAIM", &claim).done();
@@ -386,7 +386,7 @@ fn force_release_of_an_adopted_claim_stops_the_command_before_the_key_passes() {
 #[test]
 fn force_release_need_not_wait_for_the_lease_once_the_adopters_have_ended() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let claim = acquire(&fixture, &["--ttl=1h"]);
     fixture.run("job", &["true"]).env("RLOCK_CLAIM", &claim).done().is(0, "");
     fixture.rlock(["force-release", "--yes", "-w10", "job"]).done().code(0);
@@ -395,7 +395,7 @@ fn force_release_need_not_wait_for_the_lease_once_the_adopters_have_ended() {
 
 #[test]
 fn a_released_claim_is_not_carried_into_the_next_acquire() {
-    kit::needs!(Fixture::new().capabilities().detached);
+    kit::needs!(Fixture::new().features().detached);
     let take = r#"eval "$("$R" acquire -k job --format sh)""#;
     let line =
         format!(r#"{take}; "$R" release $RLOCK_CLAIM; {take}; "$R" renew $RLOCK_CLAIM && "$R" release $RLOCK_CLAIM"#);
@@ -405,7 +405,7 @@ fn a_released_claim_is_not_carried_into_the_next_acquire() {
 #[test]
 fn acquire_never_prints_a_set_whose_first_key_was_taken_away_during_the_wait() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let first = acquire(&fixture, &[]);
     let waiting = fixture.rlock(["acquire", "-q", "-ka", "-kjob", "--ttl=1h"]).start();
     fixture.waiting("job", 1);
@@ -418,7 +418,7 @@ fn acquire_never_prints_a_set_whose_first_key_was_taken_away_during_the_wait() {
 #[test]
 fn an_expired_permit_was_overtaken_only_if_no_permit_is_left() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     kit::needs!(fixture.has_permits());
     let [one, two] = [(); 2].map(|()| acquire(&fixture, &["--permits=2", "--ttl=2s"]));
     fixture.freed("job");

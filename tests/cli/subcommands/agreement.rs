@@ -193,9 +193,9 @@ fn all_outputs_agree_and_only_a_success_hides_a_failure() {
     let fixture = Fixture::new();
     let is_possible = |(_, script, ..): &&Case| {
         let is_detached = script.contains("acquire") || script.contains("--hold-at-least");
-        (!is_detached || fixture.capabilities().detached)
+        (!is_detached || fixture.features().detached)
             && (!script.contains("RUN -s") || fixture.takes("-s"))
-            && (!script.contains("--supersede") || fixture.options().supersede)
+            && (!script.contains("--supersede") || fixture.features().supersede)
     };
     let all: Vec<_> = CASES.iter().filter(is_possible).copied().collect();
     // A few at a time, so that the short leases survive on a busy machine.
@@ -293,7 +293,7 @@ fn readers_count_only_on_a_key_without_writers() {
 #[test]
 fn a_kept_lock_is_no_stuck_job() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     fixture.run("job", &["--hold-at-least=23h", "true"]).done().is(0, "");
     until("it is old", || json(&fixture, "inspect job")[0]["holders"][0]["held_ms"].as_u64() > Some(1));
     assert!(fixture.rlock(["check", "job", "--max-held=1ms"]).done().code(0).stdout.contains("after a run that ended"));

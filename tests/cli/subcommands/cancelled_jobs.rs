@@ -66,7 +66,7 @@ fn leaves_no_lock(pipeline: &Pipeline, runner: Runner, is_guarded: bool) {
 }
 
 fn survives(pipeline: &Pipeline, runners: &[Runner]) {
-    kit::needs!(Fixture::new().capabilities().detached);
+    kit::needs!(Fixture::new().features().detached);
     for runner in runners {
         leaves_no_lock(pipeline, *runner, true);
     }
@@ -133,7 +133,7 @@ fn jenkins() {
 
 #[test]
 fn shell_scripts() {
-    kit::needs!(Fixture::new().capabilities().detached);
+    kit::needs!(Fixture::new().features().detached);
     for shell in ["dash", "bash"] {
         for runner in [Runner::Group, Runner::Jenkins] {
             leaves_no_lock(&Pipeline::script(shell, "Acquire, renew and release"), runner, false);
@@ -144,7 +144,7 @@ fn shell_scripts() {
 /// No step follows that could release instead.
 #[test]
 fn a_cancel_during_the_release_does_not_end_it() {
-    kit::needs!(Fixture::new().capabilities().detached);
+    kit::needs!(Fixture::new().features().detached);
     let scripts = ["dash", "bash"].map(|shell| Pipeline::script(shell, "Acquire, renew and release"));
     for pipeline in scripts.into_iter().chain([Pipeline::jenkins()]) {
         let fixture = Fixture::new();

@@ -19,7 +19,7 @@ fn play(fixture: &Fixture, pipeline: &Pipeline, wrapper: &[&str]) -> bool {
 
 /// Plays a pattern that succeeds, fails, is cancelled, and cannot acquire.
 fn always_releases(pipeline: &Pipeline, wrapper: &[&str]) {
-    kit::needs!(Fixture::new().capabilities().detached);
+    kit::needs!(Fixture::new().features().detached);
     for (then, works) in [("true", 2), ("false", 1), ("kill -TERM 0", 1), ("", 0)] {
         let fixture = Fixture::new();
         fixture.write("work", WORK);

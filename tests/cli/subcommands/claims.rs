@@ -15,7 +15,7 @@ fn outcomes(results: &[Value]) -> Vec<Value> {
 #[test]
 fn renew_and_release_print_a_result_for_each_claim() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let word = acquired(&fixture, &["-k", "a", "-k", "b"]);
     let results = |subcommand, code| fixture.rlock([subcommand, "--json", &word]).done().code(code).json();
     let renewed = results("renew", 0);
@@ -35,7 +35,7 @@ fn renew_and_release_print_a_result_for_each_claim() {
 #[test]
 fn force_release_takes_the_word_that_acquire_printed() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let word = acquired(&fixture, &["-k", "a", "-k", "b", "-k", "c"]);
     let force = |keys: &[&str]| fixture.rlock(["force-release", "-y", "--claim", &word].iter().chain(keys)).done();
     force(&["other"]).assert_only_message(64, "--claim is for another key than `other`");
@@ -51,7 +51,7 @@ fn force_release_takes_the_word_that_acquire_printed() {
 #[test]
 fn a_waiter_that_is_removed_learns_by_whom_and_why() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().ordered);
+    kit::needs!(fixture.features().ordered);
     let _holder = fixture.holder_until_go(&[]);
     let waiter = fixture.waiter("job", 1, &["-q", "true"]);
     let shown = fixture.rlock(["inspect", "job"]).done().code(0).stdout;

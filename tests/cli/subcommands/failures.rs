@@ -43,7 +43,7 @@ fn successes_do_not_push_out_the_last_twenty_failures() {
 #[test]
 fn steps_are_logged_and_their_job_counts_once() {
     let fixture = with_metrics();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let job = |steps: &[(&str, i32)]| {
         // One shell, since only the user who acquired can adopt.
         let steps: Vec<_> = steps.iter().map(|(line, code)| format!("{line}; [ $? = {code} ] || exit 1")).collect();
@@ -84,7 +84,7 @@ fn the_signal_that_killed_a_command_is_named() {
 #[ignore = "needs root"]
 fn a_release_on_another_host_is_logged_with_its_author() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let claim = acquire(&fixture, &[]);
     let renamed = ["unshare", "--uts", "sh", "-c", "hostname web9 && exec \"$@\"", "sh"];
     fixture.rlock(["release", &claim]).under(&renamed).under(&ELSEWHERE).done().is(0, "");

@@ -18,7 +18,7 @@ fn action(variables: &str) -> String {
 #[test]
 fn the_output_has_only_the_claims_of_its_step() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let mut job = GitHubJob::start(&fixture, "a");
     job.step(&action("INPUT_KEY=env INPUT_TTL=50s"), 0);
     job.step(&action(r"INPUT_KEY=$'db\na,b'"), 0);
@@ -30,7 +30,7 @@ fn the_output_has_only_the_claims_of_its_step() {
 #[test]
 fn a_cancel_ends_the_wait() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let _holder = fixture.holder_until_go(&[]);
     let mut job = GitHubJob::start(&fixture, "a");
     job.step(&action("INPUT_KEY=job INPUT_WAIT=100ms"), 75);
@@ -64,7 +64,7 @@ fn inside_another_action_the_archive_is_from_the_own_repository() {
 #[test]
 fn a_second_use_on_a_key_gets_advice_that_the_action_can_follow() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let mut job = GitHubJob::start(&fixture, "a");
     job.step(&action("INPUT_KEY=job"), 0);
     for variables in ["INPUT_KEY=job", "unset RLOCK_CLAIM; INPUT_KEY=job"] {

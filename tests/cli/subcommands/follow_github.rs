@@ -21,7 +21,7 @@ fn renewed(fixture: &Fixture, key: &str) {
 #[test]
 fn the_lock_is_renewed_until_the_job_ends() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let mut job = GitHubJob::start(&fixture, "a");
     assert_eq!(job.step(&acquire("--follow-job"), 0), "");
     assert_eq!(job.step(r#"rlock run -n -k job true; rlock renew "$RLOCK_CLAIM""#, 0), "");
@@ -36,7 +36,7 @@ fn the_lock_is_renewed_until_the_job_ends() {
 #[test]
 fn neither_sign_of_the_end_counts_alone() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let [mut emptied, mut killed, mut untracked] = ["a", "b", "c"].map(|name| GitHubJob::start(&fixture, name));
     emptied.step(r#"rlock acquire -k a --follow-job; rm -r "$RUNNER_TEMP""#, 0);
     killed.step("rlock acquire -k b --follow-job", 0);
@@ -49,7 +49,7 @@ fn neither_sign_of_the_end_counts_alone() {
 #[test]
 fn the_steps_of_a_dead_runner_end_before_the_lock_and_other_processes_stay() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let [mut job, mut neighbour] = ["a", "b"].map(|name| GitHubJob::start(&fixture, name));
     neighbour.begin_step("echo $$ > neighbour; exec sleep 600");
     job.step(&acquire("--follow-job --ttl 1h"), 0);
@@ -64,7 +64,7 @@ fn the_steps_of_a_dead_runner_end_before_the_lock_and_other_processes_stay() {
 #[test]
 fn a_release_ends_only_the_claim_that_it_names() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let mut job = GitHubJob::start(&fixture, "a");
     job.step(&acquire("-k other --follow-job"), 0);
     assert_eq!(job.step(r#"rlock release -n "${RLOCK_CLAIM%,*}""#, 0), "");
@@ -78,7 +78,7 @@ fn a_release_ends_only_the_claim_that_it_names() {
 #[test]
 fn a_forced_lock_is_not_taken_back_and_its_next_holder_is_left_alone() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let mut job = GitHubJob::start(&fixture, "a");
     job.step(&acquire("-k other --follow-job"), 0);
     fixture.rlock(["force-release", "--yes", "job"]).done().code(0);
@@ -94,7 +94,7 @@ fn a_forced_lock_is_not_taken_back_and_its_next_holder_is_left_alone() {
 #[test]
 fn a_wait_that_fails_leaves_nothing() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let _holder = fixture.holder_until_go(&[]);
     let mut job = GitHubJob::start(&fixture, "a");
     assert!(job.step(&acquire("--follow-job -n"), 75).contains("`job` is held by"));
@@ -111,7 +111,7 @@ fn a_wait_that_fails_leaves_nothing() {
 #[test]
 fn the_death_of_the_parent_ends_the_wait_even_if_term_is_ignored() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let _holder = fixture.holder_until_go(&[]);
     let mut job = GitHubJob::start(&fixture, "a");
     for trap in ["-", "''"] {
@@ -130,7 +130,7 @@ fn the_death_of_the_parent_ends_the_wait_even_if_term_is_ignored() {
 #[test]
 fn the_variable_and_the_setting_leave_a_ttl_alone() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     fixture.write("config", "follow-job = true\n");
     let mut job = GitHubJob::start(&fixture, "a");
     for (n, default) in ["RLOCK_FOLLOW_JOB=true", "RLOCK_CONFIG=config"].iter().enumerate() {
@@ -149,7 +149,7 @@ fn the_variable_and_the_setting_leave_a_ttl_alone() {
 #[test]
 fn outside_ci_only_the_flag_is_refused() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     fixture.write("config", "follow-job = true\n");
     for line in ["run -k a $FLAG true", "hold -k b $FLAG 9", "acquire -k c $FLAG > /dev/null"] {
         let shell = || fixture.through("sh", &["-c", &format!(r#"exec 9</dev/null; "$R" {line}; exit"#)]);
@@ -191,7 +191,7 @@ fn random_ends_leave_no_lock_and_cause_no_overlap() {
     for seed in 0..kit::seeds(20) {
         println!("seed {seed}");
         let fixture = Fixture::new();
-        kit::needs!(fixture.capabilities().detached);
+        kit::needs!(fixture.features().detached);
         let mut random = Random::new(seed);
         let mut jobs = Vec::from(["a", "b", "c", "d"].map(|name| GitHubJob::start(&fixture, name)));
         for job in &mut jobs {

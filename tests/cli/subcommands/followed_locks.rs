@@ -18,7 +18,7 @@ fn has(text: &str, part: &str) {
 #[test]
 fn it_looks_alive_and_a_release_from_outside_warns() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let [mut job, mut other] = ["a", "b"].map(|name| GitHubJob::start(&fixture, name));
     job.step(&format!("{ACQUIRE} -k job --label run-7"), 0);
     let shown = fixture.rlock(["inspect", "job"]).done().code(0).stdout;
@@ -35,7 +35,7 @@ fn it_looks_alive_and_a_release_from_outside_warns() {
 #[test]
 fn a_release_names_the_keys_of_separate_calls() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let mut job = GitHubJob::start(&fixture, "a");
     job.step(&format!("{ACQUIRE} -k env -k db"), 0);
     assert_eq!(job.step(r#"rlock release "$RLOCK_CLAIM""#, 0), "");
@@ -48,7 +48,7 @@ fn a_release_names_the_keys_of_separate_calls() {
 #[test]
 fn only_an_endless_wait_for_the_own_job_is_refused() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let [mut job, mut other] = ["a", "b"].map(|name| GitHubJob::start(&fixture, name));
     has(&job.step(&format!("{ACQUIRE} -k job; {ACQUIRE} -k db; rlock run -k db true"), 64), "a step of its own");
     for line in ["rlock run -k job true", "exec 9</dev/null; rlock hold -k job 9", "rlock acquire -k job --follow-job"]
@@ -68,7 +68,7 @@ fn only_an_endless_wait_for_the_own_job_is_refused() {
 #[test]
 fn a_run_waits_for_the_permit_of_another_job() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached && fixture.has_permits());
+    kit::needs!(fixture.features().detached && fixture.has_permits());
     let [mut job, mut other] = ["a", "b"].map(|name| GitHubJob::start(&fixture, name));
     let acquire = "rlock acquire --follow-job -k job --permits 2";
     job.step(acquire, 0);
@@ -83,7 +83,7 @@ fn a_run_waits_for_the_permit_of_another_job() {
 #[test]
 fn a_process_that_outlives_the_job_is_named() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let mut job = GitHubJob::start(&fixture, "a");
     job.step(&format!("{ACQUIRE} -k job"), 0);
     // The renewer waits for a keeper as it does for a process that survives KILL.

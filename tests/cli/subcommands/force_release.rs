@@ -39,7 +39,7 @@ fn force_release_without_yes_and_without_a_terminal_asks_nobody() {
 #[test]
 fn force_release_of_a_kept_key_does_not_warn_of_overlap() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     for now in [&["--now"][..], &[]] {
         fixture.run("job", &["--hold-at-least", "1h", "--", "true"]).done().is(0, "");
         assert!(fixture.is_held("job"));

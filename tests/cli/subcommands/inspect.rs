@@ -14,7 +14,7 @@ fn inspect_list_and_ttl_show_a_held_key() {
     assert_eq!((&inspect["v"], &inspect["key"]), (&1.into(), &"job:backup".into()), "{inspect}");
     assert_eq!(inspect["holders"][0]["pid"], pid, "{inspect}");
     assert_eq!((&inspect["holders"][0]["cmd"], &inspect["holders"][0]["label"]), (&"sleep".into(), &"nightly".into()));
-    assert_eq!(inspect["queue"].as_array().unwrap().len(), usize::from(fixture.capabilities().ordered), "{inspect}");
+    assert_eq!(inspect["queue"].as_array().unwrap().len(), usize::from(fixture.features().ordered), "{inspect}");
     let list = json(&["list", "--json"]);
     assert_eq!((list.len(), &list[0]["key"]), (1, &"job:backup".into()));
     assert!(json(&["list", "--json", "other:*"]).is_empty());
@@ -71,7 +71,7 @@ fn inspect_gives_the_command_that_clears_a_holder_or_an_id() {
 #[test]
 fn inspect_shows_the_build_that_refuses_lower_ones() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.options().supersede);
+    kit::needs!(fixture.features().supersede);
     fixture.run("job", &["--supersede=42", "true"]).done().code(0);
     assert!(fixture.rlock(["inspect", "job"]).done().code(1).stdout.contains("--supersede below build 42 of "));
     assert_eq!(clear(&fixture, "build", |command| command.replace("=N ", "=7 ")), "ran\n");

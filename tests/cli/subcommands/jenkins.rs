@@ -89,7 +89,7 @@ fn the_manuals_advice_keeps_the_lock_for_a_slow_worker() {
 
 #[test]
 fn the_recipe_releases_although_the_workspace_is_cleaned() {
-    kit::needs!(Fixture::new().capabilities().detached);
+    kit::needs!(Fixture::new().features().detached);
     let fixture = Fixture::new();
     let pipeline = Pipeline::jenkins();
     let step = |script: &str| pipeline.shell(&fixture, &format!("mkdir -p workspace; cd workspace\n{script}"));

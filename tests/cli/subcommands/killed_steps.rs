@@ -34,7 +34,7 @@ fn is_logged_once_after_the_release(fixture: &Fixture, claim: &str) {
 #[test]
 fn the_keeper_logs_a_killed_step() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let (claim, step) = running_step(&fixture, "sh");
     step.signal(Signal::SIGKILL);
     until("the step is logged", || outcomes(&fixture).len() == 2);
@@ -45,7 +45,7 @@ fn the_keeper_logs_a_killed_step() {
 #[test]
 fn the_release_logs_a_killed_step_if_its_keeper_has_not() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     // The keeper of a remote client sends no request, just like a keeper that is killed too.
     std::os::unix::fs::symlink("/bin/sh", fixture.path("ssh")).unwrap();
     let (claim, step) = running_step(&fixture, "./ssh");
@@ -60,7 +60,7 @@ fn the_release_logs_a_killed_step_if_its_keeper_has_not() {
 #[ignore = "needs strace"]
 fn a_release_of_several_keys_lists_tmp_once() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let claims = fixture.rlock(["acquire", "-ka", "-kb", "-kc", "--ttl=1m"]).done().code(0).stdout;
     fixture.rlock(["release", claims.trim()]).under(&["strace", "-otrace", "-e%file"]).done().code(0);
     let is_listing = |call: &&String| call.contains(r#""/tmp", "#) && call.contains("O_DIRECTORY");

@@ -174,7 +174,7 @@ fn check_sees_the_last_success_beyond_both_bounds_of_the_log() {
 #[test]
 fn a_long_queue_and_an_old_holder_are_reported() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().ordered);
+    kit::needs!(fixture.features().ordered);
     let _holder = fixture.holder_until_go(&[]);
     let _first = fixture.waiter("job", 1, &["--max-queue=0", "true"]);
     let _second = fixture.waiter("job", 2, &["--max-queue=1", "true"]);
@@ -207,7 +207,7 @@ fn the_holder_and_the_log_learn_who_forced_the_release() {
 #[test]
 fn renew_and_release_say_who_forced_the_release() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     for code in [0, 79] {
         let claim = acquire(&fixture, &[]);
         rlock(&fixture, "force-release -y --label=ann --reason=stuck job").code(0);
@@ -262,7 +262,7 @@ fn bad_options_are_named() {
 #[ignore = "needs root"]
 fn the_release_of_an_expired_claim_is_79_only_after_a_conflicting_grant() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     // The kind of the claim, that of the run that comes and goes, and the code.
     let cases = [
         ("-x", None, 0),
@@ -304,7 +304,7 @@ fn forget_tombstones(fixture: &Fixture) {
 #[test]
 #[ignore = "needs root"]
 fn a_second_release_from_another_host_is_0_when_only_the_log_remembers_the_first() {
-    kit::needs!(Fixture::new().capabilities().detached);
+    kit::needs!(Fixture::new().features().detached);
     for others in [0, 40] {
         let fixture = Fixture::new();
         let claim = acquire(&fixture, &[]);

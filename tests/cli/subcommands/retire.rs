@@ -112,7 +112,7 @@ fn the_advice_for_a_stuck_run_stops_it() {
 #[test]
 fn a_loss_that_no_run_has_logged_can_be_ended() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     for is_whole_key in [false, true] {
         rlock(&fixture, "acquire -k job --ttl 6s").code(0);
         until("the loss", || job(&fixture)["state"] == "failing");

@@ -196,7 +196,7 @@ fn a_run_that_is_told_to_stop_has_not_failed_while_a_standby_holds_the_key() {
 #[test]
 fn a_freeze_is_held_and_a_later_release_mends_only_its_own_kind() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let release = || {
         let command = rlock(&fixture, "inspect --json job").json()[0]["blocks"][0]["command"].clone();
         let line = command.as_str().unwrap().strip_prefix("rlock release").unwrap();
@@ -221,7 +221,7 @@ fn a_freeze_is_held_and_a_later_release_mends_only_its_own_kind() {
 #[ignore = "needs root"]
 fn a_freeze_that_a_fix_has_used_is_not_awaited_from_another_host() {
     let fixture = Fixture::new();
-    kit::needs!(fixture.capabilities().detached);
+    kit::needs!(fixture.features().detached);
     let claim = rlock(&fixture, "acquire -k job --ttl 1h").stdout;
     fixture.run("job", &["true"]).env("RLOCK_CLAIM", claim.trim()).done().is(0, "");
     let done = fixture.rlock(["force-release", "--yes", "job"]).under(&ELSEWHERE).done();

@@ -74,7 +74,7 @@ fn run_and_wait(fixture: &Fixture<impl TestStore>) {
 
 fn subcommands(fixture: &Fixture<impl TestStore>) {
     let traced = |args: &[&str]| fixture.rlock(args).env("RLOCK_TRACE", "true").done().code(0);
-    if fixture.capabilities().detached {
+    if fixture.features().detached {
         let acquired = traced(&["acquire", "-k", "job"]);
         assert_story(fixture, &acquired.stderr, &["job: acquired for "]);
         let claim = acquired.stdout.trim();

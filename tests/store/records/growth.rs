@@ -124,7 +124,7 @@ fn forty_thousand_expired_records_go<P: OtherClient>(fixture: &Fixture<P>) {
 }
 
 fn a_wrong_clock_expires_nothing<P: OtherClient>(fixture: &Fixture<P>) {
-    let build: &[&str] = if fixture.options().supersede { &["--supersede=7"] } else { &[] };
+    let build: &[&str] = if fixture.features().supersede { &["--supersede=7"] } else { &[] };
     let migrate = |name| fixture.run("job", &[build, &["-q", "--once", name, "echo", "ran"]].concat());
     migrate("first").done().is(0, "ran\n");
     let clocks = Clocks::new();

@@ -57,7 +57,7 @@ fn round_trip<S: TestStore>(seed: u64, has_clock_tokens: bool) {
     let (first, middle, last) = (after(&[]), Fixture::<S>::new(), after(&[]));
     // A quorum orders the runs of a key only to within a round trip, which a busy machine makes long.
     let keys = if middle.quorum_size() > 0 { STEPS } else { 4 };
-    let step = |nth| Step::random(&mut random, &format!("job:{}", nth % keys), middle.options().supersede);
+    let step = |nth| Step::random(&mut random, &format!("job:{}", nth % keys), middle.features().supersede);
     let steps: Vec<_> = (0..STEPS).map(step).collect();
     for step in &steps {
         step.take(&first);

@@ -29,7 +29,7 @@ pub(super) fn run_jobs(fixture: &Fixture<impl Stored>) -> Vec<&'static str> {
     for _ in 0..3 {
         succeed("run -k mended --log-entries 3 true");
     }
-    if fixture.capabilities().detached {
+    if fixture.features().detached {
         let claim = succeed("acquire -k cleared --ttl 1h");
         LATEST.on(fixture, "run -k cleared false").env("RLOCK_CLAIM", claim.trim()).done().code(1);
     }

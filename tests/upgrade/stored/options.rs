@@ -13,11 +13,11 @@ pub(super) fn run_jobs(fixture: &Fixture<impl TestStore>, runs: &mut Vec<Running
     // ZooKeeper and Consul drop the slash from the key, and keep it in the record.
     LATEST.on(fixture, "run -k /slashed --once done true").done().code(0);
     LATEST.on(fixture, "run -k once --once failed false").done().code(1);
-    if fixture.options().slots {
+    if fixture.features().slots {
         runs.push(start(fixture, "-k slots --permits 2"));
         keys.push("slots");
     }
-    if fixture.options().supersede {
+    if fixture.features().supersede {
         LATEST.on(fixture, "run -k built --supersede=7 true").done().code(0);
         runs.push(start(fixture, "-k deploy"));
         let displaced = LATEST.on(fixture, "run -k deploy --supersede=1 true").start();
@@ -26,7 +26,7 @@ pub(super) fn run_jobs(fixture: &Fixture<impl TestStore>, runs: &mut Vec<Running
         displaced.done().code(75);
         keys.extend(["built", "deploy"]);
     }
-    if fixture.options().next {
+    if fixture.features().next {
         runs.push(LATEST.on(fixture, "run -k deploy --next true").start());
         fixture.waiting("deploy", 2);
     }
@@ -39,14 +39,14 @@ pub(super) fn check(fixture: &Fixture<impl TestStore>) {
     assert_eq!(run("-k once --once done").code(0).stdout, "");
     run("-k once --once failed --attempts 1").code(75);
     assert_eq!(run("-k once --once failed --attempts 2").code(0).stdout, "ran\n");
-    if fixture.options().slots {
+    if fixture.features().slots {
         run("-n -k slots --permits 2").is(0, "ran 2\n");
     }
-    if fixture.options().supersede {
+    if fixture.features().supersede {
         run("-k built --supersede=6").assert_message(75, &["by build 7"]);
         run("-k deploy --supersede=1").assert_message(75, &["by build 2"]);
     }
-    if fixture.options().next {
+    if fixture.features().next {
         let before = fixture.inspect("deploy").queue;
         let next = fixture.waiter("deploy", 3, &["--next", "true"]);
         let after = fixture.inspect("deploy").queue;

@@ -15,9 +15,9 @@ use crate::store::redis::history::history;
 use crate::store::redis::{Redis, libraries};
 use crate::store::transfer::{Transfers, Work};
 use crate::store::{
-    Backend, Ballot, Batches, Capabilities, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Liveness,
-    Locking, LogKind, Obstacle, OpRequest, OptionSupport, Outcome, PastClaim, Records, Recovers, Recovery, Repairs,
-    SearchQuery, SharesKeys, StoreError, StoreResult, Visit, Voter,
+    Backend, Ballot, Batches, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Liveness, Locking, Obstacle,
+    OpRequest, Outcome, PastClaim, Records, Recovers, Recovery, Repairs, SearchQuery, SharesKeys, StoreError,
+    StoreResult, Visit, Voter,
 };
 use crate::timing;
 
@@ -27,8 +27,7 @@ impl Locking for Router {
     }
 
     fn features(&self) -> Features {
-        let options = OptionSupport { slots: true, supersede: true, next: true };
-        Features { locks: Capabilities::ALL, options, log: LogKind::WithLocks, logs_out: false, reasons: Vec::new() }
+        Features::all()
     }
 
     fn connection(&self) -> ConnectionState {
