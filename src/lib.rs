@@ -70,7 +70,7 @@ use std::time::Duration;
 use cli::{Cli, ParseExit};
 use exit::{Exit, ExitKind};
 use report::{Logger, Notice};
-use settings::{Monitor, Output, Settings, Task};
+use settings::{DoctorTask, Listing, Output, Settings, Task};
 
 /// How long a blocked stderr may delay the exit.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -121,28 +121,28 @@ fn dispatch(cli: &Cli) -> anyhow::Result<Exit> {
             Some(job) => subcommand::follow_job::acquire(&settings, &run, format, job),
             None => run::acquire(&settings, &run, format),
         },
-        Task::Doctor(doctor) => subcommand::doctor::doctor(&settings, &doctor),
-        Task::Acl(pattern, subcommands) => subcommand::doctor::acl(&settings, &pattern, &subcommands),
-        Task::Renew(claims, ttl) => subcommand::renew::renew(&settings, &claims, ttl),
-        Task::Release(claims) => subcommand::release::release(&settings, &claims),
-        Task::ReleaseWithin(claims, wait) => subcommand::release::release_within(&settings, &claims, Some(wait)),
-        Task::Inspect(keys) => subcommand::inspect::inspect(&settings, &keys),
-        Task::List(pattern) => subcommand::list::list(&settings, pattern.as_deref()),
-        Task::ListAll(pattern) => subcommand::list::list_all(&settings, &pattern),
-        Task::Watch(watched) => subcommand::watch::watch(&settings, &watched),
-        Task::Monitor(Monitor::History(keys, selection)) => subcommand::history::history(&settings, &keys, selection),
-        Task::Monitor(Monitor::Stats(pattern, since)) => subcommand::stats::stats(&settings, pattern.as_deref(), since),
-        Task::Monitor(Monitor::Check(keys, most)) => subcommand::check::check(&settings, &keys, most),
-        Task::Monitor(Monitor::Metrics(pattern, output)) => {
-            subcommand::metrics::metrics(&settings, pattern.as_deref(), output.as_deref())
-        }
-        Task::Monitor(Monitor::Status(pattern)) => subcommand::status::status(&settings, pattern.as_deref()),
-        Task::Monitor(Monitor::Retire(keys)) => subcommand::retire::retire(&settings, &keys),
-        Task::Monitor(Monitor::WatchStatus(pattern)) => subcommand::watch::watch_jobs(&settings, pattern),
-        Task::Export(pattern) => subcommand::transfer::export(&settings, pattern.as_deref()),
-        Task::Import(files) => subcommand::transfer::import(&settings, &files),
-        Task::Ttl { keys, ms } => subcommand::ttl::ttl(&settings, &keys, ms),
+        Task::Renew { claims, ttl } => subcommand::renew::renew(&settings, &claims, ttl),
+        Task::Release { claims, wait } => subcommand::release::release(&settings, &claims, wait),
         Task::ForceRelease(force) => subcommand::force_release::force_release(&settings, &force),
+        Task::Inspect { keys, watch: false } => subcommand::inspect::inspect(&settings, &keys),
+        Task::Inspect { keys, watch: true } => subcommand::watch::inspect(&settings, keys),
+        Task::List(Listing::InUse { pattern, watch: false }) => subcommand::list::list(&settings, pattern.as_deref()),
+        Task::List(Listing::InUse { pattern, watch: true }) => subcommand::watch::list(&settings, pattern),
+        Task::List(Listing::All(pattern)) => subcommand::list::list_all(&settings, &pattern),
+        Task::Ttl { keys, ms } => subcommand::ttl::ttl(&settings, &keys, ms),
+        Task::Status { patterns, watch: false } => subcommand::status::status(&settings, &patterns),
+        Task::Status { patterns, watch: true } => subcommand::watch::status(&settings, patterns),
+        Task::History { keys, selection } => subcommand::history::history(&settings, &keys, selection),
+        Task::Stats { patterns, since } => subcommand::stats::stats(&settings, &patterns, since),
+        Task::Check { keys, thresholds } => subcommand::check::check(&settings, &keys, thresholds),
+        Task::Metrics { patterns, output } => subcommand::metrics::metrics(&settings, &patterns, output.as_deref()),
+        Task::Retire { keys, target } => subcommand::retire::retire(&settings, &keys, &target),
+        Task::Export(patterns) => subcommand::transfer::export(&settings, &patterns),
+        Task::Import(files) => subcommand::transfer::import(&settings, &files),
+        Task::Doctor(DoctorTask::Diagnose(doctor)) => subcommand::doctor::doctor(&settings, &doctor),
+        Task::Doctor(DoctorTask::Acl { pattern, subcommands }) => {
+            subcommand::doctor::acl(&settings, &pattern, &subcommands)
+        }
     }
 }
 

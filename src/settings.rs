@@ -7,7 +7,6 @@ mod claims;
 mod duration;
 mod expected;
 mod file;
-mod filter;
 mod follow_job;
 mod foreign_name;
 mod given;
@@ -17,6 +16,7 @@ mod monitoring;
 mod once;
 mod order;
 mod password;
+mod patterns;
 mod period;
 mod resolve;
 mod retire;
@@ -26,6 +26,7 @@ mod slip;
 mod sources;
 mod store;
 mod table;
+mod task;
 mod timetable;
 mod tls;
 pub(crate) mod trace;
@@ -38,30 +39,30 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::claim::ClaimId;
-use crate::cli::{Cli, Format};
+use crate::cli::Cli;
 use crate::clock;
 use crate::exit::Error;
 use crate::key::Key;
-use crate::lock::inherited::ClaimList;
 use crate::net::cancel::Cancel;
 use crate::registry::Url;
 use crate::store::{Backend, Options};
 pub(crate) use audit::Audit;
 pub use file::DEFAULT_PATH;
 use file::File;
-pub(crate) use filter::Filter;
 use given::Given;
-pub use monitoring::{Monitor, Selection, Thresholds};
+pub use monitoring::{Selection, Thresholds};
+pub use patterns::Patterns;
 use resolve::resolve;
 pub(crate) use resolve::{check_state_path, chosen_wait, cli_wait};
-pub(crate) use retire::RetireTarget;
+pub use retire::RetireTarget;
 pub use run::RunSettings;
 pub(crate) use run::cli_shell;
+pub use since::Since;
 pub(crate) use slip::Slip;
 use sources::Sources;
 pub use table::file_keys;
 pub(crate) use table::subcommands_using;
+pub use task::{DoctorSettings, DoctorTask, ForceReleaseSettings, Listing, Task};
 pub(crate) use timetable::Configured;
 
 /// The minimum timeout for reading a file at startup. `--store-timeout` alone may be too short for a busy disk.
@@ -82,9 +83,6 @@ pub struct Settings {
     pub expected: BTreeMap<Key, Duration>,
     /// Finds what is wrong in the config file.
     pub(crate) audit: Audit,
-    /// The extra patterns and the `--since` date of a report, for which `Task` has no fields.
-    pub(crate) filter: Filter,
-    pub(crate) retire_target: RetireTarget,
 }
 
 /// Which store to use, and how.
@@ -128,84 +126,6 @@ pub struct Output {
     pub verbose: bool,
 }
 
-/// A subcommand with its validated arguments.
-#[derive(Clone, Debug)]
-pub enum Task {
-    /// Run a command under the lock.
-    Run(Box<RunSettings>),
-    /// Take the lock, print the claim in this format, and leave it held.
-    Acquire(Box<RunSettings>, Format),
-    /// Renew these claims, for this long or for their own ttl.
-    Renew(ClaimList, Option<Duration>),
-    /// Release these claims.
-    Release(ClaimList),
-    /// Release these claims, waiting at most this long for the runs that have adopted them.
-    ReleaseWithin(ClaimList, Duration),
-    /// Diagnose the store.
-    Doctor(DoctorSettings),
-    /// Print the ACL rule for the keys that match this glob, and for these subcommands (all, if empty).
-    Acl(String, Vec<String>),
-    /// Show these keys.
-    Inspect(Vec<Key>),
-    /// List the keys that match the glob, or all keys.
-    List(Option<String>),
-    /// Print the leases of these keys.
-    Ttl {
-        /// The keys whose remaining lease is printed.
-        keys: Vec<Key>,
-        /// Print plain milliseconds.
-        ms: bool,
-    },
-    /// Show keys until interrupted.
-    Watch(Watched),
-    /// Read the log.
-    Monitor(Monitor),
-    /// Take keys away from their holders.
-    ForceRelease(ForceReleaseSettings),
-    /// Hold the lock for the calling script, and print the claim if there is a format.
-    Hold(Box<RunSettings>, Option<Format>),
-    /// Print the records of the keys that match the glob.
-    Export(Option<String>),
-    /// Merge these files into the store.
-    Import(Vec<PathBuf>),
-    /// List the keys of all programs that match the glob.
-    ListAll(String),
-}
-
-impl Task {
-    /// Whether the task evaluates the health of jobs, and so needs the config file's settings for every job.
-    fn judges_jobs(&self) -> bool {
-        use Monitor::{Check, Metrics, Retire, Status, WatchStatus};
-        matches!(self, Self::Monitor(Status(_) | WatchStatus(_) | Check(..) | Metrics(..) | Retire(_)))
-    }
-}
-
-/// What `--watch` shows.
-#[derive(Clone, Debug)]
-pub enum Watched {
-    /// These keys, as `inspect` does.
-    Keys(Vec<Key>),
-    /// The keys that match the glob, as `list` does.
-    Matching(Option<String>),
-}
-
-/// The settings of `doctor`.
-#[derive(Clone, Debug)]
-pub struct DoctorSettings {
-    /// The key to check the permissions for.
-    pub key: Option<Key>,
-    /// The ttl of the runs that the store is checked for.
-    pub ttl: Duration,
-    /// The kill delay: the time between the first signal and KILL.
-    pub kill_delay: Duration,
-    /// Whether `doctor` prints when a run would renew its lease, and stop its command if renewals failed.
-    pub shows_timeline: bool,
-    /// The checks whose findings do not count.
-    pub accepted: Vec<String>,
-    /// The name, the value and the source of each setting that a run on the key would have.
-    pub in_force: Vec<[String; 3]>,
-}
-
 /// Where the JSON of `--report` goes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReportTarget {
@@ -224,37 +144,6 @@ pub enum Command {
     Argv(Vec<OsString>),
     /// For `hold`: the processes that have this descriptor.
     Descriptor(i32),
-}
-
-/// The settings of `force-release`.
-#[derive(Clone, Debug)]
-pub struct ForceReleaseSettings {
-    /// The keys to release.
-    pub keys: Vec<Key>,
-    /// Act only on this claim.
-    pub claim: Option<ClaimId>,
-    /// Act only on these `ID@KEY` claims. Used instead of `claim`.
-    pub references: ClaimList,
-    /// The text of `--reason`, which is shown to the holder and logged.
-    pub reason: Option<String>,
-    /// The text of `--label`, which is shown next to the user who ran `force-release`.
-    pub label: Option<String>,
-    /// Do not ask the user to confirm (`--yes`).
-    pub yes: bool,
-    /// Release without waiting for the holder to stop.
-    pub now: bool,
-    /// How long to wait for the release; `None` for 2 s past the lease's expiry.
-    pub wait: Option<Duration>,
-}
-
-impl ForceReleaseSettings {
-    /// Returns each key to release, with the claim that `--claim` selects on it, if any.
-    pub(crate) fn targets(&self) -> Vec<(&Key, Option<ClaimId>)> {
-        if self.references.0.is_empty() {
-            return self.keys.iter().map(|key| (key, self.claim)).collect();
-        }
-        self.references.0.iter().map(|(id, key)| (key, Some(*id))).collect()
-    }
 }
 
 impl Settings {

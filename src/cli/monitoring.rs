@@ -30,14 +30,11 @@ pub enum MonitorArgs {
     /// lock that was released.
     ///
     /// Advice on each problem follows the table, on stderr.
-    #[command(after_long_help = AFTER_STATUS, override_usage = "rlock status [OPTIONS] [PATTERN]...")]
+    #[command(after_long_help = AFTER_STATUS)]
     Status {
         /// Include only these keys, or those that match these globs: * ? [a-z]
-        #[arg(value_hint = ValueHint::Other)]
-        pattern: Option<OsString>,
-        /// The patterns after the first
-        #[arg(value_name = "PATTERN", hide = true)]
-        more_patterns: Vec<OsString>,
+        #[arg(value_name = "PATTERN", value_hint = ValueHint::Other)]
+        patterns: Vec<OsString>,
         /// Redraw every second until q; if not on a terminal or with --json, print a line per change
         #[arg(long)]
         watch: bool,
@@ -71,14 +68,11 @@ pub enum MonitorArgs {
     /// counts the earlier runs that were removed from the log because of --log-entries or --log-max-age. DONE counts
     /// the runs that were skipped because their ID of --once was already done. TIMEOUTS counts the runs in BUSY that
     /// waited and then gave up.
-    #[command(after_long_help = AFTER_STATS, override_usage = "rlock stats [OPTIONS] [PATTERN]...")]
+    #[command(after_long_help = AFTER_STATS)]
     Stats {
         /// Include only these keys, or those that match these globs: * ? [a-z]
-        #[arg(value_hint = ValueHint::Other)]
-        pattern: Option<OsString>,
-        /// The patterns after the first
-        #[arg(value_name = "PATTERN", hide = true)]
-        more_patterns: Vec<OsString>,
+        #[arg(value_name = "PATTERN", value_hint = ValueHint::Other)]
+        patterns: Vec<OsString>,
         /// Count only runs that ended since then, such as 24h, yesterday, 03:00 or '2026-12-29 14:05' in local time
         #[arg(long, value_name = "DUR|DATE", value_hint = ValueHint::Other, allow_negative_numbers = true)]
         since: Option<String>,
@@ -92,14 +86,11 @@ pub enum MonitorArgs {
     /// Print metrics in the Prometheus text format.
     ///
     /// Covers every key that has a holder, a waiter or a log. rlock-monitoring(7) lists the metrics.
-    #[command(after_long_help = AFTER_METRICS, override_usage = "rlock metrics [OPTIONS] [PATTERN]...")]
+    #[command(after_long_help = AFTER_METRICS)]
     Metrics {
         /// Include only these keys, or those that match these globs: * ? [a-z]
-        #[arg(value_hint = ValueHint::Other)]
-        pattern: Option<OsString>,
-        /// The patterns after the first
-        #[arg(value_name = "PATTERN", hide = true)]
-        more_patterns: Vec<OsString>,
+        #[arg(value_name = "PATTERN", value_hint = ValueHint::Other)]
+        patterns: Vec<OsString>,
         /// Replace this file atomically instead, for node_exporter's textfile collector; - is stdout
         #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath)]
         output: Option<OsString>,

@@ -1,47 +1,21 @@
 //! Resolves the bounds of the log, and the options of the subcommands that read it.
 
-use std::ffi::OsString;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use super::given::Given;
-use super::since;
 use super::sources::Sources;
 use super::table::{self, AGE};
-use super::values;
+use super::{Patterns, RetireTarget, Since, Task, values};
 use crate::cli::{Global, MonitorArgs};
 use crate::exit::{Error, ExitKind};
 use crate::file::STDOUT;
 use crate::history::{MOST_ENTRIES, Retention};
-use crate::key::Key;
-
-/// The maximum length of a pattern in bytes: enough for the longest key with every character escaped, and wildcards.
-pub(super) const LONGEST_PATTERN: usize = 2048;
-
-/// A subcommand that reads the log.
-#[derive(Clone, Debug)]
-pub enum Monitor {
-    /// Show these entries of these keys.
-    History(Vec<Key>, Selection),
-    /// Summarise the keys that match the glob, going back this far.
-    Stats(Option<String>, Option<Duration>),
-    /// Check these keys.
-    Check(Vec<Key>, Thresholds),
-    /// Write the metrics of the keys that match the glob, to this file or to stdout.
-    Metrics(Option<String>, Option<PathBuf>),
-    /// Show the status of the jobs that match the glob.
-    Status(Option<String>),
-    /// Show the status of the jobs that match the glob, and refresh it until interrupted.
-    WatchStatus(Option<String>),
-    /// Retire these jobs.
-    Retire(Vec<Key>),
-}
 
 /// Which entries `history` shows.
 #[derive(Clone, Copy, Debug)]
 pub struct Selection {
-    /// The maximum age of the entries to show.
-    pub since: Option<Duration>,
+    /// The time of the oldest entries to show.
+    pub since: Since,
     /// The maximum number of entries to show.
     pub lines: Option<usize>,
     /// Whether to show only the runs that went wrong.
@@ -61,24 +35,27 @@ pub struct Thresholds {
     pub queue: Option<usize>,
 }
 
-pub(super) fn task(
-    args: &MonitorArgs,
-    parse_keys: fn(&[OsString]) -> Result<Vec<Key>, Error>,
-) -> Result<Monitor, Error> {
+/// Resolves a subcommand that reads the log. `now` is the wall clock.
+pub(super) fn task(args: &MonitorArgs, now: Duration) -> Result<Task, Error> {
     let age = |name, text: &Option<String>| text.as_ref().map(|it| Given::from_cli(name, it).age(&AGE)).transpose();
     let number =
         |name, text: &Option<String>| text.as_ref().map(|it| values::count(&Given::from_cli(name, it))).transpose();
     Ok(match args {
-        MonitorArgs::Status { pattern, watch: false, .. } => Monitor::Status(glob(pattern.as_ref())?),
-        MonitorArgs::Status { pattern, watch: true, .. } => Monitor::WatchStatus(glob(pattern.as_ref())?),
-        MonitorArgs::Retire { keys, .. } => Monitor::Retire(parse_keys(keys)?),
-        MonitorArgs::History { keys, since, lines, failed } => {
-            let selection =
-                Selection { since: since::age(since.as_ref())?, lines: number("-n", lines)?, failed: *failed };
-            Monitor::History(parse_keys(keys)?, selection)
-        }
-        MonitorArgs::Stats { pattern, since, .. } => {
-            Monitor::Stats(glob(pattern.as_ref())?, since::age(since.as_ref())?)
+        MonitorArgs::Status { patterns, watch } => Task::Status { patterns: Patterns::parse(patterns)?, watch: *watch },
+        MonitorArgs::Retire { keys, job, host, dismiss, .. } => Task::Retire {
+            keys: values::keys(keys)?,
+            target: RetireTarget::parse(job.as_ref(), host.as_ref(), *dismiss)?,
+        },
+        MonitorArgs::History { keys, since, lines, failed } => Task::History {
+            selection: Selection {
+                since: Since::parse(since.as_ref(), now)?,
+                lines: number("-n", lines)?,
+                failed: *failed,
+            },
+            keys: values::keys(keys)?,
+        },
+        MonitorArgs::Stats { patterns, since } => {
+            Task::Stats { patterns: Patterns::parse(patterns)?, since: Since::parse(since.as_ref(), now)? }
         }
         MonitorArgs::Check(args) => {
             let max_held = args.max_held.as_ref().map(|text| Given::from_cli("--max-held", text).duration(&AGE));
@@ -91,11 +68,14 @@ pub(super) fn task(
             if most.is_shared && most.age.is_none() {
                 return Err(ExitKind::Usage.error("--shared would have no effect; add --max-age"));
             }
-            Monitor::Check(parse_keys(&args.keys)?, most)
+            Task::Check { keys: values::keys(&args.keys)?, thresholds: most }
         }
-        MonitorArgs::Metrics { pattern, output, .. } => {
+        MonitorArgs::Metrics { patterns, output } => {
             let output = output.as_ref().map(|it| Given::from_cli("--output", it).output_path()).transpose()?;
-            Monitor::Metrics(glob(pattern.as_ref())?, output.filter(|path| path.as_os_str() != STDOUT))
+            Task::Metrics {
+                patterns: Patterns::parse(patterns)?,
+                output: output.filter(|path| path.as_os_str() != STDOUT),
+            }
         }
     })
 }
@@ -110,10 +90,4 @@ pub(super) fn retention(global: &Global, sources: &Sources) -> Result<Retention,
         entries: entries.unwrap_or(if sources.is_invalid(table::LOG_ENTRIES) { MOST_ENTRIES } else { default.entries }),
         age: age.unwrap_or(if sources.is_invalid(table::LOG_MAX_AGE) { *AGE.end() } else { default.age }),
     })
-}
-
-pub(super) fn glob(pattern: Option<&OsString>) -> Result<Option<String>, Error> {
-    let Some(given) = pattern.map(|text| Given::from_cli("the pattern", text)) else { return Ok(None) };
-    given.check_length(LONGEST_PATTERN)?;
-    Ok(Some(given.utf8()?.into()))
 }

@@ -7,14 +7,13 @@ use std::time::Duration;
 
 use super::audit::Audit;
 use super::file::File;
-use super::filter::Filter;
 use super::given::Given;
-use super::monitoring::LONGEST_PATTERN;
+use super::patterns::{LONGEST_PATTERN, pattern};
 use super::sources::Sources;
 use super::values::{key, keys};
 use super::{
-    DoctorSettings, Output, RetireTarget, Settings, Task, Watched, claims, duration, follow_job, foreign_name, hold,
-    jobs, monitoring, run, store, table, trace, warnings,
+    DoctorSettings, DoctorTask, Listing, Output, Patterns, Settings, Task, claims, duration, follow_job, foreign_name,
+    hold, jobs, monitoring, run, store, table, trace, warnings,
 };
 use crate::cli::{Cli, DoctorArgs, TaskArgs, TransferArgs};
 use crate::exit::{Error, ExitKind};
@@ -54,8 +53,6 @@ pub(super) fn resolve(cli: &Cli, file: File, started: Duration) -> Result<(Setti
     }
     let mut task = task(cli, sources, started, &mut input_warnings)?;
     follow_job::resolve(&cli.task, &mut task, &mut input_warnings)?;
-    let filter = Filter::of(&cli.task, started)?;
-    let retire_target = RetireTarget::of(&cli.task)?;
     let store = store?;
     trace::settings(&cli.global, &store, sources);
 
@@ -68,14 +65,14 @@ pub(super) fn resolve(cli: &Cli, file: File, started: Duration) -> Result<(Setti
         run.keys.dedup();
     }
 
-    input_warnings.extend(warnings::about(cli, sources, &task, &filter));
+    input_warnings.extend(warnings::about(cli, sources, &task));
     if matches!(&cli.task, TaskArgs::Run(run) if run.keep_stderr) && store.options.log.entries == 0 {
         input_warnings.push("--keep-stderr has no effect without a log; raise --log-entries".into());
     }
     let audit = Audit::new(file, started);
     input_warnings.extend(warnings::about_file(&audit, sources, &task));
     let expected = if task.judges_jobs() { audit.expected() } else { BTreeMap::new() };
-    Ok((Settings { store, output, warning: None, input_warnings, expected, audit, filter, retire_target }, task))
+    Ok((Settings { store, output, warning: None, input_warnings, expected, audit }, task))
 }
 
 fn task(cli: &Cli, sources: &Sources, started: Duration, warnings: &mut Vec<String>) -> Result<Task, Error> {
@@ -83,31 +80,29 @@ fn task(cli: &Cli, sources: &Sources, started: Duration, warnings: &mut Vec<Stri
         TaskArgs::Run(args) => Task::Run(Box::new(run::run(args, sources, started, warnings)?)),
         TaskArgs::Acquire(args) => run::acquire(args, cli.global.json, sources)?,
         TaskArgs::Hold(args) => hold::task(args, &cli.global, run::run(&args.as_run(), sources, started, warnings)?)?,
-        TaskArgs::Doctor(args) => doctor(args, sources)?,
+        TaskArgs::Doctor(args) => Task::Doctor(doctor(args, sources)?),
         TaskArgs::Renew(args) => {
             let ttl = args.ttl.as_ref().map(|ttl| table::TTL.read(&Given::from_cli("--ttl", ttl)));
-            Task::Renew(claims::to_renew(&args.claim)?, ttl.transpose()?)
+            Task::Renew { claims: claims::to_renew(&args.claim)?, ttl: ttl.transpose()? }
         }
-        TaskArgs::Release(args) => match cli_wait(args.nonblock, args.wait.as_ref())? {
-            Some(wait) => Task::ReleaseWithin(claims::to_release(&args.claim)?, wait),
-            None => Task::Release(claims::to_release(&args.claim)?),
+        TaskArgs::Release(args) => Task::Release {
+            wait: cli_wait(args.nonblock, args.wait.as_ref())?,
+            claims: claims::to_release(&args.claim)?,
         },
-        TaskArgs::Inspect { keys: names, watch: false } => Task::Inspect(keys(names)?),
-        TaskArgs::Inspect { keys: names, watch: true } => Task::Watch(Watched::Keys(keys(names)?)),
-        TaskArgs::List { pattern, all: true, .. } => {
-            let missing = || ExitKind::Usage.error("--all needs a pattern, as in: rlock list --all '*WORD*'");
-            Task::ListAll(monitoring::glob(pattern.as_ref())?.ok_or_else(missing)?)
-        }
-        TaskArgs::List { pattern, watch: false, .. } => Task::List(monitoring::glob(pattern.as_ref())?),
-        TaskArgs::List { pattern, watch: true, .. } => {
-            Task::Watch(Watched::Matching(monitoring::glob(pattern.as_ref())?))
-        }
-        TaskArgs::Monitor(args) => Task::Monitor(monitoring::task(args, keys)?),
+        TaskArgs::Inspect { keys: names, watch } => Task::Inspect { keys: keys(names)?, watch: *watch },
+        TaskArgs::List { pattern: text, all, watch } => Task::List(match text.as_ref().map(pattern).transpose()? {
+            Some(pattern) if *all => Listing::All(pattern),
+            None if *all => {
+                return Err(ExitKind::Usage.error("--all needs a pattern, as in: rlock list --all '*WORD*'"));
+            }
+            pattern => Listing::InUse { pattern, watch: *watch },
+        }),
+        TaskArgs::Monitor(args) => monitoring::task(args, started)?,
         TaskArgs::Ttl { keys: names, ms } => Task::Ttl { keys: keys(names)?, ms: *ms },
         TaskArgs::ForceRelease(args) => {
             Task::ForceRelease(claims::force_release(args, keys(&args.keys)?, chosen_wait(args.wait.as_ref())?)?)
         }
-        TaskArgs::Transfer(TransferArgs::Export { patterns }) => Task::Export(monitoring::glob(patterns.first())?),
+        TaskArgs::Transfer(TransferArgs::Export { patterns }) => Task::Export(Patterns::parse(patterns)?),
         TaskArgs::Transfer(TransferArgs::Import { files }) => Task::Import(
             files.iter().map(|file| Given::from_cli("the file", file).output_path()).collect::<Result<_, _>>()?,
         ),
@@ -132,7 +127,7 @@ pub(crate) fn check_state_path(path: &Path) -> Result<(), Error> {
     Given::from_cli("--state", &path).input_path().map(drop)
 }
 
-fn doctor(args: &DoctorArgs, sources: &Sources) -> Result<Task, Error> {
+fn doctor(args: &DoctorArgs, sources: &Sources) -> Result<DoctorTask, Error> {
     if let Some(glob) = &args.acl {
         // An ACL rule cannot contain a space, and a shell and redis-cli treat quotes and backslashes differently.
         let is_plain =
@@ -144,7 +139,8 @@ fn doctor(args: &DoctorArgs, sources: &Sources) -> Result<Task, Error> {
         if let Some(list) = &args.subcommands {
             Given::from_cli("--for", list).check_length(LONGEST_SUBCOMMAND_LIST)?;
         }
-        return Ok(Task::Acl(glob, args.subcommands.iter().flat_map(|list| list.split(',')).map(Into::into).collect()));
+        let subcommands = args.subcommands.iter().flat_map(|list| list.split(',')).map(Into::into).collect();
+        return Ok(DoctorTask::Acl { pattern: glob, subcommands });
     }
     let ttl = run::ttl(args.ttl.as_ref(), sources)?;
     let mut in_force: Vec<_> = sources.of_job().collect();
@@ -152,7 +148,7 @@ fn doctor(args: &DoctorArgs, sources: &Sources) -> Result<Task, Error> {
         in_force.retain(|[other, ..]| other != name || value.is_none());
         in_force.extend(value.iter().map(|value| [name, value, "the command line"].map(String::from)));
     }
-    Ok(Task::Doctor(DoctorSettings {
+    Ok(DoctorTask::Diagnose(DoctorSettings {
         in_force: if args.key.is_some() { in_force } else { Vec::new() },
         key: args.key.as_deref().map(key).transpose()?,
         ttl,

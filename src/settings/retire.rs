@@ -4,13 +4,12 @@ use std::ffi::OsString;
 
 use super::given::Given;
 use crate::claim::metadata::LONGEST_METADATA;
-use crate::cli::{MonitorArgs, TaskArgs};
 use crate::exit::{Error, ExitKind};
 use crate::history::jobs::JobSchedule;
 
 /// The job and host that `retire` is limited to. Without any option, it retires the whole key.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct RetireTarget {
+pub struct RetireTarget {
     pub(crate) job: Option<String>,
     /// The value of `--host`. An empty string selects runs whose host is unknown.
     pub(crate) host: Option<String>,
@@ -19,16 +18,13 @@ pub(crate) struct RetireTarget {
 }
 
 impl RetireTarget {
-    pub(super) fn of(task: &TaskArgs) -> Result<Self, Error> {
-        let TaskArgs::Monitor(MonitorArgs::Retire { job, host, dismiss, .. }) = task else {
-            return Ok(Self::default());
-        };
-        let job = text("--job", job.as_ref())?;
+    pub(super) fn parse(job: Option<&OsString>, host: Option<&OsString>, dismiss: bool) -> Result<Self, Error> {
+        let job = text("--job", job)?;
         if job.as_deref() == Some("") {
             let why = "--job is empty, perhaps because a variable is unset; give a name, or @SCHEDULE";
             return Err(ExitKind::Usage.error(why));
         }
-        Ok(Self { job, host: text("--host", host.as_ref())?, dismiss: *dismiss })
+        Ok(Self { job, host: text("--host", host)?, dismiss })
     }
 
     pub(crate) fn is_whole_key(&self) -> bool {

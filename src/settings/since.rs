@@ -8,6 +8,7 @@ use jiff::tz::TimeZone;
 
 use super::given::Given;
 use super::table::AGE;
+use super::zone::Zone;
 use crate::clock::ms;
 use crate::exit::Error;
 
@@ -15,23 +16,55 @@ use crate::exit::Error;
 const MOST_AHEAD: Duration = Duration::from_secs(60 * 60);
 const WORDS: [&str; 4] = ["now", "today", "yesterday", "tomorrow"];
 
+/// The oldest time that a report covers.
+#[derive(Clone, Copy, Debug)]
+pub enum Since {
+    /// The whole log.
+    Ever,
+    /// This long before the store's present time.
+    Age(Duration),
+    /// This time, in milliseconds since 1970.
+    Date(u64),
+}
+
+impl Since {
+    /// Reads the value of `--since`. `now` is the wall clock.
+    pub(super) fn parse(text: Option<&String>, now: Duration) -> Result<Self, Error> {
+        match text {
+            None => Ok(Self::Ever),
+            Some(text) if is_meant_as_date(text) => {
+                date_ms(&Given::from_cli("--since", text), &Zone::local().or_fixed_at(now), now).map(Self::Date)
+            }
+            Some(text) => age(text).map(Self::Age),
+        }
+    }
+
+    /// The time in milliseconds since 1970, on a store whose clock shows `now_ms`.
+    pub(crate) fn at_ms(self, now_ms: u64) -> u64 {
+        match self {
+            Self::Ever => 0,
+            Self::Age(age) => now_ms.saturating_sub(ms(age)),
+            Self::Date(date_ms) => date_ms,
+        }
+    }
+}
+
 /// Whether a `--since` value looks like a date or a time, rather than an age such as `1h`.
 pub(super) fn is_meant_as_date(text: &str) -> bool {
     let is_numeric = text.starts_with(|first: char| first.is_ascii_digit()) && text.contains(['-', '/', ':']);
     is_numeric || text.starts_with('@') || WORDS.iter().any(|word| text.to_lowercase().starts_with(word))
 }
 
-/// Reads `1h`, `-1h` or `1h ago`. `None` for a date.
-pub(super) fn age(text: Option<&String>) -> Result<Option<Duration>, Error> {
-    let Some(text) = text.filter(|text| !is_meant_as_date(text)) else { return Ok(None) };
+/// Reads `1h`, `-1h` or `1h ago`.
+fn age(text: &str) -> Result<Duration, Error> {
     let unsigned = text.strip_prefix('-').filter(|rest| rest.starts_with(|first: char| first.is_ascii_digit()));
     let length = unsigned.or(text.strip_suffix(" ago")).unwrap_or(text);
     let age = Given::from_cli("--since", &length).age(&AGE);
-    age.map(Some).map_err(|error| error.code.error(format!("{error}, or a date such as 2026-12-29")))
+    age.map_err(|error| error.code.error(format!("{error}, or a date such as 2026-12-29")))
 }
 
 /// Parses a `--since` date into milliseconds since 1970. `now` is the wall clock.
-pub(super) fn date_ms(given: &Given<'_>, zone: &TimeZone, now: Duration) -> Result<u64, Error> {
+fn date_ms(given: &Given<'_>, zone: &TimeZone, now: Duration) -> Result<u64, Error> {
     let why = "is not a date; write 2026-12-29, '2026-12-29 14:05:09', 2026-12-29T13:05:09Z, 14:05 or yesterday";
     let date = given.parse(|text| parse_date(text, zone, Timestamp::UNIX_EPOCH.checked_add(now).ok()?), why)?;
     let date_ms = u64::try_from(date.as_millisecond()).unwrap_or(0);

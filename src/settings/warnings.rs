@@ -5,13 +5,12 @@ use std::io::{self, IsTerminal as _};
 use super::audit::Audit;
 use super::duration::months_warning;
 use super::file::SectionLevel;
-use super::filter::Filter;
 use super::given::Given;
 use super::slip::{MOST_SHOWN, Slip};
 use super::sources::Sources;
 use super::store::given_url;
 use super::table::{self, SettingScope};
-use super::{Command, Monitor, RunSettings, Task, Watched, hold};
+use super::{Command, DoctorTask, Listing, RunSettings, Task, hold};
 use crate::child::shell_syntax;
 use crate::cli::{Cli, MonitorArgs, TaskArgs};
 use crate::key::Key;
@@ -19,9 +18,8 @@ use crate::registry::Url;
 use crate::text::{abridged, lookalike, stray};
 
 /// The warnings about a command line that has been resolved to `task`.
-pub(super) fn about(cli: &Cli, sources: &Sources, task: &Task, filter: &Filter) -> Vec<String> {
+pub(super) fn about(cli: &Cli, sources: &Sources, task: &Task) -> Vec<String> {
     let mut warnings: Vec<_> = names(task).into_iter().filter_map(|(kind, name)| about_name(kind, name)).collect();
-    warnings.extend(filter.patterns(None).filter_map(|pattern| about_name("pattern", pattern?)));
     warnings.extend(ages(cli, sources).iter().filter_map(about_age));
     warnings.extend(given_url(&cli.global, sources).as_ref().and_then(about_url));
     if let Task::Run(run) | Task::Hold(run, _) | Task::Acquire(run, _) = task {
@@ -48,7 +46,7 @@ pub(super) fn about(cli: &Cli, sources: &Sources, task: &Task, filter: &Filter) 
 /// error would make cron send mail for every job.
 pub(super) fn about_file(audit: &Audit, sources: &Sources, task: &Task) -> Option<String> {
     let mistakes = match task {
-        Task::Run(_) | Task::Hold(..) | Task::Acquire(..) | Task::Doctor(_) => return None,
+        Task::Run(_) | Task::Hold(..) | Task::Acquire(..) | Task::Doctor(DoctorTask::Diagnose(_)) => return None,
         _ if task.judges_jobs() => audit.mistakes(),
         _ => audit.unreadable().chain(sources.mistakes()).collect(),
     };
@@ -99,30 +97,30 @@ fn names(task: &Task) -> Vec<(&'static str, &str)> {
     fn of_keys<'a>(keys: impl IntoIterator<Item = &'a Key>) -> Vec<(&'static str, &'a str)> {
         keys.into_iter().map(|key| ("key", key.as_str())).collect()
     }
+    fn of_patterns(patterns: &[String]) -> Vec<(&'static str, &str)> {
+        patterns.iter().map(|pattern| ("pattern", pattern.as_str())).collect()
+    }
     match task {
         Task::Run(run) | Task::Hold(run, _) | Task::Acquire(run, _) => {
             let id = run.once.iter().map(|once| ("ID", once.id.as_str()));
             let name = run.once_name.iter().map(|name| ("name", name.as_str()));
             of_keys(&run.keys).into_iter().chain(id).chain(name).collect()
         }
-        Task::Inspect(keys)
+        Task::Inspect { keys, .. }
         | Task::Ttl { keys, .. }
-        | Task::Watch(Watched::Keys(keys))
-        | Task::Monitor(Monitor::History(keys, _) | Monitor::Check(keys, _) | Monitor::Retire(keys)) => of_keys(keys),
+        | Task::History { keys, .. }
+        | Task::Check { keys, .. }
+        | Task::Retire { keys, .. } => of_keys(keys),
         Task::ForceRelease(force) => of_keys(&force.keys),
-        Task::Doctor(doctor) => of_keys(&doctor.key),
-        Task::List(pattern)
-        | Task::Export(pattern)
-        | Task::Watch(Watched::Matching(pattern))
-        | Task::Monitor(
-            Monitor::Stats(pattern, _)
-            | Monitor::Metrics(pattern, _)
-            | Monitor::Status(pattern)
-            | Monitor::WatchStatus(pattern),
-        ) => pattern.iter().map(|pattern| ("pattern", pattern.as_str())).collect(),
-        Task::Acl(pattern, _) | Task::ListAll(pattern) => vec![("pattern", pattern)],
+        Task::Doctor(DoctorTask::Diagnose(doctor)) => of_keys(&doctor.key),
+        Task::Status { patterns, .. }
+        | Task::Stats { patterns, .. }
+        | Task::Metrics { patterns, .. }
+        | Task::Export(patterns) => of_patterns(patterns.given()),
+        Task::List(Listing::InUse { pattern, .. }) => of_patterns(pattern.as_slice()),
+        Task::List(Listing::All(pattern)) | Task::Doctor(DoctorTask::Acl { pattern, .. }) => vec![("pattern", pattern)],
         // These tasks get their keys from an earlier `acquire` or run, which has already warned.
-        Task::Import(_) | Task::Renew(..) | Task::Release(_) | Task::ReleaseWithin(..) => Vec::new(),
+        Task::Import(_) | Task::Renew { .. } | Task::Release { .. } => Vec::new(),
     }
 }
 
@@ -178,8 +176,8 @@ fn about_age(given: &Given<'_>) -> Option<String> {
 fn about_json(task: &Task) -> Option<&'static str> {
     match task {
         Task::Run(run) if run.report.is_none() => Some("--report - prints the outcome as JSON"),
-        Task::Monitor(Monitor::Retire(_)) | Task::Import(_) => Some("the exit code tells the outcome"),
-        Task::Monitor(Monitor::Metrics(..)) => Some("`stats` and `list` print the same figures as JSON"),
+        Task::Retire { .. } | Task::Import(_) => Some("the exit code tells the outcome"),
+        Task::Metrics { .. } => Some("`stats` and `list` print the same figures as JSON"),
         _ => None,
     }
 }

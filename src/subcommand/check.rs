@@ -15,7 +15,7 @@ use crate::key::Key;
 use crate::registry;
 use crate::report::job::{self, JobView, RECENT_ENTRIES};
 use crate::report::{HolderView, KeyView, Notice};
-use crate::settings::{Settings, Thresholds};
+use crate::settings::{Patterns, Settings, Thresholds};
 use crate::store::{KeyStatus, Requirement, glob};
 use crate::text::{escape, short, short_ms};
 
@@ -73,7 +73,7 @@ fn check_all(client: &mut RetryingClient<'_>, settings: &Settings, most: Thresho
         view.add(code, why);
         view
     };
-    let (mut jobs, damage) = match jobs::read(client, None, settings) {
+    let (mut jobs, damage) = match jobs::read(client, &Patterns::default(), settings) {
         Ok(found) => found,
         Err(error) => return vec![finding("*", ExitKind::of(&error), &format!("{error:#}"))],
     };
@@ -87,7 +87,7 @@ fn check_all(client: &mut RetryingClient<'_>, settings: &Settings, most: Thresho
     };
     views.extend(damage.keys().map(|(key, why)| finding(key.as_str(), ExitKind::Config, why)));
     if views.is_empty() {
-        views.push(finding("*", ExitKind::No, &jobs::none_found(&client.store.name(), None)));
+        views.push(finding("*", ExitKind::No, &jobs::none_found(&client.store.name(), &Patterns::default())));
     }
     views
 }

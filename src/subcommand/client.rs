@@ -13,7 +13,7 @@ use crate::lock::traced;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
 use crate::report::{self, ClaimNotice, KeyView, Logger, Notice, Screen, related_keys};
-use crate::settings::{Audit, Filter, Settings, StoreSettings};
+use crate::settings::{Audit, Settings, StoreSettings};
 use crate::store::StoreError::Cancelled;
 use crate::store::{Backend, Intent, KeyStatus, OpRequest, StoreError, StoreResult, glob};
 use crate::text::safe_json;
@@ -59,7 +59,6 @@ pub(super) struct RetryingClient<'a> {
     pub(super) store: Box<dyn Backend>,
     pub(super) settings: &'a StoreSettings,
     pub(super) audit: &'a Audit,
-    pub(super) filter: &'a Filter,
     pub(super) cancel: Cancel,
     pub(super) logger: Logger,
     /// `--store-timeout`, until [`RetryingClient::failed`] shortens it.
@@ -96,7 +95,6 @@ impl<'a> RetryingClient<'a> {
             store,
             settings: &settings.store,
             audit: &settings.audit,
-            filter: &settings.filter,
             cancel,
             logger,
             timeout: settings.store.timeout,

@@ -40,9 +40,6 @@ pub fn script(shell: Shell) -> String {
                 .replace("; all by default:' \\", "; all by default:_rlock_keys' \\")
                 .replace(":PATTERN:' \\", ":PATTERN:_rlock_keys' \\")
                 .replace(r"\[a-z\]:' \", r"\[a-z\]:_rlock_keys' \")
-                // Let zsh complete several key patterns. Those after the first are a hidden argument with no
-                // completion.
-                .replace("'::pattern -- Include", "'*::pattern -- Include")
                 .replace(":PERIOD:' \\", &format!(":PERIOD:({PERIODS})' \\"))
                 // `--supersede` takes its value only after `=`, which `clap_complete` ignores.
                 .replace("'--supersede=[", "'--supersede=-[")

@@ -41,7 +41,7 @@ fn follow(settings: &Settings, run: &RunSettings, mut claims: HeldClaims, job: &
     }
     kill_leftovers(settings, run, &mut claims, job);
     // Release before stopping the threads that talk to the store, since they cache the password and TLS files.
-    let result = release(settings, claims.references());
+    let result = release(settings, claims.references(), None);
     claims.leave();
     result
 }

@@ -17,7 +17,7 @@ use crate::exit::{Exit, ExitKind};
 use crate::history::{Cause, History, LogEntry, LogEvent, Losses, MOST_ENTRIES, RunVerdict, Span};
 use crate::key::Key;
 use crate::report::{Notice, Owner, Screen};
-use crate::settings::{Selection, Settings};
+use crate::settings::{Patterns, Selection, Settings};
 use crate::text::instant;
 
 #[derive(Serialize)]
@@ -134,9 +134,8 @@ fn read(
     keys: &[Key],
     selection: Selection,
 ) -> anyhow::Result<(Vec<SelectedLog>, Damage)> {
-    let filter = client.filter;
     let selected = |key: &Key, log: History| {
-        let span = log.span(filter.since_ms(selection.since, log.now_ms));
+        let span = log.span(selection.since.at_ms(log.now_ms));
         SelectedLog {
             key: key.clone(),
             cut_runs: span.cut_runs,
@@ -154,8 +153,9 @@ fn read(
         });
     }
     let mut all = Vec::new();
-    let ((), damage) =
-        search(client, None, |search| search.logs(MOST_ENTRIES, |key, log| all.push(selected(key, log))))?;
+    let ((), damage) = search(client, &Patterns::default(), |search| {
+        search.logs(MOST_ENTRIES, |key, log| all.push(selected(key, log)))
+    })?;
     Ok((all, damage))
 }
 

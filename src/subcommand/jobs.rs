@@ -10,7 +10,7 @@ use crate::health::JobState;
 use crate::key::Key;
 use crate::report::job::{JobView, RECENT_ENTRIES};
 use crate::report::ticked;
-use crate::settings::Settings;
+use crate::settings::{Patterns, Settings};
 use crate::store::{Scope, glob};
 use crate::suggestion;
 
@@ -22,19 +22,18 @@ pub(super) fn require_log(client: &RetryingClient<'_>) -> Result<(), Error> {
     Err(ExitKind::Config.error("the log is turned off, so nothing is known of any job; raise log-entries"))
 }
 
-/// Returns the jobs that match `pattern` and are not retired, worst first. Includes jobs that the store does not know,
+/// Returns the jobs that match `patterns` and are not retired, worst first. Includes jobs that the store does not know,
 /// if the config file expects them or has an error for them.
 pub(super) fn read(
     client: &mut RetryingClient<'_>,
-    pattern: Option<&str>,
+    patterns: &Patterns,
     settings: &Settings,
 ) -> anyhow::Result<(Vec<JobView>, Damage)> {
     require_log(client)?;
-    let Settings { expected, audit, filter, .. } = settings;
+    let Settings { expected, audit, .. } = settings;
     let mut jobs = Vec::new();
-    let mut unread: BTreeSet<_> =
-        expected.keys().filter(|key| filter.selects(pattern, key.as_str())).cloned().collect();
-    let ((), mut damage) = search(client, pattern, |search| {
+    let mut unread: BTreeSet<_> = expected.keys().filter(|key| patterns.selects(key.as_str())).cloned().collect();
+    let ((), mut damage) = search(client, patterns, |search| {
         let in_use = search.held_as(Scope::InUseOrBlocked, Box::new)?;
         let logged = search.logged()?;
         let mut keys: BTreeSet<_> = logged.iter().chain(in_use.keys()).cloned().collect();
@@ -58,7 +57,7 @@ pub(super) fn read(
         );
         return Err(ExitKind::Refused.error(why).into());
     }
-    add_refused(client, &mut jobs, &mut damage, pattern, settings)?;
+    add_refused(client, &mut jobs, &mut damage, patterns, settings)?;
     // Drop retired jobs, and jobs of which nothing is known. A job looks unknown if its first run began between the
     // search for held keys and the search for logs.
     jobs.retain(|job| job.state != JobState::Retired && !job.is_unknown());
@@ -71,7 +70,7 @@ pub(super) fn add_refused(
     client: &mut RetryingClient<'_>,
     jobs: &mut Vec<JobView>,
     damage: &mut Damage,
-    pattern: Option<&str>,
+    patterns: &Patterns,
     settings: &Settings,
 ) -> anyhow::Result<()> {
     for key in jobs.iter().filter(|job| job.state != JobState::Retired).flat_map(|job| Key::parse(&job.key)) {
@@ -82,11 +81,11 @@ pub(super) fn add_refused(
     jobs.retain(|job| !Key::parse(&job.key).is_ok_and(|key| damage.has(&key)));
     jobs.extend(damage.keys().map(|(key, why)| JobView::refused(key.as_str(), ExitKind::Config.error(why))));
 
-    let Settings { audit, filter, .. } = settings;
-    let tables = audit.table_names().filter(|name| filter.selects(pattern, name.as_str())).cloned();
-    let patterns = filter.patterns(pattern).flat_map(|pattern| Key::parse(pattern.unwrap_or("*")));
+    let audit = &settings.audit;
+    let tables = audit.table_names().filter(|name| patterns.selects(name.as_str())).cloned();
+    let named = patterns.globs().flat_map(|pattern| Key::parse(pattern.unwrap_or("*")));
     let known: HashSet<_> = jobs.iter().map(|job| job.key.as_str()).collect();
-    let unseen: BTreeSet<_> = tables.chain(patterns).filter(|name| !known.contains(name.as_str())).collect();
+    let unseen: BTreeSet<_> = tables.chain(named).filter(|name| !known.contains(name.as_str())).collect();
     let unseen =
         unseen.iter().filter_map(|name| Some(JobView::refused(name.as_str(), audit.configured(name).refusal?)));
     let (globs, keys): (Vec<_>, Vec<_>) = unseen.partition(|job| glob::has_wildcard(&job.key));
@@ -109,8 +108,8 @@ pub(super) fn check_records(client: &mut RetryingClient<'_>, key: &Key) -> anyho
 }
 
 /// Returns the message for a search that found no job.
-pub(super) fn none_found(store: &str, pattern: Option<&str>) -> String {
-    let Some(pattern) = pattern else {
+pub(super) fn none_found(store: &str, patterns: &Patterns) -> String {
+    let Some(pattern) = patterns.given().first() else {
         return format!(
             "no job is on record in {store}: it has lost its data, is the wrong store, or no run has logged"
         );

@@ -69,7 +69,8 @@ pub(crate) fn list(settings: &Settings, pattern: Option<&str>) -> anyhow::Result
 
 /// Prints the matching keys as a table. Returns whether the list was empty, and the damaged keys.
 fn print_table(client: &mut RetryingClient<'_>, pattern: Option<&str>) -> anyhow::Result<(bool, Damage)> {
-    let (rows, damage) = search(client, pattern, |search| search.held_as(Scope::InUse, |view| KeyRow::of(&view)))?;
+    let (rows, damage) =
+        search(client, &pattern.into(), |search| search.held_as(Scope::InUse, |view| KeyRow::of(&view)))?;
     let is_empty = rows.is_empty();
     if !is_empty {
         client.flush();
@@ -80,7 +81,8 @@ fn print_table(client: &mut RetryingClient<'_>, pattern: Option<&str>) -> anyhow
 
 /// Prints the matching keys as JSON lines. Returns whether the list was empty, and the damaged keys.
 fn print_json(client: &mut RetryingClient<'_>, pattern: Option<&str>) -> anyhow::Result<(bool, Damage)> {
-    let (lines, damage) = search(client, pattern, |search| search.held_as(Scope::InUse, |view| to_raw_value(&view)))?;
+    let (lines, damage) =
+        search(client, &pattern.into(), |search| search.held_as(Scope::InUse, |view| to_raw_value(&view)))?;
     let is_empty = lines.is_empty();
     print_lines(client, lines.into_values())?;
     Ok((is_empty, damage))
@@ -120,7 +122,7 @@ fn list_all_as<T>(
         (!never_expires(&view), summary(&view))
     };
     let glob = glob::with_plain_backslashes(pattern);
-    let ((found, is_cut), damage) = search(client, Some(&glob), |search| search.all_as(ranked))?;
+    let ((found, is_cut), damage) = search(client, &Some(glob.as_ref()).into(), |search| search.all_as(ranked))?;
     let mut found: Vec<_> = found.into_values().collect();
     found.sort_by_cached_key(|(expires, _)| *expires);
     if !found.is_empty() {

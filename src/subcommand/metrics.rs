@@ -11,22 +11,21 @@ use crate::history::History;
 use crate::key::Key;
 use crate::report::job::JobView;
 use crate::report::{self, Notice, metrics};
-use crate::settings::Settings;
+use crate::settings::{Patterns, Settings};
 use crate::store::glob;
 
 /// Prints the metrics, or replaces `output` with them (73 if that fails). If the store fails, the old file stays.
-pub(crate) fn metrics(settings: &Settings, pattern: Option<&str>, output: Option<&Path>) -> anyhow::Result<Exit> {
+pub(crate) fn metrics(settings: &Settings, patterns: &Patterns, output: Option<&Path>) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
     let mut logs = BTreeMap::new();
     // A separately stored log is optional, so that a user who may read only the locks still gets metrics.
     let is_optional = client.store.features().separate_log;
-    let ((mut found, has_log), mut damage) = search(&mut client, pattern, |search| {
+    let ((mut found, has_log), mut damage) = search(&mut client, patterns, |search| {
         let mut found = search.known()?;
         let is_refused =
             |key: &&Key| !glob::has_wildcard(key.as_str()) && settings.audit.configured(key).refusal.is_some();
         let refused = settings.audit.table_names().filter(is_refused);
-        for key in settings.expected.keys().chain(refused).filter(|key| settings.filter.selects(pattern, key.as_str()))
-        {
+        for key in settings.expected.keys().chain(refused).filter(|key| patterns.selects(key.as_str())) {
             found.entry(key.clone()).or_default();
         }
         let keys: Vec<_> = found.keys().cloned().collect();
@@ -49,7 +48,7 @@ pub(crate) fn metrics(settings: &Settings, pattern: Option<&str>, output: Option
         jobs.push(JobView::new(key.as_str(), &log, Some(&view), &settings.audit.configured(&key)));
         keys.push((view, log.totals));
     }
-    add_refused(&mut client, &mut jobs, &mut damage, pattern, settings)?;
+    add_refused(&mut client, &mut jobs, &mut damage, patterns, settings)?;
     if keys.is_empty() {
         client.note_default_store();
     }

@@ -37,13 +37,8 @@ use crate::store::{ClaimOutcome, Intent, KeyStatus, OpRequest, PastClaim, StoreE
 use crate::timing;
 
 /// Releases `claims` in reverse order, and returns the highest exit code: 79 if a claim expired and another got its
-/// key.
-pub(crate) fn release(settings: &Settings, claims: &ClaimList) -> anyhow::Result<Exit> {
-    release_within(settings, claims, None)
-}
-
-/// Like [`release`], but exits 75 and releases nothing if a run that has adopted a claim is still going after `wait`.
-pub(crate) fn release_within(settings: &Settings, claims: &ClaimList, wait: Option<Duration>) -> anyhow::Result<Exit> {
+/// key. Exits 75 and releases nothing if a run that has adopted a claim is still going after `wait`.
+pub(crate) fn release(settings: &Settings, claims: &ClaimList, wait: Option<Duration>) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
     let (mut acquired, mut worst) = Acquired::select(claims, "release", &mut client)?;
     acquired.reverse();

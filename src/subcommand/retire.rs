@@ -19,14 +19,14 @@ use crate::suggestion;
 use crate::text::quoted;
 
 /// Retires the jobs of each key. Exits 1 if a key has no such job, or the job could not be retired.
-pub(crate) fn retire(settings: &Settings, keys: &[Key]) -> anyhow::Result<Exit> {
+pub(crate) fn retire(settings: &Settings, keys: &[Key], target: &RetireTarget) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
     jobs::require_log(&client)?;
     let mut code = ExitKind::Ok;
     for key in keys {
-        let refusal = retire_one(&mut client, key, settings)?;
+        let refusal = retire_one(&mut client, key, target, settings)?;
         if let Some(why) = refusal {
-            let what = if settings.retire_target.dismiss { "dismissed" } else { "retired" };
+            let what = if target.dismiss { "dismissed" } else { "retired" };
             client.logger.log(&Notice::Warning(&format!("{} is not {what}: {why}", ticked(key.as_str()))));
             code = ExitKind::No;
         }
@@ -35,8 +35,12 @@ pub(crate) fn retire(settings: &Settings, keys: &[Key]) -> anyhow::Result<Exit> 
 }
 
 /// Retires the selected jobs or failures of `key`. Returns the reason if nothing was retired.
-fn retire_one(client: &mut RetryingClient<'_>, key: &Key, settings: &Settings) -> anyhow::Result<Option<String>> {
-    let target = &settings.retire_target;
+fn retire_one(
+    client: &mut RetryingClient<'_>,
+    key: &Key,
+    target: &RetireTarget,
+    settings: &Settings,
+) -> anyhow::Result<Option<String>> {
     let configured = settings.audit.configured(key);
     let log = client.history(key, RECENT_ENTRIES)?;
     // Inspect the lock, the only sign of a job whose first run is still going. Ignore errors: the user may lack

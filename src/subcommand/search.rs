@@ -15,6 +15,7 @@ use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::report::job::RECENT_ENTRIES;
 use crate::report::{KeyView, Logger, Notice};
+use crate::settings::Patterns;
 use crate::store::{Found, KeyStatus, OtherKey, Scope, SearchQuery, bulk};
 use crate::sys;
 
@@ -50,7 +51,7 @@ impl ProgressLine {
 /// A search for the keys that match any of the patterns on the command line.
 pub(super) struct KeySearch<'a, 'b> {
     client: &'a mut RetryingClient<'b>,
-    pattern: Option<&'a str>,
+    patterns: &'a Patterns,
     progress: ProgressLine,
     damage: Damage,
     others: BTreeSet<OtherKey>,
@@ -59,21 +60,21 @@ pub(super) struct KeySearch<'a, 'b> {
 /// Runs `work`, then removes the progress line. Also returns the keys that were left out as damaged.
 pub(super) fn search<'a, 'b, T>(
     client: &'a mut RetryingClient<'b>,
-    pattern: Option<&'a str>,
+    patterns: &'a Patterns,
     work: impl FnOnce(&mut KeySearch<'a, 'b>) -> anyhow::Result<T>,
 ) -> anyhow::Result<(T, Damage)> {
-    let mut search = KeySearch::new(client, pattern);
+    let mut search = KeySearch::new(client, patterns);
     let done = work(&mut search);
     let damage = search.finish()?;
     Ok((done?, damage))
 }
 
 impl<'a, 'b> KeySearch<'a, 'b> {
-    fn new(client: &'a mut RetryingClient<'b>, pattern: Option<&'a str>) -> Self {
+    fn new(client: &'a mut RetryingClient<'b>, patterns: &'a Patterns) -> Self {
         let logger = client.logger.clone();
         let cancel = client.cancel.clone();
         let progress = ProgressLine { logger, cancel, redraw_at: BootInstant::now() + PROGRESS_AFTER, is_drawn: false };
-        Self { client, pattern, progress, damage: Damage::default(), others: BTreeSet::new() }
+        Self { client, patterns, progress, damage: Damage::default(), others: BTreeSet::new() }
     }
 
     fn finish(self) -> anyhow::Result<Damage> {
@@ -224,7 +225,7 @@ impl<'a, 'b> KeySearch<'a, 'b> {
             Found::Progress(searched, all) => self.progress.show(&Notice::Searching { searched, all, found }),
         };
         // Search each pattern separately, since a user's permissions may cover only those prefixes.
-        for pattern in self.client.filter.patterns(self.pattern) {
+        for pattern in self.patterns.globs() {
             self.client.request(|store, deadline| {
                 store.search(SearchQuery { scope, pattern, request_timeout: deadline.left() }, &mut visit)
             })?;

@@ -11,7 +11,7 @@ use crate::exit::{Exit, ExitKind};
 use crate::history::{Cause, History, LogEntry, LogEvent, MOST_ENTRIES, RunResult};
 use crate::report::table::{Shrink, aligned, aligned_within, fits};
 use crate::report::{Screen, ticked};
-use crate::settings::Settings;
+use crate::settings::{Patterns, Settings, Since};
 use crate::store::glob;
 use crate::text::{instant, short_ms, shown};
 
@@ -83,13 +83,13 @@ struct SpreadView {
     max_ms: u64,
 }
 
-/// Prints a line for each key that has a log and matches `pattern`, sorted by key.
-pub(crate) fn stats(settings: &Settings, pattern: Option<&str>, since: Option<Duration>) -> anyhow::Result<Exit> {
+/// Prints a line for each key that has a log and matches `patterns`, sorted by key.
+pub(crate) fn stats(settings: &Settings, patterns: &Patterns, since: Since) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
     let mut views = Vec::new();
-    let ((), damage) = search(&mut client, pattern, |search| {
+    let ((), damage) = search(&mut client, patterns, |search| {
         search.logs(MOST_ENTRIES, |key, log| {
-            let since_ms = settings.filter.since_ms(since, log.now_ms);
+            let since_ms = since.at_ms(log.now_ms);
             views.push(StatsView::new(key.as_str(), log, since_ms));
         })
     })?;
@@ -98,7 +98,7 @@ pub(crate) fn stats(settings: &Settings, pattern: Option<&str>, since: Option<Du
     } else if damage.is_empty() {
         client.note_default_store();
     }
-    for pattern in settings.filter.patterns(pattern) {
+    for pattern in patterns.globs() {
         if !damage.has_match(pattern) && !views.iter().any(|view| glob::selects(pattern, &view.key)) {
             let which = pattern.map(|pattern| format!(" that matches {}", ticked(pattern))).unwrap_or_default();
             client.note_nothing_found(&format!("no key{which} has a log"));

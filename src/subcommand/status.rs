@@ -12,7 +12,7 @@ use crate::history::{History, RunResult, word};
 use crate::report::job::{JobView, hints};
 use crate::report::table::{Shrink, aligned, aligned_within, wrapped};
 use crate::report::{Notice, Screen};
-use crate::settings::{Configured, Settings};
+use crate::settings::{Configured, Patterns, Settings};
 use crate::store::glob;
 use crate::text::{columns, short_ms, shown};
 
@@ -21,12 +21,12 @@ const HEAD: [&str; 5] = ["JOB", "STATE", "LAST OK", "RECENT", "DETAIL"];
 const LEAST_DETAIL: usize = 20;
 
 /// Prints the state of each matching job. Exits 1 if a job has a problem or none exists, and 78 if a key is damaged.
-pub(crate) fn status(settings: &Settings, pattern: Option<&str>) -> anyhow::Result<Exit> {
+pub(crate) fn status(settings: &Settings, patterns: &Patterns) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
-    let (mut jobs, damage) = read(&mut client, pattern, settings)?;
+    let (mut jobs, damage) = read(&mut client, patterns, settings)?;
     client.note_default_store();
     if jobs.is_empty() {
-        client.logger.log(&Notice::Warning(&jobs::none_found(&client.store.name(), pattern)));
+        client.logger.log(&Notice::Warning(&jobs::none_found(&client.store.name(), patterns)));
     }
     let code = if jobs.first().is_none_or(|worst| worst.problem) { ExitKind::No } else { ExitKind::Ok };
     jobs.retain(|job| job.problem || settings.output.quiet == 0);
@@ -44,13 +44,13 @@ pub(crate) fn status(settings: &Settings, pattern: Option<&str>) -> anyhow::Resu
 /// matches do not hide it.
 pub(super) fn read(
     client: &mut RetryingClient<'_>,
-    pattern: Option<&str>,
+    patterns: &Patterns,
     settings: &Settings,
 ) -> anyhow::Result<(Vec<JobView>, Damage)> {
-    let (mut jobs, damage) = jobs::read(client, pattern, settings)?;
-    let patterns = settings.filter.patterns(pattern).flatten().filter(|_| settings.filter.has_several_patterns());
+    let (mut jobs, damage) = jobs::read(client, patterns, settings)?;
+    let several = patterns.given().iter().filter(|_| patterns.given().len() > 1);
     let is_matched = |it: &str| jobs.iter().any(|job| glob::selects(Some(it), &job.key));
-    let unmatched: BTreeSet<_> = patterns.filter(|pattern| !is_matched(pattern)).collect();
+    let unmatched: BTreeSet<_> = several.filter(|pattern| !is_matched(pattern)).collect();
     for pattern in unmatched {
         let mut job = JobView::new(pattern, &History::default(), None, &Configured::default());
         job.detail = "no such job is on record, or it is retired".into();

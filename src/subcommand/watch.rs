@@ -16,14 +16,16 @@ use nix::poll::PollFlags;
 use serde::Serialize;
 
 use self::jobs::WatchedJobs;
+use self::keys::WatchedKeys;
 use self::subject::{Reading, Subject};
 use super::client::RetryingClient;
 use crate::clock::{BootInstant, wall_ms};
 use crate::exit::{Error, Exit, ExitKind};
+use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
 use crate::report::{self, Keyboard, Notice, Screen};
-use crate::settings::{Output, Settings, Watched};
+use crate::settings::{Output, Patterns, Settings};
 use crate::signal::{self, Signals};
 use crate::text::{escape, instant, local_time, local_zone};
 use crate::timing;
@@ -37,16 +39,22 @@ struct ChangeView<'a, V> {
     seen_at: String,
 }
 
-/// Shows the `watched` keys until `q`, a signal, a closed pipe, a damaged key or a permanent error.
-pub(crate) fn watch(settings: &Settings, watched: &Watched) -> anyhow::Result<Exit> {
-    follow(settings, watched)
+/// `inspect --watch`.
+pub(crate) fn inspect(settings: &Settings, keys: Vec<Key>) -> anyhow::Result<Exit> {
+    follow(settings, &WatchedKeys::Named(keys))
 }
 
-/// [`watch`] for the jobs that match `pattern`.
-pub(crate) fn watch_jobs(settings: &Settings, pattern: Option<String>) -> anyhow::Result<Exit> {
-    follow(settings, &WatchedJobs::new(settings, pattern))
+/// `list --watch`.
+pub(crate) fn list(settings: &Settings, pattern: Option<String>) -> anyhow::Result<Exit> {
+    follow(settings, &WatchedKeys::Matching(pattern))
 }
 
+/// `status --watch`.
+pub(crate) fn status(settings: &Settings, patterns: Patterns) -> anyhow::Result<Exit> {
+    follow(settings, &WatchedJobs::new(settings, patterns))
+}
+
+/// Shows `subject` until `q`, a signal, a closed pipe, a damaged key or a permanent error.
 fn follow(settings: &Settings, subject: &impl Subject) -> anyhow::Result<Exit> {
     // Block signals before any thread starts, so that all threads inherit the mask.
     let signals = (Screen::is_available() && !settings.output.json).then(Signals::block_all).transpose()?;

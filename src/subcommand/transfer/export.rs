@@ -11,7 +11,7 @@ use crate::exit::{Exit, ExitKind};
 use crate::history::{History, KEPT_FAILURES};
 use crate::key::Key;
 use crate::report::{self, KeyView, Notice};
-use crate::settings::Settings;
+use crate::settings::{Patterns, Settings};
 use crate::store::{Scope, bulk, glob};
 use crate::subcommand::client::RetryingClient;
 use crate::subcommand::damage::why_damaged;
@@ -34,9 +34,9 @@ struct Export<'a> {
     code: ExitKind,
 }
 
-pub(crate) fn export(settings: &Settings, pattern: Option<&str>) -> anyhow::Result<Exit> {
+pub(crate) fn export(settings: &Settings, patterns: &Patterns) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
-    let ((mut keys, held), damage) = search(&mut client, pattern, |search| {
+    let ((mut keys, held), damage) = search(&mut client, patterns, |search| {
         Ok((search.recorded()?, search.held_as(Scope::InUse, |lock| holder_of(&lock))))
     })?;
     let (held, code) = match held {
@@ -49,14 +49,14 @@ pub(crate) fn export(settings: &Settings, pattern: Option<&str>) -> anyhow::Resu
     };
     let damaged: HashMap<_, _> = damage.keys().map(|(key, why)| (key.clone(), why.clone())).collect();
     keys.extend(held.keys().chain(damaged.keys()).cloned());
-    let named = settings.filter.patterns(pattern).filter_map(|pattern| Key::parse(&glob::literal(pattern?)?).ok());
+    let named = patterns.given().iter().filter_map(|pattern| Key::parse(&glob::literal(pattern)?).ok());
     let named: BTreeSet<_> = named.map(|key| settings.store.url.canonical(&key).unwrap_or(key)).collect();
     keys.extend(named.iter().cloned());
 
     let mut export =
         Export { client, held, damaged, named, key_sets: KeySets::default(), tally: Tally::new("exported"), code };
     let written = export.write(keys);
-    if written.is_ok() && pattern.is_some() {
+    if written.is_ok() && !patterns.given().is_empty() {
         export.check_patterns();
     }
     export.tally.report(&export.client);

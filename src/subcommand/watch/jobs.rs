@@ -7,7 +7,7 @@ use super::subject::{Reading, Subject};
 use crate::exit::ExitKind;
 use crate::history::word;
 use crate::report::job::{JobView, hints};
-use crate::settings::Settings;
+use crate::settings::{Patterns, Settings};
 use crate::store::StoreError;
 use crate::subcommand::client::RetryingClient;
 use crate::subcommand::damage::Damage;
@@ -16,13 +16,13 @@ use crate::text::shown;
 
 #[derive(Clone)]
 pub(super) struct WatchedJobs {
-    pattern: Option<String>,
+    patterns: Patterns,
     settings: Settings,
 }
 
 impl WatchedJobs {
-    pub(super) fn new(settings: &Settings, pattern: Option<String>) -> Self {
-        Self { pattern, settings: settings.clone() }
+    pub(super) fn new(settings: &Settings, patterns: Patterns) -> Self {
+        Self { patterns, settings: settings.clone() }
     }
 
     fn is_shown(&self, job: &JobView) -> bool {
@@ -35,15 +35,14 @@ impl Subject for WatchedJobs {
 
     fn read(&self, client: &mut RetryingClient<'_>, step: Duration) -> Reading<JobView> {
         client.single_try = Some(step);
-        let pattern = self.pattern.as_deref();
         let (jobs, damage) =
-            status::read(client, pattern, &self.settings).map_err(|error| match ExitKind::of(&error) {
+            status::read(client, &self.patterns, &self.settings).map_err(|error| match ExitKind::of(&error) {
                 ExitKind::Config | ExitKind::Usage => StoreError::Config(format!("{error:#}")),
                 ExitKind::Refused => StoreError::Refused(format!("{error:#}")),
                 _ => StoreError::Unavailable(format!("{error:#}")),
             })?;
         if jobs.is_empty() {
-            return Err(StoreError::Unavailable(jobs::none_found(&client.store.name(), pattern)));
+            return Err(StoreError::Unavailable(jobs::none_found(&client.store.name(), &self.patterns)));
         }
         Ok((jobs, damage))
     }

@@ -7,7 +7,6 @@ use super::subject::{Reading, Subject};
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::report::{KeyView, and_more};
-use crate::settings::Watched;
 use crate::store::{Backend, Found, KeyStatus, Scope, SearchQuery, StoreError};
 use crate::subcommand::client::RetryingClient;
 use crate::subcommand::damage::Damage;
@@ -15,12 +14,20 @@ use crate::subcommand::inspect::{blocks, full_view};
 use crate::subcommand::list::{KeyRow, no_key_in_use, nothing_in_use, table};
 use crate::text::shown;
 
-impl Subject for Watched {
+#[derive(Clone)]
+pub(super) enum WatchedKeys {
+    /// These keys, as `inspect` shows them.
+    Named(Vec<Key>),
+    /// The keys that match the glob, as `list` shows them.
+    Matching(Option<String>),
+}
+
+impl Subject for WatchedKeys {
     type View = KeyView;
 
     fn read(&self, client: &mut RetryingClient<'_>, step: Duration) -> Reading<KeyView> {
         match self {
-            Self::Keys(keys) => read_keys(client, keys, step),
+            Self::Named(keys) => read_keys(client, keys, step),
             Self::Matching(pattern) => read_matching(client.store.as_mut(), pattern.as_deref(), step),
         }
     }
@@ -31,7 +38,7 @@ impl Subject for Watched {
 
     fn body(&self, client: &RetryingClient<'_>, views: &[KeyView], width: usize) -> String {
         match self {
-            Self::Keys(_) => blocks(views, Some(width)),
+            Self::Named(_) => blocks(views, Some(width)),
             Self::Matching(_) if !views.is_empty() => table(views.iter().map(KeyRow::of).collect(), Some(width)),
             Self::Matching(pattern) if client.store.features().other_hosts => nothing_in_use(pattern.as_deref(), ""),
             Self::Matching(pattern) => no_key_in_use(pattern.as_deref()),
