@@ -34,7 +34,7 @@ pub(crate) const SPARE_RECORDS: usize = 100;
 /// The version of a record's format.
 const FORMAT: u8 = 1;
 
-/// The settings of a run with `--once` or `--once-per`.
+/// The work that `--once` or `--once-per` names, and how often it may start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Once {
     /// The ID of the work that is to be done only once.

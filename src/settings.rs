@@ -51,6 +51,7 @@ pub use file::DEFAULT_PATH;
 use file::File;
 use given::Given;
 pub use monitoring::{Selection, Thresholds};
+pub(crate) use once::OnceSettings;
 pub use patterns::Patterns;
 use resolve::resolve;
 pub(crate) use resolve::{check_state_path, chosen_wait, cli_wait};

@@ -37,7 +37,7 @@ fn wants_warnings(context: &RunContext<'_>) -> bool {
 
 /// Whether the run may mark the period of a job other than that of its own schedule.
 fn may_mark(run: &RunSettings) -> bool {
-    run.once.as_ref().is_some_and(|once| (run.expect.is_none() || once.again) && is_period(&once.id))
+    run.once.as_ref().is_some_and(|once| (run.expect.is_none() || once.work.again) && is_period(&once.work.id))
 }
 
 /// For how many of its keys the run needs the log. A `hold` and a nested run count for no job.

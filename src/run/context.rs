@@ -22,10 +22,9 @@ use crate::lock::claimant::PrecheckResult;
 use crate::lock::inherited::{self, ClaimList};
 use crate::lock::member::MemberId;
 use crate::lock::message::AcquireFailure;
-use crate::once::invocation::Invocation;
 use crate::once::job::JobNote;
 use crate::report::{Deadlock, Owner};
-use crate::settings::{RunSettings, Settings};
+use crate::settings::{OnceSettings, RunSettings, Settings};
 use crate::store::KeyStatus;
 use crate::timing;
 
@@ -74,7 +73,7 @@ impl<'a> RunContext<'a> {
             began: BootInstant::now(),
             last_crowded: None,
             state: RunState::new(),
-            precheck: run.once.as_ref().is_none_or(|once| once.again).then_some(PrecheckResult::Acquire),
+            precheck: run.once.as_ref().is_none_or(|once| once.work.again).then_some(PrecheckResult::Acquire),
             kept_stderr: None,
             stderr: None,
         }
@@ -112,10 +111,10 @@ impl<'a> RunContext<'a> {
     }
 
     /// Returns the description of this run's job that is stored in its `--once` records.
-    pub(super) fn job_note(&self, invocation: &Invocation) -> JobNote {
+    pub(super) fn job_note(&self, once: &OnceSettings) -> JobNote {
         let args = self.run.command_line();
-        JobNote::new(&self.run.keys, self.owner.cmd.as_deref().unwrap_or_default(), &args, self.run.period_begins_ms)
-            .on(invocation, &args)
+        JobNote::new(&self.run.keys, self.owner.cmd.as_deref().unwrap_or_default(), &args, once.period_begins_ms)
+            .on(&once.invocation, &args)
     }
 
     /// Stores the `--permits` slot of each of the run's claims, taken from the `detail` of its grant.
@@ -265,8 +264,8 @@ impl<'a> RunContext<'a> {
                 None => environment.unset.push("RLOCK_SLOT".into()),
             }
         }
-        environment.set.extend(self.run.once.iter().map(|once| (inherited::ONCE.into(), once.id.clone())));
-        if self.run.once.as_ref().is_some_and(|once| once.again) {
+        environment.set.extend(self.run.once.iter().map(|once| (inherited::ONCE.into(), once.work.id.clone())));
+        if self.run.once.as_ref().is_some_and(|once| once.work.again) {
             environment.set.push((inherited::AGAIN.into(), "1".into()));
         }
         environment

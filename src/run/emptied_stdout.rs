@@ -20,7 +20,9 @@ pub(super) fn applies(run: &RunSettings) -> bool {
     // Do not warn if stdout receives the report or the metrics, which a skipped run writes too.
     let is_for_rlock = run.report == Some(ReportTarget::Fd(libc::STDOUT_FILENO))
         || run.metrics.as_ref().is_some_and(|path| path.as_os_str() == STDOUT);
-    run.period_begins_ms.is_some() && !is_for_rlock && is_emptied().unwrap_or(false)
+    run.once.as_ref().is_some_and(|once| once.period_begins_ms.is_some())
+        && !is_for_rlock
+        && is_emptied().unwrap_or(false)
 }
 
 fn is_emptied() -> nix::Result<bool> {
@@ -50,10 +52,11 @@ pub(super) fn warn(context: &RunContext<'_>, reporter: &Reporter) {
 fn is_first_warning(context: &RunContext<'_>) -> Option<bool> {
     let RunContext { run, owner, .. } = context;
     let member = context.members.configured().next()?;
-    let job = context.job_note(run.invocation.as_ref()?);
+    let once = run.once.as_ref()?;
+    let job = context.job_note(once);
     let words = [&job.keys, run.once_name.as_deref().unwrap_or_default(), &job.cmd, "emptied stdout"];
     let host = owner.host.as_deref().unwrap_or_default();
-    let warning_record = WarningRecord::new(&words, member.claim, host, wall_ms(), run.once.as_ref()?.keep);
+    let warning_record = WarningRecord::new(&words, member.claim, host, wall_ms(), once.work.keep);
     let mut store = context.settings.store.open(&Cancel::new().ok()?);
     let deadline = BootInstant::now() + timing::LONGEST_TRY;
     let earlier = store.read_once(&member.key, &warning_record.record.id, deadline).ok()?;

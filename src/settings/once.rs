@@ -20,6 +20,18 @@ use crate::once::period::{Interval, Period};
 use crate::once::schedule::Schedule;
 use crate::once::{LONGEST_ID, Once};
 
+/// The settings of a run with `--once` or `--once-per`.
+#[derive(Clone, Debug)]
+pub(crate) struct OnceSettings {
+    pub(crate) work: Once,
+    /// The run's start time, time zone and schedule.
+    pub(crate) invocation: Invocation,
+    /// The time zone and the period of `--once-per`, in their stored form.
+    pub(crate) rule: Option<String>,
+    /// When the period of `--once-per` begins, in milliseconds since 1970.
+    pub(crate) period_begins_ms: Option<u64>,
+}
+
 /// Applies `--once`, `--once-per`, `--attempts` and `--again` to `run`. `started` is the wall clock at rlock's start.
 pub(super) fn resolve(
     args: &RunArgs,
@@ -28,18 +40,29 @@ pub(super) fn resolve(
     started: Duration,
     warnings: &mut Vec<String>,
 ) -> Result<(), Error> {
-    let (id, keep) = match (&args.once, sources.value(table::ONCE_PER, args.once_per.as_ref())?) {
-        (Some(text), _) => (id(&Given::from_cli("--once", text))?, Duration::ZERO),
+    let work = |id, keep| Once { id, keep, attempts: None, again: args.again };
+    let mut once = match (&args.once, sources.value(table::ONCE_PER, args.once_per.as_ref())?) {
+        (Some(text), _) => OnceSettings {
+            work: work(id(&Given::from_cli("--once", text))?, Duration::ZERO),
+            invocation: invocation(None, started),
+            rule: None,
+            period_begins_ms: None,
+        },
         (_, Some(period)) => {
-            let Invocation { now, zone, .. } = run.invocation.insert(invocation(Some(&period), started)).clone();
-            let zone = if matches!(period, Period::Fixed(_)) { TimeZone::UTC } else { zone };
+            let mut invocation = invocation(Some(&period), started);
+            let now = invocation.now;
+            let zone = if matches!(period, Period::Fixed(_)) { TimeZone::UTC } else { invocation.zone.clone() };
             let beyond = || ExitKind::Config.error(format!("--once-per has no period at {now}; set this host's clock"));
             let interval = period.at(now, &zone).ok_or_else(beyond)?;
-            run.period_begins_ms = interval.start.as_millisecond().try_into().ok();
+            invocation.ambiguities.extend(ambiguity(&period, &interval, &zone, now).map(Ambiguity::OtherPeriod));
+
             let stored_zone = if matches!(period, Period::Fixed(_)) { Zone::utc() } else { Zone::local() };
-            run.once_per = Some(OncePer::rule(&stored_zone.posix(started), &period.text()));
-            run.period_ambiguity = ambiguity(&period, &interval, &zone, now);
-            (interval.id.clone(), period.kept_for(&interval))
+            OnceSettings {
+                work: work(interval.id.clone(), period.kept_for(&interval)),
+                invocation,
+                rule: Some(OncePer::rule(&stored_zone.posix(started), &period.text())),
+                period_begins_ms: interval.start.as_millisecond().try_into().ok(),
+            }
         }
         _ if args.again && !matches!(args.lock.supersede, Some(Some(_))) => {
             return Err(
@@ -54,22 +77,27 @@ pub(super) fn resolve(
     if args.lock.shared || run.has_permits {
         return Err(needs_exclusive_lock(args, sources));
     }
-    let is_skip = run.is_skip();
-    let ambiguities = &mut run.invocation.get_or_insert_with(|| invocation(None, started)).ambiguities;
-    if Schedule::parse(&id).is_ok() {
+
+    if Schedule::parse(&once.work.id).is_ok() {
         let text = "the ID of --once is a cron expression, so the job runs once and never again; write --once-per";
-        if is_skip { ambiguities.push(Ambiguity::Setting(text.into())) } else { warnings.push(text.into()) }
+        if run.is_skip() {
+            once.invocation.ambiguities.push(Ambiguity::Setting(text.into()))
+        } else {
+            warnings.push(text.into())
+        }
     }
-    let attempts = sources.value(table::ATTEMPTS, args.attempts.as_ref())?;
-    run.once = Some(Once { id, keep, attempts, again: args.again });
+    once.work.attempts = sources.value(table::ATTEMPTS, args.attempts.as_ref())?;
+    run.once = Some(once);
     Ok(())
 }
 
 /// Returns a checksum of the run's command line, ignoring the date and time in it. `None` if there is no command.
 pub(super) fn command_checksum(run: &RunSettings, started: Duration) -> Option<u16> {
     let args = run.command_line();
-    (!args.is_empty())
-        .then(|| run.invocation.clone().unwrap_or_else(|| invocation(None, started)).command_checksum(&args))
+    (!args.is_empty()).then(|| match &run.once {
+        Some(once) => once.invocation.command_checksum(&args),
+        None => invocation(None, started).command_checksum(&args),
+    })
 }
 
 fn invocation(period: Option<&Period>, started: Duration) -> Invocation {

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::given::Given;
+use super::once::OnceSettings;
 use super::sources::Sources;
 use super::{Command, ReportTarget, Task, once, order, period, table, timetable, values};
 use crate::ci::{GitHubJob, JobProcesses};
@@ -15,8 +16,6 @@ use crate::exit::{Error, ExitKind};
 use crate::history::timetable::Timetable;
 use crate::key::Key;
 use crate::lock::lease::OnLost;
-use crate::once::Once;
-use crate::once::invocation::Invocation;
 use crate::store::Requirement;
 use crate::timing;
 
@@ -100,18 +99,10 @@ pub struct RunSettings {
     pub warn_held: Option<Duration>,
     /// The most waiters to queue behind.
     pub max_queue: Option<usize>,
-    /// The ID and options of `--once` or `--once-per`.
-    pub once: Option<Once>,
+    /// `--once` or `--once-per`, and the options that go with them.
+    pub(crate) once: Option<OnceSettings>,
     /// The job's `--name`.
     pub once_name: Option<String>,
-    /// The time zone and the period of `--once-per`, in their stored form.
-    pub(crate) once_per: Option<String>,
-    /// When the period of `--once-per` begins, in milliseconds since 1970.
-    pub period_begins_ms: Option<u64>,
-    /// Why the scheduler may have meant another `--once-per` period. A skipped run warns of it.
-    pub period_ambiguity: Option<String>,
-    /// The start time, time zone and schedule that `--once` works with. Set whenever `once` is set.
-    pub(crate) invocation: Option<Invocation>,
     /// How often the job should succeed.
     pub expect: Option<Duration>,
     /// When the next period ends, in milliseconds since 1970, if `expect` comes from the job's schedule.
@@ -222,10 +213,6 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result
         max_queue: None,
         once: None,
         once_name: None,
-        once_per: None,
-        period_begins_ms: None,
-        period_ambiguity: None,
-        invocation: None,
         expect: None,
         next_period_ends_ms: None,
         timetable: None,

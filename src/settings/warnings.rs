@@ -102,7 +102,7 @@ fn names(task: &Task) -> Vec<(&'static str, &str)> {
     }
     match task {
         Task::Run(run) | Task::Hold(run, _) | Task::Acquire(run, _) => {
-            let id = run.once.iter().map(|once| ("ID", once.id.as_str()));
+            let id = run.once.iter().map(|once| ("ID", once.work.id.as_str()));
             let name = run.once_name.iter().map(|name| ("name", name.as_str()));
             of_keys(&run.keys).into_iter().chain(id).chain(name).collect()
         }
@@ -126,7 +126,7 @@ fn names(task: &Task) -> Vec<(&'static str, &str)> {
 
 fn slips(run: &RunSettings) -> impl Iterator<Item = Slip> {
     let in_keys = run.keys.iter().filter_map(|key| Slip::in_key(run.spellings.get(key).unwrap_or(key).as_str()));
-    let in_id = run.once.as_ref().and_then(|once| Slip::in_id(&once.id));
+    let in_id = run.once.as_ref().and_then(|once| Slip::in_id(&once.work.id));
     in_keys.chain(in_id).chain(run.once_name.as_deref().and_then(Slip::in_name))
 }
 

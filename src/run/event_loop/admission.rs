@@ -14,29 +14,29 @@ use crate::lock::inherited;
 use crate::lock::query::{Answer, Query};
 use crate::once::ambiguity::Ambiguity;
 use crate::once::attempt::{Attempt, OnceRequest};
-use crate::once::invocation::Invocation;
 use crate::report::{NotRecorded, OnceNotice};
 use crate::run::admission::{Admission, AdmissionAction, AdmissionConfig, AdmissionPhase};
 use crate::run::by_hand;
 use crate::run::context::RunContext;
 use crate::run::members::StoreLevel;
+use crate::settings::OnceSettings;
 use crate::store::StoreResult;
 
 fn config(context: &RunContext<'_>) -> AdmissionConfig {
     let RunContext { run, settings, members, owner, .. } = context;
     let claims = members.configured().map(|member| (member.claim, member.adopted()));
     let host = owner.host.clone().unwrap_or_default();
-    let attempt = |(once, mut invocation): (_, Invocation)| {
-        invocation.ambiguities.extend(run.period_ambiguity.clone().map(Ambiguity::OtherPeriod));
+    let attempt = |once: &OnceSettings| {
+        let mut invocation = once.invocation.clone();
         invocation.ambiguities.extend(env::var_os(inherited::AGAIN).map(|_| Ambiguity::OuterAgain));
         let is_tick = (invocation.cadence.is_some() || run.is_skip()) && !by_hand::is_watched(context);
-        Attempt::new(once, run.once_name.as_deref(), context.job_note(&invocation), host, claims)
+        Attempt::new(&once.work, run.once_name.as_deref(), context.job_note(once), host, claims)
             .spelled(run.keys.iter().map(|key| run.spellings.get(key).map(ToString::to_string)))
             .on(invocation, is_tick)
     };
 
     AdmissionConfig {
-        attempt: run.once.as_ref().zip(run.invocation.clone()).map(attempt),
+        attempt: run.once.as_ref().map(attempt),
         supersedes: run.supersede,
         announcements: run
             .build

@@ -66,7 +66,7 @@ impl Reporter {
         let is_new_schedule = ambiguities.iter().any(|it| matches!(it, Ambiguity::Counted { .. }));
         let mut ambiguities = self.warn_of_settings(ambiguities);
         // This replaces the other ambiguities. It is said at every skip, since each may drop different work.
-        if run.once.as_ref().is_some_and(|once| placeholder(&once.id).is_some()) {
+        if run.once.as_ref().is_some_and(|once| placeholder(&once.work.id).is_some()) {
             ambiguities = vec![UNEXPANDED_ID.into()];
         }
 
@@ -133,7 +133,10 @@ impl Reporter {
         let Some(once) = &context.run.once else { return };
         self.progress.end();
         self.report.recorded = Some(false);
-        self.explain_with(&Notice::Once(context.run.keys[0].as_str(), &OnceNotice::NotRecorded { id: &once.id, why }));
+        self.explain_with(&Notice::Once(
+            context.run.keys[0].as_str(),
+            &OnceNotice::NotRecorded { id: &once.work.id, why },
+        ));
     }
 
     /// Warns if the run exits with 0 without having tried to record its `--once` success.

@@ -36,7 +36,7 @@ impl Reporter {
         let granted_ms =
             entry.held_ms.filter(|_| context.state.is_spawned()).map(|held_ms| ended_ms.saturating_sub(held_ms));
         let timetable = context.run.timetable.as_ref();
-        let most_attempts = context.run.once.as_ref().and_then(|once| once.attempts);
+        let most_attempts = context.run.once.as_ref().and_then(|once| once.work.attempts);
         entry
             .with_attempts_left(most_attempts.zip(self.report.attempt).map(|(most, used)| most.saturating_sub(used)))
             .with_marked(if self.report.recorded == Some(true) { &self.marked } else { &[] })

@@ -17,7 +17,7 @@ impl Reporter {
     /// Traces what `--once` has found or done, as in `has no success yet`.
     pub(in crate::run) fn trace_once(&self, context: &RunContext<'_>, text: impl FnOnce() -> String) {
         if let Some(once) = &context.run.once {
-            let id = StoredId { id: &once.id, name: context.run.once_name.as_deref(), keys: None };
+            let id = StoredId { id: &once.work.id, name: context.run.once_name.as_deref(), keys: None };
             self.trace(context, || format!("--once `{}` {}", id.shown(), text()));
         }
     }

@@ -14,7 +14,6 @@ use crate::cli::{self, Cli};
 use crate::exit::ExitKind;
 use crate::history::{ALREADY_DONE, Cause, History, LogEntry, LogEvent, RunResult, keep_newest};
 use crate::once::OnceRecord;
-use crate::once::ambiguity::Ambiguity;
 use crate::once::attempt::{Attempt, OnceRequest, Presence, Step};
 use crate::once::job::JobNote;
 use crate::report::job::JobView;
@@ -97,13 +96,13 @@ impl<'a> Product<'a> {
             ttl_ms: TTL,
             metadata: owner.to_metadata(run.claim_options()),
         };
-        let attempt = run.once.as_ref().zip(run.invocation.clone()).map(|(once, mut invocation)| {
-            invocation.ambiguities.extend(run.period_ambiguity.clone().map(Ambiguity::OtherPeriod));
+        let attempt = run.once.as_ref().map(|once| {
             let odd = self.has(Bug::OtherArguments) && self.claims % 2 == 1;
             let args = [PROGRAM.as_bytes(), if odd { b"-v" } else { b"-q" }];
-            let note = JobNote::new(&run.keys, PROGRAM, &args, run.period_begins_ms).on(&invocation, &args);
+            let note = JobNote::new(&run.keys, PROGRAM, &args, once.period_begins_ms).on(&once.invocation, &args);
             let claims = [(claim.id, None)].into_iter();
-            Attempt::new(once, run.once_name.as_deref(), note, host.into(), claims).on(invocation, true)
+            Attempt::new(&once.work, run.once_name.as_deref(), note, host.into(), claims)
+                .on(once.invocation.clone(), true)
         });
         Process { run, claim, attempt }
     }
