@@ -70,21 +70,16 @@ pub struct Spec {
     /// The settings of `--on-lost pause`. If set, the command's processes get SIGSTOP instead of `--signal`, and KILL
     /// only if they do not stop.
     pub pause: Option<PauseSpec>,
-}
-
-/// What the keeper does beyond its [`Spec`], which is a released type and cannot grow.
-#[derive(Default)]
-pub(crate) struct Duties {
     /// The script that called `rlock hold`. The keeper then starts nothing, and reports a command that has exited at
     /// once and left the script running.
-    pub(crate) script: Option<Script>,
+    pub script: Option<Script>,
     /// Whether a TERM to the keeper cancels a command that has not started. Jenkins and GitLab's Docker executor signal
     /// the keeper first, and rlock only seconds later.
-    pub(crate) cancels_on_term: bool,
+    pub cancels_on_term: bool,
 }
 
 /// A callback that releases the claims after rlock has died. Its argument is the command's start time, if it started.
-pub(crate) type ReleaseCallback<'a> = &'a dyn Fn(Option<BootInstant>);
+pub type ReleaseCallback<'a> = &'a dyn Fn(Option<BootInstant>);
 
 /// How the command's environment differs from rlock's.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -179,12 +174,9 @@ impl Keeper {
     /// Forks the keeper and makes this process a subreaper, to inherit the command's process tree if the keeper dies.
     /// Call it after [`crate::signal::Signals::block_all`] and [`sys::take_fd`], before any other thread or any
     /// connection exists.
-    pub fn fork(spec: Spec) -> Result<Self, Error> {
-        Self::fork_with(spec, Duties::default(), &|_| ())
-    }
-
-    /// Like [`Keeper::fork`], but if rlock dies, the keeper calls `release` once all of the command's work is over.
-    pub(crate) fn fork_with(spec: Spec, duties: Duties, release: ReleaseCallback<'_>) -> Result<Self, Error> {
+    ///
+    /// If rlock dies, the keeper calls `release` once all of the command's work is over.
+    pub fn fork(spec: Spec, release: ReleaseCallback<'_>) -> Result<Self, Error> {
         check_proc()?;
         sys::reaper::become_subreaper().map_err(cannot_start)?;
 
@@ -196,7 +188,7 @@ impl Keeper {
         let Some(pid) = sys::fork().map_err(cannot_start)? else {
             drop(ours);
             drop(our_pipe);
-            process::run(spec, duties, theirs, their_pipe, shared, release);
+            process::run(spec, theirs, their_pipe, shared, release);
         };
         drop(theirs);
         drop(their_pipe);
@@ -207,7 +199,7 @@ impl Keeper {
             socket: ours,
             _liveness_pipe: our_pipe,
             shared,
-            script: duties.script,
+            script: spec.script,
             subject: None,
             first: None,
             has_ended: false,

@@ -18,10 +18,10 @@ use nix::unistd::{Pid, getpid, getppid};
 use self::announcer::Announcer;
 use super::pause::PauseDriver;
 use super::{
-    Deadlines, Duties, Environment, Incoming, Instruction, KeeperEvent, PauseStep, ReleaseCallback, SharedState, Spec,
-    receive, send,
+    Deadlines, Environment, Incoming, Instruction, KeeperEvent, PauseStep, ReleaseCallback, SharedState, Spec, receive,
+    send,
 };
-use crate::child::{ChildStatus, Script, Survivor, Tree};
+use crate::child::{ChildStatus, Survivor, Tree};
 use crate::clock::{BootInstant, poll_timeout};
 use crate::exit::ExitKind;
 use crate::sys::events::{ResumeTimer, SignalReader};
@@ -41,18 +41,16 @@ const REPEAT_INTERVAL: Duration = Duration::from_millis(50);
 /// Runs the keeper in the forked child. Never returns, so nothing inherited from rlock is dropped.
 pub(super) fn run(
     spec: Spec,
-    duties: Duties,
     socket: OwnedFd,
     liveness_pipe: OwnedFd,
     shared: SharedState,
     release: ReleaseCallback<'_>,
 ) -> ! {
-    let tree = Tree::below(getpid()).or_script(duties.script.as_ref());
-    let outcome =
-        catch_unwind(AssertUnwindSafe(|| match KeeperProcess::new(spec, duties, socket, liveness_pipe, shared) {
-            Some(keeper) => keeper.event_loop(release),
-            None => sys::exit_now(ExitKind::Os.number().into()),
-        }));
+    let tree = Tree::below(getpid()).or_script(spec.script.as_ref());
+    let outcome = catch_unwind(AssertUnwindSafe(|| match KeeperProcess::new(spec, socket, liveness_pipe, shared) {
+        Some(keeper) => keeper.event_loop(release),
+        None => sys::exit_now(ExitKind::Os.number().into()),
+    }));
     if outcome.is_err() {
         // A panic must not leave the command unguarded.
         tree.kill(BootInstant::now() + Duration::from_secs(1));
@@ -76,7 +74,6 @@ enum FirstState {
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 struct KeeperProcess {
     spec: Spec,
-    script: Option<Script>,
     announcer: Announcer,
     rlock: Pid,
     socket: OwnedFd,
@@ -124,14 +121,8 @@ enum KillState {
 }
 
 impl KeeperProcess {
-    fn new(
-        spec: Spec,
-        Duties { script, cancels_on_term }: Duties,
-        socket: OwnedFd,
-        liveness_pipe: OwnedFd,
-        shared: SharedState,
-    ) -> Option<Self> {
-        let prepared = prepare(cancels_on_term);
+    fn new(spec: Spec, socket: OwnedFd, liveness_pipe: OwnedFd, shared: SharedState) -> Option<Self> {
+        let prepared = prepare(spec.cancels_on_term);
         let ready = prepared.as_ref().map(|_| ()).map_err(|errno| *errno as i32);
         // Tell rlock that the keeper is ready. rlock then proceeds, so every source of wake-ups must be set up by now.
         send(&socket, &ready).ok()?;
@@ -139,8 +130,7 @@ impl KeeperProcess {
 
         Some(Self {
             pause: spec.pause.as_ref().map(|pause| PauseDriver::new(pause, shared)),
-            spec,
-            announcer: Announcer::new(script.clone()),
+            announcer: Announcer::new(spec.script.clone()),
             rlock: getppid(),
             socket,
             liveness_pipe,
@@ -156,8 +146,8 @@ impl KeeperProcess {
             may_work_elsewhere: false,
             had_client: false,
             survey_at: None,
-            tree: Tree::below(getpid()).or_script(script.as_ref()),
-            script,
+            tree: Tree::below(getpid()).or_script(spec.script.as_ref()),
+            spec,
             is_orphaned: false,
             has_signalled: false,
             time_to_die: Duration::ZERO,

@@ -22,7 +22,7 @@ use crate::ci::{self, JobProcesses};
 use crate::claim::{AcquireRequest, ClaimId};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, ExitKind};
-use crate::keeper::{Duties, Keeper, PauseSpec, Spec};
+use crate::keeper::{Keeper, PauseSpec, Spec};
 use crate::key::Key;
 use crate::lock::claim_file::ClaimFile;
 use crate::lock::claimant::{Adoption, ClaimConfig, Claimant};
@@ -132,13 +132,20 @@ pub(super) fn start(
         .on_lost
         .pause_at_most()
         .map(|at_most| PauseSpec { at_most, claim_files: context.members.own_descriptors() });
-    let spec = Spec { program: program.clone(), at_entry: signals.at_entry(), signal: run.signal, keep, pause };
+    let spec = Spec {
+        program: program.clone(),
+        at_entry: signals.at_entry(),
+        signal: run.signal,
+        keep,
+        pause,
+        script,
+        cancels_on_term,
+    };
     let is_kept = run.keep_stderr && context.settings.store.options.log.entries > 0;
     let mut kept_stderr = is_kept.then(KeptStderr::new).transpose()?;
 
     let pid = std::process::id();
-    let duties = Duties { script, cancels_on_term };
-    let fork = || Keeper::fork_with(spec, duties, &|started| after_kill::release(context, pid, started));
+    let fork = || Keeper::fork(spec, &|started| after_kill::release(context, pid, started));
     let keeper = match &mut kept_stderr {
         Some(kept) => kept.with_streams(fork),
         None => fork(),

@@ -41,13 +41,16 @@ pub(crate) fn main(args: &[OsString]) -> ExitCode {
 
 fn start(signals: &Signals, argv: Vec<OsString>) -> Result<Keeper, Error> {
     let program = Program::find(argv)?;
-    let keeper = Keeper::fork(Spec {
+    let spec = Spec {
         program,
         at_entry: signals.at_entry(),
         signal: libc::SIGTERM,
         keep: Vec::new(),
         pause: None,
-    })?;
+        script: None,
+        cancels_on_term: false,
+    };
+    let keeper = Keeper::fork(spec, &|_| ())?;
     keeper.wait_ready()?;
     Ok(keeper)
 }

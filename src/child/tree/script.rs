@@ -42,7 +42,7 @@ pub(crate) struct ScriptOrigin {
 
 /// The processes of a script that has called `rlock hold`. Create it in rlock, before the keeper is forked.
 #[derive(Clone, Debug)]
-pub(crate) struct Script {
+pub struct Script {
     origin: ScriptOrigin,
     /// The file behind the descriptor given to `hold`, opened separately so that it is no copy of that descriptor.
     file: Arc<File>,

@@ -26,7 +26,7 @@ const MAX_SURVIVORS: usize = 16;
 
 impl KeeperProcess {
     fn has_live_process(&self) -> bool {
-        self.script.as_ref().map_or_else(sys::has_live_children, Script::is_alive)
+        self.spec.script.as_ref().map_or_else(sys::has_live_children, Script::is_alive)
     }
 
     /// If a process is alive, publishes that the keeper is ending the command. Call it before signalling: rlock may

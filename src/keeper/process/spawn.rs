@@ -26,7 +26,7 @@ impl KeeperProcess {
         if is_late() {
             return Err(sys::errno::ETIME);
         }
-        if self.script.is_some() {
+        if self.spec.script.is_some() {
             self.guard_script();
             return Ok(());
         }

@@ -49,8 +49,16 @@ impl<'a> FenceLoop<'a> {
         let signals = Signals::block_all()?;
         let at_entry = signals.at_entry();
         let keep = vec![state.descriptor()];
-        let spec = Spec { program: program.clone(), at_entry, signal: libc::SIGTERM, keep, pause: None };
-        let keeper = Keeper::fork(spec)?.with_subject(state.name());
+        let spec = Spec {
+            program: program.clone(),
+            at_entry,
+            signal: libc::SIGTERM,
+            keep,
+            pause: None,
+            script: None,
+            cancels_on_term: false,
+        };
+        let keeper = Keeper::fork(spec, &|_| ())?.with_subject(state.name());
         keeper.wait_ready()?;
         report::show_trace();
         // Give the keeper a lease that never ends. If rlock dies, it then holds the lock until even the processes that
