@@ -99,12 +99,8 @@ pub enum KeeperEvent {
         /// the tree of a dead first process.
         pid: i32,
     },
-    /// The command could not be started. See [`Program::not_started`].
-    NotStarted {
-        /// The cause. ETIME means that the lease was so near its end that the command was already due to be stopped.
-        /// ECANCELED means that a TERM has cancelled the start, which rlock may not have requested yet.
-        errno: i32,
-    },
+    /// The command was not started.
+    NotStarted(StartFailure),
     /// The command's first process was stopped.
     Stopped {
         /// The signal that stopped the process.
@@ -128,6 +124,23 @@ pub enum KeeperEvent {
     Pause(PauseEvent),
     /// The keeper has died. This is the last event; rlock must now kill [`Keeper::tree`] itself.
     Gone,
+}
+
+/// Why the keeper has not started the command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StartFailure {
+    /// The fork or the exec failed with this error number. See [`Program::not_started`].
+    Os(i32),
+    /// The lease was so near its end that the command was already due to be stopped.
+    TooLate,
+    /// A TERM has cancelled the start, which rlock may not have requested yet.
+    Cancelled,
+}
+
+impl From<Errno> for StartFailure {
+    fn from(errno: Errno) -> Self {
+        Self::Os(errno as i32)
+    }
 }
 
 /// A message to the keeper.
@@ -282,7 +295,7 @@ impl Keeper {
                     self.first = Some(Pid::from_raw(pid));
                 }
                 self.has_ended |= matches!(event, KeeperEvent::Ended(_));
-                self.is_starting &= !matches!(event, KeeperEvent::Started { .. } | KeeperEvent::NotStarted { .. });
+                self.is_starting &= !matches!(event, KeeperEvent::Started { .. } | KeeperEvent::NotStarted(_));
                 Some(event)
             }
             Incoming::Nothing => None,

@@ -18,8 +18,8 @@ use nix::unistd::{Pid, getpid, getppid};
 use self::announcer::Announcer;
 use super::pause::PauseDriver;
 use super::{
-    Deadlines, Environment, Incoming, Instruction, KeeperEvent, PauseStep, ReleaseCallback, SharedState, Spec, receive,
-    send,
+    Deadlines, Environment, Incoming, Instruction, KeeperEvent, PauseStep, ReleaseCallback, SharedState, Spec,
+    StartFailure, receive, send,
 };
 use crate::child::{ChildStatus, Survivor, Tree};
 use crate::clock::{BootInstant, poll_timeout};
@@ -225,8 +225,8 @@ impl KeeperProcess {
         if self.is_orphaned || self.is_cancelled {
             return;
         }
-        if let Err(errno) = self.spawn(&environment) {
-            self.emit(KeeperEvent::NotStarted { errno: errno as i32 });
+        if let Err(failure) = self.spawn(&environment) {
+            self.emit(KeeperEvent::NotStarted(failure));
         }
     }
 
@@ -438,7 +438,7 @@ impl KeeperProcess {
         while let Some(received) = self.signals.read() {
             if received.signal == libc::SIGTERM && self.first.is_none() && !self.is_cancelled {
                 self.is_cancelled = true;
-                self.emit(KeeperEvent::NotStarted { errno: libc::ECANCELED });
+                self.emit(KeeperEvent::NotStarted(StartFailure::Cancelled));
             }
         }
     }

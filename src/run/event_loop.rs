@@ -31,7 +31,7 @@ use crate::ci::JobProcesses;
 use crate::clock::BootInstant;
 use crate::exit::{Exit, ExitKind};
 use crate::history::Cause;
-use crate::keeper::{Keeper, KeeperEvent};
+use crate::keeper::{Keeper, KeeperEvent, StartFailure};
 use crate::lock::handle::LockHandle;
 use crate::lock::lease::{Lease, LeaseConfig, Loss, OnLost};
 use crate::lock::message::ClaimCommand;
@@ -39,7 +39,7 @@ use crate::report::{PauseNotice, RunNotice};
 use crate::settings::RunSettings;
 use crate::signal::{self, Signals};
 use crate::sys::events::Timer;
-use crate::{sys, timing};
+use crate::timing;
 
 /// How long the release may take once the loop itself has failed.
 const ABORT_RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -224,11 +224,13 @@ impl<'a, 'b> EventLoop<'a, 'b> {
                     self.plan_count();
                     Input::Started
                 }
-                KeeperEvent::NotStarted { errno: libc::ECANCELED } => {
+                KeeperEvent::NotStarted(StartFailure::Cancelled) => {
                     self.cancel_start();
                     continue;
                 }
-                KeeperEvent::NotStarted { errno } => self.not_started(errno),
+                // Treat the lease as lost, even if a renewal is in flight.
+                KeeperEvent::NotStarted(StartFailure::TooLate) => Input::KeeperActed,
+                KeeperEvent::NotStarted(StartFailure::Os(errno)) => self.not_started(errno),
                 KeeperEvent::Stopped { signal } => Input::Stopped(signal),
                 KeeperEvent::Continued => continue,
                 KeeperEvent::Pause(event) => {
@@ -408,11 +410,6 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     }
 
     fn not_started(&mut self, errno: i32) -> Input {
-        // ETIME means that the keeper found the lease too old to start the command. Treat the lease as lost, even if a
-        // renewal is in flight.
-        if errno == sys::errno::ETIME as i32 {
-            return Input::KeeperActed;
-        }
         let error = self.resources.program.not_started(errno);
         self.context.state.on_error(&error);
         self.reporter.not_started(&error);

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use kit::promptly;
 use nix::unistd::{getpgid, getsid};
 use rlock::child::ChildStatus;
-use rlock::keeper::{Environment, KeeperEvent};
+use rlock::keeper::{Environment, KeeperEvent, StartFailure};
 
 use crate::rig::{Rig, alive, signal, stop};
 
@@ -231,7 +231,7 @@ fn a_failed_start_is_reported() {
         let rig = Rig::new();
         write_script(&rig, text);
         let mut parent = rig.start(&["./script"]);
-        assert_eq!(parent.spawn_with(&Environment::default()), KeeperEvent::NotStarted { errno });
+        assert_eq!(parent.spawn_with(&Environment::default()), KeeperEvent::NotStarted(StartFailure::Os(errno)));
         parent.send("done");
         assert_eq!(parent.end(), 0);
         promptly("the keeper exits", || !alive(parent.keeper));

@@ -6,7 +6,7 @@ use kit::promptly;
 use nix::unistd::Pid;
 use rlock::child::ChildStatus;
 use rlock::clock::BootInstant;
-use rlock::keeper::KeeperEvent;
+use rlock::keeper::{KeeperEvent, StartFailure};
 
 use crate::rig::{Parent, Rig, alive, all_alive, all_die, signal, state, stop};
 
@@ -275,7 +275,7 @@ fn a_spawn_command_that_outlived_the_lease_starts_nothing() {
         let mut parent = ordered(Some(deadlines));
         promptly("the deadline passes", || soon.left().is_zero());
         signal(parent.keeper, libc::SIGCONT);
-        assert_eq!(parent.event(), KeeperEvent::NotStarted { errno: libc::ETIME });
+        assert_eq!(parent.event(), KeeperEvent::NotStarted(StartFailure::TooLate));
         assert!(!parent.path().join("ran").exists());
     }
 }

@@ -13,18 +13,18 @@ use super::kill::SURVEY_EVERY;
 use super::{FirstProcess, FirstState, KeeperProcess};
 use crate::child::{ChildStatus, Tree};
 use crate::clock::BootInstant;
-use crate::keeper::{Environment, KeeperEvent};
+use crate::keeper::{Environment, KeeperEvent, StartFailure};
 use crate::sys::{self, Launch};
 
 impl KeeperProcess {
     /// Starts the command. The deadlines apply even before the exec, since the child could be stopped, or its file be
     /// slow to read.
-    pub(super) fn spawn(&mut self, environment: &Environment) -> Result<(), Errno> {
+    pub(super) fn spawn(&mut self, environment: &Environment) -> Result<(), StartFailure> {
         // Arm the timer first: we could be stopped together with the command as soon as it exists.
         self.arm_timer();
         let is_late = || self.is_too_late_to_start();
         if is_late() {
-            return Err(sys::errno::ETIME);
+            return Err(StartFailure::TooLate);
         }
         if self.spec.script.is_some() {
             self.guard_script();
@@ -109,7 +109,7 @@ impl KeeperProcess {
             Ok(length) if length == errno.len() => {
                 self.first = None;
                 self.spawned_at = None;
-                self.emit(KeeperEvent::NotStarted { errno: i32::from_ne_bytes(errno) });
+                self.emit(KeeperEvent::NotStarted(StartFailure::Os(i32::from_ne_bytes(errno))));
             }
             // The exec succeeded, or the child was killed before it.
             _ => {

@@ -43,7 +43,7 @@ impl CommandTrace {
             KeeperEvent::Ended(status) => self.on_ended(status),
             KeeperEvent::Signalled { .. } => self.on_sent(self.keepers_signal, TREE_BY_KEEPER),
             KeeperEvent::Killed { .. } => self.on_sent(libc::SIGKILL, TREE_BY_KEEPER),
-            KeeperEvent::NotStarted { .. } | KeeperEvent::Pause(_) | KeeperEvent::Gone => {}
+            KeeperEvent::NotStarted(_) | KeeperEvent::Pause(_) | KeeperEvent::Gone => {}
         }
     }
 

@@ -13,7 +13,7 @@ use super::state::FenceStateFile;
 use crate::child::Program;
 use crate::clock::{BootInstant, poll_timeout};
 use crate::exit::{Error, Exit, ExitKind};
-use crate::keeper::{Environment, Keeper, KeeperEvent, Spec};
+use crate::keeper::{Environment, Keeper, KeeperEvent, Spec, StartFailure};
 use crate::report::{self, Logger, Notice};
 use crate::run::command::SupervisedCommand;
 use crate::run::events::{Action, Input};
@@ -160,7 +160,11 @@ impl<'a> FenceLoop<'a> {
                     self.feed(Input::Ended(status));
                 }
                 // Kill the child that failed to exec: it may not have exited yet, and it shares the lock.
-                KeeperEvent::NotStarted { errno } => self.abort(self.program.not_started(errno)),
+                KeeperEvent::NotStarted(StartFailure::Os(errno)) => self.abort(self.program.not_started(errno)),
+                // `fence` has no lease, and its keeper takes no cancel.
+                KeeperEvent::NotStarted(failure) => {
+                    self.abort(ExitKind::Software.error(format!("the command was not started: {failure:?}")))
+                }
                 KeeperEvent::Gone => self.abort(keeper_died("the command was killed")),
                 // Ignore these events: under `fence` the keeper has no lease deadline to enforce.
                 KeeperEvent::Continued

@@ -2,6 +2,5 @@
 
 use nix::errno::Errno;
 
-pub(crate) const ETIME: Errno = Errno::ETIME;
 pub(crate) const ENOTUNIQ: Errno = Errno::ENOTUNIQ;
 pub(crate) const EXFULL: Errno = Errno::EXFULL;
