@@ -53,9 +53,8 @@ pub(crate) const RECENT_RUNS: usize = 10;
 pub(crate) const FAILURE_KEPT_FOR: Duration = DAY.saturating_mul(400);
 /// The outcome of a run that found its ID done.
 pub(crate) const ALREADY_DONE: &str = "already_done";
-/// The event name of a step: a run that has adopted the claim of an `acquire`.
-const STEP: &str = "step";
-/// The names of log entry fields that were added after `LogEntry` was released, and so live in [`LogEntry::unknown`].
+/// The members of a log entry that are read from [`LogEntry::unknown`] on demand. So a malformed value counts as absent,
+/// and a newer rlock's value is passed on unchanged.
 const ATTEMPTS_LEFT: &str = "attempts_left";
 const CAUSE: &str = "cause";
 const COMMAND_CODE: &str = "command_code";
@@ -68,7 +67,7 @@ const MARKED: &str = "marked";
 const RELEASED_BY: &str = "released_by";
 const SIGNAL: &str = "signal";
 const STDERR: &str = "stderr";
-const ADDED_FIELDS: [&str; 12] =
+const KNOWN_FIELDS: [&str; 12] =
     [ATTEMPTS_LEFT, CAUSE, COMMAND_CODE, DUE, EARLIER, ENDS, KILLED_LATE_MS, LOSS, MARKED, RELEASED_BY, SIGNAL, STDERR];
 
 /// How much of a log is kept.
@@ -111,6 +110,14 @@ pub enum LogEvent {
     /// A run reported its own end.
     #[default]
     Finished,
+    /// `retire` with an option ended the jobs and failures that the entry lists.
+    Dismissed,
+    /// Processes keep the lock of an `acquire --follow-job` whose CI job has ended.
+    Outlived,
+    /// `retire` ended all of the key's expectations and failures.
+    Retired,
+    /// A run that had adopted the claim of an `acquire` ended.
+    Step,
     /// An event of a newer rlock.
     #[serde(untagged)]
     Other(String),
@@ -244,7 +251,7 @@ pub struct LogEntry {
     /// The reason given for the revocation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// The fields that were added after this type was released, and those of a newer rlock.
+    /// The members that only some entries have, and those of a newer rlock.
     #[serde(flatten)]
     pub unknown: BTreeMap<String, serde_json::Value>,
 }
@@ -386,16 +393,16 @@ impl LogEntry {
     /// The fields that only a newer rlock knows.
     pub(crate) fn newer_fields(&self) -> BTreeMap<&str, &serde_json::Value> {
         let fields = self.unknown.iter().map(|(name, value)| (name.as_str(), value));
-        fields.filter(|(name, _)| !ADDED_FIELDS.contains(name)).collect()
+        fields.filter(|(name, _)| !KNOWN_FIELDS.contains(name)).collect()
     }
 
     /// Converts a run's entry into a step's entry, which has no result.
     pub(crate) fn into_step(self) -> Self {
-        Self { event: LogEvent::Other(STEP.into()), result: None, ..self }
+        Self { event: LogEvent::Step, result: None, ..self }
     }
 
     pub(crate) fn is_step(&self) -> bool {
-        matches!(&self.event, LogEvent::Other(name) if name == STEP)
+        self.event == LogEvent::Step
     }
 
     /// Whether the entry is about an `acquire` or a `hold`, which can be released but never succeed.

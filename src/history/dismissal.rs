@@ -9,9 +9,6 @@ use super::jobs::JobSchedule;
 use super::{ENDS, LogEntry, LogEvent, Totals};
 use crate::claim::ClaimId;
 
-const RETIRED: &str = "retired";
-const DISMISSED: &str = "dismissed";
-
 /// The jobs and failures that a log entry of `rlock retire` clears.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -38,19 +35,19 @@ impl RetiredItems {
 impl LogEntry {
     /// Creates the entry that retires a whole key. `metadata` is the caller's metadata, and `id` an unused claim id.
     pub(crate) fn retirement(id: ClaimId, metadata: String) -> Self {
-        Self { event: LogEvent::Other(RETIRED.into()), id: Some(id), metadata, ..Self::default() }
+        Self { event: LogEvent::Retired, id: Some(id), metadata, ..Self::default() }
     }
 
     pub(crate) fn dismissal(id: ClaimId, metadata: String) -> Self {
-        Self { event: LogEvent::Other(DISMISSED.into()), ..Self::retirement(id, metadata) }
+        Self { event: LogEvent::Dismissed, ..Self::retirement(id, metadata) }
     }
 
     pub(crate) fn is_retirement(&self) -> bool {
-        matches!(&self.event, LogEvent::Other(name) if name == RETIRED)
+        self.event == LogEvent::Retired
     }
 
     pub(crate) fn is_dismissal(&self) -> bool {
-        matches!(&self.event, LogEvent::Other(name) if name == DISMISSED)
+        self.event == LogEvent::Dismissed
     }
 
     pub(crate) fn ends(&self) -> RetiredItems {

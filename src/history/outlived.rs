@@ -4,14 +4,12 @@ use super::{History, LogEntry, LogEvent, RunResult};
 use crate::claim::ClaimId;
 use crate::claim::metadata::OwnerMembers;
 
-const OUTLIVED: &str = "outlived";
-
 impl LogEntry {
     /// Creates the entry for the holder with this `metadata`. `id` is an unused claim id, so every release of rlock
     /// clears the result, and logs the entry without counting a run.
     pub(crate) fn outlived(id: ClaimId, metadata: String, why: String) -> Self {
         Self {
-            event: LogEvent::Other(OUTLIVED.into()),
+            event: LogEvent::Outlived,
             id: Some(id),
             metadata,
             result: Some(RunResult::Released),
@@ -21,7 +19,7 @@ impl LogEntry {
     }
 
     pub(crate) fn why_outlived(&self) -> Option<&str> {
-        if matches!(&self.event, LogEvent::Other(name) if name == OUTLIVED) { self.reason.as_deref() } else { None }
+        if self.event == LogEvent::Outlived { self.reason.as_deref() } else { None }
     }
 }
 

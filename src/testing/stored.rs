@@ -83,6 +83,8 @@ fn events_results_and_causes_keep_their_stored_words() {
     use {Cause as C, LogEvent as E, RunResult as R};
     let events = [E::Acquired, E::Released, E::Restored, E::Lost, E::Revoked, E::Finished];
     assert_eq!(events.map(word).join(" "), "acquired released restored lost condemned finished");
+    let notes = [E::Dismissed, E::Outlived, E::Retired, E::Step];
+    assert_eq!(notes.map(word).join(" "), "dismissed outlived retired step");
     let results = [R::Succeeded, R::Failed, R::Busy, R::Lost, R::ForceReleased, R::Released];
     assert_eq!(results.map(word).join(" "), "succeeded failed busy lost force_released released");
     let causes = [C::TimedOut, C::NoAttemptsLeft, C::Superseded, C::Stopped];
