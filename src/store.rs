@@ -44,7 +44,7 @@ pub use self::error::{StoreError, StoreResult};
 pub use self::features::{Features, Limits, MissingFeature, Requirement};
 pub use self::own_client::ClientSettings;
 pub use self::shared_keys::{KeyRelation, RelatedKey, SharesKeys, Unsearched};
-pub use self::status::{Certainty, ClaimOutcome, Foreign, KeyStatus, Obstacle};
+pub use self::status::{Certainty, ClaimOutcome, Foreign, ForeignKind, KeyStatus, Obstacle};
 pub use self::url::BackendUrl;
 use crate::clock::BootInstant;
 use crate::history::{LogEntry, Retention};

@@ -15,7 +15,7 @@ use crate::once::job::StoredId;
 use crate::once::period::is_period;
 use crate::once::{self, OnceRecord};
 use crate::settings::Configured;
-use crate::store::{Foreign, KeyStatus, Obstacle, glob};
+use crate::store::{ForeignKind, KeyStatus, Obstacle, glob};
 use crate::suggestion;
 use crate::text::{escape, instant, quoted, short_ms, shown};
 
@@ -99,7 +99,7 @@ impl Blocks<'_> {
         let force = |options: &str| Some(suggestion::command(&format!("force-release{options}"), &[self.key]));
         if let Some(found) = &status.foreign {
             let command =
-                if found.kind == Foreign::RECOVERY || !found.seen.is_empty() { force(" --now") } else { by_hand };
+                if found.kind == ForeignKind::Recovery || !found.seen.is_empty() { force(" --now") } else { by_hand };
             return Some(self.view(BlockKind::Foreign, shown(&found.what, MOST_SHOWN), status.left(), command));
         }
         if !status.is_free() {

@@ -98,7 +98,7 @@ fn holders(held: &KeyStatus, after_lease_of_run: &str) -> String {
 /// Describes another program's lock, as in `a Laravel job lock (string), 21s left`.
 pub(super) fn foreign(Foreign { what, kind, left, .. }: &Foreign) -> String {
     let what = shown(what, MOST_SHOWN);
-    let kind = shown(kind, MOST_SHOWN);
+    let kind = shown(kind.name(), MOST_SHOWN);
     let kind = if what.split_whitespace().any(|word| word == kind) { String::new() } else { format!(" ({kind})") };
     format!("{what}{kind}, {}", left.map_or("no expiry".into(), |left| format!("{} left", short(left))))
 }

@@ -293,7 +293,7 @@ impl ForeignView {
     /// Builds the view of another program's lock, with its texts escaped and truncated.
     pub fn new(foreign: &Foreign) -> Self {
         Self {
-            kind: shown(&foreign.kind, MOST_SHOWN),
+            kind: shown(foreign.kind.name(), MOST_SHOWN),
             what: shown(&foreign.what, MOST_SHOWN),
             value: shown_bytes(&foreign.value, MOST_SHOWN),
             left_ms: foreign.left.map(ms),

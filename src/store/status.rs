@@ -72,7 +72,7 @@ impl KeyStatus {
 
     /// Removes and returns `foreign` if it stands for a wait for lost holders, rather than another program's lock.
     pub(crate) fn take_recovery(&mut self) -> Option<Foreign> {
-        self.foreign.take_if(|found| found.kind == Foreign::RECOVERY)
+        self.foreign.take_if(|found| found.kind == ForeignKind::Recovery)
     }
 
     pub(crate) fn holder_ids(&self) -> Vec<ClaimId> {
@@ -129,8 +129,7 @@ pub enum ClaimOutcome {
 /// A value that another program, or a newer rlock, has stored at the key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Foreign {
-    /// The value's type in the store: `string`, `hash`, `list`, …
-    pub kind: String,
+    pub kind: ForeignKind,
     /// A description: "another program's string", "a newer rlock's lock".
     pub what: String,
     /// The part of the value to display, unescaped; empty if it was not read.
@@ -141,16 +140,33 @@ pub struct Foreign {
     pub seen: Vec<Vec<u8>>,
 }
 
-impl Foreign {
-    /// The `kind` of a lock delay that the store itself imposes, and that nobody can renew.
-    pub const DELAY: &str = "delay";
-    /// The `kind` of a placeholder that blocks the key while the store waits for lost holders to reclaim it.
-    pub(crate) const RECOVERY: &str = "recovery";
+/// What blocks a key in place of a claim.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ForeignKind {
+    /// A stored value, with its type in the store: `string`, `hash`, `list`, …
+    Value(String),
+    /// A lock delay that the store itself imposes, and that nobody can renew.
+    Delay,
+    /// The store's wait for lost holders to reclaim the key.
+    Recovery,
+}
 
+impl ForeignKind {
+    /// The word in messages and in JSON.
+    pub(crate) fn name(&self) -> &str {
+        match self {
+            Self::Value(name) => name,
+            Self::Delay => "delay",
+            Self::Recovery => "recovery",
+        }
+    }
+}
+
+impl Foreign {
     /// Returns a placeholder for the unknown holders of a key whose state file cannot be read.
     pub(crate) fn damaged_state_file() -> Self {
         let what = "a damaged record".into();
-        Self { kind: "record".into(), what, value: Vec::new(), left: None, seen: vec![Vec::new()] }
+        Self { kind: ForeignKind::Value("record".into()), what, value: Vec::new(), left: None, seen: vec![Vec::new()] }
     }
 }
 

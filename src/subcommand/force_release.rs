@@ -22,7 +22,7 @@ use crate::key::Key;
 use crate::report::related_keys::{self, CAUTION};
 use crate::report::{ForceReleaseNotice, ForeignView, HolderView, KeyView, Notice, Owner, ServerView, and_more};
 use crate::settings::{ForceReleaseSettings, Settings};
-use crate::store::{Certainty, Foreign, KeyStatus, RelatedKey, StoreError};
+use crate::store::{Certainty, Foreign, ForeignKind, KeyStatus, RelatedKey, StoreError};
 use crate::text::{cut_with_ellipsis, escape, shown};
 
 /// How many bytes of `--reason` are kept.
@@ -390,7 +390,7 @@ fn target(status: &KeyStatus, claim: Option<ClaimId>) -> Target {
         (_, Some(waiter), _) => Target::Waiter(waiter),
         _ if status.is_free() => Target::Nothing,
         _ if claim.is_some() => Target::Another,
-        (.., Some(foreign)) if foreign.kind == Foreign::RECOVERY => Target::Recovery,
+        (.., Some(foreign)) if foreign.kind == ForeignKind::Recovery => Target::Recovery,
         (.., Some(foreign)) => Target::Foreign(foreign.clone()),
         (.., None) => Target::Holders(status.holders.clone()),
     }
@@ -429,7 +429,13 @@ mod tests {
 
     #[test]
     fn a_named_claim_is_the_only_target() {
-        let foreign = Foreign { kind: "hash".into(), what: "a hash".into(), value: vec![], left: None, seen: vec![] };
+        let foreign = Foreign {
+            kind: ForeignKind::Value("hash".into()),
+            what: "a hash".into(),
+            value: vec![],
+            left: None,
+            seen: vec![],
+        };
         let free = KeyStatus::default();
         let held = KeyStatus { holders: vec![entry(1)], queue: vec![entry(2)], ..KeyStatus::default() };
         let foreign_held = KeyStatus { foreign: Some(foreign.clone()), queue: vec![entry(2)], ..KeyStatus::default() };

@@ -11,7 +11,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use rlock::clock::BootInstant;
-use rlock::store::{Backend, Foreign, StoreError};
+use rlock::store::{Backend, Foreign, ForeignKind, StoreError};
 
 use crate::{SECRET, assert_one_short_line, assert_printable, config, entry, mutated, number};
 
@@ -144,8 +144,13 @@ fn every_request(store: &mut dyn Backend) -> Vec<StoreError> {
             BootInstant::now().since(deadline)
         );
     };
-    let shown =
-        Foreign { kind: "string".into(), what: String::new(), value: vec![], left: None, seen: vec![b"x".to_vec()] };
+    let shown = Foreign {
+        kind: ForeignKind::Value("string".into()),
+        what: String::new(),
+        value: vec![],
+        left: None,
+        seen: vec![b"x".to_vec()],
+    };
     check("acquire", &mut |deadline| store.send_acquire(&key, &acquire_request(1, true), deadline).err());
     check("renew", &mut |deadline| store.send_renew(&key, &renew_request(1), deadline).err());
     check("wait", &mut |deadline| store.wait_for(&key, id(1), deadline).err());

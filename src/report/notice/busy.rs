@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::report::Owner;
 use crate::report::phrases::{held_until_done, inspect_hint, ticked};
-use crate::store::{Foreign, KeyStatus};
+use crate::store::{ForeignKind, KeyStatus};
 use crate::suggestion::{self, StoreChoice, UrlVariable};
 use crate::text::short;
 
@@ -63,7 +63,7 @@ fn is_held(key: &str, held: &KeyStatus) -> String {
         _ if held
             .foreign
             .as_ref()
-            .is_some_and(|foreign| matches!(&*foreign.kind, Foreign::DELAY | Foreign::RECOVERY)) =>
+            .is_some_and(|foreign| matches!(foreign.kind, ForeignKind::Delay | ForeignKind::Recovery)) =>
         {
             " at most".into()
         }

@@ -12,7 +12,7 @@ use super::wait::queue;
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
 use crate::store::bulk::BulkValues;
-use crate::store::{Certainty, Foreign, Found, KeyStatus, StoreError, StoreResult, Visit, bulk, glob};
+use crate::store::{Certainty, Foreign, ForeignKind, Found, KeyStatus, StoreError, StoreResult, Visit, bulk, glob};
 use crate::text::{short, short_ms, shown};
 
 /// How much of a key's name is shown, in characters.
@@ -62,7 +62,7 @@ fn status_of(client: &mut Client, tree: &Subtree, known: Known, deadline: BootIn
             let what = format!("another program's value at {}", shown(&pair.key, LONGEST_NAME));
             // A value without a session is data, not a lock. An empty `seen` keeps `force-release` from deleting it.
             let seen = if pair.session.is_empty() { Vec::new() } else { snapshot(tree, &pair.session) };
-            Some(Foreign { kind: "value".into(), what, value: pair.bytes(), left: None, seen })
+            Some(Foreign { kind: ForeignKind::Value("value".into()), what, value: pair.bytes(), left: None, seen })
         }
         (Some(session), _) => {
             let found: Option<Option<Vec<SessionInfo>>> =
@@ -97,7 +97,7 @@ fn describe_foreign(tree: &Subtree, session: &str, info: Option<&SessionInfo>, m
     });
     let ttl = info.map_or(Some(crate::timing::GREATEST_TTL), |info| humantime::parse_duration(&info.ttl).ok());
     Foreign {
-        kind: if tree.permits.is_some() { "semaphore" } else { "session" }.into(),
+        kind: ForeignKind::Value(if tree.permits.is_some() { "semaphore" } else { "session" }.into()),
         what: if more == 0 { who } else { format!("{who} and {more} more") },
         value: tree.lock().map(KvPair::bytes).unwrap_or_default(),
         left: ttl.filter(|ttl| !ttl.is_zero()).map(|ttl| ttl.saturating_mul(TTLS_TO_EXPIRY)),
@@ -116,7 +116,7 @@ fn snapshot(tree: &Subtree, session: &str) -> Vec<Vec<u8>> {
 fn lock_delay(client: &mut Client, tree: &Subtree, deadline: BootInstant) -> StoreResult<Option<Foreign>> {
     match client.delayed(&tree.abandoned(), deadline) {
         Ok(keys) if !keys.is_empty() => Ok(Some(Foreign {
-            kind: Foreign::DELAY.into(),
+            kind: ForeignKind::Delay,
             what: "Consul's lock delay after a holder's session ended".into(),
             value: Vec::new(),
             left: Some(

@@ -9,7 +9,7 @@ use super::client::api::{self, KeyValue};
 use super::layout::{self, Listing, ROOT, Ticket, TicketState};
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
-use crate::store::{Foreign, Found, KeyStatus, StoreResult, Visit, bulk, glob};
+use crate::store::{Foreign, ForeignKind, Found, KeyStatus, StoreResult, Visit, bulk, glob};
 use crate::text::shown;
 
 /// The most holders whose remaining lease is read, at one request each. Further holders are shown with their full ttl.
@@ -74,7 +74,7 @@ impl Etcd {
             .then(|| self.client.time_to_live(kv.lease, deadline))
             .transpose()?
             .map(Duration::from_millis);
-        let kind = if left.is_some() { "lease" } else { "key" }.into();
+        let kind = ForeignKind::Value(if left.is_some() { "lease" } else { "key" }.into());
         let seen = if layout::is_removable(kv) { layout::snapshot(kv) } else { Vec::new() };
         Ok(Foreign { kind, what: describe_foreign(kv), value: kv.value.clone(), left, seen })
     }

@@ -9,7 +9,9 @@ use super::{Postgres, recovery, sql};
 use crate::claim::{ClaimId, Op, State};
 use crate::clock::BootInstant;
 use crate::key::Key;
-use crate::store::{Foreign, Found, KeyStatus, Obstacle, SearchQuery, StoreError, StoreResult, Visit, bulk, glob};
+use crate::store::{
+    Foreign, ForeignKind, Found, KeyStatus, Obstacle, SearchQuery, StoreError, StoreResult, Visit, bulk, glob,
+};
 use crate::timing;
 
 /// Adds a row of [`sql::snapshot`] to `snapshot`. The row with the server's time must come first.
@@ -30,7 +32,7 @@ pub(super) fn add(snapshot: &mut Snapshot, row: &Row) -> Option<()> {
         "newer" => {
             let until_ms: u64 = row.parse(4).ok()?;
             let newer = until_ms.checked_sub(snapshot.now_ms()).map(|left_ms| Foreign {
-                kind: "row".into(),
+                kind: ForeignKind::Value("row".into()),
                 what: "a newer rlock's lock".into(),
                 value: Vec::new(),
                 left: (until_ms < NUMBER_LIMIT).then(|| Duration::from_millis(left_ms)),

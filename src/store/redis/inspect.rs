@@ -21,7 +21,7 @@ use super::{libraries, script};
 use crate::claim::{ClaimId, Entry};
 use crate::clock::{BootInstant, wall};
 use crate::key::Key;
-use crate::store::{Foreign, KeyStatus, StoreResult};
+use crate::store::{Foreign, ForeignKind, KeyStatus, StoreResult};
 
 /// How many times a key is reread if it keeps changing between reads.
 const MOST_READS: usize = 8;
@@ -163,8 +163,13 @@ fn decode(key: &Key, values: &[Value]) -> RedisResult<KeyStatus> {
         last_token: text(token).and_then(|text| text.parse().ok()).unwrap_or(0),
         ..KeyStatus::default()
     };
-    let foreign =
-        |what: &str| Foreign { kind: kind.to_string(), what: what.into(), value: Vec::new(), left, seen: Vec::new() };
+    let foreign = |what: &str| Foreign {
+        kind: ForeignKind::Value(kind.to_string()),
+        what: what.into(),
+        value: Vec::new(),
+        left,
+        seen: Vec::new(),
+    };
 
     let mut waiting: HashMap<_, _> = entries(waiters).flatten().map(|entry| (entry.id, entry)).collect();
     let places = items(queue).iter().filter_map(|id| text(id).and_then(|id| ClaimId::parse(&id)));

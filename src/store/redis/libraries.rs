@@ -8,7 +8,7 @@ use std::fmt;
 
 use super::layout::Stored;
 use crate::key::Key;
-use crate::store::{Certainty, Foreign};
+use crate::store::{Certainty, Foreign, ForeignKind};
 
 /// What the keys of sidekiq-unique-jobs begin with by default.
 const SIDEKIQ: &str = "uniquejobs:";
@@ -35,9 +35,9 @@ pub(super) fn is_side_key(name: &str) -> bool {
 
 /// Returns how sure it is that the value `found` at `key` is a lock.
 pub(super) fn certainty(key: &Key, found: &Foreign) -> Certainty {
+    let ForeignKind::Value(kind) = &found.kind else { return Certainty::Known };
     let content: Vec<_> = found.seen.iter().map(Vec::as_slice).collect();
-    let is_recognised = match (found.kind.as_str(), &content[..]) {
-        (Foreign::RECOVERY, _) => return Certainty::Known,
+    let is_recognised = match (kind.as_str(), &content[..]) {
         ("string", [value]) if Stored::of(value) != Stored::Foreign => return Certainty::Known,
         ("string", [value]) => string_lock(key.as_str(), value).is_some(),
         ("hash", _) => HashLock::of(key, &pairs(&content)).is_some(),
@@ -205,7 +205,13 @@ mod tests {
         let line = line.replace("ID", CLIENT);
         let words: Vec<_> = line.split(' ').collect();
         let seen = words[2..].iter().map(|word| word.as_bytes().to_vec()).collect();
-        let found = Foreign { kind: words[0].into(), what: String::new(), value: Vec::new(), left: None, seen };
+        let found = Foreign {
+            kind: ForeignKind::Value(words[0].into()),
+            what: String::new(),
+            value: Vec::new(),
+            left: None,
+            seen,
+        };
         certainty(&Key::parse(words[1]).unwrap(), &found) != Certainty::MayBeData
     }
 

@@ -8,7 +8,7 @@ use super::layout::{LEASES, LOCKS, LockNode, NodeData, Recipe, entry};
 use super::{Zk, records};
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
-use crate::store::{Foreign, Found, KeyStatus, StoreResult, Visit, bulk, glob};
+use crate::store::{Foreign, ForeignKind, Found, KeyStatus, StoreResult, Visit, bulk, glob};
 use crate::text::shown_bytes;
 
 /// A server's default for `maxSessionTimeout`: 20 ticks of 2 s.
@@ -71,7 +71,7 @@ impl Zk {
             if self.session.requested_ms == LONGEST_MS { timeout } else { timeout.max(USUAL_LONGEST_SESSION) };
         let is_persistent = node.stat.owner == 0 && node.stat.czxid != 0;
         Foreign {
-            kind: "znode".into(),
+            kind: ForeignKind::Value("znode".into()),
             what: describe_foreign(name, node),
             value: node.data.clone(),
             left: (!is_persistent).then_some(longest),

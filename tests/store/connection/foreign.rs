@@ -2,7 +2,7 @@
 
 use kit::{Server, ample, key, open};
 use rlock::claim::AcquireResult;
-use rlock::store::{Backend, Foreign};
+use rlock::store::{Backend, Foreign, ForeignKind};
 
 use crate::store::support::{StoreExt as _, is_misconfigured, run};
 
@@ -40,7 +40,7 @@ fn every_type_is_recognised() {
     ] {
         run(&server, command);
         let found = seen(&mut *store, name);
-        assert_eq!(found.kind, kind, "{name}");
+        assert_eq!(found.kind, ForeignKind::Value(kind.into()), "{name}");
         assert!(found.what.contains(what), "{name}: {}", found.what);
         assert!(!found.what.contains(" 1 ") || !found.what.ends_with('s'), "{name}: {}", found.what);
         assert_eq!(found.left.is_some(), name == "a1", "{name}");

@@ -11,8 +11,8 @@ use serde::Deserialize;
 use super::saved::GREATEST;
 use super::state_file::Frame;
 use crate::clock::wall_ms;
-use crate::store::Foreign;
 use crate::store::local::client::host::Host;
+use crate::store::{Foreign, ForeignKind};
 
 /// The JSON object at the start of a later layout's text. It may have more members, and anything may follow it.
 #[derive(Deserialize)]
@@ -48,7 +48,7 @@ impl NewerState {
             until_ms.map(|until_ms| Duration::from_millis(until_ms.saturating_sub(now_ms)))
         });
         let foreign = Foreign {
-            kind: format!("layout {}", frame.layout),
+            kind: ForeignKind::Value(format!("layout {}", frame.layout)),
             what: "the lock of a newer rlock".into(),
             value: frame.text.iter().copied().take_while(|byte| *byte != 0).collect(),
             left,

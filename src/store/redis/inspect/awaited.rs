@@ -12,7 +12,7 @@ use crate::store::redis::client::Client;
 use crate::store::redis::client::reply::{items, text};
 use crate::store::redis::layout::side_key;
 use crate::store::redis::script;
-use crate::store::{Foreign, KeyStatus, StoreResult};
+use crate::store::{Foreign, ForeignKind, KeyStatus, StoreResult};
 
 /// The Lua script that ends a key's wait for lost holders to reclaim it. KEYS: the key, `awaited` and `cleared`. Its
 /// first write needs no memory, so that Redis runs the rest even when out of memory.
@@ -37,7 +37,7 @@ pub(super) fn blocker(awaited: &Value, status: &KeyStatus) -> Option<Foreign> {
         }
     }
     (left_ms > 0).then(|| Foreign {
-        kind: Foreign::RECOVERY.into(),
+        kind: ForeignKind::Recovery,
         what: "the recovery of holders that the server has lost".into(),
         value: claims.join(", ").into(),
         left: Some(Duration::from_millis(left_ms)),

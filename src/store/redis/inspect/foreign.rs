@@ -60,7 +60,8 @@ impl Client {
         deadline: BootInstant,
     ) -> StoreResult<bool> {
         if shown.seen.is_empty() {
-            let what = format!("{}: rlock does not remove a {}; remove it with redis-cli", self.name(), shown.kind);
+            let what =
+                format!("{}: rlock does not remove a {}; remove it with redis-cli", self.name(), shown.kind.name());
             return Err(StoreError::Config(what));
         }
         // `MARKER` does not change when its lost holders are restored, so inspect the key again before removing it.
@@ -78,7 +79,7 @@ fn remove(connection: &mut Connection, key: &Key, shown: &Foreign) -> RedisResul
     cmd("EVAL")
         .arg(REMOVE)
         .arg(2)
-        .arg(&[key.as_str(), &side_key(key, "queue"), &shown.kind])
+        .arg(&[key.as_str(), &side_key(key, "queue"), shown.kind.name()])
         .arg(&shown.seen)
         .query(connection)
 }
@@ -86,7 +87,7 @@ fn remove(connection: &mut Connection, key: &Key, shown: &Foreign) -> RedisResul
 /// Describes a value that is not a string. Only values in a compact encoding are fetched, because those are small. A
 /// refused read just makes the description vaguer.
 pub(super) fn describe(connection: &mut Connection, mode: ReadMode, key: &Key, found: &mut Foreign) -> RedisResult<()> {
-    let (length, noun, one, many) = match found.kind.as_str() {
+    let (length, noun, one, many) = match found.kind.name() {
         "hash" => ("HLEN", "another program's hash", "field", "fields"),
         "list" => ("LLEN", "another program's list", "element", "elements"),
         "set" => ("SCARD", "another program's set", "member", "members"),
@@ -100,14 +101,14 @@ pub(super) fn describe(connection: &mut Connection, mode: ReadMode, key: &Key, f
     let requests = vec![cmd(length).arg(key.as_str()).clone(), cmd("OBJECT").arg("ENCODING").arg(key.as_str()).clone()];
     let replies = read(connection, mode, &[(key, requests)])?;
     let is_small = replies.get(1).and_then(text).is_some_and(|how| matches!(&*how, "listpack" | "ziplist"));
-    let fetch = match found.kind.as_str() {
+    let fetch = match found.kind.name() {
         "hash" if is_small => vec![cmd("HGETALL").arg(key.as_str()).clone()],
         "zset" if is_small => vec![cmd("ZRANGE").arg(key.as_str()).arg(0).arg(MOST_MEMBERS).clone()],
         _ => Vec::new(),
     };
     let content = read(connection, mode, &[(key, fetch)])?;
     let parts: Vec<&[u8]> = content.iter().flat_map(items).filter_map(bytes).collect();
-    let library = match found.kind.as_str() {
+    let library = match found.kind.name() {
         "hash" => hash(key, &parts, found),
         "zset" => sorted_set(key, &parts, found),
         _ => None,

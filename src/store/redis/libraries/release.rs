@@ -28,7 +28,7 @@ pub(in crate::store::redis) enum FollowUp {
 impl FollowUp {
     /// Returns the steps to take after `removed` was deleted from `key`. Empty for libraries whose waiters poll.
     pub(in crate::store::redis) fn after(key: &Key, removed: &Foreign) -> Vec<Self> {
-        match removed.kind.as_str() {
+        match removed.kind.name() {
             "hash" => Self::after_hash(key, removed).into_iter().collect(),
             "string" => Self::after_string(key.as_str(), &removed.value),
             _ => Vec::new(),
@@ -105,7 +105,7 @@ pub(in crate::store::redis) fn related(key: &Key, found: &Foreign) -> Vec<(Key, 
         names.extend(SIDEKIQ_INDEXES.map(|index| (index.into(), Evidence::Member(digest.into()))));
         names.extend([":INFO", ":PRIMED"].map(|end| (format!("{digest}{end}"), Evidence::None)));
         names.push((format!("{digest}:QUEUED"), Evidence::Queue));
-    } else if found.kind == "string" && is_sidekiq_digest(key.as_str(), &found.value) {
+    } else if found.kind.name() == "string" && is_sidekiq_digest(key.as_str(), &found.value) {
         names.push((format!("{key}:QUEUED"), Evidence::Queue));
     }
     for follow_up in FollowUp::after(key, found) {
@@ -126,7 +126,7 @@ pub(in crate::store::redis) fn related(key: &Key, found: &Foreign) -> Vec<(Key, 
 /// If `found` may be a lock of sidekiq-unique-jobs, returns its key without `:LOCKED`. An application can choose the
 /// prefix, which the library follows with a hash of the job.
 fn sidekiq_digest<'a>(key: &'a Key, found: &Foreign) -> Option<&'a str> {
-    if found.kind != "hash" {
+    if found.kind.name() != "hash" {
         return None;
     }
     let digest = key.as_str().strip_suffix(":LOCKED")?;

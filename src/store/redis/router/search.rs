@@ -8,7 +8,7 @@ use crate::clock::BootInstant;
 use crate::history::Totals;
 use crate::key::Key;
 use crate::store::redis::inspect::search::Search;
-use crate::store::{Foreign, Found, KeyStatus, Locking as _, Records as _, Scope, StoreResult, Visit, glob};
+use crate::store::{ForeignKind, Found, KeyStatus, Locking as _, Records as _, Scope, StoreResult, Visit, glob};
 
 impl Router {
     /// Calls `each` with the `wanted` keys that match `pattern`, until it returns false.
@@ -54,7 +54,7 @@ impl Router {
         let mut status = KeyStatus::default();
         if wanted.has_keys_in_use() {
             status = self.inspect(key, BootInstant::now() + step)?;
-            let is_recovering = status.foreign.as_ref().is_some_and(|found| found.kind == Foreign::RECOVERY);
+            let is_recovering = status.foreign.as_ref().is_some_and(|found| found.kind == ForeignKind::Recovery);
             let is_only_foreign =
                 !is_recovering && status.last_token == 0 && status.holders.is_empty() && status.queue.is_empty();
             if status.is_unknown() {
