@@ -33,7 +33,8 @@ use serde_json::json;
 pub(crate) use self::dismissal::RetiredItems;
 use self::due::Due;
 use self::jobs::JobSchedule;
-pub(crate) use self::loss::{LeaseEnd, LossDating, Losses};
+pub use self::loss::LossDating;
+pub(crate) use self::loss::{LeaseEnd, Losses};
 pub(crate) use self::resolution::ResolutionTimes;
 pub(crate) use self::span::Span;
 pub use self::totals::{BUCKETS_MS, Histogram, Totals};
@@ -500,6 +501,8 @@ pub struct History {
     pub totals: Totals,
     /// The store's clock, in milliseconds since 1970.
     pub now_ms: u64,
+    /// How the store dates the losses among the entries.
+    pub loss_dating: LossDating,
 }
 
 impl History {

@@ -27,7 +27,7 @@ impl History {
             entries.push(entry);
         }
         let [own, other] = logs;
-        Self { entries, totals: own.totals.joined(other.totals), now_ms: own.now_ms }
+        Self { entries, totals: own.totals.joined(other.totals), ..own }
     }
 }
 

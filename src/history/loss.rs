@@ -17,8 +17,8 @@ pub(crate) enum LeaseEnd {
 }
 
 /// How a store dates the losses in its log.
-#[derive(Clone, Debug, Default, Eq)]
-pub(crate) enum LossDating {
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum LossDating {
     /// A loss says how long the key was held, up to the end of the last renewed lease.
     #[default]
     Exact,
@@ -27,13 +27,6 @@ pub(crate) enum LossDating {
     /// The next operation cuts short the lease of a dead holder. Until then, the loss has the time of the holder's last
     /// renewal. `is_dead` has the holders that no operation has removed yet.
     Local { is_dead: BTreeMap<ClaimId, bool> },
-}
-
-/// The same runs have equal totals on every store, so this takes no part in a comparison of totals.
-impl PartialEq for LossDating {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
 }
 
 impl LogEntry {
@@ -58,7 +51,7 @@ impl History {
         let is_logged_later = end_ms / 1000 < loss.at_ms / 1000;
         // A restored claim may count its time from the restoration, or from its first grant.
         let has_length = grant.event == LogEvent::Acquired && loss.held_ms.is_some();
-        let is_exact = match &self.totals.loss_dating {
+        let is_exact = match &self.loss_dating {
             LossDating::Exact => has_length,
             LossDating::WithoutRenewals => false,
             LossDating::Local { is_dead } => match loss.id.and_then(|id| is_dead.get(&id)) {
@@ -94,8 +87,7 @@ pub(crate) struct Losses {
 
 impl Losses {
     pub(crate) fn of(log: &History) -> Self {
-        let mut own_log = History::default();
-        own_log.totals.loss_dating.clone_from(&log.totals.loss_dating);
+        let own_log = History { loss_dating: log.loss_dating.clone(), ..History::default() };
         let is_loss =
             |entry: &&LogEntry| matches!(entry.event, LogEvent::Lost | LogEvent::Revoked) || entry.reports_loss();
         let losses = log.entries.iter().chain(log.totals.kept_failures()).filter(is_loss);
@@ -145,8 +137,7 @@ mod tests {
             (vec![grant.clone(), loss(6000)], 6000, local(None), LeaseEnd::Noticed(6000)),
             (vec![grant, loss(90_000)], 90_000, local(None), LeaseEnd::At(6000)),
         ] {
-            let mut log = History { entries, ..History::default() };
-            log.totals.loss_dating = dating;
+            let log = History { entries, loss_dating: dating, ..History::default() };
             let loss = loss(at_ms);
             assert_eq!(log.lease_end(&loss), Some(end), "{log:?}");
             assert_eq!(Losses::of(&log).about(&loss).lease_end(&loss), Some(end), "{log:?}");

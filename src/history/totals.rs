@@ -14,7 +14,6 @@ use serde::{Deserialize, Serialize};
 
 use super::expectation::Expectation;
 use super::jobs::{Job, JobSchedule, Jobs, make_room};
-use super::loss::LossDating;
 use super::{
     Cause, Earlier, FAILURE_KEPT_FOR, KEPT_FAILURES, LogEntry, LogEvent, RECENT_RUNS, RunResult, RunVerdict, STDERR,
     Skips, is_default,
@@ -127,8 +126,6 @@ pub struct Totals {
     /// `jobs` stale.
     #[serde(skip_serializing_if = "Option::is_none")]
     jobs_success_ms: Option<u64>,
-    #[serde(skip)]
-    pub(crate) loss_dating: LossDating,
 }
 
 impl Totals {

@@ -38,7 +38,10 @@ fn finish(store: &mut dyn Backend, claim: u128, result: RunResult) {
 
 fn history(store: &mut dyn Backend) -> History {
     let [unused, job] = store.history(&[key("unused"), key("job")], MOST_ENTRIES, ample()).unwrap().try_into().unwrap();
-    assert_eq!(unused, History { now_ms: unused.now_ms, ..History::default() });
+    assert_eq!(
+        unused,
+        History { now_ms: unused.now_ms, loss_dating: unused.loss_dating.clone(), ..History::default() }
+    );
     job
 }
 
@@ -60,7 +63,7 @@ pub(crate) fn the_log_counts_each_run_once(url: &str) {
     store.acquire("job", 5);
     finish(store, 5, Failed);
 
-    let History { entries, totals, now_ms } = history(store);
+    let History { entries, totals, now_ms, .. } = history(store);
     let runs: Vec<_> = entries.iter().filter_map(|entry| Some((entry.id?.bits(), entry.result?))).collect();
     assert_eq!(runs, [(2, Busy), (1, Succeeded), (3, Lost), (4, ForceReleased), (5, Failed)]);
     assert_eq!(totals.runs, runs.iter().map(|(_, result)| (*result, 1)).collect());

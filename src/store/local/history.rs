@@ -313,10 +313,10 @@ impl Local {
             losses.retain(|loss| loss.id.is_some_and(|id| log.open.contains_key(&id)));
         }
         keep_newest(&mut log.entries, newest, newest);
-        let mut history = History { entries: log.entries, totals: log.totals, now_ms: wall_ms() };
-        history.add_losses(losses);
         let is_dead = holders.iter().flatten().map(|(held, is_dead)| (held.id, *is_dead)).collect();
-        history.totals.loss_dating = LossDating::Local { is_dead };
+        let loss_dating = LossDating::Local { is_dead };
+        let mut history = History { entries: log.entries, totals: log.totals, now_ms: wall_ms(), loss_dating };
+        history.add_losses(losses);
         Ok(history)
     }
 

@@ -6,7 +6,7 @@ use super::Quorum;
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::history::jobs::Jobs;
-use crate::history::{History, LogEntry, LogEvent, RunResult, Totals, keep_newest};
+use crate::history::{History, LogEntry, LogEvent, LossDating, RunResult, Totals, keep_newest};
 use crate::key::Key;
 use crate::store::StoreResult;
 
@@ -73,7 +73,7 @@ fn merge(logs: &[&History], servers: usize, newest: usize) -> History {
     totals.forget_failures_before(u64::MAX);
     totals.keep_failures(&confirmed(logs, |totals| totals.kept_failures().to_vec(), needed, now_ms));
     totals.set_jobs(jobs(logs, needed, now_ms));
-    History { entries, totals, now_ms }
+    History { entries, totals, now_ms, loss_dating: LossDating::Exact }
 }
 
 fn jobs(logs: &[&History], needed: usize, now_ms: u64) -> Jobs {

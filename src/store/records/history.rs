@@ -9,7 +9,7 @@ use super::read::{content, read, read_all, read_oldest, spelling};
 use super::{Record, RecordChange, RecordStore, time};
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
-use crate::history::{History, LossDating, keep_newest};
+use crate::history::{History, keep_newest};
 use crate::key::Key;
 use crate::store::{Found, KeyStatus, Scope, SearchQuery, StoreResult, Visit, glob};
 
@@ -119,7 +119,6 @@ pub(super) fn join(
 ) -> History {
     let mut history = head.into_history(parts, old, missing, time::now_ms(store));
     keep_newest(&mut history.entries, newest, newest);
-    history.totals.loss_dating = LossDating::WithoutRenewals;
     history
 }
 

@@ -23,7 +23,7 @@ pub(super) use self::stream::{LogStream, Part};
 use super::envelope::Content;
 use crate::claim::{ClaimId, Entry};
 use crate::clock::ms;
-use crate::history::{History, LogEntry, LogEvent, ResolutionTimes, Totals, keep_newest};
+use crate::history::{History, LogEntry, LogEvent, LossDating, ResolutionTimes, Totals, keep_newest};
 
 /// The compacted state of a key's log: its run counters, the runs whose end is not logged, and its latest entries.
 #[derive(Default, Serialize, Deserialize)]
@@ -245,7 +245,7 @@ impl Head {
         for entry in &entries {
             self.mended.add(entry);
         }
-        let history = History { entries, totals: self.totals, now_ms };
+        let history = History { entries, totals: self.totals, now_ms, loss_dating: LossDating::WithoutRenewals };
         let old = old.into_history(self.mended, now_ms);
         if self.last_ms == 0 {
             return old;

@@ -12,7 +12,7 @@ use super::client::reply::{items, text};
 use super::layout::{LOG_KEYS, side_key};
 use super::{inspect, script};
 use crate::clock::BootInstant;
-use crate::history::{History, KEPT_FAILURES, LogEntry, LogEvent, RunResult, Totals, keep_newest};
+use crate::history::{History, KEPT_FAILURES, LogEntry, LogEvent, LossDating, RunResult, Totals, keep_newest};
 use crate::key::Key;
 use crate::store::{StoreResult, policy};
 
@@ -88,6 +88,7 @@ fn decode(replies: &[Value], most: usize) -> RedisResult<History> {
     entries.sort_by_cached_key(|(sequence, entry)| (entry.at_ms, *sequence));
     let mut history = History {
         now_ms,
+        loss_dating: LossDating::Exact,
         totals: self::totals(totals, failed),
         entries: entries.into_iter().map(|(_, entry)| entry).collect(),
     };

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::OpenRun;
 use crate::claim::ClaimId;
-use crate::history::{History, LogEntry, LogEvent, ResolutionTimes, RunResult, Totals};
+use crate::history::{History, LogEntry, LogEvent, LossDating, ResolutionTimes, RunResult, Totals};
 use crate::store::records::envelope::Content;
 
 #[derive(Default, Serialize, Deserialize)]
@@ -75,6 +75,6 @@ impl OldLog {
         self.entries.retain(|entry| entry.at_ms >= oldest_ms);
         self.totals.keep_failures(&self.entries);
         self.totals.forget_failures_before(oldest_ms);
-        History { entries: self.entries, totals: self.totals, now_ms }
+        History { entries: self.entries, totals: self.totals, now_ms, loss_dating: LossDating::WithoutRenewals }
     }
 }
