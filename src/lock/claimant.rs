@@ -1,6 +1,6 @@
 //! One claim, from its first acquire request to its release, as a pure state machine.
 //!
-//! [`Claimant::next`] returns the next action, [`Claimant::on_response`] and [`Claimant::listened`] take the result,
+//! [`Claimant::next`] returns the next action, [`Claimant::on_outcome`] and [`Claimant::listened`] take the result,
 //! and [`Claimant::interrupted`] takes the main thread's commands. The worker drives the machine, and so does the
 //! simulator.
 
@@ -35,7 +35,7 @@ use super::renewal_schedule::RenewalSchedule;
 use crate::claim::{AcquireRequest, ClaimId, Detail, Op, OpResult, with_slot};
 use crate::clock::BootInstant;
 use crate::exit::ExitKind;
-use crate::store::{ConnectionState, KeyStatus, Recovery, StoreError, StoreResult};
+use crate::store::{ConnectionState, KeyStatus, StoreError, StoreResult};
 use crate::timing;
 
 /// What a claim requests, and its timeouts.
@@ -128,8 +128,6 @@ pub(crate) struct Claimant {
     detail: Option<Detail>,
     /// The claimant sleeps until this instant before its next action.
     not_before: BootInstant,
-    /// How the store's recovery from data loss affected the last request, kept for [`Self::on_response`].
-    recovery: Option<Recovery>,
     tries: AcquireSchedule,
     requests: Requests,
     holders: Holders,
@@ -153,7 +151,6 @@ impl Claimant {
             is_held_back: false,
             full_ttl: None,
             not_before: began,
-            recovery: None,
             requests: Requests::default(),
             holders: Holders::default(),
             checks: LeaseChecks::default(),
@@ -201,19 +198,6 @@ impl Claimant {
         }
     }
 
-    /// Notes how the store's recovery from data loss affected a request. Call it just before [`Claimant::on_response`].
-    pub(crate) fn recovering(&mut self, recovery: Option<Recovery>) {
-        self.recovery = recovery;
-    }
-
-    /// Sets the slot or superseding claim that came with a response. Call it just before [`Claimant::on_response`].
-    pub(crate) fn note_detail(&mut self, detail: Option<Detail>) {
-        // Ignore a slot that is reported after the grant: a command keeps the slot that it was started with.
-        if matches!(self.phase, Phase::Acquiring) {
-            self.detail = detail;
-        }
-    }
-
     /// The claim's slot once it is granted, or the metadata of the claim that has superseded it.
     pub(crate) fn detail(&self) -> Option<&Detail> {
         self.detail.as_ref()
@@ -224,47 +208,6 @@ impl Claimant {
         match self.detail {
             Some(Detail::Slot(slot)) => with_slot(&self.config.request.metadata, slot),
             _ => self.config.request.metadata.clone(),
-        }
-    }
-
-    /// Handles the response to the request sent at `sent`. `rest` gives the time until a waiter repeats its request.
-    pub(crate) fn on_response(
-        &mut self,
-        (sent, now): (BootInstant, BootInstant),
-        connection: &ConnectionState,
-        rest: impl Fn(usize, Option<Duration>) -> Duration,
-        response: StoreResult<Response>,
-    ) {
-        self.requests.note_response(&response);
-        let recovery = self.recovery.take();
-
-        match &mut self.phase {
-            Phase::Acquiring => {
-                self.requests.note_requested();
-                self.requests.note_recovery(recovery);
-                self.tries.note_recovery(recovery, now);
-                self.tries.note_try(now.since(sent));
-                match response {
-                    Ok(Response::Op(OpResult::Acquire(result))) => {
-                        self.on_acquire_result(sent, now, connection, rest, result);
-                    }
-                    Ok(Response::Op(OpResult::Renew(result))) => {
-                        self.on_adopt_result((sent, now), connection, result);
-                    }
-                    Ok(_) => {}
-                    Err(error) => self.on_acquire_error(sent, now, error),
-                }
-            }
-            Phase::InspectingHolders { .. } => self.on_holders_inspected(now, connection, response),
-            Phase::Leaving(_) => self.on_leave_response(now, response.err()),
-            Phase::Holding { .. } => match response {
-                Ok(Response::Op(OpResult::Renew(result))) => self.on_renew_result(sent, connection, result),
-                Ok(_) | Err(StoreError::Cancelled) => {}
-                Err(error) => self.on_renew_error(sent, now, connection, &error),
-            },
-            &mut Phase::InspectingLoss(loss) => self.on_loss_inspected(loss, sent, now, response),
-            Phase::Releasing { .. } => self.on_release_response(sent, now, connection, response),
-            Phase::Pending | Phase::Lost | Phase::Over => {}
         }
     }
 

@@ -1,4 +1,4 @@
-//! The login and TLS verification settings that [`Options`] lacks, and the source of the password.
+//! The settings that a URL may give to each of its servers, and the source of the password.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -16,7 +16,7 @@ use crate::clock::{BootInstant, ms};
 use crate::lock::claimant::{Adoption, ClaimAction, ClaimConfig, Claimant, Request, Response};
 use crate::lock::lock_set::{LockSet, LockSetAction};
 use crate::lock::message::{AcquireFailure, ClaimCommand, ClaimEvent, Release};
-use crate::store::{ConnectionState, KeyStatus, StoreError, StoreResult};
+use crate::store::{ConnectionState, KeyStatus, Outcome, StoreError, StoreResult};
 use crate::timing;
 
 const KEYS: usize = 4;
@@ -287,7 +287,7 @@ impl World {
                     let reply = self.respond(self.runs[one].members[member].0, request);
                     let took = if reply.is_err() { Duration::from_millis(300) } else { Duration::ZERO };
                     let (_, claimant) = &mut self.runs[one].members[member];
-                    claimant.on_response((now, now + took), &connection, timing::rest, reply);
+                    claimant.on_outcome((now, now + took), Outcome::new(reply, connection), false, timing::rest);
                 }
                 ClaimAction::Listen(until) if is_called => claimant.listened(now, until, Ok(true)),
                 _ => {}

@@ -6,7 +6,7 @@ use super::owner::Owner;
 use crate::claim::{AcquireResult, Detail, Op, OpResult};
 use crate::clock::BootInstant;
 use crate::lock::claimant;
-use crate::store::{ConnectionState, KeyStatus, StoreError};
+use crate::store::{ConnectionState, KeyStatus, Outcome, StoreError};
 use crate::timing;
 
 /// How late a BLPOP may time out, as in the Redis store.
@@ -90,17 +90,16 @@ impl Owner {
                     Response::Op(OpResult::Acquire(AcquireResult::Waiting { .. }), _) => Some(now),
                     _ => None,
                 };
-                let received = match response {
-                    Response::Op(result, detail) => {
-                        claimant.note_detail(detail);
-                        claimant::Response::Op(result)
-                    }
-                    _ => claimant::Response::Inspect(KeyStatus::default()),
+                let (received, detail) = match response {
+                    Response::Op(result, detail) => (claimant::Response::Op(result), detail),
+                    _ => (claimant::Response::Inspect(KeyStatus::default()), None),
                 };
-                claimant.on_response((sent, now), &self.connection.shown(), rest, Ok(received));
+                // This store never reclaims a lock, so it does not matter whether the command has started.
+                let outcome = Outcome { detail, ..Outcome::new(Ok(received), self.connection.shown()) };
+                claimant.on_outcome((sent, now), outcome, false, rest);
             }
             (Waits::Reply { sent }, Woken::Failed(error)) => {
-                claimant.on_response((sent, now), &self.connection.shown(), rest, Err(error));
+                claimant.on_outcome((sent, now), Outcome::new(Err(error), self.connection.shown()), false, rest);
             }
             (Waits::WakeUp { until }, Woken::Response(Response::WakeUp(false), _)) => {
                 let is_due = self.connection.queued.is_some_and(|answered| now >= answered + timing::EARLY_REFRESH);

@@ -11,7 +11,7 @@ use crate::lock::claimant::{self, Adoption, ClaimAction, ClaimConfig, Claimant, 
 use crate::lock::message::{ClaimCommand, ClaimEvent, Release};
 use crate::store::redis::recovery::model::Outcome;
 use crate::store::redis::recovery::{Reclaim, WitnessKind, Witnesses};
-use crate::store::{ConnectionState, Recovery, StoreError, StoreResult};
+use crate::store::{self, ConnectionState, Recovery, StoreError};
 use crate::testing;
 use crate::testing::clock::{MS, S, Time};
 use crate::timing;
@@ -152,42 +152,36 @@ impl World {
             return;
         }
         self.clients[client].epoch = if matches!(response, Response::Failed) { 0 } else { self.epoch };
-        let (recovery, reply) = match response {
-            Response::Done(outcome, now_ms) => self.take_reply(client, *outcome, now_ms),
-            Response::Status(status) => (None, Ok(claimant::Response::Inspect(*status))),
-            Response::Failed => (None, Err(StoreError::Indeterminate("no answer".into()))),
-        };
         let connection = self.connection(client);
+        let outcome = match response {
+            Response::Done(outcome, now_ms) => self.take_reply(client, *outcome, now_ms),
+            Response::Status(status) => store::Outcome::new(Ok(claimant::Response::Inspect(*status)), connection),
+            Response::Failed => store::Outcome::new(Err(StoreError::Indeterminate("no answer".into())), connection),
+        };
         let one = &mut self.clients[client];
         if let Some(claimant) = &mut one.claimant {
-            claimant.recovering(recovery);
-            claimant.on_response((boot(one.sent), boot(self.now)), &connection, timing::rest_in_crowd, reply);
+            let is_in_use = one.command != Command::NotYet;
+            claimant.on_outcome((boot(one.sent), boot(self.now)), outcome, is_in_use, timing::rest_in_crowd);
         }
         self.proceed(client);
     }
 
-    fn take_reply(
-        &mut self,
-        client: usize,
-        outcome: Outcome,
-        now_ms: u64,
-    ) -> (Option<Recovery>, StoreResult<claimant::Response>) {
+    fn take_reply(&mut self, client: usize, outcome: Outcome, now_ms: u64) -> store::Outcome<claimant::Response> {
+        let connection = self.connection(client);
         let Outcome { result, detail, mut envelope, .. } = outcome;
         if envelope.put_off_ms > 0 {
-            return (Some(Recovery::Grace), Err(StoreError::Unavailable("put off".into())));
+            let result = Err(StoreError::Unavailable("put off".into()));
+            return store::Outcome { recovery: Some(Recovery::Grace), ..store::Outcome::new(result, connection) };
         }
         if self.bug == Some(Bug::NeverGivesUp) {
             envelope.reclaim = Reclaim::None;
         }
         let one = &mut self.clients[client];
-        if let Some(claimant) = &mut one.claimant {
-            claimant.note_detail(detail);
-        }
         let op = one.op.as_ref().expect("an operation");
         let reported = one.witnesses.on_reply(op, boot(one.sent), now_ms, &envelope, result.clone());
         self.laws.on_result(testing::claim(op.id()), &result, &reported);
         let recovery = (envelope.reclaim == Reclaim::Unproven).then_some(Recovery::UnprovenReclaim);
-        (recovery, Ok(claimant::Response::Op(reported)))
+        store::Outcome { detail, recovery, ..store::Outcome::new(Ok(claimant::Response::Op(reported)), connection) }
     }
 
     fn handle_event(&mut self, client: usize, event: &ClaimEvent) {
