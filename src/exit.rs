@@ -80,7 +80,7 @@ impl ExitKind {
 
     /// An error of this kind. `text` is one line for the person on call: what happened, then what to do.
     pub fn error(self, text: impl Into<String>) -> Error {
-        Error { code: self, text: text.into() }
+        Error { code: self, concerns_all_keys: false, text: text.into() }
     }
 }
 
@@ -95,7 +95,9 @@ impl Serialize for ExitKind {
 pub struct Error {
     /// The kind of error.
     pub code: ExitKind,
-    text: String,
+    /// Whether a store would fail like this for any key, so that the error is no sign of a damaged key.
+    pub(crate) concerns_all_keys: bool,
+    pub(crate) text: String,
 }
 
 impl fmt::Display for Error {

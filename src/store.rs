@@ -1,7 +1,7 @@
 //! The stores, and the arguments and results of their requests. `backend` has the traits that every store implements.
 //!
 //! An `Err` never means that the lock was denied: "held by another claim" and "gone" are `Ok` results. After
-//! [`StoreError::Indeterminate`] the operation may or may not have happened. Every operation may be retried with the
+//! `Indeterminate` the operation may or may not have happened. Every operation may be retried with the
 //! same claim id.
 //!
 //! Each store has a folder, with the same file for the same role: `url` parses its URL, `client` talks to the server,
@@ -40,7 +40,7 @@ pub use self::backend::{
     Backend, Batches, Found, Intent, Liveness, Locking, OpRequest, OtherKey, Outcome, Pace, PastClaim, Records,
     Recovers, Repairs, Scope, SearchQuery, Visit, Voter,
 };
-pub use self::error::{StoreError, StoreResult};
+pub use self::error::{Reason, StoreError, StoreErrorKind, StoreResult};
 pub use self::features::{Features, Limits, MissingFeature, Requirement};
 pub use self::own_client::ClientSettings;
 pub use self::shared_keys::{KeyRelation, RelatedKey, SharesKeys, Unsearched};
@@ -61,7 +61,7 @@ pub struct Options {
     pub tls: TlsFiles,
     /// A hint to add to the error if a login without a password is refused.
     pub login_hint: Option<String>,
-    /// How many replicas must have a grant or a renewal; fewer is [`StoreError::NotReplicated`].
+    /// How many replicas must have a grant or a renewal; fewer is `NotReplicated`.
     pub replicas: u32,
 }
 

@@ -35,6 +35,7 @@ use super::renewal_schedule::RenewalSchedule;
 use crate::claim::{AcquireRequest, ClaimId, Detail, Op, OpResult, with_slot};
 use crate::clock::BootInstant;
 use crate::exit::ExitKind;
+use crate::store::StoreErrorKind::Cancelled;
 use crate::store::{ConnectionState, KeyStatus, StoreError, StoreResult};
 use crate::timing;
 
@@ -221,7 +222,7 @@ impl Claimant {
             Ok(true) if !is_acquiring => self.schedule.renew_now(now),
             // The wake-up or the timeout was another claim's: keep listening.
             Ok(false) if is_acquiring && now < listened_to => self.tries.listen(listened_to),
-            Ok(_) | Err(StoreError::Cancelled) => {}
+            Ok(_) | Err(StoreError { kind: Cancelled, .. }) => {}
             Err(error) if is_acquiring && !error.is_transient() => self.leave(AcquireFailure::Failed(error), now),
             Err(_) if is_acquiring => self.not_before = listened_to.min(now + timing::LONGEST_REFRESH),
             // If the store cannot deliver wake-ups, sleep until the next renewal, which also reveals a revocation.

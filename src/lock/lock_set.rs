@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::message::{AcquireFailure, ClaimCommand, ClaimEvent, Release};
 use crate::clock::BootInstant;
-use crate::store::StoreError;
+use crate::store::StoreErrorKind::{Indeterminate, Unavailable};
 use crate::timing;
 
 /// An action that the caller must carry out for a lock set.
@@ -178,7 +178,7 @@ impl LockSet {
             (ClaimEvent::NotRenewed(error), MemberState::Held(grant)) if !self.is_granted => {
                 // Count the store's silence from when the renewal was due, not from the last reply.
                 let after = now.since(grant.sent + timing::renew_every(grant.ttl));
-                let failure = AcquireFailure::Silent { after, last: StoreError::Indeterminate(error) };
+                let failure = AcquireFailure::Silent { after, last: Indeterminate.error(error) };
                 if after >= self.store_timeout { self.give_up(index, failure, now) } else { Vec::new() }
             }
             (event @ (ClaimEvent::ShortTtl(_) | ClaimEvent::ClockJumped(_)), _) if !self.is_granted => {
@@ -257,7 +257,7 @@ impl LockSet {
         if after < self.store_timeout {
             return Vec::new();
         }
-        let last = StoreError::Unavailable("the store is too slow to renew all keys in time; raise --ttl".into());
+        let last = Unavailable.error("the store is too slow to renew all keys in time; raise --ttl");
         self.give_up(index, AcquireFailure::Silent { after, last }, now)
     }
 

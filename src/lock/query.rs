@@ -6,6 +6,7 @@ use crate::history::History;
 use crate::key::Key;
 use crate::once::OnceRecord;
 use crate::once::attempt::{OnceRequest, Presence};
+use crate::store::StoreErrorKind::{Config, Refused};
 use crate::store::{Backend, StoreError, StoreResult};
 
 #[derive(Clone, Debug)]
@@ -43,7 +44,7 @@ impl Answer {
             OnceRequest::List => Self::Records(match store.list_once(key, deadline) {
                 // Treat a denied listing of `--once` records as empty: older versions ran the job without this
                 // permission.
-                Err(StoreError::Refused(_) | StoreError::Config(_)) => Vec::new(),
+                Err(StoreError { kind: Refused | Config, .. }) => Vec::new(),
                 records => records?,
             }),
             OnceRequest::Probe(record) => {
@@ -53,7 +54,7 @@ impl Answer {
                         Presence::Running
                     }
                     Ok(_) => Presence::Over,
-                    Err(StoreError::Refused(_) | StoreError::Config(_)) => Presence::Unknown,
+                    Err(StoreError { kind: Refused | Config, .. }) => Presence::Unknown,
                     Err(error) => return Err(error),
                 })
             }

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::claim::{AcquireResult, Op, OpResult, ReleaseResult, RenewResult, RevokeResult};
 use crate::clock::BootInstant;
+use crate::store::StoreErrorKind::Cancelled;
 use crate::store::{Backend, OpRequest, Outcome, StoreError, StoreResult};
 use crate::text::short_ms;
 use crate::trace;
@@ -40,7 +41,7 @@ pub(super) fn result(subject: &str, op: &Op, result: &StoreResult<OpResult>, sen
     answer(subject, op, result, sent);
     // An acquire request is a poll, which may fail in the same way for a whole grace or outage.
     if let (Op::Acquire(_), Err(error)) = (op, result)
-        && (*error == StoreError::Cancelled || !trace::is_new_error(state_of(subject), error))
+        && (error.kind == Cancelled || !trace::is_new_error(state_of(subject), error))
     {
         return;
     }
@@ -50,7 +51,7 @@ pub(super) fn result(subject: &str, op: &Op, result: &StoreResult<OpResult>, sen
 /// Traces `request` if it has failed, unless rlock itself has cancelled it.
 pub(crate) fn failure<T>(request: impl Display, result: &StoreResult<T>, sent: BootInstant) {
     match result {
-        Ok(_) | Err(StoreError::Cancelled) => {}
+        Ok(_) | Err(StoreError { kind: Cancelled, .. }) => {}
         Err(error) => trace::failed_request(request, error, sent),
     }
 }

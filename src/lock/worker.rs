@@ -21,6 +21,7 @@ use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::extended_wait::without;
 use crate::net::poll::{self, Woken};
+use crate::store::StoreErrorKind::{Cancelled, Indeterminate, Unavailable};
 use crate::store::{Backend, KeyStatus, OpRequest, Outcome, StoreError, StoreResult};
 use crate::{suggestion, timing, trace};
 
@@ -281,7 +282,7 @@ impl StoreWorker {
         let received = BootInstant::now();
         let connection = outcome.connection;
         let error = outcome.result.as_ref().err().cloned();
-        self.may_batch = error.is_none() || error == Some(StoreError::Cancelled) && self.may_batch;
+        self.may_batch = error.as_ref().is_none_or(|error| error.kind == Cancelled && self.may_batch);
 
         if matches!(outcome.result, Ok(Response::Op(OpResult::Acquire(AcquireResult::Gone))))
             && outcome.detail.is_none()
@@ -292,7 +293,7 @@ impl StoreWorker {
         self.deliver_outcome(at, (sent, received), outcome);
 
         match error {
-            Some(error @ StoreError::Indeterminate(_)) => {
+            Some(error @ StoreError { kind: Indeterminate, .. }) => {
                 for other in (0..self.claims.len()).filter(|other| *other != at) {
                     let due = self.claims[other].claimant.next(received, &connection);
                     if matches!(due, ClaimAction::Send(Request::Op(Op::Acquire(_) | Op::Renew(_)), _)) {
@@ -300,7 +301,7 @@ impl StoreWorker {
                     }
                 }
             }
-            Some(StoreError::Cancelled) => self.interrupted(),
+            Some(StoreError { kind: Cancelled, .. }) => self.interrupted(),
             _ => {}
         }
     }
@@ -325,12 +326,12 @@ impl StoreWorker {
         let answer = match query {
             Query::Once(request) => Answer::fetch(self.store.as_mut(), &self.claims[at].key, &request, deadline),
             Query::Log(newest) => Answer::read_log(self.store.as_mut(), &self.claims[at].key, newest, deadline),
-            Query::Announce(metadata) => self.announce(at, metadata, deadline).unwrap_or_else(|| {
-                Err(StoreError::Unavailable(format!("{} no longer has the lock", self.store.name())))
-            }),
+            Query::Announce(metadata) => self
+                .announce(at, metadata, deadline)
+                .unwrap_or_else(|| Err(Unavailable.error(format!("{} no longer has the lock", self.store.name())))),
         };
         traced::failure(format_args!("{}: a request of --once or --supersede", self.claims[at].subject), &answer, sent);
-        let is_interrupted = matches!(answer, Err(StoreError::Cancelled));
+        let is_interrupted = matches!(answer, Err(StoreError { kind: Cancelled, .. }));
         self.outbox.warn(self.claims[at].member, self.store.take_warning());
         self.outbox.send(WorkerMessage::Answered(answer));
         if is_interrupted {
@@ -365,7 +366,7 @@ impl StoreWorker {
         let woken = self.store.wait(&listening, until);
         self.outbox.warn(self.claims[listeners[0]].member, self.store.take_warning());
         let now = BootInstant::now();
-        let is_interrupted = matches!(woken, Err(StoreError::Cancelled));
+        let is_interrupted = matches!(woken, Err(StoreError { kind: Cancelled, .. }));
         if let (Err(error), false) = (&woken, is_interrupted) {
             trace::failure("listening for changes", error);
         }
@@ -488,13 +489,13 @@ mod tests {
 
     #[test]
     fn a_silent_connection_costs_all_its_claims_one_try() {
-        let (sent, silences) = after(1, StoreError::Indeterminate("no answer".into()));
+        let (sent, silences) = after(1, Indeterminate.error("no answer"));
         assert_eq!((sent, silences), (vec![ClaimId::from_bits(0)], [1; 3]));
     }
 
     #[test]
     fn each_claim_gets_its_turn() {
-        let (sent, _) = after(4, StoreError::Cancelled);
+        let (sent, _) = after(4, StoreError::cancelled());
         assert_eq!(sent, [0, 2, 1, 0].map(ClaimId::from_bits));
     }
 }

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use nix::poll::PollFlags;
 
-pub use self::scout::Scout;
+pub use self::scout::{OverdueReason, Scout};
 pub(crate) use self::scout::{Probe, ReasonCallback, overdue_peer};
 use super::cancel::Cancel;
 use super::poll::{self, Woken};
@@ -126,7 +126,10 @@ impl ExtendedWait {
         if self.trickled.get() > self.limits.first_try {
             woken = Woken::Late;
         } else if woken == Woken::Late && !until.left().is_zero() {
-            (self.report)(format!("{} did not answer in time", self.name));
+            (self.report)(OverdueReason {
+                text: format!("{} did not answer in time", self.name),
+                is_unconfirmed: false,
+            });
             woken = scout::wait_while_probing(awaited, WaitLimits { until, ..self.limits }, &self.scout, &self.report);
             self.was_needed.set(self.was_needed.get() || woken == Woken::Ready);
         }

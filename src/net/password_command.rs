@@ -25,9 +25,7 @@ const SEPARATOR: u8 = 0o36;
 /// The most bytes that the shell script around `--password-command` appends to the output: the exit code and its two
 /// separators.
 const LONGEST_EXIT_CODE: usize = 5;
-/// The prefix of the errors of a failed or slow password command. It identifies their source, for which the public
-/// `StoreError` has no field.
-pub(crate) const SUBJECT: &str = "the password command";
+const SUBJECT: &str = "the password command";
 const BY_HAND: &str = "run it by hand to see why";
 
 /// A shell line that prints a password.

@@ -23,6 +23,7 @@ use super::Owner;
 use super::phrases::{inspect_hint, ticked};
 use crate::child::Survivor;
 use crate::clock::ms;
+use crate::store::StoreErrorKind::{Indeterminate, NotReplicated};
 use crate::store::{KeyStatus, StoreError};
 use crate::text::{local_time, local_zone, short};
 use crate::{suggestion, timing};
@@ -188,7 +189,7 @@ impl fmt::Display for Notice<'_> {
             }
             Self::Retrying(error, left) => format!("{error}; trying for another {} (--store-timeout)", short(left)),
             Self::NotDone { last, within, advice } => {
-                let what = if matches!(last, StoreError::Indeterminate(_)) { "no answer" } else { "not done" };
+                let what = if last.kind == Indeterminate { "no answer" } else { "not done" };
                 format!("{last}; {what} within {}{}", short(within), advised(advice))
             }
             Self::Queued { key, held, position, waited, is_live } => busy::queued(key, held, position, waited, is_live),
@@ -213,7 +214,7 @@ impl fmt::Display for Notice<'_> {
             Self::StoreTimedOut { last, after, advice } => {
                 format!("{last}; tried for {}, not run{}", short(after), advised(advice))
             }
-            Self::StoreFailed(StoreError::NotReplicated(text)) => format!("{text}; not run"),
+            Self::StoreFailed(StoreError { kind: NotReplicated, text, .. }) => format!("{text}; not run"),
             Self::StoreFailed(error) => error.to_string(),
             Self::ShortTtl { ttl, round_trip } => {
                 let ttl = short(ttl);

@@ -14,6 +14,7 @@ use crate::once::OnceRecord;
 use crate::once::ambiguity::Ambiguity;
 use crate::once::attempt::{Attempt, OnceRequest, Step};
 use crate::report::job::RECENT_ENTRIES;
+use crate::store::StoreErrorKind::{Cancelled, Config, Indeterminate, ProcessLimit, Refused};
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
@@ -109,7 +110,7 @@ impl Admission {
             not_before: at,
             pause: timing::FIRST_PAUSE,
             renewal: None,
-            last_error: StoreError::Indeterminate(format!("{} did not answer", config.store)),
+            last_error: Indeterminate.error(format!("{} did not answer", config.store)),
             config,
         }
     }
@@ -178,9 +179,9 @@ impl Admission {
             (Query::Once(request), Err(_), Some(attempt)) if request.is_about_warning() => {
                 attempt.disable_warning_records();
             }
-            (Query::Log(_), Err(error), _) if error != StoreError::Cancelled => self.config.logs_to_read = 0,
+            (Query::Log(_), Err(error), _) if error.kind != Cancelled => self.config.logs_to_read = 0,
             (_, Ok(Answer::Log(log)), _) => self.logs.push(*log),
-            (_, Err(error), _) if error != StoreError::Cancelled => return self.on_error(error, now),
+            (_, Err(error), _) if error.kind != Cancelled => return self.on_error(error, now),
             (_, Ok(Answer::Successor(None)), _) => self.announced += 1,
             (_, Ok(Answer::Successor(successor)), _) => self.successor = successor,
             (Query::Once(OnceRequest::Read(id)), Ok(Answer::Record(record)), Some(attempt)) => {
@@ -219,7 +220,7 @@ impl Admission {
         // login, which may be a password rotation.
         let is_final = self.phase != AdmissionPhase::Recording && !error.is_transient();
         // Retry permission and configuration errors only for `--store-timeout`, not for the whole lease.
-        if matches!(error, StoreError::Refused(_) | StoreError::Config(_) | StoreError::ProcessLimit(_)) {
+        if matches!(error.kind, Refused | Config | ProcessLimit) {
             self.hurry(self.began + self.config.store_timeout);
         }
         self.last_error = error;

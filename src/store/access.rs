@@ -10,6 +10,7 @@ use crate::net::cancel::Cancel;
 use crate::net::password_command::{PasswordCommand, PasswordFetcher};
 use crate::net::reread::Rereader;
 use crate::net::tls::TlsChecks;
+use crate::store::Reason;
 
 /// Login, TLS and timeout settings that apply to every connection made from a parsed URL.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,13 +53,15 @@ impl PasswordSource {
 
     /// Returns the current password. Once the store `has_answered`, a failing file or command is a transient error.
     pub(super) fn read(&mut self, has_answered: bool, deadline: BootInstant) -> StoreResult<Option<String>> {
-        let password = match self {
-            Self::None => return Ok(None),
-            Self::Fixed(password, _) => Ok(password.clone()),
-            Self::File(path, reader) => reader.password(path, deadline),
-            Self::Command(fetcher) => fetcher.password(deadline),
-        };
-        password.map(Some).map_err(|err| policy::file_error(&err, has_answered))
+        let classify = |error| policy::file_error(&error, has_answered);
+        match self {
+            Self::None => Ok(None),
+            Self::Fixed(password, _) => Ok(Some(password.clone())),
+            Self::File(path, reader) => reader.password(path, deadline).map(Some).map_err(classify),
+            Self::Command(fetcher) => {
+                fetcher.password(deadline).map(Some).map_err(|error| classify(error).because(Reason::PasswordCommand))
+            }
+        }
     }
 
     /// Discards the password command's cached output after a refused login, so the next login waits for a new password.
@@ -81,7 +84,8 @@ impl PasswordSource {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::StoreError::{Config, Unavailable};
+    use crate::store::StoreError;
+    use crate::store::StoreErrorKind::{Config, Unavailable};
 
     #[test]
     fn the_password_file_is_read_only_if_the_url_has_no_password() {
@@ -93,7 +97,7 @@ mod tests {
             PasswordSource::new(in_url, &options, &Access::default(), &cancel).read(has_answered, deadline)
         };
         assert_eq!(read(Some("secret"), false), Ok(Some("secret".into())));
-        assert!(matches!(read(None, false), Err(Config(_))));
-        assert!(matches!(read(None, true), Err(Unavailable(_))));
+        assert!(matches!(read(None, false), Err(StoreError { kind: Config, .. })));
+        assert!(matches!(read(None, true), Err(StoreError { kind: Unavailable, .. })));
     }
 }

@@ -1,7 +1,7 @@
 //! The interface between the lock and its stores.
 //!
 //! Almost no method has a default, so the compiler finds what a store or a wrapper has left out. A request returns by
-//! its `deadline`, or sooner with [`StoreError::Cancelled`](super::StoreError::Cancelled). Only the caller's [extended
+//! its `deadline`, or sooner with an error of the kind `Cancelled`. Only the caller's [extended
 //! wait](crate::net::extended_wait) lets it take longer.
 
 use std::os::fd::BorrowedFd;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use nix::errno::Errno;
 
-use super::StoreError::{self, Cancelled, Config, Indeterminate};
+use super::StoreError;
 use super::access::PasswordSource;
 use super::{Access, Options, own_client, policy};
 use crate::net::cancel::Cancel;
@@ -16,6 +16,7 @@ use crate::net::servers::Server;
 use crate::net::stream::Abort;
 use crate::net::tls::{TlsClient, TlsFailure, TlsFiles};
 use crate::net::url::{UrlParts, pairs, parse_host, unknown};
+use crate::store::StoreErrorKind::{Config, HostExhausted, Indeterminate};
 use crate::text::decode_path;
 
 /// The members of a cluster, and the login. `Display` and `Debug` show the scheme and the hosts.
@@ -147,18 +148,18 @@ impl Endpoints {
         let scheme = self.scheme;
         let errno = Errno::from_raw(cause.raw_os_error().unwrap_or_default());
         let error = match (Abort::of(cause), TlsFailure::of(cause), cause.kind()) {
-            (Some(Abort::Cancelled), ..) => Cancelled,
-            (Some(Abort::Late), ..) if *is_sent => Indeterminate(format!("{name} did not answer in time")),
-            (Some(Abort::Late), ..) => Indeterminate(format!("{name} cannot be reached: no connection in time")),
+            (Some(Abort::Cancelled), ..) => StoreError::cancelled(),
+            (Some(Abort::Late), ..) if *is_sent => Indeterminate.error(format!("{name} did not answer in time")),
+            (Some(Abort::Late), ..) => Indeterminate.error(format!("{name} cannot be reached: no connection in time")),
             (_, Some(failure), _) => policy::tls_error(&name, failure, &format!("write {scheme}://")),
-            (.., ErrorKind::InvalidInput) => Config(format!("{self}: {cause}")),
-            (.., ErrorKind::QuotaExceeded) if !*is_sent => StoreError::HostExhausted(format!("{self}: {cause}")),
+            (.., ErrorKind::InvalidInput) => Config.error(format!("{self}: {cause}")),
+            (.., ErrorKind::QuotaExceeded) if !*is_sent => HostExhausted.error(format!("{self}: {cause}")),
             (.., ErrorKind::InvalidData) => {
-                Config(format!("{name} does not speak HTTP; check host and port, or write {scheme}s:// for TLS"))
+                Config.error(format!("{name} does not speak HTTP; check host and port, or write {scheme}s:// for TLS"))
             }
-            _ if *is_sent => Indeterminate(format!("{name} broke the connection: {cause}")),
+            _ if *is_sent => Indeterminate.error(format!("{name} broke the connection: {cause}")),
             _ => StoreError::of_os(&name, "cannot be reached", errno)
-                .unwrap_or_else(|| Indeterminate(format!("{name} cannot be reached: {cause}"))),
+                .unwrap_or_else(|| Indeterminate.error(format!("{name} cannot be reached: {cause}"))),
         };
         policy::transient_once_answered(error, has_answered, Indeterminate)
     }

@@ -4,29 +4,23 @@ use std::fmt::Display;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
-use super::StoreError::{self, Cancelled, Config, HostExhausted, Indeterminate, Refused, Unavailable};
+use super::StoreError;
 use super::{Foreign, Options, StoreResult};
 use crate::claim::{AcquireResult, Entry, Op, OpResult, ReleaseResult, RenewResult, RevokeResult, metadata};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, ExitKind};
 use crate::history::{LogEntry, LogEvent, RunResult};
 use crate::net::cancel::Cancel;
-use crate::net::extended_wait::{Probe, Scout};
+use crate::net::extended_wait::{OverdueReason, Probe, Scout};
 use crate::net::stream::Abort;
 use crate::net::tls::TlsFailure;
+use crate::store::StoreErrorKind::{self, Config, HostExhausted, Indeterminate, Refused, Unavailable};
 use crate::text;
 
 /// Turns an error that looks like misconfiguration into a `transient` one if the store `has_answered`: the settings
 /// have worked, so a certificate or a file is probably being replaced, and a holder must keep trying.
-pub(super) fn transient_once_answered(
-    error: StoreError,
-    has_answered: bool,
-    transient: fn(String) -> StoreError,
-) -> StoreError {
-    match error {
-        Refused(text) | Config(text) if has_answered => transient(text),
-        error => error,
-    }
+pub(super) fn transient_once_answered(error: StoreError, has_answered: bool, transient: StoreErrorKind) -> StoreError {
+    if has_answered && matches!(error.kind, Refused | Config) { StoreError { kind: transient, ..error } } else { error }
 }
 
 /// Creates a probe that tests the store while a request is overdue: it `open`s a second client and sends the harmless
@@ -40,7 +34,9 @@ pub(super) fn scout<C: 'static>(
         let mut client = open(cancel);
         let ask = ask.clone();
         Box::new(move |deadline| match ask(&mut client, deadline) {
-            Err(Indeterminate(why) | Unavailable(why)) => Err(why),
+            Err(error @ StoreError { kind: Indeterminate | Unavailable, .. }) => {
+                Err(OverdueReason { is_unconfirmed: error.is_unconfirmed(), text: error.text })
+            }
             _ => Ok(()),
         })
     })
@@ -49,22 +45,24 @@ pub(super) fn scout<C: 'static>(
 /// The error for a TLS failure with the server `name`. `without_tls` says how to turn TLS off.
 pub(super) fn tls_error(name: &impl Display, failure: &TlsFailure, without_tls: &str) -> StoreError {
     match failure {
-        TlsFailure::Refused(_) => Refused(format!("{name} {failure}")),
-        TlsFailure::Untrusted(_) | TlsFailure::Unsupported(_) => Config(format!("{name} {failure}")),
-        TlsFailure::NotTls => Config(format!("{name} {failure}; name its TLS port, or {without_tls} for plain text")),
+        TlsFailure::Refused(_) => Refused.error(format!("{name} {failure}")),
+        TlsFailure::Untrusted(_) | TlsFailure::Unsupported(_) => Config.error(format!("{name} {failure}")),
+        TlsFailure::NotTls => {
+            Config.error(format!("{name} {failure}; name its TLS port, or {without_tls} for plain text"))
+        }
     }
 }
 
 /// Classifies the failure to get a password or to read a TLS file.
 pub(super) fn file_error(error: &io::Error, has_answered: bool) -> StoreError {
     if Abort::of(error) == Some(Abort::Cancelled) {
-        Cancelled
+        StoreError::cancelled()
     } else if error.kind() == ErrorKind::InvalidInput {
-        transient_once_answered(Config(error.to_string()), has_answered, Unavailable)
+        transient_once_answered(Config.error(error.to_string()), has_answered, Unavailable)
     } else if error.kind() == ErrorKind::QuotaExceeded {
-        HostExhausted(error.to_string())
+        HostExhausted.error(error.to_string())
     } else {
-        Unavailable(error.to_string())
+        Unavailable.error(error.to_string())
     }
 }
 
@@ -88,7 +86,7 @@ pub(super) fn result_if_held_by(newer: &Foreign, op: &Op) -> OpResult {
 pub(super) fn in_grace(name: &impl Display, left: Duration) -> StoreError {
     let why = "has just started, been promoted or lost data, so holders get to reclaim their locks first";
     let hint = "--recovery-grace, which must fit in --store-timeout";
-    Unavailable(format!("{name} {why}, for another {} ({hint})", text::short(left)))
+    Unavailable.error(format!("{name} {why}, for another {} ({hint})", text::short(left)))
 }
 
 /// Refuses a name after `doctor --acl --for` that is not `known`.
@@ -149,15 +147,16 @@ pub(super) fn jittered(most: Duration) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::StoreError::{Indeterminate, ProcessLimit};
+    use crate::store::Reason;
+    use crate::store::StoreErrorKind::ProcessLimit;
 
     #[test]
     fn misconfiguration_is_final_only_before_the_first_answer() {
-        for error in [Refused("why".into()), Config("why".into())] {
+        for error in [Refused.error("why"), Config.error("why")] {
             assert_eq!(transient_once_answered(error.clone(), false, Indeterminate), error);
-            assert_eq!(transient_once_answered(error, true, Indeterminate), Indeterminate("why".into()));
+            assert_eq!(transient_once_answered(error, true, Indeterminate), Indeterminate.error("why"));
         }
-        for error in [Cancelled, Unavailable("why".into()), ProcessLimit("why".into())] {
+        for error in [StoreError::cancelled(), Unavailable.error("why"), ProcessLimit.error("why")] {
             assert_eq!(transient_once_answered(error.clone(), true, Indeterminate), error);
         }
     }
@@ -165,8 +164,23 @@ mod tests {
     #[test]
     fn a_tls_failure_says_which_side_objects() {
         let error = |failure| tls_error(&"zks://a", &failure, "write zk://");
-        assert_eq!(error(TlsFailure::Refused("objects".into())), Refused("zks://a objects".into()));
-        assert_eq!(error(TlsFailure::Untrusted("is unknown".into())), Config("zks://a is unknown".into()));
-        assert!(matches!(error(TlsFailure::NotTls), Config(text) if text.contains("write zk://")));
+        assert_eq!(error(TlsFailure::Refused("objects".into())), Refused.error("zks://a objects"));
+        assert_eq!(error(TlsFailure::Untrusted("is unknown".into())), Config.error("zks://a is unknown"));
+        assert!(
+            matches!(error(TlsFailure::NotTls), StoreError { kind: Config, text, .. } if text.contains("write zk://"))
+        );
+    }
+
+    #[test]
+    fn a_reason_outlasts_a_change_of_kind_and_a_scout() {
+        let failed = Config.error("why").because(Reason::PasswordCommand);
+        assert_eq!(transient_once_answered(failed, true, Unavailable).reason, Some(Reason::PasswordCommand));
+
+        let unconfirmed = Indeterminate.error("why").because(Reason::Unconfirmed);
+        for error in [unconfirmed, Indeterminate.error("cannot confirm the primary")] {
+            let found = error.clone();
+            let mut probe = scout(|_| (), move |(), _| Err(found.clone()))(&Cancel::new().unwrap());
+            assert_eq!(probe(BootInstant::NEVER).map_err(StoreError::from), Err(error));
+        }
     }
 }

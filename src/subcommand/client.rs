@@ -14,7 +14,6 @@ use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
 use crate::report::{self, ClaimNotice, KeyView, Logger, Notice, Screen, related_keys};
 use crate::settings::{Audit, Settings, StoreSettings};
-use crate::store::StoreError::Cancelled;
 use crate::store::{Backend, Intent, KeyStatus, OpRequest, StoreError, StoreResult, glob};
 use crate::text::safe_json;
 use crate::{sys, timing, trace};
@@ -181,7 +180,7 @@ impl<'a> RetryingClient<'a> {
 
     pub(super) fn sleep(&self, time: Duration) -> Result<(), Error> {
         if poll::wait(&[], &self.cancel, BootInstant::now() + time) == Woken::Cancelled {
-            Err(Cancelled.into())
+            Err(StoreError::cancelled().into())
         } else {
             Ok(())
         }

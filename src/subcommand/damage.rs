@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::exit::{Exit, ExitKind};
+use crate::exit::{Error, Exit, ExitKind};
 use crate::key::Key;
 use crate::report::{Logger, Notice, ticked};
-use crate::store::{StoreError, glob};
+use crate::store::StoreErrorKind::Config;
+use crate::store::glob;
 
 /// The damaged keys found so far, each with the store's message.
 #[derive(Default)]
@@ -61,7 +62,7 @@ impl Damage {
     /// Names the damaged keys. Returns exit code 78 if there is one, and else `otherwise`.
     pub(super) fn report(&self, logger: &Logger, otherwise: Exit) -> Exit {
         for (key, why) in &self.0 {
-            let error = StoreError::Config(format!("{} is not shown: {why}", ticked(key.as_str())));
+            let error = Config.error(format!("{} is not shown: {why}", ticked(key.as_str())));
             logger.log(&Notice::StoreFailed(&error));
         }
         if self.is_empty() { otherwise } else { ExitKind::Config.exit() }
@@ -70,6 +71,19 @@ impl Damage {
 
 /// Returns the message of `error` if it may mean that one key is damaged, rather than that the store has failed.
 pub(super) fn why_damaged(error: &anyhow::Error) -> Option<String> {
-    let why = format!("{error:#}");
-    (ExitKind::of(error) == ExitKind::Config && !why.contains(StoreError::LACKS_COMMAND)).then_some(why)
+    let cause = error.downcast_ref::<Error>()?;
+    (cause.code == ExitKind::Config && !cause.concerns_all_keys).then(|| format!("{error:#}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::store::Reason;
+
+    #[test]
+    fn a_missing_command_is_no_damage_but_a_key_with_its_words_is() {
+        let error = Config.error("the log of `have it enabled under its own name` is damaged");
+        assert_eq!(why_damaged(&Error::from(error.clone()).into()), Some(error.text.clone()));
+        assert_eq!(why_damaged(&Error::from(error.because(Reason::LacksCommand)).into()), None);
+    }
 }

@@ -22,6 +22,7 @@ use crate::key::Key;
 use crate::report::related_keys::{self, CAUTION};
 use crate::report::{ForceReleaseNotice, ForeignView, HolderView, KeyView, Notice, Owner, ServerView, and_more};
 use crate::settings::{ForceReleaseSettings, Settings};
+use crate::store::StoreErrorKind::Config;
 use crate::store::{Certainty, Foreign, ForeignKind, KeyStatus, RelatedKey, StoreError};
 use crate::text::{cut_with_ellipsis, escape, shown};
 
@@ -358,7 +359,7 @@ impl<'a> Removal<'a> {
 /// Inspects `key`. Reports unreadable lock state as another program's lock, if the store can remove it.
 fn inspect_even_if_damaged(client: &mut RetryingClient<'_>, key: &Key) -> anyhow::Result<KeyStatus> {
     client.request(|store, deadline| match store.inspect(key, deadline) {
-        Err(error @ StoreError::Config(_)) => {
+        Err(error @ StoreError { kind: Config, .. }) => {
             let is_damaged = store.repairs().map_or(Ok(false), |store| store.is_damaged(key, deadline))?;
             let damaged = KeyStatus { foreign: Some(Foreign::damaged_state_file()), ..KeyStatus::default() };
             if is_damaged { Ok(damaged.into()) } else { Err(error) }

@@ -13,6 +13,7 @@ use crate::report::blocks::Blocks;
 use crate::report::table::wrapped;
 use crate::report::{KeyView, Notice, OnceView, PauseNotice, PausedView, RunNotice, Screen, job};
 use crate::settings::{Audit, Settings, StoreSettings};
+use crate::store::StoreErrorKind::Config;
 use crate::store::{Backend, KeyStatus, Obstacle, StoreError};
 use crate::text::columns;
 use crate::{once, timing};
@@ -41,7 +42,7 @@ fn read(client: &mut RetryingClient<'_>, key: &Key, is_partly_damaged: &mut bool
         client.flush();
     })?;
     let warn = |error: &StoreError| {
-        *is_partly_damaged |= matches!(error, StoreError::Config(_));
+        *is_partly_damaged |= error.kind == Config;
         client.logger.log(&Notice::StoreFailed(error));
     };
     Ok(full_view(

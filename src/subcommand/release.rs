@@ -33,6 +33,7 @@ use crate::lock::traced;
 use crate::lock::{boot, running_step};
 use crate::report::{ClaimNotice, Notice, Owner};
 use crate::settings::Settings;
+use crate::store::StoreErrorKind::{Cancelled, Indeterminate, NotReplicated};
 use crate::store::{ClaimOutcome, Intent, KeyStatus, OpRequest, PastClaim, StoreError};
 use crate::timing;
 
@@ -93,7 +94,7 @@ fn wait_for_adopters(
 
 /// Whether a request that failed with `error` may yet take effect.
 fn may_arrive(error: &StoreError) -> bool {
-    matches!(error, StoreError::Indeterminate(_) | StoreError::NotReplicated(_) | StoreError::Cancelled)
+    matches!(error.kind, Indeterminate | NotReplicated | Cancelled)
 }
 
 /// Whether a claim with `limit` could hold beside the present holders.

@@ -3,6 +3,7 @@ use kit::{acquire_request, after, ample, hosts, id, key, until};
 use rlock::claim::AcquireResult;
 use rlock::net::cancel::Cancel;
 use rlock::registry::Url;
+use rlock::store::StoreErrorKind::NotReplicated;
 use rlock::store::{Options, StoreError};
 
 use crate::faults::in_parallel;
@@ -162,12 +163,12 @@ fn an_answer_that_no_replica_has_puts_nobody_back() {
     let mut other = kit::open(&server.url()).0;
     other.send_acquire(&key("seen"), &acquire_request(1, false), ample()).unwrap();
     until("it waits", || matches!(ask("seen", 2), Ok(AcquireResult::Waiting { .. })));
-    until("its grant is not replicated", || matches!(ask("own", 3), Err(StoreError::NotReplicated(_))));
+    until("its grant is not replicated", || matches!(ask("own", 3), Err(StoreError { kind: NotReplicated, .. })));
     let token = other.inspect(&key("own"), ample()).unwrap().last_token;
 
     server.query::<()>(&["FLUSHALL"]);
     for (name, claim) in [("seen", 2), ("own", 3)] {
-        kit::promptly("it is granted anew", || matches!(ask(name, claim), Err(StoreError::NotReplicated(_))));
+        kit::promptly("it is granted anew", || matches!(ask(name, claim), Err(StoreError { kind: NotReplicated, .. })));
         let holders = other.inspect(&key(name), ample()).unwrap().holders;
         assert!(matches!(&holders[..], [held] if held.id == id(claim) && held.token > token), "{holders:?}");
     }

@@ -8,6 +8,7 @@ use kit::{Calls as _, Server, TTL, acquire_request, after, ample, id, key, open,
 use proptest::collection::vec;
 use proptest::prelude::*;
 use rlock::claim::{AcquireRequest, Limit};
+use rlock::store::StoreErrorKind::{Config, Unavailable};
 use rlock::store::{Backend, StoreError};
 use serde_json::Value;
 
@@ -105,8 +106,9 @@ fn survives(url: &str, folder: &Path) {
     for (what, error) in every_operation(&mut *store) {
         assert_printable(&error.to_string());
         // A missing record may just be in the middle of its removal.
-        let is_gone = matches!(&error, StoreError::Unavailable(text) if text.contains("is gone or broken"));
-        assert!(is_gone || matches!(error, StoreError::Config(_)), "{what}: {error:?} in {}", folder.display());
+        let is_gone =
+            matches!(&error, StoreError { kind: Unavailable, text, .. } if text.contains("is gone or broken"));
+        assert!(is_gone || error.kind == Config, "{what}: {error:?} in {}", folder.display());
     }
 }
 

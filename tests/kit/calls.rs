@@ -7,7 +7,8 @@ use rlock::claim::{
 };
 use rlock::clock::{BootInstant, ms};
 use rlock::key::Key;
-use rlock::store::{Backend, Found, KeyStatus, OpRequest, Scope, SearchQuery, StoreError, StoreResult};
+use rlock::store::StoreErrorKind::Config;
+use rlock::store::{Backend, Found, KeyStatus, OpRequest, Scope, SearchQuery, StoreResult};
 
 macro_rules! unwrap_result {
     ($result:expr, $kind:ident) => {
@@ -127,7 +128,7 @@ impl<S: Backend + ?Sized> Calls for S {
         self.search(SearchQuery { scope: Scope::InUse, pattern, request_timeout: step }, &mut |found| match found {
             Found::Key(key, status) => each(key, status),
             Found::Damaged(_, why) => {
-                result = Err(StoreError::Config(why));
+                result = Err(Config.error(why));
                 true
             }
             Found::Other(_) | Found::Progress(..) => true,

@@ -6,6 +6,7 @@ use kit::{Calls as _, Server, TTL, acquire_request, ample, id, key, renew_reques
 use redis::FromRedisValue;
 use rlock::claim::{AcquireRequest, AcquireResult, ClaimOptions, Limit, Op, OpResult, RenewRequest, RenewResult};
 use rlock::history::LogEvent;
+use rlock::store::StoreErrorKind::Unavailable;
 use rlock::store::redis::layout::side_key;
 use rlock::store::{Backend, OpRequest, Recovery, StoreError, StoreResult};
 
@@ -68,7 +69,7 @@ fn reclaims(store: &mut dyn Backend, claim: u128) -> Option<Recovery> {
 
 #[track_caller]
 fn is_deferred(reply: StoreResult<impl std::fmt::Debug>) {
-    expect!(reply, Err(StoreError::Unavailable(text)) if text.contains("--recovery-grace"));
+    expect!(reply, Err(StoreError { kind: Unavailable, text, .. }) if text.contains("--recovery-grace"));
 }
 
 /// Makes `server` a replica of a new server, and then a master again.

@@ -193,11 +193,11 @@ fn a_cancel_ends_a_wait_and_every_request_until_cleared(url: &str) {
     store.acquire("job", 1);
     thread::scope(|scope| {
         scope.spawn(|| cancel.fire());
-        assert_eq!(store.wait_for(&key("job"), id(1), ample()), Err(StoreError::Cancelled));
+        assert_eq!(store.wait_for(&key("job"), id(1), ample()), Err(StoreError::cancelled()));
     });
-    assert_eq!(store.try_renew("job", 1), Err(StoreError::Cancelled));
-    assert_eq!(store.inspect(&key("job"), ample()), Err(StoreError::Cancelled));
-    assert_eq!(store.list(None, TTL, &mut |_, _| true), Err(StoreError::Cancelled));
+    assert_eq!(store.try_renew("job", 1), Err(StoreError::cancelled()));
+    assert_eq!(store.inspect(&key("job"), ample()), Err(StoreError::cancelled()));
+    assert_eq!(store.list(None, TTL, &mut |_, _| true), Err(StoreError::cancelled()));
     cancel.clear();
     store.release("job", 1);
 }

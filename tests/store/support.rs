@@ -8,6 +8,7 @@ use kit::{Calls as _, TTL, acquire_request, after, ample, id, key, renew_request
 use rlock::claim::{AcquireResult, OpResult, ReleaseResult, RenewResult};
 use rlock::clock::BootInstant;
 use rlock::key::Key;
+use rlock::store::StoreErrorKind::Config;
 use rlock::store::{Backend, KeyStatus, StoreError, StoreResult};
 
 /// Less than the second after which a local store checks by itself, so only a real wake-up is this fast.
@@ -121,7 +122,7 @@ pub(crate) fn runs<const N: usize>(url: &str) -> [Box<dyn Backend>; N] {
 
 #[track_caller]
 pub(crate) fn is_misconfigured(reply: StoreResult<impl Debug>, part: &str) {
-    expect!(reply, Err(StoreError::Config(text)) => assert!(text.contains(part), "no {part:?} in: {text}"));
+    expect!(reply, Err(StoreError { kind: Config, text, .. }) => assert!(text.contains(part), "no {part:?} in: {text}"));
 }
 
 /// A reply's variant, without its data.

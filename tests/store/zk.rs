@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use kit::{Calls as _, Fate, Proxy, TTL, ZkServer, ZooKeeper};
 use kit::{acquire_request, after, ample, id, key, open, promptly, until};
 use rlock::claim::{AcquireRequest, AcquireResult, RenewResult};
+use rlock::store::StoreErrorKind::Indeterminate;
 use rlock::store::{Backend, StoreError};
 
 use crate::store::support::{StoreExt as _, runs};
@@ -29,7 +30,7 @@ fn a_create_whose_response_is_lost_makes_one_node() {
     let proxy =
         Proxy::on_replies(fixture.store.port, move |chunk| if is_created(chunk) { Fate::Close } else { Fate::Pass });
     let mut store = open(&fixture.store.url_at(proxy.port())).0;
-    expect!(store.try_acquire("job", 1), Err(StoreError::Indeterminate(_)));
+    expect!(store.try_acquire("job", 1), Err(StoreError { kind: Indeterminate, .. }));
     assert_eq!(fixture.held("job").token, store.acquire("job", 1));
 }
 
@@ -51,7 +52,10 @@ fn a_late_create_is_followed_by_the_end_of_its_session() {
     other.acquire("job", 1);
     late.acquire("first", 2);
     let no_creates = barrier.lock();
-    expect!(late.send_acquire(&key("job"), &acquire_request(3, true), after(500)), Err(StoreError::Indeterminate(_)));
+    expect!(
+        late.send_acquire(&key("job"), &acquire_request(3, true), after(500)),
+        Err(StoreError { kind: Indeterminate, .. })
+    );
     for (name, claim) in [("job", 3), ("first", 2)] {
         late.send_release(&key(name), id(claim), TTL, after(0)).unwrap_err();
     }

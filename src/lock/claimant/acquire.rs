@@ -9,6 +9,7 @@ use crate::claim::{AcquireResult, ClaimOptions, Entry, Op};
 use crate::clock::{BootInstant, ms};
 use crate::lock::lease::Loss;
 use crate::lock::message::{AcquireFailure, ClaimEvent};
+use crate::store::StoreErrorKind::{Cancelled, Unavailable};
 use crate::store::{ConnectionState, StoreError, StoreResult};
 use crate::timing;
 
@@ -105,7 +106,7 @@ impl Claimant {
             self.lengthen_provisional_ttl(now);
             let name = &self.config.store;
             let took = now.since(sent).as_millis();
-            let last = StoreError::Unavailable(format!("{name} takes {took} ms to answer, too long for this --ttl"));
+            let last = Unavailable.error(format!("{name} takes {took} ms to answer, too long for this --ttl"));
             let is_too_slow = self.tries.count_late_grant(last.clone());
             if is_too_slow {
                 self.leave(AcquireFailure::Silent { after: self.tries.waited(now), last }, now);
@@ -187,7 +188,7 @@ impl Claimant {
             let (silent, next) = self.tries.back_off(sent, now, error);
             self.events.push(silent);
             self.not_before = next;
-        } else if error != StoreError::Cancelled {
+        } else if error.kind != Cancelled {
             self.leave(AcquireFailure::Failed(error), now);
         }
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::ClaimConfig;
 use crate::clock::BootInstant;
 use crate::lock::message::{AcquireFailure, ClaimEvent};
+use crate::store::StoreErrorKind::Indeterminate;
 use crate::store::{ConnectionState, Pace, Recovery, StoreError};
 use crate::timing;
 
@@ -69,7 +70,7 @@ impl AcquireSchedule {
             deferred_at: began,
             pace: None,
             late_grants: 0,
-            last_error: StoreError::Indeterminate(format!("{} did not answer", config.store)),
+            last_error: Indeterminate.error(format!("{} did not answer", config.store)),
             too_slow: None,
         }
     }

@@ -7,6 +7,7 @@ use super::{Claimant, Phase};
 use crate::clock::BootInstant;
 use crate::lock::message::{AcquireFailure, ClaimEvent};
 use crate::store::StoreError;
+use crate::store::StoreErrorKind::{Cancelled, Config};
 use crate::timing;
 
 #[derive(Debug)]
@@ -72,7 +73,7 @@ impl Claimant {
         let next = now + leaving.pause;
         match error {
             // If a message from the main thread interrupts the release, send it once more.
-            Some(StoreError::Cancelled) if !leaving.was_interrupted => leaving.was_interrupted = true,
+            Some(StoreError { kind: Cancelled, .. }) if !leaving.was_interrupted => leaving.was_interrupted = true,
             Some(error) if error.is_transient() && leaving.is_unconfirmed && next < leaving.retry_until => {
                 let until = leaving.retry_until;
                 leaving.deadline = until.min(next + timing::SIGNALLED_RELEASE_TIMEOUT);
@@ -91,7 +92,7 @@ impl Claimant {
         let Phase::Leaving(leaving) = mem::replace(&mut self.phase, Phase::Over) else { return };
         let silence = now.since(self.tries.responded_at());
         self.fail(match (leaving.failure, error) {
-            (AcquireFailure::Busy { waited: Some(_), .. }, Some(error @ StoreError::Config(_))) => {
+            (AcquireFailure::Busy { waited: Some(_), .. }, Some(error @ StoreError { kind: Config, .. })) => {
                 AcquireFailure::Failed(error)
             }
             (AcquireFailure::Busy { waited: Some(_), .. }, Some(last)) => {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::{Claimant, Phase, Response};
 use crate::claim::{OpResult, RenewResult};
 use crate::clock::BootInstant;
+use crate::store::StoreErrorKind::Cancelled;
 use crate::store::{Outcome, Pace, Recovery, StoreError};
 
 impl Claimant {
@@ -69,7 +70,7 @@ impl Claimant {
             Phase::Leaving(_) => self.on_leave_response(now, response.err()),
             Phase::Holding { .. } => match response {
                 Ok(Response::Op(OpResult::Renew(result))) => self.on_renew_result(sent, connection, result),
-                Ok(_) | Err(StoreError::Cancelled) => {}
+                Ok(_) | Err(StoreError { kind: Cancelled, .. }) => {}
                 Err(error) => self.on_renew_error(sent, now, connection, &error),
             },
             &mut Phase::InspectingLoss(loss) => self.on_loss_inspected(loss, sent, now, response),

@@ -6,7 +6,8 @@ use super::{ClaimAction, Claimant, Phase, Request, Response};
 use crate::claim::{Op, OpResult, ReleaseResult, RenewResult};
 use crate::clock::{BootInstant, ms};
 use crate::lock::message::{ClaimEvent, Release};
-use crate::store::{ConnectionState, StoreError, StoreResult};
+use crate::store::StoreErrorKind::{Cancelled, Indeterminate};
+use crate::store::{ConnectionState, StoreResult};
 
 impl Claimant {
     /// Starts the release. An adopter finishes at once, since only the claim's owner releases.
@@ -70,7 +71,7 @@ impl Claimant {
             Ok(_) if keep_until.is_none() && lease_ends.is_some_and(|ends| now >= ends) => Release::Done,
             Ok(_) => Release::NotOurs,
             Err(error) => {
-                *may_be_done |= matches!(error, StoreError::Indeterminate(_) | StoreError::Cancelled);
+                *may_be_done |= matches!(error.kind, Indeterminate | Cancelled);
                 self.schedule.try_failed(sent, now);
                 self.not_before = self.schedule.due();
                 if self.schedule.due() < *deadline {

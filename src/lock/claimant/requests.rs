@@ -1,5 +1,6 @@
 //! What a claim's requests may have left in the store, and so what its release must undo.
 
+use crate::store::StoreErrorKind::{Cancelled, Indeterminate, NotReplicated};
 use crate::store::{Recovery, StoreError, StoreResult};
 
 /// Tracks whether a claim's requests may have reached the store, or still may.
@@ -48,8 +49,7 @@ impl Requests {
     pub(super) fn note_acquire_error(&mut self, error: &StoreError) {
         // A cancelled request may have reached the store too, even if it was cancelled only to deliver a message to
         // another claim.
-        self.may_be_queued |=
-            matches!(error, StoreError::Cancelled | StoreError::NotReplicated(_) | StoreError::Indeterminate(_));
+        self.may_be_queued |= matches!(error.kind, Cancelled | NotReplicated | Indeterminate);
     }
 
     /// Notes that an interrupted request may have reached the store.

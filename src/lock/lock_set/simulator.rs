@@ -16,7 +16,8 @@ use crate::clock::{BootInstant, ms};
 use crate::lock::claimant::{Adoption, ClaimAction, ClaimConfig, Claimant, Request, Response};
 use crate::lock::lock_set::{LockSet, LockSetAction};
 use crate::lock::message::{AcquireFailure, ClaimCommand, ClaimEvent, Release};
-use crate::store::{ConnectionState, KeyStatus, Outcome, StoreError, StoreResult};
+use crate::store::StoreErrorKind::Indeterminate;
+use crate::store::{ConnectionState, KeyStatus, Outcome, StoreResult};
 use crate::timing;
 
 const KEYS: usize = 4;
@@ -309,7 +310,7 @@ impl World {
             }
             _ => Response::Inspect(KeyStatus::default()),
         };
-        if is_lost { Err(StoreError::Indeterminate("lost".into())) } else { Ok(response) }
+        if is_lost { Err(Indeterminate.error("lost")) } else { Ok(response) }
     }
 
     fn handle_result(&mut self, one: usize, member: usize) -> Result<(), String> {

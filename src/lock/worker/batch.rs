@@ -5,6 +5,7 @@ use crate::claim::Op;
 use crate::clock::BootInstant;
 use crate::lock::claimant::{Request, Response};
 use crate::lock::traced;
+use crate::store::StoreErrorKind::Cancelled;
 use crate::store::{ConnectionState, OpRequest, Outcome, StoreError};
 
 /// The batch of the renewals and releases among the due `sends`, if there are several.
@@ -46,7 +47,7 @@ impl StoreWorker {
         let outcomes = store.apply_all(&requests.collect::<Vec<_>>(), deadline);
         let received = BootInstant::now();
 
-        let is_interrupted = matches!(outcomes, Err(StoreError::Cancelled));
+        let is_interrupted = matches!(outcomes, Err(StoreError { kind: Cancelled, .. }));
         let outcomes =
             outcomes.unwrap_or_else(|error| vec![Some(Outcome::new(Err(error), self.store.connection())); ops.len()]);
         self.may_batch = is_interrupted || outcomes.iter().all(|it| matches!(it, Some(Outcome { result: Ok(_), .. })));

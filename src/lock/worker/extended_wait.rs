@@ -3,8 +3,7 @@
 use super::{StoreWorker, WorkerMessage};
 use crate::clock::BootInstant;
 use crate::lock::claimant::RequestKind;
-use crate::net::extended_wait::{ExtendedWait, WaitLimits};
-use crate::store::StoreError;
+use crate::net::extended_wait::{ExtendedWait, OverdueReason, WaitLimits};
 use crate::trace;
 
 impl StoreWorker {
@@ -28,11 +27,11 @@ impl StoreWorker {
 
         let member = own.member;
         let outbox = self.outbox.clone();
-        let report = move |error: String| {
-            trace::failure("waiting for a reply", &error);
+        let report = move |reason: OverdueReason| {
+            trace::failure("waiting for a reply", &reason.text);
             outbox.send(match request_kind {
-                RequestKind::Query => WorkerMessage::Overdue(StoreError::Indeterminate(error)),
-                _ => WorkerMessage::Event { member, event: overdue.event(error), detail: None },
+                RequestKind::Query => WorkerMessage::Overdue(reason.into()),
+                _ => WorkerMessage::Event { member, event: overdue.event(reason.text), detail: None },
             });
         };
         Some(ExtendedWait::new(self.store.name(), WaitLimits { until, ..limits }, scout, Box::new(report)))

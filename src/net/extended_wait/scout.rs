@@ -17,11 +17,19 @@ use crate::timing;
 const MEMORY: usize = 4 << 20;
 
 /// Probes the store once, with a deadline. Returns `Ok` if the overdue request should be resent, or else the reason.
-pub(crate) type Probe = Box<dyn FnMut(BootInstant) -> Result<(), String>>;
+pub(crate) type Probe = Box<dyn FnMut(BootInstant) -> Result<(), OverdueReason>>;
 /// Opens a second client that probes the store until the given [`Cancel`] fires.
 pub type Scout = Box<dyn Fn(&Cancel) -> Probe + Sync>;
 /// A callback that receives each reason why the store has not replied yet.
-pub(crate) type ReasonCallback = Box<dyn Fn(String) + Sync>;
+pub(crate) type ReasonCallback = Box<dyn Fn(OverdueReason) + Sync>;
+
+/// Why the store has not replied yet.
+#[derive(Clone, Debug)]
+pub struct OverdueReason {
+    pub(crate) text: String,
+    /// Whether the store answers, but cannot confirm that its data is safely stored.
+    pub(crate) is_unconfirmed: bool,
+}
 
 thread_local! {
     static OVERDUE_PEER: Cell<Option<SocketAddr>> = const { Cell::new(None) };

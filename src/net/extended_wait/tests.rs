@@ -18,9 +18,17 @@ fn read(stream: &mut Stream) -> Result<usize, Option<Abort>> {
     stream.read(&mut [0]).map_err(|error| Abort::of(&error))
 }
 
+fn silent() -> Result<(), OverdueReason> {
+    Err(OverdueReason { text: "silent".into(), is_unconfirmed: false })
+}
+
 /// Allows `time` for overdue replies, while probes of the store return `found`. Calls `on_report` for each report of a
 /// late reply.
-fn extended_wait(time: Duration, found: Result<(), String>, on_report: impl Fn() + Sync + 'static) -> ExtendedWait {
+fn extended_wait(
+    time: Duration,
+    found: Result<(), OverdueReason>,
+    on_report: impl Fn() + Sync + 'static,
+) -> ExtendedWait {
     let limits = WaitLimits { until: BootInstant::now() + time, first_try: SHORT_WAIT, longest_try: SHORT_WAIT };
     let scout = move |_: &Cancel| -> Probe {
         let found = found.clone();
@@ -33,7 +41,7 @@ fn extended_wait(time: Duration, found: Result<(), String>, on_report: impl Fn()
 fn a_late_reply_counts_while_the_scout_gets_none() {
     let (mut stream, peer) = overdue(&Cancel::new().unwrap());
     let peer = Mutex::new(peer);
-    extended_wait(LONG, Err("silent".into()), move || peer.lock().unwrap().write_all(b"x").unwrap()).during(|| {
+    extended_wait(LONG, silent(), move || peer.lock().unwrap().write_all(b"x").unwrap()).during(|| {
         assert_eq!(without(|| read(&mut stream)), Err(Some(Abort::Late)));
         assert_eq!(read(&mut stream), Ok(1));
         end_unless_needed();
@@ -56,7 +64,6 @@ fn a_scout_that_is_answered_ends_the_wait() {
 fn the_wait_ends_at_its_time_and_on_a_cancel() {
     let cancel = Cancel::new().unwrap();
     let (mut stream, _peer) = overdue(&cancel);
-    let silent = || Err("silent".into());
     assert_eq!(extended_wait(SHORT_WAIT * 2, silent(), || {}).during(|| read(&mut stream)), Err(Some(Abort::Late)));
     let cut = extended_wait(LONG, silent(), || {})
         .during(|| ending_at(BootInstant::now() + SHORT_WAIT, || read(&mut stream)));
@@ -69,7 +76,7 @@ fn the_wait_ends_at_its_time_and_on_a_cancel() {
 fn listening_ends_at_its_deadline() {
     let (mut stream, _peer) = overdue(&Cancel::new().unwrap());
     stream.listen_until(BootInstant::now());
-    let listened = extended_wait(LONG, Err("silent".into()), || panic!("nothing is owed")).during(|| read(&mut stream));
+    let listened = extended_wait(LONG, silent(), || panic!("nothing is owed")).during(|| read(&mut stream));
     assert_eq!(listened, Err(Some(Abort::Late)));
 }
 
@@ -94,7 +101,7 @@ fn a_reply_that_trickles_is_given_up() {
             std::thread::sleep(SHORT_WAIT / 10);
         }
     });
-    let whole = extended_wait(LONG, Err("silent".into()), || {}).during(|| stream.read_exact(&mut [0; 1000]));
+    let whole = extended_wait(LONG, silent(), || {}).during(|| stream.read_exact(&mut [0; 1000]));
     assert_eq!(whole.map_err(|error| Abort::of(&error)), Err(Some(Abort::Late)));
     drop(stream);
     sender.join().unwrap();

@@ -13,12 +13,13 @@ use crate::history::{History, Retention};
 use crate::key::Key;
 use crate::net::extended_wait::Scout;
 use crate::report::OnceView;
+use crate::store::StoreErrorKind::Indeterminate;
 use crate::store::bulk::BulkValues;
 use crate::store::doctor::{DoctorReport, DoctorRequest};
 use crate::store::records::{Leaves, Record, RecordChange, RecordName, RecordStore, Recorded};
 use crate::store::{
     Backend as _, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Locking, Obstacle, OpRequest, Options,
-    Outcome, PastClaim, Records as _, SearchQuery, StoreError, StoreResult, Visit,
+    Outcome, PastClaim, Records as _, SearchQuery, StoreResult, Visit,
 };
 use crate::{claim, once, registry};
 
@@ -86,7 +87,7 @@ impl Client {
     fn call<T>(self, request: impl FnOnce(&mut Server, &World) -> T) -> StoreResult<T> {
         let world = World::current();
         let one_in = |count| world.random.borrow_mut().one_in(count);
-        let travel = || if self.is_lossy && one_in(8) { Err(StoreError::Indeterminate("lost".into())) } else { Ok(()) };
+        let travel = || if self.is_lossy && one_in(8) { Err(Indeterminate.error("lost")) } else { Ok(()) };
         while one_in(4) && world.step(world.now_ms.get() + 20) {}
         travel()?;
         let reply = request(&mut world.server.borrow_mut(), &world);

@@ -18,7 +18,8 @@ use crate::net::cancel::Cancel;
 use crate::net::extended_wait::Scout;
 use crate::net::http::{Exchange, HttpClient, HttpError, HttpRequest, HttpResponse};
 use crate::net::poll;
-use crate::store::StoreError::{self, Config, Indeterminate, Refused, Unavailable};
+use crate::store::StoreError;
+use crate::store::StoreErrorKind::{Config, Indeterminate, Refused, Unavailable};
 use crate::store::access::PasswordSource;
 use crate::store::{Options, StoreResult, policy};
 use crate::text::shown;
@@ -123,7 +124,7 @@ impl Client {
 
     /// Returns the error for a request that exceeds the agent's rate or connection limit.
     pub(super) fn over_limit(&self) -> StoreError {
-        Unavailable(format!(
+        Unavailable.error(format!(
             "{} says: too many requests; raise the agent's limits.rpc_rate or limits.http_max_conns_per_client, or give \
              --local-first",
             self.url
@@ -197,13 +198,13 @@ impl Client {
     fn failure(&mut self, status: u16, text: &str) -> StoreError {
         let name = &self.url;
         let detail = if text.is_empty() { format!("HTTP {status}") } else { shown(text.trim(), 200) };
-        let config = |fix: &str| Config(format!("{name} says: {detail}; {fix}"));
+        let config = |fix: &str| Config.error(format!("{name} says: {detail}; {fix}"));
         match status {
             // Treat an unknown token as transient if it has worked before, since it may be in rotation.
             403 if self.has_answered && text.contains("ACL not found") => {
-                Unavailable(format!("{name} says: {detail}; check {}", self.token_source.name()))
+                Unavailable.error(format!("{name} says: {detail}; check {}", self.token_source.name()))
             }
-            _ if self.is_for_records && text.contains("Permission denied") => Refused(format!(
+            _ if self.is_for_records && text.contains("Permission denied") => Refused.error(format!(
                 "{name} denies this ACL token the log and the records of --once; add to its policy: key_prefix \
                  \"{}{ROOT}\" {{ policy = \"write\" }}",
                 name.prefix
@@ -214,7 +215,7 @@ impl Client {
                     PasswordSource::Fixed(_, source) => ("replace", source),
                     _ => ("give", "--password-file"),
                 };
-                Refused(format!(
+                Refused.error(format!(
                     "{name} says: {detail}; {verb} {source} with an ACL token that may write the key's key_prefix \
                      and the node's session{}",
                     hint.map_or_else(|| policy::password_hint(self.token.as_deref()), |hint| format!("; {hint}"))
@@ -245,9 +246,9 @@ impl Client {
             }
             _ if self.has_answered || matches!(status, 408 | 500..) || status == 200 && text.is_empty() => {
                 self.http.next_member();
-                Indeterminate(format!("{name} says: {detail}"))
+                Indeterminate.error(format!("{name} says: {detail}"))
             }
-            _ => Config(format!("{name} does not answer like Consul (HTTP {status}); check host and port")),
+            _ => Config.error(format!("{name} does not answer like Consul (HTTP {status}); check host and port")),
         }
     }
 

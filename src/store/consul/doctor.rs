@@ -10,8 +10,9 @@ use super::client::{Client, TTLS_TO_EXPIRY};
 use super::url::{ConsulUrl, LONGEST_DELAY};
 use crate::clock::BootInstant;
 use crate::key::Key;
+use crate::store::StoreErrorKind::Unavailable;
+use crate::store::StoreResult;
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding, ServerReport, trial};
-use crate::store::{StoreError, StoreResult};
 use crate::text::short;
 
 /// The name of `doctor`'s scratch key, in characters that every Consul version accepts.
@@ -67,7 +68,7 @@ fn member(client: &mut Client, name: &str, request_timeout: Duration) -> StoreRe
     let leader = client
         .get::<String>("status/leader", "", BootInstant::now() + request_timeout)?
         .filter(|leader| !leader.is_empty());
-    let leader = leader.ok_or_else(|| StoreError::Unavailable(format!("{name} knows no leader")))?;
+    let leader = leader.ok_or_else(|| Unavailable.error(format!("{name} knows no leader")))?;
     let fields = [("version", "Version"), ("node", "NodeName"), ("datacenter", "Datacenter"), ("server", "Server")];
     let facts = fields.into_iter().filter_map(|(fact, field)| Some((fact, own["Config"].get(field)?.clone())));
     let facts = facts.chain([("leader", leader.into())]).collect();

@@ -11,6 +11,7 @@ use super::url::LONGEST_DELAY;
 use super::wait::queue;
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
+use crate::store::StoreErrorKind::{Config, Refused};
 use crate::store::bulk::BulkValues;
 use crate::store::{Certainty, Foreign, ForeignKind, Found, KeyStatus, StoreError, StoreResult, Visit, bulk, glob};
 use crate::text::{short, short_ms, shown};
@@ -78,7 +79,7 @@ fn status_of(client: &mut Client, tree: &Subtree, known: Known, deadline: BootIn
     let mut unlisted_waiters = None;
     if !status.is_free() {
         match known.waiters.map_or_else(|| queue::count_waiters(client, &tree.dir, deadline), Ok) {
-            Err(StoreError::Refused(_)) => {}
+            Err(StoreError { kind: Refused, .. }) => {}
             count => unlisted_waiters = Some(count?),
         }
     }
@@ -124,7 +125,7 @@ fn lock_delay(client: &mut Client, tree: &Subtree, deadline: BootInstant) -> Sto
             ),
             seen: Vec::new(),
         })),
-        Ok(_) | Err(StoreError::Refused(_)) => Ok(None),
+        Ok(_) | Err(StoreError { kind: Refused, .. }) => Ok(None),
         Err(error) => Err(error),
     }
 }
@@ -156,7 +157,7 @@ fn names_by_prefix(client: &mut Client, start: &str, deadline: BootInstant) -> S
     let start = if start.starts_with('.') { "" } else { start };
     let names = match list(start) {
         // Some Consul versions refuse unusual characters, so retry with the prefix up to the first of them.
-        Err(StoreError::Config(_)) => {
+        Err(StoreError { kind: Config, .. }) => {
             list(start.split(|c: char| !c.is_ascii_alphanumeric() && !"-_/".contains(c)).next().unwrap_or_default())
         }
         names => names,

@@ -11,6 +11,7 @@ use super::layout::{HolderInfo, KvOp, Subtree};
 use super::{ClaimState, Consul};
 use crate::claim::{AcquireResult, ClaimId, Op, OpResult};
 use crate::clock::{BootInstant, wall_ms};
+use crate::store::StoreErrorKind::{Indeterminate, Refused};
 use crate::store::{Intent, OpRequest, StoreError, StoreResult};
 
 impl ClaimState {
@@ -46,15 +47,17 @@ impl Consul {
             Op::Finish { left_ms, .. } => operation.finish(*left_ms).map(OpResult::Renew),
             Op::Revoke { .. } => operation.revoke().map(OpResult::Revoke),
         };
-        if is_acquire && matches!(result, Err(StoreError::Refused(_))) {
+        if is_acquire && matches!(result, Err(StoreError { kind: Refused, .. })) {
             // End the session now, since no release follows a refusal. If this fails too, the session expires.
             let _ = operation.end_session();
         }
-        let is_unanswered = is_acquire && matches!(result, Err(StoreError::Indeterminate(_)));
+        let is_unanswered = is_acquire && matches!(result, Err(StoreError { kind: Indeterminate, .. }));
         self.unanswered = if is_unanswered { BootInstant::now().since(operation.began) } else { Duration::ZERO };
         match result {
             // Drop the blocking queries, since they went to the agent that has just failed.
-            Err(StoreError::Indeterminate(_)) => self.claims.values_mut().for_each(|state| state.query = None),
+            Err(StoreError { kind: Indeterminate, .. }) => {
+                self.claims.values_mut().for_each(|state| state.query = None)
+            }
             Ok(OpResult::Release(_) | OpResult::Acquire(AcquireResult::Busy { .. })) => {
                 self.claims.remove(&(key.clone(), id));
             }

@@ -14,6 +14,7 @@ use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::servers::Server;
 use crate::net::tls::TlsFiles;
+use crate::store::StoreErrorKind::{Config, Indeterminate};
 use crate::store::endpoints::Endpoints;
 use crate::store::records::Recorded;
 use crate::store::{Access, Backend, BackendUrl, ClientSettings, Options, StoreError, StoreResult};
@@ -107,7 +108,7 @@ impl ConsulUrl {
     pub(super) fn dir(&self, key: &Key) -> StoreResult<String> {
         folder(key.as_str()).map(|own| self.prefix.clone() + &own).ok_or_else(|| {
             let key = shown(key.as_str(), 120);
-            StoreError::Config(format!("{self} takes a key as a path, and `{key}` leaves its root; omit the `..`"))
+            Config.error(format!("{self} takes a key as a path, and `{key}` leaves its root; omit the `..`"))
         })
     }
 }
@@ -193,7 +194,7 @@ impl BackendUrl for ConsulUrl {
     }
 
     fn advice(&self, error: &StoreError) -> Option<&'static str> {
-        matches!(error, StoreError::Indeterminate(_))
+        (error.kind == Indeterminate)
             .then_some("check that the agent runs and has a leader: consul operator raft list-peers")
     }
 }

@@ -10,6 +10,7 @@ use crate::claim::ClaimId;
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
 use crate::net::http::{Exchange, first_ready};
+use crate::store::StoreErrorKind::Unavailable;
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
@@ -80,7 +81,7 @@ impl Consul {
             watched.iter().try_for_each(|claim| self.begin_query(claim, until))?;
             let queries = watched.iter().filter_map(|claim| self.claims.get(claim)?.query.as_ref());
             let exchanges: Vec<_> = queries.map(|query| &query.exchange).collect();
-            let ready = first_ready(&exchanges, &self.client.cancel, until).map_err(|_| StoreError::Cancelled)?;
+            let ready = first_ready(&exchanges, &self.client.cancel, until).map_err(|_| StoreError::cancelled())?;
             if let Some(claim) = ready.map(|at| &watched[at])
                 && self.is_woken(claim, until)?
             {
@@ -118,7 +119,7 @@ impl Consul {
             return Ok(false);
         };
         // Treat errors as transient, since the ACL token may have been rotated. The next operation finds out.
-        let transient = |error: StoreError| StoreError::Unavailable(error.to_string());
+        let transient = |error: StoreError| StoreError { kind: Unavailable, ..error };
         if query.is_on_ticket {
             let ahead: Vec<KvPair> = self.client.parse(&response).map_err(transient)?.unwrap_or_default();
             return Ok(state.queue.advance(ahead.first()));

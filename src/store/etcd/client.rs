@@ -13,7 +13,8 @@ use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
 use crate::net::extended_wait::Scout;
 use crate::net::http::{Exchange, HttpClient, HttpError, HttpRequest, HttpResponse};
-use crate::store::StoreError::{self, Cancelled, Config, Indeterminate, Refused, Unavailable};
+use crate::store::StoreError;
+use crate::store::StoreErrorKind::{Config, Indeterminate, Refused, Unavailable};
 use crate::store::access::PasswordSource;
 use crate::store::endpoints::Endpoints;
 use crate::store::{Options, StoreResult, policy};
@@ -218,7 +219,7 @@ impl Client {
 
     fn decode<T: DeserializeOwned>(&mut self, result: Result<Value, ErrorReply>) -> StoreResult<T> {
         let result = result.map_err(|rejection| self.rejected(&rejection))?;
-        T::deserialize(result).map_err(|_| Indeterminate(format!("{} sent a malformed reply", self.endpoints)))
+        T::deserialize(result).map_err(|_| Indeterminate.error(format!("{} sent a malformed reply", self.endpoints)))
     }
 
     /// Sends a request, logging in first if needed. Logs in again and retries once if the auth token has expired.
@@ -245,9 +246,9 @@ impl Client {
             // Only a known message is shown; an unknown one could be a proxy's echo of the password.
             Err(rejection) => {
                 Err(match self.classify(&rejection, &format!("HTTP {} to the login", rejection.status)) {
-                    Refused(text) => {
+                    StoreError { kind: Refused, text, .. } => {
                         self.password.refused();
-                        let error = Refused(text + &policy::password_hint(Some(&password)));
+                        let error = Refused.error(text + &policy::password_hint(Some(&password)));
                         policy::transient_once_answered(error, self.has_answered, Unavailable)
                     }
                     error => error,
@@ -280,7 +281,7 @@ impl Client {
         deadline: BootInstant,
     ) -> StoreResult<T> {
         if self.cancel.is_fired() {
-            return Err(Cancelled);
+            return Err(StoreError::cancelled());
         }
         let token = self.auth_token.as_deref().filter(|token| !token.is_empty()).map(|token| ("Authorization", token));
         let headers: Vec<_> = [REQUIRE_LEADER].into_iter().chain(token).collect();
@@ -302,39 +303,39 @@ impl Client {
         let mentions = |phrase| rejection.message.contains(phrase);
         let user = shown(name.user.as_deref().unwrap_or_default(), LONGEST_MESSAGE);
         match rejection.status {
-            _ if mentions("CommonName of client") => Refused(format!(
+            _ if mentions("CommonName of client") => Refused.error(format!(
                 "{name} has logins enabled, so its JSON gateway refuses a client certificate with a common name (CN); \
                  use one without, and log in as etcds://user@host with a --password-file"
             )),
             _ if mentions("authentication failed") => {
-                Refused(format!("{name} refuses the login of user {user}; check the user and {}", self.password.name()))
+                Refused.error(format!("{name} refuses the login of user {user}; check the user and {}", self.password.name()))
             }
             _ if rejection.wants_login() && self.auth_token.as_deref() == Some("") => {
                 let hint = policy::login_hint(&self.options);
-                Refused(format!(
+                Refused.error(format!(
                     "{name} wants a login; give a --password-file and a user as etcd://user@host, or set ETCDCTL_USER \
                      and ETCDCTL_PASSWORD{hint}"
                 ))
             }
-            _ if mentions("permission denied") && self.is_for_records => Refused(format!(
+            _ if mentions("permission denied") && self.is_for_records => Refused.error(format!(
                 "{name} denies this user the log and the records of --once; grant them with: etcdctl role \
                  grant-permission ROLE --prefix readwrite {ROOT}"
             )),
-            _ if mentions("permission denied") => Refused(format!(
+            _ if mentions("permission denied") => Refused.error(format!(
                 "{name} denies permission to user {user}; grant it with: etcdctl role grant-permission ROLE --prefix \
                  readwrite KEY (list needs a pattern that begins with such a prefix)"
             )),
-            _ if mentions("database space exceeded") => Unavailable(format!("{name} is full (NOSPACE); {MAKE_SPACE}")),
-            _ if mentions("to an HTTPS server") => Config(format!("{name} wants TLS; write etcds://")),
+            _ if mentions("database space exceeded") => Unavailable.error(format!("{name} is full (NOSPACE); {MAKE_SPACE}")),
+            _ if mentions("to an HTTPS server") => Config.error(format!("{name} wants TLS; write etcds://")),
             503 if name.tls.is_some() && !self.has_answered && rejection.has_no_backend() => {
                 self.http.next_member();
-                Unavailable(format!(
+                Unavailable.error(format!(
                     "{name}: its JSON gateway cannot reach etcd ({detail}); with --client-cert-auth, the server's own \
                      certificate needs the usage clientAuth"
                 ))
             }
             200..=407 if !self.has_answered && !rejection.message.is_empty() && !mentions("etcdserver") => {
-                Config(format!(
+                Config.error(format!(
                     "{name} is not the JSON gateway of etcd 3.3 or newer ({detail}); check the port, and that the server has \
                  enable-grpc-gateway: true"
                 ))
@@ -345,7 +346,7 @@ impl Client {
                     self.auth_token = None;
                 }
                 self.http.next_member();
-                Indeterminate(format!("{name} is temporarily unavailable: {detail}"))
+                Indeterminate.error(format!("{name} is temporarily unavailable: {detail}"))
             }
         }
     }

@@ -11,6 +11,7 @@ use super::{Etcd, SCHEME_AND_PORT};
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::url::parse_host;
+use crate::store::StoreErrorKind::Refused;
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding, ServerReport, trial};
 use crate::store::{StoreError, StoreResult};
 
@@ -64,7 +65,7 @@ impl Etcd {
         let mut report = self.check_members(&voters, request_timeout);
         let alarms: Value =
             match self.client.call("maintenance/alarm", &json!({}), BootInstant::now() + request_timeout) {
-                Err(StoreError::Refused(_)) => Value::Null,
+                Err(StoreError { kind: Refused, .. }) => Value::Null,
                 alarms => alarms?,
             };
         if let Some(alarm) = alarms["alarms"][0]["alarm"].as_str() {
@@ -76,7 +77,7 @@ impl Etcd {
         report.findings.extend(self.check_lock(request, request_timeout)?);
         match self.check_compaction(request, BootInstant::now() + request_timeout) {
             // `check_lock` has already reported missing permissions.
-            Err(StoreError::Refused(_)) => {}
+            Err(StoreError { kind: Refused, .. }) => {}
             finding => report.findings.extend(finding?),
         }
         Ok(report)
@@ -149,7 +150,7 @@ impl Etcd {
         // Tie the trial claim to a process, like a run's. Otherwise its release would leave an etcd key behind, which
         // `etcdctl lock` would wait for.
         match trial(self, &request, true, request_timeout) {
-            Err(StoreError::Refused(refusal)) if self.client.endpoints.user.is_some() => {
+            Err(StoreError { kind: Refused, text: refusal, .. }) if self.client.endpoints.user.is_some() => {
                 let what = match &request.key {
                     Some(key) => format!("`{key}` cannot be locked"),
                     None => format!("`{}` cannot be locked (name a key of your jobs with --key)", request.scratch),

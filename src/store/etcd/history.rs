@@ -8,6 +8,7 @@ use super::layout::{self, Ticket};
 use crate::claim::{ClaimId, Limit, order};
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;
+use crate::store::StoreErrorKind::{Indeterminate, Unavailable};
 use crate::store::{ClaimOutcome, StoreError, StoreResult};
 use crate::timing;
 
@@ -40,7 +41,7 @@ impl Etcd {
         match self.replay_outcome(key, id, grant, deadline) {
             // A full database refuses the write that a replay of the history needs, and waiting would not help. So
             // report that the claim's end is unknown.
-            Err(StoreError::Unavailable(_)) => Ok(grant.map(|_| ClaimOutcome::Untraced)),
+            Err(StoreError { kind: Unavailable, .. }) => Ok(grant.map(|_| ClaimOutcome::Untraced)),
             verdict => verdict,
         }
     }
@@ -137,6 +138,6 @@ impl Etcd {
                 events.push(event);
             }
         }
-        Err(StoreError::Indeterminate(format!("{} did not answer in time", self.client.endpoints)))
+        Err(Indeterminate.error(format!("{} did not answer in time", self.client.endpoints)))
     }
 }

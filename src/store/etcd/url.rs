@@ -10,6 +10,7 @@ use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::servers::Server;
 use crate::net::tls::TlsFiles;
+use crate::store::StoreErrorKind::Indeterminate;
 use crate::store::endpoints::Endpoints;
 use crate::store::records::Recorded;
 use crate::store::{Access, Backend, BackendUrl, ClientSettings, Options, StoreError};
@@ -91,7 +92,7 @@ impl BackendUrl for EtcdUrl {
     }
 
     fn advice(&self, error: &StoreError) -> Option<&'static str> {
-        matches!(error, StoreError::Indeterminate(_))
+        (error.kind == Indeterminate)
             .then_some("check that most members are up (etcdctl endpoint health), and whether they want etcds://")
     }
 }

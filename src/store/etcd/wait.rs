@@ -20,6 +20,7 @@ use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::http::{self, Exchange};
+use crate::store::StoreErrorKind::Indeterminate;
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
@@ -106,7 +107,7 @@ impl Etcd {
                 self.claim_state(key, id).watcher.was_woken = true;
                 Ok(Some(id))
             }
-            Err(StoreError::Indeterminate(_)) if until.left().is_zero() => Ok(None),
+            Err(StoreError { kind: Indeterminate, .. }) if until.left().is_zero() => Ok(None),
             other => other.map(|_| None),
         }
     }
@@ -154,7 +155,7 @@ impl Etcd {
             } else {
                 let wake_at = due.min(until).min(quiet_check.unwrap_or(until));
                 let ready = http::first_ready(&watches, &self.client.cancel, wake_at);
-                let Some((key, id)) = ready.map_err(|_| StoreError::Cancelled)?.map(|at| listeners[at]) else {
+                let Some((key, id)) = ready.map_err(|_| StoreError::cancelled())?.map(|at| listeners[at]) else {
                     quiet_at = wake_at;
                     continue;
                 };

@@ -41,7 +41,7 @@ impl Local {
     /// Opens and locks the directory `name`, if it exists.
     pub(super) fn lock(&mut self, name: &str, access: DirAccess, deadline: BootInstant) -> StoreResult<Option<KeyDir>> {
         if self.cancel.is_fired() {
-            return Err(StoreError::Cancelled);
+            return Err(StoreError::cancelled());
         }
         loop {
             let Some(root) = self.root(false)? else { return Ok(None) };

@@ -36,6 +36,7 @@ use crate::history::{
     History, LogEntry, LogEvent, LossDating, MOST_MINOR_ENTRIES, Retention, RunResult, Totals, keep_newest,
 };
 use crate::key::Key;
+use crate::store::StoreErrorKind::Config;
 use crate::store::{Found, KeyStatus, StoreError, StoreResult, Visit, glob, policy};
 use crate::{sys, timing};
 
@@ -399,7 +400,7 @@ pub(super) fn search(store: &mut Local, pattern: Option<&str>, step: Duration, e
     let url = &store.url;
     for (name, searched) in names.iter().filter(|name| !name.starts_with('.')).zip(0..) {
         let found = match key_named(url, name) {
-            Err(StoreError::Config(why)) => damaged(url, name, pattern, why),
+            Err(StoreError { kind: Config, text: why, .. }) => damaged(url, name, pattern, why),
             key => Key::parse(&key?)
                 .ok()
                 .filter(|key| glob::selects(pattern, key.as_str()))

@@ -9,6 +9,7 @@ use super::{Local, builds, history};
 use crate::claim::{Entry, State};
 use crate::clock::{self, BootInstant};
 use crate::key::Key;
+use crate::store::StoreErrorKind::Config;
 use crate::store::{Found, KeyStatus, Obstacle, StoreError, StoreResult, Visit, glob};
 use crate::{text, timing};
 
@@ -37,7 +38,7 @@ impl Local {
                     Key::parse(&key).ok().map(|key| Found::Key(key, status))
                 }
                 Ok(_) => None,
-                Err(StoreError::Config(why)) => history::damaged(&self.url, &name, pattern, why),
+                Err(StoreError { kind: Config, text: why, .. }) => history::damaged(&self.url, &name, pattern, why),
                 Err(error) => return Err(error),
             };
             let Some(found) = found else { continue };

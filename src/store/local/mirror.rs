@@ -23,6 +23,7 @@ use crate::clock::BootInstant;
 use crate::file::HUNG;
 use crate::net::background::Background;
 use crate::net::poll::Abort;
+use crate::store::StoreErrorKind::{Config, Indeterminate};
 use crate::store::{StoreError, StoreResult};
 use crate::sys;
 
@@ -32,7 +33,7 @@ impl LocalUrl {
     pub(super) fn open_mirror(&self) -> StoreResult<Option<(&Self, Root)>> {
         let Some(mirror) = self.mirror.as_deref() else { return Ok(None) };
         match mirror.open(false) {
-            Err(StoreError::Config(_)) => Ok(None),
+            Err(StoreError { kind: Config, .. }) => Ok(None),
             opened => Ok(opened?.map(|root| (mirror, root))),
         }
     }
@@ -75,7 +76,7 @@ impl Local {
     /// so a hung disk blocks only one thread.
     fn await_reader(&mut self, deadline: BootInstant) -> StoreResult<()> {
         match self.mirror_reader.as_ref().map(|reader| reader.wait(&self.cancel, deadline)) {
-            Some(Err(Abort::Cancelled)) => Err(StoreError::Cancelled),
+            Some(Err(Abort::Cancelled)) => Err(StoreError::cancelled()),
             Some(Err(Abort::Late)) => Err(self.url.unavailable(format!("{}; {HUNG}", self.mirror_silence()))),
             Some(Ok(())) | None => {
                 self.mirror_reader = None;
@@ -118,9 +119,9 @@ impl Local {
         let gives_up_at = self.url.store_timeout.map_or(deadline, |timeout| busy_since + timeout / 2);
         match self.copier.finish(&self.cancel, deadline.min(gives_up_at)) {
             Ok(fault) => Ok(fault.map(|why| (why, advice_for_mirror(mirror)))),
-            Err(Abort::Cancelled) => Err(StoreError::Cancelled),
+            Err(Abort::Cancelled) => Err(StoreError::cancelled()),
             Err(Abort::Late) if gives_up_at <= deadline => Ok(Some((self.mirror_silence(), HUNG.into()))),
-            Err(Abort::Late) => Err(StoreError::Indeterminate(format!("{}: {}", self.url, self.mirror_silence()))),
+            Err(Abort::Late) => Err(Indeterminate.error(format!("{}: {}", self.url, self.mirror_silence()))),
         }
     }
 

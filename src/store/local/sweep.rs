@@ -13,12 +13,11 @@ use super::client::root::Root;
 use super::layout::saved::Saved;
 use super::layout::{Decoded, queue};
 use super::mirror::task::MirrorTask;
-use super::url::is_disk_full;
 use super::wait::fifo::Fifos;
 use super::{Local, builds, history, once};
 use crate::clock::{BootInstant, us, wall};
 use crate::key::Key;
-use crate::store::StoreResult;
+use crate::store::{Reason, StoreResult};
 use crate::timing;
 
 /// Why the store is swept.
@@ -63,7 +62,7 @@ impl Local {
         mut operation: impl FnMut(&mut Self) -> StoreResult<T>,
     ) -> StoreResult<T> {
         let result = operation(self);
-        if !result.as_ref().is_err_and(is_disk_full) {
+        if !result.as_ref().is_err_and(|error| error.reason == Some(Reason::DiskFull)) {
             return result;
         }
         self.sweep(key, SweepReason::before(deadline));

@@ -15,7 +15,8 @@ use super::Local;
 use crate::net::cancel::Cancel;
 use crate::net::servers::Server;
 use crate::net::tls::TlsFiles;
-use crate::store::{Access, Backend, BackendUrl, Options, StoreError};
+use crate::store::StoreErrorKind::{Config, ProcessLimit, Unavailable};
+use crate::store::{Access, Backend, BackendUrl, Options, Reason, StoreError};
 use crate::text::{decode_path, quoted};
 use crate::{suggestion, sys};
 
@@ -28,9 +29,6 @@ const MIRROR_FOR_ROOT: &str = "/var/lib/rlock-root";
 const FOR_USER: &str = ".local/state/rlock";
 /// The advice for an unusable directory.
 pub(super) const USE_DEDICATED: &str = "use a dedicated directory";
-
-/// The text that identifies an error caused by a lack of disk space.
-const DISK_FULL: &str = "the disk is full";
 
 // The store's own errors, as numbers that none of its system calls returns.
 /// An entry has the wrong file type.
@@ -133,12 +131,12 @@ impl LocalUrl {
 
     /// An error that retrying will not fix.
     pub(super) fn config(&self, text: impl Display) -> StoreError {
-        StoreError::Config(format!("{self}: {text}"))
+        Config.error(format!("{self}: {text}"))
     }
 
     /// An error that is worth a retry.
     pub(super) fn unavailable(&self, text: impl Display) -> StoreError {
-        StoreError::Unavailable(format!("{self}: {text}"))
+        Unavailable.error(format!("{self}: {text}"))
     }
 
     /// Returns a closure for `map_err` that converts an errno with [`Self::failed`].
@@ -159,12 +157,14 @@ impl LocalUrl {
                 self.quoted("")
             )),
             QUEUE_FULL => self.unavailable(format!("{what}: it has no room for this claim; start fewer waiters")),
-            Errno::ENOSPC | Errno::EDQUOT => self.unavailable(format!("{what}: {DISK_FULL} ({desc}); free space")),
+            Errno::ENOSPC | Errno::EDQUOT => {
+                self.unavailable(format!("{what}: the disk is full ({desc}); free space")).because(Reason::DiskFull)
+            }
             Errno::EROFS if self.is_default && !geteuid().is_root() => config(&advice_for(geteuid())),
             Errno::EROFS => config("use a directory on a writable disk, or check why its mount is read-only"),
             Errno::EACCES | Errno::EPERM if self.is_default => config(&advice_for(geteuid())),
             Errno::EACCES | Errno::EPERM => config(&format!("{USE_DEDICATED} that this user can write to")),
-            Errno::EFBIG => StoreError::ProcessLimit(format!("{self}: {what}: {desc}; raise `ulimit -f`")),
+            Errno::EFBIG => ProcessLimit.error(format!("{self}: {what}: {desc}; raise `ulimit -f`")),
             Errno::ENAMETOOLONG => config("use a shorter path"),
             Errno::ELOOP | Errno::ENOTDIR | Errno::EISDIR => config(&format!("it is not rlock's, {USE_DEDICATED}")),
             Errno::EINVAL | Errno::EMLINK | Errno::ENODEV | Errno::ENOSYS | Errno::EOPNOTSUPP => {
@@ -179,11 +179,6 @@ impl Display for LocalUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "local:{}", self.path.display())
     }
-}
-
-/// Whether [`LocalUrl::failed`] made `error` for a lack of space.
-pub(super) fn is_disk_full(error: &StoreError) -> bool {
-    matches!(error, StoreError::Unavailable(text) if text.contains(DISK_FULL))
 }
 
 /// Returns the advice for a user whose directory is unusable or not durable. It does not suggest /var/tmp, which needs

@@ -7,7 +7,8 @@ use serde::Deserialize;
 
 use super::creation::{self, OTHER_SESSIONS, TABLES};
 use super::layout::Schema;
-use crate::store::StoreError::{self, Config, Unavailable};
+use crate::store::StoreError;
+use crate::store::StoreErrorKind::{Config, Unavailable};
 use crate::text::{short, shown};
 
 /// The default `application_name` of a run. Other runs take a session of this name for a possible holder.
@@ -23,7 +24,7 @@ pub(super) struct Blocker {
 
 impl Blocker {
     pub(super) fn error(&self, name: &impl Display) -> StoreError {
-        Unavailable(format!("{name}: {}; {}", self.what, self.fix))
+        Unavailable.error(format!("{name}: {}; {}", self.what, self.fix))
     }
 }
 
@@ -129,7 +130,7 @@ impl Catalog {
     /// Returns the error for tables that exist but are incomplete. It is transient if a restore may be running.
     pub(super) fn incomplete(&self, name: &impl Display) -> StoreError {
         let text = format!("{name}: rlock's tables are incomplete; let their restore finish, or drop all five");
-        if self.restorers.is_empty() { Config(text) } else { Unavailable(text) }
+        if self.restorers.is_empty() { Config.error(text) } else { Unavailable.error(text) }
     }
 
     /// Whether a session looks locked out, and [`Roles::All`] could show otherwise.
@@ -173,9 +174,11 @@ impl Catalog {
             return Some(blocker.error(name));
         }
         if absence.is_some_and(|absence| absence < LEAST_ABSENCE) {
-            return Some(Unavailable(format!("{name}: rlock's tables are missing, and a restore may bring them")));
+            return Some(
+                Unavailable.error(format!("{name}: rlock's tables are missing, and a restore may bring them")),
+            );
         }
-        Some(Config(format!(
+        Some(Config.error(format!(
             "{name}: rlock's tables would join the publication {}, and stop its subscribers; give rlock a database of \
              its own, or run what `rlock doctor --acl '*'` prints on each subscriber and then here",
             self.publication_names()?

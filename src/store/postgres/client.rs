@@ -26,6 +26,7 @@ use crate::clock::{BootInstant, ServerClock, ms, wall_ms};
 use crate::net::cancel::Cancel;
 use crate::net::extended_wait;
 use crate::net::stream::ready;
+use crate::store::StoreErrorKind::{Cancelled, Unavailable};
 use crate::store::{ConnectionState, Options, StoreError, StoreResult};
 use crate::trace;
 
@@ -111,7 +112,7 @@ impl Client {
     }
 
     pub(super) fn sleep(&self, until: BootInstant) -> StoreResult<()> {
-        ready(&[], &self.cancel, until).map(drop).map_err(|_| StoreError::Cancelled)
+        ready(&[], &self.cancel, until).map(drop).map_err(|_| StoreError::cancelled())
     }
 
     /// Runs read-only `statements` and returns their rows, or `None` if the tables do not exist yet.
@@ -166,12 +167,12 @@ impl Client {
                 self.leave_host();
                 error
             };
-            if !matches!(error, StoreError::Unavailable(_)) {
+            if error.kind != Unavailable {
                 return Err(error);
             }
             errors.push(error.to_string());
             if errors.len() == self.url.hosts.len() || deadline.left().is_zero() {
-                return Err(StoreError::Unavailable(errors.join("; ")));
+                return Err(Unavailable.error(errors.join("; ")));
             }
         }
     }
@@ -190,7 +191,7 @@ impl Client {
 
     fn connect(&mut self, deadline: BootInstant) -> StoreResult<()> {
         if self.cancel.is_fired() {
-            return Err(StoreError::Cancelled);
+            return Err(StoreError::cancelled());
         }
         self.connection.take_if(|connection| connection.drain(deadline).is_err());
         // Keep a connection with a pending reply only if this request may wait past its deadline, since only then does
@@ -249,7 +250,7 @@ impl Client {
     ) -> StoreResult<T> {
         self.connection.as_mut().ok_or_else(ConnectionFailure::closed).and_then(action).map_err(|failure| {
             let error = failure.of_request(&self.connector.name(), writes);
-            if error == StoreError::Cancelled {
+            if error.kind == Cancelled {
                 // Keep a connection with a pending reply: on a slow server, the reply comes sooner than a new login.
                 self.connection.take_if(|connection| !connection.has_pending_reply());
             } else {
@@ -284,6 +285,6 @@ impl Client {
     pub(super) fn await_notification(&mut self, ids: &[ClaimId], until: BootInstant) -> StoreResult<Option<ClaimId>> {
         let cancel = self.cancel.clone();
         let woken = self.with_connection(false, |connection| connection.await_notification(ids, &cancel, until))?;
-        if woken.is_none() && cancel.is_fired() { Err(StoreError::Cancelled) } else { Ok(woken) }
+        if woken.is_none() && cancel.is_fired() { Err(StoreError::cancelled()) } else { Ok(woken) }
     }
 }

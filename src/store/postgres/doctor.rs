@@ -15,6 +15,7 @@ use super::url::security::{Binding, SslMode};
 use super::{Postgres, sql};
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::key::Key;
+use crate::store::StoreErrorKind::{Config, Refused};
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding, Offset, ServerReport};
 use crate::store::{StoreError, StoreResult};
 use crate::text::short;
@@ -87,7 +88,7 @@ pub(super) fn diagnose(
 ) -> StoreResult<DoctorReport> {
     match store.client.read("", BootInstant::now() + request_timeout) {
         // Ignore a refusal after a successful login: the survey below reports the missing privileges.
-        Err(StoreError::Refused(_)) if store.client.connection().is_some() => {}
+        Err(StoreError { kind: Refused, .. }) if store.client.connection().is_some() => {}
         result => drop(result?),
     }
     let mut report = DoctorReport::default();
@@ -133,7 +134,7 @@ fn examine(client: &mut Client, deadline: BootInstant) -> StoreResult<(Survey, S
     let name = client.url.to_string();
     let rows = client.survey(&survey_statement(&client.url.schema), deadline)?;
     let survey: Survey = serde_json::from_slice(rows.first().map_or("", |row| row.text(0)).as_bytes())
-        .map_err(|why| StoreError::Config(format!("{name} does not describe itself as PostgreSQL does: {why}")))?;
+        .map_err(|why| Config.error(format!("{name} does not describe itself as PostgreSQL does: {why}")))?;
     let time = client.survey(&format!("SELECT {} / 1000", sql::NOW_US), deadline)?;
     let round_trip = client.state().round_trip;
     let clock = time.first().and_then(|row| row.parse::<i64>(0).ok()).map(|now_ms| Offset {

@@ -5,7 +5,8 @@ use std::time::Duration;
 use super::layout::Snapshot;
 use super::{Postgres, recovery};
 use crate::clock::BootInstant;
-use crate::store::{Outcome, Pace, Recovery, StoreError, StoreResult, policy};
+use crate::store::StoreErrorKind::Unavailable;
+use crate::store::{Outcome, Pace, Recovery, StoreResult, policy};
 use crate::text::short;
 
 impl Postgres {
@@ -38,10 +39,10 @@ impl Postgres {
         let first = format!("so holders get to reclaim their locks first, for another {}", short(left));
         let error = if is_restored {
             let hint = "if no job can be running, give --recovery-grace 0";
-            StoreError::Unavailable(format!("{name}: rlock's tables have been restored or replaced, {first} ({hint})"))
+            Unavailable.error(format!("{name}: rlock's tables have been restored or replaced, {first} ({hint})"))
         } else if grace > self.grace {
             let why = "has new tables, or has just started, been promoted or lost data";
-            StoreError::Unavailable(format!("{name} {why}, {first} (the grace behind a pooler)"))
+            Unavailable.error(format!("{name} {why}, {first} (the grace behind a pooler)"))
         } else {
             policy::in_grace(&format!("{name} has new tables, or"), left)
         };

@@ -9,6 +9,7 @@ use super::{Postgres, recovery, sql};
 use crate::claim::{ClaimId, Op, State};
 use crate::clock::BootInstant;
 use crate::key::Key;
+use crate::store::StoreErrorKind::Config;
 use crate::store::{
     Foreign, ForeignKind, Found, KeyStatus, Obstacle, SearchQuery, StoreError, StoreResult, Visit, bulk, glob,
 };
@@ -78,9 +79,7 @@ impl Postgres {
             add(&mut snapshot, &row).ok_or_else(|| {
                 let removal = sql::remove_damaged(self.schema(), key, row.text(1));
                 let name = &self.client.url;
-                StoreError::Config(format!(
-                    "{name}: a row of `{key}` is damaged; once no job has the key, run: {removal}"
-                ))
+                Config.error(format!("{name}: a row of `{key}` is damaged; once no job has the key, run: {removal}"))
             })?;
         }
         if self.client.tables.are_restored(&snapshot) {
@@ -124,7 +123,7 @@ impl Postgres {
                 let found = match status.map_or_else(|| self.key_status(key, deadline()), Ok) {
                     Ok(status) if status.is_unknown() => continue,
                     Ok(status) => Found::Key(key.clone(), status),
-                    Err(StoreError::Config(why)) => Found::Damaged(key.clone(), why),
+                    Err(StoreError { kind: Config, text: why, .. }) => Found::Damaged(key.clone(), why),
                     Err(error) => return Err(error),
                 };
                 if !visit(found) {

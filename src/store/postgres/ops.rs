@@ -11,6 +11,7 @@ use crate::claim::{AcquireResult, ClaimId, Entry, EventKind, Op, OpResult, Renew
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;
 use crate::net::extended_wait;
+use crate::store::StoreErrorKind::{Config, HostExhausted, ProcessLimit, Unavailable};
 use crate::store::records::ABSENT;
 use crate::store::{Outcome, StoreError, StoreResult, policy};
 
@@ -27,7 +28,7 @@ const WORKING_MEMORY: usize = 512 << 10;
 const UNSTORED: u64 = 2;
 
 pub(super) fn new_version() -> StoreResult<u64> {
-    let random = getrandom::u64().map_err(|why| StoreError::HostExhausted(format!("cannot get random numbers: {why}")));
+    let random = getrandom::u64().map_err(|why| HostExhausted.error(format!("cannot get random numbers: {why}")));
     Ok((random? % NUMBER_LIMIT) | 1)
 }
 
@@ -52,7 +53,9 @@ impl Postgres {
     fn outage_once_queued(&self, op: &Op, error: StoreError) -> StoreError {
         match error {
             _ if self.claims.is_empty() || !matches!(op, Op::Acquire(_)) => error,
-            StoreError::Config(why) if self.client.tables.are_unusable() => StoreError::Unavailable(why),
+            error if error.kind == Config && self.client.tables.are_unusable() => {
+                StoreError { kind: Unavailable, ..error }
+            }
             _ => client::as_outage(error),
         }
     }
@@ -66,7 +69,7 @@ impl Postgres {
             let snapshot = self.prepared_snapshot(key, Some(op), waiter_limit, deadline)?;
             // Check the memory after the first request, since a login may start threads whose stacks stay mapped.
             if matches!(op, Op::Acquire(_)) && !policy::has_memory(WORKING_MEMORY) {
-                return Err(StoreError::ProcessLimit("out of memory for the store's requests (see ulimit -v)".into()));
+                return Err(ProcessLimit.error("out of memory for the store's requests (see ulimit -v)"));
             }
             if let Some(newer) = &snapshot.newer {
                 return Ok(Outcome::of(Ok(policy::result_if_held_by(newer, op)), self));
@@ -150,10 +153,7 @@ impl Postgres {
         let pause = policy::jittered(took * conflicts);
         if deadline.left() < pause + took {
             let why = "the server is slow, or other runs keep changing that key; raise --store-timeout";
-            return Err(StoreError::Unavailable(format!(
-                "{}: no change of `{key}` came in time: {why}",
-                self.client.url
-            )));
+            return Err(Unavailable.error(format!("{}: no change of `{key}` came in time: {why}", self.client.url)));
         }
         self.client.sleep(BootInstant::now() + pause)
     }

@@ -28,6 +28,7 @@ use crate::net::dial::Endpoint;
 use crate::net::servers::Server;
 use crate::net::tls::{TlsChecks, TlsFiles};
 use crate::net::url::digits;
+use crate::store::StoreErrorKind::{Indeterminate, Unavailable};
 use crate::store::own_client::Login;
 use crate::store::records::Recorded;
 use crate::store::{Access, Backend, BackendUrl, Options, StoreError};
@@ -269,7 +270,7 @@ impl BackendUrl for PostgresUrl {
     }
 
     fn advice(&self, error: &StoreError) -> Option<&'static str> {
-        matches!(error, StoreError::Indeterminate(_) | StoreError::Unavailable(_)).then_some("check the server")
+        matches!(error.kind, Indeterminate | Unavailable).then_some("check the server")
     }
 
     fn acl(&self, pattern: &str, subcommands: &[String], _: &Options) -> Result<String, Error> {

@@ -10,6 +10,7 @@ use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::extended_wait;
+use crate::store::StoreErrorKind::{Config, Refused, Unavailable};
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
@@ -97,7 +98,9 @@ impl Postgres {
                 Err(error) if error.is_transient() && until.left().is_zero() => return Ok(None),
                 // Treat a refusal as transient: a restore briefly removes privileges, and a holder that stopped asking
                 // would miss the grace.
-                Err(StoreError::Refused(why) | StoreError::Config(why)) => return Err(StoreError::Unavailable(why)),
+                Err(error @ StoreError { kind: Refused | Config, .. }) => {
+                    return Err(StoreError { kind: Unavailable, ..error });
+                }
                 woken => return woken,
             }
             is_due = true;

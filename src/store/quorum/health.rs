@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::clock::BootInstant;
 use crate::store::StoreError;
+use crate::store::StoreErrorKind::{Cancelled, HostExhausted};
 
 /// How many refusals in a row make a server count as dead. A single refusal may be just a broken connection, and the
 /// two requests of one grant are enough to reach this number.
@@ -37,7 +38,7 @@ impl ServerHealth {
             self.forget();
             return;
         };
-        if matches!(error, StoreError::Cancelled | StoreError::HostExhausted(_)) {
+        if matches!(error.kind, Cancelled | HostExhausted) {
             return;
         }
         let first = FailureStreak { since: now, refusals: 0, timeouts: 0, last: error.clone() };
@@ -82,6 +83,7 @@ pub(super) fn shortage_warning(failures: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::store::StoreErrorKind::Indeterminate;
 
     #[test]
     fn only_repeated_refusals_or_a_long_silence_make_a_server_dead() {
@@ -103,8 +105,8 @@ mod tests {
                 now = now + Duration::from_secs(seconds_apart);
                 let error = match letter {
                     'a' => None,
-                    'c' => Some(StoreError::Cancelled),
-                    _ => Some(StoreError::Indeterminate("down".into())),
+                    'c' => Some(StoreError::cancelled()),
+                    _ => Some(Indeterminate.error("down")),
                 };
                 health.record(error, if letter == 't' { now } else { now + SILENCE }, now);
             }

@@ -12,7 +12,8 @@ use crate::clock::{self, BootInstant};
 use crate::history::LogEntry;
 use crate::key::Key;
 use crate::net::extended_wait;
-use crate::store::{Ballot, Locking as _, MissingFeature, OpRequest, Recovery, Requirement, StoreError, StoreResult};
+use crate::store::StoreErrorKind::{Cancelled, Config};
+use crate::store::{Ballot, Locking as _, MissingFeature, OpRequest, Recovery, Requirement, StoreResult};
 use crate::text::short;
 use crate::timing;
 
@@ -28,7 +29,7 @@ impl Quorum {
             let ttl = Duration::from_millis(ttl_ms).max(timing::LEAST_TTL);
             if let Some(why) = self.features().refusal(Requirement::Claim { limit, ttl, detached: false, replicas: 0 })
             {
-                return Err(StoreError::Config(format!("{}: {why}", self.url)));
+                return Err(Config.error(format!("{}: {why}", self.url)));
             }
         }
         let pool = self.pool()?;
@@ -49,7 +50,7 @@ impl Quorum {
             }
         };
         // Skip the warning about dead servers: the error names them, and they may be back once a majority answers.
-        if result.as_ref().is_err_and(|error| *error != StoreError::Cancelled) {
+        if result.as_ref().is_err_and(|error| error.kind != Cancelled) {
             pool.workers.iter().for_each(|worker| worker.state().health.forget());
         }
         result

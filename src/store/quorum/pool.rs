@@ -13,6 +13,7 @@ use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
 use crate::net::extended_wait::{Loan, OverdueReply};
 use crate::net::poll::{self, Woken};
+use crate::store::StoreErrorKind::{HostExhausted, Indeterminate};
 use crate::store::{Backend, BackendUrl, Options, Outcome, Recovery, StoreError, StoreResult};
 
 /// The free heap required per server, in bytes: ample for two connections and a few copies of the Lua script.
@@ -157,7 +158,7 @@ impl WorkerPool {
     }
 
     pub(super) fn sleep(&self, until: BootInstant) -> StoreResult<()> {
-        if poll::wait(&[], &self.cancel, until) == Woken::Cancelled { Err(StoreError::Cancelled) } else { Ok(()) }
+        if poll::wait(&[], &self.cancel, until) == Woken::Cancelled { Err(StoreError::cancelled()) } else { Ok(()) }
     }
 }
 
@@ -182,7 +183,7 @@ impl<T> Round<'_, T> {
             match poll::wait(&[(&self.pool.reply_ready, PollFlags::POLLIN)], &self.pool.cancel, until) {
                 Woken::Ready => {}
                 Woken::Late => return Ok(false),
-                Woken::Cancelled => return Err(StoreError::Cancelled),
+                Woken::Cancelled => return Err(StoreError::cancelled()),
             }
         }
     }
@@ -201,7 +202,7 @@ impl<T> Round<'_, T> {
             match awaited.keep_waiting() {
                 Woken::Ready => {}
                 Woken::Late => self.lender = None,
-                Woken::Cancelled => return Err(StoreError::Cancelled),
+                Woken::Cancelled => return Err(StoreError::cancelled()),
             }
         }
         Ok(())
@@ -236,7 +237,7 @@ impl<T> Round<'_, T> {
     /// Counts the outstanding replies as timeouts.
     pub(super) fn close(&mut self) {
         for (name, reply) in self.pool.names.iter().zip(&mut self.replies) {
-            reply.get_or_insert_with(|| Err(StoreError::Indeterminate(format!("{name} did not answer in time"))));
+            reply.get_or_insert_with(|| Err(Indeterminate.error(format!("{name} did not answer in time"))));
         }
     }
 
@@ -262,13 +263,11 @@ impl Quorum {
     /// Returns the worker pool, and starts it on the first call.
     pub(super) fn pool(&mut self) -> StoreResult<Arc<WorkerPool>> {
         if self.cancel.is_fired() {
-            return Err(StoreError::Cancelled);
+            return Err(StoreError::cancelled());
         }
         let start = || WorkerPool::start(&self.url.servers, &self.options, self.cancel.clone()).map(Arc::new);
         let pool = self.pool.take().map_or_else(start, Ok).map_err(|error| {
-            StoreError::HostExhausted(format!(
-                "cannot start a thread for each server: {error} (see ulimit -n, -u and -v)"
-            ))
+            HostExhausted.error(format!("cannot start a thread for each server: {error} (see ulimit -n, -u and -v)"))
         })?;
         Ok(Arc::clone(self.pool.insert(pool)))
     }

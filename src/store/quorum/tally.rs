@@ -1,6 +1,7 @@
 //! Combines the replies of several servers into one result. No clock, no I/O.
 
 use crate::claim::{AcquireResult, Entry, OpResult, ReleaseResult, RenewResult, RevokeResult};
+use crate::store::StoreErrorKind::{HostExhausted, Indeterminate, Unavailable};
 use crate::store::{StoreError, StoreResult};
 
 /// The reply of each server; `None` while it is outstanding.
@@ -146,12 +147,12 @@ fn combine_errors(names: &[String], failed: &[(&String, &StoreError)]) -> StoreE
     });
     let text = format!("no majority of {} servers: {}", names.len(), reasons.collect::<Vec<_>>().join("; "));
     let count = |is: fn(&&StoreError) -> bool| errors().filter(is).count();
-    if count(|error| matches!(error, StoreError::Unavailable(_))) == names.len() {
-        StoreError::Unavailable(text)
-    } else if count(|error| matches!(error, StoreError::HostExhausted(_))) >= majority(names) {
-        StoreError::HostExhausted(text)
+    if count(|error| error.kind == Unavailable) == names.len() {
+        Unavailable.error(text)
+    } else if count(|error| error.kind == HostExhausted) >= majority(names) {
+        HostExhausted.error(text)
     } else {
-        StoreError::Indeterminate(text)
+        Indeterminate.error(text)
     }
 }
 
@@ -159,6 +160,7 @@ fn combine_errors(names: &[String], failed: &[(&String, &StoreError)]) -> StoreE
 mod tests {
     use super::*;
     use crate::claim::{ClaimId, Limit};
+    use crate::store::StoreErrorKind::Refused;
 
     /// Builds replies from a letter for each server: `.` is outstanding, `x` is down, `!` refuses the login, and `y`
     /// may not vote yet after a restart.
@@ -171,9 +173,9 @@ mod tests {
             OpResult::Acquire(AcquireResult::Busy { count: 1, holders: vec![held] })
         };
         let one = |(at, letter): (usize, char)| match letter {
-            'x' => Err(StoreError::Indeterminate(format!("s{at} is down"))),
-            '!' => Err(StoreError::Refused(format!("s{at} refuses"))),
-            'y' => Err(StoreError::Unavailable(format!("s{at} has just started, so it has no vote for another 5m"))),
+            'x' => Err(Indeterminate.error(format!("s{at} is down"))),
+            '!' => Err(Refused.error(format!("s{at} refuses"))),
+            'y' => Err(Unavailable.error(format!("s{at} has just started, so it has no vote for another 5m"))),
             'h' => Ok(busy(9)),
             'v' => Ok(busy(0)),
             't' => Ok(OpResult::Acquire(AcquireResult::Gone)),
@@ -226,8 +228,8 @@ mod tests {
     #[test]
     fn a_failure_names_every_server_and_is_final_only_by_majority() {
         let failed = |letters| failure(&["s0", "s1", "s2"].map(String::from), &replies(letters));
-        assert_eq!(failed("x!!"), StoreError::Refused("s1 refuses".into()));
+        assert_eq!(failed("x!!"), Refused.error("s1 refuses"));
         let text = "no majority of 3 servers: s0 (like s2) is down; s1 refuses";
-        assert_eq!(failed("x!x"), StoreError::Indeterminate(text.into()));
+        assert_eq!(failed("x!x"), Indeterminate.error(text));
     }
 }

@@ -5,8 +5,9 @@ use crate::clock::BootInstant;
 use crate::history::Totals;
 use crate::key::Key;
 use crate::once::OnceRecord;
+use crate::store::StoreErrorKind::Config;
 use crate::store::transfer::{Transfers, Work};
-use crate::store::{Locking as _, StoreError, StoreResult};
+use crate::store::{Locking as _, StoreResult};
 
 impl Transfers for Quorum {
     fn read_work(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Work> {
@@ -22,7 +23,7 @@ impl Transfers for Quorum {
     }
 
     fn merge_build(&mut self, _: &Key, _: &str, _: BootInstant) -> StoreResult<()> {
-        Err(StoreError::Config(format!("{} keeps no build numbers", self.name())))
+        Err(Config.error(format!("{} keeps no build numbers", self.name())))
     }
 
     fn merge_totals(&mut self, key: &Key, totals: &Totals, deadline: BootInstant) -> StoreResult<()> {

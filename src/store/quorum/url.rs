@@ -10,6 +10,7 @@ use crate::exit::Error;
 use crate::net::cancel::Cancel;
 use crate::net::servers::Server;
 use crate::net::tls::TlsFiles;
+use crate::store::StoreErrorKind::Indeterminate;
 use crate::store::{Access, Backend, BackendUrl, Options, StoreError};
 use crate::timing;
 
@@ -115,7 +116,7 @@ impl BackendUrl for QuorumUrl {
     }
 
     fn advice(&self, error: &StoreError) -> Option<&'static str> {
-        matches!(error, StoreError::Indeterminate(_)).then_some("check that the servers are up and reachable")
+        (error.kind == Indeterminate).then_some("check that the servers are up and reachable")
     }
 
     fn acl(&self, pattern: &str, subcommands: &[String], options: &Options) -> Result<String, Error> {

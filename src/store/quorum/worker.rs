@@ -8,6 +8,7 @@ use super::health::ServerHealth;
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
+use crate::store::StoreErrorKind::Cancelled;
 use crate::store::{Backend, BackendUrl, ConnectionState, Options, Outcome, Pace, Recovery, StoreError, StoreResult};
 use crate::trace;
 
@@ -179,7 +180,7 @@ impl Worker {
 fn trace_result(store: &dyn Backend, result: &StoreResult<()>, was_failing: bool) -> bool {
     let request = || format!("a request to {}", store.name());
     match result {
-        Err(StoreError::Cancelled) => return was_failing,
+        Err(StoreError { kind: Cancelled, .. }) => return was_failing,
         Err(error) => trace::failure(request(), error),
         Ok(()) if was_failing => trace::success(request(), || format!("{} answers again", store.name())),
         Ok(()) => {}

@@ -12,6 +12,7 @@ use super::{ABSENT, MOST_AT_ONCE, RecordChange, RecordName, RecordStore, envelop
 use crate::clock::BootInstant;
 use crate::history::{Retention, Totals};
 use crate::key::Key;
+use crate::store::StoreErrorKind::{Config, ProcessLimit};
 use crate::store::{StoreError, StoreResult};
 
 /// How many records must have been appended to a log before compacting it is worth the write.
@@ -37,7 +38,7 @@ fn compact_read(store: &mut dyn RecordStore, key: &Key, mut log: StoredLog, dead
     let now = Now::of(store, deadline)?;
     let old = match read_old(store, name, deadline) {
         // Ignore an unreadable version 1 log: it matters only for a claim that appears in both logs.
-        Err(StoreError::Config(_) | StoreError::ProcessLimit(_)) => OldLog::default(),
+        Err(StoreError { kind: Config | ProcessLimit, .. }) => OldLog::default(),
         old => old?,
     };
     while log.items.len() >= LEAST_ITEMS {

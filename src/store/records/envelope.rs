@@ -10,6 +10,7 @@ use miniz_oxide::{DataFormat, MZFlush, MZStatus};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::store::StoreErrorKind::{Config, HostExhausted, ProcessLimit};
 use crate::store::policy::has_memory;
 use crate::store::{StoreError, StoreResult};
 
@@ -44,13 +45,13 @@ impl Unreadable {
     pub(super) fn error(&self, store: &str, path: &str) -> StoreError {
         match self {
             Self::Damaged => {
-                StoreError::Config(format!("{store}: {path} is damaged, or a newer rlock's; upgrade, or delete it"))
+                Config.error(format!("{store}: {path} is damaged, or a newer rlock's; upgrade, or delete it"))
             }
-            Self::TooLarge => StoreError::Config(format!(
+            Self::TooLarge => Config.error(format!(
                 "{store}: {path} unpacks to more than {} MiB, {MOST_OBJECTS} objects or {MOST_COMMAS} values; delete it",
                 MOST_BYTES >> 20
             )),
-            Self::NoMemory => StoreError::ProcessLimit(format!("{store}: out of memory for {path} (see ulimit -v)")),
+            Self::NoMemory => ProcessLimit.error(format!("{store}: out of memory for {path} (see ulimit -v)")),
         }
     }
 }
@@ -71,7 +72,7 @@ fn parse(value: &[u8], version: u32) -> Option<RecordEnvelope> {
 /// Fails unless `bytes` of memory can be allocated. Call it before work that needs that much.
 pub(super) fn check_memory(bytes: usize) -> StoreResult<()> {
     let why = "out of memory for the store's records (see ulimit -v)";
-    if has_memory(bytes) { Ok(()) } else { Err(StoreError::HostExhausted(why.into())) }
+    if has_memory(bytes) { Ok(()) } else { Err(HostExhausted.error(why)) }
 }
 
 pub(super) fn encode<T: Content>(content: &T, expires_ms: Option<u64>) -> Vec<u8> {

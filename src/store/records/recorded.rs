@@ -24,6 +24,7 @@ use crate::history::{History, LogEntry, LogEvent, Retention, Totals};
 use crate::key::Key;
 use crate::net::extended_wait::{self, Scout};
 use crate::once::OnceRecord;
+use crate::store::StoreErrorKind::{Cancelled, Config, Indeterminate, ProcessLimit, Refused};
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding};
 use crate::store::transfer::{Transfers, Work};
 use crate::store::{
@@ -142,14 +143,14 @@ impl Recorded {
                 Ok(OpResult::Acquire(AcquireResult::Gone))
             }
             // Release the claim, since the caller takes these errors to mean that nothing was stored.
-            Err(error @ (StoreError::Refused(_) | StoreError::Config(_) | StoreError::ProcessLimit(_))) => {
+            Err(error @ StoreError { kind: Refused | Config | ProcessLimit, .. }) => {
                 let release = Op::Release { id: acquire.id, ttl_ms: 0 };
                 let deadline = BootInstant::now() + timing::FINAL_RELEASE_TIMEOUT;
                 self.store.apply(OpRequest::new(request.key, &release), deadline);
                 Err(error)
             }
-            Err(StoreError::Cancelled) => Err(StoreError::Cancelled),
-            Err(error) => Err(StoreError::Indeterminate(error.to_string())),
+            Err(StoreError { kind: Cancelled, .. }) => Err(StoreError::cancelled()),
+            Err(error) => Err(StoreError { kind: Indeterminate, ..error }),
         };
         outcome
     }
@@ -211,7 +212,9 @@ impl Recorded {
             return None;
         }
         let warning = match compact::compact(self.store.as_mut(), key, deadline) {
-            Err(StoreError::Config(why)) => Some(format!("the log of `{key}` is no longer trimmed: {why}")),
+            Err(StoreError { kind: Config, text: why, .. }) => {
+                Some(format!("the log of `{key}` is no longer trimmed: {why}"))
+            }
             _ => None,
         };
         let _ = sweep::sweep(self.store.as_mut(), usize::from((op.id().bits() / TIDY_EVERY).to_le_bytes()[0]));
@@ -284,7 +287,7 @@ impl Recorded {
         claim.end(request, false, time::now_ms(self.store.as_ref()));
         match &outcome.result {
             Ok(_) => outcome.warning = self.conclude(claim, request, deadline).or(outcome.warning),
-            Err(StoreError::Refused(_)) if is_revocation => claim.writer.undo(self.store.as_mut(), deadline),
+            Err(StoreError { kind: Refused, .. }) if is_revocation => claim.writer.undo(self.store.as_mut(), deadline),
             Err(_) => {
                 self.claims.insert((key.clone(), op.id()), claim);
             }
@@ -357,7 +360,8 @@ impl Locking for Recorded {
         let mut report = self.store.diagnose(request, request_timeout)?;
         let key = request.key.as_ref().unwrap_or(&request.scratch);
         let name = RecordName::in_log(&spelling(self.store.as_ref(), key), HEAD);
-        if let Err(StoreError::Refused(refusal)) = self.store.check_record(&name, BootInstant::now() + request_timeout)
+        if let Err(StoreError { kind: Refused, text: refusal, .. }) =
+            self.store.check_record(&name, BootInstant::now() + request_timeout)
         {
             let why = "locks work, but runs are not logged, and --once exits 77";
             report.findings.push(Finding::note("permissions", "this login cannot keep the log", why, refusal));
@@ -399,7 +403,7 @@ impl Records for Recorded {
     /// Reads a key's `--once` records. Returns an empty list if the login may not read records.
     fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
         match once::all(self.store.as_mut(), key, deadline) {
-            Err(StoreError::Refused(_)) => Ok(Vec::new()),
+            Err(StoreError { kind: Refused, .. }) => Ok(Vec::new()),
             all => all,
         }
     }
@@ -439,7 +443,7 @@ impl Backend for Recorded {
     fn search(&mut self, query: SearchQuery<'_>, visit: Visit<'_>) -> StoreResult<()> {
         if query.scope.has_logged_keys() {
             match history::search(self.store.as_mut(), query, visit) {
-                Ok(()) | Err(StoreError::Refused(_)) if query.scope == Scope::Either => {}
+                Ok(()) | Err(StoreError { kind: Refused, .. }) if query.scope == Scope::Either => {}
                 result => return result,
             }
         }
@@ -449,7 +453,7 @@ impl Backend for Recorded {
     fn obstacles(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<Obstacle>> {
         match self.read_obstacles(key, deadline) {
             // Report no build number if the login may not read records.
-            Err(StoreError::Refused(_)) if !self.store_supersedes() => Ok(Vec::new()),
+            Err(StoreError { kind: Refused, .. }) if !self.store_supersedes() => Ok(Vec::new()),
             obstacles => obstacles,
         }
     }

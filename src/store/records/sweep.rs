@@ -14,6 +14,7 @@ use super::name::{self, LOG, OLD_LOG, ONCE, SUPERSEDE};
 use super::time::Now;
 use super::{MOST_AT_ONCE, RecordChange, RecordName, RecordStore, compact};
 use crate::clock::BootInstant;
+use crate::store::StoreErrorKind::Config;
 use crate::store::{StoreError, StoreResult};
 
 /// How long deleting expired records may delay a run's exit. `LAST_REQUEST` of that is reserved for
@@ -89,7 +90,7 @@ impl Sweep<'_> {
         let Some(key) = name::key_of(leaf) else { return Ok(false) };
         match compact::sweep(self.store, &key, self.now, self.deadline) {
             // Skip a log that cannot be decoded.
-            Err(StoreError::Config(_)) => Ok(false),
+            Err(StoreError { kind: Config, .. }) => Ok(false),
             swept => swept,
         }
     }

@@ -7,6 +7,7 @@ use super::{ABSENT, RecordChange, RecordName, RecordStore};
 use crate::clock::BootInstant;
 use crate::history::Retention;
 use crate::key::Key;
+use crate::store::StoreErrorKind::{Config, Refused};
 use crate::store::{StoreError, StoreResult, policy};
 
 /// Buffers one claim's log entries, and appends them to its key's log.
@@ -26,7 +27,7 @@ impl LogWriter {
 
     /// Whether entries are waiting to be written, and no write has failed permanently.
     pub(super) fn is_due(&self) -> bool {
-        !self.unlogged.is_empty() && !matches!(self.failure, Some(StoreError::Refused(_) | StoreError::Config(_)))
+        !self.unlogged.is_empty() && !matches!(self.failure, Some(StoreError { kind: Refused | Config, .. }))
     }
 
     /// Whether an item has been written, and no entries are still buffered.

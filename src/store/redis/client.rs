@@ -32,6 +32,7 @@ use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::extended_wait;
 use crate::net::stream::Abort;
+use crate::store::StoreErrorKind::{Cancelled, Config, Indeterminate};
 use crate::store::{Options, Pace, StoreError, StoreResult};
 
 /// How late a server may notice a BLPOP timeout: its timer ticks ten times a second.
@@ -205,7 +206,7 @@ impl Client {
             .and_then(|connection| self.request_on(connection, what, deadline, &mut send));
         self.was_turned_away = tried.is_err();
         let error = match tried {
-            Ok(_) | Err(StoreError::Cancelled) => return tried,
+            Ok(_) | Err(StoreError { kind: Cancelled, .. }) => return tried,
             Err(error) => error,
         };
         // After a timeout or a redirect, another connection to this server would do no better.
@@ -232,12 +233,14 @@ impl Client {
         deadline: BootInstant,
     ) -> Option<StoreError> {
         match error {
-            StoreError::Indeterminate(_) => {
+            StoreError { kind: Indeterminate, .. } => {
                 let wants_tls = self.connector.wants_tls(deadline);
                 let advice = self.connector.peer.switch_tls(true);
-                wants_tls.then(|| StoreError::Config(format!("{} wants TLS; {advice}", self.name())))
+                wants_tls.then(|| Config.error(format!("{} wants TLS; {advice}", self.name())))
             }
-            StoreError::Config(_) if may_be_sentinel => self.is_sentinel(deadline).then(|| self.sentinel_error()),
+            StoreError { kind: Config, .. } if may_be_sentinel => {
+                self.is_sentinel(deadline).then(|| self.sentinel_error())
+            }
             _ => None,
         }
     }
@@ -255,7 +258,7 @@ impl Client {
     pub(super) fn sentinel_error(&self) -> StoreError {
         let url = &self.connector.url;
         let scheme = if url.tls.is_some() { "rediss" } else { "redis" };
-        StoreError::Config(format!("{url} is a sentinel, which keeps no locks; write {scheme}+sentinel://HOST/SERVICE"))
+        Config.error(format!("{url} is a sentinel, which keeps no locks; write {scheme}+sentinel://HOST/SERVICE"))
     }
 
     /// Sends `commands` on the last operation's connection. Returns their replies, or an empty list after an error.
@@ -282,7 +285,7 @@ impl Client {
     fn connection_of_write(&mut self) -> StoreResult<Connection> {
         self.connection.take().filter(|connection| !connection.is_stale()).ok_or_else(|| {
             let what = "closed the connection before its replicas acknowledged the lock";
-            StoreError::Indeterminate(format!("{} {what}", self.name()))
+            Indeterminate.error(format!("{} {what}", self.name()))
         })
     }
 
@@ -443,12 +446,12 @@ impl Client {
     pub(super) fn tracking(&mut self, until: BootInstant) -> StoreResult<Watch> {
         let mut connection = match self.connector.connect(until) {
             Ok(connection) => connection,
-            Err(StoreError::Cancelled) => return Err(StoreError::Cancelled),
+            Err(StoreError { kind: Cancelled, .. }) => return Err(StoreError::cancelled()),
             Err(_) => return Ok(Watch::Polling),
         };
         match redis::pipe().cmd("HELLO").arg(3).cmd("CLIENT").arg("TRACKING").arg("ON").exec(&mut connection) {
             Ok(()) => Ok(Watch::Tracking(connection, BootInstant::now())),
-            Err(_) if connection.aborted() == Some(Abort::Cancelled) => Err(StoreError::Cancelled),
+            Err(_) if connection.aborted() == Some(Abort::Cancelled) => Err(StoreError::cancelled()),
             Err(_) => Ok(Watch::Polling),
         }
     }

@@ -20,6 +20,7 @@ use super::client::reply::{items, text};
 use super::{acl, age, inspect};
 use crate::clock::{self, BootInstant, ms};
 use crate::key::Key;
+use crate::store::StoreErrorKind::Indeterminate;
 use crate::store::doctor::Offset;
 use crate::store::{StoreError, StoreResult};
 
@@ -81,10 +82,10 @@ impl Client {
         let deadline = BootInstant::now() + step;
         let reply = match self.exchange(command, step) {
             // Some proxies refuse a command by disconnecting. Count it as missing if that recurs after a PING works.
-            Err(StoreError::Indeterminate(_)) if !deadline.left().is_zero() => {
+            Err(StoreError { kind: Indeterminate, .. }) if !deadline.left().is_zero() => {
                 let _ = self.exchange(&cmd("PING"), step)?;
                 match self.exchange(command, step) {
-                    Err(StoreError::Indeterminate(_)) if !deadline.left().is_zero() => {
+                    Err(StoreError { kind: Indeterminate, .. }) if !deadline.left().is_zero() => {
                         return Ok(Err(CommandObstacle::Lacking));
                     }
                     again => again?,
@@ -143,7 +144,7 @@ impl Client {
         for command in [&*cmd("HELLO").arg(3), &*cmd("CLIENT").arg("TRACKING").arg("ON")] {
             obstacle = match self.attempt(command, step) {
                 // A proxy without tracking may return any error, or never reply.
-                Ok(Ok(Value::Nil)) | Err(StoreError::Indeterminate(_)) => Some(CommandObstacle::Lacking),
+                Ok(Ok(Value::Nil)) | Err(StoreError { kind: Indeterminate, .. }) => Some(CommandObstacle::Lacking),
                 reply => reply?.err(),
             };
             if obstacle.is_some() {

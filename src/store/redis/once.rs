@@ -11,7 +11,8 @@ use super::script;
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;
 use crate::once::{KEPT_FOR, KEPT_RECORDS, OnceRecord, SPARE_RECORDS};
-use crate::store::{StoreError, StoreResult};
+use crate::store::StoreErrorKind::Config;
+use crate::store::StoreResult;
 use crate::text::quoted;
 
 /// The script that reads and writes `--once` records. It is short, so it is sent whole instead of by its digest.
@@ -63,7 +64,7 @@ impl Client {
             // Quote an ID that contains a tab as JSON, whose escapes redis-cli understands.
             let field = if id.contains('\t') { serde_json::Value::from(id).to_string() } else { quoted(id) };
             let removal = format!("HDEL {} {field}", quoted(&side_key(key, ONCE_KEY)));
-            StoreError::Config(format!("{}: {what}; upgrade, or remove it: {removal}", self.name()))
+            Config.error(format!("{}: {what}; upgrade, or remove it: {removal}", self.name()))
         })
     }
 

@@ -20,6 +20,7 @@ use super::script::{self, Call, ScriptReply};
 use crate::claim::{ClaimId, Detail, Op, OpResult};
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;
+use crate::store::StoreErrorKind::{Cancelled, Config, Refused};
 use crate::store::{OpRequest, Outcome, StoreError, StoreResult, policy};
 use crate::text::short_ms;
 use crate::timing;
@@ -85,7 +86,7 @@ impl Redis {
     /// Releases a grant if `error` says that WAIT is denied or missing, because the caller then assumes that nothing
     /// was granted. Best effort.
     fn give_back(&mut self, key: &Key, op: &Op, error: &StoreError, deadline: BootInstant) {
-        if let (Op::Acquire(request), StoreError::Refused(_) | StoreError::Config(_)) = (op, error) {
+        if let (Op::Acquire(request), StoreError { kind: Refused | Config, .. }) = (op, error) {
             let deadline = deadline.max(BootInstant::now() + timing::FINAL_RELEASE_TIMEOUT);
             self.operate(OpRequest::new(key, &Op::Release { id: request.id, ttl_ms: request.ttl_ms }), deadline);
         }
@@ -144,8 +145,7 @@ impl Redis {
         }
         let (envelope, inner) = Envelope::open(value);
         self.facts.note_cluster_mode(Envelope::is_from_cluster(value));
-        let reply =
-            script::read(op, inner).map_err(|what| StoreError::Config(format!("{}: {what}", self.client.name())))?;
+        let reply = script::read(op, inner).map_err(|what| Config.error(format!("{}: {what}", self.client.name())))?;
         self.facts.note_clock(reply.now_ms);
         Ok((envelope, reply, script::detail(inner)))
     }
@@ -159,7 +159,7 @@ impl Redis {
         if !self.claims.is_any_behind_foreign() {
             self.watch = Watch::Unset;
         }
-        if matches!(op, Op::Release { .. }) && result.as_ref().is_err_and(|error| *error != StoreError::Cancelled) {
+        if matches!(op, Op::Release { .. }) && result.as_ref().is_err_and(|error| error.kind != Cancelled) {
             // Resend the release, so that a request in flight runs before it or finds its tombstone. EVALSHA goes
             // first, as the server may stop reading a closed connection. EVAL follows, as nobody will handle NOSCRIPT.
             let release = [call.by_name(), call.by_text()].map(|form| form.get_packed_command()).concat();

@@ -13,6 +13,7 @@ use super::router::topology::endpoint;
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;
 use crate::net::dial::Endpoint;
+use crate::store::StoreErrorKind::{Indeterminate, NotReplicated};
 use crate::store::{StoreError, StoreResult};
 
 /// The highest `lag` of a healthy replica: it reports every second, and `lag` is a difference of whole seconds.
@@ -168,7 +169,7 @@ impl Client {
             return Ok(());
         }
         let what = format!("{have} of the {needed} replicas of --wait-replicas acknowledged the lock in time");
-        Err(StoreError::NotReplicated(format!("{}: {what}; check the replicas", self.name())))
+        Err(NotReplicated.error(format!("{}: {what}; check the replicas", self.name())))
     }
 
     /// Queries a replica for its offset in the replication stream `replid`.
@@ -180,7 +181,7 @@ impl Client {
                 own.map_or(ReplicaProbe::Unknown, |own| ReplicaProbe::Has(own.offset))
             }
             Err(_) if self.is_port_closed() => ReplicaProbe::Closed,
-            Err(StoreError::Indeterminate(_)) => ReplicaProbe::Silent,
+            Err(StoreError { kind: Indeterminate, .. }) => ReplicaProbe::Silent,
             Err(_) => ReplicaProbe::Unknown,
         }
     }

@@ -36,6 +36,7 @@ use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::dial::Endpoint;
+use crate::store::StoreErrorKind::{Cancelled, HostExhausted, Indeterminate, NotReplicated, Unavailable};
 use crate::store::{Options, StoreError, StoreResult};
 use crate::trace;
 
@@ -159,7 +160,7 @@ impl Router {
         let queries_all = self.queries_all;
         let cancel = self.cancel.clone();
         let found = self.discovery()?.topology(queries_all, &cancel, deadline);
-        if !matches!(found, Err(StoreError::Cancelled)) {
+        if !matches!(found, Err(StoreError { kind: Cancelled, .. })) {
             self.checked = BootInstant::now();
             self.is_unanswered = found.is_err();
         }
@@ -196,13 +197,13 @@ impl Router {
             } else {
                 Ok(())
             };
-            if checked == Err(StoreError::Cancelled) {
-                return Err(StoreError::Cancelled);
+            if matches!(checked, Err(StoreError { kind: Cancelled, .. })) {
+                return Err(StoreError::cancelled());
             }
         } else {
             self.refresh(0, deadline)?;
         }
-        let unserved = || StoreError::Unavailable(format!("{} has no master for hash slot {slot}", self.name));
+        let unserved = || Unavailable.error(format!("{} has no master for hash slot {slot}", self.name));
         self.topology.master(slot).cloned().ok_or_else(unserved)
     }
 
@@ -238,7 +239,7 @@ impl Router {
         self.is_failing_over = is_acquire && self.topology.is_being_replaced;
         if self.is_failing_over {
             let what = format!("the sentinels of {} are replacing its master", self.deployment);
-            return Err(StoreError::Unavailable(what));
+            return Err(Unavailable.error(what));
         }
         let was_slow = BootInstant::now().since(began) > deadline.since(began) / 4;
         for pause in PAUSES_MS.map(Duration::from_millis) {
@@ -253,15 +254,15 @@ impl Router {
                 Err(error) => (error, self.nodes[0].client.take_redirect()),
             };
             match (error, redirect) {
-                (StoreError::Unavailable(_), Some(Redirect::Moved(target))) => {
+                (StoreError { kind: Unavailable, .. }, Some(Redirect::Moved(target))) => {
                     trace::change(format_args!("slot {slot}"), &target, || {
                         format!("{key}: moved to the master {target}")
                     });
                     self.topology.assign(slot, target.clone());
                     master = target;
                 }
-                (StoreError::Unavailable(_), Some(_)) => {}
-                (error @ (StoreError::Unavailable(_) | StoreError::NotReplicated(_)), _) => {
+                (StoreError { kind: Unavailable, .. }, Some(_)) => {}
+                (error @ StoreError { kind: Unavailable | NotReplicated, .. }, _) => {
                     self.trust = Trust::Suspect;
                     let current = self.locate(slot, deadline)?;
                     if current == master {
@@ -269,11 +270,11 @@ impl Router {
                     }
                     master = current;
                 }
-                (error @ StoreError::Indeterminate(_), _) => {
+                (error @ StoreError { kind: Indeterminate, .. }, _) => {
                     self.trust = if was_slow { Trust::Blind } else { Trust::Suspect };
                     return Err(error);
                 }
-                (error @ StoreError::HostExhausted(_), _) => {
+                (error @ StoreError { kind: HostExhausted, .. }, _) => {
                     let is_freed = self.free_descriptor();
                     if !is_freed {
                         return Err(error);
@@ -283,7 +284,7 @@ impl Router {
             }
         }
         let what = format!("hash slot {slot} is still moving between masters (see redis-cli --cluster check)");
-        Err(StoreError::Unavailable(format!("{} is temporarily unavailable: {what}", self.name)))
+        Err(Unavailable.error(format!("{} is temporarily unavailable: {what}", self.name)))
     }
 
     /// Closes a connection to a sentinel, which matters less than one to the master. Returns false if there is none.
@@ -305,7 +306,7 @@ fn trace_masters(masters: &[Endpoint]) {
 /// Makes `NotReplicated` retryable: a master with too few replicas may be about to be replaced, or newly promoted.
 fn worth_a_retry(error: StoreError) -> StoreError {
     match error {
-        StoreError::NotReplicated(text) => StoreError::Indeterminate(text),
+        error @ StoreError { kind: NotReplicated, .. } => StoreError { kind: Indeterminate, ..error },
         error => error,
     }
 }

@@ -15,8 +15,9 @@ use crate::clock::{BootInstant, ms};
 use crate::history::{LogEntry, Retention, Totals};
 use crate::key::Key;
 use crate::once::{self, OnceRecord, merge};
+use crate::store::StoreErrorKind::{Config, Unavailable};
+use crate::store::StoreResult;
 use crate::store::transfer::{Work, is_higher};
-use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
 const SOURCE: &str = include_str!("lua/merge.lua");
@@ -112,7 +113,7 @@ impl Client {
                 break;
             }
             if deadline.left().is_zero() {
-                return Err(StoreError::Unavailable(format!("{}: runs keep changing `{key}`", self.name())));
+                return Err(Unavailable.error(format!("{}: runs keep changing `{key}`", self.name())));
             }
         }
         Ok(())
@@ -140,7 +141,7 @@ impl Client {
         let records: Option<Vec<_>> = items(reply).iter().map(|one| OnceRecord::parse(&text(one)?)).collect();
         records.ok_or_else(|| {
             let what = "has a record that is damaged, or that of a newer rlock; upgrade, or remove it with HDEL";
-            StoreError::Config(format!("{}: {} {what}", self.name(), side_key(key, ONCE_KEY)))
+            Config.error(format!("{}: {} {what}", self.name(), side_key(key, ONCE_KEY)))
         })
     }
 }

@@ -186,7 +186,7 @@ impl Redis {
 }
 
 pub(super) fn sleep(cancel: &Cancel, until: BootInstant) -> StoreResult<()> {
-    stream::ready(&[], cancel, until).map(drop).map_err(|_| StoreError::Cancelled)
+    stream::ready(&[], cancel, until).map(drop).map_err(|_| StoreError::cancelled())
 }
 
 #[cfg(test)]

@@ -19,7 +19,8 @@ use crate::net::extended_wait::Scout;
 use crate::net::http::{HttpError, authority};
 use crate::net::stream::{Abort, Stream};
 use crate::net::tls::TlsClient;
-use crate::store::StoreError::{self, Cancelled, Config, Indeterminate, Refused, Unavailable};
+use crate::store::StoreError;
+use crate::store::StoreErrorKind::{Cancelled, Config, Indeterminate, Refused, Unavailable};
 use crate::store::access::PasswordSource;
 use crate::store::{Options, StoreResult, policy};
 
@@ -150,7 +151,7 @@ impl ZkSession {
     /// Connects if needed, trying each server once. This is the only place where a new session can begin.
     pub(super) fn connect(&mut self, deadline: BootInstant) -> StoreResult<()> {
         if self.cancel.is_fired() {
-            return Err(Cancelled);
+            return Err(StoreError::cancelled());
         }
         if let Some(connection) = &mut self.connection {
             match connection.drain(deadline) {
@@ -165,7 +166,7 @@ impl ZkSession {
         while let Err(cause) = self.open_session(self.ticket, deadline) {
             untried -= 1;
             let error = self.failed(cause);
-            if untried == 0 || error == Cancelled || deadline.left().is_zero() {
+            if untried == 0 || error.kind == Cancelled || deadline.left().is_zero() {
                 return Err(error);
             }
         }
@@ -311,43 +312,43 @@ impl ZkSession {
         let url = &self.url;
         let hint = policy::login_hint(&self.options);
         match code {
-            jute::NO_AUTH => Refused(format!(
+            jute::NO_AUTH => Refused.error(format!(
                 "{url} denies access to {path}; check the user (zk://user@host) and --password-file, or grant \
                  cdrw on it and its parent with setAcl{hint}{}",
                 policy::password_hint(self.login.as_deref().and_then(|login| Some(login.split_once(':')?.1)))
             )),
-            jute::AUTH_FAILED | jute::NEEDS_SASL => Refused(format!(
+            jute::AUTH_FAILED | jute::NEEDS_SASL => Refused.error(format!(
                 "{url} refuses the login; rlock has digest (zk://user@host) and TLS certificates, but no SASL{hint}"
             )),
-            jute::UNIMPLEMENTED => Config(format!("{url} lacks an operation; use ZooKeeper 3.5 or newer")),
-            jute::LOCAL_SESSION => Config(format!(
+            jute::UNIMPLEMENTED => Config.error(format!("{url} lacks an operation; use ZooKeeper 3.5 or newer")),
+            jute::LOCAL_SESSION => Config.error(format!(
                 "{url} has local sessions, which cannot hold a lock; set localSessionsUpgradingEnabled=true on its \
                  servers"
             )),
             jute::EPHEMERAL_PARENT | jute::NOT_EMPTY => {
-                Config(format!("{url}: {path} is in use for something other than a lock; choose another key"))
+                Config.error(format!("{url}: {path} is in use for something other than a lock; choose another key"))
             }
-            jute::OVER_QUOTA => Unavailable(format!("{url}: {path} is over its quota (see listquota)")),
+            jute::OVER_QUOTA => Unavailable.error(format!("{url}: {path} is over its quota (see listquota)")),
             jute::SESSION_EXPIRED => {
                 self.connection = None;
-                Indeterminate(format!("{url} has let the session expire"))
+                Indeterminate.error(format!("{url} has let the session expire"))
             }
             // Any other code means that the session has moved or the server is overloaded, so reconnect.
             _ => {
                 self.connection = None;
-                Indeterminate(format!("{url} answered with error {code} for {path}"))
+                Indeterminate.error(format!("{url} answered with error {code} for {path}"))
             }
         }
     }
 
     fn closed(&self) -> StoreError {
-        Indeterminate(format!("{} closed the connection", self.url))
+        Indeterminate.error(format!("{} closed the connection", self.url))
     }
 
     /// Converts an I/O error into a `StoreError`, and switches to the next server unless the cause is a cancel.
     fn failed(&mut self, cause: io::Error) -> StoreError {
         if Abort::of(&cause) == Some(Abort::Cancelled) {
-            return Cancelled;
+            return StoreError::cancelled();
         }
         let (host, port, _) = &self.members[0];
         let member = authority(host, *port);
@@ -362,14 +363,13 @@ impl ZkSession {
         match cause.kind() {
             ErrorKind::InvalidData => {
                 let text = format!("{url}: {member} does not speak ZooKeeper's protocol; check host and port");
-                policy::transient_once_answered(Config(text), has_answered, Indeterminate)
+                policy::transient_once_answered(Config.error(text), has_answered, Indeterminate)
             }
-            ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe if !is_sent => {
-                Unavailable(format!(
+            ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe if !is_sent => Unavailable
+                .error(format!(
                     "{url}: {member} hung up: it has no quorum, this host exceeds its maxClientCnxns, or only one \
                      side uses TLS (zks://)"
-                ))
-            }
+                )),
             ErrorKind::UnexpectedEof => self.closed(),
             _ => url.endpoints.explain(&HttpError { member, is_sent, cause }, has_answered),
         }

@@ -9,6 +9,7 @@ use super::{Zk, tree};
 use crate::claim::{AcquireRequest, ClaimId, Limit, Op, OpResult, ReleaseResult};
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::key::Key;
+use crate::store::StoreErrorKind::Refused;
 use crate::store::doctor::{
     DoctorReport, DoctorRequest, Finding, Offset, ServerReport, UNSYNCHRONISED_MS, in_parallel,
 };
@@ -99,7 +100,7 @@ impl Zk {
         facts.extend([("min_session_ms", ms(least).into()), ("max_session_ms", ms(most).into())]);
         let clock = match self.trial_lock(request, deadline) {
             // Ignore a refusal of the test lock if the user named a key, whose permissions were checked above.
-            Err(StoreError::Refused(_)) if request.key.is_some() => None,
+            Err(StoreError { kind: Refused, .. }) if request.key.is_some() => None,
             clock => clock?,
         };
         if let Some(ahead) = clock.filter(|clock| clock.apart_ms(Offset::default()) > UNSYNCHRONISED_MS) {

@@ -15,6 +15,7 @@ use super::{ClaimState, Zk};
 use crate::claim::{AcquireRequest, ClaimId, Op, OpResult, RenewRequest, RenewResult};
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;
+use crate::store::StoreErrorKind::{Cancelled, Config, Refused, Unavailable};
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
 
@@ -57,19 +58,21 @@ impl Zk {
             Op::Renew(request) => self.renew(key, request, &mut state, deadline).map(OpResult::Renew),
             Op::Release { id, .. } => self.release(key, *id, &state, deadline).map(OpResult::Release),
             Op::Revoke { id, .. } => self.revoke(key, *id, deadline).map(OpResult::Revoke),
-            Op::Finish { .. } => Err(StoreError::Config(format!("{}: {NOT_DETACHED}", self.session.url))),
+            Op::Finish { .. } => Err(Config.error(format!("{}: {NOT_DETACHED}", self.session.url))),
         };
         let result = match result {
             // Treat a refusal as transient once the claim has a node: the password is probably being rotated.
-            Err(StoreError::Refused(text)) if state.path.is_some() && !matches!(op, Op::Release { .. }) => {
+            Err(error @ StoreError { kind: Refused, .. })
+                if state.path.is_some() && !matches!(op, Op::Release { .. }) =>
+            {
                 self.session.log_in_again();
-                Err(StoreError::Unavailable(text))
+                Err(StoreError { kind: Unavailable, ..error })
             }
             result => result,
         };
         let is_over = match (op, &result) {
-            (Op::Release { .. }, result) => result != &Err(StoreError::Cancelled),
-            (Op::Acquire(_), Err(StoreError::Config(_) | StoreError::Refused(_))) => true,
+            (Op::Release { .. }, result) => !matches!(result, Err(StoreError { kind: Cancelled, .. })),
+            (Op::Acquire(_), Err(StoreError { kind: Config | Refused, .. })) => true,
             (Op::Acquire(_), result) => result.is_ok() && state.session == 0,
             _ => false,
         };

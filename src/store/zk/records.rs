@@ -7,9 +7,10 @@ use super::{Zk, acl, tree};
 use crate::claim::ClaimId;
 use crate::clock::{BootInstant, ServerClock};
 use crate::key::Key;
+use crate::store::StoreErrorKind::Refused;
 use crate::store::bulk::BulkValues;
 use crate::store::records::{ABSENT, Leaves, Record, RecordChange, RecordName, RecordStore};
-use crate::store::{BackendUrl as _, ClaimOutcome, PastClaim, SearchQuery, StoreError, StoreResult, Visit};
+use crate::store::{BackendUrl as _, ClaimOutcome, PastClaim, SearchQuery, StoreResult, Visit};
 
 /// The name of the node that contains all records. No key maps to this name.
 pub(super) const ROOT: &str = ":rlock1:records";
@@ -33,7 +34,7 @@ impl Zk {
             return self.session.found(response, path);
         }
         let url = &self.session.url;
-        Err(StoreError::Refused(format!(
+        Err(Refused.error(format!(
             "{url} denies this user the log and the records of --once; grant cdrw on {}/{ROOT} with setAcl -R",
             url.chroot
         )))

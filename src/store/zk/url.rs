@@ -13,6 +13,7 @@ use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::servers::Server;
 use crate::net::tls::TlsFiles;
+use crate::store::StoreErrorKind::{Config, Indeterminate};
 use crate::store::access::PasswordSource;
 use crate::store::endpoints::Endpoints;
 use crate::store::records::Recorded;
@@ -66,7 +67,7 @@ impl ZkUrl {
         match (&self.endpoints.user, password) {
             (None, None) => Ok(None),
             (Some(user), Some(password)) => Ok(Some(format!("{user}:{password}"))),
-            _ => Err(StoreError::Config(format!(
+            _ => Err(Config.error(format!(
                 "{self}: a login needs both a user (zk://user@host) and a password (--password-file){hint}"
             ))),
         }
@@ -148,7 +149,7 @@ impl BackendUrl for ZkUrl {
     }
 
     fn advice(&self, error: &StoreError) -> Option<&'static str> {
-        matches!(error, StoreError::Indeterminate(_)).then_some("check that a majority of the ensemble is up")
+        (error.kind == Indeterminate).then_some("check that a majority of the ensemble is up")
     }
 }
 

@@ -10,6 +10,7 @@ use crate::key::Key;
 use crate::report::job::RECENT_ENTRIES;
 use crate::report::{ForceReleaseNotice, Notice, Owner, related_keys, ticked};
 use crate::run::new_claim_id;
+use crate::store::StoreErrorKind::Indeterminate;
 use crate::store::{Certainty, Foreign, KeyRelation, OpRequest, RelatedKey, StoreError};
 use crate::subcommand::client::RetryingClient;
 use crate::text::escape;
@@ -62,7 +63,7 @@ impl Removal<'_> {
         let mut is_unsure = false;
         let removed = client.request(|store, deadline| {
             let reply = store.remove_foreign(key, found, deadline);
-            is_unsure |= matches!(reply, Err(StoreError::Indeterminate(_)));
+            is_unsure |= matches!(reply, Err(StoreError { kind: Indeterminate, .. }));
             reply
         })?;
 
@@ -106,7 +107,7 @@ impl Removal<'_> {
             let removed = client.request(|store, deadline| {
                 let Some(store) = store.shares_keys() else { return Ok(false) };
                 let reply = store.remove_related(self.key, found, &further.name, deadline);
-                is_unsure |= matches!(reply, Err(StoreError::Indeterminate(_)));
+                is_unsure |= matches!(reply, Err(StoreError { kind: Indeterminate, .. }));
                 reply
             });
 

@@ -8,7 +8,7 @@ use crate::exit::ExitKind;
 use crate::history::word;
 use crate::report::job::{JobView, hints};
 use crate::settings::{Patterns, Settings};
-use crate::store::StoreError;
+use crate::store::StoreErrorKind::{Config, Refused, Unavailable};
 use crate::subcommand::client::RetryingClient;
 use crate::subcommand::damage::Damage;
 use crate::subcommand::{jobs, status};
@@ -37,12 +37,12 @@ impl Subject for WatchedJobs {
         client.single_try = Some(step);
         let (jobs, damage) =
             status::read(client, &self.patterns, &self.settings).map_err(|error| match ExitKind::of(&error) {
-                ExitKind::Config | ExitKind::Usage => StoreError::Config(format!("{error:#}")),
-                ExitKind::Refused => StoreError::Refused(format!("{error:#}")),
-                _ => StoreError::Unavailable(format!("{error:#}")),
+                ExitKind::Config | ExitKind::Usage => Config.error(format!("{error:#}")),
+                ExitKind::Refused => Refused.error(format!("{error:#}")),
+                _ => Unavailable.error(format!("{error:#}")),
             })?;
         if jobs.is_empty() {
-            return Err(StoreError::Unavailable(jobs::none_found(&client.store.name(), &self.patterns)));
+            return Err(Unavailable.error(jobs::none_found(&client.store.name(), &self.patterns)));
         }
         Ok((jobs, damage))
     }

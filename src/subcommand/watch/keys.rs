@@ -7,6 +7,7 @@ use super::subject::{Reading, Subject};
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::report::{KeyView, and_more};
+use crate::store::StoreErrorKind::Config;
 use crate::store::{Backend, Found, KeyStatus, Scope, SearchQuery, StoreError};
 use crate::subcommand::client::RetryingClient;
 use crate::subcommand::damage::Damage;
@@ -75,7 +76,7 @@ impl Subject for WatchedKeys {
 }
 
 fn read_keys(client: &mut RetryingClient<'_>, keys: &[Key], step: Duration) -> Reading<KeyView> {
-    let why_damaged = |error: &StoreError| matches!(error, StoreError::Config(_)).then(|| error.to_string());
+    let why_damaged = |error: &StoreError| (error.kind == Config).then(|| error.to_string());
     Damage::read_each(BTreeSet::from_iter(keys), why_damaged, |key| {
         let status = client.store.inspect(key, BootInstant::now() + step)?;
         Ok(full_view(client.store.as_mut(), client.settings, client.audit, key, &status, false, |_| {}))

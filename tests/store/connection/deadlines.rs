@@ -9,6 +9,7 @@ use kit::{
 };
 use rlock::claim::AcquireResult;
 use rlock::clock::BootInstant;
+use rlock::store::StoreErrorKind::Indeterminate;
 use rlock::store::{Backend, StoreError};
 
 use crate::store::support::{StoreExt as _, assume_an_idle_machine, tolerance};
@@ -35,11 +36,11 @@ fn a_peer_that_drips_a_byte_at_a_time() {
     let error = ends_in_time(&mut *store, |store, deadline| {
         store.send_acquire(&key("k"), &acquire_request(1, false), deadline)
     });
-    expect!(&error, StoreError::Indeterminate(text) if text.contains("did not answer in time"));
+    expect!(&error, StoreError { kind: Indeterminate, text, .. } if text.contains("did not answer in time"));
     assert!(!store.is_up());
     expect!(
         ends_in_time(&mut *store, |store, deadline| store.inspect(&key("k"), deadline)),
-        StoreError::Indeterminate(_)
+        StoreError { kind: Indeterminate, .. }
     );
 }
 
@@ -84,7 +85,7 @@ fn an_unreachable_server() {
         let (mut store, _) = open(&url);
         let deadline = after(3000);
         let error = store.send_acquire(&key("k"), &acquire_request(1, false), deadline).unwrap_err();
-        expect!(&error, StoreError::Indeterminate(text) if text.contains("cannot be reached"));
+        expect!(&error, StoreError { kind: Indeterminate, text, .. } if text.contains("cannot be reached"));
         assert!(BootInstant::now() < deadline + tolerance());
     }
 }
@@ -108,11 +109,11 @@ fn a_cancel_ends_a_request_and_a_wait_at_once() {
             BootInstant::now()
         });
         let result = if frozen { acquires(&mut *store) } else { waits(&mut *store) };
-        assert_eq!(result, Err(StoreError::Cancelled));
+        assert_eq!(result, Err(StoreError::cancelled()));
         let ended = BootInstant::now();
         assert!(ended.since(later.join().unwrap()) < tolerance());
         // Every request fails until the cancel is cleared.
-        assert_eq!(store.try_renew("k", 1), Err(StoreError::Cancelled));
+        assert_eq!(store.try_renew("k", 1), Err(StoreError::cancelled()));
         server.thaw();
         cancel.clear();
         store.try_renew("k", 1).unwrap();
@@ -144,7 +145,7 @@ fn a_wait_times_out_and_keeps_the_connection() {
     // If the server is gone, the wait fails at once.
     drop(server);
     let deadline = ample();
-    expect!(store.wait_for(&key("k"), id(1), deadline), Err(StoreError::Indeterminate(_)));
+    expect!(store.wait_for(&key("k"), id(1), deadline), Err(StoreError { kind: Indeterminate, .. }));
     assert!(!deadline.left().is_zero());
 }
 
@@ -179,7 +180,7 @@ fn a_release_does_not_queue_behind_a_wait() {
             until("it listens", || server.listeners() == 1);
             cancel.fire();
         });
-        assert_eq!(store.wait_for(&key("k"), id(1), after(60_000)), Err(StoreError::Cancelled));
+        assert_eq!(store.wait_for(&key("k"), id(1), after(60_000)), Err(StoreError::cancelled()));
     });
     cancel.clear();
     store.release("k", 1);
@@ -204,7 +205,7 @@ fn an_acquire_that_a_frozen_server_carries_out_later_leaves_no_ghost() {
         if closed {
             proxy.close();
         }
-        expect!(store.send_release(&key("k"), id(bits), TTL, after(1000)), Err(StoreError::Indeterminate(_)));
+        expect!(store.send_release(&key("k"), id(bits), TTL, after(1000)), Err(StoreError { kind: Indeterminate, .. }));
         drop(store);
         server.thaw();
         let mut redis = server.connect();
@@ -233,13 +234,16 @@ fn each_of_two_unanswered_acquires_is_followed_by_its_own_release() {
     for (name, claim) in claims {
         expect!(
             store.send_acquire(&key(name), &acquire_request(claim, true), after(1000)),
-            Err(StoreError::Indeterminate(_))
+            Err(StoreError { kind: Indeterminate, .. })
         );
     }
     promptly("each request has a connection", || proxy.made() == 2);
     proxy.close();
     for (name, claim) in claims {
-        expect!(store.send_release(&key(name), id(claim), TTL, after(1000)), Err(StoreError::Indeterminate(_)));
+        expect!(
+            store.send_release(&key(name), id(claim), TTL, after(1000)),
+            Err(StoreError { kind: Indeterminate, .. })
+        );
     }
     server.thaw();
     for (name, _) in claims {

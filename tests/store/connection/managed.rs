@@ -3,6 +3,7 @@
 use kit::{Calls as _, Fate, PATIENCE, Proxy, Server, TTL, ample, id, key, open};
 use rlock::claim::RenewResult;
 use rlock::registry::Url;
+use rlock::store::StoreErrorKind::Refused;
 use rlock::store::doctor::DoctorRequest;
 use rlock::store::{Options, StoreError};
 
@@ -48,7 +49,7 @@ fn the_first_request_names_every_command_that_the_script_misses() {
     assert_eq!(found(&server.url(), "commands"), "the server lacks BLPOP, TIME, ZADD");
 
     let server = Server::with(&["user default on nopass ~* +@all -time -zadd"]);
-    let text = expect!(open(&server.url()).0.try_acquire("k", 1), Err(StoreError::Refused(text)) => text);
+    let text = expect!(open(&server.url()).0.try_acquire("k", 1), Err(StoreError { kind: Refused, text, .. }) => text);
     assert!(text.contains("may not run TIME, ZADD; grant it with: ACL SETUSER default "), "{text}");
     assert_eq!(redis::cmd("DBSIZE").query(&mut server.connect()), Ok(0));
 }

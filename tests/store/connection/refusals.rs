@@ -10,6 +10,7 @@ use kit::{Calls as _, Server, TTL, acquire_request, ample, cut, id, key, open, p
 use rlock::claim::{AcquireRequest, AcquireResult, Limit, RenewResult};
 use rlock::net::cancel::Cancel;
 use rlock::registry::Url;
+use rlock::store::StoreErrorKind::{Indeterminate, Refused, Unavailable};
 use rlock::store::{Backend, Options, StoreError};
 
 use crate::store::support::{StoreExt as _, is_misconfigured};
@@ -28,11 +29,11 @@ fn as_user(server: &Server, login: &str) -> Box<dyn Backend> {
 }
 
 fn refused<T: std::fmt::Debug>(reply: Result<T, StoreError>) -> String {
-    expect!(reply, Err(StoreError::Refused(text)) => text)
+    expect!(reply, Err(StoreError { kind: Refused, text, .. }) => text)
 }
 
 fn unavailable<T: std::fmt::Debug>(reply: Result<T, StoreError>) -> String {
-    expect!(reply, Err(StoreError::Unavailable(text)) => text)
+    expect!(reply, Err(StoreError { kind: Unavailable, text, .. }) => text)
 }
 
 /// Options that read the password from `file`.
@@ -232,7 +233,7 @@ fn each_command_that_is_missing_is_a_refusal() {
         let mut count = 0;
         every_operation(&server, &mut *app, "k", &mut |what, error| match error {
             None => {}
-            Some(StoreError::Refused(_)) => count += 1,
+            Some(StoreError { kind: Refused, .. }) => count += 1,
             Some(other) => panic!("{what} without {command}: {other:?}"),
         });
         // The log and the wake-ups are best effort, and EVAL is needed only to load the script.
@@ -286,7 +287,7 @@ fn a_server_out_of_memory_still_renews_and_releases() {
     expect!(store.try_renew("k", 1), Ok(RenewResult::Renewed { .. }));
     match store.try_acquire("other", 2) {
         Ok(AcquireResult::Granted { .. }) => {}
-        Err(StoreError::Unavailable(text)) => assert!(text.contains("OOM"), "{text}"),
+        Err(StoreError { kind: Unavailable, text, .. }) => assert!(text.contains("OOM"), "{text}"),
         other => panic!("{other:?}"),
     }
     store.release("k", 1);
@@ -314,7 +315,7 @@ fn a_server_that_is_loading_and_one_that_is_busy() {
     run(&server, "CONFIG SET lua-time-limit 50");
     let mut redis = server.connect();
     let busy = thread::spawn(move || redis::cmd("EVAL").arg("while true do end").arg(0).exec(&mut redis));
-    let is_busy = |reply| matches!(reply, Err(StoreError::Unavailable(text)) if text.contains("BUSY"));
+    let is_busy = |reply| matches!(reply, Err(StoreError { kind: Unavailable, text, .. }) if text.contains("BUSY"));
     promptly("the server is busy", || is_busy(store.try_renew("k", 1)));
     run(&server, "SCRIPT KILL");
     assert!(busy.join().unwrap().is_err());
@@ -332,8 +333,8 @@ fn a_server_with_no_room_for_another_client() {
     redis::cmd("CONFIG").arg(&["SET", "maxclients", "1"]).exec(&mut held).unwrap();
     match store.try_acquire("k", 1) {
         // The reply may be lost in the reset that follows it.
-        Err(StoreError::Unavailable(text)) => assert!(text.contains("max number of clients"), "{text}"),
-        Err(StoreError::Indeterminate(_)) => {}
+        Err(StoreError { kind: Unavailable, text, .. }) => assert!(text.contains("max number of clients"), "{text}"),
+        Err(StoreError { kind: Indeterminate, .. }) => {}
         other => panic!("{other:?}"),
     }
 }

@@ -2,6 +2,7 @@
 
 use kit::{Calls as _, Fate, Proxy, Server, Tls, acquire_request, after, key, open, promptly};
 use rlock::store::StoreError;
+use rlock::store::StoreErrorKind::{Indeterminate, Refused};
 
 use crate::store::support::StoreExt as _;
 
@@ -77,6 +78,6 @@ fn a_connection_whose_login_is_refused_late_is_never_used() {
     store.send_acquire(&key("k"), &acquire_request(1, false), after(1000)).unwrap_err();
     server.thaw();
     promptly("the login is refused", || server.calls("auth") == 1);
-    expect!(store.try_acquire("k", 1), Err(StoreError::Refused(_) | StoreError::Indeterminate(_)));
+    expect!(store.try_acquire("k", 1), Err(StoreError { kind: Refused | Indeterminate, .. }));
     assert_eq!(server.calls("evalsha"), 0);
 }

@@ -6,6 +6,7 @@ use kit::{
     Calls as _, Proxy, TTL, TestStore as _, Tls, Way, acquire_request, after, ample, cut, id, key, open, promptly,
 };
 use rlock::store::StoreError;
+use rlock::store::StoreErrorKind::Indeterminate;
 
 use super::deadlines::ends_in_time;
 use crate::store::support::{StoreExt as _, assume_an_idle_machine, run};
@@ -21,12 +22,12 @@ fn a_handshake_and_a_request_end_at_their_deadline() {
         proxy.set(Way::Open, way);
         for why in ["did not answer in time", "(TLS handshake) did not answer in time"] {
             let error = ends_in_time(&mut *store, |store, deadline| store.inspect(&key("k"), deadline));
-            expect!(&error, StoreError::Indeterminate(text) if text.ends_with(why));
+            expect!(&error, StoreError { kind: Indeterminate, text, .. } if text.ends_with(why));
         }
         let looking = std::thread::spawn(move || store.inspect(&key("k"), ample()));
         promptly("the third handshake begins", || proxy.made() == 3);
         cancel.fire();
-        assert_eq!(looking.join().unwrap(), Err(StoreError::Cancelled));
+        assert_eq!(looking.join().unwrap(), Err(StoreError::cancelled()));
     }
 }
 

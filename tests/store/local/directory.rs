@@ -11,6 +11,7 @@ use nix::fcntl::{Flock, FlockArg};
 use rlock::claim::{AcquireResult, RenewRequest, RenewResult};
 use rlock::clock::BootInstant;
 use rlock::store::StoreError;
+use rlock::store::StoreErrorKind::Unavailable;
 
 use super::LocalDir;
 use crate::store::support::{StoreExt as _, assume_an_idle_machine, is_misconfigured, runs, tolerance};
@@ -33,12 +34,12 @@ fn the_wait_for_a_locked_directory_times_out() {
     let guard = lock(FlockArg::LockExclusive);
     let began = BootInstant::now();
     let late = store.send_renew(&key("job"), &renew_request(1), began + Duration::from_millis(200));
-    expect!(&late, Err(StoreError::Unavailable(text)) if text.contains("stopped"));
+    expect!(&late, Err(StoreError { kind: Unavailable, text, .. }) if text.contains("stopped"));
     assert!(BootInstant::now().since(began) < tolerance());
     cancel.fire();
-    assert_eq!(store.try_renew("job", 1), Err(StoreError::Cancelled));
+    assert_eq!(store.try_renew("job", 1), Err(StoreError::cancelled()));
     drop(guard);
-    assert_eq!(store.try_renew("job", 1), Err(StoreError::Cancelled));
+    assert_eq!(store.try_renew("job", 1), Err(StoreError::cancelled()));
     cancel.clear();
     expect!(store.try_renew("job", 1), Ok(RenewResult::Renewed { .. }));
     let others_read = lock(FlockArg::LockShared);
@@ -157,7 +158,7 @@ fn after_the_directory_is_deleted_the_holder_gets_its_key_back_first() {
     assert_eq!(waiter.enqueue("job", 2), 1);
     fs::remove_dir_all(local.root()).expect("rm -rf");
     let spared = waiter.send_acquire(&key("job"), &acquire_request(2, true), ample());
-    expect!(&spared, Err(StoreError::Unavailable(text)) if text.contains("was removed"));
+    expect!(&spared, Err(StoreError { kind: Unavailable, text, .. }) if text.contains("was removed"));
     assert!(holder.wakes("job", 1) < Duration::from_secs(1) + tolerance());
     let again = holder.send_renew(&key("job"), &RenewRequest { token: Some(token), ..renew_request(1) }, ample());
     expect!(again, Ok(RenewResult::Renewed { restored: true, .. }));
@@ -177,7 +178,7 @@ fn a_waiter_gets_a_deleted_key_if_the_holder_does_not_come_back() {
     assert_eq!(waiter.enqueue("job", 2), 1);
     fs::remove_dir_all(local.folder("job")).expect("rm -rf");
     promptly("the key is granted", || match waiter.send_acquire(&key("job"), &acquire_request(2, true), ample()) {
-        Err(StoreError::Unavailable(_)) => false,
+        Err(StoreError { kind: Unavailable, .. }) => false,
         result => expect!(result, Ok(AcquireResult::Granted { .. }) => true),
     });
     expect!(

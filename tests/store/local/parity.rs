@@ -11,6 +11,7 @@ use rlock::claim::{
     ReleaseResult, RenewRequest, State,
 };
 
+use rlock::store::StoreErrorKind::Unavailable;
 use rlock::store::{Backend, OpRequest, StoreError};
 
 use super::{LocalDir, since_boot_us};
@@ -115,7 +116,9 @@ fn both(local: &LocalDir, store: &mut dyn Backend, own: Option<ClaimId>, model: 
     let (result, detail) = promptly("the store answers", || {
         let outcome = apply();
         match outcome.result {
-            Err(StoreError::Unavailable(_)) if record::state(&local.folder("job")) == State::default() => None,
+            Err(StoreError { kind: Unavailable, .. }) if record::state(&local.folder("job")) == State::default() => {
+                None
+            }
             result => Some((plain(result.unwrap()), outcome.detail)),
         }
     });

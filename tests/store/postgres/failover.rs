@@ -6,6 +6,7 @@ use std::time::Duration;
 use kit::{Calls as _, PgServer, TestStore as _, acquire_request, ample, id, key, postgres_url, until};
 use rlock::claim::{AcquireRequest, AcquireResult, Limit, RenewResult};
 use rlock::store::StoreError;
+use rlock::store::StoreErrorKind::{Indeterminate, Unavailable};
 
 use super::{Fixture, connections, doctor, used};
 use crate::store::support::{StoreExt as _, runs};
@@ -58,7 +59,7 @@ fn a_standby_answers_nothing_and_a_holder_reclaims_from_it_once_promoted() {
     let token = fixture.held("job").token;
     fixture.run("job", &["--url", &standby.url(), "--skip", "--store-timeout=2s", "true"]).done().code(69);
     let refusal = kit::open(&standby.url()).0.try_acquire("job", 9);
-    expect!(refusal, Err(StoreError::Unavailable(why)) if why.contains("is a standby"));
+    expect!(refusal, Err(StoreError { kind: Unavailable, text: why, .. }) if why.contains("is a standby"));
 
     fixture.store.crash();
     standby.promote();
@@ -91,7 +92,7 @@ fn nothing_is_granted_in_the_grace_and_permits_reclaim_in_any_order() {
     for store in &mut stores[..3] {
         store.set_grace(Duration::from_secs(600));
     }
-    expect!(stores[1].try_acquire("late", 5), Err(StoreError::Unavailable(why)) if why.contains("reclaim"));
+    expect!(stores[1].try_acquire("late", 5), Err(StoreError { kind: Unavailable, text: why, .. }) if why.contains("reclaim"));
     let shown = fixture.rlock(["inspect", "--url", &url, "--recovery-grace=10m", "late"]).done().stdout;
     assert!(shown.contains("grace"), "{shown}");
     for (at, claim) in [(2, 3), (0, 1)] {
@@ -121,7 +122,7 @@ fn a_commit_that_no_synchronous_standby_has_is_no_answer() {
         thread::scope(|scope| {
             let cancel = "pg_cancel_backend(CASE wait_event WHEN 'SyncRep' THEN pid END)";
             scope.spawn(|| until("a commit hangs", || connections(server, cancel) > 0));
-            expect!(store.try_acquire(name, 2), Err(StoreError::Indeterminate(why)) if why.contains("cancelled"));
+            expect!(store.try_acquire(name, 2), Err(StoreError { kind: Indeterminate, text: why, .. }) if why.contains("cancelled"));
         });
     }
     daily("2s").code(69);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use kit::{Calls as _, Fate, Killed, PgServer, Proxy, Way, acquire_request, after, key, postgres_url, until};
 use rlock::claim::{AcquireResult, RenewResult};
 use rlock::store::StoreError;
+use rlock::store::StoreErrorKind::Unavailable;
 
 use super::{Fixture, connections, doctor, has, used};
 use crate::store::support::{StoreExt as _, runs};
@@ -84,7 +85,7 @@ fn a_lease_outlasts_its_connection_and_a_full_server_is_retried() {
     let [mut holder, mut other] = runs(&fixture.url());
     holder.acquire("job", 1);
     fixture.store.sql("ALTER ROLE app CONNECTION LIMIT 1");
-    expect!(other.try_acquire("job", 2), Err(StoreError::Unavailable(why)) if why.contains("too many connections"));
+    expect!(other.try_acquire("job", 2), Err(StoreError { kind: Unavailable, text: why, .. }) if why.contains("too many connections"));
     fixture.store.sql("ALTER ROLE app CONNECTION LIMIT -1");
     until("all are disconnected", || {
         connections(&fixture.store, "pg_terminate_backend(CASE usename WHEN 'app' THEN pid END)") == 0

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use kit::Calls as _;
 use rlock::store::StoreError;
+use rlock::store::StoreErrorKind::Unavailable;
 
 use super::session::Session;
 use super::{Fixture, acl, as_owner, used};
@@ -41,7 +42,7 @@ fn restores_are_guarded_without_the_version_and_the_list_of_roles() {
     holder.acquire("job", 1);
     as_owner(&fixture, "pg_restore --clean --no-acl -d app dump").done().code(0);
     let [mut newcomer] = runs(&fixture.url());
-    expect!(newcomer.try_acquire("job", 2), Err(StoreError::Unavailable(why)) if why.contains("the role secure"));
+    expect!(newcomer.try_acquire("job", 2), Err(StoreError { kind: Unavailable, text: why, .. }) if why.contains("the role secure"));
 }
 
 #[test]
@@ -117,7 +118,7 @@ fn a_role_that_only_reads_the_records_locks_while_their_origin_matches() {
     server.sql("UPDATE rlock.rlock_epoch SET began_ms = extract(epoch FROM now()) * 1000 - 1000");
     let [mut first] = runs(&url);
     first.set_grace(Duration::from_millis(1));
-    expect!(first.try_acquire("a", 1), Err(StoreError::Unavailable(why)) if why.contains("have been restored"));
+    expect!(first.try_acquire("a", 1), Err(StoreError { kind: Unavailable, text: why, .. }) if why.contains("have been restored"));
     server.sql("UPDATE rlock.rlock_epoch SET began_ms = began_ms - 30000");
     first.acquire("a", 1);
 

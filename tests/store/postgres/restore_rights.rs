@@ -5,6 +5,7 @@ use std::time::Duration;
 use kit::{Calls as _, Killed, postgres_url, until};
 use rlock::claim::RenewResult;
 use rlock::store::StoreError;
+use rlock::store::StoreErrorKind::Unavailable;
 
 use super::session::Session;
 use super::{Fixture, acl, as_owner, connections, used};
@@ -102,9 +103,9 @@ fn missing_rights_block_runs_for_ten_minutes_at_most() {
         fixture.store.sql(&format!("UPDATE rlock.rlock_records SET {set_back} WHERE name = 'first-seen'"));
     };
     let [mut newcomer] = runs(&fixture.url());
-    expect!(newcomer.try_acquire("other", 2), Err(StoreError::Unavailable(why)) if why.contains("for up to "));
+    expect!(newcomer.try_acquire("other", 2), Err(StoreError { kind: Unavailable, text: why, .. }) if why.contains("for up to "));
     let_pass(9);
-    expect!(newcomer.try_acquire("other", 2), Err(StoreError::Unavailable(why)) if why.contains("the role secure"));
+    expect!(newcomer.try_acquire("other", 2), Err(StoreError { kind: Unavailable, text: why, .. }) if why.contains("the role secure"));
     let_pass(1);
     fixture.run("other", &["true"]).done().is(0, "");
 }
@@ -120,9 +121,9 @@ fn a_reader_on_a_holders_pooled_connection_does_not_hide_it() {
     fixture.rlock(["status"]).env("RLOCK_URL", &url).done().code(77);
     let [mut newcomer] = runs(&fixture.url());
     newcomer.set_grace(Duration::from_secs(3));
-    expect!(newcomer.try_acquire("job", 2), Err(StoreError::Unavailable(why)) if why.contains("have been restored"));
+    expect!(newcomer.try_acquire("job", 2), Err(StoreError { kind: Unavailable, text: why, .. }) if why.contains("have been restored"));
     holder.try_renew("job", 1).unwrap_err();
-    expect!(newcomer.try_acquire("job", 2), Err(StoreError::Unavailable(why)) if why.contains("the role secure"));
+    expect!(newcomer.try_acquire("job", 2), Err(StoreError { kind: Unavailable, text: why, .. }) if why.contains("the role secure"));
     // The grace has not begun, so even a run without one waits.
     fixture.run("job", &["--store-timeout=2s", "true"]).done().code(69);
 }
@@ -140,7 +141,7 @@ fn each_sight_of_a_locked_out_session_begins_the_whole_grace_anew() {
     fixture.store.sql("UPDATE rlock.rlock_records SET version = version - 60000 WHERE name = 'first-seen'");
     drop(holder);
     until("the session has ended", || connections(&fixture.store, "usename = 'secure'") == 0);
-    expect!(newcomer.try_acquire("job", 2), Err(StoreError::Unavailable(why)) if why.contains("have been restored"));
+    expect!(newcomer.try_acquire("job", 2), Err(StoreError { kind: Unavailable, text: why, .. }) if why.contains("have been restored"));
 }
 
 #[test]
@@ -176,7 +177,7 @@ fn a_dump_from_before_the_first_run_shows_its_restore() {
         let mut restore = Session::open(&fixture.store, if is_of_0_5_0 { "pg_restore" } else { "shop" });
         restore.run("SELECT");
         newcomer.set_grace(Duration::from_millis(1));
-        expect!(newcomer.try_acquire("job", 2), Err(StoreError::Unavailable(why)) if why.contains("been restored"));
+        expect!(newcomer.try_acquire("job", 2), Err(StoreError { kind: Unavailable, text: why, .. }) if why.contains("been restored"));
         expect!(holder.try_renew("job", 1), Ok(RenewResult::Renewed { restored: true, .. }));
     }
 }
@@ -212,6 +213,6 @@ fn new_tables_have_only_the_usual_grace() {
         }
         let [mut first] = runs(&fixture.url());
         first.set_grace(Duration::from_secs(20));
-        expect!(first.try_acquire("job", 1), Err(StoreError::Unavailable(why)) if why.contains("has new tables"));
+        expect!(first.try_acquire("job", 1), Err(StoreError { kind: Unavailable, text: why, .. }) if why.contains("has new tables"));
     }
 }

@@ -6,6 +6,7 @@ use kit::Calls as _;
 use kit::until;
 use rlock::claim::RenewResult;
 use rlock::store::StoreError;
+use rlock::store::StoreErrorKind::Unavailable;
 
 use super::session::Session;
 use super::{Fixture, acl, as_owner, doctor, used};
@@ -75,7 +76,7 @@ fn a_grace_follows_whatever_has_lost_the_claims() {
         holder.set_grace(Duration::from_secs(600));
         newcomer.set_grace(Duration::from_secs(600));
         until("it meets a grace", || match newcomer.try_acquire("job", 2) {
-            Err(StoreError::Unavailable(why)) => why.contains("reclaim"),
+            Err(StoreError { kind: Unavailable, text: why, .. }) => why.contains("reclaim"),
             other => panic!("{loss}: {other:?}"),
         });
         expect!(holder.try_renew("job", 1), Ok(RenewResult::Renewed { restored: true, .. }));
@@ -109,7 +110,7 @@ fn nobody_creates_the_tables_that_a_restore_is_about_to_create() {
         let count = |rows| fixture.store.sql(&format!("SELECT count(*) FROM {rows}"));
         until("they are dropped", || count("pg_stat_activity WHERE wait_event = 'PgSleep'") == "1");
         expect!(holder.try_renew("job", 1), Ok(RenewResult::Renewed { restored: false, .. }));
-        expect!(newcomer.try_acquire("job", 2), Err(StoreError::Unavailable(why)) if why.contains("a restore"));
+        expect!(newcomer.try_acquire("job", 2), Err(StoreError { kind: Unavailable, text: why, .. }) if why.contains("a restore"));
         assert_eq!(count("pg_tables WHERE schemaname = 'rlock'"), "0");
     }
 }
@@ -173,7 +174,7 @@ fn tables_that_replace_those_of_a_holder_behind_a_pooler_begin_with_a_grace() {
         as_owner(&fixture, &format!("PGAPPNAME=shop psql {pooled} -c 'DROP SCHEMA rlock CASCADE'")).done().code(0);
         let [mut newcomer] = runs(&if is_newcomer_pooled { pooled } else { fixture.url() });
         newcomer.set_grace(Duration::from_secs(600));
-        expect!(newcomer.try_acquire("job", 2), Err(StoreError::Unavailable(why)) if why.contains("reclaim"));
+        expect!(newcomer.try_acquire("job", 2), Err(StoreError { kind: Unavailable, text: why, .. }) if why.contains("reclaim"));
         expect!(holder.try_renew("job", 1), Ok(RenewResult::Renewed { restored: true, .. }));
     }
 }

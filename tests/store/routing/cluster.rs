@@ -5,6 +5,7 @@ use rlock::claim::{AcquireRequest, AcquireResult, Limit};
 use rlock::clock::BootInstant;
 use rlock::once::OnceRecord;
 use rlock::store::StoreError;
+use rlock::store::StoreErrorKind::{Indeterminate, Refused, Unavailable};
 
 use super::{APP, still_holds};
 use crate::store::once::{offer, record};
@@ -42,7 +43,7 @@ fn frozen_nodes_of_other_shards_cost_no_timeout_but_fail_a_list() {
     still_holds(&mut *store, "a", 1);
     store.release("a", 1);
     assert!(BootInstant::now().since(began) < without_waiting());
-    expect!(open(&place.url()).0.list(None, WAKE_UP, &mut |_, _| true), Err(StoreError::Indeterminate(_)));
+    expect!(open(&place.url()).0.list(None, WAKE_UP, &mut |_, _| true), Err(StoreError { kind: Indeterminate, .. }));
 }
 
 #[test]
@@ -79,9 +80,9 @@ fn a_lock_that_is_split_between_two_masters_is_neither_free_nor_lost() {
         let mut names = migration.remaining();
         names.rotate_left(from);
         for name in names {
-            expect!(holder.try_renew("job", 1), Err(StoreError::Unavailable(text)) if text.contains("slot 2906"));
-            expect!(other.try_acquire("job", 2), Err(StoreError::Unavailable(_)));
-            expect!(other.inspect(&key("job"), ample()), Err(StoreError::Unavailable(_)));
+            expect!(holder.try_renew("job", 1), Err(StoreError { kind: Unavailable, text, .. }) if text.contains("slot 2906"));
+            expect!(other.try_acquire("job", 2), Err(StoreError { kind: Unavailable, .. }));
+            expect!(other.inspect(&key("job"), ample()), Err(StoreError { kind: Unavailable, .. }));
             expect!(holder.offer_once(&key("job"), &started, ample()), Ok(OnceRecord { done: true, .. }) | Err(_));
             migration.carry(&name);
         }
@@ -128,7 +129,7 @@ fn a_holder_outlives_the_only_node_in_its_url() {
 fn a_missing_permission_is_named() {
     let place = Cluster::with(&["user app on >pw ~a* +@all -cluster"]);
     let mut store = open(&place.url().replace("://", "://app:pw@")).0;
-    expect!(store.try_acquire("a", 1), Err(StoreError::Refused(text)) if text.contains("+cluster|slots"));
+    expect!(store.try_acquire("a", 1), Err(StoreError { kind: Refused, text, .. }) if text.contains("+cluster|slots"));
     place.servers().iter().for_each(|one| one.query(&["ACL", "SETUSER", "app", "+cluster|slots"]));
     store.acquire("a", 1);
     // A master that has only other users' keys is no error.

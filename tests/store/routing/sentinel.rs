@@ -3,6 +3,7 @@ use kit::{
 };
 use rlock::claim::RenewResult;
 use rlock::store::StoreError;
+use rlock::store::StoreErrorKind::{Indeterminate, Refused, Unavailable};
 
 use super::{APP, still_holds};
 use crate::store::support::{StoreExt as _, is_misconfigured};
@@ -24,7 +25,7 @@ fn one_sentinel_is_enough_to_start_and_none_to_go_on() {
     store.acquire("job", 1);
     place.sentinels()[2].freeze();
     let error = open(&place.url()).0.inspect(&key("job"), after(600));
-    expect!(error, Err(StoreError::Indeterminate(text)) if text.contains("redis+sentinel://"));
+    expect!(error, Err(StoreError { kind: Indeterminate, text, .. }) if text.contains("redis+sentinel://"));
     still_holds(&mut *store, "job", 1);
     kit::cut(&place.servers()[0], &*store);
     expect!(store.try_renew("job", 1), Ok(RenewResult::Renewed { .. }));
@@ -39,7 +40,7 @@ fn a_cancel_ends_the_wait_for_frozen_sentinels() {
     let deadline = kit::ample();
     std::thread::scope(|scope| {
         scope.spawn(|| cancel.fire());
-        assert_eq!(store.inspect(&key("job"), deadline), Err(StoreError::Cancelled));
+        assert_eq!(store.inspect(&key("job"), deadline), Err(StoreError::cancelled()));
     });
     assert!(!deadline.left().is_zero());
 }
@@ -52,7 +53,10 @@ fn a_frozen_master_costs_the_time_limit() {
     store.acquire("job", 1);
     place.servers()[0].freeze();
     for _ in 0..2 {
-        expect!(store.send_renew(&key("job"), &renew_request(1), after(200)), Err(StoreError::Indeterminate(_)));
+        expect!(
+            store.send_renew(&key("job"), &renew_request(1), after(200)),
+            Err(StoreError { kind: Indeterminate, .. })
+        );
     }
     place.servers()[0].thaw();
     still_holds(&mut *store, "job", 1);
@@ -67,10 +71,10 @@ fn a_demoted_master_is_unavailable_even_if_it_takes_writes() {
     store.acquire("job", 1);
     master.query::<()>(&["FLUSHALL"]);
     master.query::<()>(&["REPLICAOF", "127.0.0.1", &kit::free_port().to_string()]);
-    expect!(store.try_renew("job", 1), Err(StoreError::Unavailable(text)) if text.contains("READONLY"));
+    expect!(store.try_renew("job", 1), Err(StoreError { kind: Unavailable, text, .. }) if text.contains("READONLY"));
     master.query::<()>(&["CONFIG", "SET", "replica-read-only", "no"]);
-    expect!(store.try_renew("job", 1), Err(StoreError::Unavailable(text)) if text.contains("replica"));
-    expect!(store.inspect(&key("job"), kit::ample()), Err(StoreError::Unavailable(_)));
+    expect!(store.try_renew("job", 1), Err(StoreError { kind: Unavailable, text, .. }) if text.contains("replica"));
+    expect!(store.inspect(&key("job"), kit::ample()), Err(StoreError { kind: Unavailable, .. }));
 }
 
 #[test]
@@ -125,7 +129,7 @@ fn a_release_goes_to_the_new_master_while_the_old_one_still_takes_writes() {
 fn sentinels_and_servers_have_separate_logins() {
     let place = Sentinel::with(&[APP, "user blind on >pw ~* +@all -role"], &["requirepass other"]);
     let url = |login: &str, query: &str| format!("{}/3?{query}", place.url().replace("://", &format!("://{login}@")));
-    let refusal = |login, query| expect!(open(&url(login, query)).0.try_acquire("job", 1), Err(StoreError::Refused(text)) => text);
+    let refusal = |login, query| expect!(open(&url(login, query)).0.try_acquire("job", 1), Err(StoreError { kind: Refused, text, .. }) => text);
     for query in ["", "sentinel-password=wrong", "sentinel-user=app&sentinel-password=other"] {
         let text = refusal(":other", query);
         assert!(text.starts_with("the sentinel ") && text.contains("sentinel-password-file="), "{text}");

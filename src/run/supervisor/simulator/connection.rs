@@ -6,6 +6,7 @@ use super::owner::Owner;
 use crate::claim::{AcquireResult, Detail, Op, OpResult};
 use crate::clock::BootInstant;
 use crate::lock::claimant;
+use crate::store::StoreErrorKind::Cancelled;
 use crate::store::{ConnectionState, KeyStatus, Outcome, StoreError};
 use crate::timing;
 
@@ -78,7 +79,7 @@ impl Owner {
     /// Tells the claim's state machine how its wait ended. If the wait continues, returns when it will end instead.
     pub(crate) fn handle_result(&mut self, now: BootInstant, woken: Woken, is_blind: bool) -> Option<BootInstant> {
         let Some(claimant) = &mut self.claimant else { return None };
-        let is_cancelled = matches!(woken, Woken::Failed(StoreError::Cancelled));
+        let is_cancelled = matches!(woken, Woken::Failed(StoreError { kind: Cancelled, .. }));
         if !matches!(self.waits, Waits::Rest | Waits::Remainder { .. }) {
             self.connection.is_up = !matches!(woken, Woken::Failed(_));
         }

@@ -7,6 +7,7 @@ use super::server::Health;
 use super::world::{SimEvent, World};
 use crate::claim::{AcquireResult, Applied, EventKind, Op, OpResult};
 use crate::store::StoreError;
+use crate::store::StoreErrorKind::Indeterminate;
 use crate::testing::clock::{MS, S, Time, nanos};
 
 /// The longest delay of a late or duplicated message. The store remembers a released claim for far longer.
@@ -80,7 +81,7 @@ impl World {
             let there = self.arrivals(owner, true);
             let back = self.arrivals(owner, false);
             if self.server.health == Health::Down {
-                let refused = Woken::Failed(StoreError::Indeterminate("refused".into()));
+                let refused = Woken::Failed(Indeterminate.error("refused"));
                 let time = self.latency() + self.latency();
                 self.after(time, SimEvent::Woken(owner, turn, refused));
             } else if let (Some(there), Some(back)) = (there.first(), back.first()) {
@@ -88,7 +89,7 @@ impl World {
             }
         }
         if fired {
-            self.after(0, SimEvent::Woken(owner, turn, Woken::Failed(StoreError::Cancelled)));
+            self.after(0, SimEvent::Woken(owner, turn, Woken::Failed(StoreError::cancelled())));
         }
     }
 
@@ -142,7 +143,7 @@ impl World {
             Health::Down => {
                 if let Some(turn) = message.turn {
                     let time = self.latency();
-                    let reset = Woken::Failed(StoreError::Indeterminate("reset".into()));
+                    let reset = Woken::Failed(Indeterminate.error("reset"));
                     self.after(time, SimEvent::Woken(message.claim, turn, reset));
                 }
             }

@@ -19,6 +19,7 @@ use crate::lock::message::{AcquireFailure, ClaimCommand, ClaimEvent};
 use crate::run::events::{Action, Input, Policy};
 use crate::run::supervisor::Supervisor;
 use crate::store::StoreError;
+use crate::store::StoreErrorKind::Indeterminate;
 use crate::testing;
 use crate::testing::clock::{MS, S, Time, nanos};
 use crate::timing;
@@ -181,7 +182,7 @@ impl World {
                     if self.bug == Some(Bug::NoRelease) && one.token == 0 =>
                 {
                     one.waits = Waits::Reply { sent: now };
-                    woken = Some(Woken::Failed(StoreError::Indeterminate("not sent".into())));
+                    woken = Some(Woken::Failed(Indeterminate.error("not sent")));
                     continue;
                 }
                 ClaimAction::Send(request, deadline) => {
@@ -197,14 +198,14 @@ impl World {
                     }
                     one.waits = Waits::Remainder { until };
                     if until <= now || is_cancel_fired {
-                        woken = Some(if until <= now { Woken::Time } else { Woken::Failed(StoreError::Cancelled) });
+                        woken = Some(if until <= now { Woken::Time } else { Woken::Failed(StoreError::cancelled()) });
                         continue;
                     }
                     self.at(self.when(owner, until), SimEvent::Woken(owner, turn, Woken::Time));
                 }
                 ClaimAction::Rest(_) | ClaimAction::Await if is_cancel_fired => {
                     one.waits = Waits::Rest;
-                    woken = Some(Woken::Failed(StoreError::Cancelled));
+                    woken = Some(Woken::Failed(StoreError::cancelled()));
                     continue;
                 }
                 ClaimAction::Rest(until) => {
@@ -221,7 +222,7 @@ impl World {
     }
 
     fn send(&mut self, owner: usize, call: Call, deadline: BootInstant, is_up: bool) {
-        let late = Woken::Failed(StoreError::Indeterminate("no answer in time".into()));
+        let late = Woken::Failed(Indeterminate.error("no answer in time"));
         let turn = self.owners[owner].turn;
         let extends_wait = self.plan.extended_wait > 0 && !matches!(call, Call::Inspect);
         let overtime = if extends_wait { self.random.skewed(S).min(self.plan.extended_wait) } else { 0 };
@@ -234,7 +235,7 @@ impl World {
         one.commands.push_back(command);
         one.is_cancel_fired = true;
         let turn = one.turn;
-        self.after(0, SimEvent::Woken(owner, turn, Woken::Failed(StoreError::Cancelled)));
+        self.after(0, SimEvent::Woken(owner, turn, Woken::Failed(StoreError::cancelled())));
     }
 
     /// Runs one iteration of a simulated run's main thread: checks the lease's deadline, and then reads the events from

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::Client;
 use crate::clock::{BootInstant, ms};
+use crate::store::StoreErrorKind::Refused;
 use crate::store::{StoreError, StoreResult};
 
 /// The catalog node, without an agent, that owns sessions if the URL has several agents. A session ends when its node
@@ -34,7 +35,7 @@ impl Client {
             session["Node"] = node.as_str().into();
         } else if self.url.endpoints.hosts.len() > 1 && !self.is_node_denied {
             match self.create_on_own_node(session.clone(), deadline) {
-                Err(StoreError::Refused(_)) => self.is_node_denied = true,
+                Err(StoreError { kind: Refused, .. }) => self.is_node_denied = true,
                 created => return self.id_of(created?),
             }
         }

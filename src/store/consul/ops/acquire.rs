@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::ClaimOperation;
 use crate::claim::{AcquireRequest, AcquireResult, Entry, RenewResult};
 use crate::clock::{BootInstant, ms, wall_ms};
+use crate::store::StoreErrorKind::Config;
 use crate::store::consul::client::Commit;
 use crate::store::consul::layout::{Eligibility, HolderInfo, LAYOUT, MOST_SWEPT, Subtree};
 use crate::store::{StoreError, StoreResult};
@@ -104,7 +105,7 @@ impl ClaimOperation<'_> {
     fn other_limit(&self, tree: &Subtree, permits: u32) -> StoreError {
         let name = &self.client.url;
         let path = shown(&tree.lock_key(), 120);
-        StoreError::Config(format!(
+        Config.error(format!(
             "{name}: `{path}` is held with {permits} permits, and Consul needs all holders to agree; \
              give --permits {permits}, or change it while nobody holds the key"
         ))

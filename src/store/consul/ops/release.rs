@@ -6,7 +6,8 @@ use super::ClaimOperation;
 use crate::claim::{ReleaseResult, RenewResult, RevokeResult};
 use crate::clock::{BootInstant, wall_ms};
 use crate::net::extended_wait;
-use crate::store::StoreError::{self, Config};
+use crate::store::StoreError;
+use crate::store::StoreErrorKind::{Config, Refused};
 use crate::store::StoreResult;
 use crate::store::consul::client::TTLS_TO_EXPIRY;
 use crate::store::consul::layout::{HolderInfo, KvOp, Subtree, tombstone_key};
@@ -111,7 +112,7 @@ impl ClaimOperation<'_> {
         let ttl = (Duration::from_millis(holder.claim.ttl_ms) + timing::TOMBSTONE).min(timing::GREATEST_TTL);
         let tombstone = tombstone_key(&self.dir, self.id);
         match self.client.create_session(&tombstone, ttl, Duration::ZERO, true, self.deadline) {
-            Err(StoreError::Refused(_) | Config(_)) => Ok(None),
+            Err(StoreError { kind: Refused | Config, .. }) => Ok(None),
             session => Ok(Some(KvOp::new("lock", &tombstone).with_session(&session?))),
         }
     }

@@ -11,6 +11,7 @@
 use std::time::Duration;
 
 use crate::clock::BootInstant;
+use crate::store::StoreErrorKind::Refused;
 use crate::store::consul::client::{Client, Commit};
 use crate::store::consul::layout::{KvOp, KvPair, MOST_OPS, is_session_id};
 use crate::store::{StoreError, StoreResult};
@@ -98,7 +99,7 @@ impl QueuePlace {
         }
         if !self.is_stored && !self.is_refused {
             match client.write(&[KvOp::new("lock", &own).with_session(session)], deadline) {
-                Err(StoreError::Refused(_)) => self.is_refused = true,
+                Err(StoreError { kind: Refused, .. }) => self.is_refused = true,
                 commit => self.is_stored = matches!(commit?, Commit::Done(())),
             }
         }

@@ -11,6 +11,7 @@ use super::listing;
 use crate::claim::{AcquireRequest, AcquireResult, Entry, Limit};
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::key::Key;
+use crate::store::StoreErrorKind::{Cancelled, Refused};
 use crate::store::etcd::Etcd;
 use crate::store::etcd::client::api;
 use crate::store::etcd::layout::{self, LAYOUT, Listing, Ticket, TicketState, TicketValue};
@@ -198,7 +199,9 @@ impl Etcd {
             waiting.claim.sees_root = holding.claim.sees_root;
             let creation = creation(key, (&holding, may_wait.then_some(&waiting)), &tombstones, admitted_at);
             let done = match self.client.txn(&creation, deadline) {
-                Err(StoreError::Refused(_)) if self.finds_hidden_tombstone(key, request.id, deadline)? => continue,
+                Err(StoreError { kind: Refused, .. }) if self.finds_hidden_tombstone(key, request.id, deadline)? => {
+                    continue;
+                }
                 done => done?,
             };
             let header = done.header;
@@ -226,7 +229,7 @@ impl Etcd {
         self.claim_state(key, request.id).seen = None;
         // Revoke the unused lease. If that fails, the lease expires by itself.
         match self.client.revoke_lease(queued.lease, deadline) {
-            Err(StoreError::Cancelled) => Err(StoreError::Cancelled),
+            Err(StoreError { kind: Cancelled, .. }) => Err(StoreError::cancelled()),
             _ => Ok(outcome),
         }
     }

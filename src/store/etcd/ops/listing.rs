@@ -8,6 +8,7 @@ use serde_json::Value;
 use crate::claim::{AcquireRequest, Limit};
 use crate::clock::BootInstant;
 use crate::key::Key;
+use crate::store::StoreErrorKind::Unavailable;
 use crate::store::etcd::Etcd;
 use crate::store::etcd::client::api::{self, KeyValue, RangeResponse};
 use crate::store::etcd::layout::{self, Listing};
@@ -116,7 +117,7 @@ impl Etcd {
     fn has_no_lease(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<bool> {
         match self.client.txn(&api::txn(&[api::none_leased(layout::tickets(key))], &[], &[]), deadline) {
             // A full database refuses all transactions, so assume that there may be leases.
-            Err(StoreError::Unavailable(_)) => Ok(false),
+            Err(StoreError { kind: Unavailable, .. }) => Ok(false),
             done => Ok(done?.succeeded),
         }
     }

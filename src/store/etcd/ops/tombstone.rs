@@ -8,6 +8,7 @@
 use crate::claim::ClaimId;
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;
+use crate::store::StoreErrorKind::{Refused, Unavailable};
 use crate::store::etcd::Etcd;
 use crate::store::etcd::client::api;
 use crate::store::etcd::layout::{self, REVOKED};
@@ -35,7 +36,7 @@ impl Etcd {
         let mut value = None;
         for name in self.visible_tombstones(key, id) {
             match self.client.range(&api::as_of(api::single(&name), revision), deadline) {
-                Err(StoreError::Refused(_)) => self.claim_state(key, id).hidden_tombstones.push(name),
+                Err(StoreError { kind: Refused, .. }) => self.claim_state(key, id).hidden_tombstones.push(name),
                 found => value = value.or(found?.kvs.pop().map(|kv| kv.value)),
             }
         }
@@ -75,14 +76,14 @@ impl Etcd {
         let lease = match self.client.grant_lease(0, ttl_ms.saturating_add(ms(timing::TOMBSTONE)), deadline) {
             // On a full database, release without noting that the claim has ended. The note only guards against a late
             // acquire, which cannot be stored either.
-            Err(StoreError::Unavailable(_)) if cause != REVOKED => return Ok(()),
+            Err(StoreError { kind: Unavailable, .. }) if cause != REVOKED => return Ok(()),
             lease => lease?,
         };
         let cause = self.claim_state(key, id).tombstone_value.unwrap_or(cause);
         for name in names {
             let create = api::txn(&[api::is_at(&name, 0)], &[api::put(&name, cause, lease.id)], &[]);
             match self.client.txn(&create, deadline) {
-                Err(StoreError::Refused(_)) => {}
+                Err(StoreError { kind: Refused, .. }) => {}
                 done => return done.map(drop),
             }
         }

@@ -9,6 +9,7 @@
 use crate::claim::{AcquireRequest, AcquireResult, ClaimId};
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::key::Key;
+use crate::store::StoreErrorKind::Unavailable;
 use crate::store::etcd::client::api;
 use crate::store::etcd::layout::{self, Ticket, TicketState};
 use crate::store::etcd::{ClaimState, Etcd};
@@ -47,7 +48,7 @@ impl Etcd {
             // would wait for that entry.
             Ok(done) if done.succeeded => self.client.revoke_lease(own.lease, deadline).map(|()| Some(own)),
             // Fall back to a plain deletion after a conflict, or on a full database, which accepts only deletions.
-            Ok(_) | Err(StoreError::Unavailable(_)) => Ok(None),
+            Ok(_) | Err(StoreError { kind: Unavailable, .. }) => Ok(None),
             Err(error) => Err(error),
         }
     }

@@ -7,6 +7,7 @@
 use std::io;
 
 use crate::clock::{self, BootInstant};
+use crate::store::StoreErrorKind::Config;
 use crate::store::local::url::LocalUrl;
 use crate::store::{StoreError, StoreResult};
 use crate::sys;
@@ -26,7 +27,7 @@ impl Host {
     pub(in crate::store::local) fn read(url: &LocalUrl) -> StoreResult<Self> {
         let failed = |what: &str, path: &str, error: io::Error| {
             let exhausted = StoreError::of_os(url, what, sys::errno_of(&error));
-            exhausted.unwrap_or_else(|| StoreError::Config(format!("{what}: {path}: {error}")))
+            exhausted.unwrap_or_else(|| Config.error(format!("{what}: {path}: {error}")))
         };
         let boot = boot_id().map_err(|error| {
             if error.kind() == io::ErrorKind::NotFound && shows_only_processes() {

@@ -236,7 +236,7 @@ pub(in crate::store::local) fn wait(
     until: BootInstant,
 ) -> StoreResult<Woken> {
     match poll::wait(fds, cancel, until) {
-        Woken::Cancelled => Err(StoreError::Cancelled),
+        Woken::Cancelled => Err(StoreError::cancelled()),
         woken => Ok(woken),
     }
 }

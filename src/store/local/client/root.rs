@@ -7,8 +7,9 @@ use nix::unistd::{Gid, Uid, getegid, geteuid, getgroups};
 
 use super::path::{DIR_MODE, TRAVERSE, is_dedicated, is_ours_or_roots, repair_umask, walk};
 use super::sharing::{GROUP_DIR_MODE, Sharing};
+use crate::store::StoreErrorKind::Config;
+use crate::store::StoreResult;
 use crate::store::local::url::{LocalUrl, USE_DEDICATED, group_name, user_name};
-use crate::store::{StoreError, StoreResult};
 use crate::sys;
 use crate::sys::fs::chmod;
 use crate::text::quoted;
@@ -53,7 +54,7 @@ impl LocalUrl {
     /// Opens and checks the directory. If it is missing, creates it or returns `None`, depending on `create`.
     pub(in crate::store::local) fn open(&self, create: bool) -> StoreResult<Option<Root>> {
         if let Some(why) = &self.no_home {
-            return Err(StoreError::Config(why.clone()));
+            return Err(Config.error(why.clone()));
         }
         let Some((fd, mut stat)) = walk(self, create)? else { return Ok(None) };
         // A group's directory may be readable by others, since its subdirectories are not.

@@ -20,6 +20,7 @@ use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
 use crate::net::dial::{Dialer, Endpoint};
 use crate::net::stream::{Stream, ready};
+use crate::store::StoreErrorKind::Config;
 use crate::store::postgres::sql::{NOW_US, channel};
 use crate::store::{StoreError, StoreResult, policy};
 use crate::timing;
@@ -54,9 +55,7 @@ impl Row {
 }
 
 fn unexpected() -> StoreError {
-    StoreError::Config(
-        "the database has sent a value that rlock did not expect; check who else writes its tables".into(),
-    )
+    Config.error("the database has sent a value that rlock did not expect; check who else writes its tables")
 }
 
 #[derive(Default)]

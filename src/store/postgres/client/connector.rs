@@ -18,11 +18,12 @@ use crate::net::dial::{Dialer, Endpoint};
 use crate::net::reread::Rereader;
 use crate::net::stream::Stream;
 use crate::net::tls::{TlsClient, TlsFailure};
+use crate::store::StoreErrorKind::{Cancelled, Refused, Unavailable};
 use crate::store::access::PasswordSource;
 use crate::store::postgres::PostgresUrl;
 use crate::store::postgres::url::passfile::{self, Passfile};
 use crate::store::postgres::url::security::{Binding, SslMode};
-use crate::store::{Options, StoreError, StoreResult, policy};
+use crate::store::{Options, StoreResult, policy};
 use crate::trace;
 
 /// How long a password command's output is cached. A waiter logs in every few seconds, too often to rerun the command.
@@ -109,14 +110,14 @@ impl Connector {
         result.map_err(|failure| {
             self.was_full |= failure.is_full();
             let error = failure.of_login(&self.name(), &advice);
-            if matches!(error, StoreError::Refused(_)) {
+            if error.kind == Refused {
                 self.kept_password = None;
                 self.passwords.refused();
             }
-            if error != StoreError::Cancelled {
+            if error.kind != Cancelled {
                 self.next_host();
             }
-            policy::transient_once_answered(error, self.has_logged_in, StoreError::Unavailable)
+            policy::transient_once_answered(error, self.has_logged_in, Unavailable)
         })
     }
 

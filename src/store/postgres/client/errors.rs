@@ -8,8 +8,9 @@ use postgres_protocol::message::backend::ErrorFields;
 
 use crate::net::stream::Abort;
 use crate::net::tls::TlsFailure;
-use crate::store::StoreError::{self, Cancelled, Config, Indeterminate, Refused, Unavailable};
+use crate::store::StoreErrorKind::{Config, Indeterminate, Refused, Unavailable};
 use crate::store::policy;
+use crate::store::{Reason, StoreError};
 use crate::sys;
 use crate::text::{shown, shown_bytes};
 
@@ -69,28 +70,28 @@ impl ServerError {
     pub(super) fn of_request(&self, name: &impl Display) -> StoreError {
         let text = format!("{name}: {}", self.message);
         if self.code == DENIED && self.says(&["row-level security"]) {
-            Refused(format!("{text}; disable that on rlock's tables, since it could hide a holder"))
+            Refused.error(format!("{text}; disable that on rlock's tables, since it could hide a holder"))
         } else if self.code == DENIED {
-            Refused(format!("{text}; {ASK_FOR_RIGHTS}"))
+            Refused.error(format!("{text}; {ASK_FOR_RIGHTS}")).because(Reason::LacksRights)
         } else if self.is_in(&["0A", "22", "23", "3F", "42"]) {
-            Config(format!("{text}; rlock needs PostgreSQL 14 or later, and its tables as it has made them"))
+            Config.error(format!("{text}; rlock needs PostgreSQL 14 or later, and its tables as it has made them"))
         } else {
-            Unavailable(text)
+            Unavailable.error(text)
         }
     }
 
     fn of_login(&self, name: &str, advice: &str) -> StoreError {
         let text = format!("{name}: {}", self.message);
         if self.code == NOT_ADMITTED || self.code == DENIED {
-            Refused(format!("{text}; check the URL's user and sslmode, the role's rights, and pg_hba.conf"))
+            Refused.error(format!("{text}; check the URL's user and sslmode, the role's rights, and pg_hba.conf"))
         } else if self.is_in(&["28"]) || self.says(&POOLER_REFUSALS) {
-            Refused(format!("{text}; {advice}"))
+            Refused.error(format!("{text}; {advice}"))
         } else if self.is_in(&["0A", "22", "3D", "42"]) || self.says(&POOLER_MISTAKES) {
-            Config(format!("{text}; correct the URL or the PG variables"))
+            Config.error(format!("{text}; correct the URL or the PG variables"))
         } else if self.code == TOO_MANY_CONNECTIONS {
-            Unavailable(format!("{text} (each holder keeps one, as do eight waiters of each key)"))
+            Unavailable.error(format!("{text} (each holder keeps one, as do eight waiters of each key)"))
         } else {
-            Unavailable(text)
+            Unavailable.error(text)
         }
     }
 }
@@ -128,18 +129,19 @@ impl ConnectionFailure {
     }
 
     pub(super) fn of_request(self, name: &str, writes: bool) -> StoreError {
-        let unconfirmed = |why| Indeterminate(format!("{} primary {name}: {why}", StoreError::UNCONFIRMED));
+        let unconfirmed =
+            |why| Indeterminate.error(format!("cannot confirm the primary {name}: {why}")).because(Reason::Unconfirmed);
         match self {
             Self::Io(error) => match Abort::of(&error) {
-                Some(Abort::Cancelled) => Cancelled,
+                Some(Abort::Cancelled) => StoreError::cancelled(),
                 Some(Abort::Late) if writes => {
                     unconfirmed("it did not answer a commit; it is busy, or waits for a synchronous standby")
                 }
-                Some(Abort::Late) => Indeterminate(format!("{name} did not answer")),
-                None => Indeterminate(format!("{name}: {error}")),
+                Some(Abort::Late) => Indeterminate.error(format!("{name} did not answer")),
+                None => Indeterminate.error(format!("{name}: {error}")),
             },
             Self::NotReplicated => unconfirmed("its wait for a synchronous standby was cancelled"),
-            Self::Server(error) => Indeterminate(format!("{name}: {}", error.message)),
+            Self::Server(error) => Indeterminate.error(format!("{name}: {}", error.message)),
             other => other.of_login(name, ""),
         }
     }
@@ -148,16 +150,16 @@ impl ConnectionFailure {
     pub(super) fn of_login(self, name: &str, advice: &str) -> StoreError {
         match self {
             Self::Io(error) => match (Abort::of(&error), TlsFailure::of(&error)) {
-                (Some(Abort::Cancelled), _) => Cancelled,
-                (Some(Abort::Late), _) => Unavailable(format!("{name} did not answer")),
+                (Some(Abort::Cancelled), _) => StoreError::cancelled(),
+                (Some(Abort::Late), _) => Unavailable.error(format!("{name} did not answer")),
                 (_, Some(failure)) => policy::tls_error(&name, failure, "give sslmode=disable"),
                 _ => StoreError::of_os(&name, "cannot connect", sys::errno_of(&error))
-                    .unwrap_or_else(|| Unavailable(format!("cannot connect to {name}: {error}"))),
+                    .unwrap_or_else(|| Unavailable.error(format!("cannot connect to {name}: {error}"))),
             },
             Self::Server(error) => error.of_login(name, advice),
             Self::NotReplicated => self.of_request(name, true),
-            Self::Unfit(why) => Config(format!("{name} {why}")),
-            Self::NoPassword => Refused(format!("{name} wants a password; {advice}")),
+            Self::Unfit(why) => Config.error(format!("{name} {why}")),
+            Self::NoPassword => Refused.error(format!("{name} wants a password; {advice}")),
             Self::Own(error) => error,
         }
     }
@@ -165,25 +167,22 @@ impl ConnectionFailure {
 
 /// Turns a refusal for missing privileges into a transient error, since a restore grants privileges last.
 pub(in crate::store::postgres) fn as_outage(error: StoreError) -> StoreError {
-    match &error {
-        Refused(text) if text.ends_with(ASK_FOR_RIGHTS) => {
-            let cause = text.trim_end_matches(ASK_FOR_RIGHTS);
-            Unavailable(format!(
-                "{cause}a restore gives the rights back at its end; if none is running, {ASK_FOR_RIGHTS}"
-            ))
-        }
-        _ => error,
+    if error.kind != Refused || error.reason != Some(Reason::LacksRights) {
+        return error;
     }
+    let cause = error.text.trim_end_matches(ASK_FOR_RIGHTS);
+    let text = format!("{cause}a restore gives the rights back at its end; if none is running, {ASK_FOR_RIGHTS}");
+    StoreError { kind: Unavailable, text, ..error }
 }
 
 pub(super) fn no_primary(name: &str, is_standby: bool) -> StoreError {
     let what =
         if is_standby { "is a standby, and rlock needs the primary" } else { "has default_transaction_read_only on" };
-    Unavailable(format!("{name} {what}"))
+    Unavailable.error(format!("{name} {what}"))
 }
 
 pub(super) fn other_format(name: &impl Display, format: &str) -> StoreError {
-    Config(format!(
+    Config.error(format!(
         "{name}: the tables have format `{}`, which needs a newer rlock; upgrade this host",
         shown(format, 20)
     ))

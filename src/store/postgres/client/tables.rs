@@ -3,11 +3,12 @@
 use super::connection::Reply;
 use super::{Client, Row, errors};
 use crate::clock::BootInstant;
+use crate::store::StoreErrorKind::{Config, Unavailable};
+use crate::store::StoreResult;
 use crate::store::postgres::catalog::{Blocker, Catalog, Roles};
 use crate::store::postgres::creation;
 use crate::store::postgres::first_seen::FirstSeen;
 use crate::store::postgres::layout::{FORMAT, Origin, Snapshot};
-use crate::store::{StoreError, StoreResult};
 
 /// The SQLSTATEs that mean the tables are being changed: a missing table, a failed check, and a missing primary key.
 const OF_CHANGED_TABLES: [&str; 3] = [errors::NO_TABLE, "22012", "42P10"];
@@ -86,9 +87,8 @@ impl Client {
 
     fn catalog_with(&mut self, roles: Roles, deadline: BootInstant) -> StoreResult<Catalog> {
         let reply = self.on_primary(&Catalog::statement(&self.url.schema, roles), false, deadline)?;
-        serde_json::from_slice(self.rows_of(reply)?.first().map_or("", |row| row.text(0)).as_bytes()).map_err(|why| {
-            StoreError::Config(format!("{} does not describe itself as PostgreSQL does: {why}", self.url))
-        })
+        serde_json::from_slice(self.rows_of(reply)?.first().map_or("", |row| row.text(0)).as_bytes())
+            .map_err(|why| Config.error(format!("{} does not describe itself as PostgreSQL does: {why}", self.url)))
     }
 
     /// The sum of the primary keys' oids when an administrator created the tables. Unlike the whole catalog, it needs
@@ -217,7 +217,7 @@ impl Client {
                     return Ok(None);
                 }
                 if code != errors::DENIED {
-                    return Err(StoreError::Unavailable(format!("{}: rlock's tables are being changed", self.url)));
+                    return Err(Unavailable.error(format!("{}: rlock's tables are being changed", self.url)));
                 }
             }
             _ => {}

@@ -86,7 +86,7 @@ mod tests {
         let held = |id| Ok(holding(id, 5, 9));
         assert_eq!(leases([held(1), free(), free()]), []);
         assert_eq!(leases([held(1), held(2), held(2)]), [(2, 9)]);
-        assert_eq!(leases([held(1), free(), Err(StoreError::Cancelled)]), [(1, 9)]);
+        assert_eq!(leases([held(1), free(), Err(StoreError::cancelled())]), [(1, 9)]);
         assert_eq!(leases([held(1), free(), held(2)]), [(1, 9), (2, 9)]);
     }
 }

@@ -6,6 +6,7 @@ use crate::claim::{AcquireRequest, AcquireResult, Entry, Op, OpResult, RenewRequ
 use crate::clock::{self, BootInstant};
 use crate::key::Key;
 use crate::net::extended_wait;
+use crate::store::StoreErrorKind::Indeterminate;
 use crate::store::quorum::contender::{Broadcast, Contender, try_ends};
 use crate::store::quorum::pool::{Round, STRAGGLER, WorkerPool};
 use crate::store::quorum::tally::{self, Election};
@@ -95,7 +96,7 @@ impl WorkerPool {
             }
             self.sleep(deadline.min(BootInstant::now() + self.backoff(contender).min(deadline.left() / 4)))?;
         }
-        Err(StoreError::Indeterminate(format!("no majority of {} servers: their votes are split", self.names.len())))
+        Err(Indeterminate.error(format!("no majority of {} servers: their votes are split", self.names.len())))
     }
 
     /// Waits for the result of `votes`. Returns `None` if a new try is needed.

@@ -20,6 +20,7 @@ use crate::net::dial::{Dialer, Endpoint};
 use crate::net::extended_wait;
 use crate::net::stream::{Abort, Stream};
 use crate::net::tls::{TlsClient, TlsFailure};
+use crate::store::StoreErrorKind::{Indeterminate, Refused, Unavailable};
 use crate::store::access::PasswordSource;
 use crate::store::redis::acl::rights::Purpose;
 use crate::store::redis::url::RedisUrl;
@@ -97,6 +98,7 @@ impl Connector {
             purpose,
             password,
             password_source,
+            has_password_command: matches!(self.password_source, PasswordSource::Command(_)),
             hint,
             has_answered: self.has_answered,
         }
@@ -245,24 +247,19 @@ impl Connector {
         if is_master.map_err(|err| self.context(None, Purpose::CheckRole).explain(&err, connection.aborted()))? {
             return Ok(());
         }
-        Err(StoreError::Unavailable(format!(
-            "{} is a READONLY replica, but the sentinels name it as the master",
-            self.url
-        )))
+        Err(Unavailable.error(format!("{} is a READONLY replica, but the sentinels name it as the master", self.url)))
     }
 
     /// The error for a failed TLS handshake.
     fn no_session(&self, err: &io::Error) -> StoreError {
         let name = &self.url;
         match (Abort::of(err), TlsFailure::of(err)) {
-            (Some(Abort::Cancelled), _) => StoreError::Cancelled,
-            (Some(Abort::Late), _) => {
-                StoreError::Indeterminate(format!("{name} (TLS handshake) did not answer in time"))
-            }
-            (_, None) => StoreError::Indeterminate(format!("{name} broke the connection in the TLS handshake: {err}")),
+            (Some(Abort::Cancelled), _) => StoreError::cancelled(),
+            (Some(Abort::Late), _) => Indeterminate.error(format!("{name} (TLS handshake) did not answer in time")),
+            (_, None) => Indeterminate.error(format!("{name} broke the connection in the TLS handshake: {err}")),
             (_, Some(failure)) => {
                 let error = policy::tls_error(name, failure, self.peer.switch_tls(false));
-                policy::transient_once_answered(error, self.has_answered, StoreError::Unavailable)
+                policy::transient_once_answered(error, self.has_answered, Unavailable)
             }
         }
     }
@@ -271,15 +268,13 @@ impl Connector {
         let name = &self.url;
         let errno = Errno::from_raw(err.raw_os_error().unwrap_or_default());
         match Abort::of(err) {
-            Some(Abort::Cancelled) => StoreError::Cancelled,
-            Some(Abort::Late) => StoreError::Indeterminate(format!("{name} cannot be reached: no connection in time")),
+            Some(Abort::Cancelled) => StoreError::cancelled(),
+            Some(Abort::Late) => Indeterminate.error(format!("{name} cannot be reached: no connection in time")),
             None if err.kind() == io::ErrorKind::PermissionDenied && matches!(name.endpoint, Endpoint::Unix(_)) => {
-                StoreError::Refused(format!(
-                    "{name} cannot be opened by this user; join the group that owns the socket"
-                ))
+                Refused.error(format!("{name} cannot be opened by this user; join the group that owns the socket"))
             }
             None => StoreError::of_os(name, "cannot be reached", errno)
-                .unwrap_or_else(|| StoreError::Indeterminate(format!("{name} cannot be reached: {err}"))),
+                .unwrap_or_else(|| Indeterminate.error(format!("{name} cannot be reached: {err}"))),
         }
     }
 }

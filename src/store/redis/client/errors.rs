@@ -5,10 +5,11 @@ use redis::{ErrorKind, RedisError};
 use super::peer::Peer;
 use crate::key::Key;
 use crate::net::stream::Abort;
-use crate::store::StoreError::{self, Cancelled, Config, Indeterminate, Refused, Unavailable};
+use crate::store::StoreErrorKind::{Config, Indeterminate, Refused, Unavailable};
 use crate::store::policy;
 use crate::store::redis::acl::rights::{self, Purpose};
 use crate::store::redis::url::RedisUrl;
+use crate::store::{Reason, StoreError};
 
 /// The advice when a proxy rejects a command that rlock needs.
 pub(in crate::store::redis) const BYPASS_PROXY: &str = "if that is a proxy, name the server behind it with --url";
@@ -147,6 +148,7 @@ pub(in crate::store::redis) struct Context<'a> {
     pub(in crate::store::redis) password: Option<&'a str>,
     /// The source of the password, as named in messages.
     pub(in crate::store::redis) password_source: &'a str,
+    pub(in crate::store::redis) has_password_command: bool,
     /// Extra advice for a login refused without a password.
     pub(in crate::store::redis) hint: Option<&'a str>,
     /// The server has answered before, so it is a Redis, whatever it sends now.
@@ -159,22 +161,22 @@ impl Context<'_> {
     pub(in crate::store::redis) fn explain(&self, err: &RedisError, aborted: Option<Abort>) -> StoreError {
         let url = self.url;
         let why = one_line(&err.to_string());
-        let broke = |why: &str| Indeterminate(format!("{url} broke the connection: {why}"));
+        let broke = |why: &str| Indeterminate.error(format!("{url} broke the connection: {why}"));
         match (aborted, err.kind(), innermost(err)) {
-            (Some(Abort::Cancelled), ..) => Cancelled,
-            (Some(Abort::Late), ..) => Indeterminate(format!("{url} did not answer in time")),
+            (Some(Abort::Cancelled), ..) => StoreError::cancelled(),
+            (Some(Abort::Late), ..) => Indeterminate.error(format!("{url} did not answer in time")),
             (_, ErrorKind::Parse, _) if self.has_answered => broke("its reply violates the Redis protocol"),
-            (_, ErrorKind::Parse, _) => Config(format!(
+            (_, ErrorKind::Parse, _) => Config.error(format!(
                 "{url} does not speak the Redis protocol; check host and port, and whether it wants TLS"
             )),
             // A refused client certificate.
             (_, ErrorKind::AuthenticationFailed, None) => {
-                let error = Refused(format!("{url} {}", err.detail().unwrap_or_default()));
+                let error = Refused.error(format!("{url} {}", err.detail().unwrap_or_default()));
                 policy::transient_once_answered(error, self.has_answered, Unavailable)
             }
             (_, ErrorKind::Io, _) => broke(&why),
             (.., Some((code, detail))) => self.error_reply(code, detail),
-            (.., None) => Config(format!("{url} sent an unexpected reply: {why}")),
+            (.., None) => Config.error(format!("{url} sent an unexpected reply: {why}")),
         }
     }
 
@@ -183,19 +185,19 @@ impl Context<'_> {
         let user = self.url.user.as_deref().unwrap_or("default");
         let class = classify(code, detail, self.purpose == Purpose::List);
         let message = self.quote(code, detail, class);
-        let config = |what: &str| Config(format!("{url} {what}: {message}"));
-        let refused = |what: &str, advice: &str| Refused(format!("{url} {what}: {message}; {advice}"));
+        let config = |what: &str| Config.error(format!("{url} {what}: {message}"));
+        let refused = |what: &str, advice: &str| Refused.error(format!("{url} {what}: {message}; {advice}"));
         let grant = |user| format!("grant it with: {}", rights::rule(user, self.key, self.purpose));
         match class {
             ErrorClass::Reconnect if code == "MOVED" => {
-                Unavailable(format!("{url} is a cluster node, and redirects: {message}"))
+                Unavailable.error(format!("{url} is a cluster node, and redirects: {message}"))
             }
             // A proxy may report its own timeout, while the server goes on to run the request.
             ErrorClass::Retry if self.purpose == Purpose::Change && is_unspecific(code) => {
-                Indeterminate(format!("{url} is temporarily unavailable: {message}"))
+                Indeterminate.error(format!("{url} is temporarily unavailable: {message}"))
             }
             ErrorClass::Retry | ErrorClass::Reconnect => {
-                Unavailable(format!("{url} is temporarily unavailable: {message}"))
+                Unavailable.error(format!("{url} is temporarily unavailable: {message}"))
             }
             ErrorClass::NoPermission if self.ambiguous_user().is_some() => {
                 refused("denies permission to the URL's user", &grant("USER"))
@@ -203,21 +205,23 @@ impl Context<'_> {
             ErrorClass::NoPermission => refused(&format!("denies permission to user {user}"), &grant(user)),
             // NOAUTH after a successful login means that an auth token has expired.
             ErrorClass::NoLogin if self.password.is_some() && self.purpose != Purpose::Login => {
-                Unavailable(format!("{url} wants a new login: {message}"))
+                Unavailable.error(format!("{url} wants a new login: {message}"))
             }
             ErrorClass::NoLogin | ErrorClass::BadLogin => self.login_refused(code, class, &message),
-            ErrorClass::Denied => Refused(format!("{url} refuses connections: {message}")),
+            ErrorClass::Denied => Refused.error(format!("{url} refuses connections: {message}")),
             ErrorClass::WrongType => {
                 let keys = self.key.map_or(String::new(), |key| format!(" ({key}:rlock1:*)"));
                 config(&format!("has foreign data in the key's side keys{keys}; remove it"))
             }
             ErrorClass::CrossSlot => {
                 let advice = "put a hash tag into the key, as in {job}, that the server's hashing policy knows";
-                Config(format!("{url} keeps the key and its side keys on different shards: {message}; {advice}"))
+                Config.error(format!("{url} keeps the key and its side keys on different shards: {message}; {advice}"))
             }
             ErrorClass::TooOld => config("is too old; Redis 6.0 or Valkey 7.2 is needed"),
             ErrorClass::NoCommand => self.missing_command(&message),
-            ErrorClass::NoScan => Config(format!("{url} rejects SCAN, which list needs: {message}; {BYPASS_PROXY}")),
+            ErrorClass::NoScan => {
+                Config.error(format!("{url} rejects SCAN, which list needs: {message}; {BYPASS_PROXY}"))
+            }
             ErrorClass::NoDatabase => config("has no such database"),
         }
     }
@@ -252,18 +256,21 @@ impl Context<'_> {
             format!("{url} {what}; {advice}")
         };
         let may_be_rotated = class == ErrorClass::BadLogin && self.password.is_some();
-        policy::transient_once_answered(Refused(text), self.has_answered && may_be_rotated, Unavailable)
+        let blames_command = may_be_rotated && self.has_password_command && self.peer != Peer::Sentinel;
+        let error = StoreError { kind: Refused, reason: blames_command.then_some(Reason::PasswordCommand), text };
+        policy::transient_once_answered(error, self.has_answered && may_be_rotated, Unavailable)
     }
 
     fn missing_command(&self, message: &str) -> StoreError {
         let url = self.url;
         if self.purpose == Purpose::Replicate {
-            return Config(format!("{url} lacks WAIT: {message}; drop --wait-replicas, or have that command enabled"));
+            return Config
+                .error(format!("{url} lacks WAIT: {message}; drop --wait-replicas, or have that command enabled"));
         }
         let is_eval = ["eval", "scripting", "scripts"].iter().any(|word| message.to_lowercase().contains(word));
         let what = if is_eval { "Lua scripts (EVAL and EVALSHA), which" } else { "a command that" };
-        let advice = format!("{} or, {BYPASS_PROXY}", StoreError::LACKS_COMMAND);
-        Config(format!("{url} lacks {what} rlock needs: {message}; {advice}"))
+        let advice = format!("have it enabled under its own name or, {BYPASS_PROXY}");
+        Config.error(format!("{url} lacks {what} rlock needs: {message}; {advice}")).because(Reason::LacksCommand)
     }
 
     /// The URL's user name if it may really be a password, which is how redis-cli reads `redis://WORD@host`. A separate
@@ -361,6 +368,7 @@ mod tests {
             purpose,
             password,
             password_source: "the password file",
+            has_password_command: false,
             hint: None,
             has_answered,
         };
@@ -389,12 +397,15 @@ mod tests {
             ("ERR Error running script (call to f_78): @user_script:1: -READONLY You can't", true),
             ("NEWCODE what may this be", false),
         ] {
-            assert!(matches!(explain(Purpose::Change, reply), Unavailable(_)), "{reply}");
+            assert!(matches!(explain(Purpose::Change, reply), StoreError { kind: Unavailable, .. }), "{reply}");
             assert_eq!(needs_reconnect(&parse(&format!("-{reply}"))), closes, "{reply}");
         }
         let error = explain(Purpose::Change, "OOM command not allowed. script: 7, on @user_script:3.");
-        assert_eq!(error, Unavailable("redis://db1:6379 is temporarily unavailable: OOM command not allowed".into()));
-        assert!(matches!(explain(Purpose::Change, "ERR upstream failure"), Indeterminate(_)), "it may yet be run");
+        assert_eq!(error, Unavailable.error("redis://db1:6379 is temporarily unavailable: OOM command not allowed"));
+        assert!(
+            matches!(explain(Purpose::Change, "ERR upstream failure"), StoreError { kind: Indeterminate, .. }),
+            "it may yet be run"
+        );
     }
 
     #[test]
@@ -409,7 +420,7 @@ mod tests {
             "EXECABORT Transaction discarded because of: NOPERM this user has no permissions to run the 'exec' command",
             "ERR Error running script (call to f_78): @user_script:1: -NOPERM this user has no permissions",
         ] {
-            let Refused(text) = explain(Purpose::Change, reply) else { panic!("{reply}") };
+            let StoreError { kind: Refused, text, .. } = explain(Purpose::Change, reply) else { panic!("{reply}") };
             assert!(text.contains("ACL SETUSER app '~job:b' '~job:b:rlock1:*' +eval +evalsha +blpop +del "), "{text}");
         }
     }
@@ -426,7 +437,7 @@ mod tests {
             "ERR AUTH <password> called without any password configured for the default user.",
             "ERR invalid password",
         ] {
-            assert!(matches!(explain(Purpose::Login, reply), Refused(_)), "{reply}");
+            assert!(matches!(explain(Purpose::Login, reply), StoreError { kind: Refused, .. }), "{reply}");
         }
         for reply in [
             "ERR unknown command 'EVALSHA', with args beginning with:",
@@ -439,15 +450,18 @@ mod tests {
              wrong kind of value",
             "ERR wrong number of arguments for 'auth' command",
         ] {
-            assert!(matches!(explain(Purpose::Change, reply), Config(_)), "{reply}");
+            assert!(matches!(explain(Purpose::Change, reply), StoreError { kind: Config, .. }), "{reply}");
         }
     }
 
     #[test]
     fn a_login_that_has_worked_is_retried() {
         for (purpose, reply) in [(Purpose::Login, "-WRONGPASS invalid"), (Purpose::Change, "-NOAUTH token expired")] {
-            assert!(matches!(explain_line(purpose, PASSWORD, true, reply), Unavailable(_)), "{reply}");
-            assert!(matches!(explain_line(purpose, None, true, reply), Refused(_)), "{reply}");
+            assert!(
+                matches!(explain_line(purpose, PASSWORD, true, reply), StoreError { kind: Unavailable, .. }),
+                "{reply}"
+            );
+            assert!(matches!(explain_line(purpose, None, true, reply), StoreError { kind: Refused, .. }), "{reply}");
         }
     }
 
@@ -471,10 +485,10 @@ mod tests {
             "unsupported command 'scan'",
             "ERR command 'SCAN' is not allowed",
         ] {
-            let Config(text) = explain(Purpose::List, reply) else { panic!("{reply}") };
+            let StoreError { kind: Config, text, .. } = explain(Purpose::List, reply) else { panic!("{reply}") };
             assert!(text.contains("SCAN, which list needs: ") && text.ends_with(BYPASS_PROXY), "{text}");
         }
-        assert!(matches!(explain(Purpose::List, "ERR upstream failure"), Unavailable(_)));
+        assert!(matches!(explain(Purpose::List, "ERR upstream failure"), StoreError { kind: Unavailable, .. }));
     }
 
     #[test]
@@ -516,8 +530,8 @@ mod tests {
     #[test]
     fn garbage_is_transient_once_the_server_has_answered() {
         let odd = "HTTP/1.1 502 Bad Gateway";
-        assert!(matches!(explain_line(Purpose::Change, PASSWORD, false, odd), Config(_)));
-        assert!(matches!(explain_line(Purpose::Change, PASSWORD, true, odd), Indeterminate(_)));
+        assert!(matches!(explain_line(Purpose::Change, PASSWORD, false, odd), StoreError { kind: Config, .. }));
+        assert!(matches!(explain_line(Purpose::Change, PASSWORD, true, odd), StoreError { kind: Indeterminate, .. }));
         assert!(needs_reconnect(&parse(odd)));
     }
 

@@ -52,7 +52,7 @@ impl Unanswered {
                 }
                 // Keep the connection: the reply may still come.
                 Some(Abort::Late) => break,
-                Some(Abort::Cancelled) => return Err(StoreError::Cancelled),
+                Some(Abort::Cancelled) => return Err(StoreError::cancelled()),
             }
         }
         Ok(None)

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::survey::{Survey, THIS_HOST};
 use crate::store::StoreError;
+use crate::store::StoreErrorKind::{Config, Refused};
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding};
 use crate::store::redis::acl::{self, rights};
 use crate::store::redis::client::errors::{BYPASS_PROXY, CommandObstacle};
@@ -67,7 +68,7 @@ impl Survey {
         let why =
             "if there are other masters, `list`, `stats` and `metrics` miss their keys, and no failover is followed";
         let grant = usage.grant(&acl::grants(rights::CLUSTER.split(' ')));
-        let fix = if matches!(error, StoreError::Refused(_)) { grant } else { self.enable() };
+        let fix = if error.kind == Refused { grant } else { self.enable() };
         Finding::note("commands", what, why, fix).on(&self.name)
     }
 
@@ -107,11 +108,9 @@ impl Survey {
         let what = format!("{}: cannot check the {}", self.name, unknown.join(", "));
         (!unknown.is_empty()).then(|| {
             if self.is_info_denied {
-                StoreError::Refused(format!("{what}: INFO is denied; grant it with: {}", usage.grant("+info")))
+                Refused.error(format!("{what}: INFO is denied; grant it with: {}", usage.grant("+info")))
             } else {
-                StoreError::Config(format!(
-                    "{what}: INFO is missing or incomplete; ask the provider or, {BYPASS_PROXY}"
-                ))
+                Config.error(format!("{what}: INFO is missing or incomplete; ask the provider or, {BYPASS_PROXY}"))
             }
         })
     }

@@ -4,6 +4,7 @@ use redis::{RedisResult, Value, cmd};
 
 use crate::clock::BootInstant;
 use crate::key::Key;
+use crate::store::StoreErrorKind::Config;
 use crate::store::redis::acl::rights::Purpose;
 use crate::store::redis::client::Client;
 use crate::store::redis::client::connection::Connection;
@@ -11,7 +12,7 @@ use crate::store::redis::client::reads::{ReadMode, read};
 use crate::store::redis::client::reply::{items, text};
 use crate::store::redis::layout::{LONGEST_VALUE, MARKER, side_key};
 use crate::store::redis::libraries::{self, HashLock};
-use crate::store::{Foreign, StoreError, StoreResult};
+use crate::store::{Foreign, StoreResult};
 
 /// A sorted set with more members is not read whole, and so cannot be removed.
 const MOST_MEMBERS: usize = 32;
@@ -62,7 +63,7 @@ impl Client {
         if shown.seen.is_empty() {
             let what =
                 format!("{}: rlock does not remove a {}; remove it with redis-cli", self.name(), shown.kind.name());
-            return Err(StoreError::Config(what));
+            return Err(Config.error(what));
         }
         // `MARKER` does not change when its lost holders are restored, so inspect the key again before removing it.
         if shown.value == MARKER.as_bytes()

@@ -9,6 +9,7 @@ use redis::{ConnectionLike as _, Value, cmd};
 use super::other_keys::OtherKeys;
 use crate::clock::BootInstant;
 use crate::key::Key;
+use crate::store::StoreErrorKind::{Config, Refused};
 use crate::store::redis::acl::rights::Purpose;
 use crate::store::redis::client::errors::BYPASS_PROXY;
 use crate::store::redis::client::reply::items;
@@ -167,7 +168,7 @@ impl<'a> Search<'a> {
             self.any_readable |= status.is_ok();
             match status.map_err(|err| store.client.context(Some(key), Purpose::Inspect).explain(&err, None)) {
                 // Skip a denied key, which may belong to another user.
-                Err(error @ StoreError::Refused(_)) if !sees_no_claims => self.refused = Some(error),
+                Err(error @ StoreError { kind: Refused, .. }) if !sees_no_claims => self.refused = Some(error),
                 Ok(status) if status.is_unknown() => {}
                 status => in_use.push((key.clone(), status?)),
             }
@@ -194,7 +195,7 @@ fn scan(store: &mut Redis, cursor: &str, glob: &str, step: Duration) -> StoreRes
     });
     store.facts.note_scan(found.is_ok(), is_closed);
     let unusable =
-        |what| StoreError::Config(format!("{} {what} SCAN, which list needs; {BYPASS_PROXY}", store.client.name()));
+        |what| Config.error(format!("{} {what} SCAN, which list needs; {BYPASS_PROXY}", store.client.name()));
     if store.facts.lacks_scan() {
         return Err(unusable("closes the connection on"));
     }
@@ -207,7 +208,7 @@ fn size(store: &mut Redis, step: Duration) -> StoreResult<Option<u64>> {
         .client
         .request((Purpose::List, None), BootInstant::now() + step, |connection| cmd("DBSIZE").query(connection))
     {
-        Err(StoreError::Refused(_) | StoreError::Config(_)) => Ok(None),
+        Err(StoreError { kind: Refused | Config, .. }) => Ok(None),
         size => size.map(Some),
     }
 }

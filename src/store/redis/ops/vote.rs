@@ -7,6 +7,7 @@ use redis::Value;
 use crate::claim::Op;
 use crate::clock::BootInstant;
 use crate::key::Key;
+use crate::store::StoreErrorKind::{Config, Refused, Unavailable};
 use crate::store::redis::Redis;
 use crate::store::redis::client::reply::{items, text};
 use crate::store::redis::script::Call;
@@ -22,15 +23,15 @@ const IF_DURABLE: &str = "for a trial, or with appendfsync always, add ?quorum-m
 pub(super) fn abstention(url: &RedisUrl, reply: &Value) -> Option<StoreError> {
     let all = items(reply);
     match (&*text(all.first()?)?, all.get(2)) {
-        (YOUNG, Some(Value::Int(left_ms))) => Some(StoreError::Unavailable(format!(
+        (YOUNG, Some(Value::Int(left_ms))) => Some(Unavailable.error(format!(
             "{url} has just started and may have forgotten locks, so it has no vote for another {} (wait; or, {IF_DURABLE})",
             short(Duration::from_millis(left_ms.unsigned_abs()))
         ))),
-        ("ageless", Some(why)) if !is_denial(why) => Some(StoreError::Config(format!(
+        ("ageless", Some(why)) if !is_denial(why) => Some(Config.error(format!(
             "{url} does not tell a script its uptime (INFO), which tells a quorum of restarts; use another server or, \
              {IF_DURABLE}"
         ))),
-        ("ageless", _) => Some(StoreError::Refused(format!(
+        ("ageless", _) => Some(Refused.error(format!(
             "{url} denies INFO, which tells a quorum of restarts ({IF_DURABLE}); grant it with: ACL SETUSER {} +info",
             // Hide the user name if the URL has no password, because the name may really be the password.
             url.user

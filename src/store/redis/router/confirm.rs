@@ -39,13 +39,14 @@ use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::dial::Endpoint;
 use crate::net::extended_wait;
+use crate::store::StoreErrorKind::{Cancelled, Indeterminate, Unavailable};
 use crate::store::doctor::in_parallel;
 use crate::store::redis::acl;
 use crate::store::redis::client::Client;
 use crate::store::redis::recovery::{WitnessSnapshot, Witnesses};
 use crate::store::redis::replicas::ReplicaProbe;
 use crate::store::redis::wait::sleep;
-use crate::store::{OpRequest, StoreError, StoreResult};
+use crate::store::{OpRequest, Reason, StoreError, StoreResult};
 
 /// The round-trip time above which WAIT is pipelined with `INFO replication`, to save a round trip.
 const SLOW: Duration = Duration::from_secs(1);
@@ -174,12 +175,13 @@ impl Router {
             }
         }
         match verdict {
-            Ok(_) | Err(StoreError::Cancelled) => verdict,
+            Ok(_) | Err(StoreError { kind: Cancelled, .. }) => verdict,
             Err(why) => {
                 self.trust = Trust::Suspect;
                 let advice = remedy.map_or_else(String::new, |remedy| format!("; {remedy}"));
                 let advice = format!("rlock doctor shows which servers are away{advice}");
-                Err(StoreError::Indeterminate(format!("{} master {name}: {why} ({advice})", StoreError::UNCONFIRMED)))
+                let text = format!("cannot confirm the master {name}: {why} ({advice})");
+                Err(Indeterminate.error(text).because(Reason::Unconfirmed))
             }
         }
     }
@@ -221,7 +223,7 @@ impl Router {
                     sleep(&self.cancel, BootInstant::now() + time).map(|()| StepResult::Paused)?
                 }
                 ConfirmStep::Done(verdict) => {
-                    return verdict.map_err(|rejection| StoreError::Unavailable(format!("{rejected_by} {rejection}")));
+                    return verdict.map_err(|rejection| Unavailable.error(format!("{rejected_by} {rejection}")));
                 }
             };
             step = confirmation.next(reply, &mut self.memory, BootInstant::now());

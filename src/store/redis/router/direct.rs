@@ -13,14 +13,14 @@ use super::url::Deployment;
 use crate::clock::BootInstant;
 use crate::exit::Error;
 use crate::net::cancel::Cancel;
-use crate::net::password_command;
 use crate::net::servers::Server;
 use crate::net::tls::TlsFiles;
+use crate::store::StoreErrorKind::{Cancelled, Config, HostExhausted, Indeterminate, Refused, Unavailable};
 use crate::store::redis::acl::rights::Purpose;
 use crate::store::redis::client::connection::Connection;
 use crate::store::redis::client::reply::{items, text};
 use crate::store::redis::{Redis, RedisUrl};
-use crate::store::{Access, Backend, BackendUrl, Options, StoreError, StoreResult};
+use crate::store::{Access, Backend, BackendUrl, Options, Reason, StoreError, StoreResult};
 use crate::text::quoted;
 
 impl BackendUrl for RedisUrl {
@@ -58,11 +58,11 @@ impl BackendUrl for RedisUrl {
     }
 
     fn advice(&self, error: &StoreError) -> Option<&'static str> {
-        match error {
-            StoreError::HostExhausted(_) => None,
+        match error.kind {
+            HostExhausted => None,
             // A password command's error has its own advice, and the server is not at fault.
-            StoreError::Unavailable(text) if text.contains(password_command::SUBJECT) => None,
-            StoreError::Unavailable(_) => Some("check the server"),
+            Unavailable if error.reason == Some(Reason::PasswordCommand) => None,
+            Unavailable => Some("check the server"),
             _ => Some("check that the server is up and reachable"),
         }
     }
@@ -105,10 +105,10 @@ impl Router {
             && let Err(error) = self.seek_cluster(deadline)
         {
             // Report the error as indeterminate, because the request itself was executed.
-            return Some(Err(if error == StoreError::Cancelled {
+            return Some(Err(if error.kind == Cancelled {
                 error
             } else {
-                StoreError::Indeterminate(error.to_string())
+                StoreError { kind: Indeterminate, ..error }
             }));
         }
         self.is_direct.then_some(reply)
@@ -135,7 +135,7 @@ impl Router {
         let deadline = BootInstant::now() + step;
         match self.named_node().client.request((Purpose::List, None), deadline, is_in_cluster_mode) {
             // Some proxies refuse HELLO or INFO by disconnecting, so assume that there is no cluster.
-            Err(StoreError::Indeterminate(_)) if !deadline.left().is_zero() => Ok(false),
+            Err(StoreError { kind: Indeterminate, .. }) if !deadline.left().is_zero() => Ok(false),
             mode => mode,
         }
     }
@@ -148,7 +148,7 @@ impl Router {
                 cmd("CLUSTER").arg("SLOTS").query::<Value>(connection)
             });
         let slots = match slots {
-            Err(error @ (StoreError::Refused(_) | StoreError::Config(_))) => return Ok(Err(error)),
+            Err(error @ StoreError { kind: Refused | Config, .. }) => return Ok(Err(error)),
             slots => slots?,
         };
         self.is_direct = !Topology::has_several_masters(&slots);

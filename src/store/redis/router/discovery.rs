@@ -12,6 +12,7 @@ use super::url::Deployment;
 use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
 use crate::net::dial::Endpoint;
+use crate::store::StoreErrorKind::{Config, HostExhausted, Indeterminate, Refused, Unavailable};
 use crate::store::redis::RedisUrl;
 use crate::store::redis::acl::rights::Purpose;
 use crate::store::redis::client::Client;
@@ -93,7 +94,7 @@ impl Discovery {
             peer.disconnect();
         }
         if cancel.is_fired() {
-            return Err(StoreError::Cancelled);
+            return Err(StoreError::cancelled());
         }
         let newest = newest.ok_or_else(|| self.failure(errors))?;
         self.epoch = newest.epoch;
@@ -125,7 +126,7 @@ impl Discovery {
             return Ok(votes);
         }
         if cancel.is_fired() {
-            return Err(StoreError::Cancelled);
+            return Err(StoreError::cancelled());
         }
         let error = errors.into_iter().next().unwrap_or_else(|| self.failure(Vec::new()));
         let all = self.sentinels;
@@ -134,7 +135,7 @@ impl Discovery {
             return Err(error);
         }
         let advice = format!("the URL names {named} of {all} sentinels: name them all, or allow '+sentinel|sentinels'");
-        Err(StoreError::Unavailable(format!("{error}; {advice}")))
+        Err(StoreError { kind: Unavailable, text: format!("{error}; {advice}"), ..error })
     }
 
     /// Returns the addresses of the known sentinels or cluster nodes.
@@ -221,17 +222,17 @@ impl Discovery {
         let name = &self.deployment;
         let peer = if name.service.is_some() { "sentinel" } else { "node" };
         match errors.into_iter().min_by_key(StoreError::is_transient) {
-            Some(StoreError::Indeterminate(why)) => {
-                StoreError::Indeterminate(format!("no {peer} of {name} answers: {why}"))
+            Some(StoreError { kind: Indeterminate, text: why, .. }) => {
+                Indeterminate.error(format!("no {peer} of {name} answers: {why}"))
             }
             Some(error) => error,
-            None => StoreError::Indeterminate(format!("{name} did not answer in time")),
+            None => Indeterminate.error(format!("{name} did not answer in time")),
         }
     }
 }
 
 fn exhausted(name: &Deployment, err: &io::Error, limits: &str) -> StoreError {
-    StoreError::HostExhausted(format!("{name}: cannot be reached: {err} (see ulimit {limits})"))
+    HostExhausted.error(format!("{name}: cannot be reached: {err} (see ulimit {limits})"))
 }
 
 /// Asks a sentinel or a cluster node for its view. A sentinel also names the others, if there are more than
@@ -279,7 +280,7 @@ fn query_masters(peer: &mut Client, service: Option<&str>, deadline: BootInstant
         };
         view.inspect_err(|err| detail = err.detail().unwrap_or_default().to_ascii_lowercase())
     });
-    let config = |what: &str| Err(StoreError::Config(format!("{name} {what}")));
+    let config = |what: &str| Err(Config.error(format!("{name} {what}")));
     match (view, service) {
         (Err(_), Some(service)) if detail.contains("no such master") => {
             config(&format!("monitors no service `{service}`; SENTINEL MASTERS shows the names"))
@@ -291,11 +292,12 @@ fn query_masters(peer: &mut Client, service: Option<&str>, deadline: BootInstant
         (Err(_), None) if detail.contains("unknown command") || detail.contains("support disabled") => {
             config("is not a cluster node; leave out `+cluster`")
         }
-        (Err(StoreError::Refused(text)), Some(_)) => Err(StoreError::Refused(for_sentinels(&text))),
-        (Err(StoreError::Config(text)), Some(_)) => Err(StoreError::Config(for_sentinels(&text))),
+        (Err(error @ StoreError { kind: Refused | Config, .. }), Some(_)) => {
+            Err(StoreError { text: for_sentinels(&error.text), ..error })
+        }
         (view, _) => view?
             .filter(|view| !view.masters().is_empty())
-            .ok_or_else(|| StoreError::Unavailable(format!("{name} knows no master with a usable address"))),
+            .ok_or_else(|| Unavailable.error(format!("{name} knows no master with a usable address"))),
     }
 }
 

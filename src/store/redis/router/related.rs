@@ -8,6 +8,7 @@ use super::Router;
 use super::topology::slot;
 use crate::clock::BootInstant;
 use crate::key::Key;
+use crate::store::StoreErrorKind::{Config, Refused};
 use crate::store::redis::acl::rights::Purpose;
 use crate::store::redis::client::reads::read;
 use crate::store::redis::libraries::release::{self, Evidence};
@@ -114,7 +115,7 @@ impl Router {
         });
         let number = |line: &str| line.strip_prefix("db")?.split_once(':')?.0.parse().ok();
         match info {
-            Err(StoreError::Refused(_) | StoreError::Config(_)) => Ok(None),
+            Err(StoreError { kind: Refused | Config, .. }) => Ok(None),
             info => Ok(Some(info?.lines().filter_map(number).filter(|database| *database != own).collect())),
         }
     }

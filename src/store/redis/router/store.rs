@@ -10,14 +10,15 @@ use crate::history::{History, Totals};
 use crate::key::Key;
 use crate::net::extended_wait::Scout;
 use crate::once::OnceRecord;
+use crate::store::StoreErrorKind::HostExhausted;
 use crate::store::doctor::{DoctorReport, DoctorRequest};
 use crate::store::redis::history::history;
 use crate::store::redis::{Redis, libraries};
 use crate::store::transfer::{Transfers, Work};
 use crate::store::{
     Backend, Ballot, Batches, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Liveness, Locking, Obstacle,
-    OpRequest, Outcome, PastClaim, Records, Recovers, Recovery, Repairs, SearchQuery, SharesKeys, StoreError,
-    StoreResult, Visit, Voter,
+    OpRequest, Outcome, PastClaim, Records, Recovers, Recovery, Repairs, SearchQuery, SharesKeys, StoreResult, Visit,
+    Voter,
 };
 use crate::timing;
 
@@ -78,7 +79,7 @@ impl Locking for Router {
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
         match self.await_wake_up(claims, until) {
             Err(error) if error.is_transient() => {
-                let is_exhausted = matches!(error, StoreError::HostExhausted(_));
+                let is_exhausted = error.kind == HostExhausted;
                 let is_freed = if is_exhausted { self.free_descriptor() } else { false };
                 if is_freed {
                     return self.wait(claims, until);

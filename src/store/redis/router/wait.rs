@@ -10,6 +10,7 @@ use super::topology::{Redirect, Topology, slot};
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::key::Key;
+use crate::store::StoreErrorKind::Unavailable;
 use crate::store::redis::acl::rights::Purpose;
 use crate::store::redis::layout::wake_key;
 use crate::store::redis::wait::sleep;
@@ -50,7 +51,7 @@ impl Router {
                 return Ok(Some(claims[0].1));
             }
             if masters(&self.topology) != before {
-                return Err(StoreError::Unavailable(format!("{} has a new master", self.deployment)));
+                return Err(Unavailable.error(format!("{} has a new master", self.deployment)));
             }
         }
     }
@@ -95,8 +96,8 @@ impl Router {
         let master = self.topology.master(slot).cloned().map_or_else(|| self.locate(slot, until), Ok)?;
         let node = self.node(&master);
         match (node.await_wake_up(claims, until), node.client.take_redirect()) {
-            (Err(StoreError::Unavailable(_)), Some(Redirect::Moved(_))) => Ok(Some(id)),
-            (Err(StoreError::Unavailable(_)), Some(_)) => {
+            (Err(StoreError { kind: Unavailable, .. }), Some(Redirect::Moved(_))) => Ok(Some(id)),
+            (Err(StoreError { kind: Unavailable, .. }), Some(_)) => {
                 sleep(&self.cancel, until.min(BootInstant::now() + MIGRATING)).map(|()| Some(id))
             }
             (woken, _) => woken,

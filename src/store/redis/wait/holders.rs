@@ -90,7 +90,7 @@ impl Redis {
             was_notified = match connection.await_push(until.min(BootInstant::now() + HOLDER_CHECK)) {
                 Ok(()) => true,
                 Err(Abort::Late) => false,
-                Err(Abort::Cancelled) => return Err(StoreError::Cancelled),
+                Err(Abort::Cancelled) => return Err(StoreError::cancelled()),
             };
             is_tracked = !was_notified;
         }

@@ -90,7 +90,7 @@ impl Redis {
         match connection.await_push(deadline) {
             Ok(()) => *from = BootInstant::now() + BETWEEN_CHANGES,
             Err(Abort::Late) => return Ok(false),
-            Err(Abort::Cancelled) => return Err(StoreError::Cancelled),
+            Err(Abort::Cancelled) => return Err(StoreError::cancelled()),
         }
         Ok(true)
     }

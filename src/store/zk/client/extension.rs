@@ -18,6 +18,7 @@ use std::time::Duration;
 use super::ZkSession;
 use crate::clock::BootInstant;
 use crate::net::poll::{self, Abort};
+use crate::store::StoreErrorKind::Unavailable;
 use crate::store::{StoreError, StoreResult, policy};
 use crate::timing;
 
@@ -98,9 +99,9 @@ impl ZkSession {
             stream.read_exact(&mut [0])
         });
         match answer {
-            Err(error) if Abort::of(&error) == Some(Abort::Cancelled) => Err(StoreError::Cancelled),
+            Err(error) if Abort::of(&error) == Some(Abort::Cancelled) => Err(StoreError::cancelled()),
             // Ignore EMFILE: a run that is short of descriptors closes its connection before it opens the next.
-            Err(error) if error.raw_os_error() != Some(libc::EMFILE) => Err(StoreError::Unavailable(format!(
+            Err(error) if error.raw_os_error() != Some(libc::EMFILE) => Err(Unavailable.error(format!(
                 "{} takes no further connection of this host; raise maxClientCnxns, or give --local-first",
                 self.url
             ))),

@@ -5,12 +5,13 @@
 use crate::claim::{AcquireRequest, AcquireResult, Entry, RenewResult};
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::key::Key;
+use crate::store::StoreErrorKind::Config;
+use crate::store::StoreResult;
 use crate::store::zk::client::Urgency;
 use crate::store::zk::client::jute::CreateMode::{Container, EphemeralSequential, Persistent};
 use crate::store::zk::client::jute::{self, NewNode, Packet};
 use crate::store::zk::layout::{LockNode, NodeData, Queue, Recipe, entry};
 use crate::store::zk::{ClaimState, Zk, acl, tree};
-use crate::store::{StoreError, StoreResult};
 
 /// The most holders whose details are included in the result of an acquire request.
 const MOST_DESCRIBED: usize = 8;
@@ -187,7 +188,7 @@ impl Zk {
                 }
                 let url = &self.session.url;
                 let text = format!("{url}: {parent} has run out of sequence numbers; delete it while it is free");
-                return Err(StoreError::Config(text));
+                return Err(Config.error(text));
             }
             // Retry once after a refusal, since another user may have just created a parent node.
             if let Some(code) = tree::refusal(responses) {

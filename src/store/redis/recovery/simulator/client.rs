@@ -9,9 +9,10 @@ use crate::claim::{AcquireRequest, ClaimOptions, Detail, Limit, Op};
 use crate::clock::BootInstant;
 use crate::lock::claimant::{self, Adoption, ClaimAction, ClaimConfig, Claimant, Request};
 use crate::lock::message::{ClaimCommand, ClaimEvent, Release};
+use crate::store::StoreErrorKind::{Indeterminate, Unavailable};
 use crate::store::redis::recovery::model::Outcome;
 use crate::store::redis::recovery::{Reclaim, WitnessKind, Witnesses};
-use crate::store::{self, ConnectionState, Recovery, StoreError};
+use crate::store::{self, ConnectionState, Recovery};
 use crate::testing;
 use crate::testing::clock::{MS, S, Time};
 use crate::timing;
@@ -134,7 +135,7 @@ impl World {
         let Some(claimant) = &mut one.claimant else { return };
         let called = if one.epoch != self.epoch || one.cut_until > self.now {
             one.epoch = 0;
-            Err(StoreError::Indeterminate("no answer".into()))
+            Err(Indeterminate.error("no answer"))
         } else if one.command == Command::NotYet {
             Ok(true)
         } else {
@@ -156,7 +157,7 @@ impl World {
         let outcome = match response {
             Response::Done(outcome, now_ms) => self.take_reply(client, *outcome, now_ms),
             Response::Status(status) => store::Outcome::new(Ok(claimant::Response::Inspect(*status)), connection),
-            Response::Failed => store::Outcome::new(Err(StoreError::Indeterminate("no answer".into())), connection),
+            Response::Failed => store::Outcome::new(Err(Indeterminate.error("no answer")), connection),
         };
         let one = &mut self.clients[client];
         if let Some(claimant) = &mut one.claimant {
@@ -170,7 +171,7 @@ impl World {
         let connection = self.connection(client);
         let Outcome { result, detail, mut envelope, .. } = outcome;
         if envelope.put_off_ms > 0 {
-            let result = Err(StoreError::Unavailable("put off".into()));
+            let result = Err(Unavailable.error("put off"));
             return store::Outcome { recovery: Some(Recovery::Grace), ..store::Outcome::new(result, connection) };
         }
         if self.bug == Some(Bug::NeverGivesUp) {

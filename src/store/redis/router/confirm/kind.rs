@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use crate::claim::{AcquireResult, Op, OpResult, RenewResult};
 use crate::clock::ms;
+use crate::store::StoreErrorKind::Cancelled;
+use crate::store::StoreResult;
 use crate::store::redis::recovery::{WitnessSnapshot, Witnesses};
-use crate::store::{StoreError, StoreResult};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::store::redis::router) enum ReplyKind {
@@ -60,7 +61,7 @@ impl ReplyKind {
             Ok(excess) => excess,
             Err(error) => {
                 witnesses.restore(before);
-                return if *self == Self::Holders && error != StoreError::Cancelled { Ok(answer) } else { Err(error) };
+                return if *self == Self::Holders && error.kind != Cancelled { Ok(answer) } else { Err(error) };
             }
         };
         if let OpResult::Acquire(AcquireResult::Granted { left_ms, .. })

@@ -7,6 +7,8 @@ use redis::cmd;
 use super::question::{Question, Rejection, masters_needed, sentinels_needed};
 use crate::clock::BootInstant;
 use crate::net::dial::Endpoint;
+use crate::store::StoreErrorKind::{Cancelled, Unavailable};
+use crate::store::StoreResult;
 use crate::store::redis::acl::rights::Purpose;
 use crate::store::redis::client::Client;
 use crate::store::redis::client::reply::text;
@@ -14,7 +16,6 @@ use crate::store::redis::inspect;
 use crate::store::redis::router::Router;
 use crate::store::redis::router::discovery::{Discovery, query_topology, sentinel_list};
 use crate::store::redis::router::topology::Topology;
-use crate::store::{StoreError, StoreResult};
 
 /// What the sentinels or other masters say of a master: its number of live replicas, or the most serious reason to
 /// doubt it and the name of the server that gave it.
@@ -40,7 +41,7 @@ impl Router {
                 return Ok(topology);
             };
             rejections.lock().unwrap_or_else(PoisonError::into_inner).push((rejection, peer.name()));
-            Err(StoreError::Unavailable(format!("{} {rejection}", peer.name())))
+            Err(Unavailable.error(format!("{} {rejection}", peer.name())))
         };
         let has_rejected = || !rejections.lock().unwrap_or_else(PoisonError::into_inner).is_empty();
         let approvals = if self.is_cluster() {
@@ -55,7 +56,7 @@ impl Router {
         let worst = rejections.into_inner().unwrap_or_else(PoisonError::into_inner).into_iter().min();
         match (approvals, worst) {
             (Ok(views), _) => Ok(Ok(views.iter().map(|view| view.replicas_of(master)).max().unwrap_or(0))),
-            (Err(error), Some(rejection)) if error != StoreError::Cancelled => Ok(Err(rejection)),
+            (Err(error), Some(rejection)) if error.kind != Cancelled => Ok(Err(rejection)),
             (Err(error), _) => Err(error),
         }
     }

@@ -16,6 +16,7 @@ use super::world::{Bug, Event, World, boot, time_of};
 use crate::claim::{AcquireRequest, Limit, Op, OpResult};
 use crate::clock::{BootInstant, ms};
 use crate::lock::claimant::{ClaimAction, ClaimConfig, Claimant, Request, Response};
+use crate::store::StoreErrorKind::{Indeterminate, Unavailable};
 use crate::store::redis::client::errors::CommandObstacle;
 use crate::store::redis::recovery::model;
 use crate::store::redis::recovery::{Reclaim, WitnessKind, WitnessSnapshot, Witnesses};
@@ -76,7 +77,7 @@ impl Client {
 }
 
 fn no_answer() -> StoreError {
-    StoreError::Indeterminate("no answer".into())
+    Indeterminate.error("no answer")
 }
 
 impl World {
@@ -217,7 +218,7 @@ impl World {
         let client = &mut self.clients[run];
         if envelope.put_off_ms > 0 {
             client.recovery = Some(Recovery::Grace);
-            return self.after_round_trip(run, Resume::Answered(Err(StoreError::Unavailable("put off".into()))));
+            return self.after_round_trip(run, Resume::Answered(Err(Unavailable.error("put off"))));
         }
         let is_unseen = client.witnesses.has_missed_reclaim(op, &envelope, &result);
         let unproven = (envelope.reclaim == Reclaim::Unproven).then_some(Recovery::UnprovenReclaim);

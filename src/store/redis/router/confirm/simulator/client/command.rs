@@ -125,7 +125,7 @@ impl World {
     /// Releases the claim once the command is dead or will never start. Interrupts any request in flight.
     pub(super) fn release(&mut self, run: usize) {
         if self.clients[run].confirming.is_some() {
-            let _ = self.settled(run, Err(StoreError::Cancelled));
+            let _ = self.settled(run, Err(StoreError::cancelled()));
         }
         let now = boot(self.servers.now);
         let client = &mut self.clients[run];
