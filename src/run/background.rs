@@ -29,3 +29,8 @@ pub(super) fn exit_after(settings: &Settings, work: impl FnOnce() -> anyhow::Res
 pub(super) fn cannot_start(error: &io::Error) -> Error {
     ExitKind::Os.error(format!("cannot start the process that renews the lock: {error} (see ulimit -u and -n)"))
 }
+
+/// The context for a system call that has failed to do `action` to the background process.
+pub(super) fn cannot(action: &str) -> Error {
+    ExitKind::Os.error(format!("cannot {action} the process that renews the lock"))
+}

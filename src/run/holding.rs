@@ -13,12 +13,13 @@ use std::os::unix::net::UnixStream;
 use std::thread;
 use std::time::Duration;
 
+use anyhow::Context as _;
 use nix::sys::wait::WaitPidFlag;
 use nix::unistd::Pid;
 
 use self::descriptor::MarkedDescriptor;
 use self::earlier::EarlierHold;
-use super::background::{self, cannot_start};
+use super::background::{self, cannot, cannot_start};
 use super::context::RunContext;
 use super::enclosing::Enclosing;
 use super::event_loop::sleep;
@@ -155,7 +156,7 @@ impl HoldRequest<'_> {
         is_wanted: impl Fn() -> bool,
     ) -> anyhow::Result<HoldResult> {
         let timer = setup::timer()?;
-        socket.set_nonblocking(true)?;
+        socket.set_nonblocking(true).with_context(|| cannot("wait for"))?;
         let mut message = Vec::new();
 
         loop {
@@ -167,7 +168,7 @@ impl HoldRequest<'_> {
                 }
             }
 
-            let ended = sys::wait_child(Some(pid), WaitPidFlag::WEXITED)?;
+            let ended = sys::wait_child(Some(pid), WaitPidFlag::WEXITED).with_context(|| cannot("wait for"))?;
             let is_closed = socket.read_to_end(&mut message).is_ok();
             if let Some(text) = message.strip_suffix(&[HELD])
                 && ended.is_none()
@@ -195,7 +196,7 @@ impl HoldRequest<'_> {
                 return Ok(HoldResult::NotGranted(Exit::Signal(libc::SIGTERM)));
             }
             let fds = [Some(signals.as_fd()), (!is_closed).then(|| socket.as_fd())];
-            sleep(&timer, Some(BootInstant::now() + CHECK_SCRIPT_EVERY), &fds)?;
+            sleep(&timer, Some(BootInstant::now() + CHECK_SCRIPT_EVERY), &fds).with_context(|| cannot("wait for"))?;
         }
     }
 

@@ -8,11 +8,12 @@ use std::io::{self, Read as _, Write as _};
 use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::os::unix::net::UnixStream;
 
+use anyhow::Context as _;
 use nix::sys::wait::WaitPidFlag;
 use nix::unistd::{Pid, dup2_stderr, dup2_stdin, dup2_stdout, getppid, setsid};
 
 use super::acquire::{AcquireOutcome, wait_and_print};
-use super::background::{self, cannot_start};
+use super::background::{self, cannot, cannot_start};
 use super::event_loop::sleep;
 use super::held_claims::HeldClaims;
 use super::parent::Parent;
@@ -57,8 +58,7 @@ pub(crate) fn start(
         trace::step(|| format!("pid {} renews the lock until the CI job ends", Pid::this()));
         report::end_trace();
         // Redirect stdout and stderr to /dev/null, since the CI runner waits until a step's output is closed.
-        dup2_stdout(io::stdin())?;
-        dup2_stderr(io::stdin())?;
+        dup2_stdout(io::stdin()).and_then(|()| dup2_stderr(io::stdin())).with_context(|| cannot("detach"))?;
         // Notify the foreground process, and ignore an error: the lock lasts as long as the CI job, even if the step is
         // gone.
         let _ = (&theirs).write_all(&[0]);
@@ -81,7 +81,7 @@ fn await_grant(
     mut parent: Option<Parent>,
 ) -> anyhow::Result<Exit> {
     let timer = setup::timer()?;
-    socket.set_nonblocking(true)?;
+    socket.set_nonblocking(true).with_context(|| cannot("wait for"))?;
     let mut stop_signal = None;
 
     loop {
@@ -98,14 +98,14 @@ fn await_grant(
         if parent.as_ref().is_some_and(Parent::is_dead) {
             // Stop the background process that waits for the lock. If it ignores TERM, it gives up once this process
             // has exited.
-            sys::kill(renewer, libc::SIGTERM)?;
+            sys::kill(renewer, libc::SIGTERM).with_context(|| cannot("signal"))?;
             return Ok(Exit::Signal(libc::SIGTERM));
         }
         if let Some(number) = stop_signal {
-            sys::kill(renewer, number)?;
+            sys::kill(renewer, number).with_context(|| cannot("signal"))?;
         }
 
-        let ended = sys::wait_child(Some(renewer), WaitPidFlag::WEXITED)?;
+        let ended = sys::wait_child(Some(renewer), WaitPidFlag::WEXITED).with_context(|| cannot("wait for"))?;
         let bytes_read = socket.read(&mut [0]).ok();
         match ended {
             Some((_, Change::Killed(number))) => return Ok(Exit::Signal(number)),
@@ -115,6 +115,7 @@ fn await_grant(
             None => {}
         }
 
-        sleep(&timer, None, &[Some(signals.as_fd()), bytes_read.is_none().then(|| socket.as_fd())])?;
+        sleep(&timer, None, &[Some(signals.as_fd()), bytes_read.is_none().then(|| socket.as_fd())])
+            .with_context(|| cannot("wait for"))?;
     }
 }
