@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Lets each release and the present build contend on every store. It builds the releases from the git history.
+# Lets each release since 0.2.0 and the present build contend on every store. It builds them from the git history.
 #
 #   scripts/upgrades.sh                 all stores, about 40 minutes on two cores with the builds
 #   scripts/upgrades.sh local etcd      those named
@@ -13,7 +13,7 @@ export RUST_TEST_THREADS=${RUST_TEST_THREADS:-2}
 # shellcheck source=scripts/common.sh
 source scripts/common.sh
 
-commits=(3073d74 2b857de 4c7f1f7 6ddf7f6 0effb77 a0ee2a31 1bd7dd45 880c8290 1b0b24e7)
+commits=(4c7f1f7 6ddf7f6 0effb77 a0ee2a31 1bd7dd45 880c8290 1b0b24e7)
 [[ ${1-} != --capture ]] || commits=("${commits[-1]}")
 
 releases=$(realpath -m "${CARGO_TARGET_DIR:-target}/releases")

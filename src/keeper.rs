@@ -17,7 +17,6 @@ mod pause;
 mod process;
 mod shared;
 
-use std::ffi::CStr;
 use std::io;
 use std::io::ErrorKind::{BrokenPipe, ConnectionReset};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd, RawFd};
@@ -48,9 +47,6 @@ pub struct Deadlines {
     /// When KILL is due.
     pub kill_at: BootInstant,
 }
-
-/// The keeper's name in `ps`, by which a nested rlock recognises the runs around it.
-pub const NAME: &CStr = proc::KEEPER_NAME;
 
 /// How long a new keeper may take to become ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(5);

@@ -448,8 +448,8 @@ impl KeeperProcess {
 /// SIGCONT: otherwise nothing would kill the command's process tree if the keeper were stopped together with rlock.
 fn prepare(reads_term: bool) -> Result<(SignalReader, ResumeTimer), Errno> {
     // Rename the keeper, so that `pkill rlock` misses it. If either call fails, all other protection still works.
-    let _ = sys::process::set_name(super::NAME);
-    let _ = proc::set_command_line(super::NAME);
+    let _ = sys::process::set_name(proc::KEEPER_NAME);
+    let _ = proc::set_command_line(proc::KEEPER_NAME);
     sys::reaper::become_subreaper()?;
     sys::reaper::signal_on_parent_death(Signal::SIGCONT)?;
     // Blocked signals stay pending for us to read even if they were ignored at entry.

@@ -1,5 +1,4 @@
-//! 0.1.0's first build takes layout 1 with the second checksum for a free key, and refuses layout 2. Its second build
-//! refuses the first checksum. So the present build writes layout 2, except where the first build holds the key.
+//! The present build reads layout 1 with the checksums of both builds of 0.1.0, and writes only layout 2.
 
 use std::fs;
 
@@ -56,33 +55,32 @@ fn any_acquire_gives_layout_2_to_a_record_of_0_1_0_build_2() {
     assert_format(&fixture, "step", LAYOUT_2);
 }
 
+/// Releases from 0.2.0 to 0.7.0 wrote that build's format too, with a null for the queue file.
 #[test]
-fn a_key_keeps_the_first_format_while_0_1_0_build_1_holds_it() {
-    let fixture = loaded(V0_1_0_BUILD_1);
-    let waiters: Vec<_> = (1..=6).map(|position| fixture.waiter("kept", position, &["-q", "true"])).collect();
-    let folder = fixture.store.path().join("keys/kept");
-    assert!(!folder.join("queue").exists());
-    let between_operations = Flock::lock(fs::File::open(&folder).unwrap(), FlockArg::LockExclusive);
-    assert_format(&fixture, "kept", OF_BUILD_1);
-    // Let the lease expire.
-    for name in ["a", "b"] {
-        let later = |json: &str| renumbered(json, "origin_us", |us| us + 7_200_000_000);
-        fs::write(folder.join(name), edited(&copy(&fixture, "kept", name), later)).unwrap();
-    }
-    drop(between_operations);
-    for waiter in waiters {
-        waiter.done().code(0);
-    }
-    assert_format(&fixture, "kept", LAYOUT_2);
-}
+fn a_record_of_0_1_0_build_1_gets_layout_2_and_keeps_its_holder_and_token() {
+    for members in ["", r#""backlog":null,"#] {
+        let fixture = loaded(V0_1_0_BUILD_1);
+        let holder = fixture.held("kept");
+        let folder = fixture.store.path().join("keys/kept");
+        let edit = |change: &dyn Fn(&str) -> String| {
+            let _between_operations = Flock::lock(fs::File::open(&folder).unwrap(), FlockArg::LockExclusive);
+            for name in ["a", "b"] {
+                fs::write(folder.join(name), edited(&copy(&fixture, "kept", name), change)).unwrap();
+            }
+        };
+        edit(&|json| json.replacen('{', &format!("{{{members}"), 1));
+        assert_format(&fixture, "kept", OF_BUILD_1);
 
-/// In layout 2 it could not read that its claim is gone, and would run on until its lease ends.
-#[test]
-fn a_revoked_holder_of_0_1_0_build_1_can_still_read_the_record() {
-    let fixture = loaded(V0_1_0_BUILD_1);
-    Present.on(&fixture, "force-release --now --yes kept").done().code(0);
-    Present.token(&fixture, "kept");
-    assert_format(&fixture, "kept", OF_BUILD_1);
+        let options = ["-q", "-c", "echo $RLOCK_TOKEN"];
+        let waiters: Vec<_> = (1..=6).map(|position| fixture.waiter("kept", position, &options)).collect();
+        assert_eq!((fixture.held("kept").id, fixture.held("kept").token), (holder.id, holder.token));
+
+        // Let the lease expire.
+        edit(&|json| renumbered(json, "origin_us", |us| us + 7_200_000_000));
+        let tokens = waiters.into_iter().map(|waiter| waiter.done().code(0).stdout.trim().parse().unwrap());
+        assert!([holder.token].into_iter().chain(tokens).is_sorted_by(|a, b| a < b));
+        assert_format(&fixture, "kept", LAYOUT_2);
+    }
 }
 
 #[test]
@@ -110,10 +108,9 @@ fn both_holders_count_where_0_1_0_build_1_has_ignored_build_2() {
     assert_eq!(status.last_token, second.token.max(first.inspect("kept").last_token));
     Present.on(&fixture, "run -n -k step true").done().code(75);
     assert_eq!(fixture.inspect("step").holders.len(), 2);
-    assert_format(&fixture, "step", OF_BUILD_1);
+    assert_format(&fixture, "step", LAYOUT_2);
 }
 
-/// 0.1.0's first build creates a key's directory first, and its record afterwards.
 #[test]
 fn an_empty_directory_is_read_again() {
     let first = loaded(V0_1_0_BUILD_1);

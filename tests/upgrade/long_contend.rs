@@ -6,9 +6,7 @@ use kit::{Cluster, ConsulPrefix, Directory, Etcd, Fixture, Postgres, Quorum, Red
 use nix::sys::signal::Signal;
 
 use crate::cli::support::github_job::GitHubJob;
-use crate::upgrade::Build::{
-    self, Present, V0_1_0Build1, V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0,
-};
+use crate::upgrade::Build::{self, Present, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0};
 
 const ROUNDS: usize = 10;
 /// Together more than a local record has room for, so that the queue file is used.
@@ -19,13 +17,6 @@ const WRITER: &str = "mkdir inside || echo writer >> overlaps; [ -z \"$(ls reade
     echo $BUILD $RLOCK_TOKEN >> $RLOCK_KEY; sleep 0.01; rmdir inside";
 const READER: &str = "touch readers/$$; sleep 0.01; [ ! -d inside ] || echo writer >> overlaps; rm readers/$$";
 const HOLDER: &str = "echo $RLOCK_TOKEN > $RLOCK_KEY; read -r _ < go";
-/// What 0.1.0's first build says about layout 2.
-const REFUSAL: &str = "a newer rlock keeps its locks here";
-
-/// 0.1.0's first build waits in a directory only until the present build has held the key.
-fn refuses<P: TestStore>(build: Build) -> bool {
-    build == V0_1_0Build1 && P::detects_death()
-}
 
 fn has_records(fixture: &Fixture<impl TestStore>) -> bool {
     ["postgres:", "etcd:", "zk:", "consul:"].iter().any(|scheme| fixture.url().starts_with(scheme))
@@ -37,16 +28,12 @@ fn upgrade<P: TestStore>(release: Build, store: &str) {
     contend(&fixture, release, store);
     for (one, other) in [(release, Present), (Present, release)] {
         hand_over(&fixture, one, other);
-        if !refuses::<P>(other) {
-            force_release(&fixture, one, other);
-        }
-        if release != V0_1_0Build1 && fixture.features().detached {
+        force_release(&fixture, one, other);
+        if fixture.features().detached {
             steps(&fixture, one, other);
         }
-        if release >= V0_2_0 {
-            once(&fixture, one, other);
-        }
-        if release >= V0_2_0 && fixture.features().supersede {
+        once(&fixture, one, other);
+        if fixture.features().supersede {
             shared_options(&fixture, one, other);
         }
         if release >= V0_3_0 {
@@ -68,16 +55,11 @@ fn upgrade<P: TestStore>(release: Build, store: &str) {
     if release >= V0_5_0 && fixture.features().detached {
         same_boot(&fixture, release);
     }
-    if release == V0_1_0Build2 && fixture.features().next {
-        queue_options(&fixture, release);
-        slots(&fixture, release);
-    }
 }
 
 /// Every round has a new key, so that the builds also race to create it.
 fn contend<P: TestStore>(fixture: &Fixture<P>, release: Build, store: &str) {
     std::fs::create_dir(fixture.path("readers")).unwrap();
-    let mut refused = 0;
     let mut builds = Vec::new();
     for round in 0..ROUNDS {
         let key = format!("round{round}");
@@ -90,21 +72,15 @@ fn contend<P: TestStore>(fixture: &Fixture<P>, release: Build, store: &str) {
         };
         let both = [release, Present];
         let writers = both.repeat(WORKERS).into_iter().map(|build| worker(build, "-x", WRITER));
-        let readers = both.into_iter().filter(|build| *build != V0_1_0Build1 && fixture.takes("-s"));
+        let readers = both.into_iter().filter(|_| fixture.takes("-s"));
         let workers = writers.chain(readers.map(|build| worker(build, "-s", READER)));
         let mut threads = Vec::new();
         for (build, runs) in workers {
             threads.push((build, thread::spawn(|| runs.into_iter().map(kit::Cmd::done).collect::<Vec<_>>())));
-            // If the present build won every race, such a release would never hold the key.
-            if refuses::<P>(build) && round % 4 == 1 {
-                fixture.written(&key);
-            }
         }
         for (build, thread) in threads {
-            for done in thread.join().unwrap().into_iter().filter(|done| !done.status.success()) {
-                assert!(refuses::<P>(build), "{build:?}: {done:?}");
-                done.assert_message(78, &[REFUSAL]);
-                refused += 1;
+            for done in thread.join().unwrap() {
+                assert!(done.status.success(), "{build:?}: {done:?}");
             }
         }
         let lines = fixture.lines(&key);
@@ -113,15 +89,12 @@ fn contend<P: TestStore>(fixture: &Fixture<P>, release: Build, store: &str) {
         builds.extend(grants.iter().map(|(build, _)| *build == release.name()));
     }
     assert_eq!(fixture.lines("overlaps"), [""; 0]);
-    assert_eq!(builds.len() + refused, ROUNDS * 2 * WORKERS * RUNS);
+    assert_eq!(builds.len(), ROUNDS * 2 * WORKERS * RUNS);
     let old = builds.iter().filter(|is_old| **is_old).count();
     let changes = builds.windows(2).filter(|two| two[0] != two[1]).count();
     assert!(changes > 0);
     let new = builds.len() - old;
-    println!(
-        "{store}, {}: {old} old runs, {new} new, {refused} refused, {changes} changes, 0 overlaps",
-        release.name()
-    );
+    println!("{store}, {}: {old} old runs, {new} new, {changes} changes, 0 overlaps", release.name());
 }
 
 /// `one` holds and renews while `other` waits.
@@ -129,27 +102,19 @@ fn hand_over<P: TestStore>(fixture: &Fixture<P>, one: Build, other: Build) {
     let key = format!("held-by-{}", one.name());
     let holder = one.run(fixture, &format!("-k {key} --ttl 6s"), HOLDER).start();
     let token: u64 = fixture.written(&key).parse().unwrap();
-    let busy = other.on(fixture, &format!("run -n -k {key} touch ran")).done();
-    let mut waiter = None;
-    if refuses::<P>(other) {
-        busy.assert_message(78, &[REFUSAL]);
-    } else {
-        busy.code(75);
-        assert_eq!(other.on(fixture, &format!("inspect --json {key}")).done().code(0).json()[0]["token"], token);
-        waiter = Some(other.run(fixture, &format!("-q -k {key}"), "echo $RLOCK_TOKEN; touch ran").start());
-        if fixture.features().ordered {
-            fixture.waiting(&key, 1);
-        }
+    other.on(fixture, &format!("run -n -k {key} touch ran")).done().code(75);
+    assert_eq!(other.on(fixture, &format!("inspect --json {key}")).done().code(0).json()[0]["token"], token);
+    let waiter = other.run(fixture, &format!("-q -k {key}"), "echo $RLOCK_TOKEN; touch ran").start();
+    if fixture.features().ordered {
+        fixture.waiting(&key, 1);
     }
     // Longer than a lease.
     thread::sleep(std::time::Duration::from_secs(7));
     assert!(!fixture.path("ran").exists());
     fixture.go();
     holder.done().code(0);
-    if let Some(waiter) = waiter {
-        assert!(waiter.done().code(0).stdout.trim().parse::<u64>().unwrap() > token);
-        std::fs::remove_file(fixture.path("ran")).unwrap();
-    }
+    assert!(waiter.done().code(0).stdout.trim().parse::<u64>().unwrap() > token);
+    std::fs::remove_file(fixture.path("ran")).unwrap();
 }
 
 /// `other` ends a run of `one`, politely and at once.
@@ -198,17 +163,11 @@ fn steps(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
         let stats = Present.on(fixture, &format!("stats --json {key}")).done().code(0).json().remove(0);
         assert_eq!([&stats["busy"], &stats["released"], &stats["lost"]], [1, 1, 0], "{stats}");
     } else if !has_records(fixture) || one >= V0_3_0 && other >= V0_3_0 {
-        let [own, mut others] = [one, other].map(|build| {
+        let [own, others] = [one, other].map(|build| {
             let entries = build.on(fixture, &format!("history --json {key}")).done().code(0).json();
             entries.iter().map(|entry| format!("{} {}", entry["event"], entry["token"])).collect::<Vec<_>>()
         });
-        let skip = "\"finished\" null".to_owned();
-        let present = if one == Present { &own } else { &others };
-        assert!(present.contains(&skip), "no skip in {present:?}");
-        // On Redis the present build keeps its skips in a separate stream, which 0.1.0's second build does not read.
-        if one == V0_1_0Build2 && !own.contains(&skip) {
-            others.retain(|entry| *entry != skip);
-        }
+        assert!(own.contains(&"\"finished\" null".to_owned()), "no skip in {own:?}");
         assert_eq!(own, others);
         for (event, token) in [("acquired", first), ("finished", first), ("acquired", second), ("condemned", second)] {
             assert!(others.contains(&format!("\"{event}\" {token}")), "no {event} {token} in {others:?}");
@@ -333,46 +292,6 @@ fn shared_options(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
     run(one, "--supersede=1").done().assert_message(75, &["by build 2"]);
 }
 
-/// The release holds and waits, and knows neither option.
-fn queue_options(fixture: &Fixture<impl TestStore>, release: Build) {
-    let holder = release.run(fixture, "-k options", HOLDER).start();
-    fixture.written("options");
-    let waiter = |build: Build, option: &str, position| {
-        let run = build.run(fixture, &format!("-q -k options {option}"), &format!("echo {option} >> order")).start();
-        fixture.waiting("options", position);
-        run
-    };
-    let old = waiter(release, "-x", 1);
-    let displaced = waiter(Present, "--supersede=1", 2);
-    let newest = waiter(Present, "--supersede=2", 2);
-    displaced.done().code(75);
-    let next = waiter(Present, "--next", 3);
-    fixture.go();
-    for run in [holder, old, newest, next] {
-        run.done().is(0, "");
-    }
-    assert_eq!(fixture.lines("order"), ["--next", "-x", "--supersede=2"]);
-    let freeze = Present.on(fixture, "acquire -k options --ttl 30d").done().code(0).stdout;
-    release.on(fixture, "run -n -k options true").done().code(75);
-    assert!(fixture.left("options").as_secs() > 29 * 24 * 60 * 60);
-    release.with(fixture, &["release", freeze.trim()]).done().code(0);
-    assert!(!fixture.is_held("options"));
-    Present.on(fixture, "run -k options --supersede=1 true").done().assert_message(75, &["by build 2"]);
-}
-
-/// The release has a permit without a slot, and hands it over.
-fn slots(fixture: &Fixture<impl TestStore>, release: Build) {
-    let old = release.run(fixture, "-k slots --permits 2", "read -r _ < go").start();
-    fixture.held("slots");
-    let _first = Present.run(fixture, "-k slots --permits 2", "echo $RLOCK_SLOT > first; exec sleep 600").start();
-    assert_eq!(fixture.written("first"), "1");
-    let second = Present.run(fixture, "-q -k slots --permits 2", "echo $RLOCK_SLOT").start();
-    fixture.waiting("slots", 1);
-    fixture.go();
-    old.done().is(0, "");
-    second.done().is(0, "2\n");
-}
-
 macro_rules! on {
     ($($name:ident: $place:ty, $releases:expr;)*) => {$(
         #[test]
@@ -386,43 +305,15 @@ macro_rules! on {
 }
 
 on! {
-    local: Directory, [V0_1_0Build1, V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
-    redis: Redis, [V0_1_0Build1, V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
-    sentinel: Sentinel, [V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
-    cluster: Cluster, [V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
-    quorum: Quorum<3>, [V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
+    local: Directory, [V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
+    redis: Redis, [V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
+    sentinel: Sentinel, [V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
+    cluster: Cluster, [V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
+    quorum: Quorum<3>, [V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
     postgres: Postgres, [V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
-    etcd: Etcd, [V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
-    zookeeper: ZooKeeper, [V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
-    consul: ConsulPrefix, [V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
-}
-
-#[test]
-#[ignore = "long: runs the releases, which scripts/upgrades.sh builds"]
-fn all_builds_take_turns_in_one_directory() {
-    let fixture = Fixture::<Directory>::new();
-    fixture.fifo("go");
-    // 0.1.0's first build overwrites only one copy of the second's record.
-    let mut tokens = vec![V0_1_0Build2.token(&fixture, "job")];
-    let holder = V0_1_0Build1.run(&fixture, "-k job --ttl 1h", HOLDER).start();
-    tokens.push(fixture.written("job").parse().unwrap());
-    let waiters = [V0_1_0Build1, Present].into_iter().zip(1..).map(|(build, position)| {
-        let waiter = build.run(&fixture, "-q -k job", "echo $RLOCK_TOKEN").start();
-        fixture.waiting("job", position);
-        waiter
-    });
-    Present.on(&fixture, "run -n -k job true").done().code(75);
-    let waiters: Vec<_> = waiters.collect();
-    V0_1_0Build2.on(&fixture, "run -n -k job true").done().code(78);
-    fixture.go();
-    holder.done().is(0, "");
-    tokens.extend(waiters.into_iter().map(|waiter| waiter.done().code(0).stdout.trim().parse::<u64>().unwrap()));
-    tokens.extend(
-        [V0_1_0Build2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0, Present]
-            .map(|build| build.token(&fixture, "job")),
-    );
-    V0_1_0Build1.on(&fixture, "run -k job true").done().assert_message(78, &[REFUSAL]);
-    assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
+    etcd: Etcd, [V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
+    zookeeper: ZooKeeper, [V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
+    consul: ConsulPrefix, [V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
 }
 
 #[test]
@@ -449,18 +340,4 @@ fn redis_is_flushed_and_a_waiter_of_one_build_protects_a_holder_of_the_other() {
         holder.done().code(0);
         assert!(waiter.done().code(0).stdout.trim().parse::<u64>().unwrap() > token);
     }
-}
-
-/// Nothing can keep 0.1.0's first build from running beside a record that the second wrote last.
-#[test]
-#[ignore = "long: runs the releases, which scripts/upgrades.sh builds"]
-fn a_holder_that_0_1_0_build_1_has_overtaken_says_so() {
-    let fixture = Fixture::<Directory>::new();
-    let holder = fixture.holder_until_go(&["--ttl", "1h"]);
-    V0_1_0Build2.on(&fixture, "run -w 100ms -k job true").done().code(75);
-    let _beside = V0_1_0Build1.run(&fixture, "-n -k job --ttl 1h", "echo in > in; exec sleep 1000").start();
-    fixture.written("in");
-    assert_eq!(fixture.inspect("job").holders.len(), 2);
-    fixture.go();
-    holder.done().assert_message(0, &["another may have run"]);
 }

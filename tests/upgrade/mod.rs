@@ -14,11 +14,9 @@ mod stored;
 
 use kit::{Cmd, Fixture, TestStore};
 
-/// A build of rlock, oldest first. Two builds were released as 0.1.0.
+/// A build of rlock, oldest first. 0.1.0 is missing, since it may not run beside the present build.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]
 enum Build {
-    V0_1_0Build1,
-    V0_1_0Build2,
     V0_2_0,
     V0_3_0,
     V0_4_0,
@@ -35,8 +33,6 @@ const LATEST: Build = Build::V0_7_0;
 impl Build {
     fn name(self) -> &'static str {
         match self {
-            Self::V0_1_0Build1 => "3073d74",
-            Self::V0_1_0Build2 => "2b857de",
             Self::V0_2_0 => "4c7f1f7",
             Self::V0_3_0 => "6ddf7f6",
             Self::V0_4_0 => "0effb77",

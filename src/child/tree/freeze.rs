@@ -10,7 +10,6 @@
 //! `--max-runtime` bounds a run that hangs for this reason.
 
 use std::collections::HashSet;
-use std::ffi::CStr;
 use std::mem;
 
 use nix::sys::wait::WaitPidFlag;
@@ -72,9 +71,9 @@ pub struct Freezer {
 }
 
 impl Freezer {
-    /// Sends SIGSTOP to whatever runs, without waiting. A tree with a process called `keeper_name` is left alone.
+    /// Sends SIGSTOP to whatever runs, without waiting. A tree with a keeper is left alone.
     /// Gives up at the `deadline`, so that scanning a huge tree does not delay its kill.
-    pub fn stop(&mut self, tree: &Tree, keeper_name: &CStr, deadline: Option<BootInstant>) -> FreezeStatus {
+    pub fn stop(&mut self, tree: &Tree, deadline: Option<BootInstant>) -> FreezeStatus {
         if self.is_fully_pinned {
             return FreezeStatus::Halted;
         }
@@ -91,7 +90,7 @@ impl Freezer {
         for _ in 0..2 {
             let members = tree.send_all(0, &mut history);
             let mut in_time = members.iter().take_while(|_| !is_late());
-            if let Some(blocker) = in_time.find_map(|(pid, why)| as_blocker(*pid, *why, keeper_name)) {
+            if let Some(blocker) = in_time.find_map(|(pid, why)| as_blocker(*pid, *why)) {
                 return FreezeStatus::Unfit(blocker);
             }
             self.threads.clear();
@@ -229,13 +228,12 @@ impl Freezer {
 }
 
 /// Describes `pid` if it rules out pausing its process tree: we may not signal it, or it is a nested run's keeper.
-fn as_blocker(pid: Pid, why: SurvivalReason, keeper_name: &CStr) -> Option<PauseBlocker> {
+fn as_blocker(pid: Pid, why: SurvivalReason) -> Option<PauseBlocker> {
     match why {
         SurvivalReason::NotPermitted => Some(PauseBlocker::of(pid, BlockReason::NotPermitted)),
         SurvivalReason::NotDead => {
             let blocker = PauseBlocker::of(pid, BlockReason::Guards);
-            let is_keeper = blocker.comm.as_bytes() == keeper_name.to_bytes() || proc::is_keeper_name(&blocker.comm);
-            is_keeper.then_some(blocker)
+            proc::is_keeper_name(&blocker.comm).then_some(blocker)
         }
     }
 }

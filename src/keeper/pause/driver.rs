@@ -5,8 +5,8 @@ use std::os::fd::RawFd;
 use super::{PAUSED_MODE, PauseEvent, PauseRule, PauseSpec, PauseStep};
 use crate::child::{FreezeStatus, Freezer, Tree};
 use crate::clock::BootInstant;
+use crate::keeper::Deadlines;
 use crate::keeper::shared::SharedState;
-use crate::keeper::{Deadlines, NAME};
 use crate::sys;
 
 /// The permission bits of a claim's lock file while its run is not paused.
@@ -75,7 +75,7 @@ impl PauseDriver {
     }
 
     fn freeze(&mut self, tree: &Tree, deadline: Option<BootInstant>) -> FreezeStatus {
-        let status = self.freezer.stop(tree, NAME, deadline);
+        let status = self.freezer.stop(tree, deadline);
         if status != FreezeStatus::Halted || self.is_paused {
             return status;
         }

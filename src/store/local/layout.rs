@@ -10,10 +10,9 @@ pub(super) mod state_file;
 
 use std::time::Duration;
 
-use self::backlog::Backlog;
 use self::newer::NewerState;
 use self::saved::Saved;
-use self::state_file::{SELF_CONTAINED, StateFile, WITH_QUEUE};
+use self::state_file::{StateFile, WITH_QUEUE};
 use super::client::key_dir::{self, DirAccess, KeyDir, key_in};
 use super::client::path::{CLAIMS, KEYS};
 use super::wait::fifo::Fifos;
@@ -51,17 +50,15 @@ impl Local {
         may_grow: bool,
     ) -> StoreResult<()> {
         let text = saved.encode();
-        let layout = if saved.backlog.is_some() { WITH_QUEUE } else { SELF_CONTAINED };
-        if text == state_file.frame.text && layout == state_file.frame.layout {
+        if text == state_file.frame.text && state_file.frame.layout == WITH_QUEUE {
             return Ok(());
         }
-        let spare = if may_grow { saved.backlog.as_ref().map_or(0, Backlog::bytes) } else { 0 };
-        state_file.write(&key_dir.fd, layout, &text, spare).map_err(self.url.cannot("write a record"))
+        let spare = if may_grow { saved.backlog.bytes() } else { 0 };
+        state_file.write(&key_dir.fd, &text, spare).map_err(self.url.cannot("write a record"))
     }
 
     /// Retries `operation` for a while if the key's directory has no state file: somebody may be removing the
-    /// directory, or 0.1.0's first build may be creating it. Gives up before `deadline`, so the error is not taken
-    /// for a timeout.
+    /// directory. Gives up before `deadline`, so the error is not taken for a timeout.
     pub(super) fn retry_if_empty<T>(
         &mut self,
         deadline: BootInstant,
@@ -129,8 +126,6 @@ impl Local {
         if !saved.is_valid() {
             return Ok(Err("has numbers that are out of range".into()));
         }
-        let backlog = saved.backlog.take().unwrap_or_default();
-        saved.backlog = if state_file.frame.has_first_checksum { None } else { Some(backlog) };
         let ignored = state_file.ignored.as_ref().and_then(|frame| Saved::parse(&frame.text).ok());
         if let Some(ignored) = ignored.filter(Saved::is_valid) {
             // Merge in the holders that 0.1.0's first build overlooked, except this process's own: the key was given

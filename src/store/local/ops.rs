@@ -110,7 +110,6 @@ impl Local {
         if is_done_with_fifo(op, &result) {
             ended.push(id);
         }
-        saved.upgrade_if_alone(is_registered.then_some(id));
         self.write(&key_dir, state_file, &saved, position.is_some())?;
         key_dir.note_use(&host);
         if was_long {

@@ -19,7 +19,8 @@ pub(crate) const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// What the kernel appends to the path of an open file that was deleted.
 const DELETED: &str = " (deleted)";
 
-/// The keeper's process name. It must not contain `rlock`, or `pkill rlock` would kill the keeper too.
+/// The keeper's process name, by which a nested rlock recognises the runs around it. It must not contain
+/// `rlock`, or `pkill rlock` would kill the keeper too.
 pub(crate) const KEEPER_NAME: &CStr = c"lease-keeper";
 
 /// The name of the process that writes the on-disk copy of root's default store.
@@ -33,9 +34,9 @@ pub(crate) fn is_helper_name(name: &str) -> bool {
     name.starts_with("rlock") || is_keeper_name(name) || name.as_bytes() == RELAY_NAME.to_bytes()
 }
 
-/// Whether `name` is a keeper's process name, including the name that version 0.1 uses.
+/// Whether `name` is a keeper's process name.
 pub(crate) fn is_keeper_name(name: &str) -> bool {
-    name.as_bytes() == KEEPER_NAME.to_bytes() || name == "rlock-keeper"
+    name.as_bytes() == KEEPER_NAME.to_bytes()
 }
 
 /// Whether /proc is mounted, and belongs to our PID namespace.

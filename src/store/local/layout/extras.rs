@@ -41,7 +41,9 @@ impl Extras {
             let all: Vec<&RawValue> = serde_json::from_str(all.get())?;
             all.into_iter().zip(items).try_for_each(|(all, known)| self.collect(name, all, known))?;
         } else if known.is_object() {
-            for (member, value) in serde_json::from_str::<BTreeMap<String, &RawValue>>(all.get())? {
+            // An object that was stored as null has no members.
+            let members: Option<BTreeMap<String, &RawValue>> = serde_json::from_str(all.get())?;
+            for (member, value) in members.unwrap_or_default() {
                 if let Some(known) = known.get(&member) {
                     self.collect(&member, value, known)?;
                 } else {

@@ -59,7 +59,7 @@ struct QueueSlot {
 
 /// Whether [`apply`] may have to open the queue file.
 pub(in crate::store::local) fn is_long(saved: &Saved) -> bool {
-    saved.backlog.as_ref().is_some_and(|backlog| !backlog.is_empty() || saved.state.queue.len() >= MOST_INLINE)
+    !saved.backlog.is_empty() || saved.state.queue.len() >= MOST_INLINE
 }
 
 /// Runs `rule`, which applies `op` to the key's state, and updates the queue file. Repeats `rule` if too few waiters
@@ -72,7 +72,7 @@ pub(in crate::store::local) fn apply<T>(
     rule: impl Fn(&mut Saved) -> T,
 ) -> nix::Result<(T, Option<QueuePosition>)> {
     let id = op.id();
-    let backlog = saved.backlog.clone().unwrap_or_default();
+    let backlog = saved.backlog.clone();
     let front: Vec<_> = saved.state.queue.iter().map(|waiter| waiter.id).collect();
     let is_inline = front.contains(&id) || saved.has_holder(id);
     let is_located = is_inline || hint.is_owner && !backlog.has_strays;
@@ -106,20 +106,20 @@ pub(in crate::store::local) fn apply<T>(
     let ahead = at.and_then(|at| saved.state.queue[..at].last().cloned());
     store(key_dir, saved, &front, &slots, id, hint)?;
     let inline_count = saved.state.queue.len();
-    let in_file = || Some(inline_count + saved.backlog.as_ref()?.index_of(hint.slot?)?);
+    let in_file = || Some(inline_count + saved.backlog.index_of(hint.slot?)?);
     let index = at.and_then(|at| if at < inline_count { Some(at) } else { in_file() });
     Ok((result, index.map(|index| QueuePosition { position: index + 1, ahead })))
 }
 
 /// Moves every waiter into `saved`'s own queue, for reading.
 pub(in crate::store::local) fn load_all(key_dir: &KeyDir, saved: &mut Saved) -> nix::Result<()> {
-    let backlog = saved.backlog.take().unwrap_or_default();
+    let backlog = std::mem::take(&mut saved.backlog);
     load(key_dir, saved, &backlog, &(0..backlog.len()).collect()).map(drop)
 }
 
 /// Deletes the queue file once the state file no longer refers to it. If that fails, the file is reused later.
 pub(in crate::store::local) fn discard_if_unused(key_dir: &KeyDir, saved: &Saved) {
-    if saved.backlog.as_ref().is_none_or(Backlog::is_empty) {
+    if saved.backlog.is_empty() {
         let _ = unlinkat(&*key_dir.fd, QUEUE, UnlinkatFlags::NoRemoveDir);
     }
 }
@@ -162,7 +162,7 @@ fn store(
     id: ClaimId,
     hint: &mut SlotHint,
 ) -> nix::Result<()> {
-    let Saved { state, backlog: Some(backlog), extras, .. } = saved else { return Ok(()) };
+    let Saved { state, backlog, extras, .. } = saved;
     let write = |slot: usize, waiter: &Entry| {
         let text = extras.encode(waiter);
         let bytes = Frame::encode(WITH_QUEUE, 1, &text);

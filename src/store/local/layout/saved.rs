@@ -1,6 +1,6 @@
 //! The stored state of a key, and its reconciliation with the processes that are actually alive.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::backlog::Backlog;
 use super::extras::Extras;
@@ -24,9 +24,9 @@ pub(in crate::store::local) struct Saved {
     pub(super) origin_us: u64,
     /// The key's token, holders, recently ended claims and first waiters. Further waiters are in the queue file.
     pub(in crate::store::local) state: State,
-    /// The order of the waiters in the queue file. `None` while the key is shared with 0.1.0's first build, which has
-    /// no queue file and could not renew its lease in the later layout. All waiters then stay in the state file.
-    pub(super) backlog: Option<Backlog>,
+    /// The order of the waiters in the queue file. In layout 1, which has no such file, it is absent or null.
+    #[serde(default, deserialize_with = "null_as_empty")]
+    pub(super) backlog: Backlog,
     #[serde(skip)]
     pub(super) extras: Extras,
     /// The time until which the state file must be kept, because a paused claim may resume. That claim needs the last
@@ -41,14 +41,13 @@ impl Saved {
     pub(in crate::store::local) fn new(host: &Host, key: &str, token: u64) -> Self {
         let origin_us = us(wall()).saturating_sub(host.uptime_us());
         let state = State { last_token: token, ..State::default() };
-        let backlog = Some(Backlog::default());
         Self {
             boot: host.boot.to_owned(),
             key: key.to_owned(),
             origin_us,
             keep_until_us: None,
             state,
-            backlog,
+            backlog: Backlog::default(),
             extras: Extras::default(),
             memory: Memory::default(),
         }
@@ -75,19 +74,8 @@ impl Saved {
     pub(in crate::store::local) fn into_backup(mut self, id: ClaimId) -> Option<Self> {
         self.state.queue = Vec::new();
         self.state.tombstones = Vec::new();
-        self.backlog = Some(Backlog::default());
+        self.backlog = Backlog::default();
         matches!(&self.state.holders[..], [held] if held.id == id && held.limit.is_exclusive()).then_some(self)
-    }
-
-    /// Upgrades the state file from the format of 0.1.0's first build once no claim but `own` holds the key or has
-    /// yet to learn that it was revoked. Waiters of that build are refused from then on; those that came before `own`
-    /// have had their turn.
-    pub(in crate::store::local) fn upgrade_if_alone(&mut self, own: Option<ClaimId>) {
-        let holders = self.state.holders.iter().map(|held| held.id);
-        let revoked = self.state.tombstones.iter().map(|tombstone| tombstone.id);
-        if holders.chain(revoked).all(|id| Some(id) == own) {
-            self.backlog.get_or_insert_default();
-        }
     }
 
     /// Merges in a copy of the state file that 0.1.0's first build could not read: its last token, and the holders
@@ -114,9 +102,7 @@ impl Saved {
     pub(super) fn is_valid(&self) -> bool {
         let State { last_token: token, holders, queue, tombstones } = &self.state;
         let mut others = tombstones.iter().map(|tombstone| tombstone.until_ms).chain([*token, self.origin_us]);
-        holders.iter().chain(queue).all(is_in_range)
-            && others.all(|n| n <= GREATEST)
-            && self.backlog.as_ref().is_none_or(Backlog::is_valid)
+        holders.iter().chain(queue).all(is_in_range) && others.all(|n| n <= GREATEST) && self.backlog.is_valid()
     }
 
     pub(in crate::store::local) fn now_us(&self, host: &Host) -> u64 {
@@ -217,6 +203,10 @@ impl Saved {
         let may_return = self.memory.displaced.iter().any(|displaced| displaced.until_ms > now_us / 1000);
         holders.is_empty() && queue.is_empty() && tombstones.is_empty() && !is_needed && !may_return
     }
+}
+
+fn null_as_empty<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Backlog, D::Error> {
+    Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
 /// Whether `op` is for a run with `--supersede`, and so may remove other waiters from the queue.

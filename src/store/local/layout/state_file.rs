@@ -5,10 +5,8 @@
 //! answer the copies are equal, so damage to one loses nothing. Both are preallocated and overwritten in place, so that
 //! a running command's lease can be renewed and released on a full disk.
 //!
-//! Layout 1 was released with two different checksums. 0.1.0's first build (3073d74) treats a file with the second
-//! checksum as a free key, and refuses layout 2. Its second build (2b857de) treats a file with the first checksum as
-//! damaged, and reads layout 2. So this version reads all three forms, and writes layout 2 unless the first build is
-//! using the key.
+//! rlock writes layout 2, and also reads layout 1. That has two different checksums, one from each build of 0.1.0. The
+//! first build took a file with the second checksum for a free key, so two copies can each have holders of their own.
 
 use std::fs::File;
 use std::os::fd::{AsFd, OwnedFd};
@@ -26,8 +24,8 @@ use crate::sys;
 const NAMES: [&str; 2] = ["a", "b"];
 /// The name of the queue file.
 pub(super) const QUEUE: &str = "queue";
-/// The layout of a state file that contains all its waiters. It is written with the checksum of 0.1.0's first build.
-pub(super) const SELF_CONTAINED: u8 = 1;
+/// The layout of a state file that contains all its waiters.
+const SELF_CONTAINED: u8 = 1;
 /// The layout of a state file that may have waiters in the queue file, and the latest that this version knows.
 pub(super) const WITH_QUEUE: u8 = 2;
 /// The length of the header line: `rlock` and the layout, generation, length, checksum.
@@ -45,13 +43,13 @@ pub(in crate::store::local) struct Frame {
     /// How many times the state file has been written; 0 if the frame is not intact.
     pub(super) generation: u64,
     pub(in crate::store::local) text: Vec<u8>,
-    /// Whether this copy has the checksum of 0.1.0's first build (3073d74), which the second (2b857de) cannot read.
-    pub(super) has_first_checksum: bool,
+    /// Whether this copy has the checksum of 0.1.0's first build.
+    has_first_checksum: bool,
 }
 
 impl Frame {
     pub(in crate::store::local) fn encode(layout: u8, generation: u64, text: &[u8]) -> Vec<u8> {
-        let sum = if layout == SELF_CONTAINED { first_checksum(generation, text) } else { checksum(generation, text) };
+        let sum = checksum(generation, text);
         let head = format!("rlock{layout} {generation:016x} {:08x} {sum:016x}\n", text.len());
         [head.as_bytes(), text].concat()
     }
@@ -182,14 +180,8 @@ impl StateFile {
 
     /// Writes `text` as the next generation, with room for `spare` more bytes. On error, the old generation stays
     /// valid.
-    pub(in crate::store::local) fn write(
-        &mut self,
-        dir: &OwnedFd,
-        layout: u8,
-        text: &[u8],
-        spare: usize,
-    ) -> nix::Result<()> {
-        let bytes = Frame::encode(layout, self.frame.generation + 1, text);
+    pub(in crate::store::local) fn write(&mut self, dir: &OwnedFd, text: &[u8], spare: usize) -> nix::Result<()> {
+        let bytes = Frame::encode(WITH_QUEUE, self.frame.generation + 1, text);
         let mut files = Vec::new();
         if bytes.len() > LONGEST {
             return Err(Errno::EFBIG);
@@ -261,14 +253,14 @@ mod tests {
         let (temp, fd) = temp_dir();
         assert!(read(&fd).is_broken());
         for text in ["one", "two", "three", &"long".repeat(5000), "", "before"] {
-            read(&fd).write(&fd, WITH_QUEUE, text.as_bytes(), 0).unwrap();
+            read(&fd).write(&fd, text.as_bytes(), 0).unwrap();
             assert_eq!(read(&fd).frame.text, text.as_bytes());
         }
         // A write that is cut off at any byte leaves an intact copy.
         let mut before = read(&fd);
         let [path, other] = [1 - before.at, before.at].map(|at| temp.path().join(NAMES[at]));
         let [old, others] = [&path, &other].map(|path| std::fs::read(path).unwrap());
-        before.write(&fd, WITH_QUEUE, b"last", 0).unwrap();
+        before.write(&fd, b"last", 0).unwrap();
         let whole = std::fs::read(&path).unwrap();
         assert_eq!(whole, std::fs::read(&other).unwrap());
         for torn in 0..HEAD + 4 {
@@ -304,7 +296,7 @@ mod tests {
         assert_eq!(read(&fd).frame.text, text);
         assert!(resident() < began + (1 << 30));
         std::fs::write(temp.path().join("b"), [head(u64::MAX, 5).as_bytes(), text].concat()).unwrap();
-        read(&fd).write(&fd, WITH_QUEUE, b"next", 0).unwrap();
+        read(&fd).write(&fd, b"next", 0).unwrap();
         assert_eq!(read(&fd).frame.text, b"next");
     }
 
@@ -313,6 +305,19 @@ mod tests {
         let status = std::fs::read_to_string("/proc/self/status").unwrap();
         let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
         line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() << 10
+    }
+
+    /// Writes the next generation. In layout 1, it has the checksum of 0.1.0's first build.
+    fn write_in(layout: u8, dir: &OwnedFd, text: &[u8]) {
+        read(dir).write(dir, text, 0).unwrap();
+        if layout == SELF_CONTAINED {
+            let StateFile { frame: Frame { generation, .. }, files, .. } = read(dir);
+            let head = format!("rlock1 {generation:016x} {:08x} {:016x}", text.len(), first_checksum(generation, text));
+            for (file, _) in files.iter().flatten() {
+                file.write_all_at(head.as_bytes(), 0).unwrap();
+            }
+            assert!(read(dir).frame.has_first_checksum);
+        }
     }
 
     proptest! {
@@ -325,7 +330,7 @@ mod tests {
         ) {
             let (temp, fd) = temp_dir();
             for text in ["the first one", "the second one"] {
-                read(&fd).write(&fd, layout, text.as_bytes(), 0).unwrap();
+                write_in(layout, &fd, text.as_bytes());
             }
             for name in NAMES.iter().take(1 + usize::from(both)) {
                 let path = temp.path().join(name);
@@ -347,7 +352,7 @@ mod tests {
     fn a_corrupt_length_is_detected() {
         for layout in [SELF_CONTAINED, WITH_QUEUE] {
             let (temp, fd) = temp_dir();
-            read(&fd).write(&fd, layout, b"fourteen bytes", 0).unwrap();
+            write_in(layout, &fd, b"fourteen bytes");
             for name in NAMES {
                 let path = temp.path().join(name);
                 let text = String::from_utf8(std::fs::read(&path).unwrap()).unwrap();
@@ -360,7 +365,7 @@ mod tests {
     #[test]
     fn both_copies_are_preallocated() {
         let (temp, fd) = temp_dir();
-        read(&fd).write(&fd, WITH_QUEUE, &[b'x'; 5000], 0).unwrap();
+        read(&fd).write(&fd, &[b'x'; 5000], 0).unwrap();
         for name in NAMES {
             assert_eq!(std::fs::metadata(temp.path().join(name)).unwrap().len(), 2 * BLOCK as u64);
         }
