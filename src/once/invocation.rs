@@ -27,11 +27,10 @@ pub(crate) struct Invocation {
 }
 
 impl JobNote {
-    /// Adds the run's times and schedule, and the checksum of its command line `args` without timestamps.
+    /// Adds the end of the run's period, its schedule, and the checksum of its command line `args` without timestamps.
     pub(crate) fn on(self, invocation: &Invocation, args: &[&[u8]]) -> Self {
         Self {
             timeless: invocation.timeless(args),
-            began_ms: invocation.cadence.as_ref().map(|_| invocation.now_ms()),
             ends_ms: invocation.cadence.as_ref().and_then(Cadence::ends_ms),
             schedule: invocation.cadence.as_ref().and_then(Cadence::checksum),
             ..self

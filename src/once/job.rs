@@ -75,9 +75,6 @@ pub struct JobNote {
     /// When the `--once-per` period ends, in milliseconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) ends_ms: Option<u64>,
-    /// When the run began, by the clock that chose its `--once-per` period. Only rlock 0.4.0 reads it.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) began_ms: Option<u64>,
     /// The checksum of the command line without the current date and time, if it contains them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) timeless: Option<u16>,
@@ -111,7 +108,6 @@ impl JobNote {
             under: None,
             begins_ms,
             ends_ms: None,
-            began_ms: None,
             timeless: None,
             schedule: None,
             spelling: None,

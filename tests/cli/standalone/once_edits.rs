@@ -28,10 +28,7 @@ impl Host {
         let path = self.fixture.store.path().join("once/job");
         let downgraded = |line| {
             let mut record: serde_json::Value = serde_json::from_str(line).unwrap();
-            record["job"]
-                .as_object_mut()
-                .unwrap()
-                .retain(|name, _| !["began_ms", "ends_ms", "schedule"].contains(&name.as_str()));
+            record["job"].as_object_mut().unwrap().retain(|name, _| !["ends_ms", "schedule"].contains(&name.as_str()));
             record.to_string() + "\n"
         };
         let text = std::fs::read_to_string(&path).unwrap();
