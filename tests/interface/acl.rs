@@ -1,12 +1,14 @@
-//! The ACL rules that the releases gave out still suffice. An administrator does not revisit them at an upgrade.
+//! The ACL rules that the last release gave out still suffice. An administrator does not revisit them at an upgrade.
 
 use kit::{Cluster, Cmd, Directory, Fixture, PgServer, Quorum, Redis, Sentinel, Server, TestStore, pasted, until};
 
-use crate::interface::facts::{FULLY_RECORDED, Facts, SINCE_0_3, SINCE_0_4, recorded};
+use crate::interface::facts::{Facts, RELEASE, recorded};
 use crate::interface::{output, started, typed};
 
 const SUBCOMMANDS: &str = "run hold acquire renew release force-release inspect ttl list history stats check metrics \
     status retire export import doctor";
+/// The releases whose SQL has created tables on PostgreSQL. Those tables still exist.
+const WITH_TABLES: [&str; 6] = ["6ddf7f6", "0effb77", "a0ee2a31", "1bd7dd45", "880c8290", RELEASE];
 const READERS: &str = "inspect ttl list history stats check metrics status export";
 
 /// A store that has a user for each subcommand, of the same name.
@@ -14,8 +16,8 @@ struct Limited<'a, P>(&'a Fixture<P>);
 
 impl<'a, P: TestStore> Limited<'a, P> {
     /// Gives each user the release's rule `name`, or without a name the rule for its own subcommand.
-    fn new(fixture: &'a Fixture<P>, servers: &[Server], release: &str, name: Option<&str>) -> Self {
-        let rules = Facts::parse(&recorded(release, "acl.txt"));
+    fn new(fixture: &'a Fixture<P>, servers: &[Server], name: Option<&str>) -> Self {
+        let rules = Facts::parse(&recorded(RELEASE, "acl.txt"));
         for user in SUBCOMMANDS.split(' ') {
             let rule = pasted(&rules.words(name.unwrap_or(user)).join(" "));
             for server in servers {
@@ -57,7 +59,6 @@ impl<'a, P: TestStore> Limited<'a, P> {
         assert!(self.works("metrics").contains("rlock_runs_total{"));
     }
 
-    /// The subcommands that 0.3.0 has added.
     fn holds_and_retires(&self) {
         let hold = self.rlock("hold -k job:h 9").under(&["sh", "-c", r#"exec 9< .; "$@""#, "sh"]);
         hold.done().is(0, "");
@@ -67,7 +68,6 @@ impl<'a, P: TestStore> Limited<'a, P> {
         self.works("retire job:e");
     }
 
-    /// The subcommands that 0.4.0 has added.
     fn exports_and_imports(&self) {
         assert!(self.works("export job:*").contains(r#""key":"job:o""#));
         let old = Fixture::<Directory>::new();
@@ -144,66 +144,44 @@ impl Limited<'_, Redis> {
     }
 }
 
-fn suffices_on_one_server<'a>(fixture: &'a Fixture<Redis>, release: &str, name: Option<&str>) -> Limited<'a, Redis> {
-    let limited = Limited::new(fixture, std::slice::from_ref(fixture.server()), release, name);
+fn suffices_on_one_server<'a>(fixture: &'a Fixture<Redis>, name: Option<&str>) -> Limited<'a, Redis> {
+    let limited = Limited::new(fixture, std::slice::from_ref(fixture.server()), name);
     limited.locks_and_inspects();
     limited.removes_foreign_locks();
-    if SINCE_0_3.contains(&release) {
-        limited.holds_and_retires();
-    }
-    if SINCE_0_4.contains(&release) {
-        limited.exports_and_imports();
-    }
+    limited.holds_and_retires();
+    limited.exports_and_imports();
     limited
 }
 
 #[test]
 #[ignore = "needs Redis"]
-fn the_rule_in_the_first_readme_suffices() {
-    // That release had no `doctor`.
-    suffices_on_one_server(&Fixture::single(), "3073d74", Some("readme"));
-}
-
-#[test]
-#[ignore = "needs Redis"]
-fn the_rule_in_each_later_manual_suffices() {
-    for release in FULLY_RECORDED {
-        suffices_on_one_server(&Fixture::single(), release, Some("readme")).satisfies_doctor();
-    }
+fn the_rule_in_the_manual_suffices() {
+    suffices_on_one_server(&Fixture::single(), Some("readme")).satisfies_doctor();
 }
 
 #[test]
 #[ignore = "needs Redis"]
 fn doctors_rule_suffices() {
-    for release in FULLY_RECORDED {
-        for name in ["all", "no-star"] {
-            suffices_on_one_server(&Fixture::single(), release, Some(name)).satisfies_doctor();
-        }
+    for name in ["all", "no-star"] {
+        suffices_on_one_server(&Fixture::single(), Some(name)).satisfies_doctor();
     }
 }
 
 #[test]
 #[ignore = "needs Redis"]
 fn doctors_rule_for_each_subcommand_suffices() {
-    for release in FULLY_RECORDED {
-        let fixture = Fixture::single();
-        let limited = suffices_on_one_server(&fixture, release, None);
-        assert_eq!(limited.rlock("doctor --json").done().json()[0]["nodes"][0]["facts"]["role"], "master");
-        let holder = started(&fixture, limited.rlock("run -k job:r --ttl 20s"));
-        let first = fixture.held("job:r").until_ms;
-        until("the lease is renewed", || fixture.held("job:r").until_ms > first);
-        fixture.go();
-        holder.done().code(0);
-    }
+    let fixture = Fixture::single();
+    let limited = suffices_on_one_server(&fixture, None);
+    assert_eq!(limited.rlock("doctor --json").done().json()[0]["nodes"][0]["facts"]["role"], "master");
+    let holder = started(&fixture, limited.rlock("run -k job:r --ttl 20s"));
+    let first = fixture.held("job:r").until_ms;
+    until("the lease is renewed", || fixture.held("job:r").until_ms > first);
+    fixture.go();
+    holder.done().code(0);
 }
 
-fn suffices<'a, P: TestStore>(
-    fixture: &'a Fixture<P>,
-    servers: &[Server],
-    release: &str,
-    name: &str,
-) -> Limited<'a, P> {
-    let limited = Limited::new(fixture, servers, release, Some(name));
+fn suffices<'a, P: TestStore>(fixture: &'a Fixture<P>, servers: &[Server], name: &str) -> Limited<'a, P> {
+    let limited = Limited::new(fixture, servers, Some(name));
     limited.locks_and_inspects();
     limited.satisfies_doctor();
     limited
@@ -224,53 +202,43 @@ impl TestStore for ThirdDatabase {
 #[test]
 #[ignore = "needs Redis"]
 fn doctors_rule_suffices_in_another_database() {
-    for release in FULLY_RECORDED {
-        let fixture = Fixture::<ThirdDatabase>::new();
-        suffices(&fixture, std::slice::from_ref(&fixture.store.0), release, "database");
-    }
+    let fixture = Fixture::<ThirdDatabase>::new();
+    suffices(&fixture, std::slice::from_ref(&fixture.store.0), "database");
 }
 
 #[test]
 #[ignore = "needs Redis"]
 fn doctors_rule_suffices_under_sentinel() {
-    for release in FULLY_RECORDED {
-        let fixture = Fixture::<Sentinel>::new();
-        fixture.store.servers()[0].await_replicas(2);
-        suffices(&fixture, fixture.store.servers(), release, "sentinel").works("run -k job:w --wait-replicas 1 true");
-    }
+    let fixture = Fixture::<Sentinel>::new();
+    fixture.store.servers()[0].await_replicas(2);
+    suffices(&fixture, fixture.store.servers(), "sentinel").works("run -k job:w --wait-replicas 1 true");
 }
 
 #[test]
 #[ignore = "needs Redis"]
 fn doctors_rule_suffices_in_a_cluster() {
-    for release in FULLY_RECORDED {
-        let fixture = Fixture::<Cluster>::new();
-        suffices(&fixture, fixture.store.servers(), release, "cluster");
-    }
+    let fixture = Fixture::<Cluster>::new();
+    suffices(&fixture, fixture.store.servers(), "cluster");
 }
 
 #[test]
 #[ignore = "needs Redis"]
 fn doctors_rule_suffices_on_a_quorum() {
-    for release in FULLY_RECORDED {
-        let fixture = Fixture::<Quorum<3>>::new();
-        suffices(&fixture, fixture.store.servers(), release, "quorum");
-    }
+    let fixture = Fixture::<Quorum<3>>::new();
+    suffices(&fixture, fixture.store.servers(), "quorum");
 }
 
 #[test]
 #[ignore = "needs Redis"]
 fn the_rule_for_a_hosted_cluster_suffices() {
-    for release in SINCE_0_3 {
-        let fixture = Fixture::<Cluster>::new();
-        suffices(&fixture, fixture.store.servers(), release, "hosted-cluster");
-    }
+    let fixture = Fixture::<Cluster>::new();
+    suffices(&fixture, fixture.store.servers(), "hosted-cluster");
 }
 
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn doctors_statements_suffice_on_postgres() {
-    for release in SINCE_0_3 {
+    for release in WITH_TABLES {
         let fixture = Fixture::<PgServer>::new();
         let server = &fixture.store;
         server.sql("CREATE ROLE locker ROLE app; CREATE ROLE reader");
@@ -283,8 +251,22 @@ fn doctors_statements_suffice_on_postgres() {
         let limited = Limited(&fixture);
         limited.locks_and_inspects();
         limited.holds_and_retires();
-        if SINCE_0_4.contains(release) {
+        // 0.3.0 had neither subcommand, and so gave no rights for them.
+        if release != WITH_TABLES[0] {
             limited.exports_and_imports();
         }
+    }
+}
+
+/// Without the runs in progress, a log would hide that a run has lost its lease.
+#[test]
+#[ignore = "needs Redis"]
+fn a_rule_without_hvals_is_told_to_add_it() {
+    let fixture = Fixture::single();
+    let limited = Limited::new(&fixture, std::slice::from_ref(fixture.server()), None);
+    limited.works("run -k job:a true");
+    for user in ["history", "stats"] {
+        fixture.redis::<()>(&["ACL", "SETUSER", user, "-hvals"]);
+        limited.rlock(&format!("{user} job:a")).done().assert_message(77, &["ACL SETUSER", "+hvals"]);
     }
 }

@@ -5,18 +5,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
-/// Oldest first.
-pub(crate) const RELEASES: &[&str] =
-    &["3073d74", "2b857de", "4c7f1f7", "6ddf7f6", "0effb77", "a0ee2a31", "1bd7dd45", "880c8290", "1b0b24e7"];
-
-/// Of 0.1.0's first build, only the version and the ACL are recorded.
-pub(crate) const FULLY_RECORDED: &[&str] = RELEASES.split_at(1).1;
-
-/// The releases that have PostgreSQL, `hold`, `status` and `retire`.
-pub(crate) const SINCE_0_3: &[&str] = RELEASES.split_at(3).1;
-
-/// The releases that have `export` and `import`.
-pub(crate) const SINCE_0_4: &[&str] = RELEASES.split_at(4).1;
+/// The last release. Its recordings have all that the earlier releases had.
+pub(crate) const RELEASE: &str = "1b0b24e7";
 
 const WIDTH: usize = 120;
 
@@ -62,34 +52,26 @@ impl Facts {
     /// Asserts that every released word is still there.
     #[track_caller]
     pub(crate) fn include(&self, file: &str) {
-        self.include_in(FULLY_RECORDED, file);
-    }
-
-    /// The same for what only these releases have.
-    #[track_caller]
-    pub(crate) fn include_in(&self, releases: &[&str], file: &str) {
-        self.compare(releases, file, lost);
+        self.compare(file, lost);
     }
 
     /// Asserts that every released word is still in its position.
     #[track_caller]
     pub(crate) fn begin_with(&self, file: &str) {
-        self.compare(FULLY_RECORDED, file, displaced);
+        self.compare(file, displaced);
     }
 
     #[track_caller]
-    fn compare(&self, releases: &[&str], file: &str, broken: fn(&[String], &[String]) -> Vec<String>) {
+    fn compare(&self, file: &str, broken: fn(&[String], &[String]) -> Vec<String>) {
         if let Ok(release) = std::env::var("RLOCK_RECORD") {
             assert!(!path(&release, file).exists(), "{release}/{file} is recorded already");
             fs::write(path(&release, file), self.text()).unwrap();
         }
-        for release in releases {
-            let facts = Self::parse(&recorded(release, file));
-            assert!(!facts.0.is_empty(), "{release}/{file} is empty");
-            let all = facts.0.iter().map(|(subject, words)| (subject, broken(words, self.words(subject))));
-            let breaks: Vec<_> = all.filter(|(_, words)| !words.is_empty()).collect();
-            assert!(breaks.is_empty(), "this build breaks {release}/{file}: {breaks:?}\nIt has:\n{}", self.text());
-        }
+        let facts = Self::parse(&recorded(RELEASE, file));
+        assert!(!facts.0.is_empty(), "{RELEASE}/{file} is empty");
+        let all = facts.0.iter().map(|(subject, words)| (subject, broken(words, self.words(subject))));
+        let breaks: Vec<_> = all.filter(|(_, words)| !words.is_empty()).collect();
+        assert!(breaks.is_empty(), "this build breaks {RELEASE}/{file}: {breaks:?}\nIt has:\n{}", self.text());
     }
 
     fn text(&self) -> String {

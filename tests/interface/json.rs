@@ -6,7 +6,7 @@ use kit::{
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use crate::interface::facts::{Facts, SINCE_0_3};
+use crate::interface::facts::Facts;
 use crate::interface::{output, started, typed};
 
 /// Fields whose values are a fixed set, which scripts compare with.
@@ -196,7 +196,7 @@ fn the_fields_of_postgres_remain() {
     let fixture = Fixture::<Postgres>::new();
     let mut facts = json_of(&fixture);
     facts.add_output(&fixture, "doctor --acl *");
-    facts.include_in(SINCE_0_3, "json-postgres.txt");
+    facts.include("json-postgres.txt");
 }
 
 #[test]

@@ -1,8 +1,9 @@
-//! What scripts, dashboards and ACLs that were written for a release rely on. Each release has a folder of fixtures,
-//! which never change.
+//! What scripts, dashboards and ACLs that were written for the last release rely on. Its folder of fixtures never
+//! changes.
 //!
 //! To record a new release, create its folder and run these tests with `RLOCK_TEST_BINARY` set to its binary and
-//! `RLOCK_RECORD` to the folder's name. Add the output of `--version` and its ACL rules, and list it in `facts.rs`.
+//! `RLOCK_RECORD` to the folder's name. Add the output of `--version` and its ACL rules, and name it in `facts.rs`. Then
+//! delete the earlier release's fixtures, except for its SQL, which `acl.rs` lists.
 
 mod acl;
 mod exit_codes;
@@ -40,12 +41,10 @@ fn version(text: &str) -> Vec<u64> {
 }
 
 #[test]
-fn the_version_is_above_that_of_every_release() {
+fn the_version_is_above_that_of_the_last_release() {
     let ours = rlock(["--version"]).done().code(0).stdout;
-    for release in facts::RELEASES {
-        let released = facts::recorded(release, "version.txt");
-        assert!(version(&ours) > version(&released), "{release} printed {released:?}; raise the version in Cargo.toml");
-    }
+    let released = facts::recorded(facts::RELEASE, "version.txt");
+    assert!(version(&ours) > version(&released), "the release printed {released:?}; raise the version in Cargo.toml");
 }
 
 #[test]

@@ -15,7 +15,7 @@ use crate::store::{Options, policy};
 use crate::text::quoted;
 
 const EVAL: &str = "eval evalsha";
-const HISTORY: &str = "time get xrevrange";
+const HISTORY: &str = "time get hvals xrevrange";
 /// The commands that read another program's hash, such as a Redisson lock. A hash must be read before it is removed.
 const FOREIGN_HASH: &str = "object|encoding hgetall";
 
@@ -25,9 +25,6 @@ pub(super) const INFO: &str = "info";
 pub(super) const TRACKING: &str = "hello client|tracking";
 /// The command that finds the pins (eviction-proof copies of claims) left by killed runs.
 pub(super) const SWEEP: &str = "scan";
-
-/// The command that finds runs whose leases have expired since the key's last operation.
-const LOSSES: &str = "hvals";
 
 /// A table of rlock subcommands and the Redis commands that each uses. A test compares the tables with the manual.
 type Rights = [(&'static str, &'static [&'static str])];
@@ -55,8 +52,7 @@ const NEEDS: &Rights = &[
     ("doctor", &[INFO]),
 ];
 
-/// Each subcommand's optional commands. They protect locks against data loss, show a grace or a lock library's name, or
-/// bring the log up to date.
+/// Each subcommand's optional commands. They protect locks against data loss, or show a grace or a lock library's name.
 const PROTECTIONS: &Rights = &[
     ("run", &[INFO, TRACKING, SWEEP]),
     ("hold", &[INFO, TRACKING, SWEEP]),
@@ -68,8 +64,6 @@ const PROTECTIONS: &Rights = &[
     ("list", &[FOREIGN_HASH]),
     ("retire", &[INFO, SWEEP]),
     ("import", &[INFO]),
-    ("history", &[LOSSES]),
-    ("stats", &[LOSSES]),
 ];
 
 fn needed_by(is_wanted: impl Fn(&str) -> bool) -> BTreeSet<&'static str> {

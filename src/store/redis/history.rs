@@ -76,9 +76,7 @@ fn exchange(connection: &mut Connection, mode: ReadMode, keys: &[Key], most: usi
 
 fn decode(replies: &[Value], most: usize) -> RedisResult<History> {
     let [time, open, totals, log, minor, failed] = replies else { return Err(malformed()) };
-    // Ignore an error in reading the runs in progress: the ACL suggested by rlock 0.1 lacks HVALS.
-    // A lost run then shows after the key's next operation.
-    for reply in [time, totals, log, minor, failed] {
+    for reply in replies {
         if let Value::ServerError(err) = reply {
             return Err(err.clone().into());
         }

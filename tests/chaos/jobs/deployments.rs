@@ -229,10 +229,11 @@ impl Deployment {
         redis(self.leader, "CLIENT KILL TYPE replica");
     }
 
-    /// Adds a user with the rule that 0.2.0 advised without `--wait-replicas`, and returns the URL with its login.
+    /// Adds a user with the advised rule, but without `+wait` and `+cluster|nodes`, and returns its URL.
     pub(super) fn with_advised_login(&self) -> String {
         let name = format!("{:?}: '~job:*' ", self.kind).to_lowercase();
-        let rules = include_str!("../../interface/4c7f1f7/acl.txt").replace(" +wait", "");
+        let rules =
+            include_str!("../../interface/1b0b24e7/acl.txt").replace(" +wait", "").replace(" '+cluster|nodes'", "");
         let rule = rules.lines().find_map(|line| line.strip_prefix(&name)).unwrap();
         for host in 0..NEAR {
             redis(host, &format!("ACL SETUSER old on >secret ~* {rule}"));
