@@ -4,9 +4,8 @@ use strsim::damerau_levenshtein;
 
 /// The man pages of section 7, and their aliases.
 const TOPICS: &str = "\
-    changing-stores ci configuration consul cron etcd etcd-zookeeper-consul exit-codes fencing guarantees guide hosts \
-    input install local locks logins migrating monitoring once pausing postgres queues redis redis-failover \
-    redis-hosted redis-quorum redis-recovery remote scripts steps stores terms troubleshooting upgrading zookeeper";
+    ci configuration consul cron etcd etcd-zookeeper-consul exit-codes fencing guarantees guide install locks \
+    monitoring once postgres redis redis-failover scripts stores troubleshooting zookeeper";
 
 const SET_STORE: &str = "if you mean the store, set it with --url or RLOCK_URL, as in redis://USER@HOST:PORT/DB";
 const USE_RUN: &str = "the subcommand is missing, as in `rlock run -k KEY -- COMMAND`";
@@ -156,12 +155,32 @@ fn topic_hint(word: &str) -> Option<String> {
     let word = word.to_lowercase();
     let topic = match word.as_str() {
         "once-per" => "once",
-        "config" => "configuration",
-        "queue" | "supersede" => "queues",
-        "tls" => "logins",
-        "flock" => "migrating",
+        "config" | "hosts" | "input" => "configuration",
+        "queue" | "queues" | "supersede" => "locks",
+        "tls" | "logins" | "local" => "stores",
+        "flock" | "migrating" => "scripts",
+        "steps" => "ci",
+        "remote" | "pausing" => "fencing",
+        "upgrading" => "install",
+        "terms" => "guide",
         "expect" | "overdue-after" => "monitoring",
         word => TOPICS.split(' ').find(|topic| *topic == word)?,
     };
     Some(format!("it is a topic of the manual (man rlock-{topic})"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hint_names_a_man_page_that_exists() {
+        let synonyms = "once-per config hosts input queue queues supersede tls logins local flock migrating steps \
+                        remote pausing upgrading terms expect overdue-after";
+        for word in synonyms.split(' ').chain(TOPICS.split(' ')) {
+            let hint = topic_hint(word).unwrap();
+            let page = hint.rsplit(' ').next().unwrap().trim_end_matches(')');
+            assert!(std::fs::exists(format!("{}/man/{page}.7", env!("CARGO_MANIFEST_DIR"))).unwrap(), "{word}: {hint}");
+        }
+    }
 }

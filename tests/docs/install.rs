@@ -45,7 +45,7 @@ fn it_installs_replaces_and_removes() {
         "share/man/man7/rlock-cron.7",
         "share/man/man7/rlock-fencing.7",
         "share/man/man7/rlock-redis.7",
-        "share/man/man7/rlock-steps.7",
+        "share/man/man7/rlock-etcd.7",
         "share/bash-completion/completions/rlock",
         "share/doc/rlock/CHANGELOG.md",
         "share/doc/rlock/examples/crontab",

@@ -52,16 +52,6 @@ fn the_pages_of_section_7_are_current() {
 }
 
 #[test]
-fn the_pages_that_were_released_still_exist() {
-    let topics = "changing-stores ci configuration consul cron etcd exit-codes fencing guarantees guide hosts input \
-        install local locks logins migrating monitoring once pausing postgres queues redis redis-failover \
-        redis-hosted redis-quorum redis-recovery remote scripts steps stores terms troubleshooting upgrading zookeeper";
-    for topic in topics.split(' ') {
-        assert!(root(&format!("man/rlock-{topic}.7")).exists(), "{topic}");
-    }
-}
-
-#[test]
 fn every_page_that_the_manual_names_exists() {
     for path in files_in("man").into_iter().chain(crate::docs::pages()) {
         let text = read(&path).replace("\\-", "-").replace("\\fR", "").replace(" (", "(");

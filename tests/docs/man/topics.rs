@@ -18,58 +18,38 @@ pub(super) struct Topic {
     page: &'static str,
     /// Becomes the NAME section, which apropos(1) searches.
     summary: &'static str,
-    /// Released names that also open this page.
+    /// Further names that open this page.
     aliases: &'static [&'static str],
 }
 
 /// All pages but those in docs/dev/, which are of no use on a host.
 pub(super) const ALL: &[Topic] = &[
-    Topic { page: "install", summary: "install and upgrade rlock", aliases: &["upgrading"] },
-    Topic { page: "guide", summary: "a first job, a second host, a stuck lock, and the terms", aliases: &["terms"] },
+    Topic { page: "install", summary: "install and upgrade rlock", aliases: &[] },
+    Topic { page: "guide", summary: "a first job, a second host, a stuck lock, and the terms", aliases: &[] },
     Topic { page: "guarantees", summary: "what rlock guarantees, and what it assumes", aliases: &[] },
     Topic {
         page: "configuration",
         summary: "settings, exit codes, and the command's environment",
-        aliases: &["exit-codes", "hosts", "input"],
+        aliases: &["exit-codes"],
     },
     Topic { page: "monitoring", summary: "find out about stuck, skipped and failing jobs", aliases: &[] },
     Topic { page: "troubleshooting", summary: "find out why a job does not run", aliases: &[] },
     Topic { page: "jobs/cron", summary: "run jobs from cron, systemd timers and Kubernetes", aliases: &[] },
     Topic { page: "jobs/once", summary: "one success per day or per release, across hosts", aliases: &[] },
-    Topic {
-        page: "jobs/ci",
-        summary: "lock in GitHub Actions, GitLab CI and Jenkins, and across steps",
-        aliases: &["steps"],
-    },
+    Topic { page: "jobs/ci", summary: "lock in GitHub Actions, GitLab CI and Jenkins, and across steps", aliases: &[] },
     Topic {
         page: "jobs/scripts",
         summary: "let a script lock itself, and move from flock or a lock library",
-        aliases: &["migrating"],
+        aliases: &[],
     },
-    Topic {
-        page: "jobs/locks",
-        summary: "shared locks, permits, nested runs, queues and freezes",
-        aliases: &["queues"],
-    },
-    Topic {
-        page: "jobs/fencing",
-        summary: "fencing tokens, work on other hosts, and pausing",
-        aliases: &["remote", "pausing"],
-    },
-    Topic {
-        page: "stores/stores",
-        summary: "choose or change a store, lock locally, and log in",
-        aliases: &["local", "logins", "changing-stores"],
-    },
-    Topic {
-        page: "stores/redis",
-        summary: "set up Redis or Valkey, or use a hosted service",
-        aliases: &["redis-hosted"],
-    },
+    Topic { page: "jobs/locks", summary: "shared locks, permits, nested runs, queues and freezes", aliases: &[] },
+    Topic { page: "jobs/fencing", summary: "fencing tokens, work on other hosts, and pausing", aliases: &[] },
+    Topic { page: "stores/stores", summary: "choose or change a store, lock locally, and log in", aliases: &[] },
+    Topic { page: "stores/redis", summary: "set up Redis or Valkey, or use a hosted service", aliases: &[] },
     Topic {
         page: "stores/redis-failover",
         summary: "Sentinel, Cluster, quorums, and recovery of lost locks",
-        aliases: &["redis-quorum", "redis-recovery"],
+        aliases: &[],
     },
     Topic { page: "stores/postgres", summary: "lock on PostgreSQL", aliases: &[] },
     Topic {
