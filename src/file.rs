@@ -98,40 +98,39 @@ pub(crate) fn open_regular(path: &Path) -> io::Result<File> {
     }
 }
 
-/// Reads a text file of at most `most` bytes. Converts UTF-16 to UTF-8 and strips a byte order mark, but does not
-/// validate UTF-8.
-pub(crate) fn read_text(path: &Path, most: u64) -> io::Result<Vec<u8>> {
+/// The content of a text file, with U+FFFD in place of any bytes that could not be decoded.
+#[derive(Clone, Default)]
+pub(crate) struct Text {
+    pub(crate) content: String,
+    has_errors: bool,
+}
+
+impl Text {
+    /// Whether `part` of the content has lost bytes. It must then not be used: it would be another name or password.
+    pub(crate) fn is_garbled(&self, part: &str) -> bool {
+        self.has_errors && part.contains(char::REPLACEMENT_CHARACTER)
+    }
+}
+
+/// Reads a text file of at most `most` bytes: in UTF-8, or in UTF-16 with a byte order mark.
+pub(crate) fn read_text(path: &Path, most: u64) -> io::Result<Text> {
     let mut bytes = Vec::new();
     open_regular(path)?.take(most + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > most {
         return Err(io::Error::new(io::ErrorKind::FileTooLarge, format!("it has more than {most} bytes")));
     }
-    to_utf8(bytes).ok_or_else(|| io::Error::other("it begins as UTF-16, but is not"))
-}
-
-/// Strips a byte order mark (from Notepad) and converts UTF-16 (from PowerShell's `>`). `None` for invalid UTF-16.
-fn to_utf8(bytes: Vec<u8>) -> Option<Vec<u8>> {
-    let from_utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, []) = bytes.as_chunks() else { return None };
-        let text: Result<String, _> = char::decode_utf16(pairs.iter().copied().map(unit)).collect();
-        text.ok().map(String::into_bytes)
-    };
-    match &bytes[..] {
-        [0xef, 0xbb, 0xbf, text @ ..] => Some(text.to_vec()),
-        [0xff, 0xfe, text @ ..] => from_utf16(text, u16::from_le_bytes),
-        [0xfe, 0xff, text @ ..] => from_utf16(text, u16::from_be_bytes),
-        _ => Some(bytes),
-    }
+    let (content, _, has_errors) = encoding_rs::UTF_8.decode(&bytes);
+    Ok(Text { content: content.into_owned(), has_errors })
 }
 
 /// Returns the password in a file.
 pub(crate) fn read_password(path: &Path) -> Result<String, LoadError> {
-    let bytes = read_text(path, LONGEST_PASSWORD).map_err(|error| unreadable_password(path, &error))?;
-    let problem = match str::from_utf8(&bytes).map(without_blank_lines) {
-        Err(_) => "is not in UTF-8; save it as that",
-        Ok("") if bytes.is_empty() => "is empty; write the password into it",
-        Ok("") => "has an empty line and no password; write the password into it",
-        Ok(password) => return Ok(password.to_owned()),
+    let text = read_text(path, LONGEST_PASSWORD).map_err(|error| unreadable_password(path, &error))?;
+    let problem = match without_blank_lines(&text.content) {
+        "" if text.content.is_empty() => "is empty; write the password into it",
+        "" => "has an empty line and no password; write the password into it",
+        password if text.is_garbled(password) => "is not in UTF-8; save it as that",
+        password => return Ok(password.to_owned()),
     };
     Err(format!("the password file {} {problem}", path.display()).into())
 }
@@ -165,6 +164,23 @@ mod tests {
 
     use super::*;
 
+    fn saved_as(bytes: &[u8]) -> Text {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, bytes).unwrap();
+        read_text(file.path(), u32::MAX.into()).unwrap()
+    }
+
+    #[test]
+    fn only_lines_with_lost_bytes_are_garbled() {
+        // Latin-1, half a surrogate pair, and UTF-16 that is cut.
+        for bytes in [&b"a\n\xe4"[..], b"\xff\xfea\0\n\0\0\xd8", b"\xfe\xff\0a\0\n\0"] {
+            let text = saved_as(bytes);
+            assert_eq!(text.content.lines().map(|line| text.is_garbled(line)).collect::<Vec<_>>(), [false, true]);
+        }
+        let text = saved_as("\u{fffd}".as_bytes());
+        assert!(!text.is_garbled(&text.content));
+    }
+
     proptest! {
         #[test]
         fn every_encoding_reads_the_same(text: String) {
@@ -172,7 +188,8 @@ mod tests {
             let little = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
             let big = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
             for saved in [little, big, marked.into_bytes()] {
-                prop_assert_eq!(to_utf8(saved), Some(text.clone().into_bytes()));
+                let read = saved_as(&saved);
+                prop_assert!(read.content == text && !read.is_garbled(&read.content));
             }
         }
 

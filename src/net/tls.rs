@@ -24,7 +24,7 @@ use self::verifier::{Trusted, Verifier};
 use super::cancel::Cancel;
 use super::reread::Rereader;
 use crate::clock::BootInstant;
-use crate::file::{LoadError, read_text, variable_naming};
+use crate::file::{LoadError, Text, read_text, variable_naming};
 use crate::text::decode_path;
 
 /// The largest PEM file, in bytes: twenty times a bundle of all public CAs (200 KiB).
@@ -237,7 +237,7 @@ fn certificates(option: &str, path: &Path) -> Result<Vec<CertificateDer<'static>
 /// Reads a PEM file and strips any indentation, as left by pasting from YAML.
 fn read(option: &str, path: &Path) -> Result<Vec<u8>, LoadError> {
     let unindented =
-        |text: Vec<u8>| text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).collect::<Vec<_>>().join(&b'\n');
+        |text: Text| text.content.split('\n').map(str::trim_ascii).collect::<Vec<_>>().join("\n").into_bytes();
     read_text(path, LARGEST_PEM).map(unindented).map_err(|err| {
         let advice = if err.kind() == ErrorKind::FileTooLarge {
             "name a PEM file"

@@ -15,7 +15,7 @@ pub(super) use self::section::{Mistake, Section, SectionLevel, Value, Values};
 use self::tables::Tables;
 use super::table::URL;
 use crate::exit::{Error, ExitKind};
-use crate::file::{HUNG, LoadError, read_text, read_within};
+use crate::file::{HUNG, LoadError, Text, read_text, read_within};
 use crate::key::Key;
 use crate::text::short;
 
@@ -60,12 +60,12 @@ impl File {
     fn read(chosen: Option<&Path>) -> Result<Self, Error> {
         let path = chosen.unwrap_or(Path::new(DEFAULT_PATH));
         let error = match read(path) {
-            Ok(text) if chosen.is_none() && text.is_empty() => {
+            Ok(text) if chosen.is_none() && text.content.is_empty() => {
                 let advice = "rewrite it, with url = \"local:\" to lock on this host only";
                 return Err(ExitKind::Config
                     .error(format!("{DEFAULT_PATH} is empty, perhaps because the disk was full; {advice}")));
             }
-            Ok(text) => return Self::parse(path, decode(path, &text)?),
+            Ok(text) => return Self::parse(path, ungarbled(path, &text)?),
             Err(_) if chosen.is_none() && is_absent(path) => return Ok(Self::default()),
             Err(error) => error,
         };
@@ -135,18 +135,17 @@ impl File {
     }
 }
 
-fn read(path: &Path) -> io::Result<Vec<u8>> {
+fn read(path: &Path) -> io::Result<Text> {
     let is_null = path
         .metadata()
         .is_ok_and(|stat| stat.file_type().is_char_device() && stat.rdev() == crate::sys::fs::NULL_DEVICE);
-    if is_null { Ok(Vec::new()) } else { read_text(path, LARGEST) }
+    if is_null { Ok(Text::default()) } else { read_text(path, LARGEST) }
 }
 
-fn decode<'a>(path: &Path, bytes: &'a [u8]) -> Result<&'a str, Error> {
-    str::from_utf8(bytes).map_err(|error| {
-        let line = syntax::line_of(bytes, error.valid_up_to());
-        ExitKind::Config.error(format!("{}:{line}: this line is not in UTF-8; save the file as that", path.display()))
-    })
+fn ungarbled<'a>(path: &Path, text: &'a Text) -> Result<&'a str, Error> {
+    let Some(index) = text.content.lines().position(|line| text.is_garbled(line)) else { return Ok(&text.content) };
+    let place = format!("{}:{}", path.display(), index + 1);
+    Err(ExitKind::Config.error(format!("{place}: this line is not in UTF-8; save the file as that")))
 }
 
 /// Whether the host is really unconfigured. A dangling link in place of the file or its directory does not count: an

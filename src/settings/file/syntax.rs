@@ -78,8 +78,8 @@ pub(super) fn replace_bad_lines(text: &str) -> (String, BadLines) {
     }
 }
 
-pub(super) fn line_of(text: impl AsRef<[u8]>, at: usize) -> usize {
-    text.as_ref().iter().take(at).filter(|byte| **byte == b'\n').count() + 1
+fn line_of(text: &str, at: usize) -> usize {
+    text.bytes().take(at).filter(|byte| *byte == b'\n').count() + 1
 }
 
 fn setting_in(line: &str) -> Option<&'static SettingSpec> {

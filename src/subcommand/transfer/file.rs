@@ -3,7 +3,7 @@
 //! An import cannot be undone, so each key has a checksum: one wrong digit in a build could block a key for a year.
 
 use std::collections::BTreeSet;
-use std::io::{self, BufRead, ErrorKind};
+use std::io::{self, ErrorKind, Read};
 use std::mem;
 
 use serde::{Deserialize, Serialize};
@@ -97,7 +97,7 @@ enum FilePosition {
     AtEnd,
 }
 
-impl<R: BufRead> Iterator for ExportReader<R> {
+impl<R: Read> Iterator for ExportReader<R> {
     type Item = Result<(Key, Exported), Error>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -115,7 +115,7 @@ impl<R: BufRead> Iterator for ExportReader<R> {
     }
 }
 
-impl<R: BufRead> ExportReader<R> {
+impl<R: Read> ExportReader<R> {
     pub(super) fn new(name: String, input: R) -> Self {
         Self {
             name,
@@ -287,7 +287,7 @@ mod tests {
     #[test]
     fn an_endless_input_is_refused() {
         for byte in [0, b'x'] {
-            let last = ExportReader::new("f".into(), io::BufReader::new(io::repeat(byte))).last();
+            let last = ExportReader::new("f".into(), io::repeat(byte)).last();
             assert!(last.unwrap().unwrap_err().to_string().contains("line 1: a line may have 4 MiB"));
         }
         let last = ExportReader::new("f".into(), "y\n".repeat(5000).as_bytes()).last();

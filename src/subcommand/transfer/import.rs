@@ -1,7 +1,7 @@
 //! `rlock import`: merges exports into a store, key by key.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, IsTerminal as _};
+use std::io::{self, IsTerminal as _, Read};
 use std::path::{Path, PathBuf};
 
 use super::file::{ExportReader, Exported};
@@ -74,13 +74,13 @@ pub(crate) fn import(settings: &Settings, files: &[PathBuf]) -> anyhow::Result<E
     Ok(code.exit())
 }
 
-fn open(path: &Path) -> Result<ExportReader<Box<dyn BufRead>>, Error> {
+fn open(path: &Path) -> Result<ExportReader<Box<dyn Read>>, Error> {
     if path != Path::new(STDOUT) {
         let name = path.display().to_string();
         let unopened =
             |error| ExitKind::Usage.error(format!("cannot open {name}: {error}; name a file of `rlock export`"));
         let file = File::open(path).map_err(unopened)?;
-        return Ok(ExportReader::new(name, Box::new(BufReader::new(file))));
+        return Ok(ExportReader::new(name, Box::new(file)));
     }
     if io::stdin().is_terminal() {
         return Err(ExitKind::Usage.error("stdin is a terminal; name a file, or pipe `rlock export` into the import"));

@@ -1,24 +1,24 @@
 //! Splits an export into lines, however an editor or Windows has saved it.
-//!
-//! An export is ASCII. So every code page leaves it alone, and UTF-16 only adds a byte order mark and zeros.
 
-use std::io::{self, BufRead};
+use std::io::{self, BufReader, Read};
+
+use encoding_rs_io::DecodeReaderBytes;
 
 /// The maximum length of an export's line in bytes: twice what the records and run counters of one key can take.
 pub(super) const LONGEST_LINE: usize = 4 << 20;
-/// The bytes skipped at the start of a line: byte order marks, and the DOS end-of-file character.
-const IGNORED_AT_START: &[u8] = b"\xef\xbb\xbf\xfe\xff\x1a";
+/// What joining files leaves at the start of a line: a file's U+FEFF, padding, and the DOS end-of-file character.
+const IGNORED_AT_START: &[u8] = "\u{feff}\0\x1a".as_bytes();
 
 pub(super) struct Lines<R> {
-    bytes: io::Bytes<R>,
+    bytes: io::Bytes<BufReader<DecodeReaderBytes<R, Vec<u8>>>>,
     previous: u8,
     ended: usize,
     number: usize,
 }
 
-impl<R: BufRead> Lines<R> {
+impl<R: Read> Lines<R> {
     pub(super) fn new(input: R) -> Self {
-        Self { bytes: input.bytes(), previous: 0, ended: 0, number: 0 }
+        Self { bytes: BufReader::new(DecodeReaderBytes::new(input)).bytes(), previous: 0, ended: 0, number: 0 }
     }
 
     /// The number of the line that was read last, from 1.
@@ -36,13 +36,10 @@ impl<R: BufRead> Lines<R> {
         let mut line = Vec::new();
         for (count, byte) in self.bytes.by_ref().enumerate() {
             let byte = byte?;
-            // Skipped NULs and blank lines count toward a limit too, so that endless input is rejected.
+            // Skipped bytes and blank lines count toward a limit too, so that endless input is rejected.
             if line.len() > LONGEST_LINE || count > 2 * LONGEST_LINE {
                 self.number = self.ended + 1;
                 return Err(io::ErrorKind::InvalidData.into());
-            }
-            if byte == 0 {
-                continue;
             }
             let previous = std::mem::replace(&mut self.previous, byte);
             if matches!(byte, b'\r' | b'\n') {

@@ -209,6 +209,24 @@ fn the_urls_of_frameworks_lead_to_the_same_locks() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
+fn latin_1_never_becomes_another_password_or_database() {
+    let (fixture, _) = encrypted();
+    fixture.store.sql("ALTER USER secure PASSWORD 'p\u{fffd}ss'");
+    let url = fixture.url().replace("app@", "secure@");
+    fixture.secret(".pgpass", "");
+    fixture.write(".pgpass", b"# B\xfcro\n*:*:*:plain:secret\n*:*:*:secure:p\xe4ss\n");
+    list(&fixture, &url).done().assert_message(77, &[".pgpass is not in UTF-8"]);
+    list(&fixture, &url.replace("secure@", "plain@")).done().code(0);
+
+    let server = format!("postgres://app@127.0.0.1:{}", fixture.store.port);
+    fixture.write(".pg_service.conf", b"# B\xfcro\n[locks]\napplication_name=B\xfcro\ndbname=b\xfcro\n");
+    let refused = list(&fixture, &format!("{server}?service=locks")).done();
+    refused.assert_message(78, &["not in UTF-8 in line 4 of", ".pg_service.conf"]);
+    list(&fixture, &format!("{server}/app?service=locks")).done().code(0);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
 fn the_options_of_rlock_log_in_and_verify() {
     let (fixture, own) = encrypted();
     let url = fixture.url().replace("app@", "secure@");

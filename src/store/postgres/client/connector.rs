@@ -139,7 +139,10 @@ impl Connector {
         let file = self.passfile.read(&shown, deadline, move || Ok(passfile::read(&path)));
         let advice = match file.map_err(|error| policy::file_error(&error, self.has_logged_in))? {
             Passfile::Exposed => format!("{shown} is ignored since others have access to it: chmod 600"),
-            Passfile::Text(text) => match passfile::find(&text, &self.url.passfile_fields(self.current)) {
+            Passfile::Text(text) => match passfile::find(&text.content, &self.url.passfile_fields(self.current)) {
+                Some(password) if text.is_garbled(&password) => {
+                    format!("the password in {shown} is not in UTF-8: save the file as that")
+                }
                 Some(password) => return Ok(with_advice(&password, &shown)),
                 None => format!("give --password-file, or add a line to {shown}"),
             },

@@ -1,6 +1,6 @@
 //! libpq's parameters, from the URL, a service file or the environment, in that order. Errors never include a value.
 
-use std::collections::HashMap;
+use std::collections::hash_map::{Entry, HashMap};
 use std::path::Path;
 
 use super::Dialect;
@@ -58,6 +58,11 @@ pub(super) struct Parameters(HashMap<String, (String, Option<&'static str>)>);
 fn is_known(name: &str) -> bool {
     let others = WITHOUT_VARIABLE.split(' ').chain(IGNORED.split(' '));
     VARIABLES.iter().map(|(name, _)| *name).chain(others).any(|known| known == name)
+}
+
+/// Whether a wrong value of the parameter can change neither the database nor the login.
+fn is_harmless(name: &str) -> bool {
+    name == "application_name" || IGNORED.split(' ').any(|ignored| ignored == name)
 }
 
 fn decoded(text: &str) -> Result<String, String> {
@@ -121,16 +126,18 @@ impl Parameters {
                     text.map_err(|error| format!("has a service, but {} cannot be read: {error}", path.display()))?
                 }
             };
-            let text = String::from_utf8_lossy(&text);
-            let Some(lines) = section(&text, service) else { continue };
+            let Some(lines) = section(&text.content, service) else { continue };
             for (number, line) in lines {
-                let (name, value) = line.split_once('=').filter(|(name, _)| is_known(name)).ok_or_else(|| {
-                    format!(
-                        "names a service with an unknown setting in line {number} of {}; correct it",
-                        path.display()
-                    )
-                })?;
-                self.0.entry(name.into()).or_insert((value.into(), Some(SERVICE_FILE)));
+                let mistake = |what, advice| {
+                    format!("names a service with {what} in line {number} of {}; {advice}", path.display())
+                };
+                let setting = line.split_once('=').filter(|(name, _)| is_known(name));
+                let (name, value) = setting.ok_or_else(|| mistake("an unknown setting", "correct it"))?;
+                let Entry::Vacant(unset) = self.0.entry(name.into()) else { continue };
+                if text.is_garbled(value) && !is_harmless(name) {
+                    return Err(mistake("a value that is not in UTF-8", "save the file as that"));
+                }
+                unset.insert((value.into(), Some(SERVICE_FILE)));
             }
             return Ok(());
         }

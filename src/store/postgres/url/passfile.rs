@@ -3,7 +3,7 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use crate::file::read_text;
+use crate::file::{Text, read_text};
 
 /// The maximum size of a password file, in bytes.
 const LARGEST: u64 = 1 << 20;
@@ -11,7 +11,7 @@ const LARGEST: u64 = 1 << 20;
 #[derive(Clone)]
 pub(in crate::store::postgres) enum Passfile {
     /// The password file's content, which is empty if the file cannot be read.
-    Text(String),
+    Text(Text),
     /// The password file is ignored, because its group or others have access to it.
     Exposed,
 }
@@ -20,7 +20,7 @@ pub(in crate::store::postgres) fn read(path: &Path) -> Passfile {
     if path.metadata().is_ok_and(|file| file.mode() & 0o077 != 0) {
         return Passfile::Exposed;
     }
-    Passfile::Text(String::from_utf8_lossy(&read_text(path, LARGEST).unwrap_or_default()).into_owned())
+    Passfile::Text(read_text(path, LARGEST).unwrap_or_default())
 }
 
 /// The password of the first line that matches.
