@@ -8,6 +8,7 @@ mod doctor;
 mod failure;
 pub(crate) mod job;
 mod keyboard;
+pub(crate) mod local_time;
 pub(crate) mod metrics;
 mod notice;
 mod once;

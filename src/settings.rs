@@ -65,6 +65,7 @@ pub use table::file_keys;
 pub(crate) use table::subcommands_using;
 pub use task::{DoctorSettings, DoctorTask, ForceReleaseSettings, Listing, Task};
 pub(crate) use timetable::Configured;
+pub(crate) use zone::utc_offset;
 
 /// The minimum timeout for reading a file at startup. `--store-timeout` alone may be too short for a busy disk.
 const LEAST_FILE_TIMEOUT: Duration = Duration::from_secs(2);

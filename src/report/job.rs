@@ -22,8 +22,9 @@ use crate::health::{Health, JobState};
 use crate::history::{History, LogEntry, LogEvent, RECENT_RUNS, RunResult, RunVerdict};
 use crate::once::OnceRecord;
 use crate::once::job::StoredId;
+use crate::report::local_time::{local_time, local_zone};
 use crate::settings::Configured;
-use crate::text::{escape, instant, local_time, local_zone, short_ms, shown};
+use crate::text::{escape, instant, short_ms, shown};
 
 /// How many log entries to read for the RECENT column of `status`. Runs with steps may need more.
 pub(crate) const RECENT_ENTRIES: usize = 4 * RECENT_RUNS;

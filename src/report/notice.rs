@@ -23,9 +23,10 @@ use super::Owner;
 use super::phrases::{inspect_hint, ticked};
 use crate::child::Survivor;
 use crate::clock::ms;
+use crate::report::local_time::{local_time, local_zone};
 use crate::store::StoreErrorKind::{Indeterminate, NotReplicated};
 use crate::store::{KeyStatus, StoreError};
-use crate::text::{local_time, local_zone, short};
+use crate::text::short;
 use crate::{suggestion, timing};
 
 /// When a notice is printed.

@@ -36,7 +36,7 @@ pub struct Thresholds {
 }
 
 /// Resolves a subcommand that reads the log. `now` is the wall clock.
-pub(super) fn task(args: &MonitorArgs, now: Duration) -> Result<Task, Error> {
+pub(super) fn task(args: &MonitorArgs, now: Duration, warnings: &mut Vec<String>) -> Result<Task, Error> {
     let age = |name, text: &Option<String>| text.as_ref().map(|it| Given::from_cli(name, it).age(&AGE)).transpose();
     let number =
         |name, text: &Option<String>| text.as_ref().map(|it| values::count(&Given::from_cli(name, it))).transpose();
@@ -48,14 +48,14 @@ pub(super) fn task(args: &MonitorArgs, now: Duration) -> Result<Task, Error> {
         },
         MonitorArgs::History { keys, since, lines, failed } => Task::History {
             selection: Selection {
-                since: Since::parse(since.as_ref(), now)?,
+                since: Since::parse(since.as_ref(), now, warnings)?,
                 lines: number("-n", lines)?,
                 failed: *failed,
             },
             keys: values::keys(keys)?,
         },
         MonitorArgs::Stats { patterns, since } => {
-            Task::Stats { patterns: Patterns::parse(patterns)?, since: Since::parse(since.as_ref(), now)? }
+            Task::Stats { patterns: Patterns::parse(patterns)?, since: Since::parse(since.as_ref(), now, warnings)? }
         }
         MonitorArgs::Check(args) => {
             let max_held = args.max_held.as_ref().map(|text| Given::from_cli("--max-held", text).duration(&AGE));

@@ -103,7 +103,7 @@ pub(super) fn command_checksum(run: &RunSettings, started: Duration) -> Option<u
 fn invocation(period: Option<&Period>, started: Duration) -> Invocation {
     let now = Timestamp::UNIX_EPOCH.checked_add(started).unwrap_or(Timestamp::MAX);
     let mut warnings = Vec::new();
-    let zone = Zone::local().or_guess(now, &mut warnings);
+    let zone = Zone::local().or_utc("the job's periods", &mut warnings);
     let is_local = period.is_some_and(|period| !matches!(period, Period::Fixed(_)));
     let ambiguities = warnings.into_iter().filter(|_| is_local).map(Ambiguity::Setting).collect();
     let cadence = period.and_then(|period| Cadence::new(period.clone(), zone.clone(), now));

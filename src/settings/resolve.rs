@@ -97,7 +97,7 @@ fn task(cli: &Cli, sources: &Sources, started: Duration, warnings: &mut Vec<Stri
             }
             pattern => Listing::InUse { pattern, watch: *watch },
         }),
-        TaskArgs::Monitor(args) => monitoring::task(args, started)?,
+        TaskArgs::Monitor(args) => monitoring::task(args, started, warnings)?,
         TaskArgs::Ttl { keys: names, ms } => Task::Ttl { keys: keys(names)?, ms: *ms },
         TaskArgs::ForceRelease(args) => {
             Task::ForceRelease(claims::force_release(args, keys(&args.keys)?, chosen_wait(args.wait.as_ref())?)?)

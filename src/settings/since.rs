@@ -29,11 +29,12 @@ pub enum Since {
 
 impl Since {
     /// Reads the value of `--since`. `now` is the wall clock.
-    pub(super) fn parse(text: Option<&String>, now: Duration) -> Result<Self, Error> {
+    pub(super) fn parse(text: Option<&String>, now: Duration, warnings: &mut Vec<String>) -> Result<Self, Error> {
         match text {
             None => Ok(Self::Ever),
             Some(text) if is_meant_as_date(text) => {
-                date_ms(&Given::from_cli("--since", text), &Zone::local().or_fixed_at(now), now).map(Self::Date)
+                date_ms(&Given::from_cli("--since", text), &Zone::local().or_utc("dates", warnings), now)
+                    .map(Self::Date)
             }
             Some(text) => age(text).map(Self::Age),
         }

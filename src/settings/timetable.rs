@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use super::expected::Expected;
@@ -92,8 +91,7 @@ fn read(
     let mut in_zone = |new: fn(TimeZone, Period) -> Timetable, period: Period| {
         let zone = if matches!(period, Period::Fixed(_)) { Zone::utc() } else { Zone::local() };
         let posix = zone.posix(now);
-        let now = Timestamp::UNIX_EPOCH.checked_add(now).unwrap_or(Timestamp::MAX);
-        new(zone.or_guess(now, warnings), period).with_posix_zone(posix)
+        new(zone.or_utc("the job's periods", warnings), period).with_posix_zone(posix)
     };
     let (every, timetable) = match sources.value(table::EXPECT, args.expect.as_ref())? {
         Some(Expected::At(period)) => (None, Some(in_zone(Timetable::of_expect, period))),

@@ -1,8 +1,9 @@
-//! Looks up time zones where the C library does, but detects an unknown zone.
+//! Looks up time zones where the C library does, but detects an unknown zone, which then means UTC.
 //!
 //! A job can see `TZ`, `CRON_TZ` and the host's zone, but not the zone of systemd's `OnCalendar` or Kubernetes's
 //! `timeZone`.
 
+use std::borrow::Cow;
 use std::env;
 use std::io::Read as _;
 use std::path::Path;
@@ -10,12 +11,12 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use jiff::tz::{Offset, TimeZone};
+use jiff::tz::TimeZone;
 
 use crate::cli::TaskArgs;
 use crate::exit::{Error, ExitKind};
-use crate::text::{local_zone, short, shown};
-use crate::{file, sys};
+use crate::file;
+use crate::text::{short, shown};
 
 const HOST_ZONE: &str = "/etc/localtime";
 const FOLDERS: [&str; 3] = ["/usr/share/zoneinfo", "/share/zoneinfo", "/etc/zoneinfo"];
@@ -39,12 +40,23 @@ struct Zones {
     host: Zone,
 }
 
-fn zones() -> Zones {
+impl Zones {
+    fn local(&self) -> &Zone {
+        self.tz.as_ref().unwrap_or(&self.host)
+    }
+}
+
+fn zones() -> Cow<'static, Zones> {
     #[cfg(test)]
     if let Some(posix) = super::simulator::zone() {
-        return Zones { cron_tz: None, tz: None, host: Zone::new(HOST_ZONE.into(), parse(posix)) };
+        return Cow::Owned(Zones { cron_tz: None, tz: None, host: Zone::new(HOST_ZONE.into(), parse(posix)) });
     }
-    ZONES.clone()
+    Cow::Borrowed(&ZONES)
+}
+
+/// By how many seconds local time is ahead of UTC, at `ms` since 1970.
+pub(crate) fn utc_offset(ms: u64) -> i32 {
+    zones().local().offset_at(Duration::from_millis(ms))
 }
 
 /// Whether `task` counts in local time, or prints it.
@@ -58,8 +70,7 @@ pub(super) fn is_needed_by(task: &TaskArgs) -> bool {
 
 /// Reads the zones' files within `limit`. Going on without them could put a run into the wrong period.
 pub(super) fn load(limit: Duration) -> Result<(), Error> {
-    // If the zone is unknown, this also makes the C library try its file.
-    file::read_within(limit, || _ = Zone::local().or_fixed_at(Duration::ZERO)).ok_or_else(|| {
+    file::read_within(limit, || _ = zones()).ok_or_else(|| {
         let what = format!("the time zone's file (see TZ, TZDIR and {HOST_ZONE})");
         ExitKind::Config.error(format!("cannot read {what} within {}; {}", short(limit), file::HUNG))
     })
@@ -86,10 +97,10 @@ impl Zone {
         Self::new("UTC".into(), parse(POSIX_UTC))
     }
 
-    /// Returns the zone as a POSIX `TZ` string. Falls back to the fixed local offset at `now`.
+    /// Returns the zone as a POSIX `TZ` string. If its rules have no such form, that is the fixed offset at `now`.
     pub(super) fn posix(&self, now: Duration) -> String {
         self.posix.clone().unwrap_or_else(|| {
-            let east = sys::utc_offset(now.as_secs());
+            let east = self.offset_at(now);
             let minutes = east.abs() / 60;
             format!("LOC{}{}:{:02}", if east > 0 { "-" } else { "" }, minutes / 60, minutes % 60)
         })
@@ -97,19 +108,18 @@ impl Zone {
 
     /// Returns the zone that `TZ` names, or else the host's zone.
     pub(super) fn local() -> Self {
-        let Zones { tz, host, .. } = zones();
-        tz.unwrap_or(host)
+        zones().local().clone()
     }
 
     /// Returns the zone that `CRON_TZ` names.
     pub(super) fn of_cron() -> Option<Self> {
-        zones().cron_tz
+        zones().cron_tz.clone()
     }
 
     /// Returns the zones that a scheduler may be using. In a crontab, `TZ` changes only the job's zone, and `CRON_TZ`
     /// only the scheduler's.
     pub(super) fn of_schedulers() -> impl Iterator<Item = Self> {
-        let Zones { cron_tz, tz, host } = zones();
+        let Zones { cron_tz, tz, host } = zones().into_owned();
         cron_tz.into_iter().chain(tz).chain([host])
     }
 
@@ -136,23 +146,17 @@ impl Zone {
         Self::new(shown(&target.to_string_lossy(), 64), read(path).or_else(|| parse(POSIX_UTC).filter(|_| is_utc)))
     }
 
-    /// Returns the zone's rules, or else the fixed offset with which rlock prints the local time `now`.
-    pub(super) fn or_fixed_at(self, now: Duration) -> TimeZone {
-        let fixed = || Offset::from_seconds(sys::utc_offset(now.as_secs())).map_or(TimeZone::UTC, TimeZone::fixed);
-        self.rules.unwrap_or_else(fixed)
+    fn offset_at(&self, since_1970: Duration) -> i32 {
+        let at = Timestamp::UNIX_EPOCH.checked_add(since_1970).unwrap_or(Timestamp::MAX);
+        self.rules.as_ref().map_or(0, |rules| rules.to_offset(at).seconds())
     }
 
-    /// Returns the zone's rules. If they are unknown, warns and uses the C library's offset, which gives the same
-    /// period IDs as in earlier releases.
-    pub(super) fn or_guess(self, now: Timestamp, warnings: &mut Vec<String>) -> TimeZone {
+    /// Returns the zone's rules. If they are unknown, warns that `what` count in UTC, and returns that.
+    pub(super) fn or_utc(self, what: &str, warnings: &mut Vec<String>) -> TimeZone {
         self.rules.unwrap_or_else(|| {
-            let guess = local_zone([now.as_millisecond().unsigned_abs()]);
             let advice = "correct its name, or install tzdata";
-            warnings.push(format!(
-                "the time zone {} is not known here, so the job's periods count in {guess}; {advice}",
-                self.source
-            ));
-            Offset::from_seconds(sys::utc_offset(now.as_second().unsigned_abs())).map_or(TimeZone::UTC, TimeZone::fixed)
+            warnings.push(format!("the time zone {} is not known here, so {what} count in UTC; {advice}", self.source));
+            TimeZone::UTC
         })
     }
 }

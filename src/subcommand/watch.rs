@@ -24,10 +24,11 @@ use crate::exit::{Error, Exit, ExitKind};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
+use crate::report::local_time::{local_time, local_zone};
 use crate::report::{self, Keyboard, Notice, Screen};
 use crate::settings::{Output, Patterns, Settings};
 use crate::signal::{self, Signals};
-use crate::text::{escape, instant, local_time, local_zone};
+use crate::text::{escape, instant};
 use crate::timing;
 
 const EVERY: Duration = Duration::from_secs(1);

@@ -144,16 +144,6 @@ pub fn shared_words<const N: usize>() -> io::Result<&'static [AtomicU64; N]> {
     Ok(unsafe { &*page.cast::<[AtomicU64; N]>() })
 }
 
-/// By how many seconds local time is ahead of UTC at `seconds` since 1970; 0 if that is unknown.
-pub fn utc_offset(seconds: u64) -> i32 {
-    let Ok(time) = seconds.try_into() else { return 0 };
-    let mut local = MaybeUninit::<libc::tm>::uninit();
-    // SAFETY: both pointers are valid, and the result is null or points to `local`, filled in. The call reads TZ, and
-    // rlock never changes its environment while it has other threads.
-    let local = unsafe { libc::localtime_r(&raw const time, local.as_mut_ptr()).as_ref() };
-    local.and_then(|local| local.tm_gmtoff.try_into().ok()).unwrap_or(0)
-}
-
 /// The error's number; EIO if it did not come from the operating system.
 pub fn errno_of(error: &io::Error) -> Errno {
     error.raw_os_error().map_or(Errno::EIO, Errno::from_raw)

@@ -6,7 +6,8 @@ use super::MOST_SHOWN;
 use crate::exit::ExitKind;
 use crate::history::{Cause, History, LeaseEnd, LogEntry, LogEvent, RunResult, word};
 use crate::report::Owner;
-use crate::text::{local_time, local_zone, shown};
+use crate::report::local_time::{local_time, local_zone};
+use crate::text::shown;
 
 /// What has ended a run. A log entry has this text as its `loss` if force-release revoked the claim.
 pub(crate) const FORCE_RELEASED: &str = "force-released";

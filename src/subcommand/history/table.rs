@@ -5,10 +5,11 @@ use std::iter;
 use super::fold::{Folded, Line};
 use crate::claim::Limit;
 use crate::history::{History, LogEntry, LogEvent, word};
+use crate::report::local_time::{local_time, local_zone};
 use crate::report::table::{Shrink, aligned, aligned_within, drop_domains, fits, wrapped};
 use crate::report::{Explanation, Owner, revoked_by};
 use crate::signal;
-use crate::text::{escape, local_time, local_zone, short_ms, shown};
+use crate::text::{escape, short_ms, shown};
 
 const HEAD: [&str; 7] = ["TIME", "KEY", "EVENT", "WAITED", "HELD", "WHO", "DETAILS"];
 const TIME: usize = 0;

@@ -79,6 +79,18 @@ fn only_a_terminal_is_told_that_nothing_matched() {
 }
 
 #[test]
+fn an_unknown_zone_means_utc() {
+    let fixture = Fixture::<Directory>::new();
+    // The C library would guess when summer time begins.
+    let in_zone = |line: &str| fixture.rlock(line.split(' ')).env("TZ", "AAA-1BBB").done();
+    let run = in_zone("run -k job --once-per=day true");
+    run.assert_message(0, &["TZ=AAA-1BBB is not known here", "periods count in UTC;"]);
+    let history = in_zone("history job --since=yesterday");
+    history.assert_message(0, &["TZ=AAA-1BBB is not known here", "dates count in UTC;"]);
+    assert!(history.stdout.contains("(TIME is in UTC)"), "{history:?}");
+}
+
+#[test]
 fn history_names_its_time_zone() {
     let fixture = Fixture::<Directory>::new();
     fixture.run("job", &["true"]).done().is(0, "");
