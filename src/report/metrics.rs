@@ -3,14 +3,14 @@
 pub(crate) mod run_file;
 
 use std::fmt::{Display, Write as _};
-use std::fs::{self, File, Permissions};
+use std::fs::{File, Permissions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use super::job::JobView;
 use super::{KeyView, Report};
-use crate::clock::{self, wall_ms};
+use crate::clock::wall_ms;
 use crate::history::{BUCKETS_MS, Cause, Histogram, RunResult, RunVerdict, Totals, word};
 use crate::key::Key;
 
@@ -159,12 +159,9 @@ pub(crate) fn replace(path: &Path, text: &str) -> io::Result<()> {
         return Err(io::Error::other("it is not a regular file"));
     }
     // The collector reads only *.prom, so it ignores this temporary file.
-    let draft = path.with_file_name(format!(".rlock.{}.{}", std::process::id(), clock::wall().as_nanos()));
-    let mut file = File::create_new(&draft)?;
-    let written = file.write_all(text.as_bytes()).and_then(|()| file.set_permissions(Permissions::from_mode(0o644)));
-    let replaced = written.and_then(|()| fs::rename(&draft, path));
-    if replaced.is_err() {
-        let _ = fs::remove_file(&draft);
-    }
-    replaced
+    let mut draft =
+        tempfile::Builder::new().prefix(".rlock.").make_in(path.with_file_name("."), |at| File::create_new(at))?;
+    draft.write_all(text.as_bytes())?;
+    draft.as_file().set_permissions(Permissions::from_mode(0o644))?;
+    draft.persist(path).map(drop).map_err(|failed| failed.error)
 }
