@@ -2,7 +2,7 @@
 
 use std::ffi::c_int;
 use std::mem::MaybeUninit;
-use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
+use std::os::fd::{BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 use std::sync::atomic::AtomicU64;
@@ -118,16 +118,6 @@ pub fn inheritable_copy(fd: BorrowedFd<'_>, lowest: RawFd) -> io::Result<OwnedFd
     let copy = nix::fcntl::fcntl(fd, nix::fcntl::FcntlArg::F_DUPFD(lowest))?;
     // SAFETY: the descriptor is new, so nothing else owns it.
     Ok(unsafe { OwnedFd::from_raw_fd(copy) })
-}
-
-/// Takes an exclusive `flock` until the last copy of `fd` is closed; false if the file is already locked. nix's version
-/// unlocks on drop, which would release the lock for every process that shares it.
-pub fn try_flock(fd: BorrowedFd<'_>) -> io::Result<bool> {
-    // SAFETY: the call touches no memory.
-    match check(unsafe { libc::flock(fd.as_raw_fd(), libc::LOCK_EX | libc::LOCK_NB) }) {
-        Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(false),
-        result => result.map(|()| true),
-    }
 }
 
 /// Zeroed words of memory, shared with all children forked from now on and never unmapped.

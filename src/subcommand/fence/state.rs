@@ -10,6 +10,8 @@ use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, RawFd};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::Path;
 
+use rustix::fs::{FlockOperation, flock};
+
 use crate::exit::{Error, ExitKind};
 use crate::file::open_regular;
 use crate::sys;
@@ -47,7 +49,11 @@ impl<'a> FenceStateFile<'a> {
 
     /// Locks the file and syncs `token` to disk. Returns false if another command holds the lock.
     pub(super) fn try_admit(&self, token: u64) -> Result<bool, Error> {
-        let is_locked = sys::try_flock(self.file.as_fd()).map_err(failed("lock", self.path))?;
+        // nix's `Flock` unlocks on drop, which would release the lock for every process that shares it.
+        let is_locked = match flock(&self.file, FlockOperation::NonBlockingLockExclusive) {
+            Err(rustix::io::Errno::WOULDBLOCK) => false,
+            taken => taken.map(|()| true).map_err(io::Error::from).map_err(failed("lock", self.path))?,
+        };
         let name = self.name();
         match self.recorded()? {
             // The recorded token only grows, so a refusal does not need the lock.
