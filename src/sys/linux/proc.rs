@@ -11,6 +11,7 @@ use std::sync::OnceLock;
 use std::{fs, io};
 
 use nix::unistd::{Pid, getpid};
+use procfs_core::{FromRead as _, process};
 
 use super::descriptors::{Depth, Descriptor, locked_byte};
 
@@ -63,8 +64,9 @@ pub(crate) fn pid_namespace() -> Option<PathBuf> {
 
 /// Replaces this process's command line, which `pkill -f` and `pidof` match, with as much of `title` as fits.
 pub(crate) fn set_command_line(title: &CStr) -> io::Result<()> {
-    let stat = fs::read("/proc/self/stat")?;
-    let (address, length) = command_line_span(&stat).ok_or(io::ErrorKind::InvalidData)?;
+    let stat = process::Stat::from_file("/proc/self/stat").map_err(io::Error::other)?;
+    let (address, end) = stat.arg_start.zip(stat.arg_end).ok_or(io::ErrorKind::InvalidData)?;
+    let length = usize::try_from(end.saturating_sub(address)).map_err(io::Error::other)?;
     let mut line = title.to_bytes().to_vec();
     // Without a null in the last byte, the kernel would show the environment as well.
     line.truncate(length.saturating_sub(1));
@@ -72,15 +74,6 @@ pub(crate) fn set_command_line(title: &CStr) -> io::Result<()> {
     let mut memory = fs::File::options().write(true).open("/proc/self/mem")?;
     memory.seek(SeekFrom::Start(address))?;
     memory.write_all(&line)
-}
-
-/// The address and length of the command line, from fields 48 and 49 of /proc/PID/stat.
-fn command_line_span(stat: &[u8]) -> Option<(u64, usize)> {
-    let after_name = stat.rsplit(|byte| *byte == b')').next()?;
-    let mut fields = str::from_utf8(after_name).ok()?.split_ascii_whitespace().skip(45);
-    let address: u64 = fields.next()?.parse().ok()?;
-    let end: u64 = fields.next()?.parse().ok()?;
-    Some((address, end.checked_sub(address)?.try_into().ok()?))
 }
 
 /// Returns the content of [`BOOT_ID`], cached after the first successful read.
@@ -101,7 +94,7 @@ pub(crate) struct Stat {
     pid: Pid,
     /// The kernel's name for the process.
     pub(crate) comm: String,
-    state: u8,
+    state: char,
     flags: u32,
     pub(crate) parent: Pid,
     pub(crate) group: Pid,
@@ -123,39 +116,22 @@ impl Stat {
         Self::parse(&fs::read(format!("/proc/{pid}/stat")).ok()?)
     }
 
-    /// Parses `pid (comm) state parent group session …`. The terminal is field 7, the flags 9, the thread count 20,
-    /// the start 22, the ignored and the caught signals 33 and 34, the exit status 52; `comm` may contain any byte.
     fn parse(text: &[u8]) -> Option<Self> {
-        let open = text.iter().position(|byte| *byte == b'(')?;
-        let close = text.iter().rposition(|byte| *byte == b')')?;
-        let pid = parse_pid(str::from_utf8(&text[..open]).ok()?.trim())?;
-        let comm = String::from_utf8_lossy(text.get(open + 1..close)?).into_owned();
-        let rest = str::from_utf8(&text[close + 1..]).ok()?;
-        let mut fields = rest.split_ascii_whitespace();
-        let state = fields.next()?.bytes().next()?;
-        let parent = Pid::from_raw(fields.next()?.parse().ok()?);
-        let group = Pid::from_raw(fields.next()?.parse().ok()?);
-        let session = Pid::from_raw(fields.next()?.parse().ok()?);
-        let has_terminal = fields.next()? != "0";
-        let flags = fields.nth(1)?.parse().ok()?;
-        let threads = fields.nth(10)?.parse().ok()?;
-        let [started, ignored, caught] =
-            [1, 10, 0].map(|skipped| fields.nth(skipped).and_then(|field| field.parse().ok()).unwrap_or_default());
-        let exit_status = fields.nth(17).and_then(|field| field.parse().ok()).unwrap_or_default();
+        let stat = process::Stat::from_read(text).ok()?;
         Some(Self {
-            pid,
-            comm,
-            state,
-            flags,
-            parent,
-            group,
-            session,
-            has_terminal,
-            threads,
-            started,
-            ignored,
-            caught,
-            exit_status,
+            pid: Pid::from_raw(stat.pid),
+            comm: stat.comm,
+            state: stat.state,
+            flags: stat.flags,
+            parent: Pid::from_raw(stat.ppid),
+            group: Pid::from_raw(stat.pgrp),
+            session: Pid::from_raw(stat.session),
+            has_terminal: stat.tty_nr != 0,
+            threads: stat.num_threads.try_into().ok()?,
+            started: stat.starttime,
+            ignored: stat.sigignore,
+            caught: stat.sigcatch,
+            exit_status: stat.exit_code.unwrap_or_default(),
         })
     }
 
@@ -174,17 +150,17 @@ impl Stat {
 
     /// Whether the process's main thread is waiting for an event, such as the exit of a child.
     pub(crate) fn is_asleep(&self) -> bool {
-        self.state == b'S'
+        self.state == 'S'
     }
 
     /// Whether the process's main thread is running or runnable.
     pub(crate) fn is_running(&self) -> bool {
-        self.state == b'R'
+        self.state == 'R'
     }
 
     /// Whether all threads have exited. The zombie state alone shows only that the main thread has.
     pub(crate) fn is_dead(&self) -> bool {
-        self.state == b'Z' && self.threads <= 1
+        self.state == 'Z' && self.threads <= 1
     }
 
     /// Whether an rlock has forked the process to copy its records to disk. A nested run can leave such a process
@@ -224,7 +200,7 @@ pub(crate) fn common_directory() -> io::Result<fs::File> {
 
 /// Whether `pid` is stopped.
 pub(crate) fn is_stopped(pid: Pid) -> bool {
-    Stat::of(pid).is_some_and(|stat| stat.state == b'T')
+    Stat::of(pid).is_some_and(|stat| stat.state == 'T')
 }
 
 /// Whether `signal` was sent to the process `pid`, and has not been delivered yet.
@@ -251,10 +227,10 @@ pub(crate) enum ThreadState {
 impl ThreadState {
     fn of(stat: &Stat) -> Self {
         match stat.state {
-            b'D' => Self::Uninterruptible,
-            b'T' => Self::Stopped,
-            b't' => Self::Traced,
-            b'Z' | b'X' => Self::Dead,
+            'D' => Self::Uninterruptible,
+            'T' => Self::Stopped,
+            't' => Self::Traced,
+            'Z' | 'X' => Self::Dead,
             _ => Self::Active,
         }
     }
@@ -448,10 +424,10 @@ mod tests {
 
     #[test]
     fn a_stat_line_is_parsed_whatever_the_name() {
-        let line = b"42 (a) b (c) Z 7 42 42 0 -1 4 0 0 0 0 0 0 0 0 20 0 3 0 100 0";
-        let stat = Stat::parse(line).unwrap();
+        let start = "42 (a) b (c) Z 7 42 42 0 -1 4 0 0 0 0 0 0 0 0 20 0 3 0 100";
+        let stat = Stat::parse(format!("{start}{}\n", " 0".repeat(30)).as_bytes()).unwrap();
         assert_eq!(stat.comm, "a) b (c");
-        assert_eq!(stat.state, b'Z');
+        assert_eq!(stat.state, 'Z');
         assert_eq!(stat.parent.as_raw(), 7);
         assert_eq!(stat.threads, 3);
         assert!(!stat.is_dead(), "other threads run");
