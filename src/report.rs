@@ -46,7 +46,7 @@ pub use notice::pause::PauseNotice;
 pub use notice::run::RunNotice;
 pub(crate) use notice::run::tree_stopped;
 pub use once::OnceView;
-pub use outcome::{ClaimView, Report, ReportFile};
+pub use outcome::{ClaimView, Report, ReportFile, RunOutcome};
 pub use owner::Owner;
 pub use paused::PausedView;
 pub use phrases::{and_more, revoked_by, ticked};

@@ -15,7 +15,7 @@ use super::{HolderView, Owner, within};
 use crate::claim::ClaimId;
 use crate::clock::wall_ms;
 use crate::exit::{Error, ExitKind};
-use crate::history::{ALREADY_DONE, Cause, RunVerdict};
+use crate::history::{Cause, LogEntry, RunVerdict};
 use crate::key::Key;
 use crate::settings::ReportTarget;
 use crate::sys;
@@ -30,7 +30,7 @@ pub struct Report {
     /// The format version.
     pub v: u8,
     /// How the run ended. With --on-lost warn it can be lost although `code` is the command's own.
-    pub outcome: ExitKind,
+    pub outcome: RunOutcome,
     /// The exit code, as a shell shows it.
     pub code: u8,
     /// The command's own exit code, if --success-codes has made `code` 0.
@@ -92,6 +92,30 @@ pub struct Report {
     pub who: Owner,
 }
 
+/// How a run ended: the kind of its exit, or one of two reasons not to run that have no exit code of their own.
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum RunOutcome {
+    /// The ID of `--once` was done.
+    AlreadyDone,
+    /// A newer run has displaced this one.
+    Superseded,
+    /// Any other end.
+    #[serde(untagged)]
+    Exit(ExitKind),
+}
+
+impl RunOutcome {
+    /// The outcome of a run that ends with `exit`, and whose log entry is `summary`.
+    pub(crate) fn of(exit: ExitKind, summary: &LogEntry) -> Self {
+        match exit {
+            ExitKind::Ok if summary.verdict() == Some(RunVerdict::AlreadyDone) => Self::AlreadyDone,
+            ExitKind::Busy if summary.cause() == Some(Cause::Superseded) => Self::Superseded,
+            _ => Self::Exit(exit),
+        }
+    }
+}
+
 /// A run's claim on one key.
 #[derive(Clone, Debug, Serialize)]
 pub struct ClaimView {
@@ -112,7 +136,7 @@ impl Report {
     pub fn new(key: &Key, store: String) -> Self {
         Self {
             v: 1,
-            outcome: ExitKind::Software,
+            outcome: RunOutcome::Exit(ExitKind::Software),
             code: ExitKind::Software.number(),
             command_code: None,
             result: None,
@@ -168,13 +192,7 @@ impl ReportFile {
     /// Appends the report as one line, giving up after 2 s.
     pub fn write(self, report: &Report) -> io::Result<()> {
         let report = Report { ended_at: Some(instant(wall_ms())), ..report.clone() };
-        let mut line = safe_json(&serde_json::to_string(&report)?) + "\n";
-        // Patch these two outcomes into the JSON, since the released `ExitKind` cannot gain variants for them.
-        if report.result == Some(RunVerdict::AlreadyDone) {
-            line = line.replacen(r#""outcome":"ran""#, &format!(r#""outcome":"{ALREADY_DONE}""#), 1);
-        } else if report.cause == Some(Cause::Superseded) {
-            line = line.replacen(r#""outcome":"busy""#, r#""outcome":"superseded""#, 1);
-        }
+        let line = safe_json(&serde_json::to_string(&report)?) + "\n";
         within(LIMIT, move || write_line(&self.0, line.as_bytes()))
     }
 }

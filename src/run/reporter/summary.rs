@@ -7,7 +7,7 @@ use crate::claim::Limit;
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::history::LogEntry;
 use crate::report::metrics::run_file::{self, KnownHealth};
-use crate::report::{Notice, Owner, ReportFile, RunNotice, metrics, within};
+use crate::report::{Notice, Owner, ReportFile, RunNotice, RunOutcome, metrics, within};
 use crate::run::context::RunContext;
 use crate::run::ending::Ending;
 
@@ -49,7 +49,6 @@ impl Reporter {
 
     /// Completes the report with the run's `ending`, and returns the matching log entry.
     pub(in crate::run) fn conclude(&mut self, context: &RunContext<'_>, ending: &Ending) -> LogEntry {
-        self.report.outcome = ending.outcome();
         self.report.code = ending.exit().shown();
         self.report.signal = ending.signal();
         if let Some(why) = ending.why() {
@@ -59,6 +58,7 @@ impl Reporter {
         self.report.who = Owner { slot: self.report.who.slot, ..context.owner.clone() };
         self.check_recorded(context);
         let summary = self.log_entry(context, ending);
+        self.report.outcome = RunOutcome::of(ending.outcome(), &summary);
         self.report.result = summary.verdict();
         self.report.cause = summary.cause();
         self.report.command_code = summary.command_code();
