@@ -21,7 +21,7 @@ use crate::text::short;
 
 /// The pid of the process that traces, or 0. A forked child, such as the keeper, has another pid and stays silent.
 static TRACER: AtomicU32 = AtomicU32::new(0);
-/// The last answer to each question of [`change`].
+/// The last answer to each question of [`step_if_new`].
 static ANSWERS: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
 /// The answer of a step that has succeeded.
 const SUCCESS: &str = "";
@@ -74,25 +74,25 @@ pub(crate) fn is_new_error(question: impl Display, error: impl Display) -> bool 
 }
 
 /// Traces the `text` of a poll if its `answer` is new.
-pub(crate) fn change(question: impl Display, answer: impl Display, text: impl FnOnce() -> String) {
+pub(crate) fn step_if_new(question: impl Display, answer: impl Display, text: impl FnOnce() -> String) {
     if is_new(question, answer) {
         step(text);
     }
 }
 
-/// Like [`change`], for the success of a step that some stores repeat with every poll, such as connecting.
-pub(crate) fn success(question: impl Display, text: impl FnOnce() -> String) {
-    change(question, SUCCESS, text);
+/// Like [`step_if_new`], for the success of a step that some stores repeat with every poll, such as connecting.
+pub(crate) fn success_if_new(question: impl Display, text: impl FnOnce() -> String) {
+    step_if_new(question, SUCCESS, text);
 }
 
-/// Like [`change`], for the failure of such a step.
-pub(crate) fn failure(question: impl Display, error: impl Display) {
+/// Like [`step_if_new`], for the failure of such a step.
+pub(crate) fn failure_if_new(question: impl Display, error: impl Display) {
     if is_new_error(&question, &error) {
         step(|| format!("{question} failed: {}", cause(&error.to_string())));
     }
 }
 
-/// Traces a request to the store that has failed. Each [`success`] is then traced again, to show a reconnection.
+/// Traces a request to the store that has failed. Each [`success_if_new`] is then traced again, to show a reconnection.
 pub(crate) fn failed_request(request: impl Display, error: impl Display, sent: BootInstant) {
     step(|| {
         locked(&ANSWERS).retain(|_, answer| answer != SUCCESS);

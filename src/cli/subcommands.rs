@@ -53,7 +53,7 @@ pub enum TaskArgs {
     ///
     /// If the lease is lost or that rlock is killed, the processes that have the descriptor, and their descendants, are
     /// dead before the lock passes on. A shell at which you type is never signalled. See rlock-scripts(7).
-    #[expect(private_interfaces, reason = "new items are not public")]
+    #[expect(private_interfaces, reason = "no test needs these arguments")]
     Hold(Box<super::HoldArgs>),
     /// Take a lock and leave it held, for the later steps of a script.
     ///
@@ -131,7 +131,7 @@ pub enum TaskArgs {
     Doctor(super::doctor::DoctorArgs),
     /// The subcommands that move records between stores.
     #[command(flatten)]
-    #[expect(private_interfaces, reason = "new items are not public")]
+    #[expect(private_interfaces, reason = "no test needs these arguments")]
     Transfer(super::TransferArgs),
     /// Print a shell completion script.
     #[command(after_long_help = AFTER_COMPLETIONS)]

@@ -63,7 +63,7 @@ fn answer(subject: &str, op: &Op, result: &StoreResult<OpResult>, sent: BootInst
         // The run's reporter traces a wait, since it can describe the holders.
         OpResult::Acquire(AcquireResult::Waiting { .. }) => {}
         OpResult::Renew(RenewResult::Renewed { restored: false, .. }) if IS_WAITING.load(Ordering::Relaxed) => {
-            trace::success(format_args!("renewal of {subject}"), text);
+            trace::success_if_new(format_args!("renewal of {subject}"), text);
         }
         _ => trace::step(text),
     }

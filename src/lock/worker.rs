@@ -368,7 +368,7 @@ impl StoreWorker {
         let now = BootInstant::now();
         let is_interrupted = matches!(woken, Err(StoreError { kind: Cancelled, .. }));
         if let (Err(error), false) = (&woken, is_interrupted) {
-            trace::failure("listening for changes", error);
+            trace::failure_if_new("listening for changes", error);
         }
         for at in listeners {
             let claimant = &mut self.claims[*at].claimant;

@@ -98,10 +98,12 @@ impl Dialer {
         match &stream {
             Ok(stream) => {
                 connect_time::SOCKET.note(began);
-                trace::success(step, || format!("connected to {} in {}", stream.peer_name(), trace::since(began)));
+                trace::success_if_new(step, || {
+                    format!("connected to {} in {}", stream.peer_name(), trace::since(began))
+                });
             }
             Err(error) if Abort::of(error) == Some(Abort::Cancelled) => {}
-            Err(error) => trace::failure(step, error),
+            Err(error) => trace::failure_if_new(step, error),
         }
         stream
     }
@@ -143,12 +145,12 @@ impl Dialer {
 fn traced_look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     let began = BootInstant::now();
     let step = format!("looking up {host}");
-    let found = look_up(host, port).inspect_err(|error| trace::failure(&step, error))?;
+    let found = look_up(host, port).inspect_err(|error| trace::failure_if_new(&step, error))?;
     connect_time::LOOK_UP.note(began);
 
     let addresses: BTreeSet<_> = found.iter().map(|address| address.ip().to_string()).collect();
     let addresses = Vec::from_iter(addresses).join(", ");
-    trace::change(&step, &addresses, || format!("looked up {host} in {}: {addresses}", trace::since(began)));
+    trace::step_if_new(&step, &addresses, || format!("looked up {host} in {}: {addresses}", trace::since(began)));
     Ok(found)
 }
 

@@ -94,8 +94,8 @@ impl PasswordCommand {
         // thread has reaped the child first.
         let _ = child.wait();
         match &password {
-            Ok(_) => trace::success(SUBJECT, || format!("{SUBJECT} took {}", trace::since(began))),
-            Err(what) => trace::change(SUBJECT, what, || format!("{SUBJECT} {what} ({})", trace::since(began))),
+            Ok(_) => trace::success_if_new(SUBJECT, || format!("{SUBJECT} took {}", trace::since(began))),
+            Err(what) => trace::step_if_new(SUBJECT, what, || format!("{SUBJECT} {what} ({})", trace::since(began))),
         }
         password.map_err(|what| format!("{SUBJECT} {what}; {BY_HAND}").into())
     }

@@ -12,7 +12,7 @@ pub(crate) fn trace_status(key: &str, status: &KeyStatus, position: Option<usize
     }
     let foreign = status.foreign.as_ref().map(|foreign| &foreign.kind);
     let answer = format!("{:?}", (status.holder_ids(), status.more, foreign, position));
-    trace::change(traced::state_of(key), answer, || match position {
+    trace::step_if_new(traced::state_of(key), answer, || match position {
         Some(0) => format!("{key}: waiting; {}", held_by(status)),
         Some(position) => format!("{key}: waiting at position {position}; {}", held_by(status)),
         None if status.is_free() => format!("{key}: free"),

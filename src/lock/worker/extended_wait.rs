@@ -28,7 +28,7 @@ impl StoreWorker {
         let member = own.member;
         let outbox = self.outbox.clone();
         let report = move |reason: OverdueReason| {
-            trace::failure("waiting for a reply", &reason.text);
+            trace::failure_if_new("waiting for a reply", &reason.text);
             outbox.send(match request_kind {
                 RequestKind::Query => WorkerMessage::Overdue(reason.into()),
                 _ => WorkerMessage::Event { member, event: overdue.event(reason.text), detail: None },

@@ -38,8 +38,10 @@ impl TlsSession {
         let step = format!("the TLS handshake with {peer}");
         let version = if self.connection.protocol_version() == Some(ProtocolVersion::TLSv1_2) { "1.2" } else { "1.3" };
         match result {
-            Ok(()) => trace::success(&step, || format!("{step} took {}: TLS {version}", trace::since(self.began))),
-            Err(error) => trace::failure(&step, error),
+            Ok(()) => {
+                trace::success_if_new(&step, || format!("{step} took {}: TLS {version}", trace::since(self.began)))
+            }
+            Err(error) => trace::failure_if_new(&step, error),
         }
     }
 

@@ -180,7 +180,7 @@ impl Client {
     fn trace_primary(&self) {
         if trace::is_on() && self.url.hosts.len() > 1 {
             let name = self.connector.name();
-            trace::change("primary", &name, || format!("the primary is {name}"));
+            trace::step_if_new("primary", &name, || format!("the primary is {name}"));
         }
     }
 

@@ -181,8 +181,8 @@ fn trace_result(store: &dyn Backend, result: &StoreResult<()>, was_failing: bool
     let request = || format!("a request to {}", store.name());
     match result {
         Err(StoreError { kind: Cancelled, .. }) => return was_failing,
-        Err(error) => trace::failure(request(), error),
-        Ok(()) if was_failing => trace::success(request(), || format!("{} answers again", store.name())),
+        Err(error) => trace::failure_if_new(request(), error),
+        Ok(()) if was_failing => trace::success_if_new(request(), || format!("{} answers again", store.name())),
         Ok(()) => {}
     }
     result.is_err()

@@ -257,7 +257,7 @@ impl Witnesses {
     }
 }
 
-/// The holders that each claim last saw, stored per key because a library user may use one claim id on several keys.
+/// The holders that each claim last saw, by key, because claim references can name one id with several keys.
 #[derive(Default)]
 pub(super) struct WitnessesByKey(HashMap<Key, Witnesses>);
 

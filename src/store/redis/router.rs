@@ -255,7 +255,7 @@ impl Router {
             };
             match (error, redirect) {
                 (StoreError { kind: Unavailable, .. }, Some(Redirect::Moved(target))) => {
-                    trace::change(format_args!("slot {slot}"), &target, || {
+                    trace::step_if_new(format_args!("slot {slot}"), &target, || {
                         format!("{key}: moved to the master {target}")
                     });
                     self.topology.assign(slot, target.clone());
@@ -299,7 +299,7 @@ fn trace_masters(masters: &[Endpoint]) {
         names.sort();
         let list = names.join(", ");
         let subject = if names.len() == 1 { "master is" } else { "masters are" };
-        trace::change("masters", &list, || format!("the {subject} {list}"));
+        trace::step_if_new("masters", &list, || format!("the {subject} {list}"));
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use kit::Random;
 
 use crate::claim::{ClaimOptions, EarlierBuilds};
-use crate::lock::lease::{LeaseConfig as Lease, OnLost};
+use crate::lock::lease::{LeaseConfig, OnLost};
 use crate::testing::clock::{Clock, MS, S, Time, nanos};
 use crate::timing;
 
@@ -46,7 +46,7 @@ pub(crate) struct Spec {
     pub(crate) key: usize,
     pub(crate) limit: u32,
     pub(crate) options: ClaimOptions,
-    pub(crate) lease: Lease,
+    pub(crate) lease: LeaseConfig,
     pub(crate) wait: Option<Duration>,
     pub(crate) store_timeout: Duration,
     pub(crate) clock: Clock,
@@ -155,7 +155,7 @@ impl Plan {
         let mut plan = Self::of_kind(seed, Kind::Quiet, None);
         let mut spec = plan.owners[0].clone();
         let ttl = Duration::from_secs(ttl_s);
-        let lease = Lease { ttl, kill_delay: timing::default_kill_delay(ttl), on_lost: OnLost::Terminate };
+        let lease = LeaseConfig { ttl, kill_delay: timing::default_kill_delay(ttl), on_lost: OnLost::Terminate };
         spec = Spec { limit: 1, lease, wait: None, work: 3600 * S, dies_in: 0, rest: 0, ..spec };
         plan.keys = 20;
         plan.latency = MS / 5;
@@ -274,7 +274,7 @@ impl Plan {
             key,
             limit,
             options: ClaimOptions::default(),
-            lease: Lease { ttl, kill_delay, on_lost },
+            lease: LeaseConfig { ttl, kill_delay, on_lost },
             wait,
             store_timeout: Duration::from_secs(random.pick(&[30, 30, 8, 120])),
             clock: clock(random, ahead),
