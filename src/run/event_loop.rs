@@ -228,8 +228,6 @@ impl<'a, 'b> EventLoop<'a, 'b> {
                     self.cancel_start();
                     continue;
                 }
-                // Treat the lease as lost, even if a renewal is in flight.
-                KeeperEvent::NotStarted(StartFailure::TooLate) => Input::KeeperActed,
                 KeeperEvent::NotStarted(StartFailure::Os(errno)) => self.not_started(errno),
                 KeeperEvent::Stopped { signal } => Input::Stopped(signal),
                 KeeperEvent::Continued => continue,
@@ -243,8 +241,11 @@ impl<'a, 'b> EventLoop<'a, 'b> {
                     self.resources.command.first = None;
                     Input::Ended(self.context.state.on_command_ended(status, &self.context.run.success_codes))
                 }
-                // Ignore the event's details: rlock sends its own KILL next, and finds any survivors itself.
-                KeeperEvent::Signalled { .. } | KeeperEvent::Killed { .. } => Input::KeeperActed,
+                // The lease is lost, even if a renewal is in flight. Ignore the details: rlock sends its own KILL next,
+                // and finds any survivors itself.
+                KeeperEvent::NotStarted(StartFailure::TooLate)
+                | KeeperEvent::Signalled { .. }
+                | KeeperEvent::Killed { .. } => Input::KeeperActed,
                 KeeperEvent::Gone => self.keeper_gone(),
             };
             self.feed(input);

@@ -81,9 +81,9 @@ pub(super) fn resolve(
     if Schedule::parse(&once.work.id).is_ok() {
         let text = "the ID of --once is a cron expression, so the job runs once and never again; write --once-per";
         if run.is_skip() {
-            once.invocation.ambiguities.push(Ambiguity::Setting(text.into()))
+            once.invocation.ambiguities.push(Ambiguity::Setting(text.into()));
         } else {
-            warnings.push(text.into())
+            warnings.push(text.into());
         }
     }
     once.work.attempts = sources.value(table::ATTEMPTS, args.attempts.as_ref())?;

@@ -148,7 +148,7 @@ pub trait Recovers {
 
 /// A store that can detect and replace a key's unreadable state file.
 pub trait Repairs {
-    /// Whether the state file of `key` is unreadable. To replace it, pass [`Foreign::damaged_state_file`] to
+    /// Whether the state file of `key` is unreadable. To replace it, pass `Foreign::damaged_state_file` to
     /// [`Locking::remove_foreign`].
     fn is_damaged(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<bool>;
 

@@ -26,13 +26,13 @@ pub trait Transfers {
     /// Reads the key's `--once` records and build. Needs no write permission. Fails rather than skip unreadable data.
     fn read_work(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Work>;
 
-    /// Merges `records` into the key's `--once` records, by the rules of [`once::merge`](crate::once::merge).
+    /// Merges `records` into the key's `--once` records, by the rules of `once::merge`.
     fn merge_once(&mut self, key: &Key, records: &[OnceRecord], deadline: BootInstant) -> StoreResult<()>;
 
-    /// Stores the build in the claim metadata `metadata` if it [`is_higher`]. Only for a store that has `--supersede`.
+    /// Stores the build in the claim metadata `metadata` if it `is_higher`. Only for a store that has `--supersede`.
     fn merge_build(&mut self, key: &Key, metadata: &str, deadline: BootInstant) -> StoreResult<()>;
 
-    /// Merges the imported run counters and job states in `totals` into those of `key`, using [`Totals::merge`].
+    /// Merges the imported run counters and job states in `totals` into those of `key`, using `Totals::merge`.
     fn merge_totals(&mut self, key: &Key, totals: &Totals, deadline: BootInstant) -> StoreResult<()>;
 
     /// Whether a token is at least the store's time in microseconds. Otherwise tokens count the store's writes.

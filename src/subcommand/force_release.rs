@@ -362,7 +362,7 @@ fn inspect_even_if_damaged(client: &mut RetryingClient<'_>, key: &Key) -> anyhow
         Err(error @ StoreError { kind: Config, .. }) => {
             let is_damaged = store.repairs().map_or(Ok(false), |store| store.is_damaged(key, deadline))?;
             let damaged = KeyStatus { foreign: Some(Foreign::damaged_state_file()), ..KeyStatus::default() };
-            if is_damaged { Ok(damaged.into()) } else { Err(error) }
+            if is_damaged { Ok(damaged) } else { Err(error) }
         }
         status => status,
     })

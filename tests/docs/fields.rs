@@ -59,7 +59,7 @@ pub(crate) fn documented((module, name): Type) -> Vec<(String, String)> {
         match field.trim_end_matches(',').split_once(": ") {
             Some(_) if flattens => found.extend(documented(OWNER)),
             Some((field, kind)) => {
-                found.push((name_in_json.unwrap_or(field).to_owned(), format!("{comment} ({})", in_json(kind))))
+                found.push((name_in_json.unwrap_or(field).to_owned(), format!("{comment} ({})", in_json(kind))));
             }
             None => found.push((snake(line.trim_end_matches(',')), comment)),
         }

@@ -28,7 +28,7 @@ impl Claimant {
         match precheck {
             PrecheckResult::Acquire => {}
             PrecheckResult::WaitInTurn => {
-                self.config.request.metadata = without_supersede(&self.config.request.metadata)
+                self.config.request.metadata = without_supersede(&self.config.request.metadata);
             }
             PrecheckResult::OnlyLog => self.requests.note_requested(),
         }

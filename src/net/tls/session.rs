@@ -39,7 +39,7 @@ impl TlsSession {
         let version = if self.connection.protocol_version() == Some(ProtocolVersion::TLSv1_2) { "1.2" } else { "1.3" };
         match result {
             Ok(()) => {
-                trace::success_if_new(&step, || format!("{step} took {}: TLS {version}", trace::since(self.began)))
+                trace::success_if_new(&step, || format!("{step} took {}: TLS {version}", trace::since(self.began)));
             }
             Err(error) => trace::failure_if_new(&step, error),
         }

@@ -35,7 +35,7 @@ impl Server {
         let mut op = op.clone();
         match &mut op {
             Op::Acquire(request) if world.kind == Kind::Records => {
-                request.metadata = without_supersede(&request.metadata)
+                request.metadata = without_supersede(&request.metadata);
             }
             Op::Renew(request) if world.kind == Kind::Records => request.metadata.clear(),
             _ => {}

@@ -56,7 +56,7 @@ impl Consul {
         match result {
             // Drop the blocking queries, since they went to the agent that has just failed.
             Err(StoreError { kind: Indeterminate, .. }) => {
-                self.claims.values_mut().for_each(|state| state.query = None)
+                self.claims.values_mut().for_each(|state| state.query = None);
             }
             Ok(OpResult::Release(_) | OpResult::Acquire(AcquireResult::Busy { .. })) => {
                 self.claims.remove(&(key.clone(), id));

@@ -163,7 +163,7 @@ impl<'a> FenceLoop<'a> {
                 KeeperEvent::NotStarted(StartFailure::Os(errno)) => self.abort(self.program.not_started(errno)),
                 // `fence` has no lease, and its keeper takes no cancel.
                 KeeperEvent::NotStarted(failure) => {
-                    self.abort(ExitKind::Software.error(format!("the command was not started: {failure:?}")))
+                    self.abort(ExitKind::Software.error(format!("the command was not started: {failure:?}")));
                 }
                 KeeperEvent::Gone => self.abort(keeper_died("the command was killed")),
                 // Ignore these events: under `fence` the keeper has no lease deadline to enforce.

@@ -52,7 +52,7 @@ impl<'a> FenceStateFile<'a> {
         // nix's `Flock` unlocks on drop, which would release the lock for every process that shares it.
         let is_locked = match flock(&self.file, FlockOperation::NonBlockingLockExclusive) {
             Err(rustix::io::Errno::WOULDBLOCK) => false,
-            taken => taken.map(|()| true).map_err(io::Error::from).map_err(failed("lock", self.path))?,
+            result => result.map(|()| true).map_err(io::Error::from).map_err(failed("lock", self.path))?,
         };
         let name = self.name();
         match self.recorded()? {

@@ -424,8 +424,8 @@ mod tests {
 
     #[test]
     fn a_stat_line_is_parsed_whatever_the_name() {
-        let start = "42 (a) b (c) Z 7 42 42 0 -1 4 0 0 0 0 0 0 0 0 20 0 3 0 100";
-        let stat = Stat::parse(format!("{start}{}\n", " 0".repeat(30)).as_bytes()).unwrap();
+        let head = "42 (a) b (c) Z 7 42 42 0 -1 4 0 0 0 0 0 0 0 0 20 0 3 0 100";
+        let stat = Stat::parse(format!("{head}{}\n", " 0".repeat(30)).as_bytes()).unwrap();
         assert_eq!(stat.comm, "a) b (c");
         assert_eq!(stat.state, 'Z');
         assert_eq!(stat.parent.as_raw(), 7);

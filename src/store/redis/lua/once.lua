@@ -40,7 +40,7 @@ local function outranks(record, round, attempts, done)
   return record.done and not done
 end
 
--- Whether the offered record replaces the `stored` record. Mirrors JobRecord::replaces.
+-- Whether the offered record replaces the `stored` record. Mirrors OnceRecord::replaces.
 local function replaces(stored)
   if not outranks(offer, stored.round, stored.attempts, stored.done) then
     return offer.claim == stored.claim and not outranks(stored, offer.round, offer.attempts, offer.done)
