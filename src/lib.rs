@@ -5,8 +5,8 @@
 //! ```
 //!
 //! **The command line is the interface.** See the README and `man rlock`. This library is that program's
-//! implementation; [`main`] runs a command line. The other modules are public for the tests and hidden here. What a
-//! release made public keeps compiling, but new programs should not depend on it.
+//! implementation; [`main`] runs a command line. The other modules are public only for the tests and benchmarks, and
+//! any Rust name may change in any release.
 //!
 //! To read or change the source, start with `docs/dev/architecture.md`.
 
