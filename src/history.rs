@@ -54,8 +54,8 @@ pub(crate) const RECENT_RUNS: usize = 10;
 pub(crate) const FAILURE_KEPT_FOR: Duration = DAY.saturating_mul(400);
 /// The outcome of a run that found its ID done.
 pub(crate) const ALREADY_DONE: &str = "already_done";
-/// The members of a log entry that are read from [`LogEntry::unknown`] on demand. So a malformed value counts as absent,
-/// and a newer rlock's value is passed on unchanged.
+/// The members of a log entry that are read from [`LogEntry::unknown`] on demand. So a malformed value counts as
+/// absent, and a newer rlock's value is passed on unchanged.
 const ATTEMPTS_LEFT: &str = "attempts_left";
 const CAUSE: &str = "cause";
 const COMMAND_CODE: &str = "command_code";

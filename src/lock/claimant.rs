@@ -159,8 +159,8 @@ impl Claimant {
         }
     }
 
-    /// Creates a claimant that waits for [`ClaimCommand::Acquire`] before its first request. Its `--wait` still counts from
-    /// `began`.
+    /// Creates a claimant that waits for [`ClaimCommand::Acquire`] before its first request. Its `--wait` still counts
+    /// from `began`.
     pub(crate) fn ahead(config: ClaimConfig, began: BootInstant) -> Self {
         Self { phase: Phase::Pending, ..Self::new(config, began) }
     }

@@ -107,7 +107,8 @@ impl Features {
         }
     }
 
-    /// The features of a server that does not know the locking rule: it grants in order of arrival, and ignores a claim's options.
+    /// The features of a server that does not know the locking rule: it grants in order of arrival, and ignores a
+    /// claim's options.
     pub(super) fn plain() -> Self {
         Self {
             grant_window: false,

@@ -2,8 +2,8 @@
 //! changes.
 //!
 //! To record a new release, create its folder and run these tests with `RLOCK_TEST_BINARY` set to its binary and
-//! `RLOCK_RECORD` to the folder's name. Add the output of `--version` and its ACL rules, and name it in `facts.rs`. Then
-//! delete the earlier release's fixtures, except for its SQL, which `acl.rs` lists.
+//! `RLOCK_RECORD` to the folder's name. Add the output of `--version` and its ACL rules, and name it in `facts.rs`.
+//! Then delete the earlier release's fixtures, except for its SQL, which `acl.rs` lists.
 
 mod acl;
 mod exit_codes;

@@ -1,5 +1,5 @@
-//! What every store must do behind the `Backend` trait. A test of an optional feature asks the store whether it has that
-//! feature.
+//! What every store must do behind the `Backend` trait. A test of an optional feature asks the store whether it has
+//! that feature.
 
 use std::thread;
 

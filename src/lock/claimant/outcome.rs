@@ -10,9 +10,9 @@ use crate::store::StoreErrorKind::Cancelled;
 use crate::store::{Outcome, Pace, Recovery, StoreError};
 
 impl Claimant {
-    /// Handles the outcome of the request sent at `sent`. `is_in_use` is whether the command has started, and `rest` gives
-    /// the time until a waiter repeats its request. Returns whether the claim was reclaimed although somebody else may
-    /// have held its key meanwhile.
+    /// Handles the outcome of the request sent at `sent`. `is_in_use` is whether the command has started, and `rest`
+    /// gives the time until a waiter repeats its request. Returns whether the claim was reclaimed although somebody
+    /// else may have held its key meanwhile.
     pub(crate) fn on_outcome(
         &mut self,
         (sent, now): (BootInstant, BootInstant),
