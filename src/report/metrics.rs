@@ -3,14 +3,14 @@
 pub(crate) mod run_file;
 
 use std::fmt::{Display, Write as _};
-use std::fs::{File, Permissions};
+use std::fs::{self, File, Permissions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use super::job::JobView;
 use super::{KeyView, Report};
-use crate::clock::wall_ms;
+use crate::clock::{self, wall_ms};
 use crate::history::{BUCKETS_MS, Cause, Histogram, RunResult, RunVerdict, Totals, word};
 use crate::key::Key;
 
@@ -158,10 +158,14 @@ pub(crate) fn replace(path: &Path, text: &str) -> io::Result<()> {
     if path.symlink_metadata().is_ok_and(|stat| !stat.is_file()) {
         return Err(io::Error::other("it is not a regular file"));
     }
-    // The collector reads only *.prom, so it ignores this temporary file.
-    let mut draft =
-        tempfile::Builder::new().prefix(".rlock.").make_in(path.with_file_name("."), |at| File::create_new(at))?;
-    draft.write_all(text.as_bytes())?;
-    draft.as_file().set_permissions(Permissions::from_mode(0o644))?;
-    draft.persist(path).map(drop).map_err(|failed| failed.error)
+    // The collector reads only *.prom, so it ignores this temporary file. The tempfile crate would make its path
+    // absolute, which fails below a directory that this user may not search.
+    let draft = path.with_file_name(format!(".rlock.{}.{}", std::process::id(), clock::wall().as_nanos()));
+    let mut file = File::create_new(&draft)?;
+    let written = file.write_all(text.as_bytes()).and_then(|()| file.set_permissions(Permissions::from_mode(0o644)));
+    let replaced = written.and_then(|()| fs::rename(&draft, path));
+    if replaced.is_err() {
+        let _ = fs::remove_file(&draft);
+    }
+    replaced
 }

@@ -219,6 +219,15 @@ fn renew_and_release_say_who_forced_the_release() {
     }
 }
 
+/// As under `sudo -u` below a private home, the working directory has no absolute path that rlock can use.
+#[test]
+fn a_relative_metrics_path_stays_relative() {
+    let fixture = Fixture::new();
+    let script = r#"mkdir gone; cd gone; rmdir ../gone; "$R" metrics --output=../m.prom"#;
+    fixture.through("sh", &["-c", script]).done().is(0, "");
+    assert!(fixture.path("m.prom").is_file());
+}
+
 #[test]
 #[ignore = "needs promtool"]
 fn metrics_files_are_valid_and_replaced_in_one_step() {
