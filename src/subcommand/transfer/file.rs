@@ -285,6 +285,16 @@ mod tests {
     }
 
     #[test]
+    fn a_stray_byte_after_an_export_is_ignored() {
+        let text = format!("\u{feff}{}", file_of(&sample("x")));
+        for saved in [text.clone().into_bytes(), text.encode_utf16().flat_map(u16::to_le_bytes).collect()] {
+            for stray in [b"\0", b"\n", b"\x1a"] {
+                assert_eq!(read(&[&saved[..], stray].concat()), Ok(vec![sample("x")]));
+            }
+        }
+    }
+
+    #[test]
     fn an_endless_input_is_refused() {
         for byte in [0, b'x'] {
             let last = ExportReader::new("f".into(), io::repeat(byte)).last();

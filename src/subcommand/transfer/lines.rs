@@ -7,7 +7,8 @@ use encoding_rs_io::DecodeReaderBytes;
 /// The maximum length of an export's line in bytes: twice what the records and run counters of one key can take.
 pub(super) const LONGEST_LINE: usize = 4 << 20;
 /// What joining files leaves at the start of a line: a file's U+FEFF, padding, and the DOS end-of-file character.
-const IGNORED_AT_START: &[u8] = "\u{feff}\0\x1a".as_bytes();
+/// After UTF-16, such a single byte is decoded as U+FFFD.
+const IGNORED_AT_START: &[u8] = "\u{feff}\0\x1a\u{fffd}".as_bytes();
 
 pub(super) struct Lines<R> {
     bytes: io::Bytes<BufReader<DecodeReaderBytes<R, Vec<u8>>>>,
