@@ -157,7 +157,9 @@ fn topic_hint(word: &str) -> Option<String> {
         "once-per" => "once",
         "config" | "hosts" | "input" => "configuration",
         "queue" | "queues" | "supersede" => "locks",
-        "tls" | "logins" | "local" => "stores",
+        "tls" | "logins" | "local" | "changing-stores" => "stores",
+        "redis-hosted" => "redis",
+        "redis-quorum" | "redis-recovery" => "redis-failover",
         "flock" | "migrating" => "scripts",
         "steps" => "ci",
         "remote" | "pausing" => "fencing",
@@ -176,7 +178,7 @@ mod tests {
     #[test]
     fn a_hint_names_a_man_page_that_exists() {
         let synonyms = "once-per config hosts input queue queues supersede tls logins local flock migrating steps \
-                        remote pausing upgrading terms expect overdue-after";
+                        remote pausing upgrading terms expect overdue-after changing-stores redis-hosted redis-quorum redis-recovery";
         for word in synonyms.split(' ').chain(TOPICS.split(' ')) {
             let hint = topic_hint(word).unwrap();
             let page = hint.rsplit(' ').next().unwrap().trim_end_matches(')');
