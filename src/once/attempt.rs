@@ -91,7 +91,8 @@ impl OnceRequest {
 /// The next step of an attempt. Each `usize` is the index of a key.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    Ask(usize, OnceRequest),
+    /// Send this request to the store.
+    Send(usize, OnceRequest),
     /// Request the lock or, under the lock, start the command.
     Proceed,
     /// Wait for the result of this record's attempt, which is still running.
@@ -174,7 +175,7 @@ impl Attempt {
             && (supersedes || refusal.is_some())
         {
             match self.others.get(&record.claim) {
-                None => return Step::Ask(index, OnceRequest::Probe(record.clone())),
+                None => return Step::Send(index, OnceRequest::Probe(record.clone())),
                 Some(Presence::Over) => {}
                 Some(Presence::Unknown) if refusal.is_none() => {}
                 Some(_) => return Step::Await(index, record.clone()),
@@ -195,7 +196,7 @@ impl Attempt {
                 self.record_on(key).is_some_and(|record| record.claim == key.claim || record.done && !self.once.again)
             };
             match self.keys.iter().position(|key| !is_settled(key)) {
-                Some(index) => Step::Ask(index, OnceRequest::Offer(self.start(&self.keys[index]))),
+                Some(index) => Step::Send(index, OnceRequest::Offer(self.start(&self.keys[index]))),
                 None => Step::Proceed,
             }
         });
@@ -219,7 +220,7 @@ impl Attempt {
                 Some(Some(common)) if self.is_own(common) == Some(true) => return None,
                 Some(_) => self.separate_id(&self.note),
             };
-            (!key.answers.contains_key(&id)).then_some(Step::Ask(index, OnceRequest::Read(id)))
+            (!key.answers.contains_key(&id)).then_some(Step::Send(index, OnceRequest::Read(id)))
         })
     }
 
@@ -258,7 +259,7 @@ impl Attempt {
             let records = own.into_iter().chain(key.record(&self.once.id).filter(|_| !is_done));
             for record in records.filter(|record| !record.done && record.claim != key.claim) {
                 match self.others.get(&record.claim) {
-                    None => return Some(Step::Ask(index, OnceRequest::Probe(record.clone()))),
+                    None => return Some(Step::Send(index, OnceRequest::Probe(record.clone()))),
                     Some(Presence::Enclosing) => return Some(Step::Proceed),
                     Some(Presence::Running) => return Some(Step::Await(index, record.clone())),
                     Some(Presence::Over | Presence::Unknown) => {}

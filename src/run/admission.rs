@@ -298,7 +298,7 @@ impl Admission {
             AdmissionPhase::BeforeLock => attempt?.before_lock(self.config.supersedes),
             AdmissionPhase::UnderLock => attempt.map_or(Step::Proceed, Attempt::under_lock),
             AdmissionPhase::Recording => match attempt?.success() {
-                Some((index, offer)) => Step::Ask(index, OnceRequest::Offer(offer)),
+                Some((index, offer)) => Step::Send(index, OnceRequest::Offer(offer)),
                 None if attempt?.is_overtaken() => return Some(AdmissionAction::Overtaken),
                 None => return Some(AdmissionAction::Recorded),
             },
@@ -306,7 +306,7 @@ impl Admission {
 
         // Announce the build after the ID is known not to be done, but before counting the attempt. A skipped run must
         // not raise the highest build, and a superseded run must not use an attempt.
-        let is_start = matches!(&step, Step::Ask(_, OnceRequest::Offer(offer)) if !offer.done);
+        let is_start = matches!(&step, Step::Send(_, OnceRequest::Offer(offer)) if !offer.done);
         let has_work = is_locked && (is_start || step == Step::Proceed);
         if let Some(record) = self.config.announcements.get(self.announced)
             && has_work
@@ -318,7 +318,7 @@ impl Admission {
         }
 
         Some(match step {
-            Step::Ask(index, request) => AdmissionAction::Send(index, Query::Once(request)),
+            Step::Send(index, request) => AdmissionAction::Send(index, Query::Once(request)),
             Step::Refuse(index, record) => AdmissionAction::Refuse(index, record),
             Step::Proceed if is_locked && self.logs.len() < self.config.logs_to_read => {
                 AdmissionAction::Send(self.logs.len(), Query::Log(RECENT_ENTRIES))

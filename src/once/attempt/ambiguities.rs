@@ -31,7 +31,7 @@ impl Attempt {
         let refused = match &last {
             Step::Refuse(_, record) => Some(record),
             Step::Proceed => None,
-            Step::Ask(..) | Step::Await(..) => return last,
+            Step::Send(..) | Step::Await(..) => return last,
         };
         let request = self.all_ambiguities(refused).filter_map(|ambiguity| self.warning_record(&ambiguity)).find_map(
             |WarningRecord { record, .. }| match self.keys[0].answers.get(&record.id) {
@@ -40,7 +40,7 @@ impl Attempt {
                 Some(_) => Some(OnceRequest::Offer(record)),
             },
         );
-        request.map_or(last, |request| Step::Ask(0, request))
+        request.map_or(last, |request| Step::Send(0, request))
     }
 
     fn all_ambiguities(&self, refused: Option<&OnceRecord>) -> impl Iterator<Item = Ambiguity> {

@@ -36,11 +36,11 @@ impl Attempt {
     /// record, if that record counts for this period.
     pub(super) fn inherit(&self) -> Option<Step> {
         if !self.has_listed {
-            return self.list_if_new().map(|request| Step::Ask(0, request));
+            return self.list_if_new().map(|request| Step::Send(0, request));
         }
         let original = &self.prior_record.as_ref().filter(|prior_record| prior_record.counts)?.record;
         let index = self.keys.iter().position(|key| self.record_on(key).is_none())?;
-        Some(Step::Ask(index, OnceRequest::Offer(self.copy(original, &self.keys[index]))))
+        Some(Step::Send(index, OnceRequest::Offer(self.copy(original, &self.keys[index]))))
     }
 
     /// Requests all records of the key if the job's `--once-per` schedule may have changed. There may be 1,100, so it

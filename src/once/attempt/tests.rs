@@ -42,7 +42,7 @@ impl Store {
     fn admit(&mut self, run: &mut Run) -> &'static str {
         loop {
             match run.1.under_lock() {
-                Step::Ask(index, request) => self.take(run, index, request),
+                Step::Send(index, request) => self.take(run, index, request),
                 Step::Proceed => return "run",
                 Step::Refuse(_, record) => return if record.done { "done" } else { "none left" },
                 Step::Await(..) => unreachable!("nothing is adopted"),
@@ -138,7 +138,7 @@ proptest! {
         let mut runs: Vec<_> = (0..5).map(|claim| run("a", claim, Some(most))).collect();
         for turn in turns {
             let run = &mut runs[usize::from(turn) % 5];
-            if let Step::Ask(index, request) = run.1.under_lock() {
+            if let Step::Send(index, request) = run.1.under_lock() {
                 store.take(run, index, request);
             }
         }

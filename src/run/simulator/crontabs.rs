@@ -86,7 +86,7 @@ impl World {
     fn decide(&mut self, attempt: &mut Attempt, next: fn(&Attempt) -> Step, tick: &mut Tick) -> Option<OnceRecord> {
         loop {
             match next(attempt) {
-                Step::Ask(_, request) => self.answer(attempt, request, tick),
+                Step::Send(_, request) => self.answer(attempt, request, tick),
                 Step::Refuse(_, record) => return Some(record),
                 Step::Proceed => return None,
                 Step::Await(..) => unreachable!("nothing is adopted"),

@@ -131,7 +131,7 @@ impl<'a> Product<'a> {
         let Some(attempt) = &mut process.attempt else { return Step::Proceed };
         loop {
             match decide(attempt) {
-                Step::Ask(_, request) => self.answer(attempt, request, now),
+                Step::Send(_, request) => self.answer(attempt, request, now),
                 step => return step,
             }
         }
