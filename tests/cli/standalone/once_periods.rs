@@ -209,7 +209,9 @@ fn each_period_has_one_success<P: TestStore>(periods: u64) {
             scope.spawn(move || contend(&starter, clocks, steps, periods, Random::of(&[seed, contender])));
         }
     });
-    let records = kit::open(&fixture.url()).0.once_records(&kit::key("job"), kit::ample()).unwrap();
+    let mut records = kit::open(&fixture.url()).0.once_records(&kit::key("job"), kit::ample()).unwrap();
+    // The record of a warning is no period.
+    records.retain(|record| !record.id.starts_with("doubt\t"));
     let done: BTreeMap<_, _> = records.iter().filter(|it| it.done).map(|it| (&*it.id, it.claim.to_string())).collect();
     let starts = fixture.lines("starts");
     for (id, claim) in &done {
