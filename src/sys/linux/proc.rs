@@ -437,6 +437,15 @@ mod tests {
         assert!(own.threads >= 2);
     }
 
+    /// A line that cannot be parsed would make a process look gone.
+    #[test]
+    fn gvisors_stat_line_is_parsed() {
+        let line = "3 (sleep) S 1 1 1 0 0 0 0 0 0 0 1 1 0 0 20 0 1 0 4 11223040 885 18446744073709551615 \
+            0 0 0 0 0 0 0 0 0 0 0 0 17 0 0 0 0 0 0 0 0 0 0 0 0 0 0\n";
+        let stat = Stat::parse(line.as_bytes()).unwrap();
+        assert!(stat.needs_lock() && stat.parent.as_raw() == 1 && stat.started == 4);
+    }
+
     #[test]
     fn lock_lines_are_parsed() {
         let held = |line: &str| flock_on(line, 4711).map(Pid::as_raw);
