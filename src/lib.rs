@@ -70,7 +70,7 @@ use std::time::Duration;
 use cli::{Cli, ParseExit};
 use exit::{Exit, ExitKind};
 use report::{Logger, Notice};
-use settings::{DoctorTask, Listing, Output, Settings, Task};
+use settings::{DoctorTask, ListTask, Output, Settings, Task};
 
 /// How long a blocked stderr may delay the exit.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -126,9 +126,9 @@ fn dispatch(cli: &Cli) -> anyhow::Result<Exit> {
         Task::ForceRelease(force) => subcommand::force_release::force_release(&settings, &force),
         Task::Inspect { keys, watch: false } => subcommand::inspect::inspect(&settings, &keys),
         Task::Inspect { keys, watch: true } => subcommand::watch::inspect(&settings, keys),
-        Task::List(Listing::InUse { pattern, watch: false }) => subcommand::list::list(&settings, pattern.as_deref()),
-        Task::List(Listing::InUse { pattern, watch: true }) => subcommand::watch::list(&settings, pattern),
-        Task::List(Listing::All(pattern)) => subcommand::list::list_all(&settings, &pattern),
+        Task::List(ListTask::InUse { pattern, watch: false }) => subcommand::list::list(&settings, pattern.as_deref()),
+        Task::List(ListTask::InUse { pattern, watch: true }) => subcommand::watch::list(&settings, pattern),
+        Task::List(ListTask::All(pattern)) => subcommand::list::list_all(&settings, &pattern),
         Task::Ttl { keys, ms } => subcommand::ttl::ttl(&settings, &keys, ms),
         Task::Status { patterns, watch: false } => subcommand::status::status(&settings, &patterns),
         Task::Status { patterns, watch: true } => subcommand::watch::status(&settings, patterns),

@@ -63,7 +63,7 @@ pub(crate) use slip::Slip;
 use sources::Sources;
 pub use table::file_keys;
 pub(crate) use table::subcommands_using;
-pub use task::{DoctorSettings, DoctorTask, ForceReleaseSettings, Listing, Task};
+pub use task::{DoctorSettings, DoctorTask, ForceReleaseSettings, ListTask, Task};
 pub(crate) use timetable::Configured;
 pub(crate) use zone::utc_offset;
 

@@ -12,7 +12,7 @@ use super::patterns::{LONGEST_PATTERN, pattern};
 use super::sources::Sources;
 use super::values::{key, keys};
 use super::{
-    DoctorSettings, DoctorTask, Listing, Output, Patterns, Settings, Task, claims, duration, follow_job, foreign_name,
+    DoctorSettings, DoctorTask, ListTask, Output, Patterns, Settings, Task, claims, duration, follow_job, foreign_name,
     hold, jobs, monitoring, run, store, table, trace, warnings,
 };
 use crate::cli::{Cli, DoctorArgs, TaskArgs, TransferArgs};
@@ -91,11 +91,11 @@ fn task(cli: &Cli, sources: &Sources, started: Duration, warnings: &mut Vec<Stri
         },
         TaskArgs::Inspect { keys: names, watch } => Task::Inspect { keys: keys(names)?, watch: *watch },
         TaskArgs::List { pattern: text, all, watch } => Task::List(match text.as_ref().map(pattern).transpose()? {
-            Some(pattern) if *all => Listing::All(pattern),
+            Some(pattern) if *all => ListTask::All(pattern),
             None if *all => {
                 return Err(ExitKind::Usage.error("--all needs a pattern, as in: rlock list --all '*WORD*'"));
             }
-            pattern => Listing::InUse { pattern, watch: *watch },
+            pattern => ListTask::InUse { pattern, watch: *watch },
         }),
         TaskArgs::Monitor(args) => monitoring::task(args, started, warnings)?,
         TaskArgs::Ttl { keys: names, ms } => Task::Ttl { keys: keys(names)?, ms: *ms },

@@ -27,7 +27,7 @@ pub enum Task {
     /// Show the keys, and with `watch` refresh them until interrupted.
     Inspect { keys: Vec<Key>, watch: bool },
     /// List keys.
-    List(Listing),
+    List(ListTask),
     /// Print the remaining leases of the keys, with `ms` in plain milliseconds.
     Ttl { keys: Vec<Key>, ms: bool },
     /// Show the state of the jobs, and with `watch` refresh it until interrupted.
@@ -59,7 +59,7 @@ impl Task {
 
 /// The keys that `list` shows.
 #[derive(Clone, Debug)]
-pub enum Listing {
+pub enum ListTask {
     /// The keys that rlock holds or waits for. With `watch`, they are refreshed until interrupted.
     InUse { pattern: Option<String>, watch: bool },
     /// The keys of all programs that match this glob.

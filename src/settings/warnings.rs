@@ -10,7 +10,7 @@ use super::slip::{MOST_SHOWN, Slip};
 use super::sources::Sources;
 use super::store::given_url;
 use super::table::{self, SettingScope};
-use super::{Command, DoctorTask, Listing, RunSettings, Task, hold};
+use super::{Command, DoctorTask, ListTask, RunSettings, Task, hold};
 use crate::child::shell_syntax;
 use crate::cli::{Cli, MonitorArgs, TaskArgs};
 use crate::key::Key;
@@ -117,8 +117,10 @@ fn names(task: &Task) -> Vec<(&'static str, &str)> {
         | Task::Stats { patterns, .. }
         | Task::Metrics { patterns, .. }
         | Task::Export(patterns) => of_patterns(patterns.given()),
-        Task::List(Listing::InUse { pattern, .. }) => of_patterns(pattern.as_slice()),
-        Task::List(Listing::All(pattern)) | Task::Doctor(DoctorTask::Acl { pattern, .. }) => vec![("pattern", pattern)],
+        Task::List(ListTask::InUse { pattern, .. }) => of_patterns(pattern.as_slice()),
+        Task::List(ListTask::All(pattern)) | Task::Doctor(DoctorTask::Acl { pattern, .. }) => {
+            vec![("pattern", pattern)]
+        }
         // These tasks get their keys from an earlier `acquire` or run, which has already warned.
         Task::Import(_) | Task::Renew { .. } | Task::Release { .. } => Vec::new(),
     }

@@ -1,10 +1,10 @@
 //! What src declares and what it uses. rustc reports only private dead code, and most of the library is public for the
 //! tests' sake. Matching is by name, so a field or method counts as used if any of that name is.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use syn::visit::{self, Visit};
-use syn::{Attribute, Expr, ImplItem, Item, Member, Type, Visibility};
+use syn::{Attribute, Expr, ImplItem, Item, Member, Type, UseTree, Visibility};
 
 /// Names are spelled as they are used: `.field`, `.method()`, `Type::member`, or plain for types, functions and constants.
 #[derive(Default)]
@@ -13,6 +13,8 @@ pub(crate) struct Items {
     public: Vec<(String, String)>,
     used: BTreeSet<String>,
     module: String,
+    /// The parent of each name that this module imports, such as the enum of a variant.
+    imports: BTreeMap<String, String>,
     /// What `Self` means here.
     owner: String,
     in_pattern: bool,
@@ -28,6 +30,7 @@ impl Items {
         let mut items = Self::default();
         for (module, file) in files {
             items.module.clone_from(module);
+            items.imports.clear();
             items.visit_file(file);
         }
         items
@@ -133,8 +136,24 @@ impl Visit<'_> for Items {
         self.in_pattern = false;
     }
 
+    fn visit_use_path(&mut self, path: &syn::UsePath) {
+        let trees =
+            if let UseTree::Group(group) = &*path.tree { group.items.iter().collect() } else { vec![&*path.tree] };
+        for tree in trees {
+            if let UseTree::Name(name) = tree {
+                self.imports.insert(name.ident.to_string(), path.ident.to_string());
+            }
+        }
+        visit::visit_use_path(self, path);
+    }
+
     fn visit_path(&mut self, path: &syn::Path) {
         let names: Vec<_> = path.segments.iter().map(|segment| segment.ident.to_string()).collect();
+        if let [name] = &names[..]
+            && let Some(parent) = self.imports.get(name).filter(|_| !self.in_pattern)
+        {
+            self.used.insert(format!("{parent}::{name}"));
+        }
         // Matching a variant does not construct it; matching a constant uses it.
         if let [.., owner, member] = &names[..]
             && !(self.in_pattern && member.contains(char::is_lowercase))
@@ -166,10 +185,11 @@ impl Visit<'_> for Items {
 
 #[test]
 fn planted_faults_are_found() {
-    let declares = "pub struct S { pub read: u8, pub written: u8 } pub enum E { Made, Matched } pub struct Idle;
+    let declares = "pub struct S { pub read: u8, pub written: u8 } pub enum E { Made, Matched, Bare } pub struct Idle;
         impl Idle { pub fn new() {} pub fn idle(self) {} } impl S { pub fn new() {} pub fn called(self) {} }
         pub const SHOWN: u8 = 1; pub const SPARE: u8 = 2; pub fn tested() {}";
     let uses = r#"#[cfg(test)] mod tests { fn t() { tested() } }
+        use a::E::{Bare, Matched}; fn g() { matches!(Bare, Matched); }
         fn f() { S::new().written = 1; format!("{SHOWN}{}", s.read); matches!(E::Made, E::Matched if s.called()); }"#;
     let items = Items::of(&super::parse([("a", declares), ("b", uses)]));
     let unused = [".written", "E::Matched", "Idle", "Idle::new", ".idle()", "SPARE", "tested"];
