@@ -40,8 +40,8 @@ fn a_zone_file_that_hangs_is_78_but_keeps_nobody_from_freeing_a_key() {
         run.done().assert_message(78, &["the time zone's file", "within 2s; check whether its file system hangs"]);
     }
     fixture.fifo("fifo");
-    let on_fifo = fixture.run("job", &["--store-timeout=2", "echo"]).env("TZ", fixture.path("fifo"));
-    on_fifo.done().assert_only_message(78, "the time zone's file");
+    let on_fifo = fixture.run("daily", &["--once-per=day", "true"]).env("TZ", fixture.path("fifo"));
+    on_fifo.done().assert_only_message(0, "is not known here, so the job's periods count in UTC");
     // `inspect` advises a retry of this run, by the key's table.
     fixture.write("config", "[keys.job]\nonce-per = 'day'");
     fixture.run("job", &["--once=v1", "false"]).done().code(1);
