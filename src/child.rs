@@ -20,6 +20,8 @@ use serde::{Deserialize, Serialize};
 use crate::exit::{Error, ExitKind};
 use crate::file::{open_regular, read_within};
 
+pub(crate) use tree::daemons::CommandStart;
+pub use tree::daemons::Worker;
 pub(crate) use tree::family::{Family, Process};
 pub use tree::freeze::{BlockReason, FreezeStatus, Freezer, PauseBlocker};
 pub(crate) use tree::script::{Script, ScriptOrigin};
@@ -88,11 +90,6 @@ impl Program {
     fn shell_line(&self) -> Option<&OsStr> {
         let [shell, option, line] = &self.argv[..] else { return None };
         (shell.as_bytes().ends_with(b"sh") && option == "-c").then_some(line)
-    }
-
-    /// Whether the command is a shell line that starts its work in the background and then exits.
-    pub(crate) fn ends_in_background(&self) -> bool {
-        self.shell_line().is_some_and(|line| shell_syntax::ends_in_background(line, &self.path))
     }
 
     /// The file to execute.

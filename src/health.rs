@@ -26,6 +26,9 @@ use crate::settings::Configured;
 /// How far ahead of the store's clock a success may be dated: clocks differ a little across a quorum or a failover.
 pub(crate) const MOST_AHEAD_MS: u64 = 60_000;
 
+/// How long a background process may keep a run open before the run is stuck.
+pub(crate) const MOST_KEPT_OPEN_MS: u64 = 3_600_000;
+
 /// The state of a job, ordered worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -34,7 +37,8 @@ pub(crate) enum JobState {
     Misconfigured,
     /// A problem: a run has failed, and no success of its job has followed. Or one host keeps failing.
     Failing,
-    /// A problem: a run has held the key for longer than its --warn-held.
+    /// A problem: a run has held the key for longer than its --warn-held, or a background process has kept it
+    /// open for an hour.
     Stuck,
     /// A problem: a success was expected by now.
     Overdue,
@@ -65,6 +69,8 @@ pub(crate) enum Problem<'a> {
     Failing(Failure),
     /// A run has held the key too long. Contains its grant, and its `--warn-held` in milliseconds.
     Stuck(&'a LogEntry, u64),
+    /// A run has waited too long for background work. Contains its grant, and the text that names the process.
+    KeptOpen(&'a LogEntry, &'a str),
     Overdue(Deadline),
     /// The last success is dated this many milliseconds in the future, which would hide an overdue job.
     DatedAhead(u64),
@@ -76,7 +82,7 @@ impl Problem<'_> {
         match self {
             Self::Misconfigured(_) => JobState::Misconfigured,
             Self::Failing(_) => JobState::Failing,
-            Self::Stuck(..) => JobState::Stuck,
+            Self::Stuck(..) | Self::KeptOpen(..) => JobState::Stuck,
             Self::Overdue(_) | Self::DatedAhead(_) => JobState::Overdue,
             Self::Missing => JobState::Missing,
         }
@@ -142,7 +148,7 @@ impl<'a> Health<'a> {
     pub(crate) fn problems(&self) -> Vec<Problem<'_>> {
         let History { totals, now_ms, .. } = self.log;
         let mut problems: Vec<_> = self.failures().into_iter().map(Problem::Failing).collect();
-        problems.extend(self.runs.iter().find_map(|grant| self.stuck(grant)));
+        problems.extend(self.runs.iter().find_map(|grant| self.kept_open(grant).or_else(|| self.stuck(grant))));
         let deadlines = self.deadlines();
         let ahead_ms = totals.last_success_ms.unwrap_or(0).saturating_sub(*now_ms);
         if !deadlines.is_empty() && totals.count() == 0 && self.runs.is_empty() {
@@ -193,6 +199,12 @@ impl<'a> Health<'a> {
     /// Whether the configured ttl refuses the runs of `job`, while other jobs of the key have a ttl of their own.
     pub(crate) fn lacks_ttl(&self, job: &Job) -> bool {
         self.configured.ttl_refusal.is_some() && !job.has_own_ttl() && self.jobs().any(|(_, other)| other.has_own_ttl())
+    }
+
+    fn kept_open<'b>(&'b self, grant: &'b LogEntry) -> Option<Problem<'b>> {
+        let wait = self.log.background_wait(grant.id?)?;
+        (self.log.now_ms.saturating_sub(wait.since_ms) > MOST_KEPT_OPEN_MS)
+            .then_some(Problem::KeptOpen(grant, wait.why))
     }
 
     fn stuck<'b>(&self, grant: &'b LogEntry) -> Option<Problem<'b>> {

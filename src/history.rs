@@ -62,14 +62,30 @@ const COMMAND_CODE: &str = "command_code";
 const DUE: &str = "due";
 const EARLIER: &str = "earlier";
 const ENDS: &str = "ends";
+const HOLDER: &str = "holder";
 const KILLED_LATE_MS: &str = "killed_late_ms";
 const LOSS: &str = "loss";
 const MARKED: &str = "marked";
+const RECORDED: &str = "recorded";
 const RELEASED_BY: &str = "released_by";
 const SIGNAL: &str = "signal";
 const STDERR: &str = "stderr";
-const KNOWN_FIELDS: [&str; 12] =
-    [ATTEMPTS_LEFT, CAUSE, COMMAND_CODE, DUE, EARLIER, ENDS, KILLED_LATE_MS, LOSS, MARKED, RELEASED_BY, SIGNAL, STDERR];
+const KNOWN_FIELDS: [&str; 14] = [
+    ATTEMPTS_LEFT,
+    CAUSE,
+    COMMAND_CODE,
+    DUE,
+    EARLIER,
+    ENDS,
+    HOLDER,
+    KILLED_LATE_MS,
+    LOSS,
+    MARKED,
+    RECORDED,
+    RELEASED_BY,
+    SIGNAL,
+    STDERR,
+];
 
 /// How much of a log is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,7 +129,7 @@ pub enum LogEvent {
     Finished,
     /// `retire` with an option ended the jobs and failures that the entry lists.
     Dismissed,
-    /// Processes keep the lock of an `acquire --follow-job` whose CI job has ended.
+    /// Processes keep a lock after its command or its CI job has ended.
     Outlived,
     /// `retire` ended all of the key's expectations and failures.
     Retired,
@@ -371,6 +387,16 @@ impl LogEntry {
 
     pub(crate) fn with_attempts_left(self, left: Option<u32>) -> Self {
         if self.is_failure() { self.with_field(ATTEMPTS_LEFT, left) } else { self }
+    }
+
+    /// Whether the run has failed, but its ID is done: `--max-runtime` has stopped only its background work.
+    pub(crate) fn is_done_despite_failure(&self) -> bool {
+        self.field(RECORDED) == Some(true)
+    }
+
+    pub(crate) fn with_recorded(self, is_recorded: bool) -> Self {
+        let is_news = is_recorded && self.is_failure();
+        self.with_field(RECORDED, is_news.then_some(true))
     }
 
     /// The jobs whose present period this run has marked as done, although it may have another command.

@@ -380,9 +380,19 @@ impl Keeper {
         self.shared.services()
     }
 
+    /// The pid that the command's first process has, or had.
+    pub(crate) fn first(&self) -> Option<Pid> {
+        self.first
+    }
+
+    /// Whether the command is known to have ended without leaving any process.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.shared.is_empty()
+    }
+
     /// The number of live processes in the command's tree.
     pub fn count(&self) -> usize {
-        if self.shared.is_empty() {
+        if self.is_empty() {
             return 0;
         }
         let known_zombie = if self.has_ended && !self.is_gone { self.reserved_first() } else { None };

@@ -12,6 +12,7 @@ mod foreign_name;
 mod given;
 pub(crate) mod hold;
 mod jobs;
+mod leftovers;
 mod monitoring;
 mod once;
 mod order;
@@ -39,6 +40,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+pub(crate) use self::leftovers::Leftovers;
 use crate::cli::Cli;
 use crate::clock;
 use crate::exit::Error;

@@ -169,6 +169,9 @@ pub(crate) const RECOVERY_GRACE: Duration = Duration::from_secs(3);
 /// key, and delays the release by at most this long.
 pub const LINGER: Duration = Duration::from_millis(25);
 
+/// How long the processes that outlive a command have to end or to become daemons, before rlock names or stops them.
+pub(crate) const SETTLE: Duration = Duration::from_secs(1);
+
 /// The backoff or timeout to use after `last`: twice as long, at most `longest`.
 pub fn backoff(last: Duration, longest: Duration) -> Duration {
     last.saturating_mul(2).min(longest)

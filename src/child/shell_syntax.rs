@@ -1,4 +1,4 @@
-//! Detects likely mistakes in a `-c` shell line, for warnings only: bash syntax, and work left in the background.
+//! Detects bash syntax in a `-c` shell line, for a warning.
 
 use std::ffi::OsStr;
 use std::path::Path;
@@ -10,8 +10,6 @@ use super::{SHELL, lookup};
 const OPERATORS: [&str; 2] = ["&>", "$'"];
 const COMMANDS: [&str; 5] = ["[[ ", "((", "source ", "pushd ", "echo -e "];
 const VARIABLES: [&str; 7] = ["RANDOM", "SECONDS", "EPOCHSECONDS", "HOSTNAME", "UID", "EUID", "PIPESTATUS"];
-/// Trivial commands that may follow the last `&` without counting as foreground work.
-const TRIVIAL_COMMANDS: [&str; 3] = ["echo", "disown", "exit"];
 const SEPARATORS: [char; 4] = [';', '\n', '&', '|'];
 
 /// A warning if `line` was written for bash, and /bin/sh would misread it.
@@ -34,19 +32,6 @@ pub(crate) fn warning(line: &OsStr) -> Option<String> {
 
 fn real_name(shell: &Path) -> Option<String> {
     Some(shell.canonicalize().ok()?.file_name()?.to_str()?.to_owned())
-}
-
-/// Whether `shell` starts the last real command of `line` in the background.
-pub(super) fn ends_in_background(line: &OsStr, shell: &Path) -> bool {
-    let line = masked(&line.to_string_lossy(), false).replace("&&", ";").replace("|&", "|");
-    let line = line.replace(">&", ">").replace("<&", "<");
-    if line.contains("&>") && real_name(shell).is_some_and(|name| name == "dash") {
-        return true;
-    }
-    let line = line.replace("&>", ">").replace([')', '}'], " ");
-    let Some((_, rest)) = line.rsplit_once('&') else { return false };
-    let mut programs = rest.split(SEPARATORS).filter_map(|command| command.split_whitespace().next());
-    programs.all(|program| TRIVIAL_COMMANDS.contains(&program) || ["done", "fi"].contains(&program))
 }
 
 fn bash_syntax(line: &str) -> Option<String> {
@@ -109,10 +94,6 @@ mod tests {
 
     use super::*;
 
-    fn is_in_background(line: &str) -> bool {
-        ends_in_background(line.as_ref(), Path::new("/bin/bash"))
-    }
-
     #[test]
     fn syntax_of_bash_is_found_outside_quotes() {
         for (line, syntax) in [
@@ -133,24 +114,12 @@ mod tests {
         assert!(!["find -exec a {} +", "{ a,b; }", "${A:-a,b}"].into_iter().any(has_brace_expansion));
     }
 
-    #[test]
-    fn only_the_last_real_command_counts_as_the_work() {
-        for line in ["./daemon &", "nohup d > f 2>&1 & echo $! > pid", "(d &)", "for i in 1; do d & done", "d & # x"] {
-            assert!(is_in_background(line), "{line}");
-        }
-        for line in ["agent & job", "a & wait", "a && echo", "a >&2", "eval $(ssh-agent); job", "a &> f", "a \\&"] {
-            assert!(!is_in_background(line), "{line}");
-        }
-    }
-
     proptest! {
         #[test]
         fn quoted_text_is_no_syntax(text in "[ -&(-~\n]{0,20}", any: String) {
             let line = format!("job '{text} &> {{a,b}} $RANDOM &'");
-            prop_assert!(warning(line.as_ref()).is_none() && !is_in_background(&line));
-            let in_background = line + " &";
-            prop_assert!(is_in_background(&in_background));
-            prop_assert!(any.contains('&') || !is_in_background(&any) && bash_syntax(&any).as_deref() != Some("&>"));
+            prop_assert!(warning(line.as_ref()).is_none());
+            prop_assert!(any.contains('&') || bash_syntax(&any).as_deref() != Some("&>"));
         }
     }
 }

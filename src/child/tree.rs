@@ -4,6 +4,7 @@
 //! orphans. The tree is therefore exactly the root's descendants in /proc. For `rlock hold`, a [`Script`] takes their
 //! place.
 
+pub(super) mod daemons;
 pub(super) mod family;
 pub(super) mod freeze;
 mod kill;

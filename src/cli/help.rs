@@ -93,7 +93,15 @@ const LOCKING_SECTIONS: &[HelpSection] = &[
     (Some("Waiting options"), &["give_up_with_parent"]),
     (
         Some("Command options"),
-        &["shell_path", "success_codes", "hold_at_least", "hold_tree", "die_with_parent", "no_forward"],
+        &[
+            "shell_path",
+            "success_codes",
+            "hold_at_least",
+            "leave_running",
+            "hold_tree",
+            "die_with_parent",
+            "no_forward",
+        ],
     ),
     (Some("Lost lease options"), &["on_lost", "signal", "kill_after", "pause_at_most"]),
     (Some("Output options"), &["quiet", "verbose", "json", "report", "metrics", "keep_stderr"]),

@@ -42,7 +42,7 @@ pub(super) fn for_subcommand(word: &str) -> Option<String> {
 pub(super) fn for_flock_option(option: &str) -> Option<&'static str> {
     Some(match option {
         "-u" | "--unlock" => "the lock is released when the command exits; for a descriptor, use rlock hold -u FD",
-        "-o" | "--close" => "omit it, the command never inherits the lock",
+        "-o" | "--close" => "to free the lock although background processes still run, pass --leave-running",
         "-F" | "--no-fork" => "omit it, rlock must keep running to renew and release the lock",
         _ => return None,
     })

@@ -115,13 +115,18 @@ pub struct RunArgs {
     /// Use this to keep a minimum time between the starts of two runs. For one success in each period, use --once-per.
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub hold_at_least: Option<String>,
-    /// Hold the lock until every process that the command started has ended
+    /// Hold the lock until every process that the command started has ended, even a daemon
     ///
-    /// By default the lock is released when the command's first process exits, and its background processes continue
-    /// without the lock. With this option rlock waits for them, daemons included, then exits with the first process's
-    /// code. A lost lease, --max-runtime, TERM, INT, HUP and QUIT stop them all.
+    /// rlock then also waits if the first process has failed, and exits with that process's code. A lost lease,
+    /// --max-runtime, TERM, INT, HUP and QUIT stop them all.
     #[arg(long)]
     pub hold_tree: bool,
+    /// End the run with the command's first process, and let the others run on without the lock
+    ///
+    /// By default rlock waits for the command's background processes, or stops them if the first process has failed.
+    /// Only daemons run on, such as those that were started with setsid.
+    #[arg(long, conflicts_with = "hold_tree")]
+    pub leave_running: bool,
     /// Act as on TERM when the process that started rlock dies
     ///
     /// A waiting rlock leaves the queue. A running command gets TERM, even with --no-forward. If rlock was started with
@@ -215,6 +220,7 @@ impl RunArgs {
             max_runtime: None,
             hold_at_least: None,
             hold_tree: false,
+            leave_running: false,
             die_with_parent: false,
             jitter: None,
             wait_replicas: None,

@@ -53,18 +53,28 @@ impl Health<'_> {
     pub(crate) fn open_id(&self, line: &JobSchedule) -> Option<OnceId> {
         let failure = self.failure_of(line);
         let failed = failure.as_ref().and_then(|run| OwnerMembers::of(&run.metadata));
+        let done_id = self.done_despite_failure(line).map(|done| done.id);
         let failed_ms = failure.map_or(0, |run| run.at_ms);
         if let Some(present) = self.present_id(line) {
             // A failed run with `--again` has reopened a period that was done.
             let is_reopened = failed.is_some_and(|run| has_id(&run, &present.id, line));
             let is_done = !is_reopened && self.job(line)?.has_done(present.period.as_ref()?);
+            let is_done = is_done || done_id.as_ref() == Some(&present.id);
             return (!is_done && !self.is_done_since(&present, failed_ms)).then_some(present);
         }
-        let failed = failed?;
+        let failed = failed.filter(|_| done_id.is_none())?;
         // A scheduled job that makes its own IDs from the clock may have gone on to the next ID.
         let id = failed.once.clone().filter(|id| !line.is_scheduled() || !is_period(id))?;
         let open = OnceId { id, job: line.clone(), keys: KeySet::of(&failed), period: None };
         (!self.is_done_since(&open, failed_ms)).then_some(open)
+    }
+
+    /// The ID of the job's failed run, if `--max-runtime` has stopped only background work, so that the ID is done.
+    pub(super) fn done_despite_failure(&self, line: &JobSchedule) -> Option<OnceId> {
+        let failure = self.failure_of(line).filter(LogEntry::is_done_despite_failure)?;
+        let run = OwnerMembers::of(&failure.metadata)?;
+        let period = self.zone(line).and_then(|zone| Interval::named(run.once.as_ref()?, &zone));
+        Some(OnceId { job: line.clone(), keys: KeySet::of(&run), period, id: run.once? })
     }
 
     /// The job's period that has this `id`, if it is over.
@@ -81,6 +91,9 @@ impl Health<'_> {
         let once_per = self.once_per(line).filter(|once_per| !once_per.is_cron())?;
         let failure = self.failure_of(line);
         let period = if let Some(run) = &failure {
+            if run.is_done_despite_failure() {
+                return None;
+            }
             self.past_period(line, &OwnerMembers::of(&run.metadata)?.once?)?
         } else {
             let previous = once_per.at(present.period.as_ref()?.start_ms().checked_sub(1)?)?;

@@ -12,6 +12,8 @@ use crate::settings::RetireTarget;
 
 pub(crate) enum Remedy {
     Retry(OnceId),
+    /// Run the job again for an ID that is done, although its run has failed.
+    Repeat(OnceId),
     /// Run the job for a past period, which does not count for the job.
     Backfill(OnceId),
     /// Start the job as its scheduler does. No ID is known that would make a second start harmless.
@@ -44,7 +46,9 @@ impl Health<'_> {
             Problem::Misconfigured(_) | Problem::DatedAhead(_) => Vec::new(),
             Problem::Failing(failure) if failure.is_of_host => vec![self.dismissal_on_host(failure)],
             Problem::Failing(failure) => self.for_failure(&failure.line),
-            Problem::Stuck(grant, _) => Vec::from_iter(grant.id.map(Remedy::ForceRelease)),
+            Problem::Stuck(grant, _) | Problem::KeptOpen(grant, _) => {
+                Vec::from_iter(grant.id.map(Remedy::ForceRelease))
+            }
             Problem::Overdue(deadline) => self.for_overdue(deadline),
             Problem::Missing => vec![Remedy::RunOwnLine, Remedy::EditConfig],
         }
@@ -82,7 +86,7 @@ impl Health<'_> {
                 let backfill = self.backfill(&open).filter(|past| !self.is_done_by_twin(past));
                 [Remedy::Retry(open)].into_iter().chain(backfill.map(Remedy::Backfill)).collect()
             }
-            None if has_id => Vec::new(),
+            None if has_id => Vec::from_iter(self.done_despite_failure(line).map(Remedy::Repeat)),
             None if failed_id.is_some_and(|id| attempts_left(self.log, &id, line) == Some(0)) => {
                 vec![Remedy::RunWithoutAttempts]
             }

@@ -197,8 +197,17 @@ impl LockHandle {
 
     /// Asks the worker thread of the claim `member` to send a `--once` or `--supersede` query for that claim's key.
     pub(crate) fn query(&self, member: MemberId, query: Query) {
+        self.interrupt(member, MemberCommand::Query(Box::new(query)));
+    }
+
+    /// Asks the worker thread of the claim `member` to log `entry`, unless the key's newest entries say the same.
+    pub(crate) fn keep_logged(&self, member: MemberId, entry: LogEntry) {
+        self.interrupt(member, MemberCommand::KeepLogged(Box::new(entry)));
+    }
+
+    fn interrupt(&self, member: MemberId, command: MemberCommand) {
         if let Some(worker) = self.workers.iter().find(|worker| worker.members.contains(&member)) {
-            worker.send(WorkerCommand::Member(member, MemberCommand::Query(Box::new(query))));
+            worker.send(WorkerCommand::Member(member, command));
             worker.cancel.fire();
         }
     }

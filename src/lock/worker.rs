@@ -4,11 +4,13 @@ mod batch;
 mod extended_wait;
 #[cfg(test)]
 mod failing_store;
+mod notes;
 
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::time::Duration;
 use std::{mem, thread};
 
+use self::notes::Notes;
 use super::claimant::{ClaimAction, Claimant, PrecheckResult, Request, RequestKind, Response};
 use super::member::MemberId;
 use super::message::{ClaimCommand, ClaimEvent};
@@ -52,6 +54,8 @@ pub(super) enum MemberCommand {
     Claim(ClaimCommand),
     /// Send this `--once` or `--supersede` query for the claim's key, without retries.
     Query(Box<Query>),
+    /// Log this entry about background work, unless the key's newest entries say the same. It is not retried.
+    KeepLogged(Box<LogEntry>),
     FinishPrecheck(PrecheckResult),
     /// Renew the claim now, with this longer ttl.
     Extend(Duration),
@@ -61,6 +65,8 @@ pub(super) enum MemberCommand {
 enum WorkerAction {
     /// Send the `--once` or `--supersede` query for the key of the claim at this index.
     Query(usize, Box<Query>),
+    /// Make sure that the log of the claim at this index has this entry.
+    KeepLogged(usize, Box<LogEntry>),
     /// Send the request of the claim at this index, with this deadline.
     Send(usize, Request, BootInstant),
     /// Send the operations of the claims at these indices in one round trip, with this deadline.
@@ -87,6 +93,7 @@ pub(super) struct StoreWorker {
     summary: Option<Box<LogEntry>>,
     /// The `--once` or `--supersede` query to send next, and the index of its claim.
     query: Option<(usize, Box<Query>)>,
+    notes: Notes,
     /// The channel to the main thread. Dropped after `store`, so its closing shows that the store has logged out.
     outbox: Outbox,
 }
@@ -159,6 +166,7 @@ impl StoreWorker {
             is_in_use: false,
             summary: None,
             query: None,
+            notes: Notes::default(),
             outbox,
         };
         (worker, sender)
@@ -210,6 +218,12 @@ impl StoreWorker {
         if is_batching && let Some(action) = batch::of(&sends, now) {
             return Some(action);
         }
+        // A renewal goes first.
+        if sends.is_empty()
+            && let Some((at, entry)) = self.notes.due.pop()
+        {
+            return Some(WorkerAction::KeepLogged(at, entry));
+        }
         match (sends.into_iter().next(), until) {
             (Some((at, request, deadline)), _) => Some(WorkerAction::Send(at, request, deadline)),
             (None, Some(until)) if !listen.is_empty() => Some(WorkerAction::Listen(listen, until)),
@@ -226,7 +240,7 @@ impl StoreWorker {
                 self.extended_wait(RequestKind::Request, &ops.iter().map(|(at, _)| *at).collect::<Vec<_>>())
             }
             WorkerAction::Listen(listeners, _) => self.extended_wait(RequestKind::Listen, listeners),
-            WorkerAction::Rest(_) => None,
+            WorkerAction::KeepLogged(..) | WorkerAction::Rest(_) => None,
         };
         match extended_wait {
             Some(extended_wait) => extended_wait.during(|| self.carry_out(action)),
@@ -238,6 +252,7 @@ impl StoreWorker {
     fn carry_out(&mut self, action: WorkerAction) {
         match action {
             WorkerAction::Query(at, query) => self.send_query(at, *query),
+            WorkerAction::KeepLogged(at, entry) => self.keep_logged(at, entry),
             WorkerAction::Send(at, request, deadline) => self.send(at, &request, deadline),
             WorkerAction::SendTogether(ops, deadline) => self.send_together(&ops, deadline),
             WorkerAction::Listen(listeners, until) => self.listen(&listeners, until),
@@ -414,6 +429,7 @@ impl StoreWorker {
     fn deliver(&mut self, at: usize, command: MemberCommand, now: BootInstant) {
         match command {
             MemberCommand::Query(query) => self.query = Some((at, query)),
+            MemberCommand::KeepLogged(entry) => self.notes.plan(at, entry),
             MemberCommand::FinishPrecheck(precheck) => self.claims[at].claimant.finish_precheck(precheck, now),
             MemberCommand::Extend(ttl) => self.claims[at].claimant.extend(ttl, now),
             MemberCommand::Claim(command) => {
@@ -421,6 +437,7 @@ impl StoreWorker {
                 // its `--attempts`.
                 if matches!(command, ClaimCommand::Release { .. } | ClaimCommand::Leave) {
                     self.query = None;
+                    self.notes.due.clear();
                 }
                 self.claims[at].claimant.interrupted(Some(command), now);
             }

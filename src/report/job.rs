@@ -229,6 +229,8 @@ pub(crate) fn last_failure(log: &History) -> Option<String> {
 
 fn in_use(lock: &KeyView, log: &History) -> Option<String> {
     let waiting = if lock.waiting() > 0 { format!("; {} waiting", lock.waiting()) } else { String::new() };
+    let background = lock.holders.iter().find_map(|holder| log.background_wait(holder.claim));
+    let background = background.map(|wait| format!("; {}", escape(wait.why))).unwrap_or_default();
     let text = match (lock.oldest_running(), &lock.foreign) {
         (Some(holder), _) if holder.who.acquired => {
             let who = holder
@@ -238,9 +240,9 @@ fn in_use(lock: &KeyView, log: &History) -> Option<String> {
                 .map_or_else(|| format!("acquired on {}", host(holder.who.clone())), |label| shown(label, MOST_SHOWN));
             let until = format!("until {}", minute(log.now_ms.saturating_add(holder.left_ms)));
             let end = if holder.is_followed() { FOLLOWED } else { &until };
-            format!("{who}, {}", log.why_outlived(&holder.who.to_members()).map_or(end.into(), escape))
+            format!("{who}, {}", log.why_outlived(holder.claim, &holder.who.to_members()).map_or(end.into(), escape))
         }
-        (Some(holder), _) => running(holder, lock.holders.len(), log),
+        (Some(holder), _) => running(holder, lock.holders.len(), log) + &background,
         (None, foreign) => foreign.as_ref()?.what.clone(),
     };
     Some(text + &waiting)

@@ -153,7 +153,7 @@ impl Notice<'_> {
             | Self::StoreSilent { .. }
             | Self::Retried { .. }
             | Self::FenceLocked(_)
-            | Self::Run(_, Obtained(_) | Unrenewed(_))
+            | Self::Run(_, Obtained(_) | Unrenewed(_) | RunNotice::WorkerAwaited(_))
             | Self::Claim(_, ClaimNotice::Waiting)
             | Self::ForceRelease(_, Waiting { .. } | NotReleasedYet { .. } | NowAdvice(_)) => Level::Waiting,
             Self::Busy { .. } | Self::QueueFull { .. } | Self::Superseded { .. } => Level::Busy,

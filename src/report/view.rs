@@ -109,7 +109,7 @@ pub struct HolderView {
     pub revoked_by: Option<Owner>,
     /// From `inspect`: the --reason of the `force-release` that revoked the claim.
     pub reason: Option<String>,
-    /// From `inspect`: why the lock of a CI job is still held although the job has ended.
+    /// From `inspect`: which process keeps the lock although its command or its CI job has ended.
     pub outlived: Option<String>,
     /// Whether a running process owns the claim.
     pub process: bool,
@@ -253,7 +253,7 @@ impl HolderView {
         let late = self.late("; ");
         line("lease", &format!("{} left of {}{told}{late}", short_ms(self.left_ms), short_ms(self.ttl_ms)));
         if let Some(why) = &self.outlived {
-            line("stuck", &escape(why));
+            line(if self.who.ci_job.is_some() { "stuck" } else { "waits" }, &escape(why));
         } else if self.is_followed() {
             line("renewed", "until its CI job ends");
         } else if self.who.acquired {

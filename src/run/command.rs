@@ -14,7 +14,7 @@ use nix::unistd::Pid;
 use self::trace::{CommandTrace, TREE};
 use super::events::Input;
 use super::supervisor::Supervisor;
-use crate::child::{self, Program, StoppedServices, Survivor, Tree};
+use crate::child::{self, CommandStart, Program, StoppedServices, Survivor, Tree, Worker};
 use crate::clock::BootInstant;
 use crate::keeper::{self, Keeper, KeeperEvent};
 use crate::signal::{self, Received, Signals};
@@ -37,6 +37,8 @@ pub(crate) struct SupervisedCommand {
     /// When rlock itself sent its last KILL.
     killed_at: Cell<Option<BootInstant>>,
     services: Option<StoppedServices>,
+    /// What tells the command's daemons from its work, while they are neither counted nor signalled.
+    spared: Option<CommandStart>,
     trace: CommandTrace,
 }
 
@@ -50,6 +52,7 @@ impl SupervisedCommand {
             has_resumed: false,
             killed_at: Cell::new(None),
             services: None,
+            spared: None,
             trace: CommandTrace::new(program, keepers_signal),
         }
     }
@@ -70,7 +73,30 @@ impl SupervisedCommand {
     }
 
     fn tree(&self) -> Option<Tree> {
-        Some(self.keeper.as_ref()?.tree().noting(self.services))
+        let tree = self.keeper.as_ref()?.tree().noting(self.services);
+        Some(match &self.spared {
+            Some(start) => tree.without_daemons(start),
+            None => tree,
+        })
+    }
+
+    /// Says whether the methods on the command's processes leave out the daemons that `program` has started.
+    pub(super) fn spare_daemons(&mut self, are_spared: bool, program: &Program) {
+        let first = self.keeper.as_ref().filter(|keeper| are_spared && !keeper.is_empty()).and_then(Keeper::first);
+        self.spared = first.map(|first| self.spared.take().unwrap_or_else(|| CommandStart::of(program, first)));
+    }
+
+    /// A background process that is no daemon, while daemons are spared.
+    pub(super) fn worker(&self) -> Option<Worker> {
+        self.keeper.as_ref()?.tree().worker(self.spared.as_ref()?)
+    }
+
+    /// Whether a quick check finds a process that the run waits for. The check can miss one.
+    pub(super) fn sees_live_process(&self) -> bool {
+        match self.spared {
+            Some(_) => self.worker().is_some(),
+            None => self.keeper.as_ref().is_some_and(Keeper::sees_live_process),
+        }
     }
 
     /// Handles a signal that concerns only rlock, and returns any other as an input for the supervisor.
@@ -192,7 +218,10 @@ impl SupervisedCommand {
 
     /// The number of the command's live processes, including descendants.
     pub(crate) fn count(&self) -> usize {
-        self.keeper.as_ref().map_or(0, Keeper::count)
+        match self.spared {
+            Some(_) => self.tree().map_or(0, |tree| tree.count(None)),
+            None => self.keeper.as_ref().map_or(0, Keeper::count),
+        }
     }
 
     /// Tells the keeper to exit: it has nothing left to guard.

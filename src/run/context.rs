@@ -55,6 +55,8 @@ pub(super) struct RunContext<'a> {
     pub(super) kept_stderr: Option<KeptStderr>,
     /// The captured end of stderr, once the command has failed.
     pub(super) stderr: Option<String>,
+    /// Whether the log may name a background process that keeps this run open.
+    pub(super) has_logged_worker: bool,
 }
 
 impl<'a> RunContext<'a> {
@@ -76,6 +78,7 @@ impl<'a> RunContext<'a> {
             precheck: run.once.as_ref().is_none_or(|once| once.work.again).then_some(PrecheckResult::Acquire),
             kept_stderr: None,
             stderr: None,
+            has_logged_worker: false,
         }
     }
 

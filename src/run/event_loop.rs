@@ -1,6 +1,7 @@
 //! The event loop: gathers what happened, asks the [`Supervisor`], and performs its actions.
 
 mod admission;
+mod background;
 mod caller;
 mod extension;
 mod hold;
@@ -86,14 +87,16 @@ pub(super) struct EventLoop<'a, 'b> {
     /// The name of a remote client, such as ssh, that was running when the command was told to stop.
     client: Option<&'static str>,
     has_awaited_adopter: bool,
+    /// When to make sure again that the key's log names the background process that keeps the run open.
+    log_worker_at: Option<BootInstant>,
 }
 
 impl<'a, 'b> EventLoop<'a, 'b> {
     pub(super) fn new(context: &'a mut RunContext<'b>, reporter: &'a mut Reporter, resources: Resources) -> Self {
-        let RunSettings { ttl, kill_delay, on_lost, signal, forward, max_runtime, hold_at_least, hold_tree, .. } =
+        let RunSettings { ttl, kill_delay, on_lost, signal, forward, max_runtime, hold_at_least, leftovers, .. } =
             *context.run;
         let config = LeaseConfig { ttl, kill_delay, on_lost };
-        let policy = Policy { lease: config, signal, forward, max_runtime, hold_at_least, hold_tree };
+        let policy = Policy { lease: config, signal, forward, max_runtime, hold_at_least, leftovers };
         Self {
             context,
             reporter,
@@ -109,6 +112,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             lost_lease_end: None,
             client: None,
             has_awaited_adopter: false,
+            log_worker_at: None,
         }
     }
 
@@ -133,6 +137,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             self.read_claim_events();
             self.drive_admission();
             self.drive_extension();
+            self.log_worker();
 
             if let Some(exit) = self.exit {
                 self.report_unreleased();
@@ -327,6 +332,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
 
     /// Performs `action` and returns its immediate result, if it has one.
     fn perform(&mut self, action: Action) -> Option<Input> {
+        self.resources.command.spare_daemons(self.supervisor.spares_daemons(), &self.resources.program);
         match action {
             Action::GiveUp => self.give_up(),
             Action::Spawn if self.is_relay_cancelled() => self.cancel_start(),
@@ -347,13 +353,10 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             }
             Action::SignalTree(number) => self.signal_tree(number),
             Action::KillTree { by: deadline } => return Some(self.kill_tree(deadline)),
-            Action::CheckTree if self.keeper().is_some_and(Keeper::sees_live_process) => {}
-            Action::CountSurvivors | Action::CheckTree => {
-                let count = self.resources.command.count();
-                self.reporter.record_left_running(count);
-                self.notice_cut_short();
-                return Some(Input::Survivors(count));
-            }
+            Action::CheckTree if self.resources.command.sees_live_process() => return Some(Input::Survivors(1)),
+            Action::CountSurvivors | Action::CheckTree => return Some(self.count_survivors()),
+            Action::SayAwaited => self.say_awaited(),
+            Action::SayLeftoversStopped => self.say_leftovers_stopped(),
             Action::SayLost(loss) => self.lost(loss),
             Action::SayOverrun => self.overran(),
             Action::SayAdoptersStopped(number) => {
@@ -443,7 +446,10 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     fn overran(&mut self) {
         self.note_client();
         self.context.state.on_overrun();
-        self.reporter.overran(self.context);
+        match self.resources.command.worker().filter(|_| self.supervisor.has_overrun_after_success()) {
+            Some(worker) => self.reporter.explain(self.context, RunNotice::WorkerOverran(&worker, self.context.run)),
+            None => self.reporter.overran(self.context),
+        }
     }
 
     fn suspend(&mut self, number: i32) -> Option<Input> {
@@ -477,6 +483,14 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         if killed_at > end && self.context.state.is_started() && !is_exempt {
             self.reporter.killed_late(self.context, killed_at.since(end));
         }
+    }
+
+    fn count_survivors(&mut self) -> Input {
+        let count = self.resources.command.count();
+        let with_daemons = self.keeper().filter(|_| self.supervisor.spares_daemons()).map_or(count, Keeper::count);
+        self.reporter.record_left_running(with_daemons);
+        self.notice_cut_short();
+        Input::Survivors(count)
     }
 
     fn kill_tree(&mut self, deadline: BootInstant) -> Input {

@@ -7,6 +7,7 @@ use crate::clock::BootInstant;
 use crate::exit::Exit;
 use crate::keeper::Deadlines;
 use crate::lock::lease::{LeaseConfig, Loss};
+use crate::settings::Leftovers;
 
 /// What the user asked for on loss, signals and limits.
 #[derive(Clone, Copy, Debug)]
@@ -21,8 +22,8 @@ pub(crate) struct Policy {
     pub max_runtime: Option<Duration>,
     /// How long after the command's start the key is kept, if the command ends sooner.
     pub hold_at_least: Option<Duration>,
-    /// Whether the key is held until all of the command's descendants have ended (`--hold-tree`).
-    pub hold_tree: bool,
+    /// What happens to the processes that outlive the command's first.
+    pub leftovers: Leftovers,
 }
 
 /// An event for the `Supervisor`, the state machine that decides what a run does next.
@@ -80,7 +81,7 @@ pub(crate) enum Input {
     Killed { all: bool },
 }
 
-/// An action for the event loop.
+/// An action for the event loop. Those on the command's processes leave its daemons out if the supervisor spares them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     /// Leave the queue; [`Input::NotObtained`] or [`Input::Released`] follows.
@@ -101,10 +102,15 @@ pub(crate) enum Action {
     KillTree { by: BootInstant },
     /// Count the remaining processes; [`Input::Survivors`] follows.
     CountSurvivors,
-    /// Count the command's remaining processes, unless a quick check finds one alive; then no input follows.
+    /// Find out whether any process remains that the run waits for; [`Input::Survivors`] follows, with 1 if a quick
+    /// check has found one.
     CheckTree,
-    /// Log that `--hold-tree` waits for this many processes.
+    /// Log that the run waits for this many processes.
     SayHoldingTree(usize),
+    /// Name the background process that keeps the run open, on stderr and in the key's log.
+    SayAwaited,
+    /// Name the background process that is about to be stopped.
+    SayLeftoversStopped,
     /// Log that the command's remaining processes get this signal, since the exit status will not show it.
     SayTreeStopped(i32),
     /// Log that the parent has died, and which signal the command gets if there is one.

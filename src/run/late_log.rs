@@ -35,6 +35,7 @@ pub(super) fn write(context: &RunContext<'_>, summary: &LogEntry) {
     let own = |id| LogEntry { id: Some(id), limit: Some(context.run.limit), ..summary.clone() };
     let mut notes: Vec<_> = unlogged(context, &summary).into_iter().map(|(key, id)| (key, id, own(id))).collect();
     notes.extend(context.run.keys.iter().filter_map(|key| step(context, key, &summary)));
+    notes.extend(ends_of_waits(context));
     if notes.is_empty() {
         return;
     }
@@ -67,6 +68,16 @@ fn step<'a>(context: &RunContext<'_>, key: &'a Key, summary: &LogEntry) -> Optio
         note(&context.enclosing.enter(key, &context.settings.store.url.name())?)
     };
     Some((key, setup::new_claim_id().ok()?, note?))
+}
+
+/// Returns the entries that say that the run no longer waits for background work. Only an adopted claim needs one,
+/// since it stays held.
+fn ends_of_waits<'a>(context: &'a RunContext<'_>) -> impl Iterator<Item = (&'a Key, ClaimId, LogEntry)> {
+    context.members.configured().filter(|_| context.has_logged_worker).filter_map(|member| {
+        let (holder, id) = (member.adopted()?, setup::new_claim_id().ok()?);
+        let entry = LogEntry::outlived(id, context.owner.to_members(), "its background processes have ended".into());
+        Some((&member.key, id, entry.with_wait(holder, None)))
+    })
 }
 
 fn unlogged<'a>(context: &'a RunContext<'_>, summary: &LogEntry) -> Vec<(&'a Key, ClaimId)> {

@@ -3,8 +3,9 @@
 //! An [`Input`] and the current instant go in, [`Action`]s come out. Nothing here reads a clock, a socket or a process.
 
 mod deferred_start;
-mod hold_tree;
+mod leftovers;
 mod no_lease;
+mod parent;
 mod pause;
 #[cfg(test)]
 mod simulator;
@@ -13,12 +14,14 @@ mod stage;
 use std::mem;
 use std::time::Duration;
 
+use self::leftovers::Background;
 use self::stage::{Stage, StopCause, Stopping};
 use super::events::{Action, Input, Policy};
 use crate::child::ChildStatus;
 use crate::clock::BootInstant;
 use crate::exit::{Exit, ExitKind};
 use crate::lock::lease::{Lease, LeaseAction, Loss};
+use crate::settings::Leftovers;
 use crate::{signal, timing};
 
 /// How often rlock counts the command's remaining processes after signalling them.
@@ -35,6 +38,7 @@ pub(crate) struct Supervisor {
     stage: Stage,
     lease: Option<Lease>,
     stopping: Option<Stopping>,
+    background: Option<Background>,
     /// When the keeper was told to start the command.
     spawned_at: Option<BootInstant>,
     is_started: bool,
@@ -62,6 +66,7 @@ impl Supervisor {
             stage: Stage::Acquiring,
             lease: None,
             stopping: None,
+            background: None,
             spawned_at: None,
             is_started: false,
             early_signals: Vec::new(),
@@ -199,7 +204,7 @@ impl Supervisor {
                 self.exit = Exit::Code(code);
                 self.release();
             }
-            Input::Ended(status) if matches!(self.stage, Stage::Starting | Stage::Running) => self.ended(status),
+            Input::Ended(status) if matches!(self.stage, Stage::Starting | Stage::Running) => self.ended(status, now),
             // The keeper has signalled the command because rlock was late. Send no second signal, but KILL must follow
             // even if a renewal was in flight.
             Input::KeeperActed => {
@@ -233,13 +238,11 @@ impl Supervisor {
         if self.overrun_at().is_some_and(|at| now >= at) {
             self.overrun(now);
         } else if self.kill_at().is_some_and(|at| now >= at) {
-            if let Some(StopCause::Signal(number)) = self.cause()
-                && !self.has_outlived
-            {
+            if !self.is_cut_short() && !self.has_outlived && self.stopping.is_some() {
                 self.actions.push(Action::SayTreeStopped(libc::SIGKILL));
-                if self.stage == Stage::Starting {
-                    self.exit = Exit::Signal(number);
-                }
+            }
+            if let (Some(StopCause::Signal(number)), Stage::Starting) = (self.cause(), self.stage) {
+                self.exit = Exit::Signal(number);
             }
             self.kill(now);
         } else if matches!(self.stage, Stage::Draining { count_at } if now >= count_at) {
@@ -429,10 +432,10 @@ impl Supervisor {
         }
     }
 
-    fn ended(&mut self, status: ChildStatus) {
+    fn ended(&mut self, status: ChildStatus, now: BootInstant) {
         match status {
             _ if self.is_cut_short() => {}
-            ChildStatus::Code(code) => self.exit = Exit::Code(u8::try_from(code).unwrap_or(u8::MAX)),
+            ChildStatus::Code(code) => self.exited(u8::try_from(code).unwrap_or(u8::MAX), now),
             ChildStatus::Signal(number) => {
                 self.exit = Exit::Signal(number);
                 // Stop the command's other processes too: a process killed by a signal had no chance to end its
@@ -448,14 +451,24 @@ impl Supervisor {
         self.actions.push(Action::CountSurvivors);
     }
 
-    /// Handles the `count` of remaining processes. After an ordinary exit they may run on, but when stopping they must
-    /// end before the release.
+    fn recount(&mut self, now: BootInstant) {
+        if self.is_holding_tree() {
+            self.plan_check(now);
+            self.actions.push(Action::CheckTree);
+        } else {
+            self.stage = Stage::Draining { count_at: now + COUNT_EVERY };
+            self.actions.push(Action::CountSurvivors);
+        }
+    }
+
+    /// Handles the `count` of remaining processes, which must end before the release unless they may run on.
     fn counted(&mut self, count: usize, now: BootInstant) {
         match (self.stage, self.cause()) {
             (Stage::Counting | Stage::Draining { .. } | Stage::Killing, _) if count == 0 => self.release(),
             (Stage::Killing, _) => self.outlived(now),
-            (Stage::Counting, None) if self.policy.hold_tree => self.hold_tree(count, now),
-            (Stage::Counting, None) => self.release(),
+            (Stage::Counting, None) if self.policy.leftovers == Leftovers::Leave => self.release(),
+            (Stage::Counting, None) => self.hold_tree(count, now),
+            (Stage::Draining { .. }, None) => self.found_work(now),
             (Stage::Counting, Some(cause)) => {
                 self.stage = Stage::Draining { count_at: now + COUNT_EVERY };
                 if let StopCause::Signal(number) = cause {
@@ -539,10 +552,13 @@ impl Supervisor {
         self.actions.push(Action::Release { keep_until });
     }
 
-    /// Postpones the release while other runs have adopted the claim. If the command was stopped, exits instead: its
-    /// processes are dead by now, so those runs are not among them and renew the lease themselves.
+    /// Postpones the release while other runs have adopted the claim. If the command was stopped, exits instead: those
+    /// runs were out of the stop's reach, and renew the lease themselves.
     fn linger(&mut self, now: BootInstant) {
+        self.stopping.take_if(|stopping| stopping.cause == StopCause::Leftovers);
         if self.stopping.is_none() {
+            // Those runs are daemons or no part of the command, so a stop must now reach the daemons.
+            self.background = None;
             self.stage = Stage::Lingering { retry_at: now + timing::LINGER };
         } else {
             self.actions.push(Action::SayLeftToAdopter);

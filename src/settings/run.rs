@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::given::Given;
+use super::leftovers::{self, Leftovers};
 use super::once::OnceSettings;
 use super::sources::Sources;
 use super::{Command, ReportTarget, Task, once, order, period, table, timetable, values};
@@ -73,8 +74,8 @@ pub struct RunSettings {
     pub max_runtime: Option<Duration>,
     /// How long after the command's start the lock is kept, if the command ends sooner.
     pub hold_at_least: Option<Duration>,
-    /// Whether the lock is held until the command and all its descendants have ended.
-    pub hold_tree: bool,
+    /// What happens to the processes that outlive the command's first.
+    pub(crate) leftovers: Leftovers,
     /// Whether the end of a failed command's stderr goes into the log.
     pub keep_stderr: bool,
     /// The exit codes of the command that count as 0.
@@ -199,7 +200,7 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result
         is_kill_delay_chosen: false,
         max_runtime: None,
         hold_at_least: None,
-        hold_tree: false,
+        leftovers: Leftovers::Await,
         keep_stderr: false,
         success_codes: Vec::new(),
         die_with_parent: false,
@@ -260,7 +261,7 @@ pub(super) fn run(
         is_kill_delay_chosen: sources.get(table::KILL_AFTER, args.kill_after.as_ref()).is_some(),
         max_runtime: sources.value(table::MAX_RUNTIME, args.max_runtime.as_ref())?.flatten(),
         hold_at_least: hold_at_least.filter(|least| !least.is_zero()),
-        hold_tree: args.hold_tree || sources.is_on(table::HOLD_TREE),
+        leftovers: leftovers::resolve(args, sources)?,
         keep_stderr: args.keep_stderr || sources.is_on(table::KEEP_STDERR),
         success_codes: sources.value(table::SUCCESS_CODES, args.success_codes.as_ref())?.unwrap_or_default(),
         die_with_parent: args.die_with_parent || sources.is_on(table::DIE_WITH_PARENT),

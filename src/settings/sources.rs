@@ -2,7 +2,7 @@
 
 use std::ffi::OsStr;
 
-use super::file::{Section, Value, Values};
+use super::file::{Section, SectionLevel, Value, Values};
 use super::given::Given;
 use super::table::{self, SETTINGS, Setting, SettingScope, SettingSpec, SubcommandGroup};
 use crate::exit::Error;
@@ -67,6 +67,11 @@ impl Sources {
     /// Whether the file turns a switch on.
     pub(super) fn is_on(&self, switch: &Setting<()>) -> bool {
         self.values.get(switch.name()).is_some_and(Value::is_on)
+    }
+
+    /// The kind of section in which the file turns a switch on.
+    pub(super) fn level_if_on(&self, switch: &Setting<()>) -> Option<SectionLevel> {
+        self.values.get(switch.name()).filter(|value| value.is_on()).map(Value::level)
     }
 
     pub(super) fn is_invalid(&self, setting: &SettingSpec) -> bool {

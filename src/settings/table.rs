@@ -59,6 +59,7 @@ settings! {
     KEEP_STDERR: () = "keep-stderr", Switch, "true", Either, RUN, |_| Ok(());
     KILL_AFTER: Duration = "kill-after", Duration, r#""5s""#, Either, RUN_HOLD, |it| it.up_to(YEAR);
     LABEL: String = "label", Text, r#""nightly""#, Either, LOCKING, |it| Ok(it.text.to_string_lossy().into());
+    LEAVE_RUNNING: () = "leave-running", Switch, "true", Either, RUN, |_| Ok(());
     LOCAL_FIRST: () = "local-first", Switch, "true", Either, RUN_HOLD, |_| Ok(());
     LOG_ENTRIES: usize = "log-entries", Number, "1000", Top, ALL, values::entries;
     LOG_MAX_AGE: Duration = "log-max-age", Duration, r#""90d""#, Top, ALL, |it| it.age(&AGE);

@@ -29,7 +29,7 @@ struct EntryView<'a> {
     /// When the entry was written, by the store's clock.
     logged_at: String,
     /// acquired, finished, released, restored, lost, condemned, retired, dismissed for a `retire` with an option,
-    /// step for a run under an `acquire`, or outlived if a process keeps the lock of a CI job that has ended.
+    /// step for a run under an `acquire`, or outlived if a process keeps a lock after its command or CI job has ended.
     event: &'a LogEvent,
     /// What the run counts as, such as succeeded or failed. Only one entry of a run has it; see rlock-monitoring(7).
     result: Option<RunVerdict>,

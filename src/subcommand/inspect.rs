@@ -128,15 +128,18 @@ fn recent_log(store: &mut dyn Backend, key: &Key) -> History {
     logs.unwrap_or_default().pop().unwrap_or_default()
 }
 
-/// Adds who has told a holder to stop, when and why, and why a lock outlives its CI job, if the log can be read.
+/// Adds who has told a holder to stop, when and why, and why a lock outlives its command or CI job, if the log can be read.
 fn add_from_log(store: &mut dyn Backend, key: &Key, status: &KeyStatus, view: &mut KeyView) {
-    if !view.holders.iter().any(|holder| holder.revoked || holder.who.ci_job.is_some()) {
+    let needs_all = view.holders.iter().any(|holder| holder.revoked || holder.who.ci_job.is_some());
+    if !needs_all && !view.holders.iter().any(|holder| holder.process) {
         return;
     }
-    let logs = store.history(slice::from_ref(key), MOST_ENTRIES, BootInstant::now() + timing::LONGEST_TRY);
+    let newest = if needs_all { MOST_ENTRIES } else { job::RECENT_ENTRIES };
+    let logs = store.history(slice::from_ref(key), newest, BootInstant::now() + timing::LONGEST_TRY);
     for (holder, held) in view.holders.iter_mut().zip(&status.holders) {
         let metadata = holder.who.to_members();
-        holder.outlived = logs.iter().flatten().find_map(|log| log.why_outlived(&metadata)).map(Into::into);
+        holder.outlived =
+            logs.iter().flatten().find_map(|log| log.why_outlived(holder.claim, &metadata)).map(Into::into);
         if let Some(entry) = logs.iter().flatten().find_map(|log| log.revocation(holder.claim)) {
             holder.add_revocation(entry, held, status.now_ms);
         }

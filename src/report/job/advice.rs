@@ -113,6 +113,19 @@ impl Adviser<'_> {
         (AdvisedAction::Retry, format!("To retry {}, {how}{effect}", subject(self.health, open)), command)
     }
 
+    /// The text and the command that repeat an ID whose run has failed only for its background work.
+    fn repeat(&self, done: &OnceId) -> (AdvisedAction, String, Option<String>) {
+        let options = id_options(done) + " --again";
+        let command = done.keys.all(self.key).map(|keys| self.run_line(&keys, &options, "COMMAND"));
+        let how =
+            if command.is_some() { format!("this with {USUAL_OPTIONS}") } else { format!("the job with {options}") };
+        let text = format!(
+            "The command had succeeded, so {} counts as done. If its background work must be repeated, run {how}",
+            subject(self.health, done)
+        );
+        (AdvisedAction::Retry, text, command)
+    }
+
     /// The retry that `inspect` gives for the ID `stored`. `None` if its keys are unknown, or if `status` has other
     /// advice to give first.
     pub(super) fn plain_retry(&self, stored: StoredId<'_>, has_one_key: bool) -> Option<String> {
@@ -162,6 +175,7 @@ impl Adviser<'_> {
         let (action, text, command) = match remedy {
             Remedy::Retry(open) => self.retry(open, false),
             Remedy::Backfill(past) => self.retry(past, true),
+            Remedy::Repeat(done) => self.repeat(done),
             Remedy::RunOwnLine => (
                 AdvisedAction::Retry,
                 "To retry, run the job's usual rlock command, unless somebody already has".into(),

@@ -1,7 +1,7 @@
 //! Formats a job's problems, and informational remarks.
 
 use super::{dated_ahead, minute};
-use crate::health::{Deadline, Failure, Health, JobState, OnceId, Problem, host_of};
+use crate::health::{Deadline, Failure, Health, JobState, MOST_KEPT_OPEN_MS, OnceId, Problem, host_of};
 use crate::history::History;
 use crate::history::jobs::{JobSchedule, MOST_JOBS};
 use crate::report::Owner;
@@ -16,6 +16,10 @@ pub(super) fn cause(problem: &Problem<'_>, log: &History) -> (String, Option<Str
         Problem::Stuck(grant, most_ms) => {
             let place = host(Owner::from_members(&grant.metadata));
             (format!("held for more than {} on {place}", short_ms(*most_ms)), host_of(grant))
+        }
+        Problem::KeptOpen(grant, why) => {
+            let place = host(Owner::from_members(&grant.metadata));
+            (format!("on {place}, {}, for more than {}", escape(why), short_ms(MOST_KEPT_OPEN_MS)), host_of(grant))
         }
         Problem::Overdue(missed) => {
             let place = missed.host.as_ref().map(|host| format!(", last run on {}", shown(host, MOST_SHOWN)));

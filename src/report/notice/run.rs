@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::pause::PauseNotice;
+use crate::child::Worker;
 use crate::history::LogEntry;
 use crate::lock::inherited::ClaimList;
 use crate::lock::lease::{Loss, OnLost};
@@ -15,8 +16,7 @@ use crate::{signal, suggestion};
 const NOT_KEPT: &str = "not kept as --hold-at-least asks";
 const NOT_EXPECTED: &str = "this run does not count for --expect: its claim is adopted; give --expect to the outer run";
 const OR_PAUSE: &str = ", or --on-lost pause, which can resume the command (see: man rlock-fencing, Pausing)";
-const LEFT_IN_BACKGROUND: &str = "the shell has started its work in the background, where it outlives the lock; add \
-                                  --hold-tree to hold the lock until it ends";
+const TO_LEAVE: &str = "to let it run without the lock, start it with setsid, or pass --leave-running";
 
 /// A message about a run's lease or command. `error` is the store's last error, `look` the key's status, `keep` whether
 /// `--hold-at-least` was given, and `on_lost` is `None` if the command never started.
@@ -54,7 +54,9 @@ pub enum RunNotice<'a> {
     NotReleasedInOutage { keep: bool, error: &'a str, blocks: Duration },
     ScriptStopped(i32),
     ClientStopped(&'a str),
-    LeftInBackground,
+    WorkerAwaited(Option<&'a Worker>),
+    WorkerStopped { worker: Option<&'a Worker>, has_failed: bool },
+    WorkerOverran(&'a Worker, &'a RunSettings),
     AdopterCannotExpect,
     JobEnded(Option<i32>),
     CallerEnded,
@@ -67,7 +69,13 @@ pub enum RunNotice<'a> {
 }
 
 impl RunNotice<'_> {
+    /// Says which background process keeps a run open.
+    pub(crate) fn kept_open_by(worker: Option<&Worker>) -> String {
+        format!("{} still runs after the command has exited", named(worker))
+    }
+
     /// Returns the message. `hint` says how to inspect the key.
+    #[expect(clippy::too_many_lines, reason = "a table with one arm per notice")]
     pub(super) fn text(self, hint: &str) -> String {
         match self {
             Self::Delayed(delay) => format!("asking for the lock in {} (--jitter)", short(delay)),
@@ -114,7 +122,11 @@ impl RunNotice<'_> {
             Self::ClientStopped(client) => may_go_on(client),
             Self::ServicesStopped(names) => services_stopped(names),
             Self::AdopterCannotExpect => NOT_EXPECTED.into(),
-            Self::LeftInBackground => LEFT_IN_BACKGROUND.into(),
+            Self::WorkerAwaited(worker) => {
+                format!("{}, so the lock stays held; {TO_LEAVE}", Self::kept_open_by(worker))
+            }
+            Self::WorkerStopped { worker, has_failed } => worker_stopped(worker, has_failed),
+            Self::WorkerOverran(worker, run) => worker_overran(worker, run),
             Self::ParentDied(signal) => stopped_because(PARENT_DIED, signal),
             Self::JobEnded(signal) => stopped_because("the CI job has ended (--follow-job)", signal),
             Self::CallerEnded => CALLER_ENDED.into(),
@@ -136,6 +148,28 @@ pub(crate) fn tree_stopped(number: i32) -> String {
         libc::SIGKILL => "SIGKILL ends the processes that have not stopped in time".into(),
         _ => format!("{} stops what the command left running", signal::name(number)),
     }
+}
+
+fn named(worker: Option<&Worker>) -> String {
+    worker.map_or("a background process".into(), ToString::to_string)
+}
+
+fn worker_stopped(worker: Option<&Worker>, has_failed: bool) -> String {
+    let worker = named(worker);
+    if has_failed {
+        format!("stopping {worker}, which the failed command left running; {TO_LEAVE}")
+    } else {
+        format!(
+            "stopping {worker}, which the command left running and would die with this container or service; to let \
+             it finish, pass --hold-tree"
+        )
+    }
+}
+
+fn worker_overran(worker: &Worker, run: &RunSettings) -> String {
+    let most = short(run.max_runtime.unwrap_or_default());
+    let id = if run.once.is_some() { "; the ID counts as done, so only --again repeats it" } else { "" };
+    format!("stopping {worker}, which the command left running beyond {most} (--max-runtime){id}; {TO_LEAVE}")
 }
 
 fn services_stopped(names: &[String]) -> String {

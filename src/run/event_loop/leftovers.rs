@@ -1,4 +1,4 @@
-//! Warns of what a run may leave behind: work behind a client such as ssh or in the background, and held keys.
+//! Warns of what a run may leave behind: work behind a client such as ssh, and held keys.
 
 use super::EventLoop;
 use crate::child::remote_client;
@@ -29,7 +29,7 @@ impl EventLoop<'_, '_> {
         self.reporter.may_stay_held(context, &ClaimList(claims));
     }
 
-    /// Warns of remote or background work that may still be running, and of services that a stop has ended. Call it
+    /// Warns of remote work that may still be running, and of services that a stop has ended. Call it
     /// once the command has ended.
     pub(super) fn report_leftovers(&self) {
         let context = &self.context;
@@ -41,17 +41,14 @@ impl EventLoop<'_, '_> {
             self.log(RunNotice::ServicesStopped(&services));
         }
         let ran_on = context.state.outcome() == ExitKind::Lost && context.run.on_lost == OnLost::Warn;
-        if context.state.outcome() != ExitKind::Ok && !ran_on || self.supervisor.was_told_to_stop() {
+        if context.state.outcome() != ExitKind::Ok && !ran_on
+            || self.supervisor.was_told_to_stop()
+            || self.client.is_some() && self.supervisor.spares_daemons()
+        {
             // Fall back to the command's name: the terminal or the keeper may have ended the client before the scan.
             if let Some(client) = self.client.or_else(|| remote_client(context.owner.cmd.as_deref()?)) {
                 self.log(RunNotice::ClientStopped(client));
             }
-        } else if self.reporter.report().left_running > 0
-            && !self.has_awaited_adopter
-            && context.members.configured().any(|member| member.outer.is_none())
-            && self.resources.program.ends_in_background()
-        {
-            self.log(RunNotice::LeftInBackground);
         }
     }
 }

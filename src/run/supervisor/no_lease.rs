@@ -8,6 +8,7 @@ use super::stage::Stage;
 use crate::clock::BootInstant;
 use crate::lock::lease::{LeaseConfig, OnLost};
 use crate::run::events::{Action, Policy};
+use crate::settings::Leftovers;
 
 impl Supervisor {
     /// Creates a supervisor that waits for [`Self::start_without_lease`]. KILL follows a stop signal after
@@ -20,7 +21,8 @@ impl Supervisor {
             forward: true,
             max_runtime: None,
             hold_at_least: None,
-            hold_tree: false,
+            // Background processes inherit the lock, and so keep it.
+            leftovers: Leftovers::Leave,
         })
     }
 

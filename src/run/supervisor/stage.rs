@@ -17,7 +17,7 @@ pub(super) enum Stage {
     Running,
     /// The command's first process ended; the remaining processes are being counted.
     Counting,
-    /// The remaining processes were signalled, or `--hold-tree` waits for them; they are counted again at `count_at`.
+    /// The remaining processes were signalled, or the run waits for them; they are counted again at `count_at`.
     Draining { count_at: BootInstant },
     /// The command's processes are being killed.
     Killing,
@@ -41,9 +41,11 @@ impl Stage {
     }
 }
 
-/// Why all of the command's processes must end. A later variant overrides an earlier one.
+/// Why the command's processes must end. A later variant overrides an earlier one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StopCause {
+    /// The first process has exited, and the run does not wait for the background work that it has left.
+    Leftovers,
     /// This stop signal arrived. It is TERM if the cause is that the command's first process died of a signal.
     Signal(i32),
     /// `--max-runtime` expired.

@@ -20,7 +20,7 @@ pub(super) fn run(on_lost: OnLost) -> Supervisor {
         forward: true,
         max_runtime: None,
         hold_at_least: None,
-        hold_tree: false,
+        leftovers: Leftovers::Leave,
     })
 }
 

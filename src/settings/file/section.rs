@@ -12,7 +12,7 @@ use crate::settings::table::{SettingSpec, URL};
 pub(in crate::settings) type Values = BTreeMap<&'static str, Value>;
 
 /// Where a value is set: at the top level, in a glob's table, or in a key's own table.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::settings) enum SectionLevel {
     Top,
     Glob,

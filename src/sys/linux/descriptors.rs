@@ -8,6 +8,7 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::PathBuf;
 
 use nix::unistd::Pid;
+use rustix::fs::{AtFlags, CWD, FileType, Statx, StatxFlags, statx};
 
 /// How many of a process's descriptors are read. A server can have a hundred thousand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,6 +65,13 @@ impl Descriptor {
     /// Whether the descriptor is open and has a path, unlike a pipe or socket, whose locks can be slow to list.
     pub(crate) fn has_path(self) -> bool {
         self.target().is_some_and(|path| path.is_absolute())
+    }
+
+    /// Whether the descriptor is a pipe or a FIFO. It asks no file server, and so cannot hang.
+    pub(crate) fn is_pipe(self) -> bool {
+        let is_fifo = |stat: Statx| FileType::from_raw_mode(stat.stx_mode.into()) == FileType::Fifo;
+        self.target().is_some_and(|name| name.as_os_str().as_encoded_bytes().starts_with(b"pipe:"))
+            || statx(CWD, self.link(), AtFlags::STATX_DONT_SYNC, StatxFlags::TYPE).is_ok_and(is_fifo)
     }
 
     pub(crate) fn is_for_writing(self) -> bool {

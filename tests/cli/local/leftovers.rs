@@ -29,18 +29,6 @@ fn a_line_for_bash_gets_a_warning_even_with_skip() {
 }
 
 #[test]
-fn work_in_the_background_is_mentioned_but_an_agent_is_not() {
-    let fixture = Fixture::new();
-    fixture.write("daemon", "while [ -e daemon ]; do sleep 0.05; done");
-    for args in [&["--skip", "-c", "sh daemon &"][..], &["bash", "-c", "nohup sh daemon &> out & echo $! > pid"]] {
-        fixture.run("job", args).done().assert_message(0, &["outlives the lock", "--hold-tree"]);
-    }
-    for line in ["setsid -f sh daemon; true", "sh daemon & true"] {
-        fixture.run("job", &["-c", line]).done().is(0, "");
-    }
-}
-
-#[test]
 fn a_client_that_is_cut_short_is_named() {
     const SAID: &str =
         "the work that ssh has started may go on without the lock (see: man rlock-fencing, Work that runs elsewhere)";

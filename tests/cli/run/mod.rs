@@ -1,5 +1,6 @@
 //! `rlock run` from its start to its exit code.
 
+mod background;
 mod background_errors;
 mod emptied_stdout;
 mod exit_codes;

@@ -19,6 +19,8 @@ pub(crate) enum Bug {
     ReleaseOfAnybody,
     /// Signals reach only the command's first process.
     SignalToOnePid,
+    /// A run does not see the background work of a command that has exited by itself.
+    BackgroundUnseen,
     /// The keeper never stops the command.
     NoKeeper,
     /// Waiters never expire.
@@ -40,7 +42,7 @@ pub(crate) enum Bug {
 }
 
 /// Each bug, with a substring of the checker's failure message that must catch it.
-const CAUGHT_BY: [(Bug, &str); 13] = [
+const CAUGHT_BY: [(Bug, &str); 14] = [
     (Bug::ResumeUnrenewed, "resumed after its lease"),
     (Bug::DeadlineFromReply, "deadline later than its lease"),
     (Bug::DeadlineFromUnanswered, "deadline later than its lease"),
@@ -48,6 +50,7 @@ const CAUGHT_BY: [(Bug, &str); 13] = [
     (Bug::NoRelease, "got the key after its run ended"),
     (Bug::ReleaseOfAnybody, "was removed by Release"),
     (Bug::SignalToOnePid, "runs without a lease"),
+    (Bug::BackgroundUnseen, "runs without a lease"),
     (Bug::NoKeeper, "died after its lease"),
     (Bug::HeartbeatIgnored, "was free"),
     (Bug::RenewAfterRelease, "uses its id after its release"),

@@ -1,7 +1,7 @@
 //! A simulated run's keeper and command, and the faults that hit its processes.
 
 use super::bug::Bug;
-use super::plan::LATE;
+use super::plan::{LATE, Spec};
 use super::world::{SimEvent, World};
 use crate::child::ChildStatus;
 use crate::clock::BootInstant;
@@ -87,9 +87,9 @@ impl World {
         }
         one.command = Command::Runs;
         self.checker.on_command_start(owner, one.token);
-        let work = self.plan.owners[owner].work;
+        let Spec { work, code, .. } = self.plan.owners[owner];
         let soon = self.random.below(LATE);
-        self.after(work, SimEvent::Dead(owner, ChildStatus::Code(0)));
+        self.after(work, SimEvent::Dead(owner, ChildStatus::Code(code)));
         self.after(soon, SimEvent::Receives(owner, Input::Started));
         self.arm(owner);
         if !self.owners[owner].rlock_lives {
@@ -124,10 +124,11 @@ impl World {
         }
         one.command = Command::Orphans;
         let tells = !one.keeper.is_gone;
-        if matches!(status, ChildStatus::Code(_)) || killed && !one_pid {
-            self.orphans_dead(owner);
-        } else {
-            self.after(self.plan.owners[owner].rest, SimEvent::OrphansDead(owner));
+        let Spec { background, rest, .. } = self.plan.owners[owner];
+        match status {
+            ChildStatus::Code(_) if background > 0 => self.after(background, SimEvent::OrphansDead(owner)),
+            ChildStatus::Signal(_) if !killed || one_pid => self.after(rest, SimEvent::OrphansDead(owner)),
+            _ => self.orphans_dead(owner),
         }
         if tells {
             let soon = self.random.below(MS);

@@ -18,6 +18,7 @@ use crate::lock::lease::{Lease, Loss};
 use crate::lock::message::{AcquireFailure, ClaimCommand, ClaimEvent};
 use crate::run::events::{Action, Input, Policy};
 use crate::run::supervisor::Supervisor;
+use crate::settings::Leftovers;
 use crate::store::StoreError;
 use crate::store::StoreErrorKind::Indeterminate;
 use crate::testing;
@@ -72,7 +73,7 @@ impl Owner {
                 forward: true,
                 max_runtime: None,
                 hold_at_least: None,
-                hold_tree: false,
+                leftovers: Leftovers::Await,
             }),
             tick_at: None,
             rlock_lives: true,
@@ -342,7 +343,9 @@ impl World {
                 self.after(dies_in, SimEvent::Receives(owner, Input::Killed { all: true }));
             }
             Action::CountSurvivors | Action::CheckTree => {
-                let sees = self.owners[owner].runs() && self.bug != Some(Bug::SignalToOnePid);
+                let one = &self.owners[owner];
+                let is_unseen = self.bug == Some(Bug::BackgroundUnseen) && one.run.spares_daemons();
+                let sees = one.runs() && self.bug != Some(Bug::SignalToOnePid) && !is_unseen;
                 return Some(Input::Survivors(usize::from(sees)));
             }
             Action::SayLost(loss) => {
@@ -357,6 +360,8 @@ impl World {
             | Action::SayAdoptersStopped(_)
             | Action::SayLeftToAdopter
             | Action::SayHoldingTree(_)
+            | Action::SayAwaited
+            | Action::SayLeftoversStopped
             | Action::SayTreeStopped(_)
             | Action::SayParentDied(_) => {}
             Action::Release { keep_until } => {

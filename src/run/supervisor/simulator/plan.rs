@@ -53,6 +53,9 @@ pub(crate) struct Spec {
     pub(crate) born: Time,
     /// How long the command runs.
     pub(crate) work: Time,
+    pub(crate) code: i32,
+    /// How long the command's background work goes on after it has exited by itself.
+    pub(crate) background: Time,
     /// How long the command takes to exit on a signal; `None` if it ignores signals.
     pub(crate) exits_in: Option<Time>,
     /// How long the command's descendants survive when a signal ends the command.
@@ -92,7 +95,18 @@ impl Plan {
         let kinds = [Kind::Quiet, Kind::Lossy, Kind::Stopped, Kind::Server, Kind::Cut, Kind::All];
         let kind = Random::new(seed).pick(&kinds);
         let plan = Self::of_kind(seed, kind, None);
+        let plan = if seed % 5 == 4 { plan.with_background(seed) } else { plan };
         if seed % 3 == 2 { plan.with_options(seed) } else { plan }
+    }
+
+    /// Makes the commands leave background work behind, and some of them fail.
+    fn with_background(mut self, seed: u64) -> Self {
+        let random = &mut Random::new(seed ^ 5);
+        for spec in &mut self.owners {
+            spec.code = random.one_in(3).into();
+            spec.background = random.skewed(3 * S);
+        }
+        self
     }
 
     /// Makes the runs with `--permits` ask for slots, and gives some runs `--supersede` or `--next`.
@@ -280,6 +294,8 @@ impl Plan {
             clock: clock(random, ahead),
             born: random.below(span),
             work,
+            code: 0,
+            background: 0,
             exits_in: (!random.one_in(3)).then(|| random.skewed(100 * MS)),
             rest,
             dies_in: random.below(most + 1),

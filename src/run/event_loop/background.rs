@@ -1,0 +1,47 @@
+//! Names the background process that keeps a run open, or that rlock stops.
+
+use std::time::Duration;
+
+use super::EventLoop;
+use crate::clock::{BootInstant, ms};
+use crate::history::LogEntry;
+use crate::report::RunNotice;
+use crate::run::members::StoreLevel;
+use crate::run::setup;
+
+/// How often a run that stays open makes sure that the key's log says why. Newer entries can push that out, and
+/// another process can take the place of the one that was named.
+const LOG_EVERY: Duration = Duration::from_secs(10);
+
+impl EventLoop<'_, '_> {
+    pub(super) fn say_awaited(&mut self) {
+        self.log(RunNotice::WorkerAwaited(self.resources.command.worker().as_ref()));
+        self.log_worker_at = (self.context.settings.store.options.log.entries > 0).then(BootInstant::now);
+    }
+
+    pub(super) fn say_leftovers_stopped(&mut self) {
+        self.note_client();
+        let has_failed = !self.context.state.has_succeeded(self.supervisor.exit());
+        self.log(RunNotice::WorkerStopped { worker: self.resources.command.worker().as_ref(), has_failed });
+    }
+
+    /// Names the process in the log of each key if that is due, so that `inspect` and `status` show it on any host.
+    pub(super) fn log_worker(&mut self) {
+        let now = BootInstant::now();
+        let Some(since) = self.supervisor.awaits_since() else { return };
+        if self.log_worker_at.is_none_or(|at| now < at) {
+            return;
+        }
+        self.log_worker_at = Some(now + LOG_EVERY);
+        self.context.has_logged_worker = true;
+
+        let worker = self.resources.command.worker();
+        let why = RunNotice::kept_open_by(worker.as_ref());
+        for id in self.context.members.ids_at(StoreLevel::Configured) {
+            let Ok(unused) = setup::new_claim_id() else { return };
+            let entry = LogEntry::outlived(unused, self.context.owner.to_members(), why.clone());
+            let holder = self.context.members[id].claim_in_force();
+            self.resources.lock.keep_logged(id, entry.with_wait(holder, Some(ms(now.since(since)))));
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! Decides what happens to the processes that outlive the command's first.
+//!
+//! By default the run waits for them, except for daemons. If the first process has failed, it stops them instead: a
+//! failed script often never reaches the `kill` of its helper.
+
+use std::time::Duration;
+
+use super::Supervisor;
+use super::stage::{Stage, StopCause};
+use crate::clock::BootInstant;
+use crate::exit::Exit;
+use crate::run::events::Action;
+use crate::settings::Leftovers;
+use crate::{signal, timing};
+
+/// The shortest and the longest time between two checks of the processes. Most end at once, as `tee` does, but some
+/// live for days. A check reads about five files in /proc.
+const FIRST_CHECK: Duration = Duration::from_millis(1);
+const CHECK_EVERY: Duration = Duration::from_millis(50);
+
+/// The time after the first process has exited by itself, in a run that spares daemons.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Background {
+    since: BootInstant,
+    has_succeeded: bool,
+    is_named: bool,
+}
+
+impl Supervisor {
+    /// Whether the first process has exited, and the run is waiting for other processes.
+    pub(in crate::run) fn is_holding_tree(&self) -> bool {
+        matches!(self.stage, Stage::Draining { .. }) && self.stopping.is_none()
+    }
+
+    /// Whether the command's daemons are neither counted nor signalled. A lost lease stops them too.
+    pub(in crate::run) fn spares_daemons(&self) -> bool {
+        self.background.is_some() && !self.is_lost()
+    }
+
+    /// When the first process exited, while the run waits for its background work.
+    pub(in crate::run) fn awaits_since(&self) -> Option<BootInstant> {
+        self.background.filter(|_| self.is_holding_tree()).map(|background| background.since)
+    }
+
+    /// Whether `--max-runtime` has stopped nothing but the background work of a command that had succeeded.
+    pub(in crate::run) fn has_overrun_after_success(&self) -> bool {
+        self.cause() == Some(StopCause::Overrun)
+            && self.background.is_some_and(|background| background.has_succeeded)
+            && !self.was_told_to_stop
+    }
+
+    /// Handles the first process's exit with `code`.
+    pub(super) fn exited(&mut self, code: u8, now: BootInstant) {
+        self.exit = Exit::Code(code);
+        if self.stopping.is_none() && matches!(self.policy.leftovers, Leftovers::Await | Leftovers::Stop) {
+            self.background = Some(Background { since: now, has_succeeded: code == 0, is_named: false });
+        }
+    }
+
+    pub(super) fn hold_tree(&mut self, count: usize, now: BootInstant) {
+        self.plan_check(now);
+        self.actions.push(Action::SayHoldingTree(count));
+    }
+
+    pub(super) fn plan_check(&mut self, now: BootInstant) {
+        let pause = self.background.map_or(CHECK_EVERY, |it| now.since(it.since).clamp(FIRST_CHECK, CHECK_EVERY));
+        self.stage = Stage::Draining { count_at: now + pause };
+    }
+
+    /// Handles a check that has found background work. Once that has had its time to end or to leave, it is either
+    /// stopped or named.
+    pub(super) fn found_work(&mut self, now: BootInstant) {
+        let Some(background) = self.background.as_mut().filter(|it| now >= it.since + timing::SETTLE) else { return };
+        if !background.has_succeeded || self.policy.leftovers == Leftovers::Stop {
+            self.actions.push(Action::SayLeftoversStopped);
+            self.signal_tree(StopCause::Leftovers, self.policy.signal, now);
+        } else if !background.is_named {
+            background.is_named = true;
+            self.actions.push(Action::SayAwaited);
+        }
+    }
+
+    /// Handles a signal while the run waits for other processes. There is no first process to forward to, so only stop
+    /// signals and Ctrl-Z have an effect.
+    pub(super) fn signalled_holding_tree(&mut self, number: i32, now: BootInstant) {
+        if signal::is_stop(number) {
+            self.actions.push(Action::SayTreeStopped(number));
+            self.signal_tree(StopCause::Signal(number), number, now);
+        } else if number == libc::SIGTSTP {
+            self.actions.push(Action::StopSelf(number));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::child::ChildStatus;
+    use crate::lock::lease::{Loss, OnLost};
+    use crate::run::events::Input;
+    use crate::run::supervisor::tests::{at, running};
+
+    const STOP: [Action; 2] = [Action::SayLeftoversStopped, Action::SignalTree(libc::SIGTERM)];
+    const RELEASE: Action = Action::Release { keep_until: None };
+
+    /// A run whose first process has exited with `code` at 1 s, and has left a process.
+    fn left(leftovers: Leftovers, code: i32) -> Supervisor {
+        let mut run = running(OnLost::Terminate);
+        run.policy.leftovers = leftovers;
+        assert_eq!(run.next(Input::Ended(ChildStatus::Code(code)), at(1000)), [Action::CountSurvivors]);
+        assert_eq!(run.next(Input::Survivors(1), at(1000)), [Action::SayHoldingTree(1)]);
+        run
+    }
+
+    fn check(run: &mut Supervisor, ms: u64, count: usize) -> Vec<Action> {
+        assert_eq!(run.next(Input::Tick, at(ms)), [Action::CheckTree]);
+        run.next(Input::Survivors(count), at(ms))
+    }
+
+    #[test]
+    fn after_a_second_the_work_is_named_once_or_stopped() {
+        for (leftovers, code, due) in [
+            (Leftovers::Await, 0, &[Action::SayAwaited][..]),
+            (Leftovers::Await, 1, &STOP),
+            (Leftovers::Stop, 0, &STOP),
+            (Leftovers::Hold, 1, &[]),
+        ] {
+            let mut run = left(leftovers, code);
+            assert_eq!(check(&mut run, 1900, 1), []);
+            assert_eq!(check(&mut run, 2000, 1), due);
+            assert_eq!(run.spares_daemons(), leftovers != Leftovers::Hold);
+            if due != STOP {
+                assert_eq!(check(&mut run, 3000, 1), []);
+            }
+            assert_eq!(run.next(Input::Survivors(0), at(3001)), [RELEASE]);
+            assert_eq!(run.exit(), Exit::Code(code.try_into().unwrap()));
+        }
+    }
+
+    #[test]
+    fn max_runtime_spares_daemons_and_a_lost_lease_does_not() {
+        for code in [0, 1] {
+            let mut run = left(Leftovers::Await, code);
+            run.policy.max_runtime = Some(Duration::from_millis(1500));
+            assert_eq!(run.next(Input::Tick, at(1501)), [Action::SayOverrun, Action::SignalTree(libc::SIGTERM)]);
+            assert!(run.spares_daemons());
+            assert_eq!(run.has_overrun_after_success(), code == 0);
+            let _ = run.next(Input::Lost(Loss::Gone), at(1502));
+            assert!(!run.spares_daemons() && !run.has_overrun_after_success());
+        }
+    }
+
+    #[test]
+    fn a_daemon_that_has_adopted_the_claim_is_awaited_after_the_others_were_stopped() {
+        let mut run = left(Leftovers::Await, 1);
+        assert_eq!(check(&mut run, 2000, 1), STOP);
+        assert_eq!(run.next(Input::Survivors(0), at(2001)), [RELEASE]);
+        assert_eq!(run.next(Input::Adopted, at(2001)), []);
+        assert_eq!(run.next(Input::Tick, at(2100)), [RELEASE]);
+    }
+}

@@ -1,0 +1,305 @@
+//! The processes that outlive a command's first.
+
+use std::time::Duration;
+
+use kit::{Running, ample, is_alive, key, until};
+use nix::sys::signal::Signal;
+use rlock::claim::Op;
+use rlock::history::LogEntry;
+use rlock::store::OpRequest;
+
+use super::Fixture;
+use crate::cli::support::overlap::{BEGUN, next_run, with_work};
+
+kit::core_tests!(
+    the_next_run_waits_for_background_work,
+    a_failed_commands_work_is_stopped_before_the_next_run,
+    daemons_keep_no_run_open,
+    max_runtime_spares_daemons_and_leaves_the_id_done,
+);
+
+/// A second daemon, which writes `daemon.pid`.
+const DAEMON: &str = "setsid -f sh -c 'echo $$ > daemon.pid; while [ -e work ]; do sleep 0.05; done' > /dev/null 2>&1";
+
+fn start(fixture: &Fixture, options: &[&str], line: &str) -> Running {
+    let run = fixture.run("job", &[options, &["-c", line]].concat()).env("R", kit::binary()).start();
+    fixture.written("pid");
+    run
+}
+
+/// Waits until `inspect` names the work.
+fn await_named(fixture: &Fixture) -> String {
+    let name = format!("`perl` (pid {}) still runs", fixture.written("pid"));
+    until("inspect names the work", || fixture.rlock(["inspect", "job"]).done().stdout.contains(&name));
+    name
+}
+
+#[test]
+fn the_next_run_waits_for_background_work() {
+    let fixture = with_work();
+    let run = start(&fixture, &["--success-codes=3"], "perl work & exit 3");
+    let next = next_run(&fixture);
+    let name = await_named(&fixture);
+    assert!(fixture.rlock(["status"]).done().code(0).stdout.contains(&name));
+
+    fixture.write("end", "");
+    next.done().is(0, "alone\n");
+    run.done().assert_message(0, &[&name, "setsid", "--leave-running"]);
+    assert!(fixture.lines("got").is_empty());
+}
+
+#[test]
+fn work_is_awaited_however_it_was_started() {
+    for line in [
+        "(perl work &) &",
+        "cat /dev/null | perl work &",
+        "env -i perl work &",
+        "timeout 100 perl work &",
+        "\"$R\" run -k other -- perl work &",
+        "exec setsid sh -c 'perl work &'",
+        // As node does, this program resets HUP.
+        "nohup perl -e '$SIG{HUP} = \"DEFAULT\"; `echo > reset`; do \"./work\"' 2> /dev/null & until [ -e reset ]; do :; done",
+    ] {
+        let fixture = with_work();
+        let run = start(&fixture, &[], line);
+        let next = next_run(&fixture);
+        run.await_message();
+        fixture.write("end", "");
+        assert_eq!(next.done().stdout, "alone\n", "{line}");
+        run.done().assert_message(0, &["still runs"]);
+    }
+}
+
+#[test]
+fn an_ignored_hup_shows_nothing_if_the_command_started_that_way() {
+    for line in ["nohup \"$R\" run -k job -c 'perl work &'", "\"$R\" run -k job -- nohup sh -c 'perl work &'"] {
+        let fixture = with_work();
+        let run = fixture.through("sh", &["-c", line]).start();
+        await_named(&fixture);
+        fixture.write("end", "");
+        run.done().code(0);
+    }
+}
+
+#[test]
+fn a_failed_commands_work_is_stopped_before_the_next_run() {
+    for is_stubborn in [false, true] {
+        let fixture = with_work();
+        if is_stubborn {
+            fixture.write("stubborn", "");
+        }
+        let line = format!("set -e; {DAEMON}; perl work & {BEGUN}; (exit 3); wait");
+        let run = start(&fixture, &["--kill-after=2s", "--report=report"], &line);
+        next_run(&fixture).done().is(0, "alone\n");
+
+        let done = run.done().code(3);
+        assert!(done.stderr.contains(&format!("stopping `perl` (pid {})", fixture.written("pid"))), "{done:?}");
+        assert_eq!(fixture.lines("got"), ["TERM"]);
+        assert!(is_alive(&fixture.written("daemon.pid")));
+    }
+}
+
+#[test]
+fn daemons_keep_no_run_open() {
+    // The last leaves its session only after its parent has exited.
+    for daemon in
+        ["setsid perl work", "nohup perl work", "(trap '' HUP; perl work)", "(sleep 0.1; exec setsid perl work)"]
+    {
+        for code in [0, 3] {
+            let fixture = with_work();
+            let line = format!("{daemon} > /dev/null 2>&1 & exit {code}");
+            let done = fixture.run("job", &["-q", "--report=report", "-c", &line]).done();
+            done.is(code, "");
+            assert!(is_alive(&fixture.written("pid")) && !fixture.is_held("job"), "{line}");
+            assert!(fixture.report()["left_running"].as_u64() >= Some(1), "{line}");
+        }
+    }
+}
+
+#[test]
+fn on_jenkins_a_changed_cookie_makes_a_daemon() {
+    let step = |fixture: &Fixture, before: &str| {
+        let line = format!("nohup \"$R\" run -qk job -c '{before} nohup perl work > /dev/null 2>&1 &'");
+        let step = fixture.through("sh", &["-c", &line]).env("BUILD_ID", "7").env("JENKINS_NODE_COOKIE", "a");
+        step.env("JENKINS_SERVER_COOKIE", "durable-b").start()
+    };
+    for before in ["BUILD_ID=dontKillMe", "JENKINS_NODE_COOKIE=", "JENKINS_SERVER_COOKIE=x"] {
+        let fixture = with_work();
+        step(&fixture, before).done().is(0, "");
+        assert!(is_alive(&fixture.written("pid")), "{before}");
+    }
+    for before in ["", "env -i"] {
+        let fixture = with_work();
+        let run = step(&fixture, before);
+        await_named(&fixture);
+        fixture.write("end", "");
+        run.done().is(0, "");
+    }
+}
+
+#[test]
+fn tee_writes_the_error_and_hangs_no_run() {
+    for (setup, daemon) in [
+        ("exec > >(tee log) 2>&1", ""),
+        ("exec > >(sleep 0.2; tee log) 2>&1", ""),
+        ("exec > >(tee log > /dev/null 2>&1) 2>&1", "setsid -f perl work"),
+        ("exec > /dev/null 2>&1; exec > >(cat | tee log); exec 2> >(cat)", "setsid -f perl work > /dev/null"),
+        ("exec > /dev/null 2>&1; mkfifo fifo; tee log < fifo & exec > fifo 2>&1", "nohup perl work &"),
+    ] {
+        for code in [0, 3] {
+            let fixture = with_work();
+            let line = format!("{setup}\n{daemon}\necho error >&2; exit {code}");
+            let done = fixture.run("job", &["-q", "bash", "-c", &line]).done().code(code);
+            assert_eq!((fixture.written("log").as_str(), done.stderr.as_str()), ("error", ""), "{line}");
+        }
+    }
+}
+
+#[test]
+fn rlocks_own_background_processes_hang_no_run() {
+    for line in [
+        "\"$R\" run -k other --keep-stderr -- setsid -f perl work 2>&1 > /dev/null | cat > /dev/null 2>&1 &",
+        "exec 9< /dev/null > /dev/null 2>&1; \"$R\" hold -k other 9 && setsid -f perl work",
+    ] {
+        let fixture = with_work();
+        let line = format!("exec > /dev/null 2>&1; {line}");
+        fixture.run("job", &["-q", "-c", &line]).env("R", kit::binary()).done().is(0, "");
+        assert!(is_alive(&fixture.written("pid")), "{line}");
+    }
+}
+
+#[test]
+fn max_runtime_spares_daemons_and_leaves_the_id_done() {
+    let fixture = with_work();
+    let limit = format!("--max-runtime={}s", kit::with_room(Duration::from_secs(2)).as_secs());
+    let run = start(&fixture, &["-q", "--once=v1", &limit], &format!("{DAEMON}; perl work &"));
+    next_run(&fixture).done().is(0, "alone\n");
+    run.done().assert_message(124, &["stopping `perl`", "--max-runtime", "--again"]);
+    assert!(is_alive(&fixture.written("daemon.pid")));
+    assert_eq!(fixture.run("job", &["-q", "--once=v1", "echo", "repeated"]).done().code(0).stdout, "");
+}
+
+#[test]
+fn status_keeps_the_failure_of_an_id_that_is_done_and_advises_again() {
+    for once in ["--once=v1", "--once-per=month"] {
+        let fixture = with_work();
+        let run = |line| fixture.run("job", &["--skip", once, "--name=a", "--max-runtime=3s", "-c", line]).done();
+        run("perl work &").code(124);
+        assert_eq!(run("perl work &").code(0).stdout, "");
+
+        let status = fixture.rlock(["status", "--json"]).done().code(1).json().remove(0);
+        assert_eq!(status["state"], "failing");
+        let retry = status["advice"][0]["command"].as_str().unwrap();
+        assert!(retry.contains("--again"), "{status}");
+        let retry = retry.replacen("rlock", "\"$R\"", 1).replace("COMMAND", "echo repeated");
+        assert_eq!(fixture.through("sh", &["-c", &retry]).done().code(0).stdout, "repeated\n");
+        fixture.rlock(["status"]).done().code(0);
+    }
+}
+
+#[test]
+fn a_stop_signal_ends_the_wait_and_spares_daemons() {
+    let fixture = with_work();
+    let run = start(&fixture, &["--once=v1"], &format!("{DAEMON}; perl work &"));
+    run.await_message();
+    run.signal(Signal::SIGTERM);
+    next_run(&fixture).done().is(0, "alone\n");
+    run.done().code(0);
+    assert!(is_alive(&fixture.written("daemon.pid")));
+    assert_eq!(fixture.run("job", &["-q", "--once=v1", "echo", "repeated"]).done().stdout, "repeated\n");
+}
+
+#[test]
+fn a_services_main_process_stops_the_work() {
+    let fixture = with_work();
+    let line = "SYSTEMD_EXEC_PID=$$ exec \"$R\" run -k job -c 'perl work &'";
+    fixture.through("sh", &["-c", line]).done().assert_message(0, &["stopping `perl`", "--hold-tree"]);
+    assert_eq!(fixture.lines("got"), ["TERM"]);
+
+    // A script of the service has inherited the variable.
+    let fixture = with_work();
+    let run = fixture.through("sh", &["-c", "SYSTEMD_EXEC_PID=$$ \"$R\" run -qk job -c 'perl work &'; exit"]).start();
+    await_named(&fixture);
+    fixture.write("end", "");
+    run.done().is(0, "");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn pid_1_stops_the_work() {
+    let fixture = with_work();
+    let run = fixture.run("job", &["-c", "perl work &"]).under(&["unshare", "--pid", "--fork", "--mount-proc"]);
+    run.done().assert_message(0, &["stopping `perl`"]);
+    assert_eq!(fixture.lines("got"), ["TERM"]);
+}
+
+#[test]
+fn leave_running_ends_the_run_with_its_first_process() {
+    let line = "perl work > /dev/null 2>&1 & exit 3";
+    for (config, option) in [
+        ("hold-tree = true", "--leave-running"),
+        ("leave-running = true", "-q"),
+        ("hold-tree = true\n[keys.job]\nleave-running = true", "-q"),
+    ] {
+        let fixture = with_work();
+        fixture.write("config", config);
+        fixture.run("job", &["--config=config", option, "-c", line]).done().is(3, "");
+        assert!(is_alive(&fixture.written("pid")), "{config}");
+    }
+
+    let fixture = Fixture::new();
+    fixture.write("config", "hold-tree = true\nleave-running = true");
+    fixture.run("job", &["--config=config", "true"]).done().assert_only_message(78, "keep one");
+    fixture.run("job", &["--hold-tree", "--leave-running", "true"]).done().assert_only_message(64, "--leave-running");
+    fixture.run("job", &["-o", "true"]).done().assert_only_message(64, "--leave-running");
+}
+
+#[test]
+fn a_silent_run_is_stuck_after_an_hour_of_waiting() {
+    let fixture = with_work();
+    let run = start(&fixture, &["--skip"], "perl work &");
+    let name = await_named(&fixture);
+    let (mut store, _) = kit::open(&fixture.url());
+    let log = store.history(&[key("job")], 10, ample()).unwrap().remove(0);
+    let logged = log.entries.iter().rfind(|entry| entry.reason.is_some()).unwrap();
+
+    // Repeat the run's entry, as it would be logged so much later.
+    for (minutes, state) in [(55, "running"), (65, "stuck")] {
+        let id = kit::id(minutes.into());
+        let result = Some(rlock::history::RunResult::Released);
+        let entry = LogEntry { id: Some(id), at_ms: 0, result, waited_ms: Some(minutes * 60_000), ..logged.clone() };
+        store
+            .apply(OpRequest::of_owner(&key("job"), &Op::Release { id, ttl_ms: 0 }, Some(&entry)), ample())
+            .result
+            .unwrap();
+        let status = fixture.rlock(["status", "--json"]).done().json().remove(0);
+        assert!(status["state"] == state && status["detail"].as_str().unwrap().contains(&name), "{status}");
+    }
+    fixture.write("end", "");
+    run.done().is(0, "");
+}
+
+#[test]
+#[ignore = "slow: takes 12 s"]
+fn the_work_is_named_again_after_many_skips() {
+    let fixture = with_work();
+    let _run = start(&fixture, &["--skip"], "perl work &");
+    let name = await_named(&fixture);
+    for _ in 0..50 {
+        fixture.run("job", &["--skip", "true"]).done().is(0, "");
+    }
+    until("status names the work", || fixture.rlock(["status"]).done().stdout.contains(&name));
+}
+
+#[test]
+fn a_nested_runs_work_is_named_only_while_it_lasts() {
+    let fixture = with_work();
+    let run = start(&fixture, &[], "\"$R\" run -qk job -c 'perl work &'; echo > over; read x < go");
+    fixture.fifo("go");
+    let name = await_named(&fixture);
+    fixture.write("end", "");
+    fixture.written("over");
+    assert!(!fixture.rlock(["inspect", "job"]).done().stdout.contains(&name));
+    fixture.go();
+    run.ended();
+}
