@@ -2565,7 +2565,7 @@ _rlock() {
             return 0
             ;;
         rlock__subcmd__run)
-            opts="-k -n -w -s -c -x -E -q -v -h --key --nb --nonblock --timeout --wait --skip --ttl --max-runtime --once-per --once --expect --overdue-after --follow-job --shared --permits --trace --exclusive --once-name --name --label --no-reenter --unset --attempts --again --supersede --next --conflict-exit-code --warn-held --max-queue --jitter --wait-log --local-first --shell --success-codes --hold-at-least --hold-tree --die-with-parent --no-forward --on-lost --signal --kill-after --pause-at-most --quiet --verbose --report --metrics --keep-stderr --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --wait-replicas --recovery-grace --log-entries --log-max-age --help"
+            opts="-k -n -w -s -c -x -E -q -v -h --key --nb --nonblock --timeout --wait --skip --ttl --max-runtime --once-per --once --expect --overdue-after --follow-job --shared --permits --trace --exclusive --once-name --name --label --no-reenter --unset --attempts --again --supersede --next --conflict-exit-code --warn-held --max-queue --jitter --wait-log --local-first --shell --success-codes --hold-at-least --leave-running --hold-tree --die-with-parent --no-forward --on-lost --signal --kill-after --pause-at-most --quiet --verbose --report --metrics --keep-stderr --url --config --store-timeout --password-file --password-command --tls-ca --tls-cert --tls-key --tls-server-name --tls-insecure --wait-replicas --recovery-grace --log-entries --log-max-age --help"
             if [[ ${cur} == -* || ${COMP_CWORD} -eq 2 ]] ; then
                 COMPREPLY=( $(compgen -W "${opts}" -- "${cur}") )
                 return 0

@@ -27,7 +27,7 @@ end
 complete -c rlock -n "__fish_rlock_needs_command" -l url -d 'The store: a redis://, postgres://, etcd://, zk://, consul:// or local: URL [default: local:]' -r -f
 complete -c rlock -n "__fish_rlock_needs_command" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_needs_command" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
-complete -c rlock -n "__fish_rlock_needs_command" -l recovery-grace -d 'How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s]' -r -f
+complete -c rlock -n "__fish_rlock_needs_command" -l recovery-grace -d 'How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s, or longer]' -r -f
 complete -c rlock -n "__fish_rlock_needs_command" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
 complete -c rlock -n "__fish_rlock_needs_command" -l password-command -d 'Get the password from this shell line for each login' -r -f -a "(__fish_complete_command)"
 complete -c rlock -n "__fish_rlock_needs_command" -l tls-ca -d 'For TLS, trust only the CAs or server certificates in this PEM file' -r -F
@@ -78,7 +78,7 @@ complete -c rlock -n "__rlock_in_options run" -l label -d 'A note shown next to 
 complete -c rlock -n "__rlock_in_options run" -l unset -d 'Ignore these settings of the config file, as in --unset once-per,skip' -r -f
 complete -c rlock -n "__rlock_in_options run" -l attempts -d 'Start the command at most N times for one ID, then end as if the lock were busy [default: no limit]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l supersede -d 'Displace earlier waiters that have this option too; with =N, the highest build number wins'
-complete -c rlock -n "__rlock_in_options run" -s E -l conflict-exit-code -d 'The exit code when the lock is busy [default: 75]' -r -f
+complete -c rlock -n "__rlock_in_options run" -s E -l conflict-exit-code -d 'The exit code when the lock is busy; only `run` takes 0 [default: 75]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l warn-held -d 'If the lock is busy and has been held for longer than this, say so even with --skip or -qq' -r -f
 complete -c rlock -n "__rlock_in_options run" -l max-queue -d 'Exit 75 at once if more than N are already waiting' -r -f
 complete -c rlock -n "__rlock_in_options run" -l jitter -d 'Sleep for a random time up to this long before requesting the lock [default: 0]' -r -f
@@ -105,12 +105,12 @@ complete -c rlock -n "__rlock_in_options run" -l tls-cert -d 'For TLS, present t
 complete -c rlock -n "__rlock_in_options run" -l tls-key -d 'The client certificate\'s key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__rlock_in_options run" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
 complete -c rlock -n "__rlock_in_options run" -l wait-replicas -d 'Require this many replicas to acknowledge the lock, or exit 69' -r
-complete -c rlock -n "__rlock_in_options run" -l recovery-grace -d 'How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s]' -r -f
+complete -c rlock -n "__rlock_in_options run" -l recovery-grace -d 'How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s, or longer]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__rlock_in_options run" -s n -l nonblock -l nb -d 'Do not wait: exit 75 if the lock is held'
 complete -c rlock -n "__rlock_in_options run" -l skip -d 'Exit 0 silently if the lock is held, for cron; same as -n -qq -E 0'
-complete -c rlock -n "__rlock_in_options run" -l follow-job -d 'End the wait and the lock when the CI job ends'
+complete -c rlock -n "__rlock_in_options run" -l follow-job -d 'End the wait and the lock with the CI job, even in its background or with `acquire --ttl`'
 complete -c rlock -n "__rlock_in_options run" -s s -l shared -d 'Share the lock with any number of other shared runs'
 complete -c rlock -n "__rlock_in_options run" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__rlock_in_options run" -s x -l exclusive -d 'Take an exclusive lock (the default)'
@@ -118,7 +118,8 @@ complete -c rlock -n "__rlock_in_options run" -l no-reenter -d 'Treat an enclosi
 complete -c rlock -n "__rlock_in_options run" -l again -d 'Forget the success and the attempts of this ID, and run it'
 complete -c rlock -n "__rlock_in_options run" -l next -d 'Go to the head of the queue, behind only earlier waiters that have this option too'
 complete -c rlock -n "__rlock_in_options run" -l local-first -d 'Queue on this host first, so that only one of its waiters queues in the store'
-complete -c rlock -n "__rlock_in_options run" -l hold-tree -d 'Hold the lock until every process that the command started has ended'
+complete -c rlock -n "__rlock_in_options run" -l leave-running -d 'End the run with the command\'s first process, and let the others run on without the lock'
+complete -c rlock -n "__rlock_in_options run" -l hold-tree -d 'Hold the lock until every process that the command started has ended, even a daemon'
 complete -c rlock -n "__rlock_in_options run" -l die-with-parent -d 'Act as on TERM when the process that started rlock dies'
 complete -c rlock -n "__rlock_in_options run" -l no-forward -d 'Do not forward signals to the command'
 complete -c rlock -n "__rlock_in_options run" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
@@ -138,7 +139,7 @@ json\t'One JSON object'"
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l label -d 'A note shown next to the holder' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l unset -d 'Ignore these settings of the config file, as in --unset once-per,skip' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l supersede -d 'Displace earlier waiters that have this option too; with =N, the highest build number wins'
-complete -c rlock -n "__fish_rlock_using_subcommand hold" -s E -l conflict-exit-code -d 'The exit code when the lock is busy [default: 75]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -s E -l conflict-exit-code -d 'The exit code when the lock is busy; only `run` takes 0 [default: 75]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l warn-held -d 'If the lock is busy and has been held for longer than this, say so even with -qq' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l max-queue -d 'Exit 75 at once if more than N are already waiting' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l jitter -d 'Sleep for a random time up to this long before requesting the lock [default: 0]' -r -f
@@ -161,11 +162,11 @@ complete -c rlock -n "__fish_rlock_using_subcommand hold" -l tls-cert -d 'For TL
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l tls-key -d 'The client certificate\'s key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l wait-replicas -d 'Require this many replicas to acknowledge the lock, or exit 69' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand hold" -l recovery-grace -d 'How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l recovery-grace -d 'How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s, or longer]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -s n -l nonblock -l nb -d 'Do not wait: exit 75 if the lock is held'
-complete -c rlock -n "__fish_rlock_using_subcommand hold" -l follow-job -d 'End the wait and the lock when the CI job ends'
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l follow-job -d 'End the wait and the lock with the CI job, even in its background or with `acquire --ttl`'
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -s s -l shared -d 'Share the lock with any number of other shared runs'
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -s u -l unlock -d 'Release the descriptor\'s locks now'
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
@@ -181,7 +182,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand hold" -l tls-insecure -d 'Fo
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s k -l key -d 'The key to lock: 1 to 512 bytes of text; repeat to lock several' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s w -l wait -l timeout -d 'Limit the wait, not the command [default: forever]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l ttl -d 'How long the lease lasts unless renewed, 2s to 30d [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l ttl -d 'How long the lease lasts unless renewed, 2s to 30d; required, except on GitHub Actions' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l permits -d 'Let at most N hold the key at once, this run included' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l format -d 'How to print the claim [default: word]' -r -f -a "word\t'One word, for renew, release and RLOCK_CLAIM'
 env\t'Lines for a CI env file: RLOCK_CLAIM and, with one key, RLOCK_KEY, RLOCK_TOKEN and RLOCK_SLOT'
@@ -190,7 +191,7 @@ json\t'One JSON object'"
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l label -d 'A note shown next to the holder' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l unset -d 'Ignore these settings of the config file, as in --unset once-per,skip' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l supersede -d 'Displace earlier waiters that have this option too; with =N, the highest build number wins'
-complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s E -l conflict-exit-code -d 'The exit code when the lock is busy [default: 75]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s E -l conflict-exit-code -d 'The exit code when the lock is busy; only `run` takes 0 [default: 75]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l wait-log -d 'How often to log a wait if stderr is not a terminal [default: after 1, 2 and 4 minutes, then every 5]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
@@ -201,11 +202,11 @@ complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l tls-ca -d 'For T
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l tls-key -d 'The client certificate\'s key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l recovery-grace -d 'How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l recovery-grace -d 'How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s, or longer]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s n -l nonblock -l nb -d 'Do not wait: exit 75 if the lock is held'
-complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l follow-job -d 'End the wait and the lock when the CI job ends'
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l follow-job -d 'End the wait and the lock with the CI job, even in its background or with `acquire --ttl`'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s s -l shared -d 'Share the lock with any number of other shared runs'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s x -l exclusive -d 'Take an exclusive lock (the default)'
@@ -227,7 +228,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand renew" -l tls-ca -d 'For TLS
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l tls-key -d 'The client certificate\'s key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand renew" -l recovery-grace -d 'How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand renew" -l recovery-grace -d 'How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s, or longer]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l json -d 'Print one JSON object per claim'
@@ -244,7 +245,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand release" -l tls-ca -d 'For T
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l tls-key -d 'The client certificate\'s key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand release" -l recovery-grace -d 'How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand release" -l recovery-grace -d 'How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s, or longer]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand release" -s n -l nonblock -d 'Exit 75 at once if a run has adopted the claim, and leave it held'
@@ -263,7 +264,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-ca -d 'For T
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-key -d 'The client certificate\'s key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l recovery-grace -d 'How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l recovery-grace -d 'How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s, or longer]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l watch -d 'Redraw every second until q; if not on a terminal or with --json, print a line per change'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l json -d 'Print one JSON object per key'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s v -l verbose -d 'Also show what only this kind of store has'
@@ -316,7 +317,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l tls-ca -d 
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l tls-key -d 'The client certificate\'s key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l recovery-grace -d 'How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l recovery-grace -d 'How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s, or longer]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s y -l yes -d 'Do not ask for confirmation'
@@ -454,7 +455,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l tls-ca -d 'For TL
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l tls-key -d 'The client certificate\'s key [default: in the file of --tls-cert]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l recovery-grace -d 'How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l recovery-grace -d 'How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s, or longer]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l json -d 'Print one JSON object'
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'

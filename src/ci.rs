@@ -1,5 +1,6 @@
 //! The CI job that this process runs in, for `--follow-job`: detects the CI system and the end of the job.
 
+mod foreground;
 mod github;
 mod gitlab;
 mod inherited;
@@ -8,8 +9,11 @@ mod kubernetes;
 use std::env;
 use std::time::Duration;
 
+use nix::unistd::{Pid, getppid};
+
+use self::foreground::is_in_foreground_of;
 pub(crate) use self::github::{GitHubJob, JobWatch, is_in_job};
-pub(crate) use self::gitlab::{is_of_gitlab, is_under_su};
+pub(crate) use self::gitlab::is_of_gitlab;
 use self::inherited::{is_on, lineage};
 use crate::child::Process;
 
@@ -54,39 +58,74 @@ pub(crate) fn is_github_step() -> bool {
 }
 
 /// The processes whose end shows that a CI job is over or cancelled.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct JobProcesses {
     /// The processes that live as long as the job. `None` stands for a process that has already ended.
     lifelong: Vec<Option<Process>>,
-    /// On Kubernetes, the job's command that has started rlock, such as a script. A cancel signals nothing below it.
+    /// On Kubernetes and GitHub, the job's command that has started rlock. A cancel signals nothing below it.
     caller: Option<Process>,
+    /// The parent of a run that follows by default. If that ends by itself, the run was in the background after all.
+    parent: Option<Process>,
 }
 
 impl JobProcesses {
     /// Returns the processes of the GitLab job; `None` if its shell is not visible in /proc.
     pub(crate) fn of_gitlab() -> Option<Self> {
         if let Some(shell) = kubernetes::shell_above() {
-            return Some(Self { lifelong: vec![Process::of(shell)], caller: kubernetes::caller_below(shell) });
+            return Some(Self {
+                lifelong: vec![Process::of(shell)],
+                caller: kubernetes::caller_below(shell),
+                parent: None,
+            });
         }
         if let Some(scripts) = kubernetes::scripts_directory() {
-            return Some(Self { lifelong: vec![kubernetes::shell_of_orphan(&scripts)], caller: None });
+            return Some(Self { lifelong: vec![kubernetes::shell_of_orphan(&scripts)], ..Self::default() });
         }
         let shells = gitlab::shells();
-        (!shells.is_empty()).then(|| Self { lifelong: shells.into_iter().map(Process::of).collect(), caller: None })
+        (!shells.is_empty())
+            .then(|| Self { lifelong: shells.into_iter().map(Process::of).collect(), ..Self::default() })
     }
 
     /// Returns GitHub's runner if it is this process's parent. On a cancel, the runner signals only its direct child.
     pub(crate) fn of_github_step() -> Option<Self> {
         let runner = github::runner().filter(|runner| lineage().nth(1) == Some(runner.pid))?;
-        Some(Self { lifelong: vec![Some(runner)], caller: None })
+        Some(Self { lifelong: vec![Some(runner)], ..Self::default() })
+    }
+
+    /// Returns the job that a `hold` follows by default: one that is alive and has it in its foreground.
+    pub(crate) fn around_hold() -> Option<Self> {
+        let (shell, job) = match System::detect()? {
+            System::GitLab => Self::of_gitlab().and_then(|job| Some((job.lifelong[0]?, job)))?,
+            System::GitHub => {
+                let runner = github::runner()?;
+                let step = Process::of(lineage().take_while(|pid| *pid != runner.pid).last()?)?;
+                let caller = (step.pid != Pid::this()).then_some(step);
+                (step, Self { lifelong: vec![Some(runner)], caller, parent: None })
+            }
+            System::Other => return None,
+        };
+        let is_ancestor = |process: &Option<Process>| process.is_some_and(|it| lineage().any(|pid| pid == it.pid));
+        let is_followed = job.lifelong.iter().all(is_ancestor) && is_in_foreground_of(shell.pid) && !job.has_ended();
+        is_followed.then_some(job)
+    }
+
+    /// The same for a run. Programs other than shells leave no sign on a child that they do not wait for.
+    pub(crate) fn around_run() -> Option<Self> {
+        let job = Self::around_hold()?;
+        let parent = Process::of(getppid()).filter(|it| !job.lifelong.contains(&Some(*it)) && job.caller != Some(*it));
+        Some(Self { parent, ..job })
+    }
+
+    fn is_left_behind(&self) -> bool {
+        self.parent.is_some_and(|parent| parent.stat().is_none())
     }
 
     pub(crate) fn has_ended(&self) -> bool {
-        self.lifelong.iter().any(|process| process.and_then(Process::stat).is_none())
+        self.lifelong.iter().any(|process| process.and_then(Process::stat).is_none()) && !self.is_left_behind()
     }
 
     /// Whether the job's command that started rlock has ended. The job's shell may notice a cancel much later.
     pub(crate) fn has_caller_ended(&self) -> bool {
-        self.caller.is_some_and(|caller| caller.stat().is_none())
+        self.caller.is_some_and(|caller| caller.stat().is_none()) && !self.is_left_behind()
     }
 }

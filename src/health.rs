@@ -95,6 +95,8 @@ pub(crate) struct Health<'a> {
     configured: &'a Configured,
     /// The log entries of the grants to each `run` and `hold` that has the key now, oldest first.
     runs: Vec<LogEntry>,
+    /// The same for each `acquire`, whose steps can keep the key too.
+    acquired: Vec<LogEntry>,
     /// Whether an `acquire` or another program has the key.
     is_held: bool,
     /// The store's records of the key's jobs, updated with what the current holders' metadata says about their jobs.
@@ -114,13 +116,13 @@ impl<'a> Health<'a> {
     ) -> Self {
         grants.sort_by_cached_key(|grant| grant.at_ms);
         let is_held = grants.first().map_or(is_foreign, |oldest| metadata::is_acquired(&oldest.metadata));
-        grants.retain(|grant| !metadata::is_acquired(&grant.metadata));
+        let acquired = grants.extract_if(.., |grant| metadata::is_acquired(&grant.metadata)).collect();
         let mut jobs = log.totals.current_jobs().cloned().unwrap_or_default();
         let mut running = Vec::new();
         for grant in grants.iter().filter(|grant| Some(grant.at_ms) > log.totals.last_retirement_ms()) {
             running.extend(jobs.add(grant, false));
         }
-        Self { log, configured, runs: grants, is_held, jobs, running }
+        Self { log, configured, runs: grants, acquired, is_held, jobs, running }
     }
 
     /// The key's jobs that are still monitored, each with its name and schedule.
@@ -148,7 +150,8 @@ impl<'a> Health<'a> {
     pub(crate) fn problems(&self) -> Vec<Problem<'_>> {
         let History { totals, now_ms, .. } = self.log;
         let mut problems: Vec<_> = self.failures().into_iter().map(Problem::Failing).collect();
-        problems.extend(self.runs.iter().find_map(|grant| self.kept_open(grant).or_else(|| self.stuck(grant))));
+        let kept_open = self.runs.iter().chain(&self.acquired).find_map(|grant| self.kept_open(grant));
+        problems.extend(kept_open.or_else(|| self.runs.iter().find_map(|grant| self.stuck(grant))));
         let deadlines = self.deadlines();
         let ahead_ms = totals.last_success_ms.unwrap_or(0).saturating_sub(*now_ms);
         if !deadlines.is_empty() && totals.count() == 0 && self.runs.is_empty() {

@@ -26,6 +26,7 @@ mod late_log;
 mod members;
 mod own_job;
 mod parent;
+mod register;
 pub(crate) mod renewer;
 mod reporter;
 mod script_link;
@@ -33,13 +34,16 @@ mod setup;
 mod state;
 mod stderr_relay;
 pub(crate) mod supervisor;
+mod turn;
 mod work;
 
+use crate::clock::BootInstant;
 use crate::exit::{Error, Exit, ExitKind};
 use crate::net::cancel::Cancel;
 use crate::report::{self, ReportFile};
 use crate::settings::{RunSettings, Settings};
 use crate::store::{Backend, Requirement};
+use crate::timing;
 
 pub use acquire::acquire;
 use context::RunContext;
@@ -100,6 +104,11 @@ fn supervise(
         emptied_stdout::warn(&context, &reporter);
     }
     reporter.finish(&context, &summary, file.unwrap_or_default());
+
+    if context.state.outcome() == ExitKind::Lost {
+        let deadline = BootInstant::now() + context.kill_delay() + timing::BRIEF_RELEASE;
+        context.members.configured().filter_map(|it| it.outer.as_ref()).for_each(|outer| outer.await_renewer(deadline));
+    }
 
     let was_stopped = context.state.outcome() != ExitKind::Ok || context.state.cause().is_some();
     if let Some(relay) = lagging

@@ -102,6 +102,8 @@ pub struct StoreSettings {
     pub timeout: Duration,
     /// How long a server that has just started or been promoted grants nothing new.
     pub recovery_grace: Duration,
+    /// The same for a Redis server that has loaded keys or was promoted; `None` if the user has set the grace.
+    pub grace_with_past: Option<Duration>,
     /// Whether a reply from Redis under Sentinel or Cluster counts only once it is confirmed to be from the current
     /// master.
     pub confirms_master: bool,
@@ -113,6 +115,7 @@ impl StoreSettings {
         let mut store = self.url.open(&self.options, cancel);
         if let Some(store) = store.recovers() {
             store.set_grace(self.recovery_grace);
+            store.set_grace_with_past(self.grace_with_past.unwrap_or_default());
             store.set_confirms(self.confirms_master);
         }
         store

@@ -5,6 +5,7 @@
 //! long, so the first two events count as the end too. act runs all jobs in one process, and only deletes their files.
 
 mod job_id;
+mod step_stop;
 
 use std::ffi::{CStr, OsString};
 use std::fs::{self, File};
@@ -17,6 +18,7 @@ use std::{env, path};
 use nix::unistd::{AccessFlags, Pid, access};
 
 pub(crate) use self::job_id::is_in_job;
+use self::step_stop::StepStop;
 use super::inherited::{first_started_with, is_on, lineage, means_on};
 use crate::child::{Process, SurvivalReason, Survivor};
 use crate::claim::ClaimId;
@@ -92,6 +94,24 @@ impl GitHubJob {
         is_act && !proc::arguments_of(self.runner.pid).iter().any(|word| word == "--rm")
     }
 
+    /// The processes that the runner would kill at the end of the job.
+    fn tracked(&self) -> Vec<Process> {
+        let Some(id) = &self.tracking_id else { return Vec::new() };
+        let is_tracked = |process: &Process| proc::was_started_with(process.pid, TRACKING_ID, id) == Some(true);
+        proc::all_pids().filter_map(Process::of).filter(is_tracked).collect()
+    }
+
+    /// The first process of the step that runs now.
+    fn running_step(&self) -> Option<Process> {
+        let temp = env::var_os(TEMP)?;
+        // The variables of a step under sudo cannot be read.
+        let is_step = |pid: &Pid| {
+            proc::was_started_with(*pid, TEMP, &temp) != Some(false) && job_id::of_step(*pid) == Some(self.id)
+        };
+        let steps = proc::children_of(self.runner.pid).into_iter().filter(is_step).filter_map(Process::of);
+        steps.filter(|step| step.pid != Pid::this() && step.stat().is_some()).min()
+    }
+
     /// Starts watching for the job's end, and exempts this process from the runner's clean-up. `unique` goes into the
     /// name of the file whose deletion is watched.
     pub(crate) fn watch(&self, unique: ClaimId) -> io::Result<JobWatch> {
@@ -136,10 +156,12 @@ impl JobWatch {
 
     /// Kills the job's processes, which a runner that has died cannot do. Returns those that were still alive.
     pub(crate) fn kill_leftovers(&self) -> Vec<Survivor> {
-        let Some(id) = &self.job.tracking_id else { return Vec::new() };
-        let is_tracked = |process: &Process| proc::was_started_with(process.pid, TRACKING_ID, id) == Some(true);
-        let leftovers: Vec<_> = proc::all_pids().filter_map(Process::of).filter(is_tracked).collect();
-        leftovers.into_iter().map(kill).collect()
+        self.job.tracked().into_iter().map(kill).collect()
+    }
+
+    /// Prepares to stop the job's work, because its lock is lost.
+    pub(crate) fn begin_stop(&self) -> StepStop<'_> {
+        StepStop::new(&self.job)
     }
 }
 

@@ -5,7 +5,7 @@
 
 use nix::unistd::Pid;
 
-use super::inherited::{first_started_with, is_on, lineage, means_on};
+use super::inherited::{first_started_with, means_on};
 use crate::sys;
 use crate::sys::proc::{self, Stat};
 
@@ -41,11 +41,6 @@ fn search_shells() -> Vec<Pid> {
 /// Whether the process exists although /proc does not show it, as with `hidepid`.
 fn is_hidden(pid: Pid) -> bool {
     Stat::of(pid).is_none() && sys::kill(pid, 0).is_err_and(|error| error.raw_os_error() == Some(libc::EPERM))
-}
-
-/// Whether this is a GitLab job that runs under su, where cancelling the job sends rlock no signal.
-pub(crate) fn is_under_su() -> bool {
-    is_on(VARIABLE) && lineage().filter_map(Stat::of).any(|ancestor| ancestor.comm == "su")
 }
 
 /// Whether a GitLab job has started the process `pid`.

@@ -4,23 +4,18 @@
 //! `/scripts-PROJECT-JOB/step_script`. A cancel finds that shell and its subshells by their command line, and sends
 //! TERM only to their children.
 
+use std::env;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
-use std::{env, thread};
 
-use nix::unistd::{Pid, getsid};
+use nix::unistd::Pid;
 
+use super::foreground::is_detached_from;
 use super::inherited::{lineage, lineage_of};
 use crate::child::Process;
-use crate::clock::BootInstant;
-use crate::sys;
 use crate::sys::proc::{self, Stat};
 
 /// The names of the scripts that have the job's own lines.
 const STAGES: [&str; 2] = ["step_script", "after_script"];
-
-/// How long to wait for a busy shell to fall asleep. One that loops over built-in commands never does.
-const SHELL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Returns the stage's shell if it is an ancestor of this process.
 pub(super) fn shell_above() -> Option<Pid> {
@@ -35,26 +30,6 @@ pub(super) fn caller_below(shell: Pid) -> Option<Process> {
     let (pid, caller) = below_shell.skip_while(|(_, stat)| !stat.is_fork()).find(|(_, stat)| !stat.is_fork())?;
     let process = Process::of(*pid);
     if is_detached_from(shell, caller) { None } else { process }
-}
-
-/// Whether this process was put into the background: nohup ignores HUP, a shell's `&` ignores INT, and setsid changes
-/// the session. A signal that the job's `shell` ignores too shows nothing.
-fn is_detached_from(shell: Pid, caller: &Stat) -> bool {
-    let is_newly_ignored = |signal| sys::ignored_at_entry() & sys::bit(signal) != 0 && !ignores(shell, signal);
-    is_newly_ignored(libc::SIGHUP) || getsid(None) != Ok(caller.session) || is_newly_ignored(libc::SIGINT)
-}
-
-/// Whether `shell` ignores `signal`. Before each wait, bash catches INT for a moment even if it ignores it otherwise.
-/// So a handler counts only once the shell is asleep.
-fn ignores(shell: Pid, signal: i32) -> bool {
-    let latest = BootInstant::now() + SHELL_TIMEOUT;
-    while let Some(stat) = Stat::of(shell) {
-        if !stat.catches(signal) || stat.is_asleep() || stat.is_dead() || BootInstant::now() >= latest {
-            return stat.ignores(signal);
-        }
-        thread::sleep(Duration::from_millis(1));
-    }
-    false
 }
 
 /// Returns the directory of the job's scripts; `None` under another executor. It is a volume, which the runner's

@@ -16,11 +16,13 @@ pub struct AcquireArgs {
     /// Which lock to take.
     #[command(flatten)]
     pub lock: LockArgs,
-    /// How long the lease lasts unless renewed, 2s to 30d [default: 30s]
+    /// How long the lease lasts unless renewed, 2s to 30d; required, except on GitHub Actions
     ///
-    /// Without --follow-job, nothing renews the lease between steps. Then give a ttl longer than the longest time
-    /// without `rlock renew` or an `rlock run` on the key. If the script dies before it releases the lock, other runs
-    /// wait until the ttl has passed.
+    /// Nothing renews the lease between steps, so give a ttl longer than the longest time without `rlock renew` or an
+    /// `rlock run` on the key. If the script dies before it releases the lock, other runs wait until the ttl has passed.
+    ///
+    /// Without --ttl, or with --follow-job, the lock lasts as long as its job of GitHub Actions. The lease is then 30s
+    /// by default.
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub ttl: Option<String>,
     /// How to print the claim [default: word]
@@ -28,8 +30,7 @@ pub struct AcquireArgs {
     pub format: Option<Format>,
     /// Give up when the process that started rlock dies
     ///
-    /// Otherwise rlock would keep waiting, and take a lock that nobody releases. Only the direct parent counts. On
-    /// GitHub Actions, use --follow-job instead.
+    /// Otherwise rlock would keep waiting, and take a lock that nobody releases. Only the direct parent counts.
     #[arg(id = "give_up_with_parent", long = "die-with-parent")]
     pub die_with_parent: bool,
 }
@@ -77,7 +78,7 @@ pub struct ReleaseArgs {
 const AFTER_ACQUIRE: &str = "\
 Exit codes:
   0    the lock is held, and the claim was printed
-  64   a usage error, or a wait that could never end: an enclosing claim holds the key
+  64   a usage error, no --ttl, or a wait that could never end: an enclosing claim holds the key
   69   the store is unreachable or failing
   70   an internal error in rlock
   71   the claim could not be printed and was released, or another system error
@@ -89,7 +90,7 @@ Exit codes:
 
 Examples:
   claim=$(rlock acquire -k job:deploy --ttl 30m) || exit
-  rlock acquire -k job:deploy --follow-job --format env >> \"$GITHUB_ENV\"
+  rlock acquire -k job:deploy --format env >> \"$GITHUB_ENV\"
   rlock acquire -k job:deploy --ttl 3d --next --label 'release freeze'";
 
 const AFTER_RENEW: &str = concat!(

@@ -59,23 +59,25 @@ pub struct LockArgs {
     /// The holder is not disturbed. Use this to freeze a key with acquire, or for an urgent run.
     #[arg(long)]
     pub next: bool,
-    /// The exit code when the lock is busy [default: 75]
+    /// The exit code when the lock is busy; only `run` takes 0 [default: 75]
     #[arg(short = 'E', long, value_name = "N", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub conflict_exit_code: Option<String>,
     /// Treat an enclosing rlock's claim like any other holder
     ///
     /// By default, if RLOCK_CLAIM names a claim on the same key, a run adopts this claim: it works under the existing
-    /// lock. If the run would wait forever for an enclosing rlock, it is refused. This option turns both rules off.
+    /// lock, and takes turns with the other runs that do. If the run would wait forever for an enclosing rlock, it is
+    /// refused. This option turns both rules off.
     #[arg(long)]
     pub no_reenter: bool,
-    /// End the wait and the lock when the CI job ends
+    /// End the wait and the lock with the CI job, even in its background or with `acquire --ttl`
     ///
-    /// On GitHub Actions, `acquire` leaves a process that renews the lease, and releases the lock at the end of the
-    /// job. On GitLab CI, `run` and `hold` act as on TERM when the job ends or is cancelled. Where rlock cannot follow
-    /// the job, it exits 64.
+    /// By default, `run` and `hold` act as on TERM when a CI job that has them in its foreground ends or is cancelled.
+    /// On GitHub Actions, `acquire` without --ttl leaves a process that renews the lease, stops the running step if the
+    /// lease is lost, and releases the lock at the end of the job. With this option, rlock exits 64 where it cannot
+    /// follow the job.
     ///
     /// RLOCK_FOLLOW_JOB=true, or `follow-job = true` in the config file, turns the option on wherever it can work,
-    /// except for `acquire --ttl`. See rlock-ci(7).
+    /// except for `acquire --ttl`. With `false`, only the option follows a job. See rlock-ci(7).
     #[arg(long)]
     pub(crate) follow_job: bool,
     /// A note shown next to the holder

@@ -130,8 +130,7 @@ pub struct RunArgs {
     /// Act as on TERM when the process that started rlock dies
     ///
     /// A waiting rlock leaves the queue. A running command gets TERM, even with --no-forward. If rlock was started with
-    /// TERM ignored, the command gets KILL instead. Only the direct parent counts. On GitLab CI, use --follow-job
-    /// instead.
+    /// TERM ignored, the command gets KILL instead. Only the direct parent counts.
     #[arg(long)]
     pub die_with_parent: bool,
     /// Sleep for a random time up to this long before requesting the lock [default: 0]

@@ -43,7 +43,7 @@ pub enum TaskArgs {
     /// rlock-configuration(7).
     ///
     /// If the lease cannot be renewed, or rlock is killed, the command is dead before the lock passes on; see
-    /// rlock-guarantees(7). A run inside another run on the same key starts at once; see rlock-locks(7).
+    /// rlock-guarantees(7). The runs inside another run on the same key take turns under its lock; see rlock-locks(7).
     Run(Box<RunArgs>),
     /// Hold a lock for the calling script, until a descriptor closes.
     ///
@@ -57,8 +57,9 @@ pub enum TaskArgs {
     Hold(Box<super::HoldArgs>),
     /// Take a lock and leave it held, for the later steps of a script.
     ///
-    /// Prints the claim, which `renew` and `release` take. Nothing stops your steps if the lease expires; for that, put the
-    /// claim in RLOCK_CLAIM and wrap each step in `rlock run` on the same key, which adopts and renews it.
+    /// Prints the claim, which `renew` and `release` take. On GitHub Actions, the lock follows the CI job unless you give
+    /// --ttl. Otherwise nothing stops your steps if the lease expires; for that, put the claim in RLOCK_CLAIM and wrap
+    /// each step in `rlock run` on the same key, which adopts and renews it.
     Acquire(AcquireArgs),
     /// Extend the lease of an acquired lock.
     ///

@@ -37,6 +37,8 @@ use crate::timing;
 /// world-writable, but a claim file is created before its random name is published, and other users' files are ignored.
 const FOLDERS: [&str; 2] = [sys::fs::MEMORY_DIR, "/tmp"];
 const PREFIX: &str = "rlock-";
+/// The extension that makes the name of a claim file that of its adopters' directory.
+const TURNS: &str = "turns";
 /// The space that a new claim file reserves for its content. A full file system still lets an empty file be created.
 const RESERVED_BYTES: i64 = 4096;
 /// The mode of a claim file that could not be written. Its keeper still has it open, and a nested run must not take it
@@ -71,7 +73,8 @@ pub struct ClaimInfo {
     pub token: u64,
     /// Whether `rlock acquire` made the claim, in which case no process owns it.
     pub acquired: bool,
-    /// The claim's metadata, present only if the run that owns the claim has `--on-lost pause`.
+    /// The claim's metadata, present only with `--on-lost pause` and for an `acquire` that follows a CI job. A turn
+    /// has only its slot here.
     #[serde(rename = "record")]
     pub metadata: Option<String>,
 }
@@ -241,6 +244,7 @@ impl ClaimFile {
     /// next `release` would only repeat the request.
     pub(crate) fn finish_closing(&self) {
         let _ = self.empty();
+        let _ = fs::remove_dir_all(self.turns());
         self.spare.iter().for_each(|spare| spare.remove());
     }
 
@@ -317,8 +321,15 @@ impl ClaimFile {
         self.spare.iter().for_each(|spare| spare.keep_for(lease));
     }
 
-    /// Deletes the file and its spare copy in `/tmp`. Best effort: a later run removes abandoned files.
+    /// The directory in which the claim's adopters take turns. It is beside the file that outlasts a logout.
+    pub(crate) fn turns(&self) -> PathBuf {
+        self.spare.as_deref().unwrap_or(self).path.with_extension(TURNS)
+    }
+
+    /// Deletes the file, its spare copy in `/tmp` and its adopters' turns. Best effort: a later run removes abandoned
+    /// files.
     pub fn remove(&self) {
+        let _ = fs::remove_dir_all(self.path.with_extension(TURNS));
         let _ = fs::remove_file(&self.path);
         self.spare.iter().for_each(|spare| spare.remove());
     }

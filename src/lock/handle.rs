@@ -18,6 +18,7 @@ use crate::claim::Detail;
 use crate::clock::BootInstant;
 use crate::history::LogEntry;
 use crate::net::cancel::Cancel;
+use crate::net::poll;
 use crate::store::{Backend, StoreError, StoreResult};
 use crate::timing;
 
@@ -163,6 +164,17 @@ impl LockHandle {
         self.lock_set.ttl()
     }
 
+    /// When the request for the lease that ends first was sent, and how much of it was left, if every claim holds.
+    pub(crate) fn last_renewal(&self) -> Option<(BootInstant, Duration)> {
+        self.lock_set.last_renewal()
+    }
+
+    /// Stops renewing the claim `member`, which somebody else has released. The others go on without it.
+    pub(crate) fn forget(&mut self, member: MemberId) {
+        let actions = self.lock_set.forget(member.index());
+        self.perform(actions);
+    }
+
     /// Notifies the workers that the command is starting. From then on they reclaim an expired lease even without proof
     /// that nobody else held the key.
     pub(crate) fn mark_in_use(&self) {
@@ -232,6 +244,12 @@ impl LockHandle {
     /// The next event and the claim that it concerns, if there is any. Nothing follows an error or a final event.
     pub(crate) fn next(&mut self) -> Option<Result<(MemberId, ClaimEvent), ThreadGone>> {
         self.next_until(None)
+    }
+
+    /// Sleeps until a worker has sent a message, or until `deadline`.
+    pub(crate) fn await_event(&self, deadline: BootInstant) {
+        poll::wait(&[], &self.notifier, deadline);
+        self.clear();
     }
 
     fn next_until(&mut self, deadline: Option<BootInstant>) -> Option<Result<(MemberId, ClaimEvent), ThreadGone>> {

@@ -12,6 +12,8 @@ use crate::text;
 
 /// The environment variable that names the claims.
 pub const CLAIM: &str = "RLOCK_CLAIM";
+/// The environment variable that lists the turns of the enclosing runs that have adopted a claim.
+pub(crate) const TURN: &str = "RLOCK_TURN";
 /// The environment variable that holds the ID of `--once`.
 pub(crate) const ONCE: &str = "RLOCK_ONCE";
 /// The environment variable that is set if `--again` has reset the ID of `--once`.
@@ -64,6 +66,11 @@ impl fmt::Display for ClaimList {
 fn parse_reference(reference: &str) -> Option<(ClaimId, Key)> {
     let (id, key) = reference.split_once('@')?;
     Some((ClaimId::parse(id)?, Key::parse(&text::decode(key)?).ok()?))
+}
+
+/// The turns that `RLOCK_TURN` lists, without malformed parts.
+pub(crate) fn turns() -> Vec<ClaimId> {
+    std::env::var(TURN).unwrap_or_default().split(',').filter_map(ClaimId::parse).collect()
 }
 
 /// The pids of the runs whose commands this process descends from, whatever the environment says.

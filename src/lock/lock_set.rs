@@ -29,6 +29,8 @@ enum MemberState {
     Acquiring,
     Held(Grant),
     Lost,
+    /// Somebody else has released the claim, and the others go on without it.
+    Forgotten,
     Over,
 }
 
@@ -57,7 +59,7 @@ pub(crate) struct LockSet {
     members: Vec<MemberState>,
     /// The claims in the order of acquiring.
     acquire_order: Vec<usize>,
-    /// The number of leading claims (the local claims of `--local-first`) that are released only after all others.
+    /// The number of leading claims (turns, and the local claims of `--local-first`) that are released only after all others.
     first_level: usize,
     /// When an overdue renewal first delayed the command's start although every claim held.
     delayed_since: Option<BootInstant>,
@@ -103,7 +105,7 @@ impl LockSet {
         }
     }
 
-    /// Declares the first `count` claims to be the local claims of `--local-first`. They are released last, or the
+    /// Declares the first `count` claims to be turns or local claims of `--local-first`. They are released last, or the
     /// host's next waiter would find this run in its way on the server, and `--hold-at-least` does not keep them.
     #[must_use]
     pub(crate) fn with_first_level(self, count: usize) -> Self {
@@ -144,6 +146,19 @@ impl LockSet {
         self.lease().map(|lease| lease.ttl)
     }
 
+    /// When the request for the lease that ends first was sent, and how much of that lease was left, if every claim
+    /// holds.
+    pub(super) fn last_renewal(&self) -> Option<(BootInstant, Duration)> {
+        self.lease().map(|lease| (lease.sent, lease.left))
+    }
+
+    /// Takes the claim at `index` out of the set, so that neither its lease nor its loss counts any more.
+    pub(super) fn forget(&mut self, index: usize) -> Vec<LockSetAction> {
+        self.members[index] = MemberState::Forgotten;
+        self.is_lost = self.members.contains(&MemberState::Lost);
+        vec![LockSetAction::Order(index, ClaimCommand::Leave)]
+    }
+
     /// Notes that the claim at `index` has been ordered to renew with the longer `ttl`.
     pub(super) fn expect_extension(&mut self, index: usize, ttl: Duration) {
         self.extensions.insert(index, ttl);
@@ -156,6 +171,7 @@ impl LockSet {
     /// Handles an event of the claim at `index`, and returns the resulting actions.
     pub(crate) fn on_event(&mut self, index: usize, event: ClaimEvent, now: BootInstant) -> Vec<LockSetAction> {
         match (event, self.members[index]) {
+            (_, MemberState::Forgotten) => Vec::new(),
             (ClaimEvent::Granted { token, sent, left, ttl }, _) => {
                 self.members[index] = MemberState::Held(Grant { token, sent, left, ttl });
                 let next =
@@ -220,7 +236,9 @@ impl LockSet {
         self.is_ending = true;
         for member in &mut self.members {
             // End the claims that will send no final event. A claim that is acquiring reports its own end.
-            if *member == MemberState::Pending || command == ClaimCommand::Leave && *member != MemberState::Acquiring {
+            if matches!(member, MemberState::Pending | MemberState::Forgotten)
+                || command == ClaimCommand::Leave && *member != MemberState::Acquiring
+            {
                 *member = MemberState::Over;
             }
         }
@@ -267,7 +285,7 @@ impl LockSet {
 
     /// The lease that ends first, in terms of the shortest ttl; `None` unless every claim holds.
     fn lease(&self) -> Option<Grant> {
-        if self.grants().count() < self.members.len() {
+        if !self.members.iter().all(|member| matches!(member, MemberState::Held(_) | MemberState::Forgotten)) {
             return None;
         }
         let ttl = self.grants().map(|grant| grant.ttl).min()?;

@@ -15,6 +15,7 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fmt, io};
 
+pub use self::busy::Queue;
 use self::claim::{ClaimNotice, Deadlock};
 use self::force_release::ForceReleaseNotice;
 use self::once::OnceNotice;
@@ -81,7 +82,7 @@ pub enum Notice<'a> {
         key: &'a str,
         held: &'a KeyStatus,
         waited: Option<Duration>,
-        is_first_level: bool,
+        queue: Queue,
     },
     SelfDeadlock(&'a str, Deadlock),
     Claim(&'a str, ClaimNotice<'a>),
@@ -145,7 +146,7 @@ impl Notice<'_> {
     /// When this notice is printed.
     pub fn level(&self) -> Level {
         use ForceReleaseNotice::{NotReleasedYet, NowAdvice, Waiting};
-        use RunNotice::{CountsAsZero, Delayed, HoldingTree, Kept, NotRenewed, Obtained, Restored, Unrenewed};
+        use RunNotice::{CountsAsZero, Delayed, HoldingTree, Kept, NotRenewed, Obtained, Restored, WorkerAwaited};
         match self {
             Self::Run(_, CountsAsZero(_) | Delayed(_) | HoldingTree(_) | Restored | NotRenewed(_) | Kept { .. })
             | Self::ForceRelease(_, ForceReleaseNotice::Revoked { .. }) => Level::Verbose,
@@ -153,7 +154,7 @@ impl Notice<'_> {
             | Self::StoreSilent { .. }
             | Self::Retried { .. }
             | Self::FenceLocked(_)
-            | Self::Run(_, Obtained(_) | Unrenewed(_) | RunNotice::WorkerAwaited(_))
+            | Self::Run(_, Obtained(_) | WorkerAwaited(_))
             | Self::Claim(_, ClaimNotice::Waiting)
             | Self::ForceRelease(_, Waiting { .. } | NotReleasedYet { .. } | NowAdvice(_)) => Level::Waiting,
             Self::Busy { .. } | Self::QueueFull { .. } | Self::Superseded { .. } => Level::Busy,
@@ -201,7 +202,7 @@ impl fmt::Display for Notice<'_> {
                     "waiting for {key}: suspended; resume at once, or this run loses its place in the queue within {left}"
                 )
             }
-            Self::Busy { key, held, waited, is_first_level } => busy::busy(key, held, waited, is_first_level),
+            Self::Busy { key, held, waited, queue } => busy::busy(key, held, waited, queue),
             Self::SelfDeadlock(key, why) => format!("{} {}", ticked(key), why.text()),
             Self::Claim(key, what) => format!("{}: {}", ticked(key), what.text(&inspect_hint(key))),
             Self::StoreSilent { error, tried, left: Duration::ZERO } => format!("{error}; tried for {}", short(tried)),

@@ -62,9 +62,7 @@ pub(super) fn wait_and_print(
     let mut reporter = Reporter::new(&context);
     let result = obtain(&mut context, &mut reporter, format, has_job_ended);
     context.clean_up();
-    if matches!(result, Ok(AcquireOutcome::Held(_))) {
-        reporter.acquired(&context);
-    } else {
+    if !matches!(result, Ok(AcquireOutcome::Held(_))) {
         reporter.trace_not_run(&context);
     }
     reporter.flush();
@@ -90,7 +88,10 @@ fn obtain(
     let result = acquisition.run(context, reporter, format);
     let mut lock = acquisition.lock;
     let failure = match result {
-        Ok(WaitResult::Held) => return Ok(AcquireOutcome::Held(Box::new(HeldClaims::new(lock, &context.members)))),
+        Ok(WaitResult::Held) => {
+            let held = HeldClaims::new(lock, &context.members).context("a granted lock has no lease")?;
+            return Ok(AcquireOutcome::Held(Box::new(held)));
+        }
         Ok(WaitResult::Failed(exit)) => Ok(AcquireOutcome::Failed(exit)),
         Err(error) => Err(error),
     };

@@ -17,6 +17,8 @@ use super::supervisor::Supervisor;
 use crate::child::{self, CommandStart, Program, StoppedServices, Survivor, Tree, Worker};
 use crate::clock::BootInstant;
 use crate::keeper::{self, Keeper, KeeperEvent};
+use crate::key::Key;
+use crate::run::register::Register;
 use crate::signal::{self, Received, Signals};
 use crate::sys::proc;
 
@@ -80,10 +82,13 @@ impl SupervisedCommand {
         })
     }
 
-    /// Says whether the methods on the command's processes leave out the daemons that `program` has started.
-    pub(super) fn spare_daemons(&mut self, are_spared: bool, program: &Program) {
+    /// Says whether the methods on the command's processes leave out the daemons that `program` has started under `keys`.
+    pub(super) fn spare_daemons(&mut self, are_spared: bool, program: &Program, keys: &[Key]) {
         let first = self.keeper.as_ref().filter(|keeper| are_spared && !keeper.is_empty()).and_then(Keeper::first);
         self.spared = first.map(|first| self.spared.take().unwrap_or_else(|| CommandStart::of(program, first)));
+        if let Some(start) = &mut self.spared {
+            start.rivals = Register::Rivals.of(keys);
+        }
     }
 
     /// A background process that is no daemon, while daemons are spared.

@@ -1,5 +1,6 @@
 //! What the parts of one run share: its settings, its claims and its state. It prints nothing.
 
+use std::fs::File;
 use std::time::Duration;
 
 use nix::unistd::Pid;
@@ -9,6 +10,7 @@ use super::kept_stderr::KeptStderr;
 use super::members::{Members, StoreLevel};
 use super::own_job;
 use super::state::RunState;
+use super::turn::Turn;
 use super::work::RunWork;
 use crate::child::mark::Mark;
 use crate::ci;
@@ -57,6 +59,8 @@ pub(super) struct RunContext<'a> {
     pub(super) stderr: Option<String>,
     /// Whether the log may name a background process that keeps this run open.
     pub(super) has_logged_worker: bool,
+    /// With `--no-reenter`, the run's entry in the register.
+    pub(super) as_rival: Option<File>,
 }
 
 impl<'a> RunContext<'a> {
@@ -79,6 +83,7 @@ impl<'a> RunContext<'a> {
             kept_stderr: None,
             stderr: None,
             has_logged_worker: false,
+            as_rival: None,
         }
     }
 
@@ -107,10 +112,14 @@ impl<'a> RunContext<'a> {
         self.began = BootInstant::now() + delay;
     }
 
-    /// Returns the metadata of the run's claims in the configured store or in that of `--local-first`, as `level` says.
-    /// Only the former gets the slot and queue options.
+    /// Returns the metadata of the run's claims at `level`. Only the configured store gets all slot and queue options.
     pub(super) fn metadata(&self, level: StoreLevel) -> String {
-        self.owner.to_metadata(if level == StoreLevel::Configured { self.options } else { ClaimOptions::default() })
+        let ClaimOptions { wants_slot, next, .. } = self.options;
+        self.owner.to_metadata(match level {
+            StoreLevel::LocalFirst => ClaimOptions::default(),
+            StoreLevel::Turn => ClaimOptions { wants_slot, next, ..ClaimOptions::default() },
+            StoreLevel::Configured => self.options,
+        })
     }
 
     /// Returns the description of this run's job that is stored in its `--once` records.
@@ -122,31 +131,40 @@ impl<'a> RunContext<'a> {
 
     /// Stores the `--permits` slot of each of the run's claims, taken from the `detail` of its grant.
     pub(super) fn note_slots(&mut self, detail: impl Fn(MemberId) -> Option<Detail>) {
-        if !self.options.wants_slot {
-            return;
-        }
-        for id in self.members.ids() {
-            let member = &mut self.members[id];
-            member.slot = match detail(id) {
-                Some(Detail::Slot(slot)) => Some(slot),
-                // Under an adopted exclusive claim there is no other holder, so use slot 1.
-                _ => member.outer.as_ref().filter(|outer| outer.info.limit.is_exclusive()).map(|_| 1),
+        let slot = |id| if let Some(Detail::Slot(slot)) = detail(id) { Some(slot) } else { None };
+        for id in self.members.ids_at(StoreLevel::Configured).collect::<Vec<_>>() {
+            let turn = self.members.turn_for(id);
+            // Under an exclusive lock, the turns hand out the slots. Under a permit, all runs have that permit's.
+            let in_force = match &self.members[id].outer {
+                Some(outer) if outer.limit().is_exclusive() => turn.map_or(Some(1), slot),
+                Some(OuterClaim { parent: Some(parent), .. }) => parent.slot().or(slot(id)),
+                _ => slot(id),
             };
+            if let Some(turn) = turn {
+                self.members[turn].slot = in_force;
+            }
+            self.members[id].slot = in_force.filter(|_| self.options.wants_slot);
         }
     }
 
     /// Handles the grant of all keys: stores the `tokens` and `ttl`, and lets nested runs adopt the claims.
     pub(super) fn on_granted(&mut self, tokens: Vec<u64>, ttl: Duration) {
         let store = self.settings.store.url.name();
-        let metadata = self.owner.pause_at_most_ms.map(|_| self.owner.to_members());
-        self.members.granted(tokens, |key, token| ClaimInfo {
-            store: store.clone(),
-            key: key.to_string(),
-            limit: self.run.limit,
-            ttl_ms: ms(self.run.ttl),
-            token,
-            acquired: self.owner.acquired,
-            metadata: metadata.clone(),
+        let is_described = self.owner.pause_at_most_ms.is_some() || self.owner.ci_job.is_some();
+        let metadata = is_described.then(|| self.owner.to_members());
+        self.members.granted(tokens, |member, token| {
+            let info = ClaimInfo {
+                store: store.clone(),
+                key: member.key.to_string(),
+                limit: self.run.limit,
+                ttl_ms: ms(self.run.ttl),
+                token,
+                acquired: self.owner.acquired,
+                metadata: metadata.clone(),
+            };
+            let Some(Turn { store, key, passed_on, .. }) = &member.turn else { return info };
+            let metadata = member.slot.map(|slot| metadata::with_slot("", slot));
+            ClaimInfo { store: store.clone(), key: key.to_string(), limit: *passed_on, metadata, ..info }
         });
         self.ttl = ttl;
         self.state.on_granted();
@@ -154,7 +172,8 @@ impl<'a> RunContext<'a> {
 
     /// Returns the kind of deadlock if a holder of the key that the claim `member` waits for is waiting for this run.
     pub(super) fn find_deadlock(&self, member: MemberId, status: &KeyStatus) -> Option<Deadlock> {
-        if !self.run.reenter || self.work.meets_own_lock_as_busy(self.run) {
+        // A turn is only ever held by a sibling, or by an ancestor that is giving it up.
+        if !self.run.reenter || self.work.meets_own_lock_as_busy(self.run) || self.members[member].turn.is_some() {
             return None;
         }
         let key = &self.members[member].key;
@@ -179,7 +198,8 @@ impl<'a> RunContext<'a> {
         let is_jobs_hold = |pid| Mark::served_by(pid).is_some_and(Mark::is_in_lineage) && ci::is_of_gitlab(pid);
         let holds = status.holders.iter().filter(|holder| metadata::is_hold(&holder.metadata));
         let mut pids = holds.filter_map(|holder| self.local_pid(holder));
-        self.own_jobs_lock(member, status).is_some() || self.run.reenter && pids.any(is_jobs_hold)
+        self.members[member].turn.is_none()
+            && (self.own_jobs_lock(member, status).is_some() || self.run.reenter && pids.any(is_jobs_hold))
     }
 
     /// Whether `holder` is the `hold` of a script that waits for this run.
@@ -266,6 +286,11 @@ impl<'a> RunContext<'a> {
                 Some(slots) => environment.set.push(("RLOCK_SLOT".into(), slots.join("\n"))),
                 None => environment.unset.push("RLOCK_SLOT".into()),
             }
+        }
+        let turns: Vec<_> = self.members.ids_at(StoreLevel::Turn).map(|id| self.members[id].claim).collect();
+        if !turns.is_empty() {
+            let all: Vec<_> = inherited::turns().iter().chain(&turns).map(ToString::to_string).collect();
+            environment.set.push((inherited::TURN.into(), all.join(",")));
         }
         environment.set.extend(self.run.once.iter().map(|once| (inherited::ONCE.into(), once.work.id.clone())));
         if self.run.once.as_ref().is_some_and(|once| once.work.again) {

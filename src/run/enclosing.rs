@@ -2,10 +2,15 @@
 
 use std::cell::OnceCell;
 use std::collections::HashMap;
+use std::{iter, slice, thread};
 
 use nix::unistd::Pid;
 
-use crate::claim::{ClaimId, Entry};
+use super::register::Register;
+use super::turn::{self, ParentTurn};
+use crate::child::mark::Mark;
+use crate::claim::{ClaimId, Entry, Limit};
+use crate::clock::{BootInstant, ms};
 use crate::history::LogEntry;
 use crate::key::Key;
 use crate::lock::claim_file::{ClaimFile, ClaimInfo};
@@ -14,12 +19,45 @@ use crate::once::OnceRecord;
 use crate::once::attempt::Presence;
 use crate::once::job::StoredId;
 use crate::report::{Deadlock, Owner};
+use crate::timing;
 
 /// An enclosing claim that this run intends to adopt. A lock on the claim's local file keeps it from being released.
 pub(super) struct OuterClaim {
     pub(super) id: ClaimId,
     pub(super) info: ClaimInfo,
     pub(super) claim_file: ClaimFile,
+    /// The turn of the run in between, if that has adopted the claim too. Its file is locked in the same way.
+    pub(super) parent: Option<ParentTurn>,
+}
+
+impl OuterClaim {
+    /// The kind of lock that this run finds around it.
+    pub(super) fn limit(&self) -> Limit {
+        self.parent.as_ref().map_or(self.info.limit, |parent| parent.info.limit)
+    }
+
+    /// The ttl with which adopters renew the claim. `None` for a freeze, whose ttl would postpone its end with every
+    /// renewal.
+    pub(super) fn ttl_ms(&self) -> Option<u64> {
+        Some(self.info.ttl_ms).filter(|ttl_ms| *ttl_ms <= ms(timing::GREATEST_TTL))
+    }
+
+    /// Waits until the renewer of a claim that follows a CI job has noticed its loss, at most until `deadline`. If this
+    /// step failed first, the renewer would stop the next, which has `if: always()`.
+    pub(super) fn await_renewer(&self, deadline: BootInstant) {
+        let owner = Owner::from_members(self.info.metadata.as_deref().unwrap_or_default());
+        let Some(pid) = owner.ci_job.and(owner.pid).and_then(|pid| pid.try_into().ok()).map(Pid::from_raw) else {
+            return;
+        };
+        while self.claim_file.info().is_some() && ClaimFile::is_used_by(self.id, pid) && !deadline.left().is_zero() {
+            thread::sleep(timing::LINGER);
+        }
+    }
+
+    /// The claim's file, and that of the parent's turn.
+    pub(super) fn files(&self) -> impl Iterator<Item = &ClaimFile> {
+        iter::once(&self.claim_file).chain(self.parent.as_ref().map(|parent| &parent.claim_file))
+    }
 }
 
 /// The claims and runs that enclose this process.
@@ -31,13 +69,25 @@ pub(super) struct Enclosing {
     in_reach: HashMap<ClaimId, bool>,
     /// The pids of the enclosing rlock processes. Looked up lazily, since most runs do not need them.
     runs: OnceCell<Vec<Pid>>,
+    /// For a `hold`, the claims of its script's earlier calls that it repeats.
+    repeated: ClaimList,
 }
 
 impl Enclosing {
     pub(super) fn of(inherited: ClaimList) -> Self {
         let is_open = |id| Some(ClaimFile::find(id)?.info().is_some());
         let in_reach = inherited.0.iter().filter_map(|(id, _)| Some((*id, is_open(*id)?))).collect();
-        Self { inherited, in_reach, runs: OnceCell::new() }
+        Self { inherited, in_reach, runs: OnceCell::new(), repeated: ClaimList::default() }
+    }
+
+    pub(super) fn of_hold(repeated: ClaimList) -> Self {
+        let inherited = ClaimList::inherited().with(repeated.0.iter().cloned());
+        Self { repeated, ..Self::of(inherited) }
+    }
+
+    /// Whether this `hold` only repeats the call that has the claim `id`, and so needs no turn of its own.
+    pub(super) fn repeats(&self, id: ClaimId) -> bool {
+        self.repeated.0.iter().any(|(repeated, _)| *repeated == id)
     }
 
     fn runs(&self) -> &[Pid] {
@@ -51,10 +101,19 @@ impl Enclosing {
         for id in self.inherited.on(key) {
             let Some(claim_file) = ClaimFile::find(id) else { continue };
             let Some(info) = claim_file.enter() else { continue };
-            entered.push(OuterClaim { id, info, claim_file });
+            entered.push(OuterClaim { id, info, claim_file, parent: None });
         }
         // Dropping the claims that are not chosen unlocks their files.
         entered.into_iter().min_by_key(|outer| outer.info.store != store)
+    }
+
+    /// Returns the turns under `outer` that enclose this run, innermost first. Scripts often pass on `RLOCK_CLAIM` alone,
+    /// and a container hides the processes around it, so both the processes and `RLOCK_TURN` count.
+    pub(super) fn turns(&self, key: &Key, outer: &OuterClaim) -> Vec<ParentTurn> {
+        let is_own_scripts = |hold: &Pid| Mark::served_by(*hold).is_some_and(Mark::is_in_lineage);
+        let holds = Register::Holds.of(slice::from_ref(key)).into_iter().filter(is_own_scripts);
+        let used = self.runs().iter().copied().chain(holds).flat_map(ClaimFile::all_used_by);
+        turn::among(&outer.claim_file, used.chain(inherited::turns()).filter(|id| *id != outer.id))
     }
 
     /// Returns the inherited claims to pass on to the command, without the released ones. A released claim stays in a

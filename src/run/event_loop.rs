@@ -332,7 +332,11 @@ impl<'a, 'b> EventLoop<'a, 'b> {
 
     /// Performs `action` and returns its immediate result, if it has one.
     fn perform(&mut self, action: Action) -> Option<Input> {
-        self.resources.command.spare_daemons(self.supervisor.spares_daemons(), &self.resources.program);
+        self.resources.command.spare_daemons(
+            self.supervisor.spares_daemons(),
+            &self.resources.program,
+            &self.context.run.keys,
+        );
         match action {
             Action::GiveUp => self.give_up(),
             Action::Spawn if self.is_relay_cancelled() => self.cancel_start(),

@@ -5,7 +5,6 @@
 
 mod descriptor;
 mod earlier;
-pub(super) mod register;
 
 use std::io::Read as _;
 use std::os::fd::{AsFd as _, RawFd};
@@ -23,6 +22,7 @@ use super::background::{self, cannot, cannot_start};
 use super::context::RunContext;
 use super::enclosing::Enclosing;
 use super::event_loop::sleep;
+use super::register::Register;
 use super::script_link::{HELD, ScriptLink, Start};
 use super::work::RunWork;
 use super::{claim_output, setup, supervise};
@@ -189,7 +189,7 @@ impl HoldRequest<'_> {
                 return Ok(HoldResult::Kept);
             }
             if let Some((_, change)) = ended {
-                return self.exit_after(change).map(HoldResult::NotGranted);
+                return exit_after(change).map(HoldResult::NotGranted);
             }
 
             if !is_wanted() {
@@ -199,14 +199,14 @@ impl HoldRequest<'_> {
             sleep(&timer, Some(BootInstant::now() + CHECK_SCRIPT_EVERY), &fds).with_context(|| cannot("wait for"))?;
         }
     }
+}
 
-    /// Returns the exit status of `hold` when its background process has ended without handing over the lock.
-    fn exit_after(&self, change: Change) -> anyhow::Result<Exit> {
-        match change {
-            Change::Killed(number) => Ok(Exit::Signal(number)),
-            Change::Exited(code) if code != 0 || self.run.busy_code == 0 => Ok(Exit::Code(code.try_into()?)),
-            _ => Err(ExitKind::Lost.error("the lock ended before the script had it; try again").into()),
-        }
+/// Returns the exit status of `hold` when its background process has ended without handing over the lock.
+fn exit_after(change: Change) -> anyhow::Result<Exit> {
+    match change {
+        Change::Killed(number) => Ok(Exit::Signal(number)),
+        Change::Exited(code) if code != 0 => Ok(Exit::Code(code.try_into()?)),
+        _ => Err(ExitKind::Lost.error("the lock ended before the script had it; try again").into()),
     }
 }
 
@@ -214,8 +214,8 @@ impl HoldRequest<'_> {
 fn run_in_background(settings: &Settings, run: &RunSettings, start: Start, adopted: ClaimList) -> ! {
     background::exit_after(settings, || {
         let work = RunWork::Script(ScriptLink::new(start).map_err(|error| cannot_start(&error))?);
-        let _entry = register::enter(&run.keys);
-        let enclosing = Enclosing::of(ClaimList::inherited().with(adopted.0));
+        let _entry = Register::Holds.enter(&run.keys);
+        let enclosing = Enclosing::of_hold(adopted);
         let context = RunContext::of_hold(settings, run, enclosing, work);
         supervise(context, |cancel, requirements| setup::open(&settings.store, cancel, requirements))
     })
@@ -232,7 +232,7 @@ pub(super) fn await_releases(run: &RunSettings) {
         let Some(mark) = Mark::served_by(*pid) else { return false };
         stdin.reopen().is_ok_and(|file| !mark.exists(&file)) && !mark::is_following(stdin)
     };
-    let mut releasing = register::holds_of(&run.keys);
+    let mut releasing = Register::Holds.of(&run.keys);
     wait_until(timing::BRIEF_RELEASE, || {
         releasing.retain(is_releasing);
         releasing.is_empty()
@@ -256,7 +256,7 @@ fn wait_until(limit: Duration, mut is_done: impl FnMut() -> bool) -> bool {
 pub(crate) fn unlock(fd: RawFd, keys: &[Key], wait: Option<Duration>) -> Result<Exit, Error> {
     let descriptor = descriptor::take(fd)?;
     let granted = Mark::granted_on(Descriptor::own(fd));
-    let named: Vec<_> = register::holds_of(keys).into_iter().filter_map(Mark::served_by).collect();
+    let named: Vec<_> = Register::Holds.of(keys).into_iter().filter_map(Mark::served_by).collect();
     let (marks, others): (Vec<_>, Vec<_>) =
         granted.into_iter().partition(|mark| keys.is_empty() || named.contains(mark) || !mark.is_served(&descriptor));
     if marks.is_empty() && !others.is_empty() {

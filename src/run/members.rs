@@ -5,6 +5,7 @@ use std::os::fd::{AsRawFd as _, RawFd};
 use std::time::Duration;
 
 use super::enclosing::OuterClaim;
+use super::turn::Turn;
 use crate::claim::{ClaimId, Limit};
 use crate::key::Key;
 use crate::lock::claim_file::{ClaimFile, ClaimInfo};
@@ -18,6 +19,8 @@ use crate::report::ClaimView;
 pub(super) enum StoreLevel {
     /// The host's own queue, with `--local-first`. The command never learns of these claims.
     LocalFirst,
+    /// The store in which the runs that adopt one claim take turns.
+    Turn,
     /// The configured store.
     Configured,
 }
@@ -31,6 +34,8 @@ pub(super) struct Member {
     pub(super) claim_file: Option<ClaimFile>,
     /// The enclosing claim to adopt. Cleared if the store does not know that claim.
     pub(super) outer: Option<OuterClaim>,
+    /// What the claim requests, if it is a turn.
+    pub(super) turn: Option<Turn>,
     /// The fencing token, once the run holds all its keys.
     pub(super) token: Option<u64>,
     /// The slot number after the grant, if the run has `--permits` and the store has slots.
@@ -42,6 +47,7 @@ impl Member {
     pub(super) fn subject(&self) -> String {
         match self.level {
             StoreLevel::LocalFirst => format!("{} (--local-first)", self.key),
+            StoreLevel::Turn => format!("{} (turn among nested runs)", self.key),
             StoreLevel::Configured => self.key.to_string(),
         }
     }
@@ -59,11 +65,12 @@ impl Member {
     pub(super) fn leave_outer(&mut self) {
         if let Some(outer) = self.outer.take() {
             outer.claim_file.leave();
+            outer.parent.into_iter().for_each(|parent| parent.claim_file.leave());
         }
     }
 }
 
-/// A run's claims, one for each key in each store. Those of `--local-first` come first, as [`LockSet`] requires.
+/// A run's claims, one for each key in each store. Those in the configured store come last, as [`LockSet`] requires.
 #[derive(Default)]
 pub(super) struct Members(Vec<Member>);
 
@@ -72,7 +79,7 @@ impl Members {
     /// added.
     pub(super) fn add(&mut self, member: Member) {
         let index = match member.level {
-            StoreLevel::LocalFirst => self.ids_at(StoreLevel::LocalFirst).count(),
+            StoreLevel::LocalFirst | StoreLevel::Turn => self.first_level(),
             StoreLevel::Configured => self.len(),
         };
         self.0.insert(index, member);
@@ -82,29 +89,40 @@ impl Members {
         self.0.len()
     }
 
+    /// The number of claims outside the configured store.
+    fn first_level(&self) -> usize {
+        self.len() - self.configured().count()
+    }
+
     pub(super) fn ids(&self) -> impl Iterator<Item = MemberId> + use<> {
         (0..self.len()).map(MemberId::from_index)
     }
 
-    /// Returns the claims that the run acquires itself instead of adopting them.
+    /// Returns the claims that the run acquires itself instead of adopting them. Turns do not count.
     pub(super) fn own_ids(&self) -> impl Iterator<Item = MemberId> {
-        self.ids().filter(|id| self[*id].outer.is_none())
+        self.ids().filter(|id| self[*id].outer.is_none() && self[*id].turn.is_none())
     }
 
-    /// Returns the run's claims in one store: the configured store, or that of `--local-first`.
+    /// Returns the run's claims in one kind of store.
     pub(super) fn ids_at(&self, level: StoreLevel) -> impl Iterator<Item = MemberId> {
         self.ids().filter(move |id| self[*id].level == level)
     }
 
     /// Returns the state machine that acquires the run's claims in the order of their keys.
     pub(super) fn lock_set(&self, store_timeout: Duration) -> LockSet {
-        let first_level = self.ids_at(StoreLevel::LocalFirst).count();
-        LockSet::of(self.len(), store_timeout).with_first_level(first_level).sorted_by(|index| &self.0[index].key)
+        LockSet::of(self.len(), store_timeout)
+            .with_first_level(self.first_level())
+            .sorted_by(|index| &self.0[index].key)
     }
 
     /// Returns the run's claim in the configured store for the key at `index`.
     pub(super) fn of_key(&self, index: usize) -> MemberId {
-        MemberId::from_index(self.ids_at(StoreLevel::LocalFirst).count() + index)
+        MemberId::from_index(self.first_level() + index)
+    }
+
+    /// The run's turn on the key of the claim `id`.
+    pub(super) fn turn_for(&self, id: MemberId) -> Option<MemberId> {
+        self.ids_at(StoreLevel::Turn).find(|turn| self[*turn].key == self[id].key)
     }
 
     pub(super) fn configured(&self) -> impl Iterator<Item = &Member> {
@@ -116,7 +134,7 @@ impl Members {
     }
 
     fn outer_files(&self) -> impl Iterator<Item = &ClaimFile> {
-        self.0.iter().filter_map(|member| Some(&member.outer.as_ref()?.claim_file))
+        self.0.iter().filter_map(|member| member.outer.as_ref()).flat_map(OuterClaim::files)
     }
 
     /// The descriptors of the files through which claims are adopted. They must stay locked until all of the command's
@@ -132,13 +150,13 @@ impl Members {
     }
 
     /// Stores each claim's token, and lets nested runs adopt the run's own claims from now on.
-    pub(super) fn granted(&mut self, tokens: Vec<u64>, info: impl Fn(&Key, u64) -> ClaimInfo) {
+    pub(super) fn granted(&mut self, tokens: Vec<u64>, info: impl Fn(&Member, u64) -> ClaimInfo) {
         for (member, token) in self.0.iter_mut().zip(tokens) {
             member.token = Some(token);
-            if member.outer.is_none()
+            if let Some(info) = member.outer.is_none().then(|| info(member, token))
                 && let Some(claim_file) = &mut member.claim_file
             {
-                claim_file.open(&info(&member.key, token));
+                claim_file.open(&info);
                 claim_file.add_spare(member.claim);
             }
         }

@@ -16,12 +16,15 @@ use super::event_loop::Resources;
 use super::kept_stderr::KeptStderr;
 use super::members::{Member, StoreLevel};
 use super::parent::Parent;
+use super::register::Register;
 use super::reporter::Reporter;
+use super::turn::{self, Turn};
 use crate::child::{Program, simple_commands};
 use crate::ci::{self, JobProcesses};
-use crate::claim::{AcquireRequest, ClaimId};
+use crate::claim::{AcquireRequest, ClaimId, Limit};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, ExitKind};
+use crate::history::Retention;
 use crate::keeper::{Keeper, PauseSpec, Spec};
 use crate::key::Key;
 use crate::lock::claim_file::ClaimFile;
@@ -30,12 +33,13 @@ use crate::lock::handle::{LockHandle, WorkerSpec};
 use crate::lock::member::MemberId;
 use crate::lock::worker::WorkerClaim;
 use crate::net::cancel::Cancel;
+use crate::registry::Url;
 use crate::report::{self, ticked};
 use crate::settings::{Command, StoreSettings};
 use crate::signal::Signals;
 use crate::store::{Backend, Options, Requirement};
 use crate::sys::events::Timer;
-use crate::{registry, sys, timing};
+use crate::{registry, sys};
 
 /// How long a run that cannot begin waits for the store to release its claim.
 const SETUP_RELEASE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -49,12 +53,14 @@ pub(super) struct OpenStore {
     store: Box<dyn Backend>,
     /// Interrupts the store's requests.
     cancel: Cancel,
+    /// The run's claims in this store.
+    claims: Vec<ClaimId>,
 }
 
 impl OpenStore {
     fn new(level: StoreLevel, open: impl FnOnce(&Cancel) -> Result<Box<dyn Backend>, Error>) -> anyhow::Result<Self> {
         let cancel = new_cancel()?;
-        Ok(Self { level, store: open(&cancel)?, cancel })
+        Ok(Self { level, store: open(&cancel)?, cancel, claims: Vec::new() })
     }
 
     /// Whether it helps on this store to start with a short lease, so that a run that dies early blocks the key only
@@ -67,6 +73,7 @@ impl OpenStore {
     /// descriptor to `keep`.
     fn new_member(&mut self, key: &Key, keep: &mut Vec<RawFd>) -> Result<Member, Error> {
         let claim = new_claim_id()?;
+        self.claims.push(claim);
         keep.extend(self.store.liveness().and_then(|store| store.register(claim)).map(|fd| fd.as_raw_fd()));
         Ok(Member {
             key: key.clone(),
@@ -74,9 +81,18 @@ impl OpenStore {
             claim,
             claim_file: None,
             outer: None,
+            turn: None,
             token: None,
             slot: None,
         })
+    }
+
+    /// If the store detects a holder's death by the closing of a descriptor, makes this run keep the claim `id` alive
+    /// too, adds that descriptor to `keep`, and returns true. Returns false if the claim is dead.
+    fn join(&mut self, id: ClaimId, keep: &mut Vec<RawFd>) -> bool {
+        let fd = self.store.liveness().and_then(|store| store.register_adopter(id)).map(|fd| fd.as_raw_fd());
+        keep.extend(fd);
+        fd.is_some()
     }
 }
 
@@ -184,7 +200,7 @@ pub(super) fn timer() -> anyhow::Result<Timer> {
     Timer::new().context(ExitKind::Os.error("cannot open a timer (see ulimit -n)"))
 }
 
-/// Opens the stores and fills `context.members`. Returns the stores, that of `--local-first` first, and the descriptors
+/// Opens the stores and fills `context.members`. Returns the stores, the configured one last, and the descriptors
 /// that the keeper must keep open.
 pub(super) fn create_members(
     context: &mut RunContext<'_>,
@@ -196,16 +212,18 @@ pub(super) fn create_members(
     let mut configured = OpenStore::new(StoreLevel::Configured, |cancel| open(cancel, &requirements))?;
     context.options = registry::check_options(configured.store.as_ref(), run.claim_options())?;
 
+    context.as_rival = if run.reenter { None } else { Register::Rivals.enter(&run.keys) };
     let mut keep = Vec::new();
+    let mut stores = Vec::new();
     let mut local_keys = Vec::new();
     for key in &run.keys {
         let mut member = configured.new_member(key, &mut keep)?;
         if run.reenter {
             member.outer = context.enclosing.enter(key, &configured.store.name());
         }
-        if let Some(outer) = &member.outer {
-            let fd = configured.store.liveness().and_then(|store| store.register_adopter(outer.id));
-            keep.extend(fd.map(|fd| fd.as_raw_fd()));
+        if let Some(outer) = &mut member.outer {
+            configured.join(outer.id, &mut keep);
+            stores.extend(add_turn(context, key, outer, &mut keep)?);
         }
         member.claim_file = ClaimFile::create(member.claim);
         // A run that adopts a claim skips the queue of `--local-first`, whose runs may be waiting for that very claim.
@@ -216,7 +234,6 @@ pub(super) fn create_members(
         context.members.add(member);
     }
 
-    let mut stores = Vec::new();
     if !local_keys.is_empty()
         && let Some(url) = registry::local_level(configured.store.as_ref())
     {
@@ -231,6 +248,35 @@ pub(super) fn create_members(
 
     keep.extend(context.members.descriptors());
     Ok((stores, keep))
+}
+
+/// Finds the parent's turn for `outer`, and adds the run's own turn to `context.members`. Returns the store of the
+/// turns, unless the run needs none.
+fn add_turn(
+    context: &mut RunContext<'_>,
+    key: &Key,
+    outer: &mut OuterClaim,
+    keep: &mut Vec<RawFd>,
+) -> anyhow::Result<Option<OpenStore>> {
+    // `acquire` cannot adopt, and the runs under a shared lock exclude nobody.
+    if context.run.command.is_none() || outer.info.limit == Limit::SHARED {
+        return Ok(None);
+    }
+    let url = Url::parse(&turn::store_of(&outer.claim_file)).map_err(|why| ExitKind::Software.error(why))?;
+    let options = Options { log: Retention { entries: 0, ..Retention::default() }, ..Options::default() };
+    let mut store = OpenStore::new(StoreLevel::Turn, |cancel| Ok(url.open(&options, cancel)))?;
+
+    // The file of a killed run still looks open.
+    let mut parents = context.enclosing.turns(key, outer).into_iter();
+    let mut joined = Vec::new();
+    outer.parent = parents.find(|parent| parent.claim_file.enter().is_some() && store.join(parent.id, &mut joined));
+    let turn = Turn::under(outer, context.run.limit).filter(|_| !context.enclosing.repeats(outer.id));
+    let Some(turn) = turn else { return Ok(None) };
+
+    keep.extend(joined);
+    let member = store.new_member(key, keep)?;
+    context.members.add(Member { claim_file: ClaimFile::create(member.claim), turn: Some(turn), ..member });
+    Ok(Some(store))
 }
 
 fn new_cancel() -> anyhow::Result<Cancel> {
@@ -250,9 +296,9 @@ pub(super) fn start_workers(
     let lock_set = context.members.lock_set(context.settings.store.timeout);
     let first = MemberId::from_index(lock_set.first());
     let mut specs = Vec::new();
-    for OpenStore { level, store, cancel } in stores {
-        let claims =
-            context.members.ids_at(level).map(|id| worker_claim(context, id, id == first, store.name())).collect();
+    for OpenStore { store, cancel, claims, .. } in stores {
+        let ids = context.members.ids().filter(|id| claims.contains(&context.members[*id].claim));
+        let claims = ids.map(|id| worker_claim(context, id, id == first, store.name())).collect();
         specs.push(WorkerSpec { store, cancel, claims });
     }
 
@@ -276,22 +322,25 @@ fn worker_claim(context: &RunContext<'_>, id: MemberId, is_first: bool, store: S
     let is_provisional = context.begins_provisionally(id);
     let request = AcquireRequest {
         id: member.claim,
-        limit: run.limit,
-        ttl_ms: ms(if is_provisional { context.ttl } else { run.ttl }),
+        limit: member.turn.as_ref().map_or(run.limit, |turn| turn.limit),
+        ttl_ms: if member.turn.is_some() {
+            turn_ttl_ms(context, &member.key)
+        } else {
+            ms(if is_provisional { context.ttl } else { run.ttl })
+        },
         process: run.command.is_some(),
         wait: run.wait != Some(Duration::ZERO),
         metadata: context.metadata(member.level),
     };
 
     let own_ttl_ms = if request.process { ms(run.ttl) } else { request.ttl_ms };
-    let adoption = member.outer.as_ref().map(|OuterClaim { id, info, .. }| Adoption {
-        id: *id,
-        token: info.token,
-        // Renew an adopted freeze with the run's own ttl: the freeze's ttl would postpone its end with every renewal.
-        ttl_ms: if info.ttl_ms > ms(timing::GREATEST_TTL) { own_ttl_ms } else { info.ttl_ms },
-        has_owner: !info.acquired,
+    let adoption = member.outer.as_ref().map(|outer| Adoption {
+        id: outer.id,
+        token: outer.info.token,
+        ttl_ms: outer.ttl_ms().unwrap_or(own_ttl_ms),
+        has_owner: !outer.info.acquired,
         // `acquire` cannot adopt: its `release` would end the enclosing claim.
-        is_enough: request.process && info.limit.stricter(run.limit) == info.limit,
+        is_enough: request.process && outer.limit().stricter(run.limit) == outer.limit(),
     });
 
     let config = ClaimConfig { request, wait: run.wait, store_timeout: context.settings.store.timeout, store };
@@ -299,7 +348,14 @@ fn worker_claim(context: &RunContext<'_>, id: MemberId, is_first: bool, store: S
     let claimant =
         claimant.adopting(adoption).when_busy(run.max_queue, run.busy_code).held_back(context.precheck.is_none());
     let claimant = claimant.provisional(is_provisional.then_some(run.ttl));
-    WorkerClaim { member: id, key: member.key.clone(), claimant, subject: member.subject() }
+    let key = member.turn.as_ref().map_or(&member.key, |turn| &turn.key).clone();
+    WorkerClaim { member: id, key, claimant, subject: member.subject() }
+}
+
+/// The ttl of the run's turn on `key`. It is never the shortest, so that the turn does not move the deadline.
+fn turn_ttl_ms(context: &RunContext<'_>, key: &Key) -> u64 {
+    let outer = context.members.configured().find(|member| member.key == *key).and_then(|it| it.outer.as_ref());
+    outer.and_then(OuterClaim::ttl_ms).unwrap_or_default().max(ms(context.run.ttl))
 }
 
 pub(crate) fn new_claim_id() -> Result<ClaimId, Error> {

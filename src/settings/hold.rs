@@ -4,6 +4,7 @@ use std::os::fd::RawFd;
 use std::path::Path;
 
 use super::given::Given;
+use super::run::refuse_success_when_busy;
 use super::sources::Sources;
 use super::table::{self, SettingSpec};
 use super::{Command, ReportTarget, RunSettings, Task, values};
@@ -34,6 +35,7 @@ pub(super) fn task(args: &HoldArgs, global: &Global, run: RunSettings) -> Result
         command: Some(Command::Descriptor(descriptor(args)?)),
         ..run
     };
+    refuse_success_when_busy(&hold, "hold")?;
     Ok(Task::Hold(Box::new(hold), args.format.or(global.json.then_some(Format::Json))))
 }
 

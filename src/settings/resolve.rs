@@ -53,7 +53,7 @@ pub(super) fn resolve(cli: &Cli, file: File, started: Duration) -> Result<(Setti
     }
     let mut task = task(cli, sources, started, &mut input_warnings)?;
     follow_job::resolve(&cli.task, &mut task, &mut input_warnings)?;
-    let store = store?;
+    let mut store = store?;
     trace::settings(&cli.global, &store, sources);
 
     // Canonicalize the keys. With two spellings, a run could wait for itself, or lock in a different order than others.
@@ -63,6 +63,7 @@ pub(super) fn resolve(cli: &Cli, file: File, started: Duration) -> Result<(Setti
         run.keys = run.keys.drain(..).map(|key| store.url.canonical(&key).unwrap_or(key)).collect();
         run.keys.sort();
         run.keys.dedup();
+        store.grace_with_past = store.grace_with_past.map(|_| timing::grace_with_past(run.ttl));
     }
 
     input_warnings.extend(warnings::about(cli, sources, &task));

@@ -54,8 +54,6 @@ pub struct RunSettings {
     pub(crate) spellings: HashMap<Key, Key>,
     /// Whether the command line overrides any ttl of the config file.
     pub(crate) has_own_ttl: bool,
-    /// Whether `acquire` tells a terminal when its lease ends, because nobody has chosen the ttl.
-    pub(crate) warns_of_default_ttl: bool,
     /// How long to wait for the lock: zero for not at all, `None` for no limit.
     pub wait: Option<Duration>,
     /// The interval between lines about a wait; `None` for the default schedule.
@@ -82,8 +80,8 @@ pub struct RunSettings {
     pub success_codes: Vec<u8>,
     /// Whether the death of rlock's parent counts as TERM.
     pub die_with_parent: bool,
-    /// Whether the config file turns `--follow-job` on.
-    pub(crate) is_follow_job_in_file: bool,
+    /// Whether the config file turns `--follow-job` on or off.
+    pub(crate) follow_job_in_file: Option<bool>,
     /// The CI job that `run` or `hold` follows.
     pub(crate) job_processes: Option<JobProcesses>,
     /// The CI job that `acquire` follows.
@@ -183,7 +181,6 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result
         ttl,
         spellings: HashMap::new(),
         has_own_ttl: false,
-        warns_of_default_ttl: false,
         wait: if skip { Some(Duration::ZERO) } else { wait(args, sources)? },
         wait_log: sources.value(table::WAIT_LOG, args.wait_log.as_ref())?,
         busy_code: if skip && args.conflict_exit_code.is_none() {
@@ -204,7 +201,7 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result
         keep_stderr: false,
         success_codes: Vec::new(),
         die_with_parent: false,
-        is_follow_job_in_file: sources.is_on(table::FOLLOW_JOB),
+        follow_job_in_file: sources.switch(table::FOLLOW_JOB),
         job_processes: None,
         github_job: None,
         jitter: Duration::ZERO,
@@ -229,11 +226,21 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result
 pub(super) fn acquire(args: &AcquireArgs, json: bool, sources: &Sources) -> Result<Task, Error> {
     let ttl = sources.value(table::TTL, args.ttl.as_ref())?;
     let lock = RunSettings {
-        warns_of_default_ttl: ttl.is_none(),
         die_with_parent: args.die_with_parent,
         ..lock(&args.lock, ttl.unwrap_or(timing::DEFAULT_TTL), false, sources)?
     };
+    refuse_success_when_busy(&lock, "acquire")?;
     Ok(Task::Acquire(Box::new(lock), args.format.unwrap_or(if json { Format::Json } else { Format::Word })))
+}
+
+/// Refuses `-E 0` for a `subcommand` whose caller does the work.
+pub(super) fn refuse_success_when_busy(lock: &RunSettings, subcommand: &str) -> Result<(), Error> {
+    if lock.busy_code != 0 {
+        return Ok(());
+    }
+    Err(ExitKind::Usage.error(format!(
+        "{subcommand} cannot take -E 0, since its caller would go on without a busy lock; test for exit code 75 instead"
+    )))
 }
 
 /// Resolves the ttl for `run` and `hold`, whose maximum is lower than that of `acquire`.

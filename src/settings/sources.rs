@@ -66,7 +66,12 @@ impl Sources {
 
     /// Whether the file turns a switch on.
     pub(super) fn is_on(&self, switch: &Setting<()>) -> bool {
-        self.values.get(switch.name()).is_some_and(Value::is_on)
+        self.switch(switch) == Some(true)
+    }
+
+    /// Whether the file turns a switch on or off.
+    pub(super) fn switch(&self, switch: &Setting<()>) -> Option<bool> {
+        self.values.get(switch.name()).map(Value::is_on)
     }
 
     /// The kind of section in which the file turns a switch on.

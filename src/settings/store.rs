@@ -67,8 +67,10 @@ pub(super) fn store(Cli { global, task }: &Cli, sources: &Sources) -> Result<Sto
     }
 
     let confirms_master = replicas != Some(0);
-    let recovery_grace = recovery_grace(global, sources)?;
-    Ok(StoreSettings { url, unconfigured, options, timeout, recovery_grace, confirms_master })
+    let chosen_grace = recovery_grace(global, sources)?;
+    let recovery_grace = chosen_grace.unwrap_or(timing::RECOVERY_GRACE);
+    let grace_with_past = chosen_grace.is_none().then(|| timing::grace_with_past(timing::DEFAULT_TTL));
+    Ok(StoreSettings { url, unconfigured, options, timeout, recovery_grace, grace_with_past, confirms_master })
 }
 
 fn joined(hints: [Option<String>; 2]) -> Option<String> {
@@ -93,12 +95,12 @@ pub(super) fn given_url<'a>(global: &'a Global, sources: &'a Sources) -> Option<
     given.or_else(|| sources.in_file(table::URL))
 }
 
-fn recovery_grace(global: &Global, sources: &Sources) -> Result<Duration, Error> {
+fn recovery_grace(global: &Global, sources: &Sources) -> Result<Option<Duration>, Error> {
     let from_environment = global.recovery_grace_from_environment;
     let given =
         global.recovery_grace.as_ref().map(|text| Given::global(table::RECOVERY_GRACE.name(), text, from_environment));
     let given = given.or_else(|| sources.in_file(table::RECOVERY_GRACE));
-    given.map_or(Ok(timing::RECOVERY_GRACE), |given| table::RECOVERY_GRACE.read(&given))
+    given.map(|given| table::RECOVERY_GRACE.read(&given)).transpose()
 }
 
 fn url(given: &Given<'_>, from_environment: bool) -> Result<Url, Error> {

@@ -243,8 +243,8 @@ impl<'a> Removal<'a> {
     fn confirm(&self, client: &mut RetryingClient<'_>) -> Result<bool, Error> {
         let question = match &self.target {
             Target::Waiter(_) => "Remove it from the queue?",
-            Target::Holders(targets) if targets.iter().any(follows_job) => {
-                "Free the key, although the CI job may keep running?"
+            Target::Holders(targets) if targets.iter().any(follows_job) && !self.force.now => {
+                "Stop the CI job's step and free the key?"
             }
             Target::Holders(targets) if !may_run(targets) => "Free the key?",
             Target::Holders(_) if self.force.now => "Free the key now, although the command may keep running?",
@@ -379,9 +379,9 @@ fn follows_job(held: &Entry) -> bool {
     Owner::from_members(&held.metadata).ci_job.is_some()
 }
 
-/// Whether any target still has a command. `--hold-at-least` keeps a key after its command has exited.
+/// Whether any target still has a command or a CI job. `--hold-at-least` keeps a key after its command has exited.
 fn may_run(targets: &[Entry]) -> bool {
-    targets.iter().any(|held| held.process)
+    targets.iter().any(|held| held.process || follows_job(held))
 }
 
 fn target(status: &KeyStatus, claim: Option<ClaimId>) -> Target {

@@ -17,7 +17,8 @@ mod followed;
 use std::cell::LazyCell;
 use std::time::Duration;
 
-use self::expiry::{Expiry, expiry_of, has_later_grant, is_released};
+pub(super) use self::expiry::is_released;
+use self::expiry::{Expiry, expiry_of, has_later_grant};
 use super::acquired::Acquired;
 use super::claim_result::ClaimResult;
 use super::client::RetryingClient;

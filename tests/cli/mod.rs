@@ -16,7 +16,7 @@ mod output;
 mod redis;
 mod run;
 mod signals;
-mod standalone;
+pub(crate) mod standalone;
 mod subcommands;
 pub(crate) mod support;
 mod trace;

@@ -159,7 +159,7 @@ fn of_several_that_do_not_wait_exactly_one_wins() {
             .vote(&key(&name), &vote, &ballot, ample())
             .result
             .unwrap();
-        let runs = [(); 6].map(|()| fixture.rlock(["acquire", "-n", "-k", &name]).start());
+        let runs = [(); 6].map(|()| fixture.rlock(["acquire", "--ttl=30s", "-n", "-k", &name]).start());
         let mut codes = runs.map(|run| run.done().status.code().unwrap());
         codes.sort_unstable();
         assert!(matches!(codes, [0 | 75, 75, 75, 75, 75, 75]), "{codes:?}");
@@ -250,7 +250,7 @@ fn a_claim_acquired_on_a_bare_majority_survives_the_loss_of_a_server() {
     let mut fixture = Fixture::<Quorum<3>>::new();
     fixture.store.servers_mut()[0].stop();
     let [renewed, adopted, overtaken] =
-        ["a", "b", "c"].map(|name| fixture.rlock(["acquire", "-k", name]).done().code(0).stdout);
+        ["a", "b", "c"].map(|name| fixture.rlock(["acquire", "--ttl=30s", "-k", name]).done().code(0).stdout);
     fixture.store.servers_mut()[0].restart();
     fixture.store.servers()[1].freeze();
     fixture.rlock(["renew", "--store-timeout", "20s", renewed.trim()]).done().is(0, "");
@@ -296,7 +296,7 @@ fn a_sit_out_counts_against_the_wait_but_a_dead_majority_does_not() {
 fn a_short_run_names_a_dead_minority_in_one_line() {
     let mut fixture = Fixture::<Quorum<5>>::new();
     fixture.store.servers_mut()[..2].iter_mut().for_each(Server::stop);
-    for command in [&["run", "-nk", "job", "true"][..], &["acquire", "-sk", "job"]] {
+    for command in [&["run", "-nk", "job", "true"][..], &["acquire", "--ttl=30s", "-sk", "job"]] {
         // No run waits for a minority, so on a busy host one may end before it has heard from them.
         kit::mostly("a run names both", || {
             let (warning, rest) = fixture.rlock(command).done().code(0).split_shortages();
@@ -350,7 +350,7 @@ fn restarted_servers_take_the_holder_back_and_elect_no_rival() {
 fn renew_copies_an_acquired_claim_to_a_server_that_lacks_it() {
     let mut fixture = Fixture::<Quorum<3>>::new();
     fixture.store.servers_mut()[0].stop();
-    let claim = fixture.rlock(["acquire", "-k", "job"]).done().code(0).stdout;
+    let claim = fixture.rlock(["acquire", "--ttl=30s", "-k", "job"]).done().code(0).stdout;
     fixture.store.servers_mut()[0].restart();
     fixture.rlock(["renew", claim.trim()]).done().is(0, "");
     everywhere(fixture.store.servers());

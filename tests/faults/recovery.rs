@@ -1,6 +1,7 @@
 //! The long form: `RLOCK_ROUNDS=50 cargo test --test integration faults::recovery -- --ignored --nocapture`.
 
 mod lock_kinds;
+mod past;
 mod round;
 
 use std::collections::HashSet;
@@ -169,7 +170,7 @@ fn acquire_takes_no_grant_from_a_master_that_any_sentinel_is_replacing() {
     servers[0].await_replicas(2);
     fixture.store.fail_over_by(2);
     let master = promoted(&[&servers[1], &servers[2]]);
-    clocks.slow(fixture.rlock(["acquire", "-q", "-k", "job"])).done().code(0);
+    clocks.slow(fixture.rlock(["acquire", "--ttl=30s", "-q", "-k", "job"])).done().code(0);
     assert!(master.query::<bool>(&["EXISTS", "job"]));
 }
 

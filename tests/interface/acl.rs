@@ -104,7 +104,7 @@ impl<'a, P: TestStore> Limited<'a, P> {
 
     fn takes_steps(&self) {
         let claim = self.works("acquire -k job:a --ttl 1h");
-        self.rlock("acquire -k job:a -w 2.3").done().code(75);
+        self.rlock("acquire --ttl=30s -k job:a -w 2.3").done().code(75);
         self.works(&format!("renew {claim}"));
         self.rlock("run -k job:a -n true").env("RLOCK_CLAIM", claim.trim_end()).done().code(0);
         self.works(&format!("release {claim}"));

@@ -8,6 +8,9 @@ use std::path::PathBuf;
 /// The last release. Its recordings have all that the earlier releases had.
 pub(crate) const RELEASE: &str = "1b0b24e7";
 
+/// What has changed on purpose, with an upgrade step in the changelog. These lines replace those of the fixtures.
+const CHANGED: &str = "hold -n -E 0 -k held 9: 64";
+
 const WIDTH: usize = 120;
 
 fn path(release: &str, file: &str) -> PathBuf {
@@ -67,7 +70,10 @@ impl Facts {
             assert!(!path(&release, file).exists(), "{release}/{file} is recorded already");
             fs::write(path(&release, file), self.text()).unwrap();
         }
-        let facts = Self::parse(&recorded(RELEASE, file));
+        let mut facts = Self::parse(&recorded(RELEASE, file));
+        for (subject, words) in Self::parse(CHANGED).0 {
+            facts.0.entry(subject).and_modify(|released| *released = words);
+        }
         assert!(!facts.0.is_empty(), "{RELEASE}/{file} is empty");
         let all = facts.0.iter().map(|(subject, words)| (subject, broken(words, self.words(subject))));
         let breaks: Vec<_> = all.filter(|(_, words)| !words.is_empty()).collect();

@@ -14,9 +14,10 @@ mod text;
 
 use kit::{Cmd, Fixture, Running, TestStore, rlock};
 
-/// rlock with the arguments in `line`.
+/// rlock with the arguments in `line`, and the `--ttl` that the changelog has users add to `acquire`.
 fn typed<P: TestStore>(fixture: &Fixture<P>, line: &str) -> Cmd {
-    fixture.rlock(line.split_whitespace())
+    let needs_ttl = line.contains("acquire -k") && !line.contains("--ttl");
+    fixture.rlock(line.split_whitespace().chain(needs_ttl.then_some("--ttl=30s")))
 }
 
 /// The output of a command line that must succeed.

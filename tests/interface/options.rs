@@ -171,9 +171,12 @@ fn variables_are_read_as_before() {
     let other = Fixture::<Directory>::new();
     fixture.secret("config", &format!("url = '{}'\nttl = '1h'", other.url()));
     // RLOCK_CONFIG gives the ttl, and RLOCK_URL overrides the file.
-    let claim = typed(&fixture, "acquire -k job").env("RLOCK_CONFIG", "config").done().code(0).stdout;
+    let mut run = typed(&fixture, "run -k job").env("RLOCK_CONFIG", "config");
+    run.0.args(["-c", "echo $RLOCK_CLAIM > claim; exec sleep 600"]);
+    let _run = run.start();
+    let claim = fixture.written("claim");
     assert_eq!(fixture.held("job").ttl_ms, 3_600_000);
     assert!(!other.is_held("job"));
     typed(&fixture, "run -k job -n true").done().code(75);
-    typed(&fixture, "run -k job -n true").env("RLOCK_CLAIM", claim.trim_end()).done().code(0);
+    typed(&fixture, "run -k job -n true").env("RLOCK_CLAIM", &claim).done().code(0);
 }

@@ -231,7 +231,7 @@ fn a_late_release_finds_its_rivals_in_the_revisions() {
     for (name, own, other, code) in
         [("a", "-x", "-s", 79), ("b", "-s", "-s", 0), ("c", "--permits=2", "-s", 0), ("compacted", "-s", "-x", 79)]
     {
-        let claim = fixture.rlock(["acquire", "-k", name, own]).done().code(0).stdout;
+        let claim = fixture.rlock(["acquire", "--ttl=30s", "-k", name, own]).done().code(0).stdout;
         fixture.store.etcdctl(&format!("del --prefix {name}/"));
         if name == "compacted" {
             fixture.store.etcdctl(&format!("compact {}", revision(&fixture.store)));
@@ -246,7 +246,7 @@ fn a_late_release_finds_its_rivals_in_the_revisions() {
 #[ignore = "needs etcd"]
 fn another_host_tells_a_release_from_any_other_end() {
     let fixture = Fixture::new();
-    let acquire = || fixture.rlock(["acquire", "-k", "job"]).done().code(0).stdout;
+    let acquire = || fixture.rlock(["acquire", "--ttl=30s", "-k", "job"]).done().code(0).stdout;
     let released = acquire();
     fixture.rlock(["release", released.trim()]).done().is(0, "");
     let revoked = acquire();

@@ -58,7 +58,7 @@ fn use_key<P: OtherClient>(fixture: &Fixture<P>, key: &str) {
     holder.done().code(79);
     waiter.done().is(0, "");
     if fixture.features().detached {
-        let claim = rlock("acquire -n -k #").code(0).stdout;
+        let claim = rlock("acquire --ttl=30s -n -k #").code(0).stdout;
         for subcommand in ["renew", "release", "release"] {
             fixture.rlock([subcommand, claim.trim()]).done().is(0, "");
         }

@@ -153,7 +153,7 @@ fn a_key_is_the_same_with_and_without_its_first_slash() {
 #[test]
 fn what_zookeeper_lacks_is_refused_before_it_is_asked() {
     let claim = format!("{}@job", id(1));
-    for args in [&["acquire", "-k", "job"][..], &["renew", &claim], &["release", &claim]] {
+    for args in [&["acquire", "--ttl=30s", "-k", "job"][..], &["renew", &claim], &["release", &claim]] {
         kit::rlock(args).env("RLOCK_URL", "zk://127.0.0.1:1").done().assert_message(78, &["session", "use `run`"]);
     }
 }

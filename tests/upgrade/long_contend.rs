@@ -240,7 +240,7 @@ fn own_ci_job(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
 fn same_boot(fixture: &Fixture<impl TestStore>, release: Build) {
     let [old, new] = [release, Present].map(|build| {
         let key = format!("booted-{}", build.name());
-        build.on(fixture, &format!("acquire -k {key}")).done().code(0);
+        build.on(fixture, &format!("acquire --ttl=30s -k {key}")).done().code(0);
         let record: serde_json::Value = serde_json::from_str(&format!("{{{}}}", fixture.held(&key).metadata)).unwrap();
         ["machine", "boot"].map(|name| record[name].as_u64())
     });

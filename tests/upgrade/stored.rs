@@ -84,7 +84,7 @@ fn run_jobs<P: Stored>(fixture: &Fixture<P>) -> (Vec<&'static str>, Vec<Running>
     if fixture.features().detached {
         LATEST.on(fixture, "run -k kept --hold-at-least 1h true").done().code(0);
         // The first claim leaves a tombstone.
-        let claim = LATEST.on(fixture, "acquire -k step").done().code(0).stdout;
+        let claim = LATEST.on(fixture, "acquire --ttl=30s -k step").done().code(0).stdout;
         LATEST.with(fixture, &["release", claim.trim()]).done().code(0);
         LATEST.on(fixture, "acquire -k step --ttl 1h").done().code(0);
         keys.extend(["kept", "step"]);

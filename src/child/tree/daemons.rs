@@ -31,6 +31,8 @@ pub(crate) struct CommandStart {
     sessions: [Option<Pid>; 2],
     ignores_hup: bool,
     jenkins_variables: Vec<(&'static str, OsString)>,
+    /// The runs that queue for the command's own key. They count as daemons, or the run would wait for itself.
+    pub(crate) rivals: Vec<Pid>,
 }
 
 impl CommandStart {
@@ -41,6 +43,7 @@ impl CommandStart {
             sessions: [getsid(None).ok(), Some(first)],
             ignores_hup: sys::ignored_at_entry() & sys::bit(libc::SIGHUP) != 0 || program.path().ends_with("nohup"),
             jenkins_variables: names.filter_map(|name| Some((name, env::var_os(name)?))).collect(),
+            rivals: Vec::new(),
         }
     }
 
@@ -53,6 +56,7 @@ impl CommandStart {
         let has_changed =
             |(name, value): &(&str, OsString)| proc::variable_of(pid, name).is_some_and(|it| it != *value);
         stat.comm.as_bytes() == proc::RELAY_NAME.to_bytes()
+            || self.rivals.contains(&pid)
             || !self.sessions.contains(&Some(stat.session))
             || stat.ignores(libc::SIGHUP) && !self.ignores_hup
             || self.jenkins_variables.iter().any(has_changed)

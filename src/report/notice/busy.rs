@@ -10,21 +10,33 @@ use crate::text::short;
 
 const LIMIT: &str = "(--wait sets a limit)";
 
-/// Formats the message that the key was not obtained, at once or after `waited`. `is_first_level` means that it was
-/// busy in the local store of `--local-first`.
-pub(super) fn busy(key: &str, held: &KeyStatus, waited: Option<Duration>, is_first_level: bool) -> String {
+/// Where a run has found a key busy.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Queue {
+    /// In the configured store.
+    Store,
+    /// In the local store of `--local-first`.
+    LocalFirst,
+    /// Among the runs that have adopted one claim.
+    Turns,
+}
+
+/// Formats the message that the key was not obtained, at once or after `waited`.
+pub(super) fn busy(key: &str, held: &KeyStatus, waited: Option<Duration>, queue: Queue) -> String {
     let waited =
         waited.map(|waited| format!("gave up after {} of waiting (--wait), ", short(waited))).unwrap_or_default();
-    let hint = if is_first_level {
-        let local = StoreChoice {
-            variable: UrlVariable::Any,
-            options: vec![("url", "local:".into())],
-            switches: Vec::new(),
-            config_for_jobs: None,
-        };
-        format!("--local-first; see: {}", local.command("inspect", &[key]))
-    } else {
-        inspect_hint(key)
+    let hint = match queue {
+        Queue::Store => inspect_hint(key),
+        Queue::LocalFirst => {
+            let local = StoreChoice {
+                variable: UrlVariable::Any,
+                options: vec![("url", "local:".into())],
+                switches: Vec::new(),
+                config_for_jobs: None,
+            };
+            format!("--local-first; see: {}", local.command("inspect", &[key]))
+        }
+        Queue::Turns => "runs inside one lock take turns; see: man rlock-locks, Nested runs".into(),
     };
     format!("{}; {waited}not run ({hint})", is_held(key, held))
 }
@@ -99,7 +111,7 @@ mod tests {
 
     #[test]
     fn a_busy_line_names_the_holder_and_where_to_look() {
-        let busy = |key, holders, waited| busy(key, &held(holders), waited, false);
+        let busy = |key, holders, waited| busy(key, &held(holders), waited, Queue::Store);
         assert_eq!(
             busy("job:a", 1, None),
             format!("`job:a` is {HELD} unless renewed; not run (see: rlock inspect job:a)")

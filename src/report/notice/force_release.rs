@@ -190,7 +190,7 @@ fn unstopped(before: &[HolderView], status: &KeyStatus) -> String {
     let mut removed =
         before.iter().filter(|held| !held.ended && status.holders.iter().all(|left| left.id != held.claim));
     let work = |who: &Owner| {
-        if who.acquired { Some(STEPS_GO_ON.into()) } else { remote_client(who.cmd.as_deref()?).map(may_go_on) }
+        if who.is_unattended() { Some(STEPS_GO_ON.into()) } else { remote_client(who.cmd.as_deref()?).map(may_go_on) }
     };
     removed.find_map(|held| work(&held.who)).map(|text| format!("; {text}")).unwrap_or_default()
 }

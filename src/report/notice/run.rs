@@ -63,7 +63,6 @@ pub enum RunNotice<'a> {
     HeldByOwnJob,
     MayStayHeld { claims: &'a ClaimList, ttl: Duration, after_outage: Option<Duration> },
     ServicesStopped(&'a [String]),
-    Unrenewed(Duration),
     SuspendedUnguarded(Duration),
     KilledLateUnpaused(Duration),
 }
@@ -93,7 +92,6 @@ impl RunNotice<'_> {
             Self::LostTooOften { on_lost } => lost_too_often(on_lost),
             Self::Suspended(left) => suspended(left, "the command will be stopped"),
             Self::SuspendedUnguarded(left) => suspended(left, "the command will go on without it (--on-lost warn)"),
-            Self::Unrenewed(ttl) => unrenewed(ttl),
             Self::Pause(notice) => notice.text(hint),
             Self::Overran(run) => overran(run),
             Self::KeeperGone { is_spawned } => keeper_gone(is_spawned),
@@ -128,7 +126,7 @@ impl RunNotice<'_> {
             Self::WorkerStopped { worker, has_failed } => worker_stopped(worker, has_failed),
             Self::WorkerOverran(worker, run) => worker_overran(worker, run),
             Self::ParentDied(signal) => stopped_because(PARENT_DIED, signal),
-            Self::JobEnded(signal) => stopped_because("the CI job has ended (--follow-job)", signal),
+            Self::JobEnded(signal) => stopped_because("the CI job has ended", signal),
             Self::CallerEnded => CALLER_ENDED.into(),
             Self::HeldByOwnJob => HELD_BY_OWN_JOB.into(),
             Self::Kept { until_ms } => format!("kept until {}, as --hold-at-least asks", instant(until_ms)),
@@ -219,14 +217,6 @@ fn keeper_gone(is_spawned: bool) -> String {
     format!("the keeper, the process that guards the command, was killed; {then}")
 }
 
-fn unrenewed(ttl: Duration) -> String {
-    format!(
-        "the lock ends in {}, since nothing renews it; pass --ttl for longer, or use `rlock run` to hold it while a \
-         command runs",
-        short(ttl)
-    )
-}
-
 fn lost_too_often(on_lost: Option<OnLost>) -> String {
     let why = "the store keeps losing the lock, so another run may be taking turns with this one";
     let causes = "somebody deleted it, or the server restarted, failed over or evicted it";
@@ -295,7 +285,7 @@ fn was_not_held(keep: bool, hint: &str) -> String {
     format!("the lock was no longer held at its release; another may have run{also} ({hint})")
 }
 
-const CALLER_ENDED: &str = "the CI job's command that started rlock has ended (--follow-job); not run; if that was no \
+const CALLER_ENDED: &str = "the CI job's command that started rlock has ended; not run; if that was no \
                             cancel, put nohup directly before rlock";
 const HELD_BY_OWN_JOB: &str =
     "this CI job itself has the lock, but its claim is not in RLOCK_CLAIM (see: man rlock-ci, A job's own lock)";

@@ -3,11 +3,12 @@
 
 use nix::unistd::Pid;
 
-use super::register;
 use crate::child::mark::Mark;
 use crate::claim::ClaimId;
 use crate::key::Key;
 use crate::lock::claim_file::{ClaimFile, ClaimInfo};
+use crate::run::register::Register;
+use crate::run::turn;
 use crate::settings::RunSettings;
 
 /// An earlier call of `rlock hold` that still has one of the keys that this call wants.
@@ -27,7 +28,7 @@ impl EarlierHold {
             let mark = Mark::served_by(pid).filter(|mark| marks.contains(mark))?;
             Some(Self { mark, claims: claims_of(pid).filter(|(_, info)| info.store == store).collect() })
         };
-        let holds = register::holds_of(&run.keys).into_iter().filter_map(of);
+        let holds = Register::Holds.of(&run.keys).into_iter().filter_map(of);
         holds.filter(|hold| run.keys.iter().any(|key| hold.has(key))).collect()
     }
 
@@ -63,9 +64,14 @@ impl EarlierHold {
 /// lock, and only those in `marks` count.
 pub(super) fn is_any_asking(marks: &[Mark], run: &RunSettings) -> bool {
     let has_mark = |pid: &Pid| Mark::served_by(*pid).is_some_and(|mark| marks.contains(&mark));
-    register::holds_of(&run.keys).into_iter().filter(has_mark).any(|pid| claims_of(pid).next().is_none())
+    Register::Holds.of(&run.keys).into_iter().filter(has_mark).any(|pid| claims_of(pid).next().is_none())
 }
 
+/// The claims of the `hold` process `pid`. An adopted claim has the limit of the hold's turn.
 fn claims_of(pid: Pid) -> impl Iterator<Item = (ClaimId, ClaimInfo)> {
-    ClaimFile::all_used_by(pid).filter_map(|id| Some((id, ClaimFile::find(id)?.info()?)))
+    ClaimFile::all_used_by(pid).filter_map(move |id| {
+        let file = ClaimFile::find(id)?;
+        let info = file.info()?;
+        Some((id, ClaimInfo { limit: turn::limit_of(pid, &file).unwrap_or(info.limit), ..info }))
+    })
 }

@@ -148,13 +148,6 @@ impl Reporter {
         self.logger.log(&Notice::Run(first.as_str(), RunNotice::MayStayHeld { claims, ttl, after_outage }));
     }
 
-    /// Tells a user at a terminal that the lock of `rlock acquire` ends soon, unless that was their choice.
-    pub(in crate::run) fn acquired(&self, context: &RunContext<'_>) {
-        if context.run.warns_of_default_ttl && context.run.github_job.is_none() && self.logger.has_terminal() {
-            self.log(context, RunNotice::Unrenewed(context.ttl));
-        }
-    }
-
     /// Warns that a failed `rlock acquire` could not release its keys.
     pub(in crate::run) fn left_held(&self, context: &RunContext<'_>) {
         self.logger.log(&Notice::Claim(self.key(context), ClaimNotice::LeftHeld(&context.members.references())));

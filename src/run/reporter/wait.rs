@@ -8,7 +8,7 @@ use crate::history::LogEntry;
 use crate::history::timetable::Timetable;
 use crate::lock::message::AcquireFailure;
 use crate::lock::traced;
-use crate::report::{Deadlock, HolderView, Notice, Owner, RunNotice, trace_status};
+use crate::report::{Deadlock, HolderView, Notice, Owner, Queue, RunNotice, trace_status};
 use crate::run::context::RunContext;
 use crate::run::members::StoreLevel;
 use crate::store::KeyStatus;
@@ -130,7 +130,11 @@ impl Reporter {
         self.trace_limit(context, &failure);
         let key = self.key(context);
         let member = &context.members[self.subject];
-        let is_first_level = member.level == StoreLevel::LocalFirst;
+        let queue = match member.level {
+            StoreLevel::LocalFirst => Queue::LocalFirst,
+            StoreLevel::Turn => Queue::Turns,
+            StoreLevel::Configured => Queue::Store,
+        };
 
         match failure {
             // rlock gave up the wait itself, and has already printed why.
@@ -138,7 +142,7 @@ impl Reporter {
             AcquireFailure::HeldAround => {
                 let deadlock = match &member.outer {
                     Some(outer) if context.run.command.is_some() => {
-                        Deadlock::Upgrade { held: outer.info.limit, wanted: context.run.limit }
+                        Deadlock::Upgrade { held: outer.limit(), wanted: context.run.limit }
                     }
                     _ if context.run.github_job.is_some() => Deadlock::OwnJobAgain,
                     _ => Deadlock::AcquiredAgain,
@@ -147,14 +151,14 @@ impl Reporter {
             }
             AcquireFailure::Lost(loss, _) => self.lost(context, loss),
             AcquireFailure::Busy { held, waited } => {
-                self.busy(context, &held, &Notice::Busy { key, held: &held, waited, is_first_level });
+                self.busy(context, &held, &Notice::Busy { key, held: &held, waited, queue });
             }
             AcquireFailure::QueueFull { held, waiting } => {
                 self.busy(context, &held, &Notice::QueueFull { key, held: &held, waiting });
             }
             AcquireFailure::Removed => self.removed(context),
             AcquireFailure::Silent { after, last } => {
-                let advice = if is_first_level { None } else { context.settings.store.url.advice(&last) };
+                let advice = context.settings.store.url.advice(&last).filter(|_| queue == Queue::Store);
                 self.explain_with(&Notice::StoreTimedOut { last: &last, after, advice });
             }
             AcquireFailure::Failed(error) => self.explain_with(&Notice::StoreFailed(&error)),

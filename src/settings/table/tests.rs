@@ -178,7 +178,9 @@ fn a_table_can_turn_every_setting_of_a_job_off() {
         for setting in SETTINGS.iter().filter(|setting| setting.scope != SettingScope::Top) {
             let (line, beside) = sample(setting);
             let text = file_with(&line, Some("j*"), beside) + &format!("[keys.job]\n{} = false", setting.name);
-            assert_eq!(outcome(&run, &text), outcome(&run, &file_with("", None, beside)), "{text}");
+            // This switch is partly on by default.
+            let off = if setting.name == FOLLOW_JOB.name() { "follow-job = false" } else { "" };
+            assert_eq!(outcome(&run, &text), outcome(&run, &file_with(off, None, beside)), "{text}");
         }
     });
 }

@@ -14,14 +14,14 @@ use super::claims::is_leased;
 use super::client::Watch;
 use super::doctor::probe;
 use super::layout::wake_key;
-use super::promotion::Promotion;
+use super::promotion::{GraceLengths, Promotion};
 use super::recovery::{Envelope, WitnessKind};
 use super::script::{self, Call, ScriptReply};
 use crate::claim::{ClaimId, Detail, Op, OpResult};
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;
 use crate::store::StoreErrorKind::{Cancelled, Config, Refused};
-use crate::store::{OpRequest, Outcome, StoreError, StoreResult, policy};
+use crate::store::{OpRequest, Outcome, Pace, Recovery, StoreError, StoreResult, policy};
 use crate::text::short_ms;
 use crate::timing;
 
@@ -53,7 +53,7 @@ impl Redis {
     fn prepare(&self, OpRequest { key, op, note, .. }: OpRequest<'_>, sent: BootInstant) -> Call {
         let least_left = self.grace.least_left(self.client.loading_at(), sent);
         let call = Call::of(key, op).logging(self.retention, note);
-        call.recovering(key, self.grace.length(), least_left, self.witnesses.of(key, op, sent))
+        call.recovering(key, self.grace.lengths(), least_left, self.witnesses.of(key, op, sent))
     }
 
     /// Updates the claim's client-side state from `reply`, and returns the operation's outcome.
@@ -70,7 +70,13 @@ impl Redis {
             // During recovery a key may be blocked without holders. Do not mistake that for another program's lock.
             self.claims.forget_state(op.id());
         }
-        Outcome { detail, recovery, ..Outcome::new(result, self.connection()) }
+        let pace = (recovery == Some(Recovery::Grace) && self.has_long_grace()).then_some(Pace::LongGrace);
+        Outcome { detail, recovery, pace, ..Outcome::new(result, self.connection()) }
+    }
+
+    fn has_long_grace(&self) -> bool {
+        let GraceLengths { new, with_past } = self.grace.lengths();
+        with_past > new
     }
 
     /// Wakes the claims that the Lua script could not wake, because the server forbids undeclared keys. Best effort.
@@ -102,7 +108,12 @@ impl Redis {
     ) -> StoreResult<OpResult> {
         let name = self.client.name();
         if envelope.put_off_ms > 0 {
-            return Err(policy::in_grace(&name, Duration::from_millis(envelope.put_off_ms)));
+            let left = Duration::from_millis(envelope.put_off_ms);
+            return Err(if self.has_long_grace() {
+                policy::in_default_grace(&name, left)
+            } else {
+                policy::in_grace(&name, left)
+            });
         }
         let was_recovering = self.witnesses.of(key, op, sent).is_some_and(|it| it.kind == WitnessKind::Recovering);
         if envelope.awaited_ms > 0 && !was_recovering {

@@ -1,8 +1,8 @@
 //! Makes the grace after a promotion pass once per server, instead of once per key.
 //!
 //! Redis does not report when it was promoted, so the grace begins with a key's first request to the new master. There
-//! is no grace if the master has written too much for the promotion to be recent: 300 kB at the default grace, or more
-//! on a busy server. Time spent loading data uses up a grace, except for runs that saw the server loading.
+//! is no grace if the master has written too much for the promotion to be recent: 100 kB for each second of the grace, or
+//! more on a busy server. Time spent loading data uses up a grace, except for runs that saw the server loading.
 //!
 //! The end of the grace cannot be stored in a key: an ACL or a cluster may confine a client to the keys of its own
 //! lock. But all clients share the script cache. So a client that has seen the grace pass caches a script that names
@@ -60,25 +60,40 @@ impl Promotion {
 }
 
 /// The time for which a server that has just started or been promoted grants nothing new.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct GraceLengths {
+    /// The grace of a new, empty server.
+    pub new: Duration,
+    /// The grace of a server that has loaded keys or was promoted, if that is longer.
+    pub with_past: Duration,
+}
+
+impl GraceLengths {
+    pub(super) fn longest(self) -> Duration {
+        self.new.max(self.with_past)
+    }
+}
+
+/// What a client knows of a server's grace.
 #[derive(Default)]
 pub(super) struct Grace {
-    length: Duration,
+    lengths: GraceLengths,
     /// The promotion whose grace this client has declared over.
     shared_promotion: Option<Promotion>,
 }
 
 impl Grace {
-    pub(super) fn length(&self) -> Duration {
-        self.length
+    pub(super) fn lengths(&self) -> GraceLengths {
+        self.lengths
     }
 
-    pub(super) fn set_length(&mut self, length: Duration) {
-        self.length = length;
+    pub(super) fn set_lengths(&mut self, lengths: GraceLengths) {
+        self.lengths = lengths;
     }
 
     /// Returns the minimum grace left when a request is `sent`, counted from the last LOADING reply at `loading_at`.
     pub(super) fn least_left(&self, loading_at: Option<BootInstant>, sent: BootInstant) -> Duration {
-        loading_at.map_or(Duration::ZERO, |at| (at + self.length).since(sent))
+        loading_at.map_or(Duration::ZERO, |at| (at + self.lengths.longest()).since(sent))
     }
 
     /// Ends the grace of `key` if the promotion's grace has passed on another key. Returns whether it ended the grace.
@@ -89,7 +104,7 @@ impl Grace {
         promotion: &Promotion,
         deadline: BootInstant,
     ) -> bool {
-        let lookup = promotion.lookup(self.length, &[key.as_str(), &side_key(key, "promoted")]);
+        let lookup = promotion.lookup(self.lengths.longest(), &[key.as_str(), &side_key(key, "promoted")]);
         !promotion.is_over && client.follow_up(key, &[lookup], deadline) == [Value::Int(1)]
     }
 
@@ -97,7 +112,7 @@ impl Grace {
     pub(super) fn share_end(&mut self, client: &mut Client, key: &Key, promotion: &Promotion, deadline: BootInstant) {
         if promotion.is_over && self.shared_promotion.as_ref() != Some(promotion) {
             self.shared_promotion = Some(promotion.clone());
-            let caching = cmd("EVAL").arg(promotion.script(self.length)).arg(1).arg(key.as_str()).clone();
+            let caching = cmd("EVAL").arg(promotion.script(self.lengths.longest())).arg(1).arg(key.as_str()).clone();
             client.follow_up(key, &[caching], deadline);
         }
     }

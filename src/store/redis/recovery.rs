@@ -30,6 +30,7 @@ use redis::Value;
 
 use super::client::reply::{items, text};
 use super::layout::{RECOVERY_KEYS, entry_text, side_key};
+use super::promotion::GraceLengths;
 use super::script::{Call, entry};
 use crate::claim::{AcquireResult, ClaimId, Entry, Op, OpResult, RenewResult};
 use crate::clock::{BootInstant, ms};
@@ -75,10 +76,16 @@ impl Call {
     /// Makes this Lua call first restore any lost holders in `witness`, the holders that the client last saw. Its reply
     /// then comes in an [`Envelope`]. At least `least_left` of the server's `grace` remains.
     #[must_use]
-    pub fn recovering(mut self, key: &Key, grace: Duration, least_left: Duration, witness: Option<&Witness>) -> Self {
+    pub fn recovering(
+        mut self,
+        key: &Key,
+        grace: GraceLengths,
+        least_left: Duration,
+        witness: Option<&Witness>,
+    ) -> Self {
         self.keys.extend(RECOVERY_KEYS.map(|name| side_key(key, name)));
         self.args.resize(MOST_ARGS, String::new());
-        let call = self.with(&ms(grace)).with(&ms(least_left));
+        let call = self.with(&ms(grace.new)).with(&ms(grace.longest())).with(&ms(least_left));
         let Some(Witness { kind, seen_ms, count, holders }) = witness else {
             return call.with(&"").with(&0).with(&0).with(&0);
         };

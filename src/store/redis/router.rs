@@ -31,6 +31,7 @@ use self::discovery::Discovery;
 use self::topology::{Redirect, Topology, slot};
 use self::url::Deployment;
 use super::Redis;
+use super::promotion::GraceLengths;
 use super::wait::sleep;
 use crate::clock::BootInstant;
 use crate::key::Key;
@@ -60,7 +61,7 @@ struct Router {
     has_sought_cluster: bool,
     deployment: Deployment,
     options: Options,
-    grace: Duration,
+    grace: GraceLengths,
     cancel: Cancel,
     /// Finds the masters. Created on the first request, because creating it can fail.
     discovery: Option<Discovery>,
@@ -103,7 +104,7 @@ impl Router {
             has_sought_cluster: false,
             deployment,
             options,
-            grace: Duration::ZERO,
+            grace: GraceLengths::default(),
             cancel,
             discovery: None,
             topology: Topology::default(),
@@ -145,7 +146,7 @@ impl Router {
         }
         let is_cluster = self.is_cluster();
         self.nodes[0].client.select(is_cluster);
-        self.nodes[0].grace.set_length(self.grace);
+        self.nodes[0].grace.set_lengths(self.grace);
         self.nodes[0].witnesses = witnesses.unwrap_or_default();
         &mut self.nodes[0]
     }

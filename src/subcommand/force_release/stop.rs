@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use super::{Explained, Removal, Verdict};
-use crate::claim::{Entry, Op, OpResult, RevokeResult};
+use super::{Explained, Removal, Verdict, follows_job};
+use crate::claim::{Entry, Op, OpResult, RenewRequest, RevokeResult, without_supersede};
 use crate::clock::{BootInstant, ms};
 use crate::exit::ExitKind;
+use crate::key::Key;
 use crate::lock::claim_file::ClaimFile;
 use crate::report::{ForceReleaseNotice, HolderView, Owner, trace_status};
 use crate::store::KeyStatus;
@@ -61,7 +62,15 @@ pub(super) fn stop_and_wait<'a>(
 
 /// Whether `held` comes from `rlock acquire` by another host or user, so that this process cannot see its steps end.
 fn is_acquired_elsewhere(held: &Entry) -> bool {
-    Owner::from_members(&held.metadata).acquired && ClaimFile::find(held.id).is_none()
+    Owner::from_members(&held.metadata).is_unattended() && ClaimFile::find(held.id).is_none()
+}
+
+/// Makes the store keep the revoked claim of a CI job until its renewer has stopped the step, as it keeps a run's. Like
+/// an adopter, this renews the claim as one that has a process. Until then it has none, so that `release` works anywhere.
+fn mark_as_running(client: &mut RetryingClient<'_>, key: &Key, held: &Entry) -> anyhow::Result<()> {
+    let Entry { id, limit, ttl_ms, .. } = *held;
+    let metadata = without_supersede(&held.metadata);
+    client.apply(key, &Op::Renew(RenewRequest { id, limit, ttl_ms, process: true, token: None, metadata })).map(drop)
 }
 
 /// Revokes the targets and polls until none holds the key. Returns the key's status, or `None` on timeout.
@@ -78,6 +87,9 @@ fn wait(
 
     loop {
         for held in &unrevoked {
+            if follows_job(held) && !held.process {
+                mark_as_running(client, removal.key, held)?;
+            }
             let (id, ttl_ms) = paused::renewable_for(held);
             let sent = BootInstant::now();
             let result = client.apply_forced(removal.key, &Op::Revoke { id, ttl_ms }, &removal.log_entry(held))?;
@@ -101,7 +113,8 @@ fn wait(
 
         // Release a revoked claim of `rlock acquire` once its local lock file shows that all its steps have ended,
         // which the store cannot tell. No new step can start: its renewal would find the claim revoked.
-        for &Entry { id, ttl_ms, .. } in remaining.clone().filter(|held| Owner::from_members(&held.metadata).acquired) {
+        let is_unattended = |held: &&Entry| Owner::from_members(&held.metadata).is_unattended();
+        for &Entry { id, ttl_ms, .. } in remaining.clone().filter(is_unattended) {
             if status.revoked.contains(&id) && ClaimFile::find(id).is_some_and(ClaimFile::is_vacant) {
                 client.apply(removal.key, &Op::Release { id, ttl_ms })?;
             }

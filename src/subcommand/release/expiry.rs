@@ -28,7 +28,7 @@ fn is_lost(log: &History, id: ClaimId) -> bool {
 }
 
 /// Whether the log shows an earlier release of the claim.
-pub(super) fn is_released(log: &History, id: ClaimId) -> bool {
+pub(in crate::subcommand) fn is_released(log: &History, id: ClaimId) -> bool {
     let has_finished = log.totals.has_finished(id) || entries_of(log, id).any(|it| it.event == LogEvent::Finished);
     let was_released = entries_of(log, id).next_back().is_some_and(|entry| entry.event == LogEvent::Released);
     has_finished || was_released && !is_lost(log, id)

@@ -117,7 +117,7 @@ impl Operator {
     }
 
     fn has_kept_it(&self) {
-        self.rlock("acquire -n -k kept").done().code(75);
+        self.rlock("acquire --ttl=30s -n -k kept").done().code(75);
     }
 }
 
@@ -154,7 +154,7 @@ fn a_server_that_cannot_be_changed_outwaits_the_leases_that_it_forgot() {
     operator.url = servers[0].url();
     assert_eq!(operator.follow_all(&servers, &["give "]), "");
     operator.jobs_survive(|| {
-        operator.rlock("acquire -k kept").done().code(0);
+        operator.rlock("acquire --ttl=30s -k kept").done().code(0);
         let end_ms = open(&operator.url).0.inspect(&key("kept"), ample()).unwrap().holders[0].until_ms;
         servers[0].restart();
         let mut run = operator.rlock("run -q -k kept");
@@ -212,7 +212,7 @@ fn under_sentinel_jobs_leave_a_master_that_is_cut_off() {
         place.partition();
         until("a replica is promoted", || place.servers()[1..].iter().find(|server| server.is_master()))
     });
-    operator.rlock("acquire -k other").done().code(0);
+    operator.rlock("acquire --ttl=30s -k other").done().code(0);
     assert!(!place.servers()[0].query::<bool>(&["EXISTS", "other"]));
 }
 

@@ -88,7 +88,7 @@ fn a_default_server_is_safe_once_the_fixes_are_applied() {
 #[ignore = "needs Redis"]
 fn the_named_key_is_left_as_it_is() {
     let server = durable(&[]);
-    at(&server.url(), "acquire -k job:a").done().code(0);
+    at(&server.url(), "acquire --ttl=30s -k job:a").done().code(0);
     let state = || redis::pipe().get("job:a").cmd("DBSIZE").query::<(String, u32)>(&mut server.connect()).unwrap();
     let before = state();
     finds(&server.url(), "-k job:a", 0, "");

@@ -43,7 +43,7 @@ fn a_single_master_is_used_at_the_address_in_the_url() {
     let elsewhere = format!("cluster-announce-port {}", kit::free_port());
     let server = Server::sharded(&["cluster-announce-ip 127.0.0.1", &elsewhere, &without("CONFIG")]);
     let fixture = serving(server.url(), server);
-    rlock(&fixture, "acquire -k a -k b").done().code(0);
+    rlock(&fixture, "acquire --ttl=30s -k a -k b").done().code(0);
     assert_eq!(rlock(&fixture, "list --json").done().code(0).json().len(), 2);
 }
 

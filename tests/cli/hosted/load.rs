@@ -72,7 +72,7 @@ fn a_waiter_behind_a_library_reads_one_key_for_each_poll() {
 fn a_literal_key_needs_no_scan_and_a_pattern_one_pass() {
     let fixture = Fixture::single();
     rlock(&fixture, "run -k job:a true").done().is(0, "");
-    rlock(&fixture, "acquire -k job:b").done().code(0);
+    rlock(&fixture, "acquire --ttl=30s -k job:b").done().code(0);
     fixture.redis::<()>(&["EVAL", "for n = 1, 30000 do redis.call('SET', n, '') end", "0"]);
     let scans = |line: &str, part: &str| {
         let before = fixture.server().calls("scan");

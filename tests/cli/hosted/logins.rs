@@ -168,7 +168,7 @@ fn the_registered_parameters_of_a_url_work() {
     let fixture = Fixture::on(Server::start());
     fixture.redis::<()>(&["ACL", "SETUSER", "default", ">p&w"]);
     let url = format!("{}?db=3&password=p%26w&protocol=3", fixture.url());
-    rlock(&fixture, "acquire -k job").env("RLOCK_URL", url).done().code(0);
+    rlock(&fixture, "acquire --ttl=30s -k job").env("RLOCK_URL", url).done().code(0);
     fixture.redis::<()>(&["SELECT", "3"]);
     assert!(fixture.redis::<bool>(&["EXISTS", "job"]));
     let azure = "cache:6380,password=hunter2,ssl=True,abortConnect=False";

@@ -199,7 +199,7 @@ fn a_proxy_with_a_scan_for_each_shard() {
     });
     let fixture = serving(outer.url(), (server, inner, outer));
     rlock(&fixture, "list --store-timeout 5").done().assert_message(78, &["SCAN", "name the server behind it"]);
-    rlock(&fixture, "acquire -k a").done().code(0);
+    rlock(&fixture, "acquire --ttl=30s -k a").done().code(0);
     assert_eq!(rlock(&fixture, "list --json a").done().code(0).json().len(), 1);
     finds(&fixture.url(), "", 1, "persistence fsync");
 }

@@ -11,7 +11,7 @@ fn a_long_option_with_one_dash_takes_no_lock() {
         ("run -k job -skip -- touch ran", "--skip"),
         ("run -key job -- touch ran", "--key"),
         ("run -key=job -- touch ran", "--key"),
-        ("acquire -k job -skip", "--skip"),
+        ("acquire --ttl=30s -k job -skip", "--skip"),
         ("inspect job –json", "--json"),
     ] {
         typed(&fixture, line).assert_only_message(64, &format!("write {right}"));
@@ -28,7 +28,7 @@ fn a_capital_m_is_refused_unless_months_are_plausible() {
         "run -k job -w 5M true",
         "run -k job --warn-held 5M true",
         "run -k job --wait-log 5M true",
-        "acquire -k job -w 5M",
+        "acquire --ttl=30s -k job -w 5M",
         "force-release -w 5M job",
         "fence --state s --token 1 -w 5M true",
         "check job --max-held 5M",
@@ -112,7 +112,7 @@ fn the_words_of_other_tools_lead_to_the_right_subcommand() {
 #[ignore = "needs Redis"]
 fn other_spellings_of_a_url_name_the_same_store() {
     let fixture = Fixture::new();
-    typed(&fixture, "acquire -k job").code(0);
+    typed(&fixture, "acquire --ttl=30s -k job").code(0);
     for scheme in ["local://", "LOCAL:"] {
         typed(&fixture, &format!("run -n -k job --url {} true", fixture.url().replace("local:", scheme))).code(75);
     }

@@ -93,7 +93,7 @@ fn the_subcommands_for_an_emergency_warn_and_work() {
     let elsewhere = ["max_runtime = 5", "ttl = 1m", "store-timeout = '1h30'", "[keys.job:a]", "[key.job]\nttl = 5"];
     for text in in_table.iter().map(String::as_str).chain(elsewhere) {
         let fixture = configured("");
-        let claim = rlock(&fixture, "acquire -k job").code(0).stdout;
+        let claim = rlock(&fixture, "acquire --ttl=30s -k job").code(0).stdout;
         fixture.write("config", format!("url = '{}'\n{text}", fixture.url()));
         let renew = format!("renew {}", claim.trim());
         for line in ["inspect job", "list", "ttl job", "history job", &renew, "force-release -y --now job"] {
@@ -154,7 +154,7 @@ fn a_misspelt_bound_does_not_let_force_release_trim_the_log() {
     for _ in 0..40 {
         rlock(&fixture, "run -k job true").is(0, "");
     }
-    rlock(&fixture, "acquire -k job").code(0);
+    rlock(&fixture, "acquire --ttl=30s -k job").code(0);
     fixture.write("config", "log_entries = 1000");
     rlock(&fixture, "force-release -y --now job").code(0);
     assert!(rlock(&fixture, "history job --json").json().len() > 80);

@@ -68,7 +68,7 @@ fn a_job_runs_once_and_skips_unless_the_command_line_says_otherwise() {
     rlock(&fixture, "run -k job --once v1 -w 0.1 true").assert_only_message(75, "is held");
     // With exit code 0 their callers would go on.
     fixture.write("config", "nonblock = true\n[keys.job]\nskip = true");
-    rlock(&fixture, "acquire -k job").assert_only_message(75, "is held");
+    rlock(&fixture, "acquire --ttl=30s -k job").assert_only_message(75, "is held");
     fixture.through("sh", &["-c", r#"exec 9> file; "$R" hold --config config -k job 9; exit"#]).done().code(75);
 }
 
@@ -87,7 +87,7 @@ fn an_overridden_value_does_not_come_back_in_a_nested_run() {
 fn an_overridden_wait_does_not_come_back_when_a_closer_one_is_left_out() {
     let fixture = configured("wait = '1h'\n[keys.'*']\nnonblock = true\n[keys.job]\nskip = true");
     let _holder = fixture.holder_until_go(&[]);
-    for line in ["run -k job --unset skip true", "run -k job -s true", "acquire -k job"] {
+    for line in ["run -k job --unset skip true", "run -k job -s true", "acquire --ttl=30s -k job"] {
         rlock(&fixture, line).assert_only_message(75, "is held");
     }
 }
@@ -124,7 +124,7 @@ fn hold_names_what_it_ignores_to_a_person_but_not_to_cron() {
     assert!(words.iter().all(|word| shown.contains(word)), "{shown}");
     assert_eq!(at_terminal("--unset keep-stderr,once-per,on-lost,report"), "");
     hold(&fixture, "").is(0, "");
-    assert_eq!(rlock(&fixture, "acquire -k job").code(0).stderr, "");
+    assert_eq!(rlock(&fixture, "acquire --ttl=30s -k job").code(0).stderr, "");
     for head in ["", "[keys.'j*']\n"] {
         let fixture = configured(&format!("{head}{lines}"));
         hold(&fixture, "").is(0, "");
@@ -156,7 +156,7 @@ fn keys_that_disagree_are_both_named() {
     for line in [
         "run --max-runtime 1m -k job2 -k other true",
         "run --unset max-runtime -k job2 -k other true",
-        "acquire -k job2 -k other",
+        "acquire --ttl=30s -k job2 -k other",
     ] {
         rlock(&fixture, line).code(0);
     }

@@ -58,7 +58,7 @@ fn a_long_label_is_shown_whole_or_with_its_cut_marked() {
     let fixture = Fixture::new();
     let key = "k".repeat(500);
     let fits = "a".repeat(500);
-    typed(&fixture, &format!("acquire -k {key} --label {fits}")).code(0);
+    typed(&fixture, &format!("acquire --ttl=30s -k {key} --label {fits}")).code(0);
     let _waiter = fixture.waiter(&key, 1, &["--label", &"b".repeat(5000), "true"]);
     let stored = typed(&fixture, &format!("inspect --json {key}")).json()[0]["queue"][0]["label"].clone();
     assert_eq!(stored, "b".repeat(509) + "…");

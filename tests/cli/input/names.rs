@@ -8,7 +8,7 @@ fn a_key_that_looks_like_another_is_locked_as_it_is_with_a_warning() {
     for (key, what) in [("job ", "ends in a blank"), ("j\u{200b}ob", "U+200B"), ("'job'", "literal quotes")] {
         let words = [what, "only looks like another key"];
         fixture.run(key, &["--skip", "true"]).done().assert_message(0, &words);
-        fixture.rlock(["acquire", "-k", key]).done().assert_message(0, &words);
+        fixture.rlock(["acquire", "--ttl=30s", "-k", key]).done().assert_message(0, &words);
         assert!(fixture.is_held(key) && !fixture.is_held("job"));
         for line in ["inspect", "ttl", "history", "check --max-held 1h"] {
             fixture.rlock(line.split(' ').chain([key])).done().assert_message(0, &words);
@@ -22,14 +22,14 @@ fn a_key_that_looks_like_another_is_locked_as_it_is_with_a_warning() {
 #[test]
 fn force_release_of_a_pattern_frees_nothing_and_names_the_keys() {
     let fixture = Fixture::new();
-    typed(&fixture, "acquire -k job:a -k job:b -k other").code(0);
+    typed(&fixture, "acquire --ttl=30s -k job:a -k job:b -k other").code(0);
     let done = typed(&fixture, "force-release -y other job:*");
     done.assert_message(64, &["`job:*` is a key here, not a pattern", "nothing was freed"]);
     assert!(done.stderr.ends_with(" job:a job:b\n"), "{done:?}");
     assert_eq!(fixture.keys().len(), 3);
     // Without a match there is nothing to overlook, and a key that is held is meant.
     typed(&fixture, "force-release -y none:*").code(0);
-    typed(&fixture, "acquire -k job:?").code(0);
+    typed(&fixture, "acquire --ttl=30s -k job:?").code(0);
     typed(&fixture, "force-release -y job:?").code(0);
     assert!(!fixture.is_held("job:?") && fixture.is_held("job:a"));
 }

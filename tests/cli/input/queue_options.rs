@@ -7,7 +7,7 @@ fn each_mistake_gets_its_way_out() {
     let fixture = Fixture::new();
     for (line, advice) in [
         ("run -k job --supersede 42 -- touch ran", "write --supersede=42"),
-        ("acquire -k job --supersede 42", "write --supersede=42"),
+        ("acquire --ttl=30s -k job --supersede 42", "write --supersede=42"),
         ("run -k job --supersede= touch ran", "perhaps because a variable is unset"),
         ("run -k job --supersede=1.2.3 touch ran", "give a whole number from 0 to 9007199254740991"),
         ("run -k job --supersede=-1 touch ran", "is not a build number"),

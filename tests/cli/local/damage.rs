@@ -166,7 +166,7 @@ fn a_corrupt_record_is_78_however_short_the_timeouts() {
             "run -k free -k job -w 1 -- touch ran",
             "run -k job --store-timeout 900ms -- touch ran",
             "run -k job --store-timeout 900ms -n -- touch ran",
-            "acquire -k job -w 1",
+            "acquire --ttl=30s -k job -w 1",
             "inspect job --store-timeout 900ms",
             "ttl job --store-timeout 900ms",
             "list --store-timeout 900ms",

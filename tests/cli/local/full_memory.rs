@@ -12,7 +12,7 @@ fn a_claim_is_adopted_through_tmp() {
     let (_, out, err) = in_sandbox(&format!(
         r#"{FULL}; fill /dev/shm; {NESTED}
         (eval "$(./rlock hold -k job --format sh 9)"; ./rlock run -k job --skip echo held; ./rlock hold -u 9) 9> file
-        mount -t tmpfs none /tmp; export RLOCK_CLAIM=$(./rlock acquire -k job)
+        mount -t tmpfs none /tmp; export RLOCK_CLAIM=$(./rlock acquire --ttl=30s -k job)
         ./rlock run -k job --skip echo step; ./rlock release $RLOCK_CLAIM"#
     ));
     assert_eq!((&*out, &*err), ("nested\n0\nheld\nstep\n", ""));
@@ -29,7 +29,7 @@ fn without_room_anywhere_the_inner_run_is_refused() {
 #[ignore = "needs root"]
 fn a_step_that_is_killed_with_its_keeper_is_logged() {
     let (_, out, err) = in_sandbox(&format!(
-        "{FULL}; fill /dev/shm; mount -t tmpfs none /tmp; export RLOCK_CLAIM=$(./rlock acquire -k job)
+        "{FULL}; fill /dev/shm; mount -t tmpfs none /tmp; export RLOCK_CLAIM=$(./rlock acquire --ttl=30s -k job)
         ./rlock run -k job -c 'echo $PPID > keeper; exec sleep 100' & until test -s keeper; do sleep 0.1; done
         kill -STOP $!; kill -9 $(cat keeper) $!
         rm /dev/shm/fill; ./rlock release $RLOCK_CLAIM; ./rlock history job"

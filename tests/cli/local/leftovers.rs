@@ -64,7 +64,7 @@ fn systemd_run_is_a_client_of_remote_work() {
 fn force_release_says_that_the_steps_of_an_acquire_go_on() {
     let fixture = Fixture::new();
     for option in ["--yes", "--now"] {
-        fixture.rlock(["acquire", "-k", "job"]).done().code(0);
+        fixture.rlock(["acquire", "--ttl=30s", "-k", "job"]).done().code(0);
         fixture.rlock(["force-release", "--yes", option, "job"]).done().assert_message(0, &["steps", "did not stop"]);
     }
 }

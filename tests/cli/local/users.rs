@@ -41,7 +41,7 @@ fn the_variables_of_other_clients_are_mentioned_but_choose_no_store() {
 #[test]
 #[ignore = "needs root and sudo"]
 fn under_sudo_the_notice_says_how_to_keep_the_url() {
-    let script = "export RLOCK_URL=local:$PWD/own; ./rlock acquire -k job > /dev/null; \
+    let script = "export RLOCK_URL=local:$PWD/own; ./rlock acquire --ttl=30s -k job > /dev/null; \
                   sudo ./rlock force-release -y job; ./rlock ttl job > /dev/null; echo $?; \
                   sudo --preserve-env=RLOCK_URL ./rlock force-release -y job 2> /dev/null; ./rlock ttl job";
     let (_, out, err) = in_sandbox(script);

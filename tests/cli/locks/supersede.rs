@@ -218,7 +218,9 @@ fn acquire_supersedes_and_is_superseded() {
     let fixture = Fixture::new();
     kit::needs!(fixture.features().supersede && fixture.features().detached);
     let holder = fixture.holder_until_go(&[]);
-    let acquire = |option| fixture.rlock(["acquire", "-q", "-k", "early", "-k", "job", "--permits=2", option]).start();
+    let acquire = |option| {
+        fixture.rlock(["acquire", "--ttl=30s", "-q", "-k", "early", "-k", "job", "--permits=2", option]).start()
+    };
     let old = acquire("--supersede=1");
     fixture.waiting("job", 1);
     let new = acquire("--supersede=2");

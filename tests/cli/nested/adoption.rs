@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-use kit::{Cmd, Running, dies, promptly, send, until};
+use kit::{Cmd, Running, children, dies, promptly, send, until};
 use nix::sys::signal::Signal;
+use rlock::claim::ClaimId;
 use rlock::clock::BootInstant;
+use rlock::lock::claim_file::ClaimFile;
 
 use super::Fixture;
 use crate::cli::program;
@@ -95,10 +97,6 @@ fn the_same_or_less_is_adopted_and_an_upgrade_is_refused() {
         }
     }
     kit::needs!(fixture.takes("-s"));
-    // The claim counts, not what the adopter in between asked for.
-    around(&fixture, &[], "\"$R\" run -k job -s -- \"$R\" run -k job -c \"test $RLOCK_TOKEN = \\$RLOCK_TOKEN\"")
-        .done()
-        .is(0, "");
     around(&fixture, &["-s"], r#""$R" run -k job -s -c 'echo ${RLOCK_TOKEN-unset}'"#).done().is(0, "unset\n");
 }
 
@@ -109,17 +107,21 @@ fn the_owner_lingers_for_its_last_adopter_and_then_gives_its_commands_code() {
         kit::needs!(fixture.takes(kind));
         let [outer, inner, outside, stranger] =
             ["outer", "inner", "outside", "stranger"].map(|n| Job::new(&fixture, n));
-        let line = format!(r#""$R" run -k job {kind} -- sh inner & exec sh outer"#);
+        let line = format!(r#"setsid "$R" run -k job {kind} -- sh inner & exec sh outer"#);
         let mut owner = around(&fixture, &[kind, "--ttl", "6s"], &line).start();
         let claim = inner.inside().claim;
         let next = queue_stranger(&fixture);
         outer.exit(5);
         dies(&outer.inside().pid);
         // While the owner lingers, more may join, ahead of the queue.
-        let adopter = outside.run("job", &[kind, "-n"]).env("RLOCK_CLAIM", &claim).start();
-        assert_eq!(outside.inside().claim, claim);
+        let adopter = outside.run("job", &[kind, "-q"]).env("RLOCK_CLAIM", &claim).start();
+        let id = ClaimId::parse(claim.split('@').next().unwrap()).unwrap();
+        until("it has joined", || {
+            ClaimFile::is_used_by(id, adopter.pid()) && !children(&adopter.pid().to_string()).is_empty()
+        });
         assert!(inner.is_running() && fixture.inspect("job").holders.len() == 1);
         inner.exit(0);
+        assert_eq!(outside.inside().claim, claim);
         outlasts_its_lease(&fixture);
         assert!(!owner.is_over() && outside.is_running() && !stranger.has_started());
         outside.exit(6);
@@ -259,7 +261,7 @@ fn force_release_stops_the_owner_and_every_adopter_long_before_a_renewal_is_due(
     let jobs = ["outer", "a", "b", "c"].map(|name| Job::new(&fixture, name));
     let mut runs = vec![jobs[0].run("job", &["--ttl", "1h"]).start()];
     let claim = jobs[0].inside().claim;
-    runs.extend(jobs[1..].iter().map(|job| job.run("job", &[]).env("RLOCK_CLAIM", &claim).start()));
+    runs.extend(jobs[1..].iter().map(|job| job.run("job", &["-s"]).env("RLOCK_CLAIM", &claim).start()));
     assert!(jobs.iter().all(|job| job.inside().claim == claim));
     let _force = fixture.rlock(["force-release", "--yes", "job"]).start();
     promptly("all are stopped", || {
@@ -335,7 +337,7 @@ fn waiting_for_an_ancestor_is_refused_at_once() {
         ("--permits=2", "run -k job /bin/echo"),
         ("-x", "run -k a -k job /bin/echo"),
         ("-x", r#"run -k other "$R" run -k job /bin/echo"#),
-        ("-x", "acquire -k job"),
+        ("-x", "acquire --ttl=30s -k job"),
     ] {
         let is_refused = inner.contains(" -s ") && !fixture.takes("-s")
             || inner.starts_with("acquire") && !fixture.features().detached;

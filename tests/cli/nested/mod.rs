@@ -2,5 +2,6 @@
 
 pub(crate) mod adoption;
 mod races;
+mod turns;
 
 use super::Fixture;

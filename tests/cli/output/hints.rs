@@ -93,19 +93,6 @@ fn the_short_help_says_what_the_times_do_not_limit() {
 }
 
 #[test]
-fn acquire_tells_a_terminal_when_its_default_lease_ends() {
-    let fixture = Fixture::new();
-    let text = raw(&fixture, r#""$R" acquire -k job > claim"#, 0);
-    assert!(text.contains("the lock ends in 30s") && text.contains("--ttl") && text.contains("rlock run"), "{text}");
-
-    fixture.write("config", "ttl = \"30s\"\n");
-    for (key, rest) in [("a", "--ttl 30s"), ("b", "-q"), ("c", "--config config"), ("d", "2> stderr")] {
-        assert_eq!(raw(&fixture, &format!(r#""$R" acquire -k {key} {rest} > claim"#), 0), "", "{rest}");
-    }
-    assert_eq!(fixture.lines("stderr"), [""; 0]);
-}
-
-#[test]
 fn a_terminal_is_told_of_a_url_in_place_of_a_pattern() {
     let fixture = Fixture::new();
     let text = raw(&fixture, r#""$R" list redis://db1"#, 0);

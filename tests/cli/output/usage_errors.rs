@@ -180,7 +180,7 @@ fn the_options_of_other_tools_get_rlocks_own() {
     let fixture = Fixture::new();
     for (line, hint) in [
         ("run -k job --no-wait true", "pass -n"),
-        ("acquire -k job --no-wait", "pass -n"),
+        ("acquire --ttl=30s -k job --no-wait", "pass -n"),
         ("run -k job --redis-url redis://db1 true", "with --url"),
         ("--redis-url=redis://db1 list", "with --url"),
     ] {

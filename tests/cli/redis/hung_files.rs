@@ -45,7 +45,7 @@ fn a_zone_file_that_hangs_is_78_but_keeps_nobody_from_freeing_a_key() {
     // `inspect` advises a retry of this run, by the key's table.
     fixture.write("config", "[keys.job]\nonce-per = 'day'");
     fixture.run("job", &["--once=v1", "false"]).done().code(1);
-    for line in ["acquire -kjob", "inspect --config=config job", "list", "force-release --yes job"] {
+    for line in ["acquire --ttl=30s -kjob", "inspect --config=config job", "list", "force-release --yes job"] {
         start(line).done().code(0);
     }
 }
@@ -86,7 +86,7 @@ fn a_signal_ends_the_wait_for_a_file() {
     let fixture = Fixture::<Tls>::new();
     let url = format!("rediss://127.0.0.1:{}", fixture.store.port());
     for option in ["--config", "--password-file", "--tls-ca"] {
-        for task in ["run -kjob echo", "acquire -kjob", "list"] {
+        for task in ["run -kjob echo", "acquire --ttl=30s -kjob", "list"] {
             let run = hung(&fixture, &format!("--store-timeout=1h --url={url} {option}=hung/file {task}")).start();
             until("it reads the file", || readers(&run) > 0);
             run.signal(Signal::SIGTERM);

@@ -544,7 +544,7 @@ kit::long_forms![a_lost_wake_up_costs_at_most_a_refresh, a_wait_that_expires_wit
 fn an_export_that_is_refused_and_finds_no_key_is_77() {
     let fixture = Fixture::single();
     fixture.rlock(["export"]).done().code(1);
-    fixture.rlock(["acquire", "-kjob", "--log-entries=0"]).done().code(0);
+    fixture.rlock(["acquire", "--ttl=30s", "-kjob", "--log-entries=0"]).done().code(0);
     fixture.redis::<()>(&["ACL", "SETUSER", "default", "resetkeys", "~other:*"]);
     fixture.rlock(["export"]).done().code(77);
 }

@@ -9,6 +9,7 @@ use rlock::history::LogEntry;
 use rlock::store::OpRequest;
 
 use super::Fixture;
+use crate::cli::subcommands::acquire_release::acquire;
 use crate::cli::support::overlap::{BEGUN, next_run, with_work};
 
 kit::core_tests!(
@@ -258,13 +259,28 @@ fn leave_running_ends_the_run_with_its_first_process() {
 fn a_silent_run_is_stuck_after_an_hour_of_waiting() {
     let fixture = with_work();
     let run = start(&fixture, &["--skip"], "perl work &");
-    let name = await_named(&fixture);
+    becomes_stuck(&fixture, "running");
+    run.done().is(0, "");
+}
+
+#[test]
+fn a_step_of_an_acquire_is_stuck_too() {
+    let fixture = with_work();
+    kit::needs!(fixture.features().detached);
+    let step = fixture.run("job", &["-q", "-c", "perl work &"]).env("RLOCK_CLAIM", acquire(&fixture, &[])).start();
+    becomes_stuck(&fixture, "held");
+    step.done().is(0, "");
+}
+
+/// Asserts that `job` goes from the `healthy` state to `stuck` after an hour, and then ends the work.
+fn becomes_stuck(fixture: &Fixture, healthy: &str) {
+    let name = await_named(fixture);
     let (mut store, _) = kit::open(&fixture.url());
     let log = store.history(&[key("job")], 10, ample()).unwrap().remove(0);
     let logged = log.entries.iter().rfind(|entry| entry.reason.is_some()).unwrap();
 
     // Repeat the run's entry, as it would be logged so much later.
-    for (minutes, state) in [(55, "running"), (65, "stuck")] {
+    for (minutes, state) in [(55, healthy), (65, "stuck")] {
         let id = kit::id(minutes.into());
         let result = Some(rlock::history::RunResult::Released);
         let entry = LogEntry { id: Some(id), at_ms: 0, result, waited_ms: Some(minutes * 60_000), ..logged.clone() };
@@ -276,7 +292,6 @@ fn a_silent_run_is_stuck_after_an_hour_of_waiting() {
         assert!(status["state"] == state && status["detail"].as_str().unwrap().contains(&name), "{status}");
     }
     fixture.write("end", "");
-    run.done().is(0, "");
 }
 
 #[test]

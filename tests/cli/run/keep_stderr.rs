@@ -123,10 +123,10 @@ fn rlock_ends_only_once_a_slow_reader_has_all_or_a_signal_comes() {
 }
 
 #[test]
-fn a_background_process_keeps_its_stderr_but_not_the_lock_or_stdout() {
+fn a_daemon_keeps_its_stderr_but_not_the_lock_or_stdout() {
     let fixture = Fixture::new();
     fixture.fifo("go");
-    let line = "(read x < go; echo late >&2) > /dev/null & echo early >&2; false";
+    let line = "(trap \"\" HUP; read x < go; echo late >&2) > /dev/null & echo early >&2; false";
     fixture.fifo("pipe");
     let _reader = fixture.through("sh", &["-c", "cat pipe > all"]).start();
     let script = format!(r#"x=$("$R" run -k job --keep-stderr -c '{line}' 2> pipe)"#);

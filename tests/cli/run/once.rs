@@ -227,7 +227,7 @@ fn a_run_waits_for_the_result_of_the_last_attempt() {
 fn a_step_that_fails_after_its_nested_run_is_retried() {
     let fixture = Fixture::new();
     kit::needs!(fixture.features().detached);
-    let script = r#"export RLOCK_CLAIM=$("$R" acquire -k job)
+    let script = r#"export RLOCK_CLAIM=$("$R" acquire --ttl=30s -k job)
         for code in 1 0 0; do
             CODE=$code "$R" run -k job --once=a -c '"$R" run -k job --once=a echo ran; exit $CODE'
         done"#;
@@ -240,16 +240,23 @@ fn nested_runs_side_by_side_take_turns_at_an_id() {
     let _outer = fixture.run("job", &["-c", "echo $RLOCK_CLAIM > claim; exec sleep 600"]).start();
     let claim = fixture.written("claim");
     fixture.fifo("go");
-    let step =
-        |wait| fixture.run("job", &[wait, "--once=a", "-c", "echo >> ran; read x < go"]).env("RLOCK_CLAIM", &claim);
+    let line = "echo $RLOCK_TURN >> ran; read x < go";
+    let step = |wait| fixture.run("job", &[wait, "--once=a", "-c", line]).env("RLOCK_CLAIM", &claim);
     let first = step("-n").start();
-    fixture.written("ran");
-    step("-n").done().assert_only_message(75, "`a` is running under the same claim; not run");
-    let second = step("-w1h").start();
+    let turn = fixture.written("ran");
+    step("-n").done().assert_only_message(75, "take turns");
+    let sibling = step("-w1h").start();
+    sibling.await_message();
+
+    // Its turn does not keep this run from the first, as it does not from a run of 0.7.0.
+    let unordered = |wait| step(wait).env("RLOCK_TURN", &turn);
+    unordered("-n").done().assert_only_message(75, "`a` is running under the same claim; not run");
+    let second = unordered("-w1h").start();
     second.await_message();
     fixture.go();
     first.done().is(0, "");
     second.done().assert_only_message(0, "waiting for its result");
+    sibling.done().code(0);
     assert_eq!(fixture.lines("ran").len(), 1);
 }
 

@@ -96,7 +96,7 @@ fn a_command_that_was_told_to_stop_has_not_succeeded() {
 fn a_step_with_a_listed_code_is_no_failure() {
     let fixture = Fixture::new();
     kit::needs!(fixture.features().detached);
-    let job = r#"export RLOCK_CLAIM=$("$R" acquire -q -k job)
+    let job = r#"export RLOCK_CLAIM=$("$R" acquire --ttl=30s -q -k job)
         "$R" run -k job --success-codes 1 false; "$R" release $RLOCK_CLAIM"#;
     fixture.through("bash", &["-ec", job]).done().is(0, "");
     assert_eq!(logged(&fixture, ["event", "code", "command_code"])[0], json!(["step", 0, 1]));

@@ -64,13 +64,10 @@ fn after_term_the_whole_tree_is_gone_before_the_key_is_free() {
 }
 
 #[test]
-fn leftover_processes_survive_a_normal_exit() {
+fn a_daemon_survives_a_normal_exit() {
     let fixture = Fixture::new();
-    let line = "sleep 100 >&- 2>&- & echo $! > child; echo $$ > pid";
-    fixture
-        .run("job", &["--report", "report", "--", "sh", "-c", line])
-        .done()
-        .assert_only_message(0, "outlives the lock");
+    let line = "nohup sleep 100 > /dev/null 2>&1 & echo $! > child; echo $$ > pid";
+    fixture.run("job", &["--report", "report", "--", "sh", "-c", line]).done().is(0, "");
     let child = fixture.written("child");
     assert!(is_alive(&child));
     send(&child, Signal::SIGKILL);

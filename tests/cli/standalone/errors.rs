@@ -72,9 +72,9 @@ fn a_wrong_configuration_is_78() {
     let file = file.to_str().unwrap();
     std::fs::write(file, "url = 'redis://h'\n\nttl = 'soon'\ntll = 3\n").unwrap();
     rlock(&["list"], &[("RLOCK_URL", "gopher://u:hunter2@h")]).assert_only_message(78, "RLOCK_URL: the URL ");
-    rlock(&["acquire", "-kk"], &[("RLOCK_CONFIG", file)])
+    rlock(&["acquire", "--ttl=30s", "-kk"], &[("RLOCK_CONFIG", file)])
         .assert_only_message(78, &format!("{file}:4: unknown setting `tll`"));
-    rlock(&["acquire", "-kk", "--config", file], &[])
+    rlock(&["acquire", "--ttl=30s", "-kk", "--config", file], &[])
         .assert_only_message(78, &format!("{file}:4: unknown setting `tll`"));
     rlock(&["--config", "/proc/nonexistent/x", "list"], &[]).assert_only_message(78, "cannot read /proc/nonexistent/x");
     // A pipe would wait for a writer.

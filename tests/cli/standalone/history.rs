@@ -22,7 +22,7 @@ fn on_a_server() -> Fixture<Redis> {
 fn logging_a_run_takes_no_request_of_its_own() {
     let fixture = on_a_server();
     fixture.run("job", &["true"]).done().is(0, "");
-    fixture.rlock(["acquire", "-k", "job"]).done().code(0);
+    fixture.rlock(["acquire", "--ttl=30s", "-k", "job"]).done().code(0);
     fixture.run("job", &["--skip", "true"]).done().is(0, "");
     assert_eq!(fixture.server().calls("evalsha"), 2 + 1 + 1);
     assert_eq!(fixture.rlock(["stats", "--json"]).done().json()[0]["runs"], 2);
@@ -139,7 +139,7 @@ fn dead_waiters_behind_a_live_one_do_not_count_for_max_queue() {
 #[ignore = "needs tmux"]
 fn stats_adds_up_and_fits_eighty_columns() {
     let fixture = Fixture::<Directory>::new();
-    fixture.through("sh", &["-c", r#""$R" release $("$R" acquire -k job:backup)"#]).done().is(0, "");
+    fixture.through("sh", &["-c", r#""$R" release $("$R" acquire --ttl=30s -k job:backup)"#]).done().is(0, "");
     let terminal = Terminal::open(&fixture);
     terminal.resize(80, 24);
     terminal.line(r#""$R" stats"#);

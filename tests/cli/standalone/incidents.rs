@@ -59,7 +59,7 @@ fn output(fixture: &Fixture, line: &str) -> String {
 
 /// Lets the store notice an expiry, without a success that would resolve it.
 fn next_operation(fixture: &Fixture) {
-    let claim = fixture.rlock(["acquire", "-q", "-k", "job"]).done().code(0).stdout;
+    let claim = fixture.rlock(["acquire", "--ttl=30s", "-q", "-k", "job"]).done().code(0).stdout;
     fixture.rlock(["release", claim.trim()]).done().code(0);
 }
 
@@ -144,7 +144,7 @@ fn is_forced(fixture: &Fixture) -> Option<Running> {
 }
 
 fn wait_runs_out(fixture: &Fixture) -> Option<Running> {
-    let claim = fixture.rlock(["acquire", "-q", "-k", "job"]).done().code(0).stdout;
+    let claim = fixture.rlock(["acquire", "--ttl=30s", "-q", "-k", "job"]).done().code(0).stdout;
     fixture.run("job", &["-w", "0.2", "true"]).done().code(75);
     fixture.rlock(["release", claim.trim()]).done().code(0);
     None

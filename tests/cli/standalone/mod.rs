@@ -15,7 +15,7 @@ mod once_edits;
 mod once_faults;
 mod once_periods;
 mod provisional;
-mod recovery;
+pub(crate) mod recovery;
 mod suggestions;
 mod supersede_faults;
 mod tables;

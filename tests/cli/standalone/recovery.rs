@@ -433,7 +433,7 @@ fn a_free_lock_on_a_healthy_server_takes_one_round_trip() {
 }
 
 /// A server that was promoted just now, and has written too little to show how long ago.
-pub(super) fn promoted() -> Fixture {
+pub(crate) fn promoted() -> Fixture {
     // With its backlog, it would forget the promotion after a step of its clock.
     let fixture = Fixture::on(Server::with_own_clock(&["repl-backlog-ttl 0"]));
     let master = Server::with(&["repl-diskless-sync-delay 0"]);
@@ -502,7 +502,7 @@ fn a_holder_learns_at_once_that_a_waiter_has_put_its_claim_back() {
 fn a_command_does_not_start_on_an_expired_lease_that_is_reclaimed_without_proof() {
     for (on_lost, is_reply_lost) in [("terminate", false), ("pause", false), ("terminate", true), ("pause", true)] {
         let fixture = Fixture::single();
-        let claim = fixture.rlock(["acquire", "-k", "z"]).done().code(0).stdout;
+        let claim = fixture.rlock(["acquire", "--ttl=30s", "-k", "z"]).done().code(0).stdout;
         let set = fixture.run("job", &["-q", "-k", "z", "--ttl=6s", "--on-lost", on_lost, "echo", "ran"]).start();
         fixture.waiting("z", 1);
         let held = fixture.held("job");

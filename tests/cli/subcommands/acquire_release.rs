@@ -14,7 +14,7 @@ use crate::cli::support::sandbox::ELSEWHERE;
 /// Acquires `job` and returns the claim reference.
 #[track_caller]
 pub(crate) fn acquire(fixture: &kit::Fixture<impl kit::TestStore>, options: &[&str]) -> String {
-    let done = fixture.rlock([&["acquire", "-q", "-k", "job"], options].concat()).done().code(0);
+    let done = fixture.rlock([&["acquire", "--ttl=30s", "-q", "-k", "job"], options].concat()).done().code(0);
     assert!(done.stderr.is_empty() && done.stdout.split_whitespace().count() == 1, "{done:?}");
     done.stdout.strip_suffix('\n').unwrap().to_owned()
 }
@@ -30,9 +30,16 @@ fn a_key_is_held_from_acquire_to_release() {
     let claim = acquire(&fixture, &[]);
     assert_eq!(claim, format!("{}@job", fixture.held("job").id));
     fixture.run("job", &["-n", "echo"]).done().assert_only_message(75, "`job`");
-    fixture.rlock(["acquire", "-k", "job", "-n"]).done().assert_only_message(75, "`job`");
-    fixture.rlock(["acquire", "-k", "a", "-k", "job", "-qw0.1", "-E9"]).done().assert_only_message(9, "`job`");
-    fixture.rlock(["acquire", "-k", "job"]).env("RLOCK_CLAIM", &claim).done().assert_only_message(64, "`job`");
+    fixture.rlock(["acquire", "--ttl=30s", "-k", "job", "-n"]).done().assert_only_message(75, "`job`");
+    fixture
+        .rlock(["acquire", "--ttl=30s", "-k", "a", "-k", "job", "-qw0.1", "-E9"])
+        .done()
+        .assert_only_message(9, "`job`");
+    fixture
+        .rlock(["acquire", "--ttl=30s", "-k", "job"])
+        .env("RLOCK_CLAIM", &claim)
+        .done()
+        .assert_only_message(64, "`job`");
     assert_eq!(fixture.keys(), ["job"]);
     let next = fixture.rlock(["acquire", "-k", "job", "--ttl=1h"]).start();
     fixture.waiting("job", 1);
@@ -93,15 +100,16 @@ fn every_format_carries_the_claim_the_key_and_the_token() {
         };
         let show = "printenv RLOCK_CLAIM RLOCK_KEY RLOCK_TOKEN";
         for import in [
-            r#"eval "$("$R" acquire --key="$0" --format sh)""#,
-            r#""$R" acquire --key="$0" --format env > env; while read -r line; do export "$line"; done < env"#,
+            r#"eval "$("$R" acquire --ttl=30s --key="$0" --format sh)""#,
+            r#""$R" acquire --ttl=30s --key="$0" --format env > env; while read -r line; do export "$line"; done < env"#,
         ] {
             let out = script(&format!("{import}; {show}"));
             let claim = out.lines().next().unwrap();
             assert_eq!(out, format!("{claim}\n{key}\n{}\n", fixture.held(key).token).repeat(2));
             release(&fixture, claim).is(0, "");
         }
-        let json = fixture.rlock(["acquire", &format!("--key={key}"), "--format=json"]).done().json().remove(0);
+        let json =
+            fixture.rlock(["acquire", "--ttl=30s", &format!("--key={key}"), "--format=json"]).done().json().remove(0);
         assert!(json["v"] == 1 && json["key"] == key && json["token"] == fixture.held(key).token, "{json}");
         release(&fixture, json["claim"].as_str().unwrap()).is(0, "");
     }
@@ -113,14 +121,14 @@ fn claims_add_up_in_the_environment_and_one_argument_releases_them_all() {
     let fixture = Fixture::new();
     kit::needs!(fixture.features().detached);
     kit::needs!(fixture.takes("-s"));
-    let line = "eval \"$(\"$R\" acquire -k b -k a --format sh)\"; echo \"$RLOCK_KEY\"; \
-                eval \"$(\"$R\" acquire -s -k c --format sh)\"; echo ${RLOCK_TOKEN-unset}; \
+    let line = "eval \"$(\"$R\" acquire --ttl=30s -k b -k a --format sh)\"; echo \"$RLOCK_KEY\"; \
+                eval \"$(\"$R\" acquire --ttl=30s -s -k c --format sh)\"; echo ${RLOCK_TOKEN-unset}; \
                 \"$R\" run -n -s -k a -k b -k c -k d true; \"$R\" renew $RLOCK_CLAIM; \"$R\" release $RLOCK_CLAIM; \
-                eval \"$(\"$R\" acquire -k a --format sh)\"; \"$R\" renew $RLOCK_CLAIM; \"$R\" release $RLOCK_CLAIM";
+                eval \"$(\"$R\" acquire --ttl=30s -k a --format sh)\"; \"$R\" renew $RLOCK_CLAIM; \"$R\" release $RLOCK_CLAIM";
     fixture.through("sh", &["-ec", line]).done().is(0, "a\nb\nunset\n");
     assert_eq!(fixture.keys(), [""; 0]);
     // Runners reject a file with a line that is not an assignment.
-    let env = fixture.rlock(["acquire", "-k", "a", "-k", "b", "--format=env"]).done().code(0).stdout;
+    let env = fixture.rlock(["acquire", "--ttl=30s", "-k", "a", "-k", "b", "--format=env"]).done().code(0).stdout;
     assert!(env.lines().all(|line| line.starts_with("RLOCK_") && line.contains('=')), "{env}");
 }
 
@@ -204,7 +212,10 @@ fn a_claim_that_cannot_be_printed_is_released() {
     let fixture = Fixture::new();
     kit::needs!(fixture.features().detached);
     fixture.fifo("pipe");
-    for line in [r#""$R" acquire -k job > /dev/full"#, r#"exec 3<> pipe 4> pipe 3<&-; "$R" acquire -k job >&4"#] {
+    for line in [
+        r#""$R" acquire --ttl=30s -k job > /dev/full"#,
+        r#"exec 3<> pipe 4> pipe 3<&-; "$R" acquire --ttl=30s -k job >&4"#,
+    ] {
         let done = fixture.through("sh", &["-c", line]).done();
         assert!(!done.status.success() && !fixture.is_held("job"), "{line}: {done:?}");
     }
@@ -255,7 +266,7 @@ fn a_release_that_may_not_wait_names_the_adopter_and_leaves_every_claim_intact()
     kit::needs!(fixture.features().detached);
     let inner = Job::new(&fixture, "inner");
     let claims = acquire(&fixture, &["-ka", "--ttl=1h"]);
-    let adopter = inner.run("job", &[]).env("RLOCK_CLAIM", &claims).start();
+    let adopter = inner.run("job", &["-s"]).env("RLOCK_CLAIM", &claims).start();
     inner.inside();
     for option in ["-n", "-w0", "-w0.1"] {
         let done = fixture.rlock(["release", "-q", option, &claims]).done().code(75);
@@ -263,7 +274,7 @@ fn a_release_that_may_not_wait_names_the_adopter_and_leaves_every_claim_intact()
         assert!(job.contains("`job`: not released") && job.contains(&format!("pid {} (", adopter.pid())), "{job}");
         assert!(a.contains("`a`: not released"), "{a}");
     }
-    fixture.run("a", &["-n", "-kjob", "true"]).env("RLOCK_CLAIM", &claims).done().is(0, "");
+    fixture.run("a", &["-ns", "-kjob", "true"]).env("RLOCK_CLAIM", &claims).done().is(0, "");
     fixture.rlock(["release", "-w", "soon", &claims]).done().assert_only_message(64, "--wait");
     fixture.rlock(["release", "-n", "-w1", &claims]).done().assert_only_message(64, "--wait");
     // The config file's `nonblock` is about taking keys.
@@ -396,7 +407,7 @@ fn force_release_need_not_wait_for_the_lease_once_the_adopters_have_ended() {
 #[test]
 fn a_released_claim_is_not_carried_into_the_next_acquire() {
     kit::needs!(Fixture::new().features().detached);
-    let take = r#"eval "$("$R" acquire -k job --format sh)""#;
+    let take = r#"eval "$("$R" acquire --ttl=30s -k job --format sh)""#;
     let line =
         format!(r#"{take}; "$R" release $RLOCK_CLAIM; {take}; "$R" renew $RLOCK_CLAIM && "$R" release $RLOCK_CLAIM"#);
     Fixture::new().through("sh", &["-c", &line]).done().is(0, "");
@@ -433,3 +444,31 @@ kit::core_tests![
     claims_add_up_in_the_environment_and_one_argument_releases_them_all,
     renew_uses_the_claims_ttl_and_never_shortens_the_lease
 ];
+
+#[test]
+fn a_lock_that_would_lapse_unasked_is_refused() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.features().detached);
+    fixture.write("config", "ttl = '1h'");
+    for (name, value) in [("NAME", ""), ("RLOCK_CONFIG", "config"), ("CI", "true"), ("GITHUB_ACTIONS", "true")] {
+        let done = fixture.rlock(["acquire", "-k", "job"]).env(name, value).done();
+        done.assert_only_message(64, "acquire needs --ttl");
+        assert!(!fixture.is_held("job"));
+    }
+}
+
+#[test]
+fn success_without_the_lock_is_refused() {
+    let fixture = Fixture::new();
+    fixture.write("config", "conflict-exit-code = 0");
+    let shell = |line: &str| fixture.through("sh", &["-c", &format!(r#"exec 9< /dev/null; "$R" {line}; exit"#)]).done();
+    let lines = ["hold -n -k job 9", "acquire -n -k job --ttl 1m"];
+    for line in lines {
+        shell(&format!("{line} -E 0")).assert_only_message(64, "cannot take -E 0");
+    }
+    let _holder = fixture.holder("job", &["sleep", "600"]);
+    for line in lines.into_iter().take(1 + usize::from(fixture.features().detached)) {
+        shell(&format!("{line} -E 0")).assert_only_message(64, "cannot take -E 0");
+        shell(&format!("{line} --config config")).code(75);
+    }
+}

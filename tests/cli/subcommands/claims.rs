@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::Fixture;
 
 fn acquired(fixture: &Fixture, options: &[&str]) -> String {
-    fixture.rlock(["acquire"].iter().chain(options)).done().code(0).stdout.trim().to_owned()
+    fixture.rlock(["acquire", "--ttl=30s"].iter().chain(options)).done().code(0).stdout.trim().to_owned()
 }
 
 fn outcomes(results: &[Value]) -> Vec<Value> {

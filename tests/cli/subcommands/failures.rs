@@ -48,7 +48,8 @@ fn steps_are_logged_and_their_job_counts_once() {
         // One shell, since only the user who acquired can adopt.
         let steps: Vec<_> = steps.iter().map(|(line, code)| format!("{line}; [ $? = {code} ] || exit 1")).collect();
         let steps = steps.join("; ");
-        let job = format!(r#"export RLOCK_CLAIM=$("$R" acquire -q -k job); {steps}; "$R" release $RLOCK_CLAIM"#);
+        let job =
+            format!(r#"export RLOCK_CLAIM=$("$R" acquire --ttl=30s -q -k job); {steps}; "$R" release $RLOCK_CLAIM"#);
         fixture.through("bash", &["-c", &job]).done().code(0);
     };
     let has_failure = || {

@@ -23,7 +23,7 @@ fn the_lock_is_renewed_until_the_job_ends() {
     let fixture = Fixture::new();
     kit::needs!(fixture.features().detached);
     let mut job = GitHubJob::start(&fixture, "a");
-    assert_eq!(job.step(&acquire("--follow-job"), 0), "");
+    assert_eq!(job.step(&acquire(""), 0), "");
     assert_eq!(job.step(r#"rlock run -n -k job true; rlock renew "$RLOCK_CLAIM""#, 0), "");
     renewed(&fixture, "job");
     job.finish();
@@ -76,22 +76,6 @@ fn a_release_ends_only_the_claim_that_it_names() {
 }
 
 #[test]
-fn a_forced_lock_is_not_taken_back_and_its_next_holder_is_left_alone() {
-    let fixture = Fixture::new();
-    kit::needs!(fixture.features().detached);
-    let mut job = GitHubJob::start(&fixture, "a");
-    job.step(&acquire("-k other --follow-job"), 0);
-    fixture.rlock(["force-release", "--yes", "job"]).done().code(0);
-    renewed(&fixture, "other");
-    let next = fixture.holder_until_go(&["-n"]);
-    job.step(r#"rlock renew "$RLOCK_CLAIM""#, 79);
-    job.finish();
-    until("the renewer has ended", || !job.has_processes());
-    fixture.go();
-    next.done().is(0, "");
-}
-
-#[test]
 fn a_wait_that_fails_leaves_nothing() {
     let fixture = Fixture::new();
     kit::needs!(fixture.features().detached);
@@ -133,17 +117,17 @@ fn the_variable_and_the_setting_leave_a_ttl_alone() {
     kit::needs!(fixture.features().detached);
     fixture.write("config", "follow-job = true\n");
     let mut job = GitHubJob::start(&fixture, "a");
-    for (n, default) in ["RLOCK_FOLLOW_JOB=true", "RLOCK_CONFIG=config"].iter().enumerate() {
+    for (n, default) in ["RLOCK_FOLLOW_JOB=true", "RLOCK_CONFIG=config", "BY=default"].iter().enumerate() {
         let lines = format!("rlock acquire -k a{n}; rlock acquire -k freeze{n} --ttl 1m; rlock run -k b true");
         assert_eq!(job.step(&format!("export {default}; exec > /dev/null; {lines}"), 0), "");
     }
-    let output = job.step("RLOCK_FOLLOW_JOB=false rlock --config config acquire -k plain", 0);
-    assert!(output.contains("nothing renews this lease, so it ends after 30s; add --follow-job"), "{output}");
+    let output = job.step("RLOCK_FOLLOW_JOB=false rlock --config config acquire -k plain", 64);
+    assert!(output.contains("acquire needs --ttl") && output.contains("turned off here"), "{output}");
     assert!(job.step("RLOCK_FOLLOW_JOB=maybe rlock acquire -k c", 78).contains("write true or false"));
     job.finish();
     until("the renewers have ended", || !job.has_processes());
-    let held = ["a0", "a1", "freeze0", "freeze1", "plain"].map(|key| fixture.is_held(key));
-    assert_eq!(held, [false, false, true, true, true]);
+    let held = ["a0", "a1", "a2", "plain", "freeze0", "freeze1", "freeze2"].map(|key| fixture.is_held(key));
+    assert_eq!(held, [false, false, false, false, true, true, true]);
 }
 
 #[test]
@@ -151,17 +135,42 @@ fn outside_ci_only_the_flag_is_refused() {
     let fixture = Fixture::new();
     kit::needs!(fixture.features().detached);
     fixture.write("config", "follow-job = true\n");
-    for line in ["run -k a $FLAG true", "hold -k b $FLAG 9", "acquire -k c $FLAG > /dev/null"] {
+    for line in ["run -k a $FLAG true", "hold -k b $FLAG 9", "acquire -k c --ttl 1m $FLAG > /dev/null"] {
         let shell = || fixture.through("sh", &["-c", &format!(r#"exec 9</dev/null; "$R" {line}; exit"#)]);
         shell().env("FLAG", "--follow-job").done().assert_message(64, &["not a job of GitHub Actions or GitLab CI; "]);
         shell().env("RLOCK_CONFIG", "config").env("RLOCK_FOLLOW_JOB", "maybe").done().is(0, "");
     }
-    let done = fixture.rlock(["acquire", "-k", "d"]).env("CI", "true").done().code(0);
-    assert!(done.stderr.contains("nothing renews this lease, so it ends after 30s; give a --ttl"), "{}", done.stderr);
 }
 
 #[test]
-fn a_run_follows_only_as_the_first_process_of_its_step() {
+fn a_cancel_ends_a_wait_in_the_steps_foreground_only() {
+    for (line, deploys) in [
+        ("rlock run -k job touch deployed; exit", false),
+        ("exec 9</dev/null; rlock hold -k job 9; touch deployed", false),
+        ("nohup rlock run -k job touch deployed; exit", true),
+        ("rlock run -k job touch deployed & wait", true),
+        ("RLOCK_FOLLOW_JOB=false rlock run -k job touch deployed; exit", true),
+    ] {
+        let fixture = Fixture::new();
+        let holder = fixture.holder_until_go(&[]);
+        let mut job = GitHubJob::start(&fixture, "a");
+        job.begin_step(&format!("echo $$ > step; {line}"));
+        fixture.waiting("job", 1);
+        kit::send(&fixture.written("step"), Signal::SIGKILL);
+        if deploys {
+            std::thread::sleep(std::time::Duration::from_millis(500));
+        } else {
+            until("the wait has ended", || !job.has_processes());
+        }
+        fixture.go();
+        holder.done().code(0);
+        job.await_step(137);
+        assert_eq!(fixture.path("deployed").exists(), deploys, "{line}");
+    }
+}
+
+#[test]
+fn the_flag_needs_the_first_process_of_its_step() {
     let fixture = Fixture::new();
     let mut job = GitHubJob::start(&fixture, "a");
     for line in ["rlock run -k job --follow-job true", "exec 9</dev/null; rlock hold -k job --follow-job 9"] {
@@ -182,7 +191,7 @@ fn a_container_is_refused() {
     let fixture = Fixture::new();
     let mut job = GitHubJob::start(&fixture, "a");
     let output = job.step(&format!("unshare -rpf --mount-proc {}", acquire("--follow-job")), 64);
-    assert!(output.contains("as from a container; give a --ttl"), "{output}");
+    assert!(output.contains("as from a container; pass a --ttl"), "{output}");
 }
 
 /// Jobs queue for one key. They end in a random order, each in a random way, while they wait or work.
@@ -195,7 +204,7 @@ fn random_ends_leave_no_lock_and_cause_no_overlap() {
         let mut random = Random::new(seed);
         let mut jobs = Vec::from(["a", "b", "c", "d"].map(|name| GitHubJob::start(&fixture, name)));
         for job in &mut jobs {
-            let lock = acquire(random.pick(&["--follow-job", "--follow-job --ttl 4m", "--follow-job -k other"]));
+            let lock = acquire(random.pick(&["", "--follow-job --ttl 4m", "-k other"]));
             let guard = random.pick(&["", "rlock run -k job"]);
             let work = "sh -c 'exec 8> work; flock -n 8 || echo $$ >> overlaps; echo $$ >> pids; exec sleep 600'";
             job.begin_step(&format!(r#"{lock}; set -a; . "$GITHUB_ENV"; {guard} {work}"#));

@@ -26,6 +26,11 @@ fn jobs() -> Vec<String> {
     of_manual.into_iter().chain(others.map(String::from)).collect()
 }
 
+/// The same without the option.
+fn plain_jobs() -> impl Iterator<Item = String> {
+    jobs().into_iter().map(|script| script.replace(" --follow-job", "").replace("RLOCK_FOLLOW_JOB=1 ", ""))
+}
+
 fn prepared(runner: Runner, deploy: &str) -> Fixture {
     let fixture: Fixture = runner.fixture();
     fixture.write("work", format!("#!/bin/sh\n[ $0 = ./deploy.sh ] || exit 0\necho $$ >> pids\n{deploy}\n"));
@@ -66,10 +71,43 @@ fn a_cancel_ends_the_wait_and_the_work() {
 }
 
 #[test]
+fn it_does_so_by_default() {
+    plain_jobs().for_each(|script| cancels_the_wait_and_the_work(LIKE_SU, &script));
+}
+
+#[test]
+fn by_default_a_run_in_the_background_outlasts_the_job() {
+    let run = "rlock run -qk job touch deployed";
+    for line in [
+        format!("{run} &"),
+        format!("nohup {run} &"),
+        format!("setsid -f {run}"),
+        format!("(trap '' TERM; {run}) &"),
+        format!("perl -e 'fork or exec @ARGV; select $_, $_, $_, 0.02 until -e q(queued)' {run}"),
+        format!("RLOCK_FOLLOW_JOB=false {run}"),
+    ] {
+        let fixture = Fixture::new();
+        let _holder = fixture.holder_until_go(&[]);
+        let job = start(&fixture, LIKE_SU, &format!("exec &> /dev/null\n{line}\necho yes > left; sleep 600"));
+        fixture.waiting("job", 1);
+        fixture.write("queued", "");
+        if !line.starts_with("RLOCK") {
+            fixture.written("left");
+        }
+        LIKE_SU.cancel(job);
+        std::thread::sleep(std::time::Duration::from_millis(500));
+        fixture.go();
+        until("it has deployed", || fixture.path("deployed").exists());
+    }
+}
+
+#[test]
 #[ignore = "needs root"]
 fn a_cancel_ends_them_under_every_executor() {
     for runner in Runner::gitlab(&[Executor::Su, Executor::Shell, Executor::Docker, Executor::Kubernetes]) {
-        jobs()[..2].iter().for_each(|script| cancels_the_wait_and_the_work(runner, script));
+        for script in jobs().into_iter().take(2).chain(plain_jobs().take(2)) {
+            cancels_the_wait_and_the_work(runner, &script);
+        }
     }
 }
 
@@ -83,7 +121,7 @@ fn a_job_that_was_cancelled_earlier_starts_nothing() {
         LIKE_SU.cancel(job);
         fixture.go();
         kit::dies(&lines);
-        assert!(fixture.written("log").contains("the CI job has ended (--follow-job); not run"));
+        assert!(fixture.written("log").contains("the CI job has ended; not run"));
         assert_eq!(fixture.lines("pids"), [""; 0]);
     }
 }
@@ -91,7 +129,7 @@ fn a_job_that_was_cancelled_earlier_starts_nothing() {
 #[test]
 fn a_job_that_is_not_cancelled_is_silent_and_healthy() {
     let detached = "(rlock run -k job:deploy --follow-job -c 'sleep 0.3; ./deploy.sh' &) | cat";
-    for script in jobs().into_iter().chain([detached.into()]) {
+    for script in jobs().into_iter().chain(plain_jobs()).chain([detached.into()]) {
         let fixture = prepared(LIKE_SU, "echo deployed");
         start(&fixture, LIKE_SU, &script).done().is(0, "deployed\n");
         fixture.freed("job:deploy");
@@ -208,7 +246,7 @@ fn the_manuals_guard_deploys_only_while_gitlab_says_running() {
 fn a_term_to_the_keeper_ends_only_the_wait_of_a_followed_run() {
     let fixture = Fixture::new();
     let run = |options: &[&str]| {
-        let mut run = fixture.run("job", options).env("GITLAB_CI", "true");
+        let mut run = fixture.run("job", options).env("GITLAB_CI", "true").env("RLOCK_FOLLOW_JOB", "false");
         run.0.process_group(0);
         run.start()
     };
@@ -242,21 +280,7 @@ fn a_run_without_the_descriptor_waits_for_the_jobs_hold_and_says_so() {
 #[test]
 fn acquire_is_refused() {
     let fixture = Fixture::new();
-    let job = start(&fixture, LIKE_SU, "rlock acquire -k job --follow-job");
-    job.done().assert_message(64, &["use `rlock run` or `rlock hold` with --follow-job"]);
-}
-
-#[test]
-#[ignore = "needs root"]
-fn only_an_unguarded_wait_under_su_names_the_option() {
-    let under_su = Runner::GitLab(Executor::Su, Nesting::Subshell);
-    let fixture = prepared(under_su, "exec sleep 600");
-    let _holder = start(&fixture, under_su, &jobs()[0]);
-    fixture.written("pids");
-    for (runner, options, lines) in
-        [(under_su, "", 1), (under_su, "--follow-job", 0), (under_su, "--die-with-parent", 0), (LIKE_SU, "", 0)]
-    {
-        let done = start(&fixture, runner, &format!("rlock run -k job:deploy -w 2s {options} true")).done().code(75);
-        assert_eq!(done.stderr.matches("add --follow-job").count(), lines, "{}", done.stderr);
+    for line in ["rlock acquire -k job --follow-job", "rlock acquire -k job"] {
+        start(&fixture, LIKE_SU, line).done().assert_only_message(64, "use `rlock run` or `rlock hold`");
     }
 }

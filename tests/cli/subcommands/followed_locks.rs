@@ -1,4 +1,4 @@
-//! How the lock of `acquire --follow-job` looks to its own job and to others.
+//! How the lock of an `acquire` that follows a CI job looks to its own job and to others.
 
 use kit::until;
 use nix::sys::signal::Signal;
@@ -8,7 +8,7 @@ use crate::cli::support::github_job::GitHubJob;
 
 kit::core_tests!(a_process_that_outlives_the_job_is_named);
 
-const ACQUIRE: &str = r#"rlock acquire --follow-job --format env >> "$GITHUB_ENV""#;
+const ACQUIRE: &str = r#"rlock acquire --format env >> "$GITHUB_ENV""#;
 
 #[track_caller]
 fn has(text: &str, part: &str) {
@@ -61,7 +61,7 @@ fn only_an_endless_wait_for_the_own_job_is_refused() {
     other.begin_step("rlock run -k job true");
     fixture.waiting("job", 2);
     fixture.rlock(["force-release", "--yes", "job"]).done().code(0);
-    job.await_step(0);
+    job.await_step(143);
     other.await_step(0);
 }
 

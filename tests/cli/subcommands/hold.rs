@@ -251,7 +251,7 @@ fn a_stricter_lock_on_one_key_converts_all_keys_of_its_hold() {
 fn a_release_does_not_wait_for_its_own_script() {
     let fixture = Fixture::new();
     kit::needs!(fixture.features().detached);
-    let text = r#"export RLOCK_CLAIM="$("$R" acquire -k job)"; exec 9> file; hold 9
+    let text = r#"export RLOCK_CLAIM="$("$R" acquire --ttl=30s -k job)"; exec 9> file; hold 9
         "$R" release -w 1 "$RLOCK_CLAIM"; echo $?; "$R" hold -u 9; "$R" release "$RLOCK_CLAIM""#;
     assert_eq!(script(&fixture, text).done().code(0).stdout, "64\n");
 }

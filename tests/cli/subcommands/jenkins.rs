@@ -66,10 +66,8 @@ fn a_term_to_the_keeper_cancels_nothing_else() {
 
 #[test]
 #[ignore = "slow: takes 16 s"]
-fn the_manuals_advice_keeps_the_lock_for_a_slow_worker() {
-    let page = manual::read("docs/jobs/ci.md");
-    let trap = page.split('`').find(|code| code.starts_with("trap ") && code.contains("wait")).unwrap();
-    for (options, trap) in [("", trap), ("--hold-tree --max-runtime 1h", "trap 'exit 143' TERM")] {
+fn an_abort_keeps_the_lock_for_a_slow_worker() {
+    for (options, trap) in [("", "trap 'exit 143' TERM"), ("", ""), ("--hold-tree", "trap 'exit 143' TERM")] {
         let fixture = Fixture::new();
         fixture.write(
             "worker",

@@ -17,6 +17,7 @@ mod hold;
 mod inspect;
 mod jenkins;
 mod killed_steps;
+mod lost_steps;
 mod monitoring;
 mod retire;
 mod status;

@@ -75,7 +75,7 @@ fn run_and_wait(fixture: &Fixture<impl TestStore>) {
 fn subcommands(fixture: &Fixture<impl TestStore>) {
     let traced = |args: &[&str]| fixture.rlock(args).env("RLOCK_TRACE", "true").done().code(0);
     if fixture.features().detached {
-        let acquired = traced(&["acquire", "-k", "job"]);
+        let acquired = traced(&["acquire", "--ttl=30s", "-k", "job"]);
         assert_story(fixture, &acquired.stderr, &["job: acquired for "]);
         let claim = acquired.stdout.trim();
         assert_story(fixture, &traced(&["renew", claim]).stderr, &["job: held by ", "job: renewed for "]);

@@ -66,7 +66,7 @@ fn a_token_from_a_file_is_enough_over_tls_and_may_be_rotated() {
     rlock("inspect jobs/a").done().code(1);
 
     // This key's tickets would lie outside `jobs/`.
-    let claim = rlock("acquire -k jobs").done().code(0).stdout;
+    let claim = rlock("acquire --ttl=30s -k jobs").done().code(0).stdout;
     let waiter = rlock("run -k jobs true").start();
     rlock("run -k jobs -w 2 true").done().code(75);
     rlock(&format!("release {}", claim.trim())).done().is(0, "");
@@ -130,7 +130,7 @@ fn with_several_agents_a_session_has_a_node_of_its_own_if_the_token_allows_that(
         let rlock = |args: &[&str]| {
             kit::rlock(args).env("RLOCK_URL", &url).env("CONSUL_HTTP_TOKEN", token["SecretID"].as_str().unwrap()).done()
         };
-        rlock(&["acquire", "-k", name]).code(0);
+        rlock(&["acquire", "--ttl=30s", "-k", name]).code(0);
         let sessions = agent.call("GET", "session/node/rlock-sessions", "");
         assert_eq!(sessions.as_array().map_or(0, Vec::len), usize::from(name == "new"));
         assert_eq!(rlock(&["doctor"]).stdout.contains("rlock-sessions"), name == "old");

@@ -7,7 +7,7 @@ use kit::{Done, EXITS_ON_TERM};
 use super::{Fixture, destroy};
 
 fn acquire(fixture: &Fixture, kind: &str) -> String {
-    fixture.rlock(["acquire", "-k", "job", kind]).done().code(0).stdout.trim().into()
+    fixture.rlock(["acquire", "--ttl=30s", "-k", "job", kind]).done().code(0).stdout.trim().into()
 }
 
 /// Another host is one without the claim file.

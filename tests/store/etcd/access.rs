@@ -129,12 +129,12 @@ fn the_role_of_etcdctl_lock_is_enough_to_run_and_the_log_names_its_grant() {
     assert!(forced.stderr.contains("is not told the --reason"), "{forced:?}");
     holder.done().code(79);
     waiter.done().is(0, "");
-    let claim = rlock("acquire -k #").done().code(0).stdout;
+    let claim = rlock("acquire --ttl=30s -k #").done().code(0).stdout;
     for line in ["renew", "release", "release"] {
         rlock(&format!("{line} {}", claim.trim())).done().is(0, "");
     }
     assert_eq!(rlock("inspect #").done().code(1).stderr, "");
-    rlock("acquire -k job").done().code(0);
+    rlock("acquire --ttl=30s -k job").done().code(0);
     let metrics = rlock("metrics job*").done().code(0).stdout;
     assert!(metrics.contains("rlock_holders{") && !metrics.contains("runs_total"), "{metrics}");
     assert!(rlock("doctor -k #").done().code(0).stdout.contains("cannot keep the log"));

@@ -150,7 +150,7 @@ fn runs_log_out() {
     let fixture =
         Fixture::at(PgServer::with("log_min_messages = debug1\nlog_statement = all\nlog_line_prefix = '%p '"));
     for round in 0..10 {
-        fixture.rlock(["acquire", "-k", &format!("job{round}")]).done().code(0);
+        fixture.rlock(["acquire", "--ttl=30s", "-k", &format!("job{round}")]).done().code(0);
         fixture.run(&format!("job{round}"), &["--skip", "true"]).done().code(0);
     }
     assert_eq!(before_unannounced_ends(&fixture.store), [""; 0]);

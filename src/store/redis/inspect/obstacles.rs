@@ -13,7 +13,7 @@ use crate::store::redis::client::Client;
 use crate::store::redis::client::reads::{malformed, read};
 use crate::store::redis::client::reply::text;
 use crate::store::redis::layout::side_key;
-use crate::store::redis::promotion::Promotion;
+use crate::store::redis::promotion::{GraceLengths, Promotion};
 use crate::store::{Obstacle, StoreResult};
 
 /// The lowest write rate, in bytes per second, assumed when estimating a promotion's age. Must match `server.lua`.
@@ -37,6 +37,15 @@ impl Info {
         Some((now_ms / 1000 + 1).saturating_sub(self.field("uptime_in_seconds")?).saturating_mul(1000))
     }
 
+    /// Whether the server was promoted or has loaded keys, given the stored `totals` of a key. Mirrors `server.lua`.
+    fn has_past(&self, totals: &str, now_ms: u64) -> bool {
+        let is_positive = |name| self.field::<i64>(name).is_some_and(|count| count > 0);
+        let totals: serde_json::Value = serde_json::from_slice(totals.as_bytes()).unwrap_or_default();
+        let ran_before = |(ran_ms, started_ms): (u64, u64)| ran_ms.saturating_add(2000) < started_ms;
+        ["second_repl_offset", "rdb_last_load_keys_loaded", "rdb_last_load_keys_expired"].into_iter().any(is_positive)
+            || totals["last_run_ms"].as_u64().zip(self.started_ms(now_ms)).is_some_and(ran_before)
+    }
+
     /// Parses when a key's grace began from `stored`, the value of its helper key `promoted`. Returns `None` if the
     /// value is from another promotion.
     fn promoted_ms(&self, stored: &str) -> Option<u64> {
@@ -56,24 +65,34 @@ impl Client {
     pub(in crate::store::redis) fn obstacles(
         &mut self,
         key: &Key,
-        grace: Duration,
+        lengths: GraceLengths,
         deadline: BootInstant,
     ) -> StoreResult<Vec<Obstacle>> {
         let side = |command, name| cmd(command).arg(side_key(key, name)).clone();
-        let reads = [side("GET", "build"), side("PTTL", "build"), side("GET", "promoted"), cmd("TIME")];
-        let [build, pttl, promoted, time] = self.read_each(key, &reads, deadline)?;
+        let reads = [
+            side("GET", "build"),
+            side("PTTL", "build"),
+            side("GET", "promoted"),
+            side("GET", "log-totals"),
+            cmd("TIME"),
+        ];
+        let [build, pttl, promoted, totals, time] = self.read_each(key, &reads, deadline)?;
         let left =
             redis::from_redis_value::<i64>(pttl).ok().and_then(|ms| ms.try_into().ok()).map(Duration::from_millis);
         let build = text(&build).map(|tail| Obstacle::Build(tail.trim_start_matches(',').into(), left));
 
         // Without a grace, INFO only tells the role, which is not worth an error.
-        let now_ms = super::now(&time).filter(|_| !grace.is_zero());
+        let now_ms = super::now(&time).filter(|_| !lengths.new.is_zero());
         let info = match self.info(key, deadline) {
             Err(_) if now_ms.is_none() => Info(String::new()),
             info => info?,
         };
         let promoted = text(&promoted).unwrap_or_default();
-        let grace = now_ms.and_then(|now_ms| self.grace_of(key, grace, &info, &promoted, now_ms, deadline));
+        let grace = now_ms.and_then(|now_ms| {
+            let has_past = info.has_past(&text(&totals).unwrap_or_default(), now_ms);
+            let length = if has_past { lengths.longest() } else { lengths.new };
+            self.grace_of(key, length, &info, &promoted, now_ms, deadline)
+        });
         let replica = info.is_replica().then_some(Obstacle::Replica);
         Ok(grace.into_iter().chain(replica).chain(build).collect())
     }

@@ -17,7 +17,7 @@ do
   -- Where each group of arguments begins, after those that every request has.
   local OPERATION_ARGS = 8
   local RECOVERY_ARGS = 12
-  local WITNESSED_ENTRIES = 18
+  local WITNESSED_ENTRIES = 19
 
   local most_entries, entry_age, totals_age, note, operation, id, ttl = unpack(ARGV)
   request = {
@@ -29,8 +29,9 @@ do
     operation = operation,
     id = id,
     ttl = tonumber(ttl),
-    -- The length of the recovery grace, and the least of it that is left.
+    -- The length of the recovery grace, its length on a server with a past, and the least of it that is left.
     grace = 0,
+    grace_with_past = 0,
     least_grace_left = 0,
   }
 
@@ -59,8 +60,9 @@ do
 
   if #KEYS == COMMON_KEYS + RECOVERY_KEYS then
     AWAITED, PINS, PROMOTED, CREATED, CLEARED = unpack(KEYS, COMMON_KEYS + 1)
-    local grace, least_grace_left, kind, seen_at, count, shown = unpack(ARGV, RECOVERY_ARGS)
+    local grace, grace_with_past, least_grace_left, kind, seen_at, count, shown = unpack(ARGV, RECOVERY_ARGS)
     request.grace = tonumber(grace)
+    request.grace_with_past = tonumber(grace_with_past)
     request.least_grace_left = tonumber(least_grace_left)
     -- The holders that the client last saw: when, how many, and the entries of the first few.
     request.witness = {

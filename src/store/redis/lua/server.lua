@@ -36,7 +36,7 @@ do
     local history = info('replication', 'master_replid')
     local written = tonumber(info('replication', 'master_repl_offset') or 0) - offset
     local rate = tonumber(info('stats', 'instantaneous_input_kbps') or 0) * 1024
-    local may_be_recent = written <= math.max(rate * RATE_MARGIN, LEAST_RATE) * request.grace / SECOND
+    local may_be_recent = written <= math.max(rate * RATE_MARGIN, LEAST_RATE) * request.grace_with_past / SECOND
     local seen, at = string.match(redis.call('GET', PROMOTED) or '', '^(%x+) (%d+)$')
     at = seen == history and tonumber(at) <= now and tonumber(at)
     if not may_be_recent then
@@ -45,7 +45,7 @@ do
       at = now
       redis.call('SET', PROMOTED, history .. ' ' .. int(now), 'PX', WEEK)
     end
-    recent_promotion = { history, math.max(at + request.grace - now, 0) }
+    recent_promotion = { history, math.max(at + request.grace_with_past - now, 0) }
     return at
   end
 
@@ -66,9 +66,22 @@ do
     return began
   end
 
+  -- Whether the server has loaded keys. Redis 6.2 does not count them, and no version counts those of an append-only
+  -- file. There, a run of this key shows it if it is older than the server, whose start is known to within 2 s.
+  local function has_loaded_keys()
+    local loaded = info('persistence', 'rdb_last_load_keys_loaded') or 0
+    local expired = info('persistence', 'rdb_last_load_keys_expired') or 0
+    local totals = redis.pcall('GET', TOTALS)
+    local ran_at = tonumber(string.match(type(totals) == 'string' and totals or '', '"last_run_ms":(%d+)') or '')
+    return tonumber(loaded) + tonumber(expired) > 0 or ran_at and ran_at < started() - 2 * SECOND
+  end
+
   -- How much longer nothing new is granted, because writes may have been lost.
   function server.grace_left()
-    return math.max(server.began() + request.grace - now, request.least_grace_left)
+    local is_recent = server.began() + request.grace_with_past > now
+    local has_past = is_recent and (server.promoted_at() > 0 or has_loaded_keys())
+    local grace = has_past and request.grace_with_past or request.grace
+    return math.max(server.began() + grace - now, request.least_grace_left)
   end
 
   function server.mode()

@@ -49,7 +49,7 @@ impl Redis {
             // Repeat the release on this key. It affects no claim here, but like every operation it removes the
             // eviction-proof copies of expired claims.
             let call = Call::of(&key, &Op::Release { id, ttl_ms: 0 }).logging(self.retention, None);
-            let command = call.recovering(&key, self.grace.length(), Duration::ZERO, None).by_name();
+            let command = call.recovering(&key, self.grace.lengths(), Duration::ZERO, None).by_name();
             self.client
                 .request((Purpose::Watch, Some(&key)), deadline, |connection| connection.pipeline([&command]))?;
         }

@@ -25,7 +25,7 @@ impl Router {
             user,
             replicas: self.options.replicas,
             confirms: self.confirms,
-            recovery_grace: self.grace,
+            recovery_grace: self.grace.new,
             routing: None,
         };
         if !self.is_direct {

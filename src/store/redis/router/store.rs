@@ -61,7 +61,7 @@ impl Locking for Router {
                 return Ok(refusal.clone());
             }
             let outcome = node.operate(request, deadline);
-            pace = node.client.take_pace().or(pace);
+            pace = node.client.take_pace().or(outcome.pace).or(pace);
             detail = outcome.detail;
             recovery = outcome.recovery.or(recovery);
             outcome.result
@@ -178,7 +178,7 @@ impl Backend for Router {
     }
 
     fn obstacles(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<Obstacle>> {
-        self.route(key, deadline, |node| node.client.obstacles(key, node.grace.length(), deadline))
+        self.route(key, deadline, |node| node.client.obstacles(key, node.grace.lengths(), deadline))
     }
 
     fn batches(&mut self) -> Option<&mut dyn Batches> {
@@ -226,7 +226,11 @@ impl Batches for Router {
 
 impl Recovers for Router {
     fn set_grace(&mut self, grace: Duration) {
-        self.grace = grace;
+        self.grace.new = grace;
+    }
+
+    fn set_grace_with_past(&mut self, grace: Duration) {
+        self.grace.with_past = grace;
     }
 
     fn set_confirms(&mut self, confirms: bool) {

@@ -33,7 +33,7 @@ fn two_outages_do_not_make_a_failing_host() {
 #[test]
 fn a_ttl_that_only_acquire_takes_is_a_problem_if_a_run_needs_it() {
     for (line, state) in
-        [("run -k job true", "misconfigured"), ("run -k job --ttl 1m true", "ok"), ("acquire -k job", "held")]
+        [("run -k job true", "misconfigured"), ("run -k job --ttl 1m true", "ok"), ("acquire -k job --ttl 48h", "held")]
     {
         let host = Host::new();
         host.at("01-04 08:00", &format!("rlock {line}")).code(0);

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::store::redis::layout;
+use crate::store::redis::promotion::GraceLengths;
 use kit::with_expiry;
 use kit::{Random, Server};
 use redis::{Cmd, Value};
@@ -310,7 +311,12 @@ impl<'a> Round<'a> {
         let forever = Retention { age: Duration::from_micros(BEGINNING_US), ..Retention::default() };
         let call = Call::of(&self.key, op).logging(forever, None);
         let grace = Duration::from_millis(grace_ms);
-        let call = call.recovering(&self.key, grace, Duration::from_millis(least_grace_left_ms), witness);
+        let call = call.recovering(
+            &self.key,
+            GraceLengths { new: grace, with_past: grace },
+            Duration::from_millis(least_grace_left_ms),
+            witness,
+        );
         let call = call.with(&info).with(&(now_us / 1_000_000)).with(&(now_us % 1_000_000));
         let names = self.names();
         self.pipe.add_command(call.command("EVALSHA", &self.scripts[0]));

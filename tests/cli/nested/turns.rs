@@ -1,0 +1,179 @@
+//! The runs that adopt one claim take turns.
+
+use std::fs;
+
+use kit::{Done, Running, binary, dies, send, until};
+use nix::sys::signal::Signal;
+
+use super::Fixture;
+use crate::cli::support::overlap::{BEGUN, PROBE, with_work};
+
+kit::core_tests!(siblings_take_turns, no_run_waits_for_its_ancestors, a_killed_siblings_turn_lasts_until_it_is_dead);
+
+/// A recipe that notes an overlap, and that it has run.
+const RECIPE: &str = "flock -n busy sleep 0.05 || echo overlap; echo x >> ran";
+
+/// Starts `script` under an outer run with these `options`.
+fn inside(fixture: &Fixture, options: &[&str], script: &str) -> Running {
+    fixture.run("job", &[options, &["-c", script]].concat()).env("R", binary()).start()
+}
+
+fn sh(fixture: &Fixture, script: &str) -> Done {
+    fixture.through("sh", &["-c", script]).done()
+}
+
+fn eight(line: &str) -> String {
+    format!("for i in 1 2 3 4 5 6 7 8; do {line} & done; wait")
+}
+
+#[test]
+fn siblings_take_turns() {
+    let run = format!("\"$R\" run -qk job -c '{RECIPE}'");
+    let hold = format!("(\"$R\" hold -qk job 9 || exit; {RECIPE}) 9< /dev/null");
+    let deeper = format!("\"$R\" run -qk job -- {run}");
+    for line in [&run, &hold, &deeper] {
+        let fixture = Fixture::new();
+        inside(&fixture, &[], &eight(line)).done().is(0, "");
+        assert_eq!(fixture.lines("ran").len(), 8, "{line}");
+        assert_eq!(fixture.keys(), [""; 0]);
+    }
+}
+
+#[test]
+fn the_steps_of_an_acquire_and_of_a_hold_take_turns() {
+    let steps = eight(&format!("\"$R\" run -qk job -c '{RECIPE}'"));
+    let hold = format!("exec 9< /dev/null; eval \"$(\"$R\" hold -k job --format sh 9)\"; {steps}");
+    let acquire =
+        format!("export RLOCK_CLAIM=\"$(\"$R\" acquire -k job --ttl 1m)\"; {steps}; \"$R\" release \"$RLOCK_CLAIM\"");
+    let scripts = if Fixture::new().features().detached { vec![hold, acquire] } else { vec![hold] };
+    for script in scripts {
+        let fixture = Fixture::new();
+        sh(&fixture, &script).is(0, "");
+        assert_eq!(fixture.lines("ran").len(), 8, "{script}");
+    }
+}
+
+#[test]
+fn a_sibling_waits_fails_or_skips_as_it_asks_and_names_the_other() {
+    let fixture = with_work();
+    let script = format!(
+        r#""$R" run -k job --label first -- perl work & {BEGUN}
+        for option in -n '-w 0.2' --skip '-s -n'; do "$R" run -k job $option -- echo ran; echo $?; done 2> busy.log
+        "$R" run -k job --wait-log 1s -c '{PROBE}' 2> wait.log &
+        until [ -s wait.log ]; do sleep 0.02; done; touch end; wait"#
+    );
+    inside(&fixture, &[], &script).done().is(0, "75\n75\n0\n75\nalone\n");
+    let busy = fixture.lines("busy.log");
+    assert_eq!(busy.iter().filter(|line| line.contains("take turns")).count(), 3, "{busy:?}");
+    for line in [&busy[0], &fixture.lines("wait.log")[0]] {
+        assert!(line.contains("`job` is held by") && line.contains("(perl, first)"), "{line}");
+    }
+}
+
+#[test]
+fn shared_siblings_run_together_and_permits_get_slots_of_their_own() {
+    // Each command ends only once `count` have begun.
+    let together = |count| {
+        format!("echo \"${{RLOCK_SLOT-}}\" >> slots; until [ $(wc -l < slots) -ge {count} ]; do sleep 0.02; done")
+    };
+    let fixture = Fixture::new();
+    inside(&fixture, &[], &eight(&format!("\"$R\" run -qk job -s -c '{}'", together(8)))).done().is(0, "");
+
+    kit::needs!(fixture.features().slots);
+    let fixture = Fixture::new();
+    let slot = "flock -n slot$RLOCK_SLOT sh together || echo overlap";
+    fixture.write("together", together(3));
+    let line = format!("\"$R\" run -qk job --permits 3 -- \"$R\" run -qk job --permits 3 -c '{slot}'");
+    inside(&fixture, &[], &eight(&line)).done().is(0, "");
+    let mut slots = fixture.lines("slots");
+    slots.sort();
+    slots.dedup();
+    assert_eq!(slots, ["1", "2", "3"]);
+}
+
+#[test]
+fn the_runs_under_one_permit_run_one_at_a_time() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.features().slots);
+    let _first = fixture.holder("job", &["--permits=3", "sleep", "600"]);
+    let line = format!("\"$R\" run -qk job --permits 3 -c '{RECIPE}; echo $RLOCK_SLOT >> slots'");
+    inside(&fixture, &["--permits=3"], &eight(&line)).done().is(0, "");
+    assert_eq!(fixture.lines("slots"), ["2"; 8]);
+}
+
+#[test]
+fn a_writer_inside_a_nested_reader_is_refused() {
+    let fixture = Fixture::new();
+    let script = "\"$R\" run -k job -s -- \"$R\" run -k job -- echo ran";
+    inside(&fixture, &[], script).done().assert_only_message(64, "upgrade");
+}
+
+#[test]
+fn no_run_waits_for_its_ancestors() {
+    let run = "\"$R\" run -nk job --";
+    for script in [
+        format!("{run} {run} {run} {run} echo deep"),
+        format!("{run} env -u RLOCK_TURN {run} env -u RLOCK_TURN {run} echo deep"),
+        format!("exec 9< /dev/null; \"$R\" hold -nk job 9 && {run} {run} echo deep"),
+        format!("exec 9< /dev/null; \"$R\" hold -nk job 9 && {run} echo deep 9<&-"),
+        format!("exec 8< /dev/null 9< /dev/null; \"$R\" hold -nk job 8 && \"$R\" hold -nk job 9 && {run} echo deep"),
+        format!("{run} sh -c 'exec 9< /dev/null; \"$R\" hold -nk job 9 && {run} echo deep'"),
+    ] {
+        let done = inside(&Fixture::new(), &[], &script).done();
+        assert_eq!((done.stdout.as_str(), done.stderr.as_str()), ("deep\n", ""), "{script}");
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn no_run_waits_for_an_ancestor_outside_its_pid_namespace() {
+    let run = "\"$R\" run -nk job --";
+    inside(&Fixture::new(), &[], &format!("{run} unshare -pf --mount-proc {run} echo deep")).done().is(0, "deep\n");
+}
+
+#[test]
+fn a_hold_that_becomes_exclusive_waits_for_shared_siblings() {
+    let fixture = with_work();
+    let script = format!(
+        r#""$R" run -k job -s -- perl work & {BEGUN}
+        exec 9< /dev/null; "$R" hold -k job -s 9; "$R" hold -k job -x -n -qq 9; echo $?; touch end; wait"#
+    );
+    inside(&fixture, &[], &script).done().is(0, "75\n");
+}
+
+#[test]
+fn a_turn_lasts_while_a_daemon_of_its_run_uses_it() {
+    let fixture = with_work();
+    let script = format!(
+        r#""$R" run -k job -c 'setsid "$R" run -k job -- perl work & {BEGUN}' &
+        {BEGUN}; "$R" run -qqk job -w 0.5 -- echo ran; touch end; "$R" run -qk job -c '{PROBE}'; wait"#
+    );
+    inside(&fixture, &[], &script).done().is(0, "alone\n");
+}
+
+#[test]
+fn a_killed_siblings_turn_lasts_until_it_is_dead() {
+    let fixture = with_work();
+    let script = format!(
+        r#""$R" run -k job -- perl work 2> /dev/null & echo $! > sibling; {BEGUN}
+        "$R" run -k job --wait-log 1s -c '{PROBE}' 2> wait.log; wait"#
+    );
+    let run = inside(&fixture, &[], &script);
+    let sibling = fixture.written("sibling");
+    fixture.written("wait.log");
+    send(&sibling, Signal::SIGKILL);
+    assert_eq!(run.done().code(0).stdout, "alone\n");
+    dies(&fixture.written("pid"));
+}
+
+#[test]
+fn the_turns_leave_no_file() {
+    let fixture = Fixture::new();
+    let done = inside(&fixture, &[], "\"$R\" run -k job -c 'echo \"${RLOCK_CLAIM%@*}\" \"$RLOCK_TURN\"'").done();
+    let ids: Vec<_> = done.stdout.split_whitespace().collect();
+    assert_eq!(ids.len(), 2, "{done:?}");
+    until("the files are gone", || {
+        let mut names = fs::read_dir("/dev/shm").unwrap().map(|entry| entry.unwrap().file_name());
+        !names.any(|name| ids.iter().any(|id| name.to_string_lossy().contains(id)))
+    });
+}

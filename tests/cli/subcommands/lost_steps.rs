@@ -1,0 +1,143 @@
+//! An `acquire` that follows a CI job is revoked like a run.
+
+use kit::{Proxy, Way, is_alive, until};
+
+use super::Fixture;
+use crate::cli::support::github_job::GitHubJob;
+use crate::cli::support::overlap::{next_run, with_work};
+
+kit::core_tests!(the_step_is_dead_before_the_next_run, a_release_stops_nothing);
+
+fn locked<'a>(fixture: &'a Fixture, options: &str) -> GitHubJob<'a, kit::Deployed> {
+    let mut job = GitHubJob::start(fixture, "a");
+    job.step(&format!(r#"rlock acquire -k job {options} --format env >> "$GITHUB_ENV""#), 0);
+    job
+}
+
+fn force_release(fixture: &Fixture) {
+    let said = fixture.rlock(["force-release", "--yes", "job"]).done().code(0).stderr;
+    assert!(!said.contains("did not stop"), "{said}");
+}
+
+#[test]
+fn the_step_is_dead_before_the_next_run() {
+    for (options, step, is_stubborn) in [
+        ("", "perl work; exit", false),
+        ("--follow-job --ttl 3s -k other", "env -i perl work; exit", true),
+        ("", "(setsid perl work &); sleep 600; exit", false),
+        ("", "rlock run -k job perl work; exit", false),
+    ] {
+        let fixture = with_work();
+        kit::needs!(fixture.features().detached);
+        if is_stubborn {
+            fixture.write("stubborn", "");
+        }
+        let mut job = locked(&fixture, options);
+        job.begin_step(step);
+        fixture.written("pid");
+        let next = next_run(&fixture);
+        fixture.waiting("job", 1);
+
+        force_release(&fixture);
+        next.done().is(0, "alone\n");
+        let said = job.await_step(143);
+        assert!(said.contains("the lease is lost") && said.contains("ran force-release"), "{step}: {said}");
+        assert_eq!(fixture.lines("got")[0], "TERM", "{step}");
+
+        assert_eq!(job.step("sleep 0.3; echo always", 0), "always\n");
+        until("the renewer has ended", || !job.has_processes());
+        assert_eq!(fixture.keys(), [""; 0]);
+        let log = fixture.rlock(["history", "job"]).done().stdout;
+        assert!(log.contains("force-released"), "{log}");
+    }
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn the_step_is_dead_before_an_unrenewed_lease_ends() {
+    let store = kit::Fixture::single();
+    let proxy = Proxy::before(store.server().port());
+    let fixture = with_work();
+    fixture.write("stubborn", "");
+    let mut job = locked(&fixture, &format!("--url {} --follow-job --ttl 4s", proxy.url()));
+    job.begin_step("perl work; exit");
+    fixture.written("pid");
+
+    proxy.set(Way::Lost, Way::Lost);
+    let probe = ["-q", "--url", &store.url(), "-c", crate::cli::support::overlap::PROBE];
+    fixture.run("job", &probe).done().is(0, "alone\n");
+    assert!(job.await_step(143).contains("the lease is lost"));
+    assert_eq!(fixture.lines("got"), ["TERM"]);
+}
+
+#[test]
+fn older_processes_and_other_jobs_are_spared() {
+    let fixture = with_work();
+    kit::needs!(fixture.features().detached);
+    let [mut job, mut neighbour] = ["a", "b"].map(|name| GitHubJob::start(&fixture, name));
+    job.step("sh -c 'echo $$ > tunnel; exec sleep 600' &> /dev/null & sleep 0.05", 0);
+    job.step("rlock acquire -k job", 0);
+    job.step("sh -c 'echo $$ > helper; exec sleep 600' &> /dev/null &", 0);
+    neighbour.begin_step("echo $$ > neighbour; exec sleep 600");
+    job.begin_step("exec perl work");
+    let pids = ["tunnel", "neighbour", "helper", "pid"].map(|name| fixture.written(name));
+
+    force_release(&fixture);
+    assert_eq!(pids.map(|pid| is_alive(&pid)), [true, true, false, false]);
+}
+
+#[test]
+fn a_loss_between_two_steps_kills_the_next_and_no_other() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.features().detached);
+    let mut job = locked(&fixture, "");
+    force_release(&fixture);
+    let next = fixture.holder_until_go(&["-n"]);
+
+    job.step("sleep 600; touch deployed", 137);
+    job.step(r#"sleep 0.3; rlock renew "$RLOCK_CLAIM""#, 79);
+    job.finish();
+    until("the renewer has ended", || !job.has_processes());
+    fixture.go();
+    next.done().is(0, "");
+}
+
+/// The runner fails a step whose file of outputs has a line without `=` or `<<`.
+#[test]
+fn a_step_that_exits_0_on_term_has_an_invalid_output() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.features().detached);
+    let mut job = locked(&fixture, "");
+    fixture.write("outputs", "name=value");
+    job.step(r#"echo "GITHUB_OUTPUT=$PWD/outputs" >> "$GITHUB_ENV""#, 0);
+    job.begin_step("trap 'exit 0' TERM; echo yes > began; sleep 600 & wait");
+    fixture.written("began");
+
+    force_release(&fixture);
+    job.await_step(0);
+    let lines = fixture.lines("outputs");
+    assert!(lines[0] == "name=value" && !lines[1].is_empty() && !lines[1].contains(['=', '<']), "{lines:?}");
+}
+
+#[test]
+fn a_release_stops_nothing() {
+    // Without the claim's file, `release` acts as on another host.
+    for (keys, is_elsewhere) in [("", false), ("-k other", false), ("", true), ("-k other", true)] {
+        let fixture = with_work();
+        kit::needs!(fixture.features().detached);
+        let mut job = locked(&fixture, &format!("--follow-job --ttl 3s {keys}"));
+        job.begin_step("perl work");
+        fixture.written("pid");
+
+        let id = fixture.held("job").id;
+        if is_elsewhere {
+            rlock::lock::claim_file::ClaimFile::find(id).unwrap().remove();
+        }
+        fixture.rlock(["release", &format!("{id}@job")]).done().code(0);
+        let _next = fixture.holder("job", &["-n", "sleep", "600"]);
+        std::thread::sleep(std::time::Duration::from_secs(2));
+        assert_eq!(fixture.is_held("other"), !keys.is_empty());
+        fixture.write("end", "");
+        assert_eq!(job.await_step(0), "", "{keys} {is_elsewhere}");
+    }
+}
