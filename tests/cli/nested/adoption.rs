@@ -139,23 +139,26 @@ fn the_owner_lingers_for_its_last_adopter_and_then_gives_its_commands_code() {
 
 #[test]
 #[ignore = "needs make"]
-fn the_targets_of_a_parallel_make_run_side_by_side_before_any_stranger() {
+fn the_targets_of_a_parallel_make_take_turns_before_any_stranger() {
     let fixture = Fixture::new();
     let names = ["a", "b", "c", "d", "e", "f", "g", "h"];
     let targets = names.map(|name| Job::new(&fixture, name));
     let [outer, stranger] = ["outer", "stranger"].map(|name| Job::new(&fixture, name));
     let all = names.join(" ");
-    fixture.write("Makefile", format!(".PHONY: {all}\nall: {all}\n{all}:\n\t@\"$R\" run -k job -- sh $@\n"));
+    fixture.write("Makefile", format!(".PHONY: {all}\nall: {all}\n{all}:\n\t@\"$R\" run -qk job -- sh $@\n"));
     let owner = around(&fixture, &[], "sh outer && make -j8").env("MAKEFLAGS", "").start();
     let claim = outer.inside().claim;
     let next = queue_stranger(&fixture);
     outer.exit(0);
-    assert!(targets.iter().all(|target| target.inside().claim == claim));
-    assert!(targets.iter().all(Job::is_running) && !stranger.has_started());
-    fixture.waiting("job", 1);
-    for job in targets.iter().chain([&stranger]) {
-        job.exit(0);
+    let mut left = Vec::from_iter(&targets);
+    while !left.is_empty() {
+        let target = left.remove(until("a target starts", || left.iter().position(|target| target.has_started())));
+        assert_eq!(target.inside().claim, claim);
+        fixture.waiting("job", 1);
+        assert!(!left.iter().any(|other| other.has_started()) && !stranger.has_started());
+        target.exit(0);
     }
+    stranger.exit(0);
     owner.done().is(0, "");
     next.done().is(0, "");
 }

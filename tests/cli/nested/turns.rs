@@ -79,8 +79,8 @@ fn shared_siblings_run_together_and_permits_get_slots_of_their_own() {
     let fixture = Fixture::new();
     inside(&fixture, &[], &eight(&format!("\"$R\" run -qk job -s -c '{}'", together(8)))).done().is(0, "");
 
-    kit::needs!(fixture.features().slots);
     let fixture = Fixture::new();
+    kit::needs!(fixture.features().slots);
     let slot = "flock -n slot$RLOCK_SLOT sh together || echo overlap";
     fixture.write("together", together(3));
     let line = format!("\"$R\" run -qk job --permits 3 -- \"$R\" run -qk job --permits 3 -c '{slot}'");
@@ -129,6 +129,16 @@ fn no_run_waits_for_its_ancestors() {
 fn no_run_waits_for_an_ancestor_outside_its_pid_namespace() {
     let run = "\"$R\" run -nk job --";
     inside(&Fixture::new(), &[], &format!("{run} unshare -pf --mount-proc {run} echo deep")).done().is(0, "deep\n");
+}
+
+#[test]
+fn a_repeated_hold_waits_for_no_step() {
+    let fixture = with_work();
+    let script = format!(
+        r#"exec 9< /dev/null; eval "$("$R" hold -k job --format sh 9)"; "$R" run -k job -- perl work & {BEGUN}
+        "$R" hold -nk job --format word 9 > /dev/null; echo $?; touch end; wait"#
+    );
+    sh(&fixture, &script).is(0, "0\n");
 }
 
 #[test]
