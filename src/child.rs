@@ -20,8 +20,8 @@ use serde::{Deserialize, Serialize};
 use crate::exit::{Error, ExitKind};
 use crate::file::{open_regular, read_within};
 
+pub use tree::daemons::BackgroundProcess;
 pub(crate) use tree::daemons::CommandStart;
-pub use tree::daemons::Worker;
 pub(crate) use tree::family::{Family, Process};
 pub use tree::freeze::{BlockReason, FreezeStatus, Freezer, PauseBlocker};
 pub(crate) use tree::script::{Script, ScriptOrigin};

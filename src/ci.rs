@@ -66,6 +66,8 @@ pub(crate) struct JobProcesses {
     caller: Option<Process>,
     /// The parent of a run that follows by default. If that ends by itself, the run was in the background after all.
     parent: Option<Process>,
+    /// Whether the job's end also ends every process in its background, as in a pod.
+    is_disposable: bool,
 }
 
 impl JobProcesses {
@@ -76,6 +78,7 @@ impl JobProcesses {
                 lifelong: vec![Process::of(shell)],
                 caller: kubernetes::caller_below(shell),
                 parent: None,
+                is_disposable: true,
             });
         }
         if let Some(scripts) = kubernetes::scripts_directory() {
@@ -100,7 +103,7 @@ impl JobProcesses {
                 let runner = github::runner()?;
                 let step = Process::of(lineage().take_while(|pid| *pid != runner.pid).last()?)?;
                 let caller = (step.pid != Pid::this()).then_some(step);
-                (step, Self { lifelong: vec![Some(runner)], caller, parent: None })
+                (step, Self { lifelong: vec![Some(runner)], caller, ..Self::default() })
             }
             System::Other => return None,
         };
@@ -121,7 +124,8 @@ impl JobProcesses {
     }
 
     pub(crate) fn has_ended(&self) -> bool {
-        self.lifelong.iter().any(|process| process.and_then(Process::stat).is_none()) && !self.is_left_behind()
+        self.lifelong.iter().any(|process| process.and_then(Process::stat).is_none())
+            && (self.is_disposable || !self.is_left_behind())
     }
 
     /// Whether the job's command that started rlock has ended. The job's shell may notice a cancel much later.

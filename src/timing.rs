@@ -168,8 +168,10 @@ pub(crate) const RECOVERY_GRACE: Duration = Duration::from_secs(3);
 /// The default grace of a run with this `ttl` on a Redis server that has loaded keys or was promoted. Such a server has
 /// probably lost holders, and one that cannot reach it runs on until its lease ends.
 pub(crate) fn grace_with_past(ttl: Duration) -> Duration {
-    ttl.clamp(DEFAULT_TTL, Duration::from_secs(5 * 60))
+    ttl.clamp(DEFAULT_TTL, LONGEST_GRACE)
 }
+
+pub(crate) const LONGEST_GRACE: Duration = Duration::from_secs(5 * 60);
 
 /// How often a run checks whether the nested runs that adopted its claim have ended. A check costs one system call per
 /// key, and delays the release by at most this long.

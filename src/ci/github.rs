@@ -29,6 +29,8 @@ use crate::sys::proc::{self, Stat};
 const WORKER: &str = "Runner.Worker";
 const TEMP: &str = "RUNNER_TEMP";
 const TRACKING_ID: &str = "RUNNER_TRACKING_ID";
+/// How the name of a renewer's file in the job's directory begins.
+const MARKER: &str = ".rlock-";
 /// The name of the idle process that detects the runner's clean-up. The runner prints it when it kills the process.
 const SENTINEL_NAME: &CStr = c"rlock-job-end";
 
@@ -115,7 +117,7 @@ impl GitHubJob {
     /// Starts watching for the job's end, and exempts this process from the runner's clean-up. `unique` goes into the
     /// name of the file whose deletion is watched.
     pub(crate) fn watch(&self, unique: ClaimId) -> io::Result<JobWatch> {
-        let marker = self.directory.join(format!(".rlock-{unique}"));
+        let marker = self.directory.join(format!("{MARKER}{unique}"));
         File::create_new(&marker)?;
         let sentinel = self.tracking_id.as_ref().map(|_| start_sentinel()).transpose()?;
         sys::spawn::blank_variable(TRACKING_ID)?;
@@ -138,7 +140,7 @@ fn start_sentinel() -> io::Result<UnixStream> {
 /// Watches a job for its end.
 pub(crate) struct JobWatch {
     job: GitHubJob,
-    /// A file that the runner deletes at the end of the job.
+    /// A file that the runner deletes at the end of the job. It names the step that a loss of any lock has failed.
     marker: PathBuf,
     sentinel: Option<UnixStream>,
 }
@@ -161,7 +163,7 @@ impl JobWatch {
 
     /// Prepares to stop the job's work, because its lock is lost.
     pub(crate) fn begin_stop(&self) -> StepStop<'_> {
-        StepStop::new(&self.job)
+        StepStop::new(&self.job, &self.marker)
     }
 }
 

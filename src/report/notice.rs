@@ -15,7 +15,7 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fmt, io};
 
-pub use self::busy::Queue;
+pub use self::busy::BusyIn;
 use self::claim::{ClaimNotice, Deadlock};
 use self::force_release::ForceReleaseNotice;
 use self::once::OnceNotice;
@@ -82,7 +82,7 @@ pub enum Notice<'a> {
         key: &'a str,
         held: &'a KeyStatus,
         waited: Option<Duration>,
-        queue: Queue,
+        queue: BusyIn,
     },
     SelfDeadlock(&'a str, Deadlock),
     Claim(&'a str, ClaimNotice<'a>),
@@ -205,7 +205,8 @@ impl fmt::Display for Notice<'_> {
             Self::Busy { key, held, waited, queue } => busy::busy(key, held, waited, queue),
             Self::SelfDeadlock(key, why) => format!("{} {}", ticked(key), why.text()),
             Self::Claim(key, what) => format!("{}: {}", ticked(key), what.text(&inspect_hint(key))),
-            Self::StoreSilent { error, tried, left: Duration::ZERO } => format!("{error}; tried for {}", short(tried)),
+            Self::StoreSilent { error, tried, left: Duration::ZERO }
+            | Self::Retried { error, tried, left: Duration::ZERO, .. } => format!("{error}; tried for {}", short(tried)),
             Self::StoreSilent { error, tried, left } => {
                 format!("{error}; tried for {}, retrying for up to {} (see --store-timeout)", short(tried), short(left))
             }

@@ -14,7 +14,7 @@ use nix::unistd::Pid;
 use self::trace::{CommandTrace, TREE};
 use super::events::Input;
 use super::supervisor::Supervisor;
-use crate::child::{self, CommandStart, Program, StoppedServices, Survivor, Tree, Worker};
+use crate::child::{self, BackgroundProcess, CommandStart, Program, StoppedServices, Survivor, Tree};
 use crate::clock::BootInstant;
 use crate::keeper::{self, Keeper, KeeperEvent};
 use crate::key::Key;
@@ -91,8 +91,13 @@ impl SupervisedCommand {
         }
     }
 
+    /// The background process that a message names.
+    pub(super) fn named_worker(&self) -> Option<BackgroundProcess> {
+        self.worker().map(BackgroundProcess::or_its_program)
+    }
+
     /// A background process that is no daemon, while daemons are spared.
-    pub(super) fn worker(&self) -> Option<Worker> {
+    fn worker(&self) -> Option<BackgroundProcess> {
         self.keeper.as_ref()?.tree().worker(self.spared.as_ref()?)
     }
 

@@ -7,7 +7,7 @@ use std::{iter, slice, thread};
 use nix::unistd::Pid;
 
 use super::register::Register;
-use super::turn::{self, ParentTurn};
+use super::turn::{self, ParentTurn, Turn};
 use crate::child::mark::Mark;
 use crate::claim::{ClaimId, Entry, Limit};
 use crate::clock::{BootInstant, ms};
@@ -34,6 +34,11 @@ impl OuterClaim {
     /// The kind of lock that this run finds around it.
     pub(super) fn limit(&self) -> Limit {
         self.parent.as_ref().map_or(self.info.limit, |parent| parent.info.limit)
+    }
+
+    /// The turn of a run that adopts this claim with `limit`.
+    pub(super) fn turn(&self, limit: Limit) -> Option<Turn> {
+        Turn::under((self.id, &self.claim_file), self.parent.as_ref(), self.limit(), limit)
     }
 
     /// The ttl with which adopters renew the claim. `None` for a freeze, whose ttl would postpone its end with every

@@ -450,7 +450,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     fn overran(&mut self) {
         self.note_client();
         self.context.state.on_overrun();
-        match self.resources.command.worker().filter(|_| self.supervisor.has_overrun_after_success()) {
+        match self.resources.command.named_worker().filter(|_| self.supervisor.has_overrun_after_success()) {
             Some(worker) => self.reporter.explain(self.context, RunNotice::WorkerOverran(&worker, self.context.run)),
             None => self.reporter.overran(self.context),
         }

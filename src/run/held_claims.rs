@@ -125,9 +125,10 @@ impl HeldClaims {
     }
 
     /// Keeps further steps from adopting the claims. That also shows those that have adopted them that the loss is
-    /// known here.
+    /// known here. From now on, `release` waits for this process as for an adopter.
     pub(crate) fn bar_adopters(&self) {
         for file in self.files() {
+            file.enter();
             // An adopter's first renewal finds the loss too.
             let _ = file.begin_closing();
         }

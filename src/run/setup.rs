@@ -18,7 +18,6 @@ use super::members::{Member, StoreLevel};
 use super::parent::Parent;
 use super::register::Register;
 use super::reporter::Reporter;
-use super::turn::{self, Turn};
 use crate::child::{Program, simple_commands};
 use crate::ci::{self, JobProcesses};
 use crate::claim::{AcquireRequest, ClaimId, Limit};
@@ -33,7 +32,6 @@ use crate::lock::handle::{LockHandle, WorkerSpec};
 use crate::lock::member::MemberId;
 use crate::lock::worker::WorkerClaim;
 use crate::net::cancel::Cancel;
-use crate::registry::Url;
 use crate::report::{self, ticked};
 use crate::settings::{Command, StoreSettings};
 use crate::signal::Signals;
@@ -262,7 +260,7 @@ fn add_turn(
     if context.run.command.is_none() || outer.info.limit == Limit::SHARED {
         return Ok(None);
     }
-    let url = Url::parse(&turn::store_of(&outer.claim_file)).map_err(|why| ExitKind::Software.error(why))?;
+    let url = registry::turns_in(outer.claim_file.turns());
     let options = Options { log: Retention { entries: 0, ..Retention::default() }, ..Options::default() };
     let mut store = OpenStore::new(StoreLevel::Turn, |cancel| Ok(url.open(&options, cancel)))?;
 
@@ -270,7 +268,7 @@ fn add_turn(
     let mut parents = context.enclosing.turns(key, outer).into_iter();
     let mut joined = Vec::new();
     outer.parent = parents.find(|parent| parent.claim_file.enter().is_some() && store.join(parent.id, &mut joined));
-    let turn = Turn::under(outer, context.run.limit).filter(|_| !context.enclosing.repeats(outer.id));
+    let turn = outer.turn(context.run.limit).filter(|_| !context.enclosing.repeats(outer.id));
     let Some(turn) = turn else { return Ok(None) };
 
     keep.extend(joined);

@@ -14,7 +14,7 @@ mod stage;
 use std::mem;
 use std::time::Duration;
 
-use self::leftovers::Background;
+use self::leftovers::Aftermath;
 use self::stage::{Stage, StopCause, Stopping};
 use super::events::{Action, Input, Policy};
 use crate::child::ChildStatus;
@@ -38,7 +38,7 @@ pub(crate) struct Supervisor {
     stage: Stage,
     lease: Option<Lease>,
     stopping: Option<Stopping>,
-    background: Option<Background>,
+    background: Option<Aftermath>,
     /// When the keeper was told to start the command.
     spawned_at: Option<BootInstant>,
     is_started: bool,

@@ -11,7 +11,6 @@ use std::cmp::Reverse;
 
 use nix::unistd::Pid;
 
-use super::enclosing::OuterClaim;
 use crate::claim::{ClaimId, ClaimOptions, Limit};
 use crate::key::Key;
 use crate::lock::claim_file::{ClaimFile, ClaimInfo};
@@ -41,12 +40,18 @@ impl ParentTurn {
 }
 
 impl Turn {
-    /// The turn of a run that adopts `outer` with `limit`. `None` if the run needs none, or will be refused.
-    pub(super) fn under(outer: &OuterClaim, limit: Limit) -> Option<Self> {
-        let (limit, passed_on) = limits(outer.limit(), limit)?;
-        let (depth, parent) = outer.parent.as_ref().map_or((0, outer.id), |it| (depth(&it.info) + 1, it.id));
+    /// The turn of a run that wants `limit` under the claim `id`, whose file is `adopted`, and finds the lock `held`
+    /// around it. `None` if the run needs none, or will be refused.
+    pub(super) fn under(
+        (id, adopted): (ClaimId, &ClaimFile),
+        parent: Option<&ParentTurn>,
+        held: Limit,
+        limit: Limit,
+    ) -> Option<Self> {
+        let (limit, passed_on) = limits(held, limit)?;
+        let (depth, parent) = parent.map_or((0, id), |it| (depth(&it.info) + 1, it.id));
         let key = Key::parse(&format!("{depth}-{parent}")).ok()?;
-        Some(Self { store: store_of(&outer.claim_file), key, limit, passed_on })
+        Some(Self { store: store_of(adopted), key, limit, passed_on })
     }
 }
 
@@ -62,8 +67,8 @@ fn limits(held: Limit, wanted: Limit) -> Option<(Limit, Limit)> {
     }
 }
 
-/// The URL of the store in which the adopters of a claim take turns.
-pub(super) fn store_of(adopted: &ClaimFile) -> String {
+/// The name of the store in which the adopters of a claim take turns.
+fn store_of(adopted: &ClaimFile) -> String {
     format!("local:{}", adopted.turns().display())
 }
 

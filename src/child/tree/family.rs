@@ -4,6 +4,7 @@
 //! therefore stopped, and only then are its children listed.
 
 use std::collections::{HashSet, VecDeque};
+use std::fmt;
 
 use nix::unistd::Pid;
 
@@ -22,7 +23,19 @@ pub(crate) struct Process {
     pub(crate) pid: Pid,
 }
 
+impl fmt::Display for Process {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.pid, self.started)
+    }
+}
+
 impl Process {
+    /// The inverse of `to_string`.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let (pid, started) = text.split_once(' ')?;
+        Some(Self { started: started.parse().ok()?, pid: Pid::from_raw(pid.parse().ok()?) })
+    }
+
     pub(crate) fn of(pid: Pid) -> Option<Self> {
         Stat::of(pid).map(|stat| Self { started: stat.started, pid })
     }

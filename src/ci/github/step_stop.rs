@@ -2,14 +2,16 @@
 //!
 //! The work is the step that runs, and whatever the job has started since it took the lock. Older processes, such as a
 //! tunnel to the store, are spared. So is every later step: once one has failed, only those with `if: always()` follow.
+//! The renewers of the job's other locks spare those too, so each is told which step has failed.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
 
 use nix::unistd::Pid;
 
-use super::{GitHubJob, SENTINEL_NAME, kill};
+use super::{GitHubJob, MARKER, SENTINEL_NAME, kill};
 use crate::child::{Family, Process};
 use crate::clock::BootInstant;
 use crate::sys::descriptors::Descriptor;
@@ -22,6 +24,8 @@ const INVALID_OUTPUT: &str = "\nrlock has stopped this step, since the lease is 
 /// One stop of a job's work.
 pub(crate) struct StepStop<'a> {
     job: &'a GitHubJob,
+    /// This renewer's file in the job's directory.
+    marker: &'a Path,
     /// The first process of the step that is being stopped.
     step: Option<Process>,
     /// The first process of the step after that.
@@ -31,8 +35,8 @@ pub(crate) struct StepStop<'a> {
 }
 
 impl<'a> StepStop<'a> {
-    pub(super) fn new(job: &'a GitHubJob) -> Self {
-        Self { job, step: None, next_step: None, known: Vec::new() }
+    pub(super) fn new(job: &'a GitHubJob, marker: &'a Path) -> Self {
+        Self { job, marker, step: None, next_step: None, known: Vec::new() }
     }
 
     pub(crate) fn has_step(&self) -> bool {
@@ -42,18 +46,35 @@ impl<'a> StepStop<'a> {
     /// If no step is being stopped yet and one runs, makes that step fail, and writes `why` to its stderr. Returns
     /// whether it has found one.
     pub(crate) fn fail_step(&mut self, why: &str) -> bool {
-        let Some(step) = self.job.running_step().filter(|_| self.step.is_none()) else { return false };
+        if self.step.is_some() {
+            return false;
+        }
+        // Look in this order: another renewer tells this one before it signals, and so before the next step begins.
+        let running = self.job.running_step();
+        let failed = fs::read_to_string(self.marker).ok().and_then(|text| Process::parse(text.lines().next()?));
+        let Some(step) = failed.or(running) else { return false };
         self.step = Some(step);
         self.known.push(step);
+        if failed.is_some() {
+            return true;
+        }
+        self.tell_renewers(step);
 
         // Both are best effort. The file matters only to a step that exits with 0 on TERM.
         let stderr = Descriptor { pid: step.pid, number: libc::STDERR_FILENO }.reopen_to_append();
         let _ = stderr.and_then(|mut stderr| stderr.write_all(format!("rlock: {}\n", escape(why)).as_bytes()));
         if let Some(outputs) = proc::variable_of(step.pid, "GITHUB_OUTPUT") {
-            let file = File::options().append(true).custom_flags(libc::O_NONBLOCK).open(outputs);
-            let _ = file.and_then(|mut file| file.write_all(INVALID_OUTPUT.as_bytes()));
+            append(outputs.as_ref(), INVALID_OUTPUT);
         }
         true
+    }
+
+    /// Best effort: a renewer that is not told stops a step of its own.
+    fn tell_renewers(&self, step: Process) {
+        let entries = fs::read_dir(&self.job.directory).into_iter().flatten().flatten();
+        for entry in entries.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(MARKER.as_bytes())) {
+            append(&entry.path(), &format!("{step}\n"));
+        }
     }
 
     /// Sends `signal` to the work, and CONT so that a stopped process can handle it.
@@ -99,4 +120,9 @@ impl<'a> StepStop<'a> {
         }
         self.known = family.members;
     }
+}
+
+fn append(path: &Path, text: &str) {
+    let file = File::options().append(true).custom_flags(libc::O_NONBLOCK).open(path);
+    let _ = file.and_then(|mut file| file.write_all(text.as_bytes()));
 }

@@ -236,8 +236,8 @@ impl AcquireSchedule {
     ) -> (ClaimEvent, BootInstant) {
         let since = self.failing_since();
         let until = self.store_timeout_at();
-        // Waiting for restarted or full servers is limited only by `--wait`, which may have no deadline to show.
-        let is_wait = self.sit_out_since.is_some() || self.waits_for_room();
+        // Waiting for restarted or full servers is limited at most by `--wait`, which may have no deadline to show.
+        let is_wait = self.sit_out_since.is_some() || self.waits_for_room() || self.pace == Some(Pace::LongGrace);
         let shown = if is_wait { self.wait_ends_at().unwrap_or(now) } else { until };
         let silent = ClaimEvent::Silent { error: error.to_string(), since, until: shown };
         self.last_error = error;

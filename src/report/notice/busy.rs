@@ -12,7 +12,7 @@ const LIMIT: &str = "(--wait sets a limit)";
 
 /// Where a run has found a key busy.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Queue {
+pub enum BusyIn {
     /// In the configured store.
     Store,
     /// In the local store of `--local-first`.
@@ -22,12 +22,12 @@ pub enum Queue {
 }
 
 /// Formats the message that the key was not obtained, at once or after `waited`.
-pub(super) fn busy(key: &str, held: &KeyStatus, waited: Option<Duration>, queue: Queue) -> String {
+pub(super) fn busy(key: &str, held: &KeyStatus, waited: Option<Duration>, queue: BusyIn) -> String {
     let waited =
         waited.map(|waited| format!("gave up after {} of waiting (--wait), ", short(waited))).unwrap_or_default();
     let hint = match queue {
-        Queue::Store => inspect_hint(key),
-        Queue::LocalFirst => {
+        BusyIn::Store => inspect_hint(key),
+        BusyIn::LocalFirst => {
             let local = StoreChoice {
                 variable: UrlVariable::Any,
                 options: vec![("url", "local:".into())],
@@ -36,7 +36,7 @@ pub(super) fn busy(key: &str, held: &KeyStatus, waited: Option<Duration>, queue:
             };
             format!("--local-first; see: {}", local.command("inspect", &[key]))
         }
-        Queue::Turns => "runs inside one lock take turns; see: man rlock-locks, Nested runs".into(),
+        BusyIn::Turns => "runs inside one lock take turns; see: man rlock-locks, Nested runs".into(),
     };
     format!("{}; {waited}not run ({hint})", is_held(key, held))
 }
@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn a_busy_line_names_the_holder_and_where_to_look() {
-        let busy = |key, holders, waited| busy(key, &held(holders), waited, Queue::Store);
+        let busy = |key, holders, waited| busy(key, &held(holders), waited, BusyIn::Store);
         assert_eq!(
             busy("job:a", 1, None),
             format!("`job:a` is {HELD} unless renewed; not run (see: rlock inspect job:a)")

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::pause::PauseNotice;
-use crate::child::Worker;
+use crate::child::BackgroundProcess;
 use crate::history::LogEntry;
 use crate::lock::inherited::ClaimList;
 use crate::lock::lease::{Loss, OnLost};
@@ -54,9 +54,9 @@ pub enum RunNotice<'a> {
     NotReleasedInOutage { keep: bool, error: &'a str, blocks: Duration },
     ScriptStopped(i32),
     ClientStopped(&'a str),
-    WorkerAwaited(Option<&'a Worker>),
-    WorkerStopped { worker: Option<&'a Worker>, has_failed: bool },
-    WorkerOverran(&'a Worker, &'a RunSettings),
+    WorkerAwaited(Option<&'a BackgroundProcess>),
+    WorkerStopped { worker: Option<&'a BackgroundProcess>, has_failed: bool },
+    WorkerOverran(&'a BackgroundProcess, &'a RunSettings),
     AdopterCannotExpect,
     JobEnded(Option<i32>),
     CallerEnded,
@@ -69,7 +69,7 @@ pub enum RunNotice<'a> {
 
 impl RunNotice<'_> {
     /// Says which background process keeps a run open.
-    pub(crate) fn kept_open_by(worker: Option<&Worker>) -> String {
+    pub(crate) fn kept_open_by(worker: Option<&BackgroundProcess>) -> String {
         format!("{} still runs after the command has exited", named(worker))
     }
 
@@ -148,11 +148,11 @@ pub(crate) fn tree_stopped(number: i32) -> String {
     }
 }
 
-fn named(worker: Option<&Worker>) -> String {
+fn named(worker: Option<&BackgroundProcess>) -> String {
     worker.map_or("a background process".into(), ToString::to_string)
 }
 
-fn worker_stopped(worker: Option<&Worker>, has_failed: bool) -> String {
+fn worker_stopped(worker: Option<&BackgroundProcess>, has_failed: bool) -> String {
     let worker = named(worker);
     if has_failed {
         format!("stopping {worker}, which the failed command left running; {TO_LEAVE}")
@@ -164,7 +164,7 @@ fn worker_stopped(worker: Option<&Worker>, has_failed: bool) -> String {
     }
 }
 
-fn worker_overran(worker: &Worker, run: &RunSettings) -> String {
+fn worker_overran(worker: &BackgroundProcess, run: &RunSettings) -> String {
     let most = short(run.max_runtime.unwrap_or_default());
     let id = if run.once.is_some() { "; the ID counts as done, so only --again repeats it" } else { "" };
     format!("stopping {worker}, which the command left running beyond {most} (--max-runtime){id}; {TO_LEAVE}")

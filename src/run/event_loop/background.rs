@@ -15,14 +15,14 @@ const LOG_EVERY: Duration = Duration::from_secs(10);
 
 impl EventLoop<'_, '_> {
     pub(super) fn say_awaited(&mut self) {
-        self.log(RunNotice::WorkerAwaited(self.resources.command.worker().as_ref()));
+        self.log(RunNotice::WorkerAwaited(self.resources.command.named_worker().as_ref()));
         self.log_worker_at = (self.context.settings.store.options.log.entries > 0).then(BootInstant::now);
     }
 
     pub(super) fn say_leftovers_stopped(&mut self) {
         self.note_client();
         let has_failed = !self.context.state.has_succeeded(self.supervisor.exit());
-        self.log(RunNotice::WorkerStopped { worker: self.resources.command.worker().as_ref(), has_failed });
+        self.log(RunNotice::WorkerStopped { worker: self.resources.command.named_worker().as_ref(), has_failed });
     }
 
     /// Names the process in the log of each key if that is due, so that `inspect` and `status` show it on any host.
@@ -35,7 +35,7 @@ impl EventLoop<'_, '_> {
         self.log_worker_at = Some(now + LOG_EVERY);
         self.context.has_logged_worker = true;
 
-        let worker = self.resources.command.worker();
+        let worker = self.resources.command.named_worker();
         let why = RunNotice::kept_open_by(worker.as_ref());
         for id in self.context.members.ids_at(StoreLevel::Configured) {
             let Ok(unused) = setup::new_claim_id() else { return };

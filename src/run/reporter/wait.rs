@@ -8,7 +8,7 @@ use crate::history::LogEntry;
 use crate::history::timetable::Timetable;
 use crate::lock::message::AcquireFailure;
 use crate::lock::traced;
-use crate::report::{Deadlock, HolderView, Notice, Owner, Queue, RunNotice, trace_status};
+use crate::report::{BusyIn, Deadlock, HolderView, Notice, Owner, RunNotice, trace_status};
 use crate::run::context::RunContext;
 use crate::run::members::StoreLevel;
 use crate::store::KeyStatus;
@@ -131,9 +131,9 @@ impl Reporter {
         let key = self.key(context);
         let member = &context.members[self.subject];
         let queue = match member.level {
-            StoreLevel::LocalFirst => Queue::LocalFirst,
-            StoreLevel::Turn => Queue::Turns,
-            StoreLevel::Configured => Queue::Store,
+            StoreLevel::LocalFirst => BusyIn::LocalFirst,
+            StoreLevel::Turn => BusyIn::Turns,
+            StoreLevel::Configured => BusyIn::Store,
         };
 
         match failure {
@@ -158,7 +158,7 @@ impl Reporter {
             }
             AcquireFailure::Removed => self.removed(context),
             AcquireFailure::Silent { after, last } => {
-                let advice = context.settings.store.url.advice(&last).filter(|_| queue == Queue::Store);
+                let advice = context.settings.store.url.advice(&last).filter(|_| queue == BusyIn::Store);
                 self.explain_with(&Notice::StoreTimedOut { last: &last, after, advice });
             }
             AcquireFailure::Failed(error) => self.explain_with(&Notice::StoreFailed(&error)),

@@ -20,7 +20,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(50);
 
 /// The time after the first process has exited by itself, in a run that spares daemons.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Background {
+pub(super) struct Aftermath {
     since: BootInstant,
     has_succeeded: bool,
     is_named: bool,
@@ -53,7 +53,7 @@ impl Supervisor {
     pub(super) fn exited(&mut self, code: u8, now: BootInstant) {
         self.exit = Exit::Code(code);
         if self.stopping.is_none() && matches!(self.policy.leftovers, Leftovers::Await | Leftovers::Stop) {
-            self.background = Some(Background { since: now, has_succeeded: code == 0, is_named: false });
+            self.background = Some(Aftermath { since: now, has_succeeded: code == 0, is_named: false });
         }
     }
 

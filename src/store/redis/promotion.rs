@@ -7,7 +7,7 @@
 //! The end of the grace cannot be stored in a key: an ACL or a cluster may confine a client to the keys of its own
 //! lock. But all clients share the script cache. So a client that has seen the grace pass caches a script that names
 //! the promotion, and the others call that script by its digest. If the cache is emptied, a key only waits for a grace
-//! of its own.
+//! of its own. The default grace differs with the ttl, so clients also share the end of the longest.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -20,27 +20,28 @@ use super::client::reply::{items, text};
 use super::layout::side_key;
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;
+use crate::timing;
 
 /// A promotion to master that may be recent, judging by how little the server has written since.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Promotion {
     /// The replication id, which is new with each promotion.
     replid: String,
-    /// Whether the grace has passed for the requested key.
-    is_over: bool,
+    /// How old it is at least, as far as the requested key shows.
+    age: Duration,
 }
 
 impl Promotion {
     /// Returns `None` unless `replid` is hexadecimal.
-    pub(super) fn new(replid: &str, is_over: bool) -> Option<Self> {
-        replid.bytes().all(|byte| byte.is_ascii_hexdigit()).then(|| Self { replid: replid.into(), is_over })
+    pub(super) fn new(replid: &str, age: Duration) -> Option<Self> {
+        replid.bytes().all(|byte| byte.is_ascii_hexdigit()).then(|| Self { replid: replid.into(), age })
     }
 
     /// Parses the promotion, if any, that follows the [`Envelope`](super::recovery::Envelope) in the Lua script's
     /// reply.
     pub(super) fn in_reply(reply: &Value) -> Option<Self> {
-        let [Value::Array(_), .., replid, Value::Int(left_ms)] = items(reply) else { return None };
-        Self::new(&text(replid)?, *left_ms == 0)
+        let [Value::Array(_), .., replid, Value::Int(age_ms)] = items(reply) else { return None };
+        Self::new(&text(replid)?, Duration::from_millis((*age_ms).try_into().ok()?))
     }
 
     /// Builds the Lua script to cache. Releases find it by its digest, so never change its text, not even a comment.
@@ -72,14 +73,19 @@ impl GraceLengths {
     pub(super) fn longest(self) -> Duration {
         self.new.max(self.with_past)
     }
+
+    /// The graces whose end clients share, and which are enough for this client; the longer first.
+    pub(super) fn shared(self) -> [Duration; 2] {
+        [self.longest().max(timing::LONGEST_GRACE), self.longest()]
+    }
 }
 
 /// What a client knows of a server's grace.
 #[derive(Default)]
 pub(super) struct Grace {
     lengths: GraceLengths,
-    /// The promotion whose grace this client has declared over.
-    shared_promotion: Option<Promotion>,
+    /// The replication id of the promotion, and the grace that this client has declared over.
+    shared: Option<(String, Duration)>,
 }
 
 impl Grace {
@@ -104,15 +110,19 @@ impl Grace {
         promotion: &Promotion,
         deadline: BootInstant,
     ) -> bool {
-        let lookup = promotion.lookup(self.lengths.longest(), &[key.as_str(), &side_key(key, "promoted")]);
-        !promotion.is_over && client.follow_up(key, &[lookup], deadline) == [Value::Int(1)]
+        let keys = [key.as_str(), &side_key(key, "promoted")];
+        // The lookup that is sent last dates the key's promotion.
+        let lookups: Vec<_> = self.lengths.shared().iter().rev().map(|grace| promotion.lookup(*grace, &keys)).collect();
+        promotion.age < self.lengths.longest() && client.follow_up(key, &lookups, deadline).contains(&Value::Int(1))
     }
 
     /// Publishes through the script cache that the grace has passed on `key`, if it has. Does so once per promotion.
     pub(super) fn share_end(&mut self, client: &mut Client, key: &Key, promotion: &Promotion, deadline: BootInstant) {
-        if promotion.is_over && self.shared_promotion.as_ref() != Some(promotion) {
-            self.shared_promotion = Some(promotion.clone());
-            let caching = cmd("EVAL").arg(promotion.script(self.lengths.longest())).arg(1).arg(key.as_str()).clone();
+        let Some(passed) = self.lengths.shared().into_iter().find(|grace| *grace <= promotion.age) else { return };
+        let shared = Some((promotion.replid.clone(), passed));
+        if self.shared != shared {
+            self.shared = shared;
+            let caching = cmd("EVAL").arg(promotion.script(passed)).arg(1).arg(key.as_str()).clone();
             client.follow_up(key, &[caching], deadline);
         }
     }
@@ -124,7 +134,7 @@ mod tests {
 
     #[test]
     fn the_script_has_the_digest_that_releases_look_up() {
-        let lookup = Promotion::new("ab", true).unwrap().lookup(Duration::from_secs(3), &[]);
+        let lookup = Promotion::new("ab", Duration::ZERO).unwrap().lookup(Duration::from_secs(3), &[]);
         let sent = String::from_utf8(lookup.get_packed_command()).unwrap();
         assert!(sent.contains("3120e36bf3b0d0a06987b012fbd38d3e3d440462"), "{sent}");
     }

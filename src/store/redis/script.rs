@@ -37,7 +37,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The Lua lock script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "f9f0a69734ef2325f118f4741d73cddce17c9ea7";
+pub const SHA1: &str = "6a503dee6338c43084815836b4422c977a4e81ad";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 

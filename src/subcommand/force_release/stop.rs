@@ -6,7 +6,6 @@ use super::{Explained, Removal, Verdict, follows_job};
 use crate::claim::{Entry, Op, OpResult, RenewRequest, RevokeResult, without_supersede};
 use crate::clock::{BootInstant, ms};
 use crate::exit::ExitKind;
-use crate::key::Key;
 use crate::lock::claim_file::ClaimFile;
 use crate::report::{ForceReleaseNotice, HolderView, Owner, trace_status};
 use crate::store::KeyStatus;
@@ -32,6 +31,8 @@ struct StopProgress {
     /// The store has acknowledged a revocation.
     told: bool,
     is_explained: bool,
+    /// When the lease of the target that was last seen ends.
+    until_ms: Option<u64>,
 }
 
 /// Revokes the targets, and returns when none of them holds the key or the wait times out.
@@ -57,7 +58,9 @@ pub(super) fn stop_and_wait<'a>(
         };
         return Ok((Verdict::NotPassed, notice));
     };
-    Ok((Verdict::Passed, ForceReleaseNotice::Passed { was, before: &removal.view.holders, now: Box::new(status) }))
+    let has_expired = progress.until_ms.is_some_and(|until_ms| until_ms <= status.now_ms);
+    let before = &removal.view.holders;
+    Ok((Verdict::Passed, ForceReleaseNotice::Passed { was, before, now: Box::new(status), has_expired }))
 }
 
 /// Whether `held` comes from `rlock acquire` by another host or user, so that this process cannot see its steps end.
@@ -67,10 +70,14 @@ fn is_acquired_elsewhere(held: &Entry) -> bool {
 
 /// Makes the store keep the revoked claim of a CI job until its renewer has stopped the step, as it keeps a run's. Like
 /// an adopter, this renews the claim as one that has a process. Until then it has none, so that `release` works anywhere.
-fn mark_as_running(client: &mut RetryingClient<'_>, key: &Key, held: &Entry) -> anyhow::Result<()> {
-    let Entry { id, limit, ttl_ms, .. } = *held;
+fn mark_as_running(client: &mut RetryingClient<'_>, removal: &Removal<'_>, held: &Entry) -> anyhow::Result<()> {
+    let Entry { id, limit, .. } = *held;
+    // The whole ttl would prolong the wait for a dead runner.
+    let seen = removal.view.holders.iter().find(|holder| holder.claim == id);
+    let ttl_ms = seen.map_or(held.ttl_ms, |holder| holder.left_ms.max(ms(timing::LEAST_TTL)));
     let metadata = without_supersede(&held.metadata);
-    client.apply(key, &Op::Renew(RenewRequest { id, limit, ttl_ms, process: true, token: None, metadata })).map(drop)
+    let renewal = RenewRequest { id, limit, ttl_ms, process: true, token: None, metadata };
+    client.apply(removal.key, &Op::Renew(renewal)).map(drop)
 }
 
 /// Revokes the targets and polls until none holds the key. Returns the key's status, or `None` on timeout.
@@ -88,7 +95,7 @@ fn wait(
     loop {
         for held in &unrevoked {
             if follows_job(held) && !held.process {
-                mark_as_running(client, removal.key, held)?;
+                mark_as_running(client, removal, held)?;
             }
             let (id, ttl_ms) = paused::renewable_for(held);
             let sent = BootInstant::now();
@@ -107,6 +114,7 @@ fn wait(
         trace_status(removal.key.as_str(), &status, None);
         let remaining = status.holders.iter().filter(|held| targets.iter().any(|target| target.id == held.id));
         let Some(first) = remaining.clone().next() else { return Ok(Some(status)) };
+        progress.until_ms = Some(first.until_ms);
         if end.left().is_zero() {
             return Ok(None);
         }

@@ -107,6 +107,8 @@ pub(crate) struct Stat {
     pub(crate) ignored: u64,
     /// The signals up to 31 that have a handler, one bit each.
     caught: u64,
+    /// The page faults of the children that the process has reaped. Each further child raises it.
+    faults_of_reaped: u64,
     /// A dead process's status, as `waitpid` would give it. It is 0 for a process that we may not inspect.
     pub(crate) exit_status: i32,
 }
@@ -131,6 +133,7 @@ impl Stat {
             started: stat.starttime,
             ignored: stat.sigignore,
             caught: stat.sigcatch,
+            faults_of_reaped: stat.cminflt,
             exit_status: stat.exit_code.unwrap_or_default(),
         })
     }
@@ -151,6 +154,15 @@ impl Stat {
     /// Whether the process's main thread is waiting for an event, such as the exit of a child.
     pub(crate) fn is_asleep(&self) -> bool {
         self.state == 'S'
+    }
+
+    /// The process's only child, if the process does nothing but wait for its exit.
+    pub(crate) fn awaited_child(&self) -> Option<Pid> {
+        let is_waiting = fs::read_to_string(format!("/proc/{}/wchan", self.pid)).ok()?.contains("do_wait");
+        let [child] = children_of(self.pid)[..] else { return None };
+        // Otherwise it may have waited for another child, which is gone by now.
+        let has_reaped = Self::of(self.pid)?.faults_of_reaped != self.faults_of_reaped;
+        (is_waiting && !has_reaped).then_some(child)
     }
 
     /// Whether the process's main thread is running or runnable.

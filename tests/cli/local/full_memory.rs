@@ -36,3 +36,10 @@ fn a_step_that_is_killed_with_its_keeper_is_logged() {
     ));
     assert!(out.contains("  rlock was killed\n"), "{out}{err}");
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_folder_that_is_open_to_everybody_serves_for_turns() {
+    let (_, out, err) = in_sandbox(&format!("{FULL}; mount -t tmpfs -o mode=777 none /dev/shm; {NESTED}"));
+    assert_eq!((&*out, &*err), ("nested\n0\n", ""));
+}

@@ -118,6 +118,57 @@ fn daemons_keep_no_run_open() {
 }
 
 #[test]
+fn a_subshell_is_a_daemon_only_while_it_waits_for_one() {
+    for (line, is_daemon) in [
+        ("cd . && nohup perl work", true),
+        ("cd . && setsid perl work", true),
+        ("start() { nohup perl work; }; start", true),
+        ("cd . && perl work", false),
+        ("nohup sleep 0.5 & perl work; exit", false),
+        ("perl -e '$SIG{HUP} = q(IGNORE); do q(./work)'; exit", false),
+    ] {
+        let fixture = with_work();
+        let run = start(&fixture, &["-q", "--shell=bash"], &format!("exec &> /dev/null; {{ {line}; }} & exit"));
+        if !is_daemon {
+            await_named(&fixture);
+            fixture.write("end", "");
+        }
+        run.done().is(0, "");
+    }
+}
+
+#[test]
+fn a_run_that_queues_for_the_same_key_keeps_no_run_open() {
+    let next = "\"$R\" run -qk job --no-reenter -c 'echo yes > next'";
+    for line in [format!("{next} &"), format!("({next}; exit) &"), format!("{next} | cat &")] {
+        let fixture = Fixture::new();
+        fixture.run("job", &["-q", "-c", &line]).env("R", kit::binary()).done().is(0, "");
+        fixture.written("next");
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn the_session_that_su_starts_is_the_commands() {
+    for (line, is_daemon) in [
+        ("perl work > /dev/null 2>&1 &", false),
+        ("setsid perl work > /dev/null 2>&1 &", true),
+        ("setsid perl -e 'fork or exec qw(perl work)' > /dev/null 2>&1", true),
+    ] {
+        let fixture = with_work();
+        let run = fixture.run("job", &["-q", "su", "-s", "/bin/sh", "-c", line]).start();
+        fixture.written("pid");
+        if !is_daemon {
+            let next = next_run(&fixture);
+            await_named(&fixture);
+            fixture.write("end", "");
+            next.done().is(0, "alone\n");
+        }
+        run.done().is(0, "");
+    }
+}
+
+#[test]
 fn on_jenkins_a_changed_cookie_makes_a_daemon() {
     let step = |fixture: &Fixture, before: &str| {
         let line = format!("nohup \"$R\" run -qk job -c '{before} nohup perl work > /dev/null 2>&1 &'");

@@ -254,7 +254,7 @@ fn nested_runs_side_by_side_take_turns_at_an_id() {
     let second = step("-w1h").start();
     second.await_message();
     fixture.go();
-    first.done().is(0, "");
+    first.done().code(0);
     second.done().assert_only_message(0, "waiting for its result");
     assert_eq!(fixture.lines("ran").len(), 1);
 }

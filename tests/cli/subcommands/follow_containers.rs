@@ -220,3 +220,21 @@ fn a_run_in_the_background_outlasts_the_script_that_started_it() {
         }
     }
 }
+
+/// make passes the cancel on to its recipe's shell, which is rlock's parent.
+#[test]
+#[ignore = "needs root"]
+fn a_cancel_of_a_pod_ends_the_wait_by_default() {
+    for lines in ["sh script", "make -s"] {
+        let fixture = Fixture::new();
+        let line = "rlock run -k job touch deployed && echo done";
+        fixture.write("script", line);
+        fixture.write("Makefile", format!("all:\n\t{line}\n"));
+        let holder = fixture.holder_until_go(&[]);
+        let pod = start(&fixture, POD, lines);
+        fixture.waiting("job", 1);
+        cancel_stage(&pod);
+        fixture.written("step_script.code");
+        starts_nothing(&fixture, &pod, holder);
+    }
+}

@@ -71,6 +71,54 @@ fn the_step_is_dead_before_an_unrenewed_lease_ends() {
 }
 
 #[test]
+fn a_release_during_the_stop_waits_for_the_step() {
+    let fixture = with_work();
+    kit::needs!(fixture.features().detached);
+    fixture.write("stubborn", "");
+    let mut job = locked(&fixture, "--follow-job --ttl 6s");
+    job.begin_step("perl work &> /dev/null; exit");
+    fixture.written("pid");
+    let next = next_run(&fixture);
+    fixture.waiting("job", 1);
+
+    let force = fixture.rlock(["force-release", "--yes", "job"]).start();
+    job.await_step(143);
+    job.step(r#"rlock release "$RLOCK_CLAIM""#, 0);
+    next.done().is(0, "alone\n");
+    force.done().code(0);
+}
+
+#[test]
+fn a_second_loss_spares_the_steps_after_the_failure_unless_they_took_that_lock() {
+    let fixture = with_work();
+    kit::needs!(fixture.features().detached);
+    let mut job = locked(&fixture, "");
+    job.step("rlock acquire -k second", 0);
+    job.begin_step("echo yes > began; sleep 600");
+    fixture.written("began");
+    force_release(&fixture);
+    job.await_step(143);
+
+    job.begin_step("rlock acquire -k third; perl work; exit");
+    let work = fixture.written("pid");
+    fixture.rlock(["force-release", "--yes", "second"]).done().code(0);
+    assert!(is_alive(&work));
+    fixture.rlock(["force-release", "--yes", "third"]).done().code(0);
+    assert!(!is_alive(&work));
+}
+
+#[test]
+fn force_release_says_if_no_renewer_has_stopped_the_step() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.features().detached);
+    let _job = locked(&fixture, "--follow-job --ttl 3s");
+    let shown = fixture.rlock(["inspect", "--json", "job"]).done().json();
+    kit::send(&shown[0]["holders"][0]["pid"].to_string(), nix::sys::signal::Signal::SIGKILL);
+    let said = fixture.rlock(["force-release", "--yes", "job"]).done().code(0).stderr;
+    assert!(said.contains("did not stop the holder's steps"), "{said}");
+}
+
+#[test]
 fn older_processes_and_other_jobs_are_spared() {
     let fixture = with_work();
     kit::needs!(fixture.features().detached);

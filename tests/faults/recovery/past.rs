@@ -39,7 +39,8 @@ fn waits_and_runs(fixture: &Fixture, options: &[&str], waits: i64, runs: i64) {
     thread::sleep(Duration::from_secs(4));
     assert!(!run.is_over(), "{:?}", run.done());
     fixture.server().step_clock(runs * 1000);
-    assert_eq!(run.done().code(0).stdout, "ran\n");
+    let done = run.done().code(0);
+    assert!(done.stdout == "ran\n" && !done.stderr.contains("--store-timeout"), "{done:?}");
 }
 
 #[test]
@@ -100,6 +101,13 @@ fn an_append_only_file_shows_its_past_by_the_keys_log() {
 fn a_promotion_has_the_long_grace() {
     let fixture = crate::cli::standalone::recovery::promoted();
     waits_and_runs(&fixture, &[], 10, 60);
+
+    // Once a key shows that the longest grace has passed, no ttl waits for its own.
+    fixture.server().step_clock(400_000);
+    fixture.run("job", &["true"]).with_default_grace().done().is(0, "");
+    for ttl in ["--ttl=40s", "--ttl=1h"] {
+        fixture.run(ttl.trim_start_matches('-'), &[ttl, "true"]).with_default_grace().done().code(0);
+    }
 }
 
 #[test]

@@ -57,7 +57,7 @@ impl Info {
         let written = self.field::<f64>("master_repl_offset")? - offset;
         let rate = self.field::<f64>("instantaneous_input_kbps")? * 1024.0;
         let may_be_recent = written <= LEAST_RATE.max(rate * RATE_MARGIN) * grace.as_secs_f64();
-        if may_be_recent { Promotion::new(&self.field::<String>("master_replid")?, false) } else { None }
+        if may_be_recent { Promotion::new(&self.field::<String>("master_replid")?, Duration::ZERO) } else { None }
     }
 }
 
@@ -124,8 +124,9 @@ impl Client {
     ) -> Option<Obstacle> {
         let mut promoted_ms = info.promoted_ms(promoted).filter(|at| *at <= now_ms);
         if let Some(promotion) = info.recent_promotion(grace) {
-            let replies = self.follow_up(key, &[promotion.lookup(grace, &[key.as_str()])], deadline);
-            if replies == [Value::Int(1)] {
+            let shared = GraceLengths { new: grace, with_past: grace }.shared();
+            let lookups = shared.map(|grace| promotion.lookup(grace, &[key.as_str()]));
+            if self.follow_up(key, &lookups, deadline).contains(&Value::Int(1)) {
                 promoted_ms = None;
             } else if promoted_ms.is_none() {
                 return Some(Obstacle::PendingGrace(grace));

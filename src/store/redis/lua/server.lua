@@ -45,11 +45,11 @@ do
       at = now
       redis.call('SET', PROMOTED, history .. ' ' .. int(now), 'PX', WEEK)
     end
-    recent_promotion = { history, math.max(at + request.grace_with_past - now, 0) }
+    recent_promotion = { history, now - at }
     return at
   end
 
-  -- Returns the replication id and the key's remaining grace, if the promotion may be recent.
+  -- Returns the replication id and the least age of the promotion, if the promotion may be recent.
   function server.recent_promotion()
     return unpack(recent_promotion)
   end
