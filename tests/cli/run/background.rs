@@ -156,7 +156,9 @@ fn the_session_that_su_starts_is_the_commands() {
         ("setsid perl -e 'fork or exec qw(perl work)' > /dev/null 2>&1", true),
     ] {
         let fixture = with_work();
-        let run = fixture.run("job", &["-q", "su", "-s", "/bin/sh", "-c", line]).start();
+        // su starts no session for root.
+        fixture.through("chown", &["daemon", "."]).done().is(0, "");
+        let run = fixture.run("job", &["-q", "su", "daemon", "-s", "/bin/sh", "-c", line]).start();
         fixture.written("pid");
         if !is_daemon {
             let next = next_run(&fixture);

@@ -7,6 +7,7 @@ use nix::sys::signal::Signal;
 
 use super::Fixture;
 use crate::cli::support::manual;
+use crate::cli::support::overlap::{next_run, with_work};
 use crate::cli::support::pipeline::Pipeline;
 use crate::cli::support::runner::Runner;
 
@@ -64,8 +65,24 @@ fn a_term_to_the_keeper_cancels_nothing_else() {
     step.done().is(0, "done\n");
 }
 
+/// Jenkins signals children first, and may wait for seconds before it signals rlock.
 #[test]
-#[ignore = "slow: takes 16 s"]
+fn a_script_that_exits_before_rlock_hears_of_the_abort_leaves_no_worker() {
+    let fixture = with_work();
+    fixture.write("stubborn", "");
+    fixture.write("script", "trap 'exit 143' TERM; echo $$ > script.pid; perl work & wait");
+    let _step = start(&fixture, "rlock run -k job --kill-after 1s -- sh script");
+    let pids = ["pid", "script.pid"].map(|name| fixture.written(name));
+    let next = next_run(&fixture);
+    fixture.waiting("job", 1);
+    for pid in pids {
+        send(&pid, Signal::SIGTERM);
+    }
+    next.done().is(0, "alone\n");
+}
+
+#[test]
+#[ignore = "slow: takes 24 s"]
 fn an_abort_keeps_the_lock_for_a_slow_worker() {
     for (options, trap) in [("", "trap 'exit 143' TERM"), ("", ""), ("--hold-tree", "trap 'exit 143' TERM")] {
         let fixture = Fixture::new();
