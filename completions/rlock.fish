@@ -110,7 +110,7 @@ complete -c rlock -n "__rlock_in_options run" -l log-entries -d 'Keep this many 
 complete -c rlock -n "__rlock_in_options run" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__rlock_in_options run" -s n -l nonblock -l nb -d 'Do not wait: exit 75 if the lock is held'
 complete -c rlock -n "__rlock_in_options run" -l skip -d 'Exit 0 silently if the lock is held, for cron; same as -n -qq -E 0'
-complete -c rlock -n "__rlock_in_options run" -l follow-job -d 'End the wait and the lock with the CI job, even in its background or with `acquire --ttl`'
+complete -c rlock -n "__rlock_in_options run" -l follow-job -d 'End the wait and the lock with the CI job, even in the background'
 complete -c rlock -n "__rlock_in_options run" -s s -l shared -d 'Share the lock with any number of other shared runs'
 complete -c rlock -n "__rlock_in_options run" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__rlock_in_options run" -s x -l exclusive -d 'Take an exclusive lock (the default)'
@@ -166,7 +166,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand hold" -l recovery-grace -d '
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -s n -l nonblock -l nb -d 'Do not wait: exit 75 if the lock is held'
-complete -c rlock -n "__fish_rlock_using_subcommand hold" -l follow-job -d 'End the wait and the lock with the CI job, even in its background or with `acquire --ttl`'
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l follow-job -d 'End the wait and the lock with the CI job, even in the background'
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -s s -l shared -d 'Share the lock with any number of other shared runs'
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -s u -l unlock -d 'Release the descriptor\'s locks now'
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
@@ -182,7 +182,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand hold" -l tls-insecure -d 'Fo
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s k -l key -d 'The key to lock: 1 to 512 bytes of text; repeat to lock several' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s w -l wait -l timeout -d 'Limit the wait, not the command [default: forever]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l ttl -d 'How long the lease lasts unless renewed, 2s to 30d; required, except on GitHub Actions' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l ttl -d 'How long the lease lasts, 2s to 30d; required except on GitHub Actions' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l permits -d 'Let at most N hold the key at once, this run included' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l format -d 'How to print the claim [default: word]' -r -f -a "word\t'One word, for renew, release and RLOCK_CLAIM'
 env\t'Lines for a CI env file: RLOCK_CLAIM and, with one key, RLOCK_KEY, RLOCK_TOKEN and RLOCK_SLOT'
@@ -206,7 +206,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l recovery-grace -
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s n -l nonblock -l nb -d 'Do not wait: exit 75 if the lock is held'
-complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l follow-job -d 'End the wait and the lock with the CI job, even in its background or with `acquire --ttl`'
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l follow-job -d 'End the wait and the lock with the CI job, even in the background'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s s -l shared -d 'Share the lock with any number of other shared runs'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s x -l exclusive -d 'Take an exclusive lock (the default)'

@@ -16,10 +16,11 @@ pub struct AcquireArgs {
     /// Which lock to take.
     #[command(flatten)]
     pub lock: LockArgs,
-    /// How long the lease lasts unless renewed, 2s to 30d; required, except on GitHub Actions
+    /// How long the lease lasts, 2s to 30d; required except on GitHub Actions
     ///
     /// Nothing renews the lease between steps, so give a ttl longer than the longest time without `rlock renew` or an
-    /// `rlock run` on the key. If the script dies before it releases the lock, other runs wait until the ttl has passed.
+    /// `rlock run` on the key. If the script dies before it releases the lock, other runs wait until the ttl has
+    /// passed.
     ///
     /// Without --ttl, or with --follow-job, the lock lasts as long as its job of GitHub Actions. The lease is then 30s
     /// by default.

@@ -69,7 +69,7 @@ pub struct LockArgs {
     /// refused. This option turns both rules off.
     #[arg(long)]
     pub no_reenter: bool,
-    /// End the wait and the lock with the CI job, even in its background or with `acquire --ttl`
+    /// End the wait and the lock with the CI job, even in the background
     ///
     /// By default, `run` and `hold` act as on TERM when a CI job that has them in its foreground ends or is cancelled.
     /// On GitHub Actions, `acquire` without --ttl leaves a process that renews the lease, stops the running step if the

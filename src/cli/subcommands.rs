@@ -57,9 +57,9 @@ pub enum TaskArgs {
     Hold(Box<super::HoldArgs>),
     /// Take a lock and leave it held, for the later steps of a script.
     ///
-    /// Prints the claim, which `renew` and `release` take. On GitHub Actions, the lock follows the CI job unless you give
-    /// --ttl. Otherwise nothing stops your steps if the lease expires; for that, put the claim in RLOCK_CLAIM and wrap
-    /// each step in `rlock run` on the same key, which adopts and renews it.
+    /// Prints the claim, which `renew` and `release` take. On GitHub Actions, the lock follows the CI job unless you
+    /// give --ttl. Otherwise nothing stops your steps if the lease expires; for that, put the claim in RLOCK_CLAIM and
+    /// wrap each step in `rlock run` on the same key, which adopts and renews it.
     Acquire(AcquireArgs),
     /// Extend the lease of an acquired lock.
     ///

@@ -59,7 +59,8 @@ pub(crate) struct LockSet {
     members: Vec<MemberState>,
     /// The claims in the order of acquiring.
     acquire_order: Vec<usize>,
-    /// The number of leading claims (turns, and the local claims of `--local-first`) that are released only after all others.
+    /// The number of leading claims (turns, and the local claims of `--local-first`) that are released only after all
+    /// others.
     first_level: usize,
     /// When an overdue renewal first delayed the command's start although every claim held.
     delayed_since: Option<BootInstant>,

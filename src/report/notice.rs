@@ -206,7 +206,9 @@ impl fmt::Display for Notice<'_> {
             Self::SelfDeadlock(key, why) => format!("{} {}", ticked(key), why.text()),
             Self::Claim(key, what) => format!("{}: {}", ticked(key), what.text(&inspect_hint(key))),
             Self::StoreSilent { error, tried, left: Duration::ZERO }
-            | Self::Retried { error, tried, left: Duration::ZERO, .. } => format!("{error}; tried for {}", short(tried)),
+            | Self::Retried { error, tried, left: Duration::ZERO, .. } => {
+                format!("{error}; tried for {}", short(tried))
+            }
             Self::StoreSilent { error, tried, left } => {
                 format!("{error}; tried for {}, retrying for up to {} (see --store-timeout)", short(tried), short(left))
             }

@@ -101,7 +101,7 @@ pub struct Owner {
     /// For `acquire`: digests of its host's identity and of that host's boot id.
     #[serde(skip)]
     pub boot: Option<(u64, u64)>,
-    /// For `acquire --follow-job`: a number that identifies the CI job on its host.
+    /// For an `acquire` that follows a CI job: a number that identifies the job on its host.
     #[serde(skip)]
     pub ci_job: Option<u64>,
     /// With `--once-per`: the time zone as a POSIX rule, a space, and the period.

@@ -20,7 +20,7 @@ pub(super) const MOST_NAMED: usize = 5;
 pub(super) const STARVED: &str = "rlock or its host was probably suspended or starved of CPU";
 /// Ends a text about a revoked holder whose renewal was already overdue.
 pub(super) const NOT_RENEWING: &str = "; it was not renewing even before force-release";
-/// How long the lock of `acquire --follow-job` lasts.
+/// How long the lock of an `acquire` that follows a CI job lasts.
 pub(super) const FOLLOWED: &str = "renewed until its CI job ends";
 
 /// A key in backticks, escaped and cut.

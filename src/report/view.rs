@@ -217,7 +217,7 @@ impl HolderView {
         }
     }
 
-    /// Whether `acquire --follow-job` has made the claim, and renews it on time.
+    /// Whether an `acquire` that follows a CI job has made the claim, and renews it on time.
     pub(super) fn is_followed(&self) -> bool {
         self.who.ci_job.is_some() && !self.revoked && self.not_renewed_ms.is_none()
     }

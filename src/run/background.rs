@@ -1,4 +1,4 @@
-//! What the background processes of `hold` and `acquire --follow-job` share.
+//! What the background processes of `hold` and `acquire` share.
 
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};

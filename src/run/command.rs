@@ -82,7 +82,8 @@ impl SupervisedCommand {
         })
     }
 
-    /// Says whether the methods on the command's processes leave out the daemons that `program` has started under `keys`.
+    /// Says whether the methods on the command's processes leave out the daemons that `program` has started under
+    /// `keys`.
     pub(super) fn spare_daemons(&mut self, are_spared: bool, program: &Program, keys: &[Key]) {
         let first = self.keeper.as_ref().filter(|keeper| are_spared && !keeper.is_empty()).and_then(Keeper::first);
         self.spared = first.map(|first| self.spared.take().unwrap_or_else(|| CommandStart::of(program, first)));

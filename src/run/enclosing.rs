@@ -112,8 +112,8 @@ impl Enclosing {
         entered.into_iter().min_by_key(|outer| outer.info.store != store)
     }
 
-    /// Returns the turns under `outer` that enclose this run, innermost first. Scripts often pass on `RLOCK_CLAIM` alone,
-    /// and a container hides the processes around it, so both the processes and `RLOCK_TURN` count.
+    /// Returns the turns under `outer` that enclose this run, innermost first. Scripts often pass on `RLOCK_CLAIM`
+    /// alone, and a container hides the processes around it, so both the processes and `RLOCK_TURN` count.
     pub(super) fn turns(&self, key: &Key, outer: &OuterClaim) -> Vec<ParentTurn> {
         let is_own_scripts = |hold: &Pid| Mark::served_by(*hold).is_some_and(Mark::is_in_lineage);
         let holds = Register::Holds.of(slice::from_ref(key)).into_iter().filter(is_own_scripts);

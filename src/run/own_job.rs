@@ -1,4 +1,4 @@
-//! Detects a run that waits for the lock of its own CI job, which `acquire --follow-job` keeps until the job ends.
+//! Detects a run that waits for the lock of its own CI job, which `acquire` keeps until the job ends.
 
 use nix::unistd::Pid;
 

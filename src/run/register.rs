@@ -1,8 +1,9 @@
-//! A registry by key of this host's `hold` processes, and of its runs with `--no-reenter`. It lets rlock find an earlier
-//! hold, a release in progress, or a background process that waits for its own lock, without scanning all processes.
+//! A registry by key of this host's `hold` processes, and of its runs with `--no-reenter`. It lets rlock find an
+//! earlier hold, a release in progress, or a background process that waits for its own lock, without scanning all
+//! processes.
 //!
-//! For each key, such a process locks one byte of the directory `/proc`, at an offset made of the key's hash and its own
-//! pid. Nobody can lock a directory exclusively, so these locks never conflict. They end with their process.
+//! For each key, such a process locks one byte of the directory `/proc`, at an offset made of the key's hash and its
+//! own pid. Nobody can lock a directory exclusively, so these locks never conflict. They end with their process.
 
 use std::fs::File;
 use std::ops::RangeInclusive;

@@ -1,4 +1,4 @@
-//! Starts the renewer: the background process that `acquire --follow-job` leaves behind.
+//! Starts the renewer: the background process that an `acquire` which follows a CI job leaves behind.
 //!
 //! The renewer performs the whole `acquire`, so that the same workers can go on renewing. The foreground process only
 //! forwards signals to it and passes on its exit status.

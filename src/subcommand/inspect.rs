@@ -128,7 +128,8 @@ fn recent_log(store: &mut dyn Backend, key: &Key) -> History {
     logs.unwrap_or_default().pop().unwrap_or_default()
 }
 
-/// Adds who has told a holder to stop, when and why, and why a lock outlives its command or CI job, if the log can be read.
+/// Adds who has told a holder to stop, when and why, and why a lock outlives its command or CI job, if the log can be
+/// read.
 fn add_from_log(store: &mut dyn Backend, key: &Key, status: &KeyStatus, view: &mut KeyView) {
     let needs_all = view.holders.iter().any(|holder| holder.revoked || holder.who.ci_job.is_some());
     if !needs_all && !view.holders.iter().any(|holder| holder.process) {

@@ -75,7 +75,9 @@ impl CommandStart {
     fn has_left_session(&self, stat: &Stat) -> bool {
         let is_work = || {
             let is_orphaned = Stat::of(stat.session).is_none_or(|leader| leader.is_dead());
-            is_orphaned && stat.ignores(libc::SIGINT) && stat.ignores(libc::SIGQUIT)
+            // A subshell that has only just been forked ignores nothing yet.
+            let is_new = stat.is_fork() && !stat.is_asleep();
+            is_orphaned && (is_new || stat.ignores(libc::SIGINT) && stat.ignores(libc::SIGQUIT))
         };
         !(self.sessions.contains(&Some(stat.session)) || self.has_unseen_session && is_work())
     }

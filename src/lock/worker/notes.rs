@@ -10,7 +10,8 @@ use crate::history::{LogEntry, RECENT_RUNS};
 use crate::store::StoreErrorKind::Cancelled;
 use crate::store::{OpRequest, StoreError};
 
-/// How far back the entry may be. It is half of what `status` reads, so the entry is repeated before it is out of sight.
+/// How far back the entry may be. It is half of what `status` reads, so the entry is repeated before it is out of
+/// sight.
 const NEWEST: usize = 2 * RECENT_RUNS;
 
 /// The entries about background work, by the index of their claim.

@@ -17,8 +17,8 @@ const NO_CALLER: &str = "no calling script of this user has the descriptor, so t
                          open the descriptor before it, as in: exec 9>/run/lock/NAME";
 
 impl EventLoop<'_, '_> {
-    /// For `rlock hold`, lets the calling shell script continue, now that the keeper guards its lock. For
-    /// a command, only reports that `count` of the command's processes still keep the lock.
+    /// For `rlock hold`, lets the calling shell script continue, now that the keeper guards its lock. For a
+    /// command, only reports that `count` of its processes still keep the lock.
     pub(super) fn begin_holding_tree(&mut self, count: usize) {
         let RunWork::Script(link) = &self.context.work else {
             // A zombie would look alive to a process that waits for it, such as the watchdog of busybox's timeout.

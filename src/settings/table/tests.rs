@@ -71,7 +71,8 @@ fn command_lines() -> Vec<String> {
             "completions" | "fence" => return None,
             "run" => "-k job -c true",
             "hold" => "-k job 9",
-            "acquire" | "doctor" => "-k job",
+            "acquire" => "-k job --ttl 1m",
+            "doctor" => "-k job",
             "renew" | "release" => "0123456789abcdef0123456789abcdef@job",
             _ => "job",
         };
@@ -153,7 +154,9 @@ fn check(cli: &Cli, verbose: &Cli, setting: &SettingSpec, place: Option<&str>) {
     let reads_tables = group.takes_lock() || group == Doctor;
     if setting.is_used_by(group) && (place.is_none() || reads_tables) {
         // The setting must have an effect, except for `hold-tree` in `hold`, which always waits for the whole tree.
-        return assert!(has_effect || (setting.name, group) == ("hold-tree", Hold), "{context}");
+        // `acquire` takes the file's `ttl` only in a CI job, and elsewhere needs its own.
+        let exceptions = [("hold-tree", Hold), ("ttl", SubcommandGroup::Acquire)];
+        return assert!(has_effect || exceptions.contains(&(setting.name, group)), "{context}");
     }
     let judges_jobs = matches!(cli.task, TaskArgs::Monitor(_)) && ["expect", "once-per"].contains(&setting.name);
     assert!(!has_effect || judges_jobs, "{context}");

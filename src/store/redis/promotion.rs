@@ -1,8 +1,8 @@
 //! Makes the grace after a promotion pass once per server, instead of once per key.
 //!
 //! Redis does not report when it was promoted, so the grace begins with a key's first request to the new master. There
-//! is no grace if the master has written too much for the promotion to be recent: 100 kB for each second of the grace, or
-//! more on a busy server. Time spent loading data uses up a grace, except for runs that saw the server loading.
+//! is no grace if the master has written too much for the promotion to be recent: 100 kB for each second of the grace,
+//! or more on a busy server. Time spent loading data uses up a grace, except for runs that saw the server loading.
 //!
 //! The end of the grace cannot be stored in a key: an ACL or a cluster may confine a client to the keys of its own
 //! lock. But all clients share the script cache. So a client that has seen the grace pass caches a script that names

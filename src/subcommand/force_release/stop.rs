@@ -69,7 +69,8 @@ fn is_acquired_elsewhere(held: &Entry) -> bool {
 }
 
 /// Makes the store keep the revoked claim of a CI job until its renewer has stopped the step, as it keeps a run's. Like
-/// an adopter, this renews the claim as one that has a process. Until then it has none, so that `release` works anywhere.
+/// an adopter, this renews the claim as one that has a process. Until then it has none, so that `release` works
+/// anywhere.
 fn mark_as_running(client: &mut RetryingClient<'_>, removal: &Removal<'_>, held: &Entry) -> anyhow::Result<()> {
     let Entry { id, limit, .. } = *held;
     // The whole ttl would prolong the wait for a dead runner.

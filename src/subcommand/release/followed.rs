@@ -1,4 +1,4 @@
-//! What `release` says about the lock of `acquire --follow-job`, whose CI job does not notice the release.
+//! What `release` says about a lock that follows a CI job, since the job does not notice the release.
 
 use std::process;
 

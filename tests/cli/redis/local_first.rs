@@ -174,7 +174,8 @@ fn comes_too_late_to_adopt(wrapper: &str) {
     let fixture = Fixture::new();
     let host = boot();
     fixture.fifo("go");
-    let line = &format!(r#"(read x < go; {wrapper} "$R" run -q --local-first -k job true; echo $? > code) &"#);
+    let line =
+        &format!(r#"(trap '' HUP; read x < go; {wrapper} "$R" run -q --local-first -k job true; echo $? > code) &"#);
     let outer = fixture.run("job", &["-q", "--local-first", "-c", line]).env("R", crate::cli::program());
     // The outer run stops as soon as it has closed its claim file.
     let tracer = ["strace", "-o", "trace", "-e", "trace=ftruncate", "-e", "inject=ftruncate:signal=STOP:when=1"];

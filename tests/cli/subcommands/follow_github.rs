@@ -115,12 +115,13 @@ fn the_death_of_the_parent_ends_the_wait_even_if_term_is_ignored() {
 fn the_variable_and_the_setting_leave_a_ttl_alone() {
     let fixture = Fixture::new();
     kit::needs!(fixture.features().detached);
-    fixture.write("config", "follow-job = true\n");
+    fixture.write("config", "follow-job = true\nttl = '2m'");
     let mut job = GitHubJob::start(&fixture, "a");
     for (n, default) in ["RLOCK_FOLLOW_JOB=true", "RLOCK_CONFIG=config", "BY=default"].iter().enumerate() {
         let lines = format!("rlock acquire -k a{n}; rlock acquire -k freeze{n} --ttl 1m; rlock run -k b true");
         assert_eq!(job.step(&format!("export {default}; exec > /dev/null; {lines}"), 0), "");
     }
+    assert_eq!(["a0", "a1"].map(|key| fixture.held(key).ttl_ms), [30_000, 120_000]);
     let output = job.step("RLOCK_FOLLOW_JOB=false rlock --config config acquire -k plain", 64);
     assert!(output.contains("acquire needs --ttl") && output.contains("turned off here"), "{output}");
     assert!(job.step("RLOCK_FOLLOW_JOB=maybe rlock acquire -k c", 78).contains("write true or false"));

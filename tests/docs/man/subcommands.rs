@@ -12,10 +12,14 @@ use super::{see_also, topics};
 use crate::docs::fields;
 use crate::docs::help::exit_codes;
 
-const ENVIRONMENT: [(&str, &str); 16] = [
+const ENVIRONMENT: [(&str, &str); 17] = [
     ("RLOCK_URL", "The store, unless --url is given. May contain a password."),
     ("RLOCK_CONFIG", "The config file, unless --config is given."),
-    ("RLOCK_FOLLOW_JOB", "If true, turns --follow-job on wherever it can work, except for acquire --ttl."),
+    (
+        "RLOCK_FOLLOW_JOB",
+        "If true, turns --follow-job on wherever it can work, except for acquire --ttl. If false, \
+         only that option follows a CI job.",
+    ),
     ("RLOCK_RECOVERY_GRACE", "The grace after a restart or a failover, unless --recovery-grace is given."),
     ("RLOCK_TRACE", "If true, turns --trace on."),
     ("RLOCK_KEY", "Set for the command: the locked key."),
@@ -26,6 +30,7 @@ const ENVIRONMENT: [(&str, &str); 16] = [
     ),
     ("RLOCK_SLOT", "Set for the command with --permits N: a number from 1 to N that no other holder has."),
     ("RLOCK_CLAIM", "Set for the command: the held claims, outermost first, each as id@key."),
+    ("RLOCK_TURN", "Set for the command of a nested run, and read by the runs inside it: their turns."),
     ("RLOCK_ONCE", "Set for the command: the ID of --once or --once-per."),
     ("RLOCK_AGAIN", "Set for the command, to 1, if --again has forgotten that ID."),
     (
