@@ -54,8 +54,8 @@ pub enum ForceReleaseNotice<'a> {
         was: &'a str,
         before: &'a [HolderView],
         now: Box<KeyStatus>,
-        /// Whether the lease has ended without a release.
-        has_expired: bool,
+        /// Whether the log lacks the release by a CI job's renewer.
+        is_unconfirmed: bool,
     },
     PassedAtOnce {
         was: &'a str,
@@ -134,8 +134,12 @@ impl ForceReleaseNotice<'_> {
             Self::Interrupted { told: false } => {
                 format!("stopped waiting; whether the holder of {key} was told to stop is not known ({hint})")
             }
-            Self::Passed { was, before, ref now, has_expired } => {
-                format!("{key} was held by {was}; it {}{}", successor(before, now), unstopped(before, now, has_expired))
+            Self::Passed { was, before, ref now, is_unconfirmed } => {
+                format!(
+                    "{key} was held by {was}; it {}{}",
+                    successor(before, now),
+                    unstopped(before, now, is_unconfirmed)
+                )
             }
             Self::PassedAtOnce { was, may_run } => format!(
                 "{key} was held by {was}; freed at once{}",
@@ -188,12 +192,12 @@ fn successor(before: &[HolderView], status: &KeyStatus) -> String {
 }
 
 /// Returns a clause that warns of removed holders' work which rlock cannot stop: CI steps or remote commands.
-fn unstopped(before: &[HolderView], status: &KeyStatus, has_expired: bool) -> String {
+fn unstopped(before: &[HolderView], status: &KeyStatus, is_unconfirmed: bool) -> String {
     let mut removed =
         before.iter().filter(|held| !held.ended && status.holders.iter().all(|left| left.id != held.claim));
     let work = |who: &Owner| {
         // The renewer of a CI job releases once it has stopped the step.
-        let is_unstopped = who.is_unattended() || who.acquired && has_expired;
+        let is_unstopped = who.is_unattended() || who.acquired && is_unconfirmed;
         if is_unstopped { Some(STEPS_GO_ON.into()) } else { remote_client(who.cmd.as_deref()?).map(may_go_on) }
     };
     removed.find_map(|held| work(&held.who)).map(|text| format!("; {text}")).unwrap_or_default()

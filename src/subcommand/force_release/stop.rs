@@ -6,11 +6,13 @@ use super::{Explained, Removal, Verdict, follows_job};
 use crate::claim::{Entry, Op, OpResult, RenewRequest, RevokeResult, without_supersede};
 use crate::clock::{BootInstant, ms};
 use crate::exit::ExitKind;
+use crate::history::MOST_ENTRIES;
 use crate::lock::claim_file::ClaimFile;
 use crate::report::{ForceReleaseNotice, HolderView, Owner, trace_status};
 use crate::store::KeyStatus;
 use crate::subcommand::client::RetryingClient;
 use crate::subcommand::paused;
+use crate::subcommand::release::is_released;
 use crate::timing;
 
 /// How long past the lease's expiry to wait by default.
@@ -31,8 +33,6 @@ struct StopProgress {
     /// The store has acknowledged a revocation.
     told: bool,
     is_explained: bool,
-    /// When the lease of the target that was last seen ends.
-    until_ms: Option<u64>,
 }
 
 /// Revokes the targets, and returns when none of them holds the key or the wait times out.
@@ -58,9 +58,12 @@ pub(super) fn stop_and_wait<'a>(
         };
         return Ok((Verdict::NotPassed, notice));
     };
-    let has_expired = progress.until_ms.is_some_and(|until_ms| until_ms <= status.now_ms);
+    let is_unconfirmed = targets
+        .iter()
+        .filter(|held| follows_job(held))
+        .any(|held| !client.history(removal.key, MOST_ENTRIES).is_ok_and(|log| is_released(&log, held.id)));
     let before = &removal.view.holders;
-    Ok((Verdict::Passed, ForceReleaseNotice::Passed { was, before, now: Box::new(status), has_expired }))
+    Ok((Verdict::Passed, ForceReleaseNotice::Passed { was, before, now: Box::new(status), is_unconfirmed }))
 }
 
 /// Whether `held` comes from `rlock acquire` by another host or user, so that this process cannot see its steps end.
@@ -115,7 +118,6 @@ fn wait(
         trace_status(removal.key.as_str(), &status, None);
         let remaining = status.holders.iter().filter(|held| targets.iter().any(|target| target.id == held.id));
         let Some(first) = remaining.clone().next() else { return Ok(Some(status)) };
-        progress.until_ms = Some(first.until_ms);
         if end.left().is_zero() {
             return Ok(None);
         }

@@ -22,6 +22,11 @@ fn sh(fixture: &Fixture, script: &str) -> Done {
     fixture.through("sh", &["-c", script]).done()
 }
 
+/// An option for a lock that is not exclusive.
+fn weaker(fixture: &Fixture) -> &'static str {
+    if fixture.takes("-s") { "-s" } else { "--permits=8" }
+}
+
 fn eight(line: &str) -> String {
     format!("for i in 1 2 3 4 5 6 7 8; do {line} & done; wait")
 }
@@ -56,9 +61,10 @@ fn the_steps_of_an_acquire_and_of_a_hold_take_turns() {
 #[test]
 fn a_sibling_waits_fails_or_skips_as_it_asks_and_names_the_other() {
     let fixture = with_work();
+    let weaker = weaker(&fixture);
     let script = format!(
         r#""$R" run -k job --label first -- perl work & {BEGUN}
-        for option in -n '-w 0.2' --skip '-s -n'; do "$R" run -k job $option -- echo ran; echo $?; done 2> busy.log
+        for option in -n '-w 0.2' --skip '{weaker} -n'; do "$R" run -k job $option -- echo ran; echo $?; done 2> busy.log
         "$R" run -k job --wait-log 1s -c '{PROBE}' 2> wait.log &
         until [ -s wait.log ]; do sleep 0.02; done; touch end; wait"#
     );
@@ -77,7 +83,8 @@ fn shared_siblings_run_together_and_permits_get_slots_of_their_own() {
         format!("echo \"${{RLOCK_SLOT-}}\" >> slots; until [ $(wc -l < slots) -ge {count} ]; do sleep 0.02; done")
     };
     let fixture = Fixture::new();
-    inside(&fixture, &[], &eight(&format!("\"$R\" run -qk job -s -c '{}'", together(8)))).done().is(0, "");
+    let line = format!("\"$R\" run -qk job {} -c '{}'", weaker(&fixture), together(8));
+    inside(&fixture, &[], &eight(&line)).done().is(0, "");
 
     let fixture = Fixture::new();
     kit::needs!(fixture.features().slots);
@@ -104,8 +111,8 @@ fn the_runs_under_one_permit_run_one_at_a_time() {
 #[test]
 fn a_writer_inside_a_nested_reader_is_refused() {
     let fixture = Fixture::new();
-    let script = "\"$R\" run -k job -s -- \"$R\" run -k job -- echo ran";
-    inside(&fixture, &[], script).done().assert_only_message(64, "upgrade");
+    let script = format!("\"$R\" run -k job {} -- \"$R\" run -k job -- echo ran", weaker(&fixture));
+    inside(&fixture, &[], &script).done().assert_only_message(64, "upgrade");
 }
 
 #[test]
@@ -144,9 +151,10 @@ fn a_repeated_hold_waits_for_no_step() {
 #[test]
 fn a_hold_that_becomes_exclusive_waits_for_shared_siblings() {
     let fixture = with_work();
+    let weaker = weaker(&fixture);
     let script = format!(
-        r#""$R" run -k job -s -- perl work & {BEGUN}
-        exec 9< /dev/null; "$R" hold -k job -s 9; "$R" hold -k job -x -n -qq 9; echo $?; touch end; wait"#
+        r#""$R" run -k job {weaker} -- perl work & {BEGUN}
+        exec 9< /dev/null; "$R" hold -k job {weaker} 9; "$R" hold -k job -x -n -qq 9; echo $?; touch end; wait"#
     );
     inside(&fixture, &[], &script).done().is(0, "75\n");
 }

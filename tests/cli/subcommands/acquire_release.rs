@@ -266,7 +266,8 @@ fn a_release_that_may_not_wait_names_the_adopter_and_leaves_every_claim_intact()
     kit::needs!(fixture.features().detached);
     let inner = Job::new(&fixture, "inner");
     let claims = acquire(&fixture, &["-ka", "--ttl=1h"]);
-    let adopter = inner.run("job", &["-s"]).env("RLOCK_CLAIM", &claims).start();
+    let together = if fixture.takes("-s") { "-s" } else { "--permits=2" };
+    let adopter = inner.run("job", &[together]).env("RLOCK_CLAIM", &claims).start();
     inner.inside();
     for option in ["-n", "-w0", "-w0.1"] {
         let done = fixture.rlock(["release", "-q", option, &claims]).done().code(75);
@@ -274,7 +275,7 @@ fn a_release_that_may_not_wait_names_the_adopter_and_leaves_every_claim_intact()
         assert!(job.contains("`job`: not released") && job.contains(&format!("pid {} (", adopter.pid())), "{job}");
         assert!(a.contains("`a`: not released"), "{a}");
     }
-    fixture.run("a", &["-ns", "-kjob", "true"]).env("RLOCK_CLAIM", &claims).done().is(0, "");
+    fixture.run("a", &["-n", together, "-kjob", "true"]).env("RLOCK_CLAIM", &claims).done().is(0, "");
     fixture.rlock(["release", "-w", "soon", &claims]).done().assert_only_message(64, "--wait");
     fixture.rlock(["release", "-n", "-w1", &claims]).done().assert_only_message(64, "--wait");
     // The config file's `nonblock` is about taking keys.
