@@ -320,7 +320,8 @@ fn names_its_own_keys(fixture: &kit::Fixture<impl TestStore>, servers: &[Server]
     assert_eq!(all(), [""; 0]);
     send(servers, &["SET :1:invoice-sync x"]);
     let said = typed(fixture, "force-release --now -y :1:invoice-sync").code(0).stderr;
-    assert!(said.contains("(44d") && said.contains("--log-entries 0"), "{said}");
+    // Within the millisecond of the write, all 45 days are left.
+    assert!(["(44d", "(45d"].iter().any(|left| said.contains(left)) && said.contains("--log-entries 0"), "{said}");
     assert!(!all().is_empty() && all().iter().all(|name| said.contains(&format!("`{name}` ("))), "{:?}: {said}", all());
 }
 
