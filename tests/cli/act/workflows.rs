@@ -30,7 +30,7 @@ fn two_jobs_take_turns_whether_they_succeed_or_fail() {
 #[ignore = "needs root, iproute2 and micromamba"]
 fn a_step_may_outlast_the_ttl_and_empty_the_temporary_directory() {
     let fixture = project(r#"[ $0 = ./deploy.sh ] || { find "$RUNNER_TEMP" -mindepth 1 -delete; sleep 8; }"#);
-    let steps = manual::example("jobs/ci.md", "GitHub Actions").replace("--follow-job", "--follow-job --ttl 6s");
+    let steps = manual::example("jobs/ci.md", "GitHub Actions").replace("acquire", "acquire --follow-job --ttl 6s");
     act(&fixture, &workflow(&["a"], &steps)).done().code(0);
     assert_eq!(fixture.lines("log"), ["./migrate.sh", "./deploy.sh"]);
 }
