@@ -34,10 +34,13 @@ struct NotedFiles(Vec<PathBuf>);
 
 impl Drop for NotedFiles {
     fn drop(&mut self) {
-        for file in &self.0 {
-            let _ = fs::remove_file(file);
-        }
+        self.0.iter().for_each(|file| remove_with_turns(file));
     }
+}
+
+fn remove_with_turns(claim_file: &Path) {
+    let _ = fs::remove_dir_all(claim_file.with_extension("turns"));
+    let _ = fs::remove_file(claim_file);
 }
 
 /// On drop, kills the processes that work in a test's directory, and removes the claim files of its store.
@@ -85,7 +88,7 @@ fn remove_claim_files(store: &mut dyn Backend) {
             text => text.is_ok_and(|text| text.contains(&name)),
         };
         if is_own {
-            let _ = fs::remove_file(file);
+            remove_with_turns(&file);
         }
     }
 }
