@@ -2,6 +2,7 @@
 
 use std::cell::{LazyCell, RefCell};
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -109,11 +110,21 @@ fn logged_claims(store: &mut dyn Backend) -> Vec<String> {
 
 /// Remembers the claim files of a process and its descendants. A run that is killed or loses its store leaves them.
 pub fn note_claim_files(pid: Pid) {
-    let opened = entries(&format!("/proc/{pid}/fd")).filter_map(|descriptor| fs::read_link(descriptor).ok());
-    NOTED.with_borrow_mut(|files| files.0.extend(opened.filter(|file| is_claim_file(file))));
+    let locked = entries(&format!("/proc/{pid}/fd")).filter_map(|descriptor| locked_claim_file(pid, &descriptor));
+    NOTED.with_borrow_mut(|files| files.0.extend(locked));
     for child in children(&pid.to_string()) {
         note_claim_files(Pid::from_raw(child.parse().unwrap()));
     }
+}
+
+/// The claim file that `pid` has locked through `descriptor`. An unlocked one may be another test's, since `release`
+/// reads them all.
+fn locked_claim_file(pid: Pid, descriptor: &Path) -> Option<PathBuf> {
+    let file = fs::read_link(descriptor).ok().filter(|file| is_claim_file(file))?;
+    // The descriptor may be another file's by now, so the lock must name this inode.
+    let inode = format!(":{} ", file.metadata().ok()?.ino());
+    let info = fs::read_to_string(format!("/proc/{pid}/fdinfo/{}", descriptor.file_name()?.display())).ok()?;
+    info.lines().any(|line| line.starts_with("lock:") && line.contains(&inode)).then_some(file)
 }
 
 /// Remembers the file of a claim whose run has ended.

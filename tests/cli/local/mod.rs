@@ -1,5 +1,6 @@
 //! On a directory of this host.
 
+mod clean_up;
 mod completions;
 mod damage;
 mod dead_processes;
