@@ -1,5 +1,6 @@
 //! Tells holders to stop, and waits until they release the key.
 
+use std::cell::LazyCell;
 use std::time::Duration;
 
 use super::{Explained, Removal, Verdict, follows_job};
@@ -58,10 +59,8 @@ pub(super) fn stop_and_wait<'a>(
         };
         return Ok((Verdict::NotPassed, notice));
     };
-    let is_unconfirmed = targets
-        .iter()
-        .filter(|held| follows_job(held))
-        .any(|held| !client.history(removal.key, MOST_ENTRIES).is_ok_and(|log| is_released(&log, held.id)));
+    let log = LazyCell::new(|| client.history(removal.key, MOST_ENTRIES).unwrap_or_default());
+    let is_unconfirmed = targets.iter().any(|held| follows_job(held) && !is_released(&log, held.id));
     let before = &removal.view.holders;
     Ok((Verdict::Passed, ForceReleaseNotice::Passed { was, before, now: Box::new(status), is_unconfirmed }))
 }
