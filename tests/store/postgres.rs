@@ -14,6 +14,7 @@ mod session;
 mod stalls;
 mod tables;
 mod urls;
+mod variables;
 
 use kit::{Cmd, Done, PgServer};
 

@@ -69,7 +69,7 @@ fn target(call: &ToolCall) -> Option<PostgresUrl> {
     if let Some(url) = url
         && !is_plain
     {
-        return PostgresUrl::parse(url).ok().filter(|_| call.value("host").or(call.value("port")).is_none());
+        return PostgresUrl::of_psql(url).ok().filter(|_| call.value("host").or(call.value("port")).is_none());
     }
     if is_plain || !database.contains('=') {
         parameters.extend(call.database().map(|name| ("dbname", name)));
@@ -82,7 +82,7 @@ fn target(call: &ToolCall) -> Option<PostgresUrl> {
         }
     }
     let encoded = |(name, value)| format!("{name}={}", utf8_percent_encode(value, NON_ALPHANUMERIC));
-    PostgresUrl::parse(&format!("?{}", parameters.into_iter().map(encoded).collect::<Vec<_>>().join("&"))).ok()
+    PostgresUrl::of_psql(&format!("?{}", parameters.into_iter().map(encoded).collect::<Vec<_>>().join("&"))).ok()
 }
 
 /// Returns the SQL that the call runs, as far as it may have a DROP.

@@ -4,6 +4,7 @@ mod frameworks;
 mod parameters;
 pub(super) mod passfile;
 pub(super) mod security;
+mod variables;
 
 use std::fmt;
 use std::net::IpAddr;
@@ -31,7 +32,7 @@ use crate::net::url::digits;
 use crate::store::StoreErrorKind::{Indeterminate, Unavailable};
 use crate::store::own_client::Login;
 use crate::store::records::Recorded;
-use crate::store::{Access, Backend, BackendUrl, Options, StoreError};
+use crate::store::{Access, Backend, BackendUrl, ClientSettings, Options, StoreError};
 use crate::text::short;
 use crate::trace;
 
@@ -60,6 +61,15 @@ impl UrlHost {
         name == "localhost" || name.starts_with(['/', '@']) || name.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
     }
 
+    /// Whether both are one server. Names are compared without resolving them.
+    fn is_same_server(&self, other: &Self) -> bool {
+        let is_same_host = match (self.address, other.address) {
+            (Some(one), Some(other)) => one == other,
+            _ => self.name.eq_ignore_ascii_case(&other.name) || self.is_local() && other.is_local(),
+        };
+        self.port == other.port && is_same_host
+    }
+
     pub(super) fn endpoint(&self) -> Endpoint {
         let socket = |directory: &str| Endpoint::Unix(format!("{directory}/.s.PGSQL.{}", self.port).into());
         match (self.address, self.name.strip_prefix('@')) {
@@ -86,6 +96,8 @@ pub(crate) struct PostgresUrl {
     pub(super) access: Access,
     pub(super) application: String,
     pub(super) server_options: Option<String>,
+    /// A hint for a failed login, if the variables are for another server.
+    pub(super) left_out: Option<String>,
 }
 
 impl PostgresUrl {
@@ -97,7 +109,11 @@ impl PostgresUrl {
     /// Like [`Self::parse`], for the scheme of a framework.
     pub(crate) fn parse_as(rest: &str, dialect: Dialect) -> Result<Self, String> {
         let given = Parameters::of_url(rest, dialect)?;
-        read_within(LOOKUP_TIMEOUT, move || Self::completed(given)).ok_or_else(|| {
+        let complete = move || {
+            let (given, left_out) = variables::complete(given, &home())?;
+            Ok(Self { left_out, ..Self::of(&given)? })
+        };
+        read_within(LOOKUP_TIMEOUT, complete).ok_or_else(|| {
             format!(
                 "needs psql's files in the home directory, which were not read in {}; {HUNG}",
                 short(LOOKUP_TIMEOUT)
@@ -105,18 +121,20 @@ impl PostgresUrl {
         })?
     }
 
-    fn completed(given: Parameters) -> Result<Self, String> {
-        let home = std::env::home_dir().unwrap_or_else(|| "/".into());
-        let given = given.with_environment(&home)?;
-        let own_name = || Some(User::from_uid(geteuid()).ok()??.name);
-        let user = given.get("user").map(String::from).or_else(own_name);
-        let user = user.ok_or("has no user, and this process has no user name; write postgres://USER@HOST")?;
+    /// Returns what psql would connect to. Unlike rlock, it takes every variable.
+    pub(super) fn of_psql(rest: &str) -> Result<Self, String> {
+        Self::of(&Parameters::of_url(rest, Dialect::Libpq)?.with_service(&home())?.with_environment(&home())?)
+    }
+
+    fn of(given: &Parameters) -> Result<Self, String> {
+        let home = home();
+        let user = user(given).ok_or("has no user, and this process has no user name; write postgres://USER@HOST")?;
         let schema = given.get("rlock-schema").map_or(Some(Schema::default()), Schema::parse);
         let writable = ["any", "read-write", "primary", "prefer-standby"];
         given.choice("target_session_attrs", &writable.map(|word| (word, ())))?;
         given.choice("replication", &["0", "false", "off", "no"].map(|word| (word, ())))?;
         let fallback = given.get("password").map(String::from).zip(given.outside_source("password"));
-        let hosts = hosts(&given)?;
+        let hosts = hosts(given)?;
         if given.get("user").is_some() && given.get("dbname").is_none() {
             // The store's name then has the user's name in place of the database.
             let database = utf8_percent_encode(&user, ESCAPED);
@@ -134,10 +152,11 @@ impl PostgresUrl {
             user,
             password: given.get("password").filter(|_| fallback.is_none()).map(Into::into),
             passfile: given.get("passfile").map_or_else(|| home.join(".pgpass"), Into::into),
-            security: Security::of(&given, &home.join(".postgresql"))?,
+            security: Security::of(given, &home.join(".postgresql"))?,
             access: Access { fallback: Login { user: None, password: fallback }, ..Access::default() },
             application: given.get("application_name").unwrap_or(HOLDER_NAME).into(),
             server_options: given.get("options").map(Into::into),
+            left_out: None,
         })
     }
 
@@ -175,16 +194,23 @@ impl PostgresUrl {
         if self.schema == Schema::default() { name } else { format!("{name}?rlock-schema={}", self.schema.name()) }
     }
 
-    /// Whether the two URLs have a host and port in common. Names are compared without resolving them.
+    /// Whether the two URLs have a host and port in common.
     pub(super) fn shares_a_server_with(&self, other: &Self) -> bool {
-        let is_same = |a: &UrlHost, b: &UrlHost| a.port == b.port && (a.name == b.name || a.is_local() && b.is_local());
-        self.hosts.iter().any(|own| other.hosts.iter().any(|host| is_same(own, host)))
+        self.hosts.iter().any(|own| other.hosts.iter().any(|host| own.is_same_server(host)))
     }
 
     fn may_encrypt(&self) -> bool {
         self.security.mode != SslMode::Disable
             && self.hosts.iter().any(|host| matches!(host.endpoint(), Endpoint::Tcp { .. }))
     }
+}
+
+fn home() -> PathBuf {
+    std::env::home_dir().unwrap_or_else(|| "/".into())
+}
+
+fn user(given: &Parameters) -> Option<String> {
+    given.get("user").map(String::from).or_else(|| Some(User::from_uid(geteuid()).ok()??.name))
 }
 
 /// Returns libpq's default socket directory: `/var/run/postgresql` in distributions' builds, and `/tmp` upstream.
@@ -263,6 +289,10 @@ impl BackendUrl for PostgresUrl {
     fn with_access(&self, defaults: &Access) -> Option<Arc<dyn BackendUrl>> {
         let access = Access { fallback: self.access.fallback.clone(), ..defaults.clone() };
         Some(Arc::new(Self { access, ..self.clone() }))
+    }
+
+    fn client_settings(&self) -> Result<ClientSettings, String> {
+        Ok(ClientSettings { left_out: self.left_out.clone(), ..ClientSettings::default() })
     }
 
     fn warning_about(&self, words: &[String], input: Option<&str>) -> Option<String> {

@@ -16,7 +16,7 @@ const CASES: &str = "\
     yes app@$AT/app
     yes app@$AT
     yes ? PGHOST=127.0.0.1 PGPORT=$PORT PGUSER=app PGDATABASE=postgres
-    yes app@$AT/app PGHOST=/none PGPORT=$CLOSED PGUSER=none PGDATABASE=none
+    yes app@$AT/app?application_name=own PGHOST=/none PGPORT=$CLOSED PGUSER=none PGDATABASE=none
     yes none@127.0.0.1:$CLOSED/none?user=app&port=$PORT&dbname=postgres
     yes app@/app?host=$DIR&port=$PORT&sslmode=verify-full
     yes app@$ESCAPED:$PORT/app

@@ -109,8 +109,9 @@ impl Connector {
         self.has_logged_in |= result.is_ok();
         result.map_err(|failure| {
             self.was_full |= failure.is_full();
-            let error = failure.of_login(&self.name(), &advice);
+            let mut error = failure.of_login(&self.name(), &advice);
             if error.kind == Refused {
+                error.text += &self.login_hint;
                 self.kept_password = None;
                 self.passwords.refused();
             }
@@ -147,7 +148,7 @@ impl Connector {
                 None => format!("give --password-file, or add a line to {shown}"),
             },
         };
-        Ok((None, advice + &self.login_hint))
+        Ok((None, advice))
     }
 
     fn open(

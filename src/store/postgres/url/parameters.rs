@@ -10,7 +10,7 @@ use crate::store::own_client;
 use crate::text::decode;
 
 /// The parameters that rlock uses, with their environment variables.
-const VARIABLES: [(&str, &str); 26] = [
+pub(super) const VARIABLES: [(&str, &str); 26] = [
     ("application_name", "PGAPPNAME"),
     ("channel_binding", "PGCHANNELBINDING"),
     ("dbname", "PGDATABASE"),
@@ -102,9 +102,18 @@ impl Parameters {
         Ok(all)
     }
 
+    /// Adds the settings of the service that these parameters name.
+    pub(super) fn with_service(mut self, home: &Path) -> Result<Self, String> {
+        if let Some(service) = self.get("service").map(String::from) {
+            self.add_service(&service, home)?;
+        }
+        Ok(self)
+    }
+
+    /// Adds the variables, and before them the service of `PGSERVICE` unless these parameters name another.
     pub(super) fn with_environment(mut self, home: &Path) -> Result<Self, String> {
         let variable = |name| own_client::text(name).map_err(|why| format!("cannot be completed: {why}"));
-        if let Some(service) = self.get("service").map(String::from).or(variable("PGSERVICE")?) {
+        if let Some(service) = variable("PGSERVICE")?.filter(|_| self.get("service").is_none()) {
             self.add_service(&service, home)?;
         }
         for (name, source) in VARIABLES {
@@ -113,6 +122,10 @@ impl Parameters {
             }
         }
         Ok(self)
+    }
+
+    pub(super) fn has_host(&self) -> bool {
+        self.get("host").or(self.get("hostaddr")).is_some()
     }
 
     fn add_service(&mut self, service: &str, home: &Path) -> Result<(), String> {

@@ -1,0 +1,99 @@
+//! The `PG*` variables, which are often set for the job's command.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use kit::{Done, Fate, Proxy};
+
+use super::{Fixture, has};
+
+/// Runs `echo ran` on the key `job`. `line` is the URL after its scheme, and variables.
+fn run(fixture: &Fixture, port: u16, line: &str) -> Done {
+    let line = line.replace("$AT", "127.0.0.1:$PORT").replace("$PORT", &port.to_string());
+    let mut words = line.split(' ');
+    let url = format!("postgres://{}", words.next().unwrap());
+    let mut run = fixture.run("job", &["-n", "--store-timeout=5s", "echo", "ran"]).env("RLOCK_URL", url);
+    run.0.env("HOME", fixture.dir.path()).envs(words.map(|variable| variable.split_once('=').unwrap()));
+    run.done()
+}
+
+fn with_services(fixture: &Fixture, port: u16) {
+    let own = format!("[locks]\nhost=127.0.0.1\nport={port}\n");
+    fixture.write(".pg_service.conf", own + "[shop]\nhost=/none\nport=1\ndbname=shop\npassword=hush\n");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_password_goes_only_to_its_own_server() {
+    let fixture = Fixture::new();
+    fixture.store.sql("CREATE USER plain IN ROLE app PASSWORD 'hush'");
+    fixture.store.encrypt(&kit::Certificates::new(), "server", "host all plain all password");
+    let was_sent = Arc::new(AtomicBool::new(false));
+    let sees = was_sent.clone();
+    let proxy = Proxy::on_requests(fixture.store.port, move |_, request: &[u8]| {
+        sees.fetch_or(has(request, "hush"), Ordering::SeqCst);
+        Fate::Pass
+    });
+    with_services(&fixture, proxy.port());
+    let with = |variables: &str| run(&fixture, proxy.port(), &format!("plain@$AT/app?sslmode=disable {variables}"));
+    for (variables, left_out) in [
+        ("PGHOST=shop.invalid PGPORT=$PORT PGPASSWORD=hush", "PGPASSWORD"),
+        ("PGHOST=127.0.0.1 PGPASSWORD=hush", "PGPASSWORD"),
+        ("PGPORT=1 PGPASSWORD=hush", "PGPASSWORD"),
+        ("PGSERVICE=shop", "PGSERVICE"),
+    ] {
+        with(variables).assert_message(77, &["wants a password", "left out", left_out]);
+        assert!(!was_sent.load(Ordering::SeqCst), "{variables}");
+    }
+    run(&fixture, proxy.port(), "nobody:x@$AT/app PGHOST=shop.invalid").assert_message(77, &["left out"]);
+    for variables in ["", "PGPORT=$PORT ", "PGHOST=localhost PGPORT=$PORT ", "PGSERVICE=locks "] {
+        with(&format!("{variables}PGPASSWORD=hush")).is(0, "ran\n");
+        assert!(was_sent.swap(false, Ordering::SeqCst));
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn the_variables_of_another_server_reach_only_the_command() {
+    let fixture = Fixture::new();
+    fixture.store.sql("CREATE USER jobs IN ROLE app PASSWORD 'own'");
+    fixture.secret(".pgpass", "127.0.0.1:*:*:jobs:own\n");
+    let url = fixture.url().replace("app@", "jobs@");
+    for variable in ["PGPASSWORD=shop", "PGSSLMODE=verify-full", "PGOPTIONS=--nothing=1", "PGPASSFILE=shop"] {
+        let (name, value) = variable.split_once('=').unwrap();
+        let run = fixture.run("job", &["printenv", name]).env("RLOCK_URL", &url).env("HOME", fixture.dir.path());
+        run.env("PGHOST", "shop.invalid").env(name, value).done().is(0, &format!("{value}\n"));
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn one_url_is_one_store() {
+    let fixture = Fixture::new();
+    let port = fixture.store.port;
+    with_services(&fixture, port);
+    fixture.rlock(["acquire", "-k", "job", "--ttl=1h"]).done().code(0);
+    for (line, cause) in [
+        ("app@$AT PGDATABASE=postgres", "database from PGDATABASE"),
+        ("app@$AT PGDATABASE=postgres PGHOST=shop.invalid", "database from PGDATABASE"),
+        ("app@?service=locks PGDATABASE=postgres", "database from PGDATABASE"),
+        ("app@$AT PGSERVICE=shop", "database from the service file"),
+        ("$AT PGUSER=app", "database from PGUSER"),
+        ("app@127.0.0.1/app PGPORT=$PORT", "port from PGPORT"),
+        ("app@db.invalid:$PORT/app PGHOSTADDR=127.0.0.1", "hostaddr from PGHOSTADDR"),
+    ] {
+        run(&fixture, port, line).assert_message(78, &[cause, "into the URL"]);
+    }
+    for line in [
+        "app@$AT/app PGDATABASE=postgres",
+        "app@$AT/app PGSERVICE=shop",
+        "app@$AT/app PGHOSTADDR=127.0.0.1",
+        "app@$AT/app?hostaddr= PGHOSTADDR=127.0.0.2",
+        "app@$AT PGDATABASE=app",
+        "$AT/app PGUSER=app",
+        "app@/app PGSERVICE=locks",
+        " PGHOST=127.0.0.1 PGPORT=$PORT PGUSER=app PGDATABASE=app",
+    ] {
+        assert_eq!(run(&fixture, port, line).status.code(), Some(75), "{line}");
+    }
+}
