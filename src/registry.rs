@@ -36,7 +36,11 @@ const STORES: &[(&[&str], Parse)] = &[
     (&["postgres://", "postgresql://"], |rest| PostgresUrl::parse(rest).map(Url::new)),
     // The schemes of Symfony and golang-migrate.
     (&["pgsql://", "pdo-pgsql://", "pgx://", "pgx4://", "pgx5://"], |rest| PostgresUrl::parse(rest).map(Url::new)),
-    (&["postgresql+"], |rest| PostgresUrl::parse_as(after_driver(rest)?, Dialect::SqlAlchemy).map(Url::new)),
+    (&["postgresql+"], |rest| PostgresUrl::parse_as(after_driver(rest)?, Dialect::Python).map(Url::new)),
+    // The schemes of Django.
+    (&["postgis://", "psql://", "timescale://", "timescalegis://"], |rest| {
+        PostgresUrl::parse_as(rest, Dialect::Python).map(Url::new)
+    }),
     (&["ecto://"], |rest| PostgresUrl::parse_as(rest, Dialect::Ecto).map(Url::new)),
     (&["etcd://"], |rest| EtcdUrl::parse(rest, false).map(Url::new)),
     (&["etcds://"], |rest| EtcdUrl::parse(rest, true).map(Url::new)),
@@ -45,6 +49,8 @@ const STORES: &[(&[&str], Parse)] = &[
     (&["consul:"], |rest| consul::ConsulUrl::parse_bare(only_query(rest)?, false).map(Url::new)),
     (&["consuls:"], |rest| consul::ConsulUrl::parse_bare(only_query(rest)?, true).map(Url::new)),
     (&["unix://", "redis+unix://", "valkey+unix://"], |rest| redis::RedisUrl::parse_unix(rest).map(Url::new)),
+    // The schemes of Celery.
+    (&["redis+socket://", "socket://"], |rest| redis::RedisUrl::parse_unix(rest).map(Url::new)),
 ];
 
 const FORMS: &str =

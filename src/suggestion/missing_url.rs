@@ -5,7 +5,7 @@
 use std::env;
 
 /// How the URLs of PostgreSQL begin in the frameworks whose `DATABASE_URL` rlock takes.
-const POSTGRES_SCHEMES: [&str; 4] = ["postgres", "pg", "pdo-pgsql", "ecto"];
+const POSTGRES_SCHEMES: [&str; 6] = ["postg", "pg", "psql", "pdo-pgsql", "ecto", "timescale"];
 
 /// Returns how to use the server that another client's variable names, if there is one.
 pub(crate) fn for_missing_url() -> Option<String> {

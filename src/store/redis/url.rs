@@ -4,7 +4,7 @@ mod other_clients;
 
 use std::fmt;
 
-use self::other_clients::check_ignorable;
+use self::other_clients::{check_ignorable, translated};
 use super::acl;
 use crate::exit::Error;
 use crate::net::dial::Endpoint;
@@ -27,6 +27,7 @@ pub(crate) struct RedisUrl {
 }
 
 const PORT: u16 = 6379;
+const TWO_DATABASES: &str = "names two databases; remove one";
 /// The maximum length of a unix socket's path: the kernel's 108 bytes, less the terminating NUL.
 const LONGEST_SOCKET: usize = 107;
 
@@ -60,9 +61,9 @@ impl RedisUrl {
         let mut url = Self { endpoint, db: parse_db(path)?, user, password, tls, access: Access::default() };
         let mut has_db = !path.is_empty();
         let mut follows_password = false;
-        for (name, value) in pairs(query) {
+        for (name, value) in pairs(query).map(translated) {
             match name {
-                "db" if has_db && parse_db(value)? != url.db => return Err("names two databases; remove one".into()),
+                "db" if has_db && parse_db(value)? != url.db => return Err(TWO_DATABASES.into()),
                 "db" => url.db = parse_db(value)?,
                 "password" if url.password.is_some() => return Err("has two passwords; remove one".into()),
                 "password" => url.password = credential(value)?,
@@ -96,6 +97,12 @@ impl RedisUrl {
     /// Parses the part after `unix://`. The error completes the sentence "the URL …".
     pub(crate) fn parse_unix(rest: &str) -> Result<Self, String> {
         let (path, query) = rest.split_once('?').unwrap_or((rest, ""));
+        // Celery and redis-py put the login before the path.
+        let (login, path) = path.split_at(path.find('/').filter(|at| path[..*at].ends_with('@')).unwrap_or(0));
+        let UrlParts { user, password, .. } = UrlParts::split(login)?;
+        if !login.is_empty() && rest[login.len()..].contains('@') {
+            return Err("has an `@` after its login; in a password or a path, write `@` as %40 and `/` as %2F".into());
+        }
         if !path.starts_with('/') || path.len() < 2 {
             return Err("has no absolute socket path; write unix:///run/redis/redis.sock".into());
         }
@@ -108,10 +115,12 @@ impl RedisUrl {
             return Err(format!("has a path of {bytes} bytes; a socket's path has at most {LONGEST_SOCKET}"));
         }
         let endpoint = Endpoint::Unix(path);
-        let mut url = Self { endpoint, db: 0, user: None, password: None, tls: None, access: Access::default() };
-        for (name, value) in pairs(query) {
+        let mut url = Self { endpoint, db: 0, user, password, tls: None, access: Access::default() };
+        let mut has_db = false;
+        for (name, value) in pairs(query).map(translated) {
             match name {
-                "db" => url.db = parse_db(value)?,
+                "db" if has_db && parse_db(value)? != url.db => return Err(TWO_DATABASES.into()),
+                "db" => (url.db, has_db) = (parse_db(value)?, true),
                 "user" => url.user = credential(value)?,
                 "pass" | "password" => url.password = credential(value)?,
                 "protocol" => check_protocol(value)?,
@@ -295,6 +304,14 @@ mod tests {
             query in "((db|protocol|ssl_cert_reqs|tls-insecure|password=hunter2|[a-z]{1,3})(=(none|yes|[0-4%]{0,2}))?[&#]?){0,4}",
         ) {
             let shown = format!("{:?}", RedisUrl::parse_tls(&format!("db1?{query}")));
+            proptest::prop_assert!(!shown.contains("hunter2"), "{}", shown);
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn a_login_before_a_socket_is_never_shown(before in "[@/:?&%a]{0,3}", after in "[@/:?&%a]{0,3}") {
+            let shown = format!("{:?}", RedisUrl::parse_unix(&format!(":{before}hunter2{after}@/run/r.sock")));
             proptest::prop_assert!(!shown.contains("hunter2"), "{}", shown);
         }
     }

@@ -68,7 +68,7 @@ fn another_clients_tuning_is_ignored_and_any_other_parameter_is_refused() {
         }
         for (query, why) in [
             ("ssl=true", "write rediss://"),
-            ("ssl_ca_certs=ca.pem", "tls-ca="),
+            ("ssl_ca_path=ca.pem", "tls-ca="),
             ("username=app", "USER@HOST"),
             ("database=3", "db=NUMBER"),
             ("keyPrefix=app", "part of the key"),

@@ -2,6 +2,7 @@
 
 mod applications;
 mod bystanders;
+mod celery_urls;
 mod failed_releases;
 mod followed_jobs;
 mod foreign_keys;

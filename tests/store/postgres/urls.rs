@@ -200,6 +200,17 @@ fn the_urls_of_frameworks_lead_to_the_same_locks() {
         ("postgres://secure", "sslmode=disable&search_path=shop,public&x-migrations-table=versions", 75),
         ("pgx5://secure", "x-multi-statement=true&x-statement-timeout=9", 75),
         ("postgres://secure", "x-tls-ca=ca.pem", 78),
+        ("postgres://secure", "encoding=utf8&pool=5&timeout=5000", 75),
+        ("postgresql://secure", "prepared_statements=false&advisory_locks=false&schema_search_path=shop", 75),
+        ("postgresql://secure", "checkout_timeout=5&reaping_frequency=10&max_connections=5&min_messages=warning", 75),
+        ("postgresql://secure", "database=shop", 78),
+        ("postgis://secure", "", 75),
+        ("postgis://secure", "conn_max_age=600&currentSchema=shop&options=-c+search_path%3Dshop", 75),
+        ("psql://secure", "ATOMIC_REQUESTS=True", 75),
+        ("postgis://secure", "assume_role=shop", 78),
+        ("postgres://secure", "pool_max_conns=10&pool_max_conn_lifetime=1h30m&pool_health_check_period=1m", 75),
+        ("postgres://secure", "default_query_exec_mode=simple_protocol&statement_cache_capacity=0", 75),
+        ("postgres://secure", "statement_timeout=1&TimeZone=UTC", 75),
     ] {
         let url = format!("{start}:secret@127.0.0.1:{}/app?{query}", fixture.store.port);
         let done = fixture.run("job", &["-n", "true"]).env("RLOCK_URL", &url).env("HOME", fixture.dir.path()).done();

@@ -215,7 +215,7 @@ mod tests {
 
     #[test]
     fn a_plus_is_a_blank_only_in_the_query_of_sqlalchemy_and_never_in_a_password() {
-        for (dialect, options) in [(Dialect::SqlAlchemy, "-c a=+"), (Dialect::Libpq, "-c+a=+")] {
+        for (dialect, options) in [(Dialect::Python, "-c a=+"), (Dialect::Libpq, "-c+a=+")] {
             for start in ["me:p+w@host/d+b?", "host/d+b?password=p+w&"] {
                 let given = Parameters::of_url(&format!("{start}options=-c+a%3D%2B"), dialect).unwrap();
                 let values = ["password", "dbname", "options"].map(|name| given.get(name).unwrap());

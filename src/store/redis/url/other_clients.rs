@@ -3,8 +3,8 @@
 
 use crate::net::url::unknown;
 
-/// The ignored tuning parameters of redis-py, go-redis, ioredis and Lettuce, in that order. Every name that ends in
-/// `timeout` is tuning too.
+/// The ignored tuning parameters of redis-py, go-redis, ioredis, Lettuce and Celery, in that order. Every name that
+/// ends in `timeout` is tuning too.
 const TUNING: &str = "\
     client_name decode_responses encoding encoding_errors health_check_interval lib_name lib_version max_connections
     retry_on_error socket_keepalive socket_keepalive_options socket_read_size
@@ -14,20 +14,30 @@ const TUNING: &str = "\
     pool_size read_buffer_size route_by_latency route_randomly write_buffer_size
     autoResendUnfulfilledCommands autoResubscribe connectionName enableAutoPipelining enableOfflineQueue
     enableReadyCheck family keepAlive lazyConnect maxLoadingRetryTime maxRetriesPerRequest noDelay stringNumbers
-    libraryName libraryVersion";
+    libraryName libraryVersion
+    heartbeat";
 
 /// Other clients' parameters that cannot be ignored, each with advice on rlock's equivalent.
-const REPLACEMENTS: [(&str, &str); 9] = [
+const REPLACEMENTS: [(&str, &str); 7] = [
     ("ssl tls", "write rediss:// for TLS"),
-    ("ssl_ca_certs ssl_ca_path", "write tls-ca=FILE"),
-    ("ssl_certfile", "write tls-cert=FILE"),
-    ("ssl_keyfile", "write tls-key=FILE"),
+    ("ssl_ca_path", "write tls-ca=FILE"),
     ("skip_verify ssl_check_hostname verifyPeer", "write tls-server-name=NAME or tls-insecure=yes if need be"),
     ("user username", "write redis://USER@HOST or unix:///PATH?user=USER"),
     ("database", "write db=NUMBER"),
     ("keyPrefix prefix namespace", "make the prefix part of the key"),
     ("master_name sentinelMasterId", "write redis+sentinel://HOSTS/SERVICE"),
 ];
+
+/// Returns rlock's form of a parameter of Celery that means the same.
+pub(super) fn translated<'a>((name, value): (&'a str, &'a str)) -> (&'a str, &'a str) {
+    match name {
+        "virtual_host" => ("db", value.strip_prefix('/').unwrap_or(value)),
+        "ssl_ca_certs" => ("tls-ca", value),
+        "ssl_certfile" => ("tls-cert", value),
+        "ssl_keyfile" => ("tls-key", value),
+        _ => (name, value),
+    }
+}
 
 /// Accepts a parameter that is only tuning. The error completes the sentence "the URL …".
 pub(super) fn check_ignorable(name: &str, value: &str) -> Result<(), String> {
