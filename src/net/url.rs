@@ -1,5 +1,8 @@
 //! The parts of a server's URL. Errors complete the sentence "the URL …", and repeat nothing that could be a password.
 
+mod misplaced;
+
+pub(crate) use self::misplaced::check_parameters;
 use crate::text::decode;
 
 /// The longest host name that DNS allows, in bytes.
@@ -34,6 +37,7 @@ impl<'a> UrlParts<'a> {
         let (path, query) = tail.split_once('?').unwrap_or((tail, ""));
         let (login, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
         let (user, password) = login.split_once(':').unwrap_or((login, ""));
+        check_parameters(&[user, hosts, path], password, query)?;
         let user = credential(user)?;
         let password = credential(password)?;
         Ok(Self { user, password, hosts, path, query })

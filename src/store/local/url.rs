@@ -15,6 +15,7 @@ use super::Local;
 use crate::net::cancel::Cancel;
 use crate::net::servers::Server;
 use crate::net::tls::TlsFiles;
+use crate::net::url::check_parameters;
 use crate::store::StoreErrorKind::{Config, ProcessLimit, Unavailable};
 use crate::store::{Access, Backend, BackendUrl, Options, Reason, StoreError};
 use crate::text::{decode_path, quoted};
@@ -102,6 +103,7 @@ impl LocalUrl {
         if rest.contains(['?', '#']) {
             return Err("has a `?` or a `#`, which local:/path does not take; in a path, write %3F or %23".into());
         }
+        check_parameters(&[rest], "", "")?;
         let path = decode_path(rest)?;
         let is_plain = path.components().all(|part| matches!(part, Component::RootDir | Component::Normal(_)));
         if !is_plain || !path.is_absolute() || path == Path::new("/") {

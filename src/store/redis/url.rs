@@ -9,7 +9,7 @@ use super::acl;
 use crate::exit::Error;
 use crate::net::dial::Endpoint;
 use crate::net::tls::TlsFiles;
-use crate::net::url::{AFTER_PASSWORD, UrlParts, credential, digits, pairs, parse_host};
+use crate::net::url::{AFTER_PASSWORD, UrlParts, check_parameters, credential, digits, pairs, parse_host};
 use crate::store::{Access, Options};
 use crate::text::{decode_path, quoted};
 
@@ -109,6 +109,7 @@ impl RedisUrl {
         if rest.contains('#') {
             return Err("has a `#`, which means nothing here; in a path or a password it is written %23".into());
         }
+        check_parameters(&[path], "", query)?;
         let path = decode_path(path)?;
         let bytes = path.as_os_str().len();
         if bytes > LONGEST_SOCKET {

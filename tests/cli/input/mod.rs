@@ -9,6 +9,7 @@ mod limits;
 mod names;
 mod queue_options;
 mod slips;
+mod urls;
 
 use kit::{Directory, Done};
 

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use super::Dialect;
 use crate::file::read_text;
-use crate::net::url::{AFTER_PASSWORD, pairs, unknown};
+use crate::net::url::{AFTER_PASSWORD, check_parameters, pairs, unknown};
 use crate::store::own_client;
 use crate::text::decode;
 
@@ -79,6 +79,7 @@ impl Parameters {
         if rest.contains('@') {
             return Err("has an `@` after its login; in a password or a name, write `@` as %40 and `/` as %2F".into());
         }
+        check_parameters(&[user, rest], password, query)?;
         let (hosts, ports): (Vec<_>, Vec<_>) = authority.split(',').map(host_and_port).collect::<Result<_, _>>()?;
         let [hosts, ports] = [hosts, ports].map(|list| list.join(","));
         let fields = [("user", user), ("password", password), ("host", &hosts), ("port", &ports), ("dbname", database)];

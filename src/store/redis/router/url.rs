@@ -280,7 +280,7 @@ mod tests {
             ("a/main?sentinel-pass=hunter2", "`?sentinel-pass=`"),
             ("a/main?sentinel-password=hunter2%", "%25"),
             ("a/main?sentinel-password=hunter2&sentinel-password-file=f", "keep one"),
-            ("a/main&sentinel-password=hunter2", "begin with `?`"),
+            ("a/main&sentinel-password=hunter2", "in the wrong place"),
             ("a/main?sentinel-password=hun&ter", "%26"),
             ("a/main?sentinel-tls=1", "yes nor no"),
             ("a/main?sentinel-tls-ca=f", "not encrypted"),
