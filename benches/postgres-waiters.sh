@@ -28,6 +28,7 @@ start_server() {
     as_postgres "$programs/pg_ctl" -D data -l log -s -w start \
         -o "-p $PORT -k $work -c listen_addresses=127.0.0.1 -c ssl=on -c log_connections=on"
     server=$(head -n 1 data/postmaster.pid)
+    "$rlock" init --quiet
 }
 
 # Prints the clock ticks that the server and its processes have used, those that have ended included.

@@ -60,6 +60,7 @@ complete -c rlock -n "__fish_rlock_needs_command" -f -a "metrics" -d 'Print metr
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "retire" -d 'Stop expecting a job, or dismiss a failure'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "fence" -d 'Run a command unless a newer fencing token has been seen'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "doctor" -d 'Check whether the store is safe to lock with'
+complete -c rlock -n "__fish_rlock_needs_command" -f -a "init" -d 'Create rlock\'s tables in a PostgreSQL database'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "export" -d 'Print a store\'s records, for a move or a backup'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "import" -d 'Merge an export into a store'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "completions" -d 'Print a shell completion script'
@@ -460,6 +461,19 @@ complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l json -d 'Print on
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -s h -l help -d 'Print help'
+complete -c rlock -n "__fish_rlock_using_subcommand init" -l url -d 'The store; see rlock run --help' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand init" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand init" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand init" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand init" -l password-command -d 'Get the password from this shell line for each login' -r -f -a "(__fish_complete_command)"
+complete -c rlock -n "__fish_rlock_using_subcommand init" -l tls-ca -d 'For TLS, trust only the CAs or server certificates in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand init" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand init" -l tls-key -d 'The client certificate\'s key [default: in the file of --tls-cert]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand init" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand init" -s q -l quiet -d 'Do not say that the tables were created'
+complete -c rlock -n "__fish_rlock_using_subcommand init" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
+complete -c rlock -n "__fish_rlock_using_subcommand init" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
+complete -c rlock -n "__fish_rlock_using_subcommand init" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand export" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand export" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand export" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f

@@ -276,7 +276,7 @@ mod tests {
                     ("hold", "unlock") => "9",
                     ("hold", _) => "-k k 9",
                     ("completions", _) => "bash",
-                    ("doctor", _) => "",
+                    ("doctor" | "init", _) => "",
                     ("fence", "shell") => "--state s --token 1",
                     ("fence", "state") => "--token 1 cmd",
                     ("fence", "token") => "--state s cmd",
@@ -375,7 +375,7 @@ mod tests {
                         "fence" => "--state s --token 1 x",
                         "acquire" => "-kk",
                         "doctor" if best == "--for" => "--acl k",
-                        "doctor" => "",
+                        "doctor" | "init" => "",
                         _ => "-- x",
                     };
                     let advised = format!("rlock {name} {best}=-v {rest}");

@@ -137,6 +137,7 @@ fn dispatch(cli: &Cli) -> anyhow::Result<Exit> {
         Task::Check { keys, thresholds } => subcommand::check::check(&settings, &keys, thresholds),
         Task::Metrics { patterns, output } => subcommand::metrics::metrics(&settings, &patterns, output.as_deref()),
         Task::Retire { keys, target } => subcommand::retire::retire(&settings, &keys, &target),
+        Task::Init => subcommand::init::init(&settings),
         Task::Export(patterns) => subcommand::transfer::export(&settings, &patterns),
         Task::Import(files) => subcommand::transfer::import(&settings, &files),
         Task::Doctor(DoctorTask::Diagnose(doctor)) => subcommand::doctor::doctor(&settings, &doctor),

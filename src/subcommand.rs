@@ -15,6 +15,7 @@ pub(crate) mod fence;
 pub(crate) mod follow_job;
 pub(crate) mod force_release;
 pub(crate) mod history;
+pub(crate) mod init;
 pub(crate) mod inspect;
 mod jobs;
 pub(crate) mod list;

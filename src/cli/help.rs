@@ -14,7 +14,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Troubleshooting", &["inspect", "list", "ttl", "force-release"]),
     ("Script and CI", &["hold", "acquire", "renew", "release", "fence"]),
     ("Monitoring", &["check", "stats", "metrics", "retire"]),
-    ("Store", &["doctor", "export", "import"]),
+    ("Store", &["init", "doctor", "export", "import"]),
     ("Other", &["completions"]),
 ];
 
@@ -164,6 +164,7 @@ fn adapt_global(subcommand: &str, arg: Arg) -> Arg {
         ("quiet", "list" | "stats" | "metrics") => "Do not show the progress of a long search",
         ("quiet", "release" | "force-release") => "Suppress messages about waiting",
         ("quiet", "export") => "Print only errors on stderr, as for a backup from cron",
+        ("quiet", "init") => "Do not say that the tables were created",
         ("quiet", "import") => "Print neither the progress nor the summary",
         ("verbose", "export" | "import") => "Name every key that a message is about",
         ("verbose", "inspect") => "Also show what only this kind of store has",
@@ -185,7 +186,7 @@ fn affects(id: &str, subcommand: &str) -> bool {
         "verbose" => {
             matches!(subcommand, "run" | "hold" | "acquire" | "inspect" | "ttl" | "force-release" | "export" | "import")
         }
-        "json" => !matches!(subcommand, "run" | "metrics" | "retire" | "export" | "import"),
+        "json" => !matches!(subcommand, "run" | "metrics" | "retire" | "init" | "export" | "import"),
         "recovery_grace" => changes_claims || matches!(subcommand, "doctor" | "inspect"),
         "log_entries" if subcommand == "status" => true,
         // `check --max-age` needs to know how long a success is remembered.

@@ -130,6 +130,12 @@ pub enum TaskArgs {
     Fence(super::fence::FenceArgs),
     #[expect(missing_docs, reason = "a comment here would replace the help on `DoctorArgs`")]
     Doctor(super::doctor::DoctorArgs),
+    /// Create rlock's tables in a PostgreSQL database.
+    ///
+    /// Run it once before the first job, and after a restore. It leaves existing tables as they are, and does nothing
+    /// on other stores, so a deployment can always run it. See rlock-postgres(7).
+    #[command(after_long_help = AFTER_INIT)]
+    Init,
     /// The subcommands that move records between stores.
     #[command(flatten)]
     #[expect(private_interfaces, reason = "no test needs these arguments")]
@@ -206,6 +212,19 @@ const AFTER_TTL: &str = concat!(
 Examples:
   rlock ttl job:backup
   rlock ttl --ms job:backup"
+);
+
+const AFTER_INIT: &str = concat!(
+    "Exit codes:
+  0    the tables exist, or the store needs none
+  64   a usage error
+  69   the store is unreachable or failing, or a restore may be running",
+    common_codes!(70, 71, 77),
+    "
+  78   bad configuration, or the tables are incomplete or would be published
+
+Examples:
+  rlock init --url postgres://jobs@db1:5432/locks"
 );
 
 const AFTER_COMPLETIONS: &str = "\

@@ -25,7 +25,8 @@ pub(crate) enum TransferArgs {
     /// Merge an export into a store.
     ///
     /// If the store has a newer record or a higher build, the import keeps it. So you can repeat an import, run it again
-    /// after it was killed, and import the exports of several stores. See "Moving to another store" in rlock-stores(7).
+    /// after it was killed, and import the exports of several stores. On PostgreSQL, it first does what `rlock init`
+    /// does. See "Moving to another store" in rlock-stores(7).
     #[command(after_long_help = AFTER_IMPORT)]
     Import {
         /// The files that `rlock export` has written; - or no file means stdin

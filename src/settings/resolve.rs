@@ -103,6 +103,7 @@ fn task(cli: &Cli, sources: &Sources, started: Duration, warnings: &mut Vec<Stri
         TaskArgs::ForceRelease(args) => {
             Task::ForceRelease(claims::force_release(args, keys(&args.keys)?, chosen_wait(args.wait.as_ref())?)?)
         }
+        TaskArgs::Init => Task::Init,
         TaskArgs::Transfer(TransferArgs::Export { patterns }) => Task::Export(Patterns::parse(patterns)?),
         TaskArgs::Transfer(TransferArgs::Import { files }) => Task::Import(
             files.iter().map(|file| Given::from_cli("the file", file).output_path()).collect::<Result<_, _>>()?,

@@ -42,6 +42,8 @@ pub enum Task {
     Metrics { patterns: Patterns, output: Option<PathBuf> },
     /// Retire jobs of the keys.
     Retire { keys: Vec<Key>, target: RetireTarget },
+    /// Create the store's tables.
+    Init,
     /// Print the records of the keys.
     Export(Patterns),
     /// Merge these files into the store.

@@ -122,7 +122,7 @@ fn names(task: &Task) -> Vec<(&'static str, &str)> {
             vec![("pattern", pattern)]
         }
         // These tasks get their keys from an earlier `acquire` or run, which has already warned.
-        Task::Import(_) | Task::Renew { .. } | Task::Release { .. } => Vec::new(),
+        Task::Import(_) | Task::Renew { .. } | Task::Release { .. } | Task::Init => Vec::new(),
     }
 }
 
@@ -178,7 +178,7 @@ fn about_age(given: &Given<'_>) -> Option<String> {
 fn about_json(task: &Task) -> Option<&'static str> {
     match task {
         Task::Run(run) if run.report.is_none() => Some("--report - prints the outcome as JSON"),
-        Task::Retire { .. } | Task::Import(_) => Some("the exit code tells the outcome"),
+        Task::Retire { .. } | Task::Import(_) | Task::Init => Some("the exit code tells the outcome"),
         Task::Metrics { .. } => Some("`stats` and `list` print the same figures as JSON"),
         _ => None,
     }

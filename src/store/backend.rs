@@ -60,6 +60,11 @@ pub trait Locking: Send {
 
     /// Frees any resources that other clients may be waiting for. Called when no request is due for a while.
     fn go_idle(&mut self) {}
+
+    /// Creates the store's tables if it needs some and lacks them. Returns whether they were missing.
+    fn create_tables(&mut self, _deadline: BootInstant) -> StoreResult<bool> {
+        Ok(false)
+    }
 }
 
 /// Access to each key's log and `--once` records. Reading them needs no write permission.

@@ -54,6 +54,8 @@ pub enum Reason {
     DiskFull,
     /// The PostgreSQL role lacks a right on rlock's tables.
     LacksRights,
+    /// The PostgreSQL database lacks rlock's tables. A restore may bring them, but otherwise it is a mistake.
+    NoTables,
     /// The password command has failed, or has printed a password that the server refuses.
     PasswordCommand,
 }
@@ -86,6 +88,7 @@ impl StoreError {
     /// Returns rlock's exit code for this error, if no retry follows.
     pub fn code(&self) -> ExitKind {
         match self.kind {
+            Unavailable if self.reason == Some(Reason::NoTables) => ExitKind::Config,
             Indeterminate | Unavailable | NotReplicated => ExitKind::Unavailable,
             HostExhausted | ProcessLimit => ExitKind::Os,
             Refused => ExitKind::Refused,
@@ -113,7 +116,7 @@ impl From<OverdueReason> for StoreError {
 
 impl From<StoreError> for Error {
     fn from(error: StoreError) -> Self {
-        let concerns_all_keys = error.reason == Some(Reason::LacksCommand);
+        let concerns_all_keys = matches!(error.reason, Some(Reason::LacksCommand | Reason::NoTables));
         Self { code: error.code(), concerns_all_keys, text: error.text }
     }
 }

@@ -120,11 +120,15 @@ impl Locking for Postgres {
     }
 
     fn take_warning(&mut self) -> Option<String> {
-        None
+        self.client.tables.warning.take()
     }
 
     fn go_idle(&mut self) {
         self.client.pause();
+    }
+
+    fn create_tables(&mut self, deadline: BootInstant) -> StoreResult<bool> {
+        self.client.create_tables(deadline)
     }
 }
 

@@ -9,7 +9,8 @@ use crate::docs::read;
 const PAGES: [&str; 3] = ["etcd-zookeeper-consul", "postgres", "redis-failover"];
 
 pub(crate) fn runs(path: &str, block: &Block) -> bool {
-    PAGES.iter().any(|page| path == format!("docs/stores/{page}.md")) && block.text.starts_with("$ rlock run --url ")
+    let has_url = ["run", "init"].iter().any(|name| block.text.starts_with(&format!("$ rlock {name} --url ")));
+    PAGES.iter().any(|page| path == format!("docs/stores/{page}.md")) && has_url
 }
 
 fn works_on<S: TestStore>(page: &str, index: usize) {
@@ -32,10 +33,21 @@ fn on_redis() {
 }
 
 #[test]
-#[ignore = "needs Consul, etcd, PostgreSQL and ZooKeeper"]
+#[ignore = "needs Consul, etcd and ZooKeeper"]
 fn on_the_others() {
     works_on::<ConsulPrefix>("etcd-zookeeper-consul", 2);
     works_on::<Etcd>("etcd-zookeeper-consul", 0);
-    works_on::<PgServer>("postgres", 0);
     works_on::<ZooKeeper>("etcd-zookeeper-consul", 1);
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn on_postgres() {
+    let fixture = Fixture::at(PgServer::empty(""));
+    let mut block = blocks(&read("docs/stores/postgres.md")).remove(0);
+    let own = format!("127.0.0.1:{}/app", fixture.store.port);
+    block.text = block.text.replace("jobs@", "app@").replace("db1:5432/locks", &own).replace("$ rlock ", "$ \"$R\" ");
+    let step = console(&block);
+    let done = fixture.through("sh", &["-c", &format!("exec 2>&1; {}", step.script)]).done();
+    assert_eq!((step.check)(&done.stdout), Ok(()));
 }

@@ -239,7 +239,7 @@ fn the_rule_for_a_hosted_cluster_suffices() {
 #[ignore = "needs PostgreSQL"]
 fn doctors_statements_suffice_on_postgres() {
     for release in WITH_TABLES {
-        let fixture = Fixture::<PgServer>::new();
+        let fixture = Fixture::at(PgServer::empty(""));
         let server = &fixture.store;
         server.sql("CREATE ROLE locker ROLE app; CREATE ROLE reader");
         server.sql(&recorded(release, "acl-postgres.sql"));

@@ -10,6 +10,7 @@ use std::sync::{Arc, LazyLock, Mutex, PoisonError, Weak};
 
 use nix::sys::signal::Signal;
 use nix::unistd::{User, geteuid};
+use rlock::clock::BootInstant;
 
 use crate::process::installed_by;
 use crate::{Certificates, Cmd, Killed, TestStore, free_port, signal_family, until};
@@ -53,12 +54,31 @@ pub struct PgServer {
 }
 
 impl PgServer {
-    /// With further lines of configuration.
+    /// With further lines of configuration, and with rlock's tables in the database `app`.
     pub fn with(lines: &str) -> Self {
+        Self::empty(lines).with_tables()
+    }
+
+    /// Like [`Self::with`], but without tables.
+    pub fn empty(lines: &str) -> Self {
         Self::placed(free_port(), lines, |command| command)
     }
 
-    /// `place` moves its process.
+    pub fn with_tables(self) -> Self {
+        self.create_tables("app");
+        self
+    }
+
+    /// Uses the library, since the binary under test may be a release without `init`.
+    fn create_tables(&self, database: &str) {
+        let socket =
+            self.dir.path().to_str().unwrap().bytes().fold(String::new(), |all, it| all + &format!("%{it:02X}"));
+        let mut store = crate::open(&format!("postgres://app@{socket}:{}/{database}", self.port)).0;
+        store.recovers().unwrap().hold_no_lease();
+        assert_eq!(store.create_tables(BootInstant::now() + crate::PATIENCE), Ok(true));
+    }
+
+    /// A server without tables. `place` moves its process.
     pub fn placed(port: u16, lines: &str, place: impl FnOnce(Cmd) -> Cmd) -> Self {
         let mut server = Self::made_by("initdb", &["-N", "-Upostgres", "--no-locale", "-EUTF8", "-Ddata"], port, lines);
         server.launch(place);
@@ -233,7 +253,7 @@ pub struct Postgres<const POOLED: bool = false> {
 fn shared_server() -> Arc<PgServer> {
     static SHARED: Mutex<Weak<PgServer>> = Mutex::new(Weak::new());
     let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
-    let server = shared.upgrade().unwrap_or_else(|| Arc::new(PgServer::with("max_connections = 500")));
+    let server = shared.upgrade().unwrap_or_else(|| Arc::new(PgServer::empty("max_connections = 500")));
     *shared = Arc::downgrade(&server);
     server
 }
@@ -244,6 +264,7 @@ impl<const POOLED: bool> TestStore for Postgres<POOLED> {
         let server = shared_server();
         let database = format!("test{}", COUNT.fetch_add(1, Ordering::Relaxed));
         server.sql(&format!("CREATE DATABASE {database} OWNER app"));
+        server.create_tables(&database);
         Self { pooler: POOLED.then(|| server.pooler()), server, database }
     }
 

@@ -4,6 +4,7 @@ mod backups;
 mod failover;
 mod guest;
 mod hardened;
+mod init;
 mod neighbours;
 mod pooler;
 mod restore_rights;
@@ -20,11 +21,20 @@ use kit::{Cmd, Done, PgServer};
 
 type Fixture = kit::Fixture<PgServer>;
 
-/// A server with these settings, on which the tables exist.
+/// A server with these settings, whose tables a run has used.
 fn used(settings: &str) -> Fixture {
     let fixture = Fixture::at(PgServer::with(settings));
     fixture.run("first", &["-q", "true"]).done().is(0, "");
     fixture
+}
+
+/// A server without tables.
+fn empty() -> Fixture {
+    Fixture::at(PgServer::empty(""))
+}
+
+fn init(fixture: &Fixture, url: &str) -> Done {
+    fixture.rlock(["init", "-q"]).env("RLOCK_URL", url).done()
 }
 
 fn doctor(fixture: &Fixture, url: &str) -> Done {

@@ -19,6 +19,7 @@ boot_1() {
         'ExecStart=redis-server --bind 127.0.0.1 --port 6380 --dir /var/lib/valkey --supervised systemd'
     start_stores
     runuser -u postgres -- env --chdir=/ createuser --superuser root
+    rlock init --quiet --url "${URLS[postgres]}"
 
     # It needs longer to stop than a store does.
     program backup <<'END'

@@ -24,6 +24,7 @@ const SUBCOMMANDS: &[(&str, &str, &str)] = &[
     ("retire k", "log_entries log_max_age", "0 1 64 69 70 71 77 78"),
     ("fence --state s --token 1 true", "quiet", "64 70 71 75 76 78 79 126 127"),
     ("doctor", "json recovery_grace", "0 1 64 69 70 71 77 78"),
+    ("init", "quiet", "0 64 69 70 71 77 78"),
     ("export", "quiet verbose", "0 1 64 69 70 71 77 78"),
     ("import", "quiet verbose log_entries log_max_age", "0 1 64 69 70 71 77 78"),
     ("completions bash", "", "0 64 70 71"),

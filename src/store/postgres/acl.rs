@@ -16,8 +16,8 @@ pub(super) const RIGHTS: [(&str, &str); 5] = [
     ("rlock_records", "SELECT, INSERT, UPDATE, DELETE"),
 ];
 const WRITERS: [&str; 8] = ["run", "hold", "acquire", "renew", "release", "force-release", "retire", "import"];
-const READERS: [&str; 10] =
-    ["inspect", "ttl", "list", "status", "history", "stats", "check", "metrics", "export", "doctor"];
+const READERS: [&str; 11] =
+    ["inspect", "ttl", "list", "status", "history", "stats", "check", "metrics", "export", "doctor", "init"];
 
 /// Returns SQL that creates the tables and lets the URL's user run `subcommands`. An empty list means all subcommands.
 pub(super) fn statements(url: &PostgresUrl, pattern: &str, subcommands: &[String]) -> Result<String, Error> {

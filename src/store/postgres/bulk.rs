@@ -14,7 +14,7 @@ impl Postgres {
     pub(super) fn statuses(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<KeyStatus>> {
         let statements: Vec<_> =
             keys.iter().map(|key| sql::snapshot(self.schema(), key, None, sql::ALL, false)).collect();
-        let rows = self.client.read(&statements.join("; "), deadline)?.unwrap_or_default();
+        let rows = self.client.read(&statements.join("; "), deadline)?;
         let decode = |rows: &[_]| {
             let mut snapshot = Snapshot::default();
             rows.iter().try_for_each(|row| add(&mut snapshot, row))?;
@@ -42,7 +42,7 @@ impl Postgres {
             self.schema()
         );
         let mut found: Vec<_> = starts.iter().map(|_| Leaves::new()).collect();
-        for row in self.client.read(&statement, deadline)?.unwrap_or_default() {
+        for row in self.client.read(&statement, deadline)? {
             let nth: usize = row.parse(4)?;
             if let Some((start, leaves)) = starts.get(nth).zip(found.get_mut(nth)) {
                 leaves.push((row.text(3).get(start.folder.len() + 1..).unwrap_or_default().into(), record(&row)?));

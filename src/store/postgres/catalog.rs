@@ -7,16 +7,20 @@ use serde::Deserialize;
 
 use super::creation::{self, OTHER_SESSIONS, TABLES};
 use super::layout::Schema;
-use crate::store::StoreError;
 use crate::store::StoreErrorKind::{Config, Unavailable};
+use crate::store::{Reason, StoreError};
+use crate::suggestion;
 use crate::text::{short, shown};
 
 /// The default `application_name` of a run. Other runs take a session of this name for a possible holder.
 pub(super) const HOLDER_NAME: &str = "rlock";
-/// How long dropped tables must be missing before rlock recreates them, since a restore may be about to begin.
-const LEAST_ABSENCE: Duration = Duration::from_secs(2);
 
-/// A session that runs have to wait for, and what an operator can do about it.
+/// Returns what to do about missing tables.
+pub(super) fn init_advice() -> String {
+    format!("unless a restore is running, create them with `{}`", suggestion::command("init", &[]))
+}
+
+/// A session that runs or `init` have to wait for, and what an operator can do about it.
 pub(super) struct Blocker {
     pub(super) what: String,
     pub(super) fix: &'static str,
@@ -58,8 +62,6 @@ pub(super) struct Catalog {
     tables: usize,
     primary_keys: usize,
     publications: Vec<String>,
-    /// Whether the database has tables other than rlock's.
-    is_shared: bool,
     /// The other sessions of psql and `pg_restore`. Nothing shows whether one of them is in the middle of a restore.
     restorers: Vec<Session>,
     /// The other sessions of runs that cannot read all of rlock's tables in any schema. Nothing shows which role a
@@ -89,8 +91,6 @@ impl Catalog {
                (SELECT count(*) FROM ({existing}) ours) AS tables, \
                (SELECT count(*) FROM pg_index WHERE indisprimary AND indrelid IN ({existing})) AS primary_keys, \
                {} AS publications, \
-               EXISTS (SELECT FROM pg_tables WHERE schemaname !~ '^(pg_|information_schema$)' \
-                 AND tablename NOT IN ({names})) AS is_shared, \
                ARRAY({sessions} AND application_name IN ('psql', 'pg_restore')) AS restorers, \
                ARRAY({sessions} AND application_name = '{HOLDER_NAME}' \
                  AND NOT EXISTS (SELECT FROM unnest(usesysid || ARRAY({})) candidate \
@@ -105,10 +105,6 @@ impl Catalog {
             roles.query(),
             TABLES.len()
         )
-    }
-
-    pub(super) fn is_shared(&self) -> bool {
-        self.is_shared
     }
 
     pub(super) fn has_tables(&self) -> bool {
@@ -127,9 +123,16 @@ impl Catalog {
         (!self.publications.is_empty()).then(|| format!("`{}`", shown(&self.publications.join(", "), 200)))
     }
 
+    /// Returns the error for missing tables. It is transient if the caller `waits`, or a restore may be running.
+    pub(super) fn missing(&self, name: &impl Display, waits: bool) -> StoreError {
+        let kind = if waits || self.possible_restore().is_some() { Unavailable } else { Config };
+        kind.error(format!("{name}: rlock's tables are missing; {}", init_advice())).because(Reason::NoTables)
+    }
+
     /// Returns the error for tables that exist but are incomplete. It is transient if a restore may be running.
     pub(super) fn incomplete(&self, name: &impl Display) -> StoreError {
-        let text = format!("{name}: rlock's tables are incomplete; let their restore finish, or drop all five");
+        let fix = "let their restore finish, or drop all five and run `rlock init`";
+        let text = format!("{name}: rlock's tables are incomplete; {fix}");
         if self.restorers.is_empty() { Config.error(text) } else { Unavailable.error(text) }
     }
 
@@ -154,9 +157,9 @@ impl Catalog {
     }
 
     /// Finds a psql or `pg_restore` session that may be about to restore the missing tables.
-    pub(super) fn possible_restore(&self, has_seen_tables: bool) -> Option<Blocker> {
-        // Ignore psql if the schema is missing and this run has never seen the tables: that is a normal first run.
-        let is_suspect = |session: &&Session| session.program == "pg_restore" || self.has_schema || has_seen_tables;
+    fn possible_restore(&self) -> Option<Blocker> {
+        // Ignore psql if the schema is missing: it has probably just created the database.
+        let is_suspect = |session: &&Session| session.program == "pg_restore" || self.has_schema;
         if self.has_tables() {
             return None;
         }
@@ -168,15 +171,9 @@ impl Catalog {
     }
 
     /// Returns an error if the missing tables must not be created now.
-    /// `absence` is how long they have been missing, if this process has seen them before.
-    pub(super) fn creation_error(&self, name: &impl Display, absence: Option<Duration>) -> Option<StoreError> {
-        if let Some(blocker) = self.possible_restore(absence.is_some()) {
+    pub(super) fn creation_error(&self, name: &impl Display) -> Option<StoreError> {
+        if let Some(blocker) = self.possible_restore() {
             return Some(blocker.error(name));
-        }
-        if absence.is_some_and(|absence| absence < LEAST_ABSENCE) {
-            return Some(
-                Unavailable.error(format!("{name}: rlock's tables are missing, and a restore may bring them")),
-            );
         }
         Some(Config.error(format!(
             "{name}: rlock's tables would join the publication {}, and stop its subscribers; give rlock a database of \

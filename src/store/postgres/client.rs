@@ -43,6 +43,8 @@ pub(super) struct Client {
     pub(super) url: PostgresUrl,
     options: Options,
     cancel: Cancel,
+    /// Whether this is the client of a run, which waits for missing tables.
+    keeps_leases: bool,
     connector: Connector,
     connection: Option<Connection>,
     pooling: Pooling,
@@ -65,6 +67,7 @@ impl Client {
             url,
             options: options.clone(),
             cancel: cancel.clone(),
+            keeps_leases: true,
             connection: None,
             pooling: Pooling::default(),
             unfinished: Unfinished::new(),
@@ -79,7 +82,9 @@ impl Client {
 
     /// A new client whose sessions no run takes for a holder's.
     pub(super) fn without_lease(&self) -> Self {
-        Self::new(self.url.without_lease(), &self.options, &self.cancel)
+        let mut client = Self::new(self.url.without_lease(), &self.options, &self.cancel);
+        client.keeps_leases = false;
+        client
     }
 
     /// A client for each of the URL's hosts.
@@ -115,20 +120,14 @@ impl Client {
         ready(&[], &self.cancel, until).map(drop).map_err(|_| StoreError::cancelled())
     }
 
-    /// Runs read-only `statements` and returns their rows, or `None` if the tables do not exist yet.
-    pub(super) fn read(&mut self, statements: &str, deadline: BootInstant) -> StoreResult<Option<Vec<Row>>> {
-        self.on_tables(statements, false, deadline)
+    /// Runs read-only `statements` and returns their rows.
+    pub(super) fn read(&mut self, statements: &str, deadline: BootInstant) -> StoreResult<Vec<Row>> {
+        self.on_tables(statements, false, deadline).map_err(|error| self.tables.explain_timeout(error, deadline))
     }
 
-    /// Commits `statements` and returns their rows, creating the tables if needed.
-    /// Returns no rows if a concurrent insert caused a unique violation.
+    /// Commits `statements` and returns their rows. Returns no rows if a concurrent insert caused a unique violation.
     pub(super) fn write(&mut self, statements: &str, deadline: BootInstant) -> StoreResult<Vec<Row>> {
-        loop {
-            match self.on_tables(statements, true, deadline)? {
-                Some(rows) => return Ok(rows),
-                None => self.create_tables(deadline)?,
-            }
-        }
+        self.on_tables(statements, true, deadline)
     }
 
     /// Runs `statements` on the current host, even if it is a standby, without checking rlock's tables.
@@ -142,7 +141,7 @@ impl Client {
         reply.error.map_or(Ok(reply.rows), |error| Err(error.of_request(&self.url)))
     }
 
-    fn on_tables(&mut self, statements: &str, writes: bool, deadline: BootInstant) -> StoreResult<Option<Vec<Row>>> {
+    fn on_tables(&mut self, statements: &str, writes: bool, deadline: BootInstant) -> StoreResult<Vec<Row>> {
         self.tables.begin_request();
         let check = creation::check(&self.url.schema);
         let reply = self.on_primary(&format!("{check}; {statements}"), writes, deadline)?;

@@ -112,11 +112,12 @@ fn format_row(schema: &Schema) -> String {
     format!("INSERT INTO {schema}.rlock_format SELECT {FORMAT} WHERE NOT EXISTS (TABLE {schema}.rlock_format)")
 }
 
-/// Returns the SQL with which a run creates the tables.
+/// Returns the SQL with which `init` creates the tables.
 /// With `need_grace` it leaves `rlock_epoch` empty, as a crash does, so the first request starts a grace.
-pub(super) fn by_run(schema: &Schema, need_grace: bool) -> String {
+pub(super) fn by_init(schema: &Schema, need_grace: bool) -> String {
     let epoch = if need_grace { String::new() } else { first_epoch(schema) };
-    create_if_missing(schema, "", &format!("{epoch}\n    {};\n    {}", format_row(schema), owners_rights(schema)))
+    let after = format!("{epoch} {} {}; {}", creation_mark(schema), format_row(schema), owners_rights(schema));
+    create_if_missing(schema, "", &after)
 }
 
 /// Returns the SQL with which an administrator creates the tables.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use super::acl::RIGHTS;
-use super::catalog::{Blocker, Catalog};
+use super::catalog::{Blocker, Catalog, init_advice};
 use super::client::Client;
 use super::creation::{self, DATABASE_OWNER, SEQUENCE};
 use super::layout::Schema;
@@ -17,7 +17,7 @@ use crate::clock::{BootInstant, ms, wall_ms};
 use crate::key::Key;
 use crate::store::StoreErrorKind::{Config, Refused};
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding, Offset, ServerReport};
-use crate::store::{StoreError, StoreResult};
+use crate::store::{Reason, StoreError, StoreResult};
 use crate::text::short;
 use crate::timing;
 
@@ -89,14 +89,15 @@ pub(super) fn diagnose(
     match store.client.read("", BootInstant::now() + request_timeout) {
         // Ignore a refusal after a successful login: the survey below reports the missing privileges.
         Err(StoreError { kind: Refused, .. }) if store.client.connection().is_some() => {}
+        Err(StoreError { reason: Some(Reason::NoTables), .. }) => {}
         result => drop(result?),
     }
     let mut report = DoctorReport::default();
     let catalog = store.client.catalog(BootInstant::now() + request_timeout)?;
     report.findings.extend(publication(&catalog));
-    report.findings.extend(restore(store, &catalog, &request.scratch, BootInstant::now() + request_timeout));
+    report.findings.extend((!catalog.has_tables()).then(missing_tables));
+    report.findings.extend(restore(store, &request.scratch, BootInstant::now() + request_timeout));
     let client = &mut store.client;
-    report.findings.extend(catalog.is_shared().then(|| shared_database(&client.url.schema)));
     client.make_room();
     let mut surveys = Vec::new();
     for mut host in client.for_each_host() {
@@ -184,28 +185,21 @@ fn publication(catalog: &Catalog) -> Option<Finding> {
         let why = "a subscriber that lacks them stops replicating at the next run";
         Finding::note("publication", format!("the publication {names} sends rlock's tables"), why, fix)
     } else {
-        let why = "rlock does not create them, since subscribers would stop replicating, so every run exits 78";
+        let why = "`rlock init` does not create them, since subscribers would stop replicating";
         let what = format!("the publication {names} would send rlock's tables");
         Finding::problem("publication", what, why, format!("{fix} and then here"))
     })
 }
 
-/// Finds a session that keeps runs from creating the tables, or from beginning their grace.
-fn restore(store: &mut Postgres, catalog: &Catalog, key: &Key, deadline: BootInstant) -> Option<Finding> {
-    let Blocker { what, fix } = catalog.possible_restore(false).or_else(|| {
-        let snapshot = store.snapshot(key, None, 0, deadline).ok()??;
-        store.client.blocker_of_epoch(&snapshot, deadline).ok()?
-    })?;
-    Some(Finding::problem("writes", what, "runs wait for that session, and then exit 69", fix))
+fn missing_tables() -> Finding {
+    Finding::problem("layout", "rlock's tables are missing", "every run exits 78", init_advice())
 }
 
-fn shared_database(schema: &Schema) -> Finding {
-    let why = "a run that starts during a restore by psql may create rlock's tables first, which fails that restore";
-    // Exclude only rlock's tables from a custom schema, which may hold the application's tables too.
-    let option =
-        if *schema == Schema::default() { "-N rlock".into() } else { format!("-T '{}.rlock_*'", schema.name()) };
-    let fix = format!("leave them out of dumps with pg_dump {option}, or give rlock a database of its own");
-    Finding::note("backup", "rlock shares this database with other tables", why, fix)
+/// Finds a session that keeps runs from beginning their grace.
+fn restore(store: &mut Postgres, key: &Key, deadline: BootInstant) -> Option<Finding> {
+    let snapshot = store.snapshot(key, None, 0, deadline).ok()?;
+    let Blocker { what, fix } = store.client.blocker_of_epoch(&snapshot, deadline).ok()??;
+    Some(Finding::problem("writes", what, "runs wait for that session, and then exit 69", fix))
 }
 
 /// Notes a ttl that is too short to survive a failover on RDS. Its standby loses no commit, so a longer ttl is enough.
@@ -254,7 +248,7 @@ fn role(survey: &Survey) -> Vec<Finding> {
     let mut findings = Vec::new();
     if !survey.may_lock {
         let fix = "have an administrator run the SQL that `rlock doctor --acl '*'` prints, and leave row security off";
-        findings.push(Finding::problem("permissions", "this role cannot lock", "every run exits 77", fix));
+        findings.push(Finding::problem("permissions", "this role cannot lock", "every run fails", fix));
     }
     if !survey.owner_may_dump {
         let what = "the database's owner may not read rlock's tables";

@@ -62,18 +62,18 @@ pub(super) fn status_of(snapshot: Snapshot) -> KeyStatus {
 }
 
 impl Postgres {
-    /// Reads the rows that `op` needs, with up to `waiter_limit` waiters. Returns `None` if there are no tables.
+    /// Reads the rows that `op` needs, with up to `waiter_limit` waiters.
     pub(super) fn snapshot(
         &mut self,
         key: &Key,
         op: Option<&Op>,
         waiter_limit: usize,
         deadline: BootInstant,
-    ) -> StoreResult<Option<Snapshot>> {
+    ) -> StoreResult<Snapshot> {
         // An operation that ends a claim also reads the oldest rows of ended claims, to delete any that have expired.
         let with_ended = matches!(op, Some(Op::Release { .. } | Op::Finish { .. } | Op::Revoke { .. }));
         let statement = sql::snapshot(self.schema(), key, op.map(Op::id), waiter_limit, with_ended);
-        let Some(rows) = self.client.read(&statement, deadline)? else { return Ok(None) };
+        let rows = self.client.read(&statement, deadline)?;
         let mut snapshot = Snapshot::default();
         for row in rows {
             add(&mut snapshot, &row).ok_or_else(|| {
@@ -85,24 +85,21 @@ impl Postgres {
         if self.client.tables.are_restored(&snapshot) {
             snapshot.epoch = None;
         }
-        Ok(Some(snapshot))
+        Ok(snapshot)
     }
 
     pub(super) fn key_status(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
-        let Some(snapshot) = self.snapshot(key, None, sql::ALL, deadline)? else {
-            return Ok(KeyStatus { now_ms: self.client.state().now_ms, ..KeyStatus::default() });
-        };
-        Ok(status_of(snapshot))
+        self.snapshot(key, None, sql::ALL, deadline).map(status_of)
     }
 
     /// Runs `statement`, which selects keys in base64, and returns the decoded keys.
     pub(super) fn read_keys(&mut self, statement: &str, deadline: BootInstant) -> StoreResult<Vec<Key>> {
-        let rows = self.client.read(statement, deadline)?.unwrap_or_default();
+        let rows = self.client.read(statement, deadline)?;
         Ok(rows.iter().filter_map(|row| Key::parse(&String::from_utf8(row.bytes(0).ok()?).ok()?).ok()).collect())
     }
 
     pub(super) fn key_obstacles(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<Obstacle>> {
-        let Some(snapshot) = self.snapshot(key, None, 0, deadline)? else { return Ok(Vec::new()) };
+        let snapshot = self.snapshot(key, None, 0, deadline)?;
         let now_ms = snapshot.now_ms();
         let grace = self.grace_for(&snapshot, deadline)?;
         let left = Some(recovery::grace_left(&snapshot, grace)).filter(|left| !left.is_zero());
@@ -123,7 +120,7 @@ impl Postgres {
                 let found = match status.map_or_else(|| self.key_status(key, deadline()), Ok) {
                     Ok(status) if status.is_unknown() => continue,
                     Ok(status) => Found::Key(key.clone(), status),
-                    Err(StoreError { kind: Config, text: why, .. }) => Found::Damaged(key.clone(), why),
+                    Err(StoreError { kind: Config, reason: None, text: why }) => Found::Damaged(key.clone(), why),
                     Err(error) => return Err(error),
                 };
                 if !visit(found) {

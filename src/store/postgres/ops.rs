@@ -107,7 +107,7 @@ impl Postgres {
         }
     }
 
-    /// Renews an unexpired lease without a write while a restore replaces the tables. This is safe, since nothing is
+    /// Renews an unexpired lease without a write while the tables are away. This is safe, since nothing is
     /// granted until a grace has followed. Otherwise rlock would stop a restore that runs under its own lock.
     fn renew_without_tables(&mut self, key: &Key, op: &Op, sent: BootInstant) -> Option<OpResult> {
         let Op::Renew(request) = op else { return None };
@@ -121,7 +121,7 @@ impl Postgres {
         Some(OpResult::Renew(RenewResult::Renewed { left_ms: request.ttl_ms, restored: false }))
     }
 
-    /// Reads a snapshot of `key`. First creates missing tables, or starts the grace after a possible loss of data.
+    /// Reads a snapshot of `key`. First starts the grace after a possible loss of data.
     pub(super) fn prepared_snapshot(
         &mut self,
         key: &Key,
@@ -130,10 +130,7 @@ impl Postgres {
         deadline: BootInstant,
     ) -> StoreResult<Snapshot> {
         loop {
-            let Some(snapshot) = self.snapshot(key, op, waiter_limit, deadline)? else {
-                self.client.create_tables(deadline)?;
-                continue;
-            };
+            let snapshot = self.snapshot(key, op, waiter_limit, deadline)?;
             if snapshot.first_seen != Some(self.client.tables.first_seen(&snapshot)) {
                 if let Some(assumed) = self.client.tables.assumed_first_seen(&snapshot) {
                     return Ok(Snapshot { first_seen: Some(assumed), ..snapshot });

@@ -61,8 +61,7 @@ impl Postgres {
             return Ok(self.grace);
         }
         let statement = read_flag(self.schema(), snapshot.now_ms());
-        let is_pooled =
-            self.client.is_pooled() || self.client.read(&statement, deadline)?.is_some_and(|rows| !rows.is_empty());
+        let is_pooled = self.client.is_pooled() || !self.client.read(&statement, deadline)?.is_empty();
         Ok(if is_pooled { LEAST_GRACE } else { self.grace })
     }
 

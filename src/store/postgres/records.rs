@@ -40,7 +40,7 @@ impl Postgres {
             folder.len() + 2,
             self.schema()
         );
-        let rows = self.client.read(&statement, deadline)?.unwrap_or_default();
+        let rows = self.client.read(&statement, deadline)?;
         let names = rows.iter().map(|row| row.parse::<usize>(1)).sum::<StoreResult<_>>()?;
         Ok((rows.iter().map(|row| row.text(0).into()).collect(), names))
     }
@@ -58,7 +58,7 @@ impl RecordStore for Postgres {
             self.schema(),
             sql::array("text", names)
         );
-        let rows = self.client.read(&statement, deadline)?.unwrap_or_default();
+        let rows = self.client.read(&statement, deadline)?;
         (rows.len() == names.len()).then(|| rows.iter().map(record).collect()).transpose()
     }
 
@@ -112,7 +112,7 @@ impl RecordStore for Postgres {
         Ok((leaves, names == PAGE))
     }
 
-    /// Does nothing, since a test write would create the tables. `doctor` reads the role's privileges instead.
+    /// Does nothing, since `doctor` writes nothing here. It reads the role's privileges instead.
     fn check_record(&mut self, _: &RecordName, _: BootInstant) -> StoreResult<()> {
         Ok(())
     }

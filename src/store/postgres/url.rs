@@ -32,7 +32,7 @@ use crate::net::url::digits;
 use crate::store::StoreErrorKind::{Indeterminate, Unavailable};
 use crate::store::own_client::Login;
 use crate::store::records::Recorded;
-use crate::store::{Access, Backend, BackendUrl, ClientSettings, Options, StoreError};
+use crate::store::{Access, Backend, BackendUrl, ClientSettings, Options, Reason, StoreError};
 use crate::text::short;
 use crate::trace;
 
@@ -300,7 +300,8 @@ impl BackendUrl for PostgresUrl {
     }
 
     fn advice(&self, error: &StoreError) -> Option<&'static str> {
-        matches!(error.kind, Indeterminate | Unavailable).then_some("check the server")
+        let is_outage = matches!(error.kind, Indeterminate | Unavailable) && error.reason != Some(Reason::NoTables);
+        is_outage.then_some("check the server")
     }
 
     fn acl(&self, pattern: &str, subcommands: &[String], _: &Options) -> Result<String, Error> {

@@ -80,7 +80,7 @@ impl Postgres {
             return Ok(early.map(|_| *id));
         }
         let ids: Vec<_> = claims.iter().map(|(_, id)| *id).collect();
-        // Without tables there is no row to poll. Wake a claim periodically, since only its request can recreate them.
+        // Without tables there is no row to poll. Wake a claim periodically, so that it notices their return.
         if self.client.tables.are_unusable() {
             self.client.pause();
             let next = until.min(BootInstant::now() + timing::REFRESH);
@@ -137,7 +137,7 @@ impl Postgres {
         let round_trips = self.client.state().round_trip.unwrap_or_default().min(timing::REFRESH) * 3;
         let deadline = BootInstant::now() + until.left().clamp(LEAST_TIMEOUT, timing::REFRESH) + round_trips;
         self.client.listen(claims.iter().map(|(_, id)| *id), deadline)?;
-        let rows = self.client.read(&sql::row_versions(self.schema(), claims), deadline)?.unwrap_or_default();
+        let rows = self.client.read(&sql::row_versions(self.schema(), claims), deadline)?;
         for (key, id) in claims {
             let row = rows.iter().find(|row| ClaimId::parse(row.text(0)) == Some(*id));
             let version = row.map(|row| row.parse(1)).transpose()?.unwrap_or_default();

@@ -382,6 +382,10 @@ impl Locking for Recorded {
     fn go_idle(&mut self) {
         self.store.go_idle();
     }
+
+    fn create_tables(&mut self, deadline: BootInstant) -> StoreResult<bool> {
+        self.store.create_tables(deadline)
+    }
 }
 
 impl Records for Recorded {

@@ -91,6 +91,7 @@ fn open(path: &Path) -> Result<ExportReader<Box<dyn Read>>, Error> {
 impl Import<'_> {
     fn merge_file(&mut self, path: &Path) -> anyhow::Result<()> {
         let mut reader = open(path)?;
+        self.client.request(|store, deadline| store.create_tables(deadline))?;
         while let Some(item) = reader.next() {
             match item {
                 Ok((key, exported)) => {

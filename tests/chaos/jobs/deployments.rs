@@ -99,6 +99,7 @@ impl Deployment {
 
     fn with_databases(mut self) -> Self {
         let primary = PgServer::placed(PORT, "listen_addresses = '*'", |command| self.network.on(0, command));
+        let primary = primary.with_tables();
         let standby = primary.placed_standby(PORT, &Network::address(0), |command| self.network.on(1, command));
         primary.set("synchronous_standby_names", "*");
         self.databases = vec![primary, standby];

@@ -158,7 +158,7 @@ fn fish_completes_options_held_keys_and_the_command() {
         assert_eq!(done.stderr, "", "{line}");
         done.stdout.lines().map(|line| line.split('\t').next().unwrap().to_owned()).collect::<Vec<_>>()
     };
-    let all = "acquire check completions doctor export fence force-release history hold import inspect list \
+    let all = "acquire check completions doctor export fence force-release history hold import init inspect list \
          metrics release renew retire run stats status ttl";
     for (typed, wanted) in [
         ("rlock ", &all.split(' ').collect::<Vec<_>>()[..]),

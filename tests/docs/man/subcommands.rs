@@ -127,6 +127,7 @@ fn related(command: &clap::Command) -> Vec<(String, u8)> {
         "status" | "retire" | "history" | "stats" | "check" | "metrics" => &["monitoring"],
         "doctor" => &["stores", "redis"],
         "export" | "import" => &["stores"],
+        "init" => &["postgres"],
         "fence" => &["fencing"],
         _ => &["install"],
     };

@@ -2,20 +2,22 @@
 
 use kit::until;
 
-use super::{Fixture, acl, as_owner, used};
+use super::{acl, as_owner, empty, init, used};
 use crate::docs::markdown::blocks;
 
 /// Stands in for a cron that starts a finished job again and again.
-const CRON: &str = r#"until test -e stop; do "$R" run -q -k job --once v1 echo ran; echo >> ticks; done"#;
+const CRON: &str =
+    r#"until test -e stop; do "$R" run -q -k job --store-timeout 1s --once v1 echo ran; echo >> ticks; done"#;
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn a_restore_under_another_name_keeps_the_runs_out() {
+fn runs_do_no_harm_to_the_restore_of_a_whole_database() {
     let fixture = used("");
     let server = &fixture.store;
     server.sql("ALTER ROLE app CREATEDB; CREATE USER jobs; GRANT jobs TO app");
     server.sql("CREATE DATABASE locks OWNER app");
     let url = format!("postgres://app@127.0.0.1:{}/locks", server.port);
+    init(&fixture, &url).code(0);
     fixture.run("job", &["--url", &url, "--once=v1", "echo", "ran"]).done().code(0);
     as_owner(&fixture, "pg_dump -Fc locks > locks.dump; dropdb --force locks").done().code(0);
 
@@ -28,7 +30,7 @@ fn a_restore_under_another_name_keeps_the_runs_out() {
     let procedure = page.iter().find(|block| block.heading == "Restoring a whole database").unwrap();
     for line in procedure.text.lines() {
         tick();
-        as_owner(&fixture, line).done().code(0);
+        as_owner(&fixture, &line.replace("rlock ", r#""$R" "#)).env("RLOCK_URL", &url).done().code(0);
     }
     tick();
     fixture.write("stop", "");
@@ -60,7 +62,7 @@ fn a_migration_needs_again_after_a_restore() {
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn a_restore_into_an_administrators_new_tables_keeps_the_records() {
-    let fixture = Fixture::new();
+    let fixture = empty();
     let tables = acl(&fixture, &fixture.url());
     let run = || fixture.run("job", &["-q", "--once=v1", "echo", "ran"]).done();
     fixture.store.sql(&tables);
@@ -78,7 +80,7 @@ fn a_copy_of_unused_tables_is_a_restore_unless_it_has_only_the_schema() {
     for (option, grants_again) in
         ["--no-comments", "--schema-only"].into_iter().flat_map(|it| [(it, false), (it, true)])
     {
-        let fixture = Fixture::new();
+        let fixture = empty();
         fixture.store.sql(&acl(&fixture, &fixture.url()));
         as_owner(&fixture, &format!("pg_dump --clean {option} app > dump; psql -qf dump")).done().code(0);
         if grants_again {

@@ -63,6 +63,7 @@ fn a_pooler_gets_no_session_state_even_after_an_error() {
     let url = postgres_url(&[port]);
     let psql = kit::postgres_program("psql");
     let [mut holder, mut waiter] = runs(&format!("{url}?rlock-schema=new"));
+    assert_eq!(holder.create_tables(after(60_000)), Ok(true));
     holder.acquire("job", 1);
     waiter.enqueue("job", 2);
     waiter.stays_asleep("job", 2);

@@ -7,7 +7,7 @@ use rlock::store::StoreError;
 use rlock::store::StoreErrorKind::Unavailable;
 
 use super::session::Session;
-use super::{Fixture, acl, as_owner, used};
+use super::{Fixture, acl, as_owner, empty, init, used};
 use crate::store::support::{StoreExt as _, runs};
 
 const REVOKE: &str = "REVOKE EXECUTE ON FUNCTION version FROM PUBLIC; \
@@ -31,9 +31,10 @@ fn intercept(fixture: &Fixture, name: &str, parameters: &str, result: &str, prel
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn restores_are_guarded_without_the_version_and_the_list_of_roles() {
-    let fixture = Fixture::new();
+    let fixture = empty();
     let url = other_login(&fixture);
     fixture.store.sql(REVOKE);
+    init(&fixture, &fixture.url()).is(0, "");
     fixture.run("job", &["true"]).done().is(0, "");
     assert!(!fixture.store.log().contains("denied"));
     fixture.store.sql(&acl(&fixture, &url));
@@ -48,7 +49,7 @@ fn restores_are_guarded_without_the_version_and_the_list_of_roles() {
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn a_first_run_on_prepared_tables_needs_no_list_of_sessions() {
-    let fixture = Fixture::new();
+    let fixture = empty();
     fixture.store.sql("ALTER DATABASE app OWNER TO postgres; REVOKE SELECT ON pg_stat_activity FROM PUBLIC");
     fixture.store.sql(&acl(&fixture, &fixture.url()));
     fixture.store.sql("REVOKE EXECUTE ON FUNCTION starts_with FROM PUBLIC");
@@ -80,14 +81,16 @@ fn a_session_blocks_no_run_if_any_role_that_it_may_set_can_read_the_tables() {
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn a_superusers_session_does_not_make_a_first_run_try_every_role() {
-    let fixture = Fixture::new();
+    let fixture = empty();
     let server = &fixture.store;
     server.sql("DO $$ BEGIN FOR n IN 1..500 LOOP EXECUTE 'CREATE ROLE user' || n; END LOOP; END $$");
     server.sql("CREATE SEQUENCE calls");
     intercept(&fixture, "pg_has_role", "oid, oid, text", "bool", "PERFORM nextval('public.calls')");
     let mut other = Session::open(server, "rlock");
     other.run("SELECT");
-    fixture.run("job", &["true"]).env("RLOCK_URL", fixture.url().replace("app@", "postgres@")).done().code(0);
+    let url = fixture.url().replace("app@", "postgres@");
+    init(&fixture, &url).code(0);
+    fixture.run("job", &["true"]).env("RLOCK_URL", url).done().code(0);
     let calls: u32 = server.sql("SELECT last_value FROM calls WHERE is_called").parse().unwrap();
     assert!(calls < 500, "{calls} calls");
 }

@@ -1,16 +1,16 @@
 //! The database's other users: its subscribers, its backups, its statistics and its standbys.
 
-use kit::{PgServer, TestStore as _, until};
+use kit::{PgServer, until};
 use nix::sys::signal::Signal;
 
-use super::{Fixture, acl, as_owner, doctor, used};
+use super::{Fixture, acl, as_owner, doctor, empty, init, used};
 use crate::store::support::{StoreExt as _, runs};
 
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn tables_join_a_publication_only_when_asked_to() {
-    let fixture = Fixture::at(PgServer::with("wal_level = logical"));
-    let (publisher, subscriber) = (&fixture.store, PgServer::start());
+    let fixture = Fixture::at(PgServer::empty("wal_level = logical"));
+    let (publisher, subscriber) = (&fixture.store, PgServer::empty(""));
     subscriber.sql("CREATE TABLE orders (id int PRIMARY KEY)");
     publisher.sql("CREATE TABLE orders (id int PRIMARY KEY); CREATE PUBLICATION everything FOR ALL TABLES");
     let source = format!("host=127.0.0.1 port={} user=postgres dbname=app", publisher.port);
@@ -20,7 +20,7 @@ fn tables_join_a_publication_only_when_asked_to() {
         until("the order has come", || subscriber.sql("SELECT max(id) FROM orders") == id.to_string());
         until("all is copied", || subscriber.sql("SELECT bool_and(srsubstate = 'r') FROM pg_subscription_rel") == "t");
     };
-    fixture.run("job", &["true"]).done().assert_message(78, &["publication `everything`", "doctor --acl"]);
+    init(&fixture, &fixture.url()).assert_message(78, &["publication `everything`", "doctor --acl"]);
     assert!(doctor(&fixture, &fixture.url()).stdout.contains("would send rlock's tables"));
     replicates(1);
 
@@ -37,17 +37,19 @@ fn tables_join_a_publication_only_when_asked_to() {
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn only_a_publication_that_would_get_the_tables_is_an_obstacle() {
-    let fixture = Fixture::new();
+    let fixture = empty();
     let server = &fixture.store;
     server.sql("CREATE TABLE orders (id int PRIMARY KEY); CREATE PUBLICATION one FOR TABLE orders");
     if server.sql("SELECT current_setting('server_version_num')::int >= 150000") == "t" {
         server.sql("CREATE PUBLICATION shop FOR TABLES IN SCHEMA public");
         let url = format!("{}?rlock-schema=public", fixture.url());
-        fixture.run("job", &["--url", &url, "true"]).done().assert_message(78, &["publication `shop`,"]);
+        init(&fixture, &url).assert_message(78, &["publication `shop`,"]);
     }
+    init(&fixture, &fixture.url()).is(0, "");
     fixture.run("job", &["true"]).done().code(0);
     assert!(!doctor(&fixture, &fixture.url()).code(0).stdout.contains("publication"));
     server.sql("CREATE PUBLICATION later FOR ALL TABLES");
+    init(&fixture, &fixture.url()).is(0, "");
     fixture.run("job", &["--once=v1", "true"]).done().code(0);
     assert!(doctor(&fixture, &fixture.url()).code(0).stdout.contains("publication `later` sends"));
 }
@@ -55,7 +57,7 @@ fn only_a_publication_that_would_get_the_tables_is_an_obstacle() {
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn the_owner_can_dump_the_database_whoever_has_created_the_tables() {
-    let fixture = Fixture::new();
+    let fixture = empty();
     let server = &fixture.store;
     server.sql("CREATE USER jobs PASSWORD 'x'");
     let url = fixture.url().replace("app@", "jobs:x@");
@@ -67,6 +69,7 @@ fn the_owner_can_dump_the_database_whoever_has_created_the_tables() {
     works("pg_dump -Fc app > dump; pg_restore --clean -d app dump");
 
     server.sql("DROP SCHEMA rlock CASCADE; GRANT CREATE ON DATABASE app TO jobs");
+    init(&fixture, &url).code(0);
     works("pg_dump app > dump");
 
     // As 0.3.0 has left them.

@@ -8,7 +8,7 @@ use rlock::store::StoreError;
 use rlock::store::StoreErrorKind::Unavailable;
 
 use super::session::Session;
-use super::{Fixture, acl, as_owner, connections, used};
+use super::{Fixture, acl, as_owner, connections, empty, init, used};
 use crate::store::support::{StoreExt as _, runs};
 
 /// Restores the tables without the rights of other roles, like a restore that is still building a slow index.
@@ -164,7 +164,7 @@ fn a_holder_that_is_locked_out_stays_in_sight_in_session_mode() {
 fn a_dump_from_before_the_first_run_shows_its_restore() {
     // The SQL of 0.5.0 stored nothing, so only a connected pg_restore shows it.
     for is_of_0_5_0 in [false, true] {
-        let fixture = Fixture::new();
+        let fixture = empty();
         fixture.store.sql(&acl(&fixture, &fixture.url()));
         if is_of_0_5_0 {
             let mark = fixture.store.sql("SELECT conname FROM pg_constraint WHERE conname LIKE 'rlock1%'");
@@ -205,11 +205,13 @@ fn a_waiter_waits_for_its_rights() {
 #[ignore = "needs PostgreSQL"]
 fn new_tables_have_only_the_usual_grace() {
     for is_by_administrator in [false, true] {
-        let fixture = Fixture::new();
+        let fixture = empty();
         let mut application = Session::open(&fixture.store, "shop");
         application.run("SELECT");
         if is_by_administrator {
             fixture.store.sql(&acl(&fixture, &fixture.url()));
+        } else {
+            init(&fixture, &fixture.url()).is(0, "");
         }
         let [mut first] = runs(&fixture.url());
         first.set_grace(Duration::from_secs(20));

@@ -29,8 +29,8 @@ fn dump(fixture: &Fixture, options: &str) -> Vec<String> {
     lines.join("\n").split(";\n").map(Into::into).collect()
 }
 
-/// Returns the statements after which a new run has created tables, which would have failed the restore.
-fn unsafe_moments(program: &str, options: &str) -> Vec<String> {
+/// Asserts that no new run gets the holder's lock, or creates tables, which would fail the restore.
+fn restore_between_runs(program: &str, options: &str) {
     let (fixture, url) = with_two_roles();
     let server = &fixture.store;
     let statements = dump(&fixture, options);
@@ -39,7 +39,6 @@ fn unsafe_moments(program: &str, options: &str) -> Vec<String> {
 
     let mut restore = Session::open(server, program);
     let tables = || server.sql("SELECT count(*) FROM pg_tables WHERE schemaname = 'rlock'");
-    let mut moments = Vec::new();
     for (statement, claim) in statements.iter().zip(2..) {
         restore.run(statement);
         let before = tables();
@@ -50,22 +49,18 @@ fn unsafe_moments(program: &str, options: &str) -> Vec<String> {
         newcomer.set_grace(Duration::ZERO);
         let answer = newcomer.try_acquire("job", claim);
         assert!(!matches!(answer, Ok(AcquireResult::Granted { .. })), "an overlap after {statement}");
-        if tables() != before {
-            moments.push(statement.clone());
-            server.sql("DROP SCHEMA rlock CASCADE");
-        }
+        assert_eq!(tables(), before, "after {statement}");
     }
     expect!(holder.try_renew("job", 1), Ok(RenewResult::Renewed { .. }));
     assert_eq!(server.sql("SELECT id FROM orders"), "7");
-    moments
 }
 
 #[test]
 #[ignore = "needs PostgreSQL; slow: 20 s"]
-fn a_run_can_harm_only_a_restore_by_psql_and_only_while_the_schema_is_absent() {
-    assert_eq!(unsafe_moments("psql", ""), ["DROP SCHEMA rlock"]);
-    assert_eq!(unsafe_moments("psql", "-N rlock"), [""; 0]);
-    assert_eq!(unsafe_moments("pg_restore", ""), [""; 0]);
+fn a_run_harms_no_restore_at_any_statement() {
+    restore_between_runs("psql", "");
+    restore_between_runs("psql", "-N rlock");
+    restore_between_runs("pg_restore", "");
 }
 
 /// The owner can use the tables as soon as they have their primary keys, but other roles only after the last index.

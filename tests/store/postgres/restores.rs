@@ -9,7 +9,7 @@ use rlock::store::StoreError;
 use rlock::store::StoreErrorKind::Unavailable;
 
 use super::session::Session;
-use super::{Fixture, acl, as_owner, doctor, used};
+use super::{acl, as_owner, empty, init, used};
 use crate::store::support::{StoreExt as _, runs};
 
 /// Loading it waits for as long as the table `gate` of another schema has no row.
@@ -73,6 +73,7 @@ fn a_grace_follows_whatever_has_lost_the_claims() {
         let [mut holder, mut newcomer] = runs(&fixture.url());
         holder.acquire("job", 1);
         as_owner(&fixture, loss).done().code(0);
+        init(&fixture, &fixture.url()).is(0, "");
         holder.set_grace(Duration::from_secs(600));
         newcomer.set_grace(Duration::from_secs(600));
         until("it meets a grace", || match newcomer.try_acquire("job", 2) {
@@ -91,6 +92,8 @@ fn a_holder_and_its_waiter_do_not_overlap_when_the_schema_is_dropped() {
     let holder = fixture.holder("job", &["--recovery-grace=8s", "-c", "read x < go; touch ended"]);
     let waiter = fixture.waiter("job", 1, &["--recovery-grace=8s", "test", "-e", "ended"]);
     fixture.store.sql("DROP SCHEMA rlock CASCADE");
+    holder.await_message();
+    init(&fixture, &fixture.url()).is(0, "");
     fixture.waiting("job", 1);
     assert_ne!(fixture.store.sql("SELECT began_ms FROM rlock.rlock_epoch"), "0");
     fixture.go();
@@ -111,6 +114,10 @@ fn nobody_creates_the_tables_that_a_restore_is_about_to_create() {
         until("they are dropped", || count("pg_stat_activity WHERE wait_event = 'PgSleep'") == "1");
         expect!(holder.try_renew("job", 1), Ok(RenewResult::Renewed { restored: false, .. }));
         expect!(newcomer.try_acquire("job", 2), Err(StoreError { kind: Unavailable, text: why, .. }) if why.contains("a restore"));
+        for line in ["init", "import /dev/null"] {
+            let done = fixture.rlock(line.split(' ').chain(["--store-timeout=1s"])).done().code(69);
+            assert!(done.stderr.contains("may be in a restore") || done.stderr.contains("did not answer"), "{done:?}");
+        }
         assert_eq!(count("pg_tables WHERE schemaname = 'rlock'"), "0");
     }
 }
@@ -151,15 +158,15 @@ fn incomplete_tables_are_not_written() {
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn an_administrators_empty_schema_works_once_psql_has_ended() {
-    let fixture = Fixture::new();
+    let fixture = empty();
     let mut psql = Session::open(&fixture.store, "psql");
     psql.run("CREATE USER jobs PASSWORD 'x'; CREATE SCHEMA rlock AUTHORIZATION jobs");
-    let run = fixture.run("job", &["echo", "ran"]).env("RLOCK_URL", fixture.url().replace("app@", "jobs:x@")).start();
-    run.await_message();
-    assert!(doctor(&fixture, &fixture.url()).code(1).stdout.contains("may be in a restore"));
+    let url = fixture.url().replace("app@", "jobs:x@");
+    let waiting = fixture.rlock(["init"]).env("RLOCK_URL", &url).start();
+    waiting.await_message();
     drop(psql);
-    let done = run.done().code(0);
-    assert!(done.stdout == "ran\n" && done.stderr.contains("end that session"), "{done:?}");
+    assert!(waiting.done().code(0).stderr.contains("end that session"));
+    fixture.run("job", &["echo", "ran"]).env("RLOCK_URL", &url).done().is(0, "ran\n");
 }
 
 #[test]
@@ -172,7 +179,9 @@ fn tables_that_replace_those_of_a_holder_behind_a_pooler_begin_with_a_grace() {
         let [mut holder] = runs(&pooled);
         holder.acquire("job", 1);
         as_owner(&fixture, &format!("PGAPPNAME=shop psql {pooled} -c 'DROP SCHEMA rlock CASCADE'")).done().code(0);
-        let [mut newcomer] = runs(&if is_newcomer_pooled { pooled } else { fixture.url() });
+        let url = if is_newcomer_pooled { pooled } else { fixture.url() };
+        init(&fixture, &url).is(0, "");
+        let [mut newcomer] = runs(&url);
         newcomer.set_grace(Duration::from_secs(600));
         expect!(newcomer.try_acquire("job", 2), Err(StoreError { kind: Unavailable, text: why, .. }) if why.contains("reclaim"));
         expect!(holder.try_renew("job", 1), Ok(RenewResult::Renewed { restored: true, .. }));
@@ -199,17 +208,6 @@ fn maintenance_and_an_upgrade_are_no_loss() {
             "SELECT sum(indexrelid::bigint) FROM pg_index WHERE indisprimary AND indrelid::regclass::text ~ 'rlock'"
         )
     );
-}
-
-#[test]
-#[ignore = "needs PostgreSQL"]
-fn doctor_advises_dumps_without_the_tables_only_in_a_shared_database() {
-    let fixture = used("");
-    let advice = |query| doctor(&fixture, &(fixture.url() + query)).code(0).stdout;
-    assert!(!advice("").contains("pg_dump"));
-    fixture.store.sql("CREATE TABLE orders ()");
-    assert!(advice("").contains("pg_dump -N rlock"));
-    assert!(advice("?rlock-schema=public").contains("pg_dump -T 'public.rlock_*'"));
 }
 
 #[test]

@@ -1,48 +1,29 @@
-//! The tables: who creates them, who may use them, and what keeps their answers true.
+//! The tables: who may use them, and what keeps their answers true.
 
-use kit::{PgServer, id};
+use kit::id;
 
-use super::{Fixture, doctor, used};
+use super::{doctor, empty, init, used};
 use crate::store::support::StoreExt as _;
-
-const TABLES: &str = "SELECT string_agg(DISTINCT schemaname, ',') FROM pg_stat_user_tables";
-
-#[test]
-#[ignore = "needs PostgreSQL"]
-fn reading_creates_nothing_and_twenty_first_runs_create_the_tables_once() {
-    let fixture = Fixture::at(PgServer::with("default_transaction_isolation = serializable"));
-    fixture.store.sql("CREATE SCHEMA AUTHORIZATION app");
-    for line in ["list", "inspect job", "ttl job", "history job", "stats", "status", "metrics", "doctor"] {
-        let done = fixture.rlock(line.split(' ')).done();
-        assert!(matches!(done.status.code(), Some(0 | 1)), "{line}: {done:?}");
-    }
-    assert_eq!(fixture.store.sql(TABLES), "");
-    let runs = [(); 20].map(|()| fixture.run("job", &["-c", "mkdir alone && rmdir alone"]).start());
-    for run in runs {
-        run.done().code(0);
-    }
-    assert_eq!(fixture.store.sql(TABLES), "rlock");
-    let log = fixture.store.log();
-    assert!(!log.contains("serialize") && !log.contains("already exists"), "{log}");
-}
 
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn the_printed_rights_are_enough_and_roles_exclude_each_other() {
-    let fixture = Fixture::new();
+    let fixture = empty();
     fixture
         .store
         .sql("CREATE USER \"o'\"\"ne\" PASSWORD 'x'; CREATE USER two PASSWORD 'x'; CREATE USER reader PASSWORD 'x'");
     let url = |role: &str| fixture.url().replace("app@", &format!("{role}:x@"));
     let by = |role, line: &str| fixture.rlock(line.split(' ')).env("RLOCK_URL", url(role)).done();
     for role in ["o'%22ne", "two"] {
-        by(role, "run -k job true").assert_message(77, &["doctor --acl"]);
+        init(&fixture, &url(role)).assert_message(77, &["doctor --acl"]);
         assert!(doctor(&fixture, &url(role)).code(1).stdout.contains("cannot lock"));
         fixture.store.sql(&by(role, "doctor --acl *").code(0).stdout);
         doctor(&fixture, &url(role)).code(0);
+        init(&fixture, &url(role)).is(0, "");
         fixture.store.sql("DELETE FROM rlock.rlock_epoch");
         by(role, "run -k job --once v1 --supersede=1 --again true").code(0);
     }
+    by("reader", "run -k job true").assert_message(77, &["doctor --acl"]);
     by("o'%22ne", "acquire -k job --ttl=1h").code(0);
     by("two", "run -n -k job true").code(75);
     fixture.store.sql(&by("reader", "doctor --acl * --for status,inspect").code(0).stdout);

@@ -6,7 +6,7 @@ use std::net::TcpListener;
 
 use kit::{Certificates, Cmd, Fate, LOOPBACK_NAMES, PgServer, Proxy, postgres_program};
 
-use super::{Fixture, doctor};
+use super::{Fixture, doctor, init};
 
 const ACCESS: &str = "hostnossl all onlytls all reject\nhostssl all notls all reject\nhostssl all client all cert\n\
     host all plain all password\nlocal all secure md5";
@@ -106,6 +106,9 @@ fn a_url_connects_as_it_does_in_psql() {
     let (fixture, own) = encrypted();
     let other = Certificates::new();
     write_home(&fixture, &own);
+    // `list` needs tables that every role may read, in both databases.
+    init(&fixture, &format!("postgres://postgres@127.0.0.1:{}/postgres", fixture.store.port)).code(0);
+    fixture.store.sql("GRANT pg_read_all_data TO app, odd, old");
     fs::copy(fixture.path("home/.pg_service.conf"), fixture.path("pg_service.conf")).unwrap();
     let socket = fixture.store.dir.path().to_str().unwrap();
     let values = [
@@ -142,6 +145,7 @@ fn the_parameters_of_providers_lead_to_the_same_locks() {
     let (_pooler, pooled) = fixture.store.pooler();
     let direct = fixture.store.port;
     fixture.rlock(["acquire", "-k", "job", "--ttl=1h"]).done().code(0);
+    init(&fixture, &format!("{}?rlock-schema=other", fixture.url())).code(0);
     let ca = certificates.path("ca.pem");
     let cases = [
         (direct, "sslmode=require&channel_binding=require", 75),

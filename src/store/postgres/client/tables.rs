@@ -4,11 +4,12 @@ use super::connection::Reply;
 use super::{Client, Row, errors};
 use crate::clock::BootInstant;
 use crate::store::StoreErrorKind::{Config, Unavailable};
-use crate::store::StoreResult;
 use crate::store::postgres::catalog::{Blocker, Catalog, Roles};
 use crate::store::postgres::creation;
 use crate::store::postgres::first_seen::FirstSeen;
 use crate::store::postgres::layout::{FORMAT, Origin, Snapshot};
+use crate::store::{Reason, StoreError, StoreResult};
+use crate::timing;
 
 /// The SQLSTATEs that mean the tables are being changed: a missing table, a failed check, and a missing primary key.
 const OF_CHANGED_TABLES: [&str; 3] = [errors::NO_TABLE, "22012", "42P10"];
@@ -26,7 +27,10 @@ pub(in crate::store::postgres) struct SeenTables {
     is_locked_out: bool,
     /// The origin of the tables in which this role was refused the write of [`FirstSeen`].
     first_seen_refused_in: Option<Origin>,
-    missing_since: Option<BootInstant>,
+    /// When the tables were last found missing and the error for that, unless they have turned up since.
+    missing: Option<(BootInstant, StoreError)>,
+    /// Tells a run at once that the tables are missing, while it keeps trying.
+    pub(in crate::store::postgres) warning: Option<String>,
 }
 
 impl SeenTables {
@@ -76,7 +80,15 @@ impl SeenTables {
     fn note_origin(&mut self, origin: Origin) {
         self.were_replaced |= self.origin.is_replaced_by(origin);
         self.origin = origin;
-        self.missing_since = None;
+        self.missing = None;
+    }
+
+    /// Replaces the `error` of a read that ran into its `deadline` just after the tables were found missing. A run's
+    /// last try may have almost no time, and must not hide the cause.
+    pub(super) fn explain_timeout(&self, error: StoreError, deadline: BootInstant) -> StoreError {
+        let is_late = error.is_transient() && deadline.left().is_zero();
+        let missing = self.missing.as_ref().filter(|(at, _)| is_late && deadline.since(*at) < timing::LONGEST_TRY);
+        missing.map_or(error, |(_, missing)| missing.clone())
     }
 }
 
@@ -91,39 +103,42 @@ impl Client {
             .map_err(|why| Config.error(format!("{} does not describe itself as PostgreSQL does: {why}", self.url)))
     }
 
-    /// The sum of the primary keys' oids when an administrator created the tables. Unlike the whole catalog, it needs
+    /// The sum of the primary keys' oids when the tables were created. Unlike the whole catalog, it needs
     /// no right to `pg_stat_activity`.
     fn created_as(&mut self, deadline: BootInstant) -> StoreResult<Option<u64>> {
         let reply = self.on_primary(&creation::created_as(&self.url.schema), false, deadline)?;
         Ok(self.rows_of(reply)?.first().and_then(|row| row.parse(0).ok()))
     }
 
-    /// Reads the catalog, and fails if the tables exist but are incomplete.
-    fn examine_tables(&mut self, deadline: BootInstant) -> StoreResult<Catalog> {
+    /// Fails if the catalog shows that the tables are missing or incomplete.
+    fn examine_tables(&mut self, deadline: BootInstant) -> StoreResult<()> {
         let catalog = self.catalog(deadline)?;
         self.tables.are_unusable = !catalog.is_whole();
-        if self.tables.are_unusable && catalog.has_tables() {
-            self.tables.were_replaced = true;
-            return Err(catalog.incomplete(&self.url));
+        if !catalog.has_tables() {
+            let error = catalog.missing(&self.url, self.keeps_leases);
+            if self.keeps_leases && self.tables.missing.is_none() {
+                self.tables.warning = Some(error.text.clone());
+            }
+            self.tables.missing = Some((BootInstant::now(), error.clone()));
+            return Err(error);
         }
-        Ok(catalog)
+        self.tables.missing = None;
+        self.tables.were_replaced |= self.tables.are_unusable;
+        if self.tables.are_unusable { Err(catalog.incomplete(&self.url)) } else { Ok(()) }
     }
 
-    pub(in crate::store::postgres) fn create_tables(&mut self, deadline: BootInstant) -> StoreResult<()> {
-        let catalog = self.examine_tables(deadline)?;
-        if catalog.has_tables() {
-            return Ok(());
+    /// Creates the tables if they are missing, and returns whether they were.
+    pub(in crate::store::postgres) fn create_tables(&mut self, deadline: BootInstant) -> StoreResult<bool> {
+        match self.on_tables("", false, deadline) {
+            Err(error) if error.reason == Some(Reason::NoTables) => {}
+            result => return result.map(|_| false),
         }
-        let now = BootInstant::now();
-        let has_seen_tables = self.tables.origin.is_known() || self.tables.were_replaced;
-        let absence = has_seen_tables.then(|| now.since(*self.tables.missing_since.get_or_insert(now)));
-        if let Some(creation_error) = catalog.creation_error(&self.url, absence) {
-            return Err(creation_error);
+        if let Some(error) = self.catalog(deadline)?.creation_error(&self.url) {
+            return Err(error);
         }
         // Always require a grace behind a pooler, where a holder may have no server session that would reveal it.
-        let statement = creation::by_run(&self.url.schema, has_seen_tables || self.is_pooled());
-        let reply = self.on_primary(&statement, true, deadline)?;
-        self.rows_of(reply).map(drop)
+        let reply = self.on_primary(&creation::by_init(&self.url.schema, self.is_pooled()), true, deadline)?;
+        self.rows_of(reply).map(|_| true)
     }
 
     /// If `snapshot` shows new tables, finds a session that lacks the privileges to reclaim its lock in them.
@@ -198,8 +213,8 @@ impl Client {
         self.write(&statements, deadline).map(drop)
     }
 
-    /// Validates the rows of [`creation::check`] and returns the remaining rows, or `None` if there are no tables.
-    pub(super) fn rows_after_check(&mut self, reply: Reply, deadline: BootInstant) -> StoreResult<Option<Vec<Row>>> {
+    /// Validates the rows of [`creation::check`] and returns the remaining rows.
+    pub(super) fn rows_after_check(&mut self, reply: Reply, deadline: BootInstant) -> StoreResult<Vec<Row>> {
         if let Some(format) = reply.rows.first().filter(|format| format.parse(0) != Ok(FORMAT)) {
             return Err(errors::other_format(&self.url, format.text(0)));
         }
@@ -209,13 +224,10 @@ impl Client {
             self.tables.format_rows = reply.rows[0].parse(1)?;
         }
         match reply.error.as_ref().map(|error| error.code.as_str()) {
-            Some(errors::NO_TABLE) if reply.rows.is_empty() => return Ok(None),
-            Some(errors::DUPLICATE) => return Ok(Some(Vec::new())),
+            Some(errors::DUPLICATE) => return Ok(Vec::new()),
             // A permission error can also mean a restore in progress, since a restore grants privileges last.
             Some(code) if code == errors::DENIED || OF_CHANGED_TABLES.contains(&code) => {
-                if !self.examine_tables(deadline)?.has_tables() {
-                    return Ok(None);
-                }
+                self.examine_tables(deadline)?;
                 if code != errors::DENIED {
                     return Err(Unavailable.error(format!("{}: rlock's tables are being changed", self.url)));
                 }
@@ -225,6 +237,6 @@ impl Client {
         self.tables.is_locked_out = reply.error.as_ref().is_some_and(|error| error.code == errors::DENIED);
         let rows = self.rows_of(reply);
         let rows = if self.tables.were_replaced { rows.map_err(errors::as_outage) } else { rows };
-        Ok(Some(rows?.into_iter().skip(2).collect()))
+        Ok(rows?.into_iter().skip(2).collect())
     }
 }

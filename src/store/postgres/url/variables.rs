@@ -23,7 +23,8 @@ pub(super) fn complete(in_url: Parameters, home: &Path) -> Result<(Parameters, O
             "gets its {part} from {source}, so jobs without that would lock elsewhere; write the {part} into the URL"
         ));
     }
-    if Parameters::default().with_environment(home).is_ok_and(|variables| !names_another_server(&variables, &own_hosts)) {
+    if Parameters::default().with_environment(home).is_ok_and(|variables| !names_another_server(&variables, &own_hosts))
+    {
         return Ok((merged, None));
     }
     let why = "PGHOST, PGPORT or PGSERVICE names another server: give rlock its own settings in the URL";
