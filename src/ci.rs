@@ -14,7 +14,8 @@ use nix::unistd::{Pid, getppid};
 use self::foreground::is_in_foreground_of;
 pub(crate) use self::github::{GitHubJob, JobWatch, is_in_job};
 pub(crate) use self::gitlab::is_of_gitlab;
-use self::inherited::{is_on, lineage};
+use self::inherited::is_on;
+pub(crate) use self::inherited::lineage;
 use crate::child::Process;
 
 /// How often rlock checks whether the CI job has ended.

@@ -37,7 +37,7 @@ pub(crate) use self::transfer::TransferArgs;
 pub(crate) use self::usage_error::takes_next_word;
 use self::usage_error::{explain, explain_dashed_value, similar_subcommand, wants_value};
 use crate::registry;
-use crate::text::abridged;
+use crate::text::{abridged, without_wrapping};
 
 /// The maximum length of a usage error in characters, however long the argument that it quotes.
 const LONGEST_ERROR: usize = 400;
@@ -73,6 +73,11 @@ impl Global {
         self.url_from_environment = from_environment("url");
         self.config_from_environment = from_environment("config");
         self.recovery_grace_from_environment = from_environment("recovery_grace");
+        let unwrapped =
+            |id| matches.get_raw(id)?.next()?.to_str().filter(|_| from_environment(id)).map(without_wrapping);
+        self.url = unwrapped("url").map(Into::into).or(self.url.take());
+        self.config = unwrapped("config").map(Into::into).or(self.config.take());
+        self.recovery_grace = unwrapped("recovery_grace").map(Into::into).or(self.recovery_grace.take());
         let ids =
             matches.ids().map(clap::Id::as_str).filter(|id| matches.value_source(id) == Some(ValueSource::CommandLine));
         self.given = ids.filter_map(long_name).collect();

@@ -27,7 +27,7 @@ mod totals;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::json;
 
 pub(crate) use self::dismissal::RetiredItems;
@@ -196,9 +196,35 @@ pub enum Cause {
     Superseded,
     /// A stop signal reached the running command, so it failed whatever its exit code.
     Stopped,
+    /// The run was skipped because a new cron expression does not catch up.
+    NewSchedule,
+    /// The run was refused for a placeholder, a blank or an empty part in its key, ID, name or store's path.
+    UnusableName,
+    /// The run was refused because /bin/sh would misread its line.
+    BashSyntax,
+    /// The run was refused because a pipe could hide a failure from `--once`.
+    UncheckedPipe,
+    /// The run was refused because another job without a name has its ID.
+    UnnamedJob,
+    /// The run was refused because the clocks disagree on its period.
+    WrongClock,
     /// A cause of a newer rlock.
     #[serde(other)]
     Other,
+}
+
+impl Cause {
+    /// Says why rlock refused the run, if it did.
+    pub(crate) fn refusal(self) -> Option<&'static str> {
+        Some(match self {
+            Self::UnusableName => "its key, ID, name or store has an unexpanded or empty variable, or a stray blank",
+            Self::BashSyntax => "its line needs --shell bash",
+            Self::UncheckedPipe => "its line has a pipe without pipefail",
+            Self::UnnamedJob => "another program has taken its ID, so it needs a --name",
+            Self::WrongClock => "a clock is wrong by more than an hour",
+            _ => return None,
+        })
+    }
 }
 
 /// Counts of skipped runs, by reason.
@@ -225,7 +251,7 @@ struct Earlier {
 
 /// One log entry, in its stored form. Durations and times are milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, remote = "Self")]
 pub struct LogEntry {
     /// When the entry was written, since 1970 on the store's clock. The store sets it.
     #[serde(skip_serializing_if = "is_default")]
@@ -271,6 +297,23 @@ pub struct LogEntry {
     /// The members that only some entries have, and those of a newer rlock.
     #[serde(flatten)]
     pub unknown: BTreeMap<String, serde_json::Value>,
+}
+
+impl Serialize for LogEntry {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Self::serialize(self, serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for LogEntry {
+    /// Up to 0.7.0, a run stored its first word as the program's name, even if that was a line with a password.
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut entry = Self::deserialize(deserializer)?;
+        if entry.held_ms.is_none() && entry.is_failure() {
+            metadata::remove_shell(&mut entry.metadata);
+        }
+        Ok(entry)
+    }
 }
 
 impl LogEntry {
@@ -494,6 +537,11 @@ impl LogEntry {
         // Serialization cannot fail, because all map keys are strings.
         serde_json::to_string(self).unwrap_or_default()
     }
+}
+
+/// Encodes a stored entry again, without what a reader drops.
+fn rewrite(json: &mut String) {
+    *json = serde_json::from_slice(json.as_bytes()).map_or(std::mem::take(json), |entry: LogEntry| entry.to_json());
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

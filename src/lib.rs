@@ -44,6 +44,7 @@ pub mod registry;
 pub mod report;
 #[doc(hidden)]
 pub mod run;
+mod secret;
 #[doc(hidden)]
 pub mod settings;
 #[doc(hidden)]
@@ -116,6 +117,8 @@ fn dispatch(cli: &Cli) -> anyhow::Result<Exit> {
     let (settings, task) = Settings::read(cli)?;
     match task {
         Task::Run(run) => run::run(&settings, &run),
+        // A refused request ends like a run, with an entry in the log.
+        Task::Hold(run, _) | Task::Acquire(run, _) if run.refusal.is_some() => run::run(&settings, &run),
         Task::Hold(run, format) => run::holding::hold(&settings, &run, format),
         Task::Acquire(run, format) => match &run.github_job {
             Some(job) => subcommand::follow_job::acquire(&settings, &run, format, job),

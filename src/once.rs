@@ -59,7 +59,7 @@ pub struct OnceRecord {
     pub round: u32,
     /// Whether the latest attempt has succeeded.
     pub done: bool,
-    /// The number of starts since the last `--again`.
+    /// The number of starts since the last `--again`; 0 if the period [is closed](Self::is_closed).
     pub attempts: u32,
     /// The claim of the latest attempt.
     pub claim: ClaimId,
@@ -107,6 +107,11 @@ impl OnceRecord {
     /// ID.
     pub(crate) fn has_missed(&self, other: &Self) -> bool {
         !self.done && self.job.as_ref().is_some_and(|job| other.rank() > job.after)
+    }
+
+    /// Whether the period was skipped without any start, because its schedule was new.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.done && self.attempts == 0
     }
 
     /// The enclosing claim that the record's attempt adopted, if any.

@@ -61,6 +61,12 @@ pub(crate) fn merges_spellings(store: &str) -> bool {
     ["zk", "consul"].iter().any(|scheme| store.starts_with(scheme))
 }
 
+/// The path in the URL `text` of a local store, as it is written there.
+pub(crate) fn local_path(text: &str) -> Option<&str> {
+    let (scheme, path) = text.split_once(':')?;
+    (scheme.eq_ignore_ascii_case("local") && !path.is_empty()).then_some(path)
+}
+
 /// The URL of any store.
 #[derive(Clone, Debug)]
 pub struct Url(Arc<dyn BackendUrl>);

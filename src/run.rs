@@ -116,7 +116,7 @@ fn supervise(
     {
         relay.wait_for_reader(run.max_runtime);
     }
-    result
+    run.refusal.as_ref().map_or(result, |refusal| Err(refusal.in_full().into()))
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 
 mod audit;
 mod claims;
+mod default_store;
 mod duration;
 mod expected;
 mod file;
@@ -19,6 +20,7 @@ mod order;
 mod password;
 mod patterns;
 mod period;
+mod refusal;
 mod resolve;
 mod retire;
 mod run;
@@ -176,6 +178,10 @@ impl Settings {
         store::choice(&cli.global, &top_level).install();
 
         let (mut settings, task) = resolve(cli, file, started)?;
+        // `doctor` reports the missing store as a finding.
+        if cli.global.url.is_none() && top_level.in_file(table::URL).is_none() && !matches!(task, Task::Doctor(_)) {
+            default_store::check(&cli.global)?;
+        }
         if let Some(path) = &settings.store.options.password_file {
             let in_file = top_level.in_file(table::PASSWORD_FILE).filter(|given| path == Path::new(given.text));
             let source = in_file.filter(|_| cli.global.password_file.is_none()).map(|given| given.name);

@@ -103,7 +103,7 @@ pub struct ConnectionState {
     /// The server's clock in its last reply, in milliseconds since 1970, and when that reply arrived. `None` if the
     /// store uses this host's clock.
     pub clock: Option<(u64, BootInstant)>,
-    /// An estimate of the store's clock now, in milliseconds since 1970, for display.
+    /// An estimate of the store's clock now, in milliseconds since 1970. No lease depends on it.
     pub now_ms: u64,
     /// The lease length that the last acquire was granted, for stores whose server may change the requested ttl.
     pub ttl: Option<Duration>,

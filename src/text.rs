@@ -11,7 +11,7 @@ use unicode_width::UnicodeWidthChar as _;
 
 pub(crate) use self::placeholder::placeholder;
 pub use self::stray::unseen;
-pub(crate) use self::stray::{is_typographic_dash, lookalike, stray, wrapping};
+pub(crate) use self::stray::{is_typographic_dash, lookalike, stray, without_wrapping, wrapping};
 
 /// The last millisecond that RFC 3339 can represent, in the year 9999.
 const LAST_INSTANT_MS: u64 = 253_402_300_799_999;
@@ -134,6 +134,11 @@ pub fn quoted(text: &str) -> String {
     // Put backslashes outside the quotes too: in fish, a backslash escapes even between single quotes.
     let outside = |c| if matches!(c, '\'' | '\\') { format!(r"'\{c}'") } else { c.to_string() };
     format!("'{}'", text.chars().map(outside).collect::<String>())
+}
+
+/// Whether `word` has only what is usual in a program's path. Otherwise it may be a piece of shell, with a password.
+pub(crate) fn is_plain_path(word: &str) -> bool {
+    word.chars().all(|c| c.is_alphanumeric() || "_./+-~".contains(c))
 }
 
 fn printed(text: &str) -> String {

@@ -92,9 +92,8 @@ fn for_other_tools_operand(word: &str) -> Option<&'static str> {
 /// `name` is shell syntax.
 fn explain_missing(name: &OsStr, what: &str) -> String {
     let text = name.to_string_lossy();
-    let shown = shortened(name);
-    // Never print the value in `NAME=VALUE`: it may be a password.
-    if let Some((variable, _)) = shown.split_once('=')
+    let shown = first_word(name);
+    if let Some((variable, _)) = text.split_once('=')
         && is_assignment(&text)
     {
         let advice = "write `env` before it, or give the whole line to -c";
@@ -111,6 +110,14 @@ fn explain_missing(name: &OsStr, what: &str) -> String {
     } else {
         format!("`{shown}` {what}")
     }
+}
+
+/// A missing program's `name` for display. It ends at a blank or `=` with text after it, which may be a password.
+fn first_word(name: &OsStr) -> String {
+    let text = name.to_string_lossy();
+    let directory = Path::new(&*text).parent().filter(|parent| parent.is_dir()).map_or(0, |it| it.as_os_str().len());
+    let end = text.trim_end().match_indices([' ', '\t', '\n', '=']).find(|(at, _)| *at > directory);
+    abridged(&end.map_or(text.to_string(), |(at, sign)| format!("{}{sign}…", &text[..at])), MAX_PATH_SHOWN)
 }
 
 /// `path` for display, without its middle if it is long.

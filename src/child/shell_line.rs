@@ -4,6 +4,8 @@
 
 use std::ffi::OsStr;
 
+use crate::text::is_plain_path;
+
 /// Shell built-ins that only set up the environment, and are skipped in the search for a `-c` line's program.
 const SETUP_COMMANDS: [&str; 8] = ["cd", "set", "export", "unset", "umask", "ulimit", ".", "source"];
 /// Shell words that begin a compound command, or otherwise name no program.
@@ -64,10 +66,9 @@ pub(super) fn is_assignment(word: &str) -> bool {
 }
 
 fn is_program(word: &str, rest: &str) -> bool {
-    let is_plain = word.chars().all(|c| c.is_alphanumeric() || "_./+-~".contains(c));
     // In `2>log` the number is a descriptor, and `name ()` defines a function.
     let is_other = word.starts_with('-') || word.parse::<u32>().is_ok() || rest.trim_start().starts_with('(');
-    is_plain && !is_other && !RESERVED.contains(&word)
+    is_plain_path(word) && !is_other && !RESERVED.contains(&word)
 }
 
 #[cfg(test)]

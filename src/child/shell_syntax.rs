@@ -1,16 +1,45 @@
-//! Detects bash syntax in a `-c` shell line, for a warning.
+//! Finds what /bin/sh would misread in a `-c` shell line, and the pipes that can hide a failure.
 
 use std::ffi::OsStr;
 use std::path::Path;
 
 use super::shell_line::program_in;
 use super::{SHELL, lookup};
+use crate::exit::{Error, ExitKind};
 
-/// Bash syntax that dash interprets differently, or rejects without aborting the line.
-const OPERATORS: [&str; 2] = ["&>", "$'"];
-const COMMANDS: [&str; 5] = ["[[ ", "((", "source ", "pushd ", "echo -e "];
+/// Bash syntax with which dash runs the command in the background, or in the wrong directory or environment, or not at
+/// all. busybox lacks only the last.
+const HARMFUL: [&str; 4] = ["&>", "[[", "source", "pushd"];
+/// Other bash syntax that dash interprets differently, or rejects without aborting the line.
+const COMMANDS: [&str; 2] = ["((", "echo -e "];
 const VARIABLES: [&str; 7] = ["RANDOM", "SECONDS", "EPOCHSECONDS", "HOSTNAME", "UID", "EUID", "PIPESTATUS"];
 const SEPARATORS: [char; 4] = [';', '\n', '&', '|'];
+
+/// Fails if `line` was written for bash, and would do harm under /bin/sh.
+pub(crate) fn check(line: &OsStr) -> Result<(), Error> {
+    let found = harmful_syntax(&line.to_string_lossy());
+    let is_lacked = |(shell, syntax): &(String, &str)| shell == "dash" || shell == "busybox" && *syntax == "pushd";
+    let Some((shell, syntax)) = found.into_iter().filter_map(|it| Some((real_shell()?, it))).find(is_lacked) else {
+        return Ok(());
+    };
+    let effect = if syntax == "&>" { "starts the command in the background" } else { "does not exist" };
+    Err(ExitKind::Usage.error(format!(
+        "-c runs {SHELL} ({shell}), where `{syntax}` {effect}; not run; add --shell bash, or --shell sh if that is meant"
+    )))
+}
+
+/// Whether `line` has a pipe, and does not set pipefail.
+pub(crate) fn has_unchecked_pipe(line: &str) -> bool {
+    let bare = without_patterns(&masked(line, false));
+    let words: Vec<_> = bare.split_whitespace().collect();
+    let sets_pipefail = |pair: &[&str]| pair[0].starts_with('-') && pair[1].starts_with("pipefail");
+    bare.replace("||", ";").replace(">|", ">").contains('|') && !words.windows(2).any(sets_pipefail)
+}
+
+/// Whether /bin/sh is sure to have pipefail. dash has had it only since 2024.
+pub(crate) fn has_pipefail() -> bool {
+    real_shell().is_some_and(|shell| shell == "bash" || shell == "busybox")
+}
 
 /// A warning if `line` was written for bash, and /bin/sh would misread it.
 pub(crate) fn warning(line: &OsStr) -> Option<String> {
@@ -18,27 +47,41 @@ pub(crate) fn warning(line: &OsStr) -> Option<String> {
     let line = line.to_string_lossy();
     let braces = has_brace_expansion(&masked(&line, false)).then(|| "{…}".to_owned());
     let syntax = bash_syntax(&line).or(braces.clone()).or(function.map(Into::into))?;
-    let shell = real_name(Path::new(SHELL))?;
+    let shell = real_shell()?;
     let syntax = match shell.as_str() {
         "dash" => syntax,
         "busybox" => braces?,
         _ => return None,
     };
-    let effect = if syntax == "&>" { "starts the command in the background" } else { "does not work as in bash" };
-    Some(format!(
-        "-c runs {SHELL} ({shell}), where `{syntax}` {effect}; add --shell bash, or --shell sh if that is meant"
-    ))
+    let advice = "add --shell bash, or --shell sh if that is meant";
+    Some(format!("-c runs {SHELL} ({shell}), where `{syntax}` does not work as in bash; {advice}"))
 }
 
-fn real_name(shell: &Path) -> Option<String> {
-    Some(shell.canonicalize().ok()?.file_name()?.to_str()?.to_owned())
+fn real_shell() -> Option<String> {
+    Some(Path::new(SHELL).canonicalize().ok()?.file_name()?.to_str()?.to_owned())
+}
+
+fn harmful_syntax(line: &str) -> Vec<&'static str> {
+    let bare = without_patterns(&masked(line, false)).replace("&&", ";");
+    let commands = bare.split(SEPARATORS).flat_map(|command| command.split('(')).map(without_keyword);
+    let programs: Vec<_> = commands.filter_map(|command| Some(command.split_once([' ', '\t'])?.0)).collect();
+    HARMFUL.into_iter().filter(|it| programs.contains(it) || *it == "&>" && bare.contains(it)).collect()
+}
+
+/// Removes the patterns of `case`, in which `|` means "or".
+fn without_patterns(bare: &str) -> String {
+    let Some((before, cases)) = bare.split_once("case ").filter(|(_, rest)| rest.contains("esac")) else {
+        return bare.into();
+    };
+    let has_ended = |pattern: &str| pattern.contains("esac");
+    let arms = cases.split(";;").map(|arm| arm.split_once(')').filter(|it| !has_ended(it.0)).map_or(arm, |it| it.1));
+    [before].into_iter().chain(arms).collect::<Vec<_>>().join(";")
 }
 
 fn bash_syntax(line: &str) -> Option<String> {
     let bare = masked(line, false);
-    let operator = OPERATORS.into_iter().find(|operator| bare.replace("&&", ";").contains(operator));
     let begins_with = |start: &&str| bare.split(SEPARATORS).any(|command| without_keyword(command).starts_with(start));
-    if let Some(found) = operator.or(COMMANDS.into_iter().find(begins_with)) {
+    if let Some(found) = bare.contains("$'").then_some("$'").or(COMMANDS.into_iter().find(begins_with)) {
         return Some(found.trim_end().into());
     }
     let expanded = masked(line, true);
@@ -49,7 +92,7 @@ fn bash_syntax(line: &str) -> Option<String> {
 }
 
 fn without_keyword(command: &str) -> &str {
-    let keywords = ["if ", "elif ", "while ", "until ", "then ", "else ", "do ", "! "];
+    let keywords = ["if ", "elif ", "while ", "until ", "then ", "else ", "do ", "{ ", "! "];
     keywords.iter().fold(command.trim_start(), |rest, keyword| rest.strip_prefix(keyword).unwrap_or(rest))
 }
 
@@ -59,7 +102,7 @@ fn has_brace_expansion(bare: &str) -> bool {
     groups.any(|inside| !inside.contains(char::is_whitespace) && (inside.contains(',') || inside.contains("..")))
 }
 
-/// Returns `line` without comments and quoted text, up to any here-document. Text in double quotes is kept if
+/// Returns `line` without comments and quoted text, up to the text of any here-document. Text in double quotes is kept if
 /// `keeps_expansions` is set.
 fn masked(line: &str, keeps_expansions: bool) -> String {
     let mut kept = String::new();
@@ -78,7 +121,7 @@ fn masked(line: &str, keeps_expansions: bool) -> String {
             (Some('"'), _) if keeps_expansions => kept.push(c),
             (Some(_), _) => {}
             (None, '#') if kept.is_empty() || kept.ends_with(char::is_whitespace) => quote = Some('\n'),
-            (None, '<') if kept.ends_with('<') => break,
+            (None, '\n') if kept.contains("<<") => break,
             (None, _) => {
                 quote = matches!(c, '\'' | '"').then_some(c);
                 kept.push(c);
@@ -97,11 +140,8 @@ mod tests {
     #[test]
     fn syntax_of_bash_is_found_outside_quotes() {
         for (line, syntax) in [
-            ("./job &> out", "&>"),
-            ("./job&>>out", "&>"),
             ("cut -d $'\\t'", "$'"),
-            ("a; if ! [[ -e f ]]; then b; fi", "[["),
-            ("source env; job", "source"),
+            ("a; if ! (( b )); then c; fi", "(("),
             ("sleep $((RANDOM % 9))", "$RANDOM"),
             ("job \"${EUID}\"", "$EUID"),
         ] {
@@ -114,12 +154,56 @@ mod tests {
         assert!(!["find -exec a {} +", "{ a,b; }", "${A:-a,b}"].into_iter().any(has_brace_expansion));
     }
 
+    #[test]
+    fn harmful_syntax_is_found_where_it_is_a_command_or_an_operator() {
+        for (line, syntax) in [
+            ("./job &> out", "&>"),
+            ("./job&>>out", "&>"),
+            ("psql <<E &> out\nselect 1\nE", "&>"),
+            ("a; if ! [[ -e f ]]; then b; fi", "[["),
+            ("source env; job", "source"),
+            ("(source\tenv && job)", "source"),
+            ("case $a in b) source env;; esac", "source"),
+            ("{ pushd app; job; }", "pushd"),
+        ] {
+            assert_eq!(harmful_syntax(line), [syntax], "{line}");
+        }
+        for line in ["a &&> f", "cp source x", "source=a b", "tr [[:upper:]] a", "a # &>", "cat <<E\nsource a\nE"] {
+            assert_eq!(harmful_syntax(line), [""; 0], "{line}");
+        }
+    }
+
+    #[test]
+    fn only_a_real_pipe_needs_pipefail() {
+        for line in [
+            "a|b",
+            "a || b | c",
+            "psql <<E | tee\nselect 1\nE",
+            "set +o pipefail; a | b",
+            "echo pipefail | b",
+            "case $a in b|c) d | e;; esac",
+            "case $a in b) c;; esac | (d)",
+        ] {
+            assert!(has_unchecked_pipe(line), "{line}");
+        }
+        for line in [
+            "a || b",
+            "a >| f",
+            "grep 'a|b' \"c|d\" e\\|f # g | h",
+            "set -euo pipefail; a | b",
+            "psql <<E\nselect a | b\nE",
+            "case $a in b|c) d;; e|f) g;; esac",
+        ] {
+            assert!(!has_unchecked_pipe(line), "{line}");
+        }
+    }
+
     proptest! {
         #[test]
         fn quoted_text_is_no_syntax(text in "[ -&(-~\n]{0,20}", any: String) {
-            let line = format!("job '{text} &> {{a,b}} $RANDOM &'");
-            prop_assert!(warning(line.as_ref()).is_none());
-            prop_assert!(any.contains('&') || bash_syntax(&any).as_deref() != Some("&>"));
+            let line = format!("job '{text} &> {{a,b}} $RANDOM | &'");
+            prop_assert!(warning(line.as_ref()).is_none() && check(line.as_ref()).is_ok() && !has_unchecked_pipe(&line));
+            prop_assert!(any.contains('&') || !harmful_syntax(&any).contains(&"&>"));
         }
     }
 }

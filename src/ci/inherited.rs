@@ -16,7 +16,7 @@ pub(super) fn means_on(value: &OsStr) -> bool {
 }
 
 /// This process, and then its ancestors in this PID namespace.
-pub(super) fn lineage() -> impl Iterator<Item = Pid> {
+pub(crate) fn lineage() -> impl Iterator<Item = Pid> {
     lineage_of(Pid::this())
 }
 

@@ -12,7 +12,7 @@ use serde::Deserialize as _;
 use serde_json::{Map, Value};
 
 use super::options::{ClaimOptions, EarlierBuilds};
-use crate::text::cut_with_ellipsis;
+use crate::text::{cut_with_ellipsis, is_plain_path};
 
 /// The maximum length of a claim's metadata, in bytes.
 pub const LONGEST_METADATA: usize = 1024;
@@ -241,6 +241,17 @@ pub(crate) fn with_slot(metadata: &str, slot: u32) -> String {
 pub(crate) fn without_supersede(metadata: &str) -> String {
     let ClaimOptions { wants_slot, slot, next, .. } = ClaimOptions::of(metadata);
     ClaimOptions { wants_slot, slot, next, ..ClaimOptions::default() }.applied_to(metadata)
+}
+
+/// Removes the program's name from `metadata` if it may be a piece of shell.
+pub(crate) fn remove_shell(metadata: &mut String) {
+    if let Some(cmd) = member(metadata, CMD).filter(|cmd| cmd.as_str().is_some_and(may_be_shell)) {
+        *metadata = metadata.replace(&format!(r#","{CMD}":{cmd}"#), "");
+    }
+}
+
+pub(crate) fn may_be_shell(program: &str) -> bool {
+    !is_plain_path(program) && ![ACQUIRE, HOLD].contains(&program)
 }
 
 /// Whether the claim has a build number that the store records as the highest at the grant. A run with `--once` may

@@ -11,7 +11,7 @@ use clap::{Args, ValueHint};
 /// Shows each server's round trip, clock, version, role, persistence, eviction policy and memory, and tries the
 /// permissions on a temporary key. Each finding says what is wrong, why it matters for a lock, and how to fix it. A
 /// problem puts locks at risk. A note is only information, and does not change the exit code. doctor changes no setting
-/// and no job's lock. It also reads the logs for a few seconds, to find placeholders and paths in keys and IDs.
+/// and no job's lock. It also reads the logs for a few seconds, to find mistakes in keys, IDs and names.
 ///
 /// Run doctor on the hosts that take locks, with their login. It reads the settings ttl, kill-after, wait-replicas and
 /// accept from the config file. An accepted finding is still shown. If the store does not reveal enough to be judged,

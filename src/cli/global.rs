@@ -33,9 +33,9 @@ pub struct Global {
     /// address of another store, rlock ignores them.
     ///
     /// local: is a per-user directory on this host: /run/rlock for root, ~/.local/state/rlock for everyone else. If no
-    /// store is configured, rlock uses this directory and prints a notice; RLOCK_URL=local: silences the notice. If the
-    /// directory of local:/PATH belongs to root and has mode 2770, the members of its group share the locks: see
-    /// "The local store" in rlock-stores(7).
+    /// store is configured, rlock uses this directory and prints a notice, or exits 78 where it cannot be meant;
+    /// RLOCK_URL=local: prevents both. If the directory of local:/PATH belongs to root and has mode 2770, the members of
+    /// its group share the locks: see "The local store" in rlock-stores(7).
     ///
     /// Put a password in RLOCK_URL or the config file (SCHEME://USER:PASSWORD@HOST), or use --password-file. This option
     /// rejects passwords, because every user of the host can read a command line.

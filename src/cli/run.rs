@@ -41,7 +41,8 @@ pub struct RunArgs {
     /// This is --once with the current period as the ID. The period comes from this host's clock when rlock starts.
     /// Day, ISO week and month are those of the local calendar. Hours and durations (1s to 200d) count from 1970-01-01
     /// 00:00 UTC. With a cron expression of five fields, such as '30 2 * * 1-5', a period lasts from one scheduled time
-    /// to the next, in local time.
+    /// to the next, in local time. An expression that is new to the job does not catch up a time that is over 30 minutes
+    /// past.
     #[arg(long, value_name = "PERIOD", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub once_per: Option<String>,
     /// Name the job, to tell it from other jobs on its keys
@@ -186,8 +187,8 @@ pub struct RunArgs {
     pub shell_path: Option<OsString>,
     /// Run this string with the shell
     ///
-    /// Put any >, | or && that belongs to the job inside the string. A pipeline has the exit code of its last part. To
-    /// make it fail when any part fails, write:
+    /// Put any >, | or && that belongs to the job inside the string. A pipeline has the exit code of its last part, so
+    /// with --once or --once-per it needs pipefail or --shell. To make it fail when any part fails, write:
     ///
     /// --shell bash -c 'set -o pipefail; ./dump.sh | gzip > dump.gz'
     #[arg(short = 'c', visible_alias = "command", value_name = "STRING", conflicts_with = "command", value_hint = ValueHint::CommandString)]

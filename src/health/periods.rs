@@ -5,7 +5,7 @@ use jiff::tz::TimeZone;
 use super::Health;
 use crate::claim::metadata::OwnerMembers;
 use crate::history::jobs::{JobSchedule, KeySet, OncePer};
-use crate::history::{History, LogEntry, RunResult, RunVerdict};
+use crate::history::{Cause, History, LogEntry, RunResult, RunVerdict};
 use crate::once::period::{Interval, is_period};
 
 /// An ID of a job, with all that a run needs to mark it as done.
@@ -35,6 +35,12 @@ impl Health<'_> {
     pub(super) fn latest_run(&self, line: &JobSchedule) -> Option<LogEntry> {
         let logged = self.log.entries.iter().rfind(|run| run.result.is_some() && run.line().matches(line));
         logged.cloned().or_else(|| self.job(line)?.failure())
+    }
+
+    /// The period that the job's last run has skipped, because its cron expression was new.
+    pub(crate) fn closed_period(&self, line: &JobSchedule) -> Option<Interval> {
+        let skip = self.latest_run(line).filter(|run| run.cause() == Some(Cause::NewSchedule))?;
+        Interval::named(&OwnerMembers::of(&skip.metadata)?.once?, &self.zone(line)?)
     }
 
     /// The time zone in which the job's scheduled times count.

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use super::{Deadline, Failure, Health, OnceId, Problem, attempts_left, host_of};
 use crate::claim::ClaimId;
 use crate::claim::metadata::OwnerMembers;
-use crate::history::LogEntry;
 use crate::history::jobs::{JobSchedule, KeySet};
+use crate::history::{Cause, LogEntry};
 use crate::once::period::is_period;
 use crate::settings::RetireTarget;
 
@@ -55,6 +55,16 @@ impl Health<'_> {
     }
 
     fn for_failure(&self, line: &JobSchedule) -> Vec<Remedy> {
+        // A retry would be refused too, or skipped.
+        match self.failure_of(line).and_then(|run| run.cause()).filter(|cause| cause.refusal().is_some()) {
+            Some(Cause::UnusableName) => {
+                let job = self.has_others(line).then(|| self.label(line));
+                let retirement = Remedy::Retire(RetireTarget { job, ..RetireTarget::default() }, KeySet::default());
+                return vec![Remedy::RunOwnLine, retirement];
+            }
+            Some(_) => return vec![Remedy::RunOwnLine, self.dismissal(line)],
+            None => {}
+        }
         let mut remedies = self.retries(line);
         let is_outdated = !line.is_scheduled() && self.relative(line).is_some_and(|it| it.later_success_ms.is_some());
         remedies.insert(if is_outdated { 0 } else { remedies.len() }, self.dismissal(line));

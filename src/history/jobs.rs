@@ -146,6 +146,11 @@ impl Jobs {
         self.0.values().flat_map(Job::failures).collect()
     }
 
+    /// Removes the pieces of shell that an earlier release took for a program's name.
+    pub(super) fn remove_shell(&mut self) {
+        self.0.values_mut().for_each(Job::remove_shell);
+    }
+
     pub(crate) fn retain_failures(&mut self, is_kept: impl Fn(&LogEntry) -> bool) {
         for job in self.0.values_mut() {
             job.retain_failures(&is_kept);

@@ -29,13 +29,14 @@ pub struct ClaimList(pub Vec<(ClaimId, Key)>);
 impl ClaimList {
     /// Reads the claims of enclosing runs from `RLOCK_CLAIM`, skipping malformed parts.
     pub fn inherited() -> Self {
-        Self::default().with(std::env::var(CLAIM).unwrap_or_default().split(',').filter_map(parse_reference))
+        let list = std::env::var(CLAIM).unwrap_or_default();
+        Self::default().with(text::without_wrapping(&list).split(',').filter_map(parse_reference))
     }
 
     /// Parses a list of claim references, which may be empty; `None` if any part is not a claim.
     pub fn parse(list: &str) -> Option<Self> {
         let claims: Option<Vec<_>> =
-            list.trim().split(',').filter(|part| !part.is_empty()).map(parse_reference).collect();
+            text::without_wrapping(list).split(',').filter(|part| !part.is_empty()).map(parse_reference).collect();
         Some(Self::default().with(claims?))
     }
 

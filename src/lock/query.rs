@@ -1,11 +1,11 @@
 //! The requests of `--once` and `--supersede`, which decide whether a run has anything to do.
 
 use crate::claim::{Detail, OpResult, RenewResult};
-use crate::clock::BootInstant;
+use crate::clock::{BootInstant, wall_ms};
 use crate::history::History;
 use crate::key::Key;
 use crate::once::OnceRecord;
-use crate::once::attempt::{OnceRequest, Presence};
+use crate::once::attempt::{OnceRequest, Presence, WallClocks};
 use crate::store::StoreErrorKind::{Config, Refused};
 use crate::store::{Backend, StoreError, StoreResult};
 
@@ -22,8 +22,9 @@ pub(crate) enum Query {
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "a run has one at a time")]
 pub(crate) enum Answer {
-    Record(Option<OnceRecord>),
-    Records(Vec<OnceRecord>),
+    Record(Option<OnceRecord>, WallClocks),
+    /// `None` if the login may not list the records, which earlier releases did not need.
+    Records(Option<Vec<OnceRecord>>),
     Presence(Presence),
     Log(Box<History>),
     /// The metadata of a claim with a higher build number, if there is such a claim.
@@ -38,14 +39,13 @@ impl Answer {
         request: &OnceRequest,
         deadline: BootInstant,
     ) -> StoreResult<Self> {
+        let clocks = |store: &dyn Backend| WallClocks { host_ms: wall_ms(), store_ms: store.connection().now_ms };
         Ok(match request {
-            OnceRequest::Read(id) => Self::Record(store.read_once(key, id, deadline)?),
-            OnceRequest::Offer(record) => Self::Record(Some(store.offer_once(key, record, deadline)?)),
+            OnceRequest::Read(id) => Self::Record(store.read_once(key, id, deadline)?, clocks(store)),
+            OnceRequest::Offer(record) => Self::Record(Some(store.offer_once(key, record, deadline)?), clocks(store)),
             OnceRequest::List => Self::Records(match store.list_once(key, deadline) {
-                // Treat a denied listing of `--once` records as empty: older versions ran the job without this
-                // permission.
-                Err(StoreError { kind: Refused | Config, .. }) => Vec::new(),
-                records => records?,
+                Err(StoreError { kind: Refused | Config, .. }) => None,
+                records => Some(records?),
             }),
             OnceRequest::Probe(record) => {
                 let claim = record.adopted().unwrap_or(record.claim);

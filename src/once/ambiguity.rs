@@ -32,11 +32,8 @@ pub(crate) enum Ambiguity {
     OuterAgain,
     /// The scheduler may have meant another period, for this reason.
     OtherPeriod(String),
-    /// The record `other_id` of another schedule counts for the current period, which ends at `next`.
-    Counted {
-        other_id: String,
-        next: ZonedDateTime,
-    },
+    /// This run has closed the period, since its cron expression is new. The next period begins at this time.
+    NotCaughtUp(ZonedDateTime),
     /// The job succeeded for this ID under another `--once-per` schedule. That does not count, so the command runs.
     NotCounted(String),
     /// A warning about the options, which applies whether or not the command runs.
@@ -51,7 +48,7 @@ impl Ambiguity {
             Self::OtherArguments(_) => "arguments".into(),
             Self::Early(_) => "early".into(),
             Self::OuterAgain => "again".into(),
-            Self::Counted { next, .. } => format!("counted {}", next.datetime()),
+            Self::NotCaughtUp(_) => "not caught up".into(),
             Self::NotCounted(id) => format!("not counted {id}"),
             Self::OtherPeriod(text) | Self::Setting(text) => text.clone(),
         }
@@ -63,6 +60,7 @@ impl JobNote {
     pub(super) fn ambiguity(&self, record: &OnceRecord) -> Option<Ambiguity> {
         let other = record.job.as_ref()?;
         match self.match_record(record) {
+            JobMatch::Other if other.is_mark() => None,
             JobMatch::Other => Some(Ambiguity::OtherProgram(other.cmd.clone())),
             JobMatch::Unsure => Some(Ambiguity::OtherArguments(other.cmd.clone())),
             JobMatch::Same => {

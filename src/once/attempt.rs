@@ -9,11 +9,13 @@
 
 mod ambiguities;
 mod edits;
+mod objections;
 
 use std::collections::HashMap;
 
+pub(crate) use self::objections::{Objection, WallClocks};
 use super::ambiguity::is_warning_record;
-use super::edit::PriorRecord;
+use super::edit::FirstRun;
 use super::invocation::Invocation;
 use super::job::{JobNote, StoredId};
 use super::{FORMAT, Once, OnceRecord};
@@ -35,8 +37,11 @@ pub(crate) struct Attempt {
     is_tick: bool,
     /// The store's records of warnings that other runs have already printed, by record ID.
     warnings_found: HashMap<String, OnceRecord>,
+    /// False once a request for such a record has failed.
+    has_warning_records: bool,
     has_listed: bool,
-    prior_record: Option<PriorRecord>,
+    first_run: Option<FirstRun>,
+    clocks: Option<WallClocks>,
 }
 
 #[derive(Debug)]
@@ -99,6 +104,8 @@ pub(crate) enum Step {
     Await(usize, OnceRecord),
     /// Skip the command: the ID is done, or has no attempts left.
     Refuse(usize, OnceRecord),
+    /// Fail without starting the command.
+    Object(usize, Objection),
 }
 
 impl Attempt {
@@ -123,8 +130,10 @@ impl Attempt {
             invocation: None,
             is_tick: false,
             warnings_found: HashMap::new(),
+            has_warning_records: true,
             has_listed: false,
-            prior_record: None,
+            first_run: None,
+            clocks: None,
         }
     }
 
@@ -166,8 +175,8 @@ impl Attempt {
     /// Finds out, without the lock, whether there is anything to do. A run that `supersedes` must also know whether the
     /// ID is running.
     pub(crate) fn before_lock(&self, supersedes: bool) -> Step {
-        if let Some(read) = self.next_read() {
-            return read;
+        if let Some(step) = self.next_read().or_else(|| self.check_clocks()) {
+            return step;
         }
         let refusal = self.refusal();
         let open = self.records().find(|(_, record)| !record.done);
@@ -183,17 +192,18 @@ impl Attempt {
         }
         refusal
             .map(|step| self.after_warning_records(step))
-            .or_else(|| self.inherit_before_lock())
+            .or_else(|| self.close_if_new(false))
             .unwrap_or(Step::Proceed)
     }
 
     /// Returns the next step once the lock is held: decides whether to run, and counts the start on each key that lacks
     /// a success.
     pub(crate) fn under_lock(&self) -> Step {
-        let decided = self.next_read().or_else(|| self.check_other_adopters()).or_else(|| self.refusal());
-        let step = decided.or_else(|| self.inherit()).unwrap_or_else(|| {
+        let decided = self.next_read().or_else(|| self.check_clocks()).or_else(|| self.check_other_adopters());
+        let step = decided.or_else(|| self.refusal()).or_else(|| self.close_if_new(true)).unwrap_or_else(|| {
             let is_settled = |key: &KeyState| {
-                self.record_on(key).is_some_and(|record| record.claim == key.claim || record.done && !self.once.again)
+                self.record_on(key)
+                    .is_some_and(|record| record.claim == key.claim || self.is_done(record) && !self.once.again)
             };
             match self.keys.iter().position(|key| !is_settled(key)) {
                 Some(index) => Step::Send(index, OnceRequest::Offer(self.start(&self.keys[index]))),
@@ -237,17 +247,18 @@ impl Attempt {
 
     /// The records that this attempt has written, with the indices of their keys.
     fn started(&self) -> impl Iterator<Item = (usize, &OnceRecord)> {
-        self.records().filter(|(index, record)| record.claim == self.keys[*index].claim)
+        self.records().filter(|(index, record)| record.claim == self.keys[*index].claim && !record.is_closed())
     }
 
-    /// Returns [`Step::Refuse`] if, on every key, the ID is done or has no attempts left.
+    /// Returns the step that ends the run if, on every key, the ID is done or has no attempts left.
     fn refusal(&self) -> Option<Step> {
         if self.once.again || self.records().count() < self.keys.len() || self.started().next().is_some() {
             return None;
         }
-        let (index, record) = self.records().min_by_key(|(_, record)| (record.done, record.attempts))?;
+        let (index, record) = self.records().min_by_key(|(_, record)| (self.is_done(record), record.attempts))?;
         let is_used_up = self.once.attempts.is_some_and(|most| record.attempts >= most);
-        (record.done || is_used_up).then(|| Step::Refuse(index, record.clone()))
+        let skip = || self.check_program(index, record).unwrap_or_else(|| Step::Refuse(index, record.clone()));
+        (self.is_done(record) || is_used_up).then(skip)
     }
 
     /// Checks for other attempts under the same adopted claim, which the lock does not exclude. The run joins an
@@ -269,6 +280,22 @@ impl Attempt {
         None
     }
 
+    /// A record of this run on `key`, before any start.
+    fn record(&self, key: &KeyState) -> OnceRecord {
+        OnceRecord {
+            rlock: FORMAT,
+            id: self.once.id.clone(),
+            round: 0,
+            done: false,
+            attempts: 0,
+            claim: key.claim,
+            host: self.host.clone(),
+            at_ms: 0,
+            keep_ms: ms(self.once.keep),
+            job: None,
+        }
+    }
+
     /// Returns the next record to write so that the store counts this attempt on `key`.
     fn start(&self, key: &KeyState) -> OnceRecord {
         let earlier = self.record_on(key);
@@ -277,18 +304,7 @@ impl Attempt {
             Some(earlier) if self.once.again => (earlier.round.saturating_add(1), 1),
             Some(earlier) => (earlier.round, earlier.attempts.saturating_add(1)),
         };
-        let mut record = OnceRecord {
-            rlock: FORMAT,
-            id: self.once.id.clone(),
-            round,
-            done: false,
-            attempts,
-            claim: key.claim,
-            host: self.host.clone(),
-            at_ms: 0,
-            keep_ms: ms(self.once.keep),
-            job: None,
-        };
+        let mut record = OnceRecord { round, attempts, ..self.record(key) };
         if let Some(others) = key.record(&self.once.id).filter(|common| Some(*common) != earlier) {
             // Use a higher `round` than the other job's record of this ID, so that the store prefers ours. That also
             // tells the two apart if rlock 0.2.0 drops their `job` fields.

@@ -1,16 +1,15 @@
-//! Decides whether a job's records under another schedule count for the current period. No clock, no I/O.
+//! Decides what the first run under a new `--once-per` does. No clock, no I/O.
 //!
-//! At its first run, an edited line of a crontab looks the same as a second line. So the run starts, whatever another
-//! schedule has done. The one exception: a new cron expression does not catch up a time before it was installed.
-//! A schedule that the job has had before is not new. A login that may not list records sees no other schedule.
+//! A schedule is *new* if the job has no record under it, or has none for its previous period and has since succeeded
+//! under another. An edited line of a crontab looks the same as a second line, so its run starts, whatever another
+//! schedule has done. But as under cron, a new expression does not catch up a time before it was installed.
 
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, ZonedDateTime};
 
 use super::OnceRecord;
-use super::ambiguity::Ambiguity;
 use super::job::{JobMatch, JobNote, StoredId};
-use super::period::{Interval, Period};
+use super::period::{Interval, Period, is_period};
 use super::schedule::ON_TIME;
 
 /// A run's `--once-per` schedule, with the current time and period.
@@ -22,13 +21,15 @@ pub(crate) struct Cadence {
     present: Interval,
 }
 
-/// The job's record under another schedule, for a period that is not over.
-#[derive(Clone, Debug)]
-pub(super) struct PriorRecord {
-    pub(super) record: OnceRecord,
-    /// Whether the record counts for the current period. If not, the run starts and may repeat the work.
-    pub(super) counts: bool,
-    pub(super) ambiguity: Ambiguity,
+/// What is special about the first run under a new schedule.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum FirstRun {
+    /// The scheduled time is long past, so the run closes the period instead of starting.
+    Late,
+    /// The same, but this record of the old schedule shows that the job has failed, and has used up its attempts.
+    UsedUp(Box<OnceRecord>),
+    /// The run starts, although the job has succeeded for this ID of another schedule, whose period is not over.
+    Repeats(String),
 }
 
 impl Cadence {
@@ -56,40 +57,52 @@ impl Cadence {
         (checksum.is_none() || checksum == self.checksum()) && self.period.has_id(period_id(record))
     }
 
-    /// Finds the job's record under another schedule among a key's `records`; `None` unless this schedule is new to the
-    /// job. `note` and `name` identify the job, and `most_attempts` is the run's `--attempts`.
-    pub(super) fn prior_record(
+    /// Judges the run by a key's `records`, oldest first; `None` if it starts as usual. `note` and `name` identify the
+    /// job, and `most_attempts` is the run's `--attempts`.
+    pub(super) fn first_run(
         &self,
         records: &[OnceRecord],
         (note, name): (&JobNote, Option<&str>),
         most_attempts: Option<u32>,
-    ) -> Option<PriorRecord> {
+    ) -> Option<FirstRun> {
+        let has_name = |record: &OnceRecord| StoredId::parse(&record.id).name == name;
         let has_keys = |record: &&OnceRecord| record.job.as_ref().is_none_or(|job| job.keys == note.keys);
-        let of_job = records.iter().filter(|record| StoredId::parse(&record.id).name == name).filter(has_keys);
-        if of_job.clone().any(|record| self.has_written(record)) {
-            return None;
+        let periods = records.iter().filter(has_keys).filter(|record| is_period(period_id(record)));
+        let (own, others): (Vec<_>, Vec<_>) = periods.partition(|record| has_name(record) && self.has_written(record));
+
+        // The job's starts under another schedule or name.
+        let is_namesake = |record: &OnceRecord| has_name(record) && note.match_record(record) == JobMatch::Same;
+        let starts = others.into_iter().filter(|it| !it.is_closed() && (is_namesake(it) || note.has_command_of(it)));
+        // Two names with one command may be two jobs, as on two hosts.
+        let is_same_job = |it: &OnceRecord| is_namesake(it) || name.and(StoredId::parse(&it.id).name).is_none();
+        if let Some(last) = own.last() {
+            let previous = self.previous()?;
+            let has_moved_on = starts.clone().any(|it| it.done && it.at_ms > last.at_ms && is_same_job(it));
+            if !has_moved_on || own.iter().any(|record| period_id(record) == previous.id) {
+                return None;
+            }
         }
-        // Ignore successes with zero attempts, which are copies from another schedule.
-        let has_succeeded = |record: &OnceRecord| record.done && record.attempts > 0;
-        let is_used_up = |record: &OnceRecord| most_attempts.is_some_and(|most| record.attempts >= most);
-        let record = of_job
-            .filter(|record| note.match_record(record) == JobMatch::Same && self.is_current(record))
-            .filter(|record| has_succeeded(record) || is_used_up(record))
-            .max_by_key(|record| record.done)?;
-        let other_id = period_id(record).to_owned();
-        if self.is_late_for_cron() {
-            let next = ZonedDateTime::new(self.present.end, self.zone.clone());
-            return Some(PriorRecord {
-                record: record.clone(),
-                counts: true,
-                ambiguity: Ambiguity::Counted { other_id, next },
-            });
+
+        if !self.is_late_for_cron() {
+            let success = starts.clone().rfind(|it| it.done && is_namesake(it) && self.is_current(it))?;
+            return Some(FirstRun::Repeats(period_id(success).into()));
         }
-        record.done.then(|| PriorRecord {
-            record: record.clone(),
-            counts: false,
-            ambiguity: Ambiguity::NotCounted(other_id),
-        })
+        let Some(failure) = starts.clone().next_back().filter(|latest| !latest.done) else {
+            return Some(FirstRun::Late);
+        };
+        let is_used_up = self.is_current(failure) && most_attempts.is_some_and(|most| failure.attempts >= most);
+        is_used_up.then(|| FirstRun::UsedUp(failure.clone().into()))
+    }
+
+    /// When the next period begins.
+    pub(super) fn next(&self) -> ZonedDateTime {
+        ZonedDateTime::new(self.present.end, self.zone.clone())
+    }
+
+    /// Whether a clock that is `ahead_ms` ahead was in the same period at the run's start.
+    pub(super) fn is_same_period_after(&self, ahead_ms: i64) -> bool {
+        let then = self.now.checked_add(SignedDuration::from_millis(ahead_ms));
+        then.is_ok_and(|then| (self.present.start..self.present.end).contains(&then))
     }
 
     /// Whether the record's period contains the current time.
@@ -97,7 +110,7 @@ impl Cadence {
         Interval::named(period_id(record), &self.zone).is_some_and(|it| (it.start..it.end).contains(&self.now))
     }
 
-    fn is_late_for_cron(&self) -> bool {
+    pub(super) fn is_late_for_cron(&self) -> bool {
         matches!(self.period, Period::Cron(_)) && self.now.duration_since(self.present.start).unsigned_abs() > ON_TIME
     }
 }

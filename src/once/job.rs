@@ -118,14 +118,32 @@ impl JobNote {
     pub(super) fn match_record(&self, record: &OnceRecord) -> JobMatch {
         let Some(other) = &record.job else { return JobMatch::Unsure };
         let is_named = StoredId::parse(&record.id).name.is_some();
-        let has_same_args = other.args == self.args || other.timeless.is_some() && other.timeless == self.timeless;
         if other.keys != self.keys || !is_named && other.cmd != self.cmd {
             JobMatch::Other
-        } else if is_named || has_same_args {
+        } else if is_named || self.has_command_of(record) {
             JobMatch::Same
         } else {
             JobMatch::Unsure
         }
+    }
+
+    /// Whether this job's command line has written `record`, apart from the date and time in it.
+    pub(super) fn has_command_of(&self, record: &OnceRecord) -> bool {
+        record.job.as_ref().is_some_and(|other| {
+            other.cmd == self.cmd
+                && (other.args == self.args || other.timeless.is_some() && other.timeless == self.timeless)
+        })
+    }
+
+    /// The job that wrote `record`, if that has no name and runs another program.
+    pub(super) fn other_program<'a>(&self, record: &'a OnceRecord) -> Option<&'a Self> {
+        let other = record.job.as_ref().filter(|other| !self.is_mark() && !other.is_mark())?;
+        (self.match_record(record) == JobMatch::Other && other.args != self.args).then_some(other)
+    }
+
+    /// Whether the command only marks an ID as done.
+    pub(super) fn is_mark(&self) -> bool {
+        self.cmd == "true"
     }
 }
 

@@ -41,6 +41,7 @@ fn winner(old: &OnceRecord, new: &OnceRecord) -> OnceRecord {
     // Only a later `--again` undoes a success.
     let undoes = |start: &OnceRecord, done: &OnceRecord| start.round > done.round && start.at_ms >= done.at_ms;
     let is_new_better = match (old.done, new.done) {
+        _ if old.is_closed() != new.is_closed() => old.is_closed(),
         (true, true) => (new.at_ms, new.rank()) > (old.at_ms, old.rank()),
         (true, false) => undoes(new, old),
         (false, true) => !undoes(old, new),
@@ -87,6 +88,12 @@ mod tests {
             let start = [record("a", rank, at_ms)];
             assert_eq!([merged(&done, &start)[0].done, merged(&start, &done)[0].done], [stays_done; 2], "{start:?}");
         }
+    }
+
+    #[test]
+    fn a_closed_period_turns_no_failure_into_a_success() {
+        let [closed, failed] = [[record("a", (0, 0, true), 9)], [record("a", (0, 2, false), 5)]];
+        assert_eq!([merged(&closed, &failed), merged(&failed, &closed)], [failed.to_vec(), failed.to_vec()]);
     }
 
     #[test]

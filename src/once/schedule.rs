@@ -38,14 +38,15 @@ impl Schedule {
         let text =
             NICKNAMES.iter().find(|(name, _)| name.eq_ignore_ascii_case(text)).map_or(text, |(_, fields)| fields);
         let fields: Vec<_> = text.split_whitespace().collect();
-        let [minute, hour, day, _, weekday] = fields[..] else {
+        let [minute, hour, day, month, weekday] = fields[..] else {
             return Err(format!("has {} fields; {form}", fields.len()));
         };
         // Cron treats a field as a wildcard if its first character is `*`.
         let has_star = |fields: [&str; 2]| fields.iter().any(|field| field.starts_with('*'));
         let rule = if has_star([minute, hour]) { FixedTimeRule::NoWildcard } else { FixedTimeRule::All };
         let parser = CronParser::builder().fixed_time_rule(rule).dom_and_dow(has_star([day, weekday])).build();
-        let schedule = parser.parse(text).map(Self).map_err(|error| {
+        let weekday = weekday.split(',').map(with_sunday_last).collect::<Vec<_>>().join(",");
+        let schedule = parser.parse(&[minute, hour, day, month, &weekday].join(" ")).map(Self).map_err(|error| {
             let why = escape(&error.to_string().replace("CronPattern", "it"));
             format!("is not a cron expression ({}); {form}", why.trim_end_matches('.'))
         })?;
@@ -93,6 +94,12 @@ impl Schedule {
         let id = format!("{}{offset}/{}", named.strftime(FORMAT), self.next(named)?.strftime(FORMAT));
         Some((id, start.timestamp(), end.timestamp()))
     }
+}
+
+/// Writes cronie's range of weekdays `6-0` as `6-7`.
+fn with_sunday_last(range: &str) -> String {
+    let first = range.strip_suffix("-0").filter(|first| *first != "0" && !first.eq_ignore_ascii_case("sun"));
+    first.map_or(range.into(), |first| format!("{first}-7"))
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use jiff::{Timestamp, ZonedDateTime};
 use serde::Serialize;
 
 use self::advice::{Advice, Adviser};
-pub(super) use self::advice::{USUAL_OPTIONS, options_of};
+pub(super) use self::advice::{USUAL_OPTIONS, key_options, options_of};
 use self::texts::Texts;
 use super::failure::{MOST_SHOWN, describe, host};
 use super::phrases::FOLLOWED;

@@ -17,7 +17,7 @@ pub struct OnceView {
     pub host: String,
     /// When the last attempt succeeded, or else when it began, by the store's clock.
     pub recorded_at: String,
-    /// Whether the ID has a success.
+    /// Whether the ID has a success or, with 0 attempts, was skipped because its cron expression was new.
     pub done: bool,
     /// The job's --name.
     pub name: Option<String>,
@@ -54,8 +54,7 @@ impl OnceView {
         let id = StoredId { id: &self.id, name: self.name.as_deref(), keys: None }.shown();
         let keys = self.key_count.filter(|count| *count > 1).map(|count| format!(", {count} keys")).unwrap_or_default();
         let job = self.cmd.as_ref().map(|cmd| format!(" ({}{keys})", shown(cmd, LONGEST_NAME))).unwrap_or_default();
-        let attempt =
-            if self.attempts == 0 { "under another schedule".into() } else { format!("attempt {}", self.attempts) };
+        let attempt = if self.attempts == 0 { "skipped as new".into() } else { format!("attempt {}", self.attempts) };
         format!("{id}, {attempt} on {} at {}{job}", shown(&self.host, 64), self.recorded_at)
     }
 }

@@ -9,14 +9,14 @@ use nix::unistd::{Uid, User, gethostname};
 use serde::Serialize;
 
 use super::within;
-use crate::child::shell_line;
+use crate::child::{Program, shell_line};
 use crate::ci::GitHubJob;
 use crate::claim::ClaimOptions;
 use crate::claim::metadata::{ACQUIRE, HOLD, OwnerMembers};
 use crate::history::timetable::Timetable;
 use crate::lock::boot;
 use crate::settings::{Command, RunSettings};
-use crate::text::shown;
+use crate::text::{is_plain_path, shown};
 
 /// The local user list. It is read first, because a lookup through NSS needs a thread.
 const PASSWD: &str = "/etc/passwd";
@@ -115,7 +115,7 @@ impl Owner {
         let set: Vec<String> =
             if run.keys.len() > 1 { run.keys.iter().map(ToString::to_string).collect() } else { Vec::new() };
         Self {
-            cmd: Some(run.command.as_ref().map_or(ACQUIRE.into(), program)),
+            cmd: run.command.as_ref().map_or(Some(ACQUIRE.into()), program),
             acquired: run.command.is_none(),
             boot: run.command.is_none().then(boot::present).flatten(),
             ci_job: run.github_job.as_ref().map(GitHubJob::id),
@@ -271,13 +271,16 @@ fn lossy(text: &OsStr) -> String {
     text.to_string_lossy().into_owned()
 }
 
-fn program(command: &Command) -> String {
+/// The name of the command's program. `None` if its first word is no program, and may be a piece of shell.
+fn program(command: &Command) -> Option<String> {
     let first = match command {
         Command::Shell(line) => OsStr::new(shell_line::program_in(line).unwrap_or("sh")),
-        Command::Argv(args) => args.first().map_or(OsStr::new(""), |first| first),
+        Command::Argv(args) => {
+            args.first().filter(|first| is_plain_path(&lossy(first)) || Program::find(vec![first.into()]).is_ok())?
+        }
         Command::Descriptor(_) => OsStr::new(HOLD),
     };
-    lossy(Path::new(first).file_name().unwrap_or(first))
+    Some(lossy(Path::new(first).file_name().unwrap_or(first)))
 }
 
 fn user() -> String {
@@ -349,6 +352,7 @@ mod tests {
 
     #[test]
     fn this_process_is_named_by_its_program_alone() {
+        let program = |command: &Command| program(command).unwrap();
         let argv = Command::Argv(["/usr/bin/pg_dump", "--password=hunter2"].map(OsString::from).to_vec());
         assert_eq!(program(&argv), "pg_dump");
         assert!(!user().is_empty());

@@ -12,7 +12,7 @@ use crate::lock::claimant::PrecheckResult;
 use crate::lock::query::{Answer, Query};
 use crate::once::OnceRecord;
 use crate::once::ambiguity::Ambiguity;
-use crate::once::attempt::{Attempt, OnceRequest, Step};
+use crate::once::attempt::{Attempt, Objection, OnceRequest, Step};
 use crate::report::job::RECENT_ENTRIES;
 use crate::store::StoreErrorKind::{Cancelled, Config, Indeterminate, ProcessLimit, Refused};
 use crate::store::{StoreError, StoreResult};
@@ -33,6 +33,8 @@ pub(super) enum AdmissionAction {
     Admit(Option<u32>),
     /// Skip the run: this record shows that its `--once` ID is done, or has no attempts left.
     Refuse(usize, OnceRecord),
+    /// Fail without starting the command.
+    Object(usize, Objection),
     /// Skip the run: a higher build has superseded it. The string is that build's claim metadata.
     GiveWay(usize, String),
     /// Start waiting for the result of another attempt, which runs under the same adopted claim.
@@ -184,11 +186,13 @@ impl Admission {
             (_, Err(error), _) if error.kind != Cancelled => return self.on_error(error, now),
             (_, Ok(Answer::Successor(None)), _) => self.announced += 1,
             (_, Ok(Answer::Successor(successor)), _) => self.successor = successor,
-            (Query::Once(OnceRequest::Read(id)), Ok(Answer::Record(record)), Some(attempt)) => {
+            (
+                Query::Once(OnceRequest::Read(id) | OnceRequest::Offer(OnceRecord { id, .. })),
+                Ok(Answer::Record(record, clocks)),
+                Some(attempt),
+            ) => {
                 attempt.on_record(index, id, record);
-            }
-            (Query::Once(OnceRequest::Offer(offer)), Ok(Answer::Record(record)), Some(attempt)) => {
-                attempt.on_record(index, offer.id, record);
+                attempt.on_clocks(clocks);
             }
             (_, Ok(Answer::Records(records)), Some(attempt)) => attempt.on_list(records),
             (Query::Once(OnceRequest::Probe(record)), Ok(Answer::Presence(presence)), Some(attempt)) => {
@@ -320,6 +324,7 @@ impl Admission {
         Some(match step {
             Step::Send(index, request) => AdmissionAction::Send(index, Query::Once(request)),
             Step::Refuse(index, record) => AdmissionAction::Refuse(index, record),
+            Step::Object(index, objection) => AdmissionAction::Object(index, objection),
             Step::Proceed if is_locked && self.logs.len() < self.config.logs_to_read => {
                 AdmissionAction::Send(self.logs.len(), Query::Log(RECENT_ENTRIES))
             }

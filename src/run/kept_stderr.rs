@@ -3,15 +3,16 @@
 //! A file stays the command's stderr, and its end is read afterwards. Anything else is replaced by a [`StderrRelay`].
 
 use std::fs::File;
-use std::io;
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
+use std::{env, io};
 
 use super::stderr_relay::{ANSWER_TIMEOUT, COLLECTED_BYTES, StderrRelay, TAIL_BYTES, last};
 use crate::exit::Error;
+use crate::registry::Url;
 use crate::report::within;
-use crate::{sys, trace};
+use crate::{secret, sys, text, trace};
 
 /// How much of a file is read at a time.
 const BLOCK_BYTES: u64 = 64 << 10;
@@ -50,20 +51,27 @@ impl KeptStderr {
         }
     }
 
-    /// Returns the end of the command's stderr, without any trace. If rlock `has_printed` to the same file, its
-    /// messages are left out too.
+    /// Returns the end of the command's stderr, without any trace or credentials. If rlock `has_printed` to the same
+    /// file, its messages are left out too.
     pub(super) fn tail(&mut self, has_printed: bool) -> Option<String> {
-        let text = match self {
-            Self::Relay(relay) => as_text(&relay.tail()?),
+        let end = match self {
+            Self::Relay(relay) => relay.tail()?,
             Self::File(file, start) => {
                 let (file, start) = (Arc::clone(file), *start);
                 let end = within(ANSWER_TIMEOUT, move || end_of(&file, start)).ok()?;
                 let lines = end.split_inclusive(|byte| *byte == b'\n');
-                let own: Vec<_> = lines.filter(|line| !has_printed || !line.starts_with(b"rlock: ")).collect();
-                as_text(last(&own.concat(), TAIL_BYTES))
+                lines.filter(|line| !has_printed || !line.starts_with(b"rlock: ")).collect::<Vec<_>>().concat()
             }
         };
-        Some(text).filter(|text| !text.is_empty())
+        // The command has this variable even if `--url` has overridden it.
+        let url = text::without_wrapping(&env::var("RLOCK_URL").unwrap_or_default()).to_owned();
+        if Url::parse(&url).is_ok_and(|url| url.has_password())
+            && secret::masked(url.as_bytes(), false) == url.as_bytes()
+        {
+            secret::remember(&url);
+        }
+        let masked = secret::masked(last(&end, TAIL_BYTES), end.len() >= TAIL_BYTES);
+        Some(as_text(last(&masked, TAIL_BYTES))).filter(|text| !text.is_empty())
     }
 
     /// Waits briefly for relayed output to reach its reader. Returns the relay if output is still pending.

@@ -27,7 +27,7 @@ pub(super) fn write(context: &RunContext<'_>, summary: &LogEntry) {
     // Do not try to log if the run failed because the store is unreachable, refuses it or is misconfigured.
     let is_store_unfit =
         matches!(context.state.outcome(), ExitKind::Unavailable | ExitKind::Refused | ExitKind::Config);
-    if is_store_unfit || context.settings.store.options.log.entries == 0 {
+    if is_store_unfit && summary.cause().is_none() || context.settings.store.options.log.entries == 0 {
         return;
     }
 

@@ -112,6 +112,10 @@ pub(super) fn start(
     open: impl FnOnce(&Cancel, &[Requirement]) -> Result<Box<dyn Backend>, Error>,
 ) -> anyhow::Result<Resources> {
     let run = context.run;
+    if let Some(refusal) = &run.refusal {
+        context.state.note_cause(refusal.cause);
+        return Err(refusal.error.clone().into());
+    }
     let ci_job = run.job_processes.clone();
     // Send no request once the CI job has ended, since `--supersede` would displace other waiters.
     if ci_job.as_ref().is_some_and(JobProcesses::has_ended) {

@@ -37,6 +37,7 @@ enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Bug {
     KeysIgnored,
+    OneProgramForAll,
     NestedRunRecords,
     SuccessNotSent,
     NoCheckBeforeLock,
@@ -180,6 +181,7 @@ fn the_seeds_that_once_failed_pass() {
 fn a_planted_bug_against_each_law_is_caught() {
     for (law, bug) in [
         (1, Bug::KeysIgnored),
+        (1, Bug::OneProgramForAll),
         (1, Bug::NestedRunRecords),
         (2, Bug::SuccessNotSent),
         (3, Bug::NoCheckBeforeLock),

@@ -6,7 +6,9 @@ mod section;
 mod syntax;
 mod tables;
 
+use std::ffi::OsStr;
 use std::io;
+use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -30,6 +32,8 @@ pub(super) struct File {
     path: PathBuf,
     top: Section,
     tables: Tables,
+    /// Whether the file has nothing but white space. A full disk or a failed template leaves such a file.
+    is_blank: bool,
 }
 
 impl From<LoadError> for Error {
@@ -60,12 +64,11 @@ impl File {
     fn read(chosen: Option<&Path>) -> Result<Self, Error> {
         let path = chosen.unwrap_or(Path::new(DEFAULT_PATH));
         let error = match read(path) {
-            Ok(text) if chosen.is_none() && text.content.is_empty() => {
-                let advice = "rewrite it, with url = \"local:\" to lock on this host only";
-                return Err(ExitKind::Config
-                    .error(format!("{DEFAULT_PATH} is empty, perhaps because the disk was full; {advice}")));
+            Ok(None) => return Self::parse(path, ""),
+            Ok(Some(text)) => {
+                let is_blank = text.content.trim().is_empty();
+                return Ok(Self { is_blank, ..Self::parse(path, ungarbled(path, &text)?)? });
             }
-            Ok(text) => return Self::parse(path, ungarbled(path, &text)?),
             Err(_) if chosen.is_none() && is_absent(path) => return Ok(Self::default()),
             Err(error) => error,
         };
@@ -80,7 +83,7 @@ impl File {
     /// Parses `text`, the contents of `path`. Fails only if a syntax error cannot be confined to single lines.
     pub(super) fn parse(path: &Path, text: &str) -> Result<Self, Error> {
         let (top, tables) = reader::read(path, text)?;
-        Ok(Self { path: path.to_owned(), top, tables: Tables::new(tables) })
+        Ok(Self { path: path.to_owned(), top, tables: Tables::new(tables), is_blank: false })
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -121,10 +124,17 @@ impl File {
         [&self.top].into_iter().chain(self.tables().map(|(_, table)| table))
     }
 
-    /// Fails if an invalid line may have been meant to set the store's URL. Passes if the store `is_chosen` by the
-    /// command line or the environment.
-    pub(super) fn check_store_is_certain(&self, is_chosen: bool) -> Result<(), Error> {
-        if is_chosen {
+    /// Fails if the file is blank, or if an invalid line may have been meant to set the store's URL. `chosen` is the URL
+    /// from the command line or the environment.
+    pub(super) fn check_store_is_certain(&self, chosen: Option<&OsStr>) -> Result<(), Error> {
+        // The default file may have had the settings of jobs, so a server's URL does not make up for it.
+        let is_settled = |url: &OsStr| self.path != Path::new(DEFAULT_PATH) || url.as_bytes().starts_with(b"local:");
+        if self.is_blank && !chosen.is_some_and(is_settled) {
+            let advice = "rewrite it, with url = \"local:\" to lock on this host only";
+            let path = self.path.display();
+            return Err(ExitKind::Config.error(format!("{path} is empty, perhaps because the disk was full; {advice}")));
+        }
+        if chosen.is_some() {
             return Ok(());
         }
         let has_url = self.top.values().contains_key(URL.name());
@@ -135,11 +145,12 @@ impl File {
     }
 }
 
-fn read(path: &Path) -> io::Result<Text> {
+/// Reads the file; `None` for /dev/null, which stands for no file.
+fn read(path: &Path) -> io::Result<Option<Text>> {
     let is_null = path
         .metadata()
         .is_ok_and(|stat| stat.file_type().is_char_device() && stat.rdev() == crate::sys::fs::NULL_DEVICE);
-    if is_null { Ok(Text::default()) } else { read_text(path, LARGEST) }
+    if is_null { Ok(None) } else { read_text(path, LARGEST).map(Some) }
 }
 
 fn ungarbled<'a>(path: &Path, text: &'a Text) -> Result<&'a str, Error> {
@@ -243,7 +254,7 @@ mod tests {
             ("\nquiet = 1\n", "/f.toml:2: `quiet` must be true or false"),
             ("\nquiet = 'yes'\n", "/f.toml:2: `quiet` must be true or false; write for example: quiet = true"),
             ("signal = 15\n", "/f.toml:1: `signal` must be a string"),
-            ("conflict-exit-code = '7'\n", "/f.toml:1: `conflict-exit-code` must be a whole number"),
+            ("conflict-exit-code = 7.5\n", "/f.toml:1: `conflict-exit-code` must be a whole number"),
             ("url = ['a', 'b', 'c']\n", "/f.toml:1: `url` must be one URL"),
             ("url = []\n", "/f.toml:1: `url` must be one URL"),
             ("ttl = 3\nttl = 4\n", "/f.toml:2: duplicate key"),

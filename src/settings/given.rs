@@ -9,11 +9,15 @@ use std::time::Duration;
 use super::duration;
 use crate::exit::{Error, ExitKind};
 use crate::file::STDOUT;
-use crate::text::{LONGEST_PATH, abridged, wrapping};
+use crate::text::{LONGEST_PATH, abridged, without_wrapping, wrapping};
 
 /// Reads the variable of the option `name` as true or false; `None` if it is unset or empty.
 pub(super) fn switch_in_environment(name: &str) -> Result<Option<bool>, Error> {
-    let Some(value) = env::var_os(variable(name)).filter(|value| !value.is_empty()) else { return Ok(None) };
+    let value = env::var_os(variable(name)).unwrap_or_default().to_string_lossy().into_owned();
+    let value = without_wrapping(&value);
+    if value.is_empty() {
+        return Ok(None);
+    }
     let switch = |text: &str| match text.to_lowercase().as_str() {
         "true" | "yes" | "on" | "1" => Some(true),
         "false" | "no" | "off" | "0" => Some(false),

@@ -9,6 +9,7 @@ use super::audit::Audit;
 use super::file::File;
 use super::given::Given;
 use super::patterns::{LONGEST_PATTERN, pattern};
+use super::refusal::Refusal;
 use super::sources::Sources;
 use super::values::{key, keys};
 use super::{
@@ -26,7 +27,7 @@ const LONGEST_SUBCOMMAND_LIST: usize = 256;
 
 /// Resolves every setting from the parsed command line and config file. `started` is the wall clock at rlock's start.
 pub(super) fn resolve(cli: &Cli, file: File, started: Duration) -> Result<(Settings, Task), Error> {
-    file.check_store_is_certain(cli.global.url.is_some())?;
+    file.check_store_is_certain(cli.global.url.as_deref())?;
     // Defer an error in the store's settings, so that errors in the other options are reported first.
     let store = store::store(cli, &jobs::top_level(cli, &file));
     let canonical = |key: &Key| store.as_ref().ok()?.url.canonical(key);
@@ -64,6 +65,7 @@ pub(super) fn resolve(cli: &Cli, file: File, started: Duration) -> Result<(Setti
         run.keys.sort();
         run.keys.dedup();
         store.grace_with_past = store.grace_with_past.map(|_| timing::grace_with_past(run.ttl));
+        run.refusal = Refusal::of(run, store::given_url(&cli.global, sources).as_ref())?;
     }
 
     input_warnings.extend(warnings::about(cli, sources, &task));

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::given::Given;
 use super::leftovers::{self, Leftovers};
 use super::once::OnceSettings;
+use super::refusal::Refusal;
 use super::sources::Sources;
 use super::{Command, ReportTarget, Task, once, order, period, table, timetable, values};
 use crate::ci::{GitHubJob, JobProcesses};
@@ -120,6 +121,8 @@ pub struct RunSettings {
     pub(crate) wait_warning: Option<String>,
     /// A checksum of the command line, ignoring the date and time in it.
     pub(crate) command_checksum: Option<u16>,
+    /// Why the run must end before it asks for a lock.
+    pub(crate) refusal: Option<Refusal>,
 }
 
 impl RunSettings {
@@ -220,6 +223,7 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result
         command: None,
         wait_warning: None,
         command_checksum: None,
+        refusal: None,
     })
 }
 

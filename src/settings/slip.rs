@@ -1,58 +1,100 @@
-//! Keys, IDs and names that probably do not mean what their author thinks. They are used as they are. A healthy crontab
-//! may have one, so only a terminal and `doctor` warn of them.
+//! Keys, IDs and names that do not mean what their author thinks. A run refuses a certain mistake. A healthy crontab may
+//! have one that is only probable, so a terminal and `doctor` warn of that.
 
 use std::fmt;
 
+use super::RunSettings;
+use crate::exit::{Error, ExitKind};
 use crate::history::jobs::SHARED;
 use crate::store::doctor::Finding;
-use crate::text::{abridged, placeholder};
+use crate::text::{abridged, placeholder, unseen};
 
 /// The maximum number of characters of a name that a warning quotes.
 pub(super) const MOST_SHOWN: usize = 120;
 const LOCK_FILE_ENDINGS: [&str; 5] = [".lock", ".lck", ".flock", ".lockfile", ".pid"];
 
-/// A probable mistake in a key, an ID or a job's name.
+/// A mistake in a key, an ID or a job's name.
 pub(crate) struct Slip {
     what: String,
-    why: &'static str,
+    /// The effect of a probable mistake; `None` for a mistake that runs refuse.
+    why: Option<&'static str>,
     fix: &'static str,
 }
 
 impl Slip {
+    pub(super) fn in_run(run: &RunSettings) -> impl Iterator<Item = Self> {
+        let in_keys = run.keys.iter().filter_map(|key| Self::in_key(run.spellings.get(key).unwrap_or(key).as_str()));
+        let in_id = run.once.as_ref().and_then(|once| Self::in_id(&once.work.id));
+        in_keys.chain(in_id).chain(run.once_name.as_deref().and_then(Self::in_name))
+    }
+
     pub(crate) fn in_key(key: &str) -> Option<Self> {
         let path = || Self {
             what: format!("the key `{}` looks like a relative path", abridged(key, MOST_SHOWN)),
-            why: "a key is a name and not a file, so jobs in different directories share this lock",
+            why: Some("a key is a name and not a file, so jobs in different directories share this lock"),
             fix: "give each job a key of its own, such as PROJECT:JOB",
         };
-        Self::unexpanded("key", key, "all values of the variable share one lock")
-            .or_else(|| is_relative_path(key).then(path))
+        let why = "all values of the variable share one lock";
+        Self::of_variable("key", key, why).or_else(|| is_relative_path(key).then(path))
     }
 
     /// Like [`Self::in_key`], for a key whose leading slash ZooKeeper or Consul may have dropped.
     pub(crate) fn in_trimmed_key(key: &str) -> Option<Self> {
-        if key.starts_with(['.', '~']) || placeholder(key).is_some() { Self::in_key(key) } else { None }
+        Self::in_key(key).filter(|slip| slip.is_refused() || key.starts_with(['.', '~']) || !is_relative_path(key))
     }
 
     pub(crate) fn in_id(id: &str) -> Option<Self> {
-        Self::unexpanded("ID", id, "after one success, the runs for other values of the variable are skipped")
+        Self::of_variable("ID", id, "after one success, the runs for other values of the variable are skipped")
     }
 
     pub(crate) fn in_name(name: &str) -> Option<Self> {
         if name != SHARED {
-            return Self::unexpanded("name", name, "all values of the variable count as one job");
+            return Self::of_variable("name", name, "all values of the variable count as one job");
         }
         Some(Self {
             what: format!("the name `{SHARED}` is what rlock calls shared runs without a name"),
-            why: "status omits it, and such a run of the same command counts for this job",
+            why: Some("status omits it, and such a run of the same command counts for this job"),
             fix: "choose another name",
         })
     }
 
-    fn unexpanded(kind: &str, text: &str, why: &'static str) -> Option<Self> {
-        placeholder(text)?;
-        let what = format!("the {kind} `{}` has an unexpanded placeholder", abridged(text, MOST_SHOWN));
-        Some(Self { what, why, fix: "check its quotes, its syntax, and that the variable is defined" })
+    fn of_variable(kind: &str, text: &str, why: &'static str) -> Option<Self> {
+        // Base64 can end in these.
+        let doubt = || Self {
+            what: format!("the {kind} `{}` may end where a variable is empty", abridged(text, MOST_SHOWN)),
+            why: Some(why),
+            fix: "check that the variable is defined",
+        };
+        Self::refused(kind, text).or_else(|| text.ends_with(['-', '_']).then(doubt))
+    }
+
+    /// Finds a certain mistake.
+    pub(super) fn refused(kind: &str, text: &str) -> Option<Self> {
+        if text.is_empty() {
+            let option = if kind == "ID" { "--once" } else { "--name" };
+            let what = format!("{option} is empty, perhaps because a variable is unset");
+            return Some(Self { what, why: None, fix: "give it a value" });
+        }
+        let (what, fix) = match (placeholder(text), unseen(text)) {
+            (Some(_), _) => (
+                "has an unexpanded placeholder".into(),
+                "check its quotes, its syntax, and that the variable is defined",
+            ),
+            (_, Some(what)) => (what, "remove it"),
+            _ if text.ends_with(':') => {
+                ("ends in `:`, probably because a variable is empty".into(), "set the variable, or remove the colon")
+            }
+            _ => return None,
+        };
+        Some(Self { what: format!("the {kind} `{}` {what}", abridged(text, MOST_SHOWN)), why: None, fix })
+    }
+
+    pub(super) fn is_refused(&self) -> bool {
+        self.why.is_none()
+    }
+
+    pub(super) fn error(&self) -> Error {
+        ExitKind::Usage.error(self.to_string())
     }
 
     /// Names the key of the job that has this ID or name.
@@ -60,19 +102,21 @@ impl Slip {
         Self { what: format!("on `{}`, {}", abridged(key, MOST_SHOWN), self.what), ..self }
     }
 
-    pub(crate) fn into_note(self) -> Finding {
-        Finding::note(
-            "keys",
-            self.what,
-            self.why,
-            format!("{}; retire a key that is no longer used, or only a former name with retire --job", self.fix),
-        )
+    pub(crate) fn into_finding(self) -> Finding {
+        let fix = format!("{}; retire a key that is no longer used, or only a former name with retire --job", self.fix);
+        match self.why {
+            Some(why) => Finding::note("keys", self.what, why, fix),
+            None => Finding::problem("keys", self.what, "its runs exit 64", fix),
+        }
     }
 }
 
 impl fmt::Display for Slip {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}, and is used as it is: {}; {}", self.what, self.why, self.fix)
+        match self.why {
+            Some(why) => write!(f, "{}, and is used as it is: {why}; {}", self.what, self.fix),
+            None => write!(f, "{}; not run; {}", self.what, self.fix),
+        }
     }
 }
 

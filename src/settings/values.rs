@@ -77,18 +77,20 @@ pub(super) fn on_lost(given: &Given<'_>) -> Result<OnLostArg, Error> {
 }
 
 pub(super) fn job_name(given: &Given<'_>) -> Result<String, Error> {
-    name_or_id(given, LONGEST_NAME, "a name, such as backup")
+    name_or_id(given, LONGEST_NAME)
 }
 
-pub(super) fn name_or_id(given: &Given<'_>, longest: usize, wanted: &str) -> Result<String, Error> {
+pub(super) fn name_or_id(given: &Given<'_>, longest: usize) -> Result<String, Error> {
     let text = given.utf8()?;
-    if text.is_empty() {
-        return Err(given.error(&format!("is empty, perhaps because a variable is unset; give {wanted}")));
+    // On the command line, a variable may be behind an empty value or a blank. The run refuses those, and logs that.
+    let checked = if given.is_from_cli() { text.trim_matches(' ') } else { text };
+    if text.is_empty() && !given.is_from_cli() {
+        return Err(given.error("is empty; give a name, such as backup"));
     }
     if text.len() > longest {
         return Err(given.error(&format!("has {} bytes; give at most {longest}, or a hash", text.len())));
     }
-    if let Some(what) = unseen(text) {
+    if let Some(what) = unseen(checked) {
         return Err(given.error(&format!("{what}; remove it")));
     }
     Ok(text.into())

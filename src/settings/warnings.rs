@@ -10,7 +10,7 @@ use super::slip::{MOST_SHOWN, Slip};
 use super::sources::Sources;
 use super::store::given_url;
 use super::table::{self, SettingScope};
-use super::{Command, DoctorTask, ListTask, RunSettings, Task, hold};
+use super::{Command, DoctorTask, ListTask, Task, hold};
 use crate::child::shell_syntax;
 use crate::cli::{Cli, MonitorArgs, TaskArgs};
 use crate::key::Key;
@@ -25,7 +25,7 @@ pub(super) fn about(cli: &Cli, sources: &Sources, task: &Task) -> Vec<String> {
     if let Task::Run(run) | Task::Hold(run, _) | Task::Acquire(run, _) = task {
         warnings.extend(run.keys.iter().filter_map(about_wildcard));
         if cli.global.quiet == 0 && io::stderr().is_terminal() {
-            warnings.extend(slips(run).map(|slip| slip.to_string()));
+            warnings.extend(Slip::in_run(run).map(|slip| slip.to_string()));
         }
         if let (Some(Command::Shell(line)), None) = (&run.command, &run.shell) {
             warnings.extend(shell_syntax::warning(line));
@@ -124,12 +124,6 @@ fn names(task: &Task) -> Vec<(&'static str, &str)> {
         // These tasks get their keys from an earlier `acquire` or run, which has already warned.
         Task::Import(_) | Task::Renew { .. } | Task::Release { .. } | Task::Init => Vec::new(),
     }
-}
-
-fn slips(run: &RunSettings) -> impl Iterator<Item = Slip> {
-    let in_keys = run.keys.iter().filter_map(|key| Slip::in_key(run.spellings.get(key).unwrap_or(key).as_str()));
-    let in_id = run.once.as_ref().and_then(|once| Slip::in_id(&once.work.id));
-    in_keys.chain(in_id).chain(run.once_name.as_deref().and_then(Slip::in_name))
 }
 
 fn about_name(kind: &str, name: &str) -> Option<String> {

@@ -10,6 +10,7 @@ use crate::net::cancel::Cancel;
 use crate::net::password_command::{PasswordCommand, PasswordFetcher};
 use crate::net::reread::Rereader;
 use crate::net::tls::TlsChecks;
+use crate::secret;
 use crate::store::Reason;
 
 /// Login, TLS and timeout settings that apply to every connection made from a parsed URL.
@@ -54,14 +55,15 @@ impl PasswordSource {
     /// Returns the current password. Once the store `has_answered`, a failing file or command is a transient error.
     pub(super) fn read(&mut self, has_answered: bool, deadline: BootInstant) -> StoreResult<Option<String>> {
         let classify = |error| policy::file_error(&error, has_answered);
-        match self {
+        let password = match self {
             Self::None => Ok(None),
             Self::Fixed(password, _) => Ok(Some(password.clone())),
             Self::File(path, reader) => reader.password(path, deadline).map(Some).map_err(classify),
             Self::Command(fetcher) => {
                 fetcher.password(deadline).map(Some).map_err(|error| classify(error).because(Reason::PasswordCommand))
             }
-        }
+        }?;
+        Ok(password.inspect(|password| secret::remember(password)))
     }
 
     /// Discards the password command's cached output after a refused login, so the next login waits for a new password.

@@ -105,12 +105,16 @@ impl Locking for Quorum {
 
     fn connection(&self) -> ConnectionState {
         let up = self.pool.iter().flat_map(|pool| &pool.workers).filter(|worker| worker.state().connection.is_up);
+        let readings = up.clone().filter_map(|worker| worker.state().connection.clock);
+        let mut clocks: Vec<_> =
+            readings.map(|(then_ms, at)| then_ms + clock::ms(BootInstant::now().since(at))).collect();
+        clocks.sort_unstable();
         ConnectionState {
             ttl: None,
             round_trip: self.pool.as_ref().and_then(|pool| pool.round_trip(STRAGGLER)),
             is_up: up.count() >= tally::majority(&self.url.servers),
             clock: None,
-            now_ms: clock::wall_ms(),
+            now_ms: clocks.get(clocks.len() / 2).copied().unwrap_or_else(clock::wall_ms),
         }
     }
 

@@ -38,6 +38,7 @@ pub(crate) fn fence(args: &FenceArgs, quiet: u8) -> anyhow::Result<Exit> {
     let wait = cli_wait(args.nonblock, args.wait.as_ref())?;
     let evicts_at = args.evict.then(|| eviction::offset_of(token, wait)).transpose()?;
     let shell = cli_shell(args.shell_path.as_ref(), args.shell.is_some())?;
+    args.shell.as_deref().filter(|_| shell.is_none()).map_or(Ok(()), shell_syntax::check)?;
     let program = match &args.shell {
         Some(line) => Program::in_shell(shell.as_deref(), line.clone())?,
         None => Program::find(args.command.clone())?,

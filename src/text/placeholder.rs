@@ -8,7 +8,7 @@ const BRACKETS: [(&str, &str); 5] = [("${{", "}}"), ("${", "}"), ("$(", ")"), ("
 pub(crate) fn placeholder(text: &str) -> Option<&str> {
     text.char_indices().find_map(|(at, _)| {
         let rest = &text[at..];
-        let length = bracketed_length(rest).or_else(|| variable_length(rest))?;
+        let length = bracketed_length(rest).or_else(|| variable_length(&text[..at], rest))?;
         Some(&rest[..length])
     })
 }
@@ -20,9 +20,16 @@ fn bracketed_length(text: &str) -> Option<usize> {
     })
 }
 
-fn variable_length(text: &str) -> Option<usize> {
-    let name = text.strip_prefix('$')?.bytes().take_while(|byte| byte.is_ascii_alphanumeric() || *byte == b'_').count();
-    (name > 0).then_some(1 + name)
+fn variable_length(before: &str, text: &str) -> Option<usize> {
+    let name = text.strip_prefix('$')?.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next()?;
+    let outer = before.rsplit(|c: char| !c.is_alphanumeric() && c != '$').next()?;
+    (!name.is_empty() && !is_nested_class(outer, name)).then_some(1 + name.len())
+}
+
+/// Whether `outer$name` looks like `Billing$Nightly` or `Billing$1` in Java, and not like `v$TAG` or `db$name`.
+fn is_nested_class(outer: &str, name: &str) -> bool {
+    let is_capitalized = |word: &str| word.starts_with(char::is_uppercase) && word.contains(char::is_lowercase);
+    !outer.is_empty() && is_capitalized(name) || is_capitalized(outer) && !name.contains(char::is_uppercase)
 }
 
 #[cfg(test)]
@@ -42,9 +49,19 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_nested_class_is_no_placeholder() {
+        for text in ["Billing$Nightly", "job:com.acme.Billing$1", "Billing$$anonfun$2", "API$Sync"] {
+            assert_eq!(placeholder(text), None, "{text}");
+        }
+        for text in ["Billing$TAG", "v$1", "db$name", "job:$Name", "Billing$Nightly:$host"] {
+            assert!(placeholder(text).is_some(), "{text}");
+        }
+    }
+
     proptest! {
         #[test]
-        fn each_form_is_found_whole(before in "[^$`{]{0,8}", form in select(FORMS), after in "([:/ü-].{0,8})?") {
+        fn each_form_is_found_whole(before in "([^$`{]{0,8}[:/-])?", form in select(FORMS), after in "([:/ü-].{0,8})?") {
             let text = format!("{before}{form}{after}");
             prop_assert_eq!(placeholder(&text), Some(form));
         }

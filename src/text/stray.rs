@@ -36,6 +36,12 @@ pub(crate) fn wrapping(text: &str) -> Option<String> {
     unseen(text).or_else(|| is_quoted.then(|| "has a pair of literal quotes around it".into()))
 }
 
+/// Removes what an env file leaves on a variable if no shell reads it: blanks, a carriage return, and a pair of quotes.
+pub(crate) fn without_wrapping(text: &str) -> &str {
+    let text = text.trim_ascii();
+    ['"', '\''].into_iter().find_map(|quote| text.strip_prefix(quote)?.strip_suffix(quote)).unwrap_or(text)
+}
+
 /// Describes stray whitespace or quotes like [`wrapping`], or else an invisible character in `text`.
 pub(crate) fn stray(text: &str) -> Option<String> {
     let is_ascii = text.chars().all(|c| c.is_ascii() || JOINERS.contains(&c));
@@ -97,6 +103,11 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn a_value_reads_back_from_an_env_file(value in "[a-z/](.{0,9}[a-z])?", quote in "['\"]?", end in " ?\r?") {
+            prop_assert_eq!(without_wrapping(&format!("{quote}{value}{quote}{end}")).to_owned(), value);
+        }
+
         #[test]
         fn a_description_can_be_printed(text: String) {
             prop_assert!(lookalike(&text).is_none_or(|what| what.is_ascii() && escape(&what) == what));

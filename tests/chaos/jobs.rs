@@ -95,10 +95,10 @@ impl<P: TestStore> World<P> {
         Mix { supersede: options.supersede, next: options.next, names }
     }
 
-    /// An ID stands for the day that is so long ago.
-    fn date(&self, id: u64) -> String {
-        let noon = std::time::UNIX_EPOCH + Duration::from_millis(self.noon_ms - id * DAY_MS);
-        humantime::format_rfc3339(noon).to_string()[.."2027-03-01".len()].into()
+    /// An ID stands for the present period of that many weeks.
+    fn period(&self, id: u64) -> String {
+        let start_ms = self.noon_ms - self.noon_ms % (7 * id * DAY_MS);
+        format!("{}/{}d", humantime::format_rfc3339(std::time::UNIX_EPOCH + Duration::from_millis(start_ms)), 7 * id)
     }
 
     fn note(&self, index: usize, event: &str) {
@@ -178,7 +178,8 @@ impl<P: TestStore> World<P> {
     fn run(&self, index: usize, job: &Job) -> Cmd {
         let mut identity: Vec<_> = job.keys.iter().map(|key| format!("--key={key}")).collect();
         identity.extend(job.name.map(|name| format!("--once-name={name}")));
-        let once = |id| if job.is_periodic { "--once-per=day".into() } else { format!("--once={}", self.date(id)) };
+        let once =
+            |id| if job.is_periodic { format!("--once-per={id}w") } else { format!("--once={}", self.period(id)) };
         identity.extend(job.id.map(once));
         let ttl = if job.fault.is_some() { FAULTY_TTL.max(self.fixture.features().least_ttl) } else { TTL };
         let mut command = self.fixture.rlock(["run", "-q", "--log-entries=500"]);
@@ -190,10 +191,7 @@ impl<P: TestStore> World<P> {
             let claims = fs::read_to_string(self.fixture.path("frozen")).unwrap_or_default();
             command = command.env("RLOCK_CLAIM", claims.trim());
         }
-        match job.id {
-            Some(id) if job.is_periodic => self.clocks.at(self.noon_ms - id * DAY_MS, command),
-            _ => command,
-        }
+        if job.is_periodic { self.clocks.at(self.noon_ms, command) } else { command }
     }
 }
 

@@ -157,10 +157,11 @@ fn variables_are_set_as_before() {
         facts.add(line, assignments(&output(&fixture, line)));
     }
     for line in ["run -k a --permits 2", "run -k a --once id"] {
-        let done = fixture.rlock(line.split(' ').chain(["-c", "env | grep -E '^RLOCK_(SLOT|ONCE)='"])).done().code(0);
+        let done =
+            fixture.rlock(line.split(' ').chain(["sh", "-c", "env | grep -E '^RLOCK_(SLOT|ONCE)='"])).done().code(0);
         facts.add(line, assignments(&done.stdout));
     }
-    let again = fixture.run("a", &["--once", "id", "--again", "-c", "env | grep ^RLOCK_AGAIN="]).done().code(0);
+    let again = fixture.run("a", &["--once", "id", "--again", "sh", "-c", "env | grep ^RLOCK_AGAIN="]).done().code(0);
     facts.add("run -k a --once id --again", assignments(&again.stdout));
     facts.include("variables.txt");
 }

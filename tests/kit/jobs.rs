@@ -21,6 +21,8 @@ pub enum Verdict {
     Failed,
     AlreadyDone,
     NoAttemptsLeft,
+    /// It was refused, because another program has its ID.
+    NeedsName,
     Superseded,
     Busy,
     /// It lost its lease or the store.
@@ -40,6 +42,8 @@ pub struct Run {
     pub exited: Time,
     /// The ID that the command was given.
     pub given_id: Option<u64>,
+    /// Whether its ID names a period, for which a run of another program may stand in.
+    pub has_period: bool,
     /// From the report and the exit, unless rlock was killed.
     pub verdict: Option<Verdict>,
     pub code: Option<i32>,

@@ -9,10 +9,11 @@ use serde::{Deserialize, Serialize};
 use super::edits::Edits;
 use super::run::Run;
 use super::{JobSchedule, MOST_HOSTS, OncePer, make_room};
+use crate::claim::metadata;
 use crate::history::due::Due;
 use crate::history::expectation::Expectation;
 use crate::history::timetable::Timetable;
-use crate::history::{LogEntry, RunResult, RunVerdict, is_default};
+use crate::history::{LogEntry, RunResult, RunVerdict, is_default, rewrite};
 use crate::once::period::Interval;
 
 /// How long a missed period or a host's failure is remembered, in addition to twice the job's interval.
@@ -263,6 +264,11 @@ impl Job {
         let is_kept = |text: &str| parsed(text).is_some_and(|failure| is_kept(&failure));
         self.failure.take_if(|text| !is_kept(text));
         self.hosts.retain(|_, host| is_kept(&host.failure));
+    }
+
+    pub(super) fn remove_shell(&mut self) {
+        self.cmd.take_if(|cmd| metadata::may_be_shell(cmd));
+        self.failure.iter_mut().chain(self.hosts.values_mut().map(|host| &mut host.failure)).for_each(rewrite);
     }
 
     /// The job's eviction rank on a key with too many jobs, lowest first. Jobs with an expectation stay longest, then

@@ -5,13 +5,15 @@ use std::cmp::max_by_key;
 
 use super::{Histogram, Totals};
 use crate::claim::Limit;
-use crate::history::LogEntry;
 use crate::history::expectation::Expectation;
 use crate::history::jobs::Jobs;
+use crate::history::{LogEntry, rewrite};
 
 impl Totals {
     /// Clears the fields that are meaningful only in the store that wrote them.
-    pub(crate) fn for_export(self) -> Self {
+    pub(crate) fn for_export(mut self) -> Self {
+        [&mut self.reader_failure, &mut self.writer_failure].into_iter().flatten().for_each(rewrite);
+        self.jobs.remove_shell();
         Self { kept_ms: None, finished: String::new(), lost: String::new(), ..self }
     }
 

@@ -4,6 +4,7 @@
 use super::{Attempt, OnceRequest, Step};
 use crate::once::OnceRecord;
 use crate::once::ambiguity::{Ambiguity, WarningRecord};
+use crate::once::edit::FirstRun;
 use crate::once::job::StoredId;
 
 impl Attempt {
@@ -22,7 +23,7 @@ impl Attempt {
     /// Stops tracking in the store which warnings were already printed, after such a request has failed. The run
     /// continues, and prints all its warnings.
     pub(crate) fn disable_warning_records(&mut self) {
-        self.is_tick = false;
+        self.has_warning_records = false;
     }
 
     /// Returns the next request that notes this run's warnings in the store, so that later runs do not repeat them.
@@ -31,7 +32,7 @@ impl Attempt {
         let refused = match &last {
             Step::Refuse(_, record) => Some(record),
             Step::Proceed => None,
-            Step::Send(..) | Step::Await(..) => return last,
+            Step::Send(..) | Step::Await(..) | Step::Object(..) => return last,
         };
         let request = self.all_ambiguities(refused).filter_map(|ambiguity| self.warning_record(&ambiguity)).find_map(
             |WarningRecord { record, .. }| match self.keys[0].answers.get(&record.id) {
@@ -45,9 +46,14 @@ impl Attempt {
 
     fn all_ambiguities(&self, refused: Option<&OnceRecord>) -> impl Iterator<Item = Ambiguity> {
         let is_refused = refused.is_some();
-        let prior_record = self.prior_record.as_ref().filter(|prior_record| prior_record.counts == is_refused);
-        let of_records =
-            [refused.and_then(|record| self.note.ambiguity(record)), prior_record.map(|it| it.ambiguity.clone())];
+        let of_schedule = match (refused, &self.first_run) {
+            (None, Some(FirstRun::Repeats(id))) => Some(Ambiguity::NotCounted(id.clone())),
+            (Some(_), Some(FirstRun::Late | FirstRun::UsedUp(_))) => {
+                self.cadence().map(|cadence| Ambiguity::NotCaughtUp(cadence.next()))
+            }
+            _ => None,
+        };
+        let of_records = [refused.and_then(|record| self.note.ambiguity(record)), of_schedule];
         let given = self.invocation.iter().flat_map(|invocation| &invocation.ambiguities);
         let given = given.filter(move |ambiguity| is_refused || matches!(ambiguity, Ambiguity::Setting(_)));
         of_records.into_iter().flatten().chain(given.cloned())
@@ -56,7 +62,8 @@ impl Attempt {
     /// The record that suppresses repeats of `ambiguity`; `None` if it is always printed, as for the manual `--again`.
     /// All periods of `--once-per` share a record, but each ID of `--once` has its own.
     fn warning_record(&self, ambiguity: &Ambiguity) -> Option<WarningRecord> {
-        if !self.is_tick || *ambiguity == Ambiguity::OuterAgain {
+        let is_single = matches!(ambiguity, Ambiguity::OuterAgain | Ambiguity::NotCaughtUp(_));
+        if !self.is_tick || !self.has_warning_records || is_single {
             return None;
         }
         let invocation = self.invocation.as_ref()?;

@@ -1,76 +1,73 @@
-//! Looks for records that the job wrote under another schedule.
+//! Finds out whether the job's schedule is new, and closes a period that it must not catch up.
 //!
 //! A schedule without a record of this period or the previous one may be new, so it lists the records of the first key.
-//! A record that counts is copied to the ID of this period, so that later runs, and earlier releases, find it with one
-//! read.
+//! A closed period gets a record under its own ID, so that later runs, and earlier releases, find it with one read.
 
 use super::{Attempt, KeyState, OnceRequest, Step};
-use crate::clock::ms;
-use crate::once::edit::Cadence;
+use crate::once::edit::{Cadence, FirstRun};
 use crate::once::job::{JobNote, StoredId};
 use crate::once::{self, OnceRecord};
 
 impl Attempt {
-    fn cadence(&self) -> Option<&Cadence> {
+    pub(super) fn cadence(&self) -> Option<&Cadence> {
         if self.once.again {
             return None;
         }
         self.invocation.as_ref()?.cadence.as_ref()
     }
 
-    /// Handles the store's reply to [`OnceRequest::List`].
-    pub(crate) fn on_list(&mut self, records: Vec<OnceRecord>) {
+    /// Handles the store's reply to [`OnceRequest::List`], which is `None` if the login may not list records.
+    pub(crate) fn on_list(&mut self, records: Option<Vec<OnceRecord>>) {
         let job = (&self.note, StoredId::parse(&self.once.id).name);
-        self.prior_record =
-            self.cadence().and_then(|it| it.prior_record(&once::current(records), job, self.once.attempts));
+        self.first_run = self.cadence().and_then(|it| it.first_run(&once::current(records?), job, self.once.attempts));
         self.has_listed = true;
     }
 
-    /// Like [`Self::inherit`], which copies the job's record from another `--once-per` schedule, but copies only a
-    /// success. Without the lock, that schedule's last attempt may still be running.
-    pub(super) fn inherit_before_lock(&self) -> Option<Step> {
-        self.inherit().filter(|_| self.prior_record.as_ref().is_none_or(|prior_record| prior_record.record.done))
+    /// Whether `record` keeps this run from starting. A later run may have closed the period while a run that was on
+    /// time waited for the lock.
+    pub(super) fn is_done(&self, record: &OnceRecord) -> bool {
+        record.done && !(record.is_closed() && self.cadence().is_some_and(|it| !it.is_late_for_cron()))
     }
 
-    /// Returns the next request that copies the job's record from another `--once-per` schedule to each key without a
-    /// record, if that record counts for this period.
-    pub(super) fn inherit(&self) -> Option<Step> {
-        if !self.has_listed {
-            return self.list_if_new().map(|request| Step::Send(0, request));
+    /// Returns the next request that decides whether the period is closed, or that closes it on a further key. Unless
+    /// the run `is_locked`, the old schedule's last attempt may still be running.
+    pub(super) fn close_if_new(&self, is_locked: bool) -> Option<Step> {
+        if let Some(request) = self.list_if_new(self.cadence()?) {
+            return Some(Step::Send(0, request));
         }
-        let original = &self.prior_record.as_ref().filter(|prior_record| prior_record.counts)?.record;
         let index = self.keys.iter().position(|key| self.record_on(key).is_none())?;
-        Some(Step::Send(index, OnceRequest::Offer(self.copy(original, &self.keys[index]))))
+        let key = &self.keys[index];
+        let is_partly_closed = self.records().any(|(_, record)| record.is_closed() && self.is_done(record));
+        let record = match &self.first_run {
+            Some(FirstRun::UsedUp(failure)) if is_locked => {
+                let OnceRecord { attempts, claim, host, at_ms, .. } = (**failure).clone();
+                OnceRecord { attempts, claim, host, at_ms, ..self.record(key) }
+            }
+            first_run if is_partly_closed || *first_run == Some(FirstRun::Late) => {
+                OnceRecord { done: true, ..self.record(key) }
+            }
+            _ => return None,
+        };
+        Some(Step::Send(index, OnceRequest::Offer(self.placed(record, key))))
     }
 
     /// Requests all records of the key if the job's `--once-per` schedule may have changed. There may be 1,100, so it
     /// first looks for the previous period's record, which would rule that out.
-    fn list_if_new(&self) -> Option<OnceRequest> {
-        if self.records().next().is_some() {
+    fn list_if_new(&self, cadence: &Cadence) -> Option<OnceRequest> {
+        if self.has_listed || self.records().next().is_some() {
             return None;
         }
-        let cadence = self.cadence()?;
         let id = StoredId { id: &cadence.previous()?.id, ..StoredId::parse(&self.once.id) }.to_string();
         match self.keys[0].answers.get(&id) {
             None => Some(OnceRequest::Read(id)),
-            Some(Some(previous)) if cadence.has_written(previous) => None,
+            Some(Some(previous)) if cadence.has_written(previous) && self.is_own(previous) != Some(false) => None,
             Some(_) => Some(OnceRequest::List),
         }
     }
 
-    /// Copies `original`, a record of another `--once-per` schedule, to this period's ID. A copied success has zero
-    /// attempts, so that the store prefers an attempt that starts concurrently.
-    fn copy(&self, original: &OnceRecord, key: &KeyState) -> OnceRecord {
-        let is_taken = key.record(&self.once.id).is_some();
-        let JobNote { ends_ms, schedule, .. } = self.note;
-        let spelling = key.spelling.clone();
-        OnceRecord {
-            id: if is_taken { self.separate_id(&self.note) } else { self.once.id.clone() },
-            round: 0,
-            attempts: if original.done { 0 } else { original.attempts },
-            keep_ms: ms(self.once.keep),
-            job: original.job.clone().map(|note| JobNote { after: (0, 0, false), ends_ms, schedule, spelling, ..note }),
-            ..original.clone()
-        }
+    /// Makes `record` this job's, under an ID that no job with other keys has taken.
+    fn placed(&self, record: OnceRecord, key: &KeyState) -> OnceRecord {
+        let id = if key.record(&self.once.id).is_some() { self.separate_id(&self.note) } else { record.id.clone() };
+        OnceRecord { id, job: Some(JobNote { spelling: key.spelling.clone(), ..self.note.clone() }), ..record }
     }
 }

@@ -45,7 +45,7 @@ impl Store {
                 Step::Send(index, request) => self.take(run, index, request),
                 Step::Proceed => return "run",
                 Step::Refuse(_, record) => return if record.done { "done" } else { "none left" },
-                Step::Await(..) => unreachable!("nothing is adopted"),
+                Step::Await(..) | Step::Object(..) => unreachable!("nothing is adopted, and there is one program"),
             }
         }
     }

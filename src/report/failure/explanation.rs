@@ -28,6 +28,8 @@ impl Explanation {
             Some(Self::plain(FORCE_RELEASED))
         } else if run.event == LogEvent::Lost || run.reports_loss() {
             Some(Self::of_loss(run, log))
+        } else if let Some(why) = run.cause().and_then(Cause::refusal) {
+            Some(Self::because("not run", why))
         } else if run.cause() == Some(Cause::TimedOut) {
             Some(Self::plain("gave up waiting"))
         } else {

@@ -263,7 +263,7 @@ pub(super) fn subject(health: &Health<'_>, open: &OnceId) -> String {
     }
 }
 
-pub(super) fn key_options(keys: &[&str]) -> String {
+pub(crate) fn key_options(keys: &[&str]) -> String {
     let one = |key: &&str| option(if key.starts_with('-') { "--key" } else { "-k" }, key);
     keys.iter().map(one).collect::<Vec<_>>().join(" ")
 }

@@ -78,6 +78,7 @@ pub(super) fn remarks(health: &Health<'_>, state: JobState, log: &History) -> Ve
             missed.map(|(missed_ms, resumed_ms)| {
                 format!("missed {}, succeeded {}", minute(missed_ms), minute(resumed_ms))
             }),
+            health.closed_period(&line).map(|it| format!("skipped {}, as the schedule was new", minute(it.start_ms()))),
             health.resolved_failure(job).map(|run| format!("earlier {}", failure::cause(&run, log))),
             health.lacks_ttl(job).then(|| {
                 format!(

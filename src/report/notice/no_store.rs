@@ -7,11 +7,7 @@ use crate::{ci, suggestion};
 
 /// Warns a run that takes its lock in the default `store`.
 pub(super) fn for_run(store: &str) -> String {
-    let effect = if ci::is_disposable() {
-        "other CI jobs are not locked out, since this runner is thrown away after the job"
-    } else {
-        "other hosts, containers and users are not locked out"
-    };
+    let effect = "other hosts, containers and users are not locked out";
     format!("no store is configured, so {effect}; {} (now: {store})", remedy())
 }
 

@@ -1,11 +1,15 @@
 //! The notices of `--once`. Each follows the name of its key.
 
 use super::Level;
+use crate::key::Key;
 use crate::once::OnceRecord;
 use crate::once::ambiguity::Ambiguity;
+use crate::once::attempt::{Objection, WallClocks};
 use crate::once::job::{LONGEST_NAME, StoredId};
+use crate::report::job::{key_options, options_of};
 use crate::report::phrases::brief_id;
 use crate::store::StoreError;
+use crate::suggestion;
 use crate::text::{instant, short_ms, shown};
 
 /// A message about a run's `--once` ID.
@@ -30,6 +34,8 @@ pub enum OnceNotice<'a> {
     NoAttemptsInView(&'a OnceRecord),
     /// The period of this record began before its schedule was installed. The strings say what follows from that.
     NotCaughtUp(&'a OnceRecord, &'a [String]),
+    /// The run on these keys fails.
+    Objected(&'a Objection, &'a [Key]),
 }
 
 /// Why no success was recorded for a command that exited with 0.
@@ -68,6 +74,7 @@ impl OnceNotice<'_> {
             Self::Ambiguous(record, ambiguities) => {
                 format!("{}; not run, but {}", state(record), ambiguities.join(", and "))
             }
+            Self::Objected(objection, keys) => objection.text(keys),
             Self::RunsDespite(ambiguity) => format!("the command runs, but {ambiguity}"),
             Self::NotRecorded { id, why } => {
                 format!("the command exited with 0, but {} {}; it may run again", ticked(id), why.text())
@@ -87,7 +94,7 @@ fn ticked(stored_id: &str) -> String {
 
 fn state(record: &OnceRecord) -> String {
     let what = match record.attempts {
-        0 if record.done => "is skipped, since the job succeeded under another schedule".into(),
+        _ if record.is_closed() => "is skipped, since its schedule was new".into(),
         _ if record.done => "was done".into(),
         1 => "has no success after 1 attempt, the last".into(),
         count => format!("has no success after {count} attempts, the last"),
@@ -106,10 +113,9 @@ impl Ambiguity {
             Self::OtherArguments(cmd) => {
                 format!("`{}` made that record with another command line ({advice})", shown(cmd, LONGEST_NAME))
             }
-            Self::Counted { other_id, next } => format!(
-                "a new cron expression does not catch up: the job was started for {} under another schedule, and \
-                 next runs at {} (to run it now, start its line by hand with --again)",
-                ticked(other_id),
+            Self::NotCaughtUp(next) => format!(
+                "a cron expression that is new to the job does not catch up, so it next runs at {} (to run it now, \
+                 start its usual command with --again)",
                 next.strftime("%F %R %Z")
             ),
             Self::NotCounted(id) => format!(
@@ -123,6 +129,39 @@ impl Ambiguity {
                 "that was {} before its period (check the clocks of that host and the store; if the job is still due, --again runs it)",
                 short_ms(*ms)
             ),
+        }
+    }
+}
+
+impl Objection {
+    fn text(&self, keys: &[Key]) -> String {
+        let program = |record: &OnceRecord| shown(record.job.as_ref().map_or("", |job| &job.cmd), LONGEST_NAME);
+        let advice = "not run; correct the wrong clock, or pass --again to run it anyway";
+        match self {
+            Self::OtherProgram(record) => {
+                let keys = key_options(&keys.iter().map(Key::as_str).collect::<Vec<_>>());
+                let run = format!("run {keys} {}", options_of(None, StoredId::parse(&record.id).id));
+                format!(
+                    "{}, but by `{}`; not run; if this is a different job, pass --name NAME, and if it is the same, \
+                     mark the ID with: {} --again -- true",
+                    state(record),
+                    program(record),
+                    suggestion::command(&run, &[])
+                )
+            }
+            Self::OtherLine(record) => format!(
+                "`{}` has again taken the period {} from this job, so they are two jobs; not run; pass --name NAME",
+                program(record),
+                ticked(&record.id)
+            ),
+            Self::OtherPeriod(WallClocks { host_ms, store_ms }) => format!(
+                "this host's clock says {}, but the store's says {}, which is in another period; {advice}",
+                instant(*host_ms),
+                instant(*store_ms)
+            ),
+            Self::DatedAhead(record, WallClocks { store_ms, .. }) => {
+                format!("{}, but it is only {} now; {advice}", state(record), instant(*store_ms))
+            }
         }
     }
 }

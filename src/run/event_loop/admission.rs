@@ -12,8 +12,9 @@ use crate::history::Cause;
 use crate::lock::claimant::PrecheckResult;
 use crate::lock::inherited;
 use crate::lock::query::{Answer, Query};
+use crate::once::OnceRecord;
 use crate::once::ambiguity::Ambiguity;
-use crate::once::attempt::{Attempt, OnceRequest};
+use crate::once::attempt::{Attempt, Objection, OnceRequest};
 use crate::report::{NotRecorded, OnceNotice};
 use crate::run::admission::{Admission, AdmissionAction, AdmissionConfig, AdmissionPhase};
 use crate::run::by_hand;
@@ -152,13 +153,9 @@ impl EventLoop<'_, '_> {
             }
             AdmissionAction::Refuse(index, record) => {
                 self.reporter.refused(self.context, &run.keys[index], &record, &ambiguities(Some(&record)));
-                if record.done {
-                    self.context.state.on_found_done(record.at_ms);
-                    self.decline(ExitKind::Ok, ExitKind::Ok.exit());
-                } else {
-                    self.decline_as_busy(Some(Cause::NoAttemptsLeft));
-                }
+                self.skip(&record);
             }
+            AdmissionAction::Object(index, objection) => self.object(index, &objection),
             AdmissionAction::GiveWay(index, successor) => {
                 self.reporter.gave_way(self.context, self.context.members.of_key(index), &successor);
                 self.decline_as_busy(Some(Cause::Superseded));
@@ -200,6 +197,28 @@ impl EventLoop<'_, '_> {
             planned.retry_until = BootInstant::now() + self.context.settings.store.timeout;
         }
         self.send_release();
+    }
+
+    fn skip(&mut self, record: &OnceRecord) {
+        if !record.done {
+            return self.decline_as_busy(Some(Cause::NoAttemptsLeft));
+        }
+        if record.is_closed() {
+            self.context.state.note_cause(Cause::NewSchedule);
+        }
+        self.context.state.on_found_done(record.at_ms);
+        self.decline(ExitKind::Ok, ExitKind::Ok.exit());
+    }
+
+    fn object(&mut self, index: usize, objection: &Objection) {
+        let keys = &self.context.run.keys;
+        self.reporter.not_admitted(&keys[index], &OnceNotice::Objected(objection, keys));
+        let (outcome, cause) = match objection {
+            Objection::OtherProgram(_) | Objection::OtherLine(_) => (ExitKind::Usage, Cause::UnnamedJob),
+            Objection::OtherPeriod(_) | Objection::DatedAhead(..) => (ExitKind::Config, Cause::WrongClock),
+        };
+        self.context.state.note_cause(cause);
+        self.decline(outcome, outcome.exit());
     }
 
     fn decline_as_busy(&mut self, cause: Option<Cause>) {

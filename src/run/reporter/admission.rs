@@ -12,11 +12,10 @@ use crate::once::ambiguity::Ambiguity;
 use crate::report::{NotRecorded, Notice, OnceNotice, RunNotice};
 use crate::run::by_hand::Outlook;
 use crate::run::context::RunContext;
+use crate::settings::Slip;
 use crate::store::StoreError;
-use crate::text::placeholder;
 
-const UNEXPANDED_ID: &str = "the ID has an unexpanded placeholder, so this may be new work (check its quotes, its \
-                             syntax, and that the variable is defined)";
+const CUT_ID: &str = "the ID may end where a variable is empty, so this may be new work (check that variable)";
 
 impl Reporter {
     pub(in crate::run) fn admitted(&mut self, key: &Key, attempt: Option<u32>, ambiguities: &[Ambiguity]) {
@@ -63,11 +62,11 @@ impl Reporter {
         ambiguities: &[Ambiguity],
     ) {
         let run = context.run;
-        let is_new_schedule = ambiguities.iter().any(|it| matches!(it, Ambiguity::Counted { .. }));
+        let is_new_schedule = ambiguities.iter().any(|it| matches!(it, Ambiguity::NotCaughtUp(_)));
         let mut ambiguities = self.warn_of_settings(ambiguities);
         // This replaces the other ambiguities. It is said at every skip, since each may drop different work.
-        if run.once.as_ref().is_some_and(|once| placeholder(&once.work.id).is_some()) {
-            ambiguities = vec![UNEXPANDED_ID.into()];
+        if run.once.as_ref().is_some_and(|once| Slip::in_id(&once.work.id).is_some()) {
+            ambiguities = vec![CUT_ID.into()];
         }
 
         // On a terminal, explain the skip even with `--skip`: somebody is probably trying a crontab line by hand.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Reporter;
 use crate::claim::Limit;
 use crate::clock::{BootInstant, ms, wall_ms};
-use crate::history::LogEntry;
+use crate::history::{Cause, LogEntry};
 use crate::report::metrics::run_file::{self, KnownHealth};
 use crate::report::{Notice, Owner, ReportFile, RunNotice, RunOutcome, metrics, within};
 use crate::run::context::RunContext;
@@ -84,11 +84,11 @@ impl Reporter {
     fn write_metrics(&self, context: &RunContext<'_>, summary: &LogEntry) {
         let Some(path) = &context.run.metrics else { return };
         let health = match context.state.done_at_ms() {
-            Some(at_ms) => KnownHealth::SucceededAt(at_ms),
-            None if summary.is_failure() => KnownHealth::FailedAt(wall_ms()),
-            None if summary.is_skip() => KnownHealth::Unknown,
+            Some(at_ms) if summary.cause() != Some(Cause::NewSchedule) => KnownHealth::SucceededAt(at_ms),
+            _ if summary.is_failure() => KnownHealth::FailedAt(wall_ms()),
+            _ if summary.is_skip() => KnownHealth::Unknown,
             // Use the latest possible time, so that the success clears a failure even if the clock was set back.
-            None => KnownHealth::SucceededAt(u64::MAX),
+            _ => KnownHealth::SucceededAt(u64::MAX),
         };
         let keys = context.run.keys.clone();
         let report = self.report.clone();

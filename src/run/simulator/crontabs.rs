@@ -10,7 +10,7 @@ use kit::jobs::crontabs::{self, Tick};
 use crate::claim::ClaimId;
 use crate::key::Key;
 use crate::once::ambiguity::Ambiguity;
-use crate::once::attempt::{Attempt, OnceRequest, Step};
+use crate::once::attempt::{Attempt, OnceRequest, Step, WallClocks};
 use crate::once::edit::Cadence;
 use crate::once::invocation::Invocation;
 use crate::once::job::JobNote;
@@ -28,7 +28,8 @@ enum Bug {
     OneProgramForAll,
     AmbiguitiesUnsaid,
     MarksLost,
-    CopiesLost,
+    ClosuresLost,
+    ClocksUnread,
 }
 
 struct World {
@@ -50,15 +51,20 @@ fn now_ms(tick: &Tick) -> u64 {
 
 impl World {
     fn attempt(&self, tick: &Tick, claim: ClaimId) -> Attempt {
-        let now = Timestamp::from_millisecond(now_ms(tick).cast_signed()).unwrap();
+        let host_ms = now_ms(tick) + u64::from(tick.is_ahead) * tick.schedule.hours * 3_600_000;
+        let now = Timestamp::from_millisecond(host_ms.cast_signed()).unwrap();
         let period = period(tick.schedule);
         let interval = period.at(now, &TimeZone::UTC).unwrap();
         let once = Once { keep: period.kept_for(&interval), id: interval.id, attempts: None, again: false };
         let cadence = Cadence::new(period, TimeZone::UTC, now);
         let invocation = Invocation { now, zone: TimeZone::UTC, cadence, ambiguities: Vec::new() };
         let program = if self.bug == Some(Bug::OneProgramForAll) { "save" } else { tick.program };
-        let note = JobNote::new(&[Key::parse("a").unwrap()], program, &[], None).on(&invocation, &[]);
-        Attempt::new(&once, None, note, String::new(), [(claim, None)].into_iter()).on(invocation, true)
+        let note = JobNote::new(&[Key::parse("a").unwrap()], program, &[program.as_bytes()], None).on(&invocation, &[]);
+        let mut attempt = Attempt::new(&once, None, note, String::new(), [(claim, None)].into_iter());
+        if self.bug != Some(Bug::ClocksUnread) {
+            attempt.on_clocks(WallClocks { host_ms, store_ms: now_ms(tick) });
+        }
+        attempt.on(invocation, true)
     }
 
     fn answer(&mut self, attempt: &mut Attempt, request: OnceRequest, tick: &mut Tick) {
@@ -66,8 +72,8 @@ impl World {
         match request {
             OnceRequest::Read(id) => attempt.on_record(0, id.clone(), self.records.get(&id).cloned()),
             OnceRequest::Offer(offer) => {
-                let is_lost = self.bug == Some(if is_warning_record { Bug::MarksLost } else { Bug::CopiesLost })
-                    && offer.at_ms > 0;
+                let is_lost = self.bug == Some(Bug::MarksLost) && is_warning_record
+                    || self.bug == Some(Bug::ClosuresLost) && offer.is_closed();
                 let stored = self.records.get(&offer.id).filter(|stored| !offer.replaces(stored));
                 let kept = stored.cloned().unwrap_or_else(|| offer.dated(now_ms(tick)));
                 self.records.extend((!is_lost).then(|| (kept.id.clone(), kept.clone())));
@@ -75,31 +81,36 @@ impl World {
             }
             OnceRequest::List => {
                 tick.has_listed = true;
-                let seen = self.records.values().filter(|_| self.bug != Some(Bug::OtherSchedulesUnseen));
-                attempt.on_list(seen.cloned().collect());
+                let is_seen = self.bug != Some(Bug::OtherSchedulesUnseen);
+                attempt.on_list(is_seen.then(|| self.records.values().cloned().collect()));
             }
             OnceRequest::Probe(_) => unreachable!("attempts have no limit"),
         }
     }
 
-    /// Drives `attempt` to a decision. Returns the record that makes the run skip, or `None` if it may proceed.
-    fn decide(&mut self, attempt: &mut Attempt, next: fn(&Attempt) -> Step, tick: &mut Tick) -> Option<OnceRecord> {
+    /// Drives `attempt` to a decision.
+    fn decide(&mut self, attempt: &mut Attempt, next: fn(&Attempt) -> Step, tick: &mut Tick) -> Step {
         loop {
             match next(attempt) {
                 Step::Send(_, request) => self.answer(attempt, request, tick),
-                Step::Refuse(_, record) => return Some(record),
-                Step::Proceed => return None,
-                Step::Await(..) => unreachable!("nothing is adopted"),
+                decision => return decision,
             }
         }
     }
 
     fn fire(&mut self, tick: &mut Tick, claim: ClaimId) {
         let mut attempt = self.attempt(tick, claim);
-        let refused = self.decide(&mut attempt, |attempt| attempt.before_lock(false), tick).or_else(|| {
+        let mut decision = self.decide(&mut attempt, |attempt| attempt.before_lock(false), tick);
+        if decision == Step::Proceed {
             attempt = self.attempt(tick, claim);
-            self.decide(&mut attempt, Attempt::under_lock, tick)
-        });
+            decision = self.decide(&mut attempt, Attempt::under_lock, tick);
+        }
+        let refused = match decision {
+            Step::Proceed => None,
+            Step::Refuse(_, record) => Some(record),
+            Step::Object(..) => return tick.is_refused = true,
+            Step::Send(..) | Step::Await(..) => unreachable!("nothing is adopted"),
+        };
         tick.has_started = refused.is_none();
         if self.bug != Some(Bug::AmbiguitiesUnsaid) {
             tick.said = attempt.ambiguities(refused.as_ref()).iter().map(Ambiguity::text).collect();
@@ -139,9 +150,11 @@ fn a_planted_bug_about_edits_or_doubts_is_caught() {
         ("caught up a time before it was installed", Bug::OtherSchedulesUnseen),
         ("was repeated in silence", Bug::OtherSchedulesUnseen),
         ("was dropped in silence", Bug::AmbiguitiesUnsaid),
-        ("had a doubt without a cause", Bug::OneProgramForAll),
+        ("was dropped in silence", Bug::OneProgramForAll),
         ("said a doubt again", Bug::MarksLost),
-        ("listed the records with nothing to do", Bug::CopiesLost),
+        ("listed the records with nothing to do", Bug::ClosuresLost),
+        ("has lost a second period to another program", Bug::MarksLost),
+        ("has trusted a wrong clock", Bug::ClocksUnread),
     ] {
         let is_caught = |seed| play(seed, Some(bug)).1.iter().any(|violation| violation.what == what);
         assert!((1..=FEW_SEEDS).any(is_caught), "{bug:?}");

@@ -14,7 +14,7 @@ use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::lock::claimant::PrecheckResult;
 use crate::lock::query::{Answer, Query};
-use crate::once::attempt::{Attempt, OnceRequest, Presence};
+use crate::once::attempt::{Attempt, OnceRequest, Presence, WallClocks};
 use crate::once::job::JobNote;
 use crate::once::{Once, OnceRecord};
 use crate::report;
@@ -143,7 +143,8 @@ impl Owner {
     }
 
     fn note(&self, world: &World) -> JobNote {
-        JobNote::new(if world.has(Bug::KeysIgnored) { &[] } else { &self.keys }, self.run.job.program, &[], None)
+        let program = if world.has(Bug::OneProgramForAll) { "save" } else { self.run.job.program };
+        JobNote::new(if world.has(Bug::KeysIgnored) { &[] } else { &self.keys }, program, &[program.as_bytes()], None)
     }
 
     /// Starts the check of `--once` and `--supersede=N` in `phase`. Once the command has started, the check is that of
@@ -240,7 +241,7 @@ impl Owner {
         }
         match query {
             Query::Once(OnceRequest::Offer(offer)) if offer.done && world.has(Bug::SuccessNotSent) => {
-                Ok(Answer::Record(Some(offer)))
+                Ok(Answer::Record(Some(offer), WallClocks { host_ms: 0, store_ms: 0 }))
             }
             Query::Once(request) => Answer::fetch(&mut self.stores[index], &self.keys[index], &request, NO_DEADLINE),
             Query::Log(_) => {
@@ -281,6 +282,7 @@ impl Owner {
                 let done = if world.has(Bug::SkipToldAsSuccess) { Verdict::Succeeded } else { Verdict::AlreadyDone };
                 self.end(world, if record.done { done } else { Verdict::NoAttemptsLeft });
             }
+            AdmissionAction::Object(..) => self.end(world, Verdict::NeedsName),
             AdmissionAction::GiveWay(_, successor) => self.give_way(world, &successor),
             AdmissionAction::Busy(..) => self.end(world, Verdict::Busy),
             AdmissionAction::Undecided(..) => self.end(world, Verdict::Error),
@@ -338,6 +340,7 @@ impl Owner {
         self.run.code = Some(match verdict {
             Verdict::Succeeded | Verdict::AlreadyDone => 0,
             Verdict::Failed => 1,
+            Verdict::NeedsName => 64,
             Verdict::Error => 69,
             _ => 75,
         });

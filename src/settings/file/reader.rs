@@ -190,7 +190,12 @@ fn text_at(level: SectionLevel, setting: &SettingSpec, value: &DeValue<'_>) -> R
     if let Some(why) = misplaced(setting, level) {
         return Err(format!("`{name}` {why}"));
     }
-    if matches!(value, DeValue::Boolean(false)) && (level != SectionLevel::Top || setting.kind() == Kind::Switch) {
+    // A template may put every value in quotes.
+    let is_on = value.as_bool().or_else(|| value.as_str()?.parse().ok());
+    if let (Kind::Switch, Some(is_on)) = (setting.kind(), is_on) {
+        return Ok(is_on.then(|| "true".into()));
+    }
+    if matches!(value, DeValue::Boolean(false)) && level != SectionLevel::Top {
         return Ok(None);
     }
     let wrong = |want| format!("`{name}` must be {want}; write for example: {}", setting.example());
@@ -200,14 +205,11 @@ fn text_at(level: SectionLevel, setting: &SettingSpec, value: &DeValue<'_>) -> R
 /// Converts a TOML value to text. If its type is wrong, the error describes the expected type.
 fn text_of(kind: Kind, value: &DeValue<'_>) -> Result<String, &'static str> {
     match (kind, value) {
-        (Kind::Text | Kind::Duration | Kind::Url | Kind::List | Kind::Numbers, DeValue::String(text)) => {
-            Ok(text.to_string())
-        }
+        (_, DeValue::String(text)) if kind != Kind::Switch => Ok(text.to_string()),
         (Kind::Duration | Kind::Number | Kind::Numbers, DeValue::Integer(number)) if number.radix() == 10 => {
             Ok(number.as_str().into())
         }
         (Kind::Duration, DeValue::Float(number)) => Ok(number.as_str().into()),
-        (Kind::Switch, DeValue::Boolean(on)) => Ok(on.to_string()),
         (Kind::Url, DeValue::Array(urls)) => {
             let urls: Option<Vec<_>> = urls.iter().map(|url| url.get_ref().as_str()).collect();
             urls.and_then(|urls| registry::joined(&urls)).ok_or("one URL, or a list of them for a quorum")

@@ -100,8 +100,8 @@ pub(super) struct Model<'a> {
     starts: Vec<u64>,
     /// The last success, and when it ended.
     success: Option<(Run<'a>, u64)>,
-    /// The latest end of a period that has a success.
-    covered_until: u64,
+    /// Whether the last run that started has ended without a success. A retirement does not change that.
+    has_failed: bool,
     /// The launch time of the last run that succeeded or found its period done.
     done: u64,
     /// For each crontab line, keyed by its options: the launch time of its last run that succeeded or found its period
@@ -160,10 +160,10 @@ impl<'a> Model<'a> {
         if end == End::Succeeded {
             self.note_miss(run, now);
             self.success = Some((run, now));
-            self.covered_until = self.covered_until.max(run.line.periods().map_or(0, |it| it.next(run.launched)));
             self.note_done(run.line, run.launched);
         }
         self.learn(Version { line: run.line, since: run.launched }, end != End::Lost);
+        self.has_failed = end != End::Succeeded;
         self.failure = (end != End::Succeeded).then_some((end, run.host));
         let [shortest, _] = self.memories();
         self.streaks[0].retain(|_, streak| now <= streak.last + shortest);
@@ -196,8 +196,8 @@ impl<'a> Model<'a> {
     }
 
     pub(super) fn on_retirement(&mut self) {
-        let Self { running, starts, success, covered_until, done, done_by_line, .. } = std::mem::take(self);
-        let kept = Self { running, starts, success, covered_until, done, done_by_line, ..Self::default() };
+        let Self { running, starts, success, has_failed, done, done_by_line, .. } = std::mem::take(self);
+        let kept = Self { running, starts, success, has_failed, done, done_by_line, ..Self::default() };
         *self = Self { is_retired: true, was_retired: true, ..kept };
     }
 
@@ -206,10 +206,10 @@ impl<'a> Model<'a> {
         self.is_retired = false;
     }
 
-    /// Returns the first scheduled time that has no success, or `None` if this crontab line has not succeeded yet.
+    /// Returns the first scheduled time that has no success, or `None` if this crontab line has done no period yet.
     fn next_time(&self, Version { line, since }: Version<'_>) -> Option<u64> {
-        let (_, ended) = self.success.filter(|_| self.done >= since)?;
-        Some(line.times()?.next(if line.periods().is_some() { self.done } else { ended }))
+        let settled = if line.periods().is_some() { Some(self.done) } else { self.success.map(|(_, ended)| ended) };
+        Some(line.times()?.next(settled.filter(|_| self.done >= since)?))
     }
 
     /// Returns when the job becomes overdue, even if it is running.
@@ -343,8 +343,8 @@ impl<'a> Model<'a> {
         let attempts = self.starts.iter().rev().take_while(|start| **start >= begins).count();
         let done = self.done_by_line.get(line.options.as_str());
         let is_catching_up = line.has_cron() && done.is_none() && launched > begins + PUNCTUAL;
-        // An edited crontab line does not catch up on a period that a success of the old line covers.
-        let is_done = done.is_some_and(|done| *done >= begins) || is_catching_up && launched < self.covered_until;
+        // A new crontab line catches up only what the old line has failed to do.
+        let is_done = done.is_some_and(|done| *done >= begins) || is_catching_up && !self.has_failed;
         !is_done && line.attempts.is_none_or(|most| attempts < most)
     }
 }

@@ -14,7 +14,7 @@ use crate::cli::{self, Cli};
 use crate::exit::ExitKind;
 use crate::history::{ALREADY_DONE, Cause, History, LogEntry, LogEvent, RunResult, keep_newest};
 use crate::once::OnceRecord;
-use crate::once::attempt::{Attempt, OnceRequest, Presence, Step};
+use crate::once::attempt::{Attempt, OnceRequest, Presence, Step, WallClocks};
 use crate::once::job::JobNote;
 use crate::report::job::JobView;
 use crate::report::{KeyView, Owner, metrics};
@@ -108,6 +108,7 @@ impl<'a> Product<'a> {
     }
 
     fn answer(&mut self, attempt: &mut Attempt, request: OnceRequest, now: u64) {
+        attempt.on_clocks(WallClocks { host_ms: now, store_ms: now });
         match request {
             OnceRequest::Read(id) => attempt.on_record(0, id.clone(), self.records.get(&id).cloned()),
             OnceRequest::Offer(offer) => {
@@ -117,8 +118,8 @@ impl<'a> Product<'a> {
                 }
                 attempt.on_record(0, offer.id.clone(), Some(stored.clone()));
             }
-            OnceRequest::List if self.has(Bug::EditsIgnored) => attempt.on_list(Vec::new()),
-            OnceRequest::List => attempt.on_list(self.records.values().cloned().collect()),
+            OnceRequest::List if self.has(Bug::EditsIgnored) => attempt.on_list(None),
+            OnceRequest::List => attempt.on_list(Some(self.records.values().cloned().collect())),
             OnceRequest::Probe(record) => {
                 let is_running = self.holder.as_ref().is_some_and(|holder| holder.claim.id == record.claim);
                 attempt.on_presence(record.claim, if is_running { Presence::Running } else { Presence::Over });
@@ -149,6 +150,7 @@ impl<'a> Product<'a> {
             }
             step = self.settle(&mut process, Attempt::under_lock, now);
         }
+        assert!(!matches!(step, Step::Object(..)), "a healthy crontab is refused: {step:?}");
         let refusal = if let Step::Refuse(_, record) = step { Some(record) } else { None };
         let ambiguities = process.attempt.iter().flat_map(|attempt| attempt.ambiguities(refusal.as_ref()));
         mail.extend(ambiguities.map(|ambiguity| ambiguity.text()));
@@ -158,6 +160,7 @@ impl<'a> Product<'a> {
         };
         let skip = if record.done {
             LogEntry { outcome: Some(ALREADY_DONE.into()), ..busy }
+                .with_cause(record.is_closed().then_some(Cause::NewSchedule))
         } else {
             busy.with_cause(Some(Cause::NoAttemptsLeft))
         };

@@ -60,7 +60,7 @@ pub(super) struct World<'a> {
     models: Vec<Model<'a>>,
     holder: Option<Holder>,
     /// For each job, the number of the last crontab edit that caused a warning.
-    mailed_edits: Vec<usize>,
+    mailed_edits: Vec<Option<usize>>,
     /// The job's state and its number of possible problems at the previous status check.
     last_look: Option<(JobState, usize)>,
     events: Vec<(u64, String)>,
@@ -87,7 +87,7 @@ impl<'a> World<'a> {
             product: Product::new(key, bug),
             models: jobs.iter().map(|_| Model::default()).collect(),
             holder: None,
-            mailed_edits: vec![0; jobs.len()],
+            mailed_edits: vec![None; jobs.len()],
             last_look: None,
             events: Vec::new(),
         };
@@ -186,8 +186,8 @@ impl<'a> World<'a> {
         self.tally.ticks += 1;
         let verb = if outcome.has_started { "starts" } else { "skips" };
         self.trace(format!("{} {verb} {} {:?}", HOSTS[tick.host], tick.line.options, outcome.mail));
-        // Each crontab edit may cause one mail. Any other mail is a mismatch.
-        if !outcome.mail.is_empty() && std::mem::replace(&mut self.mailed_edits[tick.job], tick.edits) == tick.edits {
+        // Each new crontab line may cause one mail. Any other mail is a mismatch.
+        if !outcome.mail.is_empty() && self.mailed_edits[tick.job].replace(tick.edits) == Some(tick.edits) {
             self.mismatch(Mismatch::NeedlessMail, "a mail");
         }
         match (self.models[tick.job].starts(tick.line, tick.launched), outcome.has_started) {

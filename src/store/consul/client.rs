@@ -18,6 +18,7 @@ use crate::net::cancel::Cancel;
 use crate::net::extended_wait::Scout;
 use crate::net::http::{Exchange, HttpClient, HttpError, HttpRequest, HttpResponse};
 use crate::net::poll;
+use crate::secret;
 use crate::store::StoreError;
 use crate::store::StoreErrorKind::{Config, Indeterminate, Refused, Unavailable};
 use crate::store::access::PasswordSource;
@@ -197,7 +198,8 @@ impl Client {
 
     fn failure(&mut self, status: u16, text: &str) -> StoreError {
         let name = &self.url;
-        let detail = if text.is_empty() { format!("HTTP {status}") } else { shown(text.trim(), 200) };
+        let line = || if text.is_empty() { format!("HTTP {status}") } else { shown(text.trim(), 200) };
+        let detail = secret::quote(text.as_bytes(), self.token.as_deref(), line);
         let config = |fix: &str| Config.error(format!("{name} says: {detail}; {fix}"));
         match status {
             // Treat an unknown token as transient if it has worked before, since it may be in rotation.

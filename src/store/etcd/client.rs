@@ -13,6 +13,7 @@ use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
 use crate::net::extended_wait::Scout;
 use crate::net::http::{Exchange, HttpClient, HttpError, HttpRequest, HttpResponse};
+use crate::secret;
 use crate::store::StoreError;
 use crate::store::StoreErrorKind::{Config, Indeterminate, Refused, Unavailable};
 use crate::store::access::PasswordSource;
@@ -292,7 +293,9 @@ impl Client {
     }
 
     fn rejected(&mut self, rejection: &ErrorReply) -> StoreError {
-        let detail = format!("HTTP {} {}", rejection.status, shown(&rejection.message, LONGEST_MESSAGE));
+        let ErrorReply { status, message, .. } = rejection;
+        let message = secret::quote(message.as_bytes(), self.auth_token.as_deref(), || shown(message, LONGEST_MESSAGE));
+        let detail = format!("HTTP {status} {message}");
         self.classify(rejection, detail.trim_end())
     }
 

@@ -315,7 +315,7 @@ impl Locking for Recorded {
     }
 
     fn connection(&self) -> ConnectionState {
-        self.store.connection()
+        ConnectionState { now_ms: time::now_ms(self.store.as_ref()), ..self.store.connection() }
     }
 
     fn scout(&self, keys: &[&Key]) -> Option<Scout> {

@@ -7,7 +7,7 @@ use super::client::Client;
 use super::client::reads::{malformed, read};
 use super::client::reply::{items, text};
 use super::layout::{ONCE_KEY, side_key};
-use super::script;
+use super::{Redis, script};
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;
 use crate::once::{KEPT_FOR, KEPT_RECORDS, OnceRecord, SPARE_RECORDS};
@@ -22,7 +22,7 @@ fn readable(records: &Value) -> Vec<OnceRecord> {
     items(records).iter().filter_map(|one| OnceRecord::parse(&text(one)?)).collect()
 }
 
-impl Client {
+impl Redis {
     pub(super) fn read_once_record(
         &mut self,
         key: &Key,
@@ -31,15 +31,15 @@ impl Client {
     ) -> StoreResult<Option<OnceRecord>> {
         match self.call_once(key, id, "", deadline)? {
             Value::Nil => Ok(None),
-            reply => self.parse_once(key, id, &reply).map(Some),
+            reply => self.client.parse_once(key, id, &reply).map(Some),
         }
     }
 
     pub(super) fn offer(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
         let reply = self.call_once(key, &offer.id, &offer.to_json(), deadline)?;
-        let stored = self.parse_once(key, &offer.id, &reply)?;
+        let stored = self.client.parse_once(key, &offer.id, &reply)?;
         if stored.claim == offer.claim {
-            self.replicate(key, deadline)?;
+            self.client.replicate(key, deadline)?;
         }
         Ok(stored)
     }
@@ -52,12 +52,16 @@ impl Client {
         let mut command = cmd("EVAL");
         command.arg(SOURCE).arg(2).arg(key.as_str()).arg(side_key(key, ONCE_KEY));
         command.arg(id).arg(offer).arg(KEPT_RECORDS).arg(SPARE_RECORDS).arg(ms(KEPT_FOR));
-        if self.is_importing() {
+        if self.client.is_importing() {
             command = script::for_importing(SOURCE, key.as_str(), &command);
         }
-        self.request((Purpose::Change, Some(key)), deadline, |connection| command.query(connection))
+        let (now_ms, reply) = self.client.request((Purpose::Change, Some(key)), deadline, |it| command.query(it))?;
+        self.facts.note_clock(now_ms);
+        Ok(reply)
     }
+}
 
+impl Client {
     fn parse_once(&self, key: &Key, id: &str, reply: &Value) -> StoreResult<OnceRecord> {
         text(reply).and_then(|text| OnceRecord::parse(&text)).filter(|stored| stored.id == id).ok_or_else(|| {
             let what = "the record of this --once is damaged, or that of a newer rlock";

@@ -1,12 +1,17 @@
-//! Looks for probable mistakes in the keys, IDs and names of jobs, about which a crontab's runs stay silent.
+//! Looks for mistakes in the keys, IDs and names of the jobs on record.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
+use std::ops::Deref;
 use std::time::Duration;
 
 use crate::claim::metadata::OwnerMembers;
 use crate::clock::BootInstant;
 use crate::history::History;
+use crate::history::jobs::SHARED;
 use crate::key::Key;
+use crate::once::job::StoredId;
+use crate::once::{self, OnceRecord};
 use crate::registry;
 use crate::report::job::RECENT_ENTRIES;
 use crate::settings::{Audit, Slip};
@@ -18,7 +23,7 @@ use crate::subcommand::client::RetryingClient;
 /// How long the search for jobs may take, and then the reading of their logs. A server may have millions of other keys.
 const TIME_LIMIT: Duration = Duration::from_secs(2);
 
-/// Returns notes on the `chosen` key, or else on the config file's keys and the jobs on record. It leaves out the logs
+/// Returns findings on the `chosen` key, or else on the config file's keys and the jobs on record. It leaves out the logs
 /// that it cannot read, since `doctor` needs no right to them.
 pub(super) fn findings(client: &mut RetryingClient<'_>, audit: &Audit, chosen: Option<&Key>) -> Vec<Finding> {
     let limit = TIME_LIMIT.min(client.settings.timeout);
@@ -41,7 +46,8 @@ pub(super) fn findings(client: &mut RetryingClient<'_>, audit: &Audit, chosen: O
         for (key, log) in batch.iter().zip(logs.unwrap_or_default()) {
             if log.totals.count() > 0 && !log.totals.expected.retired {
                 keys.insert(key);
-                in_runs.extend(in_last_runs(&log).into_iter().map(|slip| slip.on_key(key.as_str())));
+                let records = LazyCell::new(|| client.store.once_records(key, deadline).unwrap_or_default());
+                in_runs.extend(in_last_runs(&log, &records).into_iter().map(|slip| slip.on_key(key.as_str())));
             }
         }
     }
@@ -49,7 +55,7 @@ pub(super) fn findings(client: &mut RetryingClient<'_>, audit: &Audit, chosen: O
     let lacks_slash = chosen.is_none() && registry::merges_spellings(&client.store.name());
     let in_key = if lacks_slash { Slip::in_trimmed_key } else { Slip::in_key };
     let slips = keys.into_iter().filter_map(|key| in_key(key.as_str())).chain(in_runs);
-    slips.map(Slip::into_note).chain(is_incomplete.then(out_of_time)).collect()
+    slips.map(Slip::into_finding).chain(is_incomplete.then(out_of_time)).collect()
 }
 
 fn out_of_time() -> Finding {
@@ -72,16 +78,24 @@ fn logged_keys(store: &mut dyn Backend, deadline: BootInstant) -> Vec<Key> {
     Vec::from_iter(keys)
 }
 
-/// Looks at the last run under each name that is not retired, so that a note ends once its mistake is corrected.
-fn in_last_runs(log: &History) -> Vec<Slip> {
+/// Looks at the last run under each name that is not retired, so that a finding ends once its mistake is corrected. If
+/// the log no longer has that run, the key's `records` of `--once` show its ID.
+fn in_last_runs(log: &History, records: &impl Deref<Target = Vec<OnceRecord>>) -> Vec<Slip> {
     let jobs = log.totals.jobs().filter(|(_, job)| job.is_monitored());
     let names: BTreeSet<_> = jobs.map(|(line, _)| line.name().to_owned()).collect();
     let mut slips = Vec::new();
     for name in names {
         let last = log.entries.iter().rfind(|entry| entry.result.is_some() && entry.line().name() == name);
-        let Some(run) = last.and_then(|entry| OwnerMembers::of(&entry.metadata)) else { continue };
-        slips.extend(run.once.as_deref().and_then(Slip::in_id));
-        slips.extend(run.once_name.as_deref().and_then(Slip::in_name));
+        let (id, given_name) = if let Some(run) = last.and_then(|entry| OwnerMembers::of(&entry.metadata)) {
+            (run.once, run.once_name)
+        } else {
+            let current = once::current(records.to_vec());
+            let mut ids = current.iter().map(|record| StoredId::parse(&record.id));
+            let id = ids.rfind(|id| id.name.unwrap_or_default() == name).map(|id| id.id.into());
+            (id, Some(name).filter(|name| !["", SHARED].contains(&name.as_str())))
+        };
+        slips.extend(id.as_deref().and_then(Slip::in_id));
+        slips.extend(given_name.as_deref().and_then(Slip::in_name));
     }
     slips
 }

@@ -85,6 +85,8 @@ pub(super) struct ExportReader<R> {
     source: Option<String>,
     /// The number of consecutive lines so far that were not JSON objects.
     foreign_lines: usize,
+    /// Whether the input has had nothing but rlock's messages so far.
+    is_empty: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -124,6 +126,7 @@ impl<R: Read> ExportReader<R> {
             place: FilePosition::BeforeExport,
             source: None,
             foreign_lines: 0,
+            is_empty: true,
         }
     }
 
@@ -146,6 +149,11 @@ impl<R: Read> ExportReader<R> {
         if self.foreign_lines > MOST_FOREIGN_LINES {
             return Err(self.give_up(&format!("more than {MOST_FOREIGN_LINES} lines in a row are no records")));
         }
+        // `export > FILE 2>&1` saves rlock's own messages too.
+        if line.starts_with(b"rlock: ") {
+            return Ok(None);
+        }
+        self.is_empty = false;
         let number = |name| value.get(name).and_then(Value::as_u64);
         match (self.place, number(HEADER), number(END)) {
             (_, Some(format @ 1..), _) => self.read_header(format, value["store"].as_str()).map(|()| None),
@@ -190,7 +198,7 @@ impl<R: Read> ExportReader<R> {
     fn read_end(&mut self) -> Result<(), Error> {
         match mem::replace(&mut self.place, FilePosition::AtEnd) {
             FilePosition::InExport(_) => Err(self.error("the export is cut after this line; export again")),
-            _ if self.lines.number() == 0 => {
+            _ if self.is_empty => {
                 Err(ExitKind::Config.error(format!("{} is empty; check whether `rlock export` has failed", self.name)))
             }
             _ => Ok(()),

@@ -9,16 +9,16 @@ use serde_json::Value;
 use super::World;
 
 pub(super) fn runs(world: &World<impl TestStore>, plan: Vec<Job>, ends: &[Done]) -> Vec<Run> {
-    let mut runs: Vec<_> = plan.into_iter().map(|job| Run { job, ..Run::default() }).collect();
+    let mut runs: Vec<_> = plan.into_iter().map(|job| Run { job, has_period: true, ..Run::default() }).collect();
     for (time, line) in (1..).zip(world.fixture.lines("journal")) {
         let words: Vec<_> = line.split(' ').collect();
         let run = &mut runs[words[0].parse::<usize>().unwrap()];
         match words[1..] {
             ["launched"] => run.launched = time,
             ["queued"] => run.queued = Some(time),
-            ["started", date] => {
+            ["started", period] => {
                 run.started = Some(time);
-                run.given_id = id_of(world, date);
+                run.given_id = id_of(world, period);
             }
             ["succeeded"] => run.succeeded = Some(time),
             ["exited"] => run.exited = time,
@@ -60,8 +60,8 @@ pub(super) fn shown(world: &World<impl TestStore>) -> BTreeMap<&'static str, Sho
     KEYS.map(of_key).into()
 }
 
-fn id_of(world: &World<impl TestStore>, date: &str) -> Option<u64> {
-    (0..10).find(|id| world.date(*id) == date)
+fn id_of(world: &World<impl TestStore>, period: &str) -> Option<u64> {
+    (1..10).find(|id| world.period(*id) == period)
 }
 
 fn index_of(owner: &Value) -> Option<usize> {
@@ -73,6 +73,7 @@ fn verdict(told: &Value) -> Verdict {
     match ["result", "cause", "outcome"].map(|name| told[name].as_str().unwrap_or_default()) {
         ["succeeded", ..] => Verdict::Succeeded,
         ["failed", _, "ran"] => Verdict::Failed,
+        ["failed", "unnamed_job", _] => Verdict::NeedsName,
         ["already_done", ..] => Verdict::AlreadyDone,
         ["busy", "no_attempts_left", _] => Verdict::NoAttemptsLeft,
         ["busy", "superseded", _] => Verdict::Superseded,

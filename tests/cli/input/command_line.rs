@@ -125,11 +125,11 @@ fn stray_characters_around_a_url_or_a_path_are_named() {
     let fixture = Fixture::new();
     let url = fixture.url();
     for (variable, value, what) in [
-        ("RLOCK_URL", format!("\"{url}\""), "literal quotes"),
-        ("RLOCK_URL", "'redis://:hunter2@db1'".into(), "literal quotes"),
+        ("RLOCK_URL", format!("“{url}”"), "literal quotes"),
+        ("RLOCK_URL", "\"'redis://:hunter2@db1'\"".into(), "literal quotes"),
         ("RLOCK_URL", format!("\u{feff}{url}"), "U+FEFF"),
-        ("RLOCK_CONFIG", "\"/dev/null\"".into(), "literal quotes"),
-        ("RLOCK_RECOVERY_GRACE", "'3s'".into(), "literal quotes"),
+        ("RLOCK_CONFIG", "`/dev/null`".into(), "literal quotes"),
+        ("RLOCK_RECOVERY_GRACE", "‘3s’".into(), "literal quotes"),
     ] {
         let done = fixture.run("job", &["true"]).env(variable, value).done();
         done.assert_message(78, &[variable, what]);

@@ -3,11 +3,13 @@
 mod command_line;
 mod config_mistakes;
 mod crontab_lines;
+mod env_files;
 mod files;
 mod job_tables;
 mod limits;
 mod names;
 mod queue_options;
+mod refusals;
 mod slips;
 mod urls;
 

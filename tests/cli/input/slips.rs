@@ -1,4 +1,4 @@
-//! Placeholders that nothing has expanded, and keys that were meant as files.
+//! Probable mistakes in keys, IDs and names, which only get a warning, and how `doctor` finds mistakes.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader};
@@ -22,13 +22,13 @@ fn at_terminal(fixture: &Fixture, options: &[&str]) -> String {
 }
 
 #[test]
-fn every_skip_under_a_placeholder_says_so() {
+fn every_skip_under_an_id_that_may_be_cut_says_so() {
     let fixture = Fixture::new();
-    for id in PLACEHOLDERS {
+    for id in ["deploy-", "deploy_"] {
         let run = |option| fixture.run("job", &[option, "--once", id, "echo"]).done();
         run("--skip").is(0, "\n");
         for option in ["--skip", "--skip", "-n"] {
-            run(option).assert_only_message(0, "not run, but the ID has an unexpanded placeholder");
+            run(option).assert_only_message(0, "not run, but the ID may end where a variable is empty");
         }
     }
     typed(&fixture, "run -k {job}:a --once {v1} echo").is(0, "\n");
@@ -39,10 +39,10 @@ fn every_skip_under_a_placeholder_says_so() {
 fn a_slip_is_named_only_at_a_terminal_and_in_doctor() {
     let paths =
         [".lock", "./lock", "../a", "~/a", "tmp/cron.lock", "job.pid"].map(|key| (vec!["-k", key], "relative path"));
-    let keys = PLACEHOLDERS.map(|key| (vec!["-k", key], "unexpanded placeholder"));
+    let keys = ["job-", "job_"].map(|key| (vec!["-k", key], "may end where a variable is empty"));
     let others = [
-        (vec!["-kjob", "--once=$(TAG)", "--again"], "the ID `$(TAG)` has an unexpanded placeholder"),
-        (vec!["-kjob", "--name=$APP"], "the name `$APP` has an unexpanded placeholder"),
+        (vec!["-kjob", "--once=v-", "--again"], "the ID `v-` may end where"),
+        (vec!["-kjob", "--name=app_"], "the name `app_` may end where"),
         (vec!["-kjob", "--name=shared runs"], "choose another name"),
     ];
     for (options, words) in paths.into_iter().chain(keys).chain(others) {
@@ -73,18 +73,31 @@ fn doctor_names_a_slip_before_the_first_run_and_until_it_is_corrected() {
     for line in ["doctor -k .lock", "doctor --config config"] {
         assert!(typed(&fixture, line).code(0).stdout.contains("`.lock` looks like a relative path"), "{line}");
     }
-    for line in ["run -k .lock true", "retire .lock", "run -k job --once $TAG true", "run -k job --once v1 true"] {
+    for line in ["run -k .lock true", "retire .lock", "run -k job --once tag- true", "run -k job --once v1 true"] {
         typed(&fixture, line).code(0);
     }
     let report = typed(&fixture, "doctor").code(0).stdout;
-    assert!(!report.contains("`.lock`") && !report.contains("$TAG"), "{report}");
+    assert!(!report.contains("`.lock`") && !report.contains("tag-"), "{report}");
+}
+
+#[test]
+fn doctor_names_an_id_on_record_that_runs_refuse_even_if_the_log_lacks_its_run() {
+    let fixture = Fixture::new();
+    typed(&fixture, "run -k job --name monthly --once @TAG@ true").code(0);
+    for _ in 0..3 {
+        typed(&fixture, "run -k job --name other --log-entries 1 true").code(0);
+    }
+    // What an earlier release has stored.
+    let path = fixture.store.path().join("once/job");
+    std::fs::write(&path, std::fs::read_to_string(&path).unwrap().replace("@TAG@", "$(TAG)")).unwrap();
+    assert!(typed(&fixture, "doctor").code(1).stdout.contains("on `job`, the ID `$(TAG)` has an unexpanded"));
 }
 
 #[test]
 #[ignore = "needs Redis"]
 fn doctor_reports_that_it_had_no_time_for_the_logs() {
     let redis = kit::Fixture::single();
-    redis.run("job", &["--once=$TAG", "true"]).done().code(0);
+    redis.run("job", &["--once=tag-", "true"]).done().code(0);
     let proxy = Proxy::on_requests(redis.server().port(), |_, request| {
         if String::from_utf8_lossy(request).contains("job:rlock1:log") { Fate::Drop } else { Fate::Pass }
     });
@@ -122,10 +135,10 @@ fn a_comment_after_a_value_of_a_service_file_is_named() {
 fn neither_a_forbidden_key_nor_another_job_hides_a_slip_from_doctor() {
     let server = kit::Server::start();
     let rlock = |line: &str| kit::rlock(line.split(' ')).env("RLOCK_URL", server.url()).done();
-    for line in ["run -k job --once $TAG true", "run -k job --name b echo", "run -k other true"] {
+    for line in ["run -k job --once tag- true", "run -k job --name b echo", "run -k other true"] {
         rlock(line).code(0);
     }
     redis::cmd("ACL").arg(&["SETUSER", "default", "resetkeys", "~job*"]).exec(&mut server.connect()).unwrap();
     let done = rlock("doctor");
-    assert!(done.stdout.contains("the ID `$TAG`"), "{done:?}");
+    assert!(done.stdout.contains("the ID `tag-`"), "{done:?}");
 }

@@ -499,7 +499,10 @@ fn an_unusable_path_fails_at_once_with_one_line() {
 fn the_suggested_fuser_commands_name_the_directory() {
     let fixture = Fixture::new();
     let dir = fixture.path("it's; a $HOME #~\u{200b}");
-    let url = format!("local:{}", dir.display().to_string().replace('#', "%23").replace('\u{200b}', "%E2%80%8B"));
+    let url = format!(
+        "local:{}",
+        dir.display().to_string().replace('#', "%23").replace('$', "%24").replace('\u{200b}', "%E2%80%8B")
+    );
     fixture.rlock(["--url", &url, "run", "-k", "k", "--", "true"]).done().is(0, "");
     let run = ["--url", &url, "--store-timeout", "500ms", "run", "-k", "k", "-n", "--", "true"];
     let folder = dir.join("keys/k");

@@ -95,7 +95,13 @@ fn a_member_that_is_killed_while_it_creates_entries_locks_nobody_out() {
             let line =
                 format!("exec strace -fqqq -o/dev/null --inject={call}:signal=KILL:when={nth} ./rlock run -kjob true");
             let done = shell(&fixture, "daemon", &line).done();
-            rlock(&fixture, "bin", "run -qk job -- find $S/claims -type p -user bin -printf %m").done().is(0, "660");
+            rlock(
+                &fixture,
+                "bin",
+                "run -qk job -- find $S/claims -type p -user bin -perm -660 ! -perm /117 -printf ok",
+            )
+            .done()
+            .is(0, "ok");
             shell(&fixture, "root", "find $S -mindepth 1 -delete").done().is(0, "");
             if done.status.code().is_some() {
                 assert!(nth > 1, "{call}: {done:?}");

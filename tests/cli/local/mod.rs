@@ -4,6 +4,7 @@ mod clean_up;
 mod completions;
 mod damage;
 mod dead_processes;
+mod default_store;
 mod eviction;
 mod fence;
 mod flock_idioms;

@@ -28,7 +28,9 @@ fn with_nothing_configured_it_locks_in_the_users_own_directory_and_says_so() {
 #[test]
 #[ignore = "needs root"]
 fn the_variables_of_other_clients_are_mentioned_but_choose_no_store() {
-    let (code, out, err) = in_sandbox("REDIS_URL=redis://:hunter2@127.0.0.1:1 ./rlock run -k job -- echo hi");
+    // With a terminal, since this host may be a container.
+    let (code, out, err) =
+        in_sandbox("REDIS_URL=redis://:hunter2@127.0.0.1:1 ./rlock run -k job -- echo hi < /dev/ptmx");
     assert_eq!((code, out.as_str(), err.lines().count()), (0, "hi\n", 1), "{err}");
     assert_eq!(err, format!("{NOTICE}to use your Redis, set RLOCK_URL=\"$REDIS_URL\" (now: local:/run/rlock)\n"));
     for (variable, url) in [("ETCDCTL_ENDPOINTS", "etcd:"), ("CONSUL_HTTP_ADDR", "consul:")] {
@@ -40,12 +42,9 @@ fn the_variables_of_other_clients_are_mentioned_but_choose_no_store() {
 
 #[test]
 #[ignore = "needs root and sudo"]
-fn under_sudo_the_notice_says_how_to_keep_the_url() {
-    let script = "export RLOCK_URL=local:$PWD/own; ./rlock acquire --ttl=30s -k job > /dev/null; \
-                  sudo ./rlock force-release -y job; ./rlock ttl job > /dev/null; echo $?; \
-                  sudo --preserve-env=RLOCK_URL ./rlock force-release -y job 2> /dev/null; ./rlock ttl job";
-    let (_, out, err) = in_sandbox(script);
-    assert_eq!(out, "0\nfree\n", "{err}");
+fn under_a_sudo_whose_variables_are_unknown_the_notice_says_how_to_keep_the_url() {
+    let (_, out, err) = in_sandbox("RLOCK_URL=local:$PWD/own sudo -u tom ./rlock run -k job echo ran");
+    assert_eq!(out, "ran\n", "{err}");
     let notice = err.lines().find(|line| line.starts_with("rlock: no store is configured")).expect(&err);
     assert!(notice.contains("sudo drops RLOCK_URL") && notice.contains("sudo --preserve-env=RLOCK_URL,"), "{err}");
     assert!(notice.contains("has no password") && !notice.contains("RLOCK_URL="), "{err}");
@@ -55,7 +54,7 @@ fn under_sudo_the_notice_says_how_to_keep_the_url() {
 #[ignore = "needs root"]
 fn a_user_without_a_passwd_entry_is_offered_the_applications_redis() {
     let script = "REDIS_URL=redis://:hunter2@db1 setpriv --reuid=54999 --regid=54999 --clear-groups \
-                  ./rlock run -k job -- echo WRONG";
+                  ./rlock run -k job -- echo WRONG < /dev/ptmx";
     let (code, out, err) = in_sandbox(script);
     assert_eq!((code, out.as_str(), err.lines().count()), (78, "", 1), "{err}");
     assert!(err.contains(r#"has no home; to use your Redis, set RLOCK_URL="$REDIS_URL""#), "{err}");
@@ -145,7 +144,7 @@ fn a_path_may_contain_anything_but_must_be_absolute() {
     let fixture = Fixture::new();
     let at = fixture.dir.path().display();
     for (written, made) in
-        [("a b", "a b"), ("c%20d", "c d"), ("e%25f", "e%f"), ("%C3%BC/g", "ü/g"), ("h;$(i)'", "h;$(i)'")]
+        [("a b", "a b"), ("c%20d", "c d"), ("e%25f", "e%f"), ("%C3%BC/g", "ü/g"), ("h;%24(i)'", "h;$(i)'")]
     {
         let url = format!("local:{at}/{written}");
         let run = |key: &str, args: &[&str]| fixture.run(key, args).env("RLOCK_URL", &url);

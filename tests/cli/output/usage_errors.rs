@@ -79,8 +79,13 @@ fn invisible_characters_in_a_url_or_path_are_named() {
             let args = ["run", option, value, "-k", "k", "--", "touch", "ran"];
             fixture.rlock(args).done().assert_message(64, &[&format!("rlock: {option} {what}")]);
         }
+        // Around a variable, rlock removes ordinary white space.
         for (name, value) in [("RLOCK_URL", &url), ("RLOCK_CONFIG", &path)] {
-            fixture.rlock(run).env(name, value).done().assert_message(78, &[&format!("rlock: {name} {what}")]);
+            fixture
+                .rlock(run)
+                .env(name, format!("'{value}'"))
+                .done()
+                .assert_message(78, &[&format!("rlock: {name} {what}")]);
         }
         let told = |name: &str| format!("{}:1: `{name}` {what}", file.display());
         in_file(&format!("report = {}", toml(&path))).done().assert_message(78, &[&told("report")]);

@@ -230,7 +230,7 @@ fn max_runtime_spares_daemons_and_leaves_the_id_done() {
     next_run(&fixture).done().is(0, "alone\n");
     run.done().assert_message(124, &["stopping `perl`", "--max-runtime", "--again"]);
     assert!(is_alive(&fixture.written("daemon.pid")));
-    assert_eq!(fixture.run("job", &["-q", "--once=v1", "echo", "repeated"]).done().code(0).stdout, "");
+    assert_eq!(fixture.run("job", &["-q", "--once=v1", "setsid", "echo", "repeated"]).done().code(0).stdout, "");
 }
 
 #[test]

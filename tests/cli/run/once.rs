@@ -90,7 +90,7 @@ fn a_script_that_ends_its_own_helpers_has_succeeded() {
     let fixture = Fixture::new();
     let args = ["--once=a", "-c", "trap '' TERM; kill 0; sleep 0.1"];
     fixture.run("job", &args).under(&["setsid", "--wait"]).done().is(0, "");
-    run(&fixture, "--once=a echo again").assert_only_message(0, "was done");
+    run(&fixture, "--once=a sh -c false").assert_only_message(0, "was done");
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn nested_steps_have_their_own_ids_and_the_outer_id_is_the_outer_runs() {
 fn a_skip_names_another_command_even_with_skip_and_a_name_gives_it_its_own_ids() {
     let fixture = Fixture::new();
     run(&fixture, "--once=a echo save").is(0, "save\n");
-    run(&fixture, "--skip --once=a printf prune").assert_message(0, &["`echo` made that record (", "--name NAME"]);
+    run(&fixture, "--skip --once=a printf prune").assert_message(64, &["but by `echo`", "--name NAME"]);
     run(&fixture, "--skip --once=a echo prune")
         .assert_only_message(0, "`echo` made that record with another command line");
     run(&fixture, "--skip --once=a echo prune").is(0, "");
@@ -174,13 +174,13 @@ fn a_success_counts_for_an_edited_schedule_and_a_doubt_is_said_once() {
     // The periods begin half a year from today, so that none ends during the test.
     let month = (jiff::tz::TimeZone::UTC.to_datetime(jiff::Timestamp::now()).month() + 5) % 12 + 1;
     let [old, new] = [9, 8].map(|hour| format!("0 {hour} 1 {month} *"));
-    tick(&old, "save").is(0, "save\n");
+    fixture.run("job", &["--again", "--once-per", &old, "echo", "save"]).done().is(0, "save\n");
     let _holder = fixture.holder_until_go(&[]);
     tick(&new, "save").assert_only_message(0, "does not catch up");
     for period in [&old, &new] {
         tick(period, "save").is(0, "");
     }
-    assert!(fixture.rlock(["inspect", "-v", "job"]).done().stdout.contains("T08:00, under another schedule on "));
+    assert!(fixture.rlock(["inspect", "-v", "job"]).done().stdout.contains("T08:00, skipped as new on "));
     let others = ["a", "b", "c"].map(|word| fixture.run("job", &["--skip", "--once-per", &new, "echo", word]).start());
     let said = others.map(|other| other.done().code(0).stderr).concat();
     assert_eq!(
@@ -336,7 +336,37 @@ fn mistakes_are_usage_errors() {
     }
 }
 
+#[test]
+fn a_host_whose_clock_is_in_another_period_than_the_servers_runs_nothing() {
+    const HOUR_MS: u64 = 3_600_000;
+    const DAY_MS: u64 = 24 * HOUR_MS;
+    let fixture = Fixture::new();
+    let clocks = kit::Clocks::new();
+    let now_ms = rlock::clock::wall_ms();
+    // A zone in which it is about noon.
+    let zone = format!("UTC{}", (now_ms % DAY_MS / HOUR_MS).cast_signed() - 12);
+    let tick = |at_ms, options: &[&str]| {
+        clocks.at(at_ms, fixture.run("job", &[options, &["--once-per=day", "echo"]].concat()).env("TZ", &zone)).done()
+    };
+    tick(now_ms - 3 * HOUR_MS, &[]).is(0, "\n");
+    tick(now_ms - 3 * HOUR_MS, &[]).is(0, "");
+    tick(now_ms + 3 * HOUR_MS, &[]).is(0, "");
+
+    for at_ms in [now_ms + 3 * DAY_MS, now_ms - 3 * DAY_MS] {
+        // The local store has no clock of its own.
+        if Fixture::detects_death() {
+            tick(at_ms, &[]).is(0, "\n");
+            continue;
+        }
+        let [host, server] = [at_ms, now_ms].map(|at_ms| rlock::text::instant(at_ms)[.."2027-03".len()].to_owned());
+        tick(at_ms, &[]).assert_message(78, &["host's clock says", &host, &server, "--again"]);
+        assert!(fixture.rlock(["status"]).done().code(1).stdout.contains("a clock is wrong"));
+        assert_eq!(tick(at_ms, &["--again"]).code(0).stdout, "\n");
+    }
+}
+
 kit::core_tests![
+    a_host_whose_clock_is_in_another_period_than_the_servers_runs_nothing,
     a_run_with_nothing_to_do_takes_no_lock,
     an_id_runs_until_it_succeeds_and_then_exits_0_in_silence,
     attempts_bound_the_starts_and_again_begins_afresh,

@@ -102,6 +102,7 @@ fn the_example_crontab_mails_a_missed_night_even_after_a_late_one() {
     };
     for first in ["01-04 02:30", "01-04 07:10"] {
         let host = Host::new();
+        host.at("01-03 12:00", &line("job:backup")).assert_only_message(0, "does not catch up");
         host.at(first, &line("job:backup")).is(0, "");
         host.at("01-04 08:30", &line("rlock status")).is(0, "");
         let mail = host.at("01-05 08:30", &line("rlock status")).code(1).stdout;
@@ -149,7 +150,7 @@ fn a_weekly_job_is_expected_on_sunday_as_cron_starts_it() {
 fn a_job_that_another_time_starts_has_its_whole_period() {
     for period in ["'0 0 * * *'", "day"] {
         let host = Host::new();
-        host.runs("01-04 05:00", &format!("--once-per {period}"));
+        host.runs("01-04 05:00", &format!("--again --once-per {period}"));
         host.is("01-05 23:59", "ok");
         host.is("01-06 00:00", "overdue");
     }

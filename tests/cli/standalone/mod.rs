@@ -14,6 +14,7 @@ mod network;
 mod once_edits;
 mod once_faults;
 mod once_periods;
+mod once_refusals;
 mod provisional;
 pub(crate) mod recovery;
 mod suggestions;

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::{Duration, UNIX_EPOCH};
 
-use kit::{Clocks, Directory, Done, Fixture};
+use kit::{Clocks, Cmd, Directory, Done, Fixture};
 use rlock::clock::ms;
 
 struct Host {
@@ -16,11 +16,19 @@ impl Host {
         Self { fixture: Fixture::new(), clocks: Clocks::new() }
     }
 
-    /// A tick of cron at this `time` of 2021, such as `03-01T09:00`.
-    fn tick(&self, time: &str, period: &str, rest: &str) -> Done {
+    /// rlock at this `time` of 2021, such as `03-01T09:00`.
+    fn command(&self, time: &str, args: &[&str]) -> Cmd {
         let now = humantime::parse_rfc3339(&format!("2021-{time}:00Z")).unwrap().duration_since(UNIX_EPOCH).unwrap();
-        let args: Vec<_> = ["--skip", "--once-per", period].into_iter().chain(rest.split(' ')).collect();
-        self.clocks.at(ms(now), self.fixture.run("job", &args).env("TZ", "UTC0")).done()
+        self.clocks.at(ms(now), self.fixture.rlock(args))
+    }
+
+    fn at(&self, time: &str, args: &[&str]) -> Done {
+        self.command(time, args).done()
+    }
+
+    fn tick(&self, time: &str, period: &str, rest: &str) -> Done {
+        let options = ["run", "-k", "job", "--skip", "--once-per", period];
+        self.at(time, &Vec::from_iter(options.into_iter().chain(rest.split(' '))))
     }
 
     /// Leaves of the records what 0.3.0 writes.
@@ -73,7 +81,7 @@ fn a_new_cron_expression_does_not_catch_up_and_says_so_once() {
     }
     let host = Host::new();
     host.tick("03-01T09:00", "0 9 1 * *", "echo a").is(0, "a\n");
-    let advice = "next runs at 2021-04-01 08:00 UTC (to run it now, start its line by hand with --again)";
+    let advice = "next runs at 2021-04-01 08:00 UTC (to run it now, start its usual command with --again)";
     host.tick("03-17T12:00", "0 8 1 * *", "echo a").assert_only_message(0, advice);
     host.tick("03-17T12:10", "0 8 1 * *", "--again echo a").is(0, "a\n");
 }
@@ -100,24 +108,78 @@ fn any_other_run_after_an_edit_starts_and_says_so_once() {
     }
 }
 
-#[test]
-fn a_new_expression_catches_up_once_the_old_period_is_over() {
-    assert_eq!(edited("0 9 * * *", "0 8 * * *", "03-01T09:00 03-02T12:00 03-02T12:10"), "R R -");
-}
+const MONTHLY: &str = "0 6 1 * *";
 
 #[test]
-fn a_period_that_was_only_counted_as_done_covers_no_third_schedule() {
-    let ticks = [("03-01T09:00", "day"), ("03-01T12:00", "0 9 1 * *"), ("03-17T12:00", "0 8 * * *")];
-    assert_eq!(Host::new().story(&ticks.map(|(time, period)| (time, period, "echo a"))), "R -! R");
-}
-
-#[test]
-fn only_a_name_makes_one_job_of_two_commands() {
-    for (name, story) in [("--once-name=a ", "R -!"), ("", "R R")] {
-        let [old, new] = [1, 2].map(|word| format!("{name}echo {word}"));
-        let ticks = [("03-17T00:00", "day", old.as_str()), ("03-17T12:00", "0 0 1 * *", &new)];
-        assert_eq!(Host::new().story(&ticks), story);
+fn a_new_job_waits_for_its_next_time_and_then_catches_up_as_usual() {
+    let times = ["03-15T12:00", "03-15T12:10", "03-31T12:00", "04-03T12:00", "04-03T12:10", "07-20T12:00"];
+    assert_eq!(Host::new().story(&times.map(|time| (time, MONTHLY, "echo a"))), "-! - - R - R");
+    for (time, period, story) in [
+        ("03-01T06:29", MONTHLY, "R"),
+        ("03-01T06:31", MONTHLY, "-!"),
+        ("03-15T12:00", "month", "R"),
+        ("03-15T12:00", "day", "R"),
+        ("03-15T12:00", "30d", "R"),
+    ] {
+        assert_eq!(Host::new().story(&[(time, period, "echo a")]), story, "{time} {period}");
     }
+}
+
+#[test]
+fn a_closed_period_is_neither_a_success_nor_overdue() {
+    let host = Host::new();
+    let line = "-k other --overdue-after=1h --metrics=run.prom --report=report echo a";
+    host.tick("03-15T12:00", MONTHLY, line).assert_only_message(0, "does not catch up");
+    assert_eq!([&host.fixture.report()["result"], &host.fixture.report()["cause"]], ["already_done", "new_schedule"]);
+    for key in ["job", "other"] {
+        let job = host.at("03-16T12:00", &["status", "--json", key]).code(0).json().remove(0);
+        assert!(job["state"] == "idle" && job["last_success_at"].is_null(), "{job}");
+        let detail = job["detail"].as_str().unwrap();
+        assert!(detail.contains("next due 2021-04-01 06:00") && detail.contains("skipped 2021-03-01 06:00"), "{job}");
+    }
+    host.at("04-01T07:01", &["status"]).code(1);
+}
+
+#[test]
+fn a_name_or_an_undone_edit_does_not_repeat_the_period() {
+    let named = [("03-01T06:00", MONTHLY, "echo a"), ("03-15T12:00", MONTHLY, "--name=n echo a")];
+    assert_eq!(Host::new().story(&named), "R -!");
+    let later = "0 7 1 * *";
+    let undone = [("01-01T06:00", MONTHLY), ("02-01T07:00", later), ("03-01T07:00", later), ("03-15T12:00", MONTHLY)];
+    assert_eq!(Host::new().story(&undone.map(|(time, period)| (time, period, "echo a"))), "R R R -!");
+}
+
+#[test]
+fn a_job_that_was_down_catches_up_beside_another_with_the_same_command() {
+    let ticks = [("01-01T06:00", "--name=a echo"), ("03-01T06:00", "--name=b echo"), ("03-15T12:00", "--name=a echo")];
+    assert_eq!(Host::new().story(&ticks.map(|(time, rest)| (time, MONTHLY, rest))), "R R R");
+}
+
+#[test]
+fn a_job_that_has_failed_under_its_old_schedule_or_name_catches_up() {
+    for (old, new, story) in [
+        ((MONTHLY, "expr 0"), ("0 7 1 * *", "expr 0"), "R R"),
+        (("day", "--name=n expr 0"), (MONTHLY, "--name=n echo fixed"), "R R"),
+        ((MONTHLY, "expr 0"), (MONTHLY, "--name=n expr 0"), "R R"),
+        ((MONTHLY, "--name=m expr 0"), (MONTHLY, "--name=n expr 0"), "R R"),
+        ((MONTHLY, "expr 0"), ("0 7 1 * *", "echo another job"), "R -!"),
+    ] {
+        let ticks = [("03-01T06:00", old.0, old.1), ("03-15T12:00", new.0, new.1)];
+        assert_eq!(Host::new().story(&ticks), story, "{old:?} to {new:?}");
+    }
+}
+
+#[test]
+fn a_first_run_that_was_on_time_starts_although_a_later_tick_has_closed_its_period() {
+    let host = Host::new();
+    let holder = host.fixture.holder_until_go(&[]);
+    let waiter = host.command("03-01T06:00", &["run", "-qkjob", "--once-per", MONTHLY, "echo", "a"]).start();
+    host.fixture.waiting("job", 1);
+    host.tick("03-01T06:40", MONTHLY, "echo a").assert_only_message(0, "does not catch up");
+    host.fixture.go();
+    holder.done().code(0);
+    waiter.done().is(0, "a\n");
+    host.tick("03-01T06:50", MONTHLY, "echo a").is(0, "");
 }
 
 #[test]

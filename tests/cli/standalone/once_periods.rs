@@ -5,9 +5,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, UNIX_EPOCH};
 
-use kit::{Clocks, Cluster, Directory, Done, Fixture, Quorum, Random, Redis, Sentinel, Server, Starter, TestStore};
+use kit::{
+    Clocks, Cluster, Cmd, Directory, Done, Fixture, Quorum, Random, Redis, Sentinel, Server, Starter, TestStore,
+};
 use nix::sys::signal::Signal;
-use rlock::clock::ms;
+use rlock::clock::{ms, wall_ms};
 
 const BERLIN: &str = "CET-1CEST,M3.5.0,M10.5.0/3";
 
@@ -23,21 +25,27 @@ fn epoch_ms(utc: &str) -> u64 {
 
 impl Fleet {
     fn new() -> Self {
-        Self { fixture: Fixture::on(Server::start()), clocks: Clocks::new() }
+        Self { fixture: Fixture::on(Server::with_own_clock(&[])), clocks: Clocks::new() }
+    }
+
+    /// Runs `command` when it is `now_ms` on the server, on a host whose clock is `ahead_ms` ahead of that.
+    fn at(&self, now_ms: u64, ahead_ms: u64, command: Cmd) -> Done {
+        self.fixture.server().step_clock(now_ms.cast_signed() - wall_ms().cast_signed());
+        self.clocks.at(now_ms + ahead_ms, command).done()
     }
 
     /// A tick of cron, on a host with these variables.
     fn tick(&self, period: &str, variables: &[(&str, &str)], now_ms: u64) -> Done {
         let mut command = self.fixture.run("job", &["--skip", "--once-per", period, "printenv", "RLOCK_ONCE"]);
         command.0.envs(variables.iter().copied());
-        self.clocks.at(now_ms, command).done()
+        self.at(now_ms, 0, command)
     }
 
     /// The IDs that ran, when a host in `zone` starts the job at each of these times.
     fn ran(&self, period: &str, zone: &str, times: &[&str]) -> Vec<String> {
         let run = |utc: &&str| {
             let command = self.fixture.run("job", &["--once-per", period, "printenv", "RLOCK_ONCE"]).env("TZ", zone);
-            self.clocks.at(epoch_ms(utc), command).done().code(0).stdout.trim_end().to_owned()
+            self.at(epoch_ms(utc), 0, command).code(0).stdout.trim_end().to_owned()
         };
         times.iter().map(run).collect()
     }
@@ -71,18 +79,30 @@ fn hosts_in_two_zones_share_the_names_of_days() {
 #[test]
 #[ignore = "needs Redis"]
 fn a_host_that_is_years_ahead_neither_blocks_nor_expires_other_days() {
-    let times = ["2027-01-04T12:00", "2028-01-05T12:00", "2031-01-05T12:00", "2027-01-05T12:00", "2027-01-04T12:00"];
-    assert_eq!(Fleet::new().ran("day", "UTC0", &times), ["2027-01-04", "2028-01-05", "2031-01-05", "2027-01-05", ""]);
+    let fleet = Fleet::new();
+    assert_eq!(fleet.ran("day", "UTC0", &["2027-01-04T12:00"]), ["2027-01-04"]);
+    for (days, option, code) in [(366, "-q", 78), (366, "--again", 0), (1462, "--again", 0)] {
+        let run = fleet.fixture.run("job", &[option, "--once-per=day", "printenv", "RLOCK_ONCE"]);
+        fleet.at(epoch_ms("2027-01-04T12:00"), days * 86_400_000, run).code(code);
+    }
+    assert_eq!(fleet.ran("day", "UTC0", &["2027-01-04T13:00", "2027-01-05T12:00"]), ["", "2027-01-05"]);
 }
 
 #[test]
 #[ignore = "needs Redis"]
 fn a_cron_expression_gives_working_days_that_begin_at_night() {
-    // From Friday to Monday, with a change of the clocks on Sunday.
-    let times = ["2027-03-26T01:29", "2027-03-26T01:30", "2027-03-28T12:00", "2027-03-29T00:29", "2027-03-29T09:00"];
+    // From Thursday to Monday, with a change of the clocks on Sunday.
+    let times = [
+        "2027-03-25T01:30",
+        "2027-03-26T01:29",
+        "2027-03-26T01:30",
+        "2027-03-28T12:00",
+        "2027-03-29T00:29",
+        "2027-03-29T09:00",
+    ];
     let ids =
         ["2027-03-25T02:30/2027-03-26T02:30", "2027-03-26T02:30/2027-03-29T02:30", "2027-03-29T02:30/2027-03-30T02:30"];
-    assert_eq!(Fleet::new().ran("30 2 * * 1-5", BERLIN, &times), [ids[0], ids[1], "", "", ids[2]]);
+    assert_eq!(Fleet::new().ran("30 2 * * 1-5", BERLIN, &times), [ids[0], "", ids[1], "", "", ids[2]]);
 }
 
 #[test]
@@ -141,10 +161,10 @@ fn a_skip_says_when_the_clocks_may_have_cost_a_run() {
     fleet.tick("day", &[("TZ", "UTC0"), ("CRON_TZ", "JST-9")], evening_ms).is(0, "");
     tick(epoch_ms("2021-03-29T00:00") - 4900).assert_only_message(0, "the next period was only ");
     tick(epoch_ms("2021-03-29T00:00") - 3900).is(0, "");
-    let ahead_ms = rlock::clock::wall_ms().next_multiple_of(86_400_000) + 100_000_000;
-    assert_ne!(tick(ahead_ms).stdout, "");
-    tick(ahead_ms).assert_only_message(0, "before its period");
-    tick(ahead_ms).is(0, "");
+    let early = fleet.fixture.run("job", &["--once-per=day", "printenv", "RLOCK_ONCE"]);
+    fleet.at(epoch_ms("2021-03-29T23:30"), 40 * 60_000, early).is(0, "2021-03-30\n");
+    tick(epoch_ms("2021-03-30T02:00")).assert_only_message(0, "before its period");
+    tick(epoch_ms("2021-03-30T02:00")).is(0, "");
 }
 
 #[test]
@@ -152,8 +172,8 @@ fn a_wait_does_not_move_a_run_into_the_next_period() {
     let fixture = Fixture::<Directory>::new();
     let holder = fixture.holder_until_go(&[]);
     let waiter = fixture.waiter("job", 1, &["-q", "--once-per=1s", "printenv", "RLOCK_ONCE"]);
-    let queued_ms = rlock::clock::wall_ms();
-    kit::until("the next period has begun", || rlock::clock::wall_ms() > queued_ms + 1000);
+    let queued_ms = wall_ms();
+    kit::until("the next period has begun", || wall_ms() > queued_ms + 1000);
     fixture.go();
     holder.done().code(0);
     let id = waiter.done().code(0).stdout;
@@ -164,17 +184,19 @@ fn a_wait_does_not_move_a_run_into_the_next_period() {
 }
 
 const CONTENDERS: u64 = 20;
-/// The fleet's time advances by this much with each run that gets the lock, so a period of a minute has twelve.
-const STEP_MS: u64 = 5000;
+/// The fleet's time advances by this much with each run that gets the lock, so a period has twelve.
+const STEP_MS: u64 = 1000;
+/// Short enough for the fleet's time to stay within an hour of the server's.
+const PERIOD_MS: u64 = 12_000;
 /// A contender's clock is off by up to this much.
-const MOST_SKEW_MS: u64 = 90_000;
+const MOST_SKEW_MS: u64 = 18_000;
 
 /// Runs the job until the fleet's time, which `steps` counts, has passed through `periods`.
 fn contend(starter: &Starter, clocks: &Clocks, steps: &AtomicU64, periods: u64, mut random: Random) {
-    let zero_ms = epoch_ms("2027-01-01T00:00") + random.below(2 * MOST_SKEW_MS) - MOST_SKEW_MS;
+    let zero_ms = wall_ms() + random.below(2 * MOST_SKEW_MS) - MOST_SKEW_MS;
     loop {
         let elapsed_ms = steps.load(Ordering::SeqCst) * STEP_MS;
-        if elapsed_ms >= periods * 60_000 {
+        if elapsed_ms >= periods * PERIOD_MS {
             return;
         }
         let plan = random.pick(&["true", "false", "false"]);
@@ -182,7 +204,7 @@ fn contend(starter: &Starter, clocks: &Clocks, steps: &AtomicU64, periods: u64, 
         let wait = random.pick(&["--skip", "-qq"]);
         let is_killed = random.percent(4);
         let report = if is_killed { "--report=killed" } else { "--report=reports" };
-        let args = [wait, "--once-per=1m", "--ttl=3s", report, "--label", plan, "-c", &script];
+        let args = [wait, "--once-per=12s", "--ttl=3s", report, "--label", plan, "-c", &script];
         let run = clocks.at(zero_ms + elapsed_ms, starter.run("job", &args)).start();
         if is_killed {
             thread::sleep(random.ms(0, 40));

@@ -93,7 +93,7 @@ fn a_lapsed_claim_is_not_restored_and_its_release_is_79_if_another_got_the_key()
 fn every_format_carries_the_claim_the_key_and_the_token() {
     let fixture = Fixture::new();
     kit::needs!(fixture.features().detached);
-    for key in ["job", "-it's a,b@c %41 $(touch wrong) `x` \"\\ 鍵"] {
+    for key in ["job", "-it's a,b@c %41 A$Bc; touch wrong ` \"\\ 鍵"] {
         let script = |line: &str| {
             let line = format!(r#"{line}; "$R" run -n --key="$0" printenv RLOCK_CLAIM RLOCK_KEY RLOCK_TOKEN"#);
             fixture.through("sh", &["-ec", &line, key]).done().code(0).stdout

@@ -30,7 +30,7 @@ fn follow_advice(fixture: &Fixture) {
 #[test]
 fn a_dismissal_moves_the_deadline_and_outlasts_an_import() {
     let fixture = Fixture::new();
-    rlock(&fixture, "run -k job --once-per '0 0 1 1 *' --overdue-after 1s false").code(1);
+    rlock(&fixture, "run -k job --again --once-per '0 0 1 1 *' --overdue-after 1s false").code(1);
     let before = job(&fixture);
     fixture.write("export", rlock(&fixture, "export").code(0).stdout);
     follow_advice(&fixture);

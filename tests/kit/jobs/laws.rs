@@ -116,9 +116,13 @@ impl Case<'_> {
         let mut ticks = self.runs.iter().filter(|other| run.job.is_periodic && line(other) == line(run));
         let is_told = run.names_other_command
             || ticks.any(|tick| tick.launched < run.exited && (tick.names_other_command || tick.verdict.is_none()));
+        let has_rival =
+            self.peers().any(|peer| peer.job.program != run.job.program && peer.may_begin_in(0, run.exited));
         vec![
             (is_skipped && !has_success, "was skipped without a success of its job"),
             (is_skipped && !has_own_success && !is_told, "was skipped in silence for another command"),
+            (is_skipped && !has_own_success && !run.has_period, "was skipped for another program"),
+            (run.is(Verdict::NeedsName) && (!has_rival || run.job.name.is_some()), "was refused without a second job"),
             (run.is(Verdict::NoAttemptsLeft) && attempts < self.limit(), "was refused with attempts left"),
             (run.code == Some(0) && run.started.is_none() && !is_skipped, "exited 0 without running"),
             (run.started.is_some() && run.given_id != run.job.id, "ran under another ID"),
@@ -158,12 +162,12 @@ impl Case<'_> {
             (Order::Arrival, Order::Arrival) => !other.is_older_than(run),
             _ => run.is_older_than(other),
         };
-        let is_refused = [Verdict::AlreadyDone, Verdict::NoAttemptsLeft, Verdict::Superseded].map(|it| run.is(it));
+        let refusals = [Verdict::AlreadyDone, Verdict::NoAttemptsLeft, Verdict::NeedsName, Verdict::Superseded];
         let may_warn = run.job.order == Order::Arrival && (run.job.role == Role::Adopter || self.may_meet_attempt());
         let has_newer_successor = run.successor.is_some_and(|other| is_newer(&self.runs[other]));
         vec![
             (run.is(Verdict::Superseded) && !has_newer_successor, "gave way to a run that is not newer"),
-            (run.job.again && is_refused.contains(&true), "was refused in spite of --again"),
+            (run.job.again && refusals.iter().any(|it| run.is(*it)), "was refused in spite of --again"),
             (self.runs.iter().any(|other| self.starts_after_newer(other)), "started after a newer run"),
             (run.warns_of_order && !may_warn, "ignored --supersede"),
         ]
@@ -192,6 +196,7 @@ impl Case<'_> {
             Some(Verdict::Succeeded) => story == (true, true, Some(0)),
             Some(Verdict::Failed) => story == (true, false, Some(1)),
             Some(Verdict::AlreadyDone) => story == (false, false, Some(0)),
+            Some(Verdict::NeedsName) => story == (false, false, Some(64)),
             Some(Verdict::Busy) => story == (false, false, Some(75)) && !run.job.waits,
             Some(Verdict::NoAttemptsLeft | Verdict::Superseded) => story == (false, false, Some(75)),
             Some(Verdict::Error) | None => run.code != Some(0) && run.job.fault.is_some(),

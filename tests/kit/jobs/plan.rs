@@ -63,7 +63,7 @@ pub struct Job {
     pub next: bool,
     pub order: Order,
     pub id: Option<u64>,
-    /// The ID comes from `--once-per day`, on a clock that is wrong by that many days.
+    /// The ID comes from `--once-per`.
     pub is_periodic: bool,
     pub name: Option<&'static str>,
     pub attempts: Option<u32>,

@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::BytesMut;
 use fallible_iterator::FallibleIterator as _;
 use nix::poll::PollFlags;
-use postgres_protocol::message::backend::{DataRowBody, Header, Message};
+use postgres_protocol::message::backend::{DataRowBody, ErrorFields, Header, Message};
 use postgres_protocol::message::frontend;
 
 use super::LONGEST_GUESS;
@@ -83,6 +83,8 @@ pub(in crate::store::postgres) struct Connection {
     pub(super) pid: Option<i32>,
     /// The secret key that a cancel request must include.
     pub(super) secret: i32,
+    /// The password of the login, which no error may repeat.
+    pub(super) password: Option<String>,
     /// When the current request was sent, or `None` once its reply is complete.
     pending: Option<BootInstant>,
     /// How long the quickest request has taken, up to [`LONGEST_GUESS`].
@@ -106,6 +108,7 @@ impl Connection {
             received: 0,
             pid: None,
             secret: 0,
+            password: None,
             pending: None,
             round_trip: LONGEST_GUESS,
             is_direct: false,
@@ -196,17 +199,21 @@ impl Connection {
                     reply.now_ms = server.parse(2).ok();
                 }
                 Message::DataRow(body) => reply.rows.push(Row::of(&body)?),
-                Message::ErrorResponse(body) => match ServerError::of(body.fields())? {
+                Message::ErrorResponse(body) => match self.error_in(body.fields())? {
                     error if error.is_fatal => return Err(ConnectionFailure::Server(error)),
                     error => reply.error = Some(error),
                 },
-                Message::NoticeResponse(body) if ServerError::of(body.fields())?.is_about_standby => {
+                Message::NoticeResponse(body) if self.error_in(body.fields())?.is_about_standby => {
                     return Err(ConnectionFailure::NotReplicated);
                 }
                 Message::ReadyForQuery(_) => return Ok(reply),
                 _ => {}
             }
         }
+    }
+
+    pub(super) fn error_in(&self, fields: ErrorFields<'_>) -> io::Result<ServerError> {
+        ServerError::of(fields, self.password.as_deref())
     }
 
     /// Cancels the pending request if the connection is known to be direct, as a best effort.
@@ -234,7 +241,7 @@ impl Connection {
         self.stream.set_deadline(deadline);
         while !self.unread.is_empty() || self.stream.is_stale() {
             if let Message::ErrorResponse(body) = self.receive()? {
-                return Err(ConnectionFailure::Server(ServerError::of(body.fields())?));
+                return Err(ConnectionFailure::Server(self.error_in(body.fields())?));
             }
         }
         Ok(())

@@ -11,8 +11,8 @@ use crate::net::tls::TlsFailure;
 use crate::store::StoreErrorKind::{Config, Indeterminate, Refused, Unavailable};
 use crate::store::policy;
 use crate::store::{Reason, StoreError};
-use crate::sys;
 use crate::text::{shown, shown_bytes};
+use crate::{secret, sys};
 
 pub(super) const NO_TABLE: &str = "42P01";
 pub(super) const DUPLICATE: &str = "23505";
@@ -37,19 +37,24 @@ const POOLER_LIMITS: [&str; 4] =
 pub(super) struct ServerError {
     pub(super) code: String,
     message: String,
+    /// The message as rlock prints it.
+    quoted: String,
     pub(super) is_fatal: bool,
     /// Whether this warns that a commit's wait for its standby was cancelled. The server still reports success.
     pub(super) is_about_standby: bool,
 }
 
 impl ServerError {
-    pub(super) fn of(mut fields: ErrorFields<'_>) -> io::Result<Self> {
+    pub(super) fn of(mut fields: ErrorFields<'_>, password: Option<&str>) -> io::Result<Self> {
         let mut error = Self::default();
         while let Some(field) = fields.next()? {
             let value = field.value_bytes();
             match field.type_() {
                 b'C' => error.code = shown_bytes(value, 10),
-                b'M' => error.message = shown_bytes(value, 300),
+                b'M' => {
+                    error.message = shown_bytes(value, 300);
+                    error.quoted = secret::quote(value, password, || error.message.clone());
+                }
                 b'S' | b'V' => error.is_fatal |= value == b"FATAL" || value == b"PANIC",
                 b'R' => error.is_about_standby = value == b"SyncRepWaitForLSN",
                 _ => {}
@@ -68,7 +73,7 @@ impl ServerError {
 
     /// Converts the error of a request that was rolled back into a `StoreError`.
     pub(super) fn of_request(&self, name: &impl Display) -> StoreError {
-        let text = format!("{name}: {}", self.message);
+        let text = format!("{name}: {}", self.quoted);
         if self.code == DENIED && self.says(&["row-level security"]) {
             Refused.error(format!("{text}; disable that on rlock's tables, since it could hide a holder"))
         } else if self.code == DENIED {
@@ -81,7 +86,7 @@ impl ServerError {
     }
 
     fn of_login(&self, name: &str, advice: &str) -> StoreError {
-        let text = format!("{name}: {}", self.message);
+        let text = format!("{name}: {}", self.quoted);
         if self.code == NOT_ADMITTED || self.code == DENIED {
             Refused.error(format!("{text}; check the URL's user and sslmode, the role's rights, and pg_hba.conf"))
         } else if self.is_in(&["28"]) || self.says(&POOLER_REFUSALS) {
@@ -141,7 +146,7 @@ impl ConnectionFailure {
                 None => Indeterminate.error(format!("{name}: {error}")),
             },
             Self::NotReplicated => unconfirmed("its wait for a synchronous standby was cancelled"),
-            Self::Server(error) => Indeterminate.error(format!("{name}: {}", error.message)),
+            Self::Server(error) => Indeterminate.error(format!("{name}: {}", error.quoted)),
             other => other.of_login(name, ""),
         }
     }

@@ -9,7 +9,8 @@ use postgres_protocol::message::frontend;
 use sha2::{Digest, Sha224, Sha256, Sha384, Sha512};
 
 use super::connection::Connection;
-use super::errors::{ConnectionFailure, ServerError};
+use super::errors::ConnectionFailure;
+use crate::secret;
 use crate::store::postgres::PostgresUrl;
 use crate::store::postgres::url::security::Binding;
 
@@ -35,6 +36,8 @@ pub(super) fn log_in(
     url: &PostgresUrl,
     password: Option<&str>,
 ) -> Result<(), ConnectionFailure> {
+    password.inspect(|password| secret::remember(password));
+    connection.password = password.map(Into::into);
     connection.send(|message| frontend::startup_message(url.startup_parameters(), message))?;
     let request = next(connection)?;
     let certificate = if url.security.binding == Binding::Disable { None } else { connection.stream.certificate() };
@@ -84,7 +87,7 @@ pub(super) fn log_in(
 fn next(connection: &mut Connection) -> Result<Message, ConnectionFailure> {
     loop {
         match connection.receive()? {
-            Message::ErrorResponse(body) => return Err(ConnectionFailure::Server(ServerError::of(body.fields())?)),
+            Message::ErrorResponse(body) => return Err(ConnectionFailure::Server(connection.error_in(body.fields())?)),
             Message::NoticeResponse(_) => {}
             message => return Ok(message),
         }

@@ -5,6 +5,7 @@ use redis::{ErrorKind, RedisError};
 use super::peer::Peer;
 use crate::key::Key;
 use crate::net::stream::Abort;
+use crate::secret::{self, WITHHELD};
 use crate::store::StoreErrorKind::{Config, Indeterminate, Refused, Unavailable};
 use crate::store::policy;
 use crate::store::redis::acl::rights::{self, Purpose};
@@ -15,7 +16,6 @@ use crate::store::{Reason, StoreError};
 pub(in crate::store::redis) const BYPASS_PROXY: &str = "if that is a proxy, name the server behind it with --url";
 /// How much of a server's message is shown, in characters.
 const LONGEST_MESSAGE: usize = 200;
-const WITHHELD: &str = "its message is not shown, since it may contain the password";
 
 /// The category of an error reply, which decides how it is handled.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -284,15 +284,15 @@ impl Context<'_> {
     /// errors are withheld, as is any message that contains the password.
     fn quote(&self, code: &str, detail: &str, class: ErrorClass) -> String {
         let refused = if class == ErrorClass::BadLogin { self.url.user.as_deref() } else { None };
-        // Search the message for the password before truncating, which could leave a part of the password.
         let text = format!("{code} {}", without_arguments(detail));
         let is_unknown_at_login = self.purpose == Purpose::Login
             && (class == ErrorClass::Retry || class == ErrorClass::NoCommand && !detail.starts_with("unknown command"));
-        match self.password.or(self.ambiguous_user()).or(refused) {
-            Some(password) if is_unknown_at_login || text.contains(password) => WITHHELD.to_owned(),
-            _ if code == "ERR" => one_line(detail),
-            _ => format!("{} {}", one_line(code), one_line(detail)),
+        let password = self.password.or(self.ambiguous_user()).or(refused);
+        if password.is_some() && is_unknown_at_login {
+            return WITHHELD.into();
         }
+        let line = || if code == "ERR" { one_line(detail) } else { format!("{} {}", one_line(code), one_line(detail)) };
+        secret::quote(text.as_bytes(), password, line)
     }
 }
 

@@ -1,4 +1,4 @@
--- Offers a record of --once, as once.rs describes it, and returns the record that is kept.
+-- Offers a record of --once, as once.rs describes it, and returns the server's time and the record that is kept.
 --
 -- KEYS: the lock's key, by which a proxy routes the call, and the hash from IDs to records.
 -- ARGV: the ID (empty to list all), the record (empty to read), how many records are kept, how many more may pile up,
@@ -14,8 +14,11 @@ local KEPT_FOR = ARGV[5]
 -- Start with a write that needs no memory: Redis then runs the rest even when out of memory; a replica says READONLY.
 redis.call('HDEL', RECORDS, '')
 
+local clock = redis.call('TIME')
+local now = tonumber(clock[1]) * 1000 + math.floor(tonumber(clock[2]) / 1000)
+
 if id == '' then
-  return redis.call('HVALS', RECORDS)
+  return { now, redis.call('HVALS', RECORDS) }
 end
 
 local function parse(text)
@@ -104,11 +107,9 @@ if not offer or text and not (stored and replaces(stored)) then
     -- Make a dummy write: since Redis 7.2, WAIT confirms only a call that has written something.
     redis.pcall('HSET', RECORDS, id, text)
   end
-  return text
+  return { now, text }
 end
 
-local clock = redis.call('TIME')
-local now = tonumber(clock[1]) * 1000 + math.floor(tonumber(clock[2]) / 1000)
 if offer.at_ms == 0 then
   offer.at_ms = now
 end
@@ -119,4 +120,4 @@ end
 if may_have_ttl then
   redis.call('PEXPIRE', RECORDS, KEPT_FOR)
 end
-return text
+return { now, text }

@@ -125,12 +125,12 @@ impl Records for Router {
     }
 
     fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<OnceRecord>> {
-        let stored = self.route(key, deadline, |node| node.client.read_once_record(key, id, deadline))?;
+        let stored = self.route(key, deadline, |node| node.read_once_record(key, id, deadline))?;
         self.confirm_record(deadline).map(|()| stored)
     }
 
     fn offer_once(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
-        let stored = self.route(key, deadline, |node| node.client.offer(key, offer, deadline))?;
+        let stored = self.route(key, deadline, |node| node.offer(key, offer, deadline))?;
         self.confirm_record(deadline).map(|()| stored)
     }
 
@@ -139,7 +139,7 @@ impl Records for Router {
     }
 
     fn list_once(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
-        self.route(key, deadline, |node| node.client.list_once_records(key, deadline))
+        self.route(key, deadline, |node| node.list_once_records(key, deadline))
     }
 
     fn trace(&mut self, _: PastClaim<'_>, _: BootInstant) -> StoreResult<Option<ClaimOutcome>> {

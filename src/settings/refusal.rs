@@ -1,0 +1,60 @@
+//! The mistakes for which `run`, `hold` and `acquire` take no lock. They log a failure, since cron may discard stderr.
+
+use super::given::Given;
+use super::slip::Slip;
+use super::{Command, RunSettings};
+use crate::child::shell_syntax;
+use crate::exit::{Error, ExitKind};
+use crate::history::Cause;
+use crate::registry;
+use crate::text::quoted;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Refusal {
+    pub(crate) cause: Cause,
+    pub(crate) error: Error,
+    /// What only stderr gets after the error, since it has the command's arguments.
+    private_end: String,
+}
+
+impl Refusal {
+    /// Finds a mistake in `run` or in the store's `url`. Fails instead if there is no store to log it in.
+    pub(super) fn of(run: &RunSettings, url: Option<&Given<'_>>) -> Result<Option<Self>, Error> {
+        let path = url.and_then(|url| registry::local_path(url.text.to_str()?));
+        if let Some((path, slip)) = path.and_then(|path| Some((path, Slip::refused("store's path", path)?))) {
+            let refusal = Self::new(Cause::UnusableName, slip.error());
+            return if std::path::Path::new(path).exists() { Ok(Some(refusal)) } else { Err(refusal.error) };
+        }
+        let slip = Slip::in_run(run).find(Slip::is_refused);
+        Ok(slip.map(|slip| Self::new(Cause::UnusableName, slip.error())).or_else(|| Self::of_line(run)))
+    }
+
+    /// The error for stderr.
+    pub(crate) fn in_full(&self) -> Error {
+        self.error.code.error(format!("{}{}", self.error, self.private_end))
+    }
+
+    fn new(cause: Cause, error: Error) -> Self {
+        Self { cause, error, private_end: String::new() }
+    }
+
+    fn of_line(run: &RunSettings) -> Option<Self> {
+        let (Some(Command::Shell(line)), None) = (&run.command, &run.shell) else { return None };
+        if let Err(error) = shell_syntax::check(line) {
+            return Some(Self::new(Cause::BashSyntax, error));
+        }
+        let line = line.to_string_lossy();
+        (run.once.is_some() && shell_syntax::has_unchecked_pipe(&line)).then(|| Self {
+            cause: Cause::UncheckedPipe,
+            error: ExitKind::Usage.error(
+                "the line has a pipe, so a failure before its last command would mark the ID as done; not run; if \
+                 that is meant, pass --shell sh, and otherwise set pipefail",
+            ),
+            private_end: format!(
+                ": {}-c {}",
+                if shell_syntax::has_pipefail() { "" } else { "--shell bash " },
+                quoted(format!("set -o pipefail; {line}").trim_end())
+            ),
+        })
+    }
+}

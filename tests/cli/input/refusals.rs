@@ -1,0 +1,126 @@
+//! The mistakes for which a run takes no lock, each beside the input that only looks like it.
+
+use kit::Done;
+
+use super::{Fixture, typed};
+
+/// Asserts that the run was refused with these `words`, and that `status` gives this `reason`.
+#[track_caller]
+fn assert_refused(fixture: &Fixture, done: &Done, words: &str, reason: &str) {
+    done.assert_only_message(64, words);
+    let status = typed(fixture, "status --json").code(1).json().remove(0);
+    assert!(status["state"] == "failing" && status["detail"].as_str().unwrap().contains(reason), "{status}");
+}
+
+#[test]
+fn a_name_with_a_mistake_is_refused_and_logged() {
+    let placeholders = ["$(TAG)", "${TAG}", "$TAG", "v$TAG", "v-{{ .Values.tag }}", "${{ github.sha }}", "v-`date`"];
+    let others = [("job:rotate:", "ends in `:`"), ("k ", "ends in a blank"), (" k", "begins with a blank")];
+    for (text, words) in placeholders.map(|text| (text, "unexpanded placeholder")).into_iter().chain(others) {
+        for options in [["-q", "-k"], ["-kjob", "--once"], ["-kjob", "--name"]] {
+            let fixture = Fixture::new();
+            let done = fixture.rlock([&["run", "--skip"], &options[..], &[text, "echo"]].concat()).done();
+            assert_refused(&fixture, &done, words, "unexpanded or empty variable");
+        }
+    }
+    let fixture = Fixture::new();
+    assert_refused(&fixture, &typed(&fixture, "run -k job --once= echo"), "is empty", "empty variable");
+}
+
+#[test]
+fn hold_and_acquire_refuse_such_a_key_too() {
+    for line in ["\"$R\" hold -k job: 9 9> lock", "\"$R\" acquire -k job: --ttl 1m"] {
+        let fixture = Fixture::new();
+        assert_refused(&fixture, &fixture.through("sh", &["-c", line]).done(), "ends in `:`", "empty variable");
+        assert!(!fixture.is_held("job:"));
+    }
+}
+
+#[test]
+fn the_other_subcommands_take_such_a_key() {
+    let fixture = Fixture::new();
+    typed(&fixture, "run -k job: true").code(64);
+    assert!(typed(&fixture, "doctor").code(1).stdout.contains("the key `job:` ends in `:`"));
+    assert!(typed(&fixture, "status").code(1).stderr.contains("rlock retire"));
+    for (line, code) in [("inspect job:", 1), ("force-release --yes job:", 0), ("retire job:", 0), ("doctor", 0)] {
+        typed(&fixture, line).code(code);
+    }
+}
+
+#[test]
+fn names_that_only_look_alike_are_taken() {
+    let fixture = Fixture::new();
+    for text in ["com.acme.Billing$Nightly", "Billing$1", "App::Job", "a b", "{job}:a", "US$", "aGk-", "aGk_"] {
+        fixture.run(text, &["--once", text, "--name", text, "echo"]).done().is(0, "\n");
+    }
+}
+
+#[test]
+fn a_stores_path_with_a_mistake_is_refused() {
+    let fixture = Fixture::new();
+    let on = |path: &str, line: &str| {
+        fixture.rlock(line.split(' ')).env("RLOCK_URL", format!("local:{}", fixture.path(path).display())).done()
+    };
+    for path in ["$APP", "locks:"] {
+        on(path, "run -k job echo").assert_only_message(64, "the store's path");
+        assert!(!fixture.path(path).exists());
+    }
+    on("%24APP", "run -k job echo").is(0, "\n");
+    on("$APP", "run -k job echo").code(64);
+    assert!(on("$APP", "status").code(1).stdout.contains("failing"));
+}
+
+/// Whether /bin/sh lacks the syntax of bash, as on Debian.
+fn has_dash() -> bool {
+    std::fs::canonicalize("/bin/sh").unwrap().ends_with("dash")
+}
+
+#[test]
+fn a_line_for_bash_is_refused_unless_the_shell_is_chosen_or_knows_it() {
+    for (line, syntax) in [
+        ("false &>> log; echo a", "&>"),
+        ("[[ -e x ]] || echo a", "[["),
+        ("source /dev/null; echo a", "source"),
+        ("pushd / > /dev/null; echo a", "pushd"),
+    ] {
+        let fixture = Fixture::new();
+        let done = fixture.run("job", &["--once-per=day", "-c", line]).done();
+        if has_dash() {
+            assert_refused(&fixture, &done, &format!("where `{syntax}`"), "needs --shell bash");
+            fixture.rlock(["fence", "--state=f", "--token=1", "-c", line]).done().assert_only_message(64, syntax);
+        }
+        fixture.run("bash", &["--once-per=day", "--shell=bash", "-c", line]).done().is(0, "a\n");
+        assert_eq!(fixture.run("sh", &["--once-per=day", "--shell=sh", "-c", line]).done().stdout, "a\n");
+    }
+}
+
+#[test]
+fn a_pipe_that_could_hide_a_failure_is_refused_with_the_line_to_paste() {
+    for once in ["--once=v1", "--once-per=day"] {
+        let fixture = Fixture::new();
+        let done = fixture.run("job", &[once, "--report=report", "-c", "sh dump 'hunter2' | cat"]).done();
+        assert_refused(&fixture, &done, "pipefail", "a pipe without pipefail");
+        assert!(!fixture.report().to_string().contains("hunter2"));
+
+        let pasted = format!("\"$R\" run -k job {once} {}", done.stderr.rsplit_once(": ").unwrap().1);
+        for (script, code, printed) in [("exit 3", 3, ""), ("echo $1", 0, "hunter2\n"), ("echo again", 0, "")] {
+            fixture.write("dump", script);
+            fixture.through("sh", &["-c", &pasted]).done().is(code, printed);
+        }
+        typed(&fixture, "status").code(0);
+    }
+}
+
+#[test]
+fn other_lines_with_a_bar_run() {
+    let fixture = Fixture::new();
+    for (key, options) in [
+        ("plain", &["-c", "echo a | cat"][..]),
+        ("chosen", &["--once=v1", "--shell=sh", "-c", "false | echo a"]),
+        ("program", &["--once=v1", "sh", "-c", "false | echo a"]),
+        ("or", &["--once=v1", "-c", "false || echo a # | b"]),
+        ("case", &["--once=v1", "-c", "case '|' in a|'|') echo a;; esac"]),
+    ] {
+        fixture.run(key, options).done().is(0, "a\n");
+    }
+}
