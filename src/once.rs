@@ -59,7 +59,7 @@ pub struct OnceRecord {
     pub round: u32,
     /// Whether the latest attempt has succeeded.
     pub done: bool,
-    /// The number of starts since the last `--again`; 0 if the period [is closed](Self::is_closed).
+    /// The number of starts since the last `--again`; 0 if the period is closed.
     pub attempts: u32,
     /// The claim of the latest attempt.
     pub claim: ClaimId,

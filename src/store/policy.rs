@@ -102,7 +102,8 @@ pub(super) fn check_subcommands(subcommands: &[String], known: &[&str]) -> Resul
     let Some(unknown) = subcommands.iter().find(|name| !known.contains(&name.as_str())) else { return Ok(()) };
     let unknown = text::shown(unknown, 40);
     let known = known.join(",");
-    Err(ExitKind::Usage.error(format!("--for `{unknown}` is not a subcommand that uses a store; give any of {known}")))
+    Err(ExitKind::Usage
+        .error(format!("--for `{unknown}` is not a subcommand that uses this store; give any of {known}")))
 }
 
 /// Returns a suffix for the message about a missing login, which names the settings that were ignored.

@@ -31,6 +31,7 @@ pub enum Verdict {
 
 /// One run: what was asked, what was seen, and what rlock has said.
 #[derive(Clone, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent observations")]
 pub struct Run {
     pub job: Job,
     pub launched: Time,

@@ -101,9 +101,8 @@ fn the_manual_has_the_rule_of_every_subcommand() {
         rules.extend(names.trim().split(", ").map(|name| (name, all.clone())));
     }
     let cli = rlock::cli::Cli::command();
-    for name in
-        cli.get_subcommands().map(clap::Command::get_name).filter(|name| !matches!(*name, "fence" | "completions"))
-    {
+    let uses_redis = |name: &&str| !matches!(*name, "fence" | "completions" | "init");
+    for name in cli.get_subcommands().map(clap::Command::get_name).filter(uses_redis) {
         let line = doctor("redis://db1", &format!("--acl * --for {name}")).code(0).stdout.replace('\'', "");
         assert_eq!(rules.get(name), Some(&line.split_whitespace().skip(4).collect()), "{name}");
     }

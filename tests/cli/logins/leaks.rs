@@ -12,7 +12,7 @@ const ENCODED: &str = "s3cr%40t%2fhunter2";
 /// All that the subcommands print about the key `job`.
 fn shown(rlock: impl Fn(&[&str]) -> Done) -> String {
     let lines = ["history", "history --json", "status", "status --json", "inspect -v job", "metrics", "export"];
-    lines.map(|line| rlock(&Vec::from_iter(line.split(' ')))).map(|done| done.stdout + &done.stderr).concat()
+    lines.map(|line| rlock(&line.split(' ').collect::<Vec<_>>())).map(|done| done.stdout + &done.stderr).concat()
 }
 
 fn shown_in(fixture: &Fixture<Directory>) -> String {

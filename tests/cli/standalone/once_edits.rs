@@ -28,7 +28,7 @@ impl Host {
 
     fn tick(&self, time: &str, period: &str, rest: &str) -> Done {
         let options = ["run", "-k", "job", "--skip", "--once-per", period];
-        self.at(time, &Vec::from_iter(options.into_iter().chain(rest.split(' '))))
+        self.at(time, &options.into_iter().chain(rest.split(' ')).collect::<Vec<_>>())
     }
 
     /// Leaves of the records what 0.3.0 writes.

@@ -101,7 +101,9 @@ fn another_programs_id_is_refused_at_once_until_it_is_named_or_marked() {
 
     let mark = done.stderr.split_once("with: rlock").unwrap().1;
     fixture.through("sh", &["-c", &format!("\"$R\" {mark}")]).done().is(0, "");
-    [BACKUP, VACUUM].into_iter().for_each(|command| run(command).is(0, ""));
+    for command in [BACKUP, VACUUM] {
+        run(command).is(0, "");
+    }
     fixture.rlock(["status"]).done().code(0);
 }
 

@@ -94,7 +94,7 @@ pub fn check(ticks: &[Tick]) -> Vec<Violation> {
         let found = if tick.is_ahead {
             vec![(2, !tick.is_refused, "has trusted a wrong clock")]
         } else {
-            findings(&Vec::from_iter(ticks[..run].iter().filter(|other| !other.is_ahead)), tick)
+            findings(&ticks[..run].iter().filter(|other| !other.is_ahead).collect::<Vec<_>>(), tick)
         };
         let broken = found.into_iter().filter(|(_, is_broken, _)| *is_broken);
         violations.extend(broken.map(|(law, _, what)| Violation { law, run, what }));
