@@ -111,7 +111,8 @@ impl GitHubJob {
             proc::was_started_with(*pid, TEMP, &temp) != Some(false) && job_id::of_step(*pid) == Some(self.id)
         };
         let steps = proc::children_of(self.runner.pid).into_iter().filter(is_step).filter_map(Process::of);
-        steps.filter(|step| step.pid != Pid::this() && step.stat().is_some()).min()
+        // Nor can those of a process that is exiting, and it is too late to make that one fail.
+        steps.filter(|step| step.pid != Pid::this() && !proc::is_exiting(step.pid)).min()
     }
 
     /// Starts watching for the job's end, and exempts this process from the runner's clean-up. `unique` goes into the
