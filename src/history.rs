@@ -66,11 +66,12 @@ const HOLDER: &str = "holder";
 const KILLED_LATE_MS: &str = "killed_late_ms";
 const LOSS: &str = "loss";
 const MARKED: &str = "marked";
+const PLAIN_CMD: &str = "plain_cmd";
 const RECORDED: &str = "recorded";
 const RELEASED_BY: &str = "released_by";
 const SIGNAL: &str = "signal";
 const STDERR: &str = "stderr";
-const KNOWN_FIELDS: [&str; 14] = [
+const KNOWN_FIELDS: [&str; 15] = [
     ATTEMPTS_LEFT,
     CAUSE,
     COMMAND_CODE,
@@ -81,6 +82,7 @@ const KNOWN_FIELDS: [&str; 14] = [
     KILLED_LATE_MS,
     LOSS,
     MARKED,
+    PLAIN_CMD,
     RECORDED,
     RELEASED_BY,
     SIGNAL,
@@ -306,11 +308,14 @@ impl Serialize for LogEntry {
 }
 
 impl<'de> Deserialize<'de> for LogEntry {
-    /// Up to 0.7.0, a run stored its first word as the program's name, even if that was a line with a password.
+    /// Up to 0.7.0, a run stored its first word as the program's name, even if that was a line with a password. It kept
+    /// only what follows the last slash, which can look like any name.
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let mut entry = Self::deserialize(deserializer)?;
         if entry.held_ms.is_none() && entry.is_failure() {
-            metadata::remove_shell(&mut entry.metadata);
+            let is_unchecked =
+                entry.code == Some(ExitKind::NotFound.number()) && !entry.unknown.contains_key(PLAIN_CMD);
+            metadata::remove_program_if(&mut entry.metadata, |name| is_unchecked || metadata::may_be_shell(name));
         }
         Ok(entry)
     }
@@ -337,6 +342,7 @@ impl LogEntry {
             _ => RunResult::Failed,
         };
         Self { result: Some(result), outcome: Some(word(outcome)), code: Some(code), ..Self::default() }
+            .with_field(PLAIN_CMD, (outcome == ExitKind::NotFound).then_some(true))
     }
 
     fn field<'a, T: Deserialize<'a>>(&'a self, name: &str) -> Option<T> {

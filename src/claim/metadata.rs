@@ -243,9 +243,9 @@ pub(crate) fn without_supersede(metadata: &str) -> String {
     ClaimOptions { wants_slot, slot, next, ..ClaimOptions::default() }.applied_to(metadata)
 }
 
-/// Removes the program's name from `metadata` if it may be a piece of shell.
-pub(crate) fn remove_shell(metadata: &mut String) {
-    if let Some(cmd) = member(metadata, CMD).filter(|cmd| cmd.as_str().is_some_and(may_be_shell)) {
+/// Removes the program's name from `metadata` if it `is_private`.
+pub(crate) fn remove_program_if(metadata: &mut String, is_private: impl Fn(&str) -> bool) {
+    if let Some(cmd) = member(metadata, CMD).filter(|cmd| cmd.as_str().is_some_and(is_private)) {
         *metadata = metadata.replace(&format!(r#","{CMD}":{cmd}"#), "");
     }
 }

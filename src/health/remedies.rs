@@ -20,6 +20,8 @@ pub(crate) enum Remedy {
     RunOwnLine,
     /// The same, for a job that would start nothing, because its ID has no attempts left.
     RunWithoutAttempts,
+    /// The same, for a job that would start nothing, because its cron expression is new.
+    RunAgain,
     MarkDone(OnceId),
     /// Run `rlock retire` with these options on these keys.
     Retire(RetireTarget, KeySet),
@@ -55,6 +57,9 @@ impl Health<'_> {
     }
 
     fn for_failure(&self, line: &JobSchedule) -> Vec<Remedy> {
+        if self.closed_period(line).is_some_and(|period| self.log.now_ms < period.end_ms()) {
+            return vec![Remedy::RunAgain, self.dismissal(line)];
+        }
         // A retry would be refused too, or skipped.
         match self.failure_of(line).and_then(|run| run.cause()).filter(|cause| cause.refusal().is_some()) {
             Some(Cause::UnusableName) => {

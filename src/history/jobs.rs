@@ -22,7 +22,7 @@ pub(crate) use self::once_per::{KeySet, OncePer};
 use self::relation::Relation;
 use self::run::Run;
 pub(crate) use self::schedule::{JobSchedule, SHARED};
-use super::LogEntry;
+use super::{LogEntry, RunResult};
 
 /// The most jobs whose state the store keeps for one key. `MOST_HOSTS` is the most hosts kept per job.
 pub(crate) const MOST_JOBS: usize = 32;
@@ -48,7 +48,11 @@ impl Jobs {
         };
         let mut lines = Vec::new();
         let marked = entry.marked();
+        let succeeded = run.owner.cmd.as_ref().filter(|_| has_result && entry.result == Some(RunResult::Succeeded));
         for (at, job) in &mut self.0 {
+            if let Some(program) = succeeded {
+                job.clear_refusal(program);
+            }
             let is_marked = job.is_monitored() && marked.iter().any(|line| line.matches(&line_of(at, job)));
             if own.as_ref() == Some(at) {
                 job.add_own(&run);

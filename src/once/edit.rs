@@ -1,8 +1,9 @@
 //! Decides what the first run under a new `--once-per` does. No clock, no I/O.
 //!
-//! A schedule is *new* if the job has no record under it, or has none for its previous period and has since succeeded
-//! under another. An edited line of a crontab looks the same as a second line, so its run starts, whatever another
-//! schedule has done. But as under cron, a new expression does not catch up a time before it was installed.
+//! A schedule is *new* if the job has no record under it, or has none for its previous period and has succeeded under
+//! another in a period that this one has missed. An edited line of a crontab looks the same as a second line, so its
+//! run starts, whatever another schedule has done. But as under cron, a new expression does not catch up a time before
+//! it was installed.
 
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, ZonedDateTime};
@@ -76,9 +77,11 @@ impl Cadence {
         // Two names with one command may be two jobs, as on two hosts.
         let is_same_job = |it: &OnceRecord| is_namesake(it) || name.and(StoredId::parse(&it.id).name).is_none();
         if let Some(last) = own.last() {
-            let previous = self.previous()?;
-            let has_moved_on = starts.clone().any(|it| it.done && it.at_ms > last.at_ms && is_same_job(it));
-            if !has_moved_on || own.iter().any(|record| period_id(record) == previous.id) {
+            let is_missed = |period: Interval| own.iter().all(|record| period_id(record) != period.id);
+            // A second line's success in an outage's first or last period says nothing about this line.
+            let is_instead =
+                |it: &OnceRecord| it.at_ms > last.at_ms && self.past_period_at(it.at_ms).is_some_and(is_missed);
+            if !is_missed(self.previous()?) || !starts.clone().any(|it| it.done && is_same_job(it) && is_instead(it)) {
                 return None;
             }
         }
@@ -103,6 +106,11 @@ impl Cadence {
     pub(super) fn is_same_period_after(&self, ahead_ms: i64) -> bool {
         let then = self.now.checked_add(SignedDuration::from_millis(ahead_ms));
         then.is_ok_and(|then| (self.present.start..self.present.end).contains(&then))
+    }
+
+    fn past_period_at(&self, at_ms: u64) -> Option<Interval> {
+        let at = Timestamp::from_millisecond(at_ms.try_into().ok()?).ok().filter(|at| *at < self.present.start)?;
+        self.period.at(at, &self.zone)
     }
 
     /// Whether the record's period contains the current time.

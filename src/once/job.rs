@@ -12,6 +12,8 @@ use crate::text::{cut, shown};
 
 /// The longest `--name`, and the most that is kept of a program's name, in bytes.
 pub(crate) const LONGEST_NAME: usize = 64;
+/// The program whose run only marks an ID as done.
+pub(crate) const MARK: &str = "true";
 /// The format version of a [`JobNote`]. Later versions may only add fields.
 const FORMAT: u8 = 1;
 /// The separators in a stored ID. Each begins with a tab, which no ID or name can contain.
@@ -143,7 +145,7 @@ impl JobNote {
 
     /// Whether the command only marks an ID as done.
     pub(super) fn is_mark(&self) -> bool {
-        self.cmd == "true"
+        self.cmd == MARK
     }
 }
 

@@ -98,8 +98,9 @@ impl Schedule {
 
 /// Writes cronie's range of weekdays `6-0` as `6-7`.
 fn with_sunday_last(range: &str) -> String {
-    let first = range.strip_suffix("-0").filter(|first| *first != "0" && !first.eq_ignore_ascii_case("sun"));
-    first.map_or(range.into(), |first| format!("{first}-7"))
+    let (days, step) = range.split_at(range.find('/').unwrap_or(range.len()));
+    let first = days.strip_suffix("-0").filter(|first| *first != "0" && !first.eq_ignore_ascii_case("sun"));
+    first.map_or(range.into(), |first| format!("{first}-7{step}"))
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use crate::exit::{Error, ExitKind};
 use crate::sys::proc::{self, Stat};
 use crate::text::without_wrapping;
 
-const OR_LOCAL: &str = "or pass --url local: if that is enough";
+const OR_LOCAL: &str = "or RLOCK_URL=local: if that is enough";
 /// The files and the variables by which Docker, Podman, Kubernetes, ECS, Heroku and Cloud Run mark a container.
 const CONTAINER_FILES: [&str; 2] = ["/.dockerenv", "/run/.containerenv"];
 const CONTAINER_VARIABLES: [&str; 5] =
@@ -24,7 +24,7 @@ pub(super) fn check(global: &Global) -> Result<(), Error> {
         let caveat = if variable == "RLOCK_URL" { " if the URL has no password, since sudo logs it" } else { "" };
         format!(
             "sudo has dropped {variable}; set url in {DEFAULT_PATH}, or use sudo --preserve-env={variable}{caveat}, \
-             {OR_LOCAL}"
+             or pass --url local: if that is enough"
         )
     } else if ci::is_disposable() {
         format!("this host ends with its CI job, so a local lock excludes no other job; set RLOCK_URL, {OR_LOCAL}")
@@ -51,7 +51,10 @@ fn dropped_by_sudo(global: &Global) -> Option<&'static str> {
         let value = |name| Some(without_wrapping(proc::variable_of(sudo, name)?.to_str()?).to_owned());
         match (value("RLOCK_URL"), value("RLOCK_CONFIG")) {
             (Some(url), _) => (!["", "local:"].contains(&&*url)).then_some("RLOCK_URL"),
-            (_, path) => (global.config.is_none() && !["", "/dev/null"].contains(&&*path?)).then_some("RLOCK_CONFIG"),
+            (_, path) => {
+                let is_other_file = !["", "/dev/null", DEFAULT_PATH].contains(&&*path?);
+                (global.config.is_none() && is_other_file).then_some("RLOCK_CONFIG")
+            }
         }
     })
 }

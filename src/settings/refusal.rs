@@ -6,6 +6,7 @@ use super::{Command, RunSettings};
 use crate::child::shell_syntax;
 use crate::exit::{Error, ExitKind};
 use crate::history::Cause;
+use crate::lock::inherited::ClaimList;
 use crate::registry;
 use crate::text::quoted;
 
@@ -44,6 +45,8 @@ impl Refusal {
             return Some(Self::new(Cause::BashSyntax, error));
         }
         let line = line.to_string_lossy();
+        // An enclosing run may store stderr. These characters may mark a password, and a crontab needs `\%`.
+        let is_private = !ClaimList::inherited().0.is_empty() || line.contains(['=', '@', '%']);
         (run.once.is_some() && shell_syntax::has_unchecked_pipe(&line)).then(|| Self {
             cause: Cause::UncheckedPipe,
             error: ExitKind::Usage.error(
@@ -53,7 +56,7 @@ impl Refusal {
             private_end: format!(
                 ": {}-c {}",
                 if shell_syntax::has_pipefail() { "" } else { "--shell bash " },
-                quoted(format!("set -o pipefail; {line}").trim_end())
+                quoted(&format!("set -o pipefail; {}", if is_private { "YOUR LINE" } else { line.trim_end() }))
             ),
         })
     }

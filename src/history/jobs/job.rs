@@ -9,11 +9,12 @@ use serde::{Deserialize, Serialize};
 use super::edits::Edits;
 use super::run::Run;
 use super::{JobSchedule, MOST_HOSTS, OncePer, make_room};
-use crate::claim::metadata;
+use crate::claim::metadata::{self, OwnerMembers};
 use crate::history::due::Due;
 use crate::history::expectation::Expectation;
 use crate::history::timetable::Timetable;
-use crate::history::{LogEntry, RunResult, RunVerdict, is_default, rewrite};
+use crate::history::{Cause, LogEntry, RunResult, RunVerdict, is_default, rewrite};
+use crate::once::job::MARK;
 use crate::once::period::Interval;
 
 /// How long a missed period or a host's failure is remembered, in addition to twice the job's interval.
@@ -244,7 +245,7 @@ impl Job {
                 self.hosts.retain(|_, failed| failed.repeated || !is_since_success(failed));
             }
             self.success_ms = Some(entry.at_ms);
-            self.failure = None;
+            self.failure.take_if(|failure| refused_program(failure).is_none());
         } else if entry.is_failure() && (owner.once.is_some() || owner.once_name.is_some() || owner.expect_ms.is_some())
         {
             // Keep only failures of runs with `--once`, a name or an expectation. Other runs may be manual and never
@@ -260,6 +261,11 @@ impl Job {
         self.host.clone_from(&owner.host);
     }
 
+    /// Clears the failure of a second job without a name, now that its `program` has succeeded or has marked the ID.
+    pub(super) fn clear_refusal(&mut self, program: &str) {
+        self.failure.take_if(|failure| refused_program(failure).is_some_and(|it| [&it, MARK].contains(&program)));
+    }
+
     pub(super) fn retain_failures(&mut self, is_kept: impl Fn(&LogEntry) -> bool) {
         let is_kept = |text: &str| parsed(text).is_some_and(|failure| is_kept(&failure));
         self.failure.take_if(|text| !is_kept(text));
@@ -267,7 +273,9 @@ impl Job {
     }
 
     pub(super) fn remove_shell(&mut self) {
-        self.cmd.take_if(|cmd| metadata::may_be_shell(cmd));
+        let is_nameless = |run: LogEntry| OwnerMembers::of(&run.metadata).is_some_and(|owner| owner.cmd.is_none());
+        let has_lost_name = self.failures().filter(|run| Some(run.at_ms) > self.success_ms).any(is_nameless);
+        self.cmd.take_if(|cmd| has_lost_name || metadata::may_be_shell(cmd));
         self.failure.iter_mut().chain(self.hosts.values_mut().map(|host| &mut host.failure)).for_each(rewrite);
     }
 
@@ -366,6 +374,11 @@ impl Job {
     pub(crate) fn failures(&self) -> impl Iterator<Item = LogEntry> {
         self.failure().into_iter().chain(self.failed_hosts().map(|(run, _)| run))
     }
+}
+
+/// The program of a run that has failed for lack of a name. The other program's success does not make up for that.
+fn refused_program(failure: &str) -> Option<String> {
+    OwnerMembers::of(&parsed(failure).filter(|run| run.cause() == Some(Cause::UnnamedJob))?.metadata)?.cmd
 }
 
 fn parsed(failure: &str) -> Option<LogEntry> {

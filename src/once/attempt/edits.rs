@@ -19,6 +19,7 @@ impl Attempt {
     /// Handles the store's reply to [`OnceRequest::List`], which is `None` if the login may not list records.
     pub(crate) fn on_list(&mut self, records: Option<Vec<OnceRecord>>) {
         let job = (&self.note, StoredId::parse(&self.once.id).name);
+        let records = records.filter(|records| !self.is_refused_without_name(records));
         self.first_run = self.cadence().and_then(|it| it.first_run(&once::current(records?), job, self.once.attempts));
         self.has_listed = true;
     }

@@ -5,7 +5,7 @@ use jiff::tz::TimeZone;
 use super::{Attempt, OnceRequest, Step};
 use crate::once::ambiguity::WarningRecord;
 use crate::once::job::StoredId;
-use crate::once::period::Interval;
+use crate::once::period::{Interval, is_period};
 use crate::once::{KEPT_FOR, OnceRecord};
 
 /// By how much two clocks may differ before `--once-per` relies on neither.
@@ -53,19 +53,11 @@ impl Attempt {
     ///
     /// In one period, an edited line looks the same. So the first skip is only noted, and a later period decides.
     pub(super) fn check_program(&self, index: usize, record: &OnceRecord) -> Option<Step> {
-        let other = self.note.other_program(record).filter(|_| record.done)?;
-        let Some(period) = Interval::named(StoredId::parse(&record.id).id, &TimeZone::UTC) else {
+        self.note.other_program(record).filter(|_| record.done)?;
+        if !is_period(StoredId::parse(&record.id).id) {
             return Some(Step::Object(index, Objection::OtherProgram(record.clone())));
-        };
-        // A manual run with the ID of a period stands in for the scheduled run, whatever its command.
-        if other.begins_ms.is_some() != self.note.begins_ms.is_some() || !self.has_warning_records {
-            return None;
         }
-
-        let words = [&self.note.keys, &self.note.cmd, "skipped for", &other.cmd];
-        let now_ms = self.invocation.as_ref()?.now_ms();
-        let skip = WarningRecord::new(&words, self.keys[0].claim, &self.host, now_ms, KEPT_FOR).record;
-        let skip = OnceRecord { round: period.start.as_second().try_into().ok()?, ..skip };
+        let skip = self.note_of_skip(record).filter(|_| self.has_warning_records)?;
         match self.keys[0].answers.get(&skip.id) {
             None => Some(Step::Send(0, OnceRequest::Read(skip.id))),
             Some(None) => Some(Step::Send(0, OnceRequest::Offer(skip))),
@@ -73,5 +65,26 @@ impl Attempt {
                 (first.round < skip.round).then(|| Step::Object(index, Objection::OtherLine(record.clone())))
             }
         }
+    }
+
+    /// Whether the key's `records` would make this run fail if it had no `--name`. Its period is then still owed.
+    pub(super) fn is_refused_without_name(&self, records: &[OnceRecord]) -> bool {
+        let id = StoredId::parse(&self.once.id).id;
+        let skip = records.iter().find(|record| record.id == id).and_then(|record| self.note_of_skip(record));
+        skip.is_some_and(|skip| records.iter().any(|first| first.id == skip.id && first.round < skip.round))
+    }
+
+    /// The note that another program's `record` has skipped this one. Its `round` is when that period began.
+    fn note_of_skip(&self, record: &OnceRecord) -> Option<OnceRecord> {
+        let other = self.note.other_program(record).filter(|_| record.done)?;
+        // A manual run with the ID of a period stands in for the scheduled run, whatever its command.
+        if other.begins_ms.is_some() != self.note.begins_ms.is_some() {
+            return None;
+        }
+        let period = Interval::named(StoredId::parse(&record.id).id, &TimeZone::UTC)?;
+        let words = [&self.note.keys, &self.note.cmd, "skipped for", &other.cmd];
+        let now_ms = self.invocation.as_ref()?.now_ms();
+        let skip = WarningRecord::new(&words, self.keys[0].claim, &self.host, now_ms, KEPT_FOR).record;
+        Some(OnceRecord { round: period.start.as_second().try_into().ok()?, ..skip })
     }
 }

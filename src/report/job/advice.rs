@@ -172,25 +172,21 @@ impl Adviser<'_> {
 
     fn advice(&self, problem: &str, remedy: &Remedy) -> Advice {
         let on_key = |subcommand: &str| Some(suggestion::command(subcommand, &[self.key]));
+        let usual = |how| {
+            let text = format!("To retry, run the job's usual rlock command{how}, unless somebody already has");
+            (AdvisedAction::Retry, text, None)
+        };
         let (action, text, command) = match remedy {
             Remedy::Retry(open) => self.retry(open, false),
             Remedy::Backfill(past) => self.retry(past, true),
             Remedy::Repeat(done) => self.repeat(done),
-            Remedy::RunOwnLine => (
-                AdvisedAction::Retry,
-                "To retry, run the job's usual rlock command, unless somebody already has".into(),
-                None,
-            ),
-            Remedy::RunWithoutAttempts => {
-                let text =
-                    "To retry, run the job's usual rlock command without --attempts, unless somebody already has";
-                (AdvisedAction::Retry, text.into(), None)
-            }
+            Remedy::RunOwnLine => usual(""),
+            Remedy::RunWithoutAttempts => usual(" without --attempts"),
+            Remedy::RunAgain => usual(" with --again"),
             Remedy::MarkDone(open) => {
                 let command = self.run(open, "true");
                 let how = match command {
                     None => ", run the job's usual rlock command without --attempts, and with `true` as the command",
-                    Some(_) if open.job.name_of_ids().is_none() => " (the job's next run then warns once of `true`)",
                     Some(_) => "",
                 };
                 (AdvisedAction::MarkDone, format!("To mark it as done{how}"), command)

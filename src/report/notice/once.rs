@@ -94,7 +94,7 @@ fn ticked(stored_id: &str) -> String {
 
 fn state(record: &OnceRecord) -> String {
     let what = match record.attempts {
-        _ if record.is_closed() => "is skipped, since its schedule was new".into(),
+        _ if record.is_closed() => "was skipped for a new schedule".into(),
         _ if record.done => "was done".into(),
         1 => "has no success after 1 attempt, the last".into(),
         count => format!("has no success after {count} attempts, the last"),

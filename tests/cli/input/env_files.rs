@@ -56,7 +56,7 @@ fn a_range_of_weekdays_may_end_in_0() {
         let period = format!("0 9 * * {days}");
         fixture.run("job", &["--again", "--once-per", &period, "printenv", "RLOCK_ONCE"]).done().code(0).stdout
     };
-    for (cronie, clean) in [("6-0", "6,0"), ("2,fri-0", "2,5,6,0"), ("1-0", "*"), ("0-0", "0")] {
+    for (cronie, clean) in [("6-0", "6,0"), ("2,fri-0", "2,5,6,0"), ("5-0/2", "5,0"), ("1-0", "*"), ("0-0", "0")] {
         assert_eq!(id(cronie), id(clean), "{cronie}");
     }
     fixture.run("job", &["--once-per", "0 9 * * 6-1", "true"]).done().assert_only_message(64, "not a cron expression");

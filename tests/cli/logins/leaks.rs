@@ -48,13 +48,29 @@ fn a_program_with_an_unusual_name_keeps_it() {
 
 #[test]
 fn a_piece_of_shell_that_an_earlier_release_has_stored_is_not_shown() {
+    // The second is what remained of a password after its last slash.
+    for stored in ["PGPASSWORD=hunter2", "b.hunter2.hunter2."] {
+        let fixture = Fixture::<Directory>::new();
+        fixture.run("job", &["--expect=1h", "PGPASSWORD_hunter2"]).done().code(127);
+        let path = fixture.store.path().join("logs/job");
+        let log = std::fs::read_to_string(&path).unwrap();
+        std::fs::write(path, log.replace("PGPASSWORD_hunter2", stored).replace("plain_cmd", "other_one")).unwrap();
+        let all = shown_in(&fixture);
+        assert!(log.contains("hunter2") && all.contains("command not found") && !all.contains("hunter2"), "{all}");
+    }
+}
+
+#[test]
+fn a_refused_line_is_not_repeated_if_it_may_have_a_password_or_be_stored() {
     let fixture = Fixture::<Directory>::new();
-    fixture.run("job", &["--expect=1h", "PGPASSWORD_hunter2"]).done().code(127);
-    let path = fixture.store.path().join("logs/job");
-    let log = std::fs::read_to_string(&path).unwrap();
-    std::fs::write(path, log.replace("PGPASSWORD_hunter2", "PGPASSWORD=hunter2")).unwrap();
+    for line in ["PGPASSWORD=hunter2 pg_dump | gzip", "pg_dump postgres://app:hunter2@db1 | gzip"] {
+        let done = fixture.run("job", &["--once=v1", "-c", line]).done();
+        assert!(done.stderr.contains("'set -o pipefail; YOUR LINE'") && !done.stderr.contains("hunter2"), "{done:?}");
+    }
+    let nested = r#""$R" run -k job --keep-stderr "$R" run -k inner --once v1 -c 'mysqldump -phunter2 | gzip'"#;
+    fixture.through("sh", &["-c", nested]).done().code(64);
     let all = shown_in(&fixture);
-    assert!(log.contains("hunter2") && all.contains("command not found") && !all.contains("hunter2"), "{all}");
+    assert!(all.contains("pipefail") && !all.contains("hunter2"), "{all}");
 }
 
 /// What `rlock list` says if the server answers every request with `reply`. `url` has `PORT` for the server's port.

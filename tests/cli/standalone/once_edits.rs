@@ -156,6 +156,41 @@ fn a_job_that_was_down_catches_up_beside_another_with_the_same_command() {
 }
 
 #[test]
+fn both_lines_of_a_job_catch_up_after_an_outage() {
+    let [night, noon] = ["0 2 * * *", "0 14 * * *"];
+    for [first, second] in [[night, noon], [noon, night]] {
+        let ticks = [("03-01T02:00", night), ("03-01T14:00", noon), ("03-04T09:00", first), ("03-04T09:01", second)];
+        assert_eq!(Host::new().story(&ticks.map(|(time, period)| (time, period, "echo a"))), "R R! R R");
+    }
+    let undone = [("03-01T02:00", night), ("03-07T00:00", "@weekly"), ("03-12T09:00", night)];
+    assert_eq!(Host::new().story(&undone.map(|(time, period)| (time, period, "echo a"))), "R R -!");
+}
+
+#[test]
+fn a_job_that_was_refused_for_lack_of_a_name_catches_up_with_one() {
+    let [backup, vacuum, named] = ["echo backup", "printf vacuum", "--name=n printf vacuum"];
+    let story = |ticks: &[(&str, &str)]| {
+        Host::new().story(&ticks.iter().map(|(time, rest)| (*time, MONTHLY, *rest)).collect::<Vec<_>>())
+    };
+    let february = [("02-01T06:00", backup), ("02-01T06:01", vacuum)];
+    let march = [("03-01T06:00", backup), ("03-01T06:01", vacuum), ("03-01T09:00", named)];
+    assert_eq!(story(&[&february[..], &march].concat()), "R -! R -! R");
+    // So far, this may be an edit.
+    assert_eq!(story(&[&february[..], &[("02-01T09:00", named)]].concat()), "R -! -!");
+}
+
+#[test]
+fn the_advice_for_a_failed_job_whose_period_is_closed_runs_it() {
+    let host = Host::new();
+    host.tick("03-01T06:00", MONTHLY, "--name=n ehco a").code(127);
+    host.tick("03-01T09:00", MONTHLY, "--name=n echo a").assert_only_message(0, "does not catch up");
+    let status = host.at("03-01T10:00", &["status"]).code(1);
+    assert!(status.stderr.contains("usual rlock command with --again"), "{status:?}");
+    host.tick("03-01T10:00", MONTHLY, "--name=n --again echo a").is(0, "a\n");
+    host.at("03-01T11:00", &["status"]).code(0);
+}
+
+#[test]
 fn a_job_that_has_failed_under_its_old_schedule_or_name_catches_up() {
     for (old, new, story) in [
         ((MONTHLY, "expr 0"), ("0 7 1 * *", "expr 0"), "R R"),

@@ -102,16 +102,14 @@ pub fn check(ticks: &[Tick]) -> Vec<Violation> {
     violations
 }
 
-/// Whether the schedule of `tick` has no record, or none for the previous period and its job has succeeded since.
+/// Whether the schedule of `tick` has no record, or its job has succeeded in a period that it has missed since.
 fn is_new(before: &[&Tick], tick: &Tick) -> bool {
     let under_it = || before.iter().filter(|other| other.schedule == tick.schedule);
     let Some(last) = under_it().next_back() else { return true };
     let last_due = tick.schedule.due_before(last.hour);
-    let mut in_last_period = under_it().filter(|other| other.hour >= last_due);
-    let written = in_last_period.clone().rfind(|other| other.has_started).or(in_last_period.next()).unwrap().hour;
+    let missed = last_due + tick.schedule.hours..tick.schedule.due_before(tick.hour);
     let is_success = |other: &&Tick| other.program == tick.program && other.has_started && !other.fails;
-    last_due + tick.schedule.hours < tick.schedule.due_before(tick.hour)
-        && before.iter().any(|other| is_success(other) && other.hour > written)
+    before.iter().any(|other| is_success(other) && missed.contains(&other.hour))
 }
 
 fn findings(before: &[&Tick], tick: &Tick) -> Vec<(u8, bool, &'static str)> {

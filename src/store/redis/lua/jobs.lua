@@ -189,6 +189,14 @@ local function load_jobs()
     end
   end
 
+  -- Returns the program whose run has failed for lack of a name. Mirrors refused_program.
+  local function refused_program(failure)
+    if string.find(failure, '"cause":"unnamed_job"', 1, true) then
+      local is_json, owner = pcall(function() return cjson.decode('{' .. cjson.decode(failure).record .. '}') end)
+      return is_json and text(owner.cmd) or nil
+    end
+  end
+
   -- Updates the job's last success and its failures per host. Mirrors Job::add_result.
   local function add_result(job, run, json)
     local entry, owner, now = run.entry, run.owner, run.at_ms
@@ -204,7 +212,7 @@ local function load_jobs()
         end
       end
       job.success_ms = now
-      job.failure = nil
+      job.failure = job.failure and refused_program(job.failure) and job.failure
     elseif entry.result ~= 'released' and (owner.once or run.given_name or owner.expect_ms) then
       job.failure = failure
     end
@@ -409,6 +417,14 @@ local function load_jobs()
     local items, is_own = apply(all, relation(listed(all), run), run)
     if entry.marked then
       add_marked(all, run, items)
+    end
+    if is_latest and not is_skip and entry.result == 'succeeded' then
+      for _, job in pairs(all) do
+        local program = job.failure and refused_program(job.failure)
+        if program and (owner.cmd == program or owner.cmd == 'true') then
+          job.failure = nil
+        end
+      end
     end
     for at, it in ipairs(items) do
       it.job.at_ms = now

@@ -15,6 +15,7 @@ on_both_stores!(
     a_restored_schedule_that_misses_its_night_is_retried_first,
     a_hanging_run_is_inspected_first,
     the_manuals_steps_name_a_job_without_a_repeat_or_an_alarm,
+    a_second_job_without_a_name_fails_until_its_own_program_succeeds,
 );
 
 #[track_caller]
@@ -152,6 +153,22 @@ fn the_manuals_steps_name_a_job_without_a_repeat_or_an_alarm(new: fn() -> Site) 
         site.at("03-05 02:30").tick(&named).is(0, "");
         assert_eq!((site.runs(), &*actions(&site, "ok")), (4, ""));
         site.at("03-07 08:30").is("overdue");
+    }
+}
+
+fn a_second_job_without_a_name_fails_until_its_own_program_succeeds(new: fn() -> Site) {
+    for cure in ["--name vacuum -- echo", "--again -- echo", "--again -- true"] {
+        let site = new();
+        let second = |rest| site.enter(&format!("rlock run -k job {DAILY} {rest}"));
+        for (day, code) in [("03-01", 0), ("03-02", 64)] {
+            site.at(&format!("{day} 02:30")).tick(DAILY).is(0, "");
+            site.at(&format!("{day} 14:00"));
+            second("-- echo").code(code);
+        }
+        site.at("03-03 02:30").tick(DAILY).is(0, "");
+        has(site.at("03-03 08:30").is("failing")["detail"].as_str().unwrap(), "needs a --name");
+        second(cure).code(0);
+        site.is("ok");
     }
 }
 
