@@ -11,7 +11,7 @@ use crate::exit::{Error, ExitKind};
 use crate::sys::proc::{self, Stat};
 use crate::text::without_wrapping;
 
-const OR_LOCAL: &str = "or RLOCK_URL=local: if that is enough";
+const OR_LOCAL: &str = "or set RLOCK_URL=local: if that is enough";
 /// The files and the variables by which Docker, Podman, Kubernetes, ECS, Heroku and Cloud Run mark a container.
 const CONTAINER_FILES: [&str; 2] = ["/.dockerenv", "/run/.containerenv"];
 const CONTAINER_VARIABLES: [&str; 5] =
@@ -27,7 +27,9 @@ pub(super) fn check(global: &Global) -> Result<(), Error> {
              or pass --url local: if that is enough"
         )
     } else if ci::is_disposable() {
-        format!("this host ends with its CI job, so a local lock excludes no other job; set RLOCK_URL, {OR_LOCAL}")
+        format!(
+            "this host ends with its CI job, so a local lock excludes no other job; name a server in RLOCK_URL, {OR_LOCAL}"
+        )
     } else if is_set("REDIS_URL") && is_container() && !io::stdin().is_terminal() && !io::stderr().is_terminal() {
         format!("a local lock excludes no other container; to use your Redis, set RLOCK_URL=\"$REDIS_URL\", {OR_LOCAL}")
     } else {

@@ -11,7 +11,7 @@ const DONE: [&str; 7] = [
     "-k a -k b --once v2",
     "-k c -k d --once v2",
     "-k a --once v3 --once-name n",
-    "--key=-$(x)' --once=v`y`\"",
+    "--key=-a$Name(x)' --once=v`y\"",
     "-k table --once v1",
 ];
 

@@ -6,7 +6,7 @@ use super::Fixture;
 
 /// Names that a shell would misread without quoting.
 const NAMES: [&str; 8] =
-    ["-n", "--", "a;b|c&(d)<e>#~!", "it's", "$HOME `id` \"x\\", "~root", "*", "-5%\\ \u{200b}'\u{2028}"];
+    ["-n", "--", "a;b|c&(d)<e>#~!", "it's", "a$Home `id \"x\\", "~root", "*", "-5%\\ \u{200b}\u{2028}'"];
 
 /// The text between two markers in stderr.
 #[track_caller]

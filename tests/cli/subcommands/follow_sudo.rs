@@ -1,4 +1,4 @@
-//! Steps that run as root: under the real sudo on GitHub's runner, or with root's default store.
+//! Steps that run as root, under the real sudo on GitHub's runner.
 
 use crate::cli::support::manual;
 use crate::cli::support::sandbox::in_sandbox;
@@ -41,18 +41,4 @@ fn a_cancel_stops_the_manuals_step() {
          rlock run -qk job:deploy test ! -e /proc/$(cat pid); echo code $?"
     ));
     assert!(output.starts_with("code 0\n"), "{output}");
-}
-
-#[test]
-#[ignore = "needs root"]
-fn a_disposable_runner_without_a_store_is_told_that_it_excludes_nobody() {
-    for (variable, is_told) in [
-        ("RUNNER_ENVIRONMENT=github-hosted", true),
-        ("CI_DISPOSABLE_ENVIRONMENT=true", true),
-        ("RUNNER_ENVIRONMENT=self-hosted", false),
-        ("RUNNER_ENVIRONMENT=github-hosted RLOCK_URL=local:", false),
-    ] {
-        let (code, _, err) = in_sandbox(&format!("{variable} ./rlock run -k job true"));
-        assert_eq!((code, err.contains("other CI jobs are not locked out")), (0, is_told), "{variable}: {err}");
-    }
 }

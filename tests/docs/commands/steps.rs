@@ -21,6 +21,10 @@ wait $!
 rlock retire job:all
 ";
 
+/// Sets `zone` to one in which it is 02:31, so that the manual's new nightly jobs are on time.
+const AT_NIGHT: &str =
+    "west=$((($(date +%s) / 60 - 151) % 1440)); zone=NIGHT$((west / 60)):$(printf %02d $((west % 60)))\n";
+
 /// A prompt with its answer.
 const CONFIRMED: &str = "[y/N] y";
 
@@ -140,7 +144,7 @@ pub(super) fn write_file(block: &Block) -> Result<String, String> {
 fn crontab(block: &Block) -> Result<Step, String> {
     let is_field = |word: &str| word.chars().all(|c| c.is_ascii_digit() || "*/,-".contains(c));
     let mut settings = String::new();
-    let mut script = String::new();
+    let mut script = AT_NIGHT.to_owned();
     let mut jobs = 0;
     for line in block.text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let words: Vec<&str> = line.split_whitespace().collect();
@@ -151,7 +155,7 @@ fn crontab(block: &Block) -> Result<Step, String> {
             let job = quoted(&line[at..]);
             let _ = writeln!(
                 script,
-                "env -i HOME=/root LOGNAME=root SHELL=/bin/sh PATH=/usr/bin:/bin{settings} /bin/sh -c {job}"
+                "env -i TZ=$zone HOME=/root LOGNAME=root SHELL=/bin/sh PATH=/usr/bin:/bin{settings} /bin/sh -c {job}"
             );
         } else if words.len() == 1 && line.contains('=') {
             let _ = write!(settings, " {line}");
@@ -168,7 +172,7 @@ fn unit(block: &Block) -> Result<Vec<Step>, String> {
     let silent = |out: &str| if out.is_empty() { Ok(()) } else { Err("systemd found a mistake".to_owned()) };
     let mut steps = vec![Step::new(block.line, verify).checked(silent)];
     if let Some(start) = block.text.lines().find_map(|line| line.strip_prefix("ExecStart=")) {
-        steps.push(Step::new(block.line, format!("{start}\n")).checked(ran(1)));
+        steps.push(Step::new(block.line, format!("{AT_NIGHT}TZ=$zone {start}\n")).checked(ran(1)));
     }
     Ok(steps)
 }
