@@ -74,6 +74,7 @@ fn command_lines() -> Vec<String> {
             "acquire" => "-k job --ttl 1m",
             "doctor" => "-k job",
             "renew" | "release" => "0123456789abcdef0123456789abcdef@job",
+            "init" => "-q",
             _ => "job",
         };
         Some(format!("rlock {name} {rest}"))

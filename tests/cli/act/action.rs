@@ -38,15 +38,21 @@ fn says(done: Done, code: i32, text: &str) {
 #[test]
 #[ignore = "needs root, iproute2 and micromamba"]
 fn inputs_are_data_and_the_label_is_the_address_of_the_run() {
-    let key = r#"-x "$(touch $TEST/hacked)" `touch $TEST/hacked` '; touch $TEST/hacked #"#;
     let fixture = project("rlock list --json > held");
-    let steps = manual::example("jobs/ci.md", "The action")
-        .replace("job:deploy", &format!("{:?}", format!("job:deploy\n{key}\n")));
-    act(&fixture, &workflow(&["a"], &steps)).done().code(0);
+    let hack = format!("touch {}", kit::quoted(fixture.path("hacked")));
+    let key = &*format!(r#"-x "; {hack}; " '; {hack} #"#);
+    let with_key = |key| {
+        let keys = format!("{:?}", format!("job:deploy\n{key}\n"));
+        act(&fixture, &workflow(&["a"], &manual::example("jobs/ci.md", "The action").replace("job:deploy", &keys)))
+    };
+    with_key(key).done().code(0);
     let held = fixture.reports("held");
     assert_eq!(held.iter().map(|view| view["key"].as_str().unwrap()).collect::<Vec<_>>(), [key, "job:deploy"]);
     let label = held[0]["holders"][0]["label"].as_str().unwrap();
     assert!(label.starts_with("https://github.com/") && label.ends_with("/actions/runs/1"), "{label}");
+
+    let key = r#"-x "$(touch $TEST/hacked)" `touch $TEST/hacked` '; touch $TEST/hacked #"#;
+    says(with_key(key).done(), 1, "unexpanded placeholder");
     says(job(&fixture, &[("archive", key), ("sha256", key)]).done(), 1, "no cargo");
     says(job(&fixture, &[("wait", key)]).env("PATH", manual::path()).done(), 1, "rlock: --wait");
     assert!(!fixture.path("hacked").exists());

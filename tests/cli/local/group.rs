@@ -79,11 +79,13 @@ fn every_entry_of_a_long_queue_is_the_groups_and_sixteen_descriptors_are_enough(
     });
     let waiters: Vec<_> = waiters.collect();
     let modes = || shell(&fixture, "bin", "find $S -printf '%y %m %g\\n' | sort -u").done();
-    modes().is(0, "d 2770 users\nf 660 users\np 660 users\n");
+    let is_aged = ["/tmp", "/var/tmp"].iter().any(|place| fixture.store.path().starts_with(place));
+    let mode = if is_aged { 1660 } else { 660 };
+    modes().is(0, &format!("d 2770 users\nf {mode} users\np {mode} users\n"));
     run.signal(Signal::SIGTERM);
     assert!(waiters.into_iter().map(|waiter| waiter.done().code(0).stdout).is_sorted());
     run.ended();
-    modes().is(0, "d 2770 users\nf 660 users\n");
+    modes().is(0, &format!("d 2770 users\nf {mode} users\n"));
 }
 
 #[test]

@@ -23,8 +23,8 @@ fn the_shell_can_be_chosen() {
 #[ignore = "needs dash as /bin/sh"]
 fn a_line_for_bash_gets_a_warning_even_with_skip() {
     let fixture = Fixture::new();
-    let done = fixture.run("job", &["--skip", "-c", "true &> out; wait"]).done();
-    done.assert_message(0, &["`&>`", "background", "--shell bash"]);
+    let done = fixture.run("job", &["--skip", "-c", "true $RANDOM"]).done();
+    done.assert_message(0, &["`$RANDOM`", "--shell bash"]);
     fixture.run("job", &["--shell=sh", "-c", "echo {a,b}"]).done().is(0, "{a,b}\n");
 }
 

@@ -100,7 +100,7 @@ fn new_files_have_the_right_mode_under_every_umask() {
     let (_, out, err) = in_sandbox(script);
     assert_eq!(err, "");
     // Two path components, claims/ with its FIFO, logs/ with its file, keys/, and the key's directory with three files.
-    let made = "      4 600 f\n      1 600 p\n      6 700 d\n";
+    let made = "      4 1600 f\n      1 1600 p\n      6 700 d\n";
     let reports = [("0000", "666"), ("0022", "644"), ("0077", "600"), ("0277", "600"), ("0777", "600")];
     let once = reports.map(|(umask, report)| format!("{umask}\n{report}\n{made}")).concat();
     assert_eq!(out, once.repeat(2));
@@ -119,7 +119,7 @@ fn a_store_that_was_made_under_a_strict_umask_works_later() {
         for at in archive archive/n; do RLOCK_URL=local:$PWD/tom/$at n WRONG; stat -c %a tom/archive; done";
     let script = format!("mkfifo tom/go; chmod 666 tom/go; {script}");
     let (_, out, err) = in_sandbox(&script);
-    let expected = "empty\n0\n0\n0\n500\n0\n300\n0\n400\n0\n75\n1\nafter\n0\n600 f\n700 d\n78\n500\n78\n500\n";
+    let expected = "empty\n0\n0\n0\n500\n0\n300\n0\n400\n0\n75\n1\nafter\n0\n1600 f\n700 d\n78\n500\n78\n500\n";
     assert_eq!(out, expected, "{err}");
     let lines: Vec<_> = err.lines().collect();
     let [busy, itself, below] = lines[..] else { panic!("{err}") };

@@ -42,7 +42,7 @@ fn the_printed_rights_are_enough_and_roles_exclude_each_other() {
 #[ignore = "needs PostgreSQL"]
 fn no_text_of_a_user_becomes_sql() {
     let fixture = used("log_statement = all\nstandard_conforming_strings = off\nbytea_output = escape");
-    let text = "'); SELECT $$ü\\\"--";
+    let text = "'); SELECT $$ü\\\"--x";
     for printed in ["ran\n", ""] {
         fixture.run(text, &["-q", "--label", text, "--once", text, "echo", "ran"]).done().is(0, printed);
     }
