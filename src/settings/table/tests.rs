@@ -74,7 +74,7 @@ fn command_lines() -> Vec<String> {
             "acquire" => "-k job --ttl 1m",
             "doctor" => "-k job",
             "renew" | "release" => "0123456789abcdef0123456789abcdef@job",
-            "init" => "-q",
+            "init" => return Some("rlock init".into()),
             _ => "job",
         };
         Some(format!("rlock {name} {rest}"))

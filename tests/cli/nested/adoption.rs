@@ -264,7 +264,8 @@ fn force_release_stops_the_owner_and_every_adopter_long_before_a_renewal_is_due(
     let jobs = ["outer", "a", "b", "c"].map(|name| Job::new(&fixture, name));
     let mut runs = vec![jobs[0].run("job", &["--ttl", "1h"]).start()];
     let claim = jobs[0].inside().claim;
-    runs.extend(jobs[1..].iter().map(|job| job.run("job", &["-s"]).env("RLOCK_CLAIM", &claim).start()));
+    let together = if fixture.takes("-s") { "-s" } else { "--permits=3" };
+    runs.extend(jobs[1..].iter().map(|job| job.run("job", &[together]).env("RLOCK_CLAIM", &claim).start()));
     assert!(jobs.iter().all(|job| job.inside().claim == claim));
     let _force = fixture.rlock(["force-release", "--yes", "job"]).start();
     promptly("all are stopped", || {
