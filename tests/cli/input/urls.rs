@@ -39,7 +39,7 @@ fn a_misplaced_parameter_is_refused_and_never_shown() {
         "unix://$DIR/a unix://$DIR/b;pass=hush unix://$DIR/c",
         "local:$DIR/locks&password=hush",
     ] {
-        let url = url.replace("$AT", &closed).replace("$DIR", &directory.to_string());
+        let url = url.replace("$AT", &closed).replace("$DIR", &directory.to_string().replace(' ', "%20"));
         let run = fixture.run("job", &["--trace", "--report=-", "--store-timeout=1s", "echo", "ran"]);
         let done = run.env("RLOCK_URL", &url).done();
         assert!(done.status.code() == Some(78) && done.stderr.contains("in the wrong place"), "{url}: {done:?}");
