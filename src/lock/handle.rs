@@ -169,9 +169,9 @@ impl LockHandle {
         self.lock_set.last_renewal()
     }
 
-    /// Stops renewing the claim `member`, which somebody else has released. The others go on without it.
-    pub(crate) fn forget(&mut self, member: MemberId) {
-        let actions = self.lock_set.forget(member.index());
+    /// Ends the claim `member` with `command`. The others go on without it.
+    pub(crate) fn forget(&mut self, member: MemberId, command: ClaimCommand) {
+        let actions = self.lock_set.forget(member.index(), command);
         self.perform(actions);
     }
 
@@ -181,8 +181,8 @@ impl LockHandle {
         self.workers.iter().for_each(|worker| worker.send(WorkerCommand::InUse));
     }
 
-    /// The claims' fencing tokens, in the order of their ids. Complete once the set is granted.
-    pub(crate) fn tokens(&self) -> Vec<u64> {
+    /// The fencing token of each claim that holds, in the order of their ids.
+    pub(crate) fn tokens(&self) -> Vec<Option<u64>> {
         self.lock_set.tokens()
     }
 

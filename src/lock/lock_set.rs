@@ -29,9 +29,15 @@ enum MemberState {
     Acquiring,
     Held(Grant),
     Lost,
-    /// Somebody else has released the claim, and the others go on without it.
+    /// The claim is no longer needed, and the others go on without it.
     Forgotten,
     Over,
+}
+
+impl MemberState {
+    fn grant(&self) -> Option<Grant> {
+        if let Self::Held(grant) = self { Some(*grant) } else { None }
+    }
 }
 
 /// A claim's lease: when its last answered request was `sent`, and how much of the lease was `left`.
@@ -137,9 +143,9 @@ impl LockSet {
         self.unreleased.contains(&index)
     }
 
-    /// The claims' fencing tokens. Complete once the set is granted.
-    pub(crate) fn tokens(&self) -> Vec<u64> {
-        self.grants().map(|grant| grant.token).collect()
+    /// The fencing token of each claim, if it holds.
+    pub(crate) fn tokens(&self) -> Vec<Option<u64>> {
+        self.members.iter().map(|member| Some(member.grant()?.token)).collect()
     }
 
     /// The shortest ttl in force, if every claim holds.
@@ -153,11 +159,12 @@ impl LockSet {
         self.lease().map(|lease| (lease.sent, lease.left))
     }
 
-    /// Takes the claim at `index` out of the set, so that neither its lease nor its loss counts any more.
-    pub(super) fn forget(&mut self, index: usize) -> Vec<LockSetAction> {
+    /// Ends the claim at `index` with `command`, and takes it out of the set: neither its lease nor its loss counts any
+    /// more.
+    pub(super) fn forget(&mut self, index: usize, command: ClaimCommand) -> Vec<LockSetAction> {
         self.members[index] = MemberState::Forgotten;
         self.is_lost = self.members.contains(&MemberState::Lost);
-        vec![LockSetAction::Order(index, ClaimCommand::Leave)]
+        vec![LockSetAction::Order(index, command)]
     }
 
     /// Notes that the claim at `index` has been ordered to renew with the longer `ttl`.
@@ -235,11 +242,9 @@ impl LockSet {
     /// more events.
     pub(crate) fn on_command(&mut self, command: ClaimCommand) -> Vec<LockSetAction> {
         self.is_ending = true;
-        for member in &mut self.members {
+        for member in self.members.iter_mut().filter(|member| **member != MemberState::Forgotten) {
             // End the claims that will send no final event. A claim that is acquiring reports its own end.
-            if matches!(member, MemberState::Pending | MemberState::Forgotten)
-                || command == ClaimCommand::Leave && *member != MemberState::Acquiring
-            {
+            if *member == MemberState::Pending || command == ClaimCommand::Leave && *member != MemberState::Acquiring {
                 *member = MemberState::Over;
             }
         }
@@ -255,7 +260,7 @@ impl LockSet {
         let is_fresh = |grant: &Grant| now.since(grant.sent) < timing::renew_every(grant.ttl);
         let is_ready = |(other, member): (usize, &MemberState)| match member {
             MemberState::Held(grant) => other == index || is_fresh(grant),
-            _ => false,
+            _ => *member == MemberState::Forgotten,
         };
         if self.failure.is_some() {
             return Vec::new();
@@ -281,7 +286,7 @@ impl LockSet {
     }
 
     fn grants(&self) -> impl Iterator<Item = Grant> {
-        self.members.iter().filter_map(|member| if let MemberState::Held(grant) = member { Some(*grant) } else { None })
+        self.members.iter().filter_map(MemberState::grant)
     }
 
     /// The lease that ends first, in terms of the shortest ttl; `None` unless every claim holds.
@@ -301,7 +306,7 @@ impl LockSet {
     }
 
     fn is_over_from(&self, first: usize) -> bool {
-        self.members[first..].iter().all(|member| *member == MemberState::Over)
+        self.members[first..].iter().all(|member| matches!(member, MemberState::Over | MemberState::Forgotten))
     }
 
     /// Called after a claim's final event. Releases the local claims of `--local-first` once all others have ended, and

@@ -6,6 +6,7 @@ use super::events::Input;
 use super::reporter::Reporter;
 use crate::ci;
 use crate::claim::Detail;
+use crate::clock::BootInstant;
 use crate::exit::{Exit, ExitKind};
 use crate::history::Cause;
 use crate::lock::handle::LockHandle;
@@ -53,6 +54,10 @@ fn apply(
         }
         ClaimEvent::Silent { error, since, until } => reporter.store_silent(context, error, since, until),
         ClaimEvent::NotAdopted => {
+            // Give the turn back, since its store is deleted with the enclosing claim.
+            if let Some(turn) = context.members.turn_for(member) {
+                lock.forget(turn, ClaimCommand::give_up(BootInstant::now()));
+            }
             context.members[member].leave_outer();
             reporter.record_claims(context);
         }

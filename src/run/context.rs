@@ -148,7 +148,7 @@ impl<'a> RunContext<'a> {
     }
 
     /// Handles the grant of all keys: stores the `tokens` and `ttl`, and lets nested runs adopt the claims.
-    pub(super) fn on_granted(&mut self, tokens: Vec<u64>, ttl: Duration) {
+    pub(super) fn on_granted(&mut self, tokens: Vec<Option<u64>>, ttl: Duration) {
         let store = self.settings.store.url.name();
         let is_described = self.owner.pause_at_most_ms.is_some() || self.owner.ci_job.is_some();
         let metadata = is_described.then(|| self.owner.to_members());
@@ -287,7 +287,8 @@ impl<'a> RunContext<'a> {
                 None => environment.unset.push("RLOCK_SLOT".into()),
             }
         }
-        let turns: Vec<_> = self.members.ids_at(StoreLevel::Turn).map(|id| self.members[id].claim).collect();
+        let turns = self.members.ids_at(StoreLevel::Turn).map(|id| &self.members[id]);
+        let turns: Vec<_> = turns.filter(|turn| turn.token.is_some()).map(|turn| turn.claim).collect();
         if !turns.is_empty() {
             let all: Vec<_> = inherited::turns().iter().chain(&turns).map(ToString::to_string).collect();
             environment.set.push((inherited::TURN.into(), all.join(",")));

@@ -63,7 +63,7 @@ impl HeldClaims {
 
     fn forget(&mut self, is_released: impl Fn(MemberId, Option<&ClaimFile>) -> bool) {
         for (id, _) in self.renewed.extract_if(.., |(id, file)| is_released(*id, file.as_ref())) {
-            self.lock.forget(id);
+            self.lock.forget(id, ClaimCommand::Leave);
         }
     }
 

@@ -36,7 +36,7 @@ pub(super) struct Member {
     pub(super) outer: Option<OuterClaim>,
     /// What the claim requests, if it is a turn.
     pub(super) turn: Option<Turn>,
-    /// The fencing token, once the run holds all its keys.
+    /// The fencing token, once the run holds all its keys. A turn that was given back has none.
     pub(super) token: Option<u64>,
     /// The slot number after the grant, if the run has `--permits` and the store has slots.
     pub(super) slot: Option<u32>,
@@ -150,10 +150,10 @@ impl Members {
     }
 
     /// Stores each claim's token, and lets nested runs adopt the run's own claims from now on.
-    pub(super) fn granted(&mut self, tokens: Vec<u64>, info: impl Fn(&Member, u64) -> ClaimInfo) {
+    pub(super) fn granted(&mut self, tokens: Vec<Option<u64>>, info: impl Fn(&Member, u64) -> ClaimInfo) {
         for (member, token) in self.0.iter_mut().zip(tokens) {
-            member.token = Some(token);
-            if let Some(info) = member.outer.is_none().then(|| info(member, token))
+            member.token = token;
+            if let Some(info) = token.filter(|_| member.outer.is_none()).map(|token| info(member, token))
                 && let Some(claim_file) = &mut member.claim_file
             {
                 claim_file.open(&info);

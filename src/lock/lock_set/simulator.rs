@@ -361,7 +361,7 @@ impl World {
                     }
                     run.deadline = Some(ends);
                     run.granted_ttl = ttl;
-                    run.tokens = run.lock_set.tokens();
+                    run.tokens = run.lock_set.tokens().into_iter().flatten().collect();
                     run.work_until = now + Duration::from_millis(1 + self.random.below(9000));
                     self.check_start(one)?;
                 }
@@ -539,4 +539,22 @@ fn a_set_that_is_never_fresh_gives_up() {
         matches!(told[..], [LockSetAction::Tell(_, ClaimEvent::NotObtained(AcquireFailure::Silent { .. }))]),
         "{told:?}"
     );
+}
+
+#[test]
+fn a_set_starts_and_ends_without_a_turn_that_it_has_given_back() {
+    let (now, ttl) = (at(0), Duration::from_secs(3));
+    let granted = |token| ClaimEvent::Granted { token, sent: now, left: ttl, ttl };
+    let mut lock_set = LockSet::of(2, STORE_TIMEOUT).with_first_level(1);
+    lock_set.on_event(0, granted(1), now);
+    lock_set.forget(0, ClaimCommand::give_up(now));
+
+    let told = lock_set.on_event(1, granted(2), now);
+    assert!(matches!(told[..], [LockSetAction::Tell(_, ClaimEvent::Granted { .. })]), "{told:?}");
+    assert_eq!(lock_set.tokens(), [None, Some(2)]);
+
+    lock_set.on_command(ClaimCommand::give_up(now));
+    assert!(lock_set.on_event(0, ClaimEvent::Released(Release::NotOurs), now).is_empty());
+    let told = lock_set.on_event(1, ClaimEvent::Released(Release::Done), now);
+    assert!(matches!(told[..], [LockSetAction::Tell(_, ClaimEvent::Released(Release::Done))]), "{told:?}");
 }

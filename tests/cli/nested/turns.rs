@@ -58,6 +58,26 @@ fn the_steps_of_an_acquire_and_of_a_hold_take_turns() {
     }
 }
 
+/// `release` deletes the turns of the claim.
+#[test]
+fn runs_that_find_the_claim_lost_need_no_turn() {
+    let fixture = with_work();
+    kit::needs!(fixture.features().detached);
+    let claim = fixture.rlock(["acquire", "-k", "job", "--ttl", "1m"]).done().code(0).stdout;
+    let step = |args: &[&str]| fixture.run("job", args).env("RLOCK_CLAIM", claim.trim()).start();
+    fixture.rlock(["force-release", "--yes", "job"]).done().code(0);
+
+    let first = step(&["perl", "work"]);
+    fixture.written("pid");
+    let second = step(&["-q", "-c", PROBE]);
+    fixture.waiting("job", 1);
+    fixture.rlock(["release", claim.trim()]).done().code(79);
+
+    fixture.write("end", "");
+    first.done().is(0, "");
+    second.done().is(0, "alone\n");
+}
+
 #[test]
 fn a_sibling_waits_fails_or_skips_as_it_asks_and_names_the_other() {
     let fixture = with_work();
