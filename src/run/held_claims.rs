@@ -124,11 +124,16 @@ impl HeldClaims {
         self.renewed.iter().filter_map(|(_, file)| file.as_ref()).collect()
     }
 
-    /// Keeps further steps from adopting the claims. That also shows those that have adopted them that the loss is
-    /// known here. From now on, `release` waits for this process as for an adopter.
-    pub(crate) fn bar_adopters(&self) {
+    /// From now on, `release` waits for this process as for an adopter.
+    pub(crate) fn delay_release(&self) {
         for file in self.files() {
             file.enter();
+        }
+    }
+
+    /// Keeps further steps from adopting the claims, and lets the runs that have adopted them exit.
+    pub(crate) fn bar_adopters(&self) {
+        for file in self.files() {
             // An adopter's first renewal finds the loss too.
             let _ = file.begin_closing();
         }

@@ -75,8 +75,11 @@ fn stop_job(claims: HeldClaims, job: &JobWatch, lost: &LostClaim, granted: BootI
 
     let mut stop = job.begin_stop();
     stop.fail_step(&why);
-    claims.bar_adopters();
+    claims.delay_release();
     stop.signal(libc::SIGTERM);
+    // Only after TERM, or a script would go on to the line after its `rlock run`.
+    claims.bar_adopters();
+
     // A process that survives KILL keeps the lock until the lease ends.
     while stop.is_alive() && claims.has_lease() {
         if stop.fail_step(&why) {

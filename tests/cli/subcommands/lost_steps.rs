@@ -4,7 +4,7 @@ use kit::{Proxy, Way, is_alive, until};
 
 use super::Fixture;
 use crate::cli::support::github_job::GitHubJob;
-use crate::cli::support::overlap::{next_run, with_work};
+use crate::cli::support::overlap::{PROBE, next_run, with_work};
 
 kit::core_tests!(the_step_is_dead_before_the_next_run, a_release_stops_nothing);
 
@@ -12,6 +12,18 @@ fn locked<'a>(fixture: &'a Fixture, options: &str) -> GitHubJob<'a, kit::Deploye
     let mut job = GitHubJob::start(fixture, "a");
     job.step(&format!(r#"rlock acquire -k job {options} --format env >> "$GITHUB_ENV""#), 0);
     job
+}
+
+/// A locked job whose renewer pauses at its first signal: before it with `delay_enter`, after it with `delay_exit`.
+fn with_slow_renewer<'a>(fixture: &'a Fixture, delay: &str) -> GitHubJob<'a, kit::Deployed> {
+    let mut job = GitHubJob::start(fixture, "a");
+    let slow = format!("strace -Dfo trace --inject=pidfd_send_signal,kill:{delay}=2s:when=1");
+    job.step(&format!(r#"{slow} rlock acquire -k job --format env >> "$GITHUB_ENV" 2> /dev/null"#), 0);
+    job
+}
+
+fn assert_was_slow(fixture: &Fixture) {
+    assert!(fixture.lines("trace").iter().any(|line| line.contains("(DELAYED)")));
 }
 
 fn force_release(fixture: &Fixture) {
@@ -52,6 +64,39 @@ fn the_step_is_dead_before_the_next_run() {
     }
 }
 
+/// The run finds the loss by itself, and has stopped its command long before the renewer's first signal.
+#[test]
+#[ignore = "needs strace"]
+fn a_step_does_not_go_on_after_its_run_while_the_renewer_is_slow() {
+    let fixture = with_work();
+    kit::needs!(fixture.features().detached);
+    let mut job = with_slow_renewer(&fixture, "delay_enter");
+    job.begin_step("rlock run -k job perl work || touch went-on");
+    fixture.written("pid");
+
+    force_release(&fixture);
+    job.await_step(143);
+    assert!(!fixture.path("went-on").exists());
+    assert_was_slow(&fixture);
+}
+
+/// The next step begins while the lost claim still admits adopters.
+#[test]
+#[ignore = "needs strace"]
+fn a_run_in_the_next_step_takes_the_lock_anew_while_the_renewer_is_slow() {
+    let fixture = with_work();
+    kit::needs!(fixture.features().detached);
+    let mut job = with_slow_renewer(&fixture, "delay_exit");
+    job.begin_step("perl work &> /dev/null; exit");
+    fixture.written("pid");
+
+    let force = fixture.rlock(["force-release", "--yes", "job"]).start();
+    job.await_step(143);
+    assert_eq!(job.step(&format!("rlock run -qk job -c '{PROBE}'"), 0), "alone\n");
+    force.done().code(0);
+    assert_was_slow(&fixture);
+}
+
 #[test]
 #[ignore = "needs Redis"]
 fn the_step_is_dead_before_an_unrenewed_lease_ends() {
@@ -64,7 +109,7 @@ fn the_step_is_dead_before_an_unrenewed_lease_ends() {
     fixture.written("pid");
 
     proxy.set(Way::Lost, Way::Lost);
-    let probe = ["-q", "--url", &store.url(), "-c", crate::cli::support::overlap::PROBE];
+    let probe = ["-q", "--url", &store.url(), "-c", PROBE];
     fixture.run("job", &probe).done().is(0, "alone\n");
     assert!(job.await_step(143).contains("the lease is lost"));
     assert_eq!(fixture.lines("got"), ["TERM"]);
