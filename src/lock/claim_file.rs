@@ -56,6 +56,8 @@ const ENTER_TIMEOUT: Duration = Duration::from_secs(1);
 /// claim.
 const OPEN: u8 = b'{';
 const CLOSING: u8 = b'!';
+/// The first byte while the renewer of a lost claim signals the step of its CI job.
+const STOPPING: u8 = b'?';
 
 /// The content of a claim file that admits adopters: what a nested run needs to adopt the claim.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -222,13 +224,27 @@ impl ClaimFile {
         Some(text)
     }
 
+    /// Whether the file is open, or has got no further than [`Self::begin_stopping`].
+    pub(crate) fn is_open_or_stopping(&self) -> bool {
+        self.info().is_some() || self.text().is_some_and(|text| text.starts_with(&[STOPPING]))
+    }
+
+    /// Keeps new adopters out, and shows the present ones that [`Self::begin_closing`] will follow.
+    pub(crate) fn begin_stopping(&self) -> io::Result<()> {
+        self.bar_with(STOPPING)
+    }
+
     /// Keeps adopters out even if this process dies, but keeps the claim info. Call it after [`Self::lock_all`].
     pub(crate) fn begin_closing(&self) -> io::Result<()> {
-        if self.info().is_none() {
+        self.bar_with(CLOSING)
+    }
+
+    fn bar_with(&self, first_byte: u8) -> io::Result<()> {
+        if !self.is_open_or_stopping() {
             return Ok(());
         }
         // Truncate the file instead if the write fails, as it does under `ulimit -f 0`.
-        self.files().try_for_each(|file| file.write_all_at(&[CLOSING], 0).or_else(|_| file.set_len(0)))
+        self.files().try_for_each(|file| file.write_all_at(&[first_byte], 0).or_else(|_| file.set_len(0)))
     }
 
     /// Admits adopters again after [`Self::begin_closing`]. No release may be in flight. Best effort: a failure only
@@ -461,6 +477,18 @@ mod tests {
         closing.begin_closing().unwrap();
         closing.reopen();
         assert_eq!(fs::read(&closing.path).unwrap(), b"");
+    }
+
+    #[test]
+    fn a_stopping_file_admits_nobody_and_then_closes() {
+        let folder = kit::tempdir();
+        let file = opened(folder.path(), "a");
+        file.begin_stopping().unwrap();
+        assert!(file.is_open_or_stopping() && closed(folder.path(), "a").enter().is_none());
+        assert_eq!(file.kept_info().unwrap().token, 7);
+        file.begin_closing().unwrap();
+        file.begin_stopping().unwrap();
+        assert!(!file.is_open_or_stopping());
     }
 
     #[test]

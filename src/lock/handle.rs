@@ -181,7 +181,7 @@ impl LockHandle {
         self.workers.iter().for_each(|worker| worker.send(WorkerCommand::InUse));
     }
 
-    /// The fencing token of each claim that holds, in the order of their ids.
+    /// The fencing token of each claim, in the order of their ids; `None` for one that does not hold.
     pub(crate) fn tokens(&self) -> Vec<Option<u64>> {
         self.lock_set.tokens()
     }

@@ -143,7 +143,7 @@ impl LockSet {
         self.unreleased.contains(&index)
     }
 
-    /// The fencing token of each claim, if it holds.
+    /// The fencing token of each claim; `None` for one that does not hold.
     pub(crate) fn tokens(&self) -> Vec<Option<u64>> {
         self.members.iter().map(|member| Some(member.grant()?.token)).collect()
     }

@@ -47,14 +47,16 @@ impl OuterClaim {
         Some(self.info.ttl_ms).filter(|ttl_ms| *ttl_ms <= ms(timing::GREATEST_TTL))
     }
 
-    /// Waits until the renewer of a lost claim that follows a CI job has signalled the step, at most until `deadline`.
-    /// If this step failed first, the renewer would stop the next, which has `if: always()`.
+    /// Waits until the renewer of a lost claim that follows a CI job has signalled the step and then closed the claim's
+    /// file, at most until `deadline`. If this step failed first, the renewer would stop the next, which has
+    /// `if: always()`.
     pub(super) fn await_renewer(&self, deadline: BootInstant) {
         let owner = Owner::from_members(self.info.metadata.as_deref().unwrap_or_default());
         let Some(pid) = owner.ci_job.and(owner.pid).and_then(|pid| pid.try_into().ok()).map(Pid::from_raw) else {
             return;
         };
-        while self.claim_file.info().is_some() && ClaimFile::is_used_by(self.id, pid) && !deadline.left().is_zero() {
+        while self.claim_file.is_open_or_stopping() && ClaimFile::is_used_by(self.id, pid) && !deadline.left().is_zero()
+        {
             thread::sleep(timing::LINGER);
         }
     }

@@ -124,17 +124,19 @@ impl HeldClaims {
         self.renewed.iter().filter_map(|(_, file)| file.as_ref()).collect()
     }
 
-    /// From now on, `release` waits for this process as for an adopter.
-    pub(crate) fn delay_release(&self) {
+    /// Keeps further runs from adopting the claims. From now on, `release` waits for this process as for an adopter.
+    pub(crate) fn bar_adopters(&self) {
         for file in self.files() {
             file.enter();
+            // Best effort: no other holder gets a key while a run renews its claim.
+            let _ = file.begin_stopping();
         }
     }
 
-    /// Keeps further steps from adopting the claims, and lets the runs that have adopted them exit.
-    pub(crate) fn bar_adopters(&self) {
+    /// Lets the runs that have adopted the claims exit. After a loss, they wait for this in `await_renewer`.
+    pub(crate) fn dismiss_adopters(&self) {
         for file in self.files() {
-            // An adopter's first renewal finds the loss too.
+            // Best effort: their wait has a deadline.
             let _ = file.begin_closing();
         }
     }

@@ -75,10 +75,11 @@ fn stop_job(claims: HeldClaims, job: &JobWatch, lost: &LostClaim, granted: BootI
 
     let mut stop = job.begin_stop();
     stop.fail_step(&why);
-    claims.delay_release();
-    stop.signal(libc::SIGTERM);
-    // Only after TERM, or a script would go on to the line after its `rlock run`.
+    // Keep this order. The next step may begin right after TERM, and must not adopt a claim. A nested run must not exit
+    // before TERM, or its script would go on to the next line.
     claims.bar_adopters();
+    stop.signal(libc::SIGTERM);
+    claims.dismiss_adopters();
 
     // A process that survives KILL keeps the lock until the lease ends.
     while stop.is_alive() && claims.has_lease() {

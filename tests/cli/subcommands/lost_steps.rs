@@ -14,11 +14,11 @@ fn locked<'a>(fixture: &'a Fixture, options: &str) -> GitHubJob<'a, kit::Deploye
     job
 }
 
-/// A locked job whose renewer pauses at its first signal: before it with `delay_enter`, after it with `delay_exit`.
+/// A job with two keys whose renewer pauses at its first signal: before it with `delay_enter`, after with `delay_exit`.
 fn with_slow_renewer<'a>(fixture: &'a Fixture, delay: &str) -> GitHubJob<'a, kit::Deployed> {
     let mut job = GitHubJob::start(fixture, "a");
     let slow = format!("strace -Dfo trace --inject=pidfd_send_signal,kill:{delay}=2s:when=1");
-    job.step(&format!(r#"{slow} rlock acquire -k job --format env >> "$GITHUB_ENV" 2> /dev/null"#), 0);
+    job.step(&format!(r#"{slow} rlock acquire -k job -k other --format env >> "$GITHUB_ENV" 2> /dev/null"#), 0);
     job
 }
 
@@ -80,21 +80,23 @@ fn a_step_does_not_go_on_after_its_run_while_the_renewer_is_slow() {
     assert_was_slow(&fixture);
 }
 
-/// The next step begins while the lost claim still admits adopters.
+/// The next step begins while the work has not yet got TERM, and the store still holds `other` for the job.
 #[test]
 #[ignore = "needs strace"]
 fn a_run_in_the_next_step_takes_the_lock_anew_while_the_renewer_is_slow() {
-    let fixture = with_work();
-    kit::needs!(fixture.features().detached);
-    let mut job = with_slow_renewer(&fixture, "delay_exit");
-    job.begin_step("perl work &> /dev/null; exit");
-    fixture.written("pid");
+    for key in ["job", "other"] {
+        let fixture = with_work();
+        kit::needs!(fixture.features().detached);
+        let mut job = with_slow_renewer(&fixture, "delay_exit");
+        job.begin_step("perl work &> /dev/null; exit");
+        fixture.written("pid");
 
-    let force = fixture.rlock(["force-release", "--yes", "job"]).start();
-    job.await_step(143);
-    assert_eq!(job.step(&format!("rlock run -qk job -c '{PROBE}'"), 0), "alone\n");
-    force.done().code(0);
-    assert_was_slow(&fixture);
+        let force = fixture.rlock(["force-release", "--yes", "job"]).start();
+        job.await_step(143);
+        assert_eq!(job.step(&format!("rlock run -qk {key} -c '{PROBE}'"), 0), "alone\n", "{key}");
+        force.done().code(0);
+        assert_was_slow(&fixture);
+    }
 }
 
 #[test]
