@@ -25,6 +25,8 @@ use rlock::report::Owner;
 pub(crate) use self::crashes::CrashingPostgres;
 
 const DAY_MS: u64 = 86_400_000;
+/// Longer than a world lasts.
+const BEFORE_MIDNIGHT_MS: u64 = 600_000;
 /// Enough for a busy machine, since a run without a fault must not lose its lease.
 const TTL: Duration = Duration::from_secs(60);
 const FAULTY_TTL: Duration = Duration::from_secs(4);
@@ -67,7 +69,8 @@ struct World<P> {
     fixture: Fixture<P>,
     clocks: Clocks,
     journal: File,
-    noon_ms: u64,
+    /// What the clock of each periodic run shows at its launch.
+    clock_ms: u64,
 }
 
 /// A run that has been launched.
@@ -86,7 +89,10 @@ impl<P: TestStore> World<P> {
             symlink("/bin/sh", fixture.path(program)).unwrap();
         }
         let journal = File::options().create(true).append(true).open(fixture.path("journal")).unwrap();
-        Self { fixture, clocks: Clocks::new(), journal, noon_ms: wall_ms() / DAY_MS * DAY_MS + DAY_MS / 2 }
+        // No period ends during a run, and rlock refuses a clock that is an hour behind the store's.
+        let now_ms = wall_ms();
+        let clock_ms = now_ms.min((now_ms / DAY_MS + 1) * DAY_MS - BEFORE_MIDNIGHT_MS);
+        Self { fixture, clocks: Clocks::new(), journal, clock_ms }
     }
 
     fn mix(&self) -> Mix {
@@ -97,7 +103,7 @@ impl<P: TestStore> World<P> {
 
     /// An ID stands for the present period of that many weeks.
     fn period(&self, id: u64) -> String {
-        let start_ms = self.noon_ms - self.noon_ms % (7 * id * DAY_MS);
+        let start_ms = self.clock_ms - self.clock_ms % (7 * id * DAY_MS);
         format!("{}/{}d", humantime::format_rfc3339(std::time::UNIX_EPOCH + Duration::from_millis(start_ms)), 7 * id)
     }
 
@@ -191,7 +197,7 @@ impl<P: TestStore> World<P> {
             let claims = fs::read_to_string(self.fixture.path("frozen")).unwrap_or_default();
             command = command.env("RLOCK_CLAIM", claims.trim());
         }
-        if job.is_periodic { self.clocks.at(self.noon_ms, command) } else { command }
+        if job.is_periodic { self.clocks.at(self.clock_ms, command) } else { command }
     }
 }
 
