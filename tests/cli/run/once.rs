@@ -348,11 +348,15 @@ fn a_host_whose_clock_is_in_another_period_than_the_servers_runs_nothing() {
     let tick = |at_ms, options: &[&str]| {
         clocks.at(at_ms, fixture.run("job", &[options, &["--once-per=day", "echo"]].concat()).env("TZ", &zone)).done()
     };
-    tick(now_ms + 3 * HOUR_MS, &[]).is(0, "\n");
+    // In the past, the server's certificate is not valid yet.
+    let has_past = !fixture.url().starts_with("rediss:");
+    // ZooKeeper does not show its clock to a run that skips, so the record would seem to be dated ahead.
+    let first_ms = if has_past && !fixture.url().starts_with("zk") { now_ms - 3 * HOUR_MS } else { now_ms };
+    tick(first_ms, &[]).is(0, "\n");
+    tick(first_ms, &[]).is(0, "");
     tick(now_ms + 3 * HOUR_MS, &[]).is(0, "");
 
-    // In the past, the server's certificate is not valid yet.
-    let behind = (!fixture.url().starts_with("rediss:")).then_some(now_ms - 3 * DAY_MS);
+    let behind = has_past.then_some(now_ms - 3 * DAY_MS);
     for at_ms in [now_ms + 15 * HOUR_MS].into_iter().chain(behind) {
         // The local store has no clock of its own.
         if Fixture::detects_death() {
