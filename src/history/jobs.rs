@@ -48,10 +48,9 @@ impl Jobs {
         };
         let mut lines = Vec::new();
         let marked = entry.marked();
-        let succeeded = run.owner.cmd.as_ref().filter(|_| has_result && entry.result == Some(RunResult::Succeeded));
         for (at, job) in &mut self.0 {
-            if let Some(program) = succeeded {
-                job.clear_refusal(program);
+            if has_result && entry.result == Some(RunResult::Succeeded) {
+                job.clear_refusal(&run.owner);
             }
             let is_marked = job.is_monitored() && marked.iter().any(|line| line.matches(&line_of(at, job)));
             if own.as_ref() == Some(at) {

@@ -261,9 +261,10 @@ impl Job {
         self.host.clone_from(&owner.host);
     }
 
-    /// Clears the failure of a second job without a name, now that its `program` has succeeded or has marked the ID.
-    pub(super) fn clear_refusal(&mut self, program: &str) {
-        self.failure.take_if(|failure| refused_program(failure).is_some_and(|it| [&it, MARK].contains(&program)));
+    /// Clears the failure of a second job without a name, if `succeeded` has run its program or has marked an ID.
+    pub(super) fn clear_refusal(&mut self, succeeded: &OwnerMembers) {
+        let is_mark = succeeded.once.is_some() && succeeded.cmd.as_deref() == Some(MARK);
+        self.failure.take_if(|failure| refused_program(failure).is_some_and(|it| is_mark || succeeded.cmd == Some(it)));
     }
 
     pub(super) fn retain_failures(&mut self, is_kept: impl Fn(&LogEntry) -> bool) {

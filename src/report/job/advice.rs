@@ -6,7 +6,7 @@ use super::{detail, minute_in};
 use crate::health::{Failure, Health, OnceId, Problem, Remedy, attempts_left};
 use crate::history::History;
 use crate::history::jobs::{JobSchedule, KeySet};
-use crate::once::job::StoredId;
+use crate::once::job::{MARK, StoredId};
 use crate::once::period::{Interval, brief, is_period};
 use crate::report::{Owner, ticked};
 use crate::settings::{Configured, RetireTarget};
@@ -184,7 +184,7 @@ impl Adviser<'_> {
             Remedy::RunWithoutAttempts => usual(" without --attempts"),
             Remedy::RunAgain => usual(" with --again"),
             Remedy::MarkDone(open) => {
-                let command = self.run(open, "true");
+                let command = self.run(open, MARK);
                 let how = match command {
                     None => ", run the job's usual rlock command without --attempts, and with `true` as the command",
                     Some(_) => "",

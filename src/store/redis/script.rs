@@ -37,7 +37,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The Lua lock script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "20359faf875fe14d0dc053e76da55becd7969d3d";
+pub const SHA1: &str = "0bc8c348680fc350ef66e4a2abf46d4d4e3a113e";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 

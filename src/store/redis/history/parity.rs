@@ -222,6 +222,8 @@ fn a_planted_fault_in_the_script_is_caught() {
         ("run.began_ms < since_ms", "false"),
         ("known and run.is_skip", "false"),
         ("host == run.host or ", ""),
+        ("owner.once and owner.cmd == 'true'", "owner.cmd == 'true'"),
+        ("job.failure and refused_program(job.failure) and job.failure", "nil"),
         ("was_outage and not", "false and not"),
         ("it.job.by_hand_ms = now", ""),
         ("it.job.by_hand_began_ms = run.began_ms", ""),

@@ -421,7 +421,7 @@ local function load_jobs()
     if is_latest and not is_skip and entry.result == 'succeeded' then
       for _, job in pairs(all) do
         local program = job.failure and refused_program(job.failure)
-        if program and (owner.cmd == program or owner.cmd == 'true') then
+        if program and (owner.cmd == program or owner.once and owner.cmd == 'true') then
           job.failure = nil
         end
       end

@@ -11,6 +11,7 @@ use crate::exit::ExitKind;
 use crate::history::due::Due;
 use crate::history::timetable::Timetable;
 use crate::history::{ALREADY_DONE, BUCKETS_MS, Cause, LogEntry, LogEvent, RetiredItems, RunResult};
+use crate::once::job::MARK;
 use crate::once::period::Period;
 use crate::once::schedule::Schedule;
 use crate::report::Owner;
@@ -98,9 +99,10 @@ impl Events {
             notes: Vec::new(),
             random,
         };
-        // Steer some seeds to rare cases: a first writer after readers, and the limits on jobs and hosts.
+        // Steer some seeds to rare cases: a first writer after readers, a marked ID, and the limits on jobs and hosts.
         match seed % 10 {
             1 | 5 => Self { limits: &[0, 0, 0, 0, 0, 0, 0, 1], programs: &["dump"], failure_percent: 50, ..drawn },
+            2 => Self { limits: &[1], programs: &["dump", "prune", MARK], failure_percent: 15, ..drawn },
             3 => Self { limits: &[1], programs: &["dump"], names: &[MANY], ..drawn },
             7 | 9 => Self {
                 limits: &[1],
@@ -198,11 +200,12 @@ impl Events {
     /// Returns the log entry of a run that ended without being granted the key.
     fn refusal(&mut self) -> LogEntry {
         let busy = LogEntry::finished(ExitKind::Busy, 75);
-        let end = match self.random.below(8) {
+        let end = match self.random.below(9) {
             0..3 => LogEntry { outcome: Some(ALREADY_DONE.into()), code: Some(0), ..busy },
             3..5 => busy,
             5 => busy.with_cause(Some(Cause::TimedOut)),
             6 => busy.with_cause(Some(self.random.pick(&[Cause::NoAttemptsLeft, Cause::Superseded]))),
+            7 => LogEntry::finished(ExitKind::Usage, 64).with_cause(Some(Cause::UnnamedJob)),
             _ => LogEntry::finished(ExitKind::Interrupted, 143).with_signal(Some(15)),
         };
         let claim = self.new_claim();

@@ -166,6 +166,8 @@ fn a_second_job_without_a_name_fails_until_its_own_program_succeeds(new: fn() ->
             second("-- echo").code(code);
         }
         site.at("03-03 02:30").tick(DAILY).is(0, "");
+        // A probe of the lock marks no ID.
+        site.at("03-03 08:00").enter("rlock run -n -k job true").is(0, "");
         has(site.at("03-03 08:30").is("failing")["detail"].as_str().unwrap(), "needs a --name");
         second(cure).code(0);
         site.is("ok");
