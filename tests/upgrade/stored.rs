@@ -32,6 +32,7 @@ use crate::upgrade::LATEST;
 use crate::upgrade::snapshot::{Section, Snapshot};
 
 /// A store's clock is set this far before the capture, so no heartbeat expires and the clock yields no greater token.
+/// The first use of a key undoes that for its waiters: they then last 10 s, so a check of a queue must not come later.
 const EARLIER_MS: u64 = 600_000;
 /// Where it can be set, it is this far behind during a capture, which shows at once that a fixture's age does not matter.
 const AGE_MS: u64 = 1000 * 24 * 3_600_000;
@@ -192,10 +193,19 @@ fn assert_reports_alike(fixture: &Fixture<impl TestStore>, section: &Section, to
     assert!(covers(&lines(&now), &lines(&section.text), tokens), "now:\n{now}\nthen:\n{}", section.text);
 }
 
+/// How many runs wait for `key` in every fixture of this store, if any do.
+fn least_waiters(fixture: &Fixture<impl TestStore>, key: &str) -> Option<usize> {
+    match key {
+        "job" => Some(2),
+        "deploy" => Some(1),
+        _ => None,
+    }
+    .filter(|_| fixture.features().ordered)
+}
+
 /// Loads a fixture into a new store and checks it. Returns the store as the checks left it.
 fn check<P: Stored>(text: &str) -> Fixture<P> {
     let snapshot = Snapshot::parse(text);
-    // It starts a store of its own, which may take longer than the loaded waiters last once their key has been used.
     if snapshot.all("status").next().is_some() {
         jobs::check::<P>(&snapshot);
     }
@@ -203,6 +213,12 @@ fn check<P: Stored>(text: &str) -> Fixture<P> {
     let tokens = fixture.store.load(&snapshot);
     for section in snapshot.all("inspect") {
         assert_reports_alike(&fixture, section, &tokens);
+        if let Some(least) = least_waiters(&fixture, &section.words[1]) {
+            let then: Value = serde_json::from_str(&section.text).unwrap();
+            let queue = fixture.inspect(&section.words[1]).queue;
+            assert_eq!(queue.len(), then["queue"].as_array().unwrap().len());
+            assert!(queue.len() >= least);
+        }
     }
     for section in snapshot.all("history") {
         // A log keeps the tokens that it was written with.
@@ -231,10 +247,8 @@ fn check<P: Stored>(text: &str) -> Fixture<P> {
             assert!(listed.contains(key), "{key}: {listed:?}");
             Present.with(&fixture, &["run", "-n", "-k", key, "true"]).done().code(75);
         }
-        if ["job", "deploy"].contains(&key.as_str()) && fixture.features().ordered {
+        if least_waiters(&fixture, key).is_some() {
             // Its waiters would get it next.
-            assert_eq!(status.queue.len(), then["queue"].as_array().unwrap().len());
-            assert!(status.queue.len() >= if key == "job" { 2 } else { 1 });
             continue;
         }
         if key == "step" {

@@ -44,14 +44,22 @@ pub(super) fn check(fixture: &Fixture<impl TestStore>) {
     }
     if fixture.features().supersede {
         run("-k built --supersede=6").assert_message(75, &["by build 7"]);
-        run("-k deploy --supersede=1").assert_message(75, &["by build 2"]);
+        check_queue(fixture);
     }
+}
+
+/// An older build is turned away, and `--next` queues between the waiters with and without it.
+fn check_queue(fixture: &Fixture<impl TestStore>) {
+    let queue = || fixture.inspect("deploy").queue.iter().map(|waiter| waiter.id).collect::<Vec<_>>();
+    let before = queue();
+
+    Present.run(fixture, "-k deploy --supersede=1", "echo ran").done().assert_message(75, &["by build 2"]);
     if fixture.features().next {
-        let before = fixture.inspect("deploy").queue;
         let next = fixture.waiter("deploy", 3, &["--next", "true"]);
-        let after = fixture.inspect("deploy").queue;
-        assert_eq!([after[0].id, after[2].id], [before[0].id, before[1].id]);
+        let after = queue();
+        assert_eq!([after[0], after[2]], *before);
         next.signal(nix::sys::signal::Signal::SIGTERM);
         next.ended();
     }
+    assert_eq!(queue(), before);
 }
