@@ -352,10 +352,12 @@ fn renew_copies_an_acquired_claim_to_a_server_that_lacks_it() {
     fixture.store.servers_mut()[0].stop();
     let claim = fixture.rlock(["acquire", "--ttl=30s", "-k", "job"]).done().code(0).stdout;
     fixture.store.servers_mut()[0].restart();
-    fixture.rlock(["renew", claim.trim()]).done().is(0, "");
+    // rlock waits only briefly for a server that the majority does not need.
+    let clocks = kit::Clocks::new();
+    clocks.slow(fixture.rlock(["renew", claim.trim()])).done().is(0, "");
     everywhere(fixture.store.servers());
     fixture.run("job", &["-n", "true"]).env("RLOCK_CLAIM", claim.trim()).done().is(0, "");
-    fixture.rlock(["release", claim.trim()]).done().is(0, "");
+    clocks.slow(fixture.rlock(["release", claim.trim()])).done().is(0, "");
     promptly("no server has the claim", || fixture.store.servers().iter().all(|server| on(server).is_free()));
 }
 

@@ -242,7 +242,9 @@ pub(crate) fn the_totals_outlast_a_flood_of_entries(url: &str) {
     let store = &mut *open(url).0;
     store.acquire("job", 1);
     finish(store, 1, Succeeded);
-    store.acquire("job", 2);
+    // On a slow machine, the flood outlasts the usual lease.
+    let lasting = Op::Acquire(AcquireRequest { ttl_ms: 3_600_000, ..acquire_request(2, false) });
+    store.apply(OpRequest::new(&key("job"), &lasting), ample()).result.unwrap();
     (3..203).for_each(|claim| send(store, &Op::Acquire(acquire_request(claim, false)), Busy));
     finish(store, 2, Failed);
     let History { entries, totals, .. } = history(store);

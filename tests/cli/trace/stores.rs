@@ -1,3 +1,4 @@
+use std::collections::HashSet;
 use std::thread;
 use std::time::Duration;
 
@@ -49,6 +50,16 @@ fn assert_story(fixture: &Fixture<impl TestStore>, output: &str, story: &[&str])
     assert_steps(output, &opening.iter().map(String::as_str).chain(story.iter().copied()).collect::<Vec<_>>());
 }
 
+/// A run goes on once a majority has answered, so it may reach the other servers at any later time.
+fn without_first_connections(mut steps: Vec<String>) -> Vec<String> {
+    let mut servers = HashSet::new();
+    steps.retain(|step| {
+        let server = step.strip_prefix("connected to ").and_then(|rest| rest.split(' ').next());
+        server.is_none_or(|server| !servers.insert(server.to_owned()))
+    });
+    steps
+}
+
 fn run_and_wait(fixture: &Fixture<impl TestStore>) {
     let holder = Traced::holder(fixture, &["-qq", "--ttl=9s"]);
     let held_by = format!("pid {}", holder.pid());
@@ -57,9 +68,9 @@ fn run_and_wait(fixture: &Fixture<impl TestStore>) {
     holder.shows("job: renewed for ");
 
     // Every store refreshes a waiter within this time. Only a stall, which fails a request, may add a line.
-    let before = steps(&waiter.output());
+    let before = without_first_connections(steps(&waiter.output()));
     thread::sleep(Duration::from_secs(6));
-    let after = steps(&waiter.output());
+    let after = without_first_connections(steps(&waiter.output()));
     assert!(after == before || after.iter().any(|step| step.contains(" failed: ")), "{after:#?}");
 
     let skipped = fixture.run("job", &["--skip", "--trace", "true"]).done().code(0).stderr;
