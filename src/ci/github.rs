@@ -19,6 +19,7 @@ use nix::unistd::{AccessFlags, Pid, access};
 
 pub(crate) use self::job_id::is_in_job;
 use self::step_stop::StepStop;
+pub(crate) use self::step_stop::is_kept_for_own_step;
 use super::inherited::{first_started_with, is_on, lineage, means_on};
 use crate::child::{Process, SurvivalReason, Survivor};
 use crate::claim::ClaimId;

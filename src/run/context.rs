@@ -181,6 +181,9 @@ impl<'a> RunContext<'a> {
         if is_refused && status.holders.iter().any(|holder| self.is_inside_hold(holder)) {
             return Some(Deadlock::InsideHold);
         }
+        if status.holders.iter().any(own_job::outlasts_own_step) {
+            return Some(Deadlock::StoppedStep);
+        }
         let enclosing = status.holders.iter().find_map(|holder| self.enclosing.deadlock(key, holder, &self.owner));
         if enclosing.is_none() && self.run.wait.is_none() { self.own_jobs_lock(member, status) } else { enclosing }
     }

@@ -50,6 +50,10 @@ pub(crate) fn release(settings: &Settings, claims: &ClaimList, wait: Option<Dura
         let result = claim.report(&client, ClaimNotice::InsideAdopter, ExitKind::Usage);
         return Ok(Exit::Code(result.finish(&client, claim.key, claim.id)));
     }
+    for claim in acquired.extract_if(.., |claim| followed::is_left_to_renewer(claim)) {
+        let result = ClaimResult::released_despite(&client, claim.key, ClaimNotice::InsideStoppedStep);
+        worst = worst.max(result.finish(&client, claim.key, claim.id));
+    }
     let is_vacant = wait_for_adopters(&client, &acquired, wait)?;
     let files = LazyCell::new(ClaimFileListing::take);
     let mut released = Vec::new();

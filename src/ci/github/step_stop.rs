@@ -4,16 +4,20 @@
 //! tunnel to the store, are spared. So is every later step: once one has failed, only those with `if: always()` follow.
 //! The renewers of the job's other locks spare those too, so each is told which step has failed.
 
+use std::env;
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use nix::unistd::Pid;
 
-use super::{GitHubJob, MARKER, SENTINEL_NAME, kill};
+use super::{GitHubJob, MARKER, SENTINEL_NAME, directory_in, is_in_job, kill};
 use crate::child::{Family, Process};
+use crate::ci::lineage;
+use crate::claim::ClaimId;
 use crate::clock::BootInstant;
+use crate::lock::claim_file::ClaimFile;
 use crate::sys::descriptors::Descriptor;
 use crate::sys::proc;
 use crate::text::escape;
@@ -71,9 +75,8 @@ impl<'a> StepStop<'a> {
 
     /// Best effort: a renewer that is not told stops a step of its own.
     fn tell_renewers(&self, step: Process) {
-        let entries = fs::read_dir(&self.job.directory).into_iter().flatten().flatten();
-        for entry in entries.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(MARKER.as_bytes())) {
-            append(&entry.path(), &format!("{step}\n"));
+        for marker in markers_in(&self.job.directory) {
+            append(&marker, &format!("{step}\n"));
         }
     }
 
@@ -120,6 +123,26 @@ impl<'a> StepStop<'a> {
         }
         self.known = family.members;
     }
+}
+
+/// Whether a renewer keeps `claim` of the job `job_id` until a stopped step is dead, and this process is in that step,
+/// as a trap is. It would be killed before a wait for the claim could end.
+pub(crate) fn is_kept_for_own_step(job_id: u64, claim: ClaimId) -> bool {
+    let is_barred = ClaimFile::find(claim).is_some_and(|file| file.info().is_none() && file.kept_info().is_some());
+    is_barred && is_in_job(job_id, claim) && is_in_stopped_step()
+}
+
+fn is_in_stopped_step() -> bool {
+    let Some(directory) = directory_in(|name| env::var_os(name)) else { return false };
+    let told: String = markers_in(directory.as_ref()).filter_map(|marker| fs::read_to_string(marker).ok()).collect();
+    let stopped: Vec<_> = told.lines().filter_map(Process::parse).collect();
+    lineage().filter_map(Process::of).any(|process| stopped.contains(&process))
+}
+
+/// The files of the renewers in a job's `directory`.
+fn markers_in(directory: &Path) -> impl Iterator<Item = PathBuf> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(MARKER.as_bytes())).map(|it| it.path())
 }
 
 fn append(path: &Path, text: &str) {

@@ -22,6 +22,7 @@ pub enum Deadlock {
     OwnJobAsOtherUser,
     OwnJobAgain,
     OwnJobIsLaxer,
+    StoppedStep,
 }
 
 impl Deadlock {
@@ -64,6 +65,9 @@ impl Deadlock {
                  `acquire` or action, or release its claim first"
                     .into()
             }
+            Self::StoppedStep => {
+                "is held until this stopped step has ended; not run: use a later step with `if: always()`".into()
+            }
             Self::AcquiredAgain => {
                 "is already held by a claim in RLOCK_CLAIM, so a wait might never end; use that claim \
                  (rlock run, rlock renew), or give --no-reenter to wait anyway"
@@ -101,6 +105,7 @@ pub enum ClaimNotice<'a> {
     OtherKey,
     OwnedByRun,
     InsideAdopter,
+    InsideStoppedStep,
     Waiting,
     AdoptedElsewhere {
         who: &'a Owner,
@@ -149,6 +154,7 @@ impl ClaimNotice<'_> {
                 "not released: an enclosing `rlock run` or `hold` has adopted the claim; release it when that ends"
                     .into()
             }
+            Self::InsideStoppedStep => "will be released when this stopped step has ended".into(),
             Self::LeftHeld(claims) => {
                 let release = suggestion::command("release", &[&claims.to_string()]);
                 format!("not acquired, but some keys may still be held; run: {release}")

@@ -135,6 +135,33 @@ fn a_release_during_the_stop_waits_for_the_step() {
     force.done().code(0);
 }
 
+/// The renewer keeps the keys until the step is dead, so a trap that waited for them would be killed.
+#[test]
+fn the_trap_of_a_stopped_step_does_not_wait_for_its_own_lock() {
+    for (line, code) in [
+        (r#"rlock release "$RLOCK_CLAIM""#, "0"),
+        ("rlock run -k job touch ran", "64"),
+        ("rlock run -k other -w 1m touch ran", "64"),
+        ("RLOCK_CLAIM= rlock acquire -k other", "64"),
+    ] {
+        let fixture = Fixture::new();
+        kit::needs!(fixture.features().detached);
+        fixture.fifo("go");
+        let mut job = locked(&fixture, "-k other --follow-job --ttl 5m");
+        job.begin_step(&format!("trap 'set +e; {line}; echo $? > code; read < go' EXIT; echo > began; sleep 600"));
+        fixture.written("began");
+
+        let force = fixture.rlock(["force-release", "--yes", "job"]).start();
+        assert_eq!(fixture.written("code"), code, "{line}");
+        assert!(fixture.is_held("job") && fixture.is_held("other"), "{line}");
+        fixture.go();
+        assert!(job.await_step(143).contains("this stopped step"), "{line}");
+        force.done().code(0);
+        fixture.freed("other");
+        assert!(!fixture.path("ran").exists());
+    }
+}
+
 #[test]
 fn a_second_loss_spares_the_steps_after_the_failure_unless_they_took_that_lock() {
     let fixture = with_work();
