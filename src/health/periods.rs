@@ -57,7 +57,8 @@ impl Health<'_> {
 
     /// The job's present period, or else the ID of its failed run. `None` if that is done, or the job has no ID.
     pub(crate) fn open_id(&self, line: &JobSchedule) -> Option<OnceId> {
-        let failure = self.failure_of(line);
+        // A run that lacked a name found its ID done, and left it so.
+        let failure = self.failure_of(line).filter(|run| run.cause() != Some(Cause::UnnamedJob));
         let failed = failure.as_ref().and_then(|run| OwnerMembers::of(&run.metadata));
         let done_id = self.done_despite_failure(line).map(|done| done.id);
         let failed_ms = failure.map_or(0, |run| run.at_ms);

@@ -245,7 +245,7 @@ impl Job {
                 self.hosts.retain(|_, failed| failed.repeated || !is_since_success(failed));
             }
             self.success_ms = Some(entry.at_ms);
-            self.failure.take_if(|failure| refused_program(failure).is_none());
+            self.failure.take_if(|failure| refused_run(failure).is_none());
         } else if entry.is_failure() && (owner.once.is_some() || owner.once_name.is_some() || owner.expect_ms.is_some())
         {
             // Keep only failures of runs with `--once`, a name or an expectation. Other runs may be manual and never
@@ -261,10 +261,10 @@ impl Job {
         self.host.clone_from(&owner.host);
     }
 
-    /// Clears the failure of a second job without a name, if `succeeded` has run its program or has marked an ID.
+    /// Clears the failure of a second job without a name, if `succeeded` has run its program or has marked its ID.
     pub(super) fn clear_refusal(&mut self, succeeded: &OwnerMembers) {
-        let is_mark = succeeded.once.is_some() && succeeded.cmd.as_deref() == Some(MARK);
-        self.failure.take_if(|failure| refused_program(failure).is_some_and(|it| is_mark || succeeded.cmd == Some(it)));
+        let is_cured = |refused: OwnerMembers| succeeded.cmd == refused.cmd || marks(succeeded, &refused);
+        self.failure.take_if(|failure| refused_run(failure).is_some_and(is_cured));
     }
 
     pub(super) fn retain_failures(&mut self, is_kept: impl Fn(&LogEntry) -> bool) {
@@ -377,9 +377,16 @@ impl Job {
     }
 }
 
-/// The program of a run that has failed for lack of a name. The other program's success does not make up for that.
-fn refused_program(failure: &str) -> Option<String> {
-    OwnerMembers::of(&parsed(failure).filter(|run| run.cause() == Some(Cause::UnnamedJob))?.metadata)?.cmd
+/// The run, if it has failed for lack of a name. The other program's success does not make up for that.
+fn refused_run(failure: &str) -> Option<OwnerMembers> {
+    let entry = parsed(failure).filter(|run| run.cause() == Some(Cause::UnnamedJob))?;
+    OwnerMembers::of(&entry.metadata).filter(|run| run.cmd.is_some())
+}
+
+/// Whether `run` only marks the ID of `other` as done, or any period of its `--once-per`.
+fn marks(run: &OwnerMembers, other: &OwnerMembers) -> bool {
+    let has_same_id = run.once == other.once || run.once_per.is_some() && run.once_per == other.once_per;
+    run.cmd.as_deref() == Some(MARK) && run.once_name == other.once_name && has_same_id
 }
 
 fn parsed(failure: &str) -> Option<LogEntry> {

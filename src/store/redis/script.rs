@@ -37,7 +37,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The Lua lock script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "0bc8c348680fc350ef66e4a2abf46d4d4e3a113e";
+pub const SHA1: &str = "baa5614d89cc769fd127435f91741440ca9cf3cc";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 

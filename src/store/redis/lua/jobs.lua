@@ -189,12 +189,18 @@ local function load_jobs()
     end
   end
 
-  -- Returns the program whose run has failed for lack of a name. Mirrors refused_program.
-  local function refused_program(failure)
+  -- Returns the run, if it has failed for lack of a name. Mirrors refused_run.
+  local function refused_run(failure)
     if string.find(failure, '"cause":"unnamed_job"', 1, true) then
       local is_json, owner = pcall(function() return cjson.decode('{' .. cjson.decode(failure).record .. '}') end)
-      return is_json and text(owner.cmd) or nil
+      return is_json and text(owner.cmd) and owner or nil
     end
+  end
+
+  -- Whether the run only marks the ID of the other as done, or any period of its --once-per. Mirrors marks.
+  local function marks(run, other)
+    local has_same_id = run.once == other.once or run.once_per and run.once_per == other.once_per
+    return run.cmd == 'true' and run.once_name == other.once_name and has_same_id
   end
 
   -- Updates the job's last success and its failures per host. Mirrors Job::add_result.
@@ -212,7 +218,7 @@ local function load_jobs()
         end
       end
       job.success_ms = now
-      job.failure = job.failure and refused_program(job.failure) and job.failure
+      job.failure = job.failure and refused_run(job.failure) and job.failure
     elseif entry.result ~= 'released' and (owner.once or run.given_name or owner.expect_ms) then
       job.failure = failure
     end
@@ -420,8 +426,8 @@ local function load_jobs()
     end
     if is_latest and not is_skip and entry.result == 'succeeded' then
       for _, job in pairs(all) do
-        local program = job.failure and refused_program(job.failure)
-        if program and (owner.cmd == program or owner.once and owner.cmd == 'true') then
+        local refused = job.failure and refused_run(job.failure)
+        if refused and (owner.cmd == refused.cmd or marks(owner, refused)) then
           job.failure = nil
         end
       end

@@ -166,12 +166,23 @@ fn a_second_job_without_a_name_fails_until_its_own_program_succeeds(new: fn() ->
             second("-- echo").code(code);
         }
         site.at("03-03 02:30").tick(DAILY).is(0, "");
-        // A probe of the lock marks no ID.
-        site.at("03-03 08:00").enter("rlock run -n -k job true").is(0, "");
+        // These mark no ID of this job.
+        for options in ["-n", "--once v8", "--once-per day --name heartbeat"] {
+            site.at("03-03 08:00").enter(&format!("rlock run -k job {options} true")).code(0);
+        }
         has(site.at("03-03 08:30").is("failing")["detail"].as_str().unwrap(), "needs a --name");
         second(cure).code(0);
         site.is("ok");
     }
+}
+
+#[test]
+fn the_id_of_a_second_job_without_a_name_stays_done() {
+    let site = Site::new(None);
+    site.at("03-01 02:30").enter("rlock run -k job --once v7 echo").code(0);
+    site.enter("rlock run -k job --once v7 sleep 0").code(64);
+    let dismissed = site.enter("rlock retire --dismiss job").code(0);
+    assert!(!format!("{dismissed:?}").contains("is not done"), "{dismissed:?}");
 }
 
 #[test]
