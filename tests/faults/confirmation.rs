@@ -104,14 +104,14 @@ fn a_run_that_a_frozen_replica_holds_up_names_the_permission_and_a_holder_goes_o
     in_parallel([OLD_RULE, "-cluster +cluster|slots"], |rules| {
         let fixture = settled(&[]);
         let url = with_login(fixture.store.servers(), &fixture.url(), rules);
-        let holder = fixture.run("b", &["--ttl=6s", "-c", "sleep 12; echo > ended"]).env("RLOCK_URL", &url).start();
+        let mut holder = fixture.run("b", &["--ttl=6s", "-c", "sleep 12; echo > ended"]).env("RLOCK_URL", &url).start();
         let granted_until = fixture.held("b").until_ms;
         until("it has renewed twice", || fixture.held("b").until_ms > granted_until + 3000);
         fixture.store.servers()[3].freeze();
         let held_up = fixture.run("job", &["--store-timeout=5s", "true"]).env("RLOCK_URL", &url).done().code(69).stderr;
         assert!(held_up.contains("give this user") && held_up.contains("'+cluster|nodes'"), "{held_up}");
         // Its release waits too, so end the fault once the command has run to its end.
-        fixture.written("ended");
+        until("the command has ended", || fixture.path("ended").exists() || holder.is_over());
         fixture.store.servers()[3].thaw();
         let said = holder.done().code(0).stderr;
         assert_eq!(said.matches("the lock is safe only if that replica is dead").count(), 1, "{said}");

@@ -32,7 +32,7 @@ use crate::upgrade::LATEST;
 use crate::upgrade::snapshot::{Section, Snapshot};
 
 /// A store's clock is set this far before the capture, so no heartbeat expires and the clock yields no greater token.
-/// The first use of a key undoes that for its waiters: they then last 10 s, so a check of a queue must not come later.
+/// But the first write to a key leaves its waiters 10 s, so check its queue at once.
 const EARLIER_MS: u64 = 600_000;
 /// Where it can be set, it is this far behind during a capture, which shows at once that a fixture's age does not matter.
 const AGE_MS: u64 = 1000 * 24 * 3_600_000;

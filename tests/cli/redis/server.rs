@@ -39,8 +39,10 @@ fn a_dead_store_is_69_within_the_store_timeout_and_never_75() {
 fn a_wait_that_expires_without_any_reply_is_69_and_on_time() {
     let fixture = Fixture::new();
     fixture.freeze();
+    let proxy = Proxy::before(fixture.server().port());
+    let run = fixture.run("job", &["--url", &proxy.url(), "-w", "1s", "--", "touch", "ran"]).start();
+    until("the wait has begun", || proxy.made() > 0);
     let began = BootInstant::now();
-    let run = fixture.run("job", &["-w", "1s", "--", "touch", "ran"]).start();
     // rlock has stopped trying and awaits the response to its release; it never held the key.
     until("the wait has run out", || BootInstant::now().since(began) > Duration::from_millis(1_400));
     fixture.thaw();
