@@ -104,9 +104,10 @@ fn a_run_that_a_frozen_replica_holds_up_names_the_permission_and_a_holder_goes_o
     in_parallel([OLD_RULE, "-cluster +cluster|slots"], |rules| {
         let fixture = settled(&[]);
         let url = with_login(fixture.store.servers(), &fixture.url(), rules);
-        let mut holder = fixture.run("b", &["--ttl=6s", "-c", "sleep 12; echo > ended"]).env("RLOCK_URL", &url).start();
+        let mut holder =
+            fixture.run("b", &["--ttl=12s", "-c", "sleep 24; echo > ended"]).env("RLOCK_URL", &url).start();
         let granted_until = fixture.held("b").until_ms;
-        until("it has renewed twice", || fixture.held("b").until_ms > granted_until + 3000);
+        until("it has renewed twice", || fixture.held("b").until_ms > granted_until + 6000);
         fixture.store.servers()[3].freeze();
         let held_up = fixture.run("job", &["--store-timeout=5s", "true"]).env("RLOCK_URL", &url).done().code(69).stderr;
         assert!(held_up.contains("give this user") && held_up.contains("'+cluster|nodes'"), "{held_up}");
