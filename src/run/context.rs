@@ -181,7 +181,7 @@ impl<'a> RunContext<'a> {
         if is_refused && status.holders.iter().any(|holder| self.is_inside_hold(holder)) {
             return Some(Deadlock::InsideHold);
         }
-        if status.holders.iter().any(own_job::outlasts_own_step) {
+        if status.holders.iter().any(|holder| ci::is_kept_for_own_step(holder.id)) {
             return Some(Deadlock::StoppedStep);
         }
         let enclosing = status.holders.iter().find_map(|holder| self.enclosing.deadlock(key, holder, &self.owner));

@@ -31,11 +31,6 @@ pub(super) fn deadlock(run: &RunSettings, status: &KeyStatus) -> Option<Deadlock
     })
 }
 
-/// Whether `holder` keeps its key until the stopped step around this run is dead.
-pub(super) fn outlasts_own_step(holder: &Entry) -> bool {
-    Owner::from_members(&holder.metadata).ci_job.is_some_and(|job| ci::is_kept_for_own_step(job, holder.id))
-}
-
 /// Whether `holder` is a claim of this process's CI job that is still being renewed, and is not being released.
 fn lasts_as_long_as_own_job(holder: &Entry) -> bool {
     let owner = Owner::from_members(&holder.metadata);

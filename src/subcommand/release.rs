@@ -24,6 +24,7 @@ use super::claim_result::ClaimResult;
 use super::client::RetryingClient;
 use super::locking_processes::locking_processes;
 use crate::child::mark;
+use crate::ci;
 use crate::claim::{AcquireRequest, AcquireResult, Entry, Limit, Op, OpResult, RevokeResult};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Exit, ExitKind};
@@ -42,7 +43,14 @@ use crate::timing;
 /// key. Exits 75 and releases nothing if a run that has adopted a claim is still going after `wait`.
 pub(crate) fn release(settings: &Settings, claims: &ClaimList, wait: Option<Duration>) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
-    let (mut acquired, mut worst) = Acquired::select(claims, "release", &mut client)?;
+    let (left, others) = claims.0.iter().cloned().partition(|(id, _)| ci::is_kept_for_own_step(*id));
+    let others = ClaimList(others);
+    let (mut acquired, mut worst) = Acquired::select(&others, "release", &mut client)?;
+    for (id, key) in &left {
+        let result = ClaimResult::released_despite(&client, key, ClaimNotice::InsideStoppedStep);
+        worst = worst.max(result.finish(&client, key, *id));
+    }
+
     acquired.reverse();
     let mut runs = inherited::enclosing_runs();
     runs.extend(mark::enclosing_holds());
@@ -50,10 +58,7 @@ pub(crate) fn release(settings: &Settings, claims: &ClaimList, wait: Option<Dura
         let result = claim.report(&client, ClaimNotice::InsideAdopter, ExitKind::Usage);
         return Ok(Exit::Code(result.finish(&client, claim.key, claim.id)));
     }
-    for claim in acquired.extract_if(.., |claim| followed::is_left_to_renewer(claim)) {
-        let result = ClaimResult::released_despite(&client, claim.key, ClaimNotice::InsideStoppedStep);
-        worst = worst.max(result.finish(&client, claim.key, claim.id));
-    }
+
     let is_vacant = wait_for_adopters(&client, &acquired, wait)?;
     let files = LazyCell::new(ClaimFileListing::take);
     let mut released = Vec::new();

@@ -8,14 +8,15 @@ use std::env;
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use nix::unistd::Pid;
 
-use super::{GitHubJob, MARKER, SENTINEL_NAME, directory_in, is_in_job, kill};
+use super::{GitHubJob, MARKER, SENTINEL_NAME, directory_in, kill};
 use crate::child::{Family, Process};
 use crate::ci::lineage;
 use crate::claim::ClaimId;
+use crate::claim::metadata::OwnerMembers;
 use crate::clock::BootInstant;
 use crate::lock::claim_file::ClaimFile;
 use crate::sys::descriptors::Descriptor;
@@ -24,6 +25,8 @@ use crate::text::escape;
 
 /// The runner fails a step whose file of outputs has a line without `=`, whatever the step's exit code.
 const INVALID_OUTPUT: &str = "\nrlock has stopped this step, since the lease is lost\n";
+/// The file in the job's directory that lists the processes that a renewer has signalled.
+const STOPPED: &str = ".rlock.stopped";
 
 /// One stop of a job's work.
 pub(crate) struct StepStop<'a> {
@@ -75,18 +78,27 @@ impl<'a> StepStop<'a> {
 
     /// Best effort: a renewer that is not told stops a step of its own.
     fn tell_renewers(&self, step: Process) {
-        for marker in markers_in(&self.job.directory) {
-            append(&marker, &format!("{step}\n"));
+        let entries = fs::read_dir(&self.job.directory).into_iter().flatten().flatten();
+        for entry in entries.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(MARKER.as_bytes())) {
+            append(&entry.path(), &format!("{step}\n"));
         }
     }
 
     /// Sends `signal` to the work, and CONT so that a stopped process can handle it.
     pub(crate) fn signal(&mut self, signal: i32) {
         self.collect(&|_| ());
+        self.list_as_stopped();
         for process in &self.known {
             process.send(signal);
             process.send(libc::SIGCONT);
         }
+    }
+
+    /// Best effort: without the list, a trap waits for the job's lock until it gets KILL.
+    fn list_as_stopped(&self) {
+        let lines: Vec<_> = self.known.iter().map(|process| format!("{process}\n")).collect();
+        let file = File::options().create(true).append(true).open(self.job.directory.join(STOPPED));
+        let _ = file.and_then(|mut file| file.write_all(lines.concat().as_bytes()));
     }
 
     /// Sends KILL to the work. Each process is stopped first, so that it cannot hide a new child by dying.
@@ -125,24 +137,22 @@ impl<'a> StepStop<'a> {
     }
 }
 
-/// Whether a renewer keeps `claim` of the job `job_id` until a stopped step is dead, and this process is in that step,
-/// as a trap is. It would be killed before a wait for the claim could end.
-pub(crate) fn is_kept_for_own_step(job_id: u64, claim: ClaimId) -> bool {
-    let is_barred = ClaimFile::find(claim).is_some_and(|file| file.info().is_none() && file.kept_info().is_some());
-    is_barred && is_in_job(job_id, claim) && is_in_stopped_step()
+/// Whether the renewer of `claim` keeps it until this process is dead, and then releases it. That is so in the trap of
+/// a stopped step. This asks no store, since an outage may be the reason for the stop.
+pub(crate) fn is_kept_for_own_step(claim: ClaimId) -> bool {
+    let barred_owner = || {
+        let file = ClaimFile::find(claim).filter(|file| file.info().is_none())?;
+        OwnerMembers::of(&file.kept_info()?.metadata?)
+    };
+    is_being_stopped() && barred_owner().is_some_and(|owner| owner.ci_job.is_some())
 }
 
-fn is_in_stopped_step() -> bool {
+/// Whether a renewer has signalled this process or an ancestor.
+fn is_being_stopped() -> bool {
     let Some(directory) = directory_in(|name| env::var_os(name)) else { return false };
-    let told: String = markers_in(directory.as_ref()).filter_map(|marker| fs::read_to_string(marker).ok()).collect();
-    let stopped: Vec<_> = told.lines().filter_map(Process::parse).collect();
+    let Ok(list) = fs::read_to_string(Path::new(&directory).join(STOPPED)) else { return false };
+    let stopped: Vec<_> = list.lines().filter_map(Process::parse).collect();
     lineage().filter_map(Process::of).any(|process| stopped.contains(&process))
-}
-
-/// The files of the renewers in a job's `directory`.
-fn markers_in(directory: &Path) -> impl Iterator<Item = PathBuf> {
-    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    entries.filter(|entry| entry.file_name().as_encoded_bytes().starts_with(MARKER.as_bytes())).map(|it| it.path())
 }
 
 fn append(path: &Path, text: &str) {

@@ -1,4 +1,4 @@
-//! How `release` treats a lock that follows a CI job. The job does not notice a release.
+//! What `release` says about a lock that follows a CI job, since the job does not notice the release.
 
 use std::process;
 
@@ -11,13 +11,6 @@ use crate::subcommand::client::RetryingClient;
 pub(super) fn is_outside_job(claim: &Acquired<'_>, owner: &Owner) -> bool {
     let is_renewer = claim.file.is_some() && owner.pid == Some(process::id());
     owner.ci_job.is_some_and(|job| !is_renewer && !ci::is_in_job(job, claim.id))
-}
-
-/// Whether the renewer of `claim` releases it once the stopped step around this process is dead.
-pub(super) fn is_left_to_renewer(claim: &Acquired<'_>) -> bool {
-    // Ask the claim's file, since the store may have forgotten the claim.
-    let owner = claim.info().and_then(|info| info.metadata).map(|metadata| Owner::from_members(&metadata));
-    owner.and_then(|owner| owner.ci_job).is_some_and(|job| ci::is_kept_for_own_step(job, claim.id))
 }
 
 /// Names the `released` keys if they come from several calls of `acquire`, and one of those follows a CI job.

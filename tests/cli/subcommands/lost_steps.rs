@@ -135,31 +135,55 @@ fn a_release_during_the_stop_waits_for_the_step() {
     force.done().code(0);
 }
 
-/// The renewer keeps the keys until the step is dead, so a trap that waited for them would be killed.
+/// Writes a script whose trap runs `line`, writes its exit code to `code`, and then waits for [`Fixture::go`].
+fn write_deploy(fixture: &Fixture, line: &str) {
+    fixture.fifo("go");
+    fixture.write("deploy", format!("trap 'set +e; {line}; echo $? > code; read < go' EXIT; echo > began; sleep 600"));
+}
+
+/// The renewer keeps the keys until the step is dead, so a trap that waited for them would be killed. After `bash`,
+/// the step's own shell dies first.
 #[test]
 fn the_trap_of_a_stopped_step_does_not_wait_for_its_own_lock() {
-    for (line, code) in [
-        (r#"rlock release "$RLOCK_CLAIM""#, "0"),
-        ("rlock run -k job touch ran", "64"),
-        ("rlock run -k other -w 1m touch ran", "64"),
-        ("RLOCK_CLAIM= rlock acquire -k other", "64"),
+    for (call, line, code) in [
+        ("source", r#"rlock release "$RLOCK_CLAIM""#, "0"),
+        ("bash", r#"rlock release "$RLOCK_CLAIM""#, "0"),
+        ("bash", "rlock run -k job touch ran", "64"),
+        ("source", "rlock run -k other -w 1m touch ran", "64"),
+        ("source", "RLOCK_CLAIM= rlock acquire -k other", "64"),
     ] {
         let fixture = Fixture::new();
         kit::needs!(fixture.features().detached);
-        fixture.fifo("go");
+        write_deploy(&fixture, line);
         let mut job = locked(&fixture, "-k other --follow-job --ttl 5m");
-        job.begin_step(&format!("trap 'set +e; {line}; echo $? > code; read < go' EXIT; echo > began; sleep 600"));
+        job.begin_step(&format!("{call} ./deploy; exit"));
         fixture.written("began");
 
         let force = fixture.rlock(["force-release", "--yes", "job"]).start();
-        assert_eq!(fixture.written("code"), code, "{line}");
-        assert!(fixture.is_held("job") && fixture.is_held("other"), "{line}");
+        assert_eq!(fixture.written("code"), code, "{call}: {line}");
+        assert!(fixture.is_held("job") && fixture.is_held("other"), "{call}: {line}");
         fixture.go();
-        assert!(job.await_step(143).contains("this stopped step"), "{line}");
+        assert!(job.await_step(143).contains("this stopped step"), "{call}: {line}");
         force.done().code(0);
         fixture.freed("other");
         assert!(!fixture.path("ran").exists());
     }
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn a_release_in_the_trap_of_a_stopped_step_needs_no_store() {
+    let store = kit::Fixture::single();
+    let proxy = Proxy::before(store.server().port());
+    let fixture = Fixture::new();
+    write_deploy(&fixture, &format!(r#"rlock release --url {} "$RLOCK_CLAIM""#, proxy.url()));
+    let mut job = locked(&fixture, &format!("--url {} --follow-job --ttl 18s", proxy.url()));
+    job.begin_step("bash deploy; exit");
+    fixture.written("began");
+
+    proxy.set(Way::Lost, Way::Lost);
+    assert_eq!(fixture.written("code"), "0");
+    assert!(job.await_step(143).contains("this stopped step"));
 }
 
 #[test]
