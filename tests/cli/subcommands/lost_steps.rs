@@ -177,12 +177,13 @@ fn a_release_in_the_trap_of_a_stopped_step_needs_no_store() {
     let proxy = Proxy::before(store.server().port());
     let fixture = Fixture::new();
     write_deploy(&fixture, &format!(r#"rlock release --url {} "$RLOCK_CLAIM""#, proxy.url()));
-    let mut job = locked(&fixture, &format!("--url {} --follow-job --ttl 18s", proxy.url()));
+    let mut job = locked(&fixture, &format!("--url {}", proxy.url()));
     job.begin_step("bash deploy; exit");
     fixture.written("began");
 
     proxy.set(Way::Lost, Way::Lost);
     assert_eq!(fixture.written("code"), "0");
+    fixture.go();
     assert!(job.await_step(143).contains("this stopped step"));
 }
 
