@@ -2,6 +2,7 @@
 
 use super::claim_result::ClaimResult;
 use super::client::RetryingClient;
+use crate::ci;
 use crate::claim::{ClaimId, Entry};
 use crate::exit::ExitKind;
 use crate::key::Key;
@@ -42,6 +43,10 @@ impl<'a> Acquired<'a> {
             let mut claim = Self { id, key, file: ClaimFile::find(id), owner: None };
             let info = claim.info();
             if info.as_ref().is_some_and(|info| !info.acquired) {
+                continue;
+            }
+            if ci::is_kept_for_own_step(id) {
+                acquired.push(claim);
                 continue;
             }
             let status = match client.inspect(key) {

@@ -13,7 +13,7 @@ use crate::report::{ClaimNotice, Notice};
 enum ClaimEffect {
     /// The lease was extended.
     Renewed,
-    /// The claim held the key, and was released.
+    /// The claim held the key, and was released, or will be when its stopped CI step has ended.
     Released,
     /// There was nothing to release, and nothing shows that another claim got the key too early.
     NotHeld,

@@ -43,15 +43,13 @@ use crate::timing;
 /// key. Exits 75 and releases nothing if a run that has adopted a claim is still going after `wait`.
 pub(crate) fn release(settings: &Settings, claims: &ClaimList, wait: Option<Duration>) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
-    let (left, others) = claims.0.iter().cloned().partition(|(id, _)| ci::is_kept_for_own_step(*id));
-    let others = ClaimList(others);
-    let (mut acquired, mut worst) = Acquired::select(&others, "release", &mut client)?;
-    for (id, key) in &left {
-        let result = ClaimResult::released_despite(&client, key, ClaimNotice::InsideStoppedStep);
-        worst = worst.max(result.finish(&client, key, *id));
+    let (mut acquired, mut worst) = Acquired::select(claims, "release", &mut client)?;
+    acquired.reverse();
+    for claim in acquired.extract_if(.., |claim| ci::is_kept_for_own_step(claim.id)) {
+        let result = ClaimResult::released_despite(&client, claim.key, ClaimNotice::InsideStoppedStep);
+        worst = worst.max(result.finish(&client, claim.key, claim.id));
     }
 
-    acquired.reverse();
     let mut runs = inherited::enclosing_runs();
     runs.extend(mark::enclosing_holds());
     if let Some(claim) = acquired.iter().find(|claim| runs.iter().any(|run| ClaimFile::is_used_by(claim.id, *run))) {

@@ -65,9 +65,7 @@ impl Deadlock {
                  `acquire` or action, or release its claim first"
                     .into()
             }
-            Self::StoppedStep => {
-                "is held until this stopped step has ended; not run: use a later step with `if: always()`".into()
-            }
+            Self::StoppedStep => "is held by this stopped step; not run: use an `if: always()` step".into(),
             Self::AcquiredAgain => {
                 "is already held by a claim in RLOCK_CLAIM, so a wait might never end; use that claim \
                  (rlock run, rlock renew), or give --no-reenter to wait anyway"

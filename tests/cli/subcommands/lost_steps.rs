@@ -148,6 +148,7 @@ fn the_trap_of_a_stopped_step_does_not_wait_for_its_own_lock() {
     for (call, line, code) in [
         ("source", r#"rlock release "$RLOCK_CLAIM""#, "0"),
         ("bash", r#"rlock release "$RLOCK_CLAIM""#, "0"),
+        ("bash", r#"rlock run -k third -c "rlock release $RLOCK_CLAIM,\$RLOCK_CLAIM""#, "0"),
         ("bash", "rlock run -k job touch ran", "64"),
         ("source", "rlock run -k other -w 1m touch ran", "64"),
         ("source", "RLOCK_CLAIM= rlock acquire -k other", "64"),

@@ -182,7 +182,8 @@ fn the_id_of_a_second_job_without_a_name_stays_done() {
     site.at("03-01 02:30").enter("rlock run -k job --once v7 echo").code(0);
     site.enter("rlock run -k job --once v7 sleep 0").code(64);
     let dismissed = site.enter("rlock retire --dismiss job").code(0);
-    assert!(!format!("{dismissed:?}").contains("is not done"), "{dismissed:?}");
+    let said = dismissed.stdout + &dismissed.stderr;
+    assert!(said.contains("dismissed") && !said.contains("is not done"), "{said}");
 }
 
 #[test]
