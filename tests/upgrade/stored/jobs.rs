@@ -2,7 +2,8 @@
 
 use kit::Fixture;
 
-use super::{Stored, Tokens, assert_reports_alike};
+use super::reports::assert_reports_alike;
+use super::{Stored, Tokens};
 use crate::upgrade::Build::Present;
 use crate::upgrade::LATEST;
 use crate::upgrade::snapshot::Snapshot;

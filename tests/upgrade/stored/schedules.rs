@@ -8,7 +8,8 @@ use serde_json::Value;
 
 use super::postgres::Database;
 use super::redis::Servers;
-use super::{Stored, Tokens, covers, local};
+use super::reports::covers;
+use super::{Stored, Tokens, local};
 use crate::upgrade::Build::Present;
 use crate::upgrade::LATEST;
 use crate::upgrade::snapshot::Snapshot;
