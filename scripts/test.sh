@@ -33,7 +33,7 @@ END
 CI_TESTS='^(docs|interface|upgrade|store::suite)::'
 CI_TESTS+='|^cli::redis::(bystanders|lost_lease|stuck_locks)::|^cli::standalone::(force_release|inspect)::'
 CI_TESTS+='|^faults::(failover|killed|late_requests|partition|recovery|server_faults)::'
-CI_TESTS+='|^cli::subcommands::(follow_containers|follow_sudo|lost_steps)::|^cli::(trace|run::sandboxes)::'
+CI_TESTS+='|^cli::subcommands::(follow_containers|follow_sudo|lost_steps)::|^cli::(trace|run::(hidepid|sandboxes))::'
 # Among those, this one builds rlock twice more.
 BUILDS=::the_readme_builds_and_installs_from_a_checkout
 # A build would starve the tests beside it.
@@ -59,6 +59,7 @@ need_everything() {
     need ip iproute2
     need javac default-jdk-headless
     need jq jq
+    need killall psmisc
     need less less
     need make make
     need man man-db

@@ -22,7 +22,7 @@ use crate::file::{open_regular, read_within};
 
 pub use tree::daemons::BackgroundProcess;
 pub(crate) use tree::daemons::CommandStart;
-pub(crate) use tree::family::{Family, Process};
+pub(crate) use tree::family::{Family, Process, is_shell_name};
 pub use tree::freeze::{BlockReason, FreezeStatus, Freezer, PauseBlocker};
 pub(crate) use tree::script::{Script, ScriptOrigin};
 pub(crate) use tree::services::StoppedServices;

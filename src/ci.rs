@@ -12,7 +12,7 @@ use std::time::Duration;
 use nix::unistd::{Pid, getppid};
 
 use self::foreground::is_in_foreground_of;
-pub(crate) use self::github::{GitHubJob, JobWatch, is_in_job, is_kept_for_own_step};
+pub(crate) use self::github::{GitHubJob, JobWatch, StoppedList, is_in_job, is_kept_for_own_step};
 pub(crate) use self::gitlab::is_of_gitlab;
 use self::inherited::is_on;
 pub(crate) use self::inherited::lineage;

@@ -15,6 +15,7 @@ mod lock;
 mod monitoring;
 mod run;
 mod subcommands;
+pub(crate) mod title;
 mod transfer;
 mod usage_error;
 

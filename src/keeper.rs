@@ -72,10 +72,43 @@ pub struct Spec {
     /// Whether a TERM to the keeper cancels a command that has not started. Jenkins and GitLab's Docker executor signal
     /// the keeper first, and rlock only seconds later.
     pub cancels_on_term: bool,
+    /// `--max-runtime`, and the time between `--signal` and KILL after it.
+    pub max_runtime: Option<(Duration, Duration)>,
 }
 
-/// A callback that releases the claims after rlock has died. Its argument is the command's start time, if it started.
-pub type ReleaseCallback<'a> = &'a dyn Fn(Option<BootInstant>);
+/// The run's claims, for a keeper whose rlock is dead or stopped. `()` stands for none.
+pub trait Claims {
+    /// Asks the store whether a claim has ended. `None` if all hold, or if there is no answer.
+    fn loss(&self) -> Option<StopReason> {
+        None
+    }
+
+    /// Logs and releases the claims, once the command is dead. `reason` is `None` if rlock is dead too. Returns false
+    /// if it is worth trying again.
+    fn release(&self, _started: Option<BootInstant>, _reason: Option<StopReason>) -> bool {
+        true
+    }
+}
+
+impl Claims for () {}
+
+/// Why the keeper ends the command of a stopped rlock whose lease is lasting.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StopReason {
+    /// Somebody has revoked a claim.
+    Revoked,
+    /// A claim no longer holds.
+    Gone,
+    /// `--max-runtime` has expired.
+    Overrun,
+}
+
+/// The signals that rlock's helpers have got, one bit each.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sightings {
+    pub(crate) witness: u64,
+    pub(crate) keeper: u64,
+}
 
 /// How the command's environment differs from rlock's.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -184,8 +217,8 @@ impl Keeper {
     /// Call it after [`crate::signal::Signals::block_all`] and [`sys::take_fd`], before any other thread or any
     /// connection exists.
     ///
-    /// If rlock dies, the keeper calls `release` once all of the command's work is over.
-    pub fn fork(spec: Spec, release: ReleaseCallback<'_>) -> Result<Self, Error> {
+    /// If rlock dies, the keeper releases the `claims` once all of the command's work is over.
+    pub fn fork(spec: Spec, claims: &dyn Claims) -> Result<Self, Error> {
         check_proc()?;
         sys::reaper::become_subreaper().map_err(cannot_start)?;
 
@@ -197,7 +230,7 @@ impl Keeper {
         let Some(pid) = sys::fork().map_err(cannot_start)? else {
             drop(ours);
             drop(our_pipe);
-            process::run(spec, theirs, their_pipe, shared, release);
+            process::run(spec, theirs, their_pipe, shared, claims);
         };
         drop(theirs);
         drop(their_pipe);
@@ -265,6 +298,33 @@ impl Keeper {
         if !is_sent {
             self.shared.clear_reload_pending();
         }
+    }
+
+    /// Says when the next renewal is due if the lease is lasting. The keeper then stands in for a stopped rlock.
+    pub(crate) fn set_renewal_due(&self, at: Option<BootInstant>) {
+        self.shared.set_renewal_due(at);
+    }
+
+    /// Why the keeper has ended the command while rlock was stopped, if the lease was lasting.
+    pub(crate) fn stop_reason(&self) -> Option<StopReason> {
+        self.shared.stop_reason()
+    }
+
+    /// Whether the signals of the keeper and its witness say anything about the command's.
+    pub(crate) fn is_witnessing(&self) -> bool {
+        self.shared.is_witnessing() && !self.is_gone
+    }
+
+    /// Whether the keeper or its witness has noted a signal since the last [`Self::take_sightings`].
+    pub(crate) fn has_sightings(&self) -> bool {
+        self.shared.has_sightings()
+    }
+
+    /// The signals that the keeper and its witness have got since the last call, even if they have yet to read them.
+    pub(crate) fn take_sightings(&self) -> Sightings {
+        let [witness, keeper] = [self.shared.witness(), Some(self.pid)].map(|pid| pid.map_or(0, proc::pending_signals));
+        let noted = self.shared.take_sightings();
+        Sightings { witness: witness | noted.witness, keeper: keeper | noted.keeper }
     }
 
     /// Sends SIGCONT: a stopped keeper would report neither the command's start nor its exit.
@@ -341,7 +401,7 @@ impl Keeper {
         self.shared.is_cut_short()
     }
 
-    /// Returns true if rlock must send `--signal` for a lost lease, in which case the keeper will not send it.
+    /// Returns true if rlock must send `--signal` to stop the command, in which case the keeper will not send it.
     pub(crate) fn take_first_signal(&self) -> bool {
         self.shared.take_first_signal()
     }
@@ -349,6 +409,10 @@ impl Keeper {
     /// The time by which the keeper had sent KILL to the command's whole process tree; `None` if it has killed nothing.
     pub(crate) fn killed_at(&self) -> Option<BootInstant> {
         self.shared.killed_at().map(|at| at.min(BootInstant::now()))
+    }
+
+    pub(crate) fn guards_script(&self) -> bool {
+        self.script.is_some()
     }
 
     /// Whether the keeper is known to be dead.
@@ -373,7 +437,13 @@ impl Keeper {
     /// command later.
     pub fn tree(&self) -> Tree {
         let tree = self.own_children().without(&self.update_unrelated_children()).or_script(self.script.as_ref());
-        if self.is_gone || self.is_starting { tree } else { tree.through(self.pid) }
+        if self.is_gone {
+            return tree;
+        }
+        // The keeper has seen the first process die, which /proc may hide from us.
+        let dead = self.reserved_first().filter(|_| self.has_ended);
+        let tree = tree.without(dead.as_slice()).without(self.shared.witness().as_slice());
+        if self.is_starting { tree } else { tree.through(self.pid) }
     }
 
     pub(crate) fn services(&self) -> StoppedServices {
@@ -392,17 +462,13 @@ impl Keeper {
 
     /// The number of live processes in the command's tree.
     pub fn count(&self) -> usize {
-        if self.is_empty() {
-            return 0;
-        }
-        let known_zombie = if self.has_ended && !self.is_gone { self.reserved_first() } else { None };
-        self.tree().count(known_zombie)
+        if self.is_empty() { 0 } else { self.tree().count() }
     }
 
     /// Whether a quick check finds a live process of the command or of the script that called `rlock hold`. The check
     /// can miss a process.
     pub(crate) fn sees_live_process(&self) -> bool {
-        self.script.as_ref().map_or_else(|| proc::has_live_child(self.pid), Script::wants_lock)
+        self.script.as_ref().map_or_else(|| proc::has_live_child(self.pid, self.shared.witness()), Script::wants_lock)
     }
 
     /// Whether `pid` is the command's first process.

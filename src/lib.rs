@@ -79,8 +79,14 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Runs the command line and returns how the process should end.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> Exit {
     tell_panics();
-    let done = catch_unwind(AssertUnwindSafe(|| match cli::parse(args) {
-        Ok(cli) => dispatch(&cli),
+    let args: Vec<_> = args.into_iter().collect();
+    let done = catch_unwind(AssertUnwindSafe(|| match cli::parse(&args) {
+        Ok(cli) => {
+            if let Some(title) = cli::title::without_command(&args, &cli.task) {
+                sys::command_line::set(title);
+            }
+            dispatch(&cli)
+        }
         Err(ParseExit::Shown(text)) => report::print(&text).map(|()| ExitKind::Ok.exit()).map_err(Into::into),
         Err(ParseExit::Nothing(help)) => {
             report::print_unasked(help, FLUSH_TIMEOUT);

@@ -22,6 +22,9 @@ pub(crate) const GREATEST_ACQUIRED_TTL: Duration = Duration::from_secs(30 * 24 *
 /// more than twice as long. A run that dies or hangs before then blocks the key only this long.
 pub(crate) const PROVISIONAL_TTL: Duration = Duration::from_secs(30);
 
+/// What the local store adds to a *lasting* lease, which ends with its processes however late they renew it: ten years.
+pub(crate) const LASTING: Duration = Duration::from_secs(3650 * 24 * 60 * 60);
+
 /// Whether a renewal with `left` remaining got the full `ttl`, not the shorter lease used until the command starts.
 pub(crate) fn is_full_lease(left: Duration, ttl: Duration) -> bool {
     left > ttl / 2

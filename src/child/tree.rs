@@ -25,6 +25,7 @@ use self::script::Script;
 use self::services::StoppedServices;
 use crate::clock::BootInstant;
 use crate::sys::proc::{Stat, children_of, children_of_first_thread, is_exiting, listed_children};
+use crate::sys::reaper::ProcessHandle;
 use crate::{sys, timing};
 
 /// A tree of up to this many processes is small enough to check one by one.
@@ -128,6 +129,11 @@ impl Tree {
         self
     }
 
+    /// Undoes [`Self::without`] for a pid that may be reused.
+    pub(crate) fn include(&mut self, pid: Pid) {
+        self.except.retain(|excluded| *excluded != pid);
+    }
+
     /// Never reaps these children, so that their pids cannot be reused.
     #[must_use]
     pub fn keeping(mut self, kept: impl IntoIterator<Item = Pid>) -> Self {
@@ -146,13 +152,19 @@ impl Tree {
         found.into_iter().filter(|(pid, sent)| sent.is_some() && !is_dead(*pid)).map(|(pid, _)| pid).collect()
     }
 
-    /// Sends `signal` to every process once, then SIGCONT so that stopped ones can handle it. Returns the processes
-    /// that we may not signal.
+    /// Sends `signal` once to every process for which `is_due` holds, and SIGCONT to all, so that stopped ones can
+    /// handle it. Returns the processes that we may not signal.
     ///
     /// Gives up on a large tree once half of the time until `kill_at` has passed. It then returns `None`: sending KILL
     /// will be just as slow, so the caller should start now.
-    pub(crate) fn signal_before(&self, signal: i32, kill_at: BootInstant) -> Option<Vec<Survivor>> {
+    pub(crate) fn signal_before(
+        &self,
+        signal: i32,
+        kill_at: BootInstant,
+        mut is_due: impl FnMut(Pid) -> bool,
+    ) -> Option<Vec<Survivor>> {
         let deadline = BootInstant::now() + kill_at.left() / 2;
+        let mut signal = |pid| if is_due(pid) { signal } else { 0 };
         if let Some(script) = &self.script {
             return script.signal(signal, deadline);
         }
@@ -172,7 +184,7 @@ impl Tree {
             if is_overdue(done, deadline) {
                 return None;
             }
-            match listed.send(pid, signal) {
+            match listed.send(pid, signal(pid)) {
                 Some(SurvivalReason::NotPermitted) if !is_dead(pid) => {
                     survivors.push(Survivor::of(pid, SurvivalReason::NotPermitted));
                 }
@@ -186,13 +198,12 @@ impl Tree {
         Some(survivors)
     }
 
-    /// The number of live processes; 0 only if the tree is certainly empty. If `dead`, a known zombie, is the only
-    /// zombie, one scan is enough.
-    pub fn count(&self, dead: Option<Pid>) -> usize {
+    /// The number of live processes; 0 only if the tree is certainly empty.
+    pub fn count(&self) -> usize {
         if let Some(script) = &self.script {
             return script.is_alive().into();
         }
-        let mut history = ScanHistory { dead: dead.map(|dead| HashSet::from([dead])), ..ScanHistory::default() };
+        let mut history = ScanHistory { dead: Some(HashSet::new()), ..ScanHistory::default() };
         for _ in 0..MAX_SCANS {
             let survivors = self.send_all(0, &mut history);
             if history.is_complete || !survivors.is_empty() {
@@ -367,9 +378,9 @@ fn send(pid: Pid, signal: i32) -> Option<SurvivalReason> {
     SurvivalReason::after(&sys::kill(pid, signal))
 }
 
-/// Whether `pid` counts as dead, although it is still listed.
+/// Whether `pid` counts as dead, although it is still listed. With `hidepid`, /proc may not show it.
 fn is_dead(pid: Pid) -> bool {
-    Stat::of(pid).is_some_and(|stat| !stat.needs_lock())
+    Stat::of(pid).map_or_else(|| ProcessHandle::open(pid).has_exited(), |stat| !stat.needs_lock())
 }
 
 fn reap_one(pid: Pid) -> Option<Pid> {

@@ -6,6 +6,7 @@
 
 mod job_id;
 mod step_stop;
+mod stopped_list;
 
 use std::ffi::{CStr, OsString};
 use std::fs::{self, File};
@@ -20,6 +21,7 @@ use nix::unistd::{AccessFlags, Pid, access};
 pub(crate) use self::job_id::is_in_job;
 use self::step_stop::StepStop;
 pub(crate) use self::step_stop::is_kept_for_own_step;
+pub(crate) use self::stopped_list::StoppedList;
 use super::inherited::{first_started_with, is_on, lineage, means_on};
 use crate::child::{Process, SurvivalReason, Survivor};
 use crate::claim::ClaimId;

@@ -3,6 +3,8 @@
 mod announcer;
 mod kill;
 mod spawn;
+mod stand_in;
+mod witness;
 
 use std::collections::VecDeque;
 use std::os::fd::{AsFd, OwnedFd};
@@ -16,17 +18,18 @@ use nix::sys::wait::WaitPidFlag;
 use nix::unistd::{Pid, getpid, getppid};
 
 use self::announcer::Announcer;
+use self::stand_in::StandIn;
 use super::pause::PauseDriver;
 use super::{
-    Deadlines, Environment, Incoming, Instruction, KeeperEvent, PauseStep, ReleaseCallback, SharedState, Spec,
-    StartFailure, receive, send,
+    Claims, Deadlines, Environment, Incoming, Instruction, KeeperEvent, PauseStep, SharedState, Spec, receive, send,
 };
 use crate::child::{ChildStatus, Survivor, Tree};
 use crate::clock::{BootInstant, poll_timeout};
 use crate::exit::ExitKind;
 use crate::sys::events::{ResumeTimer, SignalReader};
+use crate::sys::witness::Witness;
 use crate::sys::{self, Change, proc};
-use crate::timing;
+use crate::{signal, timing};
 
 /// The gap between two rounds of killing.
 const KILL_ROUND_GAP: Duration = Duration::from_millis(100);
@@ -39,16 +42,10 @@ const NEAR_DEADLINE: Duration = Duration::from_millis(200);
 const REPEAT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Runs the keeper in the forked child. Never returns, so nothing inherited from rlock is dropped.
-pub(super) fn run(
-    spec: Spec,
-    socket: OwnedFd,
-    liveness_pipe: OwnedFd,
-    shared: SharedState,
-    release: ReleaseCallback<'_>,
-) -> ! {
+pub(super) fn run(spec: Spec, socket: OwnedFd, liveness_pipe: OwnedFd, shared: SharedState, claims: &dyn Claims) -> ! {
     let tree = Tree::below(getpid()).or_script(spec.script.as_ref());
     let outcome = catch_unwind(AssertUnwindSafe(|| match KeeperProcess::new(spec, socket, liveness_pipe, shared) {
-        Some(keeper) => keeper.event_loop(release),
+        Some(keeper) => keeper.event_loop(claims),
         None => sys::exit_now(ExitKind::Os.number().into()),
     }));
     if outcome.is_err() {
@@ -89,6 +86,8 @@ struct KeeperProcess {
     /// A TERM has cancelled the start of the command.
     is_cancelled: bool,
     first: Option<FirstProcess>,
+    witness: Option<Witness>,
+    stand_in: StandIn,
     spawned_at: Option<BootInstant>,
     is_first_stopped: bool,
     /// Whether remote work may survive the kill: the command's process tree had a client such as ssh, or was too large
@@ -122,7 +121,7 @@ enum KillState {
 
 impl KeeperProcess {
     fn new(spec: Spec, socket: OwnedFd, liveness_pipe: OwnedFd, shared: SharedState) -> Option<Self> {
-        let prepared = prepare(spec.cancels_on_term);
+        let prepared = prepare();
         let ready = prepared.as_ref().map(|_| ()).map_err(|errno| *errno as i32);
         // Tell rlock that the keeper is ready. rlock then proceeds, so every source of wake-ups must be set up by now.
         send(&socket, &ready).ok()?;
@@ -141,6 +140,8 @@ impl KeeperProcess {
             to_spawn: None,
             is_cancelled: false,
             first: None,
+            witness: None,
+            stand_in: StandIn::default(),
             spawned_at: None,
             is_first_stopped: false,
             may_work_elsewhere: false,
@@ -157,7 +158,7 @@ impl KeeperProcess {
         })
     }
 
-    fn event_loop(mut self, release: ReleaseCallback<'_>) -> ! {
+    fn event_loop(mut self, claims: &dyn Claims) -> ! {
         loop {
             // Read messages first: rlock may be done, or may have moved the deadlines.
             self.read_instructions();
@@ -167,6 +168,7 @@ impl KeeperProcess {
             if let Some(pause) = &mut self.pause {
                 pause.reap(&self.tree);
             }
+            self.reap_witness();
             self.check_exec();
             self.check_first();
             if self.must_resume_rlock() {
@@ -175,9 +177,10 @@ impl KeeperProcess {
             }
             self.reap_orphans();
 
+            self.stand_in(claims);
             self.enforce_deadlines();
             if self.is_orphaned && (self.first.is_none() || self.shared.is_empty()) {
-                self.exit_after(release);
+                self.exit_after(claims);
             }
 
             self.send_unsent();
@@ -189,13 +192,13 @@ impl KeeperProcess {
 
     /// Releases the claims of a dead rlock and exits, once the command's process tree is empty. If remote work may
     /// still be running, the lease is left to expire instead.
-    fn exit_after(&mut self, release: ReleaseCallback<'_>) -> ! {
+    fn exit_after(&mut self, claims: &dyn Claims) -> ! {
         self.announcer.close();
         if !self.may_work_elsewhere && !self.shared.lease_left().is_zero() {
             sys::restore_priority();
-            release(self.spawned_at);
+            claims.release(self.spawned_at, None);
         }
-        sys::exit_now(ExitKind::Ok.number().into())
+        self.exit()
     }
 
     fn read_instructions(&mut self) {
@@ -206,13 +209,16 @@ impl KeeperProcess {
                     self.announcer.set_subject(subject);
                 }
                 Incoming::Message(Instruction::Reload) => {}
-                Incoming::Message(Instruction::ReapFirst) => self.tree.stop_keeping(),
+                Incoming::Message(Instruction::ReapFirst) => {
+                    self.tree.stop_keeping();
+                    self.stand_in.awaits_work = true;
+                }
                 Incoming::Message(Instruction::Done) => {
                     // Resume any paused processes that a finished command has left behind: they need no lease.
                     if matches!(self.first, Some(FirstProcess { state: FirstState::Ended, .. })) {
                         self.resume_tree();
                     }
-                    sys::exit_now(ExitKind::Ok.number().into())
+                    self.exit()
                 }
                 Incoming::Nothing => break,
                 Incoming::End => self.is_orphaned = true,
@@ -231,7 +237,7 @@ impl KeeperProcess {
     }
 
     fn is_near_deadline(&self) -> bool {
-        self.armed_for.is_some_and(|at| at.left() < NEAR_DEADLINE)
+        self.next_deadline().is_some_and(|at| at.left() < NEAR_DEADLINE)
     }
 
     /// Reaps dead orphans, at normal priority. The kernel spins until a process's last thread has finished, and at
@@ -285,11 +291,11 @@ impl KeeperProcess {
         self.shared.is_suspended() && !self.is_first_stopped && !has_acted && !self.is_orphaned
     }
 
-    /// Returns the deadlines that rlock has published. If the keeper had to send `--signal`, KILL moves earlier by the
+    /// Returns the planned deadlines. If the keeper had to send `--signal`, KILL moves earlier by the
     /// time that the command's process tree needs to die: rlock is then no longer measuring the tree, which may have
     /// grown.
     fn deadlines(&self) -> Option<Deadlines> {
-        let deadlines = self.shared.deadlines()?;
+        let deadlines = self.planned_deadlines()?;
         let earlier = if deadlines.signal_at.is_some() { self.time_to_die } else { Duration::ZERO };
         Some(Deadlines { kill_at: deadlines.kill_at.before(earlier), ..deadlines })
     }
@@ -322,10 +328,10 @@ impl KeeperProcess {
         if let KillState::InProgress(previous) = &mut self.kill {
             let previous = previous.take();
             self.kill_tree(previous.as_deref());
-        } else if let Some(published) = self.shared.deadlines()
+        } else if let Some(planned) = self.planned_deadlines()
             && is_signal_due
         {
-            self.signal_tree(published.kill_at);
+            self.signal_tree(planned.kill_at);
         }
     }
 
@@ -375,7 +381,13 @@ impl KeeperProcess {
         }
     }
 
-    fn next_wake_up(&self) -> Option<BootInstant> {
+    /// When the keeper must next act on the command's processes.
+    fn next_deadline(&self) -> Option<BootInstant> {
+        match self.kill {
+            KillState::NotDue => {}
+            KillState::InProgress(_) => return Some(BootInstant::now()),
+            KillState::Done => return None,
+        }
         let deadlines = self.deadlines()?;
         if let Some(pause) = &self.pause {
             return Some(pause.next_at(deadlines));
@@ -387,11 +399,7 @@ impl KeeperProcess {
     /// Sets the timer that wakes the keeper at the next deadline. It repeats while there is work to do, so a SIGSTOP
     /// only delays us. Past the deadline every call resets it, because a SIGSTOP may have discarded its signals.
     fn arm_timer(&mut self) {
-        let next = match self.kill {
-            KillState::NotDue => self.next_wake_up(),
-            KillState::InProgress(_) => Some(BootInstant::now()),
-            KillState::Done => None,
-        };
+        let next = self.next_deadline().into_iter().chain(self.stand_in_at()).min();
         let is_overdue = next.is_some_and(|at| at.left().is_zero());
         if next == self.armed_for && !is_overdue {
             return;
@@ -432,30 +440,17 @@ impl KeeperProcess {
         let _ = poll(&mut fds, timeout);
         self.read_signals();
     }
-
-    /// Reads the pending signals. All but TERM are only wake-ups, since every iteration checks everything.
-    fn read_signals(&mut self) {
-        while let Some(received) = self.signals.read() {
-            if received.signal == libc::SIGTERM && self.first.is_none() && !self.is_cancelled {
-                self.is_cancelled = true;
-                self.emit(KeeperEvent::NotStarted(StartFailure::Cancelled));
-            }
-        }
-    }
 }
 
 /// Becomes a subreaper, blocks all signals and reads those that wake us. rlock's death and the timer both send
 /// SIGCONT: otherwise nothing would kill the command's process tree if the keeper were stopped together with rlock.
-fn prepare(reads_term: bool) -> Result<(SignalReader, ResumeTimer), Errno> {
-    // Rename the keeper, so that `pkill rlock` misses it. If either call fails, all other protection still works.
-    let _ = sys::process::set_name(proc::KEEPER_NAME);
-    let _ = proc::set_command_line(proc::KEEPER_NAME);
+fn prepare() -> Result<(SignalReader, ResumeTimer), Errno> {
+    sys::process::rename(proc::KEEPER_NAME);
     sys::reaper::become_subreaper()?;
     sys::reaper::signal_on_parent_death(Signal::SIGCONT)?;
     // Blocked signals stay pending for us to read even if they were ignored at entry.
     SigSet::all().thread_block()?;
-    let term = if reads_term { sys::bit(libc::SIGTERM) } else { 0 };
-    let wake_ups = sys::signal_set(sys::bit(libc::SIGCHLD) | sys::bit(libc::SIGCONT) | term);
+    let wake_ups = sys::signal_set(sys::bit(libc::SIGCHLD) | sys::bit(libc::SIGCONT) | signal::witnessed());
     let signals = SignalReader::new(&wake_ups)?;
     let timer = ResumeTimer::new()?;
     Ok((signals, timer))

@@ -4,7 +4,9 @@ use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use super::Deadlines;
+use nix::unistd::Pid;
+
+use super::{Deadlines, Sightings, StopReason};
 use crate::child::StoppedServices;
 use crate::clock::{self, BootInstant};
 use crate::sys;
@@ -20,7 +22,13 @@ const IS_CUT_SHORT: usize = 6;
 const KILLED_AT: usize = 7;
 const IS_LEFT: usize = 8;
 const IS_SIGNALLED: usize = 9;
-const SERVICES: usize = 10;
+const WITNESS: usize = 10;
+const IS_WITNESSING: usize = 11;
+const SEEN_BY_WITNESS: usize = 12;
+const SEEN_BY_KEEPER: usize = 13;
+const RENEWAL_DUE: usize = 14;
+const STOP_REASON: usize = 15;
+const SERVICES: usize = 16;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SharedState(&'static [AtomicU64; SERVICES + StoppedServices::WORDS]);
@@ -104,7 +112,7 @@ impl SharedState {
         self.0[IS_CUT_SHORT].load(Ordering::SeqCst) != 0
     }
 
-    /// Returns true only to the first caller, which must send `--signal` for a lost lease. Many programs take a second
+    /// Returns true only to the first caller, which must send `--signal` to stop the command. Many programs take a second
     /// TERM as a request to exit at once.
     pub(super) fn take_first_signal(self) -> bool {
         self.0[IS_SIGNALLED].swap(1, Ordering::SeqCst) == 0
@@ -117,6 +125,59 @@ impl SharedState {
 
     pub(super) fn is_left(self) -> bool {
         self.0[IS_LEFT].load(Ordering::SeqCst) != 0
+    }
+
+    pub(super) fn set_witness(self, pid: Option<Pid>) {
+        self.0[WITNESS].store(pid.map_or(0, |pid| pid.as_raw().unsigned_abs().into()), Ordering::SeqCst);
+    }
+
+    /// The pid of the witness, until the keeper reaps it.
+    pub(super) fn witness(self) -> Option<Pid> {
+        i32::try_from(self.0[WITNESS].load(Ordering::SeqCst)).ok().filter(|pid| *pid != 0).map(Pid::from_raw)
+    }
+
+    pub(super) fn set_witnessing(self) {
+        self.0[IS_WITNESSING].store(1, Ordering::SeqCst);
+    }
+
+    pub(super) fn is_witnessing(self) -> bool {
+        self.0[IS_WITNESSING].load(Ordering::SeqCst) != 0
+    }
+
+    pub(super) fn seen_by_witness(self) -> &'static AtomicU64 {
+        &self.0[SEEN_BY_WITNESS]
+    }
+
+    pub(super) fn note_seen_by_keeper(self, signals: u64) {
+        self.0[SEEN_BY_KEEPER].fetch_or(signals, Ordering::SeqCst);
+    }
+
+    pub(super) fn has_sightings(self) -> bool {
+        self.0[SEEN_BY_WITNESS].load(Ordering::SeqCst) | self.0[SEEN_BY_KEEPER].load(Ordering::SeqCst) != 0
+    }
+
+    pub(super) fn take_sightings(self) -> Sightings {
+        let [witness, keeper] = [SEEN_BY_WITNESS, SEEN_BY_KEEPER].map(|at| self.0[at].swap(0, Ordering::SeqCst));
+        Sightings { witness, keeper }
+    }
+
+    /// Publishes when the next renewal of a lasting lease is due; `None` for any other lease.
+    pub(super) fn set_renewal_due(self, at: Option<BootInstant>) {
+        self.0[RENEWAL_DUE].store(at.map_or(0, whole_ms), Ordering::SeqCst);
+    }
+
+    pub(super) fn renewal_due(self) -> Option<BootInstant> {
+        self.instant(RENEWAL_DUE)
+    }
+
+    /// Publishes why the keeper ends the command in place of a stopped rlock.
+    pub(super) fn set_stop_reason(self, reason: StopReason) {
+        self.0[STOP_REASON].store(reason as u64 + 1, Ordering::SeqCst);
+    }
+
+    pub(super) fn stop_reason(self) -> Option<StopReason> {
+        let word = self.0[STOP_REASON].load(Ordering::SeqCst);
+        [StopReason::Revoked, StopReason::Gone, StopReason::Overrun].into_iter().find(|it| *it as u64 + 1 == word)
     }
 
     pub(super) fn clear_reload_pending(self) {

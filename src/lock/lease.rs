@@ -8,6 +8,9 @@
 //!
 //! KILL is due ttl/100 (at least 100 ms) before the deadline. A large or busy tree is killed earlier: by up to a sixth
 //! of the ttl, or a third with `--on-lost kill`.
+//!
+//! A *lasting* lease ignores its deadline until a renewal fails or the store reports a loss, since the store keeps it
+//! while its processes live. Only the start of a command needs a recent renewal.
 
 use std::time::Duration;
 
@@ -102,6 +105,7 @@ pub(crate) struct Lease {
     sent: BootInstant,
     /// [`LeaseAction::AtRisk`] was returned since the last renewal.
     has_warned: bool,
+    is_lasting: bool,
     /// The number of processes and threads in the command's tree at the last count.
     tasks: usize,
     state: LeaseState,
@@ -115,6 +119,7 @@ impl Lease {
             deadline: config.deadline(sent, left),
             sent,
             has_warned: false,
+            is_lasting: left >= timing::LASTING,
             tasks: 0,
             state: LeaseState::Held,
         }
@@ -130,6 +135,23 @@ impl Lease {
         self.deadline + timing::margin(self.config.ttl)
     }
 
+    /// When the next renewal is due, if the lease is lasting.
+    pub(crate) fn lasting_renewal_due(&self) -> Option<BootInstant> {
+        self.is_lasting().then(|| self.sent + timing::renew_every(self.config.ttl))
+    }
+
+    pub(crate) fn is_lasting(&self) -> bool {
+        self.is_lasting && matches!(self.state, LeaseState::Held | LeaseState::Paused(_))
+    }
+
+    /// Makes a lasting lease run out unless a renewal succeeds, as if the one that has failed `now` had been on time.
+    pub(crate) fn renewal_failed(&mut self, now: BootInstant) {
+        if self.is_lasting {
+            let LeaseConfig { ttl, .. } = self.config;
+            self.renewed(now.before(timing::renew_every(ttl)), ttl);
+        }
+    }
+
     /// When a suspended run must be renewing again, to keep its lock and its command. `None` once the lease is lost.
     pub(crate) fn resume_by(&self) -> Option<BootInstant> {
         let latest = match self.config.on_lost {
@@ -139,14 +161,15 @@ impl Lease {
         matches!(self.state, LeaseState::Held | LeaseState::Paused(_)).then_some(latest)
     }
 
-    /// Whether the command may still start or continue: no signal is due.
+    /// Whether the command may start: no signal is due, or would be if the lease were not lasting.
     pub(crate) fn is_held(&self, now: BootInstant) -> bool {
-        self.state == LeaseState::Held && now < self.first_due()
+        self.state == LeaseState::Held && now + self.extra() < self.first_due()
     }
 
-    /// Applies a successful renewal that was sent at `sent`. It never shortens the lease or cancels a shutdown in
+    /// Applies a successful renewal that was sent at `sent`. It never moves the deadline back or cancels a shutdown in
     /// progress.
     pub(crate) fn renewed(&mut self, sent: BootInstant, left: Duration) {
+        self.is_lasting = left >= timing::LASTING;
         self.deadline = self.deadline.max(self.config.deadline(sent, left));
         if sent > self.sent {
             self.sent = sent;
@@ -198,6 +221,7 @@ impl Lease {
         if self.state != LeaseState::Held {
             return None;
         }
+        self.is_lasting = false;
         match self.config.on_lost {
             OnLost::Warn => Some(self.finish_with(LeaseAction::Warn(loss))),
             OnLost::Kill => Some(self.finish_with(LeaseAction::Kill(loss))),
@@ -264,7 +288,7 @@ impl Lease {
                 self.kill_by_deadline().before(self.config.kill_delay.max(timing::slack(self.config.ttl, self.tasks)))
             }
             OnLost::Kill => self.kill_by_deadline(),
-            OnLost::Warn => self.deadline,
+            OnLost::Warn => self.deadline + self.extra(),
         }
     }
 
@@ -288,7 +312,12 @@ impl Lease {
         let slack = timing::slack(ttl, self.tasks);
         // `--on-lost kill` has no kill delay, so a large process tree can use that time to be killed earlier.
         let spare = if on_lost == OnLost::Kill { timing::default_kill_delay(ttl) } else { Duration::ZERO };
-        self.deadline.before(timing::time_to_die(self.tasks).clamp(slack, slack + spare))
+        (self.deadline + self.extra()).before(timing::time_to_die(self.tasks).clamp(slack, slack + spare))
+    }
+
+    /// How long after the deadline the lease really runs out.
+    fn extra(&self) -> Duration {
+        if self.is_lasting() { timing::LASTING } else { Duration::ZERO }
     }
 
     /// Returns the action that sends `--signal`, and schedules KILL after the kill delay, or sooner if the deadline

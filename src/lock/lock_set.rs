@@ -199,12 +199,7 @@ impl LockSet {
                     _ => self.start(index, now),
                 }
             }
-            (ClaimEvent::NotRenewed(error), MemberState::Held(grant)) if !self.is_granted => {
-                // Count the store's silence from when the renewal was due, not from the last reply.
-                let after = now.since(grant.sent + timing::renew_every(grant.ttl));
-                let failure = AcquireFailure::Silent { after, last: Indeterminate.error(error) };
-                if after >= self.store_timeout { self.give_up(index, failure, now) } else { Vec::new() }
-            }
+            (ClaimEvent::NotRenewed(error), MemberState::Held(grant)) => self.not_renewed(index, grant, error, now),
             (event @ (ClaimEvent::ShortTtl(_) | ClaimEvent::ClockJumped(_)), _) if !self.is_granted => {
                 self.deferred.push(LockSetAction::Tell(index, event));
                 Vec::new()
@@ -236,6 +231,18 @@ impl LockSet {
             (ClaimEvent::Renewed { .. }, _) => Vec::new(),
             (other, _) => vec![LockSetAction::Tell(index, other)],
         }
+    }
+
+    fn not_renewed(&mut self, index: usize, grant: Grant, error: String, now: BootInstant) -> Vec<LockSetAction> {
+        // End a lasting lease, so that the renewal of another claim does not make the run's lease lasting again.
+        self.members[index] = MemberState::Held(Grant { left: grant.left.min(grant.ttl), ..grant });
+        if self.is_granted {
+            return vec![LockSetAction::Tell(index, ClaimEvent::NotRenewed(error))];
+        }
+        // Count the store's silence from when the renewal was due, not from the last reply.
+        let after = now.since(grant.sent + timing::renew_every(grant.ttl));
+        let failure = AcquireFailure::Silent { after, last: Indeterminate.error(error) };
+        if after >= self.store_timeout { self.give_up(index, failure, now) } else { Vec::new() }
     }
 
     /// Passes the main thread's order to the claims, last first. After [`ClaimCommand::Leave`], held claims send no
@@ -289,13 +296,16 @@ impl LockSet {
         self.members.iter().filter_map(MemberState::grant)
     }
 
-    /// The lease that ends first, in terms of the shortest ttl; `None` unless every claim holds.
+    /// The lease that ends first, in terms of the shortest ttl; `None` unless every claim holds. It is lasting only if
+    /// all are.
     fn lease(&self) -> Option<Grant> {
         if !self.members.iter().all(|member| matches!(member, MemberState::Held(_) | MemberState::Forgotten)) {
             return None;
         }
         let ttl = self.grants().map(|grant| grant.ttl).min()?;
-        self.grants().map(|grant| grant.as_lease_of(ttl)).min_by_key(|grant| grant.sent + grant.left)
+        let first = self.grants().map(|grant| grant.as_lease_of(ttl)).min_by_key(|grant| grant.sent + grant.left)?;
+        let is_lasting = self.grants().all(|grant| grant.left >= timing::LASTING);
+        Some(if is_lasting { Grant { left: first.left + timing::LASTING, ..first } } else { first })
     }
 
     fn give_up(&mut self, index: usize, failure: AcquireFailure, now: BootInstant) -> Vec<LockSetAction> {

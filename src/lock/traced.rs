@@ -4,11 +4,11 @@ use std::fmt::Display;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::claim::{AcquireResult, Op, OpResult, ReleaseResult, RenewResult, RevokeResult};
-use crate::clock::BootInstant;
+use crate::clock::{BootInstant, ms};
 use crate::store::StoreErrorKind::Cancelled;
 use crate::store::{Backend, OpRequest, Outcome, StoreError, StoreResult};
 use crate::text::short_ms;
-use crate::trace;
+use crate::{timing, trace};
 
 /// Whether the run waits for a key. The renewals of the keys that it has meanwhile are part of that wait.
 static IS_WAITING: AtomicBool = AtomicBool::new(false);
@@ -71,7 +71,7 @@ fn answer(subject: &str, op: &Op, result: &StoreResult<OpResult>, sent: BootInst
 
 fn describe(op: &Op, result: &OpResult) -> String {
     // Round a lease up, since some stores answer with a few milliseconds less than the ttl.
-    let lease = |left_ms: u64| short_ms(left_ms.div_ceil(100).saturating_mul(100));
+    let lease = |left_ms: u64| short_ms((left_ms % ms(timing::LASTING)).div_ceil(100).saturating_mul(100));
     match *result {
         OpResult::Acquire(AcquireResult::Granted { token: granted, left_ms }) => match op {
             Op::Acquire(request) if request.limit.is_exclusive() => {

@@ -83,16 +83,18 @@ fn holders(held: &KeyStatus, after_lease_of_run: &str) -> String {
     }
     let limit = held.holders.iter().fold(first.limit, |limit, holder| limit.stricter(holder.limit));
     let kind = if limit.is_exclusive() { String::new() } else { format!(" ({})", kind(limit)) };
+    let held_for = short_ms(held.now_ms.saturating_sub(first.since_ms));
+    // Only a lasting lease is overdue and still held.
+    if first.process && first.until_ms < held.now_ms {
+        return format!("held by {name} for {held_for}, which is probably suspended{more}{kind}");
+    }
     let until = match owner.ci_job {
         Some(_) => format!(", {FOLLOWED}"),
         None if owner.acquired => format!(", until {}", instant(first.until_ms)),
         None if more.is_empty() || after_lease_of_run.is_empty() => after_lease_of_run.into(),
         None => format!("{after_lease_of_run},"),
     };
-    format!(
-        "held by {name} for {}, lease {left} left{until}{more}{kind}",
-        short_ms(held.now_ms.saturating_sub(first.since_ms))
-    )
+    format!("held by {name} for {held_for}, lease {left} left{until}{more}{kind}")
 }
 
 /// Describes another program's lock, as in `a Laravel job lock (string), 21s left`.

@@ -1,14 +1,16 @@
-//! Logs a run whose rlock was killed, and releases its claims.
+//! What the keeper does with the claims of a run whose rlock is killed or stopped. It works on its own copy of the
+//! context, which is from before the first request.
 
 use super::context::RunContext;
 use super::members::StoreLevel;
-use crate::claim::Op;
+use crate::claim::{ClaimId, Op};
 use crate::clock::{BootInstant, ms};
 use crate::exit::ExitKind;
 use crate::history::LogEntry;
+use crate::keeper::{Claims, StopReason};
 use crate::lock::running_step;
 use crate::net::cancel::Cancel;
-use crate::report::Owner;
+use crate::report::{FORCE_RELEASED, Owner};
 use crate::store::OpRequest;
 use crate::timing;
 
@@ -17,45 +19,70 @@ use crate::timing;
 pub(super) fn prepare(context: &RunContext<'_>) {
     for member in context.members.configured() {
         if let (Some(outer), Some(own_file)) = (&member.outer, &member.claim_file)
-            && let Some(entry) = context.enclosing.step_entry(outer, &lost(context.metadata(StoreLevel::Configured)))
+            && let Some(entry) =
+                context.enclosing.step_entry(outer, &end(context.metadata(StoreLevel::Configured), None))
         {
             running_step::begin(own_file, entry);
         }
     }
 }
 
-/// Builds the log entry of a killed run. It has no exit code, since only rlock's parent learns how rlock ended.
-fn lost(metadata: String) -> LogEntry {
-    LogEntry { metadata, code: None, ..LogEntry::finished(ExitKind::Lost, 0) }
+/// Builds the run's log entry. That of a killed run has no exit code, since only rlock's parent learns how rlock ended.
+fn end(metadata: String, reason: Option<StopReason>) -> LogEntry {
+    let outcome = if reason == Some(StopReason::Overrun) { ExitKind::MaxRuntime } else { ExitKind::Lost };
+    LogEntry { metadata, code: reason.map(|_| outcome.number()), ..LogEntry::finished(outcome, 0) }
+        .with_loss((reason == Some(StopReason::Revoked)).then_some(FORCE_RELEASED))
 }
 
-/// Logs and releases the claims of the killed rlock process `pid`. Runs in the keeper, on its copy of the context, once
-/// the process tree is empty. Claims that cannot be released quickly are left to expire.
-pub(super) fn release(context: &RunContext<'_>, pid: u32, started: Option<BootInstant>) {
+/// The claims of the rlock process `pid`.
+pub(super) struct RunClaims<'a, 'b> {
+    pub(super) context: &'a RunContext<'b>,
+    pub(super) pid: u32,
+}
+
+impl Claims for RunClaims<'_, '_> {
+    fn loss(&self) -> Option<StopReason> {
+        let mut store = self.context.settings.store.open(&Cancel::new().ok()?);
+        let deadline = BootInstant::now() + timing::FIRST_PAUSE * 4;
+        self.context.members.configured().find_map(|member| {
+            let status = store.inspect(&member.key, deadline).ok()?;
+            // An adoption may have failed since the fork.
+            let is_own = |id: &ClaimId| *id == member.claim || Some(*id) == member.adopted();
+            if status.revoked.iter().any(is_own) {
+                return Some(StopReason::Revoked);
+            }
+            (!status.holders.iter().any(|held| is_own(&held.id))).then_some(StopReason::Gone)
+        })
+    }
+
+    fn release(&self, started: Option<BootInstant>, reason: Option<StopReason>) -> bool {
+        release(self, started, reason).is_some()
+    }
+}
+
+/// Logs and releases the claims once the process tree is empty. Returns `None` if one is left.
+fn release(claims: &RunClaims<'_, '_>, started: Option<BootInstant>, reason: Option<StopReason>) -> Option<()> {
+    let RunClaims { context, pid } = *claims;
     // Select the claims that this run was granted, rather than adopted: only their local files describe a grant.
     let members = context.members.configured();
     let owned: Vec<_> = members.filter_map(|member| Some((member, member.claim_file.as_ref()?.info()?))).collect();
-    let Ok(cancel) = Cancel::new() else { return };
-    let mut store = context.settings.store.open(&cancel);
+    let mut store = context.settings.store.open(&Cancel::new().ok()?);
 
-    for member in context.members.configured() {
+    for member in context.members.configured().filter(|_| reason.is_none()) {
         if let Some(own_file) = &member.claim_file {
             running_step::log(store.as_mut(), &member.key, member.claim, own_file);
         }
     }
 
-    if owned.is_empty() || store.liveness().is_some() {
-        return;
+    if owned.is_empty() || reason.is_none() && store.liveness().is_some() {
+        return Some(());
     }
-    let is_closed = context.members.close_files();
-    if !is_closed {
-        return;
-    }
+    context.members.close_files().then_some(())?;
 
     let deadline = BootInstant::now() + timing::BRIEF_RELEASE;
-    let lost = LogEntry {
+    let end = LogEntry {
         held_ms: Some(started.map_or(0, |at| ms(BootInstant::now().since(at)))),
-        ..lost(Owner { pid: Some(pid), ..Owner::here(context.run) }.to_metadata(context.options))
+        ..end(Owner { pid: Some(pid), ..Owner::here(context.run) }.to_metadata(context.options), reason)
     };
     for (member, info) in owned.into_iter().rev() {
         let id = member.claim;
@@ -66,9 +93,10 @@ pub(super) fn release(context: &RunContext<'_>, pid: u32, started: Option<BootIn
             Some(left_ms @ 1..) => Op::Finish { id, left_ms, ttl_ms },
             _ => Op::Release { id, ttl_ms },
         };
-        let note = LogEntry { id: Some(id), limit: Some(info.limit), token: Some(info.token), ..lost.clone() };
-        let Ok(_) = store.apply(OpRequest::of_owner(&member.key, &op, Some(&note)), deadline).result else { return };
+        let note = LogEntry { id: Some(id), limit: Some(info.limit), token: Some(info.token), ..end.clone() };
+        store.apply(OpRequest::of_owner(&member.key, &op, Some(&note)), deadline).result.ok()?;
     }
 
     context.members.remove_closed_files();
+    Some(())
 }

@@ -82,7 +82,12 @@ fn apply(
             reporter.renewed(context, restored, lock.is_store_slow());
             return Some(Input::Renewed { sent, left });
         }
-        ClaimEvent::NotRenewed(error) => reporter.not_renewed(context, error),
+        ClaimEvent::NotRenewed(error) => {
+            reporter.not_renewed(context, error);
+            return Some(Input::NotRenewed);
+        }
+        // The keeper has released the claim itself.
+        ClaimEvent::Lost(..) if context.state.was_ended_by_keeper() => {}
         ClaimEvent::Lost(loss, status) => {
             context.state.note_status_at_loss(status);
             return Some(Input::Lost(loss));

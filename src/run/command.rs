@@ -2,15 +2,18 @@
 //!
 //! The event loops of `run` and `fence` share this, so that both treat signals and job control alike.
 
+mod direct;
 mod trace;
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::mem::take;
-use std::thread;
 use std::time::Duration;
+use std::{iter, thread};
 
 use nix::unistd::Pid;
 
+use self::direct::{Audience, DirectSignal, WITNESS_TIME};
 use self::trace::{CommandTrace, TREE};
 use super::events::Input;
 use super::supervisor::Supervisor;
@@ -20,7 +23,7 @@ use crate::keeper::{self, Keeper, KeeperEvent};
 use crate::key::Key;
 use crate::run::register::Register;
 use crate::signal::{self, Received, Signals};
-use crate::sys::proc;
+use crate::sys::{self, proc};
 
 /// How long the keeper may take to exit.
 const KEEPER_EXIT_TIMEOUT: Duration = Duration::from_millis(200);
@@ -41,6 +44,8 @@ pub(crate) struct SupervisedCommand {
     services: Option<StoppedServices>,
     /// What tells the command's daemons from its work, while they are neither counted nor signalled.
     spared: Option<CommandStart>,
+    /// Each signal whose last sending also went to processes of the command.
+    direct: BTreeMap<i32, DirectSignal>,
     trace: CommandTrace,
 }
 
@@ -55,6 +60,7 @@ impl SupervisedCommand {
             killed_at: Cell::new(None),
             services: None,
             spared: None,
+            direct: BTreeMap::new(),
             trace: CommandTrace::new(program, keepers_signal),
         }
     }
@@ -110,6 +116,41 @@ impl SupervisedCommand {
         }
     }
 
+    /// Reads the pending signals, and finds out who else has got them. That takes up to [`WITNESS_TIME`], but never
+    /// delays a step of the `supervisor`.
+    pub(crate) fn read_signals(&mut self, signals: &Signals, supervisor: &Supervisor) -> Vec<Received> {
+        let pending = || iter::from_fn(|| signals.read());
+        let mut all: Vec<_> = pending().collect();
+        let is_witnessed = |received: &Received| signal::witnessed() & sys::bit(received.signal) != 0;
+        let Some(keeper) = self.keeper.as_ref().filter(|keeper| keeper.is_witnessing()) else { return all };
+        // Take even a sighting that rlock has no signal for, or it would hide a later one.
+        if !all.iter().any(is_witnessed) && !keeper.has_sightings() {
+            return all;
+        }
+
+        let at = BootInstant::now();
+        thread::sleep(supervisor.deadline().map_or(WITNESS_TIME, |deadline| deadline.left().min(WITNESS_TIME)));
+        let mut seen = keeper.take_sightings();
+        all.extend(pending());
+        if keeper.guards_script() {
+            // A script has no witness, but a supervisor that signals the keeper has no reason to spare the script.
+            seen.witness = seen.keeper;
+        }
+
+        for received in all.iter().filter(|received| is_witnessed(received)) {
+            match Audience::of(received.signal, seen, || received.sender.is_some_and(direct::is_supervisor)) {
+                Some(audience) => self.direct.insert(received.signal, DirectSignal { at, audience }),
+                None => self.direct.remove(&received.signal),
+            };
+        }
+        all
+    }
+
+    /// Whether the last signal `number` has reached processes of the command directly.
+    pub(super) fn is_direct(&self, number: i32) -> bool {
+        self.direct.contains_key(&number)
+    }
+
     /// Handles a signal that concerns only rlock, and returns any other as an input for the supervisor.
     pub(crate) fn on_signal(&mut self, received: Received, supervisor: &Supervisor) -> Option<Input> {
         if received.signal == libc::SIGCHLD {
@@ -144,10 +185,14 @@ impl SupervisedCommand {
         Some(Input::Signal { number: received.signal, from_terminal, from_command })
     }
 
-    /// Sends the signal to the first process, and returns that process if rlock may not signal it.
+    /// Sends the signal to the first process, unless that has got it. Returns that process if rlock may not signal it.
     pub(crate) fn forward(&self, number: i32) -> Option<Survivor> {
         // The process may have ended, but it is not reaped yet, so its pid cannot have been reused.
         let first = self.first?;
+        if self.direct.get(&number).is_some_and(|direct| direct.has_reached_first(first)) {
+            crate::trace::step(|| format!("not forwarding {}, which pid {first} has got too", signal::name(number)));
+            return None;
+        }
         let not_permitted = child::signal(first, number);
         if not_permitted.is_none() {
             self.trace.on_sent(number, format_args!("pid {first}"));
@@ -181,10 +226,18 @@ impl SupervisedCommand {
         self.first.is_some_and(|first| proc::is_stopped(first) || supervisor.is_paused(BootInstant::now()))
     }
 
-    /// Signals all of the command's processes. Returns false if it gave up, to leave time for a KILL due at `kill_at`.
-    pub(crate) fn signal_tree(&self, number: i32, kill_at: Option<BootInstant>) -> bool {
+    /// Signals those of the command's processes that have not got the signal, and for which `is_due` holds. Returns
+    /// false if it gave up, to leave time for a KILL due at `kill_at`.
+    pub(crate) fn signal_tree(
+        &self,
+        number: i32,
+        kill_at: Option<BootInstant>,
+        mut is_due: impl FnMut(Pid) -> bool,
+    ) -> bool {
         let Some(tree) = self.tree() else { return true };
-        let is_sent = tree.signal_before(number, kill_at.unwrap_or(BootInstant::NEVER)).is_some();
+        let direct = self.direct.get(&number);
+        let is_due = |pid| !direct.is_some_and(|direct| direct.has_reached(pid)) && is_due(pid);
+        let is_sent = tree.signal_before(number, kill_at.unwrap_or(BootInstant::NEVER), is_due).is_some();
         if is_sent {
             self.trace.on_sent(number, TREE);
         }
@@ -230,7 +283,7 @@ impl SupervisedCommand {
     /// The number of the command's live processes, including descendants.
     pub(crate) fn count(&self) -> usize {
         match self.spared {
-            Some(_) => self.tree().map_or(0, |tree| tree.count(None)),
+            Some(_) => self.tree().map_or(0, |tree| tree.count()),
             None => self.keeper.as_ref().map_or(0, Keeper::count),
         }
     }

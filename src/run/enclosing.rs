@@ -47,11 +47,20 @@ impl OuterClaim {
         Some(self.info.ttl_ms).filter(|ttl_ms| *ttl_ms <= ms(timing::GREATEST_TTL))
     }
 
+    fn owner(&self) -> Owner {
+        Owner::from_members(self.info.metadata.as_deref().unwrap_or_default())
+    }
+
+    /// Whether an `acquire` that follows a CI job has made the claim.
+    pub(super) fn follows_job(&self) -> bool {
+        self.owner().ci_job.is_some()
+    }
+
     /// Waits until the renewer of a lost claim that follows a CI job has signalled the step and then closed the claim's
     /// file, at most until `deadline`. If this step failed first, the renewer would stop the next, which has
     /// `if: always()`.
     pub(super) fn await_renewer(&self, deadline: BootInstant) {
-        let owner = Owner::from_members(self.info.metadata.as_deref().unwrap_or_default());
+        let owner = self.owner();
         let Some(pid) = owner.ci_job.and(owner.pid).and_then(|pid| pid.try_into().ok()).map(Pid::from_raw) else {
             return;
         };

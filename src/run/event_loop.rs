@@ -21,18 +21,19 @@ use self::extension::Extension;
 use super::admission::Admission;
 use super::command::{SURVIVOR_TIMEOUT, SupervisedCommand};
 use super::context::RunContext;
+use super::enclosing::OuterClaim;
 use super::ending::Ending;
 use super::events::{Action, Input, Policy};
 use super::parent::Parent;
 use super::reporter::Reporter;
 use super::supervisor::Supervisor;
 use super::{after_kill, claim_events};
-use crate::child::Program;
-use crate::ci::JobProcesses;
+use crate::child::{Process, Program};
+use crate::ci::{JobProcesses, StoppedList};
 use crate::clock::BootInstant;
 use crate::exit::{Exit, ExitKind};
 use crate::history::Cause;
-use crate::keeper::{Keeper, KeeperEvent, StartFailure};
+use crate::keeper::{Keeper, KeeperEvent, StartFailure, StopReason};
 use crate::lock::handle::LockHandle;
 use crate::lock::lease::{Lease, LeaseConfig, Loss, OnLost};
 use crate::lock::message::ClaimCommand;
@@ -201,7 +202,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     }
 
     fn read_signals(&mut self) {
-        while let Some(received) = self.resources.signals.read() {
+        for received in self.resources.command.read_signals(&self.resources.signals, &self.supervisor) {
             if received.signal == libc::SIGCHLD
                 && let Some(parent) = &mut self.resources.parent
             {
@@ -209,7 +210,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             }
             if signal::is_stop(received.signal) {
                 self.hurry();
-                if self.leaves_signals_to_script() {
+                if self.leaves_to_script(received.signal) {
                     continue;
                 }
             }
@@ -250,7 +251,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
                 // and finds any survivors itself.
                 KeeperEvent::NotStarted(StartFailure::TooLate)
                 | KeeperEvent::Signalled { .. }
-                | KeeperEvent::Killed { .. } => Input::KeeperActed,
+                | KeeperEvent::Killed { .. } => self.keeper_acted(),
                 KeeperEvent::Gone => self.keeper_gone(),
             };
             self.feed(input);
@@ -343,6 +344,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             Action::Spawn => return self.spawn(),
             Action::ArmKeeper(deadlines) => {
                 let keeper = self.keeper()?;
+                keeper.set_renewal_due(self.supervisor.lease().and_then(Lease::lasting_renewal_due));
                 keeper.set_deadlines(deadlines, self.supervisor.lease().map(Lease::ends_at));
                 if self.context.state.is_spawned() {
                     keeper.resume();
@@ -467,10 +469,15 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     fn signal_tree(&self, number: i32) {
         let command = &self.resources.command;
         let is_lost = self.context.state.outcome() == ExitKind::Lost;
-        if is_lost && self.keeper().is_some_and(|keeper| !keeper.take_first_signal()) {
+        let is_cut_short = is_lost || self.context.state.outcome() == ExitKind::MaxRuntime;
+        if is_cut_short && self.keeper().is_some_and(|keeper| !keeper.take_first_signal()) {
             return;
         }
-        let is_sent = command.signal_tree(number, self.kill_at());
+        // The renewer of a CI job's lock stops the same processes.
+        let mut outer = self.context.members.configured().filter_map(|member| member.outer.as_ref());
+        let mut stopped = (is_lost && outer.any(OuterClaim::follows_job)).then(StoppedList::of_own_job).flatten();
+        let is_due = |pid| stopped.as_mut().zip(Process::of(pid)).is_none_or(|(list, process)| list.add(process));
+        let is_sent = command.signal_tree(number, self.kill_at(), is_due);
         if !is_sent && is_lost {
             // Signalling the tree took too long, so kill it now. The supervisor then sees the command end.
             command.kill_tree(BootInstant::now());
@@ -483,6 +490,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         let (Some(killed_at), Some(end)) = (self.resources.command.killed_at(), self.lost_lease_end) else { return };
         let is_exempt = self.context.run.on_lost == OnLost::Warn
             || self.keeper().is_some_and(Keeper::has_paused)
+            || self.context.state.was_ended_by_keeper()
             || self.reporter.has_reported_hidden();
         if killed_at > end && self.context.state.is_started() && !is_exempt {
             self.reporter.killed_late(self.context, killed_at.since(end));
@@ -511,7 +519,20 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     /// that processes have ended: the keeper's own message would arrive only after the release has begun.
     fn notice_cut_short(&mut self) {
         if self.context.state.outcome() != ExitKind::Lost && self.keeper().is_some_and(Keeper::has_cut_short) {
-            self.feed(Input::KeeperActed);
+            let input = self.keeper_acted();
+            self.feed(input);
+        }
+    }
+
+    /// The input that says why the keeper has stopped the command.
+    fn keeper_acted(&mut self) -> Input {
+        let Some(reason) = self.keeper().and_then(Keeper::stop_reason) else { return Input::KeeperActed(Loss::Late) };
+        self.context.state.on_ended_by_keeper();
+        match reason {
+            StopReason::Revoked => Input::KeeperActed(Loss::Revoked),
+            StopReason::Gone => Input::KeeperActed(Loss::Gone),
+            // The supervisor's own timer has expired too.
+            StopReason::Overrun => Input::Tick,
         }
     }
 

@@ -51,6 +51,8 @@ pub(crate) enum Input {
     NotObtained(Exit),
     /// The lease was renewed.
     Renewed { sent: BootInstant, left: Duration },
+    /// A renewal has failed.
+    NotRenewed,
     /// The number of processes and threads in the command's tree.
     TreeSize(usize),
     /// The store confirmed that the lease is lost.
@@ -69,8 +71,8 @@ pub(crate) enum Input {
     Stopped(i32),
     /// The command's first process ended.
     Ended(ChildStatus),
-    /// The keeper signalled or killed the command's processes, because rlock had not done so by the lease's deadline.
-    KeeperActed,
+    /// The keeper signalled or killed the command's processes for this loss, because rlock had not done so in time.
+    KeeperActed(Loss),
     /// The keeper has not paused the command's processes in time for `--on-lost pause`.
     NotPaused,
     /// The keeper is gone.

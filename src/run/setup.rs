@@ -8,7 +8,7 @@ use anyhow::Context as _;
 use nix::errno::Errno;
 use nix::sys::signal::{SigSet, Signal};
 
-use super::after_kill;
+use super::after_kill::RunClaims;
 use super::command::SupervisedCommand;
 use super::context::RunContext;
 use super::enclosing::OuterClaim;
@@ -85,6 +85,13 @@ impl OpenStore {
         })
     }
 
+    /// Makes the claim of `member` last as long as its processes, if the store can see them.
+    fn make_lasting(&mut self, member: &Member) {
+        if let Some(store) = self.store.liveness() {
+            store.make_lasting(member.claim);
+        }
+    }
+
     /// If the store detects a holder's death by the closing of a descriptor, makes this run keep the claim `id` alive
     /// too, adds that descriptor to `keep`, and returns true. Returns false if the claim is dead.
     fn join(&mut self, id: ClaimId, keep: &mut Vec<RawFd>) -> bool {
@@ -158,12 +165,13 @@ pub(super) fn start(
         pause,
         script,
         cancels_on_term,
+        max_runtime: run.max_runtime.map(|limit| (limit, context.kill_delay())),
     };
     let is_kept = run.keep_stderr && context.settings.store.options.log.entries > 0;
     let mut kept_stderr = is_kept.then(KeptStderr::new).transpose()?;
 
     let pid = std::process::id();
-    let fork = || Keeper::fork(spec, &|started| after_kill::release(context, pid, started));
+    let fork = || Keeper::fork(spec, &RunClaims { context, pid });
     let keeper = match &mut kept_stderr {
         Some(kept) => kept.with_streams(fork),
         None => fork(),
@@ -220,12 +228,13 @@ pub(super) fn create_members(
     let mut local_keys = Vec::new();
     for key in &run.keys {
         let mut member = configured.new_member(key, &mut keep)?;
+        configured.make_lasting(&member);
         if run.reenter {
             member.outer = context.enclosing.enter(key, &configured.store.name());
         }
         if let Some(outer) = &mut member.outer {
-            configured.join(outer.id, &mut keep);
-            stores.extend(add_turn(context, key, outer, &mut keep)?);
+            let is_lasting = configured.join(outer.id, &mut keep);
+            stores.extend(add_turn(context, key, outer, is_lasting, &mut keep)?);
         }
         member.claim_file = ClaimFile::create(member.claim);
         // A run that adopts a claim skips the queue of `--local-first`, whose runs may be waiting for that very claim.
@@ -253,11 +262,12 @@ pub(super) fn create_members(
 }
 
 /// Finds the parent's turn for `outer`, and adds the run's own turn to `context.members`. Returns the store of the
-/// turns, unless the run needs none.
+/// turns, unless the run needs none. The turn `is_lasting` if `outer` is.
 fn add_turn(
     context: &mut RunContext<'_>,
     key: &Key,
     outer: &mut OuterClaim,
+    is_lasting: bool,
     keep: &mut Vec<RawFd>,
 ) -> anyhow::Result<Option<OpenStore>> {
     // `acquire` cannot adopt, and the runs under a shared lock exclude nobody.
@@ -277,6 +287,9 @@ fn add_turn(
 
     keep.extend(joined);
     let member = store.new_member(key, keep)?;
+    if is_lasting {
+        store.make_lasting(&member);
+    }
     context.members.add(Member { claim_file: ClaimFile::create(member.claim), turn: Some(turn), ..member });
     Ok(Some(store))
 }

@@ -26,6 +26,8 @@ pub(super) struct RunState {
     ended: Option<BootInstant>,
     /// The release went unanswered, so the claims may hold for a while yet.
     may_still_hold: bool,
+    /// The keeper has stopped the command in place of rlock, under a lasting lease, and may have released the claims.
+    was_ended_by_keeper: bool,
     /// How the run ends; `None` while that is undecided.
     outcome: Option<ExitKind>,
     cause: Option<Cause>,
@@ -44,6 +46,7 @@ impl RunState {
             granted: None,
             ended: None,
             may_still_hold: false,
+            was_ended_by_keeper: false,
             outcome: None,
             cause: None,
             status_at_loss: None,
@@ -78,6 +81,10 @@ impl RunState {
 
     pub(super) fn may_still_hold(&self) -> bool {
         self.may_still_hold
+    }
+
+    pub(super) fn was_ended_by_keeper(&self) -> bool {
+        self.was_ended_by_keeper
     }
 
     /// How the run would end now. Ending without a decided outcome counts as an internal error.
@@ -150,6 +157,10 @@ impl RunState {
 
     pub(super) fn on_lost(&mut self) {
         self.outcome = Some(ExitKind::Lost);
+    }
+
+    pub(super) fn on_ended_by_keeper(&mut self) {
+        self.was_ended_by_keeper = true;
     }
 
     pub(super) fn on_overrun(&mut self) {

@@ -6,10 +6,14 @@
 //!
 //! A slow reader delays neither a kill nor the release. After the release rlock waits for the reader, unless the
 //! command was stopped. A run whose rlock is killed logs no stderr.
+//!
+//! Jenkins sends TERM to one process after another, and waits up to 5 s for each to exit. So on Jenkins the relay exits
+//! on its first TERM, after it has forked a successor.
 
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::{AsFd as _, AsRawFd as _, OwnedFd};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use nix::errno::Errno;
@@ -22,9 +26,10 @@ use nix::unistd::{Pid, close, dup2_stderr, dup2_stdout, read, write};
 
 use crate::clock::{BootInstant, poll_timeout};
 use crate::exit::{Error, ExitKind};
+use crate::sys::events::SignalReader;
 use crate::sys::socket::{message_pair, receive_message, send_message};
 use crate::sys::{self, proc};
-use crate::trace;
+use crate::{ci, trace};
 
 /// How many bytes of the end of stderr are kept.
 pub(super) const TAIL_BYTES: usize = 2048;
@@ -47,6 +52,8 @@ const STAYS: u8 = b'+';
 /// rlock's handle to the process that forwards the command's stderr for `--keep-stderr`.
 pub(super) struct StderrRelay {
     pid: Pid,
+    /// The pid of the relay's successor, or 0.
+    successor: &'static AtomicU64,
     socket: OwnedFd,
     /// The write end of the pipe for the command's stderr, until the keeper has inherited it.
     pipe: Option<OwnedFd>,
@@ -64,11 +71,12 @@ impl StderrRelay {
         let _ = sys::fs::chmod(&writer, Mode::from_bits_truncate(0o622));
         let (socket, theirs) = message_pair().map_err(cannot_start)?;
         let buffer = vec![0; LARGEST_PIPE];
+        let [successor] = sys::shared_words().map_err(cannot_start)?;
         let Some(pid) = sys::fork().map_err(cannot_start)? else {
             let relay = Relay { pipe: Some(reader), socket: Some(theirs), buffer, ..Relay::default() };
-            relay.run()
+            relay.run(successor)
         };
-        Ok(Self { pid, socket, pipe: Some(writer), is_asked: false })
+        Ok(Self { pid, successor, socket, pipe: Some(writer), is_asked: false })
     }
 
     /// Calls `fork` with stderr redirected to the relay. If stdout has the same reader, it is redirected too, to keep
@@ -90,7 +98,15 @@ impl StderrRelay {
 
     /// Whether somebody has sent TERM to the relay, which never unblocks it.
     pub(super) fn has_got_term(&self) -> bool {
-        proc::has_pending(self.pid, libc::SIGTERM)
+        proc::pending_signals(self.pid) & sys::bit(libc::SIGTERM) != 0 || self.current() != self.pid
+    }
+
+    /// The process that relays now.
+    fn current(&self) -> Pid {
+        i32::try_from(self.successor.load(Ordering::SeqCst))
+            .ok()
+            .filter(|pid| *pid != 0)
+            .map_or(self.pid, Pid::from_raw)
     }
 
     /// Fetches the end of the command's stderr from the relay. Later calls return `None`.
@@ -124,7 +140,7 @@ impl StderrRelay {
         while let Some(message) = self.receive(deadline) {
             if message.is_empty() {
                 // Ignore an error: the relay may have been reaped already.
-                let _ = waitpid(self.pid, None);
+                let _ = waitpid(self.current(), None);
             }
             if message.is_empty() || message == [STAYS] {
                 return true;
@@ -174,28 +190,35 @@ struct Relay {
     is_asked: bool,
     /// Our stderr is a pipe.
     is_to_pipe: bool,
+    /// On Jenkins, the descriptor that shows the first TERM. It is never read.
+    term: Option<SignalReader>,
     buffer: Vec<u8>,
     unwritten: VecDeque<u8>,
     tail: Vec<u8>,
 }
 
 impl Relay {
-    fn run(mut self) -> ! {
-        // Rename the process, so that killing rlock by name does not cut the output short.
-        let _ = sys::process::set_name(proc::RELAY_NAME);
-        let _ = proc::set_command_line(proc::RELAY_NAME);
+    fn run(mut self, successor: &AtomicU64) -> ! {
+        sys::process::rename(proc::RELAY_NAME);
         let own: Vec<_> = self.pipe.iter().chain(&self.socket).map(OwnedFd::as_raw_fd).collect();
         sys::spawn::close_inherited(&own);
         // Close stdin and stdout, so that the reader of rlock's stdout sees EOF when the command ends.
         let _ = [libc::STDIN_FILENO, libc::STDOUT_FILENO].map(close);
         self.is_to_pipe = fstat(io::stderr()).is_ok_and(|stat| stat.st_mode & libc::S_IFMT == libc::S_IFIFO);
+        self.term = ci::is_jenkins_step().then(|| SignalReader::new(&SIGTERM.into()).ok()).flatten();
         while self.pipe.is_some() || self.socket.is_some() || !self.unwritten.is_empty() {
-            self.step();
+            let has_got_term = self.step();
+            if has_got_term && let Ok(Some(pid)) = sys::fork() {
+                successor.store(pid.as_raw().unsigned_abs().into(), Ordering::SeqCst);
+                break;
+            }
+            self.term.take_if(|_| has_got_term);
         }
         sys::exit_now(0)
     }
 
-    fn step(&mut self) {
+    /// Handles the next event. Returns whether TERM has come.
+    fn step(&mut self) -> bool {
         let stderr = io::stderr();
         let data = if self.unwritten.is_empty() {
             self.pipe.as_ref().map(|pipe| PollFd::new(pipe.as_fd(), PollFlags::POLLIN))
@@ -207,11 +230,13 @@ impl Relay {
         // Watch for the reader closing stderr: the command's next write must then fail, as it would without rlock.
         let is_watched = self.is_to_pipe && self.pipe.is_some();
         let reader = is_watched.then(|| PollFd::new(stderr.as_fd(), PollFlags::empty()));
-        let mut fds: Vec<_> = data.into_iter().chain(socket).chain(reader).collect();
+        let term = self.term.as_ref().map(|term| PollFd::new(term.as_fd(), PollFlags::POLLIN));
+        let mut fds: Vec<_> = data.into_iter().chain(term).chain(socket).chain(reader).collect();
 
         // Ignore a failed poll: the next iteration polls again.
         let _ = poll(&mut fds, PollTimeout::NONE);
         let is_ready = has_data && fds[0].any() == Some(true);
+        let has_got_term = self.term.is_some() && fds[usize::from(has_data)].any() == Some(true);
         let is_reader_gone = is_watched && fds.last().and_then(PollFd::any) == Some(true);
 
         if is_ready && self.unwritten.is_empty() {
@@ -222,6 +247,7 @@ impl Relay {
             self.pipe = None;
         }
         self.answer();
+        has_got_term
     }
 
     fn read(&mut self) {

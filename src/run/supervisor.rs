@@ -102,14 +102,19 @@ impl Supervisor {
 
     /// When the next [`Input::Tick`] is due.
     pub(crate) fn wake_at(&self) -> Option<BootInstant> {
-        let lease = if self.stage.has_command() { self.lease.as_ref().and_then(Lease::next_at) } else { None };
         let stage = match self.stage {
             Stage::Draining { count_at: at } | Stage::Late { until: at } | Stage::Lingering { retry_at: at } => {
                 Some(at)
             }
             _ => None,
         };
-        [lease, stage, self.overrun_at(), self.kill_at()].into_iter().flatten().min()
+        stage.into_iter().chain(self.deadline()).min()
+    }
+
+    /// When the next step is due that must not be late.
+    pub(super) fn deadline(&self) -> Option<BootInstant> {
+        let lease = if self.stage.has_command() { self.lease.as_ref().and_then(Lease::next_at) } else { None };
+        [lease, self.overrun_at(), self.kill_at()].into_iter().flatten().min()
     }
 
     /// When `--max-runtime` expires. It stops applying once the command's first process has ended, unless rlock waits
@@ -195,10 +200,11 @@ impl Supervisor {
                 self.finish(Some(Action::Abandon));
             }
             Input::Renewed { sent, left } => self.renewed(sent, left, now),
+            Input::NotRenewed => self.renewal_failed(now),
             Input::TreeSize(tasks) => self.tree_counted(tasks, now),
             Input::Lost(loss) => self.lost(loss, now),
             Input::Released => self.finish(None),
-            Input::ThreadGone => self.thread_gone(),
+            Input::ThreadGone => self.thread_gone(now),
             Input::Started if self.stage == Stage::Starting => self.started(),
             Input::NotStarted(code) if self.stage == Stage::Starting => {
                 self.exit = Exit::Code(code);
@@ -207,9 +213,9 @@ impl Supervisor {
             Input::Ended(status) if matches!(self.stage, Stage::Starting | Stage::Running) => self.ended(status, now),
             // The keeper has signalled the command because rlock was late. Send no second signal, but KILL must follow
             // even if a renewal was in flight.
-            Input::KeeperActed => {
-                self.mark_lost(Loss::Late).signalled = true;
-                self.lost(Loss::Late, now);
+            Input::KeeperActed(loss) => {
+                self.mark_lost(loss).signalled = true;
+                self.lost(loss, now);
             }
             Input::NotPaused => self.lost(Loss::Late, now),
             Input::KeeperGone => self.keeper_gone(now),
@@ -282,6 +288,13 @@ impl Supervisor {
         }
         if matches!(self.stage, Stage::Late { .. }) && lease.is_held(now) {
             self.spawn(now);
+        }
+    }
+
+    fn renewal_failed(&mut self, now: BootInstant) {
+        if let Some(lease) = self.lease.as_mut().filter(|lease| lease.is_lasting()) {
+            lease.renewal_failed(now);
+            self.actions.push(Action::ArmKeeper(lease.deadlines()));
         }
     }
 
@@ -528,7 +541,8 @@ impl Supervisor {
 
     /// Handles the death of the thread that talks to the store. Nothing renews the lease any more, so the command is
     /// stopped and the lease expires.
-    fn thread_gone(&mut self) {
+    fn thread_gone(&mut self, now: BootInstant) {
+        self.renewal_failed(now);
         self.skip_release = true;
         if matches!(self.stage, Stage::Acquiring | Stage::Deferred | Stage::Late { .. } | Stage::Releasing) {
             self.finish(self.spawned_at.is_none().then_some(Action::Abandon));

@@ -130,6 +130,10 @@ pub trait Liveness {
     /// Creates the descriptor that keeps a new claim alive. Must be called before the keeper is forked.
     fn register(&mut self, id: ClaimId) -> Option<BorrowedFd<'_>>;
 
+    /// Makes a registered claim hold while its processes live, however late they renew it, unless it is revoked. Its
+    /// grants and renewals then have ten years added to what is left.
+    fn make_lasting(&mut self, id: ClaimId);
+
     /// Opens a descriptor with which this process keeps an adopted claim alive.
     fn register_adopter(&mut self, id: ClaimId) -> Option<BorrowedFd<'_>>;
 }

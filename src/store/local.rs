@@ -21,6 +21,7 @@ mod client;
 mod doctor;
 mod history;
 mod inspect;
+mod lasting;
 mod layout;
 mod mirror;
 mod once;
@@ -221,6 +222,10 @@ impl Backend for Local {
 impl Liveness for Local {
     fn register(&mut self, id: ClaimId) -> Option<BorrowedFd<'_>> {
         self.create_fifo(id)
+    }
+
+    fn make_lasting(&mut self, id: ClaimId) {
+        self.claim_state_mut(id).is_lasting = true;
     }
 
     fn register_adopter(&mut self, id: ClaimId) -> Option<BorrowedFd<'_>> {

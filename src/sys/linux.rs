@@ -2,6 +2,7 @@
 
 pub(crate) mod byte_locks;
 pub(crate) mod clock;
+pub(crate) mod command_line;
 pub(crate) mod descriptors;
 pub(crate) mod errno;
 pub(crate) mod events;
@@ -15,6 +16,7 @@ pub(crate) mod signals;
 pub(crate) mod socket;
 pub(crate) mod spawn;
 mod threads;
+pub(crate) mod witness;
 
 pub use self::events::sigcont_on_hangup;
 pub use self::fs::{rename_new, set_file_lock};

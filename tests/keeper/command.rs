@@ -91,9 +91,9 @@ fn the_keeper_holds_nothing_of_the_command() {
     let mut held = parent.held_by_the_keeper();
     held.retain(|target| target != "/dev/null");
     held.sort();
-    assert_eq!(held.len(), 3, "{held:?}");
-    assert_eq!(held[0], "anon_inode:[signalfd]");
-    assert!(held[1].starts_with("pipe:") && held[2].starts_with("socket:"), "{held:?}");
+    assert_eq!(held.len(), 4, "{held:?}");
+    assert_eq!(held[..2], ["anon_inode:[signalfd]"; 2], "its own and the witness's");
+    assert!(held[2].starts_with("pipe:") && held[3].starts_with("socket:"), "{held:?}");
 }
 
 fn the_environment_is_exact() {

@@ -49,8 +49,9 @@ fn start(signals: &Signals, argv: Vec<OsString>) -> Result<Keeper, Error> {
         pause: None,
         script: None,
         cancels_on_term: false,
+        max_runtime: None,
     };
-    let keeper = Keeper::fork(spec, &|_| ())?;
+    let keeper = Keeper::fork(spec, &())?;
     keeper.wait_ready()?;
     Ok(keeper)
 }

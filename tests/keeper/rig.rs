@@ -237,12 +237,12 @@ impl Parent {
         promptly("the keeper waits", || state(self.keeper) == Some('S'));
     }
 
-    /// The rig's live processes, recognised by their working directory.
+    /// The rig's live processes but the witness, recognised by their working directory.
     pub(crate) fn processes(&self) -> Vec<Pid> {
         let all = fs::read_dir("/proc").unwrap().flatten();
         let here = all.filter(|name| fs::read_link(name.path().join("cwd")).is_ok_and(|cwd| cwd == self.path()));
         here.filter_map(|name| name.file_name().to_str()?.parse().ok().map(Pid::from_raw))
-            .filter(|pid| alive(*pid))
+            .filter(|pid| alive(*pid) && !is_witness(*pid))
             .collect()
     }
 }
@@ -266,6 +266,10 @@ pub(crate) fn pid_of(number: &(impl ToString + ?Sized)) -> Pid {
 }
 
 /// A process's state letter, if the process exists.
+fn is_witness(pid: Pid) -> bool {
+    fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name == b"signal-witness\n")
+}
+
 pub(crate) fn state(pid: Pid) -> Option<char> {
     kit::state(&pid.to_string())
 }

@@ -1,5 +1,5 @@
 /* Preloaded into a process, shifts its wall clock by the 64-bit count of nanoseconds in the file RLOCK_TEST_CLOCK.
-   The dates of files shift with it, so that each file keeps its real age.
+   The dates of files shift with it, so that each file keeps its real age. A second count shifts CLOCK_BOOTTIME.
    If RLOCK_TEST_SLOW_FROM is set, CLOCK_BOOTTIME and its timers run SLOWER times slower from that nanosecond on.
    RLOCK_TEST_HOST replaces the name of the host. Name lookups hang while the file RLOCK_TEST_NO_RESOLVER exists.
    (libfaketime does not start under jemalloc, which reads the clock before initialisation is complete.) */
@@ -54,6 +54,9 @@ int clock_gettime(clockid_t id, struct timespec *now) {
     if (done == 0 && (id == CLOCK_REALTIME || id == CLOCK_REALTIME_COARSE)) {
         *now = shifted(*now);
     }
+    if (done == 0 && moved && id == CLOCK_BOOTTIME) {
+        *now = from_ns(to_ns(*now) + moved[1]);
+    }
     if (done == 0 && slow_from && id == CLOCK_BOOTTIME) {
         *now = from_ns(slow_from + (to_ns(*now) - slow_from) / SLOWER);
     }
@@ -61,8 +64,22 @@ int clock_gettime(clockid_t id, struct timespec *now) {
 }
 
 /* rlock sets only absolute timers on CLOCK_BOOTTIME, and a zero disarms one. */
+static struct itimerspec unshifted(struct itimerspec wanted) {
+    if (moved && moved[1] && to_ns(wanted.it_value) != 0) {
+        long long ns = to_ns(wanted.it_value) - moved[1];
+        wanted.it_value = from_ns(ns > 0 ? ns : 1);
+    }
+    return wanted;
+}
+
+int timer_settime(timer_t timer, int flags, const struct itimerspec *restrict wanted, struct itimerspec *restrict old) {
+    struct itimerspec real = unshifted(*wanted);
+    __typeof__(timer_settime) *set = dlsym(RTLD_NEXT, "timer_settime");
+    return set(timer, flags, &real, old);
+}
+
 int timerfd_settime(int timer, int flags, const struct itimerspec *wanted, struct itimerspec *old) {
-    struct itimerspec real = *wanted;
+    struct itimerspec real = unshifted(*wanted);
     if (slow_from && to_ns(wanted->it_value) > slow_from) {
         real.it_value = from_ns(slow_from + (to_ns(wanted->it_value) - slow_from) * SLOWER);
     }

@@ -6,6 +6,7 @@ use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use rlock::clock::BootInstant;
 
@@ -69,6 +70,13 @@ impl Clocks {
 
     pub fn set_shared(&self, now_ms: u64) {
         set(&self.dir.path().join("shared"), now_ms);
+    }
+
+    /// Moves the shared wall clock and boot clock to `time` ahead of the real ones, as a sleep of the host does.
+    pub fn sleep_shared(&self, time: Duration) {
+        let ahead_ns = i64::try_from(time.as_nanos()).unwrap().to_ne_bytes();
+        let file = File::options().write(true).open(self.dir.path().join("shared")).unwrap();
+        file.write_all_at(&[ahead_ns, ahead_ns].concat(), 0).unwrap();
     }
 
     fn with_clock(&self, clock: &Path, mut command: Cmd) -> Cmd {

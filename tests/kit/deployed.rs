@@ -1,6 +1,6 @@
 //! The store under the tests that every store must pass.
 
-use crate::{Directory, Redis, TestStore};
+use crate::{Directory, Fixture, Redis, TestStore};
 
 /// The value of `RLOCK_DEPLOYMENT`. `scripts/deployments.sh` lists the names.
 pub(crate) fn deployment_name() -> String {
@@ -9,6 +9,13 @@ pub(crate) fn deployment_name() -> String {
 
 /// The store that `RLOCK_DEPLOYMENT` names, by default a directory.
 pub struct Deployed(Box<dyn TestStore + Send>);
+
+impl Fixture<Deployed> {
+    /// For a test in which a stopped run loses its lease. On the local store it never does, so Redis takes its place.
+    pub fn on_server() -> Self {
+        Self::at(Deployed(Box::new(Redis::start())))
+    }
+}
 
 impl TestStore for Deployed {
     fn detects_death() -> bool {

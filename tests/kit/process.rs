@@ -179,6 +179,15 @@ impl Running {
         children(&self.pid().to_string()).remove(0)
     }
 
+    /// The pid of the command's first process, once it is forked. The keeper's other child does not send SIGCHLD.
+    pub fn command(&self) -> Option<String> {
+        let exit_signal = |pid: &str| {
+            let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+            stat.rsplit(')').next()?.split_whitespace().nth(35)?.parse().ok()
+        };
+        children(&self.keeper()).into_iter().find(|pid| exit_signal(pid) == Some(Signal::SIGCHLD as i32))
+    }
+
     /// Kills rlock and leaves its claims in the store, as the failure of its host would. The keeper releases nothing
     /// whose claim file is closed, and killing it too would be a race.
     pub fn crash(&self) {

@@ -60,12 +60,15 @@ impl Process {
     /// Whether the process is an interactive shell: it has neither `-c` nor a script, and either was given `-i` or does
     /// job control (and therefore ignores Ctrl-Z).
     fn is_interactive_shell(self) -> bool {
-        let is_shell = |name: &str| SHELLS.split(' ').any(|shell| shell == name);
-        let Some(stat) = self.stat().filter(|stat| is_shell(&stat.comm) && !stat.is_fork()) else { return false };
+        let Some(stat) = self.stat().filter(|stat| is_shell_name(&stat.comm) && !stat.is_fork()) else { return false };
         let arguments = proc::arguments_of(self.pid);
         let has_job_control = stat.has_terminal && stat.group == self.pid && stat.ignores(libc::SIGTSTP);
         (has_job_control || has_flag(&arguments, 'i')) && !has_commands(&arguments)
     }
+}
+
+pub(crate) fn is_shell_name(name: &str) -> bool {
+    SHELLS.split(' ').any(|shell| shell == name)
 }
 
 /// Whether a shell was given this one-letter option.

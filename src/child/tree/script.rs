@@ -216,10 +216,10 @@ impl Script {
     }
 
     /// Sends `signal`, then CONT. Returns the processes that we may not signal, or `None` at the `deadline`.
-    pub(super) fn signal(&self, signal: i32, deadline: BootInstant) -> Option<Vec<Survivor>> {
+    pub(super) fn signal(&self, mut signal: impl FnMut(Pid) -> i32, deadline: BootInstant) -> Option<Vec<Survivor>> {
         let mut survivors = Vec::new();
         let mut send = |process: Process| {
-            let sent = process.send(signal);
+            let sent = process.send(signal(process.pid));
             process.send(libc::SIGCONT);
             if sent == Some(SurvivalReason::NotPermitted) {
                 survivors.push(Survivor::of(process.pid, SurvivalReason::NotPermitted));

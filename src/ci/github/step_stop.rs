@@ -4,7 +4,6 @@
 //! tunnel to the store, are spared. So is every later step: once one has failed, only those with `if: always()` follow.
 //! The renewers of the job's other locks spare those too, so each is told which step has failed.
 
-use std::env;
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -12,7 +11,7 @@ use std::path::Path;
 
 use nix::unistd::Pid;
 
-use super::{GitHubJob, MARKER, SENTINEL_NAME, directory_in, kill};
+use super::{GitHubJob, MARKER, SENTINEL_NAME, StoppedList, kill};
 use crate::child::{Family, Process};
 use crate::ci::lineage;
 use crate::claim::ClaimId;
@@ -25,8 +24,6 @@ use crate::text::escape;
 
 /// The runner fails a step whose file of outputs has a line without `=`, whatever the step's exit code.
 const INVALID_OUTPUT: &str = "\nrlock has stopped this step, since the lease is lost\n";
-/// The file in the job's directory that lists the processes that a renewer has signalled.
-const STOPPED: &str = ".rlock.stopped";
 
 /// One stop of a job's work.
 pub(crate) struct StepStop<'a> {
@@ -84,21 +81,16 @@ impl<'a> StepStop<'a> {
         }
     }
 
-    /// Sends `signal` to the work, and CONT so that a stopped process can handle it.
+    /// Sends `signal` to the work that has not got it, and CONT so that a stopped process can handle it.
     pub(crate) fn signal(&mut self, signal: i32) {
         self.collect(&|_| ());
-        self.list_as_stopped();
-        for process in &self.known {
+        // List all before signalling any, since a trap reads the list.
+        let mut stopped = StoppedList::read(&self.job.directory);
+        let new: Vec<_> = self.known.iter().filter(|process| stopped.add(**process)).collect();
+        for process in new {
             process.send(signal);
             process.send(libc::SIGCONT);
         }
-    }
-
-    /// Best effort: without the list, a trap waits for the job's lock until it gets KILL.
-    fn list_as_stopped(&self) {
-        let lines: Vec<_> = self.known.iter().map(|process| format!("{process}\n")).collect();
-        let file = File::options().create(true).append(true).open(self.job.directory.join(STOPPED));
-        let _ = file.and_then(|mut file| file.write_all(lines.concat().as_bytes()));
     }
 
     /// Sends KILL to the work. Each process is stopped first, so that it cannot hide a new child by dying.
@@ -147,12 +139,9 @@ pub(crate) fn is_kept_for_own_step(claim: ClaimId) -> bool {
     is_being_stopped() && barred_owner().is_some_and(|owner| owner.ci_job.is_some())
 }
 
-/// Whether a renewer has signalled this process or an ancestor.
+/// Whether this process or an ancestor was signalled for a lost lease.
 fn is_being_stopped() -> bool {
-    let Some(directory) = directory_in(|name| env::var_os(name)) else { return false };
-    let Ok(list) = fs::read_to_string(Path::new(&directory).join(STOPPED)) else { return false };
-    let stopped: Vec<_> = list.lines().filter_map(Process::parse).collect();
-    lineage().filter_map(Process::of).any(|process| stopped.contains(&process))
+    StoppedList::of_own_job().is_some_and(|list| lineage().filter_map(Process::of).any(|process| list.has(process)))
 }
 
 fn append(path: &Path, text: &str) {

@@ -7,6 +7,7 @@ use nix::unistd::{Pid, dup2_stderr};
 
 use crate::child::Script;
 use crate::child::script_stderr::{Announcement, StderrWatch};
+use crate::keeper::StopReason;
 
 /// How long a blocked stderr may delay the keeper's release of the lock.
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(200);
@@ -38,8 +39,14 @@ impl Announcer {
         self.print(&format!("rlock (pid {rlock}) was killed; the command is killed with it"));
     }
 
-    pub(super) fn print_stopped(&mut self, rlock: Pid) {
-        self.print(&format!("rlock (pid {rlock}) is stopped and cannot renew the lease, so the command is ended"));
+    pub(super) fn print_stopped(&mut self, rlock: Pid, reason: Option<StopReason>) {
+        let why = match reason {
+            None => "cannot renew the lease",
+            Some(StopReason::Revoked) => "somebody ran force-release",
+            Some(StopReason::Gone) => "the lease is lost",
+            Some(StopReason::Overrun) => "--max-runtime is over",
+        };
+        self.print(&format!("rlock (pid {rlock}) is stopped and {why}, so the command is ended"));
     }
 
     fn print(&mut self, text: &str) {

@@ -9,7 +9,6 @@ use std::time::Duration;
 use super::{KeeperProcess, KillState};
 use crate::child::{HIDDEN, Script, SurvivalReason, Survivor};
 use crate::clock::BootInstant;
-use crate::exit::ExitKind;
 use crate::keeper::KeeperEvent;
 use crate::sys::{self, proc};
 use crate::timing;
@@ -44,7 +43,7 @@ impl KeeperProcess {
         if self.is_orphaned && !self.shared.is_left() {
             self.announcer.print_killed(self.rlock);
         } else if !self.is_orphaned && !self.shared.is_suspended() && proc::is_stopped(self.rlock) {
-            self.announcer.print_stopped(self.rlock);
+            self.announcer.print_stopped(self.rlock, self.shared.stop_reason());
         }
     }
 
@@ -55,7 +54,7 @@ impl KeeperProcess {
         if !self.shared.take_first_signal() {
             return;
         }
-        match self.tree.signal_before(self.spec.signal, kill_at) {
+        match self.tree.signal_before(self.spec.signal, kill_at, |_| true) {
             Some(survivors) => self.emit(KeeperEvent::Signalled { left: capped(survivors) }),
             None => self.kill_tree(None),
         }
@@ -103,14 +102,14 @@ impl KeeperProcess {
         }
 
         // A child that is alive but no survivor may be one that needs no lock.
-        if self.is_orphaned && (!self.has_live_process() || survivors.is_empty() && self.tree.count(None) == 0) {
+        if self.is_orphaned && (!self.has_live_process() || survivors.is_empty() && self.tree.count() == 0) {
             return shared.set_empty();
         }
         let is_over =
             survivors.iter().all(|left| left.why == SurvivalReason::NotPermitted || left.pid == HIDDEN.as_raw());
         // With unkillable survivors, exit only once the lease has expired, so that the key cannot pass on earlier.
         if self.is_orphaned && is_over && !survivors.is_empty() && shared.lease_left().is_zero() {
-            sys::exit_now(ExitKind::Ok.number().into());
+            self.exit();
         }
 
         if survivors.is_empty() && !self.is_orphaned {

@@ -22,8 +22,7 @@ impl KeeperProcess {
     pub(super) fn spawn(&mut self, environment: &Environment) -> Result<(), StartFailure> {
         // Arm the timer first: we could be stopped together with the command as soon as it exists.
         self.arm_timer();
-        let is_late = || self.is_too_late_to_start();
-        if is_late() {
+        if self.is_too_late_to_start() {
             return Err(StartFailure::TooLate);
         }
         if self.spec.script.is_some() {
@@ -46,10 +45,14 @@ impl KeeperProcess {
 
         // The start moves us out of the command's session.
         let services = self.shared.services();
-        let (pid, is_killed) = launch.start((&reader, writer), self.socket.as_fd(), is_late)?;
-        self.begin_guarding(&[reader.as_raw_fd()]);
+        self.start_witness();
+        let witness = self.shared.witness();
+        let (pid, is_killed) = launch.start((&reader, writer), self.socket.as_fd(), || self.is_too_late_to_start())?;
+        self.tree =
+            Tree::below(getpid()).keeping([pid]).without(witness.as_slice()).noting(Some(services.of_command(pid)));
+        let exec_pipe = reader.as_raw_fd();
         self.first = Some(FirstProcess { pid, state: FirstState::Starting(reader) });
-        self.tree = Tree::below(getpid()).keeping([pid]).noting(Some(services.of_command(pid)));
+        self.begin_guarding(&[exec_pipe]);
 
         if is_killed {
             // Report the kill unconditionally: the child may be dead already, so `kill_tree` could find no process.
@@ -64,8 +67,8 @@ impl KeeperProcess {
     fn guard_script(&mut self) {
         // Start a new session. Ignore the error: `setsid` fails only for a process group leader.
         let _ = setsid();
-        self.begin_guarding(&[]);
         self.first = Some(FirstProcess { pid: getpid(), state: FirstState::Ended });
+        self.begin_guarding(&[]);
         self.emit(KeeperEvent::Started { pid: getpid().as_raw() });
         self.emit(KeeperEvent::Ended(ChildStatus::Code(0)));
     }
@@ -76,18 +79,25 @@ impl KeeperProcess {
         let _ = sys::raise_priority();
         self.spawned_at = Some(BootInstant::now());
         self.survey_at = (!self.shared.lease_left().is_zero()).then(|| BootInstant::now() + SURVEY_EVERY);
+        self.stand_in.plan_check();
+        self.begin_witnessing();
         self.close_inherited(keep);
     }
 
     fn is_too_late_to_start(&self) -> bool {
         let Some(deadlines) = self.shared.deadlines() else { return false };
+        // The deadlines of a lasting lease are far away, but somebody may have revoked it while we were stopped.
+        if self.shared.renewal_due().is_some() {
+            return self.shared.lease_left().is_zero();
+        }
         BootInstant::now() >= deadlines.signal_at.unwrap_or(deadlines.kill_at)
     }
 
     /// Closes the descriptors that only the command needs: a pipe must close when the command exits, not when we do.
     fn close_inherited(&self, keep: &[RawFd]) {
         let own = [self.socket.as_fd(), self.liveness_pipe.as_fd(), self.signals.as_fd()].map(|fd| fd.as_raw_fd());
-        sys::spawn::close_inherited(&[&own, keep, &self.spec.keep[..]].concat());
+        let witness = self.witness.as_ref().map(|witness| witness.descriptor);
+        sys::spawn::close_inherited(&[&own, keep, witness.as_slice(), &self.spec.keep[..]].concat());
         let null = OpenOptions::new().read(true).write(true).open("/dev/null");
         // Without /dev/null, any descriptor that no other process waits on can replace the standard streams.
         let placeholder = null.as_ref().map_or(self.signals.as_fd(), AsFd::as_fd);

@@ -64,6 +64,7 @@ pub enum RunNotice<'a> {
     MayStayHeld { claims: &'a ClaimList, ttl: Duration, after_outage: Option<Duration> },
     ServicesStopped(&'a [String]),
     SuspendedUnguarded(Duration),
+    SuspendedHolding,
     KilledLateUnpaused(Duration),
 }
 
@@ -92,6 +93,7 @@ impl RunNotice<'_> {
             Self::LostTooOften { on_lost } => lost_too_often(on_lost),
             Self::Suspended(left) => suspended(left, "the command will be stopped"),
             Self::SuspendedUnguarded(left) => suspended(left, "the command will go on without it (--on-lost warn)"),
+            Self::SuspendedHolding => "suspended; the lock stays held, so other runs wait".into(),
             Self::Pause(notice) => notice.text(hint),
             Self::Overran(run) => overran(run),
             Self::KeeperGone { is_spawned } => keeper_gone(is_spawned),

@@ -3,6 +3,7 @@
 use super::EventLoop;
 use crate::claim::Limit;
 use crate::clock::BootInstant;
+use crate::history::Cause;
 use crate::report::RunNotice;
 use crate::run::claim_output;
 use crate::run::events::{Action, Input};
@@ -89,8 +90,16 @@ impl EventLoop<'_, '_> {
         }
     }
 
-    /// Whether a `hold` ignores stop signals. With `--no-forward`, the sender is expected to signal the script itself.
-    pub(super) fn leaves_signals_to_script(&self) -> bool {
-        self.context.work.script().is_some() && !self.context.run.forward && self.supervisor.is_holding_tree()
+    /// Whether a `hold` leaves this stop signal to its script, which has got it too, or should have with
+    /// `--no-forward`. The script then has all the time that its sender allows.
+    pub(super) fn leaves_to_script(&mut self, number: i32) -> bool {
+        if self.context.work.script().is_none() || !self.supervisor.is_holding_tree() {
+            return false;
+        }
+        let is_direct = self.resources.command.is_direct(number);
+        if is_direct && self.context.run.forward {
+            self.context.state.note_cause(Cause::Stopped);
+        }
+        is_direct || !self.context.run.forward
     }
 }

@@ -47,6 +47,7 @@ impl Reporter {
         }
         if let Some(left) = lease.and_then(Lease::resume_by).map(BootInstant::left) {
             let notice = match context.run.on_lost {
+                _ if lease.is_some_and(Lease::is_lasting) => RunNotice::SuspendedHolding,
                 OnLost::Terminate | OnLost::Kill => RunNotice::Suspended(left),
                 OnLost::Pause(_) => RunNotice::Pause(PauseNotice::Suspended(left)),
                 OnLost::Warn => RunNotice::SuspendedUnguarded(left),

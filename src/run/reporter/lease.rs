@@ -120,6 +120,7 @@ impl Reporter {
         let keep = context.run.hold_at_least.is_some();
         match release {
             Release::Done => {}
+            Release::NotOurs if context.state.was_ended_by_keeper() => {}
             Release::Kept { until_ms } => {
                 self.report.kept_until_at = Some(instant(*until_ms));
                 self.log(context, RunNotice::Kept { until_ms: *until_ms });

@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn a_paused_tree_gets_no_signal_but_kill() {
-        for input in [Input::NotPaused, Input::Lost(Loss::Gone), Input::KeeperActed] {
+        for input in [Input::NotPaused, Input::Lost(Loss::Gone), Input::KeeperActed(Loss::Late)] {
             assert!(matches!(paused().next(input, at(40_000))[..], [Action::SayLost(_), Action::KillTree { .. }]));
         }
         let mut run = paused();

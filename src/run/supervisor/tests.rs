@@ -406,7 +406,10 @@ fn after_the_keepers_signal_kill_follows_although_a_renewal_was_in_flight() {
     let mut run = running(OnLost::Terminate);
     run.next(Input::Renewed { sent: at(20_000), left: TTL }, at(24_390));
     let deadlines = Some(Deadlines { signal_at: None, kill_at: at(29_450) });
-    assert_eq!(run.next(Input::KeeperActed, at(24_450)), [Action::SayLost(Loss::Late), Action::ArmKeeper(deadlines)]);
+    assert_eq!(
+        run.next(Input::KeeperActed(Loss::Late), at(24_450)),
+        [Action::SayLost(Loss::Late), Action::ArmKeeper(deadlines)]
+    );
     run.next(Input::Renewed { sent: at(25_000), left: TTL }, at(25_001));
     assert!(matches!(run.next(Input::Tick, at(29_450))[..], [Action::KillTree { .. }]));
 }

@@ -23,6 +23,8 @@ pub(super) struct ClaimState {
     pub(super) fifo: Option<OwnFifo>,
     /// The FIFO of an adopted claim, held open to keep it alive. It is never read: wake-ups are for its creator.
     pub(super) joined: Option<OwnedFd>,
+    /// Whether the claim's creator wants it to hold for as long as its FIFO is open.
+    pub(super) is_lasting: bool,
     /// The last acquire request left the claim in the queue.
     is_waiting: bool,
     pub(super) hint: SlotHint,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::client::key_dir::{DirAccess, KeyDir, key_in, name_of};
 use super::layout::newer::NewerState;
 use super::layout::{Decoded, queue};
-use super::{Local, builds, history};
+use super::{Local, builds, history, lasting};
 use crate::claim::{Entry, State};
 use crate::clock::{self, BootInstant};
 use crate::key::Key;
@@ -50,6 +50,7 @@ impl Local {
     }
 
     /// The holders in the state file of `key`, even if their leases have expired, and whether each is known to be dead.
+    /// A live one that is lasting keeps its distant expiry.
     pub(super) fn stored_holders(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<(Entry, bool)>> {
         let host = self.host()?;
         let Some(key_dir) = self.lock(&name_of(key), DirAccess::Read, deadline)? else { return Ok(Vec::new()) };
@@ -59,8 +60,11 @@ impl Local {
         };
         let store_ms = saved.now_us(&host) / 1000;
         let mut holders = saved.state.holders;
+        lasting::expire_unseen(&mut holders, &fifos, store_ms);
+        let is_dead = |held: &Entry| held.process && fifos.is_dead(held.id);
+        holders.iter_mut().filter(|held| is_dead(held)).for_each(|held| _ = lasting::make_timed(held));
         to_wall_clock(&mut holders, store_ms, clock::wall_ms());
-        Ok(holders.iter().map(|held| (held.clone(), held.process && fifos.is_dead(held.id))).collect())
+        Ok(holders.iter().map(|held| (held.clone(), is_dead(held))).collect())
     }
 
     pub(super) fn has_damaged_state_file(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<bool> {
@@ -116,9 +120,10 @@ impl Local {
         drop(key_dir);
 
         let State { last_token: token, mut holders, mut queue, tombstones } = saved.state;
+        lasting::expire_unseen(&mut holders, &fifos, store_ms);
         for entries in [&mut holders, &mut queue] {
             entries.retain(|entry| entry.until_ms > store_ms && !(entry.process && fifos.is_dead(entry.id)));
-            to_wall_clock(entries, store_ms, now_ms);
+            for_display(entries, store_ms, now_ms);
         }
         let revocations = tombstones
             .iter()
@@ -129,8 +134,16 @@ impl Local {
     }
 }
 
-/// Converts store times for display, given both clocks at one instant: they differ once the wall clock has been set.
-pub(super) fn to_wall_clock(entries: &mut [Entry], store_ms: u64, wall_ms: u64) {
+/// Gives `entries` their real times, by the wall clock.
+pub(super) fn for_display(entries: &mut [Entry], store_ms: u64, wall_ms: u64) {
+    for entry in &mut *entries {
+        lasting::make_timed(entry);
+    }
+    to_wall_clock(entries, store_ms, wall_ms);
+}
+
+/// Converts store times, given both clocks at one instant: they differ once the wall clock has been set.
+fn to_wall_clock(entries: &mut [Entry], store_ms: u64, wall_ms: u64) {
     for ms in entries.iter_mut().flat_map(|entry| [&mut entry.since_ms, &mut entry.until_ms]) {
         *ms = wall_ms.saturating_add(*ms).saturating_sub(store_ms);
     }

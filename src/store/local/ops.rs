@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use super::Local;
 use super::builds::{admits_build, has_build};
 use super::claim_state::ClaimState;
 use super::client::key_dir::{DirAccess, KeyDir, name_of};
 use super::history::{self, FullLog};
-use super::inspect::to_wall_clock;
+use super::inspect::for_display;
 use super::layout::newer::NewerState;
 use super::layout::queue::QueuePosition;
 use super::layout::saved::Saved;
 use super::layout::{Decoded, queue};
 use super::sweep::SweepReason;
 use super::wait::fifo::Fifos;
+use super::{Local, lasting};
 use crate::claim::{
     AcquireResult, Applied, ClaimId, Detail, Entry, Event, EventKind, Op, OpResult, ReleaseResult, RenewResult, State,
 };
@@ -101,9 +101,11 @@ impl Local {
 
         let now_us = saved.now_us(&host);
         let is_only_pauser = claim.is_only_pauser(&saved, now_us);
+        let was_lasting = lasting::before(op, &mut saved.state.holders, now_us / 1000);
         let applied = queue::apply(&key_dir, &mut saved, op, &mut claim.hint, |saved| saved.apply(op, &fifos, now_us));
         let ((applied, mut ended), position) = applied.map_err(self.url.cannot("update the queue"))?;
         let Applied { mut result, detail, events, displaced } = applied;
+        lasting::after(op, &mut result, &mut saved.state.holders, claim, was_lasting);
         let has_ended = is_registered && ends_claim(op, &result);
         trim_tombstone(&mut saved, id, has_ended, note, now_us);
         claim.track_pause(&mut saved, is_only_pauser, has_ended);
@@ -125,7 +127,7 @@ impl Local {
         drop(fifos);
         self.compact(key, full, deadline);
         complete(&mut result, claim, position, &saved, is_rebuilt);
-        to_wall_clock(entries_of(&mut result), saved.now_us(&host) / 1000, clock::wall_ms());
+        for_display(entries_of(&mut result), saved.now_us(&host) / 1000, clock::wall_ms());
         claim.backup = if is_registered { saved.into_backup(id) } else { None };
         Ok((result, detail))
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use nix::poll::PollFlags;
 
-use self::fifo::{ClaimLiveness, Fifos, OwnFifo, is_ready};
+use self::fifo::{ClaimLiveness, Fifos, OwnFifo, is_ready, is_unlinked};
 use super::claim_state::ClaimState;
 use super::client::key_dir::{self, KeyDir};
 use super::{Local, RECHECK};
@@ -100,7 +100,7 @@ impl Local {
     fn can_be_woken(&self, key: &Key, id: ClaimId) -> bool {
         let Some(ClaimState { fifo: Some(fifo), directory, .. }) = self.claim_state(id) else { return false };
         let current = || KeyDir::identity_of(self.root.as_ref().filter(|root| root.is_at(&self.url))?, key);
-        !fifo.is_unlinked() && (directory.is_none() || current() == *directory)
+        !is_unlinked(&fifo.0) && (directory.is_none() || current() == *directory)
     }
 }
 

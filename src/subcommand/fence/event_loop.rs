@@ -57,8 +57,9 @@ impl<'a> FenceLoop<'a> {
             pause: None,
             script: None,
             cancels_on_term: false,
+            max_runtime: None,
         };
-        let keeper = Keeper::fork(spec, &|_| ())?.with_subject(state.name());
+        let keeper = Keeper::fork(spec, &())?.with_subject(state.name());
         keeper.wait_ready()?;
         report::show_trace();
         // Give the keeper a lease that never ends. If rlock dies, it then holds the lock until even the processes that
@@ -134,7 +135,7 @@ impl<'a> FenceLoop<'a> {
     }
 
     fn read_signals(&mut self) {
-        while let Some(received) = self.signals.read() {
+        for received in self.command.read_signals(&self.signals, &self.supervisor) {
             let input = self.command.on_signal(received, &self.supervisor);
             if let Some(input) = input {
                 self.feed(input);
@@ -215,7 +216,7 @@ impl<'a> FenceLoop<'a> {
                 self.command.suspend(number, &self.supervisor, || ());
             }
             Action::SignalTree(number) => {
-                self.command.signal_tree(number, None);
+                self.command.signal_tree(number, None, |_| true);
             }
             Action::SayTreeStopped(number) => self.logger.log(&Notice::Warning(&report::tree_stopped(number))),
             Action::KillTree { by: deadline } => self.kill_tree(deadline),

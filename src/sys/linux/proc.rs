@@ -2,15 +2,16 @@
 
 use std::collections::HashMap;
 use std::ffi::{CStr, OsStr, OsString};
-use std::io::{Read as _, Seek as _, SeekFrom, Write as _};
+use std::io::Read as _;
 use std::os::fd::RawFd;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
+use std::time::Duration;
 use std::{fs, io};
 
-use nix::unistd::{Pid, getpid};
+use nix::unistd::{Pid, getpgid, getpid};
 use procfs_core::{FromRead as _, process};
 
 use super::descriptors::{Depth, Descriptor, locked_byte};
@@ -30,9 +31,12 @@ pub(crate) const COPIER_NAME: &CStr = c"rlock-copy";
 /// The name of the process that forwards the command's stderr for `--keep-stderr`.
 pub(crate) const RELAY_NAME: &CStr = c"stderr-relay";
 
+/// The name of the process that notes the signals to the command's process group.
+pub(crate) const WITNESS_NAME: &CStr = c"signal-witness";
+
 /// Whether `name` is the process name of rlock or of one of its helpers.
 pub(crate) fn is_helper_name(name: &str) -> bool {
-    name.starts_with("rlock") || is_keeper_name(name) || name.as_bytes() == RELAY_NAME.to_bytes()
+    name.starts_with("rlock") || [KEEPER_NAME, RELAY_NAME, WITNESS_NAME].map(CStr::to_bytes).contains(&name.as_bytes())
 }
 
 /// Whether `name` is a keeper's process name.
@@ -60,20 +64,6 @@ pub(crate) fn mount_points() -> Vec<PathBuf> {
 /// The name of this process's PID namespace, which is unique on this host.
 pub(crate) fn pid_namespace() -> Option<PathBuf> {
     fs::read_link("/proc/self/ns/pid").ok()
-}
-
-/// Replaces this process's command line, which `pkill -f` and `pidof` match, with as much of `title` as fits.
-pub(crate) fn set_command_line(title: &CStr) -> io::Result<()> {
-    let stat = process::Stat::from_file("/proc/self/stat").map_err(io::Error::other)?;
-    let (address, end) = stat.arg_start.zip(stat.arg_end).ok_or(io::ErrorKind::InvalidData)?;
-    let length = usize::try_from(end.saturating_sub(address)).map_err(io::Error::other)?;
-    let mut line = title.to_bytes().to_vec();
-    // Without a null in the last byte, the kernel would show the environment as well.
-    line.truncate(length.saturating_sub(1));
-    line.resize(length, 0);
-    let mut memory = fs::File::options().write(true).open("/proc/self/mem")?;
-    memory.seek(SeekFrom::Start(address))?;
-    memory.write_all(&line)
 }
 
 /// Returns the content of [`BOOT_ID`], cached after the first successful read.
@@ -141,6 +131,11 @@ impl Stat {
     /// Whether the process has not called exec since its fork, like a subshell.
     pub(crate) fn is_fork(&self) -> bool {
         self.flags & libc::PF_FORKNOEXEC.unsigned_abs() != 0
+    }
+
+    /// Whether the process existed at this time since boot, to the hundredth of a second.
+    pub(crate) fn had_started_by(&self, since_boot: Duration) -> bool {
+        u128::from(self.started) * 10 <= since_boot.as_millis()
     }
 
     pub(crate) fn ignores(&self, signal: i32) -> bool {
@@ -215,11 +210,16 @@ pub(crate) fn is_stopped(pid: Pid) -> bool {
     Stat::of(pid).is_some_and(|stat| stat.state == 'T')
 }
 
-/// Whether `signal` was sent to the process `pid`, and has not been delivered yet.
-pub(crate) fn has_pending(pid: Pid, signal: i32) -> bool {
+/// The signals that were sent to the process `pid`, and have not been delivered yet, one bit each.
+pub(crate) fn pending_signals(pid: Pid) -> u64 {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    let mask = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("ShdPnd:")?.trim(), 16).ok());
-    mask.is_some_and(|mask| mask & crate::sys::bit(signal) != 0)
+    status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("ShdPnd:")?.trim(), 16).ok()).unwrap_or(0)
+}
+
+/// Whether `pid` is known to be in the cgroup of this process.
+pub(crate) fn shares_cgroup(pid: Pid) -> bool {
+    let [own, its] = [getpid(), pid].map(|pid| fs::read(format!("/proc/{pid}/cgroup")).ok());
+    own == its
 }
 
 /// What a thread is doing.
@@ -280,9 +280,10 @@ pub(crate) fn children_of(pid: Pid) -> Vec<Pid> {
     all_by_parent().unwrap_or_default().remove(&pid).unwrap_or_default()
 }
 
-/// Whether a child of `pid` was seen alive. Unlike a scan of the tree, this can miss one.
-pub(crate) fn has_live_child(pid: Pid) -> bool {
-    children_of(pid).into_iter().rev().filter_map(Stat::of).any(|stat| stat.needs_lock())
+/// Whether a child of `pid` other than `except` was seen alive. Unlike a scan of the tree, this can miss one.
+pub(crate) fn has_live_child(pid: Pid, except: Option<Pid>) -> bool {
+    let children = children_of(pid).into_iter().rev().filter(|child| Some(*child) != except);
+    children.filter_map(Stat::of).any(|stat| stat.needs_lock())
 }
 
 /// Returns the children of the main thread of `pid`. [`listed_children`] covers all threads.
@@ -292,12 +293,21 @@ pub(crate) fn children_of_first_thread(pid: Pid) -> io::Result<Vec<Pid>> {
 
 /// The children of all threads of `pid`. A process that is gone has none; an error means that /proc could not be read.
 pub(crate) fn listed_children(pid: Pid) -> io::Result<Vec<Pid>> {
+    let threads = fs::read_dir(format!("/proc/{pid}/task"));
+    if threads.as_ref().is_err_and(|error| is_hidden(pid, error)) {
+        return Ok(all_by_parent()?.remove(&pid).unwrap_or_default());
+    }
     let mut children = Vec::new();
-    for thread in unless_gone(fs::read_dir(format!("/proc/{pid}/task")))?.into_iter().flatten() {
+    for thread in unless_gone(threads)?.into_iter().flatten() {
         let Some(thread) = unless_gone(thread)? else { break };
         children.extend(read_children(&thread.path())?);
     }
     Ok(children)
+}
+
+/// Whether `error` comes from `hidepid`, which hides a process of another user or with more privileges.
+fn is_hidden(pid: Pid, error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::ENOENT | libc::EPERM)) && getpgid(Some(pid)).is_ok()
 }
 
 fn read_children(thread: &Path) -> io::Result<Vec<Pid>> {

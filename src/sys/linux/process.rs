@@ -15,6 +15,13 @@ pub(crate) fn set_name(name: &CStr) -> nix::Result<()> {
     prctl::set_name(name)
 }
 
+/// Makes `name` the name and the command line of a helper, so that `pkill rlock` misses it.
+pub(crate) fn rename(name: &CStr) {
+    // The helper works under any name.
+    let _ = set_name(name);
+    super::command_line::set([name.to_bytes()]);
+}
+
 /// Forbids core dumps, even those that the kernel pipes to a program whatever `RLIMIT_CORE` says.
 pub(crate) fn forbid_core_dumps() -> nix::Result<()> {
     prctl::set_dumpable(false)

@@ -1,16 +1,17 @@
 //! Keeps track of related processes: orphans, the parent's death, and references that outlast the reuse of a pid.
 
-use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
+use std::os::fd::{AsFd as _, AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
 use std::{io, ptr};
 
 use nix::errno::Errno;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::prctl;
 use nix::sys::signal::Signal;
 use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 
 use super::process::is_filtered;
-use crate::sys::kill;
+use crate::sys::{kill, wait_child};
 
 /// Makes this process a subreaper: it inherits every orphan among its descendants.
 pub(crate) fn become_subreaper() -> nix::Result<()> {
@@ -23,9 +24,9 @@ pub(crate) fn signal_on_parent_death(signal: Signal) -> nix::Result<()> {
 }
 
 /// Whether this process may have a child that is not a zombie. Unlike a list in /proc, the answer is atomic: a wait
-/// without `WEXITED` fails with ECHILD if only zombies are left.
+/// without `WEXITED` fails with ECHILD if only zombies are left. A witness does not count.
 pub fn has_live_children() -> bool {
-    let flags = WaitPidFlag::WSTOPPED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT | WaitPidFlag::__WALL;
+    let flags = WaitPidFlag::WSTOPPED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
     waitid(Id::All, flags) != Err(Errno::ECHILD)
 }
 
@@ -43,6 +44,14 @@ impl ProcessHandle {
         let fd = RawFd::try_from(fd).ok().filter(|fd| *fd >= 0);
         // SAFETY: the descriptor is new, so nothing else owns it.
         Self { pid, fd: fd.map(|fd| unsafe { OwnedFd::from_raw_fd(fd) }) }
+    }
+
+    /// Whether the process is known to have exited. Without a pidfd, only its parent can tell.
+    pub(crate) fn has_exited(&self) -> bool {
+        match &self.fd {
+            Some(fd) => poll(&mut [PollFd::new(fd.as_fd(), PollFlags::POLLIN)], PollTimeout::ZERO) == Ok(1),
+            None => matches!(wait_child(Some(self.pid), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT), Ok(Some(_))),
+        }
     }
 
     /// Sends `signal` to the process, with the same errors as [`kill`].

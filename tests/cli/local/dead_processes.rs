@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::sleep;
 use std::time::Duration;
 
-use kit::{Cmd, Random, Running, children, dies, is_alive, state, stubborn_tree, until};
+use kit::{Cmd, Random, Running, children, is_alive, state, stubborn_tree, until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rlock::clock::BootInstant;
@@ -113,19 +113,14 @@ fn a_waiter_and_an_inspect_that_are_stopped_in_the_middle_hold_nobody_up() {
 }
 
 #[test]
-fn a_holder_that_is_stopped_in_the_middle_of_a_renewal_keeps_the_key_no_longer_than_its_lease() {
+fn a_holder_that_is_stopped_in_the_middle_of_a_renewal_blocks_no_force_release() {
     let fixture = Fixture::new();
     let line = "trap '' TERM; echo $$ > pid; while :; do sleep 0.01; done";
     let holder = stopped_at(&fixture, 2, &["run", "-k", "job", "--ttl", "6s", "--", "sh", "-c", line]);
     let pid = fixture.written("pid");
-    dies(&pid);
-    // Nobody has tried to acquire since, so the holder is still stopped with the directory locked.
-    assert_eq!(state(&holder.pid().to_string()), Some('T'));
-    let asked = BootInstant::now();
-    fixture.run("job", &["-q", "-w", "20s", "--", "true"]).done().is(0, "");
-    let took = BootInstant::now().since(asked);
-    assert!(took < kit::allowed(Duration::from_secs(4)), "{took:?}");
-    holder.done().after_the_keepers_line().assert_own_message(79, &["`job`", "lease"]);
+    fixture.rlock(["force-release", "--yes", "job"]).done().code(0);
+    assert!(!kit::is_alive(&pid));
+    holder.done().assert_own_message(79, &["`job`", "force-release"]);
     assert!(!fixture.is_held("job"));
 }
 
@@ -264,6 +259,5 @@ fn wait_replicas_is_refused() {
 kit::long_forms![
     a_waiter_that_was_killed_at_the_head_costs_the_next_at_most_50_ms,
     when_the_holding_rlock_is_killed_its_tree_is_dead_first_and_the_next_runs_within_200_ms,
-    a_revoked_holder_notices_within_a_second,
-    a_holder_that_is_stopped_in_the_middle_of_a_renewal_keeps_the_key_no_longer_than_its_lease
+    a_revoked_holder_notices_within_a_second
 ];

@@ -241,7 +241,7 @@ fn hanging(fixture: &Fixture) -> (Running, String, Running) {
     let lease = fixture.through("perl", &["-e", line]).start();
     until("the file is leased", || fixture.path("leased").exists());
     let run = opened(fixture.rlock(["fence", "--state=state", "--token=1", "./sleep", "1000"]));
-    let first = until("it is starting", || children(&run.keeper()).pop());
+    let first = until("it is starting", || run.command());
     (run, first, lease)
 }
 

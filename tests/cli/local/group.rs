@@ -39,7 +39,7 @@ fn rlock(fixture: &Fixture, user: &str, args: &str) -> Cmd {
 
 fn holder(fixture: &Fixture, user: &str) -> Running {
     let run = rlock(fixture, user, "run -k job --ttl 1h sleep 1000").start();
-    until("the command runs", || fixture.is_held("job") && !kit::children(&run.keeper()).is_empty());
+    until("the command runs", || fixture.is_held("job") && run.command().is_some());
     run
 }
 

@@ -11,6 +11,7 @@ mod flock_idioms;
 mod full_memory;
 mod group;
 mod hold_callers;
+mod lasting;
 mod leftovers;
 mod logouts;
 mod namespaces;

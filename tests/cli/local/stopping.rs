@@ -50,6 +50,7 @@ enum Way {
     Term,
     KillRlock,
     KillKeeper,
+    /// The same as `Revoke`, while rlock is stopped.
     StopRlock,
 }
 
@@ -63,7 +64,6 @@ struct Case {
 impl Case {
     fn job(self, fixture: &Fixture) -> Cmd {
         let options = match self.way {
-            Way::StopRlock => "--ttl 12s --kill-after 4s",
             Way::MaxRuntime => "--kill-after 4s --max-runtime 8s",
             _ => "--kill-after 4s",
         };
@@ -88,7 +88,7 @@ impl Case {
 
     fn stop(self, fixture: &Fixture, rlock: &str) {
         match self.way {
-            Way::Revoke if self.subcommand != Subcommand::Fence => {
+            Way::Revoke | Way::StopRlock if self.subcommand != Subcommand::Fence => {
                 fixture.rlock(["force-release", "--yes", "job"]).done().code(0);
             }
             Way::Term => send(rlock, Signal::SIGTERM),
@@ -108,7 +108,7 @@ impl Case {
             (Way::KillRlock, _) => (") was killed; the command is killed", false),
             (Way::KillKeeper, _) => ("the process that guards the command", false),
             (Way::StopRlock, Subcommand::Fence) => ("sent KILL", false),
-            (Way::StopRlock, _) => ("is stopped and cannot renew", true),
+            (Way::StopRlock, _) => ("is stopped and somebody ran force-release", true),
         }
     }
 
@@ -147,7 +147,7 @@ impl Case {
         };
         let has_words = || next.stderr.contains(words) || fixture.lines(file).concat().contains(words);
         until(&format!("{self:?} says `{words}`"), has_words);
-        if matches!(self.way, Way::KillRlock | Way::StopRlock) && self.subcommand != Subcommand::Fence {
+        if self.way == Way::KillRlock && self.subcommand != Subcommand::Fence {
             let history = fixture.rlock(["history", "job"]).done().stdout;
             assert!(history.contains("its rlock was killed"), "{self:?}: {history}");
         }

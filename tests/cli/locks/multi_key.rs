@@ -204,6 +204,10 @@ fn a_kill_halfway_leaves_nothing() {
 fn a_run_frozen_halfway_does_not_start_on_its_expired_key() {
     let (fixture, blocker, set) = halfway(&["--ttl=6s"]);
     set.signal(Signal::SIGSTOP);
+    if Fixture::detects_death() {
+        // Only a revoked lease expires there.
+        fixture.rlock(["force-release", "--yes", "a"]).done().code(0);
+    }
     let _rival = fixture.run("a", &["-c", "echo > taken; exec sleep 600"]).start();
     fixture.written("taken");
     // The grant of `b` is the first event that the run gets when it resumes.

@@ -70,7 +70,7 @@ fn acquire_prints_its_slot_and_a_nested_run_has_the_same() {
 #[ignore = "slow: takes 13 s"]
 fn a_paused_command_resumes_only_if_nobody_has_used_its_slot() {
     for is_used in [false, true] {
-        let fixture = Fixture::new();
+        let fixture = Fixture::on_server();
         kit::needs!(fixture.features().slots);
         let (run, command) = Beating::start(&fixture, pausing(&fixture, &["--permits=3"]));
         run.signal(Signal::SIGSTOP);

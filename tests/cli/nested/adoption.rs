@@ -193,9 +193,10 @@ fn adopters_in_the_tree_of_a_stopped_or_killed_owner_die_before_the_key_passes()
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn an_adopter_outside_the_tree_keeps_the_key_whatever_happens_to_the_owner() {
     let case = |(signal, to_keeper)| {
-        let fixture = Fixture::new();
+        let fixture = Fixture::on_server();
         let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&fixture, name));
         let mut owner = outer.run("job", &["--ttl", "6s"]).start();
         let adopter = inner.run("job", &[]).env("RLOCK_CLAIM", outer.inside().claim).start();
@@ -243,8 +244,9 @@ fn the_keeper_of_a_killed_adopter_holds_the_owner_back_until_the_tree_is_dead() 
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_frozen_adopter_loses_its_command_by_the_claims_ttl_and_not_by_its_own() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::on_server();
     let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&fixture, name));
     let owner = outer.run("job", &["--ttl", "6s"]).start();
     let options = ["--ttl", "1h", "--kill-after", "10m"];
@@ -406,8 +408,9 @@ fn the_command_does_not_inherit_the_claim_file_and_none_is_left_behind() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_frozen_adopter_holds_its_owner_back_only_until_its_command_is_dead() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::on_server();
     let [outer, inner, stranger] = ["outer", "inner", "stranger"].map(|name| Job::new(&fixture, name));
     let owner = outer.run("job", &["--ttl", "6s"]).start();
     let adopter = inner.run("job", &[]).env("RLOCK_CLAIM", outer.inside().claim).start();

@@ -64,7 +64,7 @@ fn where_an_outage_restarts_the_lease_the_message_says_so() {
     // Twice the ttl: the URL of the tests asks for no lock delay.
     let run = fixture.holder_until_go(&["--ttl=30s", "--store-timeout=3s"]);
     let server = kit::TestStore::own_server(&fixture.store).unwrap().to_string();
-    until("the command runs", || !kit::children(&run.keeper()).is_empty());
+    until("the command runs", || run.command().is_some());
     kit::freeze_server(&server);
     fixture.go();
     let done = run.done();

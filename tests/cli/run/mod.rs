@@ -2,8 +2,10 @@
 
 mod background;
 mod background_errors;
+mod command_line;
 mod emptied_stdout;
 mod exit_codes;
+mod hidepid;
 mod hold_tree;
 mod hosts;
 mod inheritance;

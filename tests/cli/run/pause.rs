@@ -17,8 +17,9 @@ fn stopped<'a, P: kit::TestStore>(fixture: &'a kit::Fixture<P>, args: &[&str]) -
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_keeper_pauses_and_a_reader_in_between_does_no_harm() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::on_server();
     kit::needs!(fixture.features().remembers);
     let (run, tree) = stopped(&fixture, &["-k", "other"]);
     send(&run.keeper(), SIGSTOP);
@@ -34,8 +35,9 @@ fn the_keeper_pauses_and_a_reader_in_between_does_no_harm() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn one_overtaken_key_kills_the_command_while_it_is_stopped() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::on_server();
     let (run, tree) = stopped(&fixture, &["-k", "other"]);
     let beats = tree.outlives_lease();
     fixture.run("other", &["true"]).done().code(0);
@@ -46,8 +48,9 @@ fn one_overtaken_key_kills_the_command_while_it_is_stopped() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn force_release_keeps_a_paused_command_from_resuming() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::on_server();
     let (run, tree) = stopped(&fixture, &[]);
     let beats = tree.outlives_lease();
     fixture.rlock(["force-release", "--yes", "job"]).done().assert_message(0, &["was held by"]);
@@ -59,7 +62,7 @@ fn force_release_keeps_a_paused_command_from_resuming() {
 #[test]
 #[ignore = "slow: takes 14 s"]
 fn the_keeper_ends_a_pause_that_lasts_too_long() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::on_server();
     // Longer than the ttl, since Consul frees the key only after twice that.
     let (run, tree) = stopped(&fixture, &["--pause-at-most=9s"]);
     tree.dies_after(tree.outlives_lease());
@@ -70,7 +73,7 @@ fn the_keeper_ends_a_pause_that_lasts_too_long() {
 #[test]
 #[ignore = "needs root"]
 fn a_paused_tree_dies_even_if_rlock_and_its_keeper_are_killed_together() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::on_server();
     let (run, tree) = stopped(&fixture, &[]);
     let beats = tree.outlives_lease();
     let keeper = run.keeper();
@@ -81,8 +84,9 @@ fn a_paused_tree_dies_even_if_rlock_and_its_keeper_are_killed_together() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_process_that_was_stopped_before_stays_stopped() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::on_server();
     kit::needs!(fixture.features().remembers);
     let (run, tree) = stopped(&fixture, &[]);
     send(&tree.pids[1], SIGSTOP);
@@ -96,8 +100,9 @@ fn a_process_that_was_stopped_before_stays_stopped() {
 
 /// script reads a signalfd and stops itself along with its child; each perl fails if waitpid tells it of a stop.
 #[test]
+#[ignore = "needs Redis"]
 fn parents_do_not_notice_that_their_children_were_paused() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::on_server();
     kit::needs!(fixture.features().remembers);
     fixture.write("beater", beater());
     fixture.write("parents", "for (1..8) { fork or next; waitpid -1, 2; exit !!${^CHILD_ERROR_NATIVE} } exec @ARGV");
@@ -112,8 +117,9 @@ fn parents_do_not_notice_that_their_children_were_paused() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_command_with_a_nested_run_is_killed_in_time() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::on_server();
     let (run, tree) = stopped(&fixture, &[program(), "run", "-k", "inner"]);
     fixture.freed("job");
     assert!(!tree.pids.iter().any(|pid| is_alive(pid)));
@@ -124,7 +130,7 @@ fn a_command_with_a_nested_run_is_killed_in_time() {
 #[test]
 #[ignore = "needs tmux"]
 fn ctrl_z_may_outlast_the_lease_and_fg_waits_for_the_store() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::on_server();
     kit::needs!(fixture.features().remembers);
     let terminal = Terminal::open(&fixture);
     fixture.write("beater", beater());
@@ -160,7 +166,7 @@ fn threads_and_a_parent_in_vfork_are_paused_resumed_and_killed() {
             dprintf(fileno(fopen("returned", "a")), "\n");
             pause();
         }"#;
-    let fixture = Fixture::new();
+    let fixture = Fixture::on_server();
     kit::needs!(fixture.features().remembers);
     fixture.write("forker.c", SOURCE);
     fixture.through("cc", &["-pthread", "-o", "forker", "forker.c"]).done().code(0);
@@ -186,8 +192,3 @@ fn a_limit_needs_a_pause_and_a_sane_length() {
     fixture.run("job", &["--pause-at-most=1m", "true"]).done().assert_message(64, &["add --on-lost pause"]);
     pausing(&fixture, &["--pause-at-most=25h"]).done().assert_message(64, &["--pause-at-most"]);
 }
-
-kit::core_tests![
-    one_overtaken_key_kills_the_command_while_it_is_stopped,
-    the_keeper_pauses_and_a_reader_in_between_does_no_harm
-];

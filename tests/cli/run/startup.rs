@@ -18,8 +18,8 @@ fn hanging(fixture: &Fixture) -> (Running, String, Killed) {
     until("the file is leased", || fixture.path("leased").exists());
     let run = fixture.run("job", &["--ttl", "6s", "--", "./touch", "ran"]).start();
     fixture.held("job");
-    let keeper = run.keeper();
-    (run, until("it is starting", || children(&keeper).pop()), lease)
+    let first = until("it is starting", || run.command());
+    (run, first, lease)
 }
 
 #[test]
@@ -33,9 +33,10 @@ fn an_exec_may_outlast_a_lease_that_is_renewed() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn an_exec_that_hangs_is_killed_before_the_key_passes() {
     for signal in [Signal::SIGSTOP, Signal::SIGKILL, Signal::SIGTERM] {
-        let fixture = Fixture::new();
+        let fixture = Fixture::on_server();
         let (run, first, _lease) = hanging(&fixture);
         run.signal(signal);
         fixture.freed("job");

@@ -115,9 +115,10 @@ fn when_both_are_killed_the_first_process_is_dead() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_stopped_rlock_loses_its_tree_before_its_lease() {
     for line in [TREE.to_owned(), stubborn_tree()] {
-        let fixture = Fixture::new();
+        let fixture = Fixture::on_server();
         let tree = Tree::start(&fixture, &["--ttl", "6s"], &line);
         let id = fixture.held("job").id;
         stop_between_operations(&tree.run.pid().to_string());
@@ -131,8 +132,9 @@ fn a_stopped_rlock_loses_its_tree_before_its_lease() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn with_on_lost_kill_a_stopped_rlock_ends_with_79_and_not_with_the_keepers_kill() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::on_server();
     let tree = Tree::start(&fixture, &["--ttl", "6s", "--on-lost", "kill"], TREE);
     let id = fixture.held("job").id;
     stop_between_operations(&tree.run.pid().to_string());
@@ -142,8 +144,9 @@ fn with_on_lost_kill_a_stopped_rlock_ends_with_79_and_not_with_the_keepers_kill(
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_timely_exit_is_not_a_loss_even_if_rlock_was_stopped() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::on_server();
     let line = "echo $$ > first; while ! [ -e go ]; do sleep 0.01; done; exit 6";
     // Long enough for the command to end in time on a busy machine.
     let run = fixture.run("job", &["--ttl", "6s", "--", "sh", "-c", line]).start();
@@ -159,7 +162,7 @@ fn a_timely_exit_is_not_a_loss_even_if_rlock_was_stopped() {
 
 /// The command exits 0 in time while rlock is stopped, and leaves a process that `starter` runs.
 fn leaves_a_process_to_the_keeper(options: &[&str], starter: &str) {
-    let fixture = Fixture::new();
+    let fixture = Fixture::on_server();
     let line = format!(
         "{starter} sh -c 'echo $$ > left; exec sleep 600' & echo $$ > first; until [ -e go ]; do sleep 0.01; done"
     );
@@ -176,23 +179,27 @@ fn leaves_a_process_to_the_keeper(options: &[&str], starter: &str) {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_timely_exit_is_a_loss_if_the_keeper_ends_what_hold_tree_waits_for() {
     leaves_a_process_to_the_keeper(&["--hold-tree"], "");
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_timely_exit_is_a_loss_if_the_keeper_kills_a_background_process() {
     leaves_a_process_to_the_keeper(&["--on-lost", "kill"], "");
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_timely_exit_is_a_loss_if_the_keeper_kills_a_nested_run_that_it_cannot_pause() {
     leaves_a_process_to_the_keeper(&["--on-lost", "pause"], &format!("{} run -k inner --", kit::quoted(program())));
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_stopped_rlock_and_keeper_lose_their_tree_before_the_lease() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::on_server();
     let tree = Tree::start(&fixture, &["--ttl", "6s"], &stubborn_tree());
     let id = fixture.held("job").id;
     let keeper = tree.keeper();
@@ -204,8 +211,9 @@ fn a_stopped_rlock_and_keeper_lose_their_tree_before_the_lease() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_wholly_stopped_tree_is_dead_before_the_lease() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::on_server();
     let tree = Tree::start(&fixture, &["--ttl", "6s"], &stubborn_tree());
     let id = fixture.held("job").id;
     let keeper = tree.keeper();
@@ -221,7 +229,7 @@ fn a_wholly_stopped_tree_is_dead_before_the_lease() {
 #[test]
 #[ignore = "needs root"]
 fn a_stop_that_discards_the_signal_of_its_timer_only_delays_the_keeper() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::on_server();
     let tree = Tree::start(&fixture, &["--ttl", "6s"], &stubborn_tree());
     let keeper = tree.keeper();
     stop_between_operations(&tree.run.pid().to_string());
@@ -244,7 +252,7 @@ fn a_stop_that_discards_the_signal_of_its_timer_only_delays_the_keeper() {
 #[ignore = "needs root"]
 fn after_a_suspend_beyond_the_lease_the_tree_ends_at_once() {
     for args in [&["--ttl", "6s"][..], &["--ttl", "6s", "--on-lost", "kill"]] {
-        let fixture = Fixture::new();
+        let fixture = Fixture::on_server();
         let tree = Tree::start(&fixture, args, &stubborn_tree());
         let rlock = tree.run.pid().to_string();
         let keeper = tree.keeper();
@@ -404,6 +412,5 @@ kit::long_forms![
 
 kit::core_tests![
     a_waiter_that_was_killed_at_the_head_costs_the_next_at_most_4_s,
-    a_wholly_stopped_tree_is_dead_before_the_lease,
     when_rlock_is_killed_its_tree_is_dead_within_100_ms_and_then_the_next_runs
 ];

@@ -2,6 +2,7 @@
 
 mod forwarding;
 pub(crate) mod kill_and_stop;
+mod once_each;
 mod stopped_command;
 mod stopped_services;
 mod terminal;

@@ -83,7 +83,7 @@ fn a_stopped_job_resumes_within_its_lease() {
 #[ignore = "needs tmux"]
 fn the_time_to_resume_ends_before_the_first_signal() {
     // The first signal comes a third of the ttl before KILL, and so long before the lease ends.
-    let fixture = Fixture::new();
+    let fixture = Fixture::on_server();
     let terminal = Terminal::open(&fixture);
     logger(&terminal, "--ttl 9s --kill-after 3s");
     let pressed = BootInstant::now();
@@ -101,7 +101,7 @@ fn the_time_to_resume_ends_before_the_first_signal() {
 #[ignore = "needs tmux"]
 fn a_suspended_run_says_what_its_on_lost_will_do() {
     for (on_lost, then) in [("warn", "the command will go on without it"), ("pause", "another run may take it")] {
-        let fixture = Fixture::new();
+        let fixture = Fixture::on_server();
         let terminal = Terminal::open(&fixture);
         logger(&terminal, &format!("--on-lost {on_lost}"));
         terminal.key("C-z");
@@ -116,7 +116,7 @@ fn a_suspended_run_says_what_its_on_lost_will_do() {
 #[test]
 #[ignore = "needs tmux"]
 fn a_job_that_stays_stopped_is_ended_before_its_lease_and_fg_shows_79() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::on_server();
     let terminal = Terminal::open(&fixture);
     let (pid, rlock) = logger(&terminal, "--ttl 6s");
     terminal.key("C-z");

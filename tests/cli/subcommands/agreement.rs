@@ -230,8 +230,9 @@ fn all_outputs_agree_and_only_a_success_hides_a_failure() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_success_that_is_reported_late_hides_no_later_failure() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::on_server();
     let script = r#"
         RUN --ttl 6s --once a -c 'touch $K.up; until [ -e $K.end ]; do sleep 0.02; done' &
         up; kill -STOP $!; touch $K.end; await is_free

@@ -75,7 +75,15 @@ fn a_script_that_is_run_again_at_once_gets_the_lock() {
 
 /// Ends the lock by `fault`, while another script waits on the same file. Returns what the stopped script has printed.
 fn is_stopped_by(shell: &str, options: &str, fault: impl FnOnce(&Fixture, &str)) -> (Fixture, String) {
-    let fixture = Fixture::new();
+    is_stopped_on(Fixture::new(), shell, options, fault)
+}
+
+fn is_stopped_on(
+    fixture: Fixture,
+    shell: &str,
+    options: &str,
+    fault: impl FnOnce(&Fixture, &str),
+) -> (Fixture, String) {
     let text = format!("exec 9> file; hold --kill-after 1s {options} 9 || exit; {FAMILY}");
     let holder = in_shell(&fixture, shell, &text).start();
     let pids = ["with", "without", "orphan", "shell"].map(|name| fixture.written(name)).join(" ");
@@ -120,9 +128,10 @@ fn the_keeper_knows_the_orphans_that_the_first_signal_has_made() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn the_script_of_a_stopped_rlock_is_dead_before_the_lease_ends() {
     let mut stopped = String::new();
-    is_stopped_by("sh", "--ttl 6s", |_, rlock| {
+    is_stopped_on(Fixture::on_server(), "sh", "--ttl 6s", |_, rlock| {
         send(rlock, Signal::SIGSTOP);
         rlock.clone_into(&mut stopped);
     });
@@ -132,7 +141,7 @@ fn the_script_of_a_stopped_rlock_is_dead_before_the_lease_ends() {
 #[test]
 #[ignore = "slow: takes 7 s"]
 fn a_script_that_has_died_of_term_was_not_killed_late() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::on_server();
     let text = "exec 9> file 2> said; hold --ttl 6s --kill-after 2s 9 || exit; echo > began; exec sleep 100";
     let script = in_shell(&fixture, "sh", text).start();
     fixture.written("began");

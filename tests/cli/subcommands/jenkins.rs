@@ -45,6 +45,44 @@ fn an_aborted_wait_starts_nothing() {
     }
 }
 
+/// The key is freed while Jenkins would still be waiting for a relay or a witness that did not exit.
+#[test]
+fn an_abort_reaches_a_nested_wait_at_once() {
+    let fixture = Fixture::new();
+    let holder = fixture.holder_until_go(&[]);
+    let step = start(&fixture, "rlock run -k outer --keep-stderr -- rlock run -k job touch deployed 2>&1 | cat");
+    fixture.waiting("job", 1);
+    let relay = helper(&step, "stderr-relay");
+    let outer_keeper = helper(&step, "lease-keeper");
+    let mut witness = children(&outer_keeper);
+    let inner_keeper = children(&witness.pop().unwrap()).remove(0);
+
+    for pid in [relay].into_iter().chain(witness) {
+        send(&pid, Signal::SIGTERM);
+        until("the helper has vanished", || !fs::exists(format!("/proc/{pid}")).unwrap());
+    }
+    send(&inner_keeper, Signal::SIGTERM);
+    until("the wait ends", || fixture.inspect("job").queue.is_empty());
+    fixture.go();
+    holder.ended();
+    step.ended();
+    assert!(!fixture.path("deployed").exists());
+}
+
+#[test]
+fn the_relay_passes_on_what_the_command_prints_after_an_abort() {
+    let fixture = Fixture::new();
+    let line = "echo before >&2; echo > began; until [ -e go ]; do sleep 0.02; done; echo after >&2; exit 1";
+    let step = start(&fixture, &format!("rlock run -k job --keep-stderr -c '{line}' 2>&1 | cat"));
+    fixture.written("began");
+    let relay = helper(&step, "stderr-relay");
+    send(&relay, Signal::SIGTERM);
+    kit::dies(&relay);
+    fixture.write("go", "");
+    step.done().is(0, "before\nafter\n");
+    assert_eq!(fixture.rlock(["history", "--json", "job"]).done().json()[1]["stderr"], "before\nafter\n");
+}
+
 #[test]
 fn a_term_to_the_keeper_cancels_nothing_else() {
     for prelude in ["trap '' TERM", "unset JENKINS_SERVER_COOKIE"] {

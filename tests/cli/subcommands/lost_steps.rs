@@ -5,6 +5,7 @@ use kit::{Proxy, Way, is_alive, until};
 use super::Fixture;
 use crate::cli::support::github_job::GitHubJob;
 use crate::cli::support::overlap::{PROBE, next_run, with_work};
+use crate::cli::support::suspend::stop_between_operations;
 
 kit::core_tests!(the_step_is_dead_before_the_next_run, a_release_stops_nothing);
 
@@ -61,6 +62,29 @@ fn the_step_is_dead_before_the_next_run() {
         assert_eq!(fixture.keys(), [""; 0]);
         let log = fixture.rlock(["history", "job"]).done().stdout;
         assert!(log.contains("force-released"), "{log}");
+    }
+}
+
+/// The run and each renewer find the loss by themselves, in any order.
+#[test]
+fn the_command_of_a_run_gets_one_term() {
+    for is_renewer_first in [false, true] {
+        let fixture = with_work();
+        kit::needs!(fixture.features().detached);
+        fixture.write("stubborn", "");
+        let mut job = locked(&fixture, "");
+        let renewer = rlock::report::Owner::from_members(&fixture.held("job").metadata).pid.unwrap().to_string();
+        job.begin_step("rlock run -k job perl work & echo $! > run; wait");
+        fixture.written("pid");
+        let late = if is_renewer_first { fixture.written("run") } else { renewer };
+        stop_between_operations(&late);
+
+        let force = fixture.rlock(["force-release", "--yes", "job"]).start();
+        fixture.written("got");
+        // The renewer may have resumed the run already.
+        let _ = rlock::sys::kill(nix::unistd::Pid::from_raw(late.parse().unwrap()), libc::SIGCONT);
+        force.done().code(0);
+        assert_eq!(fixture.lines("got"), ["TERM"], "{is_renewer_first}");
     }
 }
 

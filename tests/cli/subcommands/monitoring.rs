@@ -82,7 +82,7 @@ fn round(fixture: &Fixture) {
 #[test]
 #[ignore = "needs promtool"]
 fn stats_history_metrics_and_reports_agree_with_what_was_done() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::on_server();
     let rounds = kit::env_number("RLOCK_RUNS").unwrap_or(1).div_ceil(10 * LANES);
     fixture.write("config", "log-entries = 10000\nreport = 'report'\nquiet = true");
     fixture.write("hold", "touch $RLOCK_KEY; exec sleep 600");

@@ -93,8 +93,9 @@ fn it_says_who_has_killed_the_command() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_command_that_the_keeper_has_stopped_shows_its_real_end() {
-    let fixture = Local::new();
+    let fixture = crate::cli::Fixture::on_server();
     let endings =
         [("exec sleep 600", "by SIGTERM, which rlock sent"), ("trap 'exit 3' TERM; sleep 600", "exited with 3")];
     let holders = endings.map(|(line, ending)| {

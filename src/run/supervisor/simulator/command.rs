@@ -6,6 +6,7 @@ use super::world::{SimEvent, World};
 use crate::child::ChildStatus;
 use crate::clock::BootInstant;
 use crate::keeper::{Deadlines, PauseRule};
+use crate::lock::lease::Loss;
 use crate::run::events::Input;
 use crate::testing::clock::{MS, Time};
 use crate::timing;
@@ -72,7 +73,7 @@ impl World {
         } else {
             return;
         }
-        self.after(0, SimEvent::Receives(owner, Input::KeeperActed));
+        self.after(0, SimEvent::Receives(owner, Input::KeeperActed(Loss::Late)));
     }
 
     pub(crate) fn spawn(&mut self, owner: usize) {
@@ -82,7 +83,7 @@ impl World {
             return;
         }
         if one.keeper.deadlines.is_some_and(|deadlines| now >= deadlines.signal_at.unwrap_or(deadlines.kill_at)) {
-            self.after(0, SimEvent::Receives(owner, Input::KeeperActed));
+            self.after(0, SimEvent::Receives(owner, Input::KeeperActed(Loss::Late)));
             return;
         }
         one.command = Command::Runs;

@@ -9,7 +9,7 @@ use super::seeds::{first_to_break, play};
 use super::world::{SimEvent, World};
 use crate::child::{ChildStatus, FreezeStatus};
 use crate::keeper::{Deadlines, PauseRule, PauseStep};
-use crate::lock::lease::OnLost;
+use crate::lock::lease::{Loss, OnLost};
 use crate::run::events::Input;
 use crate::testing::clock::{Time, nanos};
 
@@ -37,7 +37,7 @@ impl World {
         if step == PauseStep::Kill {
             one.keeper.has_killed = true;
             self.kill(owner);
-            return self.after(0, SimEvent::Receives(owner, Input::KeeperActed));
+            return self.after(0, SimEvent::Receives(owner, Input::KeeperActed(Loss::Late)));
         }
         // Arm the timer only if it has fired or must fire sooner: the keeper has one timer, however often it is woken.
         if one.keeper.armed.is_none_or(|at| at <= now || rule.next_at(deadlines) < at) {

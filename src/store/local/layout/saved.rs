@@ -8,6 +8,7 @@ use crate::claim::metadata::may_pause;
 use crate::claim::{AcquireRequest, Applied, ClaimId, ClaimOptions, Entry, EventKind, Memory, Op, RenewRequest, State};
 use crate::clock::{ms, us, wall};
 use crate::store::local::client::host::Host;
+use crate::store::local::lasting;
 use crate::store::local::wait::fifo::Fifos;
 use crate::timing;
 
@@ -159,7 +160,9 @@ impl Saved {
         let is_dead = |entry: &Entry| entry.process && fifos.is_dead(entry.id);
         let State { holders, queue, .. } = &mut self.state;
         let mut expired = Vec::new();
+        lasting::expire_unseen(holders, fifos, now_us / 1000);
         for held in holders.iter_mut().filter(|held| is_dead(held)) {
+            lasting::make_timed(held);
             held.until_ms = held.until_ms.min(now_us / 1000);
             expired.push(held.id);
         }

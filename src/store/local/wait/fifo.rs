@@ -10,9 +10,9 @@ use std::os::fd::{BorrowedFd, OwnedFd};
 use std::sync::Arc;
 
 use nix::errno::Errno;
-use nix::fcntl::OFlag;
+use nix::fcntl::{AtFlags, OFlag};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::stat::fstat;
+use nix::sys::stat::{fstat, fstatat};
 use nix::unistd::{UnlinkatFlags, read, unlinkat, write};
 
 use crate::claim::ClaimId;
@@ -37,14 +37,14 @@ impl OwnFifo {
         root.sharing.create_fifo(&root.create_dir(CLAIMS)?, &id.to_string()).map(Self)
     }
 
-    pub(super) fn is_unlinked(&self) -> bool {
-        fstat(&self.0).is_ok_and(|stat| stat.st_nlink == 0)
-    }
-
     /// Discards the wake-ups received so far.
     pub(in crate::store::local) fn drain(&self) {
         while let Ok(64) = read(&self.0, &mut [0; 64]) {}
     }
+}
+
+pub(in crate::store::local) fn is_unlinked(fifo: &OwnedFd) -> bool {
+    fstat(fifo).is_ok_and(|stat| stat.st_nlink == 0)
 }
 
 /// Whether a descriptor is readable or has an error. Never blocks.
@@ -95,6 +95,11 @@ impl Fifos {
             self.alive.set(Some(id));
         }
         is_dead
+    }
+
+    /// Whether the claim certainly has no FIFO. [`ClaimLiveness::Unknown`] may only mean a lack of descriptors.
+    pub(in crate::store::local) fn is_missing(&self, id: ClaimId) -> bool {
+        fstatat(&self.root.fd, format!("{CLAIMS}/{id}").as_str(), AtFlags::AT_SYMLINK_NOFOLLOW) == Err(Errno::ENOENT)
     }
 
     /// Opens a claim's FIFO, so that this process also keeps the claim alive. Returns `None` if the claim is dead.

@@ -1,0 +1,59 @@
+//! *Lasting* holders, which keep their key while their FIFO is open, even if they sleep or are stopped.
+//!
+//! Such a holder is stored with [`timing::LASTING`] added to both its expiry and its ttl. So neither the locking rule nor
+//! an earlier release expires it, or shortens it to one ttl. It gets its real times back for each of its own
+//! operations, and wherever it is shown.
+
+use super::claim_state::ClaimState;
+use super::wait::fifo::{Fifos, is_unlinked};
+use crate::claim::{AcquireResult, Entry, Op, OpResult, RenewResult};
+use crate::timing;
+
+const ADDED_MS: u64 = timing::LASTING.as_secs() * 1000;
+
+/// Gives a holder its real times, by which it may be long overdue. Returns whether it was lasting.
+pub(super) fn make_timed(held: &mut Entry) -> bool {
+    let is_lasting = held.ttl_ms > ADDED_MS;
+    if is_lasting {
+        held.ttl_ms -= ADDED_MS;
+        held.until_ms = held.until_ms.saturating_sub(ADDED_MS);
+    }
+    is_lasting
+}
+
+/// Lets the overdue holders expire whose FIFO was deleted, since nothing would show their death.
+pub(super) fn expire_unseen(holders: &mut [Entry], fifos: &Fifos, now_ms: u64) {
+    let is_overdue = |held: &&mut Entry| held.ttl_ms > ADDED_MS && held.until_ms <= now_ms + ADDED_MS;
+    for held in holders.iter_mut().filter(is_overdue).filter(|held| fifos.is_missing(held.id)) {
+        make_timed(held);
+    }
+}
+
+/// Gives a lasting holder an ordinary lease before its `op`, and returns whether it was lasting. After a revocation it
+/// so has a whole ttl to stop its command.
+pub(super) fn before(op: &Op, holders: &mut [Entry], now_ms: u64) -> bool {
+    let Some(held) = holders.iter_mut().find(|held| held.id == op.id()) else { return false };
+    let was_lasting = make_timed(held);
+    if was_lasting {
+        held.until_ms = held.until_ms.max(now_ms + held.ttl_ms);
+    }
+    was_lasting
+}
+
+/// Makes a holder lasting after its grant or renewal, if its creator wants that or it `was_lasting`. Says so in the
+/// `result` if this process keeps the FIFO open.
+pub(super) fn after(op: &Op, result: &mut OpResult, holders: &mut [Entry], claim: &ClaimState, was_lasting: bool) {
+    let (OpResult::Acquire(AcquireResult::Granted { left_ms, .. })
+    | OpResult::Renew(RenewResult::Renewed { left_ms, .. })) = result
+    else {
+        return;
+    };
+    let Some(held) = holders.iter_mut().find(|held| held.id == op.id() && held.process) else { return };
+    let fifo = claim.fifo.as_ref().map(|fifo| &fifo.0).or(claim.joined.as_ref());
+    let is_lasting = if claim.is_lasting { fifo.is_some() } else { was_lasting };
+    if is_lasting && !fifo.is_some_and(is_unlinked) {
+        held.ttl_ms += ADDED_MS;
+        held.until_ms += ADDED_MS;
+        *left_ms += if fifo.is_some() { ADDED_MS } else { 0 };
+    }
+}

@@ -1,0 +1,189 @@
+//! However a run is stopped, each of its processes gets the signal once.
+
+use std::os::unix::process::CommandExt as _;
+
+use kit::{Cmd, LOGS_SIGNALS, Running, children, send, state, until};
+use nix::sys::signal::{Signal, killpg};
+
+use super::Fixture;
+use crate::cli::program;
+
+/// Starts `run` in a process group of its own, and waits until the logger runs and its keeper is idle.
+fn started(fixture: &Fixture, mut run: Cmd) -> Running {
+    fixture.write("logger", LOGS_SIGNALS);
+    run.0.process_group(0);
+    let run = run.start();
+    fixture.written("pid");
+    for keeper in named(&run, "lease-keeper") {
+        let has_begun = || std::fs::read_link(format!("/proc/{keeper}/fd/1")).is_ok_and(|it| it.ends_with("null"));
+        until("the keeper is idle", || has_begun() && state(&keeper) == Some('S'));
+    }
+    run
+}
+
+/// `pid` and its descendants, parents first.
+fn family(pid: &str) -> Vec<String> {
+    [pid.to_owned()].into_iter().chain(children(pid).iter().flat_map(|child| family(child))).collect()
+}
+
+fn named(run: &Running, name: &str) -> Vec<String> {
+    let has_name =
+        |pid: &String| std::fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|it| it.trim() == name);
+    family(&run.pid().to_string()).into_iter().filter(has_name).collect()
+}
+
+/// Calls `stop` while no rlock of `run` can act, and until the logger has handled the signal. Otherwise the kernel could
+/// merge a second signal with the first.
+fn stop_with(fixture: &Fixture, run: &Running, stop: impl FnOnce()) {
+    let rlocks = named(run, "rlock");
+    let terms = || fixture.lines("got").iter().filter(|it| *it == "TERM").count();
+    let before = terms();
+    for rlock in &rlocks {
+        send(rlock, Signal::SIGSTOP);
+        until("rlock is stopped", || state(rlock) == Some('T'));
+    }
+    stop();
+    until("the logger has got it", || terms() > before);
+    rlocks.iter().for_each(|rlock| send(rlock, Signal::SIGCONT));
+}
+
+/// Returns how often the logger has got TERM. rlock forwards in numeric order, so WINCH comes after any TERM.
+fn count_terms(fixture: &Fixture, run: &Running) -> usize {
+    let count = |name: &str| fixture.lines("got").iter().filter(|it| *it == name).count();
+    let before = count("WINCH");
+    run.signal(Signal::SIGWINCH);
+    until("WINCH arrives", || count("WINCH") > before);
+    count("TERM")
+}
+
+fn to_group(run: &Running) {
+    killpg(run.pid(), Signal::SIGTERM).unwrap();
+}
+
+/// Signals every process as systemd does, the main one first.
+fn to_all(run: &Running) {
+    family(&run.pid().to_string()).iter().for_each(|pid| send(pid, Signal::SIGTERM));
+}
+
+#[test]
+fn a_term_to_the_group_or_to_every_process_is_not_forwarded() {
+    let nested = [program(), "run", "-k", "job"];
+    let fenced = [program(), "fence", "--state=state", "--token=1"];
+    for (stop, wrapper) in [to_group, to_all].into_iter().flat_map(|it| [(it, &[][..]), (it, &nested), (it, &fenced)]) {
+        let fixture = Fixture::new();
+        let run = started(&fixture, fixture.run("job", &[wrapper, &["perl", "logger"]].concat()));
+        for count in 1..=2 {
+            stop_with(&fixture, &run, || stop(&run));
+            assert_eq!(count_terms(&fixture, &run), count, "{wrapper:?}");
+        }
+        fixture.write("stop", "");
+        run.done().code(0);
+    }
+}
+
+#[test]
+fn the_children_of_a_shell_that_dies_get_no_second_term() {
+    for (stop, line) in [(to_group as fn(&Running), "perl logger; :"), (to_all, "setsid perl logger; :")] {
+        let fixture = Fixture::new();
+        let run = started(&fixture, fixture.run("job", &["--kill-after=1m", "-c", line]));
+        stop_with(&fixture, &run, || stop(&run));
+        // rlock sends CONT after any signal of its own.
+        until("rlock has stopped the tree", || fixture.lines("got").contains(&"CONT".into()));
+        fixture.write("stop", "");
+        run.done().died(Signal::SIGTERM);
+        assert_eq!(fixture.lines("got"), ["TERM", "CONT"], "{line}");
+    }
+}
+
+#[test]
+fn background_work_gets_no_second_term() {
+    let fixture = Fixture::new();
+    let run = started(&fixture, fixture.run("job", &["--kill-after=1m", "-c", "perl logger &"]));
+    run.await_message();
+    stop_with(&fixture, &run, || to_group(&run));
+    until("rlock has stopped the tree", || fixture.lines("got").contains(&"CONT".into()));
+    fixture.write("stop", "");
+    run.ended();
+    assert_eq!(fixture.lines("got"), ["TERM", "CONT"]);
+}
+
+#[test]
+fn a_command_that_has_left_the_group_gets_the_signal_from_rlock() {
+    let fixture = Fixture::new();
+    let run = started(&fixture, fixture.run("job", &["timeout", "1h", "perl", "logger"]));
+    to_group(&run);
+    until("it gets TERM", || fixture.lines("got").contains(&"TERM".into()));
+}
+
+#[test]
+fn a_signal_to_the_witness_alone_hides_no_later_one() {
+    let fixture = Fixture::new();
+    let run = started(&fixture, fixture.run("job", &["perl", "logger"]));
+    let witness = until("there is a witness", || named(&run, "signal-witness").pop());
+    send(&witness, Signal::SIGTERM);
+    until("it has read the signal", || {
+        let status = std::fs::read_to_string(format!("/proc/{witness}/status")).unwrap();
+        status.contains("ShdPnd:\t0000000000000000") && status.contains("(sleeping)")
+    });
+    assert_eq!(count_terms(&fixture, &run), 0);
+    run.signal(Signal::SIGTERM);
+    assert_eq!(count_terms(&fixture, &run), 1);
+
+    run.signal(Signal::SIGKILL);
+    kit::dies(&witness);
+}
+
+/// The run has a name and a program file of its own, so that these tools find no other test's.
+#[test]
+#[ignore = "needs killall"]
+fn a_signal_by_name_or_by_program_is_forwarded() {
+    for stop in [
+        "pkill -x $NAME",
+        "pkill -f \"$NAME [r]un\"",
+        "killall $NAME",
+        "killall \"$PWD/$NAME\"",
+        "kill $(pidof \"$PWD/$NAME\")",
+        "pkill -P $PID; kill $PID",
+    ] {
+        let fixture = Fixture::new();
+        let name = format!("rlock{:010}", std::process::id());
+        kit::copied(program(), &fixture.path(&name));
+        let path = fixture.path(&name).display().to_string();
+        let run = started(&fixture, fixture.through(&path, &["run", "-k", "job", "perl", "logger"]));
+        fixture.through("sh", &["-c", stop]).env("NAME", &name).env("PID", run.pid().to_string()).done().code(0);
+        assert_eq!(count_terms(&fixture, &run), 1, "{stop}");
+    }
+}
+
+#[test]
+fn the_stop_of_an_outer_run_reaches_the_command_of_a_nested_run_once() {
+    for key in ["job", "inner"] {
+        let fixture = Fixture::new();
+        let options = ["--kill-after=9s", program(), "run", "-k", key, "--kill-after=9s", "perl", "logger"];
+        let run = started(&fixture, fixture.run("job", &options));
+        let inner = named(&run, "rlock").pop().unwrap();
+        send(&inner, Signal::SIGSTOP);
+        fixture.rlock(["force-release", "--yes", "job"]).done().code(0);
+        run.done().code(79);
+        assert_eq!(fixture.lines("got").iter().filter(|it| *it == "TERM").count(), 1, "{key}");
+    }
+}
+
+/// The shell is no rlock, and the test's process adopts the background rlock as a service manager would.
+#[test]
+fn a_script_under_hold_cleans_up_at_its_own_pace() {
+    let fixture = Fixture::new();
+    let script = r#"exec 9> file; "$R" hold -k job --kill-after 100ms 9 || exit; exec perl logger"#;
+    let manager = "syscall $ARGV[0], 36, 1; shift; fork or exec @ARGV; \
+                   $SIG{USR1} = sub { kill 'TERM', split ' ', `cat victims` }; 1 while wait > 0 or $!{EINTR}";
+    let prctl = libc::SYS_prctl.to_string();
+    let service = started(&fixture, fixture.through("perl", &["-e", manager, "--", &prctl, "sh", "-c", script]));
+    fixture.write("victims", family(&service.pid().to_string())[1..].join(" "));
+    service.signal(Signal::SIGUSR1);
+    until("the script gets TERM", || !fixture.lines("got").is_empty());
+    fixture.run("job", &["-qq", "-w", "1s", "true"]).done().code(75);
+
+    fixture.write("stop", "");
+    service.ended();
+    assert_eq!(fixture.lines("got"), ["TERM"]);
+}
