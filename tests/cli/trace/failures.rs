@@ -4,13 +4,14 @@ use super::{Local, Traced, assert_steps, steps};
 
 #[test]
 fn each_failed_request_has_its_error() {
-    let url = format!("redis://localhost:{}", free_port());
+    // The C library resolves this short form of 127.0.0.1 like a name, but without /etc/hosts.
+    let url = format!("redis://127.1:{}", free_port());
     // A waiter's polls appear only when their answer changes.
     for (line, is_repeated) in [("run -k job true", false), ("inspect job", true)] {
         let args = format!("--trace -qq --store-timeout=3s --url={url} {line}");
         let stderr = Local::new().rlock(args.split(' ')).done().code(69).stderr;
         let failed = format!(" failed: {url} cannot be reached: Connection refused");
-        assert_steps(&stderr, &["from --url", "looked up localhost in ", &failed]);
+        assert_steps(&stderr, &["from --url", "looked up 127.1 in ", &failed]);
         let count = stderr.lines().filter(|line| line.contains(&failed) && !line.contains("releasing")).count();
         assert_eq!(count > 1, is_repeated, "{stderr}");
     }
