@@ -9,12 +9,22 @@ const TOPICS: &str = "\
 
 const SET_STORE: &str = "if you mean the store, set it with --url or RLOCK_URL, as in redis://USER@HOST:PORT/DB";
 const USE_RUN: &str = "the subcommand is missing, as in `rlock run -k KEY -- COMMAND`";
+/// How many first letters make two words related, as `failures` and `failed` are. `max` says too little.
+const SHORTEST_STEM: usize = 4;
 
-/// Whether `typed` is `name` cut short, made longer, or with one typo. clap's own measure is too lax: it takes
-/// `--silent` for `--tls-insecure`.
+/// Whether `typed` is `name` abbreviated, made longer, with another ending, or with a typo. If it begins alike, every
+/// third letter may be wrong. clap's own measure is too lax: it takes `--silent` for `--tls-insecure`.
 pub(super) fn is_slip_for(typed: &str, name: &str) -> bool {
+    let [typed, name] = [typed, name].map(|word| word.trim_start_matches('-'));
+    let stem = typed.chars().zip(name.chars()).take_while(|(one, other)| one == other && *one != '-').count();
     let [typed, name] = [typed, name].map(|word| word.replace(['-', '_'], ""));
-    name.starts_with(&typed) || typed.starts_with(&name) || damerau_levenshtein(&typed, &name) == 1
+    let mut letters = name.chars();
+    let is_abbreviated = typed.chars().all(|letter| letters.any(|other| other == letter));
+    let typos = damerau_levenshtein(&typed, &name);
+    typos <= 1
+        || typed.starts_with(&name)
+        || stem >= SHORTEST_STEM
+        || stem > 0 && (is_abbreviated || typos <= typed.len() / 3)
 }
 
 /// Explains a misplaced URL, without repeating it: it may have a password.
@@ -62,10 +72,13 @@ fn instead_of(option: &str, subcommand: &str) -> Option<&'static str> {
         ("-m" | "--message", "force-release") => "pass --reason",
         ("--grace", "force-release") => "--wait limits the wait for the holder to stop",
         ("--porcelain", "run" | "hold") => "--report writes the outcome as JSON",
-        (
-            "-m" | "-t" | "--max-time" | "--max-wait" | "--time" | "--runtime" | "--duration" | "--limit",
-            "run" | "hold",
-        ) => "--max-runtime limits how long the lock is held, and --wait limits the wait for it",
+        ("-t" | "--time" | "--duration" | "--max-wait", "run" | "hold") => {
+            "--wait limits the wait for the lock, and --ttl sets the length of the lease"
+        }
+        ("-m" | "--max-time" | "--runtime", "run" | "hold") => {
+            "--wait limits the wait for the lock, and --max-runtime stops a job that takes too long"
+        }
+        ("--limit", "run" | "hold" | "acquire") => "--permits sets how many may hold the lock at once",
         ("-m" | "-t" | "--max-time" | "--max-wait" | "--time" | "--duration" | "--max-runtime", "acquire") => {
             "--ttl sets how long the lock lasts, and --wait limits the wait for it"
         }

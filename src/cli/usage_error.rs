@@ -136,7 +136,7 @@ fn unknown_argument(error: &clap::Error, word: &str, help: &str) -> String {
     }
 
     let as_key = || {
-        let may_be_key = word.starts_with('-') && TAKE_KEYS.contains(&subcommand?);
+        let may_be_key = word.starts_with('-') && !word.starts_with("--") && TAKE_KEYS.contains(&subcommand?);
         may_be_key.then(|| "; if that is a key, put -- before it".into())
     };
     let hint = similar(error, ContextKind::SuggestedArg, word, "argument").or_else(|| misplaced(error)).or_else(as_key);

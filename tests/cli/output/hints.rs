@@ -26,6 +26,17 @@ fn the_words_of_other_tools_get_a_hint_to_what_was_meant() {
         ("run -k job --max-run 5 true", 64, "a similar argument exists: '--max-runtime'"),
         ("run -k job --skip-if-locked true", 64, "a similar argument exists: '--skip'"),
         ("run -k job --max_run_time 3 true", 64, "a similar argument exists: '--max-runtime'"),
+        ("history --failures", 64, "a similar argument exists: '--failed'"),
+        ("list --password-cmd x", 64, "a similar argument exists: '--password-command'"),
+        ("list --passfile x", 64, "a similar argument exists: '--password-file'"),
+        ("run -k job --rprt x true", 64, "a similar argument exists: '--report'"),
+        ("realese", 64, "a similar subcommand exists: 'release'"),
+        ("aquier", 64, "a similar subcommand exists: 'acquire'"),
+        ("run -k job -t 30s true", 64, "--wait limits the wait for the lock, and --ttl sets"),
+        ("run -k job --limit 3 true", 64, "--permits"),
+        ("acquire -k job --limit 3", 64, "--permits"),
+        ("run -k job --max-time 5 true", 64, "--max-runtime stops a job"),
+        ("list --frobnicate", 64, "'--frobnicate' found; try: "),
         ("--all list", 64, "'list --all' exists"),
         ("run -k job 10s sleep 1", 127, "pass a time limit as --max-runtime"),
         ("run -k job -s KILL 10 sleep 1", 127, "-s means --shared"),
@@ -37,11 +48,28 @@ fn the_words_of_other_tools_get_a_hint_to_what_was_meant() {
 
 #[test]
 fn a_name_that_merely_looks_alike_is_not_suggested() {
-    for line in
-        ["run -k a --block x", "run -k a --retry x", "release --unlock x", "history --oneline", "prune", "reset"]
-    {
+    for line in [
+        "run -k a --block x",
+        "run -k a --retry x",
+        "release --unlock x",
+        "history --oneline",
+        "prune",
+        "reset",
+        "run -k a --retries 3 x",
+        "report",
+    ] {
         let done = rlock(line.split(' ')).done().code(64);
         assert!(!done.stderr.contains("similar"), "{line}: {done:?}");
+    }
+}
+
+#[test]
+fn an_unclear_option_is_not_sent_to_the_one_that_stops_the_job() {
+    for option in ["-t", "--time", "--duration", "--limit", "--max-wait", "--max-retries"] {
+        for subcommand in ["run", "hold"] {
+            let done = rlock([subcommand, "-k", "job", option, "3", "9"]).done().code(64);
+            assert!(!done.stderr.contains("--max-runtime"), "{done:?}");
+        }
     }
 }
 
