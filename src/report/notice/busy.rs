@@ -6,9 +6,11 @@ use crate::report::Owner;
 use crate::report::phrases::{held_until_done, inspect_hint, ticked};
 use crate::store::{ForeignKind, KeyStatus};
 use crate::suggestion::{self, StoreChoice, UrlVariable};
-use crate::text::short;
+use crate::text::{abridged, fitted, short, shown};
 
 const LIMIT: &str = "(--wait sets a limit)";
+/// How many columns of a key the live line shows.
+const LONGEST_LIVE_KEY: usize = 40;
 
 /// Where a run has found a key busy.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -60,9 +62,9 @@ pub(super) fn held_too_long(key: &str, held: &KeyStatus, most: Duration) -> Stri
 pub(super) fn queued(key: &str, held: &KeyStatus, position: usize, waited: Duration, is_live: bool) -> String {
     let place = if position == 0 { String::new() } else { format!(", position {position}") };
     if is_live {
-        // The terminal may cut the line, so the position and the holder come first, and a long key last.
-        let waited = short(waited);
-        return format!("waiting{place}: {} {LIMIT}; waited {waited} for {}", held_until_done(held), ticked(key));
+        // The terminal may cut the line, so the key comes first, and leaves room for the position and the holder.
+        let key = fitted(&abridged(&shown(key, usize::MAX), LONGEST_LIVE_KEY), LONGEST_LIVE_KEY + 1);
+        return format!("waiting {} for `{key}`{place}: {} {LIMIT}", short(waited), held_until_done(held));
     }
     let waited = if waited.as_secs() == 0 { String::new() } else { format!(" for {} so far", short(waited)) };
     let queue = if position == 0 { "" } else { " in the queue" };
@@ -96,7 +98,6 @@ fn is_held(key: &str, held: &KeyStatus) -> String {
 mod tests {
     use super::*;
     use crate::claim::{ClaimId, Entry, Limit};
-    use crate::text::fitted;
 
     const HELD: &str = "held by backup@db1 pid 4121 (pg_dump) for 12m, lease 21s left";
 
@@ -132,15 +133,16 @@ mod tests {
     }
 
     #[test]
-    fn a_live_line_begins_with_the_position_and_the_holder() {
+    fn a_live_line_begins_with_the_key_the_position_and_the_holder() {
         let line = |key: &str| queued(key, &held(1), 2, Duration::from_secs(130), true);
-        assert_eq!(line("k"), format!("waiting, position 2: {HELD} unless renewed {LIMIT}; waited 2m10s for `k`"));
+        let seen = |key: &str| fitted(&format!("rlock: {}", line(key)), 100);
+        assert_eq!(line("k"), format!("waiting 2m10s for `k`, position 2: {HELD} unless renewed {LIMIT}"));
+        assert!(seen("job:backup").contains("`job:backup`, position 2: held by backup@db1 pid 4121 (pg_dump) for 12m"));
+        assert!(seen(&format!("deploy:{}:api", "x".repeat(500))).contains("xx:api`"));
         for key in ["x".repeat(512), "鍵".repeat(100), "\u{1b}".repeat(100)] {
-            let seen = fitted(&format!("rlock: {}", line(&key)), 80);
-            assert!(
-                seen.starts_with("rlock: waiting, position 2: held by backup@db1 pid 4121 (pg_dump) for 12m"),
-                "{seen}"
-            );
+            let seen = seen(&key);
+            assert!(seen.contains(&shown(&key, 4).replace('…', "")), "{seen}");
+            assert!(seen.contains("`, position 2: held by backup"), "{seen}");
         }
     }
 }

@@ -22,7 +22,7 @@ fn ends_without(words: &[&str], terminal: &Terminal<impl TestStore>, holder: Run
 }
 
 /// Words of the status line.
-const WORDS: &[&str] = &["waited", "held by", "position", "lease", "renewed"];
+const WORDS: &[&str] = &["waiting", "held by", "position", "lease", "renewed"];
 
 #[test]
 #[ignore = "needs tmux"]
@@ -33,7 +33,7 @@ fn a_wait_shows_one_line_that_is_gone_when_the_command_runs() {
     let pid = holder.pid().to_string();
     terminal.line(r#""$R" run -k job -- echo it runs; echo rc=$?"#);
     let line = terminal.shows(": held by ");
-    for word in ["`job`", "lease ", " left unless renewed ", "waited ", &pid, "(sh)"] {
+    for word in ["`job`", "lease ", " left unless renewed ", "s for ", &pid, "(sh)"] {
         assert!(line.contains(word), "{word:?} in {line}");
     }
     assert_eq!(line.contains(", position 1"), fixture.features().ordered, "{line}");
@@ -59,7 +59,7 @@ fn a_wait_stays_one_line_across_resizes() {
     let line = terminal.shows(": held by ");
     assert!(line.contains(r"`鍵\u{202e}備份鍵"), "{line}");
     let who = format!("pid {} (sh) for ", holder.pid());
-    for width in [20, 97, 40, 61, 20, 180, 33] {
+    for width in [20, 97, 40, 61, 20, 140, 180, 33] {
         terminal.resize(width, 50);
         let mut screen = String::new();
         let found = within(PATIENCE, || {
@@ -69,8 +69,9 @@ fn a_wait_stays_one_line_across_resizes() {
             let columns = rlock::text::columns(last);
             let full = usize::from(width);
             let fits = columns <= full && (full >= 80 || columns + 1 >= full);
-            // Truncation spares the holder's name and holding time.
-            let fits = fits && (full < 80 || last.contains(&who));
+            // Truncation spares the key first, and then the holder's name and holding time.
+            let fits = fits && (full < 80 || last.contains("備份") && last.contains(": held by "));
+            let fits = fits && (full < 140 || last.contains(&who));
             let is_whole = above.iter().zip(1..).all(|(line, at)| *line == format!("row {at}")) && above.len() == 20;
             (is_whole && warning.ends_with("it is used as it is") && last.starts_with("rlock: waiting") && fits)
                 .then_some(())
@@ -89,11 +90,25 @@ fn a_background_wait_prints_plain_lines_and_leaves_the_prompt_alone() {
     let holder = holder(&fixture, "job");
     terminal.line(r#""$R" run -k job -- echo it runs &"#);
     terminal.shows("; waiting for 1");
-    assert!(!terminal.screen().contains("waited"), "{}", terminal.screen());
+    assert!(!terminal.screen().contains("rlock: waiting"), "{}", terminal.screen());
     // In the foreground it becomes a status line.
     terminal.line("fg; echo rc=$?");
     terminal.shows(": held by ");
-    ends_without(&["waited"], &terminal, holder);
+    ends_without(&["rlock: waiting"], &terminal, holder);
+}
+
+#[test]
+#[ignore = "needs tmux"]
+fn a_narrow_terminal_shows_the_key() {
+    let fixture = Fixture::new();
+    let terminal = Terminal::open(&fixture);
+    terminal.resize(100, 50);
+    let key = "deploy:production:eu-west-1:payments";
+    let holder = holder(&fixture, key);
+    terminal.line(&format!(r#""$R" run -k {key} true; echo rc=$?"#));
+    let line = terminal.shows(": held by ");
+    assert!(line.contains(&format!("`{key}`")), "{line}");
+    ends_without(WORDS, &terminal, holder);
 }
 
 #[test]
