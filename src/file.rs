@@ -1,5 +1,7 @@
 //! Reads user-supplied files in UTF-8 or UTF-16, without blocking on a FIFO, a device or a hung file system.
 
+pub(crate) mod output;
+
 use std::env;
 use std::fmt::Display;
 use std::fs::{File, OpenOptions};

@@ -33,6 +33,7 @@ use std::time::Duration;
 
 use crate::child::Program;
 use crate::exit::{Error, Exit, ExitKind};
+use crate::file::output::{Blocking, to_stdout};
 
 pub use doctor::{DoctorView, TimelineView};
 pub(crate) use failure::{Explanation, FORCE_RELEASED};
@@ -87,13 +88,12 @@ pub(crate) fn failure_hint(program: Program, exit: Exit) -> Option<String> {
 
 /// Prints unrequested help to stderr, giving up after `limit`. A failure has nowhere to be reported.
 pub fn print_unasked(text: String, limit: Duration) {
-    let _ = within(limit, move || io::stderr().write_all(text.as_bytes()));
+    let _ = within(limit, move || Blocking(io::stderr()).write_all(text.as_bytes()));
 }
 
 /// Prints requested output to stdout. A closed pipe is not an error.
 pub fn print(text: &str) -> Result<(), Error> {
-    let mut out = std::io::stdout().lock();
-    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
+    match to_stdout(text.as_bytes()) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {
             Err(ExitKind::Os.error(format!("cannot write to stdout: {error}; check whether its disk is full")))
         }

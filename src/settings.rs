@@ -138,7 +138,7 @@ pub struct Output {
 /// Where the JSON of `--report` goes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReportTarget {
-    /// Appended to this file.
+    /// Appended to this file, or written to the descriptor that it names.
     File(PathBuf),
     /// Written to this open descriptor: stdout, or 3 and higher.
     Fd(i32),

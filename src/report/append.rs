@@ -7,6 +7,7 @@ use std::fs::File;
 use std::io::{self, Seek as _, Write as _};
 use std::os::unix::fs::FileExt as _;
 
+use crate::file::output::Blocking;
 use crate::sys;
 
 /// How every report begins.
@@ -15,12 +16,13 @@ const START: &[u8] = br#"{"v":"#;
 const LOOK_BACK: u64 = 128 * 1024;
 
 /// Appends `line`. If it lands on the same line as a truncated report, appends it again.
-pub(super) fn write_line(mut file: &File, line: &[u8]) -> io::Result<()> {
-    file.write_all(line)?;
+pub(super) fn write_line(file: &File, line: &[u8]) -> io::Result<()> {
+    let append = || Blocking(file).write_all(line);
+    append()?;
     // Ignore a read error: the user may only have permission to write the file.
     let tail = read_back(file, LOOK_BACK + line.len() as u64).unwrap_or_default();
     if tail.strip_suffix(line).is_some_and(ends_in_cut_report) {
-        file.write_all(line)?;
+        append()?;
     }
     Ok(())
 }

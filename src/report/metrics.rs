@@ -11,6 +11,7 @@ use std::path::Path;
 use super::job::JobView;
 use super::{KeyView, Report};
 use crate::clock::{self, wall_ms};
+use crate::file::output::{Blocking, copy_if_descriptor};
 use crate::history::{BUCKETS_MS, Cause, Histogram, RunResult, RunVerdict, Totals, word};
 use crate::key::Key;
 
@@ -152,9 +153,12 @@ pub(crate) fn of_run(keys: &[Key], report: &Report, result: Option<RunResult>) -
     out.text
 }
 
-/// Replaces `path` in one step, with a file that everybody can read: the collector runs as another user. Fails if
-/// `path` is a link or a device, such as `/dev/stdout`, which the rename would destroy.
+/// Replaces `path` in one step, with a file that everybody can read: the collector runs as another user. If `path`
+/// names a descriptor, writes to that. Fails for any other link or device, which the rename would destroy.
 pub(crate) fn replace(path: &Path, text: &str) -> io::Result<()> {
+    if let Some(copy) = copy_if_descriptor(path) {
+        return Blocking(copy?).write_all(text.as_bytes());
+    }
     if path.symlink_metadata().is_ok_and(|stat| !stat.is_file()) {
         return Err(io::Error::other("it is not a regular file"));
     }

@@ -15,6 +15,7 @@ use super::{HolderView, Owner, within};
 use crate::claim::ClaimId;
 use crate::clock::wall_ms;
 use crate::exit::{Error, ExitKind};
+use crate::file::output::copy_if_descriptor;
 use crate::history::{Cause, LogEntry, RunVerdict};
 use crate::key::Key;
 use crate::settings::ReportTarget;
@@ -180,7 +181,10 @@ impl ReportFile {
     /// Opens the destination. Call this before rlock opens descriptors of its own, since `fd:N` is taken over.
     pub fn open(target: &ReportTarget) -> Result<Self, Error> {
         let (opened, name) = match target {
-            ReportTarget::File(path) => (append(path), path.display().to_string()),
+            ReportTarget::File(path) => {
+                let shared = copy_if_descriptor(path).map(|copy| copy.and_then(writable));
+                (shared.unwrap_or_else(|| append(path)), path.display().to_string())
+            }
             ReportTarget::Fd(fd) => {
                 (sys::take_fd(*fd).and_then(|owned| writable(File::from(owned))), format!("fd:{fd}"))
             }

@@ -1,13 +1,12 @@
 //! The claims as `acquire` and `hold` print them.
 
-use std::io::{self, Write as _};
-
 use serde::Serialize;
 
 use super::context::RunContext;
 use crate::cli::Format;
 use crate::clock::ms;
 use crate::exit::{Error, ExitKind};
+use crate::file::output::to_stdout;
 use crate::keeper::Environment;
 use crate::report::{self, ClaimView, Report};
 use crate::text::safe_json;
@@ -65,6 +64,6 @@ pub(super) fn text(context: &RunContext<'_>, report: &Report, format: Format) ->
 
 /// Writes the claims to stdout. Even a closed pipe is an error, since nobody could release claims that were not read.
 pub(super) fn print(text: Vec<u8>) -> Result<(), Error> {
-    let printed = report::within(timing::LONGEST_TRY, move || io::stdout().write_all(&text));
+    let printed = report::within(timing::LONGEST_TRY, move || to_stdout(&text));
     printed.map_err(|error| ExitKind::Os.error(format!("cannot print the claim: {error}; the lock is released")))
 }

@@ -8,7 +8,7 @@ use nix::sys::stat::fstat;
 use super::context::RunContext;
 use super::reporter::Reporter;
 use crate::clock::{BootInstant, wall_ms};
-use crate::file::STDOUT;
+use crate::file::output::descriptor_named;
 use crate::net::cancel::Cancel;
 use crate::once::ambiguity::WarningRecord;
 use crate::report::ticked;
@@ -18,8 +18,11 @@ use crate::timing;
 /// Whether the run has `--once-per`, and the shell has just emptied a file for the command's stdout alone.
 pub(super) fn applies(run: &RunSettings) -> bool {
     // Do not warn if stdout receives the report or the metrics, which a skipped run writes too.
-    let is_for_rlock = run.report == Some(ReportTarget::Fd(libc::STDOUT_FILENO))
-        || run.metrics.as_ref().is_some_and(|path| path.as_os_str() == STDOUT);
+    let report = run.report.as_ref().and_then(|report| match report {
+        ReportTarget::File(path) => descriptor_named(path),
+        ReportTarget::Fd(number) => Some(*number),
+    });
+    let is_for_rlock = [report, run.metrics.as_deref().and_then(descriptor_named)].contains(&Some(libc::STDOUT_FILENO));
     run.once.as_ref().is_some_and(|once| once.period_begins_ms.is_some())
         && !is_for_rlock
         && is_emptied().unwrap_or(false)

@@ -99,18 +99,23 @@ pub fn wait_child(which: Option<Pid>, flags: WaitPidFlag) -> io::Result<Option<(
 /// Takes over the inherited descriptor `number` and returns a close-on-exec copy. The original becomes close-on-exec
 /// too, unless it is a standard stream. Fails with EBADF if it was not inherited. Call it before opening anything else.
 pub fn take_fd(number: RawFd) -> io::Result<OwnedFd> {
+    let copy = copy_inherited(number)?;
+    if number > libc::STDERR_FILENO {
+        // SAFETY: the call changes one flag of an open descriptor.
+        check(unsafe { libc::fcntl(number, libc::F_SETFD, libc::FD_CLOEXEC) })?;
+    }
+    Ok(copy)
+}
+
+/// Returns a close-on-exec copy of the descriptor `number`. Fails with EBADF if it was not inherited, or is taken over.
+pub(crate) fn copy_inherited(number: RawFd) -> io::Result<OwnedFd> {
     // SAFETY: an unknown number only makes the call fail.
     let flags = unsafe { libc::fcntl(number, libc::F_GETFD) };
     if flags == -1 || flags & libc::FD_CLOEXEC != 0 {
         return Err(io::Error::from_raw_os_error(libc::EBADF));
     }
     // SAFETY: the descriptor is open, as just checked, and nothing closes it here.
-    let copy = unsafe { BorrowedFd::borrow_raw(number) }.try_clone_to_owned()?;
-    if number > libc::STDERR_FILENO {
-        // SAFETY: the call changes one flag of an open descriptor.
-        check(unsafe { libc::fcntl(number, libc::F_SETFD, flags | libc::FD_CLOEXEC) })?;
-    }
-    Ok(copy)
+    unsafe { BorrowedFd::borrow_raw(number) }.try_clone_to_owned()
 }
 
 /// A copy of `fd`, numbered `lowest` or higher, that stays open across exec.

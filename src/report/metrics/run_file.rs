@@ -2,7 +2,7 @@
 //! until a success has followed.
 
 use std::fs::File;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Read as _};
 use std::path::Path;
 use std::time::Duration;
 use std::{slice, thread};
@@ -15,6 +15,7 @@ use ring::digest::{SHA256, digest};
 use super::{Exposition, replace, seconds};
 use crate::claim::ClaimId;
 use crate::clock::ms;
+use crate::file::output::copy_if_descriptor;
 use crate::file::{STDOUT, open_regular};
 use crate::key::Key;
 
@@ -55,10 +56,12 @@ pub(crate) fn write(
         let comment = failed_job.map(|id| format!("{FAILED_STEP}{id}\n")).unwrap_or_default();
         metrics(keys) + &failures(old, keys, health, is_shared) + &comment
     };
-    if path.as_os_str() == STDOUT {
-        return io::stdout().write_all(text("", keys).as_bytes()).map(|()| None);
+    let is_directory =
+        path.as_os_str() != STDOUT && path.is_dir() || path.as_os_str().as_encoded_bytes().ends_with(b"/");
+    // A descriptor has no earlier metrics to carry over.
+    if !is_directory && copy_if_descriptor(path).is_some() {
+        return replace(path, &text("", keys)).map(|()| None);
     }
-    let is_directory = path.is_dir() || path.as_os_str().as_encoded_bytes().ends_with(b"/");
     let files = if is_directory {
         keys.iter().map(|key| (path.join(file_name(key)), slice::from_ref(key))).collect()
     } else {

@@ -5,7 +5,7 @@ use std::io;
 use std::ops::Range;
 use std::os::fd::RawFd;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use nix::unistd::Pid;
 use rustix::fs::{AtFlags, CWD, FileType, Statx, StatxFlags, statx};
@@ -109,6 +109,15 @@ impl Descriptor {
     pub(crate) fn locked_bytes(self) -> Vec<i64> {
         self.locks().iter().filter_map(|line| locked_byte(line)).collect()
     }
+}
+
+/// The number of the descriptor of this process that `path` spells, such as 1 for `/dev/stdout` or `/proc/self/fd/1`.
+pub(crate) fn own_number(path: &Path) -> Option<RawFd> {
+    let streams = ["/dev/stdin", "/dev/stdout", "/dev/stderr"];
+    let by_pid = format!("/proc/{}/fd", Pid::this());
+    let lists = ["/dev/fd", "/proc/self/fd", "/proc/thread-self/fd", &by_pid];
+    let numbered = || lists.iter().find_map(|list| path.strip_prefix(list).ok()?.to_str()?.parse().ok());
+    (0..).zip(streams).find_map(|(number, stream)| (path == Path::new(stream)).then_some(number)).or_else(numbered)
 }
 
 pub(super) fn locked_byte(line: &str) -> Option<i64> {

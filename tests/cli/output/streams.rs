@@ -1,6 +1,9 @@
 //! Streams that are closed, full or not read.
 
 use std::fs::OpenOptions;
+use std::io::Read as _;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::process::Stdio;
 
 use kit::{Cmd, full_pipe, until};
@@ -71,4 +74,52 @@ fn a_stderr_that_nobody_reads_changes_nothing() {
 fn a_command_may_print_more_than_a_pipe_holds() {
     let done = Fixture::new().run("job", &["-c", "seq 100000; seq 100000 >&2"]).done().code(0);
     assert_eq!([done.stdout, done.stderr].map(|text| text.lines().count()), [100_000; 2]);
+}
+
+/// Runs the shell's `line` with a socket as stdout, as under journald. Returns the exit code and what has arrived.
+fn to_a_socket(fixture: &Fixture, line: &str) -> (Option<i32>, String) {
+    let (mut ours, theirs) = UnixStream::pair().unwrap();
+    let mut shell = fixture.through("sh", &["-c", line]).0.stdout(OwnedFd::from(theirs)).spawn().unwrap();
+    let mut text = String::new();
+    ours.read_to_string(&mut text).unwrap();
+    (shell.wait().unwrap().code(), text)
+}
+
+#[test]
+fn the_name_of_a_descriptor_means_that_descriptor() {
+    let fixture = Fixture::new();
+    fixture.through("ln", &["-s", "/dev/stdout", "link"]).done().code(0);
+    fixture.run("job", &["true"]).done().code(0);
+    for (name, redirection) in [
+        ("/dev/stdout", ""),
+        ("/dev/stderr", "2>&1 >/dev/null"),
+        ("/dev/fd/7", "7>&1 >/dev/null"),
+        ("/proc/self/fd/7", "7>&1 >/dev/null"),
+        ("/proc/$$/fd/1", ""),
+        ("link", ""),
+    ] {
+        for (args, part) in [
+            (format!("run -k job --report {name} true"), r#""outcome":"ran""#),
+            (format!("run -k job --metrics {name} true"), r#"rlock_run_exit_code{key="job"} 0"#),
+            (format!("metrics --output {name}"), r#"rlock_holders{key="job"} 0"#),
+        ] {
+            let (code, text) = to_a_socket(&fixture, &format!(r#"exec "$R" {args} {redirection}"#));
+            assert!(code == Some(0) && text.contains(part), "{args}: {code:?} {text}");
+        }
+    }
+}
+
+#[test]
+fn a_named_descriptor_is_shared_with_the_command_and_the_caller() {
+    let fixture = Fixture::new();
+    let line = r#"exec 7> log; "$R" run -k job --report /dev/fd/7 -c 'echo before >&7' && echo after >&7"#;
+    fixture.through("sh", &["-c", line]).done().is(0, "");
+    let lines = fixture.lines("log");
+    assert_eq!([&lines[0], &lines[lines.len() - 1]], ["before", "after"]);
+    assert_eq!(kit::json_lines(&lines[1])[0]["outcome"], "ran");
+
+    for redirection in ["7<&-", "7< log"] {
+        let line = format!(r#""$R" run -k job --report /dev/fd/7 echo ran {redirection}"#);
+        fixture.through("sh", &["-c", &line]).done().assert_only_message(73, "/dev/fd/7");
+    }
 }
