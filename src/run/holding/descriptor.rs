@@ -40,7 +40,9 @@ fn unusable(number: RawFd, why: &str) -> Error {
 
 fn cannot_lock(number: RawFd, errno: Errno) -> Error {
     match errno {
-        Errno::EAGAIN | Errno::EACCES => unusable(number, "is on a file that another program has locked with fcntl"),
+        Errno::EAGAIN | Errno::EACCES => {
+            unusable(number, "is on a file that the script or another program has locked with fcntl")
+        }
         _ => unusable(number, &format!("cannot be locked ({})", errno.desc())),
     }
 }
@@ -67,6 +69,10 @@ impl MarkedDescriptor {
 
         let own = Descriptor::own(number);
         if !mark.is_at(own) && !own.is_unreadable() {
+            // The kernel has merged the mark into the script's own lock. Removing it would leave a hole in that lock.
+            if own.has_locks() {
+                return Err(cannot_lock(number, Errno::EAGAIN));
+            }
             mark.remove(&copy);
             return Err(ExitKind::Usage.error(format!(
                 "/proc does not show the locks of descriptor {number}, as under gVisor, so `hold` could not stop the \

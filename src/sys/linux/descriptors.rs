@@ -96,6 +96,10 @@ impl Descriptor {
         info.lines().filter_map(|line| line.strip_prefix("lock:")).map(Into::into).collect()
     }
 
+    pub(crate) fn has_locks(self) -> bool {
+        !self.locks().is_empty()
+    }
+
     /// Whether a limit or a missing right keeps this process from reading what the kernel shows of the descriptor.
     pub(crate) fn is_unreadable(self) -> bool {
         self.info().is_err_and(|error| error.kind() != io::ErrorKind::NotFound)

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use kit::{Cmd, Random, Running, children, is_alive, send, until};
+use nix::fcntl::{FcntlArg, fcntl};
 use nix::sys::signal::Signal;
 use rlock::report::Owner;
 
@@ -376,3 +377,18 @@ kit::core_tests![
     force_release_stops_the_script_and_nobody_else,
     the_lock_lasts_until_the_last_copy_is_closed
 ];
+
+#[test]
+fn the_scripts_own_fcntl_lock_is_named_and_stays_whole() {
+    for kind in [libc::F_WRLCK, libc::F_RDLCK] {
+        let fixture = Fixture::new();
+        fixture.write("file", "");
+        let mut options = std::fs::File::options();
+        let file = options.read(true).write(kind == libc::F_WRLCK).open(fixture.path("file")).unwrap();
+        let whole = libc::flock { l_type: kind.try_into().unwrap(), l_whence: 0, l_start: 0, l_len: 0, l_pid: 0 };
+        fcntl(&file, FcntlArg::F_OFD_SETLK(&whole)).unwrap();
+        let text = "exec 9<&0; hold 9; code=$?; grep lock: /proc/$$/fdinfo/9 > locks; exit $code";
+        script(&fixture, text).stdin(file).done().assert_only_message(64, "locked with fcntl");
+        assert!(matches!(&fixture.lines("locks")[..], [lock] if lock.ends_with(" 0 EOF")));
+    }
+}
