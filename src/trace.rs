@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-pub(crate) use self::line::{LONGEST_LINE, without_lines};
+pub(crate) use self::line::{Filter, LONGEST_LINE};
 pub(crate) use self::queue::{longest_wait, subscribe, take};
 pub(crate) use self::redact::{cause, hide_after, hide_user};
 use crate::clock::BootInstant;

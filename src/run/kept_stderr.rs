@@ -99,12 +99,13 @@ fn end_of(file: &File, start: u64) -> io::Result<Vec<u8>> {
     let mut end = file.metadata()?.len();
     let start = if start > end { 0 } else { start };
     let mut collected = Vec::new();
+    let mut filter = trace::Filter { has_trace: trace::is_on() };
     while end > start && collected.len() < COLLECTED_BYTES {
         let length = BLOCK_BYTES.min(end - start);
         end -= length;
         let mut block = vec![0; usize::try_from(length).unwrap_or_default()];
         let read = file.read_at(&mut block, end)?;
-        collected = trace::without_lines(&[&block[..read], &collected].concat());
+        collected = filter.apply(&[&block[..read], &collected].concat());
     }
     Ok(collected)
 }

@@ -195,6 +195,7 @@ struct Relay {
     buffer: Vec<u8>,
     unwritten: VecDeque<u8>,
     tail: Vec<u8>,
+    filter: trace::Filter,
 }
 
 impl Relay {
@@ -259,7 +260,7 @@ impl Relay {
                 let bytes = &self.buffer[..length];
                 self.unwritten.extend(bytes);
                 self.tail.extend(bytes);
-                self.tail = last(&trace::without_lines(&self.tail), COLLECTED_BYTES).into();
+                self.tail = last(&self.filter.apply(&self.tail), COLLECTED_BYTES).into();
             }
         }
     }

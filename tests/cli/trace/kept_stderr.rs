@@ -32,3 +32,20 @@ fn messages_in_a_file_do_not_displace_the_error() {
     let end = fixture.rlock(["history", "--json", "--failed", "job"]).done().json().pop().unwrap();
     assert_eq!(end["stderr"], "disk full\n");
 }
+
+#[test]
+fn what_only_looks_like_a_trace_is_kept() {
+    let other_names = "interlock: 02:30:00.001 FATAL disk full\n/opt/db-rlock: 02:30:00.002 FATAL again\n";
+    let same_name = "rlock: 02:30:00.001 FATAL disk full\nwrapper of rlock: 02:30:00.002 FATAL again\n";
+    for (trace, printed) in [("false", other_names), ("true", other_names), ("false", same_name)] {
+        for redirection in ["2> log", "2>&1 | cat > log"] {
+            let fixture = Local::new();
+            fixture.write("printed", printed);
+            let command = r#""$R" run -k other true; cat printed >&2; exit 2"#;
+            let line = format!(r#""$R" run -k job --keep-stderr -c '{command}' {redirection}"#);
+            fixture.through("sh", &["-c", &line]).env("RLOCK_TRACE", trace).done();
+            let end = fixture.rlock(["history", "--json", "--failed", "job"]).done().json().pop().unwrap();
+            assert_eq!(end["stderr"], printed, "{trace} {redirection}");
+        }
+    }
+}
