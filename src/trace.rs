@@ -14,7 +14,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 pub(crate) use self::line::{Filter, LONGEST_LINE};
-pub(crate) use self::queue::{longest_wait, subscribe, take};
+pub(crate) use self::queue::{drop_all_but_last, longest_wait, subscribe, take};
 pub(crate) use self::redact::{cause, hide_after, hide_user};
 use crate::clock::BootInstant;
 use crate::text::short;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use nix::unistd::dup2_stderr;
 
 use super::Script;
+use crate::file::output::Blocking;
 use crate::sys::descriptors::Descriptor;
 use crate::sys::proc;
 use crate::text::escape;
@@ -29,7 +30,7 @@ impl Announcement {
         let write = move || {
             let _ = theirs.map(|stderr| stderr.reopen_to_append()?.write_all(line.as_bytes()));
             if is_for_own {
-                let _ = io::stderr().write_all(line.as_bytes());
+                let _ = Blocking(io::stderr()).write_all(line.as_bytes());
             }
             drop(done);
         };

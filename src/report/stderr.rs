@@ -9,20 +9,23 @@ use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::thread::Builder;
 use std::time::Duration;
 
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::poll::{PollFd, PollFlags, poll};
 
 use self::line_writer::{LineWriter, WriterMessage, has_terminal};
 use super::notice::{Level, Notice};
 use super::terminal::{StderrModes, Terminal, is_foreground};
+use crate::clock::{BootInstant, poll_timeout};
 use crate::settings::Output;
-use crate::trace;
+use crate::{sys, trace};
 
 /// How many notices are buffered while stderr blocks; further ones are dropped. The trace has a queue of its own.
 const MOST_PENDING: usize = 1000;
 /// How long the trace may wait for stderr before a flush stops waiting for it.
 const TRACE_FLUSH_TIMEOUT: Duration = Duration::from_millis(100);
-/// How long a blocked stderr may delay the end of the trace.
+/// How long the end of the trace waits for stderr before it tries something else.
 const TRACE_END_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long the end of the trace waits for room for the count of its dropped lines.
+const TRACE_COUNT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The writer that all loggers share while the trace is on, so that notices and trace lines keep their order.
 static TRACE_WRITER: LazyLock<Arc<Writer>> = LazyLock::new(Writer::new);
@@ -34,23 +37,38 @@ pub(crate) fn show_trace() {
     }
 }
 
-/// Prints the rest of the trace, unless stderr is blocked, and turns the trace off.
+/// Turns the trace off, and prints its rest. What a slow reader has no room for is counted instead.
 pub(crate) fn end_trace() {
     if !trace::is_on() {
         return;
     }
     TRACE_WRITER.submit(WriterMessage::Resume(None));
     trace::stop();
-    TRACE_WRITER.flush(TRACE_END_TIMEOUT);
 
-    // If the thread could not start, no line has been printed yet.
-    let has_thread = TRACE_WRITER.jobs.send(WriterMessage::Trace).is_ok();
-    while !has_thread && has_room() {
-        let Some(lines) = trace::take() else { return };
+    // A larger pipe keeps the lines until its reader comes, however long after the exit.
+    let make_room = || sys::fs::enlarge_pipe(std::io::stderr()).is_ok();
+    if print_trace(TRACE_END_TIMEOUT) || make_room() && print_trace(TRACE_END_TIMEOUT) {
+        return;
+    }
+    trace::drop_all_but_last();
+    make_room();
+    print_trace(TRACE_COUNT_TIMEOUT);
+}
+
+/// Waits at most `within` for the queued lines of the trace to be printed, and returns whether they were.
+fn print_trace(within: Duration) -> bool {
+    if TRACE_WRITER.jobs.send(WriterMessage::Trace).is_ok() {
+        return TRACE_WRITER.flush(within);
+    }
+    // The thread could not start.
+    let deadline = BootInstant::now() + within;
+    while has_room_by(deadline) {
+        let Some(lines) = trace::take() else { return true };
         for line in lines {
             LineWriter::on_stderr().trace_line(&line);
         }
     }
+    false
 }
 
 /// A cheap handle to the thread that writes notices to stderr. Clones share the thread.
@@ -161,11 +179,11 @@ impl Writer {
         }
     }
 
-    fn flush(&self, within: Duration) {
+    /// Returns whether everything was written in time.
+    fn flush(&self, within: Duration) -> bool {
         let (done, flushed) = mpsc::channel();
         self.submit(WriterMessage::Flush(done));
-        // Give up on a blocked stderr.
-        let _ = flushed.recv_timeout(within);
+        flushed.recv_timeout(within).is_ok()
     }
 
     /// Starts the writer thread on the first call. If that fails, the receiver is dropped and every send fails.
@@ -186,7 +204,7 @@ impl Writer {
     }
 }
 
-/// Whether a line can be written to stderr without blocking.
-fn has_room() -> bool {
-    poll(&mut [PollFd::new(std::io::stderr().as_fd(), PollFlags::POLLOUT)], PollTimeout::ZERO) == Ok(1)
+/// Waits until a line can be written to stderr without blocking. Returns false if the `deadline` comes first.
+fn has_room_by(deadline: BootInstant) -> bool {
+    poll(&mut [PollFd::new(std::io::stderr().as_fd(), PollFlags::POLLOUT)], poll_timeout(deadline.left())) == Ok(1)
 }

@@ -17,6 +17,7 @@ use super::paused;
 use crate::claim::{ClaimId, Entry, Op};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, Exit, ExitKind};
+use crate::file::output::Blocking;
 use crate::history::{LogEntry, LogEvent, RunResult};
 use crate::key::Key;
 use crate::report::related_keys::{self, CAUTION};
@@ -404,7 +405,7 @@ fn prompt(question: &str) -> Option<String> {
         terminal.write_all(question.as_bytes()).ok()?;
         BufReader::new(terminal).read_line(&mut line).ok()?;
     } else if std::io::stdin().is_terminal() {
-        std::io::stderr().write_all(question.as_bytes()).ok()?;
+        Blocking(std::io::stderr()).write_all(question.as_bytes()).ok()?;
         std::io::stdin().read_line(&mut line).ok()?;
     } else {
         return None;

@@ -8,6 +8,7 @@ use super::client::RetryingClient;
 use super::damage::Damage;
 use super::jobs;
 use crate::exit::{Exit, ExitKind};
+use crate::file::output::Blocking;
 use crate::history::{History, RunResult, word};
 use crate::report::job::{JobView, hints};
 use crate::report::table::{Shrink, aligned, aligned_within, wrapped};
@@ -35,7 +36,7 @@ pub(crate) fn status(settings: &Settings, patterns: &Patterns) -> anyhow::Result
     }
     if !settings.output.json {
         // A failure to write to stderr has nowhere to be reported.
-        let _ = io::stderr().write_all(hints::below_table(&jobs, Screen::width()).as_bytes());
+        let _ = Blocking(io::stderr()).write_all(hints::below_table(&jobs, Screen::width()).as_bytes());
     }
     Ok(if damage.is_empty() { code } else { ExitKind::Config }.exit())
 }

@@ -62,6 +62,14 @@ pub(crate) fn take() -> Option<Vec<String>> {
     locked(&QUEUE).take()
 }
 
+/// Drops the waiting lines, except the last. That one comes with their count.
+pub(crate) fn drop_all_but_last() {
+    let mut queue = locked(&QUEUE);
+    let count = queue.lines.len().saturating_sub(1);
+    queue.lines.drain(..count);
+    queue.dropped += count;
+}
+
 /// Calls `notify`, which must not block, once for each line that there is to [`take`], now and later.
 pub(crate) fn subscribe(notify: Box<dyn Fn() + Send>) {
     let mut queue = locked(&QUEUE);

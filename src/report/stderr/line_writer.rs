@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 use std::time::Duration;
 
+use crate::file::output::Blocking;
 use crate::report::terminal::{StderrModes, Terminal, has_escapes};
 use crate::text::{escape, fitted};
 use crate::trace;
@@ -61,9 +62,9 @@ pub(super) struct LineWriter<W> {
     modes: Option<StderrModes>,
 }
 
-impl LineWriter<Stderr> {
+impl LineWriter<Blocking<Stderr>> {
     pub(super) fn on_stderr() -> Self {
-        Self::new(std::io::stderr(), columns, has_colour())
+        Self::new(Blocking(std::io::stderr()), columns, has_colour())
     }
 }
 

@@ -8,7 +8,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use nix::errno::Errno;
-use nix::fcntl::{AT_FDCWD, FallocateFlags, OFlag, fallocate, posix_fallocate};
+use nix::fcntl::{AT_FDCWD, FallocateFlags, FcntlArg, OFlag, fallocate, fcntl, posix_fallocate};
 use nix::sys::stat::{FchmodatFlags, Mode, fchmodat, makedev};
 use nix::sys::statfs::fstatfs;
 
@@ -53,6 +53,12 @@ pub(crate) fn chmod_raw(fd: RawFd, mode: u32) -> io::Result<()> {
 /// Opens the same file anew, even if it was renamed or `file` is only for writing.
 pub(crate) fn reopen_for_reading(file: &File) -> io::Result<File> {
     File::open(format!("/proc/self/fd/{}", file.as_raw_fd()))
+}
+
+/// Doubles the capacity of a pipe. Fails for anything else, and at the user's limit.
+pub(crate) fn enlarge_pipe(pipe: impl AsFd) -> nix::Result<()> {
+    let capacity = fcntl(&pipe, FcntlArg::F_GETPIPE_SZ)?;
+    fcntl(&pipe, FcntlArg::F_SETPIPE_SZ(capacity.saturating_mul(2))).map(drop)
 }
 
 /// Reserves disk space for the first `length` bytes of `file`.
