@@ -75,10 +75,13 @@ mod tests {
 
     use super::*;
 
+    /// What a command prints before a line of the trace. It does not end within a word.
+    const OWN_OUTPUT: &str = r"(rlock: |12:34|a?[ .\n]|interlock: 02:30:00\.001 ){0,6}";
+
     proptest! {
         #[test]
         fn exactly_the_trace_is_removed(
-            parts in prop::collection::vec(("(rlock: |12:34|a[ .\n]|interlock: 02:30:00\\.001 ){0,6}", any::<u32>(), "(?s).{0,40}|\x1b{600}"), 0..8),
+            parts in prop::collection::vec((OWN_OUTPUT, any::<u32>(), "(?s).{0,40}|\x1b{600}"), 0..8),
         ) {
             let line = |ms: &u32, text: &str| format!("rlock: {}\n", stamped((*ms).into(), text));
             let mixed: Vec<_> = parts.iter().map(|(own, ms, text)| own.clone() + &line(ms, text)).collect();
