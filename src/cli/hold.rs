@@ -71,7 +71,7 @@ pub(crate) struct HoldArgs {
     pub(crate) max_queue: Option<String>,
     /// Do not stop the script when the background rlock gets TERM, INT, HUP or QUIT
     ///
-    /// Use this if the signal is sent to every process of the script anyway, as systemd does.
+    /// Use this if the sender signals the script itself. rlock notices that if the sender is systemd or another rlock.
     #[arg(long)]
     pub(crate) no_forward: bool,
     /// The number of a descriptor that the script has opened

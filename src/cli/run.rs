@@ -179,7 +179,7 @@ pub struct RunArgs {
     pub max_queue: Option<String>,
     /// Do not forward signals to the command
     ///
-    /// Use this if the sender signals the whole process group, so that the command gets each signal only once.
+    /// Use this if the sender signals the command itself, at another time than rlock.
     #[arg(long)]
     pub no_forward: bool,
     /// The shell for -c, such as bash [default: /bin/sh]

@@ -92,7 +92,7 @@ pub struct HolderView {
     pub since_at: String,
     /// Time since the grant.
     pub held_ms: u64,
-    /// Time until the lease expires.
+    /// Time until the lease expires. On the local store, a suspended run holds on at 0.
     pub left_ms: u64,
     /// When the lease expires, unless it is renewed.
     pub until_at: String,

@@ -45,12 +45,12 @@ fn waiting_until_a_key_is_free_counts_as_no_success() {
     fixture.rlock(["check", "job:deploy", "--max-age=1h"]).done().code(1);
 }
 
-/// The test plays systemd: it signals only the main process, as with `KillMode=mixed`, and restarts what has ended.
+/// The test plays systemd: it ends the main process, and restarts what has ended.
 #[test]
 fn a_hot_standby_takes_over_when_the_service_stops_or_dies() {
     let fixture = Fixture::new();
     let unit = example("jobs/locks.md", "A hot standby");
-    assert!(["Restart=always", "KillMode=mixed"].iter().all(|setting| unit.lines().any(|line| line == *setting)));
+    assert!(unit.lines().any(|line| line == "Restart=always"));
     let line = unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).unwrap();
     fixture.write("work", "#!/bin/sh\necho $$ >> pids\nexec sleep 600\n");
     fixture.through("install", &["-D", "work", "bin/report"]).done().is(0, "");
