@@ -282,6 +282,10 @@ impl KeeperProcess {
         self.first = Some(FirstProcess { pid, state: FirstState::Ended });
         self.is_first_stopped = false;
         self.emit(KeeperEvent::Ended(status));
+        if let Some(witness) = self.witness.as_ref().filter(|_| self.shared.is_empty()) {
+            // Let it die during the release instead of after it.
+            witness.kill();
+        }
     }
 
     /// Whether rlock needs SIGCONT: it stopped along with the command, which has since been resumed or killed. False if

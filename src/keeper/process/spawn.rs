@@ -21,6 +21,7 @@ impl KeeperProcess {
     /// slow to read.
     pub(super) fn spawn(&mut self, environment: &Environment) -> Result<(), StartFailure> {
         // Arm the timer first: we could be stopped together with the command as soon as it exists.
+        self.stand_in.plan_check();
         self.arm_timer();
         if self.is_too_late_to_start() {
             return Err(StartFailure::TooLate);
@@ -79,7 +80,6 @@ impl KeeperProcess {
         let _ = sys::raise_priority();
         self.spawned_at = Some(BootInstant::now());
         self.survey_at = (!self.shared.lease_left().is_zero()).then(|| BootInstant::now() + SURVEY_EVERY);
-        self.stand_in.plan_check();
         self.begin_witnessing();
         self.close_inherited(keep);
     }
