@@ -53,6 +53,11 @@ pub(crate) fn is_jenkins_step() -> bool {
     is_on("JENKINS_SERVER_COOKIE")
 }
 
+/// Whether a cancel may send TERM to one process after another, and wait for each. GitLab's Docker executor does so too.
+pub(crate) fn signals_in_turn() -> bool {
+    is_jenkins_step() || is_on(gitlab::VARIABLE)
+}
+
 /// Whether this process descends from a runner of GitHub Actions.
 pub(crate) fn is_github_step() -> bool {
     github::runner().is_some()

@@ -13,9 +13,11 @@
 //!
 //! This file is rlock's side; `keeper/process.rs` is the keeper's.
 
+mod claims;
 mod pause;
 mod process;
 mod shared;
+mod sightings;
 
 use std::io;
 use std::io::ErrorKind::{BrokenPipe, ConnectionReset};
@@ -31,8 +33,10 @@ use nix::unistd::{Pid, getpid};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+pub use self::claims::{ClaimLoss, Claims, StopReason};
 pub use self::pause::{PAUSED_MODE, PauseEvent, PauseRule, PauseSpec, PauseStep};
 use self::shared::SharedState;
+pub(crate) use self::sightings::Sightings;
 use crate::child::{ChildStatus, Program, Script, StoppedServices, Survivor, Tree};
 use crate::clock::BootInstant;
 use crate::exit::{Error, ExitKind};
@@ -72,42 +76,10 @@ pub struct Spec {
     /// Whether a TERM to the keeper cancels a command that has not started. Jenkins and GitLab's Docker executor signal
     /// the keeper first, and rlock only seconds later.
     pub cancels_on_term: bool,
+    /// Whether the witness exits on TERM. A CI runner that signals one process after another waits for each.
+    pub witness_exits_on_term: bool,
     /// `--max-runtime`, and the time between `--signal` and KILL after it.
     pub max_runtime: Option<(Duration, Duration)>,
-}
-
-/// The run's claims, for a keeper whose rlock is dead or stopped. `()` stands for none.
-pub trait Claims {
-    /// Asks the store whether a claim has ended. `None` if all hold, or if there is no answer.
-    fn loss(&self) -> Option<StopReason> {
-        None
-    }
-
-    /// Logs and releases the claims, once the command is dead. `reason` is `None` if rlock is dead too. Returns false
-    /// if it is worth trying again.
-    fn release(&self, _started: Option<BootInstant>, _reason: Option<StopReason>) -> bool {
-        true
-    }
-}
-
-impl Claims for () {}
-
-/// Why the keeper ends the command of a stopped rlock whose lease is lasting.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StopReason {
-    /// Somebody has revoked a claim.
-    Revoked,
-    /// A claim no longer holds.
-    Gone,
-    /// `--max-runtime` has expired.
-    Overrun,
-}
-
-/// The signals that rlock's helpers have got, one bit each.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Sightings {
-    pub(crate) witness: u64,
-    pub(crate) keeper: u64,
 }
 
 /// How the command's environment differs from rlock's.
@@ -308,23 +280,6 @@ impl Keeper {
     /// Why the keeper has ended the command while rlock was stopped, if the lease was lasting.
     pub(crate) fn stop_reason(&self) -> Option<StopReason> {
         self.shared.stop_reason()
-    }
-
-    /// Whether the signals of the keeper and its witness say anything about the command's.
-    pub(crate) fn is_witnessing(&self) -> bool {
-        self.shared.is_witnessing() && !self.is_gone
-    }
-
-    /// Whether the keeper or its witness has noted a signal since the last [`Self::take_sightings`].
-    pub(crate) fn has_sightings(&self) -> bool {
-        self.shared.has_sightings()
-    }
-
-    /// The signals that the keeper and its witness have got since the last call, even if they have yet to read them.
-    pub(crate) fn take_sightings(&self) -> Sightings {
-        let [witness, keeper] = [self.shared.witness(), Some(self.pid)].map(|pid| pid.map_or(0, proc::pending_signals));
-        let noted = self.shared.take_sightings();
-        Sightings { witness: witness | noted.witness, keeper: keeper | noted.keeper }
     }
 
     /// Sends SIGCONT: a stopped keeper would report neither the command's start nor its exit.

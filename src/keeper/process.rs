@@ -194,7 +194,8 @@ impl KeeperProcess {
     /// still be running, the lease is left to expire instead.
     fn exit_after(&mut self, claims: &dyn Claims) -> ! {
         self.announcer.close();
-        if !self.may_work_elsewhere && !self.shared.lease_left().is_zero() {
+        let is_held = self.shared.renewal_due().is_some() || !self.shared.lease_left().is_zero();
+        if !self.may_work_elsewhere && is_held {
             sys::restore_priority();
             claims.release(self.spawned_at, None);
         }
@@ -209,10 +210,7 @@ impl KeeperProcess {
                     self.announcer.set_subject(subject);
                 }
                 Incoming::Message(Instruction::Reload) => {}
-                Incoming::Message(Instruction::ReapFirst) => {
-                    self.tree.stop_keeping();
-                    self.stand_in.awaits_work = true;
-                }
+                Incoming::Message(Instruction::ReapFirst) => self.tree.stop_keeping(),
                 Incoming::Message(Instruction::Done) => {
                     // Resume any paused processes that a finished command has left behind: they need no lease.
                     if matches!(self.first, Some(FirstProcess { state: FirstState::Ended, .. })) {

@@ -172,12 +172,19 @@ impl SharedState {
 
     /// Publishes why the keeper ends the command in place of a stopped rlock.
     pub(super) fn set_stop_reason(self, reason: StopReason) {
-        self.0[STOP_REASON].store(reason as u64 + 1, Ordering::SeqCst);
+        let word = match reason {
+            StopReason::Overrun => 1,
+            StopReason::Revoked(index) => u64::from(index) + 2,
+        };
+        self.0[STOP_REASON].store(word, Ordering::SeqCst);
     }
 
     pub(super) fn stop_reason(self) -> Option<StopReason> {
-        let word = self.0[STOP_REASON].load(Ordering::SeqCst);
-        [StopReason::Revoked, StopReason::Gone, StopReason::Overrun].into_iter().find(|it| *it as u64 + 1 == word)
+        match self.0[STOP_REASON].load(Ordering::SeqCst) {
+            0 => None,
+            1 => Some(StopReason::Overrun),
+            word => (word - 2).try_into().ok().map(StopReason::Revoked),
+        }
     }
 
     pub(super) fn clear_reload_pending(self) {

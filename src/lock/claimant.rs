@@ -224,7 +224,10 @@ impl Claimant {
             Ok(false) if is_acquiring && now < listened_to => self.tries.listen(listened_to),
             Ok(_) | Err(StoreError { kind: Cancelled, .. }) => {}
             Err(error) if is_acquiring && !error.is_transient() => self.leave(AcquireFailure::Failed(error), now),
-            Err(_) if is_acquiring => self.not_before = listened_to.min(now + timing::LONGEST_REFRESH),
+            Err(_) if is_acquiring => {
+                self.tries.end_rest(now, true);
+                self.not_before = listened_to.min(now + timing::LONGEST_REFRESH);
+            }
             // If the store cannot deliver wake-ups, sleep until the next renewal, which also reveals a revocation.
             Err(error) if !error.is_transient() => self.not_before = self.schedule.due(),
             // Renew soon after losing the connection for wake-ups: a wake-up may be lost, or the server may have

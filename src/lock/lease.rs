@@ -372,6 +372,26 @@ mod tests {
     }
 
     #[test]
+    fn a_lasting_lease_runs_out_only_after_a_failed_renewal() {
+        const DAY: u64 = 86_400_000;
+        for on_lost in [OnLost::Terminate, OnLost::Kill, OnLost::Warn, OnLost::Pause(TTL)] {
+            let mut lasting = lease(on_lost);
+            lasting.renewed(at(0), TTL + timing::LASTING);
+            assert_eq!(lasting.lasting_renewal_due(), Some(at(10_000)));
+            assert_eq!((lasting.due(at(DAY)), lasting.is_paused(at(DAY))), (None, false));
+            assert!(lasting.is_held(at(1)) && !lasting.is_held(at(DAY)), "a start needs a recent renewal");
+
+            // Only the first failure counts, as one that came on time.
+            lasting.renewal_failed(at(DAY));
+            lasting.renewal_failed(at(DAY + 5_000));
+            let mut ordinary = lease(on_lost);
+            ordinary.renewed(at(DAY - 10_000), TTL);
+            assert_eq!((lasting.deadlines(), lasting.next_at()), (ordinary.deadlines(), ordinary.next_at()));
+            assert_eq!(lasting.lasting_renewal_due(), None);
+        }
+    }
+
+    #[test]
     fn an_unrenewed_lease_is_signalled_then_killed_in_time() {
         let mut lease = lease(OnLost::Terminate);
         let signal_at = at(24_398);

@@ -456,7 +456,12 @@ impl StoreWorker {
 }
 
 /// Returns the log entry that says who revoked claim `id`, if the log can be read by `deadline`.
-fn revocation(store: &mut dyn Backend, key: &Key, id: ClaimId, deadline: BootInstant) -> Option<Box<LogEntry>> {
+pub(crate) fn revocation(
+    store: &mut dyn Backend,
+    key: &Key,
+    id: ClaimId,
+    deadline: BootInstant,
+) -> Option<Box<LogEntry>> {
     let log = without(|| store.history(std::slice::from_ref(key), RECENT_ENTRIES, deadline)).ok()?.pop()?;
     log.revocation(id).cloned().map(Box::new)
 }

@@ -86,7 +86,7 @@ fn holders(held: &KeyStatus, after_lease_of_run: &str) -> String {
     let held_for = short_ms(held.now_ms.saturating_sub(first.since_ms));
     // Only a lasting lease is overdue and still held.
     if first.process && first.until_ms < held.now_ms {
-        return format!("held by {name} for {held_for}, which is probably suspended{more}{kind}");
+        return format!("held by {name} for {held_for} (probably suspended){more}{kind}");
     }
     let until = match owner.ci_job {
         Some(_) => format!(", {FOLLOWED}"),

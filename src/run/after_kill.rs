@@ -1,14 +1,17 @@
 //! What the keeper does with the claims of a run whose rlock is killed or stopped. It works on its own copy of the
 //! context, which is from before the first request.
 
+use std::iter;
+
 use super::context::RunContext;
 use super::members::StoreLevel;
-use crate::claim::{ClaimId, Op};
+use super::turn;
+use crate::claim::Op;
 use crate::clock::{BootInstant, ms};
 use crate::exit::ExitKind;
 use crate::history::LogEntry;
-use crate::keeper::{Claims, StopReason};
-use crate::lock::running_step;
+use crate::keeper::{ClaimLoss, Claims, StopReason};
+use crate::lock::{running_step, worker};
 use crate::net::cancel::Cancel;
 use crate::report::{FORCE_RELEASED, Owner};
 use crate::store::OpRequest;
@@ -31,7 +34,7 @@ pub(super) fn prepare(context: &RunContext<'_>) {
 fn end(metadata: String, reason: Option<StopReason>) -> LogEntry {
     let outcome = if reason == Some(StopReason::Overrun) { ExitKind::MaxRuntime } else { ExitKind::Lost };
     LogEntry { metadata, code: reason.map(|_| outcome.number()), ..LogEntry::finished(outcome, 0) }
-        .with_loss((reason == Some(StopReason::Revoked)).then_some(FORCE_RELEASED))
+        .with_loss(matches!(reason, Some(StopReason::Revoked(_))).then_some(FORCE_RELEASED))
 }
 
 /// The claims of the rlock process `pid`.
@@ -41,18 +44,23 @@ pub(super) struct RunClaims<'a, 'b> {
 }
 
 impl Claims for RunClaims<'_, '_> {
-    fn loss(&self) -> Option<StopReason> {
+    fn loss(&self) -> Option<ClaimLoss> {
         let mut store = self.context.settings.store.open(&Cancel::new().ok()?);
         let deadline = BootInstant::now() + timing::FIRST_PAUSE * 4;
-        self.context.members.configured().find_map(|member| {
-            let status = store.inspect(&member.key, deadline).ok()?;
+        let mut loss = None;
+        for (index, member) in (0..).zip(self.context.members.configured()) {
+            let Ok(status) = store.inspect(&member.key, deadline) else { continue };
             // An adoption may have failed since the fork.
-            let is_own = |id: &ClaimId| *id == member.claim || Some(*id) == member.adopted();
-            if status.revoked.iter().any(is_own) {
-                return Some(StopReason::Revoked);
+            let ids = || iter::once(member.claim).chain(member.adopted());
+            let holds = ids().any(|id| status.holders.iter().any(|held| held.id == id));
+            // After `--now`, only the log knows of the revocation.
+            let mut is_logged = |id| !holds && worker::revocation(store.as_mut(), &member.key, id, deadline).is_some();
+            if ids().any(|id| status.revoked.contains(&id) || is_logged(id)) {
+                return Some(ClaimLoss::Revoked(index));
             }
-            (!status.holders.iter().any(|held| is_own(&held.id))).then_some(StopReason::Gone)
-        })
+            loss = loss.or((!holds).then_some(ClaimLoss::Missing));
+        }
+        loss
     }
 
     fn release(&self, started: Option<BootInstant>, reason: Option<StopReason>) -> bool {
@@ -74,7 +82,7 @@ fn release(claims: &RunClaims<'_, '_>, started: Option<BootInstant>, reason: Opt
         }
     }
 
-    if owned.is_empty() || reason.is_none() && store.liveness().is_some() {
+    if owned.is_empty() && reason.is_none() {
         return Some(());
     }
     context.members.close_files().then_some(())?;
@@ -89,7 +97,9 @@ fn release(claims: &RunClaims<'_, '_>, started: Option<BootInstant>, reason: Opt
         // Pass the claim's ttl, so that the store remembers the release long enough to refuse a renewal still in
         // flight.
         let ttl_ms = info.ttl_ms;
-        let op = match started.zip(context.run.hold_at_least).map(|(at, least)| ms((at + least).left())) {
+        // The local store frees the keys of a dead run at once, as it does if the keeper is dead too.
+        let least = context.run.hold_at_least.filter(|_| reason.is_some() || store.liveness().is_none());
+        let op = match started.zip(least).map(|(at, least)| ms((at + least).left())) {
             Some(left_ms @ 1..) => Op::Finish { id, left_ms, ttl_ms },
             _ => Op::Release { id, ttl_ms },
         };
@@ -97,6 +107,21 @@ fn release(claims: &RunClaims<'_, '_>, started: Option<BootInstant>, reason: Opt
         store.apply(OpRequest::of_owner(&member.key, &op, Some(&note)), deadline).result.ok()?;
     }
 
+    if reason.is_some() {
+        release_turns(context, deadline)?;
+    }
     context.members.remove_closed_files();
+    Some(())
+}
+
+/// Gives back the turns of a nested run, which its stopped rlock would keep alive.
+fn release_turns(context: &RunContext<'_>, deadline: BootInstant) -> Option<()> {
+    for (id, member) in context.members.ids().map(|id| (id, &context.members[id])) {
+        let Some((outer, own)) = member.outer.as_ref().zip(context.members.turn_for(id)) else { continue };
+        let own = &context.members[own];
+        let release = Op::Release { id: own.claim, ttl_ms: 0 };
+        let mut store = turn::open_store(&outer.claim_file, &Cancel::new().ok()?);
+        store.apply(OpRequest::new(&own.turn.as_ref()?.key, &release), deadline).result.ok()?;
+    }
     Some(())
 }

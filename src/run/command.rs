@@ -128,7 +128,7 @@ impl SupervisedCommand {
             return all;
         }
 
-        let at = BootInstant::now();
+        let at = BootInstant::now().before(WITNESS_TIME);
         thread::sleep(supervisor.deadline().map_or(WITNESS_TIME, |deadline| deadline.left().min(WITNESS_TIME)));
         let mut seen = keeper.take_sightings();
         all.extend(pending());
@@ -138,8 +138,10 @@ impl SupervisedCommand {
         }
 
         for received in all.iter().filter(|received| is_witnessed(received)) {
-            match Audience::of(received.signal, seen, || received.sender.is_some_and(direct::is_supervisor)) {
-                Some(audience) => self.direct.insert(received.signal, DirectSignal { at, audience }),
+            let is_from_rlock = received.sender.is_some_and(direct::is_rlock);
+            let is_from_supervisor = || is_from_rlock || received.sender.is_some_and(direct::is_manager);
+            match Audience::of(received.signal, seen, is_from_supervisor) {
+                Some(audience) => self.direct.insert(received.signal, DirectSignal { at, audience, is_from_rlock }),
                 None => self.direct.remove(&received.signal),
             };
         }
@@ -227,17 +229,20 @@ impl SupervisedCommand {
     }
 
     /// Signals those of the command's processes that have not got the signal, and for which `is_due` holds. Returns
-    /// false if it gave up, to leave time for a KILL due at `kill_at`.
+    /// false if it gave up, to leave time for KILL before the lease ends.
     pub(crate) fn signal_tree(
         &self,
         number: i32,
-        kill_at: Option<BootInstant>,
+        supervisor: &Supervisor,
         mut is_due: impl FnMut(Pid) -> bool,
     ) -> bool {
         let Some(tree) = self.tree() else { return true };
-        let direct = self.direct.get(&number);
+        // A stop for another reason needs its own signal, unless it repeats that of an outer rlock.
+        let direct =
+            self.direct.get(&number).filter(|direct| direct.is_from_rlock || supervisor.is_stopped_by_signal());
         let is_due = |pid| !direct.is_some_and(|direct| direct.has_reached(pid)) && is_due(pid);
-        let is_sent = tree.signal_before(number, kill_at.unwrap_or(BootInstant::NEVER), is_due).is_some();
+        let is_sent =
+            tree.signal_before(number, supervisor.lease_kill_at().unwrap_or(BootInstant::NEVER), is_due).is_some();
         if is_sent {
             self.trace.on_sent(number, TREE);
         }

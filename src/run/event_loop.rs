@@ -5,6 +5,7 @@ mod background;
 mod caller;
 mod extension;
 mod hold;
+mod lasting;
 mod leftovers;
 
 use std::collections::VecDeque;
@@ -33,7 +34,7 @@ use crate::ci::{JobProcesses, StoppedList};
 use crate::clock::BootInstant;
 use crate::exit::{Exit, ExitKind};
 use crate::history::Cause;
-use crate::keeper::{Keeper, KeeperEvent, StartFailure, StopReason};
+use crate::keeper::{Keeper, KeeperEvent, StartFailure};
 use crate::lock::handle::LockHandle;
 use crate::lock::lease::{Lease, LeaseConfig, Loss, OnLost};
 use crate::lock::message::ClaimCommand;
@@ -265,6 +266,8 @@ impl<'a, 'b> EventLoop<'a, 'b> {
                 self.prepare_start();
             } else if matches!(input, Input::Renewed { .. }) {
                 self.follow_ttl();
+            } else if input == Input::Lost(Loss::Revoked) {
+                self.follow_revoked_lease();
             }
             if let Input::Granted { sent, .. } | Input::Renewed { sent, .. } = input
                 && let Some(admission) = &mut self.admission
@@ -297,7 +300,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     /// Measures the process tree for the supervisor, unless KILL is imminent. A larger tree must be killed earlier, and
     /// it may grow while no renewal succeeds.
     fn count_tree(&mut self, due: BootInstant) {
-        let has_time = self.kill_at().is_none_or(|at| at.left() > timing::COUNTING);
+        let has_time = self.supervisor.lease_kill_at().is_none_or(|at| at.left() > timing::COUNTING);
         if let Some(keeper) = self.keeper()
             && has_time
         {
@@ -396,11 +399,6 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         self.supervisor.lease().map(Lease::deadline)
     }
 
-    /// When KILL must be sent if the lease is not renewed.
-    fn kill_at(&self) -> Option<BootInstant> {
-        Some(self.supervisor.lease()?.deadlines()?.kill_at)
-    }
-
     fn spawn(&mut self) -> Option<Input> {
         self.reporter.before_spawn(self.context);
         after_kill::prepare(self.context);
@@ -477,7 +475,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         let mut outer = self.context.members.configured().filter_map(|member| member.outer.as_ref());
         let mut stopped = (is_lost && outer.any(OuterClaim::follows_job)).then(StoppedList::of_own_job).flatten();
         let is_due = |pid| stopped.as_mut().zip(Process::of(pid)).is_none_or(|(list, process)| list.add(process));
-        let is_sent = command.signal_tree(number, self.kill_at(), is_due);
+        let is_sent = command.signal_tree(number, &self.supervisor, is_due);
         if !is_sent && is_lost {
             // Signalling the tree took too long, so kill it now. The supervisor then sees the command end.
             command.kill_tree(BootInstant::now());
@@ -521,18 +519,6 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         if self.context.state.outcome() != ExitKind::Lost && self.keeper().is_some_and(Keeper::has_cut_short) {
             let input = self.keeper_acted();
             self.feed(input);
-        }
-    }
-
-    /// The input that says why the keeper has stopped the command.
-    fn keeper_acted(&mut self) -> Input {
-        let Some(reason) = self.keeper().and_then(Keeper::stop_reason) else { return Input::KeeperActed(Loss::Late) };
-        self.context.state.on_ended_by_keeper();
-        match reason {
-            StopReason::Revoked => Input::KeeperActed(Loss::Revoked),
-            StopReason::Gone => Input::KeeperActed(Loss::Gone),
-            // The supervisor's own timer has expired too.
-            StopReason::Overrun => Input::Tick,
         }
     }
 

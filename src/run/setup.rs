@@ -18,12 +18,12 @@ use super::members::{Member, StoreLevel};
 use super::parent::Parent;
 use super::register::Register;
 use super::reporter::Reporter;
+use super::turn;
 use crate::child::{Program, simple_commands};
 use crate::ci::{self, JobProcesses};
 use crate::claim::{AcquireRequest, ClaimId, Limit};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, ExitKind};
-use crate::history::Retention;
 use crate::keeper::{Keeper, PauseSpec, Spec};
 use crate::key::Key;
 use crate::lock::claim_file::ClaimFile;
@@ -33,7 +33,7 @@ use crate::lock::member::MemberId;
 use crate::lock::worker::WorkerClaim;
 use crate::net::cancel::Cancel;
 use crate::report::{self, ticked};
-use crate::settings::{Command, StoreSettings};
+use crate::settings::{Command, RunSettings, StoreSettings};
 use crate::signal::Signals;
 use crate::store::{Backend, Options, Requirement};
 use crate::sys::events::Timer;
@@ -128,11 +128,7 @@ pub(super) fn start(
     if ci_job.as_ref().is_some_and(JobProcesses::has_ended) {
         return Err(ExitKind::Busy.error(JOB_HAS_ENDED).into());
     }
-    let program = match run.command.clone().context("a run needs a command")? {
-        Command::Shell(line) => Program::in_shell(run.shell.as_deref(), line)?,
-        Command::Descriptor(_) => Program::none(),
-        Command::Argv(args) => Program::find(args)?,
-    };
+    let program = find_program(run)?;
 
     sys::prepare_heap();
     let signals = Signals::block_all()?;
@@ -165,6 +161,7 @@ pub(super) fn start(
         pause,
         script,
         cancels_on_term,
+        witness_exits_on_term: ci::signals_in_turn(),
         max_runtime: run.max_runtime.map(|limit| (limit, context.kill_delay())),
     };
     let is_kept = run.keep_stderr && context.settings.store.options.log.entries > 0;
@@ -190,6 +187,14 @@ pub(super) fn start(
 
     let command = SupervisedCommand::new(keeper, &program, run.signal);
     Ok(Resources { program, signals, timer, command, lock, parent, ci_job, cancels_on_term })
+}
+
+fn find_program(run: &RunSettings) -> anyhow::Result<Program> {
+    Ok(match run.command.clone().context("a run needs a command")? {
+        Command::Shell(line) => Program::in_shell(run.shell.as_deref(), line)?,
+        Command::Descriptor(_) => Program::none(),
+        Command::Argv(args) => Program::find(args)?,
+    })
 }
 
 /// Warns if the command would harm the store itself. Call it after forking the keeper: a hung file read leaves a thread
@@ -274,9 +279,7 @@ fn add_turn(
     if context.run.command.is_none() || outer.info.limit == Limit::SHARED {
         return Ok(None);
     }
-    let url = registry::turns_in(outer.claim_file.turns());
-    let options = Options { log: Retention { entries: 0, ..Retention::default() }, ..Options::default() };
-    let mut store = OpenStore::new(StoreLevel::Turn, |cancel| Ok(url.open(&options, cancel)))?;
+    let mut store = OpenStore::new(StoreLevel::Turn, |cancel| Ok(turn::open_store(&outer.claim_file, cancel)))?;
 
     // The file of a killed run still looks open.
     let mut parents = context.enclosing.turns(key, outer).into_iter();

@@ -100,6 +100,16 @@ impl Supervisor {
         self.was_told_to_stop
     }
 
+    /// Whether the command is being stopped because rlock or the command has got a signal.
+    pub(super) fn is_stopped_by_signal(&self) -> bool {
+        matches!(self.cause(), Some(StopCause::Signal(_)))
+    }
+
+    /// When KILL must be sent if the lease is not renewed.
+    pub(super) fn lease_kill_at(&self) -> Option<BootInstant> {
+        Some(self.lease.as_ref()?.deadlines()?.kill_at)
+    }
+
     /// When the next [`Input::Tick`] is due.
     pub(crate) fn wake_at(&self) -> Option<BootInstant> {
         let stage = match self.stage {

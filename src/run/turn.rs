@@ -12,8 +12,12 @@ use std::cmp::Reverse;
 use nix::unistd::Pid;
 
 use crate::claim::{ClaimId, ClaimOptions, Limit};
+use crate::history::Retention;
 use crate::key::Key;
 use crate::lock::claim_file::{ClaimFile, ClaimInfo};
+use crate::net::cancel::Cancel;
+use crate::registry;
+use crate::store::{Backend, Options};
 
 /// What a run requests in the store of turns.
 pub(super) struct Turn {
@@ -53,6 +57,12 @@ impl Turn {
         let key = Key::parse(&format!("{depth}-{parent}")).ok()?;
         Some(Self { store: store_of(adopted), key, limit, passed_on })
     }
+}
+
+/// Opens the store of the turns under the claim whose file is `adopted`. It keeps no log.
+pub(super) fn open_store(adopted: &ClaimFile, cancel: &Cancel) -> Box<dyn Backend> {
+    let options = Options { log: Retention { entries: 0, ..Retention::default() }, ..Options::default() };
+    registry::turns_in(adopted.turns()).open(&options, cancel)
 }
 
 /// The limit of a turn and the limit that it passes on, for a run that wants `wanted` inside a lock with `held`.

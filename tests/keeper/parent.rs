@@ -49,6 +49,7 @@ fn start(signals: &Signals, argv: Vec<OsString>) -> Result<Keeper, Error> {
         pause: None,
         script: None,
         cancels_on_term: false,
+        witness_exits_on_term: false,
         max_runtime: None,
     };
     let keeper = Keeper::fork(spec, &())?;

@@ -52,9 +52,23 @@ fn upgrade<P: TestStore>(release: Build, store: &str) {
             own_ci_job(&fixture, one, other);
         }
     }
+    if P::detects_death() {
+        suspended_holder(&fixture, release);
+    }
     if release >= V0_5_0 && fixture.features().detached {
         same_boot(&fixture, release);
     }
+}
+
+/// A suspended run keeps its key against the release, whose `force-release` frees it.
+fn suspended_holder(fixture: &Fixture<impl TestStore>, release: Build) {
+    let _holder = Present.run(fixture, "-k suspended --ttl 2s", "echo $$ > suspended; exec sleep 600").start();
+    let command = fixture.written("suspended");
+    let rlock = rlock::report::Owner::from_members(&fixture.held("suspended").metadata).pid.unwrap();
+    crate::cli::support::suspend::stop_between_operations(&rlock.to_string());
+    release.on(fixture, "run -w 4s -k suspended true").done().code(75);
+    release.on(fixture, "force-release --yes suspended").done().code(0);
+    assert!(!kit::is_alive(&command));
 }
 
 /// Every round has a new key, so that the builds also race to create it.

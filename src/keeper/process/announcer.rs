@@ -42,8 +42,7 @@ impl Announcer {
     pub(super) fn print_stopped(&mut self, rlock: Pid, reason: Option<StopReason>) {
         let why = match reason {
             None => "cannot renew the lease",
-            Some(StopReason::Revoked) => "somebody ran force-release",
-            Some(StopReason::Gone) => "the lease is lost",
+            Some(StopReason::Revoked(_)) => "somebody ran force-release",
             Some(StopReason::Overrun) => "--max-runtime is over",
         };
         self.print(&format!("rlock (pid {rlock}) is stopped and {why}, so the command is ended"));

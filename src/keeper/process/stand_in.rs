@@ -5,10 +5,12 @@
 
 use std::time::Duration;
 
-use super::{FirstProcess, FirstState, KeeperProcess};
+use super::KeeperProcess;
 use crate::clock::BootInstant;
-use crate::keeper::{Claims, Deadlines, StopReason};
+use crate::keeper::{ClaimLoss, Claims, Deadlines, StopReason};
+use crate::sys::descriptors::Descriptor;
 use crate::sys::proc;
+use crate::timing;
 
 /// The time between two checks. A revoked lease lasts a ttl. Noticing that rlock is absent and the kill delay take at
 /// most a third of it each, so this must be less than a third of the least ttl.
@@ -17,8 +19,8 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 #[derive(Default)]
 pub(super) struct StandIn {
     check_at: Option<BootInstant>,
-    /// Whether rlock has said that it waits for the processes that outlive the first.
-    pub(super) awaits_work: bool,
+    /// The overdue renewal without which the lease runs out after all, because the store has lost the claim or its FIFO.
+    needed_renewal: Option<BootInstant>,
     /// When the command gets `--signal` and KILL, once the keeper has decided to stop it.
     deadlines: Option<Deadlines>,
 }
@@ -37,7 +39,13 @@ impl KeeperProcess {
 
     /// The deadlines that rlock has published, or the keeper's own if those come first.
     pub(super) fn planned_deadlines(&self) -> Option<Deadlines> {
-        self.shared.deadlines().into_iter().chain(self.stand_in.deadlines).min_by_key(|it| it.kill_at)
+        let runs_out = self.stand_in.needed_renewal.is_some_and(|due| Some(due) == self.shared.renewal_due());
+        let real = |at: BootInstant| at.before(if runs_out { timing::LASTING } else { Duration::ZERO });
+        let published = self
+            .shared
+            .deadlines()
+            .map(|it| Deadlines { signal_at: it.signal_at.map(real), kill_at: real(it.kill_at) });
+        published.into_iter().chain(self.stand_in.deadlines).min_by_key(|it| it.kill_at)
     }
 
     pub(super) fn stand_in(&mut self, claims: &dyn Claims) {
@@ -45,37 +53,44 @@ impl KeeperProcess {
             return;
         }
         self.stand_in.plan_check();
-        let is_overdue = self.shared.renewal_due().is_some_and(|due| due.left().is_zero());
-        if !is_overdue && !proc::is_stopped(self.rlock) {
+        let renewal_due = self.shared.renewal_due();
+        if renewal_due.is_some_and(|due| !due.left().is_zero()) && !proc::is_stopped(self.rlock) {
             return;
         }
 
-        if let Some(reason) = self.shared.stop_reason() {
-            if self.tree.count() == 0 && claims.release(self.spawned_at, Some(reason)) {
-                self.stand_in.check_at = None;
+        let reason = self.shared.stop_reason();
+        if reason.is_some() && self.tree.count() == 0 {
+            self.stand_in.check_at.take_if(|_| claims.release(self.spawned_at, reason));
+            return;
+        }
+
+        // With `--on-lost warn`, there are no deadlines.
+        match (claims.loss(), self.shared.deadlines()) {
+            (Some(ClaimLoss::Revoked(key)), Some(Deadlines { signal_at, kill_at })) => {
+                return self.stop(StopReason::Revoked(key), kill_at.since(signal_at.unwrap_or(kill_at)));
             }
-        } else if let Some((reason, kill_delay)) = self.overrun().or_else(|| self.loss(claims))
-            && self.tree.count() > 0
+            (loss, _) if loss.is_some() || self.has_deleted_fifo() => self.stand_in.needed_renewal = renewal_due,
+            _ => {}
+        }
+        if let Some(((limit, kill_delay), spawned_at)) = self.spec.max_runtime.zip(self.spawned_at)
+            && BootInstant::now() >= spawned_at + limit
+            && reason.is_none()
         {
-            let now = BootInstant::now();
-            let signal_at = (!kill_delay.is_zero()).then_some(now);
-            self.stand_in.deadlines = Some(Deadlines { signal_at, kill_at: now + kill_delay });
-            self.shared.set_stop_reason(reason);
-            // Even `--on-lost pause` ends the command for these reasons.
-            self.pause = None;
+            self.stop(StopReason::Overrun, kill_delay);
         }
     }
 
-    fn overrun(&self) -> Option<(StopReason, Duration)> {
-        let (limit, kill_delay) = self.spec.max_runtime?;
-        let has_ended = matches!(self.first, Some(FirstProcess { state: FirstState::Ended, .. }));
-        let applies = !has_ended || self.stand_in.awaits_work || self.spec.script.is_some();
-        (applies && BootInstant::now() >= self.spawned_at? + limit).then_some((StopReason::Overrun, kill_delay))
+    fn has_deleted_fifo(&self) -> bool {
+        self.spec.keep.iter().any(|fd| Descriptor::own(*fd).is_deleted_fifo())
     }
 
-    /// The loss of a claim, and the kill delay of `--on-lost`. With `--on-lost warn`, there are no deadlines.
-    fn loss(&self, claims: &dyn Claims) -> Option<(StopReason, Duration)> {
-        let Deadlines { signal_at, kill_at } = self.shared.deadlines()?;
-        Some((claims.loss()?, kill_at.since(signal_at.unwrap_or(kill_at))))
+    /// Has the command signalled now, and killed after `kill_delay` or as was planned before, whichever is sooner.
+    fn stop(&mut self, reason: StopReason, kill_delay: Duration) {
+        let now = BootInstant::now();
+        let new = Deadlines { signal_at: (!kill_delay.is_zero()).then_some(now), kill_at: now + kill_delay };
+        self.stand_in.deadlines = self.stand_in.deadlines.into_iter().chain([new]).min_by_key(|it| it.kill_at);
+        self.shared.set_stop_reason(reason);
+        // Even `--on-lost pause` ends the command for these reasons.
+        self.pause = None;
     }
 }

@@ -13,8 +13,7 @@ impl KeeperProcess {
     /// Call it just before the command starts: a signal to every process then reaches the witness first. Without a
     /// witness, rlock forwards every signal.
     pub(super) fn start_witness(&mut self) {
-        // A CI runner that signals one process after another waits for each to exit.
-        let exits_on = if self.spec.cancels_on_term { bit(libc::SIGTERM) } else { 0 };
+        let exits_on = if self.spec.witness_exits_on_term { bit(libc::SIGTERM) } else { 0 };
         let spec = WitnessSpec {
             signals: signal::witnessed(),
             exits_on,

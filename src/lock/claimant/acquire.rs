@@ -20,6 +20,7 @@ impl Claimant {
             return ClaimAction::Listen(until);
         }
         self.tries.stop_listening();
+        self.tries.end_rest(now, false);
         let busy = |waited| self.holders.busy(waited, connection);
         if let Some(failure) = self.tries.timed_out(now, self.requests.has_requested(), busy) {
             self.leave(failure, now);

@@ -3,6 +3,7 @@
 //! Each try gets twice the time that the previous try took, from 0.6 to 3 s. A waiter that was queued and then finds
 //! the server at its connection limit keeps trying for its `--wait`, though it may lose its place.
 
+use std::mem;
 use std::time::Duration;
 
 use super::ClaimConfig;
@@ -18,6 +19,7 @@ const MOST_LATE_GRANTS: u32 = 5;
 
 /// Decides when one claim sends its next acquire request, and when it times out.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(super) struct AcquireSchedule {
     /// Whether the claim queues for a busy key. Copied from [`ClaimConfig`], like the two timeouts below.
     may_wait: bool,
@@ -37,6 +39,8 @@ pub(super) struct AcquireSchedule {
     query_limit: Duration,
     /// Whether the store has ever reported that the key is held.
     was_busy: bool,
+    /// Whether the claim has only rested since the store's last reply.
+    is_resting: bool,
     /// Whether the store deferred the last request for its recovery grace, during which `--wait` does not expire.
     is_in_grace: bool,
     /// When acquire requests began to fail because restarted servers of a quorum may not vote yet.
@@ -65,6 +69,7 @@ impl AcquireSchedule {
             next_limit: Duration::ZERO,
             query_limit: timing::waiter_try_limit(None, false),
             was_busy: false,
+            is_resting: false,
             is_in_grace: false,
             sit_out_since: None,
             deferred_at: began,
@@ -153,6 +158,14 @@ impl AcquireSchedule {
         self.sit_out_since = None;
     }
 
+    /// Ends the rest after a reply. If it has outlasted `--store-timeout` although the store has not `failed`, this run
+    /// was asleep or stopped, and the timeout begins anew.
+    pub(super) fn end_rest(&mut self, now: BootInstant, failed: bool) {
+        if mem::take(&mut self.is_resting) && !failed && now >= self.store_timeout_at() {
+            self.deferred_at = now;
+        }
+    }
+
     /// Returns the failure if `--wait` or `--store-timeout` has expired. A claim that does not wait has only the
     /// latter.
     pub(super) fn timed_out(
@@ -206,6 +219,7 @@ impl AcquireSchedule {
     pub(super) fn queued(&mut self, now: BootInstant, rest: Duration) -> BootInstant {
         self.responded_at = now;
         self.was_busy = true;
+        self.is_resting = true;
         self.too_slow = None;
         self.backoff = timing::FIRST_PAUSE;
         // Repeat the request early enough for the store to answer within `--store-timeout`.

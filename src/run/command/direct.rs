@@ -41,19 +41,27 @@ impl Audience {
     }
 }
 
-/// Whether `sender` is another rlock, or an ancestor that is no shell. Neither picks processes by their program.
-pub(super) fn is_supervisor(sender: Pid) -> bool {
-    let name = Stat::of(sender).map(|stat| stat.comm);
-    // With `hidepid`, the service manager has no name.
-    let is_ancestor = || !name.as_deref().is_some_and(is_shell_name) && lineage().any(|pid| pid == sender);
-    name.as_deref().is_some_and(proc::is_helper_name) || is_ancestor()
+/// Whether `sender` is another rlock, or its keeper.
+pub(super) fn is_rlock(sender: Pid) -> bool {
+    let name = |pid| Stat::of(pid).map(|stat| stat.comm);
+    name(sender).is_some_and(|its| its == "rlock" || proc::is_keeper_name(&its) || Some(its) == name(Pid::this()))
+}
+
+/// Whether `sender` is an ancestor that is no shell. A shell may pick its targets with `pidof`.
+pub(super) fn is_manager(sender: Pid) -> bool {
+    // A script's process has the script's name, but its first argument is the shell.
+    let program = proc::arguments_of(sender).into_iter().next().unwrap_or_default();
+    let name = program.rsplit('/').next().unwrap_or_default().trim_start_matches('-');
+    !is_shell_name(name) && lineage().any(|pid| pid == sender)
 }
 
 /// A signal that others have got along with rlock.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct DirectSignal {
+    /// The earliest time at which it was sent. A process that is younger may have been started by a trap.
     pub(super) at: BootInstant,
     pub(super) audience: Audience,
+    pub(super) is_from_rlock: bool,
 }
 
 impl DirectSignal {
@@ -64,8 +72,9 @@ impl DirectSignal {
 
     pub(super) fn has_reached(self, pid: Pid) -> bool {
         Stat::of(pid).filter(|stat| stat.had_started_by(self.at.since_boot())).is_some_and(|stat| match self.audience {
-            // A signal to the keeper of a nested run would only confuse that run.
-            Audience::Group => stat.group == getpgrp() || proc::is_keeper_name(&stat.comm),
+            // A nested run draws its conclusions from whether its keeper has got the same as itself.
+            Audience::Group if proc::is_keeper_name(&stat.comm) => self.has_reached(stat.parent),
+            Audience::Group => stat.group == getpgrp(),
             Audience::All => proc::shares_cgroup(pid),
         })
     }

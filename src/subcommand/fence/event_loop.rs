@@ -57,6 +57,7 @@ impl<'a> FenceLoop<'a> {
             pause: None,
             script: None,
             cancels_on_term: false,
+            witness_exits_on_term: crate::ci::signals_in_turn(),
             max_runtime: None,
         };
         let keeper = Keeper::fork(spec, &())?.with_subject(state.name());
@@ -216,7 +217,7 @@ impl<'a> FenceLoop<'a> {
                 self.command.suspend(number, &self.supervisor, || ());
             }
             Action::SignalTree(number) => {
-                self.command.signal_tree(number, None, |_| true);
+                self.command.signal_tree(number, &self.supervisor, |_| true);
             }
             Action::SayTreeStopped(number) => self.logger.log(&Notice::Warning(&report::tree_stopped(number))),
             Action::KillTree { by: deadline } => self.kill_tree(deadline),

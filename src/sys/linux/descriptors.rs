@@ -96,6 +96,10 @@ impl Descriptor {
         info.lines().filter_map(|line| line.strip_prefix("lock:")).map(Into::into).collect()
     }
 
+    pub(crate) fn is_deleted_fifo(self) -> bool {
+        self.is_pipe() && std::fs::metadata(self.link()).is_ok_and(|file| file.nlink() == 0)
+    }
+
     pub(crate) fn has_locks(self) -> bool {
         !self.locks().is_empty()
     }

@@ -133,9 +133,9 @@ impl Stat {
         self.flags & libc::PF_FORKNOEXEC.unsigned_abs() != 0
     }
 
-    /// Whether the process existed at this time since boot, to the hundredth of a second.
+    /// Whether the process certainly existed at this time since boot. A tick is 10 ms.
     pub(crate) fn had_started_by(&self, since_boot: Duration) -> bool {
-        u128::from(self.started) * 10 <= since_boot.as_millis()
+        u128::from(self.started + 1) * 10 <= since_boot.as_millis()
     }
 
     pub(crate) fn ignores(&self, signal: i32) -> bool {

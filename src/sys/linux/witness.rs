@@ -5,6 +5,7 @@
 //! SIGCONT instead of SIGCHLD, so that an ordinary wait for children ignores it.
 
 use std::ffi::{c_int, c_void};
+use std::mem::ManuallyDrop;
 use std::os::fd::{AsRawFd as _, RawFd};
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -18,7 +19,7 @@ use super::proc::WITNESS_NAME;
 use super::signal_set;
 use crate::sys::{bit, kill, wait_child};
 
-const STACK_BYTES: usize = 64 << 10;
+const STACK_BYTES: usize = 32 << 10;
 
 /// What a witness does.
 #[derive(Clone, Copy)]
@@ -48,13 +49,15 @@ pub(crate) struct Witness {
 impl Witness {
     /// Starts a witness, which dies with the caller. The caller must have all signals blocked. It leaks a few pages.
     pub(crate) fn start(spec: WitnessSpec) -> nix::Result<Self> {
+        let mut stack = Vec::<u128>::new();
+        stack.try_reserve_exact(STACK_BYTES / size_of::<u128>()).map_err(|_| Errno::ENOMEM)?;
         let signals = SignalFd::with_flags(&signal_set(spec.signals), SfdFlags::SFD_CLOEXEC)?;
         let descriptor = signals.as_raw_fd();
         let start = Box::into_raw(Box::new(Start { spec, signals, parent: process::getpid() }));
-        let stack = Box::leak(Box::<[u128]>::new_uninit_slice(STACK_BYTES / size_of::<u128>()));
+        let top = ManuallyDrop::new(stack).spare_capacity_mut().as_mut_ptr_range().end;
         let flags = libc::CLONE_VM | libc::CLONE_FILES | libc::CLONE_FS | libc::SIGCONT;
         // SAFETY: the child uses only its stack and `start`, which are never freed, and an atomic word.
-        let pid = unsafe { libc::clone(run, stack.as_mut_ptr_range().end.cast(), flags, start.cast()) };
+        let pid = unsafe { libc::clone(run, top.cast(), flags, start.cast()) };
         Ok(Self { pid: Pid::from_raw(Errno::result(pid)?), descriptor })
     }
 

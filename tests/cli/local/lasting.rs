@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use kit::{Clocks, Cmd, LOGS_SIGNALS, Running, dies, is_alive, send, state, until};
+use kit::{Clocks, Cmd, LOGS_SIGNALS, Running, is_alive, send, state, until};
 use nix::sys::signal::Signal;
 
 use super::Fixture;
@@ -103,7 +103,7 @@ fn ctrl_z_may_outlast_the_lease() {
 fn the_keeper_enforces_force_release() {
     for (options, is_told) in [(&[][..], true), (&["--on-lost=pause"], true), (&["--on-lost=kill"], false)] {
         let fixture = Fixture::new();
-        let (run, pid) = stopped(&fixture, &[options, &["--ttl=1h", "--kill-after=2s"]].concat());
+        let (run, pid) = stopped(&fixture, &[options, &["-k", "other", "--ttl=1h", "--kill-after=2s"]].concat());
         send(&run.keeper(), Signal::SIGSTOP);
         let next = fixture.waiter("job", 1, &["-q", "-c", &format!("! grep -s '^State:.[RSDT]' /proc/{pid}/status")]);
         fixture.rlock(["force-release", "--yes", "job"]).done().code(0);
@@ -114,7 +114,8 @@ fn the_keeper_enforces_force_release() {
         let before = results(&fixture);
         run.signal(Signal::SIGCONT);
         let said = run.done().code(79).stderr;
-        assert!(said.contains("force-release") && !said.contains("after the lease had ended"), "{said}");
+        assert!(said.contains("`job`: the lease is lost: somebody ran force-release"), "{said}");
+        assert!(!said.contains("after the lease had ended"), "{said}");
         assert_eq!(results(&fixture), before);
     }
 }
@@ -150,14 +151,92 @@ fn the_keeper_enforces_max_runtime() {
     assert_eq!(results(&fixture), ["failed"]);
 }
 
+#[test]
+fn force_release_cuts_short_the_time_after_max_runtime() {
+    let fixture = Fixture::new();
+    let (_run, pid) = stopped(&fixture, &["--ttl=6s", "--max-runtime=5s", "--kill-after=10m"]);
+    until("it gets TERM", || fixture.lines("got").contains(&"TERM".into()));
+    fixture.rlock(["force-release", "--yes", "job"]).done().code(0);
+    assert!(!is_alive(&pid));
+}
+
+#[test]
+fn max_runtime_frees_the_key_of_a_stopped_run_whose_command_has_ended() {
+    let fixture = Fixture::new();
+    let (_run, _) = stopped(&fixture, &["--ttl=1h", "--max-runtime=5s"]);
+    fixture.write("stop", "");
+    fixture.freed("job");
+}
+
+#[test]
+fn max_runtime_ends_the_turn_of_a_stopped_nested_run() {
+    let fixture = Fixture::new();
+    let _owner = fixture.holder("job", &["-c", "echo $RLOCK_CLAIM > claim; exec sleep 600"]);
+    let nested = |args: &[&str]| fixture.run("job", args).env("RLOCK_CLAIM", fixture.written("claim"));
+    let first = nested(&[&["--max-runtime=5s", "--kill-after=100ms"][..], &LOGGER].concat()).start();
+    let pid = fixture.written("pid");
+    stop_between_operations(&first.pid().to_string());
+    nested(&["-q", "true"]).done().is(0, "");
+    assert!(!is_alive(&pid));
+}
+
+/// After a sleep, the last renewal is old, but the revocation has given the lease a whole ttl.
+#[test]
+fn a_revocation_after_a_sleep_leaves_the_time_to_clean_up() {
+    let (fixture, clocks) = (Fixture::new(), Clocks::new());
+    clocks.set_shared(rlock::clock::wall_ms());
+    let run = clocks.shared(fixture.run("job", &[&["--ttl=1h", "--kill-after=10m"][..], &LOGGER].concat())).start();
+    fixture.written("pid");
+    stop_between_operations(&run.pid().to_string());
+    clocks.sleep_shared(Duration::from_secs(86_400));
+    clocks.shared(fixture.rlock(["force-release", "--yes", "-w0", "job"])).done().code(75);
+    run.signal(Signal::SIGCONT);
+
+    until("it gets TERM", || fixture.lines("got").contains(&"TERM".into()));
+    run.await_message();
+    assert!(is_busy(clocks.shared(fixture.run("job", &["-w1s", "true"]))));
+    fixture.write("stop", "");
+    let said = run.done().code(79).stderr;
+    assert!(!said.contains("after the lease had ended"), "{said}");
+}
+
+#[test]
+fn a_waiter_waits_on_after_a_sleep() {
+    let (fixture, clocks) = (Fixture::new(), Clocks::new());
+    clocks.set_shared(rlock::clock::wall_ms());
+    fixture.fifo("go");
+    let _holder = clocks.shared(fixture.run("job", &["-c", "read x < go"])).start();
+    fixture.held("job");
+    let waiter = clocks.shared(fixture.run("job", &["-q", "echo", "next"])).start();
+    fixture.waiting("job", 1);
+    stop_between_operations(&waiter.pid().to_string());
+    clocks.sleep_shared(Duration::from_secs(50));
+    waiter.signal(Signal::SIGCONT);
+    fixture.go();
+    waiter.done().is(0, "next\n");
+}
+
 /// Nothing would show the death of such a run.
 #[test]
 fn a_lease_expires_once_its_fifo_is_deleted() {
     let fixture = Fixture::new();
-    let (_run, pid) = stopped(&fixture, &["--ttl=2s"]);
+    let (_run, pid) = stopped(&fixture, &["--ttl=6s"]);
     fs::remove_dir_all(fixture.store.path().join("claims")).unwrap();
-    fixture.run("job", &["-q", "true"]).done().is(0, "");
-    dies(&pid);
+    fixture.freed("job");
+    assert!(!is_alive(&pid));
+}
+
+#[test]
+fn a_stopped_run_may_still_restore_a_deleted_store() {
+    let fixture = Fixture::new();
+    let (run, _) = stopped(&fixture, &["--ttl=1h"]);
+    fs::remove_dir_all(fixture.store.path()).unwrap();
+    // The keeper looks twice a second.
+    std::thread::sleep(Duration::from_millis(1500));
+    run.signal(Signal::SIGCONT);
+    fixture.held("job");
+    fixture.write("stop", "");
+    run.done().code(0);
 }
 
 /// 0.7.0 frees an expired claim, and shortens any lease to one ttl.

@@ -97,7 +97,7 @@ fn survivors_of_rlock_and_its_keeper_die_if_rlock_is_pid_1() {
             sh -c 'setsid sleep 1000 & echo > free/up; exec sleep 1000' & started=$!; \
             until [ -e free/up ]; do sleep 0.01; done; rm free/up; \
             rlock=$started; [ -z \"$1\" ] || rlock=$(pgrep -P $started); keeper=$(pgrep -P $rlock); \
-            first=$(pgrep -P $keeper); left=\"$first $(pgrep -P $first)\"; \
+            first=$(pgrep -nP $keeper); left=\"$first $(pgrep -P $first)\"; \
             together $keeper $rlock; wait $started; }; \
         alone ''; until ./rlock run -q -n -k job -- true; do sleep 0.01; done; \
         for one in $left; do case $(ps -o stat= -p $one) in Z* | '') ;; *) echo lives;; esac; kill -9 $one; done; \

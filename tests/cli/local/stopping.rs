@@ -239,6 +239,7 @@ fn the_descriptors_of_other_processes_do_not_delay_the_keeper() {
         "export RLOCK_URL=local:$PWD/locks; {crowd} > crowd & until [ -s crowd ]; do sleep 0.1; done
         (./rlock hold -k job --ttl 6s --format json 9 > claim && (sh work &)) 9> file 2> /dev/null
         until [ -s pid ]; do sleep 0.05; done; kill -STOP $(pgrep -x rlock)
+        ./rlock force-release -qy job &
         ./rlock run -q -k job -c \"$1\"; ls term"
     );
     let (_, out, err) = in_sandbox(&format!(

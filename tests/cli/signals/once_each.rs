@@ -1,6 +1,8 @@
 //! However a run is stopped, each of its processes gets the signal once.
 
 use std::os::unix::process::CommandExt as _;
+use std::thread::sleep;
+use std::time::Duration;
 
 use kit::{Cmd, LOGS_SIGNALS, Running, children, send, state, until};
 use nix::sys::signal::{Signal, killpg};
@@ -18,6 +20,8 @@ fn started(fixture: &Fixture, mut run: Cmd) -> Running {
         let has_begun = || std::fs::read_link(format!("/proc/{keeper}/fd/1")).is_ok_and(|it| it.ends_with("null"));
         until("the keeper is idle", || has_begun() && state(&keeper) == Some('S'));
     }
+    // rlock takes a younger process for one that a trap has started.
+    sleep(Duration::from_millis(70));
     run
 }
 
@@ -44,7 +48,9 @@ fn stop_with(fixture: &Fixture, run: &Running, stop: impl FnOnce()) {
     }
     stop();
     until("the logger has got it", || terms() > before);
-    rlocks.iter().for_each(|rlock| send(rlock, Signal::SIGCONT));
+    for rlock in &rlocks {
+        send(rlock, Signal::SIGCONT);
+    }
 }
 
 /// Returns how often the logger has got TERM. rlock forwards in numeric order, so WINCH comes after any TERM.
@@ -62,7 +68,9 @@ fn to_group(run: &Running) {
 
 /// Signals every process as systemd does, the main one first.
 fn to_all(run: &Running) {
-    family(&run.pid().to_string()).iter().for_each(|pid| send(pid, Signal::SIGTERM));
+    for pid in family(&run.pid().to_string()) {
+        send(&pid, Signal::SIGTERM);
+    }
 }
 
 #[test]
@@ -113,6 +121,40 @@ fn a_command_that_has_left_the_group_gets_the_signal_from_rlock() {
     let run = started(&fixture, fixture.run("job", &["timeout", "1h", "perl", "logger"]));
     to_group(&run);
     until("it gets TERM", || fixture.lines("got").contains(&"TERM".into()));
+}
+
+#[test]
+fn a_later_stop_sends_its_own_signal() {
+    let fixture = Fixture::new();
+    let run = started(&fixture, fixture.run("job", &["--kill-after=9s", "perl", "logger"]));
+    stop_with(&fixture, &run, || to_group(&run));
+    assert_eq!(count_terms(&fixture, &run), 1);
+    let _force = fixture.rlock(["force-release", "--yes", "job"]).start();
+    until("it gets another", || fixture.lines("got").iter().filter(|it| *it == "TERM").count() == 2);
+}
+
+/// The kernel gives a script's process the name of the script.
+#[test]
+fn a_script_that_signals_rlock_and_its_helpers_is_no_supervisor() {
+    let fixture = Fixture::new();
+    fixture.write("text", "#!/bin/sh\n\"$R\" run -k job perl logger &\nread pids < victims\nkill $pids\nwait");
+    fixture.fifo("victims");
+    let script = started(&fixture, fixture.through("sh", &["-c", "install text stopper && exec ./stopper"]));
+    let victims = ["rlock", "lease-keeper", "signal-witness"].map(|name| named(&script, name).join(" "));
+    fixture.write("victims", victims.join(" ") + "\n");
+    until("it gets TERM", || fixture.lines("got").contains(&"TERM".into()));
+}
+
+#[test]
+fn a_stopped_witness_hides_no_signal() {
+    let fixture = Fixture::new();
+    let run = started(&fixture, fixture.run("job", &["perl", "logger"]));
+    let witness = until("there is a witness", || named(&run, "signal-witness").pop());
+    send(&witness, Signal::SIGSTOP);
+    until("it is stopped", || state(&witness) == Some('T'));
+    send(&witness, Signal::SIGTERM);
+    run.signal(Signal::SIGTERM);
+    assert_eq!(count_terms(&fixture, &run), 1);
 }
 
 #[test]

@@ -62,7 +62,7 @@ fn ctrl_c_kills_a_command_without_a_handler_and_rlock_too() {
 #[test]
 #[ignore = "needs tmux"]
 fn a_stopped_job_resumes_within_its_lease() {
-    let fixture = Fixture::new();
+    let fixture = Fixture::on_server();
     let terminal = Terminal::open(&fixture);
     let (pid, rlock) = logger(&terminal, "--ttl 15s");
     terminal.key("C-z");
@@ -151,7 +151,7 @@ fn the_command_reads_the_terminal_and_stops_in_the_background_until_fg() {
     fs::remove_file(fixture.path("pid")).unwrap();
     terminal.line(r#""$R" run -k job --ttl 60s -- sh reader & wait"#);
     let pid = fixture.written("pid");
-    terminal.shows("rlock: `job`: suspended, so the lock is not being renewed; resume within ");
+    terminal.shows("rlock: `job`: suspended");
     // rlock says so before it stops, and `fg` resumes only a job that the shell has seen stop.
     terminal.shows("Stopped");
     terminal.line("fg; echo rc=$?");

@@ -194,6 +194,8 @@ fn all_outputs_agree_and_only_a_success_hides_a_failure() {
     let is_possible = |(_, script, ..): &&Case| {
         let is_detached = script.contains("acquire") || script.contains("--hold-at-least");
         (!is_detached || fixture.features().detached)
+            // There, a stopped run keeps its lock.
+            && !(script.contains("kill -STOP") && Fixture::detects_death())
             && (!script.contains("RUN -s") || fixture.takes("-s"))
             && (!script.contains("--supersede") || fixture.features().supersede)
     };

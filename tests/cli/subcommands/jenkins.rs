@@ -70,6 +70,16 @@ fn an_abort_reaches_a_nested_wait_at_once() {
 }
 
 #[test]
+fn the_witness_of_a_fence_does_not_delay_an_abort() {
+    let fixture = Fixture::new();
+    let step = start(&fixture, "rlock fence --state f --token 1 -c 'echo > began; exec sleep 600' | cat");
+    fixture.written("began");
+    let witness = children(&helper(&step, "lease-keeper")).remove(0);
+    send(&witness, Signal::SIGTERM);
+    until("it has vanished", || !fs::exists(format!("/proc/{witness}")).unwrap());
+}
+
+#[test]
 fn the_relay_passes_on_what_the_command_prints_after_an_abort() {
     let fixture = Fixture::new();
     let line = "echo before >&2; echo > began; until [ -e go ]; do sleep 0.02; done; echo after >&2; exit 1";
