@@ -53,7 +53,7 @@ pub(crate) fn is_jenkins_step() -> bool {
     is_on("JENKINS_SERVER_COOKIE")
 }
 
-/// Whether a cancel may send TERM to one process after another, and wait for each. GitLab's Docker executor does so too.
+/// Whether a cancel may send TERM to one process after another, and wait for each, as on Jenkins and GitLab.
 pub(crate) fn signals_in_turn() -> bool {
     is_jenkins_step() || is_on(gitlab::VARIABLE)
 }

@@ -151,7 +151,7 @@ enum Instruction {
     Spawn(Environment, Option<String>),
     /// The deadlines for signalling and killing the command in shared memory have changed.
     Reload,
-    /// rlock no longer uses the pid of the command's first process, which is dead.
+    /// rlock waits for the command's other processes, and no longer uses the pid of its first.
     ReapFirst,
     /// rlock has finished, and the keeper must exit.
     Done,

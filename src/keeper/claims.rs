@@ -1,5 +1,7 @@
 //! What the keeper asks of the run's claims. It knows no store itself.
 
+use std::time::Duration;
+
 use crate::clock::BootInstant;
 
 /// The run's claims, for a keeper whose rlock is dead or stopped. `()` stands for none.
@@ -21,8 +23,13 @@ impl Claims for () {}
 /// What the store says about a claim that no longer simply holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClaimLoss {
-    /// Somebody has run `force-release` on the run's key with this index.
-    Revoked(u32),
+    /// Somebody has run `force-release`.
+    Revoked {
+        /// The index of the key among the run's.
+        key: u32,
+        /// How long the claim still holds.
+        left: Duration,
+    },
     /// The store has lost a claim, which rlock may yet restore.
     Missing,
 }

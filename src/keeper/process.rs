@@ -210,7 +210,10 @@ impl KeeperProcess {
                     self.announcer.set_subject(subject);
                 }
                 Incoming::Message(Instruction::Reload) => {}
-                Incoming::Message(Instruction::ReapFirst) => self.tree.stop_keeping(),
+                Incoming::Message(Instruction::ReapFirst) => {
+                    self.tree.stop_keeping();
+                    self.stand_in.awaits_work = true;
+                }
                 Incoming::Message(Instruction::Done) => {
                     // Resume any paused processes that a finished command has left behind: they need no lease.
                     if matches!(self.first, Some(FirstProcess { state: FirstState::Ended, .. })) {

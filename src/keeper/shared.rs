@@ -28,7 +28,8 @@ const SEEN_BY_WITNESS: usize = 12;
 const SEEN_BY_KEEPER: usize = 13;
 const RENEWAL_DUE: usize = 14;
 const STOP_REASON: usize = 15;
-const SERVICES: usize = 16;
+const SEEN_AT: usize = 16;
+const SERVICES: usize = 17;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SharedState(&'static [AtomicU64; SERVICES + StoppedServices::WORDS]);
@@ -112,8 +113,8 @@ impl SharedState {
         self.0[IS_CUT_SHORT].load(Ordering::SeqCst) != 0
     }
 
-    /// Returns true only to the first caller, which must send `--signal` to stop the command. Many programs take a second
-    /// TERM as a request to exit at once.
+    /// Returns true only to the first caller, which must send `--signal` to stop the command. Many programs take a
+    /// second TERM as a request to exit at once.
     pub(super) fn take_first_signal(self) -> bool {
         self.0[IS_SIGNALLED].swap(1, Ordering::SeqCst) == 0
     }
@@ -144,8 +145,9 @@ impl SharedState {
         self.0[IS_WITNESSING].load(Ordering::SeqCst) != 0
     }
 
-    pub(super) fn seen_by_witness(self) -> &'static AtomicU64 {
-        &self.0[SEEN_BY_WITNESS]
+    /// The words for the signals that the witness has got, and for the time of the first.
+    pub(super) fn seen_by_witness(self) -> [&'static AtomicU64; 2] {
+        [&self.0[SEEN_BY_WITNESS], &self.0[SEEN_AT]]
     }
 
     pub(super) fn note_seen_by_keeper(self, signals: u64) {
@@ -157,8 +159,9 @@ impl SharedState {
     }
 
     pub(super) fn take_sightings(self) -> Sightings {
-        let [witness, keeper] = [SEEN_BY_WITNESS, SEEN_BY_KEEPER].map(|at| self.0[at].swap(0, Ordering::SeqCst));
-        Sightings { witness, keeper }
+        let take = |index: usize| self.0[index].swap(0, Ordering::SeqCst);
+        let [witness, keeper, ms] = [SEEN_BY_WITNESS, SEEN_BY_KEEPER, SEEN_AT].map(take);
+        Sightings { witness, keeper, since: (ms != 0).then(|| BootInstant::at(Duration::from_millis(ms))) }
     }
 
     /// Publishes when the next renewal of a lasting lease is due; `None` for any other lease.

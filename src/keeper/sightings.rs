@@ -1,6 +1,7 @@
 //! rlock's view of the signals that the keeper and its witness get.
 
 use super::Keeper;
+use crate::clock::BootInstant;
 use crate::sys::proc;
 
 /// The signals that rlock's helpers have got, one bit each.
@@ -8,6 +9,8 @@ use crate::sys::proc;
 pub(crate) struct Sightings {
     pub(crate) witness: u64,
     pub(crate) keeper: u64,
+    /// When the witness read the first of them.
+    pub(crate) since: Option<BootInstant>,
 }
 
 impl Keeper {
@@ -27,6 +30,6 @@ impl Keeper {
         let witness = self.shared.witness().filter(|pid| !proc::is_stopped(*pid));
         let [witness, keeper] = [witness, Some(self.pid)].map(|pid| pid.map_or(0, proc::pending_signals));
         let noted = self.shared.take_sightings();
-        Sightings { witness: witness | noted.witness, keeper: keeper | noted.keeper }
+        Sightings { witness: witness | noted.witness, keeper: keeper | noted.keeper, ..noted }
     }
 }

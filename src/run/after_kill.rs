@@ -2,6 +2,7 @@
 //! context, which is from before the first request.
 
 use std::iter;
+use std::time::Duration;
 
 use super::context::RunContext;
 use super::members::StoreLevel;
@@ -52,11 +53,13 @@ impl Claims for RunClaims<'_, '_> {
             let Ok(status) = store.inspect(&member.key, deadline) else { continue };
             // An adoption may have failed since the fork.
             let ids = || iter::once(member.claim).chain(member.adopted());
-            let holds = ids().any(|id| status.holders.iter().any(|held| held.id == id));
+            let own = status.holders.iter().find(|held| ids().any(|id| id == held.id));
+            let holds = own.is_some();
             // After `--now`, only the log knows of the revocation.
             let mut is_logged = |id| !holds && worker::revocation(store.as_mut(), &member.key, id, deadline).is_some();
             if ids().any(|id| status.revoked.contains(&id) || is_logged(id)) {
-                return Some(ClaimLoss::Revoked(index));
+                let left = Duration::from_millis(own.map_or(0, |held| held.until_ms.saturating_sub(status.now_ms)));
+                return Some(ClaimLoss::Revoked { key: index, left });
             }
             loss = loss.or((!holds).then_some(ClaimLoss::Missing));
         }
@@ -82,7 +85,8 @@ fn release(claims: &RunClaims<'_, '_>, started: Option<BootInstant>, reason: Opt
         }
     }
 
-    if owned.is_empty() && reason.is_none() {
+    // The local store sees by itself that a run is dead.
+    if reason.is_none() && (owned.is_empty() || store.liveness().is_some()) {
         return Some(());
     }
     context.members.close_files().then_some(())?;
@@ -97,9 +101,7 @@ fn release(claims: &RunClaims<'_, '_>, started: Option<BootInstant>, reason: Opt
         // Pass the claim's ttl, so that the store remembers the release long enough to refuse a renewal still in
         // flight.
         let ttl_ms = info.ttl_ms;
-        // The local store frees the keys of a dead run at once, as it does if the keeper is dead too.
-        let least = context.run.hold_at_least.filter(|_| reason.is_some() || store.liveness().is_none());
-        let op = match started.zip(least).map(|(at, least)| ms((at + least).left())) {
+        let op = match started.zip(context.run.hold_at_least).map(|(at, least)| ms((at + least).left())) {
             Some(left_ms @ 1..) => Op::Finish { id, left_ms, ttl_ms },
             _ => Op::Release { id, ttl_ms },
         };

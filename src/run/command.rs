@@ -128,10 +128,11 @@ impl SupervisedCommand {
             return all;
         }
 
-        let at = BootInstant::now().before(WITNESS_TIME);
+        let read_at = BootInstant::now();
         thread::sleep(supervisor.deadline().map_or(WITNESS_TIME, |deadline| deadline.left().min(WITNESS_TIME)));
         let mut seen = keeper.take_sightings();
         all.extend(pending());
+        let at = seen.since.map_or(read_at, |since| since.min(read_at)).before(WITNESS_TIME);
         if keeper.guards_script() {
             // A script has no witness, but a supervisor that signals the keeper has no reason to spare the script.
             seen.witness = seen.keeper;

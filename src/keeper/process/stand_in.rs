@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::KeeperProcess;
+use super::{FirstProcess, FirstState, KeeperProcess};
 use crate::clock::BootInstant;
 use crate::keeper::{ClaimLoss, Claims, Deadlines, StopReason};
 use crate::sys::descriptors::Descriptor;
@@ -19,7 +19,9 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 #[derive(Default)]
 pub(super) struct StandIn {
     check_at: Option<BootInstant>,
-    /// The overdue renewal without which the lease runs out after all, because the store has lost the claim or its FIFO.
+    /// Whether rlock has said that it waits for the processes that outlive the first.
+    pub(super) awaits_work: bool,
+    /// The renewal without which the lease runs out after all, because the store has lost the claim or its FIFO.
     needed_renewal: Option<BootInstant>,
     /// When the command gets `--signal` and KILL, once the keeper has decided to stop it.
     deadlines: Option<Deadlines>,
@@ -66,8 +68,9 @@ impl KeeperProcess {
 
         // With `--on-lost warn`, there are no deadlines.
         match (claims.loss(), self.shared.deadlines()) {
-            (Some(ClaimLoss::Revoked(key)), Some(Deadlines { signal_at, kill_at })) => {
-                return self.stop(StopReason::Revoked(key), kill_at.since(signal_at.unwrap_or(kill_at)));
+            (Some(ClaimLoss::Revoked { key, left }), Some(Deadlines { signal_at, kill_at })) => {
+                let kill_delay = kill_at.since(signal_at.unwrap_or(kill_at));
+                return self.stop(StopReason::Revoked(key), kill_delay.min(left / 2));
             }
             (loss, _) if loss.is_some() || self.has_deleted_fifo() => self.stand_in.needed_renewal = renewal_due,
             _ => {}
@@ -75,9 +78,16 @@ impl KeeperProcess {
         if let Some(((limit, kill_delay), spawned_at)) = self.spec.max_runtime.zip(self.spawned_at)
             && BootInstant::now() >= spawned_at + limit
             && reason.is_none()
+            && self.has_work()
         {
             self.stop(StopReason::Overrun, kill_delay);
         }
+    }
+
+    /// Whether the command is still at work. Only rlock can tell whether the first process has left more than daemons.
+    fn has_work(&self) -> bool {
+        let has_ended = matches!(self.first, Some(FirstProcess { state: FirstState::Ended, .. }));
+        (!has_ended || self.stand_in.awaits_work || self.spec.script.is_some()) && self.tree.count() > 0
     }
 
     fn has_deleted_fifo(&self) -> bool {

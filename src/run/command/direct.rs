@@ -3,7 +3,7 @@
 //! | who has got it besides rlock | conclusion |
 //! |---|---|
 //! | the witness | It went to the process group. |
-//! | the witness and the keeper | It went to every process if a supervisor sent it, such as systemd or an outer rlock. |
+//! | the witness and the keeper | It went to all if a supervisor sent it, such as systemd or an outer rlock. |
 //!
 //! `killall /path/to/rlock` and `kill $(pidof rlock)` also reach both, but not the command. In doubt, rlock signals:
 //! twice is safer than never.
@@ -94,7 +94,10 @@ mod tests {
             (other, term, true, None),
             (0, 0, true, None),
         ] {
-            assert_eq!(Audience::of(libc::SIGTERM, Sightings { witness, keeper }, || is_from_supervisor), audience);
+            assert_eq!(
+                Audience::of(libc::SIGTERM, Sightings { witness, keeper, since: None }, || is_from_supervisor),
+                audience
+            );
         }
     }
 }

@@ -1,7 +1,7 @@
 //! *Lasting* holders, which keep their key while their FIFO is open, even if they sleep or are stopped.
 //!
-//! Such a holder is stored with [`timing::LASTING`] added to both its expiry and its ttl. So neither the locking rule nor
-//! an earlier release expires it, or shortens it to one ttl. It gets its real times back for each of its own
+//! Such a holder is stored with [`timing::LASTING`] added to both its expiry and its ttl. So neither the locking rule
+//! nor an earlier release expires it, or shortens it to one ttl. It gets its real times back for each of its own
 //! operations, and wherever it is shown.
 
 use super::claim_state::ClaimState;

@@ -1,8 +1,8 @@
 //! A child that only notes the signals that it gets.
 //!
 //! It shares its parent's memory and descriptors, because a fork would make a short run a tenth slower. So it must not
-//! allocate, and makes its calls through rustix, which leaves the parent's `errno` alone. It signals its end with
-//! SIGCONT instead of SIGCHLD, so that an ordinary wait for children ignores it.
+//! allocate, and makes calls that can fail through rustix, which leaves the parent's `errno` alone. It signals
+//! its end with SIGCONT instead of SIGCHLD, so that an ordinary wait for children ignores it.
 
 use std::ffi::{c_int, c_void};
 use std::mem::ManuallyDrop;
@@ -30,6 +30,8 @@ pub(crate) struct WitnessSpec {
     /// The word in which it sets the bit of each signal, and the process that then gets SIGCHLD.
     pub(crate) seen: &'static AtomicU64,
     pub(crate) to_wake: Pid,
+    /// The word in which it stores the milliseconds since boot of a signal, if the word is 0.
+    pub(crate) seen_at: &'static AtomicU64,
 }
 
 /// What the child reads.
@@ -56,7 +58,7 @@ impl Witness {
         let start = Box::into_raw(Box::new(Start { spec, signals, parent: process::getpid() }));
         let top = ManuallyDrop::new(stack).spare_capacity_mut().as_mut_ptr_range().end;
         let flags = libc::CLONE_VM | libc::CLONE_FILES | libc::CLONE_FS | libc::SIGCONT;
-        // SAFETY: the child uses only its stack and `start`, which are never freed, and an atomic word.
+        // SAFETY: the child uses only its stack and `start`, which are never freed, and two atomic words.
         let pid = unsafe { libc::clone(run, top.cast(), flags, start.cast()) };
         Ok(Self { pid: Pid::from_raw(Errno::result(pid)?), descriptor })
     }
@@ -91,6 +93,8 @@ extern "C" fn run(start: *mut c_void) -> c_int {
     let mut info = [0; size_of::<libc::signalfd_siginfo>()];
     while rustix::io::read(signals, &mut info).is_ok() {
         let signal = bit(i32::from_ne_bytes([info[0], info[1], info[2], info[3]]));
+        let now_ms = super::clock::since_boot().as_millis().try_into().unwrap_or(0);
+        let _ = spec.seen_at.compare_exchange(0, now_ms, Ordering::SeqCst, Ordering::SeqCst);
         spec.seen.fetch_or(signal, Ordering::SeqCst);
         let _ = process::Pid::from_raw(spec.to_wake.as_raw()).map(|pid| process::kill_process(pid, Signal::CHILD));
         if spec.exits_on & signal != 0 {

@@ -160,12 +160,24 @@ fn force_release_cuts_short_the_time_after_max_runtime() {
     assert!(!is_alive(&pid));
 }
 
+/// The key must stay held until the success is recorded.
 #[test]
-fn max_runtime_frees_the_key_of_a_stopped_run_whose_command_has_ended() {
+fn a_command_that_has_ended_in_time_is_not_overrun() {
     let fixture = Fixture::new();
-    let (_run, _) = stopped(&fixture, &["--ttl=1h", "--max-runtime=5s"]);
+    let (run, _) = stopped(&fixture, &["--once=a", "--max-runtime=5s"]);
     fixture.write("stop", "");
-    fixture.freed("job");
+    assert!(is_busy(fixture.run("job", &["-w6s", "true"])));
+    run.signal(Signal::SIGCONT);
+    run.done().is(0, "");
+    assert_eq!(fixture.report()["recorded"], true);
+}
+
+#[test]
+fn a_command_whose_key_has_passed_on_gets_no_time_to_clean_up() {
+    let fixture = Fixture::new();
+    let (_run, pid) = stopped(&fixture, &["--ttl=1h", "--kill-after=10m"]);
+    fixture.rlock(["force-release", "--yes", "--now", "job"]).done().code(0);
+    kit::dies(&pid);
 }
 
 #[test]

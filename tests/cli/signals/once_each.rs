@@ -36,8 +36,8 @@ fn named(run: &Running, name: &str) -> Vec<String> {
     family(&run.pid().to_string()).into_iter().filter(has_name).collect()
 }
 
-/// Calls `stop` while no rlock of `run` can act, and until the logger has handled the signal. Otherwise the kernel could
-/// merge a second signal with the first.
+/// Calls `stop` while no rlock of `run` can act, and until the logger has handled the signal. Otherwise the kernel
+/// could merge a second signal with the first.
 fn stop_with(fixture: &Fixture, run: &Running, stop: impl FnOnce()) {
     let rlocks = named(run, "rlock");
     let terms = || fixture.lines("got").iter().filter(|it| *it == "TERM").count();
@@ -60,6 +60,13 @@ fn count_terms(fixture: &Fixture, run: &Running) -> usize {
     run.signal(Signal::SIGWINCH);
     until("WINCH arrives", || count("WINCH") > before);
     count("TERM")
+}
+
+fn await_read(witness: &str) {
+    until("the witness has read its signal", || {
+        let status = std::fs::read_to_string(format!("/proc/{witness}/status")).unwrap();
+        status.contains("ShdPnd:\t0000000000000000") && status.contains("(sleeping)")
+    });
 }
 
 fn to_group(run: &Running) {
@@ -124,6 +131,25 @@ fn a_command_that_has_left_the_group_gets_the_signal_from_rlock() {
 }
 
 #[test]
+fn what_a_trap_has_started_gets_term_even_if_rlock_is_late() {
+    let fixture = Fixture::new();
+    let line = "trap 'perl logger & until [ -e end ]; do sleep 0.01; done; exit' TERM; \
+                echo $$ > pid; sleep 600 & wait";
+    let run = started(&fixture, fixture.run("job", &["--kill-after=1m", "-c", line]));
+    let witness = until("there is a witness", || named(&run, "signal-witness").pop());
+    run.signal(Signal::SIGSTOP);
+    // The witness reads it before the trap begins, however busy the machine is.
+    send(&witness, Signal::SIGTERM);
+    await_read(&witness);
+    to_group(&run);
+    fixture.written("keeper");
+    sleep(Duration::from_millis(200));
+    run.signal(Signal::SIGCONT);
+    fixture.write("end", "");
+    until("it gets TERM", || fixture.lines("got").contains(&"TERM".into()));
+}
+
+#[test]
 fn a_later_stop_sends_its_own_signal() {
     let fixture = Fixture::new();
     let run = started(&fixture, fixture.run("job", &["--kill-after=9s", "perl", "logger"]));
@@ -163,10 +189,7 @@ fn a_signal_to_the_witness_alone_hides_no_later_one() {
     let run = started(&fixture, fixture.run("job", &["perl", "logger"]));
     let witness = until("there is a witness", || named(&run, "signal-witness").pop());
     send(&witness, Signal::SIGTERM);
-    until("it has read the signal", || {
-        let status = std::fs::read_to_string(format!("/proc/{witness}/status")).unwrap();
-        status.contains("ShdPnd:\t0000000000000000") && status.contains("(sleeping)")
-    });
+    await_read(&witness);
     assert_eq!(count_terms(&fixture, &run), 0);
     run.signal(Signal::SIGTERM);
     assert_eq!(count_terms(&fixture, &run), 1);
