@@ -33,7 +33,7 @@ use nix::unistd::{Pid, getpid};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-pub use self::claims::{ClaimLoss, Claims, StopReason};
+pub use self::claims::{ClaimLoss, GuardedClaims, StopReason};
 pub use self::pause::{PAUSED_MODE, PauseEvent, PauseRule, PauseSpec, PauseStep};
 use self::shared::SharedState;
 pub(crate) use self::sightings::Sightings;
@@ -190,7 +190,7 @@ impl Keeper {
     /// connection exists.
     ///
     /// If rlock dies, the keeper releases the `claims` once all of the command's work is over.
-    pub fn fork(spec: Spec, claims: &dyn Claims) -> Result<Self, Error> {
+    pub fn fork(spec: Spec, claims: &dyn GuardedClaims) -> Result<Self, Error> {
         check_proc()?;
         sys::reaper::become_subreaper().map_err(cannot_start)?;
 

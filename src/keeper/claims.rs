@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::clock::BootInstant;
 
 /// The run's claims, for a keeper whose rlock is dead or stopped. `()` stands for none.
-pub trait Claims {
+pub trait GuardedClaims {
     /// Asks the store whether a claim has ended. `None` if all hold, or if there is no answer.
     fn loss(&self) -> Option<ClaimLoss> {
         None
@@ -18,7 +18,7 @@ pub trait Claims {
     }
 }
 
-impl Claims for () {}
+impl GuardedClaims for () {}
 
 /// What the store says about a claim that no longer simply holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

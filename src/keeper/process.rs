@@ -21,13 +21,14 @@ use self::announcer::Announcer;
 use self::stand_in::StandIn;
 use super::pause::PauseDriver;
 use super::{
-    Claims, Deadlines, Environment, Incoming, Instruction, KeeperEvent, PauseStep, SharedState, Spec, receive, send,
+    Deadlines, Environment, GuardedClaims, Incoming, Instruction, KeeperEvent, PauseStep, SharedState, Spec, receive,
+    send,
 };
 use crate::child::{ChildStatus, Survivor, Tree};
 use crate::clock::{BootInstant, poll_timeout};
 use crate::exit::ExitKind;
 use crate::sys::events::{ResumeTimer, SignalReader};
-use crate::sys::witness::Witness;
+use crate::sys::witness::SignalWitness;
 use crate::sys::{self, Change, proc};
 use crate::{signal, timing};
 
@@ -42,7 +43,13 @@ const NEAR_DEADLINE: Duration = Duration::from_millis(200);
 const REPEAT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Runs the keeper in the forked child. Never returns, so nothing inherited from rlock is dropped.
-pub(super) fn run(spec: Spec, socket: OwnedFd, liveness_pipe: OwnedFd, shared: SharedState, claims: &dyn Claims) -> ! {
+pub(super) fn run(
+    spec: Spec,
+    socket: OwnedFd,
+    liveness_pipe: OwnedFd,
+    shared: SharedState,
+    claims: &dyn GuardedClaims,
+) -> ! {
     let tree = Tree::below(getpid()).or_script(spec.script.as_ref());
     let outcome = catch_unwind(AssertUnwindSafe(|| match KeeperProcess::new(spec, socket, liveness_pipe, shared) {
         Some(keeper) => keeper.event_loop(claims),
@@ -86,7 +93,7 @@ struct KeeperProcess {
     /// A TERM has cancelled the start of the command.
     is_cancelled: bool,
     first: Option<FirstProcess>,
-    witness: Option<Witness>,
+    witness: Option<SignalWitness>,
     stand_in: StandIn,
     spawned_at: Option<BootInstant>,
     is_first_stopped: bool,
@@ -158,7 +165,7 @@ impl KeeperProcess {
         })
     }
 
-    fn event_loop(mut self, claims: &dyn Claims) -> ! {
+    fn event_loop(mut self, claims: &dyn GuardedClaims) -> ! {
         loop {
             // Read messages first: rlock may be done, or may have moved the deadlines.
             self.read_instructions();
@@ -192,7 +199,7 @@ impl KeeperProcess {
 
     /// Releases the claims of a dead rlock and exits, once the command's process tree is empty. If remote work may
     /// still be running, the lease is left to expire instead.
-    fn exit_after(&mut self, claims: &dyn Claims) -> ! {
+    fn exit_after(&mut self, claims: &dyn GuardedClaims) -> ! {
         self.announcer.close();
         let is_held = self.shared.renewal_due().is_some() || !self.shared.lease_left().is_zero();
         if !self.may_work_elsewhere && is_held {

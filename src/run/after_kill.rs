@@ -11,7 +11,7 @@ use crate::claim::Op;
 use crate::clock::{BootInstant, ms};
 use crate::exit::ExitKind;
 use crate::history::LogEntry;
-use crate::keeper::{ClaimLoss, Claims, StopReason};
+use crate::keeper::{ClaimLoss, GuardedClaims, StopReason};
 use crate::lock::{running_step, worker};
 use crate::net::cancel::Cancel;
 use crate::report::{FORCE_RELEASED, Owner};
@@ -44,7 +44,7 @@ pub(super) struct RunClaims<'a, 'b> {
     pub(super) pid: u32,
 }
 
-impl Claims for RunClaims<'_, '_> {
+impl GuardedClaims for RunClaims<'_, '_> {
     fn loss(&self) -> Option<ClaimLoss> {
         let mut store = self.context.settings.store.open(&Cancel::new().ok()?);
         let deadline = BootInstant::now() + timing::FIRST_PAUSE * 4;

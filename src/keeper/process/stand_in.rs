@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::{FirstProcess, FirstState, KeeperProcess};
 use crate::clock::BootInstant;
-use crate::keeper::{ClaimLoss, Claims, Deadlines, StopReason};
+use crate::keeper::{ClaimLoss, Deadlines, GuardedClaims, StopReason};
 use crate::sys::descriptors::Descriptor;
 use crate::sys::proc;
 use crate::timing;
@@ -50,7 +50,7 @@ impl KeeperProcess {
         published.into_iter().chain(self.stand_in.deadlines).min_by_key(|it| it.kill_at)
     }
 
-    pub(super) fn stand_in(&mut self, claims: &dyn Claims) {
+    pub(super) fn stand_in(&mut self, claims: &dyn GuardedClaims) {
         if self.stand_in_at().is_none_or(|at| !at.left().is_zero()) {
             return;
         }

@@ -6,7 +6,7 @@
 use super::KeeperProcess;
 use crate::keeper::{KeeperEvent, StartFailure};
 use crate::signal;
-use crate::sys::witness::{Witness, WitnessSpec};
+use crate::sys::witness::{SignalWitness, WitnessSpec};
 use crate::sys::{self, bit};
 
 impl KeeperProcess {
@@ -16,7 +16,7 @@ impl KeeperProcess {
         let exits_on = if self.spec.witness_exits_on_term { bit(libc::SIGTERM) } else { 0 };
         let [seen, seen_at] = self.shared.seen_by_witness();
         let spec = WitnessSpec { signals: signal::witnessed(), exits_on, seen, seen_at, to_wake: self.rlock };
-        self.witness = Witness::start(spec).ok();
+        self.witness = SignalWitness::start(spec).ok();
         self.shared.set_witness(self.witness.as_ref().map(|witness| witness.pid));
     }
 

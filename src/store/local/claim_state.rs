@@ -41,6 +41,15 @@ pub(super) struct ClaimState {
 }
 
 impl ClaimState {
+    pub(super) fn wants_to_last(&self) -> bool {
+        self.is_lasting && self.fifo.is_some()
+    }
+
+    /// The claim's FIFO, if this process keeps it open.
+    pub(super) fn open_fifo(&self) -> Option<&OwnedFd> {
+        self.fifo.as_ref().map(|fifo| &fifo.0).or(self.joined.as_ref())
+    }
+
     /// Whether an acquire request that finds an empty state file must hold back. If the claim was queued, the directory
     /// was deleted, and the holder needs up to [`RECHECK`] to notice and restore its own claim.
     pub(super) fn yields_to_holder(&mut self) -> bool {

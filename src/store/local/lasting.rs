@@ -4,7 +4,8 @@
 //! nor an earlier release expires it, or shortens it to one ttl. It gets its real times back for each of its own
 //! operations, and wherever it is shown.
 
-use super::claim_state::ClaimState;
+use std::os::fd::OwnedFd;
+
 use super::wait::fifo::{Fifos, is_unlinked};
 use crate::claim::{AcquireResult, Entry, Op, OpResult, RenewResult};
 use crate::timing;
@@ -40,18 +41,15 @@ pub(super) fn before(op: &Op, holders: &mut [Entry], now_ms: u64) -> bool {
     was_lasting
 }
 
-/// Makes a holder lasting after its grant or renewal, if its creator wants that or it `was_lasting`. Says so in the
-/// `result` if this process keeps the FIFO open.
-pub(super) fn after(op: &Op, result: &mut OpResult, holders: &mut [Entry], claim: &ClaimState, was_lasting: bool) {
+/// Makes a holder lasting after its grant or renewal. Says so in the `result` if this process has its `fifo` open.
+pub(super) fn after(op: &Op, result: &mut OpResult, holders: &mut [Entry], fifo: Option<&OwnedFd>) {
     let (OpResult::Acquire(AcquireResult::Granted { left_ms, .. })
     | OpResult::Renew(RenewResult::Renewed { left_ms, .. })) = result
     else {
         return;
     };
     let Some(held) = holders.iter_mut().find(|held| held.id == op.id() && held.process) else { return };
-    let fifo = claim.fifo.as_ref().map(|fifo| &fifo.0).or(claim.joined.as_ref());
-    let is_lasting = if claim.is_lasting { fifo.is_some() } else { was_lasting };
-    if is_lasting && !fifo.is_some_and(is_unlinked) {
+    if !fifo.is_some_and(is_unlinked) {
         held.ttl_ms += ADDED_MS;
         held.until_ms += ADDED_MS;
         *left_ms += if fifo.is_some() { ADDED_MS } else { 0 };

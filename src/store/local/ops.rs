@@ -101,17 +101,17 @@ impl Local {
 
         let now_us = saved.now_us(&host);
         let is_only_pauser = claim.is_only_pauser(&saved, now_us);
-        let was_lasting = lasting::before(op, &mut saved.state.holders, now_us / 1000);
+        let is_lasting = lasting::before(op, &mut saved.state.holders, now_us / 1000) || claim.wants_to_last();
         let applied = queue::apply(&key_dir, &mut saved, op, &mut claim.hint, |saved| saved.apply(op, &fifos, now_us));
         let ((applied, mut ended), position) = applied.map_err(self.url.cannot("update the queue"))?;
         let Applied { mut result, detail, events, displaced } = applied;
-        lasting::after(op, &mut result, &mut saved.state.holders, claim, was_lasting);
+        if is_lasting {
+            lasting::after(op, &mut result, &mut saved.state.holders, claim.open_fifo());
+        }
         let has_ended = is_registered && ends_claim(op, &result);
         trim_tombstone(&mut saved, id, has_ended, note, now_us);
         claim.track_pause(&mut saved, is_only_pauser, has_ended);
-        if is_done_with_fifo(op, &result) {
-            ended.push(id);
-        }
+        ended.extend(is_done_with_fifo(op, &result).then_some(id));
         self.write(&key_dir, state_file, &saved, position.is_some())?;
         key_dir.note_use(&host);
         if was_long {

@@ -35,27 +35,27 @@ pub(crate) struct WitnessSpec {
 }
 
 /// What the child reads.
-struct Start {
+struct WitnessStart {
     spec: WitnessSpec,
     signals: SignalFd,
     parent: process::Pid,
 }
 
 /// A witness that has not been reaped.
-pub(crate) struct Witness {
+pub(crate) struct SignalWitness {
     pub(crate) pid: Pid,
     /// The descriptor that must stay open for it.
     pub(crate) descriptor: RawFd,
 }
 
-impl Witness {
+impl SignalWitness {
     /// Starts a witness, which dies with the caller. The caller must have all signals blocked. It leaks a few pages.
     pub(crate) fn start(spec: WitnessSpec) -> nix::Result<Self> {
         let mut stack = Vec::<u128>::new();
         stack.try_reserve_exact(STACK_BYTES / size_of::<u128>()).map_err(|_| Errno::ENOMEM)?;
         let signals = SignalFd::with_flags(&signal_set(spec.signals), SfdFlags::SFD_CLOEXEC)?;
         let descriptor = signals.as_raw_fd();
-        let start = Box::into_raw(Box::new(Start { spec, signals, parent: process::getpid() }));
+        let start = Box::into_raw(Box::new(WitnessStart { spec, signals, parent: process::getpid() }));
         let top = ManuallyDrop::new(stack).spare_capacity_mut().as_mut_ptr_range().end;
         let flags = libc::CLONE_VM | libc::CLONE_FILES | libc::CLONE_FS | libc::SIGCONT;
         // SAFETY: the child uses only its stack and `start`, which are never freed, and two atomic words.
@@ -82,8 +82,8 @@ impl Witness {
 }
 
 extern "C" fn run(start: *mut c_void) -> c_int {
-    // SAFETY: this is the pointer that `Witness::start` has leaked.
-    let Start { spec, signals, parent } = unsafe { &*start.cast::<Start>() };
+    // SAFETY: this is the pointer that `SignalWitness::start` has leaked.
+    let WitnessStart { spec, signals, parent } = unsafe { &*start.cast::<WitnessStart>() };
     let dies_with_parent = process::set_parent_process_death_signal(Some(Signal::KILL)).is_ok();
     if !dies_with_parent || process::getppid() != Some(*parent) {
         return 0;
