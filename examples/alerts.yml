@@ -23,9 +23,9 @@ groups:
         expr: absent(rlock_last_success_timestamp_seconds{key="job:backup"})
         for: 1h
       - alert: LockHeldTooLong
-        expr: rlock_holder_age_seconds > 3 * 3600
+        expr: rlock_holder_age_seconds > 3 * 3600 unless rlock_frozen_until_timestamp_seconds
       - alert: LockQueueLong
-        expr: rlock_waiters > 10
+        expr: rlock_waiters > 10 unless rlock_frozen_until_timestamp_seconds
         for: 15m
       - alert: LockLost
         expr: increase(rlock_runs_total{result=~"lost|force_released"}[1h]) > 0

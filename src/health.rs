@@ -5,9 +5,11 @@ mod by_hand;
 mod deadlines;
 mod dismissal;
 mod failures;
+mod freezes;
 mod periods;
 mod relatives;
 mod remedies;
+mod stuck;
 
 use serde::Serialize;
 
@@ -16,18 +18,15 @@ pub(crate) use self::deadlines::Deadline;
 pub(crate) use self::failures::Failure;
 pub(crate) use self::periods::{OnceId, attempts_left};
 pub(crate) use self::remedies::Remedy;
+pub(crate) use self::stuck::MOST_KEPT_OPEN_MS;
 use crate::claim::metadata::{self, OwnerMembers};
-use crate::clock::ms;
 use crate::exit::Error;
 use crate::history::jobs::{Job, JobSchedule, Jobs, MOST_JOBS};
-use crate::history::{History, LogEntry};
+use crate::history::{Freezes, History, LogEntry};
 use crate::settings::Configured;
 
 /// How far ahead of the store's clock a success may be dated: clocks differ a little across a quorum or a failover.
 pub(crate) const MOST_AHEAD_MS: u64 = 60_000;
-
-/// How long a background process may keep a run open before the run is stuck.
-pub(crate) const MOST_KEPT_OPEN_MS: u64 = 3_600_000;
 
 /// The state of a job, ordered worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -37,14 +36,16 @@ pub(crate) enum JobState {
     Misconfigured,
     /// A problem: a run has failed, and no success of its job has followed. Or one host keeps failing.
     Failing,
-    /// A problem: a run has held the key for longer than its --warn-held, or a background process has kept it
-    /// open for an hour.
+    /// A problem: a run has held the key for longer than its --warn-held, or without that option for so long that it
+    /// probably hangs. Or a background process has kept it open for an hour.
     Stuck,
     /// A problem: a success was expected by now.
     Overdue,
     /// A problem: the job should have run, and no run is on record.
     Missing,
-    /// The key is held by an acquire, as for a freeze, or by another program.
+    /// A freeze holds the key.
+    Frozen,
+    /// The key is held by an acquire, or by another program.
     Held,
     /// A run or a hold has the key.
     Running,
@@ -67,7 +68,7 @@ impl JobState {
 pub(crate) enum Problem<'a> {
     Misconfigured(&'a Error),
     Failing(Failure),
-    /// A run has held the key too long. Contains its grant, and its `--warn-held` in milliseconds.
+    /// A run has held the key too long. Contains its grant, and for how many milliseconds it may hold.
     Stuck(&'a LogEntry, u64),
     /// A run has waited too long for background work. Contains its grant, and the text that names the process.
     KeptOpen(&'a LogEntry, &'a str),
@@ -99,6 +100,10 @@ pub(crate) struct Health<'a> {
     acquired: Vec<LogEntry>,
     /// Whether an `acquire` or another program has the key.
     is_held: bool,
+    has_waiters: bool,
+    /// The key's past freezes, and the present one.
+    freezes: Freezes,
+    frozen_until_ms: Option<u64>,
     /// The store's records of the key's jobs, updated with what the current holders' metadata says about their jobs.
     jobs: Jobs,
     /// The names and schedules of the jobs that are running now.
@@ -116,13 +121,28 @@ impl<'a> Health<'a> {
     ) -> Self {
         grants.sort_by_cached_key(|grant| grant.at_ms);
         let is_held = grants.first().map_or(is_foreign, |oldest| metadata::is_acquired(&oldest.metadata));
-        let acquired = grants.extract_if(.., |grant| metadata::is_acquired(&grant.metadata)).collect();
+        let acquired: Vec<_> = grants.extract_if(.., |grant| metadata::is_acquired(&grant.metadata)).collect();
         let mut jobs = log.totals.current_jobs().cloned().unwrap_or_default();
         let mut running = Vec::new();
         for grant in grants.iter().filter(|grant| Some(grant.at_ms) > log.totals.last_retirement_ms()) {
             running.extend(jobs.add(grant, false));
         }
-        Self { log, configured, runs: grants, acquired, is_held, jobs, running }
+
+        let frozen = acquired.iter().filter(|grant| metadata::is_freeze(&grant.metadata));
+        let present = frozen.filter_map(|grant| Some((grant.at_ms, grant.at_ms.saturating_add(grant.left_ms()?))));
+        let present = present.max_by_key(|(_, until_ms)| *until_ms);
+        let mut freezes = log.totals.freezes.clone();
+        if let Some((from_ms, until_ms)) = present {
+            freezes.set(from_ms, until_ms);
+        }
+        let frozen_until_ms = present.map(|(_, until_ms)| until_ms);
+
+        let has_waiters = false;
+        Self { log, configured, runs: grants, acquired, is_held, has_waiters, freezes, frozen_until_ms, jobs, running }
+    }
+
+    pub(crate) fn with_waiters(self, has_waiters: bool) -> Self {
+        Self { has_waiters, ..self }
     }
 
     /// The key's jobs that are still monitored, each with its name and schedule.
@@ -150,8 +170,7 @@ impl<'a> Health<'a> {
     pub(crate) fn problems(&self) -> Vec<Problem<'_>> {
         let History { totals, now_ms, .. } = self.log;
         let mut problems: Vec<_> = self.failures().into_iter().map(Problem::Failing).collect();
-        let kept_open = self.runs.iter().chain(&self.acquired).find_map(|grant| self.kept_open(grant));
-        problems.extend(kept_open.or_else(|| self.runs.iter().find_map(|grant| self.stuck(grant))));
+        problems.extend(self.stuck());
         let deadlines = self.deadlines();
         let ahead_ms = totals.last_success_ms.unwrap_or(0).saturating_sub(*now_ms);
         if !deadlines.is_empty() && totals.count() == 0 && self.runs.is_empty() {
@@ -177,6 +196,7 @@ impl<'a> Health<'a> {
         let retired_ms = self.jobs.iter().filter(|(_, job)| job.is_retired()).map(|(_, job)| job.at_ms()).max();
         let are_all_retired = self.jobs().next().is_none() && retired_ms > totals.last_run_ms;
         match totals.last_success_ms {
+            _ if self.frozen_until_ms.is_some() => JobState::Frozen,
             _ if self.is_held => JobState::Held,
             _ if !self.runs.is_empty() => JobState::Running,
             _ if totals.expected.retired || are_all_retired && self.configured.every.is_none() => JobState::Retired,
@@ -202,18 +222,6 @@ impl<'a> Health<'a> {
     /// Whether the configured ttl refuses the runs of `job`, while other jobs of the key have a ttl of their own.
     pub(crate) fn lacks_ttl(&self, job: &Job) -> bool {
         self.configured.ttl_refusal.is_some() && !job.has_own_ttl() && self.jobs().any(|(_, other)| other.has_own_ttl())
-    }
-
-    fn kept_open<'b>(&'b self, grant: &'b LogEntry) -> Option<Problem<'b>> {
-        let wait = self.log.background_wait(grant.id?)?;
-        (self.log.now_ms.saturating_sub(wait.since_ms) > MOST_KEPT_OPEN_MS)
-            .then_some(Problem::KeptOpen(grant, wait.why))
-    }
-
-    fn stuck<'b>(&self, grant: &'b LogEntry) -> Option<Problem<'b>> {
-        let own_ms = OwnerMembers::of(&grant.metadata).and_then(|owner| owner.warn_held_ms);
-        let most_ms = own_ms.or(self.configured.warn_held.map(ms))?;
-        (self.log.now_ms.saturating_sub(grant.at_ms) > most_ms).then_some(Problem::Stuck(grant, most_ms))
     }
 
     /// Whether this host's config file expects the job with the name and schedule in `line`.

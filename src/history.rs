@@ -15,11 +15,13 @@
 mod dismissal;
 pub(crate) mod due;
 pub(crate) mod expectation;
+mod freezes;
 pub(crate) mod jobs;
 mod join;
 mod kinds;
 mod loss;
 mod outlived;
+mod programs;
 mod resolution;
 mod span;
 pub(crate) mod timetable;
@@ -33,10 +35,12 @@ use serde_json::json;
 
 pub(crate) use self::dismissal::RetiredItems;
 use self::due::Due;
+pub(crate) use self::freezes::Freezes;
 use self::jobs::JobSchedule;
 pub use self::kinds::{Cause, LogEvent, RunResult, RunVerdict};
 pub use self::loss::LossDating;
 pub(crate) use self::loss::{LeaseEnd, Losses};
+pub(crate) use self::programs::OUTLASTS_MS;
 pub(crate) use self::resolution::ResolutionTimes;
 pub(crate) use self::span::Span;
 pub use self::totals::{BUCKETS_MS, Histogram, Totals};
@@ -66,6 +70,7 @@ const EARLIER: &str = "earlier";
 const ENDS: &str = "ends";
 const HOLDER: &str = "holder";
 const KILLED_LATE_MS: &str = "killed_late_ms";
+const LEFT_MS: &str = "left_ms";
 const LOSS: &str = "loss";
 const MARKED: &str = "marked";
 const PLAIN_CMD: &str = "plain_cmd";
@@ -73,7 +78,7 @@ const RECORDED: &str = "recorded";
 const RELEASED_BY: &str = "released_by";
 const SIGNAL: &str = "signal";
 const STDERR: &str = "stderr";
-const KNOWN_FIELDS: [&str; 15] = [
+const KNOWN_FIELDS: [&str; 16] = [
     ATTEMPTS_LEFT,
     CAUSE,
     COMMAND_CODE,
@@ -82,6 +87,7 @@ const KNOWN_FIELDS: [&str; 15] = [
     ENDS,
     HOLDER,
     KILLED_LATE_MS,
+    LEFT_MS,
     LOSS,
     MARKED,
     PLAIN_CMD,
@@ -485,6 +491,20 @@ impl History {
                 self.entries.extend(self.totals.add(loss, true));
             }
         }
+    }
+
+    /// The key's unresolved failures, oldest first, with those that only other programs' successes have followed.
+    pub(crate) fn open_failures(&self) -> Vec<LogEntry> {
+        let mut failures = self.totals.failures();
+        let is_open = |failure: &LogEntry| {
+            // An earlier release logs its successes, but leaves the failures of programs as they are.
+            let is_made_up = self.entries.iter().any(|run| run.at_ms > failure.at_ms && run.makes_up_for(failure));
+            let is_listed = failures.iter().any(|it| it.id == failure.id);
+            self.now_ms < failure.at_ms.saturating_add(OUTLASTS_MS) && !is_made_up && !is_listed
+        };
+        failures.extend(self.totals.failed_programs().filter(is_open).collect::<Vec<_>>());
+        failures.sort_by_cached_key(|failure| failure.at_ms);
+        failures
     }
 
     /// The entry that says who force-released the claim.

@@ -48,7 +48,10 @@ const AHEAD: &str = "ahead";
 const ARGS: &str = "args";
 const OVERDUE_MS: &str = "overdue_ms";
 const WARN_HELD_MS: &str = "warn_held_ms";
+const MAX_RUNTIME_MS: &str = "max_runtime_ms";
+const STANDBY: &str = "standby";
 const ACQUIRED: &str = "acquired";
+const FREEZE: &str = "freeze";
 const MACHINE: &str = "machine";
 const BOOT: &str = "boot";
 const CI_JOB: &str = "ci_job";
@@ -79,7 +82,10 @@ pub(crate) struct OwnerMembers {
     pub(crate) args: Option<u64>,
     pub(crate) overdue_ms: Option<u64>,
     pub(crate) warn_held_ms: Option<u64>,
+    pub(crate) max_runtime_ms: Option<u64>,
+    pub(crate) standby: bool,
     pub(crate) acquired: bool,
+    pub(crate) freeze: bool,
     pub(crate) boot: Option<(u64, u64)>,
     pub(crate) ci_job: Option<u64>,
     pub(crate) pause_at_most_ms: Option<u64>,
@@ -96,6 +102,7 @@ impl OwnerMembers {
         let members = parse(metadata)?;
         let text = |name: &str| members.get(name).and_then(Value::as_str).map(str::to_owned);
         let number = |name: &str| members.get(name).and_then(Value::as_u64);
+        let flag = |name: &str| members.get(name) == Some(&Value::Bool(true));
         Some(Self {
             host: text(HOST),
             pid: number(PID).and_then(|pid| u32::try_from(pid).ok()),
@@ -108,13 +115,16 @@ impl OwnerMembers {
             schedule: text(SCHEDULE),
             zone: text(ZONE),
             overdue_after_ms: number(OVERDUE_AFTER_MS),
-            own_ttl: members.get(OWN_TTL) == Some(&Value::Bool(true)),
-            backfill: members.get(BACKFILL) == Some(&Value::Bool(true)),
-            ahead: members.get(AHEAD) == Some(&Value::Bool(true)),
+            own_ttl: flag(OWN_TTL),
+            backfill: flag(BACKFILL),
+            ahead: flag(AHEAD),
             args: number(ARGS),
             overdue_ms: number(OVERDUE_MS),
             warn_held_ms: number(WARN_HELD_MS),
-            acquired: members.get(ACQUIRED) == Some(&Value::Bool(true)),
+            max_runtime_ms: number(MAX_RUNTIME_MS),
+            standby: flag(STANDBY),
+            acquired: flag(ACQUIRED),
+            freeze: flag(FREEZE),
             boot: number(MACHINE).zip(number(BOOT)),
             ci_job: number(CI_JOB),
             pause_at_most_ms: number(PAUSE_MEMBER),
@@ -174,7 +184,10 @@ impl OwnerMembers {
             (ARGS, self.args.map(Value::from)),
             (OVERDUE_MS, self.overdue_ms.map(Value::from)),
             (WARN_HELD_MS, self.warn_held_ms.map(Value::from)),
+            (MAX_RUNTIME_MS, self.max_runtime_ms.map(Value::from)),
+            (STANDBY, self.standby.then_some(Value::Bool(true))),
             (ACQUIRED, self.acquired.then_some(Value::Bool(true))),
+            (FREEZE, self.freeze.then_some(Value::Bool(true))),
             (MACHINE, self.boot.map(|(machine, _)| machine.into())),
             (BOOT, self.boot.map(|(_, boot)| boot.into())),
             (CI_JOB, self.ci_job.map(Value::from)),
@@ -293,6 +306,11 @@ pub(crate) fn due_ms(metadata: &str) -> Option<u64> {
 /// Whether `rlock acquire` made the claim.
 pub(crate) fn is_acquired(metadata: &str) -> bool {
     member(metadata, ACQUIRED).is_some()
+}
+
+/// Whether `rlock freeze` made the claim.
+pub(crate) fn is_freeze(metadata: &str) -> bool {
+    has(metadata, FREEZE)
 }
 
 /// Whether the claim's run has `--on-lost pause`, and so may come back after its lease has expired.

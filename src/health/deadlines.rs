@@ -13,12 +13,16 @@ use crate::history::timetable::Timetable;
 pub(crate) struct Deadline {
     /// The job's name and schedule; `None` if the expectation comes only from the config file or an earlier release.
     pub(crate) line: Option<JobSchedule>,
-    /// The host of the job's last run.
+    /// The host on which the job is running, or else that of its last run.
     pub(crate) host: Option<String>,
     pub(crate) every_ms: u64,
     pub(crate) overdue_at_ms: u64,
     /// The first scheduled time that has no success.
     pub(crate) next_ms: Option<u64>,
+    /// How long the job has for a success, from `next_ms` or else from its last success.
+    pub(super) allowance_ms: u64,
+    /// Whether a freeze has postponed the deadline without excusing the run.
+    pub(super) is_postponed: bool,
 }
 
 impl Deadline {
@@ -29,9 +33,11 @@ impl Deadline {
 
     fn new(expected: Expectation, success_ms: Option<u64>, due: Option<Due>, is_running: bool) -> Option<Self> {
         let usual_ms = expected.overdue_at_ms(success_ms)?;
+        let overdue_at_ms = due.map_or(usual_ms, |due| due.overdue_at_ms(usual_ms, is_running));
         Some(Self {
             every_ms: expected.every_ms,
-            overdue_at_ms: due.map_or(usual_ms, |due| due.overdue_at_ms(usual_ms, is_running)),
+            overdue_at_ms,
+            allowance_ms: due.map_or(expected.every_ms, |due| overdue_at_ms.saturating_sub(due.next_ms())),
             next_ms: due.map(Due::next_ms),
             ..Self::default()
         })
@@ -41,10 +47,13 @@ impl Deadline {
 impl Health<'_> {
     /// The deadlines of all jobs, earliest first. Falls back to the config file if no run has stated an expectation.
     pub(crate) fn deadlines(&self) -> Vec<Deadline> {
-        self.deadlines_if(&|job| self.log.totals.excused_ms(job))
+        let usual = self.deadlines_if(&|job| self.log.totals.excused_ms(job));
+        let mut all: Vec<_> = usual.into_iter().map(|deadline| self.after_freezes(deadline)).collect();
+        all.sort_by_cached_key(|deadline| deadline.overdue_at_ms);
+        all
     }
 
-    /// The deadlines if each job owed no success up to its `excused_ms`.
+    /// The deadlines without freezes, if each job owed no success up to its `excused_ms`.
     pub(super) fn deadlines_if(&self, excused_ms: &dyn Fn(&JobSchedule) -> Option<u64>) -> Vec<Deadline> {
         let totals = &self.log.totals;
         let mut all: Vec<_> =
@@ -57,7 +66,6 @@ impl Health<'_> {
         if all.is_empty() {
             all.extend(self.deadline_of_holder(excused_ms).or_else(|| self.deadline_of_table(excused_ms)));
         }
-        all.sort_by_cached_key(|deadline| deadline.overdue_at_ms);
         all
     }
 
@@ -69,10 +77,11 @@ impl Health<'_> {
         let settled_ms = hold_ms.max(excused_ms);
         let (due, first_limit_ms) = job.due(settled_ms);
         let usual = Deadline::new(job.expected(), job.success_ms().max(settled_ms), due, is_running)?;
-        let holder = if is_running { self.runs.first().and_then(host_of) } else { None };
+        let own_run = self.runs.iter().find(|run| run.line().matches(&line)).or(self.runs.first());
+        let holder = if is_running { own_run.and_then(host_of) } else { None };
         Some(Deadline {
             line: Some(line),
-            host: job.host().map(Into::into).or(holder),
+            host: holder.or(job.host().map(Into::into)),
             overdue_at_ms: first_limit_ms.unwrap_or(usual.overdue_at_ms),
             ..usual
         })

@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::collections::HashSet;
 
 use super::Health;
-use crate::history::LogEntry;
 use crate::history::jobs::{Job, JobSchedule};
+use crate::history::{LogEntry, OUTLASTS_MS};
 
 pub(crate) struct Failure {
     pub(crate) run: Box<LogEntry>,
@@ -18,7 +18,7 @@ impl Health<'_> {
     /// The unresolved failures and the repeated failures of single hosts, latest first.
     pub(crate) fn failures(&self) -> Vec<Failure> {
         let of_jobs = self.jobs().filter_map(|(_, job)| job.failure());
-        let unresolved = self.log.totals.failures().into_iter().rev().chain(of_jobs).map(|run| (run, false));
+        let unresolved = self.log.open_failures().into_iter().rev().chain(of_jobs).map(|run| (run, false));
         let repeated = self.jobs().flat_map(|(_, job)| self.failed_hosts(job)).filter(|(_, is_repeated)| *is_repeated);
         let mut seen = HashSet::new();
         let mut all = Vec::new();
@@ -45,9 +45,17 @@ impl Health<'_> {
         single.filter(|run| Some(run.at_ms) < job.success_ms()).max_by_key(|run| run.at_ms)
     }
 
+    /// When `failure` ends by itself, if another program has succeeded since.
+    pub(crate) fn end_of(&self, failure: &Failure) -> Option<u64> {
+        let of_jobs = self.jobs().filter_map(|(_, job)| job.failure());
+        let stays = self.log.totals.failures().into_iter().chain(of_jobs).any(|run| run.id == failure.run.id);
+        let has_success = self.log.totals.last_success_ms >= Some(failure.run.at_ms);
+        (has_success && !stays && !failure.is_of_host).then(|| failure.run.at_ms.saturating_add(OUTLASTS_MS))
+    }
+
     /// Every failed run that the store keeps on record for the key as a whole, for one of its jobs or for a host.
     pub(super) fn stored_failures(&self) -> Vec<LogEntry> {
-        [self.log.totals.failures(), self.jobs.failures()].concat()
+        [self.log.open_failures(), self.jobs.failures()].concat()
     }
 
     /// The name and schedule of the job whose record lists `failure`, or else those in the failed run's own metadata.

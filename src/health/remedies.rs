@@ -89,7 +89,7 @@ impl Health<'_> {
         is_blocked.then_some(Remedy::FreeKey).into_iter().chain(remedies).collect()
     }
 
-    fn retries(&self, line: &JobSchedule) -> Vec<Remedy> {
+    pub(crate) fn retries(&self, line: &JobSchedule) -> Vec<Remedy> {
         let once_per = self.once_per(line);
         let failed = self.failure_of(line).and_then(|run| OwnerMembers::of(&run.metadata));
         let failed_id = failed.and_then(|run| run.once);
@@ -151,7 +151,7 @@ impl Health<'_> {
 
     /// The names and schedules of the key's jobs, and of the failures that belong to no job.
     fn lines(&self) -> Vec<JobSchedule> {
-        let of_failures = self.log.totals.failures().into_iter().map(|failure| self.line_of(&failure));
+        let of_failures = self.log.open_failures().into_iter().map(|failure| self.line_of(&failure));
         self.jobs().map(|(line, _)| line).chain(of_failures).collect()
     }
 

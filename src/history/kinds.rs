@@ -22,6 +22,8 @@ pub enum LogEvent {
     Finished,
     /// `retire` with an option ended the jobs and failures that the entry lists.
     Dismissed,
+    /// `freeze` or `unfreeze` set the end of a freeze.
+    Frozen,
     /// Processes keep a lock after its command or its CI job has ended.
     Outlived,
     /// `retire` ended all of the key's expectations and failures.
@@ -87,6 +89,8 @@ pub enum Cause {
     NoAttemptsLeft,
     /// The run was busy because another with `--supersede` took its place. This is also its outcome.
     Superseded,
+    /// The run was busy because the key was frozen.
+    Frozen,
     /// A stop signal reached the running command, so it failed whatever its exit code.
     Stopped,
     /// The run was skipped because a new cron expression does not catch up.

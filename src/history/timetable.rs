@@ -70,7 +70,7 @@ impl Timetable {
     }
 
     /// The start and the end of the period that contains `at_ms`.
-    fn around(&self, at_ms: u64) -> Option<(u64, u64)> {
+    pub(crate) fn around(&self, at_ms: u64) -> Option<(u64, u64)> {
         let at_ms = at_ms.saturating_add(self.early_ms());
         let period = self.period.at(Timestamp::from_millisecond(at_ms.try_into().ok()?).ok()?, &self.zone)?;
         Some((period.start_ms(), period.end_ms()))

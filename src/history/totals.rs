@@ -14,9 +14,10 @@ use serde::{Deserialize, Serialize};
 
 use super::expectation::Expectation;
 use super::jobs::{Job, JobSchedule, Jobs, make_room};
+use super::programs::FailedPrograms;
 use super::{
-    Cause, Earlier, FAILURE_KEPT_FOR, KEPT_FAILURES, LogEntry, LogEvent, RECENT_RUNS, RunResult, RunVerdict, STDERR,
-    Skips, is_default,
+    Cause, Earlier, FAILURE_KEPT_FOR, Freezes, KEPT_FAILURES, LogEntry, LogEvent, RECENT_RUNS, RunResult, RunVerdict,
+    STDERR, Skips, is_default,
 };
 use crate::claim::{ClaimId, Limit, metadata};
 
@@ -114,6 +115,10 @@ pub struct Totals {
     /// For the label of each job whose problems were dismissed, the time up to which it owes no success.
     #[serde(skip_serializing_if = "is_default")]
     excused: BTreeMap<String, u64>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) freezes: Freezes,
+    #[serde(skip_serializing_if = "is_default")]
+    programs: FailedPrograms,
     /// The results of the last runs, oldest first and without skips.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) recent: Vec<RunResult>,
@@ -142,6 +147,9 @@ impl Totals {
         if entry.is_dismissal() {
             self.dismiss(&entry);
             return Some(entry);
+        }
+        if entry.event == LogEvent::Frozen || entry.event == LogEvent::Revoked && metadata::is_freeze(&entry.metadata) {
+            self.freezes.add(&entry);
         }
         let stderr = entry.unknown.remove(STDERR);
         let entry = if entry.is_step() { self.add_step(entry) } else { self.add_run(entry, is_open)? };
@@ -180,8 +188,9 @@ impl Totals {
         }
     }
 
-    /// Adds the missed runs that users have dismissed in `other`.
+    /// Adds the missed runs that users have dismissed in `other`, and its freezes.
     pub(crate) fn merge_excuses(&mut self, other: &Self) {
+        self.freezes.merge(&other.freezes);
         self.excuse(&other.excused);
     }
 
@@ -234,7 +243,7 @@ impl Totals {
         // Count a command's own exit even after its lease was lost. Also count a loss that only the run itself reports.
         let has_ended_itself = matches!(result, RunResult::Succeeded | RunResult::Failed);
         let is_uncounted = entry.held_ms.is_none() || has_ended_itself || entry.renewals.is_some() && !was_lost;
-        if is_open || is_finished && is_uncounted {
+        if (is_open || is_finished && is_uncounted) && !metadata::is_freeze(&entry.metadata) {
             let mut jobs = self.take_jobs();
             self.count_run(&mut entry, result);
             // A late success of a run that lost its lease must not hide the failure of a run that followed it.
@@ -242,6 +251,7 @@ impl Totals {
             let is_latest = !(is_overtaken && result == RunResult::Succeeded);
             if is_latest {
                 self.track_health(&entry, result);
+                self.programs.add(&entry);
             }
             if !self.expected.retired {
                 jobs.add(&entry, is_latest && !entry.is_skip());
@@ -284,6 +294,7 @@ impl Totals {
         failures.retain(|failure| failure.id != loss.id);
         self.set_failures(&failures);
         self.jobs.retain_failures(|failure| failure.id != loss.id);
+        self.programs.retain(|failure| failure.id != loss.id);
         if let Some(at) = self.recent.iter().rposition(|result| *result == RunResult::Lost) {
             self.recent.remove(at);
         }
@@ -415,6 +426,11 @@ impl Totals {
         failures.retain(|failure| !self.is_dismissed(failure));
         failures.sort_by_cached_key(|failure| failure.at_ms);
         failures
+    }
+
+    /// The last failure of each program without a name, unless it has succeeded since or a user has ended the failure.
+    pub(super) fn failed_programs(&self) -> impl Iterator<Item = LogEntry> {
+        self.programs.failures().filter(|run| Some(run.at_ms) > self.last_retirement_ms() && !self.is_dismissed(run))
     }
 
     /// Recovers from `entries` the unresolved failures that version 0.1 counted but did not store in the key's run

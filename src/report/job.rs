@@ -93,6 +93,7 @@ pub(crate) struct Gauges {
     pub(crate) failed_ms: Option<u64>,
     pub(crate) overdue_ms: Option<u64>,
     pub(crate) missed_ms: Option<u64>,
+    pub(crate) frozen_until_ms: Option<u64>,
 }
 
 impl JobView {
@@ -122,7 +123,8 @@ impl JobView {
             has_log: true,
             failed_ms: failures.first().map(|failure| failure.run.at_ms),
             overdue_ms: deadline.map(|deadline| deadline.overdue_at_ms),
-            missed_ms: health.jobs().filter_map(|(_, job)| Some(job.missed_ms()?.0)).max(),
+            missed_ms: health.jobs().filter_map(|(line, job)| Some(health.missed_ms(&line, job)?.0)).max(),
+            frozen_until_ms: health.frozen_until_ms(),
         };
         Self {
             v: 1,
@@ -172,16 +174,26 @@ impl JobView {
 
 /// Evaluates a key's health from its `log`, and from its `lock` if the key is in use.
 pub(crate) fn health<'a>(log: &'a History, lock: Option<&KeyView>, configured: &'a Configured) -> Health<'a> {
-    let grant = |holder: &HolderView| LogEntry {
-        at_ms: log.now_ms.saturating_sub(holder.held_ms),
-        event: LogEvent::Acquired,
-        id: Some(holder.claim),
-        limit: Some(Limit::of(holder.limit)),
-        metadata: holder.who.to_members(),
-        ..LogEntry::default()
+    let grant = |holder: &HolderView| {
+        let entry = LogEntry {
+            at_ms: log.now_ms.saturating_sub(holder.held_ms),
+            event: LogEvent::Acquired,
+            id: Some(holder.claim),
+            limit: Some(Limit::of(holder.limit)),
+            metadata: holder.who.to_members(),
+            ..LogEntry::default()
+        };
+        entry.with_left_ms(holder.held_ms.saturating_add(holder.left_ms))
     };
     let grants = lock.iter().flat_map(|lock| &lock.holders).filter(|holder| !holder.ended).map(grant).collect();
     Health::new(log, grants, lock.is_some_and(|lock| lock.foreign.is_some()), configured)
+        .with_waiters(lock.is_some_and(|lock| lock.waiting() > 0))
+}
+
+/// Lists the periods that the key's jobs still owe after a freeze, each with the command that makes it up.
+pub(crate) fn owed(key: &str, log: &History, configured: &Configured) -> Vec<String> {
+    let adviser = Adviser { key, log, health: &health(log, None, configured), configured };
+    adviser.health.owed().iter().map(|deadline| adviser.on_owed(deadline)).collect()
 }
 
 /// Returns the command that retries the ID of `record`, unless only `status` can say what to do.
@@ -223,7 +235,7 @@ fn recent_results(log: &History) -> Vec<RunResult> {
 
 /// Describes the last unresolved failure in `log`, if any, as in `3h ago: exit 2 on web3: No space left on device`.
 pub(crate) fn last_failure(log: &History) -> Option<String> {
-    let run = log.totals.failures().pop()?;
+    let run = log.open_failures().pop()?;
     Some(format!("{} ago: {}", short_ms(log.now_ms.saturating_sub(log.happened_ms(&run))), describe(&run, log)))
 }
 

@@ -55,6 +55,7 @@ impl Exposition {
         gauge("last_missed_timestamp_seconds", "When the last series of missed periods began.", |job| {
             job.gauges.missed_ms
         });
+        gauge("frozen_until_timestamp_seconds", "When the key's freeze ends.", |job| job.gauges.frozen_until_ms);
         self.begin("problem", "gauge", "1 for a job that needs a person.");
         for job in jobs.iter().filter(|job| job.problem && !job.is_unknown()) {
             let [host, reason] = [job.host.as_deref().unwrap_or_default(), &job.gauges.reason].map(quoted);

@@ -43,6 +43,8 @@ pub struct Owner {
     pub label: Option<String>,
     /// Whether `rlock acquire` made the claim.
     pub acquired: bool,
+    /// Whether `rlock freeze` made the claim. Then `acquired` is true too, and `label` is the reason.
+    pub freeze: bool,
     /// The keys that are taken together, as many as fit into the claim; empty for a single key.
     pub set: Vec<String>,
     /// How many keys are taken together; 0 for a single key.
@@ -98,6 +100,12 @@ pub struct Owner {
     /// The run's `--warn-held`.
     #[serde(skip)]
     pub warn_held_ms: Option<u64>,
+    /// The run's `--max-runtime`.
+    #[serde(skip)]
+    pub max_runtime_ms: Option<u64>,
+    /// Whether the run is a hot standby, which is meant to keep others waiting.
+    #[serde(skip)]
+    pub standby: bool,
     /// For `acquire`: digests of its host's identity and of that host's boot id.
     #[serde(skip)]
     pub boot: Option<(u64, u64)>,
@@ -139,6 +147,8 @@ impl Owner {
             args: run.command_checksum.map(Into::into),
             overdue_ms: run.timetable.as_ref().and_then(|timetable| timetable.first_limit_ms(run.launched_ms)),
             warn_held_ms: run.warn_held.map(crate::clock::ms),
+            max_runtime_ms: run.max_runtime.map(crate::clock::ms),
+            standby: run.is_standby(),
             set_size: set.len(),
             set,
             ..Self::this_process(run.label.clone())
@@ -189,7 +199,10 @@ impl Owner {
             args: stored.args,
             overdue_ms: stored.overdue_ms,
             warn_held_ms: stored.warn_held_ms,
+            max_runtime_ms: stored.max_runtime_ms,
+            standby: stored.standby,
             acquired: stored.acquired,
+            freeze: stored.freeze,
             boot: stored.boot,
             ci_job: stored.ci_job,
             pause_at_most_ms: stored.pause_at_most_ms,
@@ -254,7 +267,10 @@ impl Owner {
             args: self.args,
             overdue_ms: self.overdue_ms,
             warn_held_ms: self.warn_held_ms,
+            max_runtime_ms: self.max_runtime_ms,
+            standby: self.standby,
             acquired: self.acquired,
+            freeze: self.freeze,
             boot: self.boot,
             ci_job: self.ci_job,
             pause_at_most_ms: self.pause_at_most_ms,

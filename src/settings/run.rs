@@ -57,6 +57,8 @@ pub struct RunSettings {
     pub(crate) has_own_ttl: bool,
     /// How long to wait for the lock: zero for not at all, `None` for no limit.
     pub wait: Option<Duration>,
+    /// Whether the command line has `--wait`.
+    pub(crate) states_wait: bool,
     /// The interval between lines about a wait; `None` for the default schedule.
     pub wait_log: Option<Duration>,
     /// The exit code when the lock is busy.
@@ -131,6 +133,11 @@ impl RunSettings {
         self.busy_code == 0 && self.wait == Some(Duration::ZERO)
     }
 
+    /// Whether the run is a hot standby: it has `--wait forever`, and no work that should come to an end.
+    pub(crate) fn is_standby(&self) -> bool {
+        self.states_wait && self.wait.is_none() && self.expect.is_none() && self.once.is_none()
+    }
+
     /// The program and its arguments, or the line of `-c`.
     pub(crate) fn command_line(&self) -> Vec<&[u8]> {
         match &self.command {
@@ -185,6 +192,7 @@ fn lock(args: &LockArgs, ttl: Duration, skip: bool, sources: &Sources) -> Result
         spellings: HashMap::new(),
         has_own_ttl: false,
         wait: if skip { Some(Duration::ZERO) } else { wait(args, sources)? },
+        states_wait: args.wait.is_some(),
         wait_log: sources.value(table::WAIT_LOG, args.wait_log.as_ref())?,
         busy_code: if skip && args.conflict_exit_code.is_none() {
             ExitKind::Ok.number()

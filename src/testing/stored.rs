@@ -28,14 +28,15 @@ const PARTS: [(&str, &str); 10] = [
             "unproven_reclaims":4,"already_done":5,"timeouts":6,"last_run_ms":7,"has_writer":true,"reader_success_ms":8,
             "reader_failure":"a","writer_failure":"b","finished":"c","lost":"d","failed":[$LOG_ENTRY],
             "expected":{"at_ms":1,"every_ms":2,"due_ms":3,"retired":true},"retired_ms":9,"dismissed":{$ID:10},
-            "excused":{"a@day":11},"recent":["busy"],"last_hold_ms":[12,13],"jobs":{"a":$JOB},"jobs_success_ms":14}"#,
+            "excused":{"a@day":11},"freezes":[[15,16]],"programs":{"p":{"at_ms":17,"failure":"f"}},
+            "recent":["busy"],"last_hold_ms":[12,13],"jobs":{"a":$JOB},"jobs_success_ms":14}"#,
     ),
     (
         "$JOB",
         r#"{"at_ms":1,"timetable":2,"schedule":"day","zone":"UTC0","overdue_after_ms":3,"own_ttl":true,"cmd":"c","args":4,
             "once_per":{"rule":"UTC0 day","keys":{"listed":["k"],"size":2}},"done":"d","replaced":true,
             "edits":{"lines":[{"name":"a","timetable":1,"schedule":"day","every_ms":2}],"hosts":{"h":3},"behind":["h",4]},
-            "host":"h","success_ms":5,"by_hand_ms":6,"by_hand_began_ms":7,"failure":"f",
+            "host":"h","success_ms":5,"longest_ms":11,"by_hand_ms":6,"by_hand_began_ms":7,"failure":"f",
             "expected":{"at_ms":1,"every_ms":2,"due_ms":3,"retired":true},"due":$DUE,"first_limit_ms":8,"missed_ms":9,
             "resumed_ms":10,"hosts":{"h":{"at_ms":1,"failure":"f","repeated":true}}}"#,
     ),
@@ -83,12 +84,12 @@ fn events_results_and_causes_keep_their_stored_words() {
     use {Cause as C, LogEvent as E, RunResult as R};
     let events = [E::Acquired, E::Released, E::Restored, E::Lost, E::Revoked, E::Finished];
     assert_eq!(events.map(word).join(" "), "acquired released restored lost condemned finished");
-    let notes = [E::Dismissed, E::Outlived, E::Retired, E::Step];
-    assert_eq!(notes.map(word).join(" "), "dismissed outlived retired step");
+    let notes = [E::Dismissed, E::Frozen, E::Outlived, E::Retired, E::Step];
+    assert_eq!(notes.map(word).join(" "), "dismissed frozen outlived retired step");
     let results = [R::Succeeded, R::Failed, R::Busy, R::Lost, R::ForceReleased, R::Released];
     assert_eq!(results.map(word).join(" "), "succeeded failed busy lost force_released released");
-    let causes = [C::TimedOut, C::NoAttemptsLeft, C::Superseded, C::Stopped];
-    assert_eq!(causes.map(word).join(" "), "timed_out no_attempts_left superseded stopped");
+    let causes = [C::TimedOut, C::NoAttemptsLeft, C::Superseded, C::Frozen, C::Stopped];
+    assert_eq!(causes.map(word).join(" "), "timed_out no_attempts_left superseded frozen stopped");
 }
 
 #[test]

@@ -58,6 +58,9 @@ pub(crate) struct Job {
     host: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     success_ms: Option<u64>,
+    /// How long the job's longest success has held the key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    longest_ms: Option<u64>,
     /// When a manual run, one without the job's schedule, last succeeded.
     #[serde(skip_serializing_if = "Option::is_none")]
     by_hand_ms: Option<u64>,
@@ -245,6 +248,7 @@ impl Job {
                 self.hosts.retain(|_, failed| failed.repeated || !is_since_success(failed));
             }
             self.success_ms = Some(entry.at_ms);
+            self.longest_ms = self.longest_ms.max(entry.held_ms);
             self.failure.take_if(|failure| refused_run(failure).is_none());
         } else if entry.is_failure() && (owner.once.is_some() || owner.once_name.is_some() || owner.expect_ms.is_some())
         {
@@ -308,6 +312,10 @@ impl Job {
 
     pub(crate) fn success_ms(&self) -> Option<u64> {
         self.success_ms
+    }
+
+    pub(crate) fn longest_ms(&self) -> Option<u64> {
+        self.longest_ms
     }
 
     pub(crate) fn expected(&self) -> Expectation {

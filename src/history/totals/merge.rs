@@ -46,6 +46,7 @@ impl Totals {
         self.unproven_reclaims = self.unproven_reclaims.max(other.unproven_reclaims);
         if other.last_run_ms > self.last_run_ms {
             self.recent.clone_from(&other.recent);
+            self.programs.clone_from(&other.programs);
         }
     }
 

@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use super::{detail, minute_in};
-use crate::health::{Failure, Health, OnceId, Problem, Remedy, attempts_left};
+use crate::health::{Deadline, Failure, Health, OnceId, Problem, Remedy, attempts_left};
 use crate::history::History;
 use crate::history::jobs::{JobSchedule, KeySet};
 use crate::once::job::{MARK, StoredId};
@@ -139,6 +139,19 @@ impl Adviser<'_> {
             let is_same = open.id == stored.id && open.job.name_of_ids() == stored.name;
             if is_same && self.health.relative(&open.job).is_none() { self.run(&open, "COMMAND") } else { None }
         })
+    }
+
+    /// Says what a job still owes after a freeze, and how to make it up.
+    pub(super) fn on_owed(&self, deadline: &Deadline) -> String {
+        let job = deadline.job();
+        let run = deadline.next_ms.map_or("a run".into(), |at_ms| format!("the run of {}", self.time(&job, at_ms)));
+        let owed = format!("{run} is still owed, and is overdue after {}", self.time(&job, deadline.overdue_at_ms));
+        let mut text = format!("{}: {}", ticked(self.key), detail::named(&job, &owed));
+        for remedy in self.health.retries(&job) {
+            let Advice { text: how, command, .. } = self.advice(&owed, &remedy);
+            text.extend([". ".into(), how, command.map(|command| format!(": {command}")).unwrap_or_default()]);
+        }
+        text
     }
 
     /// The advice on a period that a success by hand has left due.

@@ -72,7 +72,7 @@ pub(super) fn still_due(open: &OnceId) -> String {
 pub(super) fn remarks(health: &Health<'_>, state: JobState, log: &History) -> Vec<String> {
     let mut remarks = Vec::new();
     for (line, job) in health.jobs() {
-        let missed = job.missed_ms().filter(|(_, resumed_ms)| job.remembers(*resumed_ms, log.now_ms));
+        let missed = health.missed_ms(&line, job).filter(|(_, resumed_ms)| job.remembers(*resumed_ms, log.now_ms));
         let behind = job.host_behind(log.now_ms).map(|host| shown(host, MOST_SHOWN));
         let texts = [
             missed.map(|(missed_ms, resumed_ms)| {
@@ -95,7 +95,9 @@ pub(super) fn remarks(health: &Health<'_>, state: JobState, log: &History) -> Ve
         ];
         remarks.extend(texts.iter().flatten().map(|text| named(&line, text)));
     }
-    if matches!(state, JobState::Failing | JobState::Overdue) && health.has_stray_success() {
+    if let Some(end_ms) = health.failures().iter().filter_map(|failure| health.end_of(failure)).max() {
+        remarks.push(format!("another program has succeeded since, so this failure ends at {}", minute(end_ms)));
+    } else if matches!(state, JobState::Failing | JobState::Overdue) && health.has_stray_success() {
         let unnamed = "its command line or the ID of its period";
         remarks.push(format!("a manual run counts only with the job's --name or, if it has none, {unnamed}"));
     }

@@ -37,7 +37,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The Lua lock script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "baa5614d89cc769fd127435f91741440ca9cf3cc";
+pub const SHA1: &str = "273daf3b12ae8428cb6838dad0e3f701e99add3a";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 

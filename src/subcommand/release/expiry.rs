@@ -71,7 +71,12 @@ fn has_conflicting_grant(log: &History, id: ClaimId, limit: Limit) -> bool {
             LogEvent::Released | LogEvent::Lost | LogEvent::Finished | LogEvent::Revoked => {
                 others.remove(&entry.id);
             }
-            LogEvent::Dismissed | LogEvent::Outlived | LogEvent::Retired | LogEvent::Step | LogEvent::Other(_) => {}
+            LogEvent::Dismissed
+            | LogEvent::Frozen
+            | LogEvent::Outlived
+            | LogEvent::Retired
+            | LogEvent::Step
+            | LogEvent::Other(_) => {}
         }
     }
     false

@@ -10,7 +10,8 @@ impl Job {
     pub(in crate::history::jobs) fn latest(&self, other: &Self) -> Self {
         // Prefer a job with a schedule: a server that lost its data may have seen only a manual run.
         let later = max_by_key(other, self, |job| (job.line("").is_scheduled(), job.at_ms));
-        Self { success_ms: self.success_ms.max(other.success_ms), ..later.clone() }
+        let longest_ms = self.longest_ms.max(other.longest_ms);
+        Self { success_ms: self.success_ms.max(other.success_ms), longest_ms, ..later.clone() }
     }
 
     /// Merges the job's state from two stores that may have seen different runs, keeping the newer value of each field.
@@ -31,6 +32,7 @@ impl Job {
             replaced: later.replaced,
             host: last_run.host.clone(),
             success_ms,
+            longest_ms: self.longest_ms.max(other.longest_ms),
             by_hand_ms: self.by_hand_ms.max(other.by_hand_ms),
             by_hand_began_ms: self.by_hand_began_ms.max(other.by_hand_began_ms),
             failure: if failed.failed_ms() >= success_ms { failed.failure.clone() } else { None },

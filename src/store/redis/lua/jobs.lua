@@ -218,6 +218,7 @@ local function load_jobs()
         end
       end
       job.success_ms = now
+      job.longest_ms = entry.held_ms and math.max(job.longest_ms or 0, entry.held_ms) or job.longest_ms
       job.failure = job.failure and refused_run(job.failure) and job.failure
     elseif entry.result ~= 'released' and (owner.once or run.given_name or owner.expect_ms) then
       job.failure = failure

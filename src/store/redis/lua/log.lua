@@ -16,6 +16,9 @@ do
   local MOST_MINOR = 500
   local KEPT_FAILURES = 20
   local MOST_DISMISSED = 32
+  local MOST_FREEZES = 8
+  local MOST_PROGRAMS = 8
+  local OUTLASTS_MS = 86400000
   local RECENT_RUNS = 10
   local FAILURE_AGE = 34560000000
   local LONGEST_AGE = string.format('%.0f', math.max(tonumber(retention.totals_age), FAILURE_AGE))
@@ -75,6 +78,10 @@ do
   -- Whether the entry is from `acquire` or `hold`, which run no command. Mirrors LogEntry::cannot_succeed.
   local function cannot_succeed(entry)
     return string.find(entry.record, ',"cmd":"rlock acquire"', 1, true) or is_hold(entry)
+  end
+
+  local function is_freeze(entry)
+    return string.find(entry.record, ',"freeze":', 1, true)
   end
 
   local function is_retired(totals)
@@ -175,6 +182,50 @@ do
     end
   end
 
+  local function owner_of(entry)
+    local is_json, owner = pcall(cjson.decode, '{' .. entry.record .. '}')
+    return is_json and owner
+  end
+
+  -- Mirrors LogEntry::makes_up_for.
+  local function makes_up_for(entry, failure)
+    if entry.result ~= 'succeeded' or entry.limit == 0 and failure.limit ~= 0 then
+      return false
+    end
+    local own, failed = owner_of(entry), owner_of(failure)
+    local is_retry = own and failed.once and (own.once == failed.once or entry.marked) and not own.once_name
+    return own and (own.cmd == failed.cmd or own.cmd == 'true' or is_retry)
+  end
+
+  -- Updates the last failure of each program without a name. Mirrors FailedPrograms::add.
+  local function track_programs(totals, entry, json, now, has_failed)
+    local programs = totals.programs or {}
+    for program, failed in pairs(programs) do
+      if now >= failed.at_ms + OUTLASTS_MS or makes_up_for(entry, cjson.decode(failed.failure)) then
+        programs[program] = nil
+      end
+    end
+    local is_exempt = entry.cause == 'stopped' or entry.outcome == 'interrupted' or entry.code == 127
+      or entry.cause == 'unnamed_job'
+    local owner = has_failed and not is_exempt and not cannot_succeed(entry) and owner_of(entry)
+    if owner and not owner.once_name and type(owner.cmd) == 'string' then
+      programs[owner.cmd] = nil
+      jobs.make_room(programs, MOST_PROGRAMS, function(failed) return failed.at_ms end)
+      programs[owner.cmd] = { at_ms = now, failure = with_members(json, '"at_ms":%.0f', now) }
+    end
+    totals.programs = next(programs) and programs
+  end
+
+  -- Moves the end of the freeze that is in force, or else adds one. Mirrors Freezes::add.
+  local function add_freeze(totals, entry, now)
+    local freezes, from = totals.freezes or {}, math.max(now - (entry.held_ms or 0), 0)
+    while freezes[1] and freezes[#freezes][2] >= from do
+      from = math.min(from, table.remove(freezes)[1])
+    end
+    table.insert(freezes, { from, now + (entry.left_ms or 0) })
+    totals.freezes = { unpack(freezes, math.max(#freezes - MOST_FREEZES + 1, 1)) }
+  end
+
   local function has_failure_besides(totals, claim_id)
     for _, text in pairs({ reader = totals.reader_failure, writer = totals.writer_failure }) do
       local failure = cjson.decode(text)
@@ -218,20 +269,22 @@ do
     end
     local has_ended_itself = entry.result == 'succeeded' or entry.result == 'failed'
     local is_news = not entry.held_ms or has_ended_itself or entry.renewals and not was_lost
-    if not (is_open or is_finished and is_news) then
+    if not (is_open or is_finished and is_news) or is_freeze(entry) then
       return without_result(json), false
     end
     local all = take_jobs(totals)
     json = add_to_counts(totals, entry, json, now)
     local is_latest = not (was_lost and entry.result == 'succeeded' and has_failure_besides(totals, entry.id))
+    local has_failed = not is_skip(entry) and entry.result ~= 'succeeded' and entry.result ~= 'released'
     if is_latest then
       track_health(totals, entry, json, now)
+      track_programs(totals, entry, json, now, has_failed)
     end
     if not is_retired(totals) and not cannot_succeed(entry) then
       jobs.add(all, entry, json, now, is_skip(entry), is_latest)
     end
     set_jobs(totals, all)
-    return json, not is_skip(entry) and entry.result ~= 'succeeded' and entry.result ~= 'released'
+    return json, has_failed
   end
 
   -- Retires the jobs and clears the failures listed in `ends`. Mirrors Totals::dismiss.
@@ -288,6 +341,9 @@ do
       json = without_result(json)
       dismiss(totals, entry.ends, now)
     else
+      if entry.event == 'frozen' or entry.event == 'condemned' and is_freeze(entry) then
+        add_freeze(totals, entry, now)
+      end
       json, has_failed = add_run(totals, entry, json, now)
     end
     if not json then

@@ -1,0 +1,62 @@
+//! Decides whether a run has held its key for too long.
+
+use super::{Health, Problem};
+use crate::claim::metadata::OwnerMembers;
+use crate::clock::ms;
+use crate::history::{Cause, LogEntry, RunResult, RunVerdict};
+
+/// How long a background process may keep a run open before the run is stuck.
+pub(crate) const MOST_KEPT_OPEN_MS: u64 = 3_600_000;
+
+/// Without `--warn-held`, a run may hold for this long, and for [`TIMES_LONGEST`] times its job's longest success.
+const LEAST_HELD_MS: u64 = 3_600_000;
+const TIMES_LONGEST: u64 = 10;
+
+impl Health<'_> {
+    /// The problem of the oldest holder that is stuck.
+    pub(super) fn stuck(&self) -> Option<Problem<'_>> {
+        let kept_open = self.runs.iter().chain(&self.acquired).find_map(|grant| self.kept_open(grant));
+        kept_open.or_else(|| self.runs.iter().find_map(|grant| self.overlong(grant)))
+    }
+
+    fn kept_open<'b>(&'b self, grant: &'b LogEntry) -> Option<Problem<'b>> {
+        let wait = self.log.background_wait(grant.id?)?;
+        (self.log.now_ms.saturating_sub(wait.since_ms) > MOST_KEPT_OPEN_MS)
+            .then_some(Problem::KeptOpen(grant, wait.why))
+    }
+
+    fn overlong<'b>(&self, grant: &'b LogEntry) -> Option<Problem<'b>> {
+        let owner = OwnerMembers::of(&grant.metadata)?;
+        let stated_ms = owner.warn_held_ms.or(self.configured.warn_held.map(ms));
+        let most_ms = stated_ms.or_else(|| self.usual_limit_ms(grant, &owner))?;
+        (self.log.now_ms.saturating_sub(grant.at_ms) > most_ms).then_some(Problem::Stuck(grant, most_ms))
+    }
+
+    /// How long a run without `--warn-held` may hold. `None` if it is in nobody's way, or nothing says what is usual.
+    fn usual_limit_ms(&self, grant: &LogEntry, owner: &OwnerMembers) -> Option<u64> {
+        if owner.standby || !self.has_blocked_others(grant) {
+            return None;
+        }
+        let usual_ms = self.longest_success_ms(grant)?.saturating_mul(TIMES_LONGEST);
+        Some(usual_ms.max(LEAST_HELD_MS).max(owner.max_runtime_ms.unwrap_or(0)))
+    }
+
+    fn has_blocked_others(&self, grant: &LogEntry) -> bool {
+        let was_blocked = |run: &LogEntry| {
+            run.verdict() == Some(RunVerdict::Result(RunResult::Busy))
+                && matches!(run.cause(), None | Some(Cause::TimedOut))
+        };
+        self.has_waiters || self.log.entries.iter().any(|run| run.at_ms >= grant.at_ms && was_blocked(run))
+    }
+
+    /// The longest success of the run's job, under any of its schedules. The log adds those of earlier releases.
+    fn longest_success_ms(&self, grant: &LogEntry) -> Option<u64> {
+        let own = self.jobs.clone().add(grant, false);
+        let jobs = self.jobs().filter(|(line, _)| {
+            own.iter().any(|it| it.matches(line) || it.given_name().is_some() && it.name() == line.name())
+        });
+        let successes = self.log.entries.iter().filter(|run| run.result == Some(RunResult::Succeeded));
+        let logged = successes.filter(|run| own.iter().any(|it| it.matches(&run.line()))).map(|run| run.held_ms);
+        jobs.map(|(_, job)| job.longest_ms()).chain(logged).max()?
+    }
+}

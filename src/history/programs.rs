@@ -1,0 +1,86 @@
+//! The failures of the programs that run on a key without a `--name`. Nothing shows whether two such programs are one
+//! job, so the success of one hides the failure of the other only after a day, when the morning check has seen it.
+//!
+//! `store/redis/lua/log.lua` has the same rule.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::jobs::make_room;
+use super::{Cause, LogEntry, RunResult};
+use crate::claim::Limit;
+use crate::claim::metadata::OwnerMembers;
+use crate::exit::ExitKind;
+use crate::once::job::MARK;
+
+/// For how long a failure outlasts the successes of other programs.
+pub(crate) const OUTLASTS_MS: u64 = 24 * 3_600_000;
+const MOST_PROGRAMS: usize = 8;
+
+/// The last failure of each program, by its name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(super) struct FailedPrograms(BTreeMap<String, FailedProgram>);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct FailedProgram {
+    at_ms: u64,
+    /// The log entry. It is JSON text, because Lua would round its token.
+    failure: String,
+}
+
+impl FailedPrograms {
+    /// Applies the end of a run.
+    pub(super) fn add(&mut self, run: &LogEntry) {
+        self.0.retain(|_, failed| run.at_ms < failed.at_ms.saturating_add(OUTLASTS_MS));
+        self.retain(|failure| !run.makes_up_for(failure));
+        if let Some(program) = run.failed_program() {
+            self.0.remove(&program);
+            make_room(&mut self.0, MOST_PROGRAMS, |failed| failed.at_ms);
+            self.0.insert(program, FailedProgram { at_ms: run.at_ms, failure: run.to_json() });
+        }
+    }
+
+    pub(super) fn retain(&mut self, is_kept: impl Fn(&LogEntry) -> bool) {
+        self.0.retain(|_, failed| failed.run().is_some_and(|run| is_kept(&run)));
+    }
+
+    pub(super) fn failures(&self) -> impl Iterator<Item = LogEntry> {
+        self.0.values().filter_map(FailedProgram::run)
+    }
+}
+
+impl FailedProgram {
+    fn run(&self) -> Option<LogEntry> {
+        serde_json::from_slice(self.failure.as_bytes()).ok()
+    }
+}
+
+impl LogEntry {
+    /// The program of a failed run without a name. `None` if any success should end the failure: a misspelled program
+    /// never runs again, and a stop was somebody's decision. A job that was refused its ID has its own rule.
+    fn failed_program(&self) -> Option<String> {
+        let is_exempt = self.was_told_to_stop()
+            || self.code == Some(ExitKind::NotFound.number())
+            || self.cause() == Some(Cause::UnnamedJob);
+        if !self.is_failure() || self.cannot_succeed() || is_exempt {
+            return None;
+        }
+        OwnerMembers::of(&self.metadata).filter(|owner| owner.once_name.is_none())?.cmd
+    }
+
+    /// Whether this run has succeeded with the program or the ID of `failure`, or with `true`, or has marked a job's
+    /// period as done. A reader never does the work of a writer.
+    pub(super) fn makes_up_for(&self, failure: &Self) -> bool {
+        let is_lesser = self.limit == Some(Limit::SHARED) && failure.limit != self.limit;
+        if self.result != Some(RunResult::Succeeded) || is_lesser {
+            return false;
+        }
+        OwnerMembers::of(&self.metadata).zip(OwnerMembers::of(&failure.metadata)).is_some_and(|(own, failed)| {
+            let is_retry = failed.once.is_some() && (own.once == failed.once || !self.marked().is_empty());
+            own.cmd == failed.cmd || own.cmd.as_deref() == Some(MARK) || is_retry && own.once_name.is_none()
+        })
+    }
+}
