@@ -31,7 +31,7 @@ END
 
 # The ignored tests of the program `integration` that --ci runs, beside those that need only Redis.
 CI_TESTS='^(docs|interface|upgrade|store::suite)::'
-CI_TESTS+='|^cli::redis::(bystanders|lost_lease|stuck_locks)::|^cli::standalone::(force_release|inspect)::'
+CI_TESTS+='|^cli::redis::(bystanders|lost_lease|stuck_locks)::|^cli::standalone::(force_release|inspect|shifts)::'
 CI_TESTS+='|^faults::(failover|killed|late_requests|partition|recovery|server_faults)::'
 CI_TESTS+='|^cli::subcommands::(follow_containers|follow_sudo|lost_steps)::|^cli::(trace|run::(hidepid|sandboxes))::'
 # Among those, this one builds rlock twice more.

@@ -17,6 +17,7 @@ mod once_periods;
 mod once_refusals;
 mod provisional;
 pub(crate) mod recovery;
+mod shifts;
 mod suggestions;
 mod supersede_faults;
 mod tables;

@@ -158,6 +158,7 @@ impl Events {
             cmd: Some(program.into()),
             label: random.one_in(5).then(|| LABEL.into()),
             acquired: program == ACQUIRE,
+            freeze: program == ACQUIRE && random.one_in(3),
             once: has_once.then(|| format!("v{}", random.below(3))),
             once_name,
             once_per: (has_once && random.percent(70)).then(|| "UTC0 day".into()),
@@ -224,6 +225,7 @@ impl Events {
             1 => LogEntry::finished(ExitKind::Lost, 79),
             2 => LogEntry { result: Some(RunResult::ForceReleased), ..LogEntry::finished(ExitKind::Lost, 79) },
             3 => LogEntry::finished(ExitKind::Ok, 2).with_stderr(Some("no \"space\"\n,\"stderr\":\"}")),
+            4 => LogEntry::finished(ExitKind::Ok, 127),
             _ => LogEntry::finished(ExitKind::Ok, 1),
         }
     }
@@ -296,6 +298,10 @@ impl Events {
                 self.note(&claim, exit).into_step()
             }
             35..52 => self.refusal(),
+            52..55 => {
+                let left_ms = self.random.pick(&[0, 1000, 6 * HOUR_MS]);
+                LogEntry::frozen(self.id(), self.owner().to_members(), left_ms)
+            }
             _ => {
                 self.claims.remove(at);
                 self.end(&claim)

@@ -1,0 +1,130 @@
+//! What a freeze means for the alarms.
+
+use kit::{Directory, PgServer};
+
+use super::{Shifted, ShiftedRedis, Site};
+
+/// Each job's interval and offset in minutes, and its options.
+const CRONTAB: [(u64, u64, &str); 5] = [
+    (20, 0, "-k job:poll --skip --expect 25m"),
+    (60, 0, "-k job:sync -n --expect '0 * * * *' --overdue-after 10m"),
+    (60, 20, "-k job:mail -w 50ms --once-per hour"),
+    (1440, 160, "-k job:backup --skip --once-per '40 2 * * *' --overdue-after 1h"),
+    (1440, 180, "-k job:prune --skip --once-per day"),
+];
+
+impl<P: Shifted> Site<P> {
+    /// Plays cron from the minute `from` to before `until`, and checks that no alarm is raised.
+    fn stays_silent(&self, from: u64, until: u64) {
+        for minute in (from..until).step_by(20) {
+            self.at_minute(minute).is_silent();
+            self.cron(minute);
+        }
+    }
+
+    fn cron(&self, minute: u64) {
+        for (_, _, options) in CRONTAB.iter().filter(|(every, at, _)| minute % every == *at) {
+            self.sh(&format!("rlock run {options} -- true"));
+        }
+    }
+
+    #[track_caller]
+    fn is_silent(&self) {
+        self.sh("rlock status -q").is(0, "");
+    }
+}
+
+fn a_maintenance_window_raises_no_alarm<P: Shifted>() {
+    let site = Site::<P>::new();
+    for minute in [160, 180, 1500, 1520, 1540] {
+        site.at_minute(minute).cron(minute);
+    }
+    site.stays_silent(1560, 1580);
+
+    site.at("26:10").sh("rlock freeze 'job:*' --for 2h --reason 'database upgrade'").code(0);
+    site.stays_silent(1580, 1680);
+    let detail = site.is("job:poll", "frozen")["detail"].to_string();
+    assert!(detail.contains("database upgrade"), "{detail}");
+    site.sh("rlock check job:poll --max-age 25m --max-held 10m").code(0);
+    let metrics = site.sh("rlock metrics").code(0).stdout;
+    assert_eq!(metrics.matches("\nrlock_frozen_until_timestamp_seconds{").count(), CRONTAB.len(), "{metrics}");
+
+    site.at("27:50").sh("rlock freeze 'job:*' --for 3h").code(0);
+    site.stays_silent(1680, 1760);
+    let thawed = site.at("29:10").sh("rlock unfreeze 'job:*'").code(0);
+    let said = thawed.stdout + &thawed.stderr;
+    let owed: Vec<_> = said.lines().filter(|line| line.contains("still owed")).collect();
+    assert!(owed.len() == 2 && owed[0].contains("job:backup") && owed[1].contains("job:prune"), "{said}");
+
+    site.stays_silent(1760, 1800);
+    for line in owed {
+        let command = line.rsplit_once("period: ").unwrap().1;
+        site.sh(&command.replace("COMMAND", "true")).code(0);
+    }
+    site.stays_silent(1800, 1900);
+    let table = site.sh("rlock status").code(0).stdout;
+    assert_eq!(table.matches(" ok ").count(), CRONTAB.len(), "{table}");
+}
+
+#[test]
+#[ignore = "slow: takes 10 s"]
+fn a_maintenance_window_on_the_local_store() {
+    a_maintenance_window_raises_no_alarm::<Directory>();
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn a_maintenance_window_on_redis() {
+    a_maintenance_window_raises_no_alarm::<ShiftedRedis>();
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_maintenance_window_on_postgres() {
+    a_maintenance_window_raises_no_alarm::<PgServer>();
+}
+
+fn a_freeze_only_postpones_alarms<P: Shifted>() {
+    let site = Site::<P>::new();
+    let backup = "rlock run -k backup --skip --expect '30 2 * * *' -- true";
+    site.at("02:30").sh(backup).code(0);
+    site.at("24:00").sh("rlock run -k late --expect 1h -- true; rlock run -k broken -- false").code(1);
+    site.at("25:50").sh("rlock run -k poll --expect 30m -- true").code(0);
+
+    // This freeze runs out by itself at 29:00.
+    site.at("26:00").sh("rlock freeze backup late broken poll --for 3h").code(0);
+    site.at("26:30").sh("rlock run -k broken -w 50ms -- true").code(75);
+    site.at("28:50").is("backup", "frozen");
+    site.is("late", "overdue");
+    assert!(site.is("broken", "failing")["failure"].as_str().unwrap().contains("exit 1"));
+
+    site.at("29:25").is("poll", "ok");
+    site.at("29:35").is("poll", "overdue");
+    site.at("29:55").is("backup", "ok");
+    site.at("30:05").is("backup", "overdue");
+    site.sh(backup).code(0);
+    site.is("backup", "ok");
+
+    // A freeze that is ended by force postpones no further, and is no failure.
+    site.sh("rlock run -k poll --expect 30m -- true && rlock freeze poll --for 9h").code(0);
+    site.at("31:00").sh("rlock force-release --yes poll").code(0);
+    site.at("31:25").is("poll", "ok");
+    site.at("31:35").is("poll", "overdue");
+}
+
+#[test]
+fn a_freeze_only_postpones_alarms_on_the_local_store() {
+    a_freeze_only_postpones_alarms::<Directory>();
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn a_freeze_only_postpones_alarms_on_redis() {
+    a_freeze_only_postpones_alarms::<ShiftedRedis>();
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_freeze_only_postpones_alarms_on_postgres() {
+    a_freeze_only_postpones_alarms::<PgServer>();
+}

@@ -1,0 +1,80 @@
+//! Programs without a name that share a key.
+
+use kit::{Directory, PgServer};
+
+use super::{Shifted, ShiftedRedis, Site};
+
+impl<P: Shifted> Site<P> {
+    /// Runs a `program` of that name, which exits with `code`.
+    fn runs(&self, options: &str, program: &str, code: i32) -> &Self {
+        self.sh(&format!("ln -sf /bin/sh {program} && rlock run -k db {options} -- ./{program} -c 'exit {code}'"))
+            .code(code);
+        self
+    }
+}
+
+fn a_failure_outlasts_another_programs_success<P: Shifted>() {
+    let site = Site::<P>::new();
+    site.at("02:00").runs("", "backup", 2);
+    site.at("03:00").runs("", "vacuum", 3).runs("", "vacuum", 0);
+    let job = site.at("08:00").is("db", "failing");
+    let detail = job["detail"].as_str().unwrap();
+    assert!(detail.contains("exit 2") && detail.contains("another program has succeeded"), "{detail}");
+    site.at("25:55").is("db", "failing");
+    site.at("26:05").is("db", "ok");
+
+    // Without any success, the failure stays.
+    site.runs("", "backup", 2).at("60:00").is("db", "failing");
+    site.runs("", "vacuum", 0).is("db", "ok");
+
+    site.runs("", "backup", 2).runs("", "vacuum", 0).runs("", "backup", 0).is("db", "ok");
+    site.runs("", "backup", 2).runs("--shared", "backup", 0).runs("", "vacuum", 0).is("db", "failing");
+    site.sh("rlock retire --dismiss db").code(0);
+    site.is("db", "ok");
+}
+
+#[test]
+fn a_failure_outlasts_another_program_on_the_local_store() {
+    a_failure_outlasts_another_programs_success::<Directory>();
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn a_failure_outlasts_another_program_on_redis() {
+    a_failure_outlasts_another_programs_success::<ShiftedRedis>();
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_failure_outlasts_another_program_on_postgres() {
+    a_failure_outlasts_another_programs_success::<PgServer>();
+}
+
+#[test]
+fn two_programs_with_one_expectation_do_not_hide_each_other() {
+    let site = Site::<Directory>::new();
+    site.at("02:00").runs("--expect 26h", "backup", 2).runs("--expect 26h", "vacuum", 0).is("db", "failing");
+    site.runs("--name tidy", "vacuum", 0).is("db", "failing");
+    site.sh("rlock retire db").code(0);
+    site.runs("", "vacuum", 0).is("db", "ok");
+}
+
+#[test]
+fn some_failures_end_with_any_success() {
+    let site = Site::<Directory>::new();
+    site.at("02:00").runs("", "backup", 2).sh("rlock run -k db -- true").code(0);
+    site.is("db", "ok");
+
+    site.sh("rlock run -k db -- bakcup").code(127);
+    site.is("db", "failing");
+    site.runs("", "backup", 0).is("db", "ok");
+
+    let run = site.command("exec rlock run -k db -- sh -c 'echo > began; exec sleep 600'").start();
+    site.fixture.written("began");
+    run.signal(nix::sys::signal::Signal::SIGTERM);
+    run.done();
+    site.is("db", "failing");
+    site.runs("", "backup", 0).is("db", "ok");
+
+    site.runs("--once v1", "deploy", 2).runs("--once v1", "repair", 0).is("db", "ok");
+}
