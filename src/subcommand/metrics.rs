@@ -9,7 +9,7 @@ use super::search::search;
 use crate::exit::{Exit, ExitKind};
 use crate::history::History;
 use crate::key::Key;
-use crate::report::job::JobView;
+use crate::report::job::{JobView, RECENT_ENTRIES};
 use crate::report::{self, Notice, metrics};
 use crate::settings::{Patterns, Settings};
 use crate::store::glob;
@@ -29,9 +29,16 @@ pub(crate) fn metrics(settings: &Settings, patterns: &Patterns, output: Option<&
             found.entry(key.clone()).or_default();
         }
         let keys: Vec<_> = found.keys().cloned().collect();
-        match search
+        let read = search
             .read_logs(&keys, 0, |key, log| logs.extend([(key.clone(), History { entries: Vec::new(), ..log })]))
-        {
+            .and_then(|()| {
+                // Only the entries show that a holder is stuck, or that an earlier release has made up for a failure.
+                let is_in_doubt =
+                    |(key, log): &(&Key, &History)| !found[*key].holders.is_empty() || !log.open_failures().is_empty();
+                let keys: Vec<_> = logs.iter().filter(is_in_doubt).map(|(key, _)| key.clone()).collect();
+                search.read_logs(&keys, RECENT_ENTRIES, |key, log| logs.extend([(key.clone(), log)]))
+            });
+        match read {
             // This server keeps no log.
             Err(error) if ExitKind::of(&error) == ExitKind::Config => Ok((found, false)),
             Err(error) if ExitKind::of(&error) == ExitKind::Refused && is_optional => Ok((found, false)),
