@@ -8,7 +8,7 @@ groups:
         # The host and the reason may change with each retry. As labels of the alert, they would restart its hour.
         annotations: &reason
           summary: >-
-            {{ $labels.key }}{{ range printf "rlock_problem{key=%q}" $labels.key | query }}
+            {{ $labels.key }}{{ range $at, $_ := printf "rlock_problem{key=%q}" $labels.key | query }}{{ if $at }}; and{{ end }}
             is {{ .Labels.state }}: {{ .Labels.reason }}{{ end }}
       - alert: JobOverdue
         expr: time() > rlock_due_timestamp_seconds

@@ -13,8 +13,8 @@ use super::common_codes::common_codes;
 pub enum MonitorArgs {
     /// Show the state of every job, problems first.
     ///
-    /// A job is the work that is run again and again under a key. Each line shows one key. If several jobs share a key,
-    /// the line shows the worst state. These states are problems:
+    /// A job is the work that is run again and again under a key. Each --name has a line of its own, in which DETAIL
+    /// begins with the name. The runs without a name share a line. These states are problems:
     ///
     /// failing: the job has failed and has not succeeded since, or it keeps failing on one host.
     ///
@@ -29,7 +29,8 @@ pub enum MonitorArgs {
     /// RECENT shows the last ten runs: a check mark or + for a success, a cross or x for a failure, and a dot for a
     /// lock that was released.
     ///
-    /// Advice on each problem follows the table, on stderr.
+    /// Advice on each problem follows the table, on stderr. At a terminal, it is left out if the screen is too small for
+    /// both, unless you name a key.
     #[command(after_long_help = AFTER_STATUS)]
     Status {
         /// Include only these keys, or those that match these globs: * ? [a-z]
@@ -58,6 +59,9 @@ pub enum MonitorArgs {
         /// Show only runs that failed, timed out waiting, were lost or were force-released
         #[arg(long)]
         failed: bool,
+        /// Show only the runs that have this --name
+        #[arg(long, value_name = "NAME", value_hint = ValueHint::Other)]
+        name: Option<OsString>,
     },
     /// Summarise the runs of each key.
     ///
@@ -125,7 +129,10 @@ pub struct CheckArgs {
     /// The keys; all by default
     #[arg(value_name = "KEY", value_hint = ValueHint::Other)]
     pub keys: Vec<OsString>,
-    /// Fail unless a run has succeeded within this time
+    /// Check only the job that has this --name
+    #[arg(long, value_name = "NAME", value_hint = ValueHint::Other, conflicts_with = "shared")]
+    pub name: Option<OsString>,
+    /// Fail unless a run has succeeded within this time, and so has each job that is failing or overdue
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub max_age: Option<String>,
     /// Apply --max-age to the shared runs, which otherwise count only on a key without other runs
@@ -191,6 +198,7 @@ Exit codes:
 Examples:
   rlock check
   rlock check job:backup --max-age 25h --max-held 2h
+  rlock check job:app --name dump --max-age 25h
   rlock check -q job:deploy --max-queue 5";
 
 const AFTER_STATUS: &str = concat!(

@@ -159,7 +159,8 @@ pub struct RunArgs {
     pub report: Option<OsString>,
     /// Replace this file with the run's Prometheus metrics at the end, unless rlock is killed; - is stdout
     ///
-    /// If you name a directory, each key gets its own file there. If several jobs share this setting, name a directory.
+    /// If you name a directory, each key and each --name gets its own file there. If several jobs share this setting,
+    /// name a directory.
     #[arg(long, value_name = "FILE|DIR", value_hint = ValueHint::FilePath)]
     pub metrics: Option<OsString>,
     /// If the command fails, store the last 2 KiB of its stderr, for `history`

@@ -4,6 +4,7 @@ mod advice;
 mod detail;
 pub(crate) mod effects;
 pub(crate) mod hints;
+pub(crate) mod rows;
 mod texts;
 
 use jiff::tz::TimeZone;
@@ -12,13 +13,14 @@ use serde::Serialize;
 
 use self::advice::{Advice, Adviser};
 pub(super) use self::advice::{USUAL_OPTIONS, key_options, options_of};
+use self::rows::RowView;
 use self::texts::Texts;
 use super::failure::{MOST_SHOWN, describe, host};
 use super::phrases::FOLLOWED;
 use super::{HolderView, KeyView, and_more};
 use crate::claim::Limit;
 use crate::exit::Error;
-use crate::health::{Health, JobState};
+use crate::health::{Deadline, Failure, Health, JobState, OnceId, Problem};
 use crate::history::{History, LogEntry, LogEvent, RECENT_RUNS, RunResult, RunVerdict};
 use crate::once::OnceRecord;
 use crate::once::job::StoredId;
@@ -35,7 +37,7 @@ pub(crate) struct JobView {
     v: u8,
     /// The key.
     pub(crate) key: String,
-    /// The job's state, such as ok or failing.
+    /// The worst state of the key's jobs, such as ok or failing.
     pub(crate) state: JobState,
     /// Whether the job's state is a problem.
     pub(crate) problem: bool,
@@ -73,6 +75,8 @@ pub(crate) struct JobView {
     /// (retry, `mark_done`, dismiss, retire, stop or inspect), and a `command` for a shell or null. In a command, the
     /// last word COMMAND stands for the job's own command.
     advice: Vec<Advice>,
+    /// The key's jobs, worst first: an object for each name, and one for all runs without a name.
+    pub(crate) jobs: Vec<RowView>,
     /// The DETAIL column of `status`, if that is shorter than `detail`.
     #[serde(skip)]
     row: Option<String>,
@@ -108,15 +112,13 @@ impl JobView {
         let state = health.state(&problems);
         let holder = lock.and_then(|lock| in_use(lock, log));
         let still_due = health.still_due();
-        let (reason, host) = match (problems.first(), &holder, still_due.first()) {
-            (Some(problem), ..) => detail::cause(problem, log),
-            (_, Some(text), _) => (text.clone(), lock.and_then(|lock| lock.oldest_running()?.who.host.clone())),
-            (.., Some(open)) => (detail::still_due(open), None),
-            _ if state == JobState::Missing => ("no run on record".into(), None),
-            _ => (deadline.map(|it| detail::deadline(it, log.now_ms)).unwrap_or_default(), None),
-        };
+        let holder_host = lock.and_then(|lock| lock.oldest_running()?.who.host.clone());
+        let in_use = holder.clone().map(|text| (text, holder_host));
+        let (reason, host) = reason(state, problems.first(), in_use, still_due.first(), deadline, log);
         let adviser = Adviser { key, log, health: &health, configured };
-        let Texts { detail, row, notes, advice } = Texts::new(&adviser, &problems, &still_due, &reason, holder);
+        let remarks = detail::remarks(&health, state, log, &|_| true);
+        let Texts { detail, row, notes, advice } =
+            Texts::new(&adviser, &Vec::from_iter(&problems), &still_due, &reason, holder, remarks);
         let open_since_ms = still_due.iter().filter_map(|open| Some(open.period.as_ref()?.start_ms()));
         let gauges = Gauges {
             reason: problems.first().map_or(reason, |problem| detail::label(problem, log)),
@@ -126,7 +128,7 @@ impl JobView {
             missed_ms: health.jobs().filter_map(|(line, job)| Some(health.missed_ms(&line, job)?.0)).max(),
             frozen_until_ms: health.frozen_until_ms(),
         };
-        Self {
+        let whole = Self {
             v: 1,
             key: key.into(),
             state,
@@ -147,10 +149,19 @@ impl JobView {
             last_missed_at: gauges.missed_ms.map(instant),
             last_hold_age_ms: totals.last_hold_ms.map(|[_, ended_ms]| log.now_ms.saturating_sub(ended_ms)),
             advice,
+            jobs: Vec::new(),
             row,
             notes,
             gauges,
-        }
+        };
+        Self { jobs: rows::views(&whole, &health.by_name(&problems, &deadlines), &adviser, &still_due, lock), ..whole }
+    }
+
+    /// Builds the view of a `pattern` that matches no job.
+    pub(crate) fn unmatched(pattern: &str) -> Self {
+        let mut whole = Self::new(pattern, &History::default(), None, &Configured::default());
+        whole.detail = "no such job is on record, or it is retired".into();
+        Self { jobs: vec![RowView::of_key(&whole)], ..whole }
     }
 
     /// Builds the view of a damaged key or an invalid config table, for which only the error `refusal` is known.
@@ -161,14 +172,27 @@ impl JobView {
         job
     }
 
-    /// The DETAIL column of `status`.
-    pub(crate) fn row(&self) -> &str {
-        self.row.as_ref().unwrap_or(&self.detail)
-    }
-
     /// Whether the job has no known run and no expected interval.
     pub(crate) fn is_unknown(&self) -> bool {
         self.state == JobState::Missing && self.expect_ms.is_none()
+    }
+}
+
+/// Explains a job's `state`, and returns the host that this is about. `in_use` has both for the key's holder.
+fn reason(
+    state: JobState,
+    worst: Option<&Problem<'_>>,
+    in_use: Option<(String, Option<String>)>,
+    still_due: Option<&OnceId>,
+    deadline: Option<&Deadline>,
+    log: &History,
+) -> (String, Option<String>) {
+    match (worst, in_use, still_due) {
+        (Some(problem), ..) => detail::cause(problem, log),
+        (_, Some(holder), _) => holder,
+        (.., Some(open)) => (detail::still_due(open), None),
+        _ if state == JobState::Missing => ("no run on record".into(), None),
+        _ => (deadline.map(|it| detail::deadline(it, log.now_ms)).unwrap_or_default(), None),
     }
 }
 
@@ -239,6 +263,12 @@ pub(crate) fn last_failure(log: &History) -> Option<String> {
     Some(format!("{} ago: {}", short_ms(log.now_ms.saturating_sub(log.happened_ms(&run))), describe(&run, log)))
 }
 
+/// Describes a job's failure with its age, as in `3h ago: dump: exit 2 on web3`.
+pub(crate) fn failure_with_age(failure: &Failure, log: &History) -> String {
+    let age_ms = log.now_ms.saturating_sub(log.happened_ms(&failure.run));
+    format!("{} ago: {}", short_ms(age_ms), detail::failure(failure, log))
+}
+
 fn in_use(lock: &KeyView, log: &History) -> Option<String> {
     let waiting = if lock.waiting() > 0 { format!("; {} waiting", lock.waiting()) } else { String::new() };
     let background = lock.holders.iter().find_map(|holder| log.background_wait(holder.claim));
@@ -261,8 +291,8 @@ fn in_use(lock: &KeyView, log: &History) -> Option<String> {
 }
 
 fn running(holder: &HolderView, count: usize, log: &History) -> String {
-    let mut lengths: Vec<_> =
-        recent(log).iter().filter(|run| !run.is_failure()).filter_map(|run| run.held_ms).collect();
+    let is_alike = |run: &&LogEntry| !run.is_failure() && run.line().given_name() == holder.who.once_name.as_deref();
+    let mut lengths: Vec<_> = recent(log).into_iter().filter(is_alike).filter_map(|run| run.held_ms).collect();
     lengths.sort_unstable();
     let usually = lengths.get(lengths.len() / 2).map(|median| format!(", usually {}", short_ms(*median)));
     let stalled = holder.not_renewed_ms.map(|since| format!(", not renewed for {}", short_ms(since)));

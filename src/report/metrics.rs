@@ -1,5 +1,6 @@
 //! The Prometheus text format, and the file that a textfile collector reads.
 
+pub(crate) mod author;
 pub(crate) mod run_file;
 
 use std::fmt::{Display, Write as _};
@@ -22,6 +23,8 @@ const UNPROVEN_HELP: &str = "How often a lost lock was taken again although anot
 struct Exposition {
     text: String,
     name: &'static str,
+    /// The label that follows `key` in every sample, from [`name_label`].
+    job: String,
 }
 
 impl Exposition {
@@ -32,7 +35,7 @@ impl Exposition {
 
     /// Writes one sample of the current metric. `labels` is empty or starts with a comma.
     fn sample(&mut self, suffix: &str, key: &str, labels: &str, value: impl Display) {
-        let _ = writeln!(self.text, "rlock_{}{suffix}{{key={}{labels}}} {value}", self.name, quoted(key));
+        let _ = writeln!(self.text, "rlock_{}{suffix}{{key={}{}{labels}}} {value}", self.name, quoted(key), self.job);
     }
 
     fn gauge<'a>(&mut self, name: &'static str, help: &str, values: impl Iterator<Item = (&'a str, Option<String>)>) {
@@ -57,9 +60,17 @@ impl Exposition {
         });
         gauge("frozen_until_timestamp_seconds", "When the key's freeze ends.", |job| job.gauges.frozen_until_ms);
         self.begin("problem", "gauge", "1 for a job that needs a person.");
-        for job in jobs.iter().filter(|job| job.problem && !job.is_unknown()) {
-            let [host, reason] = [job.host.as_deref().unwrap_or_default(), &job.gauges.reason].map(quoted);
-            self.sample("", &job.key, &format!(",state=\"{}\",host={host},reason={reason}", word(job.state)), 1);
+        for key in jobs.iter().filter(|key| !key.is_unknown()) {
+            for job in key.jobs.iter().filter(|job| job.problem) {
+                let name = name_label(job.name.as_deref());
+                let [host, reason] = [job.host.as_deref().unwrap_or_default(), &job.reason].map(quoted);
+                self.sample(
+                    "",
+                    &key.key,
+                    &format!("{name},state=\"{}\",host={host},reason={reason}", word(job.state)),
+                    1,
+                );
+            }
         }
     }
 
@@ -91,6 +102,11 @@ fn seconds(ms: u64) -> String {
 /// Quotes and escapes `text` as a Prometheus label value.
 fn quoted(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n"))
+}
+
+/// The label `name` after a comma, or nothing for a job without a name.
+fn name_label(name: Option<&str>) -> String {
+    name.map(|name| format!(",name={}", quoted(name))).unwrap_or_default()
 }
 
 /// Formats the state and run counters of `keys`, and the health of their `jobs`, as Prometheus metrics.
@@ -132,8 +148,8 @@ pub(crate) fn of_jobs(keys: &[(KeyView, Totals)], jobs: &[JobView], has_log: boo
 
 /// Formats the metrics of a finished run. `result` is used if the report has none. No metric name is shared with
 /// [`of_jobs`], since a collector rejects duplicates.
-pub(crate) fn of_run(keys: &[Key], report: &Report, result: Option<RunResult>) -> String {
-    let mut out = Exposition::default();
+pub(crate) fn of_run(keys: &[Key], name: Option<&str>, report: &Report, result: Option<RunResult>) -> String {
+    let mut out = Exposition { job: name_label(name), ..Exposition::default() };
     let is_timeout = report.cause == Some(Cause::TimedOut);
     let result = report.result.or(result.map(RunVerdict::Result));
     for (name, help, value) in [

@@ -1,5 +1,6 @@
 //! Resolves the bounds of the log, and the options of the subcommands that read it.
 
+use std::ffi::OsString;
 use std::time::Duration;
 
 use super::given::Given;
@@ -46,7 +47,8 @@ pub(super) fn task(args: &MonitorArgs, now: Duration, warnings: &mut Vec<String>
             keys: values::keys(keys)?,
             target: RetireTarget::parse(job.as_ref(), host.as_ref(), *dismiss)?,
         },
-        MonitorArgs::History { keys, since, lines, failed } => Task::History {
+        MonitorArgs::History { keys, since, lines, failed, name } => Task::History {
+            name: job_name(name.as_ref())?,
             selection: Selection {
                 since: Since::parse(since.as_ref(), now, warnings)?,
                 lines: number("-n", lines)?,
@@ -68,7 +70,7 @@ pub(super) fn task(args: &MonitorArgs, now: Duration, warnings: &mut Vec<String>
             if most.is_shared && most.age.is_none() {
                 return Err(ExitKind::Usage.error("--shared would have no effect; add --max-age"));
             }
-            Task::Check { keys: values::keys(&args.keys)?, thresholds: most }
+            Task::Check { keys: values::keys(&args.keys)?, name: job_name(args.name.as_ref())?, thresholds: most }
         }
         MonitorArgs::Metrics { patterns, output } => {
             let output = output.as_ref().map(|it| Given::from_cli("--output", it).output_path()).transpose()?;
@@ -78,6 +80,14 @@ pub(super) fn task(args: &MonitorArgs, now: Duration, warnings: &mut Vec<String>
             }
         }
     })
+}
+
+fn job_name(text: Option<&OsString>) -> Result<Option<String>, Error> {
+    let Some(given) = text.map(|text| Given::from_cli("--name", text)) else { return Ok(None) };
+    match values::job_name(&given)? {
+        name if name.is_empty() => Err(given.error("is empty; give a name, such as backup")),
+        name => Ok(Some(name)),
+    }
 }
 
 pub(super) fn retention(global: &Global, sources: &Sources) -> Result<Retention, Error> {

@@ -32,12 +32,12 @@ pub enum Task {
     Ttl { keys: Vec<Key>, ms: bool },
     /// Show the state of the jobs, and with `watch` refresh it until interrupted.
     Status { patterns: Patterns, watch: bool },
-    /// Show the selected entries of the keys' logs.
-    History { keys: Vec<Key>, selection: Selection },
+    /// Show the selected entries of the keys' logs, or only those of the job `name`.
+    History { keys: Vec<Key>, name: Option<String>, selection: Selection },
     /// Summarise the runs on the keys.
     Stats { patterns: Patterns, since: Since },
-    /// Check the keys.
-    Check { keys: Vec<Key>, thresholds: Thresholds },
+    /// Check the keys, or only their job `name`.
+    Check { keys: Vec<Key>, name: Option<String>, thresholds: Thresholds },
     /// Write the metrics of the keys, to `output` or to stdout.
     Metrics { patterns: Patterns, output: Option<PathBuf> },
     /// Retire jobs of the keys.

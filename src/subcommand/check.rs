@@ -9,12 +9,13 @@ use super::client::RetryingClient;
 use super::jobs;
 use crate::clock::ms;
 use crate::exit::{Exit, ExitKind};
-use crate::health::MOST_AHEAD_MS;
+use crate::health::{Failure, Health, JobState, MOST_AHEAD_MS};
 use crate::history::{History, Retention, word};
 use crate::key::Key;
 use crate::registry;
+use crate::report::job::rows::{RowView, lock_of, with_name};
 use crate::report::job::{self, JobView, RECENT_ENTRIES};
-use crate::report::{HolderView, KeyView, Notice};
+use crate::report::{HolderView, KeyView, Notice, ticked};
 use crate::settings::{Patterns, Settings, Thresholds};
 use crate::store::{KeyStatus, Requirement, glob};
 use crate::text::{escape, short, short_ms};
@@ -35,13 +36,16 @@ struct CheckView {
     v: u8,
     /// The key.
     key: String,
+    /// The NAME of --name.
+    name: Option<String>,
     /// ok, warning or unknown.
     status: CheckStatus,
     /// The exit code for this key.
     code: u8,
     /// What was found, as a message.
     why: String,
-    /// With --max-age or without thresholds, the time since the last success.
+    /// With --max-age or without thresholds, the time since the last success. If --max-age has judged jobs by their own
+    /// successes, the oldest of these.
     last_success_age_ms: Option<u64>,
     /// With --max-age or without thresholds, the time since the last failure, unless a success has followed.
     last_failure_age_ms: Option<u64>,
@@ -52,12 +56,12 @@ struct CheckView {
 }
 
 /// Prints a line per key, worst first, and returns the highest exit code. With no keys, checks all keys. With no
-/// thresholds, applies the rules of `status`.
-pub(crate) fn check(settings: &Settings, keys: &[Key], most: Thresholds) -> anyhow::Result<Exit> {
+/// thresholds, applies the rules of `status`. With a `name`, checks only that job.
+pub(crate) fn check(settings: &Settings, keys: &[Key], name: Option<&str>, most: Thresholds) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
     let mut views = match keys {
-        [] => check_all(&mut client, settings, most),
-        _ => check_each(&mut client, settings, keys, most),
+        [] => check_all(&mut client, settings, name, most),
+        _ => check_each(&mut client, settings, keys, name, most),
     };
     client.note_default_store();
     views.sort_by_key(|view| Reverse(view.code));
@@ -67,9 +71,14 @@ pub(crate) fn check(settings: &Settings, keys: &[Key], most: Thresholds) -> anyh
 }
 
 /// Checks every job in the store. A finding that concerns no single key is reported under the key `*`.
-fn check_all(client: &mut RetryingClient<'_>, settings: &Settings, most: Thresholds) -> Vec<CheckView> {
+fn check_all(
+    client: &mut RetryingClient<'_>,
+    settings: &Settings,
+    name: Option<&str>,
+    most: Thresholds,
+) -> Vec<CheckView> {
     let finding = |key: &str, code, why: &str| {
-        let mut view = CheckView::new(key);
+        let mut view = CheckView::new(key, name);
         view.add(code, why);
         view
     };
@@ -78,29 +87,37 @@ fn check_all(client: &mut RetryingClient<'_>, settings: &Settings, most: Thresho
         Err(error) => return vec![finding("*", ExitKind::of(&error), &format!("{error:#}"))],
     };
     jobs.retain(|job| damage.keys().all(|(key, _)| key.as_str() != job.key));
+    jobs.retain(|key| name.is_none_or(|name| job_named(key, name).is_some()));
     let mut views = if most == Thresholds::default() {
-        jobs.iter().map(CheckView::of_job).collect()
+        jobs.iter().map(|key| CheckView::of_job(key, name)).collect()
     } else {
         let is_key = |job: &&JobView| job.gauges.has_log || !glob::has_wildcard(&job.key);
         let keys: Vec<_> = jobs.iter().filter(is_key).flat_map(|job| Key::parse(&job.key)).collect();
-        check_each(client, settings, &keys, most)
+        check_each(client, settings, &keys, name, most)
     };
     views.extend(damage.keys().map(|(key, why)| finding(key.as_str(), ExitKind::Config, why)));
     if views.is_empty() {
-        views.push(finding("*", ExitKind::No, &jobs::none_found(&client.store.name(), &Patterns::default())));
+        let why = name.map_or_else(|| jobs::none_found(&client.store.name(), &Patterns::default()), no_such_job);
+        views.push(finding("*", ExitKind::No, &why));
     }
     views
 }
 
-fn check_each(client: &mut RetryingClient<'_>, settings: &Settings, keys: &[Key], most: Thresholds) -> Vec<CheckView> {
+fn check_each(
+    client: &mut RetryingClient<'_>,
+    settings: &Settings,
+    keys: &[Key],
+    name: Option<&str>,
+    most: Thresholds,
+) -> Vec<CheckView> {
     let mut views = Vec::<CheckView>::new();
     for key in keys {
-        let mut view = CheckView::new(key.as_str());
+        let mut view = CheckView::new(key.as_str(), name);
         // Wait for a dead store once, not once per key.
         let read = match views.last().filter(|last| last.code == ExitKind::Unavailable.number()) {
             Some(last) => Err(ExitKind::Unavailable.error(last.why.clone()).into()),
             None if most == Thresholds::default() => view.read_job(client, key, settings),
-            None => view.read(client, key, most),
+            None => view.read(client, key, settings, most),
         };
         if let Err(error) = read {
             view.why.clear();
@@ -109,6 +126,14 @@ fn check_each(client: &mut RetryingClient<'_>, settings: &Settings, keys: &[Key]
         views.push(view);
     }
     views
+}
+
+fn job_named<'a>(key: &'a JobView, name: &str) -> Option<&'a RowView> {
+    key.jobs.iter().find(|job| job.name.as_deref() == Some(name))
+}
+
+fn no_such_job(name: &str) -> String {
+    format!("no job named {} is on record, or it is retired", ticked(name))
 }
 
 fn inspect_literal(client: &mut RetryingClient<'_>, key: &Key) -> anyhow::Result<KeyStatus> {
@@ -122,19 +147,32 @@ fn inspect_literal(client: &mut RetryingClient<'_>, key: &Key) -> anyhow::Result
 }
 
 impl CheckView {
-    fn new(key: &str) -> Self {
-        Self { v: 1, key: key.into(), ..Self::default() }
+    fn new(key: &str, name: Option<&str>) -> Self {
+        Self { v: 1, key: key.into(), name: name.map(Into::into), ..Self::default() }
     }
 
-    fn of_job(job: &JobView) -> Self {
-        let JobView { last_success_age_ms, last_failure_age_ms, held_ms, waiters, .. } = *job;
-        let mut view =
-            Self { last_success_age_ms, last_failure_age_ms, held_ms, waiters: Some(waiters), ..Self::new(&job.key) };
-        let state = word(job.state);
-        let finding = if job.detail.is_empty() { state } else { format!("{state}: {}", job::hints::in_line(job)) };
-        view.add(if job.problem { ExitKind::No } else { ExitKind::Ok }, &finding);
-        if let Some(age) = last_success_age_ms {
-            view.add(ExitKind::Ok, &format!("last success {} ago", short_ms(age)));
+    /// Reports the state of all jobs of `key`, or of the job `name`.
+    fn of_job(key: &JobView, name: Option<&str>) -> Self {
+        let mut view = Self { waiters: Some(key.waiters), ..Self::new(&key.key, name) };
+        let (state, detail, ages) = match name.map(|name| job_named(key, name).ok_or(name)) {
+            None => {
+                (key.state, job::hints::in_line(key), [key.last_success_age_ms, key.last_failure_age_ms, key.held_ms])
+            }
+            Some(Ok(job)) => (
+                job.state,
+                job::hints::row_in_line(job),
+                [job.last_success_age_ms, job.last_failure_age_ms, job.held_ms],
+            ),
+            Some(Err(name)) => (JobState::Missing, no_such_job(name), [None; 3]),
+        };
+        [view.last_success_age_ms, view.last_failure_age_ms, view.held_ms] = ages;
+        let finding = if detail.is_empty() { word(state) } else { format!("{}: {detail}", word(state)) };
+        view.add(if state.is_problem() { ExitKind::No } else { ExitKind::Ok }, &finding);
+        // Name the job that has succeeded, so that its success is not read as that of a failing job.
+        let latest = key.jobs.iter().find(|job| job.last_success_age_ms == view.last_success_age_ms);
+        let whose = latest.filter(|_| name.is_none() && key.jobs.len() > 1).and_then(|job| job.name.as_deref());
+        if let Some(age) = view.last_success_age_ms {
+            view.add(ExitKind::Ok, &with_name(whose, &format!("last success {} ago", short_ms(age))));
         }
         view
     }
@@ -145,22 +183,28 @@ impl CheckView {
         let log = client.history(key, RECENT_ENTRIES)?;
         let job = JobView::new(key.as_str(), &log, Some(&client.view(key, &state)), &settings.audit.configured(key));
         jobs::check_records(client, key)?;
-        *self = Self::of_job(&job);
+        *self = Self::of_job(&job, self.name.as_deref());
         Ok(())
     }
 
-    fn read(&mut self, client: &mut RetryingClient<'_>, key: &Key, most: Thresholds) -> anyhow::Result<()> {
-        if let Some(age) = most.age {
-            let mut log = client.history(key, RECENT_ENTRIES)?;
-            let failure = log.totals.last_failure_ms().zip(job::last_failure(&log));
-            if most.is_shared {
-                log.totals.last_success_ms = log.totals.reader_success_ms;
-            }
-            self.judge_age(&log, age, client.settings.options.log);
-            self.add_context(&log, failure);
-        }
+    fn read(
+        &mut self,
+        client: &mut RetryingClient<'_>,
+        key: &Key,
+        settings: &Settings,
+        most: Thresholds,
+    ) -> anyhow::Result<()> {
+        let log = most.age.map(|_| client.history(key, RECENT_ENTRIES)).transpose()?;
         let state = inspect_literal(client, key)?;
         let view = client.view(key, &state);
+        if let Some((log, age)) = log.zip(most.age) {
+            let configured = settings.audit.configured(key);
+            let health = job::health(&log, Some(&view), &configured);
+            for (name, success_ms) in self.successes(&health, &log, most.is_shared) {
+                self.judge_age(name.as_deref(), success_ms, &log, age, client.settings.options.log);
+            }
+            self.add_context(&health, &log, most.is_shared);
+        }
         // Allow `--max-queue` on Consul, which has no queue but counts its waiters.
         if most.queue.is_some() && !(state.is_unordered && view.waiters.is_some()) {
             registry::require(client.store.as_ref(), Requirement::Queue)?;
@@ -187,15 +231,36 @@ impl CheckView {
         }
     }
 
-    fn judge_age(&mut self, log: &History, most: Duration, ours: Retention) {
-        self.last_success_age_ms = log.last_success_age_ms();
+    /// The last successes that `--max-age` applies to, each with its job's name, and the oldest last. The key's last
+    /// success does not count for a job that is failing or overdue.
+    fn successes(&self, health: &Health<'_>, log: &History, is_shared: bool) -> Vec<(Option<String>, Option<u64>)> {
+        if let Some(name) = &self.name {
+            return vec![(Some(name.clone()), health.success_of(Some(name)))];
+        }
+        let of_key = if is_shared { log.totals.reader_success_ms } else { log.totals.last_success_ms };
+        let troubled = health.troubled_jobs().into_iter().rev();
+        let behind = troubled.filter(|job| job.success_ms < of_key && (job.is_shared || !is_shared));
+        let own: Vec<_> = behind.map(|job| (job.line.given_name().map(Into::into), job.success_ms)).collect();
+        if own.is_empty() { vec![(None, of_key)] } else { own }
+    }
+
+    fn judge_age(
+        &mut self,
+        name: Option<&str>,
+        success_ms: Option<u64>,
+        log: &History,
+        most: Duration,
+        ours: Retention,
+    ) {
+        self.last_success_age_ms = success_ms.map(|at_ms| log.now_ms.saturating_sub(at_ms));
         let kept_ms = log.totals.kept_ms.unwrap_or(ms(ours.of_totals()));
-        let ahead_ms = log.totals.last_success_ms.unwrap_or(0).saturating_sub(log.now_ms);
+        let ahead_ms = success_ms.unwrap_or(0).saturating_sub(log.now_ms);
         match self.last_success_age_ms {
             Some(_) if ahead_ms > MOST_AHEAD_MS => self.add(ExitKind::No, &job::dated_ahead(ahead_ms)),
             None if ours.entries == 0 => self.add(ExitKind::Config, "the log is turned off: raise log-entries"),
             Some(age) if age > ms(most) || ms(most) <= kept_ms => {
-                self.compare(&format!("last success {} ago", short_ms(age)), (age > ms(most)).then(|| short(most)));
+                let finding = with_name(name, &format!("last success {} ago", short_ms(age)));
+                self.compare(&finding, (age > ms(most)).then(|| short(most)));
             }
             // Fail at once if `--max-age` is longer than the log is kept, instead of raising a false alarm weeks later.
             _ if ms(most) > kept_ms => {
@@ -205,24 +270,28 @@ impl CheckView {
                     &format!("a success is remembered for only {}: {advice}", short_ms(kept_ms)),
                 );
             }
-            _ => self.add(ExitKind::No, "no success on record"),
+            _ => self.add(ExitKind::No, &with_name(name, "no success on record")),
         }
     }
 
     /// Mentions the last failure, and in a warning any `--shared` run that has succeeded since the last counted
     /// success. Leaves the exit code unchanged: a failure is no alarm while a success is recent enough.
-    fn add_context(&mut self, log: &History, failure: Option<(u64, String)>) {
-        if let Some((at_ms, how)) = failure {
-            self.last_failure_age_ms = Some(log.now_ms.saturating_sub(at_ms));
-            self.add(ExitKind::Ok, &format!("last failure {how}"));
+    fn add_context(&mut self, health: &Health<'_>, log: &History, is_shared: bool) {
+        let name = self.name.as_deref();
+        let is_meant = |failure: &Failure| name.is_none_or(|name| failure.line.given_name() == Some(name));
+        let failure = health.failures().into_iter().filter(|failure| !failure.is_of_host).find(is_meant);
+        let ignores_readers = name.is_none() && !is_shared && log.totals.reader_success_ms > log.totals.last_success_ms;
+        if let Some(failure) = failure {
+            self.last_failure_age_ms = Some(log.now_ms.saturating_sub(failure.run.at_ms));
+            self.add(ExitKind::Ok, &format!("last failure {}", job::failure_with_age(&failure, log)));
         }
-        if self.status == CheckStatus::Warning && log.totals.reader_success_ms > log.totals.last_success_ms {
+        if self.status == CheckStatus::Warning && ignores_readers {
             self.add(ExitKind::Ok, "shared runs have succeeded since, but count only with --shared");
         }
     }
 
     fn judge_state(&mut self, state: &KeyStatus, key: &KeyView, most: Thresholds) {
-        let oldest = key.oldest_running();
+        let oldest = self.name.as_deref().map_or_else(|| key.oldest_running(), |name| lock_of(key, Some(name)));
         let waiters = key.waiting();
         self.held_ms = oldest.map(|holder| holder.held_ms);
         self.waiters = Some(waiters);
@@ -233,8 +302,14 @@ impl CheckView {
             .holders
             .first()
             .map(|holder| format!("kept for {} more after a run that ended", short_ms(holder.left_ms)));
-        let finding = holder.map(|holder| format!("held by {holder}")).or(kept).unwrap_or(free);
-        self.compare(&finding, most.held.filter(|most| state.is_held_longer_than(*most)).map(short));
+        let has_other_holder = oldest.is_none() && key.oldest_running().is_some();
+        let other = has_other_holder.then(|| "held by another job".into());
+        let finding = holder.map(|holder| format!("held by {holder}")).or(other).or(kept).unwrap_or(free);
+        let is_exceeded = |most: &Duration| match self.name {
+            Some(_) => self.held_ms > Some(ms(*most)),
+            None => state.is_held_longer_than(*most),
+        };
+        self.compare(&finding, most.held.filter(is_exceeded).map(short));
         if waiters > 0 {
             self.compare(
                 &format!("{waiters} waiting"),

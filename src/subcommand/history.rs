@@ -75,12 +75,18 @@ struct EntryView<'a> {
     owner: Owner,
 }
 
-/// Prints the selected log entries of `keys`, oldest first. With no keys, covers every key that has a log.
-pub(crate) fn history(settings: &Settings, keys: &[Key], selection: Selection) -> anyhow::Result<Exit> {
+/// Prints the selected log entries of `keys`, oldest first. With no keys, covers every key that has a log. With a
+/// `name`, covers only that job.
+pub(crate) fn history(
+    settings: &Settings,
+    keys: &[Key],
+    name: Option<&str>,
+    selection: Selection,
+) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
     let width = Screen::width();
     let is_folded = width.is_some() && !settings.output.json;
-    let (logs, damage) = read(&mut client, keys, selection)?;
+    let (logs, damage) = read(&mut client, keys, name, selection)?;
     let mut all = Vec::<Line<'_>>::new();
     let mut cut_logs = 0;
     for SelectedLog { key, entries, losses, cut_runs, cut_skips, is_log_empty, last_success_ms } in &logs {
@@ -132,10 +138,14 @@ struct SelectedLog {
 fn read(
     client: &mut RetryingClient<'_>,
     keys: &[Key],
+    name: Option<&str>,
     selection: Selection,
 ) -> anyhow::Result<(Vec<SelectedLog>, Damage)> {
     let selected = |key: &Key, log: History| {
-        let span = log.span(selection.since.at_ms(log.now_ms));
+        let mut span = log.span(selection.since.at_ms(log.now_ms));
+        if let Some(name) = name {
+            keep_job(&mut span.entries, name);
+        }
         SelectedLog {
             key: key.clone(),
             cut_runs: span.cut_runs,
@@ -157,6 +167,19 @@ fn read(
         search.logs(MOST_ENTRIES, |key, log| all.push(selected(key, log)))
     })?;
     Ok((all, damage))
+}
+
+/// Keeps the entries of the job `name`, and those of `retire` that concern it.
+fn keep_job(entries: &mut Vec<LogEntry>, name: &str) {
+    let has_name = |entry: &&LogEntry| Owner::from_members(&entry.metadata).once_name.as_deref() == Some(name);
+    let claims: HashSet<_> = entries.iter().filter(has_name).filter_map(|entry| entry.id).collect();
+    entries.retain(|entry| {
+        let ends = entry.ends();
+        entry.is_retirement()
+            || entry.id.iter().chain(&ends.failures).any(|id| claims.contains(id))
+            || ends.jobs.iter().any(|line| line.name() == name)
+            || ends.excused.keys().any(|label| label.strip_prefix(name).is_some_and(|rest| rest.starts_with('@')))
+    });
 }
 
 fn select(Span { mut entries, .. }: Span, only_failed: bool) -> Vec<LogEntry> {

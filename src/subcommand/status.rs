@@ -2,18 +2,19 @@
 
 use std::collections::BTreeSet;
 use std::env;
-use std::io::{self, Write as _};
+use std::io::{self, IsTerminal as _, Write as _};
 
 use super::client::RetryingClient;
 use super::damage::Damage;
 use super::jobs;
 use crate::exit::{Exit, ExitKind};
 use crate::file::output::Blocking;
-use crate::history::{History, RunResult, word};
+use crate::history::{RunResult, word};
+use crate::report::job::rows::RowView;
 use crate::report::job::{JobView, hints};
 use crate::report::table::{Shrink, aligned, aligned_within, wrapped};
 use crate::report::{Notice, Screen};
-use crate::settings::{Configured, Patterns, Settings};
+use crate::settings::{Patterns, Settings};
 use crate::store::glob;
 use crate::text::{columns, short_ms, shown};
 
@@ -31,12 +32,19 @@ pub(crate) fn status(settings: &Settings, patterns: &Patterns) -> anyhow::Result
     }
     let code = if jobs.first().is_none_or(|worst| worst.problem) { ExitKind::No } else { ExitKind::Ok };
     jobs.retain(|job| job.problem || settings.output.quiet == 0);
+    let is_text = !settings.output.json;
+    let table = if is_text { table(&jobs, settings, Screen::width()) } else { String::new() };
     if !jobs.is_empty() {
-        client.print(&jobs, || table(&jobs, Screen::width()))?;
+        client.print(&jobs, || table.clone())?;
     }
-    if !settings.output.json {
+    if is_text {
+        let mut advice = hints::below_table(&jobs, Screen::width());
+        let has_key = jobs.iter().any(|job| patterns.given().contains(&job.key));
+        if !has_key && io::stdout().is_terminal() && io::stderr().is_terminal() {
+            advice = hints::if_it_fits(advice, &table, &jobs, Screen::size());
+        }
         // A failure to write to stderr has nowhere to be reported.
-        let _ = Blocking(io::stderr()).write_all(hints::below_table(&jobs, Screen::width()).as_bytes());
+        let _ = Blocking(io::stderr()).write_all(advice.as_bytes());
     }
     Ok(if damage.is_empty() { code } else { ExitKind::Config }.exit())
 }
@@ -52,20 +60,20 @@ pub(super) fn read(
     let several = patterns.given().iter().filter(|_| patterns.given().len() > 1);
     let is_matched = |it: &str| jobs.iter().any(|job| glob::selects(Some(it), &job.key));
     let unmatched: BTreeSet<_> = several.filter(|pattern| !is_matched(pattern)).collect();
-    for pattern in unmatched {
-        let mut job = JobView::new(pattern, &History::default(), None, &Configured::default());
-        job.detail = "no such job is on record, or it is retired".into();
-        jobs.push(job);
-    }
+    jobs.extend(unmatched.into_iter().map(|pattern| JobView::unmatched(pattern)));
     jobs.sort_by_cached_key(|job| job.state);
     Ok((jobs, damage))
 }
 
-/// Formats the jobs, one per line. On a terminal of `width` columns, long details wrap within their column.
-pub(super) fn table(jobs: &[JobView], width: Option<usize>) -> String {
+/// Formats the jobs of `keys`, one per line and worst first. On a terminal of `width` columns, long details wrap within
+/// their column.
+pub(super) fn table(keys: &[JobView], settings: &Settings, width: Option<usize>) -> String {
     let has_symbols = width.is_some() && is_locale_utf8();
+    let mut jobs: Vec<_> = keys.iter().flat_map(|key| key.jobs.iter().map(move |job| (key, job))).collect();
+    jobs.retain(|(_, job)| job.problem || settings.output.quiet == 0);
+    jobs.sort_by_cached_key(|(key, job)| (job.state, &key.key));
     let mut rows = vec![HEAD.map(String::from).to_vec()];
-    rows.extend(jobs.iter().map(|job| row(job, has_symbols)));
+    rows.extend(jobs.iter().map(|(key, job)| row(key, job, has_symbols)));
     let Some(width) = width else { return aligned(&rows) };
     let details: Vec<_> = rows.iter_mut().filter_map(Vec::pop).collect();
     let starts = aligned_within(rows, width.saturating_sub(LEAST_DETAIL), &[Shrink::middle(0, 7)]);
@@ -87,18 +95,20 @@ fn is_locale_utf8() -> bool {
     locale.is_some_and(|name| name.to_lowercase().replace('-', "").contains("utf8"))
 }
 
-fn row(job: &JobView, has_symbols: bool) -> Vec<String> {
+fn row(key: &JobView, job: &RowView, has_symbols: bool) -> Vec<String> {
     let [succeeded, released, failed] = if has_symbols { ['✓', '·', '✗'] } else { ['+', '.', 'x'] };
     let symbol = |result: &RunResult| match result {
         RunResult::Succeeded => succeeded,
         RunResult::Released => released,
         _ => failed,
     };
+    // A `hold` has no name.
+    let hold_age_ms = key.last_hold_age_ms.filter(|_| job.name.is_none());
     vec![
-        shown(&job.key, 120),
+        shown(&key.key, 120),
         word(job.state),
-        job.last_success_age_ms.or(job.last_hold_age_ms).map_or("never".into(), |age| short_ms(age) + " ago"),
+        job.last_success_age_ms.or(hold_age_ms).map_or("never".into(), |age| short_ms(age) + " ago"),
         if job.recent.is_empty() { "-".into() } else { job.recent.iter().map(symbol).collect() },
-        job.row().into(),
+        job.column.clone(),
     ]
 }

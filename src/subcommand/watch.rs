@@ -182,8 +182,8 @@ fn print_changes<S: Subject>(client: &RetryingClient<'_>, feed: &Feed<S>, subjec
         let now_ms = wall_ms();
         let views = subject.changes(client, &known, &latest, &damage);
         let json = views.iter().map(|view| ChangeView { view, seen_at: instant(now_ms) });
-        let line = |view| format!("{}  {}\n", local_time(now_ms), S::line(view));
-        client.print(json, || views.iter().map(line).collect())?;
+        let line = |text| format!("{}  {text}\n", local_time(now_ms));
+        client.print(json, || views.iter().flat_map(S::lines).map(line).collect())?;
         if !damage.is_empty() {
             return Ok(damage.report(&client.logger, ExitKind::Ok.exit()));
         }

@@ -26,6 +26,7 @@ pub(crate) const ENTRY: Type = ("subcommand", "struct EntryView");
 pub(crate) const STATS: Type = ("subcommand", "struct StatsView");
 pub(crate) const CHECK: Type = ("subcommand", "struct CheckView");
 pub(crate) const JOB: Type = ("report", "struct JobView");
+pub(crate) const ROW: Type = ("report", "struct RowView");
 pub(crate) const STATES: Type = ("health", "enum JobState");
 const OWNER: Type = ("report", "struct Owner");
 

@@ -53,7 +53,7 @@ fn without_free_text(label: &str) -> &str {
 
 /// Adds each metric's type, and each series' labels with their values.
 fn add_metrics(facts: &mut Facts, source: &str, text: &str) {
-    for line in text.lines().filter(|line| !line.starts_with("# HELP ")) {
+    for line in text.lines().filter(|line| !line.starts_with('#') || line.starts_with("# TYPE ")) {
         if let Some(declared) = line.strip_prefix("# TYPE ") {
             let (name, kind) = declared.split_once(' ').unwrap();
             facts.add(&format!("{source} {name}"), [kind]);

@@ -69,9 +69,15 @@ pub(super) fn still_due(open: &OnceId) -> String {
     named(&open.job, &format!("still due since {since}"))
 }
 
-pub(super) fn remarks(health: &Health<'_>, state: JobState, log: &History) -> Vec<String> {
+/// The remarks on the jobs that `is_meant` selects, and on their key.
+pub(super) fn remarks(
+    health: &Health<'_>,
+    state: JobState,
+    log: &History,
+    is_meant: &dyn Fn(&JobSchedule) -> bool,
+) -> Vec<String> {
     let mut remarks = Vec::new();
-    for (line, job) in health.jobs() {
+    for (line, job) in health.jobs().filter(|(line, _)| is_meant(line)) {
         let missed = health.missed_ms(&line, job).filter(|(_, resumed_ms)| job.remembers(*resumed_ms, log.now_ms));
         let behind = job.host_behind(log.now_ms).map(|host| shown(host, MOST_SHOWN));
         let texts = [

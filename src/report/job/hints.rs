@@ -2,10 +2,11 @@
 
 use super::JobView;
 use super::advice::Advice;
+use super::rows::RowView;
 use crate::report::and_more;
 use crate::report::table::wrapped;
 use crate::suggestion;
-use crate::text::{escape, shown};
+use crate::text::{columns, escape, shown};
 
 /// How many jobs with the same kinds of advice get a block each.
 const MOST_ALIKE: usize = 3;
@@ -47,10 +48,30 @@ fn are_alike(one: &JobView, other: &JobView) -> bool {
     one.state == other.state && one.advice.iter().map(kind).eq(other.advice.iter().map(kind))
 }
 
-/// The job's detail and its advice, for output that has one line for each key.
-pub(crate) fn in_line(job: &JobView) -> String {
-    let mut parts = vec![job.detail.clone()];
-    for Advice { text, command, .. } in &job.advice {
+/// Returns `advice` if it fits below `table` on a screen of this size, and otherwise a line that says how to get it.
+pub(crate) fn if_it_fits(advice: String, table: &str, jobs: &[JobView], (width, height): (usize, usize)) -> String {
+    let lines = table.lines().chain(advice.lines()).map(|line| columns(line).div_ceil(width.max(1)).max(1));
+    // The shell's prompt needs a line too.
+    let is_too_long = lines.sum::<usize>() >= height;
+    match jobs.iter().find(|job| !job.advice.is_empty()).filter(|_| is_too_long) {
+        Some(job) => format!("\nFor advice, pass a key: {}\n", escape(&suggestion::command("status", &[&job.key]))),
+        None => advice,
+    }
+}
+
+/// The detail and the advice of all jobs of a key, for output that has one line for each key.
+pub(crate) fn in_line(key: &JobView) -> String {
+    joined(&key.detail, &key.advice)
+}
+
+/// The detail and the advice of one job, in one line.
+pub(crate) fn row_in_line(job: &RowView) -> String {
+    joined(&job.detail, &job.advice)
+}
+
+fn joined(detail: &str, advice: &[Advice]) -> String {
+    let mut parts = vec![detail.to_owned()];
+    for Advice { text, command, .. } in advice {
         let (initial, rest) = text.split_at(1);
         let command = command.as_ref().map(|command| format!(": {command}")).unwrap_or_default();
         parts.push(format!("{}{rest}{command}", initial.to_lowercase()));

@@ -1,4 +1,4 @@
-//! Divides what there is to say about a key between its row in `status` and the advice below the table.
+//! Divides what there is to say about a key or a job between its row in `status` and the advice below the table.
 
 use super::advice::{Advice, Adviser};
 use super::detail;
@@ -15,21 +15,20 @@ pub(super) struct Texts {
 }
 
 impl Texts {
-    /// `reason` explains the key's state, and `holder` describes who has the key.
+    /// `reason` explains the state, and `holder` describes who has the key.
     pub(super) fn new(
         adviser: &Adviser<'_>,
-        problems: &[Problem<'_>],
+        problems: &[&Problem<'_>],
         still_due: &[OnceId],
         reason: &str,
         holder: Option<String>,
+        remarks: Vec<String>,
     ) -> Self {
         let Adviser { log, health, .. } = adviser;
-        let state = health.state(problems);
-        let remarks = detail::remarks(health, state, log);
         let mut details = vec![reason.to_owned()];
         for (at, problem) in problems.iter().enumerate().skip(1) {
             let (cause, _) = detail::cause(problem, log);
-            let follows_refusal = state == JobState::Misconfigured && at == 1;
+            let follows_refusal = at == 1 && problems[0].state() == JobState::Misconfigured;
             details.push(if follows_refusal { format!("{}: {cause}", word(problem.state())) } else { cause });
         }
         details.extend(holder.clone().filter(|holder| holder != reason));

@@ -1,7 +1,7 @@
-//! The file of `run --metrics`, or one for each key in its directory. Each run replaces it, but carries over a failure
-//! until a success has followed.
+//! The file of `run --metrics`, or one for each job of each key in its directory. Each run replaces it, but carries over
+//! a failure until a success has followed.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::Path;
 use std::time::Duration;
@@ -12,7 +12,8 @@ use nix::fcntl::{Flock, FlockArg};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use ring::digest::{SHA256, digest};
 
-use super::{Exposition, replace, seconds};
+use super::author::{Author, UnnamedMetrics};
+use super::{Exposition, name_label, quoted, replace, seconds};
 use crate::claim::ClaimId;
 use crate::clock::ms;
 use crate::file::output::copy_if_descriptor;
@@ -29,7 +30,7 @@ const LONGEST: u64 = 4 << 20;
 const LOCK_TRIES: usize = 100;
 const LOCK_PAUSE: Duration = Duration::from_millis(2);
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b':');
-/// The most bytes of a key in a file's name.
+/// The most bytes of a key and a job's name in a file's name.
 const LONGEST_NAME: usize = 200;
 
 /// What a run knows of its job's health. Times are milliseconds since 1970.
@@ -41,42 +42,113 @@ pub(crate) enum KnownHealth {
     Unknown,
 }
 
-/// Replaces `path` with the `metrics` of a run on `keys`, plus the times of the last shared and unshared failures.
-/// Returns another key if its metrics were overwritten. For a step, `job` is the adopted claim.
+/// The run that writes its metrics.
+pub(crate) struct MeasuredRun {
+    pub(crate) name: Option<String>,
+    pub(crate) author: Author,
+    pub(crate) health: KnownHealth,
+    pub(crate) is_shared: bool,
+    /// For a step, the adopted claim.
+    pub(crate) job: Option<ClaimId>,
+    pub(crate) now_ms: u64,
+}
+
+/// When a job's last exclusive and last shared run have failed; 0 if a success has followed.
+type FailureTimes = [u64; 2];
+
+/// Replaces `path` with the `metrics` of a `run` on `keys`, plus the times of the last shared and unshared failures.
+/// Returns another key if its metrics were overwritten.
 pub(crate) fn write(
     path: &Path,
-    metrics: impl Fn(&[Key]) -> String,
+    metrics: &dyn Fn(&[Key]) -> String,
     keys: &[Key],
-    health: KnownHealth,
-    is_shared: bool,
-    job: Option<ClaimId>,
+    run: &MeasuredRun,
 ) -> io::Result<Option<String>> {
-    let text = |old: &str, keys: &[Key]| {
-        let (health, failed_job) = within_job(old, health, job);
-        let comment = failed_job.map(|id| format!("{FAILED_STEP}{id}\n")).unwrap_or_default();
-        metrics(keys) + &failures(old, keys, health, is_shared) + &comment
-    };
     let is_directory =
         path.as_os_str() != STDOUT && path.is_dir() || path.as_os_str().as_encoded_bytes().ends_with(b"/");
     // A descriptor has no earlier metrics to carry over.
     if !is_directory && copy_if_descriptor(path).is_some() {
-        return replace(path, &text("", keys)).map(|()| None);
+        return replace(path, &(metrics(keys) + &run.failures("", keys).0)).map(|()| None);
     }
-    let files = if is_directory {
-        keys.iter().map(|key| (path.join(file_name(key)), slice::from_ref(key))).collect()
-    } else {
-        vec![(path.to_owned(), keys)]
-    };
+    let file_of = |key, name| if is_directory { path.join(file_name(key, name)) } else { path.to_owned() };
+    let groups: Vec<_> = if is_directory { keys.iter().map(slice::from_ref).collect() } else { vec![keys] };
     // Lock the directory, or a skipped run could overwrite a failure that was written after it had read the file.
-    let _lock = files.first().and_then(|(file, _)| lock_directory(file));
+    let _lock = lock_directory(&file_of(&keys[0], None));
     let mut other = None;
-    for (file, keys) in files {
-        let mut old = String::new();
-        let _ = open_regular(&file).and_then(|file| file.take(LONGEST).read_to_string(&mut old));
-        replace(&file, &text(&old, keys))?;
+    for keys in groups {
+        let file = file_of(&keys[0], run.name.as_deref());
+        let mut old = read(&file);
         other = other.or(other_key(&old, keys));
+        let key_file = Some(file_of(&keys[0], None)).filter(|key_file| *key_file != file);
+        let stale = key_file.map(|key_file| (read(&key_file), key_file)).filter(|(text, _)| {
+            let is_of_key = failure_times(text, &keys[0], None).is_some() && other_key(text, keys).is_none();
+            is_of_key && run.judge_unnamed(text, &keys[0]) != UnnamedMetrics::Keep
+        });
+        old.extend(stale.as_ref().map(|(text, _)| text.as_str()));
+        let (failures, comments) = run.failures(&old, keys);
+        replace(&file, &(metrics(keys) + &failures + &comments))?;
+        stale.map(|(_, key_file)| fs::remove_file(key_file)).transpose()?;
     }
     Ok(other)
+}
+
+fn read(file: &Path) -> String {
+    let mut text = String::new();
+    let _ = open_regular(file).and_then(|file| file.take(LONGEST).read_to_string(&mut text));
+    text
+}
+
+impl MeasuredRun {
+    /// What this named run does with the metrics without a name that `old` has for `key`.
+    fn judge_unnamed(&self, old: &str, key: &Key) -> UnnamedMetrics {
+        let failed_ms = failure_times(old, key, None).into_iter().flatten().max().filter(|at_ms| *at_ms > 0);
+        let age_ms = failed_ms.map(|at_ms| self.now_ms.saturating_sub(at_ms));
+        self.author.judge(Author::in_file(old).as_ref(), age_ms, matches!(self.health, KnownHealth::SucceededAt(_)))
+    }
+
+    /// Formats the last-failure gauge, updated from its values in `old`, and the comments that the next run needs.
+    /// The open failures of the keys' other jobs stay, if they share the file.
+    fn failures(&self, old: &str, keys: &[Key]) -> (String, String) {
+        let (health, failed_job) = within_job(old, self.health, self.job);
+        let earlier = Author::in_file(old);
+        let name = self.name.as_deref();
+        let mut author = name.is_none().then(|| self.author.after(earlier.as_ref()));
+        let mut out = Exposition { job: name_label(name), ..Exposition::default() };
+        out.begin(NAME, "gauge", HELP);
+        for key in keys {
+            let mut times = failure_times(old, key, name).unwrap_or_default();
+            let unnamed = name.map(|_| self.judge_unnamed(old, key));
+            if unnamed == Some(UnnamedMetrics::TakeOver) {
+                let taken = failure_times(old, key, None).unwrap_or_default();
+                times = [times[0].max(taken[0]), times[1].max(taken[1])];
+            }
+            let age_ms = self.now_ms.saturating_sub(times[0]);
+            let is_own = name.is_some() || earlier.as_ref().is_none_or(|it| self.author.ends_failure_of(it, age_ms));
+            let new = self.updated(times, health, is_own);
+            for (of_shared, at_ms) in [false, true].into_iter().zip(new) {
+                out.sample("", key.as_str(), &format!(",shared=\"{of_shared}\""), seconds(at_ms));
+            }
+            let keeps_unnamed = unnamed == Some(UnnamedMetrics::Keep);
+            out.text += &failures_of_others(old, key, name, keeps_unnamed);
+            if keeps_unnamed || name.is_none() && new[0] > 0 && new[0] == times[0] {
+                author.clone_from(&earlier);
+            }
+        }
+        let step = failed_job.map(|id| format!("{FAILED_STEP}{id}\n")).unwrap_or_default();
+        (out.text, step + &author.as_ref().map(Author::comment).unwrap_or_default())
+    }
+
+    /// As in the log, an exclusive run's failure is cleared only by an exclusive success, and only if that `is_own`.
+    fn updated(&self, old: FailureTimes, health: KnownHealth, is_own: bool) -> FailureTimes {
+        [false, true].map(|of_shared| {
+            let old_ms = old[usize::from(of_shared)];
+            match health {
+                KnownHealth::FailedAt(at_ms) if of_shared == self.is_shared => at_ms,
+                KnownHealth::SucceededAt(at_ms) if at_ms >= old_ms && (of_shared || is_own && !self.is_shared) => 0,
+                _ => old_ms,
+            }
+        })
+    }
 }
 
 /// Keeps a step's success from clearing the failure of another step under the same claim. Returns the health to write,
@@ -90,11 +162,13 @@ fn within_job(old: &str, health: KnownHealth, job: Option<ClaimId>) -> (KnownHea
     }
 }
 
-/// Returns a key's file name, such as `rlock-job:backup.prom`. A long key is truncated, and ends in its hash.
-fn file_name(key: &Key) -> String {
-    let mut name = utf8_percent_encode(key.as_str(), ESCAPED).to_string();
+/// Returns a job's file name, such as `rlock-job:app@dump.prom`. A long name is truncated, and ends in its hash.
+fn file_name(key: &Key, job: Option<&str>) -> String {
+    let parts: Vec<_> = [key.as_str()].into_iter().chain(job).collect();
+    let mut name =
+        parts.iter().map(|part| utf8_percent_encode(part, ESCAPED).to_string()).collect::<Vec<_>>().join("@");
     if name.len() > LONGEST_NAME {
-        let hash = digest(&SHA256, key.as_str().as_bytes());
+        let hash = digest(&SHA256, parts.join("\0").as_bytes());
         let hash = hash.as_ref().iter().take(8).fold(0, |sum: u64, byte| sum << 8 | u64::from(*byte));
         name = format!("{}~{hash:016x}", &name[..LONGEST_NAME]);
     }
@@ -103,37 +177,40 @@ fn file_name(key: &Key) -> String {
 
 /// Finds a key that appears in the `metrics` text but not in `keys`.
 fn other_key(metrics: &str, keys: &[Key]) -> Option<String> {
-    let labels = metrics.lines().filter_map(|line| line.strip_prefix("rlock_run_exit_code{key=")?.rsplit_once("} "));
+    let labels = metrics.lines().filter_map(|line| line.strip_prefix("rlock_run_exit_code{key="));
     // A label is escaped as a string in JSON is.
-    let mut found = labels.filter_map(|(label, _)| serde_json::from_str::<String>(label).ok());
+    let mut found = labels
+        .filter_map(|text| serde_json::Deserializer::from_slice(text.as_bytes()).into_iter::<String>().next()?.ok());
     found.find(|other| keys.iter().all(|key| key.as_str() != other))
 }
 
-/// Formats the last-failure gauge, updated from its values in `old`. As in the log, a shared run's success does not
-/// clear an exclusive run's failure.
-fn failures(old: &str, keys: &[Key], health: KnownHealth, is_shared: bool) -> String {
-    let mut out = Exposition::default();
-    out.begin(NAME, "gauge", HELP);
-    for key in keys {
-        for of_shared in [false, true] {
-            let labels = format!(",shared=\"{of_shared}\"");
-            let old_ms = value_ms(old, key, &labels).unwrap_or(0);
-            let new_ms = match health {
-                KnownHealth::FailedAt(at_ms) if of_shared == is_shared => at_ms,
-                KnownHealth::SucceededAt(at_ms) if at_ms >= old_ms && (of_shared || !is_shared) => 0,
-                _ => old_ms,
-            };
-            out.sample("", key.as_str(), &labels, seconds(new_ms));
-        }
-    }
-    out.text
+/// The start of the samples of the last-failure gauge for the job `name`, up to its label `shared`.
+fn series(key: &Key, name: Option<&str>) -> String {
+    format!("rlock_{NAME}{{key={}{},", quoted(key.as_str()), name_label(name))
 }
 
-fn value_ms(metrics: &str, key: &Key, labels: &str) -> Option<u64> {
-    let mut without_value = Exposition { name: NAME, ..Exposition::default() };
-    without_value.sample("", key.as_str(), labels, "");
-    let value = metrics.lines().find_map(|line| line.strip_prefix(without_value.text.trim_end_matches('\n')))?;
-    humantime::parse_duration(&format!("{value}s")).ok().map(ms)
+fn time_ms(sample: &str) -> Option<u64> {
+    humantime::parse_duration(&format!("{}s", sample.rsplit_once("} ")?.1)).ok().map(ms)
+}
+
+/// Reads the failures of the job `name` from `metrics`; `None` if they are not about that job.
+fn failure_times(metrics: &str, key: &Key, name: Option<&str>) -> Option<FailureTimes> {
+    let [exclusive, shared] = [false, true].map(|of_shared| {
+        let start = format!("{}shared=\"{of_shared}\"}} ", series(key, name));
+        metrics.lines().find(|line| line.starts_with(&start)).and_then(time_ms)
+    });
+    exclusive.or(shared).map(|_| [exclusive.unwrap_or(0), shared.unwrap_or(0)])
+}
+
+/// The samples in `metrics` with an open failure of a named job other than `own`, or `with_unnamed` of any other job.
+fn failures_of_others(metrics: &str, key: &Key, own: Option<&str>, with_unnamed: bool) -> String {
+    let of_key = series(key, None);
+    let own = series(key, own) + "shared=";
+    let is_other = |line: &&str| {
+        let labels = line.strip_prefix(&of_key).filter(|_| !line.starts_with(&own));
+        labels.is_some_and(|labels| with_unnamed || labels.starts_with("name=")) && time_ms(line) > Some(0)
+    };
+    metrics.lines().filter(is_other).flat_map(|line| [line, "\n"]).collect()
 }
 
 /// Tries briefly to lock the directory of `path`. On failure the caller writes without the lock.
@@ -157,9 +234,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn another_key_is_found_whatever_its_name(name in r#"[a"\\ ü=,]{1,12}"#, junk: String) {
+        fn another_key_is_found_whatever_its_name(name in r#"[a"\\ ü=,]{1,12}"#, job: Option<String>, junk: String) {
             let keys = ["own", &name].map(|key| Key::parse(key).unwrap());
-            let mut old = Exposition { name: "run_exit_code", text: junk + "\n" };
+            let mut old = Exposition { name: "run_exit_code", text: junk + "\n", job: name_label(job.as_deref()) };
             for key in &keys {
                 old.sample("", key.as_str(), "", 0);
             }
@@ -167,22 +244,39 @@ mod tests {
         }
 
         #[test]
-        fn each_key_has_a_file_of_its_own(start in "[/ü.]{0,150}", one in "[a/%]{1,3}", other in "[a/%]{1,3}") {
-            let [first, second] = [&one, &other].map(|end| file_name(&Key::parse(&format!("{start}{end}")).unwrap()));
+        fn each_job_has_a_file_of_its_own(start in "[/ü.]{0,150}", one in job(), other in job()) {
+            let [first, second] = [&one, &other]
+                .map(|(end, name)| file_name(&Key::parse(&format!("{start}{end}")).unwrap(), name.as_deref()));
             prop_assert!(first.len() <= 255 && !first.contains('/'));
             prop_assert_eq!(first == second, one == other);
         }
 
         #[test]
-        fn a_failure_reads_back_whatever_the_key(key in r#"[a"\\ ü=,]{1,12}"#, at_ms in 1..1_u64 << 44, junk: String) {
+        fn a_failure_reads_back_whatever_the_key_and_the_name(
+            key in r#"[a"\\ ü=,]{1,12}"#,
+            name in prop::option::of(r#"[a"\\ ü=,}]{1,12}"#),
+            at_ms in 1..1_u64 << 44,
+            junk: String,
+        ) {
             let keys = ["other", &key].map(|key| Key::parse(key).unwrap());
-            let old = format!("{junk}\n{}", failures("", &keys, KnownHealth::FailedAt(at_ms), false));
-            let labels = r#",shared="false""#;
-            let after = |health, is_shared| value_ms(&failures(&old, &keys, health, is_shared), &keys[1], labels);
+            let write = |old: &str, name: Option<&str>, health, is_shared| {
+                let name = name.map(Into::into);
+                MeasuredRun { name, author: Author::default(), health, is_shared, job: None, now_ms: 0 }.failures(old, &keys).0
+            };
+            let name = name.as_deref();
+            let old = format!("{junk}\n{}", write("", name, KnownHealth::FailedAt(at_ms), false));
+            let left = |text: String| failure_times(&text, &keys[1], name).map(|[exclusive, _]| exclusive);
+            let after = |health, is_shared| left(write(&old, name, health, is_shared));
             prop_assert_eq!(after(KnownHealth::Unknown, false), Some(at_ms));
             prop_assert_eq!(after(KnownHealth::SucceededAt(at_ms - 1), false), Some(at_ms));
             prop_assert_eq!(after(KnownHealth::SucceededAt(at_ms), true), Some(at_ms));
             prop_assert_eq!(after(KnownHealth::SucceededAt(at_ms), false), Some(0));
+            prop_assert_eq!(left(write(&old, Some("b"), KnownHealth::SucceededAt(at_ms), false)), name.map(|_| at_ms));
         }
+    }
+
+    /// The end of a key, and a job's name.
+    fn job() -> impl Strategy<Value = (String, Option<String>)> {
+        ("[a/%@]{1,3}", prop::option::of("[a@]{1,2}"))
     }
 }

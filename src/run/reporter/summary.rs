@@ -5,8 +5,10 @@ use std::time::Duration;
 use super::Reporter;
 use crate::claim::Limit;
 use crate::clock::{BootInstant, ms, wall_ms};
-use crate::history::{Cause, LogEntry};
-use crate::report::metrics::run_file::{self, KnownHealth};
+use crate::exit::ExitKind;
+use crate::history::{Cause, LogEntry, word};
+use crate::report::metrics::author::Author;
+use crate::report::metrics::run_file::{self, KnownHealth, MeasuredRun};
 use crate::report::{Notice, Owner, ReportFile, RunNotice, RunOutcome, metrics, within};
 use crate::run::context::RunContext;
 use crate::run::ending::Ending;
@@ -93,11 +95,20 @@ impl Reporter {
         let keys = context.run.keys.clone();
         let report = self.report.clone();
         let result = summary.result;
-        let is_shared = context.run.limit == Limit::SHARED;
         let job = context.job();
+        let is_slip = summary.was_told_to_stop() || summary.outcome == Some(word(ExitKind::NotFound));
+        let run = MeasuredRun {
+            // No later run would replace the file of a name that was refused.
+            name: context.run.once_name.clone().filter(|_| summary.cause() != Some(Cause::UnusableName)),
+            author: Author::new(&context.owner, job.is_none() && !is_slip),
+            health,
+            is_shared: context.run.limit == Limit::SHARED,
+            job,
+            now_ms: wall_ms(),
+        };
         let target = path.clone();
         let written = within(METRICS_TIMEOUT, move || {
-            run_file::write(&target, |keys| metrics::of_run(keys, &report, result), &keys, health, is_shared, job)
+            run_file::write(&target, &|keys| metrics::of_run(keys, run.name.as_deref(), &report, result), &keys, &run)
         });
         match written {
             Ok(None) => {}

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use crate::history::{History, LogEntry, Losses, word};
+use crate::report::Owner;
 
 pub(super) struct Line<'a> {
     pub(super) key: &'a str,
@@ -17,8 +18,8 @@ pub(super) struct Line<'a> {
 pub(super) struct Folded {
     /// When the first of the folded skips was logged.
     pub(super) since_ms: u64,
-    /// The number of skips for each reason.
-    pub(super) counts: BTreeMap<String, usize>,
+    /// The number of skips for each job's name and each reason.
+    pub(super) counts: BTreeMap<(Option<String>, String), usize>,
 }
 
 /// A line for each entry.
@@ -43,7 +44,8 @@ pub(super) fn folded<'a>(key: &'a str, entries: &[LogEntry], losses: &'a Losses)
         };
         let mut counts = BTreeMap::new();
         for skip in skips {
-            *counts.entry(skip.cause().map_or_else(|| word(skip.verdict()), word)).or_default() += 1;
+            let reason = skip.cause().map_or_else(|| word(skip.verdict()), word);
+            *counts.entry((Owner::from_members(&skip.metadata).once_name, reason)).or_default() += 1;
         }
         let folded = Some(Folded { since_ms: first.at_ms, counts });
         lines.push(Line { key, entry: last.clone(), losses: losses.about(last), folded });

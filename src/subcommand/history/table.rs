@@ -86,9 +86,13 @@ fn rows(lines: &[&Line<'_>]) -> Vec<Vec<String>> {
     iter::once(HEAD.map(str::to_owned).to_vec()).chain(lines.iter().map(row)).collect()
 }
 
-/// Summarizes folded skips, as in `28 already done, 2 busy since 2026-03-01 14:05:09`.
+/// Summarizes folded skips, as in `28 already done (name dump), 2 busy since 2026-03-01 14:05:09`.
 fn skips(Folded { since_ms, counts }: &Folded) -> String {
-    let counts: Vec<_> = counts.iter().map(|(reason, count)| format!("{count} {}", in_words(reason))).collect();
+    let count = |((name, reason), count): (&(Option<String>, String), &usize)| {
+        let name = name.as_ref().map(|name| format!(" (name {})", escape(name))).unwrap_or_default();
+        format!("{count} {}{name}", in_words(reason))
+    };
+    let counts: Vec<_> = counts.iter().map(count).collect();
     format!("{} since {}", counts.join(", "), local_time(*since_ms))
 }
 
@@ -121,7 +125,8 @@ fn what_happened(entry: &LogEntry, losses: &History) -> Vec<String> {
 }
 
 fn details(entry: &LogEntry, owner: &Owner, losses: &History) -> String {
-    let once = owner.named_id().map(|id| format!("once {id}"));
+    let once = owner.once.as_ref().map(|id| format!("once {id}"));
+    let name = owner.once_name.as_ref().map(|name| format!("name {name}"));
     let code = entry.command_code().or(entry.code).filter(|code| *code != 0).map(|code| format!("exit {code}"));
     let signal = entry.signal().map(|number| format!("killed by {}", signal::name(number)));
     let token =
@@ -134,7 +139,7 @@ fn details(entry: &LogEntry, owner: &Owner, losses: &History) -> String {
     let ends = entry.ends();
     let details: Vec<String> = what_happened(entry, losses)
         .into_iter()
-        .chain([code, signal, late, token, slot, build, once, by].into_iter().flatten())
+        .chain([code, signal, late, token, slot, build, name, once, by].into_iter().flatten())
         .chain(ends.jobs.iter().map(|line| format!("job {}", line.label())))
         .chain(ends.excused.keys().map(|job| format!("missed runs of {job}")))
         .chain(ends.host.map(|host| format!("failures on {host}")))

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::subject::{Reading, Subject};
 use crate::exit::ExitKind;
 use crate::history::word;
+use crate::report::job::rows::RowView;
 use crate::report::job::{JobView, hints};
 use crate::settings::{Patterns, Settings};
 use crate::store::StoreErrorKind::{Config, Refused, Unavailable};
@@ -25,8 +26,27 @@ impl WatchedJobs {
         Self { patterns, settings: settings.clone() }
     }
 
-    fn is_shown(&self, job: &JobView) -> bool {
-        job.problem || self.settings.output.quiet == 0
+    /// Whether a job that was `old` and is `new` gets a line. A recovery from a problem does even with `--quiet`.
+    fn is_news(&self, old: Option<&RowView>, new: &RowView) -> bool {
+        let is_shown = new.problem || self.settings.output.quiet == 0;
+        old.map_or(is_shown, |old| (old.state, &old.failure) != (new.state, &new.failure) && (old.problem || is_shown))
+    }
+
+    /// Returns the key `new` if it has changed since `old`. For text, it has only the jobs that have changed.
+    fn change(&self, old: Option<&JobView>, new: &JobView) -> Option<JobView> {
+        let before = |job: &RowView| old?.jobs.iter().find(|it| it.name == job.name);
+        let mut news: Vec<_> = new.jobs.iter().filter(|job| self.is_news(before(job), job)).cloned().collect();
+        // A problem also ends if its job is retired or renamed, or if another job's success ends a manual run's failure.
+        let is_gone = |job: &RowView| job.problem && new.jobs.iter().all(|it| it.name != job.name);
+        if news.is_empty() && !old?.jobs.iter().any(is_gone) {
+            return None;
+        }
+        if news.is_empty() || self.settings.output.json {
+            news.clone_from(&new.jobs);
+        }
+        let mut key = new.clone();
+        key.jobs = news;
+        Some(key)
     }
 }
 
@@ -47,27 +67,24 @@ impl Subject for WatchedJobs {
         Ok((jobs, damage))
     }
 
-    fn summary(jobs: &[JobView]) -> String {
-        format!("problems: {} of {}", jobs.iter().filter(|job| job.problem).count(), jobs.len())
+    fn summary(keys: &[JobView]) -> String {
+        let jobs = || keys.iter().flat_map(|key| &key.jobs);
+        format!("problems: {} of {}", jobs().filter(|job| job.problem).count(), jobs().count())
     }
 
     fn body(&self, _: &RetryingClient<'_>, jobs: &[JobView], width: usize) -> String {
-        let table =
-            status::table(&jobs.iter().filter(|job| self.is_shown(job)).cloned().collect::<Vec<_>>(), Some(width));
+        let table = status::table(jobs, &self.settings, Some(width));
         if jobs.iter().any(|job| job.problem) { table + "\nFor advice, omit --watch.\n" } else { table }
     }
 
     fn changes(&self, _: &RetryingClient<'_>, known: &[JobView], latest: &[JobView], _: &Damage) -> Vec<JobView> {
         let known: HashMap<_, _> = known.iter().map(|job| (&job.key, job)).collect();
-        let is_news = |job: &&JobView| match known.get(&job.key) {
-            // Show a job's recovery from a problem even with `--quiet`.
-            Some(old) => (old.state, &old.failure) != (job.state, &job.failure) && (old.problem || self.is_shown(job)),
-            None => self.is_shown(job),
-        };
-        latest.iter().filter(is_news).cloned().collect()
+        latest.iter().filter_map(|key| self.change(known.get(&key.key).copied(), key)).collect()
     }
 
-    fn line(job: &JobView) -> String {
-        format!("{}  {}  {}", shown(&job.key, 120), word(job.state), hints::in_line(job)).trim_end().into()
+    fn lines(key: &JobView) -> Vec<String> {
+        let line =
+            |job: &RowView| format!("{}  {}  {}", shown(&key.key, 120), word(job.state), hints::row_in_line(job));
+        key.jobs.iter().map(|job| line(job).trim_end().into()).collect()
     }
 }

@@ -63,7 +63,7 @@ impl Subject for WatchedKeys {
         gone.map(|key| client.view(&key, &KeyStatus::default())).chain(changed).collect()
     }
 
-    fn line(view: &KeyView) -> String {
+    fn lines(view: &KeyView) -> Vec<String> {
         let state = match (&view.holders[..], &view.foreign) {
             ([first, more @ ..], _) => format!("held by {}{}", first.line(), and_more(more.len())),
             ([], Some(foreign)) => format!("held by {}", foreign.line),
@@ -71,7 +71,7 @@ impl Subject for WatchedKeys {
         };
         let counted = |count, what| if count == 0 { String::new() } else { format!("; {count} {what}") };
         let others = counted(view.waiting(), "waiting") + &counted(view.paused.len(), "paused");
-        format!("{}  {state}{others}", shown(&view.key, 120))
+        vec![format!("{}  {state}{others}", shown(&view.key, 120))]
     }
 }
 

@@ -32,6 +32,6 @@ pub(super) trait Subject: Clone + Send + 'static {
         damage: &Damage,
     ) -> Vec<Self::View>;
 
-    /// Formats one change as a line. The caller prepends the time.
-    fn line(view: &Self::View) -> String;
+    /// Formats one change. The caller prepends the time to each line.
+    fn lines(view: &Self::View) -> Vec<String>;
 }

@@ -20,6 +20,7 @@ mod killed_steps;
 mod lost_steps;
 mod monitoring;
 mod retire;
+mod rows;
 mod status;
 
 use super::Fixture;

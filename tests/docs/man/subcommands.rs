@@ -209,7 +209,8 @@ fn json(page: &mut String, name: &str) {
         }
         "acquire" | "hold" => part(&format!("{JSON} --format json prints one."), fields::ACQUIRED),
         "status" => {
-            part(&format!("{JSON} With --json there is one object per job."), fields::JOB);
+            part(&format!("{JSON} With --json there is one object per key."), fields::JOB);
+            part("Each item of jobs:", fields::ROW);
             part("The states:", fields::STATES);
         }
         "history" => part(&format!("{JSON} With --json there is one object per entry."), fields::ENTRY),

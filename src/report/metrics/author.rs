@@ -1,0 +1,75 @@
+//! Which run without a name has written a metrics file. A run cannot ask the store which jobs its key has, so a comment
+//! in the file lets it judge much as `status` does.
+
+use serde::{Deserialize, Serialize};
+
+use crate::once::job::MARK;
+use crate::report::Owner;
+
+const COMMENT: &str = "# The run without a name: ";
+/// For how long the success of another program leaves a failure in place.
+const KEPT_MS: u64 = 24 * 3_600_000;
+
+/// What tells one job without a name from another.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Author {
+    /// The program; `None` if any success ends its failure.
+    program: Option<String>,
+    /// The checksum of the command line.
+    args: Option<u64>,
+    /// The checksum of the scheduled times, or else the expected interval.
+    schedule: Option<u64>,
+}
+
+/// What a named run does with the metrics that a run without a name has left for its key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum UnnamedMetrics {
+    /// They may be the job's own, from before it had a name or from a release that ignored names.
+    TakeOver,
+    /// They belong to another job.
+    Keep,
+    /// They come from a run that may never be repeated, and would only grow old.
+    Remove,
+}
+
+impl Author {
+    /// `is_lasting` is whether a failure of this run outlasts the success of another program.
+    pub(crate) fn new(run: &Owner, is_lasting: bool) -> Self {
+        let program = run.cmd.clone().filter(|_| is_lasting);
+        Self { program, args: run.args, schedule: run.timetable.or(run.expect_ms) }
+    }
+
+    pub(super) fn in_file(text: &str) -> Option<Self> {
+        serde_json::from_slice(text.lines().find_map(|line| line.strip_prefix(COMMENT))?.as_bytes()).ok()
+    }
+
+    pub(super) fn comment(&self) -> String {
+        format!("{COMMENT}{}\n", serde_json::to_string(self).unwrap_or_default())
+    }
+
+    /// Whether this run's success ends a failure of `failed` that is `age_ms` old.
+    pub(super) fn ends_failure_of(&self, failed: &Self, age_ms: u64) -> bool {
+        failed.program.is_none()
+            || [failed.program.as_deref(), Some(MARK)].contains(&self.program.as_deref())
+            || failed.schedule.is_some() && failed.schedule == self.schedule
+            || age_ms >= KEPT_MS
+    }
+
+    /// The author of a file that this run takes from `earlier`. A manual run leaves the job's schedule alone.
+    pub(super) fn after(&self, earlier: Option<&Self>) -> Self {
+        Self { schedule: self.schedule.or_else(|| earlier?.schedule), ..self.clone() }
+    }
+
+    /// What this named run does with the metrics of `other`, whose open failure, if any, is `failure_age_ms` old.
+    pub(super) fn judge(
+        &self,
+        other: Option<&Self>,
+        failure_age_ms: Option<u64>,
+        has_succeeded: bool,
+    ) -> UnnamedMetrics {
+        let Some(other) = other.filter(|other| other.args != self.args) else { return UnnamedMetrics::TakeOver };
+        let is_failing = failure_age_ms.is_some_and(|age_ms| !(has_succeeded && self.ends_failure_of(other, age_ms)));
+        if other.schedule.is_some() || is_failing { UnnamedMetrics::Keep } else { UnnamedMetrics::Remove }
+    }
+}
