@@ -1,5 +1,7 @@
 //! Decides whether a run has held its key for too long.
 
+use std::collections::HashSet;
+
 use super::{Health, Problem};
 use crate::claim::metadata::OwnerMembers;
 use crate::clock::ms;
@@ -13,10 +15,15 @@ const LEAST_HELD_MS: u64 = 3_600_000;
 const TIMES_LONGEST: u64 = 10;
 
 impl Health<'_> {
-    /// The problem of the oldest holder that is stuck.
-    pub(super) fn stuck(&self) -> Option<Problem<'_>> {
-        let kept_open = self.runs.iter().chain(&self.acquired).find_map(|grant| self.kept_open(grant));
-        kept_open.or_else(|| self.runs.iter().find_map(|grant| self.overlong(grant)))
+    /// For each job's name, the problem of the oldest holder that is stuck.
+    pub(super) fn stuck(&self) -> Vec<Problem<'_>> {
+        let kept_open =
+            self.runs.iter().chain(&self.acquired).filter_map(|grant| Some((grant, self.kept_open(grant)?)));
+        let overlong = self.runs.iter().filter_map(|grant| Some((grant, self.overlong(grant)?)));
+        let mut names = HashSet::new();
+        let first =
+            kept_open.chain(overlong).filter(|(grant, _)| names.insert(grant.line().given_name().map(String::from)));
+        first.map(|(_, problem)| problem).collect()
     }
 
     fn kept_open<'b>(&'b self, grant: &'b LogEntry) -> Option<Problem<'b>> {

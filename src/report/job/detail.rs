@@ -101,7 +101,8 @@ pub(super) fn remarks(
         ];
         remarks.extend(texts.iter().flatten().map(|text| named(&line, text)));
     }
-    if let Some(end_ms) = health.failures().iter().filter_map(|failure| health.end_of(failure)).max() {
+    let failures = health.failures().into_iter().filter(|failure| is_meant(&failure.line));
+    if let Some(end_ms) = failures.filter_map(|failure| health.end_of(&failure)).max() {
         remarks.push(format!("another program has succeeded since, so this failure ends at {}", minute(end_ms)));
     } else if matches!(state, JobState::Failing | JobState::Overdue) && health.has_stray_success() {
         let unnamed = "its command line or the ID of its period";

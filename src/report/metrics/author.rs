@@ -3,12 +3,11 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::history::OUTLASTS_MS;
 use crate::once::job::MARK;
 use crate::report::Owner;
 
 const COMMENT: &str = "# The run without a name: ";
-/// For how long the success of another program leaves a failure in place.
-const KEPT_MS: u64 = 24 * 3_600_000;
 
 /// What tells one job without a name from another.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -20,6 +19,8 @@ pub(crate) struct Author {
     args: Option<u64>,
     /// The checksum of the scheduled times, or else the expected interval.
     schedule: Option<u64>,
+    /// The ID of `--once`.
+    once: Option<String>,
 }
 
 /// What a named run does with the metrics that a run without a name has left for its key.
@@ -37,7 +38,7 @@ impl Author {
     /// `is_lasting` is whether a failure of this run outlasts the success of another program.
     pub(crate) fn new(run: &Owner, is_lasting: bool) -> Self {
         let program = run.cmd.clone().filter(|_| is_lasting);
-        Self { program, args: run.args, schedule: run.timetable.or(run.expect_ms) }
+        Self { program, args: run.args, schedule: run.timetable.or(run.expect_ms), once: run.once.clone() }
     }
 
     pub(super) fn in_file(text: &str) -> Option<Self> {
@@ -53,7 +54,8 @@ impl Author {
         failed.program.is_none()
             || [failed.program.as_deref(), Some(MARK)].contains(&self.program.as_deref())
             || failed.schedule.is_some() && failed.schedule == self.schedule
-            || age_ms >= KEPT_MS
+            || failed.once.is_some() && failed.once == self.once
+            || age_ms >= OUTLASTS_MS
     }
 
     /// The author of a file that this run takes from `earlier`. A manual run leaves the job's schedule alone.

@@ -6,7 +6,7 @@ use super::Reporter;
 use crate::claim::Limit;
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::exit::ExitKind;
-use crate::history::{Cause, LogEntry, word};
+use crate::history::{Cause, LogEntry};
 use crate::report::metrics::author::Author;
 use crate::report::metrics::run_file::{self, KnownHealth, MeasuredRun};
 use crate::report::{Notice, Owner, ReportFile, RunNotice, RunOutcome, metrics, within};
@@ -96,7 +96,7 @@ impl Reporter {
         let report = self.report.clone();
         let result = summary.result;
         let job = context.job();
-        let is_slip = summary.was_told_to_stop() || summary.outcome == Some(word(ExitKind::NotFound));
+        let is_slip = summary.was_told_to_stop() || summary.code == Some(ExitKind::NotFound.number());
         let run = MeasuredRun {
             // No later run would replace the file of a name that was refused.
             name: context.run.once_name.clone().filter(|_| summary.cause() != Some(Cause::UnusableName)),

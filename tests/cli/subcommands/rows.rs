@@ -113,6 +113,15 @@ fn only_the_job_that_holds_the_key_is_running_or_stuck() {
 }
 
 #[test]
+fn jobs_that_hold_the_key_together_each_have_their_state() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.takes("-s"));
+    let _holders = [("a", "1s"), ("b", "1s"), ("c", "1h")]
+        .map(|(name, most)| fixture.run("job", &["-qs", "--name", name, "--warn-held", most, "sleep", "600"]).start());
+    until("two are stuck", || states(&fixture) == json!([["a", "stuck"], ["b", "stuck"], ["c", "running"]]));
+}
+
+#[test]
 fn the_config_file_names_a_job_that_has_never_run() {
     let fixture = Fixture::new();
     fixture.write("config", "[keys.job]\nname = 'dump'\nexpect = '1d'");
