@@ -1,6 +1,9 @@
 //! What a freeze does to a job's deadlines. It postpones alarms, and cancels no work of a day or longer.
 
+use std::time::Duration;
+
 use super::{Deadline, Health};
+use crate::clock::ms;
 use crate::history::jobs::{Job, JobSchedule};
 
 /// The shortest period that is still owed after a freeze: a day, which has 23 hours when summer time begins.
@@ -12,11 +15,14 @@ impl Health<'_> {
         self.frozen_until_ms
     }
 
-    /// Moves a limit that falls into a freeze to `allowance_ms` after the freeze's end.
-    pub(crate) fn postponed_ms(&self, limit_ms: u64, allowance_ms: u64) -> u64 {
-        self.freezes.iter().fold(limit_ms, |limit_ms, [from_ms, until_ms]| {
-            if (from_ms..=until_ms).contains(&limit_ms) { until_ms.saturating_add(allowance_ms) } else { limit_ms }
-        })
+    /// How old the success at `success_ms` may get, if it should be followed by another within `usual`.
+    pub(crate) fn allowed_age(&self, success_ms: u64, usual: Duration) -> Duration {
+        let limit_ms =
+            self.freezes.iter().fold(success_ms.saturating_add(ms(usual)), |limit_ms, [from_ms, until_ms]| {
+                let is_postponed = limit_ms >= from_ms && (limit_ms <= until_ms || ms(usual) < OWED_MS);
+                if is_postponed { limit_ms.max(until_ms.saturating_add(ms(usual))) } else { limit_ms }
+            });
+        Duration::from_millis(limit_ms - success_ms)
     }
 
     pub(super) fn after_freezes(&self, deadline: Deadline) -> Deadline {

@@ -201,7 +201,8 @@ impl CheckView {
             let configured = settings.audit.configured(key);
             let health = job::health(&log, Some(&view), &configured);
             for (name, success_ms) in self.successes(&health, &log, most.is_shared) {
-                self.judge_age(name.as_deref(), success_ms, &log, age, client.settings.options.log);
+                let most = success_ms.map_or(age, |at_ms| health.allowed_age(at_ms, age));
+                self.judge_age(name.as_deref(), success_ms, &log, most, client.settings.options.log);
             }
             self.add_context(&health, &log, most.is_shared);
         }
@@ -291,6 +292,8 @@ impl CheckView {
     }
 
     fn judge_state(&mut self, state: &KeyStatus, key: &KeyView, most: Thresholds) {
+        let is_frozen = key.holders.iter().any(|holder| holder.who.freeze);
+        let most = if is_frozen { Thresholds::default() } else { most };
         let oldest = self.name.as_deref().map_or_else(|| key.oldest_running(), |name| lock_of(key, Some(name)));
         let waiters = key.waiting();
         self.held_ms = oldest.map(|holder| holder.held_ms);
