@@ -6,6 +6,7 @@ mod deadlines;
 mod dismissal;
 mod failures;
 mod freezes;
+mod missed;
 mod named;
 mod periods;
 mod relatives;

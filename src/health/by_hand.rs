@@ -36,14 +36,21 @@ impl Health<'_> {
         let caveat = |(line, job): (JobSchedule, &Job)| {
             // A reader does not mean to do a writer's job.
             let is_stray = has_no_job && (success.limit != Some(Limit::SHARED) || line.name() == success.line().name());
-            let counts = counted.iter().any(|it| it.matches(&line));
+            let counts = counted.iter().any(|it| it.matches(&line)) || self.is_made_up_by(&line, &owner);
             let problem = if is_stray && !counts { self.problem_of(&line, job) } else { None };
             let has_same_program = is_stray && owner.once.is_none() && job.program() == owner.cmd.as_deref();
             let open = self.open_id(&line).filter(|open| open.period.is_some() && !open.is_marked_by(&owner));
-            let stays_due = open.is_some() && owner.once_per.is_none() && (counts || has_same_program);
+            let stays_due =
+                open.is_some() && owner.once_per.is_none() && !owner.backfill && (counts || has_same_program);
             (problem.is_some() || stays_due).then_some(Caveat { job: line, problem, open, is_backfill: owner.backfill })
         };
         self.jobs().filter_map(caveat).collect()
+    }
+
+    /// Whether the success of `run` would do a past period that the job still owes.
+    fn is_made_up_by(&self, line: &JobSchedule, run: &OwnerMembers) -> bool {
+        let missed = self.deadlines().into_iter().filter(|it| it.job() == *line).find_map(|it| self.missed_id(&it));
+        missed.or_else(|| self.backfill(&self.open_id(line)?)).is_some_and(|past| past.is_marked_by(run))
     }
 
     fn problem_of(&self, line: &JobSchedule, job: &Job) -> Option<JobState> {

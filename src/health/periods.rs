@@ -86,9 +86,7 @@ impl Health<'_> {
 
     /// The job's period that has this `id`, if it is over.
     pub(super) fn past_period(&self, line: &JobSchedule, id: &str) -> Option<Interval> {
-        let once_per = self.once_per(line)?;
-        let period = once_per.at(Interval::named(id, &once_per.zone()?)?.start_ms())?;
-        (period.id == id && period.end_ms() <= self.log.now_ms).then_some(period)
+        self.once_per(line)?.named(id).filter(|period| period.end_ms() <= self.log.now_ms)
     }
 
     /// The period before the `present` one in which the job has failed, or else the last that it has missed.

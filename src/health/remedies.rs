@@ -14,7 +14,7 @@ pub(crate) enum Remedy {
     Retry(OnceId),
     /// Run the job again for an ID that is done, although its run has failed.
     Repeat(OnceId),
-    /// Run the job for a past period, which does not count for the job.
+    /// Run the job for a past period, which counts only for that period.
     Backfill(OnceId),
     /// Start the job as its scheduler does. No ID is known that would make a second start harmless.
     RunOwnLine,
@@ -79,6 +79,10 @@ impl Health<'_> {
 
     fn for_overdue(&self, deadline: &Deadline) -> Vec<Remedy> {
         let line = deadline.job();
+        if self.is_of_missed_period(deadline) {
+            let missed = self.missed_id(deadline).filter(|past| !self.is_done_by_twin(past));
+            return missed.map(Remedy::Backfill).into_iter().chain([self.dismissal(&line)]).collect();
+        }
         let mut remedies = self.retries(&line);
         remedies.push(self.dismissal(&line));
         if let Some(end) = self.end_of_expectation(deadline) {
@@ -99,7 +103,7 @@ impl Health<'_> {
             Some(open) if self.is_done_by_twin(&open) => vec![Remedy::RunOwnLine],
             Some(open) => {
                 let backfill = self.backfill(&open).filter(|past| !self.is_done_by_twin(past));
-                [Remedy::Retry(open)].into_iter().chain(backfill.map(Remedy::Backfill)).collect()
+                backfill.map(Remedy::Backfill).into_iter().chain([Remedy::Retry(open)]).collect()
             }
             None if has_id => Vec::from_iter(self.done_despite_failure(line).map(Remedy::Repeat)),
             None if failed_id.is_some_and(|id| attempts_left(self.log, &id, line) == Some(0)) => {

@@ -1,12 +1,13 @@
 //! Decides which of a key's jobs a run belongs to. `store/redis/lua/jobs.lua` has the same rules.
 //!
 //! A job is kept once for each of its lines in a crontab, as a [`JobSchedule`] describes them. Two lines are of *the
-//! same job* if they have the same name, or else no name and the same command. A new line replaces the only line of the
-//! same job. A run without a schedule, or with a replaced one, counts as a manual run. So does a run that has marked
-//! the job's present period as done.
+//! same job* if they have the same name, or else no name and the same command. A new or a former line replaces the only
+//! line of the same job. A run without a schedule, or from a host that an edit has not reached, counts as a manual run.
+//! So does a run that has marked the job's present period as done, or the period in which it has failed.
 
 mod edits;
 mod job;
+mod manual;
 mod merge;
 mod once_per;
 mod relation;
@@ -53,10 +54,15 @@ impl Jobs {
                 job.clear_refusal(&run.owner);
             }
             let is_marked = job.is_monitored() && marked.iter().any(|line| line.matches(&line_of(at, job)));
+            let period = job.period_done_by(name_in(at), &run);
+            if let Some(id) = period {
+                job.add_period(id, entry.at_ms);
+            }
+            let is_retry = has_result && period.is_some_and(|id| job.has_failed_for(id));
             if own.as_ref() == Some(at) {
                 job.add_own(&run);
-            } else if is_marked || by_hand.contains(at) {
-                job.add_by_hand(&run);
+            } else if is_marked || is_retry || by_hand.contains(at) {
+                job.add_by_hand(&run, period.is_some());
             } else {
                 continue;
             }
@@ -81,6 +87,12 @@ impl Jobs {
                 return Placement::ByHand(vec![handle]);
             }
             Relation::Edited(handle) => self.take_over(&handle, run),
+            Relation::Reverted(handle) => {
+                let lapses_ms = self.0[&handle].lapses_ms();
+                let mut job = self.take_over(&handle, run);
+                job.note_reversal(&run.line, lapses_ms);
+                job
+            }
             Relation::Returned { retired, successor, predecessor } => {
                 if let Some(handle) = successor {
                     self.0.entry(handle).and_modify(|job| job.forget_replaced(&run.line));
@@ -188,8 +200,12 @@ pub(super) fn make_room<K: Clone + Ord, T, R: Ord>(all: &mut BTreeMap<K, T>, mos
 
 #[cfg(test)]
 mod tests {
+    use jiff::tz::TimeZone;
+
     use super::*;
     use crate::exit::ExitKind;
+    use crate::history::timetable::Timetable;
+    use crate::once::period::Period;
 
     /// Adds a success of the command `args` under a `timetable`.
     fn run(jobs: &mut Jobs, at_ms: u64, timetable: u64, args: u64) {
@@ -224,6 +240,28 @@ mod tests {
                 jobs.add(&LogEntry { metadata, ..LogEntry::finished(ExitKind::Ok, 0) }, true);
             }
             assert_eq!(monitored(&jobs), lines);
+        }
+    }
+
+    #[test]
+    fn a_night_is_missed_only_if_a_majority_of_the_quorum_has_seen_no_run() {
+        const DAY_MS: u64 = 24 * 3_600_000;
+        let timetable = Timetable::of_once_per(TimeZone::UTC, Period::Day);
+        let after = |days: &[u64]| {
+            let mut jobs = Jobs::default();
+            for at_ms in days.iter().map(|day| day * DAY_MS) {
+                let metadata = format!(r#""pid":1,"expect_ms":{DAY_MS},"due_ms":{},"timetable":1"#, at_ms + 2 * DAY_MS);
+                let success = LogEntry { at_ms, metadata, ..LogEntry::finished(ExitKind::Ok, 0) };
+                jobs.add(&success.with_due(timetable.due(at_ms, None, at_ms)), true);
+            }
+            jobs
+        };
+        let [whole, gapped, emptied] = [&[1, 2, 3][..], &[1, 3], &[3]].map(after);
+        for (odd, usual, is_missed) in [(&gapped, &whole, false), (&emptied, &gapped, true)] {
+            for servers in [[odd, usual, usual], [usual, usual, odd]] {
+                let jobs = Jobs::of_quorum(servers.into_iter(), 2);
+                assert_eq!(jobs.iter().any(|(_, job)| job.has_passed_over(2 * DAY_MS)), is_missed);
+            }
         }
     }
 

@@ -16,6 +16,8 @@ use crate::once::schedule::ON_TIME;
 const USUAL_LIMIT: Duration = Duration::from_secs(3600);
 /// How early a scheduler may fire if it follows another host's clock.
 const EARLY_MS: u64 = 5000;
+/// The length of the day on which summer time begins.
+pub(crate) const SHORTEST_DAY_MS: u64 = 23 * 3_600_000;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Timetable {

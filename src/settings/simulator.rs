@@ -86,7 +86,7 @@ fn a_year_has_no_missed_and_no_false_alarm() {
         looks(Obligation::May) * 50 < looks(Obligation::Must) + looks(Obligation::MustNot),
         "the model leaves too much open"
     );
-    let reasons = [Reason::Failure, Reason::Host, Reason::Overdue, Reason::Stuck];
+    let reasons = [Reason::Failure, Reason::Host, Reason::Overdue, Reason::MissedPeriod, Reason::Stuck];
     assert!(kit::only_seed().is_some() || tally.reasons.keys().eq(&reasons), "some reason never came alone");
 }
 

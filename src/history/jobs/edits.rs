@@ -1,7 +1,7 @@
 //! Tracks a job's former crontab lines, to distinguish an edited line from an additional line.
 //!
-//! While an edit spreads, some hosts run the old line after others have run the new one. But if a single host does both
-//! in that order, its crontab has both lines.
+//! While an edit spreads, some hosts run the old line after others have run the new one. If a single host does both in
+//! that order, the edit was undone. But if the other line then returns in time too, the crontab has both.
 
 use std::collections::BTreeMap;
 
@@ -23,6 +23,9 @@ pub(super) struct Edits {
     /// The last host that ran the job under a former name or schedule but never the current one, and when it did.
     #[serde(skip_serializing_if = "Option::is_none")]
     behind: Option<(String, u64)>,
+    /// If the last edit went back to a former line: when the line that it replaced would have been overdue.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lapses_ms: Option<u64>,
 }
 
 impl Edits {
@@ -30,6 +33,17 @@ impl Edits {
         self.lines.push(replaced);
         self.lines.drain(..self.lines.len().saturating_sub(MOST_LINES));
         self.hosts.clear();
+        self.lapses_ms = None;
+    }
+
+    pub(super) fn note_reversal(&mut self, restored: &JobSchedule, lapses_ms: Option<u64>) {
+        self.lapses_ms = lapses_ms;
+        self.forget(restored);
+    }
+
+    /// Whether a `run` under a former line follows a reversal so soon that its line has probably never been removed.
+    pub(super) fn takes_turns_with(&self, run: &Run<'_>) -> bool {
+        Some(run.entry.began_ms()) < self.lapses_ms
     }
 
     pub(super) fn has(&self, line: &JobSchedule) -> bool {

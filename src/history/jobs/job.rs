@@ -1,21 +1,23 @@
 //! What the store keeps of one job under one schedule: when it is due, and how its runs have ended on each host.
 
 mod merge;
+mod periods;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use self::periods::MissedSpan;
 use super::edits::Edits;
+use super::manual::ManualRuns;
 use super::run::Run;
 use super::{JobSchedule, MOST_HOSTS, OncePer, make_room};
 use crate::claim::metadata::{self, OwnerMembers};
 use crate::history::due::Due;
 use crate::history::expectation::Expectation;
 use crate::history::timetable::Timetable;
-use crate::history::{Cause, LogEntry, RunResult, RunVerdict, is_default, rewrite};
+use crate::history::{Cause, LogEntry, RunResult, is_default, rewrite};
 use crate::once::job::MARK;
-use crate::once::period::Interval;
 
 /// How long a missed period or a host's failure is remembered, in addition to twice the job's interval.
 const REMEMBERED_MS: u64 = 7 * 24 * 3_600_000;
@@ -64,9 +66,11 @@ pub(crate) struct Job {
     /// When a manual run, one without the job's schedule, last succeeded.
     #[serde(skip_serializing_if = "Option::is_none")]
     by_hand_ms: Option<u64>,
-    /// When the last success without any schedule began.
+    /// When the last success without any schedule, and without the ID of a period, began.
     #[serde(skip_serializing_if = "Option::is_none")]
     by_hand_began_ms: Option<u64>,
+    #[serde(skip_serializing_if = "is_default")]
+    manual: ManualRuns,
     /// The log entry of the job's last failure, as JSON. A success clears it.
     #[serde(skip_serializing_if = "Option::is_none")]
     failure: Option<String>,
@@ -83,6 +87,8 @@ pub(crate) struct Job {
     /// When the first success after the job's latest series of missed periods ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     resumed_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    gap: Option<MissedSpan>,
     /// The hosts whose last run has failed.
     #[serde(skip_serializing_if = "is_default")]
     hosts: BTreeMap<String, FailedHost>,
@@ -96,6 +102,9 @@ struct FailedHost {
     /// Whether the host failed both before and after a success elsewhere, which points to a cause on this host.
     #[serde(skip_serializing_if = "is_default")]
     repeated: bool,
+    /// When `repeated` was set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    repeated_ms: Option<u64>,
 }
 
 impl Job {
@@ -150,9 +159,23 @@ impl Job {
             is_of_0_4 && run.owner.expect_ms == Some(self.expected.every_ms) && (are_unnamed || is_renamed);
     }
 
-    /// Whether the host of a `run` under a former name or schedule had already used the current one, and so has both.
+    /// Whether the host of a `run` under a former name or schedule had already used the current one.
     pub(super) fn is_edited_on_host_of(&self, run: &Run<'_>) -> bool {
         self.edits.has_reached(run)
+    }
+
+    pub(super) fn takes_turns_with(&self, run: &Run<'_>) -> bool {
+        self.edits.takes_turns_with(run)
+    }
+
+    /// When the job would be overdue if its last run had succeeded.
+    pub(super) fn lapses_ms(&self) -> Option<u64> {
+        self.expected.overdue_at_ms(Some(self.at_ms))
+    }
+
+    /// Notes that the last edit went back to `line`. `lapses_ms` is [`Self::lapses_ms`] before the edit.
+    pub(super) fn note_reversal(&mut self, line: &JobSchedule, lapses_ms: Option<u64>) {
+        self.edits.note_reversal(line, lapses_ms);
     }
 
     pub(super) fn note_host_behind(&mut self, run: &Run<'_>) {
@@ -168,6 +191,7 @@ impl Job {
         // Keep the deadline if only the `--expect` interval changes: every success counts for it, so a job has just one
         // interval.
         let keeps_deadline = old.has_schedule_of(new) || old.is_interval() && new.is_interval();
+        self.gap = None;
         if !keeps_deadline {
             self.schedule = None;
             self.expected = Expectation::default();
@@ -200,16 +224,25 @@ impl Job {
         }
     }
 
-    /// Applies a manual run, which can satisfy the job's expectation but never changes it.
-    pub(super) fn add_by_hand(&mut self, run: &Run<'_>) {
-        let Run { entry, line, .. } = run;
+    /// Applies a manual run, which can satisfy the job's expectation but never changes it. `has_period` is whether the
+    /// run has done one of the job's periods, for which alone it then counts.
+    pub(super) fn add_by_hand(&mut self, run: &Run<'_>, has_period: bool) {
+        let Run { entry, owner, line } = run;
         self.at_ms = entry.at_ms;
-        if entry.result == Some(RunResult::Succeeded) {
-            self.by_hand_ms = Some(entry.at_ms);
-            if !line.is_scheduled() {
-                self.by_hand_began_ms = Some(entry.began_ms());
-            }
+        if entry.result != Some(RunResult::Succeeded) || has_period && owner.backfill {
+            return;
         }
+        let until_ms = if has_period {
+            self.caught_up_ms()
+        } else if line.is_scheduled() {
+            Some(entry.at_ms)
+        } else {
+            self.by_hand_began_ms = Some(entry.began_ms());
+            // Work that has IDs is that of the period in which it began.
+            if self.once_per.is_some() || owner.once.is_some() { self.by_hand_began_ms } else { Some(entry.at_ms) }
+        };
+        self.by_hand_ms = Some(entry.at_ms);
+        self.manual.set_until_ms(self.by_hand_ms, until_ms);
     }
 
     pub(super) fn mark_done(&mut self, run: &Run<'_>) {
@@ -219,19 +252,22 @@ impl Job {
     fn follow_schedule(&mut self, run: &Run<'_>) {
         let Run { entry, owner, .. } = run;
         let has_succeeded = entry.result == Some(RunResult::Succeeded);
-        let is_done = has_succeeded || entry.verdict() == Some(RunVerdict::AlreadyDone);
+        let is_done = run.is_done();
         if is_done && owner.once_per.is_some() {
             self.mark_done(run);
         }
-        self.expected = self.expected.after(entry);
         if let Some(new) = entry.due() {
             let missed_ms = self.due.and_then(|old| old.missed_before(new));
+            if is_done && missed_ms.is_some() {
+                self.gap = self.gap_before(new.period_ms, entry.at_ms).or(self.gap);
+            }
             if has_succeeded && missed_ms > self.by_hand_ms {
                 self.missed_ms = missed_ms;
                 self.resumed_ms = Some(entry.at_ms);
             }
             self.due = Some(self.due.map_or(new.first(is_done), |old| old.followed_by(new, is_done)));
         }
+        self.expected = self.expected.after(entry);
         let first_limit_ms = self.first_limit_ms.into_iter().chain(owner.overdue_ms).min();
         self.first_limit_ms = if self.due.is_none() && !is_done { first_limit_ms } else { None };
     }
@@ -242,11 +278,12 @@ impl Job {
         let host = run.host();
         if entry.result == Some(RunResult::Succeeded) {
             let is_since_success = |failed: &FailedHost| Some(failed.at_ms) > self.success_ms;
-            let own_failure = self.hosts.remove(&host);
-            if own_failure.as_ref().is_some_and(is_since_success) {
-                // This host has recovered, so assume a shared outage and clear the hosts that failed along with it.
-                self.hosts.retain(|_, failed| failed.repeated || !is_since_success(failed));
+            if self.hosts.values().filter(|failed| is_since_success(failed)).count() > 1 {
+                // Hosts that failed together met an outage, so only those that already kept failing are to blame.
+                let kept_failing = |failed: &FailedHost| failed.repeated && failed.repeated_ms <= self.success_ms;
+                self.hosts.retain(|_, failed| kept_failing(failed) || !is_since_success(failed));
             }
+            self.hosts.remove(&host);
             self.success_ms = Some(entry.at_ms);
             self.longest_ms = self.longest_ms.max(entry.held_ms);
             self.failure.take_if(|failure| refused_run(failure).is_none());
@@ -258,9 +295,11 @@ impl Job {
         }
         if matches!(entry.result, Some(RunResult::Failed | RunResult::Lost)) && !entry.was_told_to_stop() {
             let earlier = self.hosts.remove(&host).filter(|failed| self.remembers(failed.at_ms, entry.at_ms));
-            let repeated = earlier.is_some_and(|it| it.repeated || self.success_ms > Some(it.at_ms));
+            let repeated = earlier.as_ref().is_some_and(|it| it.repeated || self.success_ms > Some(it.at_ms));
+            let repeated_ms =
+                earlier.filter(|it| it.repeated).map_or(repeated.then_some(entry.at_ms), |it| it.repeated_ms);
             make_room(&mut self.hosts, MOST_HOSTS, |host| host.at_ms);
-            self.hosts.insert(host, FailedHost { at_ms: entry.at_ms, failure: entry.to_json(), repeated });
+            self.hosts.insert(host, FailedHost { at_ms: entry.at_ms, failure: entry.to_json(), repeated, repeated_ms });
         }
         self.host.clone_from(&owner.host);
     }
@@ -322,18 +361,6 @@ impl Job {
         self.expected
     }
 
-    /// Returns when the job is next due and, if no run has got the key yet, when it is overdue. A manual success
-    /// satisfies every scheduled time before it, and so does a `hold` or a dismissal at `settled_ms`.
-    pub(crate) fn due(&self, settled_ms: Option<u64>) -> (Option<Due>, Option<u64>) {
-        let since_ms = self.due.map_or(self.expected.at_ms, Due::next_ms);
-        let Some(done_ms) = self.by_hand_ms.max(settled_ms).filter(|at_ms| *at_ms >= since_ms) else {
-            return (self.due, self.first_limit_ms);
-        };
-        let chosen = Due { after_ms: self.overdue_after_ms, chosen: true, ..Due::default() };
-        let next_period = || self.stored_timetable()?.following(done_ms);
-        (next_period().map(|period| self.due.unwrap_or(chosen).moved_to(period)), None)
-    }
-
     pub(crate) fn stored_timetable(&self) -> Option<Timetable> {
         Timetable::stored(self.schedule.as_ref()?, self.zone.as_ref()?)
     }
@@ -342,22 +369,12 @@ impl Job {
         self.once_per.as_ref()
     }
 
-    /// Whether a run has marked `period` as done. Releases before 0.6.0 have only moved the job's due time.
-    pub(crate) fn has_done(&self, period: &Interval) -> bool {
-        self.done.as_ref() == Some(&period.id) || self.due.is_some_and(|due| due.next_ms() >= period.end_ms())
-    }
-
     pub(crate) fn by_hand_began_ms(&self) -> Option<u64> {
         self.by_hand_began_ms
     }
 
     pub(crate) fn program(&self) -> Option<&str> {
         self.cmd.as_deref()
-    }
-
-    /// When the job's last series of missed periods began, and when it succeeded again.
-    pub(crate) fn missed_ms(&self) -> Option<(u64, u64)> {
-        self.missed_ms.zip(self.resumed_ms)
     }
 
     /// A host that recently ran the job under a former name or schedule, and has not used the current one.

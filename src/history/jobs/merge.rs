@@ -21,12 +21,18 @@ impl Jobs {
     pub(crate) fn of_quorum<'a>(servers: impl Iterator<Item = &'a Self>, needed: usize) -> Self {
         let mut all = Self::default();
         let mut votes = HashMap::<_, usize>::new();
-        for jobs in servers {
+        let servers: Vec<_> = servers.collect();
+        for jobs in &servers {
             for handle in all.merge(jobs, Job::latest) {
                 *votes.entry(handle).or_default() += 1;
             }
         }
         all.0.retain(|handle, _| votes.get(handle) >= Some(&needed));
+        for (handle, job) in &mut all.0 {
+            let line = line_of(handle, job);
+            let copies: Vec<_> = servers.iter().filter_map(|jobs| jobs.0.get(&jobs.handle_of(&line)?)).collect();
+            job.confirm_gap(&copies, needed);
+        }
         all
     }
 

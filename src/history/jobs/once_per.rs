@@ -81,6 +81,11 @@ impl OncePer {
         self.period()?.at(at, &self.zone()?)
     }
 
+    /// The period that has this `id`.
+    pub(crate) fn named(&self, id: &str) -> Option<Interval> {
+        self.at(Interval::named(id, &self.zone()?)?.start_ms()).filter(|period| period.id == id)
+    }
+
     pub(crate) fn is_cron(&self) -> bool {
         matches!(self.period(), Some(Period::Cron(_)))
     }

@@ -14,6 +14,8 @@ pub(super) enum Relation {
     Behind(String),
     /// The run renames or reschedules this job.
     Edited(String),
+    /// The run takes this job back to a former schedule.
+    Reverted(String),
     /// The run brings back a name and schedule that were retired, or that an edit seemed to have replaced.
     Returned {
         /// The placeholder of the retired job.
@@ -38,11 +40,18 @@ impl Jobs {
             (_, Some(handle)) if !self.0[&handle].is_edited_on_host_of(run) => Relation::Behind(handle),
             (Some(handle), None) if !self.0[&handle].is_retired() => Relation::Known(handle),
             (Some(handle), None) if !revives(run, &self.0[&handle]) => Relation::Manual(Vec::new()),
+            (None, Some(handle)) if self.reverts(run, &handle) => Relation::Reverted(handle),
             (None, None) => self.predecessor(run, true).map_or(Relation::New, Relation::Edited),
             (retired, successor) => {
                 Relation::Returned { retired, successor, predecessor: self.predecessor(run, false) }
             }
         }
+    }
+
+    /// Whether `run`, which has a former line of the job with this `handle`, undoes an edit of the job's only schedule.
+    fn reverts(&self, run: &Run<'_>, handle: &str) -> bool {
+        let is_only_line = self.predecessor(run, true).as_deref() == Some(handle);
+        name_in(handle) == run.line.name() && is_only_line && !self.0[handle].takes_turns_with(run)
     }
 
     /// The jobs that `run` counts for, if it is a manual run: it has no schedule, and its job has one or is shared.

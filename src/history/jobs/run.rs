@@ -3,7 +3,7 @@
 use super::schedule::{JobSchedule, SHARED};
 use crate::claim::Limit;
 use crate::claim::metadata::OwnerMembers;
-use crate::history::LogEntry;
+use crate::history::{LogEntry, RunResult, RunVerdict};
 
 pub(super) struct Run<'a> {
     pub(super) entry: &'a LogEntry,
@@ -25,6 +25,18 @@ impl<'a> Run<'a> {
 
     pub(super) fn host(&self) -> String {
         self.owner.host.clone().unwrap_or_default()
+    }
+
+    /// Whether the run has succeeded, or has found its ID done.
+    pub(super) fn is_done(&self) -> bool {
+        matches!(self.entry.verdict(), Some(RunVerdict::AlreadyDone | RunVerdict::Result(RunResult::Succeeded)))
+    }
+
+    /// The ID of `--once`, if it begins with a year, as that of a period does.
+    pub(super) fn period_id(&self) -> Option<&str> {
+        let id = self.owner.once.as_deref().filter(|_| self.owner.once_per.is_none())?;
+        let (year, _) = id.split_once('-')?;
+        (year.len() == 4 && year.bytes().all(|byte| byte.is_ascii_digit())).then_some(id)
     }
 
     /// The name under which the store may know the job from before it had a `--name`.

@@ -102,7 +102,7 @@ impl Adviser<'_> {
         };
 
         let effect = match relative {
-            _ if is_backfill => ". This is an extra run, and will not clear the alarm".into(),
+            _ if is_backfill => ". This is an extra run, which counts only for that period".into(),
             Some(_) if open.job.is_scheduled() => format!(
                 ". Do so only if the job still has this schedule, since it is an extra run beside the other's. {REPLACES}"
             ),

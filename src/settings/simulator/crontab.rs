@@ -144,6 +144,7 @@ fn fleet() -> Vec<(&'static str, Vec<Job>)> {
         };
         [on("*", daily(0, &[hour])), on("1", weekly(hour, 1)).warn_held(2)]
     };
+    let mirror = |hour| Line::at(&format!("30 {hour}-22/8 * * *"), daily(30, &[hour, hour + 8, hour + 16]));
     let prune = Line::once_per_cron("0 4 * * 0", weekly(4, 7));
     let archive = Line::once_per_unit("week", weekly(0, 1), daily(0, &[5])).overdue_after(30 * 60);
     let named = |name, job| Job { name: Some(name), ..job };
@@ -152,7 +153,7 @@ fn fleet() -> Vec<(&'static str, Vec<Job>)> {
         ("report", vec![job(2, [9, 7, 10, 6, 11, 5].map(report))]),
         ("invoice", vec![job(1, [9, 8, 10, 7, 11, 6].map(invoice))]),
         ("sync", vec![job(1, [9, 10, 11].map(sync).concat())]),
-        ("mirror", vec![job(1, [Line::at("30 2-22/8 * * *", daily(30, &[2, 10, 18]))])]),
+        ("mirror", vec![job(1, [2, 4, 2].map(mirror))]),
         ("rotate", vec![job(2, [day(daily(15, &[1, 13])).attempts(2)])]),
         ("archive", vec![job(1, [archive])]),
         ("poll", vec![job(1, [Line::every(26, daily(0, &[12]))])]),

@@ -2,6 +2,7 @@
 //! docs/monitoring.md and docs/jobs/once.md.
 
 use std::collections::BTreeMap;
+use std::iter::successors;
 
 use super::calendar::{DAY, HOUR, MINUTE};
 use super::crontab::{Expectation, Line};
@@ -11,6 +12,8 @@ const PUNCTUAL: u64 = 30 * MINUTE;
 const OVERDUE_AFTER: u64 = HOUR;
 /// How long a failing host or a missed period is reported, in addition to two of the job's intervals.
 const MEMORY: u64 = 7 * DAY;
+/// The shortest period that counts as a day.
+const SHORTEST_DAY: u64 = 23 * HOUR;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Obligation {
@@ -36,6 +39,7 @@ pub(super) enum Reason {
     Failure,
     Host,
     Overdue,
+    MissedPeriod,
     Stuck,
 }
 
@@ -78,6 +82,8 @@ struct Streak {
     last: u64,
     has_other_succeeded: bool,
     is_problem: bool,
+    /// Whether it was a problem at the job's last success.
+    was_problem: bool,
 }
 
 /// A version of the crontab line, and when cron first launched it.
@@ -114,6 +120,8 @@ pub(super) struct Model<'a> {
     streaks: [BTreeMap<usize, Streak>; 2],
     /// When a success last followed a missed period: first for a certain miss, then for a possible miss.
     missed: [Option<u64>; 2],
+    /// Until when a missed period of a day or more keeps the job overdue: first for certain, then possibly.
+    kept_overdue: [u64; 2],
 }
 
 impl<'a> Model<'a> {
@@ -144,6 +152,7 @@ impl<'a> Model<'a> {
             _ => {
                 self.known = Some(new);
                 self.announced = None;
+                self.kept_overdue[0] = 0;
             }
         }
     }
@@ -169,29 +178,40 @@ impl<'a> Model<'a> {
         self.streaks[0].retain(|_, streak| now <= streak.last + shortest);
         for streaks in &mut self.streaks {
             if end == End::Succeeded {
-                // If this host had failed too, treat the other hosts' new failures as a shared outage, and forget them.
-                let own = streaks.remove(&run.host);
-                if own.is_some_and(|own| own.last > last_success) {
-                    streaks.retain(|_, streak| streak.has_other_succeeded);
+                // Hosts that failed together met an outage, which is forgotten.
+                if streaks.values().filter(|streak| streak.last > last_success).count() > 1 {
+                    streaks.retain(|_, streak| streak.last <= last_success || streak.was_problem);
                 }
+                streaks.remove(&run.host);
                 for streak in streaks.values_mut() {
                     streak.has_other_succeeded = true;
+                    streak.was_problem = streak.is_problem;
                 }
             } else if end != End::Stopped {
                 let is_problem = streaks.get(&run.host).is_some_and(|streak| streak.has_other_succeeded);
-                streaks.insert(run.host, Streak { last: now, has_other_succeeded: is_problem, is_problem });
+                let was_problem = streaks.get(&run.host).is_some_and(|streak| streak.was_problem);
+                streaks
+                    .insert(run.host, Streak { last: now, has_other_succeeded: is_problem, is_problem, was_problem });
             }
         }
     }
 
-    /// Updates `missed` if a whole period passed without a success before the successful `run`.
+    /// Updates `missed` and `kept_overdue` if a whole period passed without a success before the successful `run`.
     fn note_miss(&mut self, run: Run<'a>, now: u64) {
         let Some((known, times)) = self.known.and_then(|known| Some((known, known.line.times()?))) else { return };
         let next_time = self.next_time(known);
-        if run.launched >= times.next(next_time.unwrap_or(times.latest(known.since))) {
+        let first = next_time.unwrap_or(times.latest(known.since));
+        if run.launched >= times.next(first) {
             // It is uncertain whether a period was missed before the first success, or across an edit of the schedule.
             let is_certain = next_time.is_some() && known.line.options == run.line.options;
             self.missed = [Some(now).filter(|_| is_certain).or(self.missed[0]), Some(now)];
+            let periods = successors(Some(first), |start| Some(times.next(*start))).map(|it| it..times.next(it));
+            for period in periods.take_while(|period| period.end <= run.launched) {
+                let was_overdue = now > period.start + known.line.overdue_after.unwrap_or(0);
+                if was_overdue && period.end - period.start >= SHORTEST_DAY {
+                    self.kept_overdue[usize::from(!is_certain)..].fill(period.end + DAY);
+                }
+            }
         }
     }
 
@@ -231,8 +251,8 @@ impl<'a> Model<'a> {
             // The first run's period is partial, so the job has until the end of the next period.
             (None, None) => times.next(times.next(since)),
             (Some(next_time), Some(limit)) => next_time + limit,
-            // A long run may count as a success of the period in which it has ended.
-            (Some(next_time), None) if is_lenient && ended >= times.next(launched) => {
+            // A long run without an ID may count as a success of the period in which it has ended.
+            (Some(next_time), None) if is_lenient && line.periods().is_none() && ended >= times.next(launched) => {
                 times.next(next_time).max(ended + line.intervals[1])
             }
             (Some(next_time), None) => times.next(next_time),
@@ -290,13 +310,16 @@ impl<'a> Model<'a> {
     }
 
     /// Returns, for each reason, whether `status` must, may or must not report a problem.
-    pub(super) fn obligations(&self, now: u64) -> [(Obligation, Reason); 4] {
+    pub(super) fn obligations(&self, now: u64) -> [(Obligation, Reason); 5] {
         let has_failed = self.failure.is_some_and(|(end, _)| !(end == End::Stopped && self.running.is_some()));
         let is_stuck = self.stuck_at().is_some_and(|at| now > at);
+        // An edit ends the alarm of a missed period.
+        let [is_kept, may_be_kept] = self.kept_overdue.map(|until| now < until);
         [
             (Obligation::of([has_failed; 2]), Reason::Failure),
             (Obligation::of([0, 1].map(|reading| self.failing_host(reading, now).is_some())), Reason::Host),
             (self.overdue(now), Reason::Overdue),
+            (Obligation::of([is_kept && self.versions().count() == 1, may_be_kept]), Reason::MissedPeriod),
             (Obligation::of([is_stuck; 2]), Reason::Stuck),
         ]
     }
@@ -308,7 +331,7 @@ impl<'a> Model<'a> {
             Reason::Failure => self.failure.map(|(_, host)| host),
             Reason::Host => self.failing_host(0, now),
             Reason::Stuck => self.running.map(|run| run.host),
-            Reason::Overdue => None,
+            Reason::Overdue | Reason::MissedPeriod => None,
         })
     }
 
@@ -325,6 +348,7 @@ impl<'a> Model<'a> {
     /// Returns the times at which the expected status may change without any event.
     pub(super) fn turning_points(&self) -> Vec<u64> {
         let mut times = Vec::from_iter(self.stuck_at());
+        times.extend(self.kept_overdue.into_iter().filter(|until| *until > 0));
         for version in self.versions() {
             times.extend(self.early_deadline(version, Reading::Strict));
             times.extend(self.deadline(version, Reading::Strict));

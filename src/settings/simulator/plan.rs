@@ -92,8 +92,7 @@ impl<'a> Plan<'a> {
     }
 }
 
-/// Generates a year of cron starts for `job`. A crontab edit reaches all hosts at once. An old line is never restored,
-/// because rlock would take it for a second schedule.
+/// Generates a year of cron starts for `job`. A crontab edit reaches all hosts at once.
 fn ticks<'a>(index: usize, job: &'a Job, random: &mut Random) -> Vec<Tick<'a>> {
     let mut ticks = Vec::new();
     let mut since = BEGINNING;

@@ -7,6 +7,8 @@ local function load_jobs()
   local MOST_JOBS = 32
   local MOST_HOSTS = 8
   local MOST_LINES = 8
+  local MOST_IDS = 8
+  local SHORTEST_DAY_MS = 82800000
   local REMEMBERED_MS = 604800000
   local SHARED = 'shared runs'
 
@@ -121,6 +123,7 @@ local function load_jobs()
   -- Applies a change of the job's name or schedule, and remembers the old pair. Mirrors Job::edit.
   local function edit(job, old, new)
     local keeps_deadline = has_schedule_of(old, new) or old.every_ms and new.every_ms
+    job.gap = nil
     if not keeps_deadline then
       job.schedule = nil
       job.expected = nil
@@ -130,6 +133,7 @@ local function load_jobs()
     if is_scheduled(old) and not (keeps_deadline and old.name == new.name) then
       job.edits = job.edits or { lines = {} }
       job.edits.hosts = nil
+      job.edits.lapses_ms = nil
       table.insert(job.edits.lines, old)
       if #job.edits.lines > MOST_LINES then
         table.remove(job.edits.lines, 1)
@@ -137,16 +141,24 @@ local function load_jobs()
     end
   end
 
+  -- Whether the run has succeeded, or has found its ID done. Mirrors Run::is_done.
+  local function has_done(run)
+    return run.entry.result == 'succeeded' or run.entry.result and run.entry.outcome == 'already_done'
+  end
+
   -- Updates the job's due and missed times after a scheduled run. Mirrors Job::follow_schedule.
   local function follow_schedule(job, run)
     local has_succeeded = run.entry.result == 'succeeded'
-    local is_done = has_succeeded or run.entry.outcome == 'already_done'
+    local is_done = has_done(run)
     local old, new = job.due, run.entry.due
     if is_done and text(run.owner.once_per) then
       job.done = text(run.owner.once)
     end
-    job.expected = jobs.expected_after(job.expected, run.entry, run.at_ms)
     if old and new and old.timetable == new.timetable then
+      local due_ms = job.expected and job.expected.due_ms or 0
+      if is_done and new.period_ms >= math.max(due_ms, old.next_ms + SHORTEST_DAY_MS) then
+        job.gap = { from_ms = old.next_ms, until_ms = new.period_ms, closed_ms = run.at_ms }
+      end
       if has_succeeded and old.next_ms < new.period_ms and old.next_ms > (job.by_hand_ms or -1) then
         job.missed_ms = old.next_ms
         job.resumed_ms = run.at_ms
@@ -161,6 +173,7 @@ local function load_jobs()
       new.next_end_ms = nil
     end
     job.due = new or old
+    job.expected = jobs.expected_after(job.expected, run.entry, run.at_ms)
     local limit_ms = math.min(job.first_limit_ms or math.huge, run.owner.overdue_ms or math.huge)
     job.first_limit_ms = not job.due and not is_done and limit_ms < math.huge and limit_ms or nil
   end
@@ -189,11 +202,35 @@ local function load_jobs()
     end
   end
 
+  -- Notes the success of a manual run, which may have done one of the job's periods. Mirrors Job::add_by_hand.
+  local function add_by_hand(it, run, has_period)
+    local now, manual = run.at_ms, it.job.manual or {}
+    if has_period then
+      if manual.by_hand_ms ~= it.job.by_hand_ms then
+        manual.until_ms = it.job.by_hand_ms
+      end
+    elseif is_scheduled(run.line) then
+      manual.until_ms = now
+    else
+      it.job.by_hand_began_ms = run.began_ms
+      manual.until_ms = (it.job.once_per or text(run.owner.once)) and run.began_ms or now
+    end
+    it.job.by_hand_ms = now
+    manual.by_hand_ms = now
+    it.job.manual = manual
+  end
+
+  -- Returns the metadata of a stored failure, or an empty table.
+  local function owner_of(failure)
+    local is_json, owner = pcall(function() return cjson.decode('{' .. cjson.decode(failure).record .. '}') end)
+    return is_json and owner or {}
+  end
+
   -- Returns the run, if it has failed for lack of a name. Mirrors refused_run.
   local function refused_run(failure)
     if string.find(failure, '"cause":"unnamed_job"', 1, true) then
-      local is_json, owner = pcall(function() return cjson.decode('{' .. cjson.decode(failure).record .. '}') end)
-      return is_json and text(owner.cmd) and owner or nil
+      local owner = owner_of(failure)
+      return text(owner.cmd) and owner or nil
     end
   end
 
@@ -211,9 +248,14 @@ local function load_jobs()
     local success_ms = job.success_ms or -1
     local failure = string.sub(json, 1, -2) .. string.format(',"at_ms":%.0f}', now)
     if entry.result == 'succeeded' then
-      local was_outage = earlier and earlier.at_ms > success_ms
+      local together = 0
+      for _, failed in pairs(hosts) do
+        together = together + (failed.at_ms > success_ms and 1 or 0)
+      end
+      local was_outage = together > 1
       for host, failed in pairs(hosts) do
-        if host == run.host or was_outage and not failed.repeated and failed.at_ms > success_ms then
+        local kept_failing = failed.repeated and (failed.repeated_ms or -1) <= success_ms
+        if host == run.host or was_outage and not kept_failing and failed.at_ms > success_ms then
           hosts[host] = nil
         end
       end
@@ -227,9 +269,10 @@ local function load_jobs()
     if (entry.result == 'failed' or entry.result == 'lost') and not was_told_to_stop then
       local is_remembered = earlier and now - earlier.at_ms <= REMEMBERED_MS + 2 * every_ms_of(job)
       local repeated = is_remembered and (earlier.repeated or success_ms > earlier.at_ms) or nil
+      local repeated_ms = repeated and (not earlier.repeated and now or earlier.repeated_ms)
       hosts[run.host] = nil
       jobs.make_room(hosts, MOST_HOSTS, function(failed) return failed.at_ms end)
-      hosts[run.host] = { at_ms = now, failure = failure, repeated = repeated }
+      hosts[run.host] = { at_ms = now, failure = failure, repeated = repeated, repeated_ms = repeated_ms }
     end
     job.hosts = next(hosts) and hosts or nil
     job.host = text(owner.host)
@@ -306,6 +349,12 @@ local function load_jobs()
     return renamed or is_new and #scheduled == 1 and scheduled[1] or others[#others]
   end
 
+  -- Whether the run undoes an edit of the only schedule of the listed job. Mirrors Jobs::reverts.
+  local function reverts(list, run, it)
+    local takes_turns = run.began_ms < (it.job.edits.lapses_ms or 0)
+    return it.line.name == run.line.name and predecessor(list, run, true) == it and not takes_turns
+  end
+
   -- Decides how the run relates to the listed jobs, and changes nothing. The enum Relation describes the cases. Mirrors
   -- Jobs::relation.
   local function relation(list, run)
@@ -325,6 +374,8 @@ local function load_jobs()
       return { case = 'Known', item = known }
     elseif not successor and known and run.is_skip then
       return { case = 'Manual', items = {} }
+    elseif successor and not known and reverts(list, run, successor) then
+      return { case = 'Reverted', item = successor }
     elseif successor or known then
       return { case = 'Returned', retired = known, successor = successor, predecessor = predecessor(list, run, false) }
     end
@@ -373,6 +424,12 @@ local function load_jobs()
       return { found.item }, false
     elseif found.case == 'Edited' then
       job = take_over(all, found.item, run)
+    elseif found.case == 'Reverted' then
+      local old = found.item.job
+      local lapses_ms = every_ms_of(old) > 0 and math.max(old.expected.due_ms or 0, old.at_ms + every_ms_of(old)) or nil
+      job = take_over(all, found.item, run)
+      job.edits.lapses_ms = lapses_ms
+      forget_replaced(job, run.line)
     elseif found.case == 'Returned' then
       if found.successor then
         forget_replaced(found.successor.job, run.line)
@@ -390,14 +447,55 @@ local function load_jobs()
     return { { job = job } }, true
   end
 
+  local function include(items, it)
+    if not filter(items, function(other) return other.job == it.job end)[1] then
+      items[#items + 1] = it
+    end
+  end
+
+  -- Whether the keys of a job's --once-per agree with the run's in all that is known of both. Mirrors KeySet::matches.
+  local function has_keys(once_per, owner)
+    local keys, set = once_per.keys or {}, owner.set or {}
+    for at, key in ipairs(keys.listed or {}) do
+      if set[at] and set[at] ~= key then
+        return false
+      end
+    end
+    return (keys.size or 0) == (owner.set_size or 0)
+  end
+
+  -- Notes the ID of --once in the jobs whose period the run has done, and returns them as a set. If it `has_result`,
+  -- those that have failed for that ID are added to `items`. Mirrors Job::period_done_by and Job::add_period.
+  local function add_period(all, run, items, has_result)
+    local id, done = not text(run.owner.once_per) and text(run.owner.once), {}
+    if not (id and has_done(run) and string.find(id, '^%d%d%d%d%-')) then
+      return done
+    end
+    for _, it in ipairs(filter(listed(all), is_monitored)) do
+      local job = it.job
+      if job.once_per and it.line.name == (run.given_name or '') and has_keys(job.once_per, run.owner) then
+        job.manual = job.manual or {}
+        local ids = job.manual.ids or {}
+        local at_ms = math.max(ids[id] or 0, run.at_ms)
+        ids[id] = nil
+        jobs.make_room(ids, MOST_IDS, tonumber)
+        ids[id] = at_ms
+        job.manual.ids = ids
+        done[job] = true
+        if has_result and job.failure and owner_of(job.failure).once == id then
+          include(items, it)
+        end
+      end
+    end
+    return done
+  end
+
   -- Notes the run's ID in the jobs whose period it has marked as done, and adds those jobs to `items`.
   local function add_marked(all, run, items)
     for _, it in ipairs(listed(all)) do
       if is_monitored(it) and filter(run.entry.marked, function(line) return matches(line, it.line) end)[1] then
         it.job.done = text(run.owner.once)
-        if not filter(items, function(other) return other.job == it.job end)[1] then
-          items[#items + 1] = it
-        end
+        include(items, it)
       end
     end
   end
@@ -433,15 +531,13 @@ local function load_jobs()
         end
       end
     end
+    local has_period = add_period(all, run, items, is_latest and not is_skip)
     for at, it in ipairs(items) do
       it.job.at_ms = now
       if is_own and at == 1 then
         add_own(it.job, run)
-      elseif entry.result == 'succeeded' then
-        it.job.by_hand_ms = now
-        if not is_scheduled(run.line) then
-          it.job.by_hand_began_ms = run.began_ms
-        end
+      elseif entry.result == 'succeeded' and not (has_period[it.job] and owner.backfill) then
+        add_by_hand(it, run, has_period[it.job])
       end
       if is_latest and not is_skip then
         add_result(it.job, run, json)

@@ -2,13 +2,14 @@
 
 mod advice;
 mod by_hand;
+mod periods;
 mod retention;
 mod second_mishaps;
 
 use std::cell::Cell;
 use std::time::UNIX_EPOCH;
 
-use kit::{Clocks, Directory, Done, Fixture, Server};
+use kit::{Clocks, Cmd, Directory, Done, Fixture, Server};
 use rlock::clock::{ms, wall_ms};
 use serde_json::Value;
 
@@ -60,15 +61,33 @@ impl Site {
 
     /// Runs a shell line. Lines are 20 s apart, so that no stall changes their order.
     fn enter(&self, line: &str) -> Done {
+        let shell = self.shell(line);
+        let done = self.clocks.at(self.now_ms.get(), shell).done();
+        println!("$ {line}\n{}{}", done.stdout, done.stderr);
+        done
+    }
+
+    fn shell(&self, line: &str) -> Cmd {
         self.now_ms.set(self.now_ms.get() + 20_000);
         let mut shell = manual::shell(&self.fixture, "sh", line).env("TZ", "CET-1").env("RLOCK_CONFIG", "config");
         if let Some(redis) = &self.redis {
             redis.step_clock(self.now_ms.get().cast_signed() - wall_ms().cast_signed());
             shell = shell.env("RLOCK_URL", redis.url());
         }
-        let done = self.clocks.at(self.now_ms.get(), shell).done();
-        println!("$ {line}\n{}{}", done.stdout, done.stderr);
-        done
+        shell
+    }
+
+    /// Runs a command that succeeds at the time `end`.
+    fn runs_until(&self, end: &str, options: &str) {
+        self.fixture.fifo("go");
+        let run = self.shell(&format!("rlock run -k job --ttl 2h {options} -- sh -c 'echo in > in; read -r _ < go'"));
+        self.clocks.set_shared(self.now_ms.get());
+        let run = self.clocks.shared(run).start();
+        self.fixture.written("in");
+        self.at(end).enter("true");
+        self.clocks.set_shared(self.now_ms.get());
+        self.fixture.go();
+        run.done().code(0);
     }
 
     /// Does what cron does with the job's line.

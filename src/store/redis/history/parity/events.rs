@@ -159,7 +159,7 @@ impl Events {
             label: random.one_in(5).then(|| LABEL.into()),
             acquired: program == ACQUIRE,
             freeze: program == ACQUIRE && random.one_in(3),
-            once: has_once.then(|| format!("v{}", random.below(3))),
+            once: has_once.then(|| ["v0", "2100-01-01", "2100-01-02"][random.index(3)].into()),
             once_name,
             once_per: (has_once && random.percent(70)).then(|| "UTC0 day".into()),
             set: vec!["a/b".into(); random.index(3)],
