@@ -48,7 +48,7 @@ impl Health<'_> {
     /// The deadlines of all jobs, earliest first. Falls back to the config file if no run has stated an expectation.
     pub(crate) fn deadlines(&self) -> Vec<Deadline> {
         let usual = self.deadlines_if(&|job| self.log.totals.excused_ms(job));
-        let mut all: Vec<_> = usual.into_iter().map(|deadline| self.after_freezes(deadline)).collect();
+        let mut all: Vec<_> = usual.into_iter().map(|deadline| self.or_missed(self.after_freezes(deadline))).collect();
         all.sort_by_cached_key(|deadline| deadline.overdue_at_ms);
         all
     }
@@ -76,7 +76,7 @@ impl Health<'_> {
             || counts_holds && self.runs.iter().any(|run| metadata::is_hold(&run.metadata));
         let settled_ms = hold_ms.max(excused_ms);
         let (due, first_limit_ms) = job.due(settled_ms);
-        let usual = Deadline::new(job.expected(), job.success_ms().max(settled_ms), due, is_running)?;
+        let usual = Deadline::new(job.expected(), job.timed_success_ms().max(settled_ms), due, is_running)?;
         let own_run = self.runs.iter().find(|run| run.line().matches(&line)).or(self.runs.first());
         let holder = if is_running { own_run.and_then(host_of) } else { None };
         Some(Deadline {

@@ -5,9 +5,10 @@ use std::time::Duration;
 use super::{Deadline, Health};
 use crate::clock::ms;
 use crate::history::jobs::{Job, JobSchedule};
+use crate::history::timetable::SHORTEST_DAY_MS;
 
-/// The shortest period that is still owed after a freeze: a day, which has 23 hours when summer time begins.
-const OWED_MS: u64 = 23 * 3_600_000;
+/// The shortest period that is still owed after a freeze.
+const OWED_MS: u64 = SHORTEST_DAY_MS;
 
 impl Health<'_> {
     /// When the freeze that has the key ends.

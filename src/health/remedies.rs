@@ -80,8 +80,7 @@ impl Health<'_> {
     fn for_overdue(&self, deadline: &Deadline) -> Vec<Remedy> {
         let line = deadline.job();
         if self.is_of_missed_period(deadline) {
-            let missed = self.missed_id(deadline).filter(|past| !self.is_done_by_twin(past));
-            return missed.map(Remedy::Backfill).into_iter().chain([self.dismissal(&line)]).collect();
+            return self.missed_id(deadline).map(Remedy::Backfill).into_iter().chain([self.dismissal(&line)]).collect();
         }
         let mut remedies = self.retries(&line);
         remedies.push(self.dismissal(&line));

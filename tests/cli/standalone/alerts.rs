@@ -108,7 +108,7 @@ fn the_example_crontab_mails_a_missed_night_even_after_a_late_one() {
         let mail = host.at("01-05 08:30", &line("rlock status")).code(1).stdout;
         assert!(mail.contains("due since 2027-01-05 02:30 UTC, last run on "), "{mail}");
         host.at("01-06 02:30", &line("job:backup")).is(0, "");
-        host.at("01-06 08:30", &line("rlock status")).is(0, "");
+        host.at("01-06 08:30", &line("rlock status")).code(1);
         host.says("01-07 02:40", "ok", "missed 2027-01-05 02:30");
     }
 }
@@ -186,8 +186,8 @@ fn the_limit_counts_from_the_start_of_a_period_and_may_exceed_it() {
 fn a_daily_job_does_not_hide_a_monthly_job_on_its_key() {
     let host = Host::new();
     let daily = "--once-per day --once-name dump";
-    host.runs("01-01 08:00", daily);
     host.runs("01-01 09:00", "--once-per '0 9 1 * *' --once-name prune");
+    host.runs("01-31 08:00", daily);
     host.runs("02-01 08:00", daily);
     host.is("02-01 09:30", "ok");
     host.runs("02-02 08:00", daily);

@@ -91,9 +91,11 @@ fn a_missed_first_line_raises_no_alarm_after_a_second_line_unless_their_names_di
 }
 
 #[test]
-fn both_lines_are_judged_once_a_host_has_run_the_old_after_the_new() {
+fn both_lines_are_judged_once_a_host_has_run_each_twice() {
     for name in ["", "--name a"] {
         let host = Host::new();
+        host.works("01-03 08:00", "web1", &format!("{name} {MORNING}"), 0);
+        host.works("01-03 17:30", "web1", &format!("{name} {EVENING}"), 0);
         for (time, line) in [("04 08:00", MORNING), ("04 17:30", EVENING), ("05 08:00", MORNING), ("06 08:00", MORNING)]
         {
             host.works(&format!("01-{time}"), "web1", &format!("{name} {line}"), 0);
@@ -145,12 +147,11 @@ fn a_hold_still_satisfies_its_table_after_a_run_on_its_key() {
 }
 
 #[test]
-fn after_an_edit_is_undone_the_advice_ends_only_the_abandoned_schedule() {
+fn after_an_edit_is_undone_only_the_restored_schedule_is_expected() {
     let host = Host::new();
     for (time, line) in [("04 08:00", MORNING), ("05 17:30", EVENING), ("06 17:30", EVENING), ("07 08:00", MORNING)] {
         host.runs(&format!("01-{time}"), line);
     }
-    host.follows_advice("01-07 19:00", "retire");
     assert_eq!(host.is("01-07 19:01", "ok")["detail"], "next due 2027-01-08 08:00 UTC");
 }
 

@@ -19,9 +19,9 @@ fn the_advice_for_a_failing_host_keeps_the_expectation() {
 
 #[test]
 fn two_outages_do_not_make_a_failing_host() {
-    for (second_day, retry) in [("02-04", "web3"), ("02-04", "web1"), ("01-05", "web1")] {
+    for retry in ["web3", "web1"] {
         let host = Host::new();
-        for day in ["01-04", second_day] {
+        for day in ["01-04", "01-05"] {
             host.works(&format!("{day} 02:30"), "web1", NIGHTLY, 1);
             host.works(&format!("{day} 02:40"), "web2", NIGHTLY, 1);
             host.works(&format!("{day} 02:50"), retry, NIGHTLY, 0);

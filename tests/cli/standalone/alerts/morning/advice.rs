@@ -38,6 +38,8 @@ fn a_retry_catches_up_a_job_that_cron_has_not_started(new: fn() -> Site) {
     site.at("03-01 02:30").tick(NIGHTLY).is(0, "");
     let retry = site.at("03-20 08:30").advice("To retry the period that began 2027-03-20 02:30 CET");
     site.enter(&format!("TZ=PST8; {retry}")).is(0, "");
+    let make_up = site.advice("To retry the period that began 2027-03-19 02:30 CET");
+    site.enter(&format!("TZ=PST8; {make_up}")).is(0, "");
     site.is("ok");
     site.at("03-21 08:30").is("overdue");
 }
@@ -113,7 +115,8 @@ fn the_advice_fits_the_config_file(new: fn() -> Site) {
 fn a_stuck_run_is_stopped_and_a_failing_host_dismissed(new: fn() -> Site) {
     let site = new();
     for day in ["03-01", "03-02"] {
-        site.at(&format!("{day} 02:30")).enter("RLOCK_TEST_HOST=web2 rlock run -k job --expect 2d false").code(1);
+        site.at(&format!("{day} 02:30"));
+        site.enter("RLOCK_TEST_HOST=web2 FAIL=1 rlock run -k job --expect 2d sh work").code(2);
         site.tick("--expect 2d").is(0, "");
     }
     site.follow("To dismiss the failures of that host");

@@ -5,6 +5,9 @@ use crate::cli::support::manual;
 
 const DAILY: &str = "--once-per day";
 const NIGHTLY: &str = "--once-per '30 2 * * *' --attempts 1";
+/// The times at which two lines take turns, and the hour of each line's schedule.
+const TWO_LINES: [(&str, u8); 5] =
+    [("03-02 02:30", 2), ("03-02 10:00", 3), ("03-02 10:20", 2), ("03-02 10:40", 3), ("03-02 11:00", 2)];
 
 on_both_stores!(
     inspect_says_that_its_bypass_repeats_and_leaves_a_missed_night_to_status,
@@ -65,10 +68,10 @@ fn the_morning_after_an_evening_job_has_both_ids(new: fn() -> Site) {
         let before = site.runs();
         let how = "run this with the job's usual --success-codes and --max-runtime";
         let yesterday =
-            site.at("03-03 08:30").advice(&format!("03-02 00:00 CET, {how}. This is an extra run, and will not clear"));
+            site.at("03-03 08:30").advice(&format!("03-02 00:00 CET, {how}. This is an extra run, which counts"));
         let today = site.advice(&format!("03-03 00:00 CET, {how}. If it succeeds, the job will not run again"));
         site.enter(&format!("{yesterday}; {yesterday}")).is(0, "");
-        assert_eq!(actions(&site, if has_failed { "failing" } else { "overdue" }).matches("retry").count(), 1);
+        has(site.is("ok")["detail"].as_str().unwrap(), "due since 2027-03-03");
         assert_eq!(site.runs(), before + 1);
         site.enter(&format!("{today}; {today}")).is(0, "");
         site.is("ok");
@@ -81,7 +84,7 @@ fn an_abandoned_schedule_is_offered_retirement_first(new: fn() -> Site) {
     for (name, remedy, runs) in [("", "to stop expecting it", 2), ("--name a", "it is an extra run", 3)] {
         let site = new();
         let line = |hour| format!("{name} --once-per '30 {hour} * * *' --overdue-after 2h");
-        for (time, hour) in [("03-02 02:30", 2), ("03-02 10:00", 3), ("03-02 11:00", 2), ("03-03 02:30", 2)] {
+        for (time, hour) in TWO_LINES.into_iter().chain([("03-03 02:30", 2)]) {
             site.at(time).tick(&line(hour)).code(0);
         }
         assert_eq!(actions(site.at("03-03 08:30"), "overdue"), "retire retry dismiss");
@@ -95,7 +98,7 @@ fn an_abandoned_schedule_is_offered_retirement_first(new: fn() -> Site) {
 
 fn a_restored_schedule_that_misses_its_night_is_retried_first(new: fn() -> Site) {
     let site = new();
-    for (time, hour) in [("03-02 02:30", 2), ("03-02 10:00", 3), ("03-02 11:00", 2)] {
+    for (time, hour) in TWO_LINES {
         site.at(time).tick(&format!("--once-per '30 {hour} * * *' --overdue-after 2h")).code(0);
     }
     assert_eq!(actions(site.at("03-03 05:00"), "overdue"), "retry dismiss retire");
@@ -151,7 +154,9 @@ fn the_manuals_steps_name_a_job_without_a_repeat_or_an_alarm(new: fn() -> Site) 
         site.at("03-04 02:30").fail(&named);
         site.enter(&format!("export FAIL=1; {}", site.advice("To retry"))).code(2);
         site.at("03-05 02:30").tick(&named).is(0, "");
-        assert_eq!((site.runs(), &*actions(&site, "ok")), (4, ""));
+        assert_eq!((site.runs(), &*actions(&site, "overdue")), (4, "retry dismiss"));
+        site.follow("To retry the period that began 2027-03-04");
+        assert_eq!(actions(&site, "ok"), "");
         site.at("03-07 08:30").is("overdue");
     }
 }
