@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use super::{Health, Problem};
 use crate::claim::metadata::OwnerMembers;
 use crate::clock::ms;
-use crate::history::{Cause, LogEntry, RunResult, RunVerdict};
+use crate::history::{LogEntry, RunResult};
 
 /// How long a background process may keep a run open before the run is stuck.
 pub(crate) const MOST_KEPT_OPEN_MS: u64 = 3_600_000;
@@ -41,19 +41,12 @@ impl Health<'_> {
 
     /// How long a run without `--warn-held` may hold. `None` if it is in nobody's way, or nothing says what is usual.
     fn usual_limit_ms(&self, grant: &LogEntry, owner: &OwnerMembers) -> Option<u64> {
-        if owner.standby || !self.has_blocked_others(grant) {
+        let has_blocked = self.has_waiters || self.log.totals.blocked_ms >= Some(grant.at_ms);
+        if owner.standby || !has_blocked {
             return None;
         }
         let usual_ms = self.longest_success_ms(grant)?.saturating_mul(TIMES_LONGEST);
         Some(usual_ms.max(LEAST_HELD_MS).max(owner.max_runtime_ms.unwrap_or(0)))
-    }
-
-    fn has_blocked_others(&self, grant: &LogEntry) -> bool {
-        let was_blocked = |run: &LogEntry| {
-            run.verdict() == Some(RunVerdict::Result(RunResult::Busy))
-                && matches!(run.cause(), None | Some(Cause::TimedOut))
-        };
-        self.has_waiters || self.log.entries.iter().any(|run| run.at_ms >= grant.at_ms && was_blocked(run))
     }
 
     /// The longest success of the run's job, under any of its schedules. The log adds those of earlier releases.
@@ -62,7 +55,9 @@ impl Health<'_> {
         let jobs = self.jobs().filter(|(line, _)| {
             own.iter().any(|it| it.matches(line) || it.given_name().is_some() && it.name() == line.name())
         });
-        let successes = self.log.entries.iter().filter(|run| run.result == Some(RunResult::Succeeded));
+        let successes = self.log.entries.iter().filter(|run| {
+            run.result == Some(RunResult::Succeeded) && Some(run.at_ms) > self.log.totals.last_retirement_ms()
+        });
         let logged = successes.filter(|run| own.iter().any(|it| it.matches(&run.line()))).map(|run| run.held_ms);
         jobs.map(|(_, job)| job.longest_ms()).chain(logged).max()?
     }

@@ -90,6 +90,9 @@ pub struct Totals {
     pub(crate) timeouts: u64,
     /// When the last run other than a skip ended.
     pub(crate) last_run_ms: Option<u64>,
+    /// When a run last skipped or gave up because somebody held the key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) blocked_ms: Option<u64>,
     pub(crate) has_writer: bool,
     pub(crate) reader_success_ms: Option<u64>,
     /// The log entry of the last failed shared run, until any run succeeds. It is JSON text, because Lua would round
@@ -279,6 +282,9 @@ impl Totals {
             self.recent.drain(..self.recent.len().saturating_sub(RECENT_RUNS));
         }
         let is_done = entry.verdict() == Some(RunVerdict::AlreadyDone);
+        if result == RunResult::Busy && !is_done && matches!(entry.cause(), None | Some(Cause::TimedOut)) {
+            self.blocked_ms = Some(entry.at_ms);
+        }
         let count = if is_done { &mut self.already_done } else { self.runs.entry(result).or_default() };
         *count = count.saturating_add(1);
         self.timeouts = self.timeouts.saturating_add((entry.cause() == Some(Cause::TimedOut)).into());

@@ -1,5 +1,5 @@
-//! Simulates a year of thirteen jobs on three hosts in Berlin, with outages, failures, hangs, retirements and edits.
-//! rlock must miss no alarm, raise no false alarm, drop no run, repeat no run under one schedule, and cause no cron
+//! Simulates a year of sixteen jobs on three hosts in Berlin, with outages, failures, hangs, freezes, retirements and
+//! edits. rlock must miss no alarm, raise no false alarm, drop no run, repeat no run under one schedule, and cause no cron
 //! mail except one warning per new crontab line.
 //!
 //! The command line, the `--once` decision, each key's run counters, `status` and the metrics are the real code
@@ -13,6 +13,7 @@
 mod alerts;
 mod calendar;
 mod crontab;
+mod freezes;
 mod model;
 mod plan;
 mod product;
@@ -39,6 +40,10 @@ enum Bug {
     WarnHeldNotLogged,
     RetirementNotLogged,
     HolderNotSeen,
+    FreezeNotLogged,
+    FreezeNeverEnds,
+    ProgramNotLogged,
+    SkipNotLogged,
     NoSummerTime,
     MetricRenamed,
     SuccessNotRecorded,
@@ -102,6 +107,10 @@ fn each_planted_bug_is_caught() {
         (Bug::WarnHeldNotLogged, "clean", Mismatch::MissedAlarm),
         (Bug::RetirementNotLogged, "poll", Mismatch::FalseAlarm),
         (Bug::HolderNotSeen, "leader", Mismatch::FalseAlarm),
+        (Bug::FreezeNotLogged, "mirror", Mismatch::FalseAlarm),
+        (Bug::FreezeNeverEnds, "backup", Mismatch::MissedAlarm),
+        (Bug::ProgramNotLogged, "db", Mismatch::MissedAlarm),
+        (Bug::SkipNotLogged, "tidy", Mismatch::MissedAlarm),
         (Bug::NoSummerTime, "sync", Mismatch::MissedAlarm),
         (Bug::MetricRenamed, "poll", Mismatch::AlertsDiffer),
         (Bug::SuccessNotRecorded, "archive", Mismatch::RepeatedRun),

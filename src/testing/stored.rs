@@ -25,8 +25,8 @@ const PARTS: [(&str, &str); 10] = [
     (
         "$TOTALS",
         r#"{"last_success_ms":1,"kept_ms":2,"runs":{"succeeded":3},"held":$HISTOGRAM,"waited":$HISTOGRAM,
-            "unproven_reclaims":4,"already_done":5,"timeouts":6,"last_run_ms":7,"has_writer":true,"reader_success_ms":8,
-            "reader_failure":"a","writer_failure":"b","finished":"c","lost":"d","failed":[$LOG_ENTRY],
+            "unproven_reclaims":4,"already_done":5,"timeouts":6,"last_run_ms":7,"blocked_ms":18,"has_writer":true,
+            "reader_success_ms":8,"reader_failure":"a","writer_failure":"b","finished":"c","lost":"d","failed":[$LOG_ENTRY],
             "expected":{"at_ms":1,"every_ms":2,"due_ms":3,"retired":true},"retired_ms":9,"dismissed":{$ID:10},
             "excused":{"a@day":11},"freezes":[[15,16]],"programs":{"p":{"at_ms":17,"failure":"f"}},
             "recent":["busy"],"last_hold_ms":[12,13],"jobs":{"a":$JOB},"jobs_success_ms":14}"#,

@@ -62,6 +62,7 @@ impl Totals {
         self.has_writer |= other.has_writer;
         self.reader_success_ms = self.reader_success_ms.max(other.reader_success_ms);
         self.last_run_ms = self.last_run_ms.max(other.last_run_ms);
+        self.blocked_ms = self.blocked_ms.max(other.blocked_ms);
         self.last_hold_ms = self.last_hold_ms.max(other.last_hold_ms);
         self.retired_ms = self.retired_ms.max(other.retired_ms);
         self.merge_excuses(other);

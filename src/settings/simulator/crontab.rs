@@ -109,6 +109,8 @@ impl Line {
 #[derive(Clone, Debug)]
 pub(super) struct Job {
     pub(super) name: Option<&'static str>,
+    /// The job's program, if another job without a name shares the key.
+    pub(super) program: Option<&'static str>,
     /// The number of hosts that run the job.
     pub(super) hosts: usize,
     /// The successive versions of the job's crontab line. Each edit moves to the next.
@@ -118,7 +120,7 @@ pub(super) struct Job {
 }
 
 fn job(hosts: usize, lines: impl Into<Vec<Line>>) -> Job {
-    Job { name: None, hosts, lines: lines.into(), is_service: false }
+    Job { name: None, program: None, hosts, lines: lines.into(), is_service: false }
 }
 
 /// The jobs of each key.
@@ -148,6 +150,7 @@ fn fleet() -> Vec<(&'static str, Vec<Job>)> {
     let prune = Line::once_per_cron("0 4 * * 0", weekly(4, 7));
     let archive = Line::once_per_unit("week", weekly(0, 1), daily(0, &[5])).overdue_after(30 * 60);
     let named = |name, job| Job { name: Some(name), ..job };
+    let program = |name, hour| Job { program: Some(name), ..job(1, [Line::plain(daily(0, &[hour])).warn_held(3)]) };
     vec![
         ("backup", vec![job(3, [Line::once_per_cron("30 2 * * *", daily(30, &[2]))])]),
         ("report", vec![job(2, [9, 7, 10, 6, 11, 5].map(report))]),
@@ -161,5 +164,7 @@ fn fleet() -> Vec<(&'static str, Vec<Job>)> {
         ("clean", vec![job(2, [Line::plain(weekly(23, 6)).warn_held(3)])]),
         ("index", vec![job(1, [6, 8, 10].map(index).concat())]),
         ("leader", vec![Job { is_service: true, ..job(3, [Line::plain(weekly(10, 3))]) }]),
+        ("db", vec![program("backup", 2), program("vacuum", 5)]),
+        ("tidy", vec![job(1, [Line::plain(daily(0, &[4]))])]),
     ]
 }

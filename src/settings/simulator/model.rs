@@ -3,17 +3,19 @@
 
 use std::collections::BTreeMap;
 use std::iter::successors;
+use std::ops::Range;
 
 use super::calendar::{DAY, HOUR, MINUTE};
 use super::crontab::{Expectation, Line};
+use super::freezes::Windows;
 
 /// The longest delay after a scheduled time at which a start still counts as on time.
 const PUNCTUAL: u64 = 30 * MINUTE;
-const OVERDUE_AFTER: u64 = HOUR;
+pub(super) const OVERDUE_AFTER: u64 = HOUR;
 /// How long a failing host or a missed period is reported, in addition to two of the job's intervals.
 const MEMORY: u64 = 7 * DAY;
 /// The shortest period that counts as a day.
-const SHORTEST_DAY: u64 = 23 * HOUR;
+pub(super) const SHORTEST_DAY: u64 = 23 * HOUR;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Obligation {
@@ -122,6 +124,15 @@ pub(super) struct Model<'a> {
     missed: [Option<u64>; 2],
     /// Until when a missed period of a day or more keeps the job overdue: first for certain, then possibly.
     kept_overdue: [u64; 2],
+    freezes: Windows,
+    /// When the last run that started has ended.
+    ended: u64,
+    /// Whether another program has succeeded on the key since then.
+    has_other_succeeded: bool,
+    /// Whether the present run has made another skip.
+    has_blocked: bool,
+    /// The longest success since the last retirement.
+    longest: Option<u64>,
 }
 
 impl<'a> Model<'a> {
@@ -161,6 +172,19 @@ impl<'a> Model<'a> {
         self.starts.push(run.started);
         self.done_by_line.entry(&run.line.options).or_default();
         self.running = Some(run);
+        self.has_blocked = false;
+    }
+
+    pub(super) fn on_blocking(&mut self) {
+        self.has_blocked = true;
+    }
+
+    pub(super) fn on_other_program(&mut self) {
+        self.has_other_succeeded = true;
+    }
+
+    pub(super) fn on_freeze(&mut self, freeze: Range<u64>) {
+        self.freezes.set(freeze);
     }
 
     pub(super) fn on_end(&mut self, end: End, now: u64) {
@@ -169,10 +193,13 @@ impl<'a> Model<'a> {
         if end == End::Succeeded {
             self.note_miss(run, now);
             self.success = Some((run, now));
+            self.longest = self.longest.max(Some(now - run.started));
             self.note_done(run.line, run.launched);
         }
         self.learn(Version { line: run.line, since: run.launched }, end != End::Lost);
         self.has_failed = end != End::Succeeded;
+        self.ended = now;
+        self.has_other_succeeded = false;
         self.failure = (end != End::Succeeded).then_some((end, run.host));
         let [shortest, _] = self.memories();
         self.streaks[0].retain(|_, streak| now <= streak.last + shortest);
@@ -205,20 +232,29 @@ impl<'a> Model<'a> {
             // It is uncertain whether a period was missed before the first success, or across an edit of the schedule.
             let is_certain = next_time.is_some() && known.line.options == run.line.options;
             self.missed = [Some(now).filter(|_| is_certain).or(self.missed[0]), Some(now)];
+            if times.next(first) - first < SHORTEST_DAY && self.freezes.overlap(first..times.next(first)) {
+                self.missed = if is_certain { [None; 2] } else { [None, Some(now)] };
+            }
             let periods = successors(Some(first), |start| Some(times.next(*start))).map(|it| it..times.next(it));
             for period in periods.take_while(|period| period.end <= run.launched) {
                 let was_overdue = now > period.start + known.line.overdue_after.unwrap_or(0);
                 if was_overdue && period.end - period.start >= SHORTEST_DAY {
-                    self.kept_overdue[usize::from(!is_certain)..].fill(period.end + DAY);
+                    // A freeze delays this alarm by the job's allowance, which depends on how punctual its runs were.
+                    let latest = self.freezes.latest(known.line, Some(period.start), [period.end; 2]);
+                    if is_certain && latest == period.end {
+                        self.kept_overdue[0] = period.end + DAY;
+                    }
+                    self.kept_overdue[1] = self.kept_overdue[1].max(latest + DAY);
                 }
             }
         }
     }
 
     pub(super) fn on_retirement(&mut self) {
-        let Self { running, starts, success, has_failed, done, done_by_line, .. } = std::mem::take(self);
+        let Self { running, starts, success, has_failed, done, done_by_line, freezes, has_blocked, .. } =
+            std::mem::take(self);
         let kept = Self { running, starts, success, has_failed, done, done_by_line, ..Self::default() };
-        *self = Self { is_retired: true, was_retired: true, ..kept };
+        *self = Self { is_retired: true, was_retired: true, freezes, has_blocked, ..kept };
     }
 
     /// Undoes the effect of `rlock retire`. Called when a run of any job on the key ends.
@@ -274,9 +310,24 @@ impl<'a> Model<'a> {
         (first_start <= scheduled + PUNCTUAL).then_some(next_time + OVERDUE_AFTER + line.jitter)
     }
 
+    /// Returns when the job is overdue as things stand, after any freezes.
+    fn overdue_at(&self, version: Version<'_>, reading: Reading) -> Option<u64> {
+        let usual = |reading| {
+            let early = self.early_deadline(version, reading).filter(|_| self.running.is_none());
+            early.into_iter().chain(self.deadline(version, reading)).min()
+        };
+        let readings = [usual(Reading::Strict)?, usual(Reading::Lenient)?];
+        let Version { line, since } = version;
+        let next_time = self.next_time(version).or_else(|| Some(line.times()?.latest(since)));
+        Some(match reading {
+            Reading::Strict if self.next_time(version).is_none() && line.times().is_some() => readings[0],
+            Reading::Strict => self.freezes.earliest(line, next_time, readings),
+            Reading::Lenient => self.freezes.latest(line, next_time, readings),
+        })
+    }
+
     fn is_overdue(&self, version: Version<'_>, reading: Reading, now: u64) -> bool {
-        let early = self.early_deadline(version, reading).filter(|_| self.running.is_none());
-        early.into_iter().chain(self.deadline(version, reading)).any(|deadline| now > deadline)
+        self.overdue_at(version, reading).is_some_and(|deadline| now > deadline)
     }
 
     /// Returns the versions of the crontab line by which rlock may judge the job. A new version may apply from any of
@@ -312,6 +363,7 @@ impl<'a> Model<'a> {
     /// Returns, for each reason, whether `status` must, may or must not report a problem.
     pub(super) fn obligations(&self, now: u64) -> [(Obligation, Reason); 5] {
         let has_failed = self.failure.is_some_and(|(end, _)| !(end == End::Stopped && self.running.is_some()));
+        let has_failed = has_failed && !(self.has_other_succeeded && now >= self.ended + DAY);
         let is_stuck = self.stuck_at().is_some_and(|at| now > at);
         // An edit ends the alarm of a missed period.
         let [is_kept, may_be_kept] = self.kept_overdue.map(|until| now < until);
@@ -337,7 +389,8 @@ impl<'a> Model<'a> {
 
     fn stuck_at(&self) -> Option<u64> {
         let run = self.running?;
-        Some(run.started + run.line.warn_held?)
+        let usual = self.longest.filter(|_| self.has_blocked).map(|longest| HOUR.max(10 * longest));
+        Some(run.started + run.line.warn_held.or(usual)?)
     }
 
     /// Returns whether `status` must, may or must not mention a missed period.
@@ -348,11 +401,13 @@ impl<'a> Model<'a> {
     /// Returns the times at which the expected status may change without any event.
     pub(super) fn turning_points(&self) -> Vec<u64> {
         let mut times = Vec::from_iter(self.stuck_at());
+        times.extend(self.failure.map(|_| self.ended + DAY));
         times.extend(self.kept_overdue.into_iter().filter(|until| *until > 0));
         for version in self.versions() {
             times.extend(self.early_deadline(version, Reading::Strict));
             times.extend(self.deadline(version, Reading::Strict));
-            times.extend(self.deadline(version, Reading::Lenient));
+            times.extend(self.overdue_at(version, Reading::Strict));
+            times.extend(self.overdue_at(version, Reading::Lenient));
         }
         for ((streaks, missed), memory) in self.streaks.iter().zip(self.missed).zip(self.memories()) {
             times.extend(streaks.values().map(|streak| streak.last).chain(missed).map(|since| since + memory));

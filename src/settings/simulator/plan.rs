@@ -1,4 +1,5 @@
-//! Generates the events of a simulated year that do not depend on rlock: outages, cron starts, edits and retirements.
+//! Generates the events of a simulated year that do not depend on rlock: outages, cron starts, edits, freezes and
+//! retirements.
 
 use std::ops::Range;
 
@@ -61,6 +62,9 @@ pub(super) struct Tick<'a> {
 pub(super) enum Event<'a> {
     Tick(Tick<'a>),
     Retirement,
+    /// A freeze that is meant to last until this time.
+    Freeze(u64),
+    Unfreeze,
 }
 
 /// The planned events of one key for the simulated year.
@@ -85,6 +89,11 @@ impl<'a> Plan<'a> {
                     outages.first(tick.host, tick.launched..at + 1).is_none().then_some((at, Event::Tick(tick))),
                 );
             }
+        }
+        for longest in [[3 * HOUR; 4], [DAY; 4], [3 * DAY; 4]].concat() {
+            let freeze = random_span(random, longest);
+            events.push((freeze.start, Event::Freeze(freeze.end)));
+            events.extend(random.one_in(2).then(|| (draw(random, freeze.start + SECOND..freeze.end), Event::Unfreeze)));
         }
         events.retain(|(at, _)| !outages.is_store_down(*at));
         events.sort_by_key(|(at, _)| *at);

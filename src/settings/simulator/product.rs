@@ -5,11 +5,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::Bug;
-use super::calendar::SECOND;
+use super::calendar::{DAY, SECOND};
 use super::crontab::{HOSTS, Job};
 use super::model::End;
 use super::plan::Tick;
-use crate::claim::{ClaimId, Entry};
+use crate::claim::{ClaimId, Entry, Limit};
 use crate::cli::{self, Cli};
 use crate::exit::ExitKind;
 use crate::history::{ALREADY_DONE, Cause, History, LogEntry, LogEvent, RunResult, keep_newest};
@@ -38,6 +38,8 @@ struct Process {
 pub(super) struct Outcome {
     pub(super) has_started: bool,
     pub(super) is_done: bool,
+    /// Whether the run found the key busy.
+    pub(super) is_blocked: bool,
     /// The warnings that the run printed, which cron would mail.
     pub(super) mail: Vec<String>,
 }
@@ -52,12 +54,14 @@ pub(super) struct Product<'a> {
     records: BTreeMap<String, OnceRecord>,
     log: History,
     holder: Option<Process>,
+    /// The claim of the last freeze, which may have expired.
+    freeze: Option<Entry>,
 }
 
 impl<'a> Product<'a> {
     pub(super) fn new(key: &'a str, bug: Option<Bug>) -> Self {
         let log = History::default();
-        Self { key, bug, lines: BTreeMap::new(), claims: 0, records: BTreeMap::new(), log, holder: None }
+        Self { key, bug, lines: BTreeMap::new(), claims: 0, records: BTreeMap::new(), log, holder: None, freeze: None }
     }
 
     fn has(&self, bug: Bug) -> bool {
@@ -72,7 +76,8 @@ impl<'a> Product<'a> {
     /// Resolves the job's command line, and returns its settings and warnings.
     fn settings(&mut self, job: &Job, tick: Tick<'_>) -> (RunSettings, Vec<String>) {
         let name = job.name.map(|name| format!("|--once-name={name}")).unwrap_or_default();
-        let line = format!("rlock|run|--url=redis://store|-k|{}|{}{name}|--|{PROGRAM}", self.key, tick.line.options);
+        let program = job.program.filter(|_| !self.has(Bug::ProgramNotLogged)).unwrap_or(PROGRAM);
+        let line = format!("rlock|run|--url=redis://store|-k|{}|{}{name}|--|{program}", self.key, tick.line.options);
         let cli = self.lines.entry(line).or_insert_with_key(|line| cli::parse(line.split('|')).expect(line));
         let file = File::parse(Path::new("config.toml"), "").unwrap();
         let Ok((settings, Task::Run(run))) = resolve(cli, file, Duration::from_millis(tick.launched)) else {
@@ -144,9 +149,12 @@ impl<'a> Product<'a> {
         let busy = LogEntry::finished(ExitKind::Busy, 0);
         let mut step = self.settle(&mut process, |attempt| attempt.before_lock(false), now);
         if !matches!(step, Step::Refuse(..)) {
-            if self.holder.is_some() {
-                self.log(&process, busy, now);
-                return Outcome { has_started: false, is_done: false, mail };
+            let cause = self.freeze_at(now).map(|_| Cause::Frozen);
+            if self.holder.is_some() || cause.is_some() {
+                if !self.has(Bug::SkipNotLogged) {
+                    self.log(&process, busy.with_cause(cause), now);
+                }
+                return Outcome { has_started: false, is_done: false, is_blocked: true, mail };
             }
             step = self.settle(&mut process, Attempt::under_lock, now);
         }
@@ -156,7 +164,7 @@ impl<'a> Product<'a> {
         mail.extend(ambiguities.map(|ambiguity| ambiguity.text()));
         let Some(record) = refusal else {
             self.holder = Some(process);
-            return Outcome { has_started: true, is_done: false, mail };
+            return Outcome { has_started: true, is_done: false, is_blocked: false, mail };
         };
         let skip = if record.done {
             LogEntry { outcome: Some(ALREADY_DONE.into()), ..busy }
@@ -165,7 +173,7 @@ impl<'a> Product<'a> {
             busy.with_cause(Some(Cause::NoAttemptsLeft))
         };
         self.log(&process, self.with_due(&process, skip, now), now);
-        Outcome { has_started: false, is_done: record.done, mail }
+        Outcome { has_started: false, is_done: record.done, is_blocked: false, mail }
     }
 
     fn with_due(&self, process: &Process, note: LogEntry, now: u64) -> LogEntry {
@@ -215,9 +223,35 @@ impl<'a> Product<'a> {
         }
     }
 
+    /// Freezes the key from `now` to `until`, or moves the end of its freeze there.
+    pub(super) fn freeze(&mut self, until: u64, now: u64) {
+        let owner = Owner { pid: Some(1), acquired: true, freeze: true, ..Owner::default() };
+        let id = self.next_id();
+        let claim = Entry {
+            id,
+            limit: Limit::EXCLUSIVE,
+            process: false,
+            token: 1,
+            since_ms: now,
+            until_ms: until,
+            ttl_ms: until - now,
+            metadata: owner.to_members(),
+        };
+        let left_ms = if self.has(Bug::FreezeNeverEnds) { 30 * DAY } else { until - now };
+        if !self.has(Bug::FreezeNotLogged) {
+            self.log.totals.add(LogEntry { at_ms: now, ..LogEntry::frozen(id, owner.to_members(), left_ms) }, true);
+        }
+        self.freeze = Some(claim);
+    }
+
+    fn freeze_at(&self, now: u64) -> Option<&Entry> {
+        self.freeze.as_ref().filter(|freeze| now < freeze.until_ms)
+    }
+
     fn lock(&self, now: u64) -> KeyView {
         let holder = self.holder.as_ref().filter(|_| !self.has(Bug::HolderNotSeen));
-        let holders = Vec::from_iter(holder.map(|holder| Entry { until_ms: now + TTL, ..holder.claim.clone() }));
+        let run = holder.map(|holder| Entry { until_ms: now + TTL, ..holder.claim.clone() });
+        let holders = Vec::from_iter(run.or_else(|| self.freeze_at(now).cloned()));
         KeyView::of(self.key, "", &KeyStatus { holders, now_ms: now, ..KeyStatus::default() })
     }
 

@@ -59,6 +59,7 @@ pub(super) struct World<'a> {
     product: Product<'a>,
     models: Vec<Model<'a>>,
     holder: Option<Holder>,
+    frozen_until: u64,
     /// For each job, the number of the last crontab edit that caused a warning.
     mailed_edits: Vec<Option<usize>>,
     /// The job's state and its number of possible problems at the previous status check.
@@ -87,6 +88,7 @@ impl<'a> World<'a> {
             product: Product::new(key, bug),
             models: jobs.iter().map(|_| Model::default()).collect(),
             holder: None,
+            frozen_until: 0,
             mailed_edits: vec![None; jobs.len()],
             last_look: None,
             events: Vec::new(),
@@ -96,6 +98,9 @@ impl<'a> World<'a> {
             match event {
                 Event::Tick(tick) => world.tick(tick),
                 Event::Retirement => world.retire(),
+                Event::Freeze(until) if world.holder.is_none() => world.freeze(until),
+                Event::Unfreeze if at < world.frozen_until => world.freeze(at),
+                Event::Freeze(_) | Event::Unfreeze => {}
             }
         }
         world.advance(END + DAY);
@@ -181,7 +186,7 @@ impl<'a> World<'a> {
         if job.is_service && self.holder.is_some() {
             self.end(End::Stopped);
         }
-        let is_free = self.holder.is_none();
+        let is_free = self.holder.is_none() && self.now >= self.frozen_until;
         let outcome = self.product.tick(job, tick, self.now);
         self.tally.ticks += 1;
         let verb = if outcome.has_started { "starts" } else { "skips" };
@@ -199,6 +204,9 @@ impl<'a> World<'a> {
             self.start(tick);
         } else {
             self.models[tick.job].on_skip(tick.line, tick.launched, outcome.is_done);
+            if let Some(holder) = self.holder.as_ref().filter(|_| outcome.is_blocked) {
+                self.models[holder.job].on_blocking();
+            }
         }
     }
 
@@ -214,7 +222,7 @@ impl<'a> World<'a> {
         let end = match self.random.below(100) {
             _ if host == 1 && self.broken.contains(&self.now) => End::Failed,
             0..4 => End::Failed,
-            4 => End::Stopped,
+            4 if self.jobs[job].program.is_none() => End::Stopped,
             _ => End::Succeeded,
         };
         let loss = self.outages.first(host, self.now..ends).map(|at| Holder { job, ends: at + TTL, end: End::Lost });
@@ -226,7 +234,17 @@ impl<'a> World<'a> {
         self.product.end(end, self.now);
         self.models[holder.job].on_end(end, self.now);
         self.models.iter_mut().for_each(Model::on_revival);
+        if end == End::Succeeded && self.jobs[holder.job].program.is_some() {
+            self.models.iter_mut().for_each(Model::on_other_program);
+        }
         self.trace(format!("{end:?}"));
+    }
+
+    fn freeze(&mut self, until: u64) {
+        self.frozen_until = until;
+        self.product.freeze(until, self.now);
+        self.models.iter_mut().for_each(|model| model.on_freeze(self.now..until));
+        self.trace(format!("frozen until {}", shown(until)));
     }
 
     fn retire(&mut self) {

@@ -153,6 +153,7 @@ fn totals(logs: &[&History], majority: usize, now_ms: u64) -> Totals {
     totals.last_success_ms = latest(&|own| if own.has_writer == has_writer { own.last_success_ms } else { None });
     totals.reader_success_ms = latest(&|own| own.reader_success_ms);
     totals.last_run_ms = latest(&|own| own.last_run_ms);
+    totals.blocked_ms = latest(&|own| own.blocked_ms);
     totals.last_hold_ms = logs.iter().filter_map(|log| log.totals.last_hold_ms).max();
     for log in logs {
         totals.merge_excuses(&log.totals);

@@ -140,6 +140,9 @@ do
       totals.already_done = (totals.already_done or 0) + 1
     else
       totals.runs[entry.result] = (totals.runs[entry.result] or 0) + 1
+      if entry.result == 'busy' and (not entry.cause or entry.cause == 'timed_out') then
+        totals.blocked_ms = now
+      end
     end
     if entry.cause == 'timed_out' then
       totals.timeouts = (totals.timeouts or 0) + 1
