@@ -29,8 +29,8 @@ pub enum MonitorArgs {
     /// RECENT shows the last ten runs: a check mark or + for a success, a cross or x for a failure, and a dot for a
     /// lock that was released.
     ///
-    /// Advice on each problem follows the table, on stderr. At a terminal, it is left out if the screen is too small for
-    /// both, unless you name a key.
+    /// Advice on each problem follows the table, on stderr. At a terminal, it is left out if the screen is too small
+    /// for both, unless you name a key.
     #[command(after_long_help = AFTER_STATUS)]
     Status {
         /// Include only these keys, or those that match these globs: * ? [a-z]

@@ -10,6 +10,7 @@ use super::jobs;
 use crate::clock::ms;
 use crate::exit::{Exit, ExitKind};
 use crate::health::{Failure, Health, JobState, MOST_AHEAD_MS};
+use crate::history::jobs::JobSchedule;
 use crate::history::{History, Retention, word};
 use crate::key::Key;
 use crate::registry;
@@ -241,7 +242,8 @@ impl CheckView {
         let of_key = if is_shared { log.totals.reader_success_ms } else { log.totals.last_success_ms };
         let troubled = health.troubled_jobs().into_iter().rev();
         let behind = troubled.filter(|job| job.success_ms < of_key && (job.is_shared || !is_shared));
-        let own: Vec<_> = behind.map(|job| (job.line.given_name().map(Into::into), job.success_ms)).collect();
+        let name = |line: &JobSchedule| line.given_name().unwrap_or("a job without a name").into();
+        let own: Vec<_> = behind.map(|job| (Some(name(&job.line)), job.success_ms)).collect();
         if own.is_empty() { vec![(None, of_key)] } else { own }
     }
 

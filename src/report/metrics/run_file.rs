@@ -1,5 +1,5 @@
-//! The file of `run --metrics`, or one for each job of each key in its directory. Each run replaces it, but carries over
-//! a failure until a success has followed.
+//! The file of `run --metrics`, or one for each job of each key in its directory. Each run replaces it, but carries
+//! over a failure until a success has followed.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};
@@ -261,7 +261,8 @@ mod tests {
             let keys = ["other", &key].map(|key| Key::parse(key).unwrap());
             let write = |old: &str, name: Option<&str>, health, is_shared| {
                 let name = name.map(Into::into);
-                MeasuredRun { name, author: Author::default(), health, is_shared, job: None, now_ms: 0 }.failures(old, &keys).0
+                let run = MeasuredRun { name, author: Author::default(), health, is_shared, job: None, now_ms: 0 };
+                run.failures(old, &keys).0
             };
             let name = name.as_deref();
             let old = format!("{junk}\n{}", write("", name, KnownHealth::FailedAt(at_ms), false));

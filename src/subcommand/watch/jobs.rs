@@ -36,7 +36,7 @@ impl WatchedJobs {
     fn change(&self, old: Option<&JobView>, new: &JobView) -> Option<JobView> {
         let before = |job: &RowView| old?.jobs.iter().find(|it| it.name == job.name);
         let mut news: Vec<_> = new.jobs.iter().filter(|job| self.is_news(before(job), job)).cloned().collect();
-        // A problem also ends if its job is retired or renamed, or if another job's success ends a manual run's failure.
+        // A problem also ends when its row is gone, as after `retire --job`.
         let is_gone = |job: &RowView| job.problem && new.jobs.iter().all(|it| it.name != job.name);
         if news.is_empty() && !old?.jobs.iter().any(is_gone) {
             return None;

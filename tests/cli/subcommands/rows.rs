@@ -84,7 +84,7 @@ fn each_named_job_has_a_row_and_the_json_a_line_for_the_key() {
     assert!(dump[..4] == ["job", "failing", "never", "x"] && dump[4].starts_with("dump: exit 1 on "), "{table}");
     assert!(migrate[..2] == ["job", "ok"] && migrate[2].ends_with(" ago") && migrate[3..] == ["+", "migrate"]);
     assert_eq!(other[..2], ["a", "ok"]);
-    assert_eq!(rows(&rlock(&fixture, "status -q").code(1).stdout), [dump.clone()]);
+    assert_eq!(rows(&rlock(&fixture, "status -q").code(1).stdout), [&dump[..]]);
 
     assert_eq!(states(&fixture), json!([["dump", "failing"], ["migrate", "ok"]]));
     let [job, other] = &rlock(&fixture, "status --json").json()[..] else { panic!("a line for each key") };
