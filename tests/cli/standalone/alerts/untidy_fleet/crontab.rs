@@ -22,6 +22,8 @@ pub(super) struct Line {
     owed_since: Option<u64>,
     /// Whether its last scheduled time on some host has passed without the work being done.
     is_troubled: bool,
+    /// The last scheduled time that followed one whose work was not done.
+    missed_until: Option<u64>,
 }
 
 /// Which options the lines of a fleet have.
@@ -38,7 +40,8 @@ impl Line {
         let limit = if style.has_limits { "--overdue-after 2h" } else { "" };
         let option = if style.has_only_once_per || random.one_in(2) { "--once-per" } else { "--expect" };
         let options = format!("{option} {cron} {limit}");
-        Self { hour, days, options, done: BTreeSet::new(), started: None, owed_since: None, is_troubled: false }
+        let done = BTreeSet::new();
+        Self { hour, days, options, done, started: None, owed_since: None, is_troubled: false, missed_until: None }
     }
 
     pub(super) fn options(&self) -> &str {
@@ -63,6 +66,9 @@ impl Line {
     /// A host's clock shows a scheduled time.
     pub(super) fn on_time(&mut self, local: u64) {
         self.is_troubled = true;
+        if self.owed_since.is_some_and(|since| since < local) {
+            self.missed_until = Some(local);
+        }
         if !self.is_done(local) {
             self.owed_since.get_or_insert(local);
         }
@@ -123,6 +129,11 @@ impl Job {
         let is_known = |line: &&Line| line.started >= Some(self.newest_start);
         let is_late = |line: &Line| line.owed_since.is_some_and(|since| now >= since + 2);
         self.has_failed || self.lines.iter().filter(is_known).any(is_late)
+    }
+
+    /// Whether a period without a success has ended in the last 24 hours.
+    pub(super) fn has_just_missed(&self, now: u64) -> bool {
+        self.lines.iter().filter_map(|line| line.missed_until).any(|until| now <= until + DAY)
     }
 
     /// Whether its owner would understand an alarm.

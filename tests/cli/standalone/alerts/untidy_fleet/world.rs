@@ -10,8 +10,8 @@ use super::crontab::{DAY, Job, Line, Style};
 use super::hosts::{Hosts, period_in};
 
 const HOURS: u64 = 42 * DAY;
-/// By this hour, cron has started each job's first line again after its second.
-const BOTH_LINES_KNOWN: u64 = 8 * DAY;
+/// By this hour, cron has started each of a job's lines again after the other.
+const BOTH_LINES_KNOWN: u64 = 15 * DAY;
 
 #[derive(Default)]
 pub(super) struct Tally {
@@ -214,7 +214,8 @@ impl<'a> World<'a> {
             return;
         }
         self.count("calm");
-        self.check(report["state"] != "overdue" || self.has_silent_removal, "false alarm");
+        let may_be_overdue = self.has_silent_removal || self.jobs.iter().any(|job| job.has_just_missed(self.now));
+        self.check(report["state"] != "overdue" || may_be_overdue, "false alarm");
         if is_problem {
             self.follow(advice_in(&report, "retire"));
             let rest = self.status();
@@ -231,6 +232,12 @@ impl<'a> World<'a> {
             let outputs = [0, 1].map(|_| self.hosts.enter(0, &command.replace("COMMAND", "echo ran")).stdout);
             self.check(outputs == ["ran\n", ""], "retry that did not run once");
             let start = period_in(command);
+            // A run for a past period leaves the present one as it is.
+            let is_past =
+                |it: &Value| it["command"] == command && it["text"].to_string().contains("only for that period");
+            if report["advice"].as_array().is_some_and(|advice| advice.iter().any(is_past)) {
+                continue;
+            }
             for job in &mut self.jobs {
                 if let Some(line) = job.lines.iter_mut().find(|line| line.fires_at(start)) {
                     line.on_done(start);
