@@ -1,4 +1,6 @@
 //! The rlock commands that messages suggest. Pasted into a shell, each reaches the store that this process uses.
+//!
+//! A command that changes something always names its store, since the shell may have another `RLOCK_URL`.
 
 mod missing_url;
 
@@ -7,18 +9,19 @@ use std::sync::{PoisonError, RwLock};
 pub(crate) use self::missing_url::for_missing_url;
 use crate::text::quoted;
 
-/// The store options to add to suggested commands. Global like the command line, since every layer builds messages.
-static STORE: RwLock<StoreChoice> = RwLock::new(StoreChoice {
-    variable: UrlVariable::Any,
-    options: Vec::new(),
-    switches: Vec::new(),
-    config_for_jobs: None,
-});
+/// The subcommands that change nothing. To keep messages short, they do not name a store that is this host's default.
+const ONLY_READING: [&str; 6] = ["doctor", "history", "inspect", "list", "stats", "status"];
 
-/// What another rlock needs, beyond the default config file, to use the same store.
+/// The store options to add to suggested commands. Global like the command line, since every layer builds messages.
+static STORE: RwLock<StoreChoice> = RwLock::new(StoreChoice::NONE);
+
+/// What another rlock needs to use the same store.
 #[derive(Debug)]
 pub(crate) struct StoreChoice {
-    pub(crate) variable: UrlVariable,
+    /// The store's URL, without a secret.
+    pub(crate) url: Option<String>,
+    /// Whether rlock uses this store without any option or variable.
+    pub(crate) is_default: bool,
     /// Long options and their values.
     pub(crate) options: Vec<(&'static str, String)>,
     /// Long options without a value.
@@ -27,31 +30,21 @@ pub(crate) struct StoreChoice {
     pub(crate) config_for_jobs: Option<String>,
 }
 
-/// How a suggested command must treat `RLOCK_URL`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum UrlVariable {
-    Any,
-    /// `RLOCK_URL` must be passed on: it names the store, and its value cannot be printed.
-    Set,
-    /// `RLOCK_URL` must be unset: it would override the config file that the options name.
-    Unset,
-}
-
 impl StoreChoice {
+    const NONE: Self =
+        Self { url: None, is_default: false, options: Vec::new(), switches: Vec::new(), config_for_jobs: None };
+
     /// Makes all suggested commands of this process use this store.
     pub(crate) fn install(self) {
         *STORE.write().unwrap_or_else(PoisonError::into_inner) = self;
     }
 
     /// Builds a shell command from `rlock`, the `subcommand` with any options, this store's options and the `operands`.
-    pub(crate) fn command(&self, subcommand: &str, operands: &[&str]) -> String {
-        let prefix = match self.variable {
-            UrlVariable::Any => "",
-            // If the variable is unset, this passes an empty URL, which rlock refuses instead of using another store.
-            UrlVariable::Set => r#"RLOCK_URL="$RLOCK_URL" "#,
-            UrlVariable::Unset => "env -u RLOCK_URL ",
-        };
-        let mut words = vec![format!("{prefix}rlock {subcommand}")];
+    fn command(&self, subcommand: &str, operands: &[&str]) -> String {
+        let only_reads = subcommand.split(' ').next().is_some_and(|name| ONLY_READING.contains(&name));
+        let url = self.url.as_ref().filter(|_| !(self.is_default && only_reads));
+        let mut words = vec![format!("rlock {subcommand}")];
+        words.extend(url.map(|url| format!("--url {}", quoted(url))));
         words.extend(self.options.iter().map(|(name, value)| format!("--{name} {}", quoted(value))));
         words.extend(self.switches.iter().map(|name| format!("--{name}")));
         words.extend(operands.iter().any(|operand| operand.starts_with('-')).then(|| "--".to_owned()));
@@ -70,4 +63,9 @@ pub(crate) fn command_with_config(subcommand: &str, operands: &[&str]) -> String
     let store = STORE.read().unwrap_or_else(PoisonError::into_inner);
     let config = store.config_for_jobs.as_ref().map(|file| format!(" --config {}", quoted(file)));
     store.command(&format!("{subcommand}{}", config.unwrap_or_default()), operands)
+}
+
+/// Like [`command`], for this user's local store.
+pub(crate) fn local_command(subcommand: &str, operands: &[&str]) -> String {
+    StoreChoice { url: Some("local:".into()), ..StoreChoice::NONE }.command(subcommand, operands)
 }

@@ -38,7 +38,8 @@ pub struct Global {
     /// its group share the locks: see "The local store" in rlock-stores(7).
     ///
     /// Put a password in RLOCK_URL or the config file (SCHEME://USER:PASSWORD@HOST), or use --password-file. This option
-    /// rejects passwords, because every user of the host can read a command line.
+    /// rejects passwords, because every user of the host can read a command line. In the commands that rlock suggests,
+    /// SCHEME://***@HOST stands for the URL in RLOCK_URL or the config file, if that names the same store.
     ///
     /// For a quorum of 3, 5 or more independent Redis servers, repeat --url, or put spaces between the URLs. After a
     /// server starts, its vote does not count for 5 minutes. To change this time, add ?quorum-max-ttl=DUR to a URL; see

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::{History, LogEntry, LogEvent, word};
+use super::{History, LOSS, LogEntry, LogEvent, word};
 use crate::claim::ClaimId;
 use crate::exit::ExitKind;
 
@@ -33,6 +33,11 @@ impl LogEntry {
     /// Whether this is a run's own report of a lost lease, or its keeper's report that rlock was killed.
     pub(crate) fn reports_loss(&self) -> bool {
         self.outcome == Some(word(ExitKind::Lost))
+    }
+
+    /// Gives a reboot as the reason for which the run of this entry has lost its lease.
+    pub(crate) fn note_reboot(&mut self) {
+        self.unknown.insert(LOSS.into(), "the host has rebooted".into());
     }
 }
 

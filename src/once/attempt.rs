@@ -316,7 +316,13 @@ impl Attempt {
             }
         }
         let after = key.record(&record.id).map(OnceRecord::rank).unwrap_or_default();
-        let job = JobNote { after, under: key.adopted, spelling: key.spelling.clone(), ..self.note.clone() };
+        let job = JobNote {
+            after,
+            under: key.adopted,
+            spelling: key.spelling.clone(),
+            most_attempts: self.once.attempts,
+            ..self.note.clone()
+        };
         OnceRecord { job: Some(job), ..record }
     }
 

@@ -86,6 +86,9 @@ pub struct JobNote {
     /// How the job writes this record's key, on a store that accepts several spellings.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) spelling: Option<String>,
+    /// The `--attempts` of the run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) most_attempts: Option<u32>,
 }
 
 /// Whether a record belongs to the same job as a run.
@@ -113,6 +116,7 @@ impl JobNote {
             timeless: None,
             schedule: None,
             spelling: None,
+            most_attempts: None,
         }
     }
 

@@ -1,21 +1,20 @@
 //! What makes runs on a key wait, or refuses them: the reason, the end, and the command that clears it.
 
+mod once;
+
 use std::time::Duration;
 
 use serde::Serialize;
 
 use super::Owner;
-use super::job::{self, USUAL_OPTIONS};
-use super::phrases::{MOST_SHOWN, and_more, brief_id, held_by, now_advice};
+use super::phrases::{MOST_SHOWN, held_by, now_advice};
+use crate::claim::Entry;
 use crate::clock::ms;
 use crate::history::History;
 use crate::key::Key;
 use crate::lock::inherited::ClaimList;
-use crate::once::job::StoredId;
-use crate::once::period::is_period;
-use crate::once::{self, OnceRecord};
 use crate::settings::Configured;
-use crate::store::{ForeignKind, KeyStatus, Obstacle, glob};
+use crate::store::{ForeignKind, KeyStatus, Obstacle};
 use crate::suggestion;
 use crate::text::{escape, instant, quoted, short_ms, shown};
 
@@ -92,9 +91,34 @@ impl Blocks<'_> {
         suggestion::command(&format!("run --key={} {options}", quoted(self.key)), &[]) + " -- COMMAND"
     }
 
-    /// Describes the key's holder, or else its first waiter. `by_hand` is the command to suggest for deleting another
-    /// program's value that rlock will not remove.
-    pub(crate) fn lock(&self, by_hand: Option<String>) -> Option<BlockView> {
+    /// Describes each holder of the key, or else its first waiter. `by_hand` is the command to suggest for deleting
+    /// another program's value that rlock will not remove.
+    pub(crate) fn lock(&self, by_hand: Option<String>) -> Vec<BlockView> {
+        if self.status.holders.len() < 2 || self.status.foreign.is_some() {
+            return Vec::from_iter(self.whole_lock(by_hand));
+        }
+        self.status.holders.iter().map(|held| self.one_holder(held)).collect()
+    }
+
+    /// Describes one of several holders, with a command that leaves the others alone.
+    fn one_holder(&self, held: &Entry) -> BlockView {
+        let owner = Owner::from_members(&held.metadata);
+        let who = format!("{} for {}", owner.shown(), short_ms(self.status.now_ms.saturating_sub(held.since_ms)));
+        let command = suggestion::command(&format!("force-release --claim {}", held.id), &[self.key]);
+        let left = self.left_until(held.until_ms);
+        let note = if self.status.revoked.contains(&held.id) {
+            let end = short_ms(ms(left));
+            format!("{who} was told to stop, and its lease ends in {end}; {}", now_advice([owner]))
+        } else {
+            format!("to stop only {who}:")
+        };
+        BlockView {
+            note: Some(note),
+            ..self.view(BlockKind::Holder, format!("held by {who}"), Some(left), Some(command))
+        }
+    }
+
+    fn whole_lock(&self, by_hand: Option<String>) -> Option<BlockView> {
         let status = self.status;
         let force = |options: &str| Some(suggestion::command(&format!("force-release{options}"), &[self.key]));
         if let Some(found) = &status.foreign {
@@ -116,7 +140,7 @@ impl Blocks<'_> {
         ))
     }
 
-    /// Says how the `block` of the holders ends, if all of them were told to stop and force-release would only wait.
+    /// Says how the `block` of the only holder ends, if that was told to stop and force-release would only wait.
     fn after_revocation(&self, block: &BlockView) -> Option<String> {
         let KeyStatus { holders, revoked, .. } = self.status;
         if self.release().is_some() || !holders.iter().all(|held| revoked.contains(&held.id)) {
@@ -157,56 +181,5 @@ impl Blocks<'_> {
                 self.view(BlockKind::Build, reason, *left, Some(self.run_with("--supersede=N --again")))
             }
         })
-    }
-
-    /// Describes the `--once` IDs that are done or, if `done` is false, that have attempts without a success. Ignores
-    /// attempts in past periods, which no scheduled run requests again.
-    pub(crate) fn once(&self, records: &[OnceRecord], done: bool) -> Option<BlockView> {
-        let is_over = |record: &OnceRecord| record.period_ends_ms().is_some_and(|end| end <= self.status.now_ms);
-        let alike = records.iter().filter(|record| record.done == done && (done || !is_over(record)));
-        let last = alike.clone().max_by_key(|record| record.at_ms)?;
-        let stored = StoredId::parse(&last.id);
-        let others = alike.count() - 1;
-        let ids = brief_id(stored) + &and_more(others) + if others > 0 { " (listed with -v)" } else { "" };
-        let (kind, what, (note, command)) = if done {
-            (BlockKind::Done, "--once with an ID that is done", self.repeat(last))
-        } else {
-            (BlockKind::Attempts, "--attempts, if an ID without a success has used them up", self.retry(last))
-        };
-        let changed_ms = records.iter().map(|record| record.at_ms).max()?;
-        let period_ends_ms = if is_over(last) { None } else { last.period_ends_ms() };
-        let left = self.left_until(period_ends_ms.unwrap_or(changed_ms.saturating_add(ms(once::KEPT_FOR))));
-        Some(BlockView { note: Some(note), ..self.view(kind, format!("{what}: {ids}"), Some(left), Some(command)) })
-    }
-
-    /// The text and the command that repeat the work of a `record` that is done.
-    fn repeat(&self, record: &OnceRecord) -> (String, String) {
-        let stored = StoredId::parse(&record.id);
-        let other_keys = if record.job.as_ref().is_some_and(|job| job.key_count > 1) { "--key=OTHER... " } else { "" };
-        let name = stored.name.map(|name| format!(" --name={}", quoted(name))).unwrap_or_default();
-        let text = format!("the bypass repeats finished work (for a missed run, see: {})", self.status_command());
-        (text, self.run_with(&format!("{other_keys}--once={}{name} --again", quoted(stored.id))))
-    }
-
-    /// The text and the command that retry the ID of a `record` without a success.
-    fn retry(&self, record: &OnceRecord) -> (String, String) {
-        let StoredId { id, name, .. } = StoredId::parse(&record.id);
-        let effect = if is_period(id) {
-            "replaces any later run of that period, and is a further run once that is over"
-        } else {
-            "runs nothing once the ID is done"
-        };
-        let has_later_success = self.log.totals.last_success_ms > Some(record.at_ms);
-        let caution =
-            if has_later_success { "; another run has succeeded since, and may have done this work" } else { "" };
-        if let Some(command) = job::retry(self.key, self.log, self.configured, record) {
-            return (format!("the retry {effect}{caution}; add {USUAL_OPTIONS}"), command);
-        }
-        let own = format!("a run with all the job's keys and {} {effect}", job::options_of(name, id));
-        (format!("follow status; if it has no advice, {own}{caution}"), self.status_command())
-    }
-
-    fn status_command(&self) -> String {
-        suggestion::command_with_config("status", &[&glob::escaped(self.key)])
     }
 }

@@ -23,12 +23,12 @@ pub(super) fn host(owner: Owner) -> String {
 
 /// Describes a failed `run` of `log`, as in `exit 2 on web3: No space left on device`.
 pub(super) fn cause(run: &LogEntry, log: &History) -> String {
-    text(run, log, Explanation::of(run, log), "")
+    text(run, log, Explanation::of_failure(run, log), "")
 }
 
 /// Like [`cause`], but also says if the run's ID has no attempts left.
 pub(super) fn describe(run: &LogEntry, log: &History) -> String {
-    text(run, log, Explanation::of(run, log), &attempts_remark(run, log))
+    text(run, log, Explanation::of_failure(run, log), &attempts_remark(run, log))
 }
 
 /// Like [`describe`], for a metric's label. Alert rules match its words, so it has no [`Explanation`].

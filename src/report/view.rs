@@ -66,6 +66,10 @@ pub struct KeyView {
     pub(crate) blocks: Vec<BlockView>,
     /// In inspect of a free key: when, where and how a run has failed, unless a success has followed.
     pub(crate) failure: Option<String>,
+    /// From `inspect`: a message for each host on which a job keeps failing, although it succeeds on others.
+    pub(crate) failing_hosts: Vec<String>,
+    /// From `inspect`: a message for each time zone in which a job's schedule counts, with the hosts that use it.
+    pub(crate) zones: Vec<String>,
     /// From `inspect`: true if the server says that it is a replica, which grants no locks.
     pub(crate) replica: bool,
     /// Whose keys these are, if the store keeps them per user.
@@ -350,6 +354,8 @@ impl KeyView {
             servers: status.servers.iter().map(ServerView::new).collect(),
             blocks: Vec::new(),
             failure: None,
+            failing_hosts: Vec::new(),
+            zones: Vec::new(),
             replica: false,
             whose: status.whose.clone(),
             is_unordered: status.is_unordered,
@@ -375,6 +381,7 @@ impl KeyView {
         if let Some(failure) = &self.failure {
             line("failed", failure);
         }
+        self.failing_hosts.iter().for_each(|host| line("failing", host));
 
         if let Some(limit) = self.limit.map(Limit::of) {
             let count = if limit.is_exclusive() { String::new() } else { format!(", {} holding", self.holders.len()) };
@@ -409,6 +416,7 @@ impl KeyView {
         for once in latest.chain(&self.ids) {
             line(if once.done { "done" } else { "started" }, &once.line());
         }
+        self.zones.iter().for_each(|zone| line("zone", zone));
         self.facts.iter().for_each(|(name, text)| line(name, &escape(text)));
         self.servers.iter().for_each(|server| line("server", &server.line));
         self.blocks.iter().for_each(|block| block.lines(&mut line));

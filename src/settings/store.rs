@@ -1,9 +1,11 @@
 //! Resolves the options that select and reach the store.
 
-use std::ffi::OsStr;
-use std::path::{self, Path};
+mod choice;
+mod login;
+
 use std::time::Duration;
 
+pub(super) use self::choice::choice;
 use super::given::Given;
 use super::password::{self, Password};
 use super::sources::Sources;
@@ -12,9 +14,8 @@ use crate::cli::{Cli, Global, TaskArgs};
 use crate::exit::{Error, ExitKind};
 use crate::net::password_command::PasswordCommand;
 use crate::net::tls::TlsFiles;
-use crate::registry::{self, Url};
+use crate::registry::Url;
 use crate::store::{Access, ClientSettings, Options};
-use crate::suggestion::{StoreChoice, UrlVariable};
 use crate::text::{placeholder, stray};
 use crate::timing;
 
@@ -92,7 +93,7 @@ fn fall_back(client: &ClientSettings, url: &Url, options: &mut Options, access: 
 
 pub(super) fn given_url<'a>(global: &'a Global, sources: &'a Sources) -> Option<Given<'a>> {
     let given = global.url.as_ref().map(|url| Given::global(table::URL.name(), url, global.url_from_environment));
-    given.or_else(|| sources.in_file(table::URL))
+    given.map(|given| login::revealed(&given, sources).unwrap_or(given)).or_else(|| sources.in_file(table::URL))
 }
 
 fn recovery_grace(global: &Global, sources: &Sources) -> Result<Option<Duration>, Error> {
@@ -108,6 +109,13 @@ fn url(given: &Given<'_>, from_environment: bool) -> Result<Url, Error> {
     if given.checked(LONGEST_URL)?.is_empty() {
         let or = if from_environment { ", or unset it to use the file" } else { "" };
         return Err(given.error(&format!("is empty; give a URL, as in redis://db1{or}")));
+    }
+    if login::is_hidden(text) {
+        return Err(ExitKind::Config.error(format!(
+            "{} has *** for its login, but neither RLOCK_URL nor the config file has a login for that store; set \
+             RLOCK_URL to its whole URL",
+            given.name
+        )));
     }
     let url = Url::parse(text).map_err(|why| {
         let why = stray(text).map(|what| format!("{what}; remove it")).or_else(|| wrong_variable(text)).unwrap_or(why);
@@ -139,45 +147,4 @@ fn wrong_variable(url: &str) -> Option<String> {
         return None;
     };
     Some(why.into())
-}
-
-/// Returns the options that a suggested rlock command needs to reach the same store. Settings from the environment are
-/// included, because the user's shell lacks the variables of a crontab or a service.
-pub(super) fn choice(global: &Global, sources: &Sources) -> StoreChoice {
-    let url = global.url.as_deref().map(OsStr::to_string_lossy);
-    let config = global.config.as_ref().filter(|path| *path != Path::new(super::DEFAULT_PATH));
-    let variable = match &url {
-        // Hide a URL with a secret only if it comes from the environment. Every user can read `--url` anyway.
-        Some(url) if global.url_from_environment && may_have_secret(url) => UrlVariable::Set,
-        None if config.is_some() => UrlVariable::Unset,
-        _ => UrlVariable::Any,
-    };
-    let mut access_settings = table::FOR_TLS.iter().chain(table::FOR_PASSWORD);
-    let has_access_settings = access_settings.any(|setting| sources.in_file(setting).is_some());
-    let (for_store, for_jobs) = if url.is_none() || has_access_settings { (config, None) } else { (None, config) };
-    let files = [
-        ("config", for_store),
-        ("password-file", global.password_file.as_ref()),
-        ("tls-ca", global.tls_ca.as_ref()),
-        ("tls-cert", global.tls_cert.as_ref()),
-        ("tls-key", global.tls_key.as_ref()),
-    ];
-    let absolute = |file: &Path| path::absolute(file).as_deref().unwrap_or(file).to_string_lossy().into_owned();
-    let url = if variable == UrlVariable::Set { None } else { url };
-    let mut options = Vec::from_iter(url.map(|url| ("url", registry::with_address(&url).unwrap_or(url.into_owned()))));
-    options.extend(files.into_iter().filter_map(|(name, file)| Some((name, absolute(file?)))));
-    options.extend(global.tls_server_name.clone().map(|name| ("tls-server-name", name)));
-    // Print a placeholder for the password command: it may contain a secret, and messages end up in logs.
-    options.extend(global.password_command.as_ref().map(|_| ("password-command", "CMD".into())));
-    StoreChoice {
-        variable,
-        options,
-        config_for_jobs: for_jobs.map(|file| absolute(file)),
-        switches: Vec::from_iter(global.tls_insecure.then_some("tls-insecure")),
-    }
-}
-
-/// Whether `url` may contain a secret. A user name counts, because it may be a misplaced password.
-fn may_have_secret(url: &str) -> bool {
-    url.contains('@') || url.split(['?', '&']).skip(1).any(|parameter| parameter.contains("pass"))
 }

@@ -6,6 +6,7 @@ use std::path::Path;
 use nix::unistd::{gethostname, getpgrp, tcgetpgrp};
 
 use super::sources::Sources;
+use super::zone::Zone;
 use super::{StoreSettings, given, jobs, table};
 use crate::cli::{Cli, Global, TaskArgs};
 use crate::clock::wall_ms;
@@ -37,7 +38,7 @@ pub(crate) fn header(config: Option<&Path>) {
     });
 }
 
-/// Traces the store and the job's settings from the config file, each with its source.
+/// Traces the store, the job's settings from the config file and the zone of its schedule, each with its source.
 pub(super) fn settings(global: &Global, store: &StoreSettings, sources: &Sources) {
     if !trace::is_on() {
         return;
@@ -56,5 +57,10 @@ pub(super) fn settings(global: &Global, store: &StoreSettings, sources: &Sources
         if !table::named(&name).is_some_and(|setting| jobs::is_overridden(setting, &global.given)) {
             trace::step(|| format!("setting {name} = {value}, from {place}"));
         }
+    }
+
+    let schedules: [&table::SettingSpec; 2] = [table::ONCE_PER, table::EXPECT];
+    if schedules.iter().any(|it| sources.in_file(it).is_some() || global.given.iter().any(|name| name == it.name())) {
+        trace::step(|| format!("time zone {}", Zone::local().described()));
     }
 }

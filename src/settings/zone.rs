@@ -10,13 +10,13 @@ use std::path::Path;
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use jiff::{Timestamp, ZonedDateTime};
 
 use crate::cli::TaskArgs;
 use crate::exit::{Error, ExitKind};
-use crate::file;
 use crate::text::{short, shown};
+use crate::{clock, file};
 
 const HOST_ZONE: &str = "/etc/localtime";
 const FOLDERS: [&str; 3] = ["/usr/share/zoneinfo", "/share/zoneinfo", "/etc/zoneinfo"];
@@ -104,6 +104,13 @@ impl Zone {
             let minutes = east.abs() / 60;
             format!("LOC{}{}:{:02}", if east > 0 { "-" } else { "" }, minutes / 60, minutes % 60)
         })
+    }
+
+    /// Names the zone at present, and its source, as in `CET (+01:00), from TZ=Europe/Berlin`.
+    pub(super) fn described(&self) -> String {
+        let Some(rules) = self.rules.clone() else { return format!("UTC, since {} is not known here", self.source) };
+        let now = Timestamp::UNIX_EPOCH.checked_add(clock::wall()).unwrap_or(Timestamp::MAX);
+        format!("{}, from {}", ZonedDateTime::new(now, rules).strftime("%Z (%:z)"), self.source)
     }
 
     /// Returns the zone that `TZ` names, or else the host's zone.

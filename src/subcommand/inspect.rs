@@ -11,7 +11,7 @@ use crate::history::{History, MOST_ENTRIES};
 use crate::key::Key;
 use crate::report::blocks::Blocks;
 use crate::report::table::wrapped;
-use crate::report::{KeyView, Notice, OnceView, PauseNotice, PausedView, RunNotice, Screen, job};
+use crate::report::{KeyView, Notice, OnceView, PauseNotice, PausedView, RunNotice, Screen, hosts, job};
 use crate::settings::{Audit, Settings, StoreSettings};
 use crate::store::StoreErrorKind::Config;
 use crate::store::{Backend, KeyStatus, Obstacle, StoreError};
@@ -69,18 +69,22 @@ pub(super) fn full_view(
 ) -> KeyView {
     let mut view = KeyView::of(key.as_str(), &store.name(), status);
     view.paused = paused(store, key, status);
-    add_from_log(store, key, status, &mut view);
+    let needs_all = view.holders.iter().any(|holder| holder.revoked || holder.who.ci_job.is_some());
+    let log = read_log(store, key, if needs_all { MOST_ENTRIES } else { job::RECENT_ENTRIES });
+    add_from_log(&log, status, &mut view);
 
     let deadline = || BootInstant::now() + timing::LONGEST_TRY;
     let records = once::current(store.once_records(key, deadline()).inspect_err(&mut warn).unwrap_or_default());
     let obstacles = store.obstacles(key, deadline()).inspect_err(&mut warn).unwrap_or_default();
     view.replica = obstacles.iter().any(|obstacle| matches!(obstacle, Obstacle::Replica));
 
-    let needs_log = view.free || records.iter().any(|record| !record.done);
-    let log = if needs_log { recent_log(store, key) } else { History::default() };
+    let configured = &audit.configured_for_retry(key);
     if view.free {
         view.failure = job::last_failure(&log);
     }
+    let health = job::health(&log, Some(&view), configured);
+    view.failing_hosts = hosts::failing(&health, &log);
+    view.zones = hosts::zones(&health, &log, &status.holders);
 
     (view.done, view.started) = OnceView::latest(&records);
     if is_verbose {
@@ -88,10 +92,10 @@ pub(super) fn full_view(
         view.ids = records.iter().map(OnceView::new).collect();
     }
 
-    let blocks = Blocks { key: key.as_str(), status, log: &log, configured: &audit.configured_for_retry(key) };
+    let blocks = Blocks { key: key.as_str(), status, log: &log, configured };
     view.blocks.extend(blocks.lock(settings.url.removal_command(key.as_str(), &settings.options)));
     view.blocks.extend(obstacles.iter().filter_map(|obstacle| blocks.obstacle(obstacle)));
-    view.blocks.extend([true, false].into_iter().filter_map(|done| blocks.once(&records, done)));
+    view.blocks.extend(blocks.once(&records));
     view
 }
 
@@ -122,26 +126,17 @@ fn wrapped_command(line: &str, width: usize) -> String {
     text + "\n"
 }
 
-/// Reads the end of the key's log, which is empty if it cannot be read.
-fn recent_log(store: &mut dyn Backend, key: &Key) -> History {
-    let logs = store.history(slice::from_ref(key), job::RECENT_ENTRIES, BootInstant::now() + timing::LONGEST_TRY);
+/// Reads the `newest` entries of the key's log, which is empty if it cannot be read.
+fn read_log(store: &mut dyn Backend, key: &Key, newest: usize) -> History {
+    let logs = store.history(slice::from_ref(key), newest, BootInstant::now() + timing::LONGEST_TRY);
     logs.unwrap_or_default().pop().unwrap_or_default()
 }
 
-/// Adds who has told a holder to stop, when and why, and why a lock outlives its command or CI job, if the log can be
-/// read.
-fn add_from_log(store: &mut dyn Backend, key: &Key, status: &KeyStatus, view: &mut KeyView) {
-    let needs_all = view.holders.iter().any(|holder| holder.revoked || holder.who.ci_job.is_some());
-    if !needs_all && !view.holders.iter().any(|holder| holder.process) {
-        return;
-    }
-    let newest = if needs_all { MOST_ENTRIES } else { job::RECENT_ENTRIES };
-    let logs = store.history(slice::from_ref(key), newest, BootInstant::now() + timing::LONGEST_TRY);
+/// Adds who has told a holder to stop, when and why, and why a lock outlives its command or CI job.
+fn add_from_log(log: &History, status: &KeyStatus, view: &mut KeyView) {
     for (holder, held) in view.holders.iter_mut().zip(&status.holders) {
-        let metadata = holder.who.to_members();
-        holder.outlived =
-            logs.iter().flatten().find_map(|log| log.why_outlived(holder.claim, &metadata)).map(Into::into);
-        if let Some(entry) = logs.iter().flatten().find_map(|log| log.revocation(holder.claim)) {
+        holder.outlived = log.why_outlived(holder.claim, &holder.who.to_members()).map(Into::into);
+        if let Some(entry) = log.revocation(holder.claim) {
             holder.add_revocation(entry, held, status.now_ms);
         }
     }

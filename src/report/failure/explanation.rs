@@ -37,6 +37,11 @@ impl Explanation {
         }
     }
 
+    /// Like [`Self::of`], and also explains a run that has passed a signal to stop on to its command.
+    pub(super) fn of_failure(run: &LogEntry, log: &History) -> Option<Self> {
+        Self::of(run, log).or_else(|| run.was_told_to_stop().then(|| Self::plain("told to stop")))
+    }
+
     fn plain(what: &'static str) -> Self {
         Self { what, why: None }
     }
@@ -47,7 +52,7 @@ impl Explanation {
 
     fn of_loss(run: &LogEntry, log: &History) -> Self {
         let report = log.loss_report(run);
-        let reason = report.and_then(LogEntry::loss);
+        let reason = report.unwrap_or(run).loss();
         if reason == Some(FORCE_RELEASED) || has_revocation(run, log) {
             return Self::plain(FORCE_RELEASED);
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::report::Owner;
 use crate::report::phrases::{held_until_done, inspect_hint, ticked};
 use crate::store::{ForeignKind, KeyStatus};
-use crate::suggestion::{self, StoreChoice, UrlVariable};
+use crate::suggestion;
 use crate::text::{abridged, fitted, short, shown};
 
 const LIMIT: &str = "(--wait sets a limit)";
@@ -29,15 +29,7 @@ pub(super) fn busy(key: &str, held: &KeyStatus, waited: Option<Duration>, queue:
         waited.map(|waited| format!("gave up after {} of waiting (--wait), ", short(waited))).unwrap_or_default();
     let hint = match queue {
         BusyIn::Store => inspect_hint(key),
-        BusyIn::LocalFirst => {
-            let local = StoreChoice {
-                variable: UrlVariable::Any,
-                options: vec![("url", "local:".into())],
-                switches: Vec::new(),
-                config_for_jobs: None,
-            };
-            format!("--local-first; see: {}", local.command("inspect", &[key]))
-        }
+        BusyIn::LocalFirst => format!("--local-first; see: {}", suggestion::local_command("inspect", &[key])),
         BusyIn::Turns => "runs inside one lock take turns; see: man rlock-locks, Nested runs".into(),
     };
     format!("{}; {waited}not run ({hint})", is_held(key, held))

@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use super::Reporter;
+use crate::ci;
 use crate::key::Key;
 use crate::lock::claimant::PrecheckResult;
 use crate::lock::member::MemberId;
@@ -71,7 +72,9 @@ impl Reporter {
 
         // On a terminal, explain the skip even with `--skip`: somebody is probably trying a crontab line by hand.
         let quiet = self.logger.output().quiet;
-        let is_watched = io::stderr().is_terminal() && (quiet < 2 || run.is_skip());
+        // The same goes for an ID in CI: the job may be a rollback, and its log is all that anybody will see.
+        let is_id_in_ci = run.once.as_ref().is_some_and(|once| once.rule.is_none()) && ci::System::detect().is_some();
+        let is_watched = (io::stderr().is_terminal() || is_id_in_ci) && (quiet < 2 || run.is_skip());
         // With `--supersede`, explain a skip for a finished ID too: another deploy may have replaced that ID's deploy.
         let is_deploy = run.supersede && quiet == 0;
 

@@ -1,13 +1,14 @@
 //! A key's log: one file in `logs`, so that it outlives the key's directory.
 //!
 //! The first line has the size at which the file is next compacted, and the retention limits of its last writer. The
-//! second is a [`ParsedLog`], and each further line an entry. A writer, which has the key's directory locked, only
-//! appends. Readers compute the key's run counters, and take the lock only to see whether an unfinished run still holds
-//! the key.
+//! second is a [`ParsedLog`], and each further line an entry or the note of a boot. A writer, which has the key's
+//! directory locked, only appends. Readers compute the key's run counters, and take the lock only to see whether an
+//! unfinished run still holds the key.
 //!
 //! Counting depends on the order of the entries, so they are appended before the next holder is woken. Compaction takes
 //! far longer than any operation, so it comes afterwards, and needs the lock only to replace the file.
 
+mod boots;
 pub(super) mod mirror;
 mod retention;
 
@@ -59,6 +60,9 @@ struct ParsedLog {
     totals: Totals,
     /// The grant entry of each run whose end is not in the log yet.
     open: BTreeMap<ClaimId, LogEntry>,
+    /// The boot in which each of those runs got its grant.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    boots: BTreeMap<ClaimId, String>,
     entries: Vec<LogEntry>,
 }
 
@@ -78,7 +82,14 @@ impl ParsedLog {
         let mut log: Self = lines.nth(1).and_then(|line| serde_json::from_slice(line).ok()).unwrap_or_default();
         // Version 0.2.0 does not store failures with the key's run counters, so collect them from the log entries.
         log.totals.keep_failures(&log.entries);
-        lines.filter_map(|line| serde_json::from_slice(line).ok()).for_each(|entry| log.add(entry));
+        for line in lines {
+            if line.starts_with(b"[") {
+                serde_json::from_slice(line).into_iter().for_each(|note| log.add_boot(note));
+            } else if let Ok(entry) = serde_json::from_slice(line) {
+                log.add(entry);
+            }
+        }
+        log.end_earlier_boots();
         let oldest_ms = wall_ms().saturating_sub(ms(retention.age));
         log.entries.retain(|entry| entry.at_ms >= oldest_ms);
         log.totals.forget_failures_before(oldest_ms);
@@ -199,6 +210,10 @@ pub(super) fn append(
     let at_ms = wall_ms();
     let mut lines = Vec::with_capacity(1024);
     for entry in entries {
+        if let Some(note) = boots::note_for(&entry) {
+            lines.push(b'\n');
+            serde_json::to_writer(&mut lines, &note)?;
+        }
         // The newline comes first, so that a torn write spoils only its own entry.
         lines.push(b'\n');
         serde_json::to_writer(&mut lines, &LogEntry { at_ms, ..entry })?;

@@ -51,6 +51,40 @@ fn roots_records_and_log_survive_a_reboot_and_its_locks_stay_in_run() {
 
 #[test]
 #[ignore = "needs root"]
+fn a_run_that_a_reboot_has_ended_says_so() {
+    // `crash` kills the keeper and rlock, which cannot log anything since it is stopped.
+    let script = r#"
+        crash() { $as ./rlock run -k $1 --name dump -c 'k=$PPID; r=$(cut -d" " -f4 /proc/$k/stat)
+                                                        kill -STOP $r $k; kill -9 $r $k'; }
+        says() { for line in "status $1" "inspect $1" "history $1"; do
+                     $as ./rlock $line 2>&1 | grep -q 'the host has rebooted' && printf y || printf n; done; echo; }
+        for as in '' as_tom; do
+            crash killed; says killed; crash job; reboot; says job
+            $as ./rlock run -k job --name other true; says job
+        done"#;
+    let (out, err) = on_host(script);
+    assert_eq!(out, "nnn\nyyy\nyyy\n".repeat(2), "{err}");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn advice_names_the_default_store_and_that_of_the_default_config_file() {
+    let (out, err) = on_host(
+        r#"unset RLOCK_URL RLOCK_CONFIG; mkdir etc; cp /etc/passwd /etc/group etc; mount --bind etc /etc
+           PATH=$PWD:$PATH
+           retry() {
+               rlock run -k job --once v1 false
+               line=$(rlock status 2>&1 | sed -n 's/^ *\(rlock run .*\)COMMAND$/\1 false/p')
+               RLOCK_URL=local:$PWD/other sh -c "$line"; rlock inspect job | grep -c 'v1, attempt 2'
+           }
+           retry; mkdir etc/rlock; echo "url = 'local:$PWD/own'" > etc/rlock/config.toml; retry
+           test -e other || echo untouched"#,
+    );
+    assert_eq!(out, "1\n1\nuntouched\n", "{err}");
+}
+
+#[test]
+#[ignore = "needs root"]
 fn records_that_will_not_last_still_count_and_are_warned_of() {
     let run = "./rlock run -k job true; for n in 1 2; do ./rlock run -k job --skip --once=a echo ran; done";
     let image = "mkdir low up work; mount -t tmpfs none up; mkdir up/a up/b

@@ -42,7 +42,39 @@ fn a_suggestion_names_the_store_wherever_that_came_from() {
     let line = suggested(busy(&[]).env("RLOCK_URL", &secret));
     assert!(!line.contains("hunter2"), "{line}");
     paste(&fixture, "sh", &line, &secret).code(0);
-    paste(&fixture, "sh", &format!("unset RLOCK_URL; {line}"), "").assert_only_message(78, "RLOCK_URL is empty");
+    paste(&fixture, "sh", &format!("unset RLOCK_URL; {line}"), "")
+        .assert_only_message(78, "set RLOCK_URL to its whole URL");
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn advice_for_a_url_with_a_password_runs_in_that_store_or_not_at_all() {
+    let fixture = Fixture::on(Server::with(&["user app on >hunter2 ~* +@all"]));
+    let secret = fixture.url().replace("//", "//app:hunter2@");
+    let others = [format!("local:{}", fixture.path("locks").display()), format!("{secret}/1")];
+    let retry = |status: Cmd| {
+        let done = status.done().code(1);
+        assert!(!done.stderr.contains("hunter2"), "{done:?}");
+        let line = done.stderr.lines().find(|line| line.ends_with("-- COMMAND")).expect(&done.stderr);
+        line.replace("COMMAND", "sh -c 'echo ran; exit 2'")
+    };
+    fixture.run("job", &["--once=v1", "-c", "exit 2"]).env("RLOCK_URL", &secret).done().code(2);
+
+    let line = retry(fixture.rlock(["status"]).env("RLOCK_URL", &secret));
+    paste(&fixture, "sh", &line, &secret).is(2, "ran\n");
+    for other in &others {
+        paste(&fixture, "sh", &line, other).assert_only_message(78, "set RLOCK_URL to its whole URL");
+    }
+
+    fixture.secret("config", &format!("url = '{secret}'"));
+    let mut from_file = fixture.rlock(["status", "--config", "config"]);
+    from_file.0.env_remove("RLOCK_URL");
+    let line = retry(from_file);
+    for other in &others {
+        paste(&fixture, "sh", &line, other).is(2, "ran\n");
+    }
+    let shown = fixture.rlock(["inspect", "job"]).env("RLOCK_URL", &secret).done().stdout;
+    assert!(shown.contains("v1, attempt 4"), "{shown}");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use super::Fixture;
@@ -18,6 +19,45 @@ fn fields<const N: usize>(fixture: &Fixture, line: &str, names: [&str; N]) -> Va
 
 fn script(fixture: &Fixture, text: &str) {
     fixture.through("sh", &["-c", &format!("{text}; true")]).done().code(0);
+}
+
+#[test]
+fn a_run_whose_rlock_got_term_was_told_to_stop_but_not_one_whose_command_got_it() {
+    let fixture = Fixture::new();
+    for (key, line) in [
+        ("dies", "exec sleep 600"),
+        ("exits", "trap 'exit 3' TERM; echo > ready; while sleep 0.05; do :; done; exit 3"),
+    ] {
+        let run = fixture.holder(key, &["-c", line]);
+        if key == "exits" {
+            fixture.written("ready");
+        }
+        run.signal(Signal::SIGTERM);
+        run.done();
+    }
+    fixture.run("own", &["-c", "kill $$"]).done();
+    for (key, cause) in [("dies", "told to stop on "), ("exits", "told to stop on "), ("own", "killed by SIGTERM on ")]
+    {
+        for subcommand in ["status", "inspect"] {
+            let shown = fixture.rlock([subcommand, key]).done().code(1).stdout;
+            assert!(shown.contains(cause), "{shown}");
+        }
+    }
+}
+
+#[test]
+fn in_ci_the_skip_of_an_id_says_why() {
+    let fixture = Fixture::new();
+    let run = |ci: &str, args: &[&str]| fixture.run("job", &[args, &["true"]].concat()).env("CI", ci).done();
+    for id in ["--once=v1", "--once=v2", "--once-per=200d"] {
+        run("true", &[id]).is(0, "");
+    }
+    for options in [&["--once=v1"][..], &["--once=v1", "--skip"]] {
+        run("true", options).assert_message(0, &["`v1` was done on ", "not run (--again runs it anyway)"]);
+    }
+    run("false", &["--once=v1"]).is(0, "");
+    run("true", &["--once=v1", "-qq"]).is(0, "");
+    run("true", &["--once-per=200d"]).is(0, "");
 }
 
 /// With a directory `metrics`, in which the users of a group's store can replace each other's files.

@@ -20,7 +20,11 @@ fn a_retry_runs_once_however_often_it_is_pasted(new: fn() -> Site) {
         let site = new();
         site.at("03-03 02:30").fail(options);
         let retry = site.at("03-03 08:30").advice("To retry");
-        assert_eq!(site.inspects_advice("clear"), retry);
+        if options == NIGHTLY {
+            assert_eq!(site.inspects_advice("clear"), retry);
+        } else {
+            assert!(!site.enter("rlock inspect job").stdout.contains("blocks"));
+        }
         site.enter(&format!("export FAIL=1; {retry}")).code(2);
         site.enter(&format!("{retry}; {retry}")).is(0, "");
         assert_eq!(site.is("ok")["advice"].to_string(), "[]");

@@ -31,7 +31,8 @@ fn inspect_says_that_its_bypass_repeats_and_leaves_a_missed_night_to_status(new:
     let site = new();
     let options = format!(r"{NIGHTLY} -k 'a[1]\*'");
     site.at("03-02 02:30").tick(&options).code(0);
-    let shown = site.at("03-03 08:30").enter(r"rlock inspect 'a[1]\*'").stdout;
+    let shown = site.at("03-02 08:30").enter(r"rlock inspect 'a[1]\*'").stdout;
+    assert!(!site.at("03-03 08:30").enter(r"rlock inspect 'a[1]\*'").stdout.contains("blocks"));
     let (_, rest) = shown.split_once("repeats finished work (for a missed run, see: ").unwrap();
     let advice = site.enter(rest.split_once(")\n").unwrap().0).code(1).stderr;
     has(&advice, "To retry the period that began 2027-03-03 02:30");
@@ -115,7 +116,8 @@ fn a_failed_retry_is_dismissed_first_once_the_job_has_succeeded(new: fn() -> Sit
             site.at(night).tick(NIGHTLY).is(0, "");
         }
         assert_eq!(actions(site.at("03-05 08:30"), "failing"), "dismiss retry");
-        let advice = site.enter(&site.inspects_advice("clear")).stderr;
+        assert!(!site.enter("rlock inspect job").stdout.contains("--attempts"));
+        let advice = site.enter("rlock status").stderr;
         has(&advice, "the scheduled job has succeeded since, at 2027-03-05 02:30 CET");
         site.follow(remedy);
         site.is("ok");
