@@ -1,4 +1,4 @@
-//! What `inspect` says of the hosts that run a key's jobs: their time zones, and which of them keep failing.
+//! What `inspect` says of the hosts that run a key's jobs: where a job fails, and their time zones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,14 +16,21 @@ use crate::text::{short_ms, shown};
 /// How many hosts are named for one zone.
 const MOST_HOSTS: usize = 8;
 
+/// Describes the latest failure of a job that has not succeeded since.
+pub(crate) fn last_failed(health: &Health<'_>, log: &History) -> Option<String> {
+    health.failures().iter().find(|failure| !failure.is_of_host).map(|failure| described(failure, log))
+}
+
 /// Describes each host on which a job keeps failing while it succeeds elsewhere.
 pub(crate) fn failing(health: &Health<'_>, log: &History) -> Vec<String> {
-    let text = |Failure { run, line, .. }: &Failure| {
-        let age = short_ms(log.now_ms.saturating_sub(log.happened_ms(run)));
-        let name = line.given_name().map(|name| format!("{}: ", shown(name, MOST_SHOWN))).unwrap_or_default();
-        format!("{age} ago: {name}repeated {}", describe(run, log))
-    };
-    health.failures().iter().filter(|failure| failure.is_of_host).map(text).collect()
+    health.failures().iter().filter(|failure| failure.is_of_host).map(|failure| described(failure, log)).collect()
+}
+
+/// Describes a failure, as in `3h ago: dump: repeated exit 2 on web2`.
+fn described(Failure { run, line, is_of_host }: &Failure, log: &History) -> String {
+    let age = short_ms(log.now_ms.saturating_sub(log.happened_ms(run)));
+    let name = line.given_name().map(|name| format!("{}: ", shown(name, MOST_SHOWN))).unwrap_or_default();
+    format!("{age} ago: {name}{}{}", if *is_of_host { "repeated " } else { "" }, describe(run, log))
 }
 
 /// Names each zone in which a schedule counts, with the hosts whose last run used it, as in `CET (+01:00) on web1`.

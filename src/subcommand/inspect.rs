@@ -79,10 +79,10 @@ pub(super) fn full_view(
     view.replica = obstacles.iter().any(|obstacle| matches!(obstacle, Obstacle::Replica));
 
     let configured = &audit.configured_for_retry(key);
-    if view.free {
-        view.failure = job::last_failure(&log);
-    }
     let health = job::health(&log, Some(&view), configured);
+    if view.free {
+        view.failure = hosts::last_failed(&health, &log);
+    }
     view.failing_hosts = hosts::failing(&health, &log);
     view.zones = hosts::zones(&health, &log, &status.holders);
 

@@ -55,7 +55,7 @@ fn a_run_that_a_reboot_has_ended_says_so() {
     // `crash` kills the keeper and rlock, which cannot log anything since it is stopped.
     let script = r#"
         crash() { $as ./rlock run -k $1 --name dump -c 'k=$PPID; r=$(cut -d" " -f4 /proc/$k/stat)
-                                                        kill -STOP $r $k; kill -9 $r $k'; }
+                                                        kill -STOP $r $k; kill -9 $k $r'; }
         says() { for line in "status $1" "inspect $1" "history $1"; do
                      $as ./rlock $line 2>&1 | grep -q 'the host has rebooted' && printf y || printf n; done; echo; }
         for as in '' as_tom; do

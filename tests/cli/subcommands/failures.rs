@@ -24,14 +24,10 @@ fn script(fixture: &Fixture, text: &str) {
 #[test]
 fn a_run_whose_rlock_got_term_was_told_to_stop_but_not_one_whose_command_got_it() {
     let fixture = Fixture::new();
-    for (key, line) in [
-        ("dies", "exec sleep 600"),
-        ("exits", "trap 'exit 3' TERM; echo > ready; while sleep 0.05; do :; done; exit 3"),
-    ] {
-        let run = fixture.holder(key, &["-c", line]);
-        if key == "exits" {
-            fixture.written("ready");
-        }
+    for (key, trap) in [("dies", "-"), ("exits", "'exit 3'")] {
+        let line = format!("trap {trap} TERM; echo > {key}; while :; do sleep 0.05; done");
+        let run = fixture.run(key, &["-c", &line]).start();
+        fixture.written(key);
         run.signal(Signal::SIGTERM);
         run.done();
     }
