@@ -52,10 +52,12 @@ fn roots_records_and_log_survive_a_reboot_and_its_locks_stay_in_run() {
 #[test]
 #[ignore = "needs root"]
 fn a_run_that_a_reboot_has_ended_says_so() {
-    // `crash` kills the keeper and rlock, which cannot log anything since it is stopped.
+    // `crash` stops rlock and its keeper before it kills them, so that neither can log the death of the other.
     let script = r#"
-        crash() { $as ./rlock run -k $1 --name dump -c 'k=$PPID; r=$(cut -d" " -f4 /proc/$k/stat)
-                                                        kill -STOP $r $k; kill -9 $k $r'; }
+        crash() {
+            $as ./rlock run -k $1 --name dump -c 'k=$PPID; r=$(cut -d" " -f4 /proc/$k/stat); kill -STOP $r $k
+                while grep -qv ") T " /proc/$r/task/*/stat /proc/$k/stat; do sleep 0.01; done; kill -9 $k $r'
+        }
         says() { for line in "status $1" "inspect $1" "history $1"; do
                      $as ./rlock $line 2>&1 | grep -q 'the host has rebooted' && printf y || printf n; done; echo; }
         for as in '' as_tom; do
