@@ -36,6 +36,7 @@ pub(crate) const MOST_AHEAD_MS: u64 = 60_000;
 #[serde(rename_all = "snake_case")]
 pub(crate) enum JobState {
     /// A problem: its runs are refused for a mistake in the config file of this host, or for a damaged record.
+    /// With the key `*`: the store cannot log.
     Misconfigured,
     /// A problem: a run has failed, and no success of its job has followed. Or one host keeps failing.
     Failing,

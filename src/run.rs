@@ -99,7 +99,7 @@ fn supervise(
     let ending = Ending::at_exit(&context, &result, reporter.report().why.is_some());
     let summary = reporter.conclude(&context, &ending);
     reporter.trace_not_run(&context);
-    late_log::write(&context, &summary);
+    late_log::write(&context, &summary, &reporter);
     if is_stdout_emptied && summary.is_skip() {
         emptied_stdout::warn(&context, &reporter);
     }

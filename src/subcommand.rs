@@ -30,4 +30,5 @@ pub(crate) mod stats;
 pub(crate) mod status;
 pub(crate) mod transfer;
 pub(crate) mod ttl;
+mod unlogged;
 pub(crate) mod watch;

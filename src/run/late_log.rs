@@ -9,6 +9,7 @@ use std::time::Duration;
 use super::context::RunContext;
 use super::enclosing::OuterClaim;
 use super::members::StoreLevel;
+use super::reporter::Reporter;
 use super::setup;
 use crate::claim::{ClaimId, Op};
 use crate::clock::BootInstant;
@@ -17,13 +18,13 @@ use crate::history::{LogEntry, RunResult};
 use crate::key::Key;
 use crate::lock::claimant::PrecheckResult;
 use crate::net::cancel::Cancel;
-use crate::store::OpRequest;
+use crate::store::{OpRequest, policy};
 
 /// How long writing the missing log entries may delay the exit.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Logs `summary` on each key that may lack it, ignoring errors. A log that already has the run ignores the duplicate.
-pub(super) fn write(context: &RunContext<'_>, summary: &LogEntry) {
+/// Logs `summary` on each key that may lack it. A log that already has the run ignores the duplicate.
+pub(super) fn write(context: &RunContext<'_>, summary: &LogEntry, reporter: &Reporter) {
     // Do not try to log if the run failed because the store is unreachable, refuses it or is misconfigured.
     let is_store_unfit =
         matches!(context.state.outcome(), ExitKind::Unavailable | ExitKind::Refused | ExitKind::Config);
@@ -50,7 +51,15 @@ pub(super) fn write(context: &RunContext<'_>, summary: &LogEntry) {
     let deadline = BootInstant::now() + TIMEOUT;
     for (key, id, note) in notes {
         let release = Op::Release { id, ttl_ms: 0 };
-        let Ok(_) = store.apply(OpRequest::of_owner(key, &release, Some(&note)), deadline).result else { return };
+        let outcome = store.apply(OpRequest::of_owner(key, &release, Some(&note)), deadline);
+        outcome.warning.inspect(|warning| reporter.warning(warning));
+        if let Err(error) = outcome.result {
+            // Any other entry may be a duplicate, or is that of a run which has said that it did nothing.
+            if note.is_step() && context.state.is_started() {
+                reporter.warning(&policy::not_logged(key, &error));
+            }
+            return;
+        }
     }
 }
 

@@ -58,6 +58,12 @@ pub trait Locking: Send {
     /// Takes a pending warning about degraded operation that no [`Outcome`] has reported yet.
     fn take_warning(&mut self) -> Option<String>;
 
+    /// Says why the store cannot log now, as on a full disk. Needs no write permission. `None` if the store can log, or
+    /// does not tell.
+    fn log_fault(&mut self, _deadline: BootInstant) -> Option<String> {
+        None
+    }
+
     /// Frees any resources that other clients may be waiting for. Called when no request is due for a while.
     fn go_idle(&mut self) {}
 

@@ -125,6 +125,11 @@ impl Locking for Etcd {
         Outcome::of(self.operate(request, deadline), self)
     }
 
+    fn log_fault(&mut self, deadline: BootInstant) -> Option<String> {
+        let alarm = self.alarm(deadline).ok()??;
+        Some(format!("{}: {}; {}", self.name(), alarm.what, alarm.fix))
+    }
+
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {
         self.await_wake_up(claims, until)
     }

@@ -155,6 +155,10 @@ impl Locking for Local {
     fn take_warning(&mut self) -> Option<String> {
         self.warning.take()
     }
+
+    fn log_fault(&mut self, _: BootInstant) -> Option<String> {
+        self.lack_of_room()
+    }
 }
 
 impl Records for Local {

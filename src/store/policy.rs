@@ -10,6 +10,7 @@ use crate::claim::{AcquireResult, Entry, Op, OpResult, ReleaseResult, RenewResul
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, ExitKind};
 use crate::history::{LogEntry, LogEvent, RunResult};
+use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::extended_wait::{OverdueReason, Probe, Scout};
 use crate::net::stream::Abort;
@@ -21,6 +22,16 @@ use crate::text;
 /// have worked, so a certificate or a file is probably being replaced, and a holder must keep trying.
 pub(super) fn transient_once_answered(error: StoreError, has_answered: bool, transient: StoreErrorKind) -> StoreError {
     if has_answered && matches!(error.kind, Refused | Config) { StoreError { kind: transient, ..error } } else { error }
+}
+
+/// Whether `entry` is what a run or a step reports of its own end.
+pub(super) fn is_own_end(entry: &LogEntry) -> bool {
+    matches!(entry.event, LogEvent::Finished | LogEvent::Step)
+}
+
+/// The warning of a run whose end is missing from the log of `key`.
+pub(crate) fn not_logged(key: &Key, why: &dyn Display) -> String {
+    format!("`{key}`: the end of this run was not logged, so `status` will not show it: {why}")
 }
 
 /// Creates a probe that tests the store while a request is overdue: it `open`s a second client and sends the harmless

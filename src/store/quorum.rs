@@ -157,6 +157,13 @@ impl Locking for Quorum {
         next_expiry.map_or(self.pause, |next_expiry| next_expiry.min(self.pause))
     }
 
+    fn log_fault(&mut self, deadline: BootInstant) -> Option<String> {
+        let servers = self.pool().ok()?.query_all(deadline, |store, deadline| Ok(store.log_fault(deadline))).ok()?;
+        let mut faults: Vec<_> = servers.into_iter().filter_map(|(_, fault)| fault.ok()?).collect();
+        let others = self.url.servers.len() - faults.len();
+        faults.pop().filter(|_| others < tally::majority(&self.url.servers))
+    }
+
     fn take_warning(&mut self) -> Option<String> {
         self.pool.as_ref()?.take_warning()
     }

@@ -97,6 +97,12 @@ pub(crate) trait RecordStore: Locking {
     /// Applies up to [`MOST_AT_ONCE`] changes atomically. Returns false, and changes nothing, on a version conflict.
     fn commit(&mut self, changes: &[RecordChange], deadline: BootInstant) -> StoreResult<bool>;
 
+    /// Deletes a record that never changes, if possible even while the store is full.
+    fn discard(&mut self, name: RecordName, deadline: BootInstant) -> StoreResult<()> {
+        let version = self.read_record(&name, deadline)?.version;
+        self.commit(&[RecordChange::delete(name, version)], deadline).map(drop)
+    }
+
     /// Lists the last components of the record names with the prefix `start`, in order. A subfolder may end in a slash.
     fn list_records(&mut self, start: &RecordName, deadline: BootInstant) -> StoreResult<Vec<String>>;
 

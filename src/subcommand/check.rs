@@ -126,6 +126,10 @@ fn check_each(
         }
         views.push(view);
     }
+    let has_answered = views.iter().any(|view| view.code != ExitKind::Unavailable.number());
+    if let Some(fault) = has_answered.then(|| super::unlogged::fault(client)).flatten() {
+        views.iter_mut().for_each(|view| view.add(ExitKind::No, &fault));
+    }
     views
 }
 

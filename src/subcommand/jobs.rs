@@ -65,7 +65,7 @@ pub(super) fn read(
     Ok((jobs, damage))
 }
 
-/// Adds the jobs whose runs fail without a log entry, because of a damaged record or a config error.
+/// Adds the jobs whose runs fail without a log entry, because of a damaged record, a config error or a full store.
 pub(super) fn add_refused(
     client: &mut RetryingClient<'_>,
     jobs: &mut Vec<JobView>,
@@ -96,6 +96,7 @@ pub(super) fn add_refused(
             jobs.push(glob);
         }
     }
+    jobs.extend(super::unlogged::row(client));
     Ok(())
 }
 

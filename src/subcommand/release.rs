@@ -165,15 +165,19 @@ impl Acquired<'_> {
         // On a quorum, never let runs adopt the claim again after a failed release: even if a majority refuses, a
         // silent server may apply the release.
         let mut can_reopen = was_open && status.servers.is_empty();
+        let mut warning = None;
         let response = op.map(|op| {
             client.request(|store, deadline| {
                 let request =
                     OpRequest { note: Some(&log_entry), intent: Intent::Release, ..OpRequest::new(self.key, &op) };
-                let reply = traced::apply(store, request, deadline).result;
+                let outcome = traced::apply(store, request, deadline);
+                warning = outcome.warning;
+                let reply = outcome.result;
                 can_reopen &= !reply.as_ref().is_err_and(may_arrive);
                 reply
             })
         });
+        warning.inspect(|warning| client.logger.log(&Notice::Warning(warning)));
         if can_reopen && matches!(response, Some(Err(_))) {
             self.file.iter().for_each(ClaimFile::reopen);
         }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use super::MOST_SHOWN;
 use crate::exit::ExitKind;
-use crate::history::{Cause, History, LeaseEnd, LogEntry, LogEvent, RunResult, word};
+use crate::history::{Cause, History, LeaseEnd, LogEntry, LogEvent, LossDating, RunResult, word};
 use crate::report::Owner;
 use crate::report::local_time::{local_time, local_zone};
 use crate::text::shown;
@@ -68,6 +68,10 @@ impl Explanation {
             _ if is_unattended && matches!(end, Some(LeaseEnd::At(_))) => (Some("not released in time".into()), None),
             _ if is_unattended => (Some("it expired before a release, or the store lost it".into()), None),
             (Some(_), _) => (None, Some(SEE_STDERR.into())),
+            (None, _) if log.loss_dating == LossDating::WithoutRenewals => {
+                let why = "its rlock was killed, stopped or cut off, or could not log its end";
+                (Some(why.into()), Some(SEE_STDERR.into()))
+            }
             (None, _) => (Some("its rlock was killed, stopped or cut off".into()), Some(SEE_STDERR.into())),
         };
         let parts: Vec<String> = [why, end.map(when), advice].into_iter().flatten().collect();

@@ -63,15 +63,8 @@ impl Etcd {
         let list: Value = self.client.call("cluster/member/list", &json!({}), BootInstant::now() + request_timeout)?;
         let voters: Vec<_> = items(&list["members"]).filter(|member| member["isLearner"] != true).collect();
         let mut report = self.check_members(&voters, request_timeout);
-        let alarms: Value =
-            match self.client.call("maintenance/alarm", &json!({}), BootInstant::now() + request_timeout) {
-                Err(StoreError { kind: Refused, .. }) => Value::Null,
-                alarms => alarms?,
-            };
-        if let Some(alarm) = alarms["alarms"][0]["alarm"].as_str() {
-            let fix = if alarm == "NOSPACE" { MAKE_SPACE } else { "replace the member that etcdctl alarm list names" };
-            let what = format!("the alarm {alarm} is raised");
-            report.findings.push(Finding::problem("alarm", what, "no lock can be taken until it is disarmed", fix));
+        if let Some(alarm) = self.alarm(BootInstant::now() + request_timeout)? {
+            report.findings.push(alarm);
             return Ok(report);
         }
         report.findings.extend(self.check_lock(request, request_timeout)?);
@@ -81,6 +74,19 @@ impl Etcd {
             finding => report.findings.extend(finding?),
         }
         Ok(report)
+    }
+
+    /// Finds an alarm, under which etcd refuses every write. Finds none if the user may not ask.
+    pub(super) fn alarm(&mut self, deadline: BootInstant) -> StoreResult<Option<Finding>> {
+        let alarms: Value = match self.client.call("maintenance/alarm", &json!({}), deadline) {
+            Err(StoreError { kind: Refused, .. }) => Value::Null,
+            alarms => alarms?,
+        };
+        Ok(alarms["alarms"][0]["alarm"].as_str().map(|alarm| {
+            let fix = if alarm == "NOSPACE" { MAKE_SPACE } else { "replace the member that etcdctl alarm list names" };
+            let why = "no lock can be taken, and no run is logged, until it is disarmed";
+            Finding::problem("alarm", format!("the alarm {alarm} is raised"), why, fix)
+        }))
     }
 
     /// Notes a server that is not compacted.

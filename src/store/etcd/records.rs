@@ -1,7 +1,7 @@
 //! Records on etcd: keys under `:rlock1:/`, whose version is the revision of their last write.
 
 use super::Etcd;
-use super::client::api::{self, KeyValue};
+use super::client::api::{self, KeyValue, RangeResponse};
 use super::client::{Client, PAGE};
 use super::layout::{Listing, ROOT, Ticket};
 use crate::claim::ClaimId;
@@ -60,6 +60,12 @@ impl RecordStore for Etcd {
             writes.push(value.as_ref().map_or_else(|| api::delete(&path), |value| api::put(&path, value, 0)));
         }
         Ok(self.for_records(|client| client.txn(&api::txn(&conditions, &writes, &[]), deadline))?.succeeded)
+    }
+
+    /// Uses no transaction, since a full etcd refuses even one that only deletes.
+    fn discard(&mut self, name: RecordName, deadline: BootInstant) -> StoreResult<()> {
+        let range = api::single(self.record_path(&name).as_bytes());
+        self.for_records(|client| client.call::<RangeResponse>("kv/deleterange", &range, deadline)).map(drop)
     }
 
     fn read_in_bulk(&mut self, starts: &[RecordName], deadline: BootInstant) -> StoreResult<BulkValues<Leaves>> {

@@ -9,7 +9,7 @@ use super::mirror::task::MirrorTask;
 use super::{Local, builds, once};
 use crate::clock::BootInstant;
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding, trial};
-use crate::store::{Found, StoreResult};
+use crate::store::{Found, Reason, StoreResult};
 use crate::sys;
 use crate::text::size;
 
@@ -20,7 +20,10 @@ const MOST_DAMAGE: usize = 10;
 
 impl Local {
     pub(super) fn diagnosis(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
-        let mut report = trial(self, request, false, step)?;
+        let (mut report, is_full) = match trial(self, request, false, step) {
+            Err(error) if error.reason == Some(Reason::DiskFull) => (DoctorReport::default(), true),
+            report => (report?, self.lack_of_room().is_some()),
+        };
         let disk = statvfs(&self.url.path).map_err(self.url.cannot("stat the file system"))?;
         let free = u128::from(disk.blocks_available()) * u128::from(disk.fragment_size());
         // A file system without a size limit reports no blocks at all.
@@ -29,7 +32,7 @@ impl Local {
             node.facts.push(("reach", format!("this host, {}", self.url.whose()).into()));
             node.facts.extend(free.map(|free| ("disk_left_bytes", free.into())));
         }
-        report.findings = findings(&self.url.path, free);
+        report.findings = findings(&self.url.path, free, is_full);
         if let Some((what, fix)) = self.mirror_fault(MirrorTask::Check, self.mirror_deadline(step))? {
             let why = "a reboot empties the store, and its records of --once, builds and logs are then lost";
             report.findings.push(Finding::note("persistence", what, why, fix));
@@ -64,15 +67,18 @@ impl Local {
     }
 }
 
-fn findings(path: &Path, free: Option<u64>) -> Vec<Finding> {
+/// `is_full` says that there is no room for a new log, which may also be for lack of inodes or of quota.
+fn findings(path: &Path, free: Option<u64>, is_full: bool) -> Vec<Finding> {
     const MOVE: &str = "use a directory under /var/lib";
     let under = |tops: [&str; 2]| {
         tops.iter().find(|top| path.starts_with(top)).map(|top| format!("the directory is under {top}"))
     };
-    let full = free.filter(|free| *free < LEAST_FREE).map(|free| {
-        let why = "no lock can be taken on a full disk";
-        Finding::problem("disk", format!("the disk has {} left", size(free)), why, "free space")
-    });
+    let full = match free {
+        Some(free) if free < LEAST_FREE => Some(format!("the disk has {} left", size(free))),
+        _ => is_full.then(|| "the disk is nearly out of space or inodes".into()),
+    };
+    let why = "a nearly full disk cannot log the runs of a new key, and a full one stops the log and the locks";
+    let full = full.map(|what| Finding::problem("disk", what, why, "free space"));
     let private = under(["/tmp", "/var/tmp"]).map(|what| {
         let why = "a service with PrivateTmp sees another directory of that name, and does not meet these locks";
         Finding::note("directory", what, why, MOVE)
@@ -90,7 +96,7 @@ mod tests {
 
     #[test]
     fn a_full_disk_and_a_temporary_directory_are_found() {
-        let found = |path, free| findings(Path::new(path), free).iter().map(|one| one.check).collect::<Vec<_>>();
+        let found = |path, free| findings(Path::new(path), free, false).iter().map(|one| one.check).collect::<Vec<_>>();
         assert!(found("/run/rlock", None).is_empty() && found("/tmpfs/x", Some(LEAST_FREE)).is_empty());
         assert_eq!(found("/run/user/7/x", Some(LEAST_FREE - 1)), ["disk", "directory"]);
     }

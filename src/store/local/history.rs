@@ -11,6 +11,7 @@
 mod boots;
 pub(super) mod mirror;
 mod retention;
+mod room;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -142,14 +143,17 @@ impl FullLog {
         retention: Retention,
         lock: impl FnOnce() -> Option<KeyDir>,
     ) -> io::Result<()> {
-        let mut text = ParsedLog::read(&self.file, self.size)?.encode(key.as_str(), retention)?;
+        let log = ParsedLog::read(&self.file, self.size)?;
+        // One more run may begin during the compaction.
+        let holders = log.open.len() + 1;
+        let mut text = log.encode(key.as_str(), retention)?;
         let stat = self.file.metadata()?;
         let Some(key_dir) = lock() else { return Ok(()) };
         let logs = key_dir.root.dir(LOGS)?;
         if file_id(&logs, &key_dir.name) == Some((stat.dev(), stat.ino())) {
             // Carry over the entries that other processes have appended during the compaction.
             (&self.file).take(LONGEST).read_to_end(&mut text)?;
-            replace(&key_dir.root, &key_dir.name, &logs, &text)?;
+            room::keep(&replace(&key_dir.root, &key_dir.name, &logs, &text)?, 0, holders)?;
         }
         Ok(())
     }
@@ -199,25 +203,15 @@ fn entry(Event { what: kind, entry }: &Event, is_kept: bool, now_ms: u64) -> Log
     }
 }
 
-/// Appends to a key's log. Returns the log if this append crossed its size limit, for compaction after unlocking.
+/// Appends to the log of a key that now has this many `holders`. Returns the log if this append crossed its size limit,
+/// for compaction after unlocking.
 pub(super) fn append(
     key_dir: &KeyDir,
     key: &Key,
     entries: Vec<LogEntry>,
+    holders: usize,
     retention: Retention,
 ) -> io::Result<Option<FullLog>> {
-    // Room for the three entries of a hand-over, at about 300 bytes each.
-    let at_ms = wall_ms();
-    let mut lines = Vec::with_capacity(1024);
-    for entry in entries {
-        if let Some(note) = boots::note_for(&entry) {
-            lines.push(b'\n');
-            serde_json::to_writer(&mut lines, &note)?;
-        }
-        // The newline comes first, so that a torn write spoils only its own entry.
-        lines.push(b'\n');
-        serde_json::to_writer(&mut lines, &LogEntry { at_ms, ..entry })?;
-    }
     let KeyDir { root, name, .. } = key_dir;
     let logs = root.create_dir(LOGS)?;
     let (mut file, size) = open_to_append(root, &logs, name)?;
@@ -238,8 +232,7 @@ pub(super) fn append(
             }
         }
     }
-    file.write_all(&lines)?;
-    let grown = size + lines.len() as u64;
+    let grown = size + room::append(&file, entries, holders)? as u64;
     Ok(head.filter(|(most, _)| size < *most && *most <= grown).map(|_| FullLog { file, size: grown }))
 }
 
@@ -274,6 +267,7 @@ fn open(root: &Root, logs: &OwnedFd, name: &str, access: OFlag) -> io::Result<(F
 fn open_to_append(root: &Root, logs: &OwnedFd, name: &str) -> io::Result<(File, u64)> {
     match open(root, logs, name, APPEND) {
         Err(_) if root.has_room() => open(root, logs, name, APPEND | OFlag::O_CREAT),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Err(Errno::ENOSPC.into()),
         opened => opened,
     }
 }
@@ -327,6 +321,10 @@ impl Local {
             // Read the log again: a run that looks lost may have ended normally since the first read.
             log = self.merged_log(key, allowed)?;
             losses.retain(|loss| loss.id.is_some_and(|id| log.open.contains_key(&id)));
+            // On a full disk, a run that has left the state file may have ended well.
+            if self.lack_of_room().is_some() {
+                losses.retain(|loss| holders.iter().flatten().any(|(held, _)| Some(held.id) == loss.id));
+            }
         }
         keep_newest(&mut log.entries, newest, newest);
         let is_dead = holders.iter().flatten().map(|(held, is_dead)| (held.id, *is_dead)).collect();

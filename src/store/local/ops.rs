@@ -118,7 +118,8 @@ impl Local {
             queue::discard_if_unused(&key_dir, &saved);
         }
         self.finish_build(&key_dir, build, &saved.memory);
-        let full = self.log(&key_dir, key, history::entries(op, &result, note, &events, saved.now_us(&host) / 1000));
+        let entries = history::entries(op, &result, note, &events, saved.now_us(&host) / 1000);
+        let full = self.log(&key_dir, key, entries, saved.state.holders.len());
 
         // Unlock first: a woken claim needs the directory at once.
         drop(key_dir);
@@ -143,20 +144,27 @@ impl Local {
         claim: &mut ClaimState,
     ) -> OpResult {
         let result = policy::result_if_held_by(&newer.foreign, op);
-        self.log(key_dir, key, history::entries(op, &result, note, &[], 0));
+        self.log(key_dir, key, history::entries(op, &result, note, &[], 0), 0);
         fifos.remove((claim.fifo.is_some() && ends_claim(op, &result)).then(|| op.id()));
         claim.forget_position();
         result
     }
 
-    /// Appends to the key's log, ignoring errors, and returns the log if it is due for compaction. Close the state file
-    /// first to free its descriptors.
-    fn log(&mut self, key_dir: &KeyDir, key: &Key, entries: Vec<LogEntry>) -> Option<FullLog> {
+    /// Appends to the key's log, and returns the log if it is due for compaction. An error only leaves a warning. Close
+    /// the state file first to free its descriptors.
+    fn log(&mut self, key_dir: &KeyDir, key: &Key, entries: Vec<LogEntry>, holders: usize) -> Option<FullLog> {
         if entries.is_empty() || self.retention.entries == 0 {
             return None;
         }
         self.plan_task(history::mirror::task_for(key));
-        history::append(key_dir, key, entries, self.retention).ok()?
+        let has_end = entries.iter().any(policy::is_own_end);
+        history::append(key_dir, key, entries, holders, self.retention).unwrap_or_else(|error| {
+            if has_end {
+                let why = self.url.failed("write the log", crate::sys::errno_of(&error));
+                self.warning = Some(policy::not_logged(key, &why));
+            }
+            None
+        })
     }
 
     /// Compacts the key's log if it is full. Best effort: after a failure, a later writer compacts it.

@@ -27,7 +27,11 @@ pub(super) fn histories(
     envelope::check_memory(keys.len() * MOST_AT_ONCE * PER_RECORD)?;
     let names: Vec<_> = keys.iter().map(|key| spelling(store, key)).collect();
     let mut logs = read_logs(store, &names, deadline)?;
-    let missing = missing_runs(store, keys, &mut logs, deadline)?;
+    let mut missing = missing_runs(store, keys, &mut logs, deadline)?;
+    // While the store cannot log, a run without an end may have ended well.
+    if !missing.is_empty() && store.log_fault(deadline).is_some() {
+        missing.clear();
+    }
     // Reread each log with a run that seems lost: it may have ended between reading its log and reading the holders.
     logs.retain(|name, _| !missing.contains_key(name));
     logs.extend(read_logs(store, &missing.keys().cloned().collect::<Vec<_>>(), deadline)?);

@@ -93,6 +93,10 @@ pub(super) fn history(
         let status = store.inspect(key, deadline)?;
         missing.retain(|id| status.holders.iter().all(|held| held.id != *id));
     }
+    // While the store cannot log, a run without an end may have ended well.
+    if !missing.is_empty() && store.log_fault(deadline).is_some() {
+        missing.clear();
+    }
     if !missing.is_empty() {
         // Reread the log: a run may have ended between reading the log and reading the holders.
         (head, old) = read_both(store, name, deadline)?;

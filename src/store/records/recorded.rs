@@ -208,7 +208,10 @@ impl Recorded {
         {
             return Some(format!("the holder is not told the --reason, which needs the log: {error}"));
         }
-        if !claim.writer.has_logged() || intent == Intent::ForceRelease || self.is_holding() || !tidies(op.id()) {
+        if !claim.writer.has_logged() {
+            return claim.writer.abandon_end(self.store.as_mut(), deadline);
+        }
+        if intent == Intent::ForceRelease || self.is_holding() || !tidies(op.id()) {
             return None;
         }
         let warning = match compact::compact(self.store.as_mut(), key, deadline) {
@@ -377,6 +380,10 @@ impl Locking for Recorded {
 
     fn take_warning(&mut self) -> Option<String> {
         self.store.take_warning()
+    }
+
+    fn log_fault(&mut self, deadline: BootInstant) -> Option<String> {
+        self.store.log_fault(deadline)
     }
 
     fn go_idle(&mut self) {

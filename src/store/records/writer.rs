@@ -7,7 +7,7 @@ use super::{ABSENT, RecordChange, RecordName, RecordStore};
 use crate::clock::BootInstant;
 use crate::history::Retention;
 use crate::key::Key;
-use crate::store::StoreErrorKind::{Config, Refused};
+use crate::store::StoreErrorKind::{Config, Refused, Unavailable};
 use crate::store::{StoreError, StoreResult, policy};
 
 /// Buffers one claim's log entries, and appends them to its key's log.
@@ -63,7 +63,19 @@ impl LogWriter {
     /// Deletes the item that was written last, unless it has been compacted. Best effort.
     pub(super) fn undo(&mut self, store: &mut dyn RecordStore, deadline: BootInstant) {
         let Some(name) = self.written.take() else { return };
-        let Ok(record) = store.read_record(&name, deadline) else { return };
-        let _ = store.commit(&[RecordChange::delete(name, record.version)], deadline);
+        let _ = store.discard(name, deadline);
+    }
+
+    /// Gives up on the end of a run that is still buffered, and returns the warning about that.
+    ///
+    /// A start without an end looks like a lost lease, so the start is taken back, unless the run has failed.
+    pub(super) fn abandon_end(&mut self, store: &mut dyn RecordStore, deadline: BootInstant) -> Option<String> {
+        let end = self.unlogged.note.take_if(|note| policy::is_own_end(note))?;
+        let error = self.failure.clone().unwrap_or_else(|| Unavailable.error("no time was left"));
+        if error.kind == Unavailable && !end.is_failure() {
+            self.undo(store, deadline);
+        }
+        // A login may be meant only for locks. `doctor` notes that it keeps no log.
+        (error.kind != Refused).then(|| policy::not_logged(&self.key, &error))
     }
 }

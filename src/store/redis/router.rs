@@ -13,6 +13,7 @@ mod direct;
 mod discovery;
 mod doctor;
 mod foreign;
+mod log_fault;
 mod logs;
 mod migration;
 mod related;

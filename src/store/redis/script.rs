@@ -37,7 +37,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The Lua lock script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "cf30d4ea5e8531b1a7e90a8f3dbbb1aded7957a1";
+pub const SHA1: &str = "a91d7360487b989eda0d8e219378e9819e4a425b";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 

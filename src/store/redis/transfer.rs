@@ -1,6 +1,7 @@
 //! Export and import. The client merges, and `lua/merge.lua` stores the result if nothing has changed meanwhile.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use redis::{Cmd, Value, cmd};
 use serde_json::{Value as Json, json};
@@ -11,7 +12,7 @@ use super::client::reads::{ReadMode, malformed, read};
 use super::client::reply::{items, text};
 use super::layout::{BUILD_KEY, ONCE_KEY, side_key};
 use super::{history, script};
-use crate::clock::{BootInstant, ms};
+use crate::clock::{BootInstant, ms, wall_ms};
 use crate::history::{LogEntry, Retention, Totals};
 use crate::key::Key;
 use crate::once::{self, OnceRecord, merge};
@@ -89,7 +90,7 @@ impl Client {
             let mut totals = history::totals(&stored, &failed);
             let has_changed = totals.merge(imported);
             let reads = [json!({"command": ["GET", FIRST], "reply": text(&stored)})];
-            Ok(has_changed.then(|| json!({"reads": reads, "writes": writes_of(totals, retention)})))
+            Ok(has_changed.then(|| change_to(totals, retention, &reads)))
         })
     }
 
@@ -146,21 +147,28 @@ impl Client {
     }
 }
 
-/// The commands that store a key's run counters and last failures as `lua/log.lua` does.
-fn writes_of(mut totals: Totals, retention: Retention) -> Vec<Json> {
+/// The change that stores a key's run counters and last failures as `lua/log.lua` does, if the `reads` still hold.
+fn change_to(mut totals: Totals, retention: Retention, reads: &[Json]) -> Json {
     let failures = totals.kept_failures().to_vec();
     totals.forget_failures_before(u64::MAX);
     totals.kept_ms = Some(ms(retention.of_totals()));
     let kept_ms = ms(totals.kept_for(retention.of_totals(), false));
     let mut stored = json!(totals);
     remove_unset(&mut stored);
-    let mut writes = vec![json!(["SET", FIRST, stored.to_string(), "PX", kept_ms.to_string()]), json!(["DEL", SECOND])];
+    stored["expires_ms"] = (wall_ms() + kept_ms).into();
+    let mut writes = vec![json!(["SET", FIRST, stored.to_string()]), json!(["DEL", SECOND])];
     for (failure, sequence) in failures.into_iter().zip(1..) {
         let id = format!("{}-{sequence}", failure.at_ms);
         writes.push(json!(["XADD", SECOND, id, "entry", LogEntry { at_ms: 0, ..failure }.to_json()]));
     }
     writes.push(json!(["PEXPIRE", SECOND, ms(retention.age).to_string()]));
-    writes
+    let expiry = json!(["PEXPIRE", FIRST, kept_ms.to_string()]);
+    // `merge.lua` leaves out an `expiry` that would let the server evict a failing or expected job.
+    if totals.kept_for(Duration::ZERO, false).is_zero() {
+        writes.push(expiry);
+        return json!({"reads": reads, "writes": writes});
+    }
+    json!({"reads": reads, "writes": writes, "expiry": expiry})
 }
 
 /// Recursively removes null members and a zero `due_ms`, both of which Lua would treat as true.

@@ -18,8 +18,8 @@ use crate::{clock, sys};
 const SHARE: u128 = 4;
 /// The maximum number of logs, whatever the disk's size. It bounds the work of a sweep, which visits every log.
 const MOST_LOGS: u128 = 50_000;
-/// An upper bound in bytes on the log of a single run, even with the longest key and metadata.
-const LARGEST_OF_ONE_RUN: u128 = 8 << 10;
+/// An upper bound in bytes on the log of a single run and its reserved space, even with the longest key and metadata.
+const LARGEST_OF_ONE_RUN: u128 = 12 << 10;
 
 struct LogFile {
     name: String,

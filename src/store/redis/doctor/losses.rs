@@ -104,10 +104,12 @@ impl Survey {
 
     pub(super) fn eviction(&self, usage: &Usage<'_>) -> Option<Finding> {
         let policy = self.get("maxmemory_policy").filter(|policy| *policy != "noeviction")?;
-        let what = format!("maxmemory-policy is {policy}");
+        let evicted = self.number("evicted_keys").filter(|count| *count > 0);
+        let evictions = evicted.map(|count| format!(", and the server has evicted keys ({count} so far)"));
+        let what = format!("maxmemory-policy is {policy}{}", evictions.unwrap_or_default());
         let mut finding = if self.has_pins(usage) {
-            let why = "locks are pinned against it, but a full server evicts their logs, and the locks of other \
-                       programs and of rlock 0.1";
+            let why = "locks are pinned against it, as is the state of failing and expected jobs, but a full server \
+                       evicts their logs, other jobs, and the locks of other programs and of rlock 0.1";
             Finding::note("eviction", what, why, "if those matter, use a server that is no cache, with noeviction")
         } else if self.recovers(usage)
             && let Some(order) = policy.strip_prefix("allkeys-")
@@ -124,7 +126,8 @@ impl Survey {
             Finding::problem("eviction", what, why, fix)
         };
         if self.number("maxmemory") == Some(0) {
-            finding.what += ", though there is no maxmemory yet";
+            finding.what +=
+                if evicted.is_some() { "; it has no maxmemory now" } else { ", though there is no maxmemory yet" };
             finding.is_problem = false;
         }
         Some(finding)
@@ -216,7 +219,8 @@ impl Survey {
                 sweep,
                 acl::SWEEP,
                 "SCAN cannot be used",
-                "the pins of a killed run are not swept: they block nothing, but stay until their key is used again",
+                "the pins of a killed run, and old failing or expected jobs, are not swept: they block nothing, but stay \
+                 until their key is used again",
             ),
         ];
         let finding = |(check, obstacle, commands, what, why): (_, Option<CommandObstacle>, &str, &str, _)| {

@@ -99,7 +99,7 @@ do
     totals.jobs_success_ms = totals.last_success_ms
   end
 
-  -- How many milliseconds the key's run counters are kept. Mirrors Totals::kept_for.
+  -- How many milliseconds the totals are kept, and whether a job is failing or expected. Mirrors Totals::kept_for.
   local function kept_for(totals)
     local every = totals.expected and totals.expected.every_ms or 0
     local is_failing = totals.reader_failure or totals.writer_failure
@@ -109,11 +109,19 @@ do
         is_failing = is_failing or job.failure
       end
     end
-    return (every > 0 or is_failing) and string.format('%.0f', LONGEST_AGE + every) or retention.totals_age
+    local is_awaited = every > 0 or is_failing
+    return is_awaited and string.format('%.0f', LONGEST_AGE + every) or retention.totals_age, is_awaited
+  end
+
+  -- Whether a TTL would let the server evict a key. What raises an alarm then has none, and sweep.rs removes it.
+  local function is_ttl_unsafe()
+    return PINS and pins.are_needed()
   end
 
   local function write_totals(totals)
-    redis.call('SET', TOTALS, cjson.encode(totals), 'PX', kept_for(totals))
+    local age, is_awaited = kept_for(totals)
+    totals.expires_ms = is_awaited and is_ttl_unsafe() and id_ms + age or nil
+    redis.call('SET', TOTALS, cjson.encode(totals), unpack(totals.expires_ms and {} or { 'PX', age }))
   end
 
   -- Adds a run to the counters and histograms, and returns the entry to log. Mirrors Totals::count_run.
@@ -410,7 +418,9 @@ do
 
   function log.holder(id, text)
     redis.call('HSET', OPEN, id, text)
-    redis.call('PEXPIRE', OPEN, LONGEST_AGE)
+    if not is_ttl_unsafe() then
+      redis.call('PEXPIRE', OPEN, LONGEST_AGE)
+    end
   end
 
   -- Forgets a holder whose grant was undone, so that its run is not later logged as lost.

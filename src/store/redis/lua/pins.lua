@@ -2,12 +2,16 @@
 -- A volatile-* policy evicts only keys that have a TTL. On such a server, PINS has none, and a copy of every claim: its
 -- role, then its entry. The field `since` has the time of its creation. It is deleted with the last claim.
 
-local pins = { HOLDS = 'h', KEPT = 'k', WAITS = 'w' }
+pins = { HOLDS = 'h', KEPT = 'k', WAITS = 'w' }
 do
   local since = PINS and tonumber(redis.call('HGET', PINS, 'since') or '')
 
   function pins.exist()
     return since ~= nil
+  end
+
+  function pins.are_needed()
+    return pins.exist() or server.evicts_keys_with_ttl()
   end
 
   -- Whether the eviction-proof copies of the claims existed at `time` already, so that no flush has happened since.

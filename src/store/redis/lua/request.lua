@@ -8,6 +8,8 @@ local KEY, QUEUE, WAITERS, HOLDERS, TOKEN, GONE, LOG, INDEX, WAKE,
 local AWAITED, PINS, PROMOTED, CREATED, CLEARED
 -- The further keys of a request to one server of a quorum.
 local AGE, STEP
+-- pins.lua fills this in. log.lua comes before it, and needs it too.
+local pins
 
 -- All times are in milliseconds.
 local request

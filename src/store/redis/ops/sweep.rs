@@ -1,19 +1,24 @@
-//! Removes the pins that killed runs have left on keys which nobody uses again. They have no TTL, and block nothing.
+//! Removes what has no TTL, so that a `volatile` policy cannot evict it, from keys which nobody uses again.
 //!
-//! A pin is a copy of a claim that a `volatile` policy cannot evict. Normally the pins are deleted with the key's last
-//! claim, or by the key's next request.
+//! That is the copies of killed runs' claims, which the key's next request would delete, and the totals of a failing or
+//! expected job whose time is up. Neither blocks anything.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use redis::cmd;
 
 use crate::claim::{ClaimId, Op};
 use crate::clock::BootInstant;
+use crate::key::Key;
 use crate::store::StoreResult;
+use crate::store::redis::Redis;
 use crate::store::redis::acl::rights::Purpose;
+use crate::store::redis::layout::{key_of, side_key};
 use crate::store::redis::script::Call;
-use crate::store::redis::{Redis, layout};
 
+const EXPIRE: &str = include_str!("../lua/expire.lua");
+const TOTALS: &str = "log-totals";
 /// One release in this many, chosen by its random claim id, also removes copies of claims that killed runs left behind.
 const SWEEP_EVERY: u128 = 16;
 /// How many keys one sweep scans, from a random place, for the eviction-proof copies of claims. If one run in a hundred
@@ -21,12 +26,14 @@ const SWEEP_EVERY: u128 = 16;
 const SCANNED: usize = 1000;
 /// The most locks from which one sweep removes the copies of claims that killed runs left behind.
 const MOST_EXAMINED: usize = 16;
+/// The most totals that one sweep examines: four for each run, so that the sweeps keep up even if every run leaves some.
+const MOST_TOTALS: usize = 64;
 /// How long the cleanup of killed runs' leftovers may delay rlock's exit.
 const TIME_LIMIT: Duration = Duration::from_millis(100);
 
 impl Redis {
-    /// Occasionally removes the eviction-proof copies of claims that killed runs left behind. Called after claim `id`
-    /// was released from a key with such copies. Best effort: the user may not be allowed to SCAN.
+    /// Occasionally sweeps. Called after claim `id` was released from a key with eviction-proof copies of its claims.
+    /// Best effort: the user may not be allowed to SCAN.
     pub(super) fn sweep_sometimes(&mut self, id: ClaimId, deadline: BootInstant) {
         if id.bits().is_multiple_of(SWEEP_EVERY) {
             let _ = self.sweep(id, deadline.min(BootInstant::now() + TIME_LIMIT));
@@ -34,30 +41,39 @@ impl Redis {
     }
 
     fn sweep(&mut self, id: ClaimId, deadline: BootInstant) -> StoreResult<()> {
-        let (next, mut names) = self.scan_pins(u64::try_from(id.bits() >> 96).unwrap_or_default(), deadline)?;
+        let (next, mut names) = self.scan_sides(u64::try_from(id.bits() >> 96).unwrap_or_default(), deadline)?;
         // The scan has reached the end: go on from the start, so that a small server is swept whole.
         if next == 0 {
-            names.extend(self.scan_pins(0, deadline)?.1);
+            names.extend(self.scan_sides(0, deadline)?.1);
         }
-        names.sort();
-        names.dedup();
-        // Begin at a random key: only a few are examined, so keys in use could otherwise hide abandoned keys for ever.
-        let first = usize::try_from((id.bits() / SWEEP_EVERY) % names.len().max(1) as u128).unwrap_or_default();
-        names.rotate_left(first);
-        let keys = names.iter().filter_map(|name| layout::key_of(str::from_utf8(name).ok()?, "pins"));
-        for key in keys.take(MOST_EXAMINED) {
-            // Repeat the release on this key. It affects no claim here, but like every operation it removes the
-            // eviction-proof copies of expired claims.
+        // Repeat the release on a key with claims. It affects no claim here, but like every operation it removes the
+        // copies of expired claims, and logs their runs as lost.
+        let release = |key| {
             let call = Call::of(&key, &Op::Release { id, ttl_ms: 0 }).logging(self.retention, None);
-            let command = call.recovering(&key, self.grace.lengths(), Duration::ZERO, None).by_name();
-            self.client
-                .request((Purpose::Watch, Some(&key)), deadline, |connection| connection.pipeline([&command]))?;
+            call.recovering(&key, self.grace.lengths(), Duration::ZERO, None).by_name()
+        };
+        let expire = |key: Key| cmd("EVAL").arg(EXPIRE).arg(2).arg(key.as_str()).arg(side_key(&key, TOTALS)).clone();
+        let claimed = some_keys(&names, &["pins", "log-open"], id).take(MOST_EXAMINED).map(release);
+        let commands: Vec<_> = claimed.chain(some_keys(&names, &[TOTALS], id).take(MOST_TOTALS).map(expire)).collect();
+        if !commands.is_empty() {
+            self.client.request((Purpose::Watch, None), deadline, |connection| connection.pipeline(&commands))?;
         }
         Ok(())
     }
 
-    fn scan_pins(&mut self, cursor: u64, deadline: BootInstant) -> StoreResult<(u64, Vec<Vec<u8>>)> {
-        let scan = cmd("SCAN").arg(cursor).arg("MATCH").arg("*:rlock1:pins*").arg("COUNT").arg(SCANNED).clone();
+    fn scan_sides(&mut self, cursor: u64, deadline: BootInstant) -> StoreResult<(u64, Vec<Vec<u8>>)> {
+        let scan = cmd("SCAN").arg(cursor).arg("MATCH").arg("*:rlock1:[pl]*").arg("COUNT").arg(SCANNED).clone();
         self.client.request((Purpose::List, None), deadline, |connection| scan.query(connection))
     }
+}
+
+/// Returns the locks that have one of the `sides` among `names`. The first is chosen by the random `id`: only a few are
+/// examined, so keys in use could otherwise hide abandoned keys for ever.
+fn some_keys(names: &[Vec<u8>], sides: &[&str], id: ClaimId) -> impl Iterator<Item = Key> + use<> {
+    let names = names.iter().filter_map(|name| str::from_utf8(name).ok());
+    let keys: BTreeSet<_> = names.filter_map(|name| sides.iter().find_map(|side| key_of(name, side))).collect();
+    let mut keys = Vec::from_iter(keys);
+    let first = usize::try_from((id.bits() / SWEEP_EVERY) % keys.len().max(1) as u128).unwrap_or_default();
+    keys.rotate_left(first);
+    keys.into_iter()
 }

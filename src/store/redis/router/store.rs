@@ -110,6 +110,10 @@ impl Locking for Router {
         self.nodes.first().map_or(timing::REFRESH, |node| node.refresh_interval(position, next_expiry))
     }
 
+    fn log_fault(&mut self, deadline: BootInstant) -> Option<String> {
+        self.disk_fault(deadline)
+    }
+
     fn take_warning(&mut self) -> Option<String> {
         self.nodes.iter_mut().find_map(|node| node.warning.take())
     }
