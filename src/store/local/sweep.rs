@@ -49,7 +49,7 @@ impl SweepReason {
 impl Local {
     /// Sweeps before `key` gets a directory if the disk is nearly full, so that other programs do not run out of space.
     pub(super) fn make_room(&mut self, root: &Root, key: &Key, deadline: BootInstant) {
-        if !root.has_room() {
+        if !root.has_room_for_key() {
             self.sweep(key, SweepReason::before(deadline));
         }
     }

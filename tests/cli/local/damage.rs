@@ -331,7 +331,9 @@ fn a_file_size_limit_is_one_line_and_corrupts_no_record() {
         limited(&["-w", "20s"]).assert_message(71, &["ulimit -f"]);
         assert_eq!(fixture.held("job").id, held.id);
     }
-    limited(&["-n"]).assert_message(75, &["`job`"]);
+    let busy = limited(&["-n"]).code(75).stderr;
+    let [unlogged, held_by] = busy.lines().collect::<Vec<_>>()[..] else { panic!("not two lines: {busy}") };
+    assert!(unlogged.contains("not logged") && unlogged.contains("ulimit -f") && held_by.contains("`job`"), "{busy}");
     // Adding a mark to the holder's long record exceeds the limit too.
     fixture
         .through("prlimit", &["--fsize=512", program(), "force-release", "job", "--yes"])

@@ -8,6 +8,14 @@ fn on_a_small_disk(limit: &str, script: &str) -> kit::Done {
     Fixture::new().through("unshare", &["--mount", "sh", "-ec", &line]).done()
 }
 
+/// Asserts that a script has succeeded, and that rlock has said no more than that the disk has no room for the log.
+#[track_caller]
+fn assert_only_unlogged(done: kit::Done, stdout: &str) {
+    let is_unlogged = |line: &str| line.contains("was not logged") && line.contains("the disk is full");
+    assert!(done.stderr.lines().all(is_unlogged) && done.stdout == stdout, "{done:?}");
+    done.code(0);
+}
+
 #[test]
 #[ignore = "needs root"]
 fn logs_leave_the_last_of_the_disk_to_the_locks() {
@@ -19,7 +27,7 @@ fn logs_leave_the_last_of_the_disk_to_the_locks() {
     let runs = r#"for n in $(seq 20); do "$R" run -k job true; done; head -c 8k /dev/zero > d/spare"#;
     let fill = "cat /dev/zero > d/fill 2>&- || rm d/spare";
     let after = r#""$R" run -k job --log-entries=99 true; "$R" run -k new --store-timeout=5 true"#;
-    on_a_small_disk("size=128k", &format!("{runs}; {fill}; {after}")).is(0, "");
+    assert_only_unlogged(on_a_small_disk("size=128k", &format!("{runs}; {fill}; {after}")), "");
 }
 
 #[test]
@@ -50,7 +58,8 @@ fn a_disk_that_another_program_has_filled_is_swept() {
     let fill = "cat /dev/zero >> d/fill 2>&- || true";
     let runs = r#""$R" run -k job --once 1 true; for n in $(seq 9); do "$R" run -k k$n true; done"#;
     for last in ["-k new", "-k job --once 2"] {
-        on_a_small_disk("size=1m", &format!(r#"{runs}; {fill}; "$R" run {last} --store-timeout=5 true"#)).is(0, "");
+        let script = format!(r#"{runs}; {fill}; "$R" run {last} --store-timeout=5 true"#);
+        assert_only_unlogged(on_a_small_disk("size=1m", &script), "");
     }
 }
 
@@ -70,5 +79,5 @@ fn a_sweep_for_space_keeps_a_revoked_claim_from_coming_back() {
     let script = r#""$R" acquire -k revoked --ttl 1h > /dev/null; "$R" force-release -y revoked 2> /dev/null
                   "$R" run -k idle true
                   cat /dev/zero > d/fill 2>&- || "$R" run -k new --store-timeout=5 true; ls d/keys"#;
-    on_a_small_disk("size=1m", script).is(0, "new\nrevoked\n");
+    assert_only_unlogged(on_a_small_disk("size=1m", script), "new\nrevoked\n");
 }

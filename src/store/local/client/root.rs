@@ -16,6 +16,8 @@ use crate::text::quoted;
 
 /// The cap on the tenth of the disk's blocks and inodes that is reserved for locks: 64 MiB in blocks of 4 KiB.
 const RESERVE: u128 = 16_384;
+/// An upper bound on the blocks, and on the inodes, that the first run on a key takes.
+const ONE_KEY: u128 = 8;
 
 /// The open directory of a store.
 pub(in crate::store::local) struct Root {
@@ -35,7 +37,18 @@ impl Root {
 
     /// Whether the disk's free blocks and inodes still cover the reserve for locks and other programs.
     pub(in crate::store::local) fn has_room(&self) -> bool {
-        let has_reserve = |usage: &sys::fs::FileSystemUsage| usage.free >= RESERVE.min(usage.total / 10);
+        self.has_spare(0)
+    }
+
+    /// Whether the disk will still [have room](Self::has_room) after a run on a new key.
+    pub(in crate::store::local) fn has_room_for_key(&self) -> bool {
+        self.has_spare(ONE_KEY)
+    }
+
+    fn has_spare(&self, spare: u128) -> bool {
+        // A file system without a limit reports 0.
+        let has_reserve =
+            |usage: &sys::fs::FileSystemUsage| usage.total == 0 || usage.free >= RESERVE.min(usage.total / 10) + spare;
         sys::fs::disk_usage(&self.fd).is_ok_and(|usages| usages.iter().all(has_reserve))
     }
 
