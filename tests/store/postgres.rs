@@ -14,6 +14,7 @@ mod route;
 mod session;
 mod stalls;
 mod tables;
+mod transactions;
 mod urls;
 mod variables;
 

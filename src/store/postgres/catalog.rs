@@ -14,6 +14,8 @@ use crate::text::{short, shown};
 
 /// The default `application_name` of a run. Other runs take a session of this name for a possible holder.
 pub(super) const HOLDER_NAME: &str = "rlock";
+/// The default `application_name` of the subcommands that keep no lease alive.
+pub(super) const TOOL_NAME: &str = "rlock-tool";
 
 /// Returns what to do about missing tables.
 pub(super) fn init_advice() -> String {

@@ -8,6 +8,7 @@ mod login;
 mod pooling;
 mod scout;
 mod tables;
+mod transactions;
 mod unfinished;
 
 use std::time::Duration;
@@ -19,6 +20,7 @@ use self::errors::ConnectionFailure;
 pub(super) use self::errors::as_outage;
 use self::pooling::Pooling;
 use self::tables::SeenTables;
+use self::transactions::Holdup;
 use self::unfinished::Unfinished;
 use super::{PostgresUrl, creation, sql};
 use crate::claim::ClaimId;
@@ -49,6 +51,7 @@ pub(super) struct Client {
     connection: Option<Connection>,
     pooling: Pooling,
     unfinished: Unfinished,
+    holdup: Holdup,
     /// How long the last read took. Writes are timed separately, since they may wait for a disk and a standby.
     read_time: Option<Duration>,
     write_time: Duration,
@@ -71,6 +74,7 @@ impl Client {
             connection: None,
             pooling: Pooling::default(),
             unfinished: Unfinished::new(),
+            holdup: Holdup::default(),
             read_time: None,
             write_time: Duration::ZERO,
             guess: Duration::ZERO,
@@ -203,7 +207,7 @@ impl Client {
             if deadline.left().is_zero() && self.connector.has_reached {
                 self.note_timeout(began);
             }
-            self.connection = Some(connection?);
+            self.holdup.set_backend(self.connection.insert(connection?).pid);
         }
         Ok(())
     }
@@ -248,7 +252,12 @@ impl Client {
         action: impl FnOnce(&mut Connection) -> Result<T, ConnectionFailure>,
     ) -> StoreResult<T> {
         self.connection.as_mut().ok_or_else(ConnectionFailure::closed).and_then(action).map_err(|failure| {
-            let error = failure.of_request(&self.connector.name(), writes);
+            let name = self.connector.name();
+            let blocker = self.holdup.recent().filter(|_| failure.is_late());
+            let mut error = failure.of_request(&name, writes);
+            if let Some(blocker) = blocker {
+                error.text = format!("{name}: {}; {}", blocker.what(), blocker.fix());
+            }
             if error.kind == Cancelled {
                 // Keep a connection with a pending reply: on a slow server, the reply comes sooner than a new login.
                 self.connection.take_if(|connection| !connection.has_pending_reply());

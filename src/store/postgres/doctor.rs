@@ -86,6 +86,23 @@ pub(super) fn diagnose(
     request: &DoctorRequest,
     request_timeout: Duration,
 ) -> StoreResult<DoctorReport> {
+    let mut report = if let Some(blocker) = store.client.lasting_blocker(request_timeout)? {
+        // Leave the tables alone, since a read could wait for that transaction too.
+        let why = "runs that need what it has locked exit 69 or lose their leases";
+        let findings = vec![Finding::problem("writes", blocker.what(), why, blocker.fix())];
+        DoctorReport { findings, ..DoctorReport::default() }
+    } else {
+        examine_tables(store, request, request_timeout)?
+    };
+    examine_servers(&mut store.client, request, request_timeout, &mut report);
+    Ok(report)
+}
+
+fn examine_tables(
+    store: &mut Postgres,
+    request: &DoctorRequest,
+    request_timeout: Duration,
+) -> StoreResult<DoctorReport> {
     match store.client.read("", BootInstant::now() + request_timeout) {
         // Ignore a refusal after a successful login: the survey below reports the missing privileges.
         Err(StoreError { kind: Refused, .. }) if store.client.connection().is_some() => {}
@@ -97,7 +114,10 @@ pub(super) fn diagnose(
     report.findings.extend(publication(&catalog));
     report.findings.extend((!catalog.has_tables()).then(missing_tables));
     report.findings.extend(restore(store, &request.scratch, BootInstant::now() + request_timeout));
-    let client = &mut store.client;
+    Ok(report)
+}
+
+fn examine_servers(client: &mut Client, request: &DoctorRequest, request_timeout: Duration, report: &mut DoctorReport) {
     client.make_room();
     let mut surveys = Vec::new();
     for mut host in client.for_each_host() {
@@ -128,7 +148,6 @@ pub(super) fn diagnose(
         let why = "jobs that get another database do not exclude each other";
         report.findings.push(Finding::note("settings", what, why, format!("write it out: {}", client.url)));
     }
-    Ok(report)
 }
 
 fn examine(client: &mut Client, deadline: BootInstant) -> StoreResult<(Survey, ServerReport)> {

@@ -18,7 +18,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 pub(crate) use self::frameworks::Dialect;
 use self::parameters::Parameters;
 use self::security::{Security, SslMode};
-use super::catalog::HOLDER_NAME;
+use super::catalog::{HOLDER_NAME, TOOL_NAME};
 use super::client::Client;
 use super::layout::Schema;
 use super::{Postgres, acl, restore_warning};
@@ -36,8 +36,6 @@ use crate::store::{Access, Backend, BackendUrl, ClientSettings, Options, Reason,
 use crate::text::short;
 use crate::trace;
 
-/// The default `application_name` of the subcommands that keep no lease alive.
-const TOOL_NAME: &str = "rlock-tool";
 const PORT: u16 = 5432;
 const MOST_HOSTS: usize = 32;
 /// The maximum length of a host name in bytes, as in DNS.

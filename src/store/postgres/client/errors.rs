@@ -133,15 +133,20 @@ impl ConnectionFailure {
         matches!(self, Self::Server(error) if error.code == TOO_MANY_CONNECTIONS || error.says(&POOLER_LIMITS))
     }
 
+    /// Whether the reply did not come in time.
+    pub(super) fn is_late(&self) -> bool {
+        matches!(self, Self::Io(error) if Abort::of(error) == Some(Abort::Late))
+    }
+
     pub(super) fn of_request(self, name: &str, writes: bool) -> StoreError {
         let unconfirmed =
             |why| Indeterminate.error(format!("cannot confirm the primary {name}: {why}")).because(Reason::Unconfirmed);
         match self {
             Self::Io(error) => match Abort::of(&error) {
                 Some(Abort::Cancelled) => StoreError::cancelled(),
-                Some(Abort::Late) if writes => {
-                    unconfirmed("it did not answer a commit; it is busy, or waits for a synchronous standby")
-                }
+                Some(Abort::Late) if writes => unconfirmed(
+                    "it did not answer a commit; it is busy, or waits for an open transaction or a synchronous standby",
+                ),
                 Some(Abort::Late) => Indeterminate.error(format!("{name} did not answer")),
                 None => Indeterminate.error(format!("{name}: {error}")),
             },

@@ -1,7 +1,8 @@
-//! Finds out whether a request that is overdue would do better on a new connection.
+//! Finds out whether a request that is overdue would do better on a new connection, and what blocks it.
 
 use super::Client;
 use super::errors::ConnectionFailure;
+use super::transactions::Holdup;
 use crate::clock::BootInstant;
 use crate::net::cancel::Cancel;
 use crate::net::extended_wait::Scout;
@@ -28,18 +29,21 @@ impl Client {
             client.connector.abandoned = abandoned.clone();
             (client, false)
         };
-        policy::scout(open, |(client, was_held_up), deadline| client.probe(was_held_up, deadline))
+        let holdup = self.holdup.clone();
+        policy::scout(open, move |(client, was_held_up), deadline| client.probe(&holdup, was_held_up, deadline))
     }
 
-    fn probe(&mut self, was_held_up: &mut bool, deadline: BootInstant) -> StoreResult<()> {
+    fn probe(&mut self, holdup: &Holdup, was_held_up: &mut bool, deadline: BootInstant) -> StoreResult<()> {
         if std::mem::take(was_held_up) {
             // Pause after a probe that found a stuck commit, since each new probe costs the server a login.
             self.sleep(BootInstant::now() + deadline.left() / 2)?;
         }
         let reply = self.on_primary(HELD_UP, false, deadline);
+        let is_held_up = reply.map(|reply| !reply.rows.is_empty());
+        holdup.set_found(if is_held_up == Ok(false) { self.blocker_of(holdup, deadline).ok().flatten() } else { None });
         // A probe waits for no lock and no commit, so it ends without a cancel.
         self.unfinished.clear();
-        if reply?.rows.is_empty() {
+        if !is_held_up? {
             return Ok(());
         }
         *was_held_up = true;
