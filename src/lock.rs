@@ -3,11 +3,12 @@
 //! The decisions are pure state machines: `claimant` acquires, renews and releases one claim, `lock_set` holds several
 //! together, and `lease` says when the command must be signalled and killed. `worker` sends a claimant's requests to
 //! its store, and `handle` is the main thread's link to the workers. `claim_file` is the lock file that adopters share
-//! with an owner.
+//! with an owner. `cycle` finds a deadlock among waiters.
 
 pub(crate) mod boot;
 pub mod claim_file;
 pub(crate) mod claimant;
+pub(crate) mod cycle;
 pub(crate) mod handle;
 pub mod inherited;
 pub(crate) mod lease;

@@ -21,6 +21,7 @@ mod event_loop;
 pub(crate) mod events;
 pub(crate) mod held_claims;
 pub(crate) mod holding;
+mod kept;
 mod kept_stderr;
 mod late_log;
 mod members;

@@ -60,6 +60,7 @@ const ONCE_NAME: &str = "once_name";
 const ONCE_PER: &str = "once_per";
 const SET: &str = "set";
 const SET_SIZE: &str = "set_size";
+const KEEPS: &str = "keeps";
 
 /// The metadata fields that describe a claim's owner, in their stored order. `report::Owner` says what each means.
 #[derive(Debug)]
@@ -254,6 +255,26 @@ pub(crate) fn with_slot(metadata: &str, slot: u32) -> String {
 pub(crate) fn without_supersede(metadata: &str) -> String {
     let ClaimOptions { wants_slot, slot, next, .. } = ClaimOptions::of(metadata);
     ClaimOptions { wants_slot, slot, next, ..ClaimOptions::default() }.applied_to(metadata)
+}
+
+/// Adds to `metadata` the references of the claims that stay held while its claim waits, as many as there is room for.
+/// A reference needs no escaping.
+pub(crate) fn with_kept(metadata: String, references: impl IntoIterator<Item = String>) -> String {
+    let start = format!(r#"{metadata},"{KEEPS}":"#);
+    let room = (LONGEST_METADATA - LONGEST_OPTIONS).saturating_sub(start.len() + 1);
+    // In JSON, each reference also takes two quotes, and a comma or a bracket.
+    let fits = |room: &mut usize, reference: String| {
+        *room = room.checked_sub(reference.len() + 3)?;
+        Some(reference)
+    };
+    let listed: Vec<_> = references.into_iter().scan(room, fits).collect();
+    if listed.is_empty() { metadata } else { format!("{start}{}", Value::from(listed)) }
+}
+
+/// Reads the references that [`with_kept`] has added.
+pub(crate) fn kept(metadata: &str) -> Vec<String> {
+    let list = has(metadata, KEEPS).then(|| member(metadata, KEEPS)).flatten();
+    list.and_then(|list| Vec::deserialize(list).ok()).unwrap_or_default()
 }
 
 /// Removes the program's name from `metadata` if it `is_private`.

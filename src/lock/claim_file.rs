@@ -75,10 +75,23 @@ pub struct ClaimInfo {
     pub token: u64,
     /// Whether `rlock acquire` made the claim, in which case no process owns it.
     pub acquired: bool,
+    /// The shell job that has made the claim.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shell_job: Option<ShellJob>,
     /// The claim's metadata, present only with `--on-lost pause` and for an `acquire` that follows a CI job. A turn
     /// has only its slot here.
     #[serde(rename = "record")]
     pub metadata: Option<String>,
+}
+
+/// What the foreground commands of a script have in common. Job control, `timeout` and `setsid` change the process
+/// group, and a shell without job control ignores SIGINT in what it starts with `&`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShellJob {
+    /// The id of the process group.
+    pub group: i32,
+    /// Whether the commands start with SIGINT ignored.
+    pub ignores_int: bool,
 }
 
 /// The lock file that a claim's owner shares with its adopters. *Open* means that it admits adopters, not that a
@@ -441,6 +454,7 @@ mod tests {
             ttl_ms: 1,
             token: 7,
             acquired: false,
+            shell_job: None,
             metadata: None,
         });
         claim_file

@@ -205,7 +205,7 @@ impl Claimant {
     }
 
     /// The claim's metadata, including its assigned slot.
-    fn metadata(&self) -> String {
+    pub(super) fn metadata(&self) -> String {
         match self.detail {
             Some(Detail::Slot(slot)) => with_slot(&self.config.request.metadata, slot),
             _ => self.config.request.metadata.clone(),

@@ -1,17 +1,20 @@
 //! Sends, listens and sleeps for the claimants of one store, on a thread of its own.
 
 mod batch;
+mod cycles;
 mod extended_wait;
 #[cfg(test)]
 mod failing_store;
 mod notes;
 
+use std::collections::HashMap;
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::time::Duration;
 use std::{mem, thread};
 
 use self::notes::Notes;
 use super::claimant::{ClaimAction, Claimant, PrecheckResult, Request, RequestKind, Response};
+use super::cycle::watch::CycleWatch;
 use super::member::MemberId;
 use super::message::{ClaimCommand, ClaimEvent};
 use super::query::{Answer, Query};
@@ -67,6 +70,8 @@ enum WorkerAction {
     Query(usize, Box<Query>),
     /// Make sure that the log of the claim at this index has this entry.
     KeepLogged(usize, Box<LogEntry>),
+    /// Inspect a key, to find out whether the waiting claim at this index is in a deadlock.
+    LookForCycle(usize),
     /// Send the request of the claim at this index, with this deadline.
     Send(usize, Request, BootInstant),
     /// Send the operations of the claims at these indices in one round trip, with this deadline.
@@ -94,6 +99,8 @@ pub(super) struct StoreWorker {
     /// The `--once` or `--supersede` query to send next, and the index of its claim.
     query: Option<(usize, Box<Query>)>,
     notes: Notes,
+    /// The searches for a deadlock, by the index of their claim.
+    watches: HashMap<usize, CycleWatch>,
     /// The channel to the main thread. Dropped after `store`, so its closing shows that the store has logged out.
     outbox: Outbox,
 }
@@ -156,6 +163,7 @@ impl StoreWorker {
     ) -> (Self, Sender<WorkerCommand>) {
         let (sender, commands) = channel();
         let worker = Self {
+            watches: cycles::watches(store.as_ref(), &claims),
             store,
             claims,
             last: 0,
@@ -224,8 +232,10 @@ impl StoreWorker {
         {
             return Some(WorkerAction::KeepLogged(at, entry));
         }
+        let looks = |at: &usize| self.watches.get(at).and_then(CycleWatch::next_key).is_some();
         match (sends.into_iter().next(), until) {
             (Some((at, request, deadline)), _) => Some(WorkerAction::Send(at, request, deadline)),
+            (None, _) if listen.iter().any(looks) => listen.into_iter().find(looks).map(WorkerAction::LookForCycle),
             (None, Some(until)) if !listen.is_empty() => Some(WorkerAction::Listen(listen, until)),
             (None, until) => until.or(awaits.then_some(BootInstant::at(Duration::MAX))).map(WorkerAction::Rest),
         }
@@ -240,7 +250,7 @@ impl StoreWorker {
                 self.extended_wait(RequestKind::Request, &ops.iter().map(|(at, _)| *at).collect::<Vec<_>>())
             }
             WorkerAction::Listen(listeners, _) => self.extended_wait(RequestKind::Listen, listeners),
-            WorkerAction::KeepLogged(..) | WorkerAction::Rest(_) => None,
+            WorkerAction::KeepLogged(..) | WorkerAction::LookForCycle(_) | WorkerAction::Rest(_) => None,
         };
         match extended_wait {
             Some(extended_wait) => extended_wait.during(|| self.carry_out(action)),
@@ -253,6 +263,7 @@ impl StoreWorker {
         match action {
             WorkerAction::Query(at, query) => self.send_query(at, *query),
             WorkerAction::KeepLogged(at, entry) => self.keep_logged(at, entry),
+            WorkerAction::LookForCycle(at) => self.look_for_cycle(at),
             WorkerAction::Send(at, request, deadline) => self.send(at, &request, deadline),
             WorkerAction::SendTogether(ops, deadline) => self.send_together(&ops, deadline),
             WorkerAction::Listen(listeners, until) => self.listen(&listeners, until),
@@ -445,9 +456,14 @@ impl StoreWorker {
     }
 
     fn post_events(&mut self) {
-        for claim in &mut self.claims {
+        for (at, claim) in self.claims.iter_mut().enumerate() {
             for event in claim.claimant.take_events() {
                 let ends_wait = matches!(event, ClaimEvent::Granted { .. } | ClaimEvent::NotObtained(_));
+                if ends_wait {
+                    self.watches.remove(&at);
+                } else if let (ClaimEvent::Waiting { .. }, Some(watch)) = (&event, self.watches.get_mut(&at)) {
+                    watch.on_queued(BootInstant::now());
+                }
                 let detail = if ends_wait { claim.claimant.detail().cloned() } else { None };
                 self.outbox.send(WorkerMessage::Event { member: claim.member, event, detail });
             }

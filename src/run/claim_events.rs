@@ -75,6 +75,11 @@ fn apply(
             }
             return Some(Input::NotObtained(not_obtained(context, reporter, member, failure)));
         }
+        ClaimEvent::Cycle(waits) => {
+            context.state.on_not_run(ExitKind::Usage);
+            reporter.cycle(context, &waits);
+            return Some(Input::SelfDeadlock);
+        }
         ClaimEvent::ShortTtl(round_trip) => reporter.short_ttl(context, round_trip),
         ClaimEvent::ClockJumped(ms) => reporter.clock_jumped(context, ms),
         ClaimEvent::Warning(text) => reporter.warning(&text),

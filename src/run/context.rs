@@ -160,6 +160,7 @@ impl<'a> RunContext<'a> {
                 ttl_ms: ms(self.run.ttl),
                 token,
                 acquired: self.owner.acquired,
+                shell_job: self.work.shell_job(self.run),
                 metadata: metadata.clone(),
             };
             let Some(Turn { store, key, passed_on, .. }) = &member.turn else { return info };

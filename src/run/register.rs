@@ -17,6 +17,8 @@ use crate::sys::proc;
 
 /// The number of bits in the kernel's largest pid.
 const PID_BITS: u32 = 22;
+/// The bytes of all keys.
+const ALL_BYTES: RangeInclusive<i64> = 0..=i64::MAX >> 1;
 
 /// What a process is listed as.
 #[derive(Clone, Copy)]
@@ -40,8 +42,21 @@ impl Register {
 
     /// Returns the processes for any of `keys`, or for a key with the same hash.
     pub(super) fn of(self, keys: &[Key]) -> Vec<Pid> {
+        Self::within(keys.iter().map(|key| self.bytes_of(key)).collect())
+    }
+
+    /// Returns the processes of either kind, for all keys.
+    pub(super) fn all() -> Vec<Pid> {
+        Self::within(vec![ALL_BYTES])
+    }
+
+    /// Whether no process is listed. It takes one system call however many there are.
+    pub(super) fn is_empty() -> bool {
+        !proc::common_directory().is_ok_and(|directory| byte_locks::find(&directory, ALL_BYTES) != FoundLock::Nothing)
+    }
+
+    fn within(mut ranges: Vec<RangeInclusive<i64>>) -> Vec<Pid> {
         let Ok(directory) = proc::common_directory() else { return Vec::new() };
-        let mut ranges: Vec<_> = keys.iter().map(|key| self.bytes_of(key)).collect();
         let mut pids = Vec::new();
         while let Some(range) = ranges.pop() {
             if !range.is_empty()

@@ -13,6 +13,7 @@ use super::command::SupervisedCommand;
 use super::context::RunContext;
 use super::enclosing::OuterClaim;
 use super::event_loop::Resources;
+use super::kept::KeptClaims;
 use super::kept_stderr::KeptStderr;
 use super::members::{Member, StoreLevel};
 use super::parent::Parent;
@@ -313,10 +314,11 @@ pub(super) fn start_workers(
 
     let lock_set = context.members.lock_set(context.settings.store.timeout);
     let first = MemberId::from_index(lock_set.first());
+    let kept = KeptClaims::of(context);
     let mut specs = Vec::new();
     for OpenStore { store, cancel, claims, .. } in stores {
         let ids = context.members.ids().filter(|id| claims.contains(&context.members[*id].claim));
-        let claims = ids.map(|id| worker_claim(context, id, id == first, store.name())).collect();
+        let claims = ids.map(|id| worker_claim(context, &kept, id, id == first, store.name())).collect();
         specs.push(WorkerSpec { store, cancel, claims });
     }
 
@@ -334,7 +336,13 @@ pub(super) fn start_workers(
     Ok(lock)
 }
 
-fn worker_claim(context: &RunContext<'_>, id: MemberId, is_first: bool, store: String) -> WorkerClaim {
+fn worker_claim(
+    context: &RunContext<'_>,
+    kept: &KeptClaims,
+    id: MemberId,
+    is_first: bool,
+    store: String,
+) -> WorkerClaim {
     let run = context.run;
     let member = &context.members[id];
     let is_provisional = context.begins_provisionally(id);
@@ -348,7 +356,7 @@ fn worker_claim(context: &RunContext<'_>, id: MemberId, is_first: bool, store: S
         },
         process: run.command.is_some(),
         wait: run.wait != Some(Duration::ZERO),
-        metadata: context.metadata(member.level),
+        metadata: kept.added_to(context.metadata(member.level), member),
     };
 
     let own_ttl_ms = if request.process { ms(run.ttl) } else { request.ttl_ms };

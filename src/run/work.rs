@@ -3,11 +3,14 @@
 use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
+use nix::unistd::{Pid, getpgid, getppid};
+
 use super::script_link::ScriptLink;
 use crate::child::Script;
+use crate::lock::claim_file::ShellJob;
 use crate::report::{RunNotice, Terminal};
 use crate::settings::RunSettings;
-use crate::timing;
+use crate::{sys, timing};
 
 pub(super) enum RunWork {
     /// A command that rlock starts. `acquire` starts nothing, but waits by the same rules.
@@ -31,6 +34,18 @@ impl RunWork {
             Self::Command => None,
             Self::Script(link) => link.caller(),
         }
+    }
+
+    /// The process that the user's script has started. Until the grant, it is the parent of a `hold` and of an
+    /// `acquire` that follows a CI job.
+    pub(super) fn called_process(&self, run: &RunSettings) -> Pid {
+        if matches!(self, Self::Script(_)) || run.github_job.is_some() { getppid() } else { Pid::this() }
+    }
+
+    /// The shell job of [`Self::called_process`].
+    pub(super) fn shell_job(&self, run: &RunSettings) -> Option<ShellJob> {
+        let group = getpgid(Some(self.called_process(run))).ok()?.as_raw();
+        Some(ShellJob { group, ignores_int: sys::ignored_at_entry() & sys::bit(libc::SIGINT) != 0 })
     }
 
     /// Whether rlock learns the work's exit code. Only a script's parent learns how the script ended.

@@ -87,7 +87,7 @@ pub enum MissingFeature {
 
 impl Features {
     /// Every feature, for a store that applies the whole locking rule.
-    pub(super) fn all() -> Self {
+    pub(crate) fn all() -> Self {
         Self {
             least_ttl: timing::LEAST_TTL,
             greatest_ttl: timing::GREATEST_ACQUIRED_TTL,

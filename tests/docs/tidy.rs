@@ -16,9 +16,8 @@ const LAYERS: &str = "main lib subcommand run report health settings cli registr
 
 /// Public items that src does not use, each with the reason to keep it.
 const KEPT_UNUSED: &[&str] = &[
-    "cli/lock: .exclusive",          // names the default; clap only checks it for conflicts
-    "store/features: .grant_window", // the suites ask a store what to expect of it
-    "store/features: .remembers",    // likewise
+    "cli/lock: .exclusive",       // names the default; clap only checks it for conflicts
+    "store/features: .remembers", // the suites ask a store what to expect of it
 ];
 
 /// The path (relative to the package) and text of every file at or below these paths.

@@ -2,9 +2,10 @@
 
 use crate::claim::Limit;
 use crate::history::LogEntry;
+use crate::lock::cycle::KeyWait;
 use crate::lock::inherited::ClaimList;
 use crate::report::Owner;
-use crate::report::phrases::{held_by, kind, revoked_by};
+use crate::report::phrases::{held_by, kind, revoked_by, ticked};
 use crate::store::KeyStatus;
 use crate::suggestion;
 use crate::text::short_ms;
@@ -82,7 +83,22 @@ fn own_job(advice: &str) -> String {
     )
 }
 
-/// What `renew` or `release` found, or why they or `force-release` failed for a key.
+/// Names each waiter of a deadlock, beginning with this run.
+fn cycle(waits: &[KeyWait]) -> String {
+    let step = |(at, wait): (usize, &KeyWait)| {
+        let who = if at == 0 { "this run".into() } else { Owner::from_members(&wait.waiter.metadata).shown() };
+        let before = &waits[(at + waits.len() - 1) % waits.len()];
+        if before.key == wait.key {
+            format!("{who} is ahead in the queue of {}", ticked(wait.key.as_str()))
+        } else {
+            format!("{who} has {} and waits for {}", ticked(before.key.as_str()), ticked(wait.key.as_str()))
+        }
+    };
+    let steps: Vec<_> = waits.iter().enumerate().map(step).collect();
+    format!("deadlock: {}; not run: nest the keys in sorted order, or take them in one run", steps.join(", and "))
+}
+
+/// What `renew` or `release` found, why they or `force-release` failed for a key, or why a nested run gave up.
 #[derive(Clone, Copy)]
 #[expect(missing_docs, reason = "each case is described by its text below")]
 pub enum ClaimNotice<'a> {
@@ -126,6 +142,7 @@ pub enum ClaimNotice<'a> {
     },
     /// The claim of this owner followed a CI job, and was released from outside that job.
     OutsideJob(&'a Owner),
+    Cycle(&'a [KeyWait]),
 }
 
 impl ClaimNotice<'_> {
@@ -141,6 +158,7 @@ impl ClaimNotice<'_> {
                 short_ms(left_ms),
                 if has_next { "queue another acquire with --next, and " } else { "" }
             ),
+            Self::Cycle(waits) => cycle(waits),
             Self::OtherStore { store } => format!("left alone: it was acquired in {store}; give that store as --url"),
             Self::OtherKey => "left alone: the claim is for another key; pass it exactly as acquire printed it".into(),
             Self::OwnedByRun => {

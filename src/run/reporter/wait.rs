@@ -6,9 +6,10 @@ use super::Reporter;
 use crate::clock::BootInstant;
 use crate::history::LogEntry;
 use crate::history::timetable::Timetable;
+use crate::lock::cycle::KeyWait;
 use crate::lock::message::AcquireFailure;
 use crate::lock::traced;
-use crate::report::{BusyIn, Deadlock, HolderView, Notice, Owner, RunNotice, trace_status};
+use crate::report::{BusyIn, ClaimNotice, Deadlock, HolderView, Notice, Owner, RunNotice, trace_status};
 use crate::run::context::RunContext;
 use crate::run::members::StoreLevel;
 use crate::store::KeyStatus;
@@ -107,6 +108,11 @@ impl Reporter {
 
     pub(in crate::run) fn deadlock(&mut self, context: &RunContext<'_>, deadlock: Deadlock) {
         self.explain_with(&Notice::SelfDeadlock(self.key(context), deadlock));
+    }
+
+    pub(in crate::run) fn cycle(&mut self, context: &RunContext<'_>, waits: &[KeyWait]) {
+        self.progress.end();
+        self.explain_with(&Notice::Claim(self.key(context), ClaimNotice::Cycle(waits)));
     }
 
     /// Says once that the run's own CI job has the key.

@@ -1,0 +1,153 @@
+//! Scripts that nest keys in opposite orders.
+
+use kit::{Done, Running, needs, until};
+use nix::sys::signal::Signal;
+
+use super::Fixture;
+
+/// The ways to hold `$1` around the line `INNER`.
+const RUN: &str = r#""$R" run $OPTIONS -k "$1" -- sh -c 'INNER' sh "$@""#;
+const HOLD: &str = r#"exec 8>> /dev/null; "$R" hold $OPTIONS -k "$1" 8 || exit; INNER"#;
+const ACQUIRE: &str = r#"RLOCK_CLAIM=$("$R" acquire --ttl 5m -k "$1") || exit; export RLOCK_CLAIM
+    INNER; code=$?; "$R" release -q "$RLOCK_CLAIM"; exit $code"#;
+
+/// Some ways to take `$2`. The short ttl is how long etcd and ZooKeeper keep a dead waiter.
+const THEN_RUN: &str = r#""$R" run -q --ttl 6s -k "$2" true"#;
+const THEN_HOLD: &str = r#"exec 9>> /dev/null; "$R" hold -q --ttl 6s -k "$2" 9"#;
+
+/// Starts a script that holds `keys[0]`, and takes `keys[1]` once the file `nest` exists.
+fn script(fixture: &Fixture, (outer, options): (&str, &str), inner: &str, keys: [&str; 2]) -> Running {
+    let inner = format!("echo > \"has-$1-$2\"; until [ -e nest ]; do sleep 0.05; done; {inner}");
+    let line = outer.replace("INNER", &inner);
+    let script = fixture.through("sh", &["-c", &line, "sh", keys[0], keys[1]]).env("OPTIONS", options).start();
+    fixture.written(&format!("has-{}-{}", keys[0], keys[1]));
+    script
+}
+
+/// Asserts that the last of the `scripts` names a deadlock with these `words`, and that the others succeed.
+#[track_caller]
+fn assert_last_gives_up(fixture: &Fixture, scripts: impl IntoIterator<Item = Running>, words: &[&str]) {
+    fixture.write("nest", "");
+    let mut ends: Vec<Done> = scripts.into_iter().map(Running::done).collect();
+    ends.pop().unwrap().assert_message(64, &[&["deadlock", "not run"], words].concat());
+    for end in ends {
+        end.is(0, "");
+    }
+}
+
+/// Lets the scripts nest, and waits until `key` has a waiter that has looked for a deadlock several times.
+fn outlast_the_search(fixture: &Fixture, key: &str) {
+    fixture.write("nest", "");
+    let since_ms = until("it waits", || Some(fixture.inspect(key).queue.first()?.since_ms));
+    let long_ms = if fixture.features().grant_window { 6000 } else { 14_000 };
+    until("it has waited long", || {
+        let status = fixture.inspect(key);
+        assert!(!status.queue.is_empty(), "it has given up");
+        status.now_ms > since_ms + long_ms
+    });
+}
+
+fn opposite_orders(outer: &str, inner: &str) {
+    let fixture = Fixture::new();
+    needs!(fixture.features().ordered);
+    let scripts = [["a", "b"], ["b", "a"]].map(|keys| script(&fixture, (outer, ""), inner, keys));
+    assert_last_gives_up(
+        &fixture,
+        scripts,
+        &["this run has `b` and waits for `a`", "has `a` and waits for `b`", "pid"],
+    );
+}
+
+#[test]
+fn of_two_runs_that_nest_in_opposite_orders_one_exits_64() {
+    opposite_orders(RUN, THEN_RUN);
+}
+
+#[test]
+fn scripts_with_hold_need_not_export_their_claims() {
+    opposite_orders(HOLD, THEN_HOLD);
+    opposite_orders(HOLD, THEN_RUN);
+}
+
+#[test]
+fn a_cycle_under_acquire_is_found() {
+    needs!(Fixture::new().features().detached);
+    opposite_orders(ACQUIRE, THEN_RUN);
+    opposite_orders(ACQUIRE, r#"inner=$("$R" acquire -q --ttl 6s -k "$2") && "$R" release -q "$inner""#);
+}
+
+#[test]
+fn a_longer_cycle_is_named_in_full() {
+    let fixture = Fixture::new();
+    needs!(fixture.features().ordered);
+    let scripts = [["a", "b"], ["b", "c"], ["c", "a"]].map(|keys| script(&fixture, (RUN, ""), THEN_RUN, keys));
+    let words = ["this run has `c` and waits for `a`", "has `a` and waits for `b`", "has `b` and waits for `c`"];
+    assert_last_gives_up(&fixture, scripts, &words);
+}
+
+#[test]
+fn a_run_with_several_keys_is_in_the_cycle_and_goes_on() {
+    let fixture = Fixture::new();
+    needs!(fixture.features().ordered);
+    let nested = script(&fixture, (RUN, ""), THEN_RUN, ["b", "a"]);
+    let both = fixture.waiter("b", 1, &["-q", "--ttl=6s", "-k", "a", "true"]);
+    assert_last_gives_up(&fixture, [both, nested], &["has `a` and waits for `b`"]);
+}
+
+#[test]
+fn a_permit_that_will_be_free_is_awaited() {
+    let fixture = Fixture::new();
+    needs!(fixture.features().ordered);
+    needs!(fixture.has_permits());
+    fixture.fifo("go");
+    let other = fixture.holder("a", &["--permits=2", "--", "sh", "-c", "read x < go"]);
+    let first = script(&fixture, (RUN, "--permits=2"), THEN_RUN, ["a", "b"]);
+    let second = script(&fixture, (RUN, ""), r#""$R" run -q --permits=2 -k "$2" true"#, ["b", "a"]);
+    outlast_the_search(&fixture, "a");
+    fixture.go();
+    for run in [other, first, second] {
+        run.done().is(0, "");
+    }
+}
+
+/// The first script writes the pid of its waiter, or of the program around it, to `pid`, and the test ends that wait.
+fn assert_no_cycle(outer: &str, inner: &str) {
+    let fixture = Fixture::new();
+    needs!(fixture.features().ordered);
+    let first = script(&fixture, (outer, ""), inner, ["a", "b"]);
+    let second = script(&fixture, (RUN, ""), THEN_RUN, ["b", "a"]);
+    outlast_the_search(&fixture, "a");
+    kit::send(fixture.written("pid").trim(), Signal::SIGTERM);
+    first.done();
+    second.done().is(0, "");
+}
+
+#[test]
+fn a_wait_with_a_limit_is_in_no_cycle() {
+    assert_no_cycle(RUN, r#"echo $$ > pid; exec "$R" run -q --ttl 6s -w 1h -k "$2" true"#);
+}
+
+#[test]
+fn a_wait_under_timeout_is_in_no_cycle() {
+    assert_no_cycle(HOLD, r#"echo $$ > pid; exec timeout 1h "$R" run -q --ttl 6s -k "$2" true"#);
+}
+
+#[test]
+fn a_wait_in_the_background_is_in_no_cycle() {
+    assert_no_cycle(HOLD, r#""$R" run -q --ttl 6s -k "$2" true & echo $! > pid; wait"#);
+}
+
+#[test]
+fn a_waiter_that_no_longer_asks_is_in_no_cycle() {
+    let fixture = Fixture::new();
+    needs!(fixture.features().ordered);
+    needs!(fixture.features().grant_window);
+    let second = script(&fixture, (RUN, ""), THEN_RUN, ["b", "a"]);
+    let both = fixture.waiter("b", 1, &["-q", "-k", "a", "true"]);
+    both.signal(Signal::SIGSTOP);
+    outlast_the_search(&fixture, "a");
+    both.signal(Signal::SIGCONT);
+    assert_last_gives_up(&fixture, [both, second], &[]);
+}
+
+kit::core_tests![of_two_runs_that_nest_in_opposite_orders_one_exits_64];
