@@ -6,6 +6,7 @@ mod dashes;
 mod doctor;
 mod fence;
 mod force_release;
+mod freeze;
 mod global;
 mod help;
 mod hints;
@@ -28,6 +29,7 @@ pub use self::acquire_release::{AcquireArgs, Format};
 pub use self::doctor::DoctorArgs;
 pub use self::fence::FenceArgs;
 pub use self::force_release::ForceRelease;
+pub use self::freeze::{ClaimsFormat, FreezeArgs};
 pub use self::global::Global;
 pub(crate) use self::hold::HoldArgs;
 pub use self::lock::LockArgs;
@@ -282,6 +284,8 @@ mod tests {
                     ("hold", "unlock") => "9",
                     ("hold", _) => "-k k 9",
                     ("completions", _) => "bash",
+                    ("freeze", "for") => "k",
+                    ("freeze", _) => "--for 1 k",
                     ("doctor" | "init", _) => "",
                     ("fence", "shell") => "--state s --token 1",
                     ("fence", "state") => "--token 1 cmd",
@@ -380,6 +384,7 @@ mod tests {
                         "fence" if best == "--token" => "--state s x",
                         "fence" => "--state s --token 1 x",
                         "acquire" => "-kk",
+                        "freeze" if best != "--for" => "--for 1 k",
                         "doctor" if best == "--for" => "--acl k",
                         "doctor" | "init" => "",
                         _ => "-- x",

@@ -133,6 +133,8 @@ fn dispatch(cli: &Cli) -> anyhow::Result<Exit> {
         Task::Renew { claims, ttl } => subcommand::renew::renew(&settings, &claims, ttl),
         Task::Release { claims, wait } => subcommand::release::release(&settings, &claims, wait),
         Task::ForceRelease(force) => subcommand::force_release::force_release(&settings, &force),
+        Task::Freeze(freeze) => subcommand::freeze::freeze(&settings, &freeze),
+        Task::Unfreeze(patterns) => subcommand::unfreeze::unfreeze(&settings, &patterns),
         Task::Inspect { keys, watch: false } => subcommand::inspect::inspect(&settings, &keys),
         Task::Inspect { keys, watch: true } => subcommand::watch::inspect(&settings, keys),
         Task::List(ListTask::InUse { pattern, watch: false }) => subcommand::list::list(&settings, pattern.as_deref()),

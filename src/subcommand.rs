@@ -1,7 +1,8 @@
 //! The subcommands other than `run` and `acquire`.
 //!
-//! Except for `fence` and `--watch`, they have nothing to clean up, so signals keep their default action, even at a pager.
-//! SIGINT is caught only by `force-release`, to report the state it leaves behind, and by a search, to erase its progress.
+//! Except for `fence`, `freeze` and `--watch`, they have nothing to clean up, so signals keep their default action,
+//! even at a pager. SIGINT is caught only by `force-release`, to report the state it leaves behind, and by a search, to
+//! erase its progress.
 
 mod acquired;
 mod batches;
@@ -14,6 +15,7 @@ pub(crate) mod doctor;
 pub(crate) mod fence;
 pub(crate) mod follow_job;
 pub(crate) mod force_release;
+pub(crate) mod freeze;
 pub(crate) mod history;
 pub(crate) mod init;
 pub(crate) mod inspect;
@@ -30,5 +32,6 @@ pub(crate) mod stats;
 pub(crate) mod status;
 pub(crate) mod transfer;
 pub(crate) mod ttl;
+pub(crate) mod unfreeze;
 mod unlogged;
 pub(crate) mod watch;

@@ -22,6 +22,13 @@ pub(crate) const GREATEST_ACQUIRED_TTL: Duration = Duration::from_secs(30 * 24 *
 /// more than twice as long. A run that dies or hangs before then blocks the key only this long.
 pub(crate) const PROVISIONAL_TTL: Duration = Duration::from_secs(30);
 
+/// How long a nested run waits at least for an unfinished freeze to give way. The freeze checks each key every second.
+pub(crate) const GIVING_WAY: Duration = Duration::from_secs(10);
+
+/// The longest ttl of a run that has adopted the claim of a freeze. `unfreeze` on another host waits this long for such
+/// a run to end, so a later release must not raise it.
+pub(crate) const FREEZE_STEP_TTL: Duration = Duration::from_secs(30);
+
 /// What the local store adds to a *lasting* lease, which ends with its processes however late they renew it: ten years.
 pub(crate) const LASTING: Duration = Duration::from_secs(3650 * 24 * 60 * 60);
 

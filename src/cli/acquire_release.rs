@@ -91,8 +91,7 @@ Exit codes:
 
 Examples:
   claim=$(rlock acquire -k job:deploy --ttl 30m) || exit
-  rlock acquire -k job:deploy --format env >> \"$GITHUB_ENV\"
-  rlock acquire -k job:deploy --ttl 3d --next --label 'release freeze'";
+  rlock acquire -k job:deploy --format env >> \"$GITHUB_ENV\"";
 
 const AFTER_RENEW: &str = concat!(
     "Exit codes:

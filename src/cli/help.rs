@@ -10,7 +10,7 @@ const TEMPLATE: &str = "{about}\n\n{usage-heading} {usage}\n\n{before-help}{all-
 
 /// The subcommands grouped by purpose, everyday commands first.
 const GROUPS: [(&str, &[&str]); 6] = [
-    ("Everyday", &["run", "status", "history"]),
+    ("Everyday", &["run", "status", "history", "freeze", "unfreeze"]),
     ("Troubleshooting", &["inspect", "list", "ttl", "force-release"]),
     ("Script and CI", &["hold", "acquire", "renew", "release", "fence"]),
     ("Monitoring", &["check", "stats", "metrics", "retire"]),
@@ -163,6 +163,7 @@ fn adapt_global(subcommand: &str, arg: Arg) -> Arg {
         ("quiet", "check" | "status") => "Print only the jobs that have a problem",
         ("quiet", "list" | "stats" | "metrics") => "Do not show the progress of a long search",
         ("quiet", "release" | "force-release") => "Suppress messages about waiting",
+        ("quiet", "freeze" | "unfreeze") => "Do not name the keys or the commands that are waited for",
         ("quiet", "export") => "Print only errors on stderr, as for a backup from cron",
         ("quiet", "init") => "Do not say that the tables were created",
         ("quiet", "import") => "Print neither the progress nor the summary",
@@ -177,7 +178,9 @@ fn adapt_global(subcommand: &str, arg: Arg) -> Arg {
 
 /// Whether the global option `id` changes what `subcommand` does.
 fn affects(id: &str, subcommand: &str) -> bool {
-    let changes_claims = matches!(subcommand, "run" | "hold" | "acquire" | "renew" | "release" | "force-release");
+    let is_window = matches!(subcommand, "freeze" | "unfreeze");
+    let changes_claims =
+        is_window || matches!(subcommand, "run" | "hold" | "acquire" | "renew" | "release" | "force-release");
     match id {
         _ if subcommand == "completions" => false,
         "quiet" => !matches!(subcommand, "renew" | "inspect" | "ttl" | "history" | "retire" | "doctor"),
@@ -186,7 +189,7 @@ fn affects(id: &str, subcommand: &str) -> bool {
         "verbose" => {
             matches!(subcommand, "run" | "hold" | "acquire" | "inspect" | "ttl" | "force-release" | "export" | "import")
         }
-        "json" => !matches!(subcommand, "run" | "metrics" | "retire" | "init" | "export" | "import"),
+        "json" => !is_window && !matches!(subcommand, "run" | "metrics" | "retire" | "init" | "export" | "import"),
         "recovery_grace" => changes_claims || matches!(subcommand, "doctor" | "inspect"),
         "log_entries" if subcommand == "status" => true,
         // `check --max-age` needs to know how long a success is remembered.

@@ -78,6 +78,8 @@ fn instead_of(option: &str, subcommand: &str) -> Option<&'static str> {
         ("-m" | "--max-time" | "--runtime", "run" | "hold") => {
             "--wait limits the wait for the lock, and --max-runtime stops a job that takes too long"
         }
+        ("--ttl" | "--until" | "--time" | "--duration", "freeze") => "--for sets how long the keys stay frozen",
+        ("-m" | "--message" | "--label", "freeze") => "pass --reason",
         ("--limit", "run" | "hold" | "acquire") => "--permits sets how many may hold the lock at once",
         ("-m" | "-t" | "--max-time" | "--max-wait" | "--time" | "--duration" | "--max-runtime", "acquire") => {
             "--ttl sets how long the lock lasts, and --wait limits the wait for it"
@@ -126,7 +128,9 @@ fn instead_of_operand(subcommand: &str) -> Option<&'static str> {
 /// Returns advice for `-k` given to a subcommand that takes a pattern or a claim instead.
 fn instead_of_a_key(subcommand: &str) -> Option<&'static str> {
     Some(match subcommand {
-        "list" | "status" | "stats" | "metrics" | "export" => "pass the key, or a pattern such as 'job:*', without it",
+        "list" | "status" | "stats" | "metrics" | "export" | "freeze" | "unfreeze" => {
+            "pass the key, or a pattern such as 'job:*', without it"
+        }
         "renew" => "pass the claim that acquire printed",
         "release" => "pass the claim that acquire printed, or free the key with `rlock force-release KEY`",
         _ => return None,
@@ -150,9 +154,10 @@ fn synonym_hint(word: &str) -> Option<&'static str> {
         "lock" | "exec" | "start" => {
             "`rlock run -k KEY -- COMMAND` locks for one command, and `rlock acquire -k KEY` for several"
         }
-        "freeze" | "unfreeze" | "thaw" => {
-            "`rlock acquire --next` freezes a key, and `rlock release` ends that (man rlock-locks, A freeze)"
+        "pause" | "suspend" | "disable" | "drain" | "maintenance" => {
+            "`rlock freeze KEY --for 2h` keeps a job from starting, and `rlock unfreeze KEY` ends that"
         }
+        "resume" | "unpause" | "enable" | "thaw" => "`rlock unfreeze KEY` lets a frozen job start again",
         "log" | "logs" | "tail" => "`rlock history KEY` shows the log of a key",
         "extend" | "refresh" => "`rlock renew CLAIM` extends a lease",
         "watch" | "top" => "`rlock list --watch` keeps showing the keys in use",

@@ -9,6 +9,7 @@ use clap::{Parser, Subcommand, ValueEnum, ValueHint};
 use super::acquire_release::{AcquireArgs, ReleaseArgs, RenewArgs};
 use super::common_codes::common_codes;
 use super::force_release::ForceRelease;
+use super::freeze::{FreezeArgs, UnfreezeArgs};
 use super::global::Global;
 use super::run::RunArgs;
 
@@ -123,6 +124,17 @@ pub enum TaskArgs {
     /// released once the command is dead or, if the holder does not respond, when its lease expires. With several keys,
     /// all prompts come first, the keys are then released in order even if one fails, and the highest exit code wins.
     ForceRelease(ForceRelease),
+    /// Keep jobs from starting, for a maintenance window.
+    ///
+    /// Waits for the commands that are running, stops none, and returns when all keys are frozen. Runs then wait, skip
+    /// or fail as for any holder, and their alarms are postponed. Freezing a key again extends its freeze. See
+    /// rlock-locks(7).
+    Freeze(FreezeArgs),
+    /// End a freeze early, from any host.
+    ///
+    /// Leaves all other locks alone, and lists the missed periods of a day or longer, which are still owed. It waits
+    /// for commands that run under the freeze. From another host or as another user, it stops them instead.
+    Unfreeze(UnfreezeArgs),
     /// The subcommands that read the log.
     #[command(flatten)]
     Monitor(super::monitoring::MonitorArgs),

@@ -11,8 +11,20 @@ use super::{Cli, ParseExit, hints};
 use crate::text::quoted;
 
 /// The subcommands whose operands are keys or patterns, which may begin with a dash.
-const TAKE_KEYS: [&str; 10] =
-    ["status", "retire", "history", "stats", "check", "metrics", "inspect", "list", "ttl", "force-release"];
+const TAKE_KEYS: [&str; 12] = [
+    "status",
+    "retire",
+    "history",
+    "stats",
+    "check",
+    "metrics",
+    "inspect",
+    "list",
+    "ttl",
+    "force-release",
+    "freeze",
+    "unfreeze",
+];
 
 /// Returns the subcommand of up to four letters that is one typo away from the first argument. clap's own similarity
 /// measure is too strict for short names.

@@ -120,6 +120,8 @@ pub(crate) struct Claimant {
     /// Whether acquire requests are suspended until the `--once` check has decided whether the run needs the lock. See
     /// [`Self::held_back`].
     is_held_back: bool,
+    /// Whether the run is part of another run, and has not yet asked a freeze to give way.
+    is_nested: bool,
     /// The ttl to extend the lease to, while the claim has only a short provisional lease.
     full_ttl: Option<Duration>,
     /// The exit code to log if the key is busy.
@@ -150,6 +152,7 @@ impl Claimant {
             config,
             phase: Phase::Acquiring,
             is_held_back: false,
+            is_nested: false,
             full_ttl: None,
             not_before: began,
             requests: Requests::default(),

@@ -155,6 +155,9 @@ impl Blocks<'_> {
     /// The command that ends a freeze from any host, unless a run has adopted its claim.
     fn release(&self) -> Option<String> {
         let [held] = &self.status.holders[..] else { return None };
+        if Owner::from_members(&held.metadata).freeze {
+            return Some(suggestion::command("unfreeze", &[&crate::store::glob::escaped(self.key)]));
+        }
         let claim = ClaimList(vec![(held.id, Key::parse(self.key).ok()?)]).to_string();
         (Owner::from_members(&held.metadata).is_unattended() && !held.process)
             .then(|| suggestion::command("release", &[&claim]))

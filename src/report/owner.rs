@@ -224,6 +224,13 @@ impl Owner {
         self.shown_up_to(usize::MAX)
     }
 
+    /// Says who has frozen a key and why: `root@db1 pid 77 (rlock freeze: database upgrade)`.
+    pub(crate) fn as_freezer(&self) -> String {
+        let who = Self { cmd: None, label: None, ..self.clone() }.shown();
+        let reason = self.label.as_ref().map(|reason| format!(": {}", shown(reason, 256))).unwrap_or_default();
+        format!("{who} (rlock freeze{reason})")
+    }
+
     /// Whether the claim is from an `acquire` that has left no process to renew it.
     pub(crate) fn is_unattended(&self) -> bool {
         self.acquired && self.ci_job.is_none()

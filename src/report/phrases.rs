@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use super::owner::Owner;
 use crate::claim::Limit;
+use crate::clock::ms;
 use crate::history::LogEntry;
 use crate::once::job::StoredId;
 use crate::once::period;
 use crate::store::{Foreign, KeyStatus};
-use crate::suggestion;
 use crate::text::{instant, short, short_ms, shown};
+use crate::{suggestion, timing};
 
 /// How much of a key or a foreign value is shown, in columns.
 pub(super) const MOST_SHOWN: usize = 120;
@@ -78,6 +79,16 @@ fn holders(held: &KeyStatus, after_lease_of_run: &str) -> String {
     let name = owner.shown();
     let more = and_more(held.holders.len() - 1 + held.more);
     let left = short_ms(first.until_ms.saturating_sub(held.now_ms));
+    if owner.freeze {
+        // An unfinished `freeze` keeps renewing a short lease.
+        let is_short = first.until_ms.saturating_sub(held.now_ms) <= ms(timing::PROVISIONAL_TTL * 2);
+        let unless = if is_short { " unless extended" } else { "" };
+        return format!(
+            "held by {}, frozen until {}{unless}, {left} left",
+            owner.as_freezer(),
+            instant(first.until_ms)
+        );
+    }
     if !first.process && !owner.acquired {
         return format!("kept until {}, {left} left, after a run of {name} that ended{more}", instant(first.until_ms));
     }

@@ -47,6 +47,7 @@ fn apply(
             if is_deadlocked(context) {
                 return Some(Input::SelfDeadlock);
             }
+            context.has_met_freeze |= held.has_freeze();
             if held.more > 0 {
                 list_all_holders(context, lock, member);
             }

@@ -50,6 +50,8 @@ pub(super) struct RunContext<'a> {
     pub(super) began: BootInstant,
     /// The last of the run's claims for which the store replied with a truncated list of the key's holders.
     pub(super) last_crowded: Option<MemberId>,
+    /// Whether the run has had to wait for a freeze.
+    pub(super) has_met_freeze: bool,
     pub(super) state: RunState,
     /// The result of the `--once` check before the lock; `None` while that check is pending.
     pub(super) precheck: Option<PrecheckResult>,
@@ -78,6 +80,7 @@ impl<'a> RunContext<'a> {
             requested_ttl: None,
             began: BootInstant::now(),
             last_crowded: None,
+            has_met_freeze: false,
             state: RunState::new(),
             precheck: run.once.as_ref().is_none_or(|once| once.work.again).then_some(PrecheckResult::Acquire),
             kept_stderr: None,

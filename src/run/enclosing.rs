@@ -143,6 +143,11 @@ impl Enclosing {
         self.inherited.on(key).any(|id| self.in_reach.get(&id) == Some(&true))
     }
 
+    /// Whether `RLOCK_CLAIM` lists any claim.
+    pub(super) fn has_claims(&self) -> bool {
+        !self.inherited.0.is_empty()
+    }
+
     /// Whether `RLOCK_CLAIM` lists the claim `id` on `key`.
     pub(super) fn has(&self, key: &Key, id: ClaimId) -> bool {
         self.inherited.on(key).any(|inherited| inherited == id)

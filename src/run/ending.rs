@@ -26,10 +26,13 @@ pub(super) struct Ending {
 
 impl Ending {
     fn new(context: &RunContext<'_>, exit: Exit) -> Self {
+        // A wait behind a freeze is no failure, even if it times out or a shutdown ends it.
+        let is_cut_short = context.state.cause() == Some(Cause::TimedOut) || matches!(exit, Exit::Signal(_));
+        let is_frozen = context.has_met_freeze && is_cut_short && context.state.granted().is_none();
         Self {
             outcome: context.state.outcome(),
             exit,
-            cause: context.state.cause(),
+            cause: if is_frozen { Some(Cause::Frozen) } else { context.state.cause() },
             why: None,
             is_revoked: context.state.status_at_loss().is_some_and(|status| status.revocation.is_some()),
             is_already_done: context.state.done_at_ms().is_some(),
@@ -103,6 +106,8 @@ impl Ending {
             entry.result = Some(RunResult::ForceReleased);
         } else if self.cause == Some(Cause::Stopped) {
             entry.result = Some(RunResult::Failed);
+        } else if self.cause == Some(Cause::Frozen) {
+            entry.result = Some(RunResult::Busy);
         } else if self.is_already_done {
             entry.result = Some(RunResult::Busy);
             entry.outcome = Some(ALREADY_DONE.into());

@@ -14,7 +14,7 @@ use super::setup;
 use crate::claim::{ClaimId, Op};
 use crate::clock::BootInstant;
 use crate::exit::ExitKind;
-use crate::history::{LogEntry, RunResult};
+use crate::history::{Cause, LogEntry, RunResult};
 use crate::key::Key;
 use crate::lock::claimant::PrecheckResult;
 use crate::net::cancel::Cancel;
@@ -49,7 +49,13 @@ pub(super) fn write(context: &RunContext<'_>, summary: &LogEntry, reporter: &Rep
     }
 
     let deadline = BootInstant::now() + TIMEOUT;
-    for (key, id, note) in notes {
+    let has_first_level = context.members.ids_at(StoreLevel::LocalFirst).next().is_some();
+    for (key, id, mut note) in notes {
+        // In the host's queue of `--local-first`, a run does not see that the first run waits for a freeze.
+        let may_be_frozen = has_first_level && note.cause() == Some(Cause::TimedOut);
+        if may_be_frozen && store.inspect(key, deadline).is_ok_and(|status| status.has_freeze()) {
+            note = note.with_cause(Some(Cause::Frozen));
+        }
         let release = Op::Release { id, ttl_ms: 0 };
         let outcome = store.apply(OpRequest::of_owner(key, &release, Some(&note)), deadline);
         outcome.warning.inspect(|warning| reporter.warning(warning));

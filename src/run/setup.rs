@@ -374,6 +374,7 @@ fn worker_claim(
     let claimant =
         claimant.adopting(adoption).when_busy(run.max_queue, run.busy_code).held_back(context.precheck.is_none());
     let claimant = claimant.provisional(is_provisional.then_some(run.ttl));
+    let claimant = claimant.nested(member.level == StoreLevel::Configured && context.enclosing.has_claims());
     let key = member.turn.as_ref().map_or(&member.key, |turn| &turn.key).clone();
     WorkerClaim { member: id, key, claimant, subject: member.subject() }
 }

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 
 use super::given::Given;
 use crate::exit::Error;
+use crate::key::Key;
 use crate::store::glob;
 
 /// The maximum length of a pattern in bytes: enough for the longest key with every character escaped, and wildcards.
@@ -16,6 +17,12 @@ pub struct Patterns(Vec<String>);
 impl Patterns {
     pub(super) fn parse(texts: &[OsString]) -> Result<Self, Error> {
         texts.iter().map(pattern).collect::<Result<_, _>>().map(Self)
+    }
+
+    /// Replaces each pattern that names one key with the store's `canonical` spelling of that key, if it has another.
+    pub(crate) fn respelled(&self, canonical: impl Fn(&Key) -> Option<Key>) -> Self {
+        let spelling = |pattern| Some(glob::escaped(canonical(&Key::parse(&glob::literal(pattern)?).ok()?)?.as_str()));
+        Self(self.0.iter().map(|pattern| spelling(pattern).unwrap_or_else(|| pattern.clone())).collect())
     }
 
     pub(crate) fn given(&self) -> &[String] {

@@ -13,8 +13,8 @@ use super::refusal::Refusal;
 use super::sources::Sources;
 use super::values::{key, keys};
 use super::{
-    DoctorSettings, DoctorTask, ListTask, Output, Patterns, Settings, Task, claims, duration, follow_job, foreign_name,
-    hold, jobs, monitoring, run, store, table, trace, warnings,
+    DoctorSettings, DoctorTask, FreezeSettings, ListTask, Output, Patterns, Settings, Task, claims, duration,
+    follow_job, foreign_name, hold, jobs, monitoring, run, store, table, trace, warnings,
 };
 use crate::cli::{Cli, DoctorArgs, TaskArgs, TransferArgs};
 use crate::exit::{Error, ExitKind};
@@ -105,6 +105,8 @@ fn task(cli: &Cli, sources: &Sources, started: Duration, warnings: &mut Vec<Stri
         TaskArgs::ForceRelease(args) => {
             Task::ForceRelease(claims::force_release(args, keys(&args.keys)?, chosen_wait(args.wait.as_ref())?)?)
         }
+        TaskArgs::Freeze(args) => Task::Freeze(FreezeSettings::parse(args)?),
+        TaskArgs::Unfreeze(args) => Task::Unfreeze(Patterns::parse(&args.patterns)?),
         TaskArgs::Init => Task::Init,
         TaskArgs::Transfer(TransferArgs::Export { patterns }) => Task::Export(Patterns::parse(patterns)?),
         TaskArgs::Transfer(TransferArgs::Import { files }) => Task::Import(

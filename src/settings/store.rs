@@ -62,7 +62,12 @@ pub(super) fn store(Cli { global, task }: &Cli, sources: &Sources) -> Result<Sto
         _ => None,
     };
     let replicas = sources.value(table::WAIT_REPLICAS, on_cli)?;
-    if let TaskArgs::Run(_) | TaskArgs::Hold(_) | TaskArgs::Acquire(_) | TaskArgs::Renew(_) | TaskArgs::Doctor(_) = task
+    if let TaskArgs::Run(_)
+    | TaskArgs::Hold(_)
+    | TaskArgs::Acquire(_)
+    | TaskArgs::Renew(_)
+    | TaskArgs::Freeze(_)
+    | TaskArgs::Doctor(_) = task
     {
         options.replicas = replicas.unwrap_or_default();
     }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::{Patterns, RetireTarget, RunSettings, Selection, Since, Thresholds};
+use super::{FreezeSettings, Patterns, RetireTarget, RunSettings, Selection, Since, Thresholds};
 use crate::claim::ClaimId;
 use crate::cli::Format;
 use crate::key::Key;
@@ -24,6 +24,10 @@ pub enum Task {
     Release { claims: ClaimList, wait: Option<Duration> },
     /// Take keys away from their holders.
     ForceRelease(ForceReleaseSettings),
+    /// Keep jobs from starting for a while.
+    Freeze(FreezeSettings),
+    /// End the freezes of the keys.
+    Unfreeze(Patterns),
     /// Show the keys, and with `watch` refresh them until interrupted.
     Inspect { keys: Vec<Key>, watch: bool },
     /// List keys.
@@ -56,6 +60,7 @@ impl Task {
     /// Whether the task evaluates the health of jobs, and so needs the config file's settings for every job.
     pub(super) fn judges_jobs(&self) -> bool {
         matches!(self, Self::Status { .. } | Self::Check { .. } | Self::Metrics { .. } | Self::Retire { .. })
+            || matches!(self, Self::Freeze(_) | Self::Unfreeze(_))
     }
 }
 

@@ -111,11 +111,13 @@ fn names(task: &Task) -> Vec<(&'static str, &str)> {
         | Task::History { keys, .. }
         | Task::Check { keys, .. }
         | Task::Retire { keys, .. } => of_keys(keys),
+        Task::Freeze(freeze) => of_patterns(freeze.patterns.given()),
         Task::ForceRelease(force) => of_keys(&force.keys),
         Task::Doctor(DoctorTask::Diagnose(doctor)) => of_keys(&doctor.key),
         Task::Status { patterns, .. }
         | Task::Stats { patterns, .. }
         | Task::Metrics { patterns, .. }
+        | Task::Unfreeze(patterns)
         | Task::Export(patterns) => of_patterns(patterns.given()),
         Task::List(ListTask::InUse { pattern, .. }) => of_patterns(pattern.as_slice()),
         Task::List(ListTask::All(pattern)) | Task::Doctor(DoctorTask::Acl { pattern, .. }) => {
@@ -173,6 +175,7 @@ fn about_json(task: &Task) -> Option<&'static str> {
     match task {
         Task::Run(run) if run.report.is_none() => Some("--report - prints the outcome as JSON"),
         Task::Retire { .. } | Task::Import(_) | Task::Init => Some("the exit code tells the outcome"),
+        Task::Freeze(_) | Task::Unfreeze(_) => Some("`status --json` shows which keys are frozen"),
         Task::Metrics { .. } => Some("`stats` and `list` print the same figures as JSON"),
         _ => None,
     }

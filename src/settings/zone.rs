@@ -62,7 +62,12 @@ pub(crate) fn utc_offset(ms: u64) -> i32 {
 /// Whether `task` counts in local time, or prints it.
 pub(super) fn is_needed_by(task: &TaskArgs) -> bool {
     match task {
-        TaskArgs::Run(_) | TaskArgs::Hold(_) | TaskArgs::Monitor(_) | TaskArgs::Doctor(_) => true,
+        TaskArgs::Run(_)
+        | TaskArgs::Hold(_)
+        | TaskArgs::Monitor(_)
+        | TaskArgs::Freeze(_)
+        | TaskArgs::Unfreeze(_)
+        | TaskArgs::Doctor(_) => true,
         TaskArgs::Inspect { watch, .. } | TaskArgs::List { watch, .. } => *watch,
         _ => false,
     }

@@ -19,6 +19,7 @@ mod builds;
 mod claim_state;
 mod client;
 mod doctor;
+mod freezes;
 mod history;
 mod inspect;
 mod lasting;

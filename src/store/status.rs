@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{StoreResult, policy};
-use crate::claim::{ClaimId, Entry};
+use crate::claim::{ClaimId, Entry, metadata};
 use crate::history::LogEntry;
 
 /// How sure a store is that another program's value is a lock.
@@ -84,11 +84,18 @@ impl KeyStatus {
         self.holders.is_empty() && self.foreign.is_none()
     }
 
+    /// Whether a freeze holds the key or waits for it.
+    pub(crate) fn has_freeze(&self) -> bool {
+        self.holders.iter().chain(&self.queue).any(|claim| metadata::is_freeze(&claim.metadata))
+    }
+
     /// Whether a holder whose run has not ended is older than `most`. Another program's lock has no known age, so it
-    /// counts only if it never expires.
+    /// counts only if it never expires. A freeze is meant to be long.
     pub fn is_held_longer_than(&self, most: Duration) -> bool {
         let age = |held: &Entry| Duration::from_millis(self.now_ms.saturating_sub(held.since_ms));
-        self.holders.iter().any(|held| age(held) > most && !policy::has_ended(held))
+        self.holders
+            .iter()
+            .any(|held| age(held) > most && !policy::has_ended(held) && !metadata::is_freeze(&held.metadata))
             || self.foreign.as_ref().is_some_and(|foreign| foreign.left.is_none())
     }
 

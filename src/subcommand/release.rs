@@ -125,7 +125,11 @@ impl Acquired<'_> {
             })?;
         }
         let result = if let Some(held) = self.entry(&status) {
-            self.release_held(client, &status, held, was_open)?
+            let result = self.release_held(client, &status, held, was_open)?;
+            if result.is_released() {
+                super::freeze::notes::note_end(client, self.key, held, Duration::ZERO)?;
+            }
+            result
         } else {
             let result = self.explain_not_held(client, &status, was_open)?;
             client.end_if_lost(self.key, self.id, self.file.is_some())?;

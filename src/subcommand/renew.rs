@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::acquired::Acquired;
 use super::claim_result::ClaimResult;
 use super::client::RetryingClient;
+use super::freeze::notes;
 use crate::claim::{Op, OpResult, RenewRequest, RenewResult};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Exit, ExitKind};
@@ -58,6 +59,9 @@ impl Acquired<'_> {
         let result = renewal.map(|renewal| client.apply(key, &renewal)).transpose()?;
         if let Some(OpResult::Renew(RenewResult::Renewed { left_ms, .. })) = result {
             self.file.iter().for_each(|file| file.keep_for(Duration::from_millis(left_ms)));
+            if let Some(held) = self.entry(&status) {
+                notes::note_end(client, key, held, Duration::from_millis(left_ms))?;
+            }
             if ttl.is_some_and(|ttl| is_longer_freeze(Duration::from_millis(left_ms), ttl)) {
                 let has_next = client.store.features().next;
                 client.logger.log(&Notice::Claim(key.as_str(), ClaimNotice::NotShortened { left_ms, has_next }));

@@ -5,11 +5,24 @@ use std::io::{self, Write as _};
 /// For each store, the only conditions of [`needs!`](crate::needs) that may be false, each by a part of its text. Redis
 /// and the local store must meet all.
 const MAY_LACK: &[(&str, &[&str])] = &[
-    ("quorum", &["ordered", "has_permits", "Limits::Any", "takes(kind)", ".slots", ".supersede", ".next"]),
+    ("quorum", &["for_hours", "ordered", "has_permits", "Limits::Any", "takes(kind)", ".slots", ".supersede", ".next"]),
     ("postgres", &["speaks_redis"]),
     ("etcd", &["grant_window", "remembers", "speaks_redis", ".slots", ".next"]),
     ("zk", &["grant_window", "detached", "supports(", "remembers", "speaks_redis", ".slots", ".next"]),
-    ("consul", &["ordered", "remembers", "Limits::Any", "takes(", "speaks_redis", ".slots", ".supersede", ".next"]),
+    (
+        "consul",
+        &[
+            "for_hours",
+            "ordered",
+            "remembers",
+            "Limits::Any",
+            "takes(",
+            "speaks_redis",
+            ".slots",
+            ".supersede",
+            ".next",
+        ],
+    ),
 ];
 
 /// Ends a test that is about something which the store cannot do. Fails unless that store is known to lack it.

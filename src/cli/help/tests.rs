@@ -16,6 +16,8 @@ const SUBCOMMANDS: &[(&str, &str, &str)] = &[
     ("list", "json quiet", "0 64 69 70 71 77 78"),
     ("ttl k", "json verbose", "0 1 64 69 70 71 77 78"),
     ("force-release k", "json quiet verbose WRITING", "0 1 64 69 70 71 75 77 78"),
+    ("freeze k --for 1", "quiet WRITING", "0 1 64 69 70 71 75 77 78"),
+    ("unfreeze k", "quiet WRITING", "0 1 64 69 70 71 77 78"),
     ("status", "json quiet log_entries", "0 1 64 69 70 71 77 78"),
     ("history k", "json", "0 64 69 70 71 77 78"),
     ("stats", "json quiet", "0 64 69 70 71 77 78"),

@@ -14,6 +14,12 @@ use crate::store::{ConnectionState, StoreError, StoreResult};
 use crate::timing;
 
 impl Claimant {
+    /// Says whether the claim's run is part of another run, which an unfinished freeze must not make fail.
+    #[must_use]
+    pub(crate) fn nested(self, is_nested: bool) -> Self {
+        Self { is_nested, ..self }
+    }
+
     /// Listens until the next acquire request is due, then sends it unless the wait has timed out.
     pub(super) fn next_acquire(&mut self, now: BootInstant, connection: &ConnectionState) -> ClaimAction {
         if let Some(until) = self.tries.listen_until().filter(|until| now < *until) {
@@ -148,7 +154,10 @@ impl Claimant {
             return self.leave(AcquireFailure::Lost(Loss::Gone, None), now);
         }
         let needs_inspection = self.holders.note(now, self.tries.waited(now), count, holders, &then);
-        if !needs_inspection {
+        // A wait that times out behind a freeze is no failure.
+        let may_time_out = self.config.wait.is_some() && matches!(then, AfterInspect::Wait { position: 2.., .. });
+        let needs_queue = may_time_out && self.holders.take_look_at_queue(self.config.request.limit);
+        if !needs_inspection && !needs_queue {
             return self.proceed(now, connection, then);
         }
         self.phase = Phase::InspectingHolders { began: now, then };
@@ -169,6 +178,13 @@ impl Claimant {
     }
 
     fn proceed(&mut self, now: BootInstant, connection: &ConnectionState, then: AfterInspect) {
+        if self.is_nested && self.holders.is_freeze_unfinished() {
+            // Queue even with `-n`, so that the freeze sees this run and gives way.
+            self.is_nested = false;
+            self.config.request.wait = true;
+            self.holders.set_max_queue(None);
+            return self.tries.wait_at_least(now, timing::GIVING_WAY);
+        }
         match then {
             AfterInspect::Wait { position, .. } if self.holders.exceeds_max_queue(&then) => {
                 let held = self.holders.status(connection);
@@ -179,7 +195,13 @@ impl Claimant {
                 self.events.push(ClaimEvent::Waiting { position, held: self.holders.status(connection) });
                 self.tries.listen(until);
             }
-            AfterInspect::Leave => self.leave(self.holders.busy(None, connection), now),
+            AfterInspect::Leave => {
+                if self.is_nested {
+                    // Only a release can now carry the log entry.
+                    self.requests.note_queued();
+                }
+                self.leave(self.holders.busy(None, connection), now);
+            }
         }
     }
 

@@ -90,6 +90,12 @@ impl AcquireSchedule {
         if self.is_in_grace { None } else { self.wait.map(|wait| self.began + wait) }
     }
 
+    /// Lets the claim wait for at least `more` from `now`, even if it was not to wait at all.
+    pub(super) fn wait_at_least(&mut self, now: BootInstant, more: Duration) {
+        self.may_wait = true;
+        self.wait = self.wait.map(|wait| wait.max(self.waited(now) + more));
+    }
+
     /// When acquire requests began to fail, as shown in messages.
     fn failing_since(&self) -> BootInstant {
         self.sit_out_since.unwrap_or(self.responded_at)

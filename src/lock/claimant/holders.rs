@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::claim::{ClaimId, Entry};
-use crate::clock::BootInstant;
+use crate::claim::{ClaimId, Entry, Limit, metadata};
+use crate::clock::{BootInstant, ms};
 use crate::lock::message::AcquireFailure;
 use crate::store::{ConnectionState, KeyStatus};
 use crate::timing;
@@ -36,6 +36,10 @@ pub(super) struct Holders {
     max_queue: Option<usize>,
     /// The enclosing claim, if its adoption failed because the store did not know it.
     missed_claim: Option<ClaimId>,
+    /// Whether a freeze has been in the claim's way.
+    has_met_freeze: bool,
+    /// Whether the queue has been inspected for a freeze.
+    has_seen_queue: bool,
 }
 
 impl Holders {
@@ -56,6 +60,26 @@ impl Holders {
         holders.iter().any(|held| held.process && Some(held.id) == self.missed_claim)
     }
 
+    pub(super) fn has_met_freeze(&self) -> bool {
+        self.has_met_freeze
+    }
+
+    /// Whether a freeze holds the key on a short lease, as it does while it waits for other keys.
+    pub(super) fn is_freeze_unfinished(&self) -> bool {
+        let is_short = |held: &Entry| held.ttl_ms <= ms(timing::PROVISIONAL_TTL * 4);
+        self.held.holders.iter().any(|held| metadata::is_freeze(&held.metadata) && is_short(held))
+    }
+
+    /// Returns true, once, if the holders have room for a claim with `limit`. Then only the waiters ahead keep that
+    /// claim out, and an inspection shows whether one is a freeze.
+    pub(super) fn take_look_at_queue(&mut self, limit: Limit) -> bool {
+        let strictest = self.held.holders.iter().map(|held| held.limit).fold(limit, Limit::stricter);
+        let count = self.held.holders.len() + self.held.more;
+        let is_due = !self.has_seen_queue && count > 0 && strictest.allows(count + 1);
+        self.has_seen_queue |= is_due;
+        is_due
+    }
+
     /// Records the holders, and returns whether they need an inspection. The result of an acquire request does not
     /// describe another program's lock, and its queue position may count dead waiters behind a live one.
     pub(super) fn note(
@@ -72,6 +96,7 @@ impl Holders {
         } else if !holders.is_empty() {
             let more = count.saturating_sub(holders.len());
             self.held = KeyStatus { holders, more, ..KeyStatus::default() };
+            self.has_met_freeze |= self.held.has_freeze();
             self.inspected_at = None;
             if !self.exceeds_max_queue(then) {
                 return false;
@@ -99,6 +124,7 @@ impl Holders {
                 let ahead = status.queue.iter().position(|waiter| waiter.id == id);
                 *position = ahead.map_or(1, |ahead| ahead + status.foreign_queue.len() + 1).min(*position);
             }
+            self.has_met_freeze |= status.has_freeze();
             self.held = status;
         } else if !is_recount {
             self.held = KeyStatus::default();

@@ -26,10 +26,14 @@ impl Claimant {
         let request = &self.config.request;
 
         let entry = match &self.phase {
-            Phase::Acquiring if !request.wait && self.adoption.is_none() => not_obtained(ExitKind::Busy),
+            // A nested run may yet wait for a freeze, so a busy key need not be its end.
+            Phase::Acquiring if !request.wait && self.adoption.is_none() && !self.is_nested => {
+                not_obtained(ExitKind::Busy)
+            }
             Phase::Leaving(leaving) => match leaving.failure() {
                 AcquireFailure::Busy { waited: Some(_), .. } => {
-                    not_obtained(ExitKind::Busy).with_cause(Some(Cause::TimedOut))
+                    let cause = if self.holders.has_met_freeze() { Cause::Frozen } else { Cause::TimedOut };
+                    not_obtained(ExitKind::Busy).with_cause(Some(cause))
                 }
                 AcquireFailure::Removed if matches!(self.detail, Some(Detail::Superseded(_))) => {
                     not_obtained(ExitKind::Busy).with_cause(Some(Cause::Superseded))

@@ -16,6 +16,7 @@ use crate::{text, timing};
 impl Local {
     pub(super) fn key_status(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
         self.root = None;
+        self.restore_freeze(key, deadline)?;
         let found = self.retry_if_empty(deadline, |store| store.inspect_dir(&name_of(key), Some(key), deadline))?;
         let status =
             found.map_or_else(|| KeyStatus { now_ms: clock::wall_ms(), ..KeyStatus::default() }, |(_, status)| status);
@@ -24,6 +25,7 @@ impl Local {
 
     pub(super) fn search_keys(&mut self, pattern: Option<&str>, step: Duration, each: Visit<'_>) -> StoreResult<()> {
         self.root = None;
+        self.restore_freezes(pattern, step);
         let mut names = KeyDir::names(self.root(false)?.as_deref(), &self.url)?;
         // A damaged or stuck key must not fail a search for others.
         names.retain(|name| key_in(name).is_none_or(|key| glob::selects(pattern, &key)));
@@ -52,6 +54,7 @@ impl Local {
     /// The holders in the state file of `key`, even if their leases have expired, and whether each is known to be dead.
     /// A live one that is lasting keeps its distant expiry.
     pub(super) fn stored_holders(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<(Entry, bool)>> {
+        self.restore_freeze(key, deadline)?;
         let host = self.host()?;
         let Some(key_dir) = self.lock(&name_of(key), DirAccess::Read, deadline)? else { return Ok(Vec::new()) };
         let (state_file, fifos) = self.read(&key_dir, DirAccess::Read)?;
@@ -143,7 +146,7 @@ pub(super) fn for_display(entries: &mut [Entry], store_ms: u64, wall_ms: u64) {
 }
 
 /// Converts store times, given both clocks at one instant: they differ once the wall clock has been set.
-fn to_wall_clock(entries: &mut [Entry], store_ms: u64, wall_ms: u64) {
+pub(super) fn to_wall_clock(entries: &mut [Entry], store_ms: u64, wall_ms: u64) {
     for ms in entries.iter_mut().flat_map(|entry| [&mut entry.since_ms, &mut entry.until_ms]) {
         *ms = wall_ms.saturating_add(*ms).saturating_sub(store_ms);
     }

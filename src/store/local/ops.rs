@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::builds::{admits_build, has_build};
 use super::claim_state::ClaimState;
 use super::client::key_dir::{DirAccess, KeyDir, name_of};
+use super::freezes::changes_freeze;
 use super::history::{self, FullLog};
 use super::inspect::for_display;
 use super::layout::newer::NewerState;
@@ -35,15 +36,19 @@ impl Local {
         request: OpRequest<'_>,
         deadline: BootInstant,
     ) -> StoreResult<(OpResult, Option<Detail>)> {
-        let OpRequest { key, op, note, .. } = request;
+        let OpRequest { key, op, .. } = request;
         if matches!(op, Op::Renew(_)) {
             self.root = None;
         }
         let mut claim = std::mem::take(self.claim_state_mut(op.id()));
         let result = self.retry_if_full(key, deadline, |store| {
+            if claim.directory.is_none() {
+                store.restore_freeze(key, deadline)?;
+            }
             store.restore_log(key, deadline)?;
-            store.retry_if_empty(deadline, |store| store.try_operation(key, deadline, op, note, &mut claim))
+            store.retry_if_empty(deadline, |store| store.try_operation(request, deadline, &mut claim))
         });
+        let has_saved_freeze = std::mem::take(&mut claim.has_saved_freeze);
         *self.claim_state_mut(op.id()) = claim;
         if result.is_ok()
             && matches!(op, Op::Release { id, .. } | Op::Finish { id, .. } if id.bits() % SWEEP_EVERY == 0)
@@ -54,16 +59,17 @@ impl Local {
         if result.as_ref().is_ok_and(|(result, _)| admits_build(op, result)) {
             self.persist_build(key, deadline)?;
         }
+        if has_saved_freeze {
+            self.persist_freeze(key, deadline)?;
+        }
         result
     }
 
-    /// Locks the key, applies `op` to its state file, and wakes the claims that are affected.
+    /// Locks the key, applies `request` to its state file, and wakes the claims that are affected.
     fn try_operation(
         &mut self,
-        key: &Key,
+        request @ OpRequest { key, op, note, .. }: OpRequest<'_>,
         deadline: BootInstant,
-        op: &Op,
-        note: Option<&LogEntry>,
         claim: &mut ClaimState,
     ) -> StoreResult<(OpResult, Option<Detail>)> {
         let id = op.id();
@@ -100,6 +106,7 @@ impl Local {
         }
 
         let now_us = saved.now_us(&host);
+        let changes_freeze = changes_freeze(request, &saved);
         let is_only_pauser = claim.is_only_pauser(&saved, now_us);
         let is_lasting = lasting::before(op, &mut saved.state.holders, now_us / 1000) || claim.wants_to_last();
         let applied = queue::apply(&key_dir, &mut saved, op, &mut claim.hint, |saved| saved.apply(op, &fifos, now_us));
@@ -118,6 +125,7 @@ impl Local {
             queue::discard_if_unused(&key_dir, &saved);
         }
         self.finish_build(&key_dir, build, &saved.memory);
+        claim.has_saved_freeze = changes_freeze && self.save_freeze(&key_dir, &saved, &host);
         let entries = history::entries(op, &result, note, &events, saved.now_us(&host) / 1000);
         let full = self.log(&key_dir, key, entries, saved.state.holders.len());
 

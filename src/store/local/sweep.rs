@@ -14,7 +14,7 @@ use super::layout::saved::Saved;
 use super::layout::{Decoded, queue};
 use super::mirror::task::MirrorTask;
 use super::wait::fifo::Fifos;
-use super::{Local, builds, history, once};
+use super::{Local, builds, freezes, history, once};
 use crate::clock::{BootInstant, us, wall};
 use crate::key::Key;
 use crate::store::{Reason, StoreResult};
@@ -119,4 +119,5 @@ pub(super) fn sweep_records(root: &Root) {
     history::sweep(root);
     once::ONCE.sweep(root);
     builds::BUILDS.sweep(root);
+    freezes::FREEZES.sweep(root);
 }

@@ -15,7 +15,8 @@ pub(super) const RIGHTS: [(&str, &str); 5] = [
     ("rlock_claims", "SELECT, INSERT, UPDATE, DELETE"),
     ("rlock_records", "SELECT, INSERT, UPDATE, DELETE"),
 ];
-const WRITERS: [&str; 8] = ["run", "hold", "acquire", "renew", "release", "force-release", "retire", "import"];
+const WRITERS: [&str; 10] =
+    ["run", "hold", "acquire", "renew", "release", "force-release", "freeze", "unfreeze", "retire", "import"];
 const READERS: [&str; 11] =
     ["inspect", "ttl", "list", "status", "history", "stats", "check", "metrics", "export", "doctor", "init"];
 

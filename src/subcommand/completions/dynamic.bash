@@ -112,7 +112,7 @@ _rlock_words() {
         mapfile -t COMPREPLY < <(compgen -W '@PERIODS@' -- "${cur#*=}")
     elif [[ $takes == --signal ]]; then
         mapfile -t COMPREPLY < <(compgen -W "$(compgen -A signal SIG | sed p\;s/SIG//)" -- "$cur")
-    elif [[ ! $takes && $cur != -* && $sub =~ ^(inspect|ttl|history|check|retire|force-release|list|status|stats|metrics|export)$ ]]; then
+    elif [[ ! $takes && $cur != -* && $sub =~ ^(inspect|ttl|history|check|retire|force-release|freeze|unfreeze|list|status|stats|metrics|export)$ ]]; then
         _rlock_offer_keys "$cur" "${store[@]}"
     elif [[ $cur == --*=* ]]; then
         _rlock "$1" "${cur#*=}" "${cur%%=*}"

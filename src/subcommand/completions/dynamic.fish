@@ -62,7 +62,7 @@ function __rlock_keys
     end | sed -En '@KEYS@'
 end
 
-complete -c rlock -n "__fish_rlock_using_subcommand inspect ttl history check retire force-release list status stats metrics export" -f -a "(__rlock_keys)"
+complete -c rlock -n "__fish_rlock_using_subcommand inspect ttl history check retire force-release freeze unfreeze list status stats metrics export" -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand hold acquire renew release" -f
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -f -a "bash zsh fish"
 complete -c rlock -n __rlock_in_command -f -a "(__rlock_complete_command)"

@@ -8,6 +8,7 @@ mod default_store;
 mod eviction;
 mod fence;
 mod flock_idioms;
+mod frozen;
 mod full_memory;
 mod group;
 mod hold_callers;

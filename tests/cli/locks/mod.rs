@@ -1,6 +1,7 @@
 //! Kinds of lock, and who gets a key when.
 
 mod freeze;
+mod maintenance;
 mod multi_key;
 mod newer_versions;
 mod queue;

@@ -125,6 +125,7 @@ fn related(command: &clap::Command) -> Vec<(String, u8)> {
         "acquire" | "renew" | "release" => &["ci", "locks"],
         "inspect" | "list" | "ttl" | "force-release" => &["troubleshooting"],
         "status" | "retire" | "history" | "stats" | "check" | "metrics" => &["monitoring"],
+        "freeze" | "unfreeze" => &["locks", "monitoring"],
         "doctor" => &["stores", "redis"],
         "export" | "import" => &["stores"],
         "init" => &["postgres"],

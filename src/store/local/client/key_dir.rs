@@ -102,6 +102,11 @@ impl KeyDir {
         lstat(&self.fd, &format!("{BOOT}{}", host.boot)).is_some()
     }
 
+    /// Like [`Self::is_used_in`], for the directory `name`, which need not be locked or exist.
+    pub(in crate::store::local) fn was_used_in(root: &Root, name: &str, host: &Host) -> bool {
+        lstat(&root.fd, &format!("{KEYS}/{name}/{BOOT}{}", host.boot)).is_some()
+    }
+
     /// Creates the empty file which shows that the key was used in this boot. Call it only once the state file is
     /// intact. Best effort: every operation tries again.
     pub(in crate::store::local) fn note_use(&self, host: &Host) {

@@ -16,6 +16,9 @@ pub(in crate::store::local) enum MirrorTask {
     CopyBuild {
         name: String,
     },
+    CopyFreeze {
+        name: String,
+    },
     Sweep,
     /// Touches the directory of the store's on-disk copy, because only a real write reveals a frozen disk.
     Check,
@@ -24,7 +27,10 @@ pub(in crate::store::local) enum MirrorTask {
 impl MirrorTask {
     pub(super) fn name(&self) -> Option<&str> {
         match self {
-            Self::CopyLog { name, .. } | Self::CopyOnce { name } | Self::CopyBuild { name } => Some(name),
+            Self::CopyLog { name, .. }
+            | Self::CopyOnce { name }
+            | Self::CopyBuild { name }
+            | Self::CopyFreeze { name } => Some(name),
             Self::Sweep | Self::Check => None,
         }
     }

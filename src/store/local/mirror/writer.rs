@@ -12,6 +12,7 @@ use crate::store::StoreError;
 use crate::store::local::builds::{self, BUILDS};
 use crate::store::local::client::path::KEYS;
 use crate::store::local::client::root::Root;
+use crate::store::local::freezes::FREEZES;
 use crate::store::local::once::{self, ONCE};
 use crate::store::local::url::LocalUrl;
 use crate::store::local::{history, sweep};
@@ -45,6 +46,9 @@ pub(super) fn perform(task: &MirrorTask, url: &LocalUrl, retention: Retention) -
         MirrorTask::CopyBuild { name } => {
             let text = builds::merged_text((url, &root), (mirror_url, &mirror), name).map_err(unusable)?;
             BUILDS.update(&mirror, name, &text)
+        }
+        MirrorTask::CopyFreeze { name } => {
+            FREEZES.read(&root, name).and_then(|text| FREEZES.update(&mirror, name, &text.unwrap_or_default()))
         }
         MirrorTask::Sweep => {
             sweep::sweep_records(&mirror);

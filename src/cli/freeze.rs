@@ -1,0 +1,80 @@
+//! The options of `freeze` and `unfreeze`. Their doc comments are the help and the man pages.
+
+#![allow(clippy::doc_markdown, rustdoc::broken_intra_doc_links, reason = "these comments are printed as help")]
+
+use std::ffi::OsString;
+
+use clap::{Args, ValueEnum, ValueHint};
+
+use super::common_codes::common_codes;
+
+/// The arguments of `freeze`.
+#[derive(Debug, Args)]
+#[command(after_long_help = AFTER_FREEZE)]
+pub struct FreezeArgs {
+    /// The keys, or globs for the jobs on record: * ? [a-z]
+    #[arg(value_name = "PATTERN", required = true, value_hint = ValueHint::Other)]
+    pub patterns: Vec<OsString>,
+    /// How long the keys stay frozen after this command has returned, 2s to 30d
+    #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub r#for: String,
+    /// Why; shown to every run that meets the freeze
+    #[arg(long, value_name = "TEXT", value_hint = ValueHint::Other)]
+    pub reason: Option<OsString>,
+    /// Wait at most this long for running commands, then undo and exit 75 [default: forever]
+    #[arg(short, long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
+    pub wait: Option<String>,
+    /// Print the claims, so that the maintenance can run under them on this host
+    #[arg(long, ignore_case = true)]
+    pub format: Option<ClaimsFormat>,
+}
+
+/// How `freeze` prints its claims.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum ClaimsFormat {
+    /// A shell command that sets RLOCK_CLAIM, for eval
+    Sh,
+    /// A line for a CI env file
+    Env,
+    /// One word, for RLOCK_CLAIM
+    Word,
+}
+
+/// The arguments of `unfreeze`.
+#[derive(Debug, Args)]
+#[command(after_long_help = AFTER_UNFREEZE)]
+pub struct UnfreezeArgs {
+    /// The keys, or globs: * ? [a-z]
+    #[arg(value_name = "PATTERN", required = true, value_hint = ValueHint::Other)]
+    pub patterns: Vec<OsString>,
+}
+
+const AFTER_FREEZE: &str = concat!(
+    "Exit codes:
+  0    every key is frozen
+  1    a pattern matches no job, so nothing was frozen
+  64   a usage error, or a wait that could never end: an enclosing run holds a key",
+    common_codes!(69, 70, 71),
+    "
+  75   undone: --wait ran out, or somebody ended the freeze before it was complete
+  77   refused by the store: login or permission
+  78   bad configuration, or a store that cannot hold a key that long
+  if a signal ends the wait, rlock undoes the freeze and dies of that signal
+
+Examples:
+  rlock freeze 'job:shop:*' --for 2h --reason 'database upgrade'
+  claims=$(rlock freeze job:db --for 1h --format sh) && eval \"$claims\""
+);
+
+const AFTER_UNFREEZE: &str = concat!(
+    "Exit codes:
+  0    none of the keys is frozen any more
+  1    a key or a pattern matches nothing on record
+  64   a usage error, or a call inside a run under the freeze",
+    common_codes!(69, 70, 71, 77),
+    "
+  78   bad configuration, or a key is damaged
+
+Examples:
+  rlock unfreeze 'job:shop:*'"
+);

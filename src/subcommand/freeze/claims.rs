@@ -1,0 +1,91 @@
+//! Prints the claims of a freeze, and lets the runs on this host adopt them.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::window::Frozen;
+use crate::claim::{ClaimId, Limit};
+use crate::cli::ClaimsFormat;
+use crate::clock::ms;
+use crate::exit::{Error, ExitKind};
+use crate::file::output::to_stdout;
+use crate::key::Key;
+use crate::lock::claim_file::{ClaimFile, ClaimInfo};
+use crate::lock::inherited::{CLAIM, ClaimList};
+use crate::report::{self, Notice, Owner, and_more, ticked};
+use crate::subcommand::client::RetryingClient;
+use crate::timing;
+
+/// Linux starts no program with a variable of 128 KiB. The rest is room for the claims of nested runs.
+const LONGEST_LIST: usize = 120 << 10;
+
+/// Fails with 64 if the claims on `keys` would not fit into `RLOCK_CLAIM`.
+pub(super) fn check_length(keys: &BTreeSet<Key>) -> Result<(), Error> {
+    let claims = ClaimList(keys.iter().map(|key| (ClaimId::from_bits(0), key.clone())).collect());
+    if claims.to_string().len() <= LONGEST_LIST {
+        return Ok(());
+    }
+    Err(ExitKind::Usage.error(format!(
+        "nothing was frozen: the claims of {} keys do not fit into {CLAIM}; freeze them without --format, and then \
+         again with it for the keys that the maintenance needs",
+        keys.len()
+    )))
+}
+
+/// Prints the claims, after those of enclosing runs. Even a closed pipe is an error, since the maintenance would wait
+/// for its own freeze.
+pub(super) fn print(
+    client: &RetryingClient<'_>,
+    frozen: &[Frozen],
+    format: ClaimsFormat,
+    length: Duration,
+) -> Result<(), Error> {
+    // The adopters of a claim take turns through its file, so only one host and user may have that.
+    let here = Owner::this_process(None);
+    let is_own = |it: &&Frozen| it.earlier.as_ref().is_none_or(|by| (&by.host, &by.user) == (&here.host, &here.user));
+    let (own, others): (Vec<_>, Vec<_>) = frozen.iter().partition(is_own);
+    for claim in own {
+        admit_adopters(client, claim, length);
+    }
+    if let Some(first) = others.first() {
+        let keys = ticked(first.key.as_str()) + &and_more(others.len() - 1);
+        let warning = format!("{keys}: runs can use the claim only on the host and as the user that froze the key");
+        client.logger.log(&Notice::Warning(&warning));
+    }
+
+    let claims = frozen.iter().map(|it| (it.id, it.key.clone()));
+    let mut inherited = ClaimList::inherited();
+    inherited
+        .0
+        .retain(|(_, key)| format != ClaimsFormat::Word && frozen.binary_search_by_key(&key, |it| &it.key).is_err());
+    let claims = ClaimList(inherited.0.into_iter().chain(claims).collect());
+    let text = match format {
+        ClaimsFormat::Sh => format!("export {CLAIM}='{claims}';\n"),
+        ClaimsFormat::Env => format!("{CLAIM}={claims}\n"),
+        ClaimsFormat::Word => format!("{claims}\n"),
+    };
+    client.flush();
+    let printed = report::within(timing::LONGEST_TRY, move || to_stdout(text.as_bytes()));
+    printed.map_err(|error| ExitKind::Os.error(format!("cannot print the claims: {error}")))
+}
+
+/// Creates the claim's file unless it exists. Best effort: without it, a run under the claim exits 64.
+fn admit_adopters(client: &RetryingClient<'_>, claim: &Frozen, length: Duration) {
+    let lease = Duration::from_millis(claim.until_ms.saturating_sub(client.store.connection().now_ms));
+    if ClaimFile::exists(claim.id) {
+        return ClaimFile::find(claim.id).iter().for_each(|file| file.keep_for(lease));
+    }
+    let Some(mut file) = ClaimFile::create(claim.id) else { return };
+    file.open(&ClaimInfo {
+        store: client.settings.url.name(),
+        key: claim.key.to_string(),
+        limit: Limit::EXCLUSIVE,
+        // Adopters renew for this long, which leaves the end of the freeze where it is.
+        ttl_ms: ms(timing::FREEZE_STEP_TTL.min(length).max(client.store.features().least_ttl)),
+        token: claim.token,
+        acquired: true,
+        metadata: None,
+    });
+    file.add_spare(claim.id);
+    file.keep_for(lease);
+}

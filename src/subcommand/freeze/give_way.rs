@@ -1,0 +1,76 @@
+//! Decides when an unfinished freeze gives a key back, because a running job may need it.
+//!
+//! A job can wait for a run in ways that nothing shows, such as through ssh. So every waiter is let through in the end.
+//! Such a run may be a new job, for which the freeze then has to wait too. Each guess therefore doubles the time for
+//! which the next waiter must wait on that job's behalf, or else overlapping jobs could keep a freeze waiting forever.
+
+use std::iter;
+use std::time::Duration;
+
+use nix::unistd::Pid;
+
+use crate::claim::{Entry, metadata};
+use crate::lock::inherited::CLAIM;
+use crate::report::Owner;
+use crate::sys::proc;
+
+/// How a waiter is related to a holder that the freeze waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kinship {
+    /// The waiter is the holder's run, or is nested in it.
+    Certain,
+    /// Both are on one host, whose processes do not tell more.
+    Likely,
+    /// The store does not list its waiters.
+    Unknown,
+    Unlikely,
+}
+
+impl Kinship {
+    /// How long the waiter must have waited, if the freeze has given up the holder's key on so many `guesses`.
+    pub(super) fn patience(self, guesses: u32) -> Duration {
+        let seconds = match self {
+            Self::Certain => 0,
+            Self::Likely => 3,
+            Self::Unknown => 10,
+            Self::Unlikely => 60,
+        };
+        Duration::from_secs(seconds << guesses.min(20))
+    }
+
+    /// Compares the owners of two claims, and their processes if those are on the host of `here`.
+    pub(super) fn of(waiter: &Owner, holder: &Entry, here: &Owner) -> Self {
+        let owner = Owner::from_members(&holder.metadata);
+        if waiter.host != owner.host {
+            return Self::Unlikely;
+        }
+        if waiter.pid == owner.pid && waiter.set_size > 0 {
+            return Self::Certain;
+        }
+        let pid = waiter.pid.and_then(|pid| pid.try_into().ok()).map(Pid::from_raw);
+        let Some(pid) = pid.filter(|pid| waiter.host == here.host && proc::parent_of(*pid).is_some()) else {
+            return Self::Likely;
+        };
+        if encloses(holder, pid) {
+            Self::Certain
+        } else if metadata::is_acquire_or_hold(&holder.metadata) {
+            // A script's runs do not descend from its lock.
+            Self::Likely
+        } else {
+            Self::Unlikely
+        }
+    }
+}
+
+/// Whether the process `pid` descends from the run of `holder`, or has inherited its claim. Both are on this host.
+pub(super) fn encloses(holder: &Entry, pid: Pid) -> bool {
+    let owner = Owner::from_members(&holder.metadata);
+    let mut ancestors = iter::successors(proc::parent_of(pid), |pid| proc::parent_of(*pid));
+    !owner.acquired && ancestors.any(|pid| u32::try_from(pid.as_raw()).ok() == owner.pid)
+        || proc::variable_of(pid, CLAIM).is_some_and(|list| list.to_string_lossy().contains(&holder.id.to_string()))
+}
+
+/// Whether a command or a script may still be at work under `holder`.
+pub(super) fn is_at_work(holder: &Entry) -> bool {
+    (holder.process || metadata::is_acquired(&holder.metadata)) && !metadata::is_freeze(&holder.metadata)
+}

@@ -1,0 +1,52 @@
+//! Finds the keys that the operands of `freeze` stand for.
+
+use std::collections::BTreeSet;
+
+use crate::exit::ExitKind;
+use crate::key::Key;
+use crate::report::{Notice, ticked};
+use crate::settings::{Patterns, Settings};
+use crate::store::glob;
+use crate::subcommand::client::RetryingClient;
+use crate::subcommand::jobs;
+use crate::text::shown;
+
+/// Returns the keys that are named, and those of the jobs that `status` shows for each glob. Fails with 1 if a glob
+/// matches no job.
+pub(super) fn select(
+    client: &mut RetryingClient<'_>,
+    patterns: &Patterns,
+    settings: &Settings,
+) -> anyhow::Result<BTreeSet<Key>> {
+    let mut keys = BTreeSet::new();
+    for pattern in patterns.given() {
+        if let Some(name) = glob::literal(pattern) {
+            keys.insert(named(client, &name)?);
+            continue;
+        }
+        let alone = Patterns::from(Some(pattern.as_str()));
+        let (jobs, _) = jobs::read(client, &alone, settings)?;
+        let mut found: Vec<_> = jobs.iter().flat_map(|job| Key::parse(&job.key)).collect();
+        // `status` also has a row for a glob whose table in the config file is wrong.
+        found.retain(|key| !glob::has_wildcard(key.as_str()) || settings.audit.configured(key).refusal.is_none());
+        if found.is_empty() {
+            client.note_default_store();
+            let why = jobs::none_found(&client.store.name(), &alone);
+            return Err(ExitKind::No.error(format!("nothing was frozen: {why}")).into());
+        }
+        keys.extend(found);
+    }
+    Ok(keys)
+}
+
+/// Parses a key. A job that has never run can be frozen too, but gets a warning, since its key may be mistyped.
+fn named(client: &mut RetryingClient<'_>, name: &str) -> anyhow::Result<Key> {
+    let key = Key::parse(name).map_err(|why| ExitKind::Usage.error(format!("the key `{}` {why}", shown(name, 40))))?;
+    let key = client.settings.url.canonical(&key).unwrap_or(key);
+    let may_warn = client.logger.output().quiet == 0 && client.settings.options.log.entries > 0;
+    if may_warn && client.history(&key, 1).is_ok_and(|log| log.totals.count() == 0 && log.entries.is_empty()) {
+        let warning = format!("{} has no run on record in {}; freezing it anyway", ticked(name), client.store.name());
+        client.logger.log(&Notice::Warning(&warning));
+    }
+    Ok(key)
+}
