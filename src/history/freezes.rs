@@ -11,8 +11,8 @@ use crate::claim::ClaimId;
 const MOST_FREEZES: usize = 8;
 
 impl LogEntry {
-    /// Creates the entry that says for how much longer the key is frozen. `id` is an unused claim id, so every release
-    /// of rlock clears the result, and logs the entry without counting a run.
+    /// Creates the entry that says for how much longer the key is frozen. `id` is the freeze's claim, so earlier
+    /// releases take the first such entry for its release, and do not count its expiry as a failure.
     pub(crate) fn frozen(id: ClaimId, metadata: String, left_ms: u64) -> Self {
         Self { event: LogEvent::Frozen, id: Some(id), metadata, result: Some(RunResult::Released), ..Self::default() }
             .with_left_ms(left_ms)

@@ -224,11 +224,9 @@ impl Owner {
         self.shown_up_to(usize::MAX)
     }
 
-    /// Says who has frozen a key and why: `root@db1 pid 77 (rlock freeze: database upgrade)`.
+    /// Like [`Self::shown`], with room for the reason of a freeze.
     pub(crate) fn as_freezer(&self) -> String {
-        let who = Self { cmd: None, label: None, ..self.clone() }.shown();
-        let reason = self.label.as_ref().map(|reason| format!(": {}", shown(reason, 256))).unwrap_or_default();
-        format!("{who} (rlock freeze{reason})")
+        self.shown_up_to(4 * MOST_SHOWN)
     }
 
     /// Whether the claim is from an `acquire` that has left no process to renew it.
@@ -251,7 +249,8 @@ impl Owner {
         if let Some(pid) = self.pid {
             line = format!("{line} pid {pid}");
         }
-        let about: Vec<String> = [part(&self.cmd), part(&self.label)].into_iter().flatten().collect();
+        let cmd = if self.freeze { Some("rlock freeze".into()) } else { part(&self.cmd) };
+        let about: Vec<String> = [cmd, part(&self.label)].into_iter().flatten().collect();
         if about.is_empty() { line } else { format!("{line} ({})", about.join(", ")) }
     }
 

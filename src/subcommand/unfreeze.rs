@@ -124,7 +124,7 @@ impl Thaw<'_> {
         if matches!(result, OpResult::Revoke(RevokeResult::Revoked { .. })) {
             return Ok(false);
         }
-        notes::postpone_alarms(&mut self.client, key, &self.metadata, Duration::ZERO)?;
+        notes::postpone_alarms(&mut self.client, key, held.id, &self.metadata, Duration::ZERO)?;
         let mut lines = Vec::new();
         if self.client.logger.output().quiet == 0 {
             lines.push(format!("{} is no longer frozen", ticked(key.as_str())));

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use nix::unistd::Pid;
 
+use crate::child::mark;
 use crate::claim::{Entry, metadata};
 use crate::lock::inherited::CLAIM;
 use crate::report::Owner;
@@ -39,8 +40,12 @@ impl Kinship {
     }
 
     /// Compares the owners of two claims, and their processes if those are on the host of `here`.
-    pub(super) fn of(waiter: &Owner, holder: &Entry, here: &Owner) -> Self {
-        let owner = Owner::from_members(&holder.metadata);
+    pub(super) fn of(waiter: &Entry, holder: &Entry, here: &Owner) -> Self {
+        // Since 0.8.0, a waiter lists the claims that stay held while it waits.
+        if waiter.metadata.contains(&holder.id.to_string()) {
+            return Self::Certain;
+        }
+        let [waiter, owner] = [waiter, holder].map(|claim| Owner::from_members(&claim.metadata));
         if waiter.host != owner.host {
             return Self::Unlikely;
         }
@@ -62,8 +67,15 @@ impl Kinship {
     }
 }
 
+/// Whether `holder` cannot end before this process, which `here` describes.
+pub(super) fn awaits(holder: &Entry, here: &Owner) -> bool {
+    let owner = Owner::from_members(&holder.metadata);
+    let is_own_hold = || mark::enclosing_holds().into_iter().any(|pid| u32::try_from(pid.as_raw()).ok() == owner.pid);
+    owner.host == here.host && is_at_work(holder) && (encloses(holder, Pid::this()) || is_own_hold())
+}
+
 /// Whether the process `pid` descends from the run of `holder`, or has inherited its claim. Both are on this host.
-pub(super) fn encloses(holder: &Entry, pid: Pid) -> bool {
+fn encloses(holder: &Entry, pid: Pid) -> bool {
     let owner = Owner::from_members(&holder.metadata);
     let mut ancestors = iter::successors(proc::parent_of(pid), |pid| proc::parent_of(*pid));
     !owner.acquired && ancestors.any(|pid| u32::try_from(pid.as_raw()).ok() == owner.pid)

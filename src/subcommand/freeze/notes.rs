@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::claim::{Entry, Op, OpResult, metadata};
+use crate::claim::{ClaimId, Entry, Op, OpResult, metadata};
 use crate::clock::ms;
 use crate::history::{LogEntry, LogEvent, RunResult};
 use crate::key::Key;
@@ -11,17 +11,18 @@ use crate::run::new_claim_id;
 use crate::store::{Intent, OpRequest};
 use crate::subcommand::client::RetryingClient;
 
-/// Postpones the alarms of `key` by `left`, or ends that if it is zero. `metadata` describes the caller.
+/// Postpones the alarms of `key` by `left`, or ends that if it is zero. `claim` is the freeze, and `metadata`
+/// describes the caller.
 pub(in crate::subcommand) fn postpone_alarms(
     client: &mut RetryingClient<'_>,
     key: &Key,
+    claim: ClaimId,
     metadata: &str,
     left: Duration,
 ) -> anyhow::Result<()> {
     // Send the log entry with the release of an unused claim ID, which has no other effect.
-    let id = new_claim_id()?;
-    let note = LogEntry::frozen(id, metadata.into(), ms(left));
-    let release = Op::Release { id, ttl_ms: 0 };
+    let release = Op::Release { id: new_claim_id()?, ttl_ms: 0 };
+    let note = LogEntry::frozen(claim, metadata.into(), ms(left));
     client.request(|store, deadline| store.apply(OpRequest::of_owner(key, &release, Some(&note)), deadline).result)?;
     Ok(())
 }
@@ -33,7 +34,11 @@ pub(in crate::subcommand) fn note_end(
     held: &Entry,
     left: Duration,
 ) -> anyhow::Result<()> {
-    if metadata::is_freeze(&held.metadata) { postpone_alarms(client, key, &held.metadata, left) } else { Ok(()) }
+    if metadata::is_freeze(&held.metadata) {
+        postpone_alarms(client, key, held.id, &held.metadata, left)
+    } else {
+        Ok(())
+    }
 }
 
 /// Ends the claim `held` with `op`, and logs that as a release. `by` describes the caller, unless it made the claim.

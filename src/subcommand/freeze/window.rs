@@ -70,10 +70,14 @@ impl WindowKey {
         if let KeyStage::Held(held) | KeyStage::Joined(held) = &self.stage { Some(held) } else { None }
     }
 
+    /// The claim that holds the key, or else the freeze's own.
+    fn claim(&self) -> ClaimId {
+        self.holder().map_or(self.id, |held| held.id)
+    }
+
     /// Updates the stage of a frozen key from its `status`.
     fn observe(&mut self, status: &KeyStatus) {
-        let id = self.holder().map_or(self.id, |held| held.id);
-        let Some(held) = status.holders.iter().find(|held| held.id == id) else {
+        let Some(held) = status.holders.iter().find(|held| held.id == self.claim()) else {
             self.stage = KeyStage::Wanted;
             return;
         };
@@ -154,7 +158,11 @@ impl<'a, 'b> MaintenanceWindow<'a, 'b> {
         let mut pending: Vec<_> = (0..self.keys.len()).filter(|at| selected(&self.keys[*at])).collect();
         pending.sort_by_cached_key(|at| std::cmp::Reverse(self.keys[*at].lease_ends));
         while let Some(at) = pending.pop() {
-            self.renew(at, self.allowed(self.settings.length + self.time_for(pending.len())), false)?;
+            let lease = self.allowed(self.settings.length + self.time_for(pending.len()));
+            // Leave a much longer freeze alone, since etcd would start all of its lease again.
+            if self.keys[at].lease_ends.left() < lease + self.short_lease() * 2 {
+                self.renew(at, lease, false)?;
+            }
             if self.keys[at].holder().is_some() {
                 self.postpone_alarms(at, self.keys[at].lease_ends.left())?;
             }
@@ -222,8 +230,9 @@ impl<'a, 'b> MaintenanceWindow<'a, 'b> {
     }
 
     fn postpone_alarms(&mut self, at: usize, left: Duration) -> anyhow::Result<()> {
-        self.keys[at].postponed_until = Some(BootInstant::now() + left);
-        notes::postpone_alarms(self.client, &self.keys[at].key, &self.metadata, left)
+        let key = &mut self.keys[at];
+        key.postponed_until = Some(BootInstant::now() + left);
+        notes::postpone_alarms(self.client, &key.key, key.claim(), &self.metadata, left)
     }
 
     fn apply(&mut self, at: usize, op: &Op, is_provisional: bool) -> anyhow::Result<OpResult> {

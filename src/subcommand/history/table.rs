@@ -144,6 +144,7 @@ fn details(entry: &LogEntry, owner: &Owner, losses: &History) -> String {
         .chain(ends.excused.keys().map(|job| format!("missed runs of {job}")))
         .chain(ends.host.map(|host| format!("failures on {host}")))
         .chain(entry.why_outlived().map(Into::into))
+        .chain(entry.left_ms().map(|ms| if ms == 0 { "no longer".into() } else { format!("for {}", short_ms(ms)) }))
         .chain(unknown)
         .collect();
     shown(&details.join(", "), 500)

@@ -57,7 +57,7 @@ fn a_freeze_names_its_keys_tells_runs_why_and_ends_without_a_failure() {
     assert_eq!(Vec::from_iter(named.iter().map(|it| it.0)), ["`job:a`", "`job:b`"], "{frozen:?}");
     assert!(fixture.left("job:a") > HOUR * 19 / 10 && !fixture.is_held("other"));
 
-    let why = ["is held by", "(rlock freeze: database upgrade)", "frozen until 2"];
+    let why = ["is held by", "(rlock freeze, database upgrade)", "frozen until 2"];
     fixture.run("job:a", &["-n", "true"]).done().assert_message(75, &why);
     fixture.run("job:a", &["-q", "-w", "1", "true"]).done().assert_message(75, &why);
     fixture.run("job:a", &["--skip", "--warn-held=1", "false"]).done().is(0, "");
@@ -67,7 +67,7 @@ fn a_freeze_names_its_keys_tells_runs_why_and_ends_without_a_failure() {
     stopped.signal(Signal::SIGTERM);
     stopped.done().died(Signal::SIGTERM);
     typed(&fixture, "status -q").is(0, "");
-    assert!(typed(&fixture, "inspect job:a").stdout.contains("rlock unfreeze job:a"));
+    assert!(typed(&fixture, "inspect job:a").stdout.contains("rlock unfreeze "));
 
     typed(&fixture, "unfreeze job:*").is(0, "`job:a` is no longer frozen\n`job:b` is no longer frozen\n");
     typed(&fixture, "status -q").is(0, "");
@@ -113,6 +113,9 @@ fn bad_requests_freeze_nothing() {
     typed(&fixture, "resume job:a").assert_only_message(64, "rlock unfreeze");
     let inside = fixture.through("sh", &["-c", r#""$R" run -k job:b -- "$R" freeze 'job:*' --for=1h"#]).done();
     inside.assert_only_message(64, "could never end");
+    let script = r#"exec 9< .; "$R" hold -k job:b 9 && "$R" freeze job:b --for=1h"#;
+    fixture.through("sh", &["-c", script]).done().assert_only_message(64, "could never end");
+    fixture.freed("job:b");
     assert_eq!(fixture.keys(), [""; 0]);
     typed(&fixture, "freeze job:new --for=1h").assert_message(0, &["has no run on record"]);
     assert!(is_frozen(&fixture, "job:new"));
@@ -174,13 +177,25 @@ fn a_freeze_gives_way_to_the_nested_runs_of_a_running_job() {
 #[test]
 fn a_freeze_gives_way_to_a_script_that_has_acquired_one_of_its_keys() {
     let fixture = with_jobs();
-    kit::needs!(is_detached_for_hours(&fixture));
-    let claim = typed(&fixture, "acquire -k job:a --ttl=1h").code(0).stdout;
-    let freeze = fixture.rlock(["freeze", "job:*", "--for=1h"]).start();
+    kit::needs!(fixture.features().detached);
+    let claim = typed(&fixture, "acquire -k job:a --ttl=1m").code(0).stdout;
+    let freeze = fixture.rlock(["freeze", "job:*", "--for=1m"]).start();
     until("job:b is frozen", || is_frozen(&fixture, "job:b"));
     fixture.run("job:b", &["-q", "echo", "ran"]).done().is(0, "ran\n");
     fixture.rlock(["release", claim.trim()]).done().is(0, "");
     freeze.done().code(0);
+    assert!(is_frozen(&fixture, "job:a") && is_frozen(&fixture, "job:b"));
+    typed(&fixture, "unfreeze job:*").code(0);
+    typed(&fixture, "status -q").is(0, "");
+}
+
+#[test]
+fn a_freeze_that_runs_out_is_no_failure() {
+    let fixture = with_jobs();
+    kit::needs!(fixture.features().detached);
+    typed(&fixture, "freeze job:* --for=2s").code(0);
+    fixture.freed("job:b");
+    typed(&fixture, "status -q").is(0, "");
 }
 
 #[test]

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use nix::unistd::Pid;
-
 use super::{KeyStage, MaintenanceWindow, WindowKey};
 use crate::claim::{AcquireRequest, AcquireResult, Entry, Limit, Op, OpResult, metadata};
 use crate::clock::{BootInstant, ms};
@@ -60,7 +58,7 @@ impl MaintenanceWindow<'_, '_> {
 
     /// The lease of a key while the freeze waits for others. It changes only in whole seconds, since etcd has to
     /// replace a lease to lengthen it.
-    fn short_lease(&self) -> Duration {
+    pub(super) fn short_lease(&self) -> Duration {
         let round = Duration::from_secs(self.time_for(self.keys.len()).as_secs());
         self.allowed(self.settings.length.min(timing::PROVISIONAL_TTL) + round)
     }
@@ -131,8 +129,7 @@ impl MaintenanceWindow<'_, '_> {
             if !is_new {
                 continue;
             }
-            let is_here = Owner::from_members(&held.metadata).host == self.owner.host;
-            if is_here && give_way::is_at_work(held) && give_way::encloses(held, Pid::this()) {
+            if give_way::awaits(held, &self.owner) {
                 let why = "is held around this command, so the wait could never end; freeze it from outside that lock";
                 return Err(ExitKind::Usage.error(format!("nothing was frozen: {} {why}", ticked(key))));
             }
@@ -184,8 +181,7 @@ impl MaintenanceWindow<'_, '_> {
     /// Returns why the freeze should give a key to its `waiters`, if it should. `has_unlisted` is whether the store may
     /// have waiters that it does not list.
     fn need_of(&mut self, at: usize, waiters: &[Entry], has_unlisted: bool) -> Option<Kinship> {
-        let waiters = waiters.iter().map(|waiter| Owner::from_members(&waiter.metadata));
-        let waiters: Vec<_> = waiters.filter(|waiter| !waiter.freeze).collect();
+        let waiters: Vec<_> = waiters.iter().filter(|waiter| !metadata::is_freeze(&waiter.metadata)).collect();
         if waiters.is_empty() && !has_unlisted {
             self.keys[at].contested_since = None;
             return None;
