@@ -85,6 +85,7 @@ fn admit_adopters(client: &RetryingClient<'_>, claim: &Frozen, length: Duration)
         token: claim.token,
         acquired: true,
         metadata: None,
+        shell_job: None,
     });
     file.add_spare(claim.id);
     file.keep_for(lease);
