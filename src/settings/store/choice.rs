@@ -25,7 +25,7 @@ pub(in crate::settings) fn choice(global: &Global, sources: &Sources) -> StoreCh
         ("tls-key", global.tls_key.as_ref()),
     ];
     let absolute = |file: &Path| path::absolute(file).as_deref().unwrap_or(file).to_string_lossy().into_owned();
-    let mut options = Vec::from_iter(files.into_iter().filter_map(|(name, file)| Some((name, absolute(file?)))));
+    let mut options: Vec<_> = files.into_iter().filter_map(|(name, file)| Some((name, absolute(file?)))).collect();
     options.extend(global.tls_server_name.clone().map(|name| ("tls-server-name", name)));
     // Print a placeholder for the password command: it may contain a secret, and messages end up in logs.
     options.extend(global.password_command.as_ref().map(|_| ("password-command", "CMD".into())));

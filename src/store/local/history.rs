@@ -85,7 +85,8 @@ impl ParsedLog {
         log.totals.keep_failures(&log.entries);
         for line in lines {
             if line.starts_with(b"[") {
-                serde_json::from_slice(line).into_iter().for_each(|note| log.add_boot(note));
+                let Ok(note) = serde_json::from_slice(line) else { continue };
+                log.add_boot(note);
             } else if let Ok(entry) = serde_json::from_slice(line) {
                 log.add(entry);
             }

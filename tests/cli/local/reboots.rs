@@ -52,11 +52,14 @@ fn roots_records_and_log_survive_a_reboot_and_its_locks_stay_in_run() {
 #[test]
 #[ignore = "needs root"]
 fn a_run_that_a_reboot_has_ended_says_so() {
-    // `crash` stops rlock and its keeper before it kills them, so that neither can log the death of the other.
+    // `crash` leaves the stores as they were during a run, so that nothing has logged its end.
     let script = r#"
         crash() {
-            $as ./rlock run -k $1 --name dump -c 'k=$PPID; r=$(cut -d" " -f4 /proc/$k/stat); kill -STOP $r $k
-                while grep -qv ") T " /proc/$r/task/*/stat /proc/$k/stat; do sleep 0.01; done; kill -9 $k $r'
+            stores='/run/rlock /var/lib/rlock-root'; [ -z "$as" ] || stores=$PWD/tom/.local
+            rm -f tom/in tom/go
+            $as ./rlock run -k $1 --name dump -c 'echo > tom/in; until [ -e tom/go ]; do sleep 0.01; done' &
+            until [ -e tom/in ] && grep -qs acquired /var/lib/rlock-root/logs/$1; do sleep 0.01; done
+            tar -cPf saved $stores; echo > tom/go; wait; rm -r $stores; tar -xpPf saved
         }
         says() { for line in "status $1" "inspect $1" "history $1"; do
                      $as ./rlock $line 2>&1 | grep -q 'the host has rebooted' && printf y || printf n; done; echo; }
