@@ -128,7 +128,9 @@ fn check_each(
     }
     let has_answered = views.iter().any(|view| view.code != ExitKind::Unavailable.number());
     if let Some(fault) = has_answered.then(|| super::unlogged::fault(client)).flatten() {
-        views.iter_mut().for_each(|view| view.add(ExitKind::No, &fault));
+        for view in &mut views {
+            view.add(ExitKind::No, &fault);
+        }
     }
     views
 }

@@ -126,7 +126,9 @@ fn a_full_etcd_is_reported_by_runs_and_by_monitoring() {
             return Some(good);
         }
         finish(&fixture, "good", good).is(0, "");
-        ["good", "good.in"].iter().for_each(|name| fs::remove_file(fixture.path(name)).unwrap());
+        for name in ["good", "good.in"] {
+            fs::remove_file(fixture.path(name)).unwrap();
+        }
         None
     });
     let bad = begin(&fixture, rlock, "bad", 3);

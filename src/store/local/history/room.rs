@@ -31,7 +31,9 @@ pub(super) fn keep(file: &File, length: usize, holders: usize) -> io::Result<()>
 /// a run's own end is left out.
 pub(super) fn append(mut file: &File, mut entries: Vec<LogEntry>, holders: usize) -> io::Result<usize> {
     let now_ms = wall_ms();
-    entries.iter_mut().for_each(|entry| entry.at_ms = now_ms);
+    for entry in &mut entries {
+        entry.at_ms = now_ms;
+    }
     let all = lines(&entries)?;
     if keep(file, all.len(), holders).is_ok() {
         return file.write_all(&all).map(|()| all.len());
