@@ -147,6 +147,7 @@ pub enum ClaimNotice<'a> {
 
 impl ClaimNotice<'_> {
     /// Returns the message, which follows the key's name. `hint` says how to inspect the key.
+    #[expect(clippy::too_many_lines, reason = "a table with one arm per notice")]
     pub(super) fn text(self, hint: &str) -> String {
         match self {
             Self::NotRenewed { store } => {
