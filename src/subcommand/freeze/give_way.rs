@@ -28,12 +28,12 @@ pub(super) enum Kinship {
 }
 
 impl Kinship {
-    /// How long the waiter must have waited, if the freeze has given up the holder's key on so many `guesses`.
+    /// How long the waiter must have waited, if the freeze has lost the holder's key to so many `guesses`.
     pub(super) fn patience(self, guesses: u32) -> Duration {
         let seconds = match self {
             Self::Certain => 0,
             Self::Likely => 3,
-            Self::Unknown => 10,
+            Self::Unknown => 5,
             Self::Unlikely => 60,
         };
         Duration::from_secs(seconds << guesses.min(20))

@@ -61,7 +61,9 @@ struct WindowKey {
     postponed_until: Option<BootInstant>,
     /// Since when the freeze has kept other runs waiting for the key.
     contested_since: Option<BootInstant>,
-    /// How often the key was given to a waiter that may not belong to a running job.
+    /// Whether the freeze has just given the key up for a waiter that may not belong to a running job.
+    is_guess: bool,
+    /// How often such a waiter has taken the key.
     guesses: u32,
 }
 
@@ -122,6 +124,7 @@ impl<'a, 'b> MaintenanceWindow<'a, 'b> {
                 lease_ends: began,
                 postponed_until: None,
                 contested_since: None,
+                is_guess: false,
                 guesses: 0,
             })
         };
@@ -251,9 +254,9 @@ impl<'a, 'b> MaintenanceWindow<'a, 'b> {
         self.client.inspect(&self.keys[at].key)
     }
 
-    /// Estimates how long it takes to send each of so many `keys` a few requests.
+    /// Estimates how long it takes to send each of so many `keys` two requests.
     fn time_for(&self, keys: usize) -> Duration {
-        self.pace.saturating_mul(u32::try_from(keys * 3).unwrap_or(u32::MAX))
+        self.pace.saturating_mul(u32::try_from(keys * 2).unwrap_or(u32::MAX))
     }
 
     /// The nearest lease that the store grants.

@@ -89,7 +89,7 @@ fn a_wait_that_times_out_in_a_freeze_hides_no_earlier_failure() {
 #[test]
 fn a_reader_that_times_out_behind_a_queued_freeze_has_not_failed() {
     let fixture = Fixture::new();
-    kit::needs!(is_detached_for_hours(&fixture));
+    kit::needs!(fixture.features().ordered && fixture.features().detached);
     let reader = fixture.holder_until_go(&["-s"]);
     let freeze = fixture.rlock(["freeze", "job", "--for=1h"]).start();
     fixture.waiting("job", 1);
@@ -169,7 +169,7 @@ fn a_freeze_gives_way_to_the_nested_runs_of_a_running_job() {
     let (job, freeze) = halfway(&fixture, nested);
     fixture.go();
     job.done().is(0, "ran\nran\nran\nran\n");
-    assert!(freeze.done().code(0).stderr.contains("a running job needs `job:b`"));
+    assert!(freeze.done().code(0).stderr.contains("`job:b`, so rlock gave way"));
     assert!(is_frozen(&fixture, "job:a") && is_frozen(&fixture, "job:b"));
     assert_eq!(typed(&fixture, "history job:b").stdout.matches("succeeded").count(), 5);
 }
@@ -226,7 +226,7 @@ fn freezing_again_extends_the_claims_that_the_maintenance_runs_under() {
 #[test]
 fn unfreeze_leaves_other_claims_alone_and_cancels_a_freeze_that_waits() {
     let fixture = with_jobs();
-    kit::needs!(is_detached_for_hours(&fixture));
+    kit::needs!(fixture.features().ordered && fixture.features().detached);
     typed(&fixture, "acquire -k deploy --ttl=1h").code(0);
     let (job, freeze) = halfway(&fixture, "true");
     typed(&fixture, "unfreeze *").code(0);

@@ -1,5 +1,6 @@
 //! The wait of a freeze: polls the keys that it lacks, and looks after those that it has.
 
+use std::mem;
 use std::time::Duration;
 
 use super::{KeyStage, MaintenanceWindow, WindowKey};
@@ -74,6 +75,7 @@ impl MaintenanceWindow<'_, '_> {
         let result = self.apply(at, &Op::Acquire(request), true)?;
         let now_ms = self.client.store.connection().now_ms;
         let key = &mut self.keys[at];
+        let was_guess = mem::take(&mut key.is_guess);
         match result {
             OpResult::Acquire(AcquireResult::Granted { token, left_ms }) => {
                 let until_ms = now_ms + left_ms;
@@ -87,6 +89,7 @@ impl MaintenanceWindow<'_, '_> {
                 AcquireResult::Waiting { count, holders, .. } | AcquireResult::Busy { count, holders },
             ) => {
                 key.due = BootInstant::now() + ASK_EVERY;
+                key.guesses += u32::from(was_guess);
                 let is_whole = count == 1 && holders.iter().any(|held| held.limit.is_exclusive());
                 let status =
                     if is_whole { KeyStatus { holders, now_ms, ..KeyStatus::default() } } else { self.inspect(at)? };
@@ -148,7 +151,8 @@ impl MaintenanceWindow<'_, '_> {
         if self.keys.iter().any(|key| matches!(key.stage, KeyStage::Queued(_))) {
             let status = self.inspect(at)?;
             self.keys[at].observe(&status);
-            need = self.need_of(at, &status.queue, status.is_unordered && status.unlisted_waiters != Some(0));
+            let has_unlisted = !self.client.store.features().ordered && status.unlisted_waiters != Some(0);
+            need = self.need_of(at, &status.queue, has_unlisted);
         }
         let lease = self.short_lease();
         let key = &mut self.keys[at];
@@ -203,16 +207,14 @@ impl MaintenanceWindow<'_, '_> {
     fn give_way(&mut self, at: usize, kinship: Kinship) -> anyhow::Result<()> {
         self.release(at)?;
         let key = &mut self.keys[at];
-        key.guesses += u32::from(kinship != Kinship::Certain);
+        key.is_guess = kinship != Kinship::Certain;
         // Where waiters race for a key, they need time to win.
         let pause = if self.client.store.features().ordered { Duration::ZERO } else { timing::WINDOW };
         key.due = BootInstant::now() + pause;
         if self.client.logger.output().quiet == 0 {
             let needs = if kinship == Kinship::Certain { "needs" } else { "may need" };
             let key = ticked(key.key.as_str());
-            self.warn(format!(
-                "a running job {needs} {key}, so rlock let a run through, and will freeze it afterwards"
-            ));
+            self.warn(format!("a running job {needs} {key}, so rlock gave way, and will freeze that key afterwards"));
         }
         Ok(())
     }
