@@ -84,6 +84,7 @@ fn admit_adopters(client: &RetryingClient<'_>, claim: &Frozen, length: Duration)
         ttl_ms: ms(timing::FREEZE_STEP_TTL.min(length).max(client.store.features().least_ttl)),
         token: claim.token,
         acquired: true,
+        shell_job: None,
         metadata: None,
         shell_job: None,
     });
