@@ -86,7 +86,6 @@ fn admit_adopters(client: &RetryingClient<'_>, claim: &Frozen, length: Duration)
         acquired: true,
         shell_job: None,
         metadata: None,
-        shell_job: None,
     });
     file.add_spare(claim.id);
     file.keep_for(lease);
