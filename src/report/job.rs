@@ -15,7 +15,7 @@ use self::advice::{Advice, Adviser};
 pub(super) use self::advice::{USUAL_OPTIONS, key_options, options_of};
 use self::rows::RowView;
 use self::texts::Texts;
-use super::failure::{MOST_SHOWN, describe, host};
+use super::failure::{MOST_SHOWN, host};
 use super::phrases::FOLLOWED;
 use super::{HolderView, KeyView, and_more};
 use crate::claim::Limit;
@@ -255,12 +255,6 @@ fn recent_results(log: &History) -> Vec<RunResult> {
     let logged = recent(log);
     let older = &log.totals.recent[..log.totals.recent.len().saturating_sub(logged.len())];
     older.iter().copied().chain(logged.iter().filter_map(|run| run.result)).collect()
-}
-
-/// Describes the last unresolved failure in `log`, if any, as in `3h ago: exit 2 on web3: No space left on device`.
-pub(crate) fn last_failure(log: &History) -> Option<String> {
-    let run = log.open_failures().pop()?;
-    Some(format!("{} ago: {}", short_ms(log.now_ms.saturating_sub(log.happened_ms(&run))), describe(&run, log)))
 }
 
 /// Describes a job's failure with its age, as in `3h ago: dump: exit 2 on web3`.
