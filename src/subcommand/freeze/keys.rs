@@ -26,9 +26,9 @@ pub(super) fn select(
         }
         let alone = Patterns::from(Some(pattern.as_str()));
         let (jobs, _) = jobs::read(client, &alone, settings)?;
-        let mut found: Vec<_> = jobs.iter().flat_map(|job| Key::parse(&job.key)).collect();
-        // `status` also has a row for a glob whose table in the config file is wrong.
-        found.retain(|key| !glob::has_wildcard(key.as_str()) || settings.audit.configured(key).refusal.is_none());
+        // `status` also has rows for a glob whose table in the config file is wrong, and for a store that cannot log.
+        let of_keys = jobs.iter().filter(|job| job.gauges.has_log || !glob::has_wildcard(&job.key));
+        let found: Vec<_> = of_keys.flat_map(|job| Key::parse(&job.key)).collect();
         if found.is_empty() {
             client.note_default_store();
             let why = jobs::none_found(&client.store.name(), &alone);

@@ -79,6 +79,8 @@ fn a_full_disk_is_reported_by_runs_and_by_monitoring() {
     run("false").assert_message(1, &[NOT_LOGGED]);
     assert_reported(rlock, "is full");
     assert!(rlock(&["doctor"]).code(1).stdout.contains("cannot log"));
+    // The row of the store is no job.
+    rlock(&["freeze", "other*", "--for=1h"]).assert_message(1, &["nothing was frozen"]);
 
     disk.clear();
     rlock(&["status", "-q"]).is(0, "");
