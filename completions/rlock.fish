@@ -52,6 +52,8 @@ complete -c rlock -n "__fish_rlock_needs_command" -f -a "inspect" -d 'Show who h
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "list" -d 'List the keys that rlock holds or is waiting for'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "ttl" -d 'Print the time left on a key\'s lease'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "force-release" -d 'Take keys away from their holders'
+complete -c rlock -n "__fish_rlock_needs_command" -f -a "freeze" -d 'Keep jobs from starting, for a maintenance window'
+complete -c rlock -n "__fish_rlock_needs_command" -f -a "unfreeze" -d 'End a freeze early, from any host'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "status" -d 'Show the state of every job, problems first'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "history" -d 'Show what happened to a key'
 complete -c rlock -n "__fish_rlock_needs_command" -f -a "stats" -d 'Summarise the runs of each key'
@@ -329,6 +331,44 @@ complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s v -l verbo
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s h -l help -d 'Print help'
+complete -c rlock -n "__fish_rlock_using_subcommand freeze" -l for -d 'How long the keys stay frozen after this command has returned, 2s to 30d' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand freeze" -l reason -d 'Why; shown to every run that meets the freeze' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand freeze" -s w -l wait -d 'Wait at most this long for running commands, then undo and exit 75 [default: forever]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand freeze" -l format -d 'Print the claims, so that the maintenance can run under them on this host' -r -f -a "sh\t'A shell command that sets RLOCK_CLAIM, for eval'
+env\t'A line for a CI env file'
+word\t'One word, for RLOCK_CLAIM'"
+complete -c rlock -n "__fish_rlock_using_subcommand freeze" -l url -d 'The store; see rlock run --help' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand freeze" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand freeze" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand freeze" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand freeze" -l password-command -d 'Get the password from this shell line for each login' -r -f -a "(__fish_complete_command)"
+complete -c rlock -n "__fish_rlock_using_subcommand freeze" -l tls-ca -d 'For TLS, trust only the CAs or server certificates in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand freeze" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand freeze" -l tls-key -d 'The client certificate\'s key [default: in the file of --tls-cert]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand freeze" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand freeze" -l recovery-grace -d 'How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s, or longer]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand freeze" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand freeze" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand freeze" -s q -l quiet -d 'Do not name the keys or the commands that are waited for'
+complete -c rlock -n "__fish_rlock_using_subcommand freeze" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
+complete -c rlock -n "__fish_rlock_using_subcommand freeze" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
+complete -c rlock -n "__fish_rlock_using_subcommand freeze" -s h -l help -d 'Print help'
+complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l url -d 'The store; see rlock run --help' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l password-command -d 'Get the password from this shell line for each login' -r -f -a "(__fish_complete_command)"
+complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l tls-ca -d 'For TLS, trust only the CAs or server certificates in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l tls-cert -d 'For TLS, present the client certificate in this PEM file' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l tls-key -d 'The client certificate\'s key [default: in the file of --tls-cert]' -r -F
+complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l tls-server-name -d 'For TLS, expect this name in the certificate, not the URL\'s host' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l recovery-grace -d 'How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s, or longer]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -s q -l quiet -d 'Do not name the keys or the commands that are waited for'
+complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
+complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
+complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand status" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand status" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand status" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
@@ -347,6 +387,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand status" -l tls-insecure -d '
 complete -c rlock -n "__fish_rlock_using_subcommand status" -s h -l help -d 'Print help'
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l since -d 'Show only entries newer than this, such as 24h, yesterday, 03:00 or \'2026-12-29 14:05\' in local time' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l lines -d 'Show only the last N entries' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand history" -l name -d 'Show only the runs that have this --name' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
@@ -377,7 +418,8 @@ complete -c rlock -n "__fish_rlock_using_subcommand stats" -s q -l quiet -d 'Do 
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -s h -l help -d 'Print help'
-complete -c rlock -n "__fish_rlock_using_subcommand check" -l max-age -d 'Fail unless a run has succeeded within this time' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand check" -l name -d 'Check only the job that has this --name' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand check" -l max-age -d 'Fail unless a run has succeeded within this time, and so has each job that is failing or overdue' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l max-held -d 'Fail if a holder has had the key for longer than this' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l max-queue -d 'Fail if more than N are waiting' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
@@ -569,7 +611,7 @@ function __rlock_keys
     end | sed -En 's/^[{]"v":1,"key":"(([^"\]|[\]["\])*)".*/\1/; t key; d; :key; s/[\](["\])/\1/g; p'
 end
 
-complete -c rlock -n "__fish_rlock_using_subcommand inspect ttl history check retire force-release list status stats metrics export" -f -a "(__rlock_keys)"
+complete -c rlock -n "__fish_rlock_using_subcommand inspect ttl history check retire force-release freeze unfreeze list status stats metrics export" -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand hold acquire renew release" -f
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -f -a "bash zsh fish"
 complete -c rlock -n __rlock_in_command -f -a "(__rlock_complete_command)"

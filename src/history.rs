@@ -499,7 +499,7 @@ impl History {
         let is_open = |failure: &LogEntry| {
             // An earlier release logs its successes, but leaves the failures of programs as they are.
             let is_made_up = self.entries.iter().any(|run| run.at_ms > failure.at_ms && run.makes_up_for(failure));
-            let is_listed = failures.iter().any(|it| it.id == failure.id);
+            let is_listed = failures.iter().any(|it| it.has_program_of(failure));
             self.now_ms < failure.at_ms.saturating_add(OUTLASTS_MS) && !is_made_up && !is_listed
         };
         failures.extend(self.totals.failed_programs().filter(is_open).collect::<Vec<_>>());

@@ -71,6 +71,11 @@ impl LogEntry {
         OwnerMembers::of(&self.metadata).filter(|owner| owner.once_name.is_none())?.cmd
     }
 
+    pub(super) fn has_program_of(&self, other: &Self) -> bool {
+        let program = |run: &Self| OwnerMembers::of(&run.metadata).map(|owner| (owner.cmd, owner.once_name));
+        self.limit == other.limit && program(self) == program(other)
+    }
+
     /// Whether this run has succeeded with the program or the ID of `failure`, or with `true`, or has marked a job's
     /// period as done. A reader never does the work of a writer.
     pub(super) fn makes_up_for(&self, failure: &Self) -> bool {
