@@ -69,7 +69,7 @@ fn instead_of(option: &str, subcommand: &str) -> Option<&'static str> {
         ("--force", "run") => {
             "--again repeats a job that --once has done; if a key's holder is stuck, `rlock force-release KEY` stops it"
         }
-        ("-m" | "--message", "force-release") => "pass --reason",
+        ("-m" | "--message", "force-release" | "freeze") | ("--label", "freeze") => "pass --reason",
         ("--grace", "force-release") => "--wait limits the wait for the holder to stop",
         ("--porcelain", "run" | "hold") => "--report writes the outcome as JSON",
         ("-t" | "--time" | "--duration" | "--max-wait", "run" | "hold") => {
@@ -79,7 +79,6 @@ fn instead_of(option: &str, subcommand: &str) -> Option<&'static str> {
             "--wait limits the wait for the lock, and --max-runtime stops a job that takes too long"
         }
         ("--ttl" | "--until" | "--time" | "--duration", "freeze") => "--for sets how long the keys stay frozen",
-        ("-m" | "--message" | "--label", "freeze") => "pass --reason",
         ("--limit", "run" | "hold" | "acquire") => "--permits sets how many may hold the lock at once",
         ("-m" | "-t" | "--max-time" | "--max-wait" | "--time" | "--duration" | "--max-runtime", "acquire") => {
             "--ttl sets how long the lock lasts, and --wait limits the wait for it"

@@ -26,7 +26,7 @@ impl Health<'_> {
             let line = self.line_of(&run);
             let has_handed_over = run.was_told_to_stop() && self.runs.iter().any(|it| it.line().name() == line.name());
             let is_new = seen.insert(run.id);
-            if is_new && !has_handed_over {
+            if is_new && !has_handed_over && !self.has_only_met_freezes(&run, &line) {
                 all.push(Failure { run: Box::new(run), line, is_of_host });
             }
         }

@@ -6,6 +6,7 @@ use super::{Deadline, Health};
 use crate::clock::ms;
 use crate::history::jobs::{Job, JobSchedule};
 use crate::history::timetable::SHORTEST_DAY_MS;
+use crate::history::{Cause, LogEntry};
 
 /// The shortest period that is still owed after a freeze.
 const OWED_MS: u64 = SHORTEST_DAY_MS;
@@ -74,6 +75,20 @@ impl Health<'_> {
         job.missed_ms().filter(|(missed_ms, _)| !period(*missed_ms).is_some_and(is_excused))
     }
 
+    /// Whether `failure` is a wait that has run out in a freeze, which earlier releases count as a failure, and hides no
+    /// other failure of its job.
+    pub(super) fn has_only_met_freezes(&self, failure: &LogEntry, line: &JobSchedule) -> bool {
+        let has_met_freeze = |run: &LogEntry| {
+            run.cause() == Some(Cause::TimedOut)
+                && self.freezes.iter().any(|[from_ms, until_ms]| (from_ms..=until_ms).contains(&run.at_ms))
+        };
+        let job = self.job(line);
+        let of_hosts: Vec<_> = job.iter().flat_map(|job| job.failures()).collect();
+        let known = self.log.totals.kept_failures().iter().chain(&of_hosts);
+        let mut since_success = known.filter(|run| Some(run.at_ms) > job.and_then(Job::success_ms));
+        has_met_freeze(failure) && since_success.all(|run| has_met_freeze(run) || run.line().name() != line.name())
+    }
+
     /// The deadlines of the jobs that still owe a period of a day or longer after the last freeze: it has postponed
     /// them, or turned their run away.
     pub(crate) fn owed(&self) -> Vec<Deadline> {
@@ -85,5 +100,32 @@ impl Health<'_> {
             is_open && (deadline.is_postponed || was_turned_away)
         };
         self.deadlines().into_iter().filter(is_owed).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::claim::ClaimId;
+    use crate::exit::ExitKind;
+    use crate::history::History;
+    use crate::settings::Configured;
+
+    #[test]
+    fn a_wait_of_an_earlier_release_that_runs_out_in_a_freeze_is_no_failure() {
+        for (code_before, timeout_ms, is_failing) in [(0, 50, false), (1, 50, true), (0, 200, true)] {
+            let mut log = History { now_ms: 300, ..History::default() };
+            let frozen = LogEntry::frozen(ClaimId::from_bits(0), String::new(), 100);
+            let timeout = LogEntry::finished(ExitKind::Busy, 75).with_cause(Some(Cause::TimedOut));
+            for (at_ms, entry) in
+                [(1, LogEntry::finished(ExitKind::Ok, code_before)), (2, frozen), (timeout_ms, timeout)]
+            {
+                let id = Some(ClaimId::from_bits(at_ms.into()));
+                log.totals.add(LogEntry { at_ms, id, metadata: r#""pid":1,"cmd":"a""#.into(), ..entry }, false);
+            }
+            let configured = Configured::default();
+            let failures = Health::new(&log, Vec::new(), false, &configured).failures();
+            assert_eq!(!failures.is_empty(), is_failing, "{code_before} {timeout_ms}");
+        }
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::client::RetryingClient;
 use super::freeze::notes;
 use super::jobs;
-use super::search::search;
+use super::search::{KeySearch, search};
 use crate::child::mark;
 use crate::claim::{Entry, Op, OpResult, RevokeResult, metadata};
 use crate::clock::BootInstant;
@@ -28,7 +28,7 @@ use crate::timing;
 pub(crate) fn unfreeze(settings: &Settings, patterns: &Patterns) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
     let patterns = &patterns.respelled(|key| settings.store.url.canonical(key));
-    let (known, damage) = search(&mut client, patterns, |search| search.known())?;
+    let (known, damage) = search(&mut client, patterns, KeySearch::known)?;
     let mut thaw = Thaw { client, settings, metadata: Owner::this_process(None).to_members(), worst: ExitKind::Ok };
 
     for pattern in patterns.given().iter().map(|pattern| Some(pattern.as_str())) {
@@ -132,7 +132,7 @@ impl Thaw<'_> {
         match self.client.history(key, RECENT_ENTRIES) {
             Ok(log) => lines.extend(owed(key.as_str(), &log, &self.settings.audit.configured(key))),
             Err(error) => {
-                self.warn(&format!("{}: cannot tell which runs were missed: {error:#}", ticked(key.as_str())))
+                self.warn(&format!("{}: cannot tell which runs were missed: {error:#}", ticked(key.as_str())));
             }
         }
         self.client.flush();

@@ -97,6 +97,7 @@ struct Version<'a> {
 
 /// The reference model of one job: what really happened, and so what rlock must report.
 #[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(super) struct Model<'a> {
     /// The version of the crontab line that the store knows. `None` before the first run, and after a retirement.
     known: Option<Version<'a>>,

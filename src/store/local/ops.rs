@@ -131,9 +131,7 @@ impl Local {
 
         // Unlock first: a woken claim needs the directory at once.
         drop(key_dir);
-        wake_affected(&fifos, events, displaced, id);
-        fifos.remove(ended);
-        drop(fifos);
+        wake_affected(fifos, events, displaced, ended, id);
         self.compact(key, full, deadline);
         complete(&mut result, claim, position, &saved, is_rebuilt);
         for_display(entries_of(&mut result), saved.now_us(&host) / 1000, clock::wall_ms());
@@ -225,7 +223,8 @@ fn complete(
 }
 
 /// Wakes the claims that an operation has revoked or superseded, and any claim but `id` that it has granted the key.
-fn wake_affected(fifos: &Fifos, events: Vec<Event>, displaced: Vec<ClaimId>, id: ClaimId) {
+/// Then removes the FIFOs of the claims that have `ended`, and closes the directory.
+fn wake_affected(fifos: Fifos, events: Vec<Event>, displaced: Vec<ClaimId>, ended: Vec<ClaimId>, id: ClaimId) {
     for waiter in displaced {
         fifos.wake(waiter);
     }
@@ -234,6 +233,8 @@ fn wake_affected(fifos: &Fifos, events: Vec<Event>, displaced: Vec<ClaimId>, id:
             fifos.wake(entry.id);
         }
     }
+    fifos.remove(ended);
+    drop(fifos);
 }
 
 /// Whether an operation with this result ends its claim.

@@ -246,7 +246,9 @@ impl<'a, 'b> MaintenanceWindow<'a, 'b> {
             Ok((outcome.result?, outcome.warning, BootInstant::now().since(sent)))
         })?;
         self.pace = (self.pace * 31 + took) / 32;
-        warning.into_iter().for_each(|warning| self.warn(warning));
+        if let Some(warning) = warning {
+            self.warn(warning);
+        }
         Ok(result)
     }
 

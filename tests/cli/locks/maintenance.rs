@@ -54,7 +54,7 @@ fn a_freeze_names_its_keys_tells_runs_why_and_ends_without_a_failure() {
     fixture.run("other", &["true"]).done().is(0, "");
     let frozen = fixture.rlock(["freeze", "job:*", "--for", "2h", "--reason", "database upgrade"]).done().code(0);
     let named: Vec<_> = frozen.stdout.lines().filter_map(|line| line.split_once(" is frozen until 2")).collect();
-    assert_eq!(Vec::from_iter(named.iter().map(|it| it.0)), ["`job:a`", "`job:b`"], "{frozen:?}");
+    assert_eq!(named.iter().map(|it| it.0).collect::<Vec<_>>(), ["`job:a`", "`job:b`"], "{frozen:?}");
     assert!(fixture.left("job:a") > HOUR * 19 / 10 && !fixture.is_held("other"));
 
     let why = ["is held by", "(rlock freeze, database upgrade)", "frozen until 2"];

@@ -19,6 +19,7 @@ const MOST_SEARCHED: usize = 10;
 /// A day or more in which the job's schedule brought no success. Manual runs may have done some of its periods.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[expect(clippy::struct_field_names, reason = "JSON names end in their unit")]
 pub(super) struct MissedSpan {
     from_ms: u64,
     /// The start of the period that was done next.

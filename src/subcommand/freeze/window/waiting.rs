@@ -158,20 +158,19 @@ impl MaintenanceWindow<'_, '_> {
         let key = &mut self.keys[at];
         key.due = BootInstant::now() + CHECK_EVERY;
         // The freeze that has made a claim renews it first, or it would take the renewal for an extension.
-        let least = match (&key.stage, need) {
+        let renew_below = match (&key.stage, need) {
             (KeyStage::Held(_), Some(kinship)) => return self.give_way(at, kinship),
             (KeyStage::Held(_), None) => lease * 2 / 3,
-            (KeyStage::Joined(_), None) => lease / 2,
             // The maintenance may have begun, so an earlier freeze cannot give way. It is only left to run out.
             (KeyStage::Joined(_), Some(Kinship::Certain | Kinship::Likely)) => {
                 let key = ticked(key.key.as_str());
                 self.warn(format!("a running job probably needs {key}, but has to wait until its earlier freeze ends"));
                 return Ok(());
             }
-            (KeyStage::Joined(_), Some(_)) => lease / 2,
+            (KeyStage::Joined(_), _) => lease / 2,
             _ => return Ok(()),
         };
-        if key.lease_ends.left() >= least.max(CHECK_EVERY * 2) {
+        if key.lease_ends.left() >= renew_below.max(CHECK_EVERY * 2) {
             return Ok(());
         }
         self.renew(at, lease, true)?;
