@@ -48,8 +48,7 @@ const AHEAD: &str = "ahead";
 const ARGS: &str = "args";
 const OVERDUE_MS: &str = "overdue_ms";
 const WARN_HELD_MS: &str = "warn_held_ms";
-const MAX_RUNTIME_MS: &str = "max_runtime_ms";
-const STANDBY: &str = "standby";
+const MAY_HOLD_MS: &str = "may_hold_ms";
 const ACQUIRED: &str = "acquired";
 const FREEZE: &str = "freeze";
 const MACHINE: &str = "machine";
@@ -83,8 +82,7 @@ pub(crate) struct OwnerMembers {
     pub(crate) args: Option<u64>,
     pub(crate) overdue_ms: Option<u64>,
     pub(crate) warn_held_ms: Option<u64>,
-    pub(crate) max_runtime_ms: Option<u64>,
-    pub(crate) standby: bool,
+    pub(crate) may_hold_ms: Option<u64>,
     pub(crate) acquired: bool,
     pub(crate) freeze: bool,
     pub(crate) boot: Option<(u64, u64)>,
@@ -122,8 +120,7 @@ impl OwnerMembers {
             args: number(ARGS),
             overdue_ms: number(OVERDUE_MS),
             warn_held_ms: number(WARN_HELD_MS),
-            max_runtime_ms: number(MAX_RUNTIME_MS),
-            standby: flag(STANDBY),
+            may_hold_ms: number(MAY_HOLD_MS),
             acquired: flag(ACQUIRED),
             freeze: flag(FREEZE),
             boot: number(MACHINE).zip(number(BOOT)),
@@ -185,8 +182,7 @@ impl OwnerMembers {
             (ARGS, self.args.map(Value::from)),
             (OVERDUE_MS, self.overdue_ms.map(Value::from)),
             (WARN_HELD_MS, self.warn_held_ms.map(Value::from)),
-            (MAX_RUNTIME_MS, self.max_runtime_ms.map(Value::from)),
-            (STANDBY, self.standby.then_some(Value::Bool(true))),
+            (MAY_HOLD_MS, self.may_hold_ms.map(Value::from)),
             (ACQUIRED, self.acquired.then_some(Value::Bool(true))),
             (FREEZE, self.freeze.then_some(Value::Bool(true))),
             (MACHINE, self.boot.map(|(machine, _)| machine.into())),

@@ -18,13 +18,15 @@ pub enum MonitorArgs {
     ///
     /// failing: the job has failed and has not succeeded since, or it keeps failing on one host.
     ///
-    /// stuck: a run has held the key for longer than its --warn-held.
+    /// stuck: a run has held the key for longer than its --warn-held. Without that option: it blocks others, and has
+    /// held for over an hour and ten times the job's longest success.
     ///
     /// overdue: the job has not succeeded in the time that --expect, --once-per or --overdue-after allows.
     ///
     /// missing: the config file expects the job, but no run is on record.
     ///
     /// misconfigured: rlock refuses the job's runs because of a mistake in the config file, or a damaged record.
+    /// In the row *, the store cannot log.
     ///
     /// RECENT shows the last ten runs: a check mark or + for a success, a cross or x for a failure, and a dot for a
     /// lock that was released.

@@ -76,7 +76,9 @@ impl Health<'_> {
             || counts_holds && self.runs.iter().any(|run| metadata::is_hold(&run.metadata));
         let settled_ms = hold_ms.max(excused_ms);
         let (due, first_limit_ms) = job.due(settled_ms);
-        let usual = Deadline::new(job.expected(), job.timed_success_ms().max(settled_ms), due, is_running)?;
+        // A run may outlast its period by as much as the last one did.
+        let success_ms = if is_running { job.success_ms() } else { job.timed_success_ms() };
+        let usual = Deadline::new(job.expected(), success_ms.max(settled_ms), due, is_running)?;
         let own_run = self.runs.iter().find(|run| run.line().matches(&line)).or(self.runs.first());
         let holder = if is_running { own_run.and_then(host_of) } else { None };
         Some(Deadline {

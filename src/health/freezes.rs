@@ -1,8 +1,9 @@
 //! What a freeze does to a job's deadlines. It postpones alarms, and cancels no work of a day or longer.
 
+use std::iter::successors;
 use std::time::Duration;
 
-use super::{Deadline, Health};
+use super::{Deadline, Health, OnceId};
 use crate::clock::ms;
 use crate::history::jobs::{Job, JobSchedule};
 use crate::history::timetable::SHORTEST_DAY_MS;
@@ -19,11 +20,10 @@ impl Health<'_> {
 
     /// How old the success at `success_ms` may get, if it should be followed by another within `usual`.
     pub(crate) fn allowed_age(&self, success_ms: u64, usual: Duration) -> Duration {
-        let limit_ms =
-            self.freezes.iter().fold(success_ms.saturating_add(ms(usual)), |limit_ms, [from_ms, until_ms]| {
-                let is_postponed = limit_ms >= from_ms && (limit_ms <= until_ms || ms(usual) < OWED_MS);
-                if is_postponed { limit_ms.max(until_ms.saturating_add(ms(usual))) } else { limit_ms }
-            });
+        let limit_ms = self.freezes.iter().fold(success_ms.saturating_add(ms(usual)), |limit_ms, freeze| {
+            let is_held_up = self.jobs().any(|(line, _)| self.has_held_up(&line, freeze));
+            interval_limit_ms(limit_ms, ms(usual), freeze, is_held_up)
+        });
         Duration::from_millis(limit_ms - success_ms)
     }
 
@@ -35,6 +35,14 @@ impl Health<'_> {
         // A job that was overdue before stays so, and one that is next due afterwards has lost nothing.
         if deadline.overdue_at_ms < from_ms || deadline.next_ms >= Some(until_ms) {
             return deadline;
+        }
+
+        if deadline.next_ms.is_none() {
+            let is_held_up = self.has_held_up(&deadline.job(), [from_ms, until_ms]);
+            let limit_ms =
+                interval_limit_ms(deadline.overdue_at_ms, deadline.every_ms, [from_ms, until_ms], is_held_up);
+            deadline.is_postponed |= deadline.overdue_at_ms <= until_ms;
+            return Deadline { overdue_at_ms: limit_ms, ..deadline };
         }
 
         if let Some(excused_ms) = self.excused_by_freeze(&deadline, until_ms) {
@@ -53,9 +61,7 @@ impl Health<'_> {
     /// The time up to which the job's periods are shorter than a day, but at most `until_ms`. `None` if the first
     /// period that it owes is a longer one.
     fn excused_by_freeze(&self, deadline: &Deadline, until_ms: u64) -> Option<u64> {
-        let Some((timetable, next_ms)) = self.timetable(&deadline.job()).zip(deadline.next_ms) else {
-            return (deadline.every_ms < OWED_MS).then_some(until_ms);
-        };
+        let (timetable, next_ms) = self.timetable(&deadline.job()).zip(deadline.next_ms)?;
         // A schedule with both kinds, such as twice on working days, has its long period last, or runs again after it.
         let is_short = |at_ms| timetable.around(at_ms).is_some_and(|(start_ms, end_ms)| end_ms - start_ms < OWED_MS);
         if is_short(until_ms) {
@@ -89,17 +95,48 @@ impl Health<'_> {
         has_met_freeze(failure) && since_success.all(|run| has_met_freeze(run) || run.line().name() != line.name())
     }
 
+    /// Whether the job has tried to run since the freeze began, and has not succeeded.
+    fn has_held_up(&self, line: &JobSchedule, [from_ms, _]: [u64; 2]) -> bool {
+        // The grant of a run that is going has updated `at_ms` too.
+        self.job(line).is_some_and(|job| job.at_ms() >= from_ms && job.success_ms() < Some(from_ms))
+    }
+
     /// The deadlines of the jobs that still owe a period of a day or longer after the last freeze: it has postponed
     /// them, or turned their run away.
     pub(crate) fn owed(&self) -> Vec<Deadline> {
-        let Some([from_ms, until_ms]) = self.freezes.iter().last() else { return Vec::new() };
+        let Some(freeze @ [_, until_ms]) = self.freezes.iter().last() else { return Vec::new() };
         let is_owed = |deadline: &Deadline| {
-            let job = self.job(&deadline.job());
-            let was_turned_away = job.is_some_and(|job| job.at_ms() >= from_ms && job.success_ms() < Some(from_ms));
             let is_open = deadline.next_ms.map_or(deadline.every_ms >= OWED_MS, |next_ms| next_ms < until_ms);
-            is_open && (deadline.is_postponed || was_turned_away)
+            is_open && (deadline.is_postponed || self.has_held_up(&deadline.job(), freeze))
         };
         self.deadlines().into_iter().filter(is_owed).collect()
+    }
+
+    /// The IDs of `--once-per` that the job of an owed `deadline` lacks, oldest first and up to the present period.
+    pub(crate) fn owed_ids(&self, deadline: &Deadline) -> Vec<OnceId> {
+        let line = deadline.job();
+        let Some((present, once_per)) = self.present_id(&line).zip(self.once_per(&line)) else { return Vec::new() };
+        let frozen_ms = self.freezes.iter().last().map(|[from_ms, _]| from_ms);
+        let first = deadline.next_ms.max(frozen_ms).and_then(|at_ms| once_per.at(at_ms));
+        let periods = successors(first, |period| once_per.at(period.end_ms()));
+        let begun = periods.take_while(|period| period.start_ms() <= self.log.now_ms);
+        let open = begun.filter(|period| !self.job(&line).is_some_and(|job| job.has_done(period)));
+        let long = open.filter(|period| period.end_ms() - period.start_ms() >= OWED_MS);
+        long.map(|period| OnceId { id: period.id.clone(), period: Some(period), ..present.clone() }).collect()
+    }
+}
+
+/// Postpones `limit_ms`, by which a job that should succeed `every_ms` is overdue. `is_held_up` is whether the freeze
+/// has kept one of its runs from starting.
+fn interval_limit_ms(limit_ms: u64, every_ms: u64, [from_ms, until_ms]: [u64; 2], is_held_up: bool) -> u64 {
+    let afresh_ms = until_ms.saturating_add(every_ms);
+    let is_short = every_ms < OWED_MS;
+    match limit_ms {
+        _ if limit_ms < from_ms || limit_ms > afresh_ms => limit_ms,
+        _ if limit_ms <= until_ms || is_short && is_held_up => afresh_ms,
+        // The job's host may have been down for the maintenance, so that time does not count.
+        _ if is_short => afresh_ms.min(limit_ms.saturating_add(until_ms.saturating_sub(from_ms))),
+        _ => limit_ms,
     }
 }
 

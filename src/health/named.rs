@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Deadline, Health, JobState, Problem};
+use super::{Deadline, Failure, Health, JobState, Problem};
 use crate::claim::Limit;
 use crate::history::jobs::{JobSchedule, SHARED};
 use crate::history::{LogEntry, RunResult};
@@ -96,12 +96,21 @@ impl Health<'_> {
         })
     }
 
+    /// The program of a `failure` that only other programs' successes have followed. Only the log has its own.
+    fn troubled_program(&self, failure: &Failure) -> Option<TroubledJob> {
+        let Failure { run, line, .. } = failure;
+        self.end_of(failure)?;
+        let is_own = |it: &&LogEntry| it.result == Some(RunResult::Succeeded) && it.has_program_of(run);
+        let success_ms = self.log.entries.iter().rfind(is_own).map(|it| it.at_ms);
+        Some(TroubledJob { line: line.clone(), success_ms, is_shared: run.limit == Some(Limit::SHARED) })
+    }
+
     /// The failing and the overdue jobs on record, the one with the oldest success first. Here jobs without a name
     /// differ by their schedules.
     pub(crate) fn troubled_jobs(&self) -> Vec<TroubledJob> {
         let problems = self.problems();
         let problems = problems.iter().filter(|it| matches!(it.state(), JobState::Failing | JobState::Overdue));
-        let mut jobs = Vec::<TroubledJob>::new();
+        let mut jobs: Vec<_> = self.failures().iter().filter_map(|failure| self.troubled_program(failure)).collect();
         for line in problems.filter_map(|problem| self.job_with(problem)).filter(|line| self.job(line).is_some()) {
             let is_same = |other: &JobSchedule| {
                 line.given_name().map_or_else(|| other.matches(&line), |name| other.name() == name)

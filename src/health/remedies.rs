@@ -92,7 +92,7 @@ impl Health<'_> {
         is_blocked.then_some(Remedy::FreeKey).into_iter().chain(remedies).collect()
     }
 
-    pub(crate) fn retries(&self, line: &JobSchedule) -> Vec<Remedy> {
+    fn retries(&self, line: &JobSchedule) -> Vec<Remedy> {
         let once_per = self.once_per(line);
         let failed = self.failure_of(line).and_then(|run| OwnerMembers::of(&run.metadata));
         let failed_id = failed.and_then(|run| run.once);

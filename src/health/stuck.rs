@@ -42,23 +42,23 @@ impl Health<'_> {
     /// How long a run without `--warn-held` may hold. `None` if it is in nobody's way, or nothing says what is usual.
     fn usual_limit_ms(&self, grant: &LogEntry, owner: &OwnerMembers) -> Option<u64> {
         let has_blocked = self.has_waiters || self.log.totals.blocked_ms >= Some(grant.at_ms);
-        if owner.standby || !has_blocked {
-            return None;
-        }
-        let usual_ms = self.longest_success_ms(grant)?.saturating_mul(TIMES_LONGEST);
-        Some(usual_ms.max(LEAST_HELD_MS).max(owner.max_runtime_ms.unwrap_or(0)))
+        let least_ms = owner.may_hold_ms.filter(|_| has_blocked)?.max(LEAST_HELD_MS);
+        Some(self.longest_success_ms(grant, owner)?.saturating_mul(TIMES_LONGEST).max(least_ms))
     }
 
-    /// The longest success of the run's job, under any of its schedules. The log adds those of earlier releases.
-    fn longest_success_ms(&self, grant: &LogEntry) -> Option<u64> {
-        let own = self.jobs.clone().add(grant, false);
-        let jobs = self.jobs().filter(|(line, _)| {
-            own.iter().any(|it| it.matches(line) || it.given_name().is_some() && it.name() == line.name())
+    /// The longest success with the run's name, or without a name with its program. The log adds those of earlier
+    /// releases.
+    fn longest_success_ms(&self, grant: &LogEntry, owner: &OwnerMembers) -> Option<u64> {
+        let line = grant.line();
+        let is_own = |program: Option<&str>| owner.once_name.is_some() || program == owner.cmd.as_deref();
+        let jobs = self.jobs().filter(|(other, _)| other.name() == line.name());
+        let stored = jobs.flat_map(|(_, job)| job.longest_ms()).filter(|(program, _)| is_own(Some(program)));
+
+        let since_ms = self.log.totals.last_retirement_ms();
+        let logged = self.log.entries.iter().filter(|run| {
+            let is_success = run.result == Some(RunResult::Succeeded) && Some(run.at_ms) > since_ms;
+            is_success && run.line().name() == line.name() && is_own(run.program().as_deref())
         });
-        let successes = self.log.entries.iter().filter(|run| {
-            run.result == Some(RunResult::Succeeded) && Some(run.at_ms) > self.log.totals.last_retirement_ms()
-        });
-        let logged = successes.filter(|run| own.iter().any(|it| it.matches(&run.line()))).map(|run| run.held_ms);
-        jobs.map(|(_, job)| job.longest_ms()).chain(logged).max()?
+        stored.map(|(_, ms)| ms).chain(logged.filter_map(|run| run.held_ms)).max()
     }
 }

@@ -16,7 +16,7 @@ use crate::once::job::MARK;
 
 /// For how long a failure outlasts the successes of other programs.
 pub(crate) const OUTLASTS_MS: u64 = 24 * 3_600_000;
-const MOST_PROGRAMS: usize = 8;
+pub(super) const MOST_PROGRAMS: usize = 8;
 
 /// The last failure of each program, by its name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,9 +71,13 @@ impl LogEntry {
         OwnerMembers::of(&self.metadata).filter(|owner| owner.once_name.is_none())?.cmd
     }
 
-    pub(super) fn has_program_of(&self, other: &Self) -> bool {
-        let program = |run: &Self| OwnerMembers::of(&run.metadata).map(|owner| (owner.cmd, owner.once_name));
-        self.limit == other.limit && program(self) == program(other)
+    pub(crate) fn program(&self) -> Option<String> {
+        OwnerMembers::of(&self.metadata)?.cmd
+    }
+
+    /// Whether both runs have the same program, name and kind of lock.
+    pub(crate) fn has_program_of(&self, other: &Self) -> bool {
+        self.limit == other.limit && self.program() == other.program() && self.line().name() == other.line().name()
     }
 
     /// Whether this run has succeeded with the program or the ID of `failure`, or with `true`, or has marked a job's

@@ -144,6 +144,7 @@ impl Totals {
             self.expected = Expectation::retired_at(entry.at_ms);
             self.retired_ms = Some(entry.at_ms);
             self.set_failures(&[]);
+            self.programs = FailedPrograms::default();
             self.set_jobs(Jobs::default());
             return Some(entry);
         }
@@ -478,7 +479,7 @@ impl Totals {
     /// or any of its jobs expects a success or has an unresolved failure.
     pub(crate) fn kept_for(&self, usual: Duration, has_open_run: bool) -> Duration {
         let mut every_ms = self.expected.every_ms;
-        let mut is_failing = self.last_failure_ms().is_some();
+        let mut is_failing = self.last_failure_ms().is_some() || self.programs.failures().next().is_some();
         for (_, job) in self.jobs().filter(|(_, job)| job.is_monitored()) {
             every_ms = every_ms.max(job.expected().every_ms);
             is_failing |= job.failure().is_some();

@@ -217,7 +217,7 @@ pub(crate) fn health<'a>(log: &'a History, lock: Option<&KeyView>, configured: &
 /// Lists the periods that the key's jobs still owe after a freeze, each with the command that makes it up.
 pub(crate) fn owed(key: &str, log: &History, configured: &Configured) -> Vec<String> {
     let adviser = Adviser { key, log, health: &health(log, None, configured), configured };
-    adviser.health.owed().iter().map(|deadline| adviser.on_owed(deadline)).collect()
+    adviser.health.owed().iter().flat_map(|deadline| adviser.on_owed(deadline)).collect()
 }
 
 /// Returns the command that retries the ID of `record`, unless only `status` can say what to do.

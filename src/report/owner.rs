@@ -100,12 +100,10 @@ pub struct Owner {
     /// The run's `--warn-held`.
     #[serde(skip)]
     pub warn_held_ms: Option<u64>,
-    /// The run's `--max-runtime`.
+    /// For how long the run is never `stuck`: its `--max-runtime`, or 0. `None` if it is not judged at all, like a hot
+    /// standby or a run of an earlier release.
     #[serde(skip)]
-    pub max_runtime_ms: Option<u64>,
-    /// Whether the run is a hot standby, which is meant to keep others waiting.
-    #[serde(skip)]
-    pub standby: bool,
+    pub may_hold_ms: Option<u64>,
     /// For `acquire`: digests of its host's identity and of that host's boot id.
     #[serde(skip)]
     pub boot: Option<(u64, u64)>,
@@ -147,8 +145,7 @@ impl Owner {
             args: run.command_checksum.map(Into::into),
             overdue_ms: run.timetable.as_ref().and_then(|timetable| timetable.first_limit_ms(run.launched_ms)),
             warn_held_ms: run.warn_held.map(crate::clock::ms),
-            max_runtime_ms: run.max_runtime.map(crate::clock::ms),
-            standby: run.is_standby(),
+            may_hold_ms: run.is_meant_to_end().then(|| run.max_runtime.map_or(0, crate::clock::ms)),
             set_size: set.len(),
             set,
             ..Self::this_process(run.label.clone())
@@ -199,8 +196,7 @@ impl Owner {
             args: stored.args,
             overdue_ms: stored.overdue_ms,
             warn_held_ms: stored.warn_held_ms,
-            max_runtime_ms: stored.max_runtime_ms,
-            standby: stored.standby,
+            may_hold_ms: stored.may_hold_ms,
             acquired: stored.acquired,
             freeze: stored.freeze,
             boot: stored.boot,
@@ -273,8 +269,7 @@ impl Owner {
             args: self.args,
             overdue_ms: self.overdue_ms,
             warn_held_ms: self.warn_held_ms,
-            max_runtime_ms: self.max_runtime_ms,
-            standby: self.standby,
+            may_hold_ms: self.may_hold_ms,
             acquired: self.acquired,
             freeze: self.freeze,
             boot: self.boot,

@@ -133,9 +133,10 @@ impl RunSettings {
         self.busy_code == 0 && self.wait == Some(Duration::ZERO)
     }
 
-    /// Whether the run is a hot standby: it has `--wait forever`, and no work that should come to an end.
-    pub(crate) fn is_standby(&self) -> bool {
-        self.states_wait && self.wait.is_none() && self.expect.is_none() && self.once.is_none()
+    /// Whether the run has a command, and is no hot standby. A standby has `--wait forever`, and no expectation or ID.
+    pub(crate) fn is_meant_to_end(&self) -> bool {
+        let is_standby = self.states_wait && self.wait.is_none() && self.expect.is_none() && self.once.is_none();
+        self.command.is_some() && !is_standby
     }
 
     /// The program and its arguments, or the line of `-c`.

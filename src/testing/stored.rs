@@ -37,7 +37,7 @@ const PARTS: [(&str, &str); 10] = [
             "once_per":{"rule":"UTC0 day","keys":{"listed":["k"],"size":2}},"done":"d","replaced":true,
             "edits":{"lines":[{"name":"a","timetable":1,"schedule":"day","every_ms":2}],"hosts":{"h":3},"behind":["h",4],
             "lapses_ms":5},
-            "host":"h","success_ms":5,"longest_ms":11,"by_hand_ms":6,"by_hand_began_ms":7,
+            "host":"h","success_ms":5,"longest_ms":{"p":11},"by_hand_ms":6,"by_hand_began_ms":7,
             "manual":{"by_hand_ms":1,"until_ms":2,"ids":{"i":3}},"failure":"f",
             "expected":{"at_ms":1,"every_ms":2,"due_ms":3,"retired":true},"due":$DUE,"first_limit_ms":8,"missed_ms":9,
             "resumed_ms":10,"gap":{"from_ms":1,"until_ms":2,"closed_ms":3},

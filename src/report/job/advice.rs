@@ -141,17 +141,24 @@ impl Adviser<'_> {
         })
     }
 
-    /// Says what a job still owes after a freeze, and how to make it up.
-    pub(super) fn on_owed(&self, deadline: &Deadline) -> String {
+    /// Says what a job still owes after a freeze, and how to make it up: a line for each run.
+    pub(super) fn on_owed(&self, deadline: &Deadline) -> Vec<String> {
         let job = deadline.job();
-        let run = deadline.next_ms.map_or("a run".into(), |at_ms| format!("the run of {}", self.time(&job, at_ms)));
-        let owed = format!("{run} is still owed, and is overdue after {}", self.time(&job, deadline.overdue_at_ms));
-        let mut text = format!("{}: {}", ticked(self.key), detail::named(&job, &owed));
-        for remedy in self.health.retries(&job) {
-            let Advice { text: how, command, .. } = self.advice(&owed, &remedy);
-            text.extend([". ".into(), how, command.map(|command| format!(": {command}")).unwrap_or_default()]);
-        }
-        text
+        let line = |at_ms: Option<u64>, remedy: &Remedy| {
+            let run = at_ms.map_or("a run".into(), |at_ms| format!("the run of {}", self.time(&job, at_ms)));
+            let owed = detail::named(&job, &format!("{run} is still owed"));
+            let Advice { text, command, .. } = self.advice(&owed, remedy);
+            let command = command.map(|command| format!(": {command}")).unwrap_or_default();
+            format!("{}: {owed}. {text}{command}", ticked(self.key))
+        };
+        let of_id = |open: OnceId| {
+            let period = open.period.clone();
+            let is_over = period.as_ref().is_some_and(|period| period.end_ms() <= self.log.now_ms);
+            let remedy = if is_over { Remedy::Backfill(open) } else { Remedy::Retry(open) };
+            line(period.map(|period| period.start_ms()), &remedy)
+        };
+        let lines: Vec<_> = self.health.owed_ids(deadline).into_iter().map(of_id).collect();
+        if lines.is_empty() { vec![line(deadline.next_ms, &Remedy::RunOwnLine)] } else { lines }
     }
 
     /// The advice on a period that a success by hand has left due.

@@ -102,8 +102,9 @@ pub(super) fn remarks(
         remarks.extend(texts.iter().flatten().map(|text| named(&line, text)));
     }
     let failures = health.failures().into_iter().filter(|failure| is_meant(&failure.line));
-    if let Some(end_ms) = failures.filter_map(|failure| health.end_of(&failure)).max() {
-        remarks.push(format!("another program has succeeded since, so this failure ends at {}", minute(end_ms)));
+    if let Some((end_ms, program)) = failures.filter_map(|it| health.end_of(&it).zip(it.run.program())).max() {
+        let (program, end) = (shown(&program, MOST_SHOWN), minute(end_ms));
+        remarks.push(format!("another program has succeeded since, so the failure of {program} ends at {end}"));
     } else if matches!(state, JobState::Failing | JobState::Overdue) && health.has_stray_success() {
         let unnamed = "its command line or the ID of its period";
         remarks.push(format!("a manual run counts only with the job's --name or, if it has none, {unnamed}"));

@@ -21,6 +21,9 @@ pub(crate) struct Author {
     schedule: Option<u64>,
     /// The ID of `--once`.
     once: Option<String>,
+    /// The other programs that had failed before this run did, and when.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    earlier: Vec<(Author, u64)>,
 }
 
 /// What a named run does with the metrics that a run without a name has left for its key.
@@ -38,7 +41,8 @@ impl Author {
     /// `is_lasting` is whether a failure of this run outlasts the success of another program.
     pub(crate) fn new(run: &Owner, is_lasting: bool) -> Self {
         let program = run.cmd.clone().filter(|_| is_lasting);
-        Self { program, args: run.args, schedule: run.timetable.or(run.expect_ms), once: run.once.clone() }
+        let schedule = run.timetable.or(run.expect_ms);
+        Self { program, args: run.args, schedule, once: run.once.clone(), earlier: Vec::new() }
     }
 
     pub(super) fn in_file(text: &str) -> Option<Self> {
@@ -56,6 +60,16 @@ impl Author {
             || failed.schedule.is_some() && failed.schedule == self.schedule
             || failed.once.is_some() && failed.once == self.once
             || age_ms >= OUTLASTS_MS
+    }
+
+    /// The failures of other programs that this run leaves open, oldest first. `last` has failed at `failed_ms`.
+    pub(super) fn left_open(&self, last: &Self, failed_ms: u64, now_ms: u64) -> Vec<(Self, u64)> {
+        let all = last.earlier.iter().cloned().chain([(Self { earlier: Vec::new(), ..last.clone() }, failed_ms)]);
+        all.filter(|(failed, at_ms)| !self.ends_failure_of(failed, now_ms.saturating_sub(*at_ms))).collect()
+    }
+
+    pub(super) fn with_earlier(self, earlier: Vec<(Self, u64)>) -> Self {
+        Self { earlier, ..self }
     }
 
     /// The author of a file that this run takes from `earlier`. A manual run leaves the job's schedule alone.

@@ -122,15 +122,21 @@ impl MeasuredRun {
                 let taken = failure_times(old, key, None).unwrap_or_default();
                 times = [times[0].max(taken[0]), times[1].max(taken[1])];
             }
-            let age_ms = self.now_ms.saturating_sub(times[0]);
-            let is_own = name.is_some() || earlier.as_ref().is_none_or(|it| self.author.ends_failure_of(it, age_ms));
-            let new = self.updated(times, health, is_own);
+            let last = earlier.as_ref().filter(|_| name.is_none() && times[0] > 0);
+            let mut open = last.map(|last| self.author.left_open(last, times[0], self.now_ms)).unwrap_or_default();
+            let mut new = self.updated(times, health);
+            if let Some((failed, at_ms)) = open.pop_if(|_| new[0] == 0) {
+                new[0] = at_ms;
+                author = Some(failed.with_earlier(open));
+            } else if new[0] > 0 && name.is_none() {
+                author = if new[0] == times[0] { earlier.clone() } else { author.map(|it| it.with_earlier(open)) };
+            }
             for (of_shared, at_ms) in [false, true].into_iter().zip(new) {
                 out.sample("", key.as_str(), &format!(",shared=\"{of_shared}\""), seconds(at_ms));
             }
             let keeps_unnamed = unnamed == Some(UnnamedMetrics::Keep);
             out.text += &failures_of_others(old, key, name, keeps_unnamed);
-            if keeps_unnamed || name.is_none() && new[0] > 0 && new[0] == times[0] {
+            if keeps_unnamed {
                 author.clone_from(&earlier);
             }
         }
@@ -138,13 +144,13 @@ impl MeasuredRun {
         (out.text, step + &author.as_ref().map(Author::comment).unwrap_or_default())
     }
 
-    /// As in the log, an exclusive run's failure is cleared only by an exclusive success, and only if that `is_own`.
-    fn updated(&self, old: FailureTimes, health: KnownHealth, is_own: bool) -> FailureTimes {
+    /// As in the log, an exclusive run's failure is cleared only by an exclusive success.
+    fn updated(&self, old: FailureTimes, health: KnownHealth) -> FailureTimes {
         [false, true].map(|of_shared| {
             let old_ms = old[usize::from(of_shared)];
             match health {
                 KnownHealth::FailedAt(at_ms) if of_shared == self.is_shared => at_ms,
-                KnownHealth::SucceededAt(at_ms) if at_ms >= old_ms && (of_shared || is_own && !self.is_shared) => 0,
+                KnownHealth::SucceededAt(at_ms) if at_ms >= old_ms && (of_shared || !self.is_shared) => 0,
                 _ => old_ms,
             }
         })

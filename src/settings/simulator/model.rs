@@ -278,6 +278,7 @@ impl<'a> Model<'a> {
             return Some(ended.max(since) + length);
         };
         let is_lenient = reading == Reading::Lenient;
+        let has_slack = line.periods().is_none() || self.running.is_some();
         // A run that was still going when its crontab line was edited counts as a manual run of the new line.
         let by_hand = (is_lenient && launched < since && since < ended).then(|| times.next(ended));
         Some(match (self.next_time(version).or(by_hand), line.overdue_after) {
@@ -288,8 +289,8 @@ impl<'a> Model<'a> {
             // The first run's period is partial, so the job has until the end of the next period.
             (None, None) => times.next(times.next(since)),
             (Some(next_time), Some(limit)) => next_time + limit,
-            // A long run without an ID may count as a success of the period in which it has ended.
-            (Some(next_time), None) if is_lenient && line.periods().is_none() && ended >= times.next(launched) => {
+            // A long run may count for the period in which it has ended, but with an ID only while the next is going.
+            (Some(next_time), None) if is_lenient && has_slack && ended >= times.next(launched) => {
                 times.next(next_time).max(ended + line.intervals[1])
             }
             (Some(next_time), None) => times.next(next_time),

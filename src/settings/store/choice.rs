@@ -1,5 +1,6 @@
 //! Works out the options with which a suggested command reaches the store that this process uses.
 
+use std::env;
 use std::path::{self, Path};
 
 use super::login;
@@ -52,7 +53,18 @@ fn printable_url(global: &Global, sources: &Sources) -> String {
         || global.url.is_none() && table::FOR_PASSWORD.iter().any(|setting| sources.in_file(setting).is_some());
     match (!is_public).then(|| Url::parse(&text)) {
         Some(Err(_)) => "URL".into(),
-        Some(Ok(url)) if login::has_secret(&url, &text) || text.contains('@') && !names_user => login::hidden(&url),
+        Some(Ok(url)) if is_partial(&text) || login::has_secret(&url, &text) || text.contains('@') && !names_user => {
+            login::hidden(&url)
+        }
         _ => text,
     }
+}
+
+/// Whether variables complete the address in this PostgreSQL URL. Another shell may have other variables.
+fn is_partial(text: &str) -> bool {
+    let address = text.split('?').next().and_then(|url| url.rsplit('@').next()?.rsplit("://").next());
+    let is_whole =
+        address.and_then(|it| it.split_once('/')).is_some_and(|(host, name)| !host.is_empty() && !name.is_empty());
+    let variables = ["PGHOST", "PGHOSTADDR", "PGPORT", "PGDATABASE", "PGSERVICE"];
+    text.starts_with("postgres") && !is_whole && variables.iter().any(|name| env::var_os(name).is_some())
 }

@@ -36,7 +36,9 @@ pub(super) fn has_secret(url: &Url, text: &str) -> bool {
 pub(super) fn revealed<'a>(given: &Given<'_>, sources: &'a Sources) -> Option<Given<'a>> {
     let wanted = given.text.to_str().filter(|text| is_hidden(text))?;
     let has_login = |text: &str| {
-        Url::parse(text).is_ok_and(|url| hidden(&url) == wanted && (text.contains('@') || has_secret(&url, text)))
+        // PostgreSQL also takes its login from variables.
+        let may_log_in = text.contains('@') || text.starts_with("postgres");
+        Url::parse(text).is_ok_and(|url| hidden(&url) == wanted && (may_log_in || has_secret(&url, text)))
     };
     let variable = Given::global(table::URL.name(), &*VARIABLE, true);
     let mut settings = [variable].into_iter().chain(sources.in_file(table::URL));

@@ -38,6 +38,8 @@ fn failing_and_expected_jobs_survive_eviction() {
     fixture.run("plain", &["true"]).done().is(0, "");
     fixture.run("mended", &["false"]).done().is(1, "");
     fixture.run("mended", &["true"]).done().is(0, "");
+    fixture.run("hidden", &["false"]).done().is(1, "");
+    fixture.run("hidden", &["echo"]).done().code(0);
     fixture.rlock(["acquire", "-kabandoned", "--ttl=1h"]).done().code(0);
     let old = kit::Fixture::<Directory>::new();
     old.run("imported", &["false"]).done().is(1, "");
@@ -46,9 +48,9 @@ fn failing_and_expected_jobs_survive_eviction() {
     evict(&fixture);
 
     fixture.server().step_clock(DAY_MS / 2);
-    assert_eq!(states(&fixture), "abandoned=failing failed=failing imported=failing expected=ok");
+    assert_eq!(states(&fixture), "abandoned=failing failed=failing hidden=failing imported=failing expected=ok");
     fixture.server().step_clock(2 * DAY_MS);
-    assert!(states(&fixture).ends_with("expected=overdue"));
+    assert!(states(&fixture).contains("expected=overdue"));
 }
 
 #[test]

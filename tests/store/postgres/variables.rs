@@ -97,3 +97,20 @@ fn one_url_is_one_store() {
         assert_eq!(run(&fixture, port, line).status.code(), Some(75), "{line}");
     }
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn advice_is_refused_where_the_variables_name_another_database() {
+    let fixture = Fixture::new();
+    let port = fixture.store.port.to_string();
+    let shell = |database: &str, line: &str| {
+        let shell = fixture.through("sh", &["-c", &line.replacen("rlock", r#""$R""#, 1)]);
+        let shell = shell.env("RLOCK_URL", "postgres://").env("PGHOST", "127.0.0.1").env("PGPORT", &port);
+        shell.env("PGUSER", "app").env("PGDATABASE", database).done()
+    };
+    shell("app", "rlock run -k job --once v1 -- false").code(1);
+    let job = shell("app", "rlock status --json").json().remove(0);
+    let retry = job["advice"][0]["command"].as_str().unwrap().replace("COMMAND", "echo ran");
+    shell("postgres", &retry).assert_message(78, &["***"]);
+    shell("app", &retry).is(0, "ran\n");
+}

@@ -7,6 +7,7 @@ local function load_jobs()
   local MOST_JOBS = 32
   local MOST_HOSTS = 8
   local MOST_LINES = 8
+  local MOST_PROGRAMS = 8
   local MOST_IDS = 8
   local SHORTEST_DAY_MS = 82800000
   local REMEMBERED_MS = 604800000
@@ -260,7 +261,13 @@ local function load_jobs()
         end
       end
       job.success_ms = now
-      job.longest_ms = entry.held_ms and math.max(job.longest_ms or 0, entry.held_ms) or job.longest_ms
+      if entry.held_ms and text(owner.cmd) then
+        job.longest_ms = job.longest_ms or {}
+        if not job.longest_ms[owner.cmd] then
+          jobs.make_room(job.longest_ms, MOST_PROGRAMS, tonumber)
+        end
+        job.longest_ms[owner.cmd] = math.max(job.longest_ms[owner.cmd] or 0, entry.held_ms)
+      end
       job.failure = job.failure and refused_run(job.failure) and job.failure
     elseif entry.result ~= 'released' and (owner.once or run.given_name or owner.expect_ms) then
       job.failure = failure

@@ -102,7 +102,7 @@ do
   -- How many milliseconds the totals are kept, and whether a job is failing or expected. Mirrors Totals::kept_for.
   local function kept_for(totals)
     local every = totals.expected and totals.expected.every_ms or 0
-    local is_failing = totals.reader_failure or totals.writer_failure
+    local is_failing = totals.reader_failure or totals.writer_failure or totals.programs
     for _, job in pairs(take_jobs(totals)) do
       if not job.replaced then
         every = math.max(every, job.expected and job.expected.every_ms or 0)
@@ -347,6 +347,7 @@ do
       totals.retired_ms = now
       totals.reader_failure = nil
       totals.writer_failure = nil
+      totals.programs = nil
       set_jobs(totals, {})
     elseif entry.event == 'dismissed' then
       json = without_result(json)

@@ -117,3 +117,23 @@ fn an_overdue_job_names_the_host_on_which_it_runs() {
     assert_eq!(site.at("00:30").is("job", "overdue")["host"], "web2");
     site.finish(run);
 }
+
+#[test]
+fn a_program_is_not_judged_by_another_that_shares_its_key() {
+    let site = Site::<Directory>::new();
+    site.at("00:00").sh("rlock run -k job -- true").code(0);
+    let run = site.hang("");
+    site.at("02:00").sh("rlock run -k job --skip -- true").code(0);
+    site.is("job", "running");
+    site.finish(run);
+}
+
+#[test]
+fn a_job_that_always_outlasts_its_period_is_not_overdue() {
+    let site = Site::<Directory>::new();
+    for [start, check, end] in [["23:00", "24:30", "25:00"], ["47:00", "48:30", "49:00"]] {
+        let run = site.at(start).hang("--once-per day");
+        site.at(check).is("job", "running");
+        site.at(end).finish(run);
+    }
+}

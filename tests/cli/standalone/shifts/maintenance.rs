@@ -128,3 +128,26 @@ fn a_freeze_only_postpones_alarms_on_redis() {
 fn a_freeze_only_postpones_alarms_on_postgres() {
     a_freeze_only_postpones_alarms::<PgServer>();
 }
+
+#[test]
+fn a_freeze_that_is_in_nobodys_way_hides_no_dead_job() {
+    let site = Site::<Directory>::new();
+    site.at("00:00").sh("rlock run -k job --expect 12h -- true").code(0);
+    site.at("11:00").sh("rlock freeze job --for 5m").code(0);
+    site.at("12:10").is("job", "overdue");
+    site.sh("rlock check job --max-age 12h").code(1);
+}
+
+#[test]
+fn unfreeze_has_a_command_for_each_night_of_a_long_freeze() {
+    let site = Site::<Directory>::new();
+    site.at("02:00").sh("rlock run -k job --once-per '0 2 * * *' -- true").code(0);
+    site.at("20:00").sh("rlock freeze job --for 5d").code(0);
+    let said = site.at("82:00").sh("rlock unfreeze job").code(0).stdout;
+    let commands: Vec<_> = said.lines().filter_map(|line| line.split_once(": rlock run")).collect();
+    assert_eq!(commands.len(), 3, "{said}");
+    for (_, options) in commands {
+        site.sh(&format!("rlock run{}", options.replace("COMMAND", "true"))).code(0);
+    }
+    site.at("90:00").is_silent();
+}

@@ -78,3 +78,24 @@ fn some_failures_end_with_any_success() {
 
     site.runs("--once v1", "deploy", 2).runs("--once v1", "repair", 0).is("db", "ok");
 }
+
+#[test]
+fn check_and_the_file_of_metrics_know_which_program_has_failed() {
+    let site = Site::<Directory>::new();
+    let has_failure = || {
+        let failure = |line: &String| line.starts_with("rlock_run_last_failure") && !line.ends_with(" 0.0");
+        site.fixture.lines("db.prom").iter().any(failure)
+    };
+    let runs = |program, code| site.runs("--metrics db.prom", program, code);
+    site.at("02:00");
+    runs("backup", 2);
+    runs("vacuum", 3);
+    runs("vacuum", 0).sh("rlock check db --max-age 25h").code(1);
+    assert!(has_failure());
+
+    runs("backup", 0);
+    assert!(!has_failure());
+    runs("backup", 2);
+    runs("vacuum", 0).sh("rlock check db --max-age 25h").code(0);
+    assert!(has_failure());
+}
