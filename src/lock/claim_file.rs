@@ -92,6 +92,8 @@ pub struct ShellJob {
     pub group: i32,
     /// Whether the commands start with SIGINT ignored.
     pub ignores_int: bool,
+    /// The pid of the shell or subshell that has called `hold` or `acquire`.
+    pub script: Option<i32>,
 }
 
 /// The lock file that a claim's owner shares with its adopters. *Open* means that it admits adopters, not that a

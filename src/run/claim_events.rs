@@ -3,6 +3,7 @@
 
 use super::context::RunContext;
 use super::events::Input;
+use super::kept::KeptClaims;
 use super::reporter::Reporter;
 use crate::ci;
 use crate::claim::Detail;
@@ -77,7 +78,7 @@ fn apply(
             }
             return Some(Input::NotObtained(not_obtained(context, reporter, member, failure)));
         }
-        ClaimEvent::Cycle(waits) => return Some(break_cycle(context, reporter, &waits)),
+        ClaimEvent::Cycle(waits) => return break_cycle(context, reporter, &waits),
         ClaimEvent::ShortTtl(round_trip) => reporter.short_ttl(context, round_trip),
         ClaimEvent::ClockJumped(ms) => reporter.clock_jumped(context, ms),
         ClaimEvent::Warning(text) => reporter.warning(&text),
@@ -145,10 +146,14 @@ fn detect_deadlock(context: &mut RunContext<'_>, reporter: &mut Reporter, member
 }
 
 /// Ends the wait of a run that must give up in a deadlock with other runs.
-fn break_cycle(context: &mut RunContext<'_>, reporter: &mut Reporter, waits: &[KeyWait]) -> Input {
+fn break_cycle(context: &mut RunContext<'_>, reporter: &mut Reporter, waits: &[KeyWait]) -> Option<Input> {
+    // At the run's start, its script may not have gone on to the next command yet.
+    if !KeptClaims::of(context).has_any_of(&waits.first()?.waiter.metadata) {
+        return None;
+    }
     context.state.on_not_run(ExitKind::Usage);
     reporter.cycle(context, waits);
-    Input::SelfDeadlock
+    Some(Input::SelfDeadlock)
 }
 
 /// Whether a deadlock has been detected. During a wait, only a deadlock sets the outcome to a usage error.

@@ -44,8 +44,11 @@ impl RunWork {
 
     /// The shell job of [`Self::called_process`].
     pub(super) fn shell_job(&self, run: &RunSettings) -> Option<ShellJob> {
-        let group = getpgid(Some(self.called_process(run))).ok()?.as_raw();
-        Some(ShellJob { group, ignores_int: sys::ignored_at_entry() & sys::bit(libc::SIGINT) != 0 })
+        let called = self.called_process(run);
+        let group = getpgid(Some(called)).ok()?.as_raw();
+        let is_run = self.script().is_none() && run.command.is_some();
+        let script = if is_run { None } else { sys::proc::parent_of(called).map(Pid::as_raw) };
+        Some(ShellJob { group, ignores_int: sys::ignored_at_entry() & sys::bit(libc::SIGINT) != 0, script })
     }
 
     /// Whether rlock learns the work's exit code. Only a script's parent learns how the script ended.

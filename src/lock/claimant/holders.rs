@@ -66,7 +66,7 @@ impl Holders {
 
     /// Whether a freeze holds the key on a short lease, as it does while it waits for other keys.
     pub(super) fn is_freeze_unfinished(&self) -> bool {
-        let is_short = |held: &Entry| held.ttl_ms <= ms(timing::PROVISIONAL_TTL * 4);
+        let is_short = |held: &Entry| held.ttl_ms <= ms(timing::LONGEST_UNFINISHED_FREEZE);
         self.held.holders.iter().any(|held| metadata::is_freeze(&held.metadata) && is_short(held))
     }
 

@@ -77,6 +77,13 @@ impl WindowKey {
         self.holder().map_or(self.id, |held| held.id)
     }
 
+    /// The least lease that keeps an unfinished freeze from undoing a claim which this freeze has joined.
+    fn noticeable_lease(&self) -> Duration {
+        let KeyStage::Joined(held) = &self.stage else { return Duration::ZERO };
+        let ttl = Duration::from_millis(held.ttl_ms);
+        if ttl <= timing::LONGEST_UNFINISHED_FREEZE { ttl + ROUNDING * 2 } else { Duration::ZERO }
+    }
+
     /// Updates the stage of a frozen key from its `status`.
     fn observe(&mut self, status: &KeyStatus) {
         let Some(held) = status.holders.iter().find(|held| held.id == self.claim()) else {
@@ -161,7 +168,8 @@ impl<'a, 'b> MaintenanceWindow<'a, 'b> {
         let mut pending: Vec<_> = (0..self.keys.len()).filter(|at| selected(&self.keys[*at])).collect();
         pending.sort_by_cached_key(|at| std::cmp::Reverse(self.keys[*at].lease_ends));
         while let Some(at) = pending.pop() {
-            let lease = self.allowed(self.settings.length + self.time_for(pending.len()));
+            let lease = self.settings.length + self.time_for(pending.len());
+            let lease = self.allowed(lease.max(self.keys[at].noticeable_lease()));
             // Leave a much longer freeze alone, since etcd would start all of its lease again.
             if self.keys[at].lease_ends.left() < lease + self.short_lease() * 2 {
                 self.renew(at, lease, false)?;

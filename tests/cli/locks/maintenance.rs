@@ -283,6 +283,53 @@ fn a_thousand_keys_need_few_descriptors() {
     assert_eq!(fixture.keys(), [""; 0]);
 }
 
+#[test]
+fn a_short_freeze_outlasts_the_undoing_of_one_that_it_has_joined() {
+    let fixture = with_jobs();
+    kit::needs!(is_detached_for_hours(&fixture));
+    let (job, first) = halfway(&fixture, "");
+    typed(&fixture, "freeze job:b --for=25s").code(0);
+    first.signal(Signal::SIGTERM);
+    first.done();
+    assert!(is_frozen(&fixture, "job:b"));
+    fixture.go();
+    job.done().code(0);
+}
+
+#[test]
+#[ignore = "slow: takes 20 s"]
+fn two_freezes_that_wait_both_give_way() {
+    let fixture = with_jobs();
+    kit::needs!(is_detached_for_hours(&fixture));
+    fixture.fifo("go");
+    let job = fixture
+        .through("sh", &["-c", r#""$R" run -k job:a -c 'echo > began; read x < go; "$R" run -qn -k job:b true'"#])
+        .start();
+    fixture.written("began");
+    let short = fixture.rlock(["freeze", "job:*", "--for=8s"]).start();
+    until("job:b is frozen", || is_frozen(&fixture, "job:b"));
+    let long = fixture.rlock(["freeze", "job:*", "--for=1h"]).start();
+    fixture.waiting("job:a", 2);
+    let until_ms = fixture.held("job:b").until_ms;
+    until("it is renewed", || fixture.held("job:b").until_ms > until_ms + 8000);
+    fixture.go();
+    for run in [job, short, long] {
+        run.done().code(0);
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_freeze_waits_behind_one_that_is_being_ended() {
+    let fixture = with_jobs();
+    kit::needs!(is_detached_for_hours(&fixture));
+    let claims = typed(&fixture, "freeze job:a --for=1h --format=word").code(0).stdout;
+    fixture.run("job:a", &["true"]).env("RLOCK_CLAIM", claims.trim()).done().code(0);
+    let _unfreeze = fixture.rlock(["unfreeze", "job:a"]).under(&ELSEWHERE).start();
+    until("it is revoked", || !fixture.inspect("job:a").revoked.is_empty());
+    assert!(typed(&fixture, "freeze job:a --for=1h -w 1s").code(75).stderr.contains("gave up"));
+}
+
 kit::core_tests![
     a_freeze_gives_way_to_the_nested_runs_of_a_running_job,
     a_freeze_names_its_keys_tells_runs_why_and_ends_without_a_failure,

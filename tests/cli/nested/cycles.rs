@@ -138,6 +138,28 @@ fn a_wait_in_the_background_is_in_no_cycle() {
 }
 
 #[test]
+fn a_script_that_has_gone_on_is_in_no_cycle() {
+    let fixture = Fixture::new();
+    needs!(fixture.features().ordered);
+    needs!(fixture.features().detached);
+    let first = script(&fixture, (RUN, ""), THEN_RUN, ["a", "b"]);
+    // With SIGINT ignored from the start, nothing else shows what runs in the background.
+    let outer = format!("trap '' INT; {ACQUIRE}");
+    let inner = format!(r#"{THEN_RUN} & cat go; "$R" release -q "$RLOCK_CLAIM"; wait $!; exit"#);
+    fixture.fifo("go");
+    let second = script(&fixture, (&outer, ""), &inner, ["b", "a"]);
+    outlast_the_search(&fixture, "a");
+    fixture.go();
+    first.done().is(0, "");
+    second.done().code(0);
+}
+
+#[test]
+fn a_cycle_through_a_pipeline_is_found() {
+    opposite_orders(RUN, r#"{ "$R" run -q --ttl 6s -k "$2" true; echo $? > "code-$2"; } | cat; exit $(cat "code-$2")"#);
+}
+
+#[test]
 fn a_waiter_that_no_longer_asks_is_in_no_cycle() {
     let fixture = Fixture::new();
     needs!(fixture.features().ordered);

@@ -90,7 +90,8 @@ impl MaintenanceWindow<'_, '_> {
             ) => {
                 key.due = BootInstant::now() + ASK_EVERY;
                 key.guesses += u32::from(was_guess);
-                let is_whole = count == 1 && holders.iter().any(|held| held.limit.is_exclusive());
+                let is_whole = count == 1
+                    && holders.iter().any(|held| held.limit.is_exclusive() && !metadata::is_freeze(&held.metadata));
                 let status =
                     if is_whole { KeyStatus { holders, now_ms, ..KeyStatus::default() } } else { self.inspect(at)? };
                 self.wait_behind(at, status)
@@ -105,7 +106,7 @@ impl MaintenanceWindow<'_, '_> {
     /// Handles a key that others hold.
     fn wait_behind(&mut self, at: usize, status: KeyStatus) -> anyhow::Result<()> {
         let own = self.keys[at].id;
-        if let Some(held) = status.holders.iter().find(|it| it.id != own && metadata::is_freeze(&it.metadata)) {
+        if let Some(held) = status.holders.iter().find(|it| it.id != own && is_in_force(it, &status)) {
             self.release(at)?;
             self.keys[at].stage = KeyStage::Joined(held.clone());
             self.keys[at].observe(&status);
@@ -127,7 +128,7 @@ impl MaintenanceWindow<'_, '_> {
             let held = &KeyStatus { holders: holders.into(), more: 0, ..status.clone() };
             self.client.logger.log(&Notice::Queued { key, held, position: 0, waited: Duration::ZERO, is_live: false });
         };
-        for held in status.holders.iter().filter(|held| !metadata::is_freeze(&held.metadata)) {
+        for held in status.holders.iter().filter(|held| !is_in_force(held, status)) {
             let is_new = self.told.insert(held.id.to_string());
             if !is_new {
                 continue;
@@ -154,9 +155,13 @@ impl MaintenanceWindow<'_, '_> {
             let has_unlisted = !self.client.store.features().ordered && status.unlisted_waiters != Some(0);
             need = self.need_of(at, &status.queue, has_unlisted);
         }
-        let lease = self.short_lease();
+        let mut lease = self.short_lease();
         let key = &mut self.keys[at];
         key.due = BootInstant::now() + CHECK_EVERY;
+        if let KeyStage::Joined(held) = &key.stage {
+            // A longer lease would tell an unfinished freeze that its claim is no longer its own.
+            lease = lease.min(Duration::from_millis(held.ttl_ms));
+        }
         // The freeze that has made a claim renews it first, or it would take the renewal for an extension.
         let renew_below = match (&key.stage, need) {
             (KeyStage::Held(_), Some(kinship)) => return self.give_way(at, kinship),
@@ -217,4 +222,9 @@ impl MaintenanceWindow<'_, '_> {
         }
         Ok(())
     }
+}
+
+/// Whether `held` is a freeze that can be extended. An `unfreeze` on another host may have revoked it.
+fn is_in_force(held: &Entry, status: &KeyStatus) -> bool {
+    metadata::is_freeze(&held.metadata) && !status.revoked.contains(&held.id)
 }
