@@ -16,8 +16,8 @@ use crate::suggestion;
 use crate::text::quoted;
 
 impl Blocks<'_> {
-    /// Describes, for each job's name, the IDs that are done and those that have no attempts left. Omits the periods
-    /// that no scheduled run will ask for.
+    /// Describes the IDs that are done, and those that have no attempts left. Omits the periods that no
+    /// scheduled run will ask for.
     pub(crate) fn once(&self, records: &[OnceRecord]) -> Vec<BlockView> {
         let changed_ms = records.iter().map(|record| record.at_ms).max().unwrap_or(0);
         let health = job::health(self.log, None, self.configured);
@@ -26,7 +26,7 @@ impl Blocks<'_> {
         for record in records.iter().filter(|record| record.done || self.is_used_up(record)) {
             let until_ms = blocks_until_ms(record, &schedules, changed_ms.saturating_add(ms(once::KEPT_FOR)));
             if until_ms > self.status.now_ms {
-                alike.entry((!record.done, StoredId::parse(&record.id).name)).or_default().push((record, until_ms));
+                alike.entry(!record.done).or_default().push((record, until_ms));
             }
         }
         alike.values().filter_map(|records| self.ids(records)).collect()
@@ -45,7 +45,7 @@ impl Blocks<'_> {
         !is_running && most.map_or_else(is_in_log, |most| record.attempts >= most)
     }
 
-    /// Describes the latest of these `records` of one job, which each come with the end of their block.
+    /// Describes the latest of these `records`, which each come with the end of their block.
     fn ids(&self, records: &[(&OnceRecord, u64)]) -> Option<BlockView> {
         let (last, until_ms) = records.iter().max_by_key(|(record, _)| record.at_ms)?;
         let others = records.len() - 1;

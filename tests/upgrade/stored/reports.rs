@@ -1,5 +1,7 @@
 //! What a release has printed about its store, and whether the present build prints the same.
 
+use std::time::SystemTime;
+
 use kit::{Fixture, TestStore};
 use serde_json::Value;
 
@@ -81,6 +83,24 @@ fn without_times(text: &str) -> Vec<&str> {
 #[track_caller]
 pub(super) fn assert_reports_alike(fixture: &Fixture<impl TestStore>, section: &Section, tokens: &Tokens) {
     let now = report(Present, fixture, &section.words.join(" "));
-    let lines = |text| Value::from(kit::json_lines(text));
+    let lines = |text| kit::json_lines(text).into_iter().map(without_redefined_blocks).collect();
     assert!(covers(&lines(&now), &lines(&section.text), tokens), "now:\n{now}\nthen:\n{}", section.text);
+}
+
+/// Removes the blocks that `inspect` shows differently since 0.8.0: those of several holders, of a day that is over, and
+/// of attempts. The members `holders`, `done` and `started` still show what is stored.
+fn without_redefined_blocks(mut report: Value) -> Value {
+    let today = humantime::format_rfc3339(SystemTime::now()).to_string();
+    let has_several = report["holders"].get(1).is_some();
+    let is_redefined = |block: &Value| {
+        let id = block["reason"].as_str().and_then(|it| it.strip_prefix("--once with an ID that is done: "));
+        let day = id.filter(|id| humantime::parse_rfc3339(&format!("{id}T00:00:00Z")).is_ok());
+        day.is_some_and(|day| day < &today[..10])
+            || has_several && block["kind"] == "holder"
+            || block["kind"] == "attempts"
+    };
+    if let Some(blocks) = report.get_mut("blocks").and_then(Value::as_array_mut) {
+        blocks.retain(|block| !is_redefined(block));
+    }
+    report
 }
