@@ -267,6 +267,11 @@ pub(crate) fn with_kept(metadata: String, references: impl IntoIterator<Item = S
     if listed.is_empty() { metadata } else { format!("{start}{}", Value::from(listed)) }
 }
 
+/// Returns `metadata` without what [`with_kept`] has added, which only matters while its claim waits.
+pub(crate) fn without_kept(metadata: &str) -> &str {
+    metadata.split_once(&format!(r#","{KEEPS}":"#)).map_or(metadata, |(before, _)| before)
+}
+
 /// Reads the references that [`with_kept`] has added.
 pub(crate) fn kept(metadata: &str) -> Vec<String> {
     let list = has(metadata, KEEPS).then(|| member(metadata, KEEPS)).flatten();

@@ -32,6 +32,7 @@ use self::requests::Requests;
 use super::lease::Loss;
 use super::message::{AcquireFailure, ClaimCommand, ClaimEvent};
 use super::renewal_schedule::RenewalSchedule;
+use crate::claim::metadata::without_kept;
 use crate::claim::{AcquireRequest, ClaimId, Detail, Op, OpResult, with_slot};
 use crate::clock::BootInstant;
 use crate::exit::ExitKind;
@@ -207,11 +208,17 @@ impl Claimant {
         self.detail.as_ref()
     }
 
-    /// The claim's metadata, including its assigned slot.
-    pub(super) fn metadata(&self) -> String {
+    /// The metadata with which the claim asks for the key.
+    pub(super) fn waiters_metadata(&self) -> &str {
+        &self.config.request.metadata
+    }
+
+    /// The metadata for renewals and the log, including the claim's assigned slot.
+    fn metadata(&self) -> String {
+        let metadata = without_kept(self.waiters_metadata());
         match self.detail {
-            Some(Detail::Slot(slot)) => with_slot(&self.config.request.metadata, slot),
-            _ => self.config.request.metadata.clone(),
+            Some(Detail::Slot(slot)) => with_slot(metadata, slot),
+            _ => metadata.into(),
         }
     }
 

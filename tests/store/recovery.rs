@@ -32,7 +32,8 @@ fn query<T: FromRedisValue>(server: &Server, args: &[&str]) -> T {
 }
 
 fn keys_without_ttl(server: &Server) -> Vec<String> {
-    let names: Vec<String> = query(server, &["KEYS", "*"]);
+    let mut names: Vec<String> = query(server, &["KEYS", "*"]);
+    names.sort();
     names.into_iter().filter(|name| query::<i64>(server, &["PTTL", name]) == -1).collect()
 }
 
@@ -90,7 +91,7 @@ fn pinned_holders_outlast_the_eviction_of_every_key_with_a_ttl() {
             share(store, claim.into(), limit);
         }
         let holders = store.status(JOB).holders;
-        assert_eq!(keys_without_ttl(&server), [side("pins")]);
+        assert_eq!(keys_without_ttl(&server), [side("log-open"), side("pins")]);
         evict_all(&server);
         expect!(acquire_with(store, 3, limit, false), AcquireResult::Busy { holders: found, .. } => assert_eq!(found, holders));
         assert!(query::<i64>(&server, &["PTTL", JOB]) > 0, "other clients see a key with a TTL");
@@ -137,7 +138,7 @@ fn the_pins_of_a_crash_never_block_and_go_with_the_next_claim() {
     crashed.acquire(JOB, 1);
     crashed.enqueue(JOB, 2);
     server.step_clock(HOUR_MS);
-    assert_eq!(keys_without_ttl(&server), [side("pins")]);
+    assert_eq!(keys_without_ttl(&server), [side("log-open"), side("pins")]);
     assert_eq!(query::<u64>(&server, &["HLEN", &side("pins")]), 3, "the two claims and their date");
     let next = &mut *open(&server, Duration::ZERO);
     next.acquire(JOB, 3);

@@ -14,7 +14,7 @@ use crate::timing;
 /// Returns the watches of those `claims` that need one, by the claim's index.
 pub(super) fn watches(store: &dyn Backend, claims: &[WorkerClaim]) -> HashMap<usize, CycleWatch> {
     let watch = |(at, WorkerClaim { key, claimant, .. }): (usize, &WorkerClaim)| {
-        Some((at, CycleWatch::of(claimant.id(), key, &claimant.metadata(), || store.features())?))
+        Some((at, CycleWatch::of(claimant.id(), key, claimant.waiters_metadata(), || store.features())?))
     };
     claims.iter().enumerate().filter_map(watch).collect()
 }

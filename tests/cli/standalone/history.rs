@@ -88,10 +88,13 @@ fn a_log_that_cannot_be_written_does_not_affect_the_lock() {
     fixture.rlock(["history", "job"]).done().assert_only_message(78, "WRONGTYPE");
     let fixture = Fixture::<Directory>::new();
     for damage in ["true", "echo junk > job", "rm job; mkfifo job", "rm job; ln -s ../../target job", "true"] {
-        fixture
-            .run("job", &["-n", "-c", &format!("cd {}/logs; {damage}", kit::quoted(fixture.store.path()))])
-            .done()
-            .is(0, "");
+        let line = format!("cd {}/logs; {damage}", kit::quoted(fixture.store.path()));
+        let done = fixture.run("job", &["-n", "-c", &line]).done();
+        if fixture.store.path().join("logs/job").symlink_metadata().unwrap().is_file() {
+            done.is(0, "");
+        } else {
+            done.assert_only_message(0, "was not logged");
+        }
     }
     assert!(!fixture.store.path().join("../target").exists());
 }

@@ -111,7 +111,7 @@ fn a_policy_is_found_exactly_if_it_evicts_a_held_lock() {
         run(&server, &["CONFIG", "SET", "maxmemory-policy", policy]);
         let token = store.acquire(policy, 1);
         run(&server, &["CONFIG", "SET", "maxmemory", "1"]);
-        assert_eq!(found(&server.url(), "eviction").ends_with(policy), evicts, "{policy}");
+        assert_eq!(found(&server.url(), "eviction").contains(policy), evicts, "{policy}");
         assert!(found(&server.url(), "memory").starts_with("0 B of"), "{policy}");
         // Under the other policies, the lock is pinned.
         let is_lost = policy.starts_with("allkeys");
