@@ -16,6 +16,9 @@ use crate::lock::inherited::ClaimList;
 use crate::sys::descriptors::Descriptor;
 use crate::sys::proc::{self, Stat};
 
+/// How many claims a waiter lists. Each request about a holder carries its metadata, so that must stay small.
+const MOST_LISTED: usize = 8;
+
 /// The claims that a run may keep while it waits. Both lists are empty if the wait ends by itself.
 #[derive(Default)]
 pub(super) struct KeptClaims {
@@ -44,7 +47,7 @@ impl KeptClaims {
     pub(super) fn added_to(&self, metadata: String, member: &Member) -> String {
         let earlier = self.own.0.iter().filter(|(_, key)| *key < member.key);
         let kept = self.around.0.iter().chain(earlier).filter(|_| member.level == StoreLevel::Configured);
-        metadata::with_kept(metadata, kept.map(|claim| ClaimList(vec![claim.clone()]).to_string()))
+        metadata::with_kept(metadata, kept.take(MOST_LISTED).map(|claim| ClaimList(vec![claim.clone()]).to_string()))
     }
 }
 

@@ -143,7 +143,7 @@ fn the_pins_of_a_crash_never_block_and_go_with_the_next_claim() {
     let next = &mut *open(&server, Duration::ZERO);
     next.acquire(JOB, 3);
     next.release(JOB, 3);
-    assert_eq!(keys_without_ttl(&server), [""; 0]);
+    assert_eq!(keys_without_ttl(&server), [side("log-totals")], "only the failure of the crashed run stays");
 }
 
 #[test]
