@@ -10,14 +10,20 @@ use crate::exit::{Exit, ExitKind};
 use crate::history::History;
 use crate::key::Key;
 use crate::report::job::{JobView, RECENT_ENTRIES};
-use crate::report::{self, Notice, metrics};
+use crate::report::{self, KeyView, Notice, metrics};
 use crate::settings::{Patterns, Settings};
-use crate::store::glob;
+use crate::store::{KeyStatus, glob};
 
 /// Prints the metrics, or replaces `output` with them (73 if that fails). If the store fails, the old file stays.
 pub(crate) fn metrics(settings: &Settings, patterns: &Patterns, output: Option<&Path>) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
-    let mut logs = BTreeMap::new();
+    let store = client.store.name();
+    let judge = |key: &Key, status: &KeyStatus, log: History| {
+        let view = KeyView::of(key.as_str(), &store, status);
+        let job = JobView::new(key.as_str(), &log, Some(&view), &settings.audit.configured(key));
+        ((view, log.totals), job)
+    };
+    let mut judged = BTreeMap::new();
     // A separately stored log is optional, so that a user who may read only the locks still gets metrics.
     let is_optional = client.store.features().separate_log;
     let ((mut found, has_log), mut damage) = search(&mut client, patterns, |search| {
@@ -29,15 +35,10 @@ pub(crate) fn metrics(settings: &Settings, patterns: &Patterns, output: Option<&
             found.entry(key.clone()).or_default();
         }
         let keys: Vec<_> = found.keys().cloned().collect();
-        let read = search
-            .read_logs(&keys, 0, |key, log| logs.extend([(key.clone(), History { entries: Vec::new(), ..log })]))
-            .and_then(|()| {
-                // Only the entries show that a holder is stuck, or that an earlier release has made up for a failure.
-                let is_in_doubt =
-                    |(key, log): &(&Key, &History)| !found[*key].holders.is_empty() || !log.open_failures().is_empty();
-                let keys: Vec<_> = logs.iter().filter(is_in_doubt).map(|(key, _)| key.clone()).collect();
-                search.read_logs(&keys, RECENT_ENTRIES, |key, log| logs.extend([(key.clone(), log)]))
-            });
+        // Reads as many entries as `status`, so that both raise the same alarms.
+        let read = search.read_logs(&keys, RECENT_ENTRIES, |key, log| {
+            judged.insert(key.clone(), judge(key, &found[key], log));
+        });
         match read {
             // This server keeps no log.
             Err(error) if ExitKind::of(&error) == ExitKind::Config => Ok((found, false)),
@@ -47,14 +48,8 @@ pub(crate) fn metrics(settings: &Settings, patterns: &Patterns, output: Option<&
     })?;
     // Omit damaged keys: zeros would claim that the key is free, or never ran.
     found.retain(|key, _| !damage.has(key));
-    let mut keys = Vec::new();
-    let mut jobs = Vec::new();
-    for (key, status) in found {
-        let view = client.view(&key, &status);
-        let log = logs.remove(&key).unwrap_or_default();
-        jobs.push(JobView::new(key.as_str(), &log, Some(&view), &settings.audit.configured(&key)));
-        keys.push((view, log.totals));
-    }
+    let row = |(key, status)| judged.remove(key).unwrap_or_else(|| judge(key, status, History::default()));
+    let (keys, mut jobs): (Vec<_>, Vec<_>) = found.iter().map(row).unzip();
     add_refused(&mut client, &mut jobs, &mut damage, patterns, settings)?;
     if keys.is_empty() {
         client.note_default_store();
