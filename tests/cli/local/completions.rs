@@ -158,8 +158,8 @@ fn fish_completes_options_held_keys_and_the_command() {
         assert_eq!(done.stderr, "", "{line}");
         done.stdout.lines().map(|line| line.split('\t').next().unwrap().to_owned()).collect::<Vec<_>>()
     };
-    let all = "acquire check completions doctor export fence force-release history hold import init inspect list \
-         metrics release renew retire run stats status ttl";
+    let all = "acquire check completions doctor export fence force-release freeze history hold import init inspect \
+         list metrics release renew retire run stats status ttl unfreeze";
     for (typed, wanted) in [
         ("rlock ", &all.split(' ').collect::<Vec<_>>()[..]),
         ("rlock run --on-", &["--on-lost"]),

@@ -171,7 +171,13 @@ fn nothing_that_a_member_plants_makes_root_touch_another_store() {
                 .unwrap();
         }
         line(user, &format!("cd $S; {plant}")).is(0, "");
-        rlock(&fixture, "root", "run -qk job -w 0.05 true").done().assert_message(code, &[]);
+        let mut done = rlock(&fixture, "root", "run -qk job -w 0.05 true").done();
+        if plant.contains(" logs") {
+            let (warning, rest) = done.stderr.split_once('\n').unwrap_or_default();
+            assert!(warning.contains("was not logged"), "{plant}: {done:?}");
+            done.stderr = rest.to_owned();
+        }
+        done.assert_message(code, &[]);
         rlock(&fixture, "root", "force-release --now --yes job").done();
         assert_eq!(snapshot(), before, "{plant}");
         line("root", "rm -r $S/*").is(0, "");

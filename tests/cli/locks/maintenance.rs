@@ -33,7 +33,7 @@ fn is_frozen(fixture: &Fixture, key: &str) -> bool {
     fixture.inspect(key).holders.iter().any(|held| Owner::from_members(&held.metadata).freeze)
 }
 
-/// Starts a job on `job:a` that runs `then` after [`Fixture::go`], and a freeze that has `job:b` and waits for that job.
+/// Starts a job on `job:a` that runs `then` after [`Fixture::go`], and a freeze that has `job:b` and waits.
 fn halfway(fixture: &Fixture, then: &str) -> (Running, Running) {
     fixture.fifo("go");
     let line = format!("touch began; read x < go; {then}");

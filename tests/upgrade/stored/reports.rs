@@ -87,7 +87,7 @@ pub(super) fn assert_reports_alike(fixture: &Fixture<impl TestStore>, section: &
     assert!(covers(&lines(&now), &lines(&section.text), tokens), "now:\n{now}\nthen:\n{}", section.text);
 }
 
-/// Removes the blocks that `inspect` shows differently since 0.8.0: those of several holders, of a day that is over, and
+/// Removes the blocks that `inspect` shows differently since 0.8.0: those of several holders, of a past day, and
 /// of attempts. The members `holders`, `done` and `started` still show what is stored.
 fn without_redefined_blocks(mut report: Value) -> Value {
     let today = humantime::format_rfc3339(SystemTime::now()).to_string();
