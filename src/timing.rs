@@ -25,7 +25,7 @@ pub(crate) const PROVISIONAL_TTL: Duration = Duration::from_secs(30);
 /// How long a nested run waits at least for an unfinished freeze to give way. The freeze checks each key every second.
 pub(crate) const GIVING_WAY: Duration = Duration::from_secs(10);
 
-/// The longest lease of a freeze that may still be waiting for other keys: the provisional ttl, and time for its requests.
+/// The longest lease of a freeze that still waits for other keys: the provisional ttl, and time for its requests.
 pub(crate) const LONGEST_UNFINISHED_FREEZE: Duration = PROVISIONAL_TTL.saturating_mul(4);
 
 /// The longest ttl of a run that has adopted the claim of a freeze. `unfreeze` on another host waits this long for such

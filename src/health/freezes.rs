@@ -81,8 +81,8 @@ impl Health<'_> {
         job.missed_ms().filter(|(missed_ms, _)| !period(*missed_ms).is_some_and(is_excused))
     }
 
-    /// Whether `failure` is a wait that has run out in a freeze, which earlier releases count as a failure, and hides no
-    /// other failure of its job.
+    /// Whether `failure` is a wait that has run out in a freeze, and hides no other failure of its job. Only earlier
+    /// releases log that as a failure.
     pub(super) fn has_only_met_freezes(&self, failure: &LogEntry, line: &JobSchedule) -> bool {
         let has_met_freeze = |run: &LogEntry| {
             run.cause() == Some(Cause::TimedOut)

@@ -1,6 +1,6 @@
 //! Simulates a year of sixteen jobs on three hosts in Berlin, with outages, failures, hangs, freezes, retirements and
-//! edits. rlock must miss no alarm, raise no false alarm, drop no run, repeat no run under one schedule, and cause no cron
-//! mail except one warning per new crontab line.
+//! edits. rlock must miss no alarm, raise no false alarm, drop no run, repeat no run under one schedule, and cause
+//! no cron mail except one warning per new crontab line.
 //!
 //! The command line, the `--once` decision, each key's run counters, `status` and the metrics are the real code
 //! (`product.rs`). Cron, the store and the commands are simulated. `model.rs` says what must happen.

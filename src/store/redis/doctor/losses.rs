@@ -219,8 +219,8 @@ impl Survey {
                 sweep,
                 acl::SWEEP,
                 "SCAN cannot be used",
-                "the pins of a killed run, and old failing or expected jobs, are not swept: they block nothing, but stay \
-                 until their key is used again",
+                "the pins of a killed run, and old failing or expected jobs, are not swept: they block nothing, but \
+                 stay until their key is used again",
             ),
         ];
         let finding = |(check, obstacle, commands, what, why): (_, Option<CommandObstacle>, &str, &str, _)| {

@@ -26,7 +26,7 @@ const SWEEP_EVERY: u128 = 16;
 const SCANNED: usize = 1000;
 /// The most locks from which one sweep removes the copies of claims that killed runs left behind.
 const MOST_EXAMINED: usize = 16;
-/// The most totals that one sweep examines: four for each run, so that the sweeps keep up even if every run leaves some.
+/// The most totals that one sweep examines: four for each run, so that sweeps keep up if every run leaves some.
 const MOST_TOTALS: usize = 64;
 /// How long the cleanup of killed runs' leftovers may delay rlock's exit.
 const TIME_LIMIT: Duration = Duration::from_millis(100);

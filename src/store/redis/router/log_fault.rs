@@ -23,7 +23,7 @@ fn disk_fault(client: &mut Client, deadline: BootInstant) -> Option<String> {
     let refuses_writes = client.request((Purpose::Diagnose, None), deadline, |connection| {
         let info: String = cmd("INFO").arg("persistence").query(connection)?;
         let has_failed = ["aof_last_write_status:err", "rdb_last_bgsave_status:err"].iter().any(|it| info.contains(it));
-        // PING is refused like a write, unless `stop-writes-on-bgsave-error` is off. Assume the default if it is denied.
+        // PING is refused like a write, unless `stop-writes-on-bgsave-error` is off. If denied, assume it is on.
         Ok(has_failed && cmd("PING").exec(connection).is_err())
     });
     refuses_writes.ok()?.then(|| format!("{} cannot write to its disk (MISCONF); see its log", client.name()))
