@@ -96,12 +96,18 @@ impl Health<'_> {
         })
     }
 
-    /// The program of a `failure` that only other programs' successes have followed. Only the log has its own.
+    /// The program of a `failure` that only other programs' successes have followed. The log adds the successes of
+    /// earlier releases.
     fn troubled_program(&self, failure: &Failure) -> Option<TroubledJob> {
         let Failure { run, line, .. } = failure;
         self.end_of(failure)?;
+        let program = run.program();
+        let jobs = self.jobs().filter(|(other, _)| other.name() == line.name());
+        let stored = jobs.flat_map(|(_, job)| job.successes().iter()).filter(|(it, _)| Some(*it) == program.as_deref());
+
         let is_own = |it: &&LogEntry| it.result == Some(RunResult::Succeeded) && it.has_program_of(run);
-        let success_ms = self.log.entries.iter().rfind(is_own).map(|it| it.at_ms);
+        let logged_ms = self.log.entries.iter().rfind(is_own).map(|it| it.at_ms);
+        let success_ms = stored.map(|(_, success)| success.at_ms).max().max(logged_ms);
         Some(TroubledJob { line: line.clone(), success_ms, is_shared: run.limit == Some(Limit::SHARED) })
     }
 

@@ -52,13 +52,13 @@ impl Health<'_> {
         let line = grant.line();
         let is_own = |program: Option<&str>| owner.once_name.is_some() || program == owner.cmd.as_deref();
         let jobs = self.jobs().filter(|(other, _)| other.name() == line.name());
-        let stored = jobs.flat_map(|(_, job)| job.longest_ms()).filter(|(program, _)| is_own(Some(program)));
+        let stored = jobs.flat_map(|(_, job)| job.successes().iter()).filter(|(program, _)| is_own(Some(program)));
 
         let since_ms = self.log.totals.last_retirement_ms();
         let logged = self.log.entries.iter().filter(|run| {
             let is_success = run.result == Some(RunResult::Succeeded) && Some(run.at_ms) > since_ms;
             is_success && run.line().name() == line.name() && is_own(run.program().as_deref())
         });
-        stored.map(|(_, ms)| ms).chain(logged.filter_map(|run| run.held_ms)).max()
+        stored.map(|(_, success)| success.longest_ms).chain(logged.filter_map(|run| run.held_ms)).max()
     }
 }

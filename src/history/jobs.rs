@@ -13,6 +13,7 @@ mod once_per;
 mod relation;
 mod run;
 mod schedule;
+mod successes;
 
 use std::collections::BTreeMap;
 
@@ -28,6 +29,8 @@ use super::{LogEntry, RunResult};
 /// The most jobs whose state the store keeps for one key. `MOST_HOSTS` is the most hosts kept per job.
 pub(crate) const MOST_JOBS: usize = 32;
 const MOST_HOSTS: usize = 8;
+/// The most programs whose successes a job keeps, and whose failures a key keeps.
+pub(super) const MOST_PROGRAMS: usize = 8;
 
 /// A key's jobs. Each map key, called a *handle*, is the job's name, plus a tab and a number if the name is already in
 /// use.

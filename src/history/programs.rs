@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::jobs::make_room;
+use super::jobs::{MOST_PROGRAMS, make_room};
 use super::{Cause, LogEntry, RunResult};
 use crate::claim::Limit;
 use crate::claim::metadata::OwnerMembers;
@@ -16,7 +16,6 @@ use crate::once::job::MARK;
 
 /// For how long a failure outlasts the successes of other programs.
 pub(crate) const OUTLASTS_MS: u64 = 24 * 3_600_000;
-pub(super) const MOST_PROGRAMS: usize = 8;
 
 /// The last failure of each program, by its name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

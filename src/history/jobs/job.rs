@@ -11,11 +11,11 @@ use self::periods::MissedSpan;
 use super::edits::Edits;
 use super::manual::ManualRuns;
 use super::run::Run;
+use super::successes::{ProgramSuccess, Successes};
 use super::{JobSchedule, MOST_HOSTS, OncePer, make_room};
 use crate::claim::metadata::{self, OwnerMembers};
 use crate::history::due::Due;
 use crate::history::expectation::Expectation;
-use crate::history::programs::MOST_PROGRAMS;
 use crate::history::timetable::Timetable;
 use crate::history::{Cause, LogEntry, RunResult, is_default, rewrite};
 use crate::once::job::MARK;
@@ -61,9 +61,8 @@ pub(crate) struct Job {
     host: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     success_ms: Option<u64>,
-    /// How long the longest success of each of the job's programs has held the key.
     #[serde(skip_serializing_if = "is_default")]
-    longest_ms: BTreeMap<String, u64>,
+    successes: Successes,
     /// When a manual run, one without the job's schedule, last succeeded.
     #[serde(skip_serializing_if = "Option::is_none")]
     by_hand_ms: Option<u64>,
@@ -286,8 +285,8 @@ impl Job {
             }
             self.hosts.remove(&host);
             self.success_ms = Some(entry.at_ms);
-            if let Some((program, held_ms)) = owner.cmd.as_ref().zip(entry.held_ms) {
-                self.note_length(program, held_ms);
+            if let Some((program, longest_ms)) = owner.cmd.as_ref().zip(entry.held_ms) {
+                self.successes.add(program, ProgramSuccess { at_ms: entry.at_ms, longest_ms });
             }
             self.failure.take_if(|failure| refused_run(failure).is_none());
         } else if entry.is_failure() && (owner.once.is_some() || owner.once_name.is_some() || owner.expect_ms.is_some())
@@ -356,15 +355,8 @@ impl Job {
         self.success_ms
     }
 
-    pub(crate) fn longest_ms(&self) -> impl Iterator<Item = (&str, u64)> {
-        self.longest_ms.iter().map(|(program, held_ms)| (program.as_str(), *held_ms))
-    }
-
-    /// Notes that a success of `program` took `held_ms`. Of too many programs, the quickest is forgotten.
-    fn note_length(&mut self, program: &str, held_ms: u64) {
-        let longest_ms = self.longest_ms.remove(program).unwrap_or(0).max(held_ms);
-        make_room(&mut self.longest_ms, MOST_PROGRAMS, |held_ms| *held_ms);
-        self.longest_ms.insert(program.into(), longest_ms);
+    pub(crate) fn successes(&self) -> &Successes {
+        &self.successes
     }
 
     pub(crate) fn expected(&self) -> Expectation {

@@ -1,7 +1,6 @@
 //! Merges what two stores, or two servers of a quorum, know of one job.
 
 use std::cmp::{Reverse, max_by_key};
-use std::collections::BTreeMap;
 
 use super::{FailedHost, Job, MissedSpan};
 use crate::history::jobs::manual::ManualRuns;
@@ -12,9 +11,9 @@ impl Job {
     pub(in crate::history::jobs) fn latest(&self, other: &Self) -> Self {
         // Prefer a job with a schedule: a server that lost its data may have seen only a manual run.
         let later = max_by_key(other, self, |job| (job.line("").is_scheduled(), job.at_ms));
-        let longest_ms = self.lengths_with(other);
+        let successes = self.successes.merged_with(&other.successes);
         let manual = self.manual_runs_with(other, later.by_hand_ms);
-        Self { success_ms: self.success_ms.max(other.success_ms), longest_ms, manual, ..later.clone() }
+        Self { success_ms: self.success_ms.max(other.success_ms), successes, manual, ..later.clone() }
     }
 
     /// Takes the last gap that `needed` of the job's `copies` on the servers have. A server that was down has seen no
@@ -44,7 +43,7 @@ impl Job {
             replaced: later.replaced,
             host: last_run.host.clone(),
             success_ms,
-            longest_ms: self.lengths_with(other),
+            successes: self.successes.merged_with(&other.successes),
             by_hand_ms,
             by_hand_began_ms: self.by_hand_began_ms.max(other.by_hand_began_ms),
             manual: self.manual_runs_with(other, by_hand_ms),
@@ -60,14 +59,6 @@ impl Job {
             make_room(&mut job.hosts, MOST_HOSTS, |host| host.at_ms);
         }
         job
-    }
-
-    fn lengths_with(&self, other: &Self) -> BTreeMap<String, u64> {
-        let mut both = Self { longest_ms: self.longest_ms.clone(), ..Self::default() };
-        for (program, held_ms) in other.longest_ms() {
-            both.note_length(program, held_ms);
-        }
-        both.longest_ms
     }
 
     /// The manual runs of both, for a job with this `by_hand_ms`.

@@ -262,11 +262,14 @@ local function load_jobs()
       end
       job.success_ms = now
       if entry.held_ms and text(owner.cmd) then
-        job.longest_ms = job.longest_ms or {}
-        if not job.longest_ms[owner.cmd] then
-          jobs.make_room(job.longest_ms, MOST_PROGRAMS, tonumber)
+        job.successes = job.successes or {}
+        local success = job.successes[owner.cmd]
+        if not success then
+          jobs.make_room(job.successes, MOST_PROGRAMS, function(other) return other.longest_ms end)
+          success = { at_ms = 0, longest_ms = 0 }
+          job.successes[owner.cmd] = success
         end
-        job.longest_ms[owner.cmd] = math.max(job.longest_ms[owner.cmd] or 0, entry.held_ms)
+        success.at_ms, success.longest_ms = math.max(success.at_ms, now), math.max(success.longest_ms, entry.held_ms)
       end
       job.failure = job.failure and refused_run(job.failure) and job.failure
     elseif entry.result ~= 'released' and (owner.once or run.given_name or owner.expect_ms) then
