@@ -116,8 +116,10 @@ impl Health<'_> {
     pub(crate) fn owed_ids(&self, deadline: &Deadline) -> Vec<OnceId> {
         let line = deadline.job();
         let Some((present, once_per)) = self.present_id(&line).zip(self.once_per(&line)) else { return Vec::new() };
+        // A job that was overdue before owes the freeze only the periods since it began.
         let frozen_ms = self.freezes.iter().last().map(|[from_ms, _]| from_ms);
-        let first = deadline.next_ms.max(frozen_ms).and_then(|at_ms| once_per.at(at_ms));
+        let since_ms = deadline.next_ms.filter(|_| deadline.is_postponed).or(deadline.next_ms.max(frozen_ms));
+        let first = since_ms.and_then(|at_ms| once_per.at(at_ms));
         let periods = successors(first, |period| once_per.at(period.end_ms()));
         let begun = periods.take_while(|period| period.start_ms() <= self.log.now_ms);
         let open = begun.filter(|period| !self.job(&line).is_some_and(|job| job.has_done(period)));

@@ -77,15 +77,24 @@ impl Author {
         Self { schedule: self.schedule.or_else(|| earlier?.schedule), ..self.clone() }
     }
 
-    /// What this named run does with the metrics of `other`, whose open failure, if any, is `failure_age_ms` old.
+    /// What this named run does with the metrics of `other`, which may have an open failure from `failed_ms`.
     pub(super) fn judge(
         &self,
         other: Option<&Self>,
-        failure_age_ms: Option<u64>,
+        failed_ms: Option<u64>,
+        now_ms: u64,
         has_succeeded: bool,
     ) -> UnnamedMetrics {
-        let Some(other) = other.filter(|other| other.args != self.args) else { return UnnamedMetrics::TakeOver };
-        let is_failing = failure_age_ms.is_some_and(|age_ms| !(has_succeeded && self.ends_failure_of(other, age_ms)));
-        if other.schedule.is_some() || is_failing { UnnamedMetrics::Keep } else { UnnamedMetrics::Remove }
+        let Some(other) = other else { return UnnamedMetrics::TakeOver };
+        let stays = |failed, at_ms| !(has_succeeded && self.ends_failure_of(failed, now_ms.saturating_sub(at_ms)));
+        if other.earlier.iter().any(|(failed, at_ms)| stays(failed, *at_ms)) {
+            UnnamedMetrics::Keep
+        } else if other.args == self.args {
+            UnnamedMetrics::TakeOver
+        } else if other.schedule.is_some() || failed_ms.is_some_and(|at_ms| stays(other, at_ms)) {
+            UnnamedMetrics::Keep
+        } else {
+            UnnamedMetrics::Remove
+        }
     }
 }

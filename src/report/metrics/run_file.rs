@@ -102,8 +102,8 @@ impl MeasuredRun {
     /// What this named run does with the metrics without a name that `old` has for `key`.
     fn judge_unnamed(&self, old: &str, key: &Key) -> UnnamedMetrics {
         let failed_ms = failure_times(old, key, None).into_iter().flatten().max().filter(|at_ms| *at_ms > 0);
-        let age_ms = failed_ms.map(|at_ms| self.now_ms.saturating_sub(at_ms));
-        self.author.judge(Author::in_file(old).as_ref(), age_ms, matches!(self.health, KnownHealth::SucceededAt(_)))
+        let has_succeeded = matches!(self.health, KnownHealth::SucceededAt(_));
+        self.author.judge(Author::in_file(old).as_ref(), failed_ms, self.now_ms, has_succeeded)
     }
 
     /// Formats the last-failure gauge, updated from its values in `old`, and the comments that the next run needs.

@@ -140,9 +140,21 @@ fn a_freeze_that_is_in_nobodys_way_hides_no_dead_job() {
 
 #[test]
 fn unfreeze_has_a_command_for_each_night_of_a_long_freeze() {
+    lists_three_nights(&[("20:00", "5d")]);
+}
+
+#[test]
+fn unfreeze_also_lists_the_nights_of_a_freeze_that_has_run_out() {
+    lists_three_nights(&[("20:00", "2d"), ("69:00", "1d")]);
+}
+
+/// `freezes` has the start and the length of each freeze.
+fn lists_three_nights(freezes: &[(&str, &str)]) {
     let site = Site::<Directory>::new();
     site.at("02:00").sh("rlock run -k job --once-per '0 2 * * *' -- true").code(0);
-    site.at("20:00").sh("rlock freeze job --for 5d").code(0);
+    for (start, length) in freezes {
+        site.at(start).sh(&format!("rlock freeze job --for {length}")).code(0);
+    }
     let said = site.at("82:00").sh("rlock unfreeze job").code(0).stdout;
     let commands: Vec<_> = said.lines().filter_map(|line| line.split_once(": rlock run")).collect();
     assert_eq!(commands.len(), 3, "{said}");

@@ -99,3 +99,25 @@ fn check_and_the_file_of_metrics_know_which_program_has_failed() {
     runs("vacuum", 0).sh("rlock check db --max-age 25h").code(0);
     assert!(has_failure());
 }
+
+#[test]
+fn check_knows_a_programs_last_success_after_the_log_has_dropped_it() {
+    let site = Site::<Directory>::new();
+    site.at("02:00").runs("", "backup", 0).at("03:00").runs("", "backup", 2);
+    site.sh("for i in $(seq 40); do rlock run -k db -- sleep 0; done").code(0);
+    site.sh("rlock check db --max-age 2h").code(0);
+    site.at("04:30").runs("", "vacuum", 0).sh("rlock check db --max-age 2h").code(1);
+}
+
+#[test]
+fn a_named_run_leaves_another_programs_failure_in_the_files_of_metrics() {
+    let site = Site::<Directory>::new();
+    let has_failure = || site.sh("grep '^rlock_run_last_failure' metrics/*.prom | grep -qv ' 0.0$'").status.success();
+    site.at("02:00").sh("mkdir metrics").code(0);
+    site.runs("--metrics metrics", "backup", 2).runs("--metrics metrics", "vacuum", 3);
+    site.runs("--metrics metrics --name tidy", "vacuum", 0);
+    assert!(has_failure());
+
+    site.runs("--metrics metrics", "backup", 0).runs("--metrics metrics --name tidy", "vacuum", 0);
+    assert!(!has_failure());
+}
