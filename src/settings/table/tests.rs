@@ -73,6 +73,7 @@ fn command_lines() -> Vec<String> {
             "hold" => "-k job 9",
             "acquire" => "-k job --ttl 1m",
             "doctor" => "-k job",
+            "freeze" => "job --for 1h",
             "renew" | "release" => "0123456789abcdef0123456789abcdef@job",
             "init" => return Some("rlock init".into()),
             _ => "job",
