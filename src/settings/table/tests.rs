@@ -160,7 +160,8 @@ fn check(cli: &Cli, verbose: &Cli, setting: &SettingSpec, place: Option<&str>) {
         let exceptions = [("hold-tree", Hold), ("ttl", SubcommandGroup::Acquire)];
         return assert!(has_effect || exceptions.contains(&(setting.name, group)), "{context}");
     }
-    let judges_jobs = matches!(cli.task, TaskArgs::Monitor(_)) && ["expect", "once-per"].contains(&setting.name);
+    let judges_jobs = matches!(cli.task, TaskArgs::Monitor(_) | TaskArgs::Freeze(_) | TaskArgs::Unfreeze(_))
+        && ["expect", "once-per"].contains(&setting.name);
     assert!(!has_effect || judges_jobs, "{context}");
     // Only `hold` and `acquire` must warn of a job setting that they ignore. Elsewhere the manual's list is enough.
     let is_for_status = group == Hold && place == Some("job") && ["expect", "overdue-after"].contains(&setting.name);
