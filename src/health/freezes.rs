@@ -116,7 +116,7 @@ impl Health<'_> {
     pub(crate) fn owed_ids(&self, deadline: &Deadline) -> Vec<OnceId> {
         let line = deadline.job();
         let Some((present, once_per)) = self.present_id(&line).zip(self.once_per(&line)) else { return Vec::new() };
-        // A job that was overdue before owes the freeze only the periods since it began.
+        // If the job was overdue before the freeze, begin with the freeze: `status` already reports earlier periods.
         let frozen_ms = self.freezes.iter().last().map(|[from_ms, _]| from_ms);
         let since_ms = deadline.next_ms.filter(|_| deadline.is_postponed).or(deadline.next_ms.max(frozen_ms));
         let first = since_ms.and_then(|at_ms| once_per.at(at_ms));

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Deadline, Failure, Health, JobState, Problem};
 use crate::claim::Limit;
-use crate::history::jobs::{JobSchedule, SHARED};
+use crate::history::jobs::{JobSchedule, ProgramSuccess, SHARED};
 use crate::history::{LogEntry, RunResult};
 
 /// The health of the job that has this name, under all its schedules.
@@ -96,14 +96,18 @@ impl Health<'_> {
         })
     }
 
+    /// The successes of each program that has run under the name of `line`, with any schedule.
+    pub(super) fn stored_successes(&self, line: &JobSchedule) -> impl Iterator<Item = (&str, ProgramSuccess)> {
+        self.jobs().filter(|(other, _)| other.name() == line.name()).flat_map(|(_, job)| job.successes().iter())
+    }
+
     /// The program of a `failure` that only other programs' successes have followed. The log adds the successes of
     /// earlier releases.
     fn troubled_program(&self, failure: &Failure) -> Option<TroubledJob> {
         let Failure { run, line, .. } = failure;
         self.end_of(failure)?;
         let program = run.program();
-        let jobs = self.jobs().filter(|(other, _)| other.name() == line.name());
-        let stored = jobs.flat_map(|(_, job)| job.successes().iter()).filter(|(it, _)| Some(*it) == program.as_deref());
+        let stored = self.stored_successes(line).filter(|(it, _)| Some(*it) == program.as_deref());
 
         let is_own = |it: &&LogEntry| it.result == Some(RunResult::Succeeded) && it.has_program_of(run);
         let logged_ms = self.log.entries.iter().rfind(is_own).map(|it| it.at_ms);

@@ -51,8 +51,7 @@ impl Health<'_> {
     fn longest_success_ms(&self, grant: &LogEntry, owner: &OwnerMembers) -> Option<u64> {
         let line = grant.line();
         let is_own = |program: Option<&str>| owner.once_name.is_some() || program == owner.cmd.as_deref();
-        let jobs = self.jobs().filter(|(other, _)| other.name() == line.name());
-        let stored = jobs.flat_map(|(_, job)| job.successes().iter()).filter(|(program, _)| is_own(Some(program)));
+        let stored = self.stored_successes(&line).filter(|(program, _)| is_own(Some(program)));
 
         let since_ms = self.log.totals.last_retirement_ms();
         let logged = self.log.entries.iter().filter(|run| {

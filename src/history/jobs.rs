@@ -24,6 +24,7 @@ pub(crate) use self::once_per::{KeySet, OncePer};
 use self::relation::Relation;
 use self::run::Run;
 pub(crate) use self::schedule::{JobSchedule, SHARED};
+pub(crate) use self::successes::ProgramSuccess;
 use super::{LogEntry, RunResult};
 
 /// The most jobs whose state the store keeps for one key. `MOST_HOSTS` is the most hosts kept per job.

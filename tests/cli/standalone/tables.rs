@@ -121,7 +121,8 @@ fn hosts_that_differ_only_at_the_end_stay_distinct() {
         for args in ["list", "history", "status || true"] {
             let table = on_terminal(&fixture, args);
             // A command is never wrapped.
-            let has_command = |line: &str| line.starts_with("    rlock ") || line.contains("a key: rlock status ");
+            let has_command =
+                |line: &str| ["    rlock ", "For advice, pass a key: rlock "].iter().any(|it| line.starts_with(it));
             assert!(table.lines().all(|line| columns(line) <= 80 || has_command(line)), "{table}");
             // A detail is wrapped.
             let joined: String = table.split_whitespace().collect();
