@@ -118,6 +118,7 @@ fn jobs_that_hold_the_key_together_each_have_their_state() {
     kit::needs!(fixture.takes("-s"));
     let _holders = [("a", "1s"), ("b", "1s"), ("c", "1h")]
         .map(|(name, most)| fixture.run("job", &["-qs", "--name", name, "--warn-held", most, "sleep", "600"]).start());
+    until("all three hold", || fixture.inspect("job").holders.len() == 3);
     until("two are stuck", || states(&fixture) == json!([["a", "stuck"], ["b", "stuck"], ["c", "running"]]));
 }
 
