@@ -1,40 +1,15 @@
-//! Redis's time for a run, and the round trips for 100 jobs: `cargo bench --bench cost`. Append `-- PATH` to measure
-//! another build of rlock beside this one, and `script` or `jobs` to measure only that. It needs every store's server.
+//! Redis's time for a run: `cargo bench --bench cost`. Append `-- PATH` to measure another build of rlock beside
+//! this one.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a benchmark prints, and panics on errors")]
 
 use std::path::{Path, PathBuf};
 
-use kit::{Cluster, Cmd, ConsulPrefix, Distance, Etcd, PgServer, Quorum, Redis, Server, TestStore, ZooKeeper};
+use kit::{Cmd, Server};
 
-const PARTS: [&str; 2] = ["script", "jobs"];
 const RUNS: usize = 1000;
 /// Keys to rotate through: a key acquired a hundred times a second has an unusually long record.
 const KEYS: usize = 20;
-/// Enough to fill the default log.
-const RUNS_OF_A_JOB: u128 = 63;
-
-fn main() {
-    let words = std::env::args().skip(1).filter(|word| !word.starts_with("--"));
-    let (parts, others): (Vec<_>, Vec<_>) = words.partition(|word| PARTS.contains(&word.as_str()));
-    let builds: Vec<_> = [kit::binary()].into_iter().chain(others.into_iter().map(PathBuf::from)).collect();
-    let wants = |part: &str| parts.is_empty() || parts.iter().any(|wanted| wanted == part);
-    if wants("script") {
-        script_times(&builds);
-    }
-    if wants("jobs") {
-        println!(
-            "\n| store | build | round trips of `status` | of `metrics` | × the last build's |\n|---|---|---|---|---|"
-        );
-        round_trips::<Redis>("Redis", &builds);
-        round_trips::<Cluster>("Cluster", &builds);
-        round_trips::<Quorum<3>>("quorum", &builds);
-        round_trips::<PgServer>("PostgreSQL", &builds);
-        round_trips::<Etcd>("etcd", &builds);
-        round_trips::<ZooKeeper>("ZooKeeper", &builds);
-        round_trips::<ConsulPrefix>("Consul", &builds);
-    }
-}
 
 fn rlock(build: &Path, url: &str, args: &[&str]) -> Cmd {
     let mut command = kit::rlock(["run"]).sibling(build.to_str().unwrap()).env("RLOCK_URL", url);
@@ -43,7 +18,9 @@ fn rlock(build: &Path, url: &str, args: &[&str]) -> Cmd {
 }
 
 /// Each build has a server of its own, since the scripts of one server share their garbage collector.
-fn script_times(builds: &[PathBuf]) {
+fn main() {
+    let others = std::env::args().skip(1).filter(|word| !word.starts_with("--")).map(PathBuf::from);
+    let builds: Vec<_> = [kit::binary()].into_iter().chain(others).collect();
     let servers: Vec<_> = builds.iter().map(|_| Server::start()).collect();
     let mut samples = vec![Vec::new(); builds.len()];
     for (round, at) in kit::interleaved(RUNS, builds.len()) {
@@ -73,17 +50,4 @@ fn median(samples: &[String], wanted: impl Fn(&str) -> bool) -> f64 {
     let mut sums: Vec<f64> = samples.iter().map(|stats| stats.lines().filter_map(micros).sum()).collect();
     sums.sort_by(f64::total_cmp);
     sums[sums.len() / 2]
-}
-
-#[expect(clippy::cast_precision_loss, reason = "counts are far below 2^52")]
-fn round_trips<P: TestStore>(name: &str, builds: &[PathBuf]) {
-    let store = P::start();
-    kit::log_runs(&store.url(), |_| RUNS_OF_A_JOB);
-    let distance = Distance::to(&store.url());
-    let count = |build: &Path, subcommand| distance.round_trips(rlock(build, &store.url(), &[subcommand]));
-    let counts: Vec<_> = builds.iter().map(|build| (count(build, "status"), count(build, "metrics"))).collect();
-    let (last, _) = counts[counts.len() - 1];
-    for (build, (status, metrics)) in builds.iter().zip(counts) {
-        println!("| {name} | {} | {status} | {metrics} | {:.2} |", build.display(), status as f64 / last as f64);
-    }
 }

@@ -1,6 +1,7 @@
 //! A store with many jobs, far away: counts the round trips that a subcommand takes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
 use std::sync::{Arc, Mutex};
 use std::thread::sleep;
 use std::time::Duration;
@@ -46,6 +47,16 @@ struct Traffic {
     /// The connections on which a reply is due, as the server's port and a number.
     unanswered: BTreeSet<(u16, usize)>,
     round_trips: BTreeMap<u16, u64>,
+    bytes: u64,
+}
+
+/// What has passed between rlock and a store.
+pub struct Usage {
+    /// The round trips one after the other: a quorum asks its servers at the same time. A busy machine can make one
+    /// count twice, but never hide one.
+    pub round_trips: u64,
+    /// The bytes to and from all servers.
+    pub bytes: u64,
 }
 
 impl Traffic {
@@ -67,11 +78,15 @@ pub struct Distance {
 
 impl Distance {
     pub fn to(url: &str) -> Self {
+        Self::with_delay(url, DELAY)
+    }
+
+    pub fn with_delay(url: &str, delay: Duration) -> Self {
         let mut parts = url.split(HOST);
         let mut distance = Self { url: parts.next().unwrap().into(), traffic: Arc::default(), proxies: Vec::new() };
         for part in parts {
             let (port, rest) = part.split_at(part.find(|c: char| !c.is_ascii_digit()).unwrap_or(part.len()));
-            let proxy = distance.add_proxy(port.parse().unwrap());
+            let proxy = distance.add_proxy(port.parse().unwrap(), delay);
             distance.url.extend([HOST, &proxy.to_string(), rest]);
         }
         // A client may ask any node of a cluster for the masters.
@@ -79,22 +94,23 @@ impl Distance {
             let mut first = redis::Client::open(format!("redis://{}", hosts.split(',').next().unwrap())).unwrap();
             let nodes: String = redis::cmd("CLUSTER").arg("NODES").query(&mut first).unwrap();
             for node in nodes.split(HOST).skip(1) {
-                distance.add_proxy(node.split_once('@').unwrap().0.parse().unwrap());
+                distance.add_proxy(node.split_once('@').unwrap().0.parse().unwrap(), delay);
             }
         }
         distance
     }
 
-    fn add_proxy(&mut self, server: u16) -> u16 {
+    fn add_proxy(&mut self, server: u16, delay: Duration) -> u16 {
         let traffic = Arc::clone(&self.traffic);
         let filter = move |connection, to_server: bool, chunk: &[u8]| {
             let lock = || traffic.lock().unwrap();
+            lock().bytes += chunk.len() as u64;
             if to_server {
                 lock().unanswered.insert((server, connection));
                 return Fate::Pass;
             }
             if lock().unanswered.contains(&(server, connection)) {
-                sleep(DELAY);
+                sleep(delay);
                 lock().unanswered.remove(&(server, connection));
                 *lock().round_trips.entry(server).or_default() += 1;
             }
@@ -107,16 +123,26 @@ impl Distance {
         port
     }
 
-    /// The round trips, one after the other, in which `rlock` shows all [`hundred_jobs`]: a quorum asks its servers at
-    /// the same time. A busy machine can make one count twice, but never hide one.
+    /// The store's URL through the proxies.
+    pub fn url(&self) -> &str {
+        &self.url
+    }
+
+    /// What has passed since the last call.
+    pub fn take_usage(&self) -> Usage {
+        let mut traffic = self.traffic.lock().unwrap();
+        let each = take(&mut traffic.round_trips).into_values();
+        let round_trips = if self.url.contains("quorum") { each.max().unwrap_or(0) } else { each.sum() };
+        Usage { round_trips, bytes: take(&mut traffic.bytes) }
+    }
+
+    /// The round trips in which `rlock` shows all [`hundred_jobs`].
     #[track_caller]
     pub fn round_trips(&self, rlock: Cmd) -> u64 {
-        self.traffic.lock().unwrap().round_trips.clear();
+        self.take_usage();
         let output = rlock.env("RLOCK_URL", &self.url).0.output().unwrap();
         let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         assert!(hundred_jobs().iter().all(|key| stdout.contains(key.as_str())), "{stderr}");
-        let traffic = self.traffic.lock().unwrap();
-        let each = traffic.round_trips.values().copied();
-        if self.url.contains("quorum") { each.max().unwrap_or(0) } else { each.sum() }
+        self.take_usage().round_trips
     }
 }
