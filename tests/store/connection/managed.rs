@@ -85,6 +85,8 @@ fn a_ban_on_scripts_is_named() {
         "-unsupported command 'evalsha'\r\n",
         "-ERR command 'EVAL' is not allowed\r\n",
         "-ERR scripting is disabled\r\n",
+        // Valkey 9.1 without its Lua module.
+        "-ERR Could not find scripting engine 'lua'\r\n",
     ];
     for refusal in refusals.map(Some).into_iter().chain([None]) {
         let proxy = Proxy::on_requests(server.port(), move |_, request| {
@@ -96,6 +98,23 @@ fn a_ban_on_scripts_is_named() {
             is_misconfigured(open(&proxy.url()).0.try_acquire("k", 1), LACKS);
         }
         assert_eq!(found(&proxy.url(), "commands"), "the server lacks EVAL, EVALSHA");
+    }
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn a_user_whose_rule_lacks_the_database_is_advised_to_add_it() {
+    let server = Server::start();
+    // As Valkey 9.1 does. Database 0 is never selected, so there it refuses each command that has a key.
+    let proxy = Proxy::on_requests(server.port(), |_, request| {
+        let is_denied = ["SELECT", "job"].iter().any(|word| String::from_utf8_lossy(request).contains(word));
+        if is_denied { Fate::Reply("-NOPERM No permissions to access database\r\n") } else { Fate::Pass }
+    });
+    for db in [0, 3] {
+        for line in ["run -k job true", "doctor -k job"] {
+            let done = kit::rlock(line.split(' ')).env("RLOCK_URL", format!("{}/{db}", proxy.url())).done();
+            done.assert_message(77, &[&format!("ACL SETUSER default db={db}")]);
+        }
     }
 }
 

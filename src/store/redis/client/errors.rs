@@ -11,6 +11,7 @@ use crate::store::policy;
 use crate::store::redis::acl::rights::{self, Purpose};
 use crate::store::redis::url::RedisUrl;
 use crate::store::{Reason, StoreError};
+use crate::text::quoted;
 
 /// The advice when a proxy rejects a command that rlock needs.
 pub(in crate::store::redis) const BYPASS_PROXY: &str = "if that is a proxy, name the server behind it with --url";
@@ -24,6 +25,8 @@ enum ErrorClass {
     /// This server is full or no longer the right one; a new connection may reach a better one.
     Reconnect,
     NoPermission,
+    /// The user's `db=` rule lacks the database. Valkey has such rules since 9.1.
+    DatabaseDenied,
     NoLogin,
     BadLogin,
     Denied,
@@ -52,7 +55,7 @@ const ERROR_CLASSES: [(ErrorClass, &[&str], &[&str]); 9] = [
 ];
 
 /// How servers and proxies say that they lack or forbid a command.
-const NO_COMMAND: [&str; 10] = [
+const NO_COMMAND: [&str; 11] = [
     "unknown command",
     "unknown redis command",
     "unsupported",
@@ -63,6 +66,7 @@ const NO_COMMAND: [&str; 10] = [
     "support disabled",
     "not enabled",
     "unknown subcommand",
+    "could not find scripting engine",
 ];
 
 fn classify(code: &str, detail: &str, is_scan: bool) -> ErrorClass {
@@ -72,6 +76,7 @@ fn classify(code: &str, detail: &str, is_scan: bool) -> ErrorClass {
         .iter()
         .find(|(_, codes, phrases)| codes.contains(&code) || (code == "ERR" && contains_any(phrases)))
     {
+        Some((ErrorClass::NoPermission, ..)) if text.contains("to access database") => ErrorClass::DatabaseDenied,
         Some((class, ..)) if code != "ERR" => *class,
         // No proxy supports SCAN, and each phrases its refusal differently.
         _ if is_scan && contains_any(&["unknown", "unsupported", "not supported", "is not allowed"]) => {
@@ -129,13 +134,18 @@ pub(in crate::store::redis) fn obstacle(err: &RedisError) -> Option<CommandObsta
 
 /// Whether `err` says that the keys of one command are on different shards.
 pub(in crate::store::redis) fn is_cross_slot(err: &RedisError) -> bool {
-    innermost(err).is_some_and(|(code, detail)| classify(code, detail, false) == ErrorClass::CrossSlot)
+    has_class(err, ErrorClass::CrossSlot)
 }
 
-/// Whether the server would give `err` whatever it is asked.
+fn has_class(err: &RedisError, class: ErrorClass) -> bool {
+    innermost(err).is_some_and(|(code, detail)| classify(code, detail, false) == class)
+}
+
+/// Whether the server would give `err` for every command on a key.
 pub(in crate::store::redis) fn stops_every_command(err: &RedisError) -> bool {
     matches!(err.code(), Some("NOAUTH" | "DENIED" | "LOADING" | "BUSY"))
         || err.code() == Some("ERR") && needs_reconnect(err)
+        || has_class(err, ErrorClass::DatabaseDenied)
 }
 
 /// The circumstances of a failed request.
@@ -187,7 +197,13 @@ impl Context<'_> {
         let message = self.quote(code, detail, class);
         let config = |what: &str| Config.error(format!("{url} {what}: {message}"));
         let refused = |what: &str, advice: &str| Refused.error(format!("{url} {what}: {message}; {advice}"));
-        let grant = |user| format!("grant it with: {}", rights::rule(user, self.key, self.purpose));
+        let grant = |user| match class {
+            ErrorClass::DatabaseDenied => {
+                let rule = format!("ACL SETUSER {} db={}", quoted(user), url.db);
+                format!("db= must list all the user's databases, so if it needs no other, grant it with: {rule}")
+            }
+            _ => format!("grant it with: {}", rights::rule(user, self.key, self.purpose)),
+        };
         match class {
             ErrorClass::Reconnect if code == "MOVED" => {
                 Unavailable.error(format!("{url} is a cluster node, and redirects: {message}"))
@@ -199,10 +215,12 @@ impl Context<'_> {
             ErrorClass::Retry | ErrorClass::Reconnect => {
                 Unavailable.error(format!("{url} is temporarily unavailable: {message}"))
             }
-            ErrorClass::NoPermission if self.ambiguous_user().is_some() => {
+            ErrorClass::NoPermission | ErrorClass::DatabaseDenied if self.ambiguous_user().is_some() => {
                 refused("denies permission to the URL's user", &grant("USER"))
             }
-            ErrorClass::NoPermission => refused(&format!("denies permission to user {user}"), &grant(user)),
+            ErrorClass::NoPermission | ErrorClass::DatabaseDenied => {
+                refused(&format!("denies permission to user {user}"), &grant(user))
+            }
             // NOAUTH after a successful login means that an auth token has expired.
             ErrorClass::NoLogin if self.password.is_some() && self.purpose != Purpose::Login => {
                 Unavailable.error(format!("{url} wants a new login: {message}"))
