@@ -139,13 +139,14 @@ impl Interval {
         self.length().as_mins() > 0 && self.end.duration_since(now) <= EARLY.min(self.length() / 60)
     }
 
-    /// Whether the period is over at `now` by the clock of the `scheduler` zone, which has jumped forward relative to
-    /// the period's `zone`. The scheduler then fires a second time within this period.
+    /// Whether the period is over at `now` by the clock of the `scheduler` zone, which has jumped forward, also
+    /// relative to the period's `zone`. The scheduler then fires a second time within this period.
     pub(crate) fn is_over_for(&self, scheduler: &TimeZone, zone: &TimeZone, now: Timestamp) -> bool {
-        let ahead = |at| scheduler.to_offset(at).duration_since(zone.to_offset(at));
         // Compare with the offset just before the period: cron fires a skipped time right after the clock change.
-        let shift = ahead(now) - ahead(self.start - SignedDuration::from_secs(1));
-        shift < self.length() && self.end.duration_since(now) <= shift
+        let before = self.start - SignedDuration::from_secs(1);
+        let jump = |zone: &TimeZone| zone.to_offset(now).duration_since(zone.to_offset(before));
+        let shift = jump(scheduler) - jump(zone);
+        jump(scheduler).is_positive() && shift < self.length() && self.end.duration_since(now) <= shift
     }
 }
 

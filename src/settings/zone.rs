@@ -3,6 +3,8 @@
 //! A job can see `TZ`, `CRON_TZ` and the host's zone, but not the zone of systemd's `OnCalendar` or Kubernetes's
 //! `timeZone`.
 
+mod posix;
+
 use std::borrow::Cow;
 use std::env;
 use std::io::Read as _;
@@ -88,33 +90,29 @@ pub(super) struct Zone {
     pub(super) source: String,
     /// The zone's rules, or `None` if they cannot be read.
     pub(super) rules: Option<TimeZone>,
-    /// The present rules in the POSIX form, such as `CET-1CEST,M3.5.0,M10.5.0/3`.
+    /// The zone's last rules in the POSIX form, such as `CET-1CEST,M3.5.0,M10.5.0/3`. They may not be in force yet.
     posix: Option<String>,
 }
 
 impl Zone {
     fn new(source: String, found: Option<(TimeZone, String)>) -> Self {
         let (rules, posix) = found.unzip();
-        Self { source, rules, posix: posix.filter(|text| TimeZone::posix(text).is_ok()) }
+        Self { source, rules, posix }
     }
 
     pub(super) fn utc() -> Self {
         Self::new("UTC".into(), parse(POSIX_UTC))
     }
 
-    /// Returns the zone as a POSIX `TZ` string. If its rules have no such form, that is the fixed offset at `now`.
+    /// Returns the zone as a POSIX `TZ` string that is right around `now`.
     pub(super) fn posix(&self, now: Duration) -> String {
-        self.posix.clone().unwrap_or_else(|| {
-            let east = self.offset_at(now);
-            let minutes = east.abs() / 60;
-            format!("LOC{}{}:{:02}", if east > 0 { "-" } else { "" }, minutes / 60, minutes % 60)
-        })
+        posix::around(self.rules.as_ref().unwrap_or(&TimeZone::UTC), self.posix.as_deref(), timestamp(now))
     }
 
     /// Names the zone at present, and its source, as in `CET (+01:00), from TZ=Europe/Berlin`.
     pub(super) fn described(&self) -> String {
         let Some(rules) = self.rules.clone() else { return format!("UTC, since {} is not known here", self.source) };
-        let now = Timestamp::UNIX_EPOCH.checked_add(clock::wall()).unwrap_or(Timestamp::MAX);
+        let now = timestamp(clock::wall());
         format!("{}, from {}", ZonedDateTime::new(now, rules).strftime("%Z (%:z)"), self.source)
     }
 
@@ -159,8 +157,7 @@ impl Zone {
     }
 
     fn offset_at(&self, since_1970: Duration) -> i32 {
-        let at = Timestamp::UNIX_EPOCH.checked_add(since_1970).unwrap_or(Timestamp::MAX);
-        self.rules.as_ref().map_or(0, |rules| rules.to_offset(at).seconds())
+        self.rules.as_ref().map_or(0, |rules| rules.to_offset(timestamp(since_1970)).seconds())
     }
 
     /// Returns the zone's rules. If they are unknown, warns that `what` count in UTC, and returns that.
@@ -173,11 +170,15 @@ impl Zone {
     }
 }
 
+fn timestamp(since_1970: Duration) -> Timestamp {
+    Timestamp::UNIX_EPOCH.checked_add(since_1970).unwrap_or(Timestamp::MAX)
+}
+
 fn parse(posix: &str) -> Option<(TimeZone, String)> {
     Some((TimeZone::posix(posix).ok()?, posix.into()))
 }
 
-/// Reads a zone's file, whose last line has the present rules in the POSIX form.
+/// Reads a zone's file, whose last line has its last rules in the POSIX form.
 fn read(path: &Path) -> Option<(TimeZone, String)> {
     let mut bytes = Vec::new();
     file::open_regular(path).ok()?.take(LONGEST_FILE).read_to_end(&mut bytes).ok()?;

@@ -168,6 +168,32 @@ fn a_skip_says_when_the_clocks_may_have_cost_a_run() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
+fn the_last_hour_of_a_day_of_25_blames_no_other_zone() {
+    let fleet = Fleet::new();
+    let tick = |utc| fleet.tick("day", &[("TZ", BERLIN), ("CRON_TZ", "UTC0")], epoch_ms(utc));
+    tick("2021-10-31T00:30").is(0, "2021-10-31\n");
+    tick("2021-10-31T22:30").is(0, "");
+}
+
+#[test]
+#[ignore = "needs tzdata"]
+fn the_advice_has_the_right_time_around_an_irregular_change_of_the_clock() {
+    // Morocco was at +00 from 11 April to 16 May, and otherwise at +01.
+    for (failed, read, period) in [
+        ("2021-04-20T02:30", "2021-04-20T02:40", "2021-04-20 02:30 +00"),
+        ("2021-04-10T01:30", "2021-04-13T02:00", "2021-04-12 02:30 +00"),
+        ("2021-05-15T02:30", "2021-05-17T02:00", "2021-05-17 02:30 +01"),
+    ] {
+        let fleet = Fleet::new();
+        let run = fleet.fixture.run("job", &["--once-per=30 2 * * *", "false"]).env("TZ", "Africa/Casablanca");
+        fleet.at(epoch_ms(failed), 0, run).code(1);
+        let advice = fleet.at(epoch_ms(read), 0, fleet.fixture.rlock(["status"])).stderr;
+        assert!(advice.contains(&format!("the period that began {period}")), "{advice}");
+    }
+}
+
+#[test]
 fn a_wait_does_not_move_a_run_into_the_next_period() {
     let fixture = Fixture::<Directory>::new();
     let holder = fixture.holder_until_go(&[]);
