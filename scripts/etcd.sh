@@ -23,7 +23,7 @@ fetch() (
         cp scripts/etcd/mutex.go "$dir"
         cd "$dir"
         echo 'module mutex' >go.mod
-        go get go.etcd.io/etcd/{server,etcdctl}/v3@v3.6.5
+        go get go.etcd.io/etcd/{server,etcdctl}/v3@v3.6.9
         go build -buildvcs=false -o bin/etcd-mutex .
         go build -o bin/etcdctl go.etcd.io/etcd/etcdctl/v3
         go build -o bin/etcd go.etcd.io/etcd/server/v3

@@ -28,10 +28,23 @@ fn advertised(member: &Value) -> Option<(String, u16)> {
     parse_host(member["clientURLs"][0].as_str()?.split_once("://")?.1, scheme, port).ok()
 }
 
-/// Reads one member's identity and status. Fails if the member has no leader.
+/// Reads the identity of the member in use, with a request that any user may send. Fails if the member has no leader.
+fn identify(member: &mut Client, deadline: BootInstant) -> StoreResult<ResponseHeader> {
+    let no_lease: Value = member.call("kv/lease/timetolive", &json!({}), deadline)?;
+    Ok(ResponseHeader::deserialize(&no_lease["header"]).unwrap_or_default())
+}
+
+/// Sends a request that newer versions of etcd allow only to root. Returns null if it is refused.
+fn call_if_allowed(client: &mut Client, method: &str, deadline: BootInstant) -> StoreResult<Value> {
+    match client.call(method, &json!({}), deadline) {
+        Err(StoreError { kind: Refused, .. }) => Ok(Value::Null),
+        reply => reply,
+    }
+}
+
+/// Reads one member's identity and status.
 fn query_member(member: &mut Client, request_timeout: Duration) -> StoreResult<(ResponseHeader, ServerReport)> {
-    let list: Value = member.call("cluster/member/list", &json!({}), BootInstant::now() + request_timeout)?;
-    let header = ResponseHeader::deserialize(&list["header"]).unwrap_or_default();
+    let header = identify(member, BootInstant::now() + request_timeout)?;
     // Ignore a failure here: newer etcd versions show the status only to root.
     let status: Value =
         member.call("maintenance/status", &json!({}), BootInstant::now() + request_timeout).unwrap_or_default();
@@ -60,7 +73,9 @@ impl Etcd {
         request: &DoctorRequest,
         request_timeout: Duration,
     ) -> StoreResult<DoctorReport> {
-        let list: Value = self.client.call("cluster/member/list", &json!({}), BootInstant::now() + request_timeout)?;
+        // A wrong login must fail here, since the next request ignores a refusal.
+        identify(&mut self.client, BootInstant::now() + request_timeout)?;
+        let list = call_if_allowed(&mut self.client, "cluster/member/list", BootInstant::now() + request_timeout)?;
         let voters: Vec<_> = items(&list["members"]).filter(|member| member["isLearner"] != true).collect();
         let mut report = self.check_members(&voters, request_timeout);
         if let Some(alarm) = self.alarm(BootInstant::now() + request_timeout)? {
@@ -78,10 +93,7 @@ impl Etcd {
 
     /// Finds an alarm, under which etcd refuses every write. Finds none if the user may not ask.
     pub(super) fn alarm(&mut self, deadline: BootInstant) -> StoreResult<Option<Finding>> {
-        let alarms: Value = match self.client.call("maintenance/alarm", &json!({}), deadline) {
-            Err(StoreError { kind: Refused, .. }) => Value::Null,
-            alarms => alarms?,
-        };
+        let alarms = call_if_allowed(&mut self.client, "maintenance/alarm", deadline)?;
         Ok(alarms["alarms"][0]["alarm"].as_str().map(|alarm| {
             let fix = if alarm == "NOSPACE" { MAKE_SPACE } else { "replace the member that etcdctl alarm list names" };
             let why = "no lock can be taken, and no run is logged, until it is disarmed";
@@ -141,7 +153,11 @@ impl Etcd {
         }
         responded.sort_by_cached_key(|header| header.member_id);
         responded.dedup_by_key(|header| header.member_id);
-        if responded.len() <= voters.len() / 2 + 1 {
+        if voters.is_empty() {
+            let why = "doctor has checked only the URL's hosts, and not the quorum";
+            let fix = "run doctor once as etcd's user root";
+            report.findings.push(Finding::note("members", "this user may not list the members", why, fix));
+        } else if responded.len() <= voters.len() / 2 + 1 {
             let what = format!("the quorum has no member to spare: {} of {} answer", responded.len(), voters.len());
             let why = "if one fails, every command is stopped at the end of its lease";
             report.findings.push(Finding::note("quorum", what, why, "keep three or five members running"));

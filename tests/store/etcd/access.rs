@@ -1,6 +1,6 @@
 //! Logins, TLS, and servers that cannot serve.
 
-use kit::{Certificates, Etcd, TestStore as _, etcd_url, free_port, open, until};
+use kit::{Certificates, Etcd, Fate, Proxy, TestStore as _, etcd_url, free_port, open, until};
 use rlock::claim::RenewResult;
 
 use super::Fixture;
@@ -35,6 +35,7 @@ fn a_login_is_renewed_and_each_refusal_explained() {
     fixture.run("job", &["--password-command=sh fetch", "true"]).env("RLOCK_URL", url("app")).done().is(0, "");
     rlock("", "run -k job true").assert_message(77, &["wants a login"]);
     rlock("app:wrong", "run -k job true").assert_message(77, &["refuses the login of user app"]);
+    rlock("app:wrong", "doctor").assert_message(77, &["refuses the login of user app"]);
     rlock("app:hunter2%20", "run -k job true").assert_message(77, &["the password ends in a blank"]);
     rlock("app:hunter2", "run -k other true").assert_message(77, &["grant-permission"]);
     rlock("app:hunter2", "list job*").code(0);
@@ -106,6 +107,21 @@ fn doctor_finds_a_dead_host_and_a_second_cluster_in_the_url() {
     let url = etcd_url(&[free_port(), fixture.store.port, other.port]);
     let output = fixture.rlock(["doctor", "--url", &url]).done().code(1).stdout;
     assert!(["cannot be reached", "different clusters", "leader"].iter().all(|part| output.contains(part)), "{output}");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn doctor_goes_on_without_the_list_of_members() {
+    // What etcd 3.6.9 answers to any user but root.
+    const DENIED: &str = "HTTP/1.1 403 Forbidden\r\nContent-Length: 52\r\n\r\n\
+        {\"code\":7,\"message\":\"etcdserver: permission denied\"}";
+    let fixture = Fixture::new();
+    let proxy = Proxy::on_requests(fixture.store.port, |_, request| {
+        if String::from_utf8_lossy(request).contains("member/list") { Fate::Reply(DENIED) } else { Fate::Pass }
+    });
+    let output = fixture.rlock(["doctor", "--url", &etcd_url(&[proxy.port()])]).done().code(0).stdout;
+    assert!(["leader", "may not list the members", "compacted"].iter().all(|part| output.contains(part)), "{output}");
+    assert!(!output.contains("to spare"), "{output}");
 }
 
 #[test]
