@@ -14,6 +14,7 @@ use nix::poll::PollFlags;
 
 use self::decoder::Decoder;
 pub use self::decoder::HttpResponse;
+pub(crate) use self::decoder::LARGEST_BODY;
 use super::cancel::Cancel;
 use super::dial::{Dialer, Endpoint};
 use super::extended_wait;
@@ -42,8 +43,8 @@ pub struct HttpError {
     /// Whether the request may have reached the server.
     pub is_sent: bool,
     /// The underlying error: `InvalidInput` for unusable TLS files or headers, `QuotaExceeded` if the host lacks the
-    /// resources to read those files, `InvalidData` if the member does not speak HTTP. It may wrap a timeout, a
-    /// cancellation or a TLS failure.
+    /// resources to read those files, `InvalidData` if the member does not speak HTTP, `FileTooLarge` if its reply
+    /// exceeds a limit. It may wrap a timeout, a cancellation or a TLS failure.
     pub cause: io::Error,
 }
 

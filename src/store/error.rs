@@ -50,6 +50,8 @@ pub enum Reason {
     Unconfirmed,
     /// The server lacks a command that rlock needs.
     LacksCommand,
+    /// A request or its reply exceeds a limit. A smaller request may succeed.
+    TooLarge,
     /// The local store's disk is full.
     DiskFull,
     /// The PostgreSQL role lacks a right on rlock's tables.
@@ -83,6 +85,10 @@ impl StoreError {
 
     pub(crate) fn is_unconfirmed(&self) -> bool {
         self.reason == Some(Reason::Unconfirmed)
+    }
+
+    pub(crate) fn is_too_large(&self) -> bool {
+        self.reason == Some(Reason::TooLarge)
     }
 
     /// Returns rlock's exit code for this error, if no retry follows.

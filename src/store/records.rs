@@ -95,7 +95,23 @@ pub(crate) trait RecordStore: Locking {
     fn holders_in_bulk(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<Vec<ClaimId>>>;
 
     /// Applies up to [`MOST_AT_ONCE`] changes atomically. Returns false, and changes nothing, on a version conflict.
+    /// A server with a lower limit fails with [`Reason::TooLarge`](super::Reason::TooLarge).
     fn commit(&mut self, changes: &[RecordChange], deadline: BootInstant) -> StoreResult<bool>;
+
+    /// Applies any number of changes in order, in transactions that the server accepts.
+    /// Returns false, and leaves out the rest, on a version conflict.
+    fn commit_in_batches(&mut self, mut changes: &[RecordChange], deadline: BootInstant) -> StoreResult<bool> {
+        let mut most = MOST_AT_ONCE;
+        while !changes.is_empty() {
+            let (batch, rest) = changes.split_at(most.min(changes.len()));
+            match self.commit(batch, deadline) {
+                Ok(true) => changes = rest,
+                Err(error) if error.is_too_large() && batch.len() > 1 => most = batch.len() / 2,
+                ended => return ended,
+            }
+        }
+        Ok(true)
+    }
 
     /// Deletes a record that never changes, if possible even while the store is full.
     fn discard(&mut self, name: RecordName, deadline: BootInstant) -> StoreResult<()> {

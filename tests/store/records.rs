@@ -1,6 +1,7 @@
 //! The log and `--once` on the stores that keep them in records. The command-line suite has their behaviour.
 
 mod growth;
+mod limits;
 
 use std::collections::BTreeMap;
 

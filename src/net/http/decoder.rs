@@ -5,7 +5,7 @@ use std::{io, mem};
 use httparse::Status::{Complete, Partial};
 
 /// The most bytes of a body that are held at once: 25,000 claims of 1.3 KiB each.
-const LARGEST_BODY: usize = 32 << 20;
+pub(crate) const LARGEST_BODY: usize = 32 << 20;
 /// The most bytes of the status line and the headers: four times what common proxies allow.
 const LARGEST_HEAD: usize = 64 << 10;
 const MOST_HEADERS: usize = 64;
@@ -73,7 +73,7 @@ impl Decoder {
             self.next = next;
         }
         if self.unparsed.len() > LARGEST_HEAD || self.response.body.len() > LARGEST_BODY {
-            return Err(io::Error::other("its reply is too large"));
+            return Err(io::Error::new(io::ErrorKind::FileTooLarge, "its reply is too large"));
         }
         Ok(())
     }

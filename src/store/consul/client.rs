@@ -3,6 +3,7 @@
 pub(super) mod sessions;
 mod throttle;
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use percent_encoding::utf8_percent_encode;
@@ -16,13 +17,13 @@ use super::url::ConsulUrl;
 use crate::clock::{BootInstant, ms};
 use crate::net::cancel::Cancel;
 use crate::net::extended_wait::Scout;
-use crate::net::http::{Exchange, HttpClient, HttpError, HttpRequest, HttpResponse};
+use crate::net::http::{Exchange, HttpClient, HttpError, HttpRequest, HttpResponse, LARGEST_BODY};
 use crate::net::poll;
 use crate::secret;
 use crate::store::StoreError;
 use crate::store::StoreErrorKind::{Config, Indeterminate, Refused, Unavailable};
 use crate::store::access::PasswordSource;
-use crate::store::{Options, StoreResult, policy};
+use crate::store::{Options, Reason, StoreResult, policy};
 use crate::text::shown;
 
 /// After how many ttls without a renewal Consul ends a session. It guarantees only the first ttl.
@@ -132,6 +133,18 @@ impl Client {
         ))
     }
 
+    /// Returns the error for a read of `prefix` that does not fit into a reply. Consul cannot send it in pages.
+    fn too_large(&self, prefix: &str, query: &str) -> StoreError {
+        let (what, advice) = match query.split('&').next() {
+            Some("keys") if prefix.contains(ROOT) => ("names", "use a narrower pattern"),
+            Some("keys") => ("names", "use a narrower pattern, such as 'job*', or a URL with a prefix only for rlock"),
+            _ => ("entries", "choose another key"),
+        };
+        let limit = format!("rlock's limit of {} MiB", LARGEST_BODY >> 20);
+        let text = format!("{}: the {what} under `/{}` exceed {limit}; {advice}", self.url, shown(prefix, 120));
+        Config.error(text).because(Reason::TooLarge)
+    }
+
     pub(super) fn explain(&self, error: &HttpError) -> StoreError {
         self.url.endpoints.explain(error, self.has_answered)
     }
@@ -148,12 +161,15 @@ impl Client {
         if self.token.is_none() {
             self.reload_token(deadline)?;
         }
-        let path = &self.target(path, query);
+        let target = &self.target(path, query);
         let mut is_reloaded = false;
         loop {
             let header = self.token.as_deref().map(|token| ("X-Consul-Token", token));
-            let request = HttpRequest { method, path, headers: header.as_slice(), body: body.as_bytes() };
-            let response = self.http.call(&request, deadline).map_err(|error| self.explain(&error))?;
+            let request = HttpRequest { method, path: target, headers: header.as_slice(), body: body.as_bytes() };
+            let response = self.http.call(&request, deadline).map_err(|error| match path.strip_prefix("kv/") {
+                Some(prefix) if error.cause.kind() == ErrorKind::FileTooLarge => self.too_large(prefix, query),
+                _ => self.explain(&error),
+            })?;
             if response.status == 429 && self.is_urgent && deadline.left() > HOLDER_PAUSE * 2 {
                 poll::wait(&[], &self.cancel, BootInstant::now() + policy::jittered(HOLDER_PAUSE));
                 continue;

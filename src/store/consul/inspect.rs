@@ -157,7 +157,7 @@ fn names_by_prefix(client: &mut Client, start: &str, deadline: BootInstant) -> S
     let start = if start.starts_with('.') { "" } else { start };
     let names = match list(start) {
         // Some Consul versions refuse unusual characters, so retry with the prefix up to the first of them.
-        Err(StoreError { kind: Config, .. }) => {
+        Err(StoreError { kind: Config, reason: None, .. }) => {
             list(start.split(|c: char| !c.is_ascii_alphanumeric() && !"-_/".contains(c)).next().unwrap_or_default())
         }
         names => names,

@@ -21,10 +21,16 @@ const MOST_ENTRIES: usize = 64;
 /// Reads `ranges` in transactions. The result is `None` for a range that has more keys than its limit.
 fn read(client: &mut Client, ranges: &[Value], deadline: BootInstant) -> StoreResult<BulkValues<RangeResponse>> {
     let mut all = Vec::new();
-    for ranges in ranges.chunks(MOST_OPS) {
-        let reads: Vec<_> = ranges.iter().map(api::get).collect();
-        let mut responses = client.txn(&api::txn(&[], &reads, &[]), deadline)?.reads();
-        all.extend(ranges.iter().map(|_| responses.next().filter(|response| !response.more)));
+    let mut most = MOST_OPS;
+    while all.len() < ranges.len() {
+        let reads: Vec<_> = ranges[all.len()..].iter().take(most).map(api::get).collect();
+        match client.txn(&api::txn(&[], &reads, &[]), deadline) {
+            Err(error) if error.is_too_large() && reads.len() > 1 => most = reads.len() / 2,
+            done => {
+                let mut responses = done?.reads();
+                all.extend(reads.iter().map(|_| responses.next().filter(|response| !response.more)));
+            }
+        }
     }
     Ok(all)
 }

@@ -18,7 +18,7 @@ use crate::store::StoreError;
 use crate::store::StoreErrorKind::{Config, Indeterminate, Refused, Unavailable};
 use crate::store::access::PasswordSource;
 use crate::store::endpoints::Endpoints;
-use crate::store::{Options, StoreResult, policy};
+use crate::store::{Options, Reason, StoreResult, policy};
 use crate::text::shown;
 use crate::trace;
 
@@ -329,6 +329,9 @@ impl Client {
                  readwrite KEY (list needs a pattern that begins with such a prefix)"
             )),
             _ if mentions("database space exceeded") => Unavailable.error(format!("{name} is full (NOSPACE); {MAKE_SPACE}")),
+            _ if mentions("too many operations") => Config
+                .error(format!("{name} allows too few operations in a transaction; raise its --max-txn-ops"))
+                .because(Reason::TooLarge),
             _ if mentions("to an HTTPS server") => Config.error(format!("{name} wants TLS; write etcds://")),
             503 if name.tls.is_some() && !self.has_answered && rejection.has_no_backend() => {
                 self.http.next_member();

@@ -1,7 +1,7 @@
 //! Compacts a log: folds its appended items into a new head, and applies the retention limits.
 //!
 //! Each round is one transaction of at most 45 items, and takes under 2 MiB, so that a run under a tight `ulimit -v`
-//! can work off any backlog.
+//! can work off any backlog. If the server refuses a transaction as too large, the rounds are halved until they fit.
 
 use super::history::{StoredLog, read_old};
 use super::log::{Head, OldLog, Part};
@@ -23,37 +23,63 @@ const MOST_ITEMS: usize = MOST_AT_ONCE - 1 - 2 * (MOST_WRITTEN + MOST_DELETED);
 const MOST_WRITTEN: usize = 4;
 const MOST_DELETED: usize = 5;
 
-/// Compacts the log of `key` if enough records have been appended to it.
-pub(super) fn compact(store: &mut dyn RecordStore, key: &Key, deadline: BootInstant) -> StoreResult<()> {
-    let name = spelling(store, key);
-    let log = StoredLog::read(store, &name, MOST_ITEMS, deadline)?;
-    compact_read(store, key, log, deadline)
+/// The size of a round, as the number by which the limits above are divided.
+#[derive(Clone, Copy)]
+struct RoundSize(usize);
+
+impl RoundSize {
+    fn of(self, limit: usize) -> usize {
+        (limit / self.0).max(1)
+    }
+
+    /// Calls `work` with rounds of the full size, and then of half the last size while the server refuses them.
+    fn fit(mut work: impl FnMut(Self) -> StoreResult<()>) -> StoreResult<()> {
+        let mut size = Self(1);
+        loop {
+            match work(size) {
+                Err(error) if error.is_too_large() && size.of(MOST_ITEMS) > 1 => size.0 *= 2,
+                done => return done,
+            }
+        }
+    }
 }
 
-fn compact_read(store: &mut dyn RecordStore, key: &Key, mut log: StoredLog, deadline: BootInstant) -> StoreResult<()> {
-    if log.items.len() < LEAST_ITEMS {
+/// Compacts the log of `key` if enough records have been appended to it.
+pub(super) fn compact(store: &mut dyn RecordStore, key: &Key, deadline: BootInstant) -> StoreResult<()> {
+    RoundSize::fit(|size| compact_in_rounds(store, key, size, deadline))
+}
+
+fn compact_in_rounds(
+    store: &mut dyn RecordStore,
+    key: &Key,
+    size: RoundSize,
+    deadline: BootInstant,
+) -> StoreResult<()> {
+    let name = &spelling(store, key);
+    let least = size.of(LEAST_ITEMS);
+    let mut log = StoredLog::read(store, name, size.of(MOST_ITEMS), deadline)?;
+    if log.items.len() < least {
         return Ok(());
     }
-    let name = &spelling(store, key);
     let now = Now::of(store, deadline)?;
     let old = match read_old(store, name, deadline) {
         // Ignore an unreadable version 1 log: it matters only for a claim that appears in both logs.
         Err(StoreError { kind: Config | ProcessLimit, .. }) => OldLog::default(),
         old => old?,
     };
-    while log.items.len() >= LEAST_ITEMS {
+    while log.items.len() >= least {
         let mut changes = log.count(&old);
         if log.unread == 0 && log.head.has_open_runs() {
             log.head.settle(&store.inspect(key, deadline)?.holders, time::now_ms(store), &old);
         }
-        changes.extend(move_parts(store, name, &mut log.head, now, deadline)?);
+        changes.extend(move_parts(store, name, &mut log.head, size, now, deadline)?);
         changes.push(RecordChange::put(RecordName::in_log(name, HEAD), log.version, envelope::encode(&log.head, None)));
         let is_stored = store.commit(&changes, deadline)?;
         // Stop after a conflict: the run that won continues the compaction.
-        if !is_stored || log.unread < LEAST_ITEMS {
+        if !is_stored || log.unread < least {
             break;
         }
-        log = StoredLog::read(store, name, MOST_ITEMS, deadline)?;
+        log = StoredLog::read(store, name, size.of(MOST_ITEMS), deadline)?;
     }
     Ok(())
 }
@@ -69,23 +95,29 @@ pub(super) fn merge(
 ) -> StoreResult<()> {
     let name = &spelling(store, key);
     let old = read_old(store, name, deadline)?;
-    loop {
-        let mut log = StoredLog::read(store, name, MOST_ITEMS, deadline)?;
-        let mut changes = log.count(&old);
-        if log.unread == 0 {
-            let has_changed = log.head.merge(totals, retention.into(), time::now_ms(store));
-            if !has_changed {
+    RoundSize::fit(|size| {
+        loop {
+            let mut log = StoredLog::read(store, name, size.of(MOST_ITEMS), deadline)?;
+            let mut changes = log.count(&old);
+            if log.unread == 0 {
+                let has_changed = log.head.merge(totals, retention.into(), time::now_ms(store));
+                if !has_changed {
+                    return Ok(());
+                }
+            }
+            let now = Now::of(store, deadline)?;
+            changes.extend(move_parts(store, name, &mut log.head, size, now, deadline)?);
+            changes.push(RecordChange::put(
+                RecordName::in_log(name, HEAD),
+                log.version,
+                envelope::encode(&log.head, None),
+            ));
+            let is_stored = store.commit(&changes, deadline)?;
+            if is_stored && log.unread == 0 {
                 return Ok(());
             }
         }
-        let now = Now::of(store, deadline)?;
-        changes.extend(move_parts(store, name, &mut log.head, now, deadline)?);
-        changes.push(RecordChange::put(RecordName::in_log(name, HEAD), log.version, envelope::encode(&log.head, None)));
-        let is_stored = store.commit(&changes, deadline)?;
-        if is_stored && log.unread == 0 {
-            return Ok(());
-        }
-    }
+    })
 }
 
 /// Returns the changes that delete batches of log entries beyond the retention limits, and write newly filled batches.
@@ -93,13 +125,14 @@ fn move_parts(
     store: &mut dyn RecordStore,
     key: &str,
     head: &mut Head,
+    size: RoundSize,
     now: Now,
     deadline: BootInstant,
 ) -> StoreResult<Vec<RecordChange>> {
     let oldest_ms = head.expire(now.earliest_ms);
     let mut changes = Vec::new();
     for (at, (stream, most)) in head.streams.iter_mut().zip(head.bounds.of_streams()).enumerate() {
-        for _ in 0..MOST_DELETED {
+        for _ in 0..size.of(MOST_DELETED) {
             let Some(name) = stream.oldest_leaf(at).map(|leaf| RecordName::in_parts(key, &leaf)) else { break };
             let (record, part): (_, Part) = read(store, &name, deadline)?;
             let is_dropped = stream.drop_oldest(&part, most, oldest_ms);
@@ -108,7 +141,7 @@ fn move_parts(
             }
             changes.extend((record.version != ABSENT).then(|| RecordChange::delete(name, record.version)));
         }
-        for (leaf, part) in std::iter::from_fn(|| stream.seal(at, most)).take(MOST_WRITTEN) {
+        for (leaf, part) in std::iter::from_fn(|| stream.seal(at, most)).take(size.of(MOST_WRITTEN)) {
             let name = RecordName::in_parts(key, &leaf);
             // This batch of entries may already exist if the log's summary record was deleted by
             // hand, so read its version.
@@ -124,13 +157,15 @@ pub(super) fn sweep(store: &mut dyn RecordStore, key: &Key, now: Now, deadline: 
     let name = &spelling(store, key);
     let mut log = StoredLog::read(store, name, MOST_ITEMS, deadline)?;
     if log.items.len() >= LEAST_ITEMS {
-        return compact_read(store, key, log, deadline).map(|()| false);
+        return compact(store, key, deadline).map(|()| false);
     }
-    let mut deletions = log.count(&OldLog::default());
+    let items = log.count(&OldLog::default());
     if log.head.expires_ms() > now.earliest_ms {
         return Ok(false);
     }
-    // If the version 1 log has a failure, delete both logs together. Otherwise a resolved failure would reappear.
+    // Delete the oldest records first, and a version 1 log too if it has a failure. Otherwise a resolved failure would
+    // reappear.
+    let mut deletions = Vec::new();
     let old_name = RecordName::of_key(OLD_LOG, name);
     let old = store.read_record(&old_name, deadline)?;
     if envelope::decode(&old.value).is_ok_and(|old: OldLog| old.has_failure()) {
@@ -142,10 +177,9 @@ pub(super) fn sweep(store: &mut dyn RecordStore, key: &Key, now: Now, deadline: 
     if log.version != ABSENT {
         let parts = read_all(store, &RecordName::in_parts(name, ""), |_| true, deadline)?;
         let parts: Vec<_> = parts.into_iter().map(|(name, part)| RecordChange::delete(name, part.version)).collect();
-        for chunk in parts.chunks(MOST_AT_ONCE) {
-            store.commit(chunk, deadline)?;
-        }
+        store.commit_in_batches(&parts, deadline)?;
         deletions.push(RecordChange::delete(RecordName::in_log(name, HEAD), log.version));
     }
-    Ok(!deletions.is_empty() && store.commit(&deletions, deadline)?)
+    deletions.extend(items);
+    Ok(!deletions.is_empty() && store.commit_in_batches(&deletions, deadline)?)
 }

@@ -122,7 +122,7 @@ pub(super) fn merge(
             }
         }
         for changes in changes.chunks(WRITTEN_TOGETHER) {
-            let is_stored = store.commit(changes, deadline)?;
+            let is_stored = store.commit_in_batches(changes, deadline)?;
             if !is_stored {
                 continue 'reading;
             }

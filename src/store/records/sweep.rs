@@ -109,7 +109,7 @@ impl Sweep<'_> {
                 break;
             }
         }
-        Ok(!deletions.is_empty() && self.store.commit(&deletions, self.deadline)?)
+        Ok(!deletions.is_empty() && self.store.commit_in_batches(&deletions, self.deadline)?)
     }
 
     /// Whether `name` is a version 1 log whose key also has a current log, so that its run counters are still needed.

@@ -7,10 +7,11 @@ pub(super) mod jute;
 use std::io::{self, ErrorKind};
 use std::time::Duration;
 
-use self::connection::Connection;
+use self::connection::{Connection, LONGEST_FRAME};
 pub(super) use self::extension::Urgency;
 use self::jute::{Packet, ResponseOrCode, SessionTicket, Znode};
 use super::acl::Identity;
+use super::records::ROOT;
 use super::url::ZkUrl;
 use crate::clock::{BootInstant, ServerClock};
 use crate::net::cancel::Cancel;
@@ -20,9 +21,10 @@ use crate::net::http::{HttpError, authority};
 use crate::net::stream::{Abort, Stream};
 use crate::net::tls::TlsClient;
 use crate::store::StoreError;
-use crate::store::StoreErrorKind::{Cancelled, Config, Indeterminate, Refused, Unavailable};
+use crate::store::StoreErrorKind::{Cancelled, Config, Indeterminate, ProcessLimit, Refused, Unavailable};
 use crate::store::access::PasswordSource;
 use crate::store::{Options, StoreResult, policy};
+use crate::text::escape;
 
 /// Lists the servers of an ensemble; empty on a standalone server.
 pub(super) const GET_CONFIG: Packet<'_> = Packet::GetData { path: "/zookeeper/config", watch: false };
@@ -255,7 +257,7 @@ impl ZkSession {
                 .with_connection(|connection| connection.send(batch, deadline))
                 .inspect_err(|_| self.connection = None)?;
             for (packet, xid) in batch.iter().zip(xids) {
-                match self.with_connection(|connection| connection.receive(packet, xid))? {
+                match self.receive(packet, xid)? {
                     Err(code @ (jute::AUTH_FAILED | jute::NEEDS_SASL | jute::UNIMPLEMENTED)) => {
                         self.connection = None;
                         return Err(self.error(code, "/"));
@@ -272,6 +274,29 @@ impl ZkSession {
             self.round_trip = Some(BootInstant::now().since(sent));
         }
         Ok(responses)
+    }
+
+    /// Reads the response to `packet`. A listing that is too long fails for good, since every server would send it.
+    fn receive(&mut self, packet: &Packet<'_>, xid: i32) -> StoreResult<ResponseOrCode> {
+        let Some(connection) = &mut self.connection else { return Err(self.closed()) };
+        connection.receive(packet, xid).map_err(|cause| {
+            let Packet::GetChildren { path, .. } = packet else { return self.failed(cause) };
+            let names = format!("{}: the names below {}", self.url, escape(path));
+            let advice = if path.contains(ROOT) {
+                "delete some with a client whose jute.maxbuffer is large enough"
+            } else {
+                "use a pattern or a key that leaves them out, such as 'job*'"
+            };
+            let error = match cause.kind() {
+                ErrorKind::FileTooLarge => {
+                    Config.error(format!("{names} exceed rlock's limit of {} MiB; {advice}", LONGEST_FRAME >> 20))
+                }
+                ErrorKind::OutOfMemory => ProcessLimit.error(format!("{names} do not fit into memory (see ulimit -v)")),
+                _ => return self.failed(cause),
+            };
+            self.abandoned = self.connection.take();
+            error
+        })
     }
 
     /// Writes, rereads and watches a node without waiting for the replies. See [`Connection::post`].
@@ -361,7 +386,7 @@ impl ZkSession {
         let url = &self.url;
         let has_answered = self.is_standalone.is_some();
         match cause.kind() {
-            ErrorKind::InvalidData => {
+            ErrorKind::InvalidData | ErrorKind::FileTooLarge => {
                 let text = format!("{url}: {member} does not speak ZooKeeper's protocol; check host and port");
                 policy::transient_once_answered(Config.error(text), has_answered, Indeterminate)
             }

@@ -30,13 +30,13 @@ on_record_stores!(
 
 const DAY_MS: u64 = 86_400_000;
 
-fn open_keeping(url: &str, entries: usize) -> Box<dyn Backend> {
+pub(super) fn open_keeping(url: &str, entries: usize) -> Box<dyn Backend> {
     let options = Options { log: Retention { entries, ..Retention::default() }, ..Options::default() };
     Url::parse(url).unwrap().open(&options, &Cancel::new().unwrap())
 }
 
 /// Logs a run that has failed before its first request.
-fn log_failure(store: &mut dyn Backend, claim: u128) {
+pub(super) fn log_failure(store: &mut dyn Backend, claim: u128) {
     let note = LogEntry { id: Some(id(claim)), ..LogEntry::finished(ExitKind::Ok, 1) };
     store
         .apply(OpRequest::of_owner(&key("job"), &Op::Release { id: id(claim), ttl_ms: 0 }, Some(&note)), ample())
@@ -45,7 +45,7 @@ fn log_failure(store: &mut dyn Backend, claim: u128) {
 }
 
 /// A record of version 1.
-fn old_record(content: &str, expires_ms: u64) -> String {
+pub(super) fn old_record(content: &str, expires_ms: u64) -> String {
     let deflated = BASE64_STANDARD.encode(compress_to_vec(content.as_bytes(), 9));
     json!({"rlock": 1, "expires_ms": expires_ms, "deflated": deflated}).to_string()
 }

@@ -1,16 +1,19 @@
 //! One connection: frames, pipelined requests, and the watches that end with it.
 
 use std::collections::{BTreeSet, HashMap};
-use std::io::ErrorKind::{InvalidData, UnexpectedEof};
+use std::io::ErrorKind::{FileTooLarge, InvalidData, OutOfMemory, UnexpectedEof};
 use std::io::{self, Read as _, Write as _};
 
 use super::jute::{AUTH_FAILED, EVENT_XID, JuteReader, NEEDS_SASL, Packet, ResponseOrCode, SessionTicket};
 use crate::clock::BootInstant;
 use crate::net::stream::{Abort, Stream};
+use crate::store::policy::has_memory;
 
-/// The maximum frame size in bytes: 200,000 children of 80 bytes.
+/// The maximum frame size in bytes: 800,000 children of 80 bytes. ZooKeeper lists a node's children in one frame.
 /// A text protocol's reply, read as a length, exceeds it.
-const LONGEST_FRAME: usize = 16 << 20;
+pub(super) const LONGEST_FRAME: usize = 64 << 20;
+/// The bytes of memory that a listing takes for each byte of its frame, once it is decoded.
+const MEMORY_PER_BYTE: usize = 8;
 
 /// A connection to one ZooKeeper server. A read can be resumed after a timeout or a cancel.
 pub(crate) struct Connection {
@@ -130,7 +133,14 @@ impl Connection {
             if let Some((length, rest)) = self.unread.split_first_chunk() {
                 let length = u32::from_be_bytes(*length) as usize;
                 if length > LONGEST_FRAME {
-                    return Err(InvalidData.into());
+                    return Err(FileTooLarge.into());
+                }
+                if length > self.unread.capacity() {
+                    if !has_memory(length * MEMORY_PER_BYTE) {
+                        return Err(OutOfMemory.into());
+                    }
+                    self.unread.reserve(length);
+                    continue;
                 }
                 if let Some(frame) = rest.get(..length).map(<[u8]>::to_vec) {
                     self.unread.drain(..size_of::<u32>() + length);
