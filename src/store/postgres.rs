@@ -3,6 +3,7 @@
 //! An operation takes two requests. The first reads a snapshot of some of the key's rows, and the client applies the
 //! locking rule to it. The second writes the difference, provided that the rows it depends on have not changed. No
 //! transaction or session state is needed between them, so a frozen client blocks nobody, and poolers work.
+//! A waiter far back extends its place in the first request, and sends the second only if more has to change.
 
 mod acl;
 mod builds;
@@ -102,7 +103,7 @@ impl Locking for Postgres {
     }
 
     fn refresh_interval(&self, position: usize, next_expiry: Option<Duration>) -> Duration {
-        wait::rest(position, next_expiry)
+        self.rest(position, next_expiry)
     }
 
     fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {

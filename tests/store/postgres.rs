@@ -7,6 +7,7 @@ mod hardened;
 mod init;
 mod neighbours;
 mod pooler;
+mod queue;
 mod restore_rights;
 mod restore_steps;
 mod restores;

@@ -124,7 +124,7 @@ impl Client {
         ready(&[], &self.cancel, until).map(drop).map_err(|_| StoreError::cancelled())
     }
 
-    /// Runs read-only `statements` and returns their rows.
+    /// Runs `statements` that write nothing but a waiter's heartbeat, and returns their rows.
     pub(super) fn read(&mut self, statements: &str, deadline: BootInstant) -> StoreResult<Vec<Row>> {
         self.on_tables(statements, false, deadline).map_err(|error| self.tables.explain_timeout(error, deadline))
     }

@@ -22,6 +22,7 @@ pub(super) fn add(snapshot: &mut Snapshot, row: &Row) -> Option<()> {
     let value = row.bytes(5).ok()?;
     match row.text(0) {
         "clock" => snapshot.now_us = number,
+        "position" => snapshot.position = row.parse(2).ok(),
         "epoch" => snapshot.epoch = Some(number).filter(|began_ms| *began_ms <= snapshot.now_ms()),
         INDEX_ORIGIN => snapshot.origin.indexes = Some(number),
         CONSTRAINT_ORIGIN => snapshot.origin.constraints = Some(number),
@@ -73,7 +74,7 @@ impl Postgres {
         // An operation that ends a claim also reads the oldest rows of ended claims, to delete any that have expired.
         let with_ended = matches!(op, Some(Op::Release { .. } | Op::Finish { .. } | Op::Revoke { .. }));
         let statement = sql::snapshot(self.schema(), key, op.map(Op::id), waiter_limit, with_ended);
-        let rows = self.client.read(&statement, deadline)?;
+        let rows = self.client.read(&(self.heartbeat(key, op) + &statement), deadline)?;
         let mut snapshot = Snapshot::default();
         for row in rows {
             add(&mut snapshot, &row).ok_or_else(|| {

@@ -3,7 +3,7 @@
 //! | table | a row for |
 //! |---|---|
 //! | `rlock_format` | the version of this layout |
-//! | `rlock_keys` | each key, with its [`Header`]; every write to the key locks it |
+//! | `rlock_keys` | each key, with its [`Header`]; every commit to the key locks it |
 //! | `rlock_claims` | each holder, waiter and tombstone, with its [`Claim`] |
 //! | `rlock_records` | each record of the log and of `--once`, and the origin and age of the tables |
 //! | `rlock_epoch` | the time since which the server has lost nothing; a crash or promotion empties an unlogged table |
@@ -146,6 +146,8 @@ pub(super) struct Snapshot {
     pub(super) header: Header,
     pub(super) rows: Vec<ClaimRow>,
     pub(super) newer: Option<Foreign>,
+    /// The requesting claim's position in the whole queue, if the same request has stored its heartbeat.
+    pub(super) position: Option<usize>,
 }
 
 impl Snapshot {

@@ -91,10 +91,13 @@ impl Postgres {
             let woken = self.to_wake(key, op, &snapshot, &decision);
             let mut commit = sql::commit(self.schema(), key, &plan, op.id(), &woken, by_us);
             let pace = self.protect_lease(&mut commit, op, &decision.applied.result, snapshot.now_ms());
-            let rows = self.client.write(&commit, deadline)?;
-            if let [_, counted] = &rows[..] {
+            let counted = match snapshot.position {
+                Some(position) if plan.is_heartbeat_of(op.id()) => Some(position),
+                _ => self.client.write(&commit, deadline)?.get(1).map(|row| row.parse(0)).transpose()?,
+            };
+            if let Some(counted) = counted {
                 if let OpResult::Acquire(AcquireResult::Waiting { position, .. }) = &mut decision.applied.result {
-                    *position = counted.parse::<usize>(0)?.max(1);
+                    *position = counted.max(1);
                 }
                 self.remember((key, op), &snapshot, &plan, &decision.applied.result, sent);
                 self.losses = losses(&snapshot, op, &decision);
@@ -183,7 +186,7 @@ impl Postgres {
         sent: BootInstant,
     ) {
         let id = op.id();
-        let before = self.claims.remove(&(key.clone(), id));
+        let before = self.claims.remove(&(key.clone(), id)).and_then(|claim| claim.place);
         let put = plan.puts.iter().find(|put| put.id == id).map(|put| (put.version, &put.claim));
         let kept = snapshot.row(id).filter(|row| !plan.deletions.contains(&(id, row.version)));
         let Some((version, claim)) = put.or(kept.map(|row| (row.version, &row.claim))) else { return };
@@ -191,9 +194,9 @@ impl Postgres {
             return;
         }
         let known_lease = claim.holds.clone().map(|entry| KnownLease::of(entry, snapshot, sent));
-        let place = match result {
-            OpResult::Acquire(AcquireResult::Waiting { position, .. }) => {
-                Some(Place::after(before.and_then(|claim| claim.place), *position, sent))
+        let place = match (result, &claim.waits) {
+            (OpResult::Acquire(AcquireResult::Waiting { position, .. }), Some(waiter)) => {
+                Some(Place::after(before, *position, waiter.limit, (sent, BootInstant::now())))
             }
             _ => None,
         };

@@ -125,6 +125,12 @@ impl Plan {
             puts,
         }
     }
+
+    /// Whether the plan does no more than extend the place of the waiter `own`.
+    pub(super) fn is_heartbeat_of(&self, own: ClaimId) -> bool {
+        let stays = |put: &Put| put.id == own && put.arrival.is_some() && put.claim.waits.is_some();
+        self.header.is_none() && self.deletions.is_empty() && self.puts.iter().all(stays)
+    }
 }
 
 /// Compares `state` with `snapshot`, and returns the rows to write and the rows to delete.

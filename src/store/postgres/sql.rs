@@ -14,13 +14,17 @@ use super::first_seen::RECORD as FIRST_SEEN;
 use super::layout::{CONSTRAINT_ORIGIN, INDEX_ORIGIN, Schema};
 use super::plan::{Conditions, Plan, Put};
 use crate::claim::{ClaimId, MANY_TOMBSTONES};
+use crate::clock::ms;
 use crate::key::Key;
+use crate::timing;
 
 pub(super) const NOW_US: &str = "(extract(epoch FROM clock_timestamp()) * 1000000)::bigint";
 /// A `LIMIT` that no queue reaches.
 pub(super) const ALL: usize = i32::MAX as usize;
 const WAITS: &str = "role IN ('next', 'waiter')";
 const HOLDS: &str = "role = 'holder'";
+/// Lets a transaction end without waiting for the disk or a standby.
+const WITHOUT_SYNC: &str = "SET LOCAL synchronous_commit = off; ";
 /// The most unused keys that one clean-up deletes.
 const SWEPT: usize = 1000;
 
@@ -102,6 +106,22 @@ pub(super) fn snapshot(
     )
 }
 
+/// Returns SQL that extends the place of the waiter `own`, and yields its position as a row of a [`snapshot`].
+///
+/// It needs no lock on the key. Like any heartbeat it keeps the row's version, so no commit depends on it, and it finds
+/// no row once a commit has granted or ended the claim.
+pub(super) fn heartbeat(schema: &Schema, key: &Key, own: ClaimId) -> String {
+    let waiters = format!("key = {} AND {WAITS}", key_of(key));
+    format!(
+        "{WITHOUT_SYNC}UPDATE {schema}.rlock_claims own SET until_ms = later_ms, value = decode(replace( \
+           encode(value, 'escape'), '\"until_ms\":' || until_ms::text, '\"until_ms\":' || later_ms::text), 'escape') \
+         FROM (SELECT {NOW_US} / 1000 + {}) heartbeat (later_ms) WHERE {waiters} AND claim = '{own}' \
+         RETURNING 'position', '', (SELECT count(*) FROM {schema}.rlock_claims \
+           WHERE {waiters} AND (role, arrival) <= (own.role, own.arrival)); ",
+        ms(timing::HEARTBEAT)
+    )
+}
+
 /// Returns SQL that commits `plan` unless the server's time is past `by_us`.
 /// It yields a row on success, and then a row with the queue position of claim `own`.
 ///
@@ -142,7 +162,7 @@ pub(super) fn commit(schema: &Schema, key: &Key, plan: &Plan, own: ClaimId, woke
          WITH {} SELECT (SELECT count(pg_notify(name, '')) FROM unnest('{{{}}}'::text[]) name) FROM ok; \
          SELECT count(*) FROM {claims} AND {WAITS} \
            AND (role, arrival) <= (SELECT role, arrival FROM {claims} AND claim = '{own}')",
-        if plan.is_durable { "" } else { "SET LOCAL synchronous_commit = off; " },
+        if plan.is_durable { "" } else { WITHOUT_SYNC },
         list(parts),
         list(woken.iter().copied().map(channel)),
         kept = plan.kept_until_ms,

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::{Postgres, sql};
-use crate::claim::ClaimId;
+use crate::claim::{ClaimId, Limit, Op};
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::extended_wait;
@@ -32,17 +32,47 @@ const LEAST_TIMEOUT: Duration = Duration::from_millis(250);
 #[derive(Clone, Copy)]
 pub(super) struct Place {
     position: usize,
+    limit: Limit,
     since: BootInstant,
-    /// When the waiter will be halfway to the front, if the queue keeps its recent speed.
-    halfway_at: Option<BootInstant>,
+    /// For each of the last two refreshes, the time that the queue took to advance by one. `None` if it stood still.
+    paces: [Option<Duration>; 2],
+    /// How long the last refresh took, with its login.
+    took: Duration,
     seen_at: BootInstant,
 }
 
 impl Place {
-    pub(super) fn after(before: Option<Self>, position: usize, now: BootInstant) -> Self {
+    /// Returns the place after a request that was `sent` and is answered `now`.
+    pub(super) fn after(
+        before: Option<Self>,
+        position: usize,
+        limit: Limit,
+        (sent, now): (BootInstant, BootInstant),
+    ) -> Self {
         let since = before.filter(|before| before.position == position).map_or(now, |before| before.since);
         let pace = before.and_then(|it| now.since(it.seen_at).checked_div(count(it.position.saturating_sub(position))));
-        Self { position, since, halfway_at: pace.map(|pace| now + pace * count(position) / 2), seen_at: now }
+        let paces = [pace, before.and_then(|before| before.paces[0])];
+        Self { position, limit, since, paces, took: now.since(sent), seen_at: now }
+    }
+
+    /// Returns how long a waiter without a connection rests. While the queue moves, the usual [`rest`] changes:
+    ///
+    /// - It ends when the waiter is halfway to the front. The faster of the last two paces counts, since the slower may
+    ///   include a stall behind a waiter that rested too long, and would make this waiter cause the next stall.
+    /// - Slow refreshes lengthen it, so that a busy server has time for hand-overs. They add at most a second, which is
+    ///   well within the time to take up a grant, and none past `next_expiry`, at which a dead claim must be passed.
+    ///   They add nothing if the waiter can be granted the key together with the waiters ahead.
+    fn rest(self, next_expiry: Option<Duration>) -> Duration {
+        let usual = rest(self.position, next_expiry);
+        let Some(pace) = self.paces.into_iter().flatten().min() else { return usual };
+        let halfway = |each: Duration| each * count(self.position) / 2;
+        let longest = next_expiry.filter(|_| self.limit.is_exclusive()).unwrap_or_default();
+        let longest = longest.min(usual + timing::REFRESH).min(LONGEST_REST);
+        halfway(self.took).min(longest).max(usual).min(halfway(pace))
+    }
+
+    fn is_far(self) -> bool {
+        self.position > NEAR
     }
 
     fn poll_interval(self, now: BootInstant) -> Duration {
@@ -56,7 +86,7 @@ fn count(positions: usize) -> u32 {
 
 /// Returns how often a waiter refreshes its place in the queue. Far back, that exceeds the time in which a waiter must
 /// take up a grant, which is safe because the waiters ahead take nearly as long to wake.
-pub(super) fn rest(position: usize, next_expiry: Option<Duration>) -> Duration {
+fn rest(position: usize, next_expiry: Option<Duration>) -> Duration {
     if position <= NEAR {
         timing::rest(position, next_expiry)
     } else {
@@ -65,19 +95,23 @@ pub(super) fn rest(position: usize, next_expiry: Option<Duration>) -> Duration {
 }
 
 impl Postgres {
+    pub(super) fn rest(&self, position: usize, next_expiry: Option<Duration>) -> Duration {
+        self.offline_place().map_or_else(|| rest(position, next_expiry), |place| place.rest(next_expiry))
+    }
+
+    /// The place of a waiter that rests without a connection, since it is far back and its run has no other claim.
+    fn offline_place(&self) -> Option<Place> {
+        self.claims.values().next()?.place.filter(|place| place.is_far() && self.claims.len() == 1)
+    }
+
     pub(super) fn await_wake_up(
         &mut self,
         claims: &[(&Key, ClaimId)],
         until: BootInstant,
     ) -> StoreResult<Option<ClaimId>> {
-        if let [(key, id)] = claims
-            && self.claims.len() == 1
-            && let Some(place) = self.place(key, *id).filter(|place| place.position > NEAR)
-        {
+        if self.offline_place().is_some() {
             self.client.disconnect();
-            let early = place.halfway_at.filter(|at| *at < until);
-            self.client.sleep(early.unwrap_or(until))?;
-            return Ok(early.map(|_| *id));
+            return self.client.sleep(until).map(|()| None);
         }
         let ids: Vec<_> = claims.iter().map(|(_, id)| *id).collect();
         // Without tables there is no row to poll. Wake a claim periodically, so that it notices their return.
@@ -128,6 +162,17 @@ impl Postgres {
         }
     }
 
+    /// Returns the SQL with which a waiter far back refreshes its place while it reads its snapshot, or else nothing.
+    /// A commit would lock the key, so that a crowd's refreshes would delay each other and every hand-over.
+    pub(super) fn heartbeat(&self, key: &Key, op: Option<&Op>) -> String {
+        match op {
+            Some(Op::Acquire(request)) if self.place(key, request.id).is_some_and(Place::is_far) => {
+                sql::heartbeat(self.schema(), key, request.id)
+            }
+            _ => String::new(),
+        }
+    }
+
     fn place(&self, key: &Key, id: ClaimId) -> Option<Place> {
         self.claims.get(&(key.clone(), id))?.place
     }
@@ -147,5 +192,56 @@ impl Postgres {
             }
         }
         Ok(None)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::clock::ms;
+
+    const MS: fn(u64) -> Duration = Duration::from_millis;
+    const LEASE: Option<Duration> = Some(timing::DEFAULT_TTL);
+
+    /// Returns the place after refreshes that come a second apart, find these `positions`, and each take `took_ms`.
+    fn place(positions: &[usize], took_ms: u64) -> Place {
+        let refresh = |before, (position, second): (&usize, u64)| {
+            let sent = BootInstant::at(Duration::from_secs(second));
+            Some(Place::after(before, *position, Limit::EXCLUSIVE, (sent, sent + MS(took_ms))))
+        };
+        positions.iter().zip(0..).fold(None, refresh).unwrap()
+    }
+
+    #[test]
+    fn a_rest_ends_halfway_to_the_front_by_the_faster_of_the_last_two_paces() {
+        for positions in [&[200, 100][..], &[210, 110, 100], &[200, 100, 100], &[210, 200, 100]] {
+            assert_eq!([1, 900].map(|took_ms| ms(place(positions, took_ms).rest(LEASE))), [500; 2], "{positions:?}");
+        }
+        assert_eq!(place(&[240, 140, 120, 100], 1).rest(LEASE), MS(2500));
+    }
+
+    #[test]
+    fn a_waiter_that_does_not_advance_takes_the_usual_rest() {
+        for positions in [&[100][..], &[99, 100], &[200, 100, 100, 100]] {
+            assert_eq!(place(positions, 900).rest(LEASE), MS(3000), "{positions:?}");
+        }
+    }
+
+    #[test]
+    fn slow_refreshes_lengthen_the_rest_of_an_exclusive_waiter_until_a_lease_expires() {
+        let rests = [10, 70, 900].map(|took_ms| ms(place(&[101, 100], took_ms).rest(LEASE)));
+        assert_eq!(rests, [3000, 3500, 4000]);
+        let slow = place(&[101, 100], 900);
+        assert_eq!([Some(MS(3200)), Some(MS(1)), None].map(|expiry| ms(slow.rest(expiry))), [3200, 3000, 3000]);
+        assert_eq!([Limit::SHARED, Limit::of(2)].map(|limit| ms(Place { limit, ..slow }.rest(LEASE))), [3000; 2]);
+    }
+
+    #[test]
+    fn every_rest_leaves_time_to_log_in_before_the_place_or_a_grant_in_a_fast_queue_expires() {
+        for position in NEAR + 1..2000 {
+            let rest = place(&[position + 1, position], 30_000).rest(LEASE);
+            assert!(rest + timing::LONGEST_WAITERS_TRY < timing::HEARTBEAT, "{position}");
+            assert!(rest + timing::REFRESH <= PER_POSITION * count(position) + timing::WINDOW, "{position}");
+        }
     }
 }

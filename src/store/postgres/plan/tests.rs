@@ -72,6 +72,15 @@ pub(in crate::store::postgres) fn commit(
     true
 }
 
+/// Does what `sql::heartbeat` does if `op` is the refresh of a waiter, and returns whether it is.
+pub(in crate::store::postgres) fn heartbeat(tables: &mut Snapshot, op: &Op) -> bool {
+    let until_ms = tables.now_ms() + ms(timing::HEARTBEAT);
+    let own = tables.rows.iter_mut().find(|row| row.id == op.id() && matches!(op, Op::Acquire(_)));
+    let Some(waiter) = own.and_then(|row| row.claim.waits.as_mut()) else { return false };
+    waiter.until_ms = until_ms;
+    true
+}
+
 fn steps() -> impl Strategy<Value = Vec<(u8, u8, u64, usize)>> {
     proptest::collection::vec((0..14_u8, 0..24_u8, 1..900_u64, 0..4_usize), 120)
 }
@@ -92,6 +101,21 @@ proptest! {
             prop_assert!(commit(&mut tables, plan));
             prop_assert_eq!(&State { tombstones: whole.tombstones.clone(), ..tables.state() }, &whole);
             prop_assert_eq!(&tables.header.memory, &memory);
+        }
+    }
+
+    #[test]
+    fn a_heartbeat_saves_the_commit_exactly_if_that_would_change_nothing(steps in steps()) {
+        let mut tables = Snapshot { epoch: Some(0), ..Snapshot::default() };
+        for ((kind, claim, passed_ms, _), version) in steps.into_iter().zip(1..) {
+            tables.now_us += passed_ms * 1000;
+            let op = op(kind, claim);
+            let is_refresh = heartbeat(&mut tables, &op);
+            let before = (tables.state(), tables.header.clone());
+            let plan = plan(&tables, &op, version);
+            let is_heartbeat = plan.is_heartbeat_of(op.id());
+            prop_assert!(commit(&mut tables, plan));
+            prop_assert!(!is_refresh || is_heartbeat == (before == (tables.state(), tables.header.clone())));
         }
     }
 
