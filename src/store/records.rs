@@ -123,6 +123,7 @@ pub(crate) trait RecordStore: Locking {
     fn list_records(&mut self, start: &RecordName, deadline: BootInstant) -> StoreResult<Vec<String>>;
 
     /// Lists a page of the names that sort after `after` within its folder, and returns whether more follow.
+    /// The names within a page may be in any order.
     fn list_after(&mut self, after: &RecordName, deadline: BootInstant) -> StoreResult<(Vec<String>, bool)> {
         let mut leaves = self.list_records(&after.sibling(String::new()), deadline)?;
         leaves.retain(|leaf| *leaf > after.leaf);

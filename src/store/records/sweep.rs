@@ -4,7 +4,9 @@
 //! Each sweep resumes where the last sweep stopped, so it takes no longer in a store with many records.
 //! Together with compaction it usually takes milliseconds, and 5 seconds at most.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap};
+use std::iter;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -67,8 +69,12 @@ impl Sweep<'_> {
         let leaf = self.progress.0.get(folder).cloned().unwrap_or_default();
         let after = RecordName { folder: folder.into(), leaf };
         let (leaves, has_more) = self.store.list_after(&after, self.deadline)?;
+        // Sort only the names that are visited: sorting a very large folder could use up the time.
+        let mut leaves: BinaryHeap<_> = leaves.into_iter().map(Reverse).collect();
+        let at_once = if folder == LOG { 1 } else { MOST_AT_ONCE };
         let mut stop_at = BootInstant::now() + IDLE_TIMEOUT;
-        for chunk in leaves.chunks(if folder == LOG { 1 } else { MOST_AT_ONCE }) {
+        while !leaves.is_empty() {
+            let chunk: Vec<_> = iter::from_fn(|| Some(leaves.pop()?.0)).take(at_once).collect();
             if BootInstant::now() >= stop_at.min(self.deadline) {
                 return Ok(());
             }

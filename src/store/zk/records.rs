@@ -40,6 +40,14 @@ impl Zk {
         )))
     }
 
+    /// Lists the whole folder of `name`, in any order.
+    fn list_folder(&mut self, name: &RecordName, deadline: BootInstant) -> StoreResult<Vec<String>> {
+        let path = &self.folder_path(name);
+        self.session.connect(deadline)?;
+        let [_, response] = self.session.call([Packet::Sync, Packet::GetChildren { path, watch: false }], deadline)?;
+        Ok(self.found_record(response, path)?.unwrap_or_default().children)
+    }
+
     /// Creates the folder of a new record if it is missing. Returns the record's ACL, or the code of a refusal.
     fn prepare_folder(&mut self, name: &RecordName, deadline: BootInstant) -> StoreResult<Result<Vec<AclEntry>, i32>> {
         let path = self.record_path(name);
@@ -139,13 +147,16 @@ impl RecordStore for Zk {
     }
 
     fn list_records(&mut self, start: &RecordName, deadline: BootInstant) -> StoreResult<Vec<String>> {
-        let path = &self.folder_path(start);
-        self.session.connect(deadline)?;
-        let [_, response] = self.session.call([Packet::Sync, Packet::GetChildren { path, watch: false }], deadline)?;
-        let mut leaves = self.found_record(response, path)?.unwrap_or_default().children;
+        let mut leaves = self.list_folder(start, deadline)?;
         leaves.retain(|leaf| leaf.starts_with(&start.leaf));
         leaves.sort_unstable();
         Ok(leaves)
+    }
+
+    fn list_after(&mut self, after: &RecordName, deadline: BootInstant) -> StoreResult<(Vec<String>, bool)> {
+        let mut leaves = self.list_folder(after, deadline)?;
+        leaves.retain(|leaf| *leaf > after.leaf);
+        Ok((leaves, false))
     }
 
     /// Checks write permission. Writing to a missing node checks no ACL, so a missing record gets a dry-run create.
