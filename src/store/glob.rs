@@ -1,8 +1,13 @@
 //! The glob patterns of `list`, the same for every store.
 
+mod set;
+
+pub(crate) use self::set::GlobSet;
+
 /// Whether a search for `pattern` reports `key`. Without a pattern it reports every key.
 pub(crate) fn selects(pattern: Option<&str>, key: &str) -> bool {
-    pattern.is_none_or(|pattern| matches(pattern.as_bytes(), key.as_bytes()))
+    // Comparing the prefix is far quicker, which counts when many names are tried on many keys.
+    key.starts_with(literal_prefix(pattern)) && pattern.is_none_or(|glob| matches(glob.as_bytes(), key.as_bytes()))
 }
 
 /// Whether `name` contains a glob wildcard.

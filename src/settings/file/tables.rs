@@ -1,17 +1,19 @@
-//! The `[keys."NAME"]` tables, indexed by prefix so that looking up a key does not scan them all.
+//! The `[keys."NAME"]` tables, indexed so that looking up a key does not scan them all.
 
 use std::collections::HashMap;
 
 use super::section::Section;
 use crate::key::Key;
-use crate::store::glob;
+use crate::store::glob::{self, GlobSet};
 
 #[derive(Default)]
 pub(super) struct Tables {
     /// The tables, sorted by name length and then by file order. Later globs override earlier globs.
-    tables: Vec<(Key, Section)>,
-    /// Indices into `tables`, keyed by the part of the name before the first wildcard.
-    by_prefix: HashMap<String, Vec<usize>>,
+    sorted: Vec<(Key, Section)>,
+    /// Indices into `sorted`. Two tables have one name if the store spells their keys alike.
+    by_name: HashMap<Key, Vec<usize>>,
+    /// The names that can match another key than themselves, each with its index into `sorted`.
+    globs: GlobSet,
 }
 
 impl Tables {
@@ -22,38 +24,36 @@ impl Tables {
     }
 
     fn indexed(tables: Vec<(Key, Section)>) -> Self {
-        let mut by_prefix = HashMap::<_, Vec<_>>::new();
+        let mut by_name = HashMap::<_, Vec<_>>::new();
+        let mut globs = GlobSet::default();
         for (at, (name, _)) in tables.iter().enumerate() {
-            by_prefix.entry(glob::literal_prefix(Some(name.as_str())).to_owned()).or_default().push(at);
+            by_name.entry(name.clone()).or_default().push(at);
+            if glob::literal_prefix(Some(name.as_str())) != name.as_str() {
+                globs.insert(name.as_str(), at);
+            }
         }
-        Self { tables, by_prefix }
+        Self { sorted: tables, by_name, globs }
     }
 
     pub(super) fn respelled(self, canonical: impl Fn(&Key) -> Option<Key>) -> Self {
-        Self::indexed(self.tables.into_iter().map(|(name, table)| (canonical(&name).unwrap_or(name), table)).collect())
+        Self::indexed(self.sorted.into_iter().map(|(name, table)| (canonical(&name).unwrap_or(name), table)).collect())
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = (&Key, &Section)> {
-        self.tables.iter().map(|(name, table)| (name, table))
+        self.sorted.iter().map(|(name, table)| (name, table))
     }
 
     /// Returns the tables whose globs match `key`, followed by the key's own table.
     pub(super) fn for_key(&self, key: &Key) -> Vec<&Section> {
-        self.positions(key).into_iter().map(|at| &self.tables[at].1).collect()
+        let mut found = self.globs.matching(key.as_str());
+        found.retain(|at| self.sorted[*at].0 != *key);
+        found.sort_unstable();
+        found.extend(self.by_name.get(key).into_iter().flatten());
+        found.into_iter().map(|at| &self.sorted[at].1).collect()
     }
 
     pub(super) fn has_own(&self, key: &Key) -> bool {
-        self.positions(key).last().is_some_and(|at| self.tables[*at].0 == *key)
-    }
-
-    fn positions(&self, key: &Key) -> Vec<usize> {
-        let text = key.as_str();
-        let prefixes = (0..=text.len()).filter_map(|end| text.get(..end));
-        let mut found: Vec<_> = prefixes.filter_map(|prefix| self.by_prefix.get(prefix)).flatten().copied().collect();
-        let is_own = |at: usize| self.tables[at].0 == *key;
-        found.retain(|at| is_own(*at) || glob::selects(Some(self.tables[*at].0.as_str()), text));
-        found.sort_unstable_by_key(|at| (is_own(*at), *at));
-        found
+        self.by_name.contains_key(key)
     }
 }
 
