@@ -8,7 +8,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use kit::{Cluster, ConsulPrefix, Directory, Etcd, PgServer, Quorum, Redis, Server, TestStore, ZooKeeper};
+use kit::{Cluster, ConsulPrefix, Directory, Etcd, PgServer, Quorum, Redis, TestStore, ZooKeeper};
 use serde_json::{Value, json};
 
 /// The key of the job that is copied.
@@ -43,7 +43,7 @@ impl Copies for Redis {
 
 impl Copies for Cluster {
     fn copy_job(&self, keys: &[String]) {
-        copy_on_redis(&mut Vec::from_iter(self.servers()[..3].iter().map(Server::connect)), keys);
+        copy_on_redis(&mut [0, 1, 2].map(|master| self.servers()[master].connect()), keys);
     }
 }
 

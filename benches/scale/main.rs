@@ -75,9 +75,9 @@ fn main() {
     let options = Options::parse();
     let binary = options.binary.clone().unwrap_or_else(kit::binary).canonicalize().expect("the binary exists");
     let works = chosen_works(&options);
-    let sizes: Vec<_> = options.sizes.iter().map(ToString::to_string).collect();
+    let counts: Vec<_> = options.sizes.iter().map(ToString::to_string).collect();
     for store in if options.stores.is_empty() { Store::value_variants() } else { &options.stores } {
-        println!("\n{}, with {} jobs:\n", store.to_possible_value().unwrap().get_name(), sizes.join(" → "));
+        println!("\n{}, with {} jobs:\n", store.to_possible_value().unwrap().get_name(), counts.join(" → "));
         println!("| work | round trips | kB | processor time, ms | peak memory, MB | time, ms | exit code |");
         println!("|---|---|---|---|---|---|---|");
         let sites: Vec<_> = options.sizes.iter().map(|jobs| Site::filled(*store, &binary, jobs.get())).collect();
@@ -90,8 +90,8 @@ fn main() {
 
 fn chosen_works(options: &Options) -> Vec<Work<'_>> {
     for start in &options.works {
-        let names = WORKS.iter().map(|work| work.name);
-        assert!(names.clone().any(|name| name.starts_with(start)), "the works are {:?}", Vec::from_iter(names));
+        let names: Vec<_> = WORKS.iter().map(|work| work.name).collect();
+        assert!(names.iter().any(|name| name.starts_with(start)), "the works are {names:?}");
     }
     let wants_all = options.works.is_empty() && options.line.is_empty();
     let is_chosen = |work: &&Work| wants_all || options.works.iter().any(|start| work.name.starts_with(start));

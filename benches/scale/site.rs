@@ -55,7 +55,7 @@ impl Site {
             runs += 1;
             last_compaction = id.is_multiple_of(COMPACTS_EVERY).then_some(runs).or(last_compaction);
         }
-        site.store.copy_job(&Vec::from_iter((1..jobs).map(|job| format!("job-{job}"))));
+        site.store.copy_job(&(1..jobs).map(|job| format!("job-{job}")).collect::<Vec<_>>());
         site
     }
 
