@@ -15,6 +15,9 @@ mod stuck;
 
 use serde::Serialize;
 
+use std::cell::OnceCell;
+use std::collections::HashMap;
+
 pub(crate) use self::by_hand::Caveat;
 pub(crate) use self::deadlines::Deadline;
 pub(crate) use self::failures::Failure;
@@ -22,6 +25,7 @@ pub(crate) use self::named::NamedJob;
 pub(crate) use self::periods::{OnceId, attempts_left};
 pub(crate) use self::remedies::Remedy;
 pub(crate) use self::stuck::MOST_KEPT_OPEN_MS;
+use crate::claim::ClaimId;
 use crate::claim::metadata::{self, OwnerMembers};
 use crate::exit::Error;
 use crate::history::jobs::{Job, JobSchedule, Jobs, MOST_JOBS};
@@ -71,12 +75,12 @@ impl JobState {
 /// A problem with a job that needs an operator's attention.
 pub(crate) enum Problem<'a> {
     Misconfigured(&'a Error),
-    Failing(Failure),
+    Failing(&'a Failure),
     /// A run has held the key too long. Contains its grant, and for how many milliseconds it may hold.
     Stuck(&'a LogEntry, u64),
     /// A run has waited too long for background work. Contains its grant, and the text that names the process.
     KeptOpen(&'a LogEntry, &'a str),
-    Overdue(Deadline),
+    Overdue(&'a Deadline),
     /// The last success is dated this many milliseconds in the future, which would hide an overdue job.
     DatedAhead(u64),
     Missing,
@@ -112,6 +116,16 @@ pub(crate) struct Health<'a> {
     jobs: Jobs,
     /// The names and schedules of the jobs that are running now.
     running: Vec<JobSchedule>,
+    known: Known,
+}
+
+/// The results that are worked out only once. Each covers all jobs of the key, and the advice on each job asks for it.
+#[derive(Default)]
+struct Known {
+    failures: OnceCell<Vec<Failure>>,
+    deadlines: OnceCell<Vec<Deadline>>,
+    /// The job whose record lists each failed run.
+    jobs_of_failures: OnceCell<HashMap<Option<ClaimId>, JobSchedule>>,
 }
 
 impl<'a> Health<'a> {
@@ -142,7 +156,19 @@ impl<'a> Health<'a> {
         let frozen_until_ms = present.map(|(_, until_ms)| until_ms);
 
         let has_waiters = false;
-        Self { log, configured, runs: grants, acquired, is_held, has_waiters, freezes, frozen_until_ms, jobs, running }
+        Self {
+            log,
+            configured,
+            runs: grants,
+            acquired,
+            is_held,
+            has_waiters,
+            freezes,
+            frozen_until_ms,
+            jobs,
+            running,
+            known: Known::default(),
+        }
     }
 
     pub(crate) fn with_waiters(self, has_waiters: bool) -> Self {
@@ -173,7 +199,7 @@ impl<'a> Health<'a> {
     /// Returns the key's problems, worst first.
     pub(crate) fn problems(&self) -> Vec<Problem<'_>> {
         let History { totals, now_ms, .. } = self.log;
-        let mut problems: Vec<_> = self.failures().into_iter().map(Problem::Failing).collect();
+        let mut problems: Vec<_> = self.failures().iter().map(Problem::Failing).collect();
         problems.extend(self.stuck());
         let deadlines = self.deadlines();
         let ahead_ms = totals.last_success_ms.unwrap_or(0).saturating_sub(*now_ms);
@@ -182,7 +208,7 @@ impl<'a> Health<'a> {
         } else if !deadlines.is_empty() && ahead_ms > MOST_AHEAD_MS {
             problems.push(Problem::DatedAhead(ahead_ms));
         } else {
-            problems.extend(deadlines.into_iter().filter(|it| *now_ms > it.overdue_at_ms).map(Problem::Overdue));
+            problems.extend(deadlines.iter().filter(|it| *now_ms > it.overdue_at_ms).map(Problem::Overdue));
         }
         let is_retired = problems.is_empty() && self.activity() == JobState::Retired;
         let refusal = if is_retired { None } else { self.refusal() };

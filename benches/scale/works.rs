@@ -29,6 +29,8 @@ const FREEZE: &str = "rlock freeze '*' --for 1h";
 const UNFREEZE: &str = "rlock unfreeze '*'";
 /// Writes a config file with twice as many tables as there are jobs. Every name begins with a star.
 const TABLES: &str = r#"printf '[keys."*-%d"]\nexpect = "1h"\n' $(seq $((2 * N))) >tables"#;
+/// Lets 3 named jobs fail on one key for every 100 jobs of the store. A key keeps 32 at most.
+const FAILURES: &str = "for n in $(seq $((N * 3 / 100))); do rlock run -k job-4 --name n$n --once-per day false; done";
 /// Presses TAB after `rlock inspect job-`, and exits 2 unless every job is offered.
 const TAB: &str = ". ./completions; COMP_WORDS=(rlock inspect job-) COMP_CWORD=2 COMP_LINE='rlock inspect job-'
     COMP_POINT=${#COMP_LINE}; _rlock_words rlock 2>/dev/null; ((${#COMPREPLY[@]} >= N)) || exit 2";
@@ -70,5 +72,6 @@ pub(crate) const WORKS: &[Work<'_>] = &[
     Work::new("freeze", FREEZE).between("", UNFREEZE),
     Work::new("list-frozen", "rlock list").between(FREEZE, UNFREEZE),
     Work::new("unfreeze", UNFREEZE).between(FREEZE, ""),
+    Work::new("status-failing-on-one-key", "rlock status job-4").between(FAILURES, ""),
     Work::new("retire-50-names", "rlock retire job-{0..49}"),
 ];

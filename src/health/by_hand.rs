@@ -49,7 +49,7 @@ impl Health<'_> {
 
     /// Whether the success of `run` would do a past period that the job still owes.
     fn is_made_up_by(&self, line: &JobSchedule, run: &OwnerMembers) -> bool {
-        let missed = self.deadlines().into_iter().filter(|it| it.job() == *line).find_map(|it| self.missed_id(&it));
+        let missed = self.deadlines().iter().filter(|it| it.job() == *line).find_map(|it| self.missed_id(it));
         missed.or_else(|| self.backfill(&self.open_id(line)?)).is_some_and(|past| past.is_marked_by(run))
     }
 
@@ -57,7 +57,7 @@ impl Health<'_> {
         if job.failure().is_some() {
             return Some(JobState::Failing);
         }
-        let deadline = self.deadlines().into_iter().find(|it| it.line.as_ref() == Some(line))?;
+        let deadline = self.deadlines().iter().find(|it| it.line.as_ref() == Some(line))?;
         (self.log.now_ms > deadline.overdue_at_ms).then_some(JobState::Overdue)
     }
 }

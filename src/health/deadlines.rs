@@ -46,11 +46,14 @@ impl Deadline {
 
 impl Health<'_> {
     /// The deadlines of all jobs, earliest first. Falls back to the config file if no run has stated an expectation.
-    pub(crate) fn deadlines(&self) -> Vec<Deadline> {
-        let usual = self.deadlines_if(&|job| self.log.totals.excused_ms(job));
-        let mut all: Vec<_> = usual.into_iter().map(|deadline| self.or_missed(self.after_freezes(deadline))).collect();
-        all.sort_by_cached_key(|deadline| deadline.overdue_at_ms);
-        all
+    pub(crate) fn deadlines(&self) -> &[Deadline] {
+        self.known.deadlines.get_or_init(|| {
+            let usual = self.deadlines_if(&|job| self.log.totals.excused_ms(job));
+            let mut all: Vec<_> =
+                usual.into_iter().map(|deadline| self.or_missed(self.after_freezes(deadline))).collect();
+            all.sort_by_cached_key(|deadline| deadline.overdue_at_ms);
+            all
+        })
     }
 
     /// The deadlines without freezes, if each job owed no success up to its `excused_ms`.

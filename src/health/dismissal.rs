@@ -29,8 +29,8 @@ impl Health<'_> {
     }
 
     fn excuses(&self, target: &RetireTarget) -> BTreeMap<String, u64> {
-        let selected = self.deadlines().into_iter().filter(|deadline| target.selects(&deadline.job()));
-        selected.filter_map(|deadline| Some((deadline.job().label(), self.excuse(&deadline)?))).collect()
+        let selected = self.deadlines().iter().filter(|deadline| target.selects(&deadline.job()));
+        selected.filter_map(|deadline| Some((deadline.job().label(), self.excuse(deadline)?))).collect()
     }
 
     /// The time up to which a job that is failing or overdue must be excused, so that only a further missed run makes

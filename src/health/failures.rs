@@ -1,14 +1,14 @@
 //! Decides which failures on a key need an operator's attention.
 
 use std::cmp::Reverse;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use super::Health;
 use crate::history::jobs::{Job, JobSchedule};
 use crate::history::{LogEntry, OUTLASTS_MS};
 
 pub(crate) struct Failure {
-    pub(crate) run: Box<LogEntry>,
+    pub(crate) run: LogEntry,
     pub(crate) line: JobSchedule,
     /// Whether the failure is specific to its host: the job has since succeeded on another host.
     pub(crate) is_of_host: bool,
@@ -16,7 +16,11 @@ pub(crate) struct Failure {
 
 impl Health<'_> {
     /// The unresolved failures and the repeated failures of single hosts, latest first.
-    pub(crate) fn failures(&self) -> Vec<Failure> {
+    pub(crate) fn failures(&self) -> &[Failure] {
+        self.known.failures.get_or_init(|| self.find_failures())
+    }
+
+    fn find_failures(&self) -> Vec<Failure> {
         let of_jobs = self.jobs().filter_map(|(_, job)| job.failure());
         let unresolved = self.log.open_failures().into_iter().rev().chain(of_jobs).map(|run| (run, false));
         let repeated = self.jobs().flat_map(|(_, job)| self.failed_hosts(job)).filter(|(_, is_repeated)| *is_repeated);
@@ -27,7 +31,7 @@ impl Health<'_> {
             let has_handed_over = run.was_told_to_stop() && self.runs.iter().any(|it| it.line().name() == line.name());
             let is_new = seen.insert(run.id);
             if is_new && !has_handed_over && !self.has_only_met_freezes(&run, &line) {
-                all.push(Failure { run: Box::new(run), line, is_of_host });
+                all.push(Failure { run, line, is_of_host });
             }
         }
         all.sort_by_cached_key(|failure| Reverse(failure.run.at_ms));
@@ -36,7 +40,7 @@ impl Health<'_> {
 
     /// The latest failure of a job that has not succeeded since.
     pub(super) fn failure_of(&self, line: &JobSchedule) -> Option<LogEntry> {
-        self.failures().into_iter().find(|it| !it.is_of_host && it.line.matches(line)).map(|it| *it.run)
+        self.failures().iter().find(|it| !it.is_of_host && it.line.matches(line)).map(|it| it.run.clone())
     }
 
     /// The job's latest one-off failure on a host, after which only other hosts have succeeded.
@@ -60,8 +64,16 @@ impl Health<'_> {
 
     /// The name and schedule of the job whose record lists `failure`, or else those in the failed run's own metadata.
     pub(super) fn line_of(&self, failure: &LogEntry) -> JobSchedule {
-        let keeper = self.jobs().find(|(_, job)| job.failures().any(|kept| kept.id == failure.id));
-        keeper.map_or_else(|| failure.line(), |(line, _)| line)
+        let jobs = self.known.jobs_of_failures.get_or_init(|| {
+            let mut jobs = HashMap::new();
+            for (line, job) in self.jobs() {
+                for run in job.failures() {
+                    jobs.entry(run.id).or_insert_with(|| line.clone());
+                }
+            }
+            jobs
+        });
+        jobs.get(&failure.id).map_or_else(|| failure.line(), JobSchedule::clone)
     }
 
     fn failed_hosts(&self, job: &Job) -> impl Iterator<Item = (LogEntry, bool)> {

@@ -103,13 +103,13 @@ impl Health<'_> {
 
     /// The deadlines of the jobs that still owe a period of a day or longer after the last freeze: it has postponed
     /// them, or turned their run away.
-    pub(crate) fn owed(&self) -> Vec<Deadline> {
+    pub(crate) fn owed(&self) -> Vec<&Deadline> {
         let Some(freeze @ [_, until_ms]) = self.freezes.iter().last() else { return Vec::new() };
-        let is_owed = |deadline: &Deadline| {
+        let is_owed = |deadline: &&Deadline| {
             let is_open = deadline.next_ms.map_or(deadline.every_ms >= OWED_MS, |next_ms| next_ms < until_ms);
             is_open && (deadline.is_postponed || self.has_held_up(&deadline.job(), freeze))
         };
-        self.deadlines().into_iter().filter(is_owed).collect()
+        self.deadlines().iter().filter(is_owed).collect()
     }
 
     /// The IDs of `--once-per` that the job of an owed `deadline` lacks, oldest first and up to the present period.
@@ -163,8 +163,8 @@ mod tests {
                 log.totals.add(LogEntry { at_ms, id, metadata: r#""pid":1,"cmd":"a""#.into(), ..entry }, false);
             }
             let configured = Configured::default();
-            let failures = Health::new(&log, Vec::new(), false, &configured).failures();
-            assert_eq!(!failures.is_empty(), is_failing, "{code_before} {timeout_ms}");
+            let health = Health::new(&log, Vec::new(), false, &configured);
+            assert_eq!(!health.failures().is_empty(), is_failing, "{code_before} {timeout_ms}");
         }
     }
 }

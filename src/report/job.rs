@@ -154,7 +154,7 @@ impl JobView {
             notes,
             gauges,
         };
-        Self { jobs: rows::views(&whole, &health.by_name(&problems, &deadlines), &adviser, &still_due, lock), ..whole }
+        Self { jobs: rows::views(&whole, &health.by_name(&problems, deadlines), &adviser, &still_due, lock), ..whole }
     }
 
     /// Builds the view of a `pattern` that matches no job.

@@ -288,11 +288,11 @@ impl CheckView {
     fn add_context(&mut self, health: &Health<'_>, log: &History, is_shared: bool) {
         let name = self.name.as_deref();
         let is_meant = |failure: &Failure| name.is_none_or(|name| failure.line.given_name() == Some(name));
-        let failure = health.failures().into_iter().filter(|failure| !failure.is_of_host).find(is_meant);
+        let failure = health.failures().iter().find(|failure| !failure.is_of_host && is_meant(failure));
         let ignores_readers = name.is_none() && !is_shared && log.totals.reader_success_ms > log.totals.last_success_ms;
         if let Some(failure) = failure {
             self.last_failure_age_ms = Some(log.now_ms.saturating_sub(failure.run.at_ms));
-            self.add(ExitKind::Ok, &format!("last failure {}", job::failure_with_age(&failure, log)));
+            self.add(ExitKind::Ok, &format!("last failure {}", job::failure_with_age(failure, log)));
         }
         if self.status == CheckStatus::Warning && ignores_readers {
             self.add(ExitKind::Ok, "shared runs have succeeded since, but count only with --shared");

@@ -83,7 +83,7 @@ fn retire_one(
 fn troubled(health: &Health<'_>) -> Vec<JobSchedule> {
     let separate = health.problems().into_iter().filter(|problem| !health.is_implied(problem));
     let job = |problem| match problem {
-        Problem::Failing(failure) => Some(failure.line),
+        Problem::Failing(failure) => Some(failure.line.clone()),
         Problem::Overdue(deadline) => Some(deadline.job()),
         _ => None,
     };
@@ -109,7 +109,7 @@ fn not_found(health: &Health<'_>, target: &RetireTarget) -> String {
     } else if target.dismiss {
         return "it is neither failing nor overdue".into();
     } else {
-        let mut failures = health.failures();
+        let mut failures = Vec::from_iter(health.failures());
         failures.retain(|it| target.job.is_none() || it.run.id.is_some_and(|id| of_job.failures.contains(&id)));
         ("failure", "--host", failures.iter().filter_map(|it| host_of(&it.run)).collect::<BTreeSet<_>>())
     };

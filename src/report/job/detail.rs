@@ -101,8 +101,8 @@ pub(super) fn remarks(
         ];
         remarks.extend(texts.iter().flatten().map(|text| named(&line, text)));
     }
-    let failures = health.failures().into_iter().filter(|failure| is_meant(&failure.line));
-    if let Some((end_ms, program)) = failures.filter_map(|it| health.end_of(&it).zip(it.run.program())).max() {
+    let failures = health.failures().iter().filter(|failure| is_meant(&failure.line));
+    if let Some((end_ms, program)) = failures.filter_map(|it| health.end_of(it).zip(it.run.program())).max() {
         let (program, end) = (shown(&program, MOST_SHOWN), minute(end_ms));
         remarks.push(format!("another program has succeeded since, so the failure of {program} ends at {end}"));
     } else if matches!(state, JobState::Failing | JobState::Overdue) && health.has_stray_success() {
