@@ -127,7 +127,8 @@ mod tests {
         ) {
             let mut found = set_of(&globs).matching(&text);
             found.sort_unstable();
-            prop_assert_eq!(found, Vec::from_iter((0..globs.len()).filter(|at| selects(Some(&globs[*at]), &text))));
+            let alone: Vec<_> = (0..globs.len()).filter(|at| selects(Some(&globs[*at]), &text)).collect();
+            prop_assert_eq!(found, alone);
         }
     }
 
@@ -135,7 +136,7 @@ mod tests {
     fn a_search_takes_no_more_steps_among_ten_times_the_globs() {
         for shape in ["*:N:x", "*N*", "job:*:N:*", "?ob:db:N:?", "[a-z]*:N:[^y]", "**b*N*x", r"\job*N*"] {
             let steps = |count: usize| {
-                let set = set_of(&Vec::from_iter((0..count).map(|it| shape.replace('N', &format!("{it:04}")))));
+                let set = set_of(&(0..count).map(|it| shape.replace('N', &format!("{it:04}"))).collect::<Vec<_>>());
                 let mut reached = set.start();
                 let mut steps = 0;
                 for character in "job:db:0123:x".chars() {
