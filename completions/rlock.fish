@@ -606,9 +606,7 @@ function __rlock_keys
             set -a store $option $words[(math $at + 1)]
         end
     end
-    for subcommand in list stats
-        timeout --foreground 2 rlock --store-timeout 1s $store $subcommand --json 2>/dev/null; or break
-    end | sed -En 's/^[{]"v":1,"key":"(([^"\]|[\]["\])*)".*/\1/; t key; d; :key; s/[\](["\])/\1/g; p'
+    env _RLOCK_COMPLETE_KEYS=1 timeout --foreground 2 rlock --store-timeout 1s $store list 2>/dev/null
 end
 
 complete -c rlock -n "__fish_rlock_using_subcommand inspect ttl history check retire force-release freeze unfreeze list status stats metrics export" -f -a "(__rlock_keys)"

@@ -476,6 +476,11 @@ pub struct History {
 }
 
 impl History {
+    /// Whether the key has a log. A store reads a missing log as an empty one.
+    pub(crate) fn exists(&self) -> bool {
+        !self.entries.is_empty() || self.totals.count() > 0 || self.totals.kept_ms.is_some()
+    }
+
     /// How many of the runs that the store has counted for the key have been trimmed from its log.
     pub fn cut_off(&self) -> u64 {
         let kept = self.entries.iter().filter(|entry| entry.result.is_some()).count();

@@ -137,6 +137,7 @@ fn dispatch(cli: &Cli) -> anyhow::Result<Exit> {
         Task::Unfreeze(patterns) => subcommand::unfreeze::unfreeze(&settings, &patterns),
         Task::Inspect { keys, watch: false } => subcommand::inspect::inspect(&settings, &keys),
         Task::Inspect { keys, watch: true } => subcommand::watch::inspect(&settings, keys),
+        Task::List(_) if subcommand::completions::asks_for_keys() => subcommand::completions::keys(&settings),
         Task::List(ListTask::InUse { pattern, watch: false }) => subcommand::list::list(&settings, pattern.as_deref()),
         Task::List(ListTask::InUse { pattern, watch: true }) => subcommand::watch::list(&settings, pattern),
         Task::List(ListTask::All(pattern)) => subcommand::list::list_all(&settings, &pattern),

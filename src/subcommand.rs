@@ -24,6 +24,7 @@ pub(crate) mod list;
 mod locking_processes;
 pub(crate) mod metrics;
 mod paused;
+mod read_ahead;
 pub(crate) mod release;
 pub(crate) mod renew;
 pub(crate) mod retire;

@@ -24,6 +24,12 @@ pub fn escape(text: &str) -> String {
     shown(text, usize::MAX)
 }
 
+/// The longest text with which both `one` and `other` begin.
+pub(crate) fn common_prefix<'a>(one: &'a str, other: &'a str) -> &'a str {
+    let same = one.chars().zip(other.chars()).take_while(|(a, b)| a == b);
+    &one[..same.map(|(c, _)| c.len_utf8()).sum()]
+}
+
 /// Escapes `text` and truncates it to `most` characters of the original.
 pub fn shown(text: &str, most: usize) -> String {
     let mut out = String::new();

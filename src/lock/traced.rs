@@ -56,7 +56,8 @@ pub(crate) fn failure<T>(request: impl Display, result: &StoreResult<T>, sent: B
     }
 }
 
-fn answer(subject: &str, op: &Op, result: &StoreResult<OpResult>, sent: BootInstant) {
+/// Traces the answer to `op` on the key `subject`, unless the request has failed.
+pub(crate) fn answer(subject: &str, op: &Op, result: &StoreResult<OpResult>, sent: BootInstant) {
     let Ok(result) = result else { return };
     let text = || format!("{subject}: {} ({})", describe(op, result), trace::since(sent));
     match result {

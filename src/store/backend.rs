@@ -7,6 +7,7 @@
 use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
+use super::bulk::BulkValues;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::transfer::Transfers;
 use super::{
@@ -104,6 +105,17 @@ pub trait Backend: Locking + Records + Transfers {
     /// Calls `visit` with each matching key, in any order, and with progress updates. If a key is reported twice, the
     /// later status wins.
     fn search(&mut self, query: SearchQuery<'_>, visit: Visit<'_>) -> StoreResult<()>;
+
+    /// Like [`Self::search`] with each of `patterns` in place of the query's own. A store that has to scan all its keys
+    /// does so only once.
+    fn search_each(&mut self, query: SearchQuery<'_>, patterns: &[Option<&str>], visit: Visit<'_>) -> StoreResult<()> {
+        patterns.iter().try_for_each(|&pattern| self.search(SearchQuery { pattern, ..query }, visit))
+    }
+
+    /// Like [`Locking::inspect`] for up to 64 keys. A key whose status is `None` must be inspected alone.
+    fn statuses(&mut self, keys: &[Key], _deadline: BootInstant) -> StoreResult<BulkValues<KeyStatus>> {
+        Ok(vec![None; keys.len()])
+    }
 
     /// Returns the conditions that delay or refuse runs on `key`, other than its claims and its `--once` records.
     fn obstacles(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<Obstacle>>;
@@ -281,29 +293,30 @@ pub struct SearchQuery<'a> {
 pub enum Scope {
     /// Keys that have a holder or a waiter.
     InUse,
-    /// Like `InUse`, plus every key that has a log and is held by another program.
-    InUseOrBlocked,
     /// Like `InUse`, plus other programs' keys. Keys that may be arbitrary data are reported as [`Found::Other`].
     InUseOrOther,
     /// Keys that have a log. They are reported with an empty status.
     Logged,
+    /// Keys that are in use or have a log. The status of a key with a log shows another program's lock too.
+    Jobs,
+    /// Like `Jobs`, but leaves out logs that are stored apart from the locks and that this user may not list.
     Either,
     /// Keys that may have a log, `--once` records or a build number. They are reported with an empty status.
     Recorded,
 }
 
 impl Scope {
-    pub(super) fn has_keys_in_use(self) -> bool {
+    pub(crate) fn has_keys_in_use(self) -> bool {
         !matches!(self, Self::Logged | Self::Recorded)
     }
 
-    pub(super) fn has_logged_keys(self) -> bool {
-        matches!(self, Self::Logged | Self::Either | Self::Recorded)
+    pub(crate) fn has_logged_keys(self) -> bool {
+        matches!(self, Self::Logged | Self::Jobs | Self::Either | Self::Recorded)
     }
 
     /// Whether the search must check every key that has a log for another program's lock.
     pub(super) fn has_blocked_jobs(self) -> bool {
-        matches!(self, Self::InUseOrBlocked | Self::Either)
+        matches!(self, Self::Jobs | Self::Either)
     }
 }
 

@@ -46,6 +46,7 @@ use self::client::key_dir::QueuedThreads;
 use self::client::root::Root;
 use self::mirror::Copier;
 pub(crate) use self::url::LocalUrl;
+use super::bulk::BulkValues;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
     Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Liveness, Locking, Obstacle,
@@ -193,10 +194,14 @@ impl Backend for Local {
         match query.scope {
             Scope::Logged => Ok(()),
             Scope::Recorded => self.search_work(query.pattern, query.request_timeout, visit),
-            Scope::InUse | Scope::InUseOrBlocked | Scope::InUseOrOther | Scope::Either => {
+            Scope::InUse | Scope::InUseOrOther | Scope::Jobs | Scope::Either => {
                 self.search_keys(query.pattern, query.request_timeout, visit)
             }
         }
+    }
+
+    fn statuses(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<KeyStatus>> {
+        Ok(keys.iter().map(|key| self.inspect(key, deadline).ok()).collect())
     }
 
     fn obstacles(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<Obstacle>> {

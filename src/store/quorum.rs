@@ -38,6 +38,7 @@ use std::time::Duration;
 use self::contender::Contender;
 use self::pool::{STRAGGLER, WorkerPool};
 pub(crate) use self::url::QuorumUrl;
+use super::bulk::BulkValues;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
     Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Limits, Liveness, Locking, Obstacle,
@@ -197,7 +198,15 @@ impl Records for Quorum {
 
 impl Backend for Quorum {
     fn search(&mut self, query: SearchQuery<'_>, visit: Visit<'_>) -> StoreResult<()> {
-        self.search_all(query, visit)
+        self.search_all(query, &[query.pattern], visit)
+    }
+
+    fn search_each(&mut self, query: SearchQuery<'_>, patterns: &[Option<&str>], visit: Visit<'_>) -> StoreResult<()> {
+        self.search_all(query, patterns, visit)
+    }
+
+    fn statuses(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<KeyStatus>> {
+        self.pool()?.statuses(keys, deadline)
     }
 
     fn obstacles(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<Obstacle>> {

@@ -18,12 +18,13 @@ mod recorded;
 mod supersede;
 mod sweep;
 mod time;
+mod transfer;
 mod writer;
 
 pub(crate) use self::name::RecordName;
 pub(crate) use self::recorded::Recorded;
 use super::bulk::BulkValues;
-use super::{ClaimOutcome, Locking, Obstacle, PastClaim, Recovers, SearchQuery, StoreResult, Visit};
+use super::{ClaimOutcome, KeyStatus, Locking, Obstacle, PastClaim, Recovers, SearchQuery, StoreResult, Visit};
 use crate::claim::{ClaimId, Entry};
 use crate::clock::{BootInstant, ServerClock};
 use crate::key::Key;
@@ -42,7 +43,7 @@ pub(super) const MOST_TOGETHER: usize = 512;
 pub(crate) type Leaves = Vec<(String, Record)>;
 
 /// A stored value with its version.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Record {
     /// The record's version, which changes with every write.
     pub(crate) version: u64,
@@ -77,22 +78,27 @@ pub(crate) trait RecordStore: Locking {
     /// No record is read earlier than the first. Returns `None` if any is missing.
     fn read_records(&mut self, names: &[RecordName], deadline: BootInstant) -> StoreResult<Option<Vec<Record>>>;
 
-    /// Returns the `names` that exist. They must be adjacent in a listing, and have the prefix `start`.
-    fn existing(
-        &mut self,
-        start: &RecordName,
-        names: Vec<RecordName>,
-        deadline: BootInstant,
-    ) -> StoreResult<Vec<RecordName>> {
-        let leaves = self.list_records(start, deadline)?;
-        Ok(names.into_iter().filter(|name| leaves.contains(&name.leaf)).collect())
-    }
-
     /// Reads the records under each prefix in `starts`. Each prefix is read atomically.
     fn read_in_bulk(&mut self, starts: &[RecordName], deadline: BootInstant) -> StoreResult<BulkValues<Leaves>>;
 
+    /// Like [`Self::read_in_bulk`], for records whose names are one of `starts` followed by one of `ends`. A store may
+    /// read them by name, and so not atomically.
+    fn read_named(
+        &mut self,
+        starts: &[RecordName],
+        _ends: &[String],
+        deadline: BootInstant,
+    ) -> StoreResult<BulkValues<Leaves>> {
+        self.read_in_bulk(starts, deadline)
+    }
+
+    /// See [`Backend::statuses`](super::Backend::statuses).
+    fn statuses(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<KeyStatus>>;
+
     /// For each of `keys`, the claims that hold it.
-    fn holders_in_bulk(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<Vec<ClaimId>>>;
+    fn holders_in_bulk(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<Vec<ClaimId>>> {
+        Ok(self.statuses(keys, deadline)?.into_iter().map(|status| Some(status?.holder_ids())).collect())
+    }
 
     /// Applies up to [`MOST_AT_ONCE`] changes atomically. Returns false, and changes nothing, on a version conflict.
     /// A server with a lower limit fails with [`Reason::TooLarge`](super::Reason::TooLarge).
@@ -196,7 +202,9 @@ pub(crate) trait RecordStore: Locking {
 pub(crate) trait OwnBuilds {
     fn keys_with_builds(&mut self, deadline: BootInstant) -> StoreResult<Vec<Key>>;
 
-    /// Imports a build if it is higher than the stored build.
-    /// See [`Transfers::merge_build`](super::transfer::Transfers::merge_build).
+    /// For each of `keys`, the claim metadata of its highest build, if it has one.
+    fn builds(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<Option<String>>>;
+
+    /// Imports the build in the claim metadata `metadata`, if it is higher than the stored build.
     fn merge_build(&mut self, key: &Key, metadata: &str, deadline: BootInstant) -> StoreResult<()>;
 }

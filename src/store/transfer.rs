@@ -20,20 +20,26 @@ pub struct Work {
     pub(crate) build: Option<String>,
 }
 
+/// Imported data of one kind, for one key.
+#[derive(Clone, Debug)]
+pub enum Merge {
+    /// `--once` records, which are merged by the rules of `once::merge`.
+    Once(Vec<OnceRecord>),
+    /// Claim metadata, whose build is stored if it `is_higher`. Only for a store that has `--supersede`.
+    Build(String),
+    /// Run counters and job states, which are merged by `Totals::merge`.
+    Totals(Box<Totals>),
+}
+
 /// A store's support for `export` and `import`. A merge never rolls data back, so it may be repeated, and runs may use
-/// the key meanwhile.
+/// the key meanwhile. A key that cannot be handled in bulk gets a new timeout of the same length.
 pub trait Transfers {
-    /// Reads the key's `--once` records and build. Needs no write permission. Fails rather than skip unreadable data.
-    fn read_work(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Work>;
+    /// Reads the `--once` records and the build of up to 64 keys. Needs no write permission. Fails rather than skip
+    /// unreadable data.
+    fn read_work(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<Vec<Work>>;
 
-    /// Merges `records` into the key's `--once` records, by the rules of `once::merge`.
-    fn merge_once(&mut self, key: &Key, records: &[OnceRecord], deadline: BootInstant) -> StoreResult<()>;
-
-    /// Stores the build in the claim metadata `metadata` if it `is_higher`. Only for a store that has `--supersede`.
-    fn merge_build(&mut self, key: &Key, metadata: &str, deadline: BootInstant) -> StoreResult<()>;
-
-    /// Merges the imported run counters and job states in `totals` into those of `key`, using `Totals::merge`.
-    fn merge_totals(&mut self, key: &Key, totals: &Totals, deadline: BootInstant) -> StoreResult<()>;
+    /// Applies the `merges` of up to 64 keys. After an error, any of them may have been applied.
+    fn merge(&mut self, merges: &[(Key, Merge)], deadline: BootInstant) -> StoreResult<()>;
 
     /// Whether a token is at least the store's time in microseconds. Otherwise tokens count the store's writes.
     fn has_clock_tokens(&self) -> bool;

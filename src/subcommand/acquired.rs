@@ -2,6 +2,7 @@
 
 use super::claim_result::ClaimResult;
 use super::client::RetryingClient;
+use super::read_ahead::ReadAhead;
 use crate::ci;
 use crate::claim::{ClaimId, Entry};
 use crate::exit::ExitKind;
@@ -21,6 +22,8 @@ pub(super) struct Acquired<'a> {
     pub(super) file: Option<ClaimFile>,
     /// Who acquired the claim; `None` if it no longer holds.
     pub(super) owner: Option<Owner>,
+    /// The claim's entry among the key's holders, when it was selected.
+    pub(super) held: Option<Entry>,
 }
 
 impl<'a> Acquired<'a> {
@@ -38,9 +41,10 @@ impl<'a> Acquired<'a> {
         };
         let mut acquired = Vec::new();
         let mut worst = ExitKind::Ok.number();
+        let mut statuses = ReadAhead::new(claims.0.iter().map(|(_, key)| key));
         for &(id, ref key) in &claims.0 {
             registry::require_detached(client.store.as_ref())?;
-            let mut claim = Self { id, key, file: ClaimFile::find(id), owner: None };
+            let mut claim = Self { id, key, file: ClaimFile::find(id), owner: None, held: None };
             let info = claim.info();
             if info.as_ref().is_some_and(|info| !info.acquired) {
                 continue;
@@ -49,14 +53,15 @@ impl<'a> Acquired<'a> {
                 acquired.push(claim);
                 continue;
             }
-            let status = match client.inspect(key) {
+            let status = match statuses.inspect(client, key) {
                 Ok(status) => status,
                 Err(error) => {
                     worst = worst.max(ClaimResult::failed(client, subcommand, key, error)?.finish(client, key, id));
                     continue;
                 }
             };
-            claim.owner = claim.entry(&status).map(|held| Owner::from_members(&held.metadata));
+            claim.held = claim.entry(&status).cloned();
+            claim.owner = claim.held.as_ref().map(|held| Owner::from_members(&held.metadata));
             match (&claim.owner, &info) {
                 (Some(owner), _) if !owner.acquired => {}
                 (None, Some(info)) if info.key != key.as_str() => return refuse(key, ClaimNotice::OtherKey),

@@ -1,14 +1,16 @@
 //! `rlock check`: compares keys with thresholds, and answers as a monitoring plugin does.
 
 use std::cmp::Reverse;
+use std::collections::HashMap;
 use std::time::Duration;
 
 use serde::Serialize;
 
 use super::client::RetryingClient;
-use super::jobs;
+use super::read_ahead::ReadAhead;
+use super::{jobs, unlogged};
 use crate::clock::ms;
-use crate::exit::{Exit, ExitKind};
+use crate::exit::{Error, Exit, ExitKind};
 use crate::health::{Failure, Health, JobState, MOST_AHEAD_MS};
 use crate::history::jobs::JobSchedule;
 use crate::history::{History, Retention, word};
@@ -62,7 +64,7 @@ pub(crate) fn check(settings: &Settings, keys: &[Key], name: Option<&str>, most:
     let mut client = RetryingClient::open(settings)?;
     let mut views = match keys {
         [] => check_all(&mut client, settings, name, most),
-        _ => check_each(&mut client, settings, keys, name, most),
+        _ => check_each(&mut client, settings, keys, HashMap::new(), name, most),
     };
     client.note_default_store();
     views.sort_by_key(|view| Reverse(view.code));
@@ -83,18 +85,33 @@ fn check_all(
         view.add(code, why);
         view
     };
-    let (mut jobs, damage) = match jobs::read(client, &Patterns::default(), settings) {
+    let has_thresholds = most != Thresholds::default();
+    let rules = Rules::new(client, settings, most);
+    let mut judged = HashMap::new();
+    let mut judge = |key: &Key, state: &KeyStatus, log: &History| {
+        // A key with a star may be a pattern by mistake, which takes further reads to tell.
+        if has_thresholds && !key.as_str().contains('*') {
+            let mut view = CheckView::new(key.as_str(), name);
+            let result = view.judge(key, state, Some(log), &rules);
+            judged.insert(key.clone(), view.or_failed(result));
+        }
+    };
+    let (mut jobs, damage) = match jobs::read(client, &Patterns::default(), settings, &mut judge) {
         Ok(found) => found,
         Err(error) => return vec![finding("*", ExitKind::of(&error), &format!("{error:#}"))],
     };
+    if !has_thresholds {
+        jobs.extend(unlogged::row(client));
+        jobs.sort_by_cached_key(|job| job.state);
+    }
     jobs.retain(|job| damage.keys().all(|(key, _)| key.as_str() != job.key));
     jobs.retain(|key| name.is_none_or(|name| job_named(key, name).is_some()));
-    let mut views = if most == Thresholds::default() {
-        jobs.iter().map(|key| CheckView::of_job(key, name)).collect()
-    } else {
+    let mut views = if has_thresholds {
         let is_key = |job: &&JobView| job.gauges.has_log || !glob::has_wildcard(&job.key);
         let keys: Vec<_> = jobs.iter().filter(is_key).flat_map(|job| Key::parse(&job.key)).collect();
-        check_each(client, settings, &keys, name, most)
+        check_each(client, settings, &keys, judged, name, most)
+    } else {
+        jobs.iter().map(|key| CheckView::of_job(key, name)).collect()
     };
     views.extend(damage.keys().map(|(key, why)| finding(key.as_str(), ExitKind::Config, why)));
     if views.is_empty() {
@@ -104,30 +121,35 @@ fn check_all(
     views
 }
 
+/// Checks `keys`, and reads those that have not been `judged` yet.
 fn check_each(
     client: &mut RetryingClient<'_>,
     settings: &Settings,
     keys: &[Key],
+    mut judged: HashMap<Key, CheckView>,
     name: Option<&str>,
     most: Thresholds,
 ) -> Vec<CheckView> {
+    let rules = Rules::new(client, settings, most);
+    let unread = || keys.iter().filter(|key| !judged.contains_key(key));
+    let mut reader = Reader { client, statuses: ReadAhead::new(unread()), logs: ReadAhead::new(unread()) };
     let mut views = Vec::<CheckView>::new();
     for key in keys {
+        if let Some(view) = judged.remove(key) {
+            views.push(view);
+            continue;
+        }
         let mut view = CheckView::new(key.as_str(), name);
         // Wait for a dead store once, not once per key.
         let read = match views.last().filter(|last| last.code == ExitKind::Unavailable.number()) {
             Some(last) => Err(ExitKind::Unavailable.error(last.why.clone()).into()),
-            None if most == Thresholds::default() => view.read_job(client, key, settings),
-            None => view.read(client, key, settings, most),
+            None if most == Thresholds::default() => view.read_job(&mut reader, key, settings),
+            None => view.read(&mut reader, key, &rules),
         };
-        if let Err(error) = read {
-            view.why.clear();
-            view.add(ExitKind::of(&error), &format!("{error:#}"));
-        }
-        views.push(view);
+        views.push(view.or_failed(read));
     }
     let has_answered = views.iter().any(|view| view.code != ExitKind::Unavailable.number());
-    if let Some(fault) = has_answered.then(|| super::unlogged::fault(client)).flatten() {
+    if let Some(fault) = has_answered.then(|| unlogged::fault(client)).flatten() {
         for view in &mut views {
             view.add(ExitKind::No, &fault);
         }
@@ -143,14 +165,43 @@ fn no_such_job(name: &str) -> String {
     format!("no job named {} is on record, or it is retired", ticked(name))
 }
 
-fn inspect_literal(client: &mut RetryingClient<'_>, key: &Key) -> anyhow::Result<KeyStatus> {
-    let state = client.inspect(key)?;
-    // Reject a glob: as a literal key it would always be free, so the check would always pass.
-    let is_glob = key.as_str().contains('*') && state.is_unknown() && state.last_token == 0;
-    if is_glob && !client.history(key, 0).is_ok_and(|log| log.totals.count() > 0) {
-        return Err(ExitKind::Usage.error(Notice::NotAPattern(key.as_str()).to_string()).into());
+/// Reads the keys that are checked.
+struct Reader<'a, 'b> {
+    client: &'a mut RetryingClient<'b>,
+    statuses: ReadAhead<KeyStatus>,
+    logs: ReadAhead<History>,
+}
+
+impl Reader<'_, '_> {
+    fn status(&mut self, key: &Key) -> anyhow::Result<KeyStatus> {
+        let state = self.statuses.inspect(self.client, key)?;
+        // Reject a glob: as a literal key it would always be free, so the check would always pass.
+        let is_glob = key.as_str().contains('*') && state.is_unknown() && state.last_token == 0;
+        if is_glob && !self.client.history(key, 0).is_ok_and(|log| log.totals.count() > 0) {
+            return Err(ExitKind::Usage.error(Notice::NotAPattern(key.as_str()).to_string()).into());
+        }
+        Ok(state)
     }
-    Ok(state)
+
+    fn log(&mut self, key: &Key) -> anyhow::Result<History> {
+        self.logs.history(self.client, key, RECENT_ENTRIES)
+    }
+}
+
+/// The thresholds, and what else it takes to compare a key with them.
+struct Rules<'a> {
+    most: Thresholds,
+    settings: &'a Settings,
+    store: String,
+    /// Fails if the store has no queue.
+    has_queue: Result<(), Error>,
+}
+
+impl<'a> Rules<'a> {
+    fn new(client: &RetryingClient<'_>, settings: &'a Settings, most: Thresholds) -> Self {
+        let has_queue = registry::require(client.store.as_ref(), Requirement::Queue);
+        Self { most, settings, store: client.store.name(), has_queue }
+    }
 }
 
 impl CheckView {
@@ -184,41 +235,51 @@ impl CheckView {
         view
     }
 
-    fn read_job(&mut self, client: &mut RetryingClient<'_>, key: &Key, settings: &Settings) -> anyhow::Result<()> {
-        jobs::require_log(client)?;
-        let state = inspect_literal(client, key)?;
-        let log = client.history(key, RECENT_ENTRIES)?;
-        let job = JobView::new(key.as_str(), &log, Some(&client.view(key, &state)), &settings.audit.configured(key));
-        jobs::check_records(client, key)?;
+    fn read_job(&mut self, reader: &mut Reader<'_, '_>, key: &Key, settings: &Settings) -> anyhow::Result<()> {
+        jobs::require_log(reader.client)?;
+        let state = reader.status(key)?;
+        let log = reader.log(key)?;
+        let lock = reader.client.view(key, &state);
+        let job = JobView::new(key.as_str(), &log, Some(&lock), &settings.audit.configured(key));
+        jobs::check_records(reader.client, key)?;
         *self = Self::of_job(&job, self.name.as_deref());
         Ok(())
     }
 
-    fn read(
-        &mut self,
-        client: &mut RetryingClient<'_>,
-        key: &Key,
-        settings: &Settings,
-        most: Thresholds,
-    ) -> anyhow::Result<()> {
-        let log = most.age.map(|_| client.history(key, RECENT_ENTRIES)).transpose()?;
-        let state = inspect_literal(client, key)?;
-        let view = client.view(key, &state);
+    fn read(&mut self, reader: &mut Reader<'_, '_>, key: &Key, rules: &Rules<'_>) -> anyhow::Result<()> {
+        let log = rules.most.age.map(|_| reader.log(key)).transpose()?;
+        let state = reader.status(key)?;
+        self.judge(key, &state, log.as_ref(), rules)
+    }
+
+    /// Compares a key with the thresholds. Only `--max-age` needs its `log`.
+    fn judge(&mut self, key: &Key, state: &KeyStatus, log: Option<&History>, rules: &Rules<'_>) -> anyhow::Result<()> {
+        let Rules { most, settings, .. } = *rules;
+        let view = KeyView::of(key.as_str(), &rules.store, state);
         if let Some((log, age)) = log.zip(most.age) {
             let configured = settings.audit.configured(key);
-            let health = job::health(&log, Some(&view), &configured);
-            for (name, success_ms) in self.successes(&health, &log, most.is_shared) {
+            let health = job::health(log, Some(&view), &configured);
+            for (name, success_ms) in self.successes(&health, log, most.is_shared) {
                 let most = success_ms.map_or(age, |at_ms| health.allowed_age(at_ms, age));
-                self.judge_age(name.as_deref(), success_ms, &log, most, client.settings.options.log);
+                self.judge_age(name.as_deref(), success_ms, log, most, settings.store.options.log);
             }
-            self.add_context(&health, &log, most.is_shared);
+            self.add_context(&health, log, most.is_shared);
         }
         // Allow `--max-queue` on Consul, which has no queue but counts its waiters.
         if most.queue.is_some() && !(state.is_unordered && view.waiters.is_some()) {
-            registry::require(client.store.as_ref(), Requirement::Queue)?;
+            rules.has_queue.clone()?;
         }
-        self.judge_state(&state, &view, most);
+        self.judge_state(state, &view, most);
         Ok(())
+    }
+
+    /// Replaces the findings with the error in `result`, if there is one.
+    fn or_failed(mut self, result: anyhow::Result<()>) -> Self {
+        if let Err(error) = result {
+            self.why.clear();
+            self.add(ExitKind::of(&error), &format!("{error:#}"));
+        }
+        self
     }
 
     fn add(&mut self, code: ExitKind, finding: &str) {

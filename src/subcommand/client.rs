@@ -14,7 +14,7 @@ use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
 use crate::report::{self, ClaimNotice, KeyView, Logger, Notice, Screen, related_keys};
 use crate::settings::{Audit, Settings, StoreSettings};
-use crate::store::{Backend, Intent, KeyStatus, OpRequest, StoreError, StoreResult, glob};
+use crate::store::{Backend, Intent, KeyStatus, OpRequest, Outcome, StoreError, StoreResult, glob};
 use crate::text::safe_json;
 use crate::{sys, timing, trace};
 
@@ -53,6 +53,16 @@ impl Retries {
     }
 }
 
+/// Whether a request about many keys is worth a try.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum BulkUse {
+    /// Not until a request succeeds, so that nobody waits twice for a dead store.
+    Later,
+    Now,
+    /// A bulk request has got no answer. It may be too large for the link.
+    Never,
+}
+
 /// A store whose requests are retried until it replies or `--store-timeout` expires.
 pub(super) struct RetryingClient<'a> {
     pub(super) store: Box<dyn Backend>,
@@ -64,6 +74,7 @@ pub(super) struct RetryingClient<'a> {
     timeout: Duration,
     /// Whether the last reply was slow. The next request then starts with the full timeout instead of a short attempt.
     is_slow: bool,
+    bulk: BulkUse,
     /// If set, a request is tried once, for this long.
     pub(super) single_try: Option<Duration>,
     /// The store's last warning from [`RetryingClient::apply_forced`].
@@ -98,6 +109,7 @@ impl<'a> RetryingClient<'a> {
             logger,
             timeout: settings.store.timeout,
             is_slow: false,
+            bulk: BulkUse::Later,
             single_try: None,
             warning: None,
         }
@@ -121,7 +133,54 @@ impl<'a> RetryingClient<'a> {
         let began = BootInstant::now();
         let result = send(self.store.as_mut(), deadline);
         traced::failure("a request", &result, began);
+        self.bulk = match (self.bulk, &result) {
+            (BulkUse::Never, _) => BulkUse::Never,
+            (_, Ok(_)) => BulkUse::Now,
+            (_, Err(_)) => BulkUse::Later,
+        };
         result
+    }
+
+    /// Whether [`Self::in_bulk`] would send its request. A store on this host has no round trips to save.
+    pub(super) fn may_use_bulk(&self) -> bool {
+        self.bulk == BulkUse::Now && self.store.features().other_hosts
+    }
+
+    /// Tries a request about many keys once, if that is worthwhile. After `None`, the caller handles each key alone, and
+    /// so learns of any error.
+    pub(super) fn in_bulk<T>(
+        &mut self,
+        send: impl FnOnce(&mut dyn Backend, BootInstant) -> StoreResult<T>,
+    ) -> Option<T> {
+        if !self.may_use_bulk() {
+            return None;
+        }
+        let result = self.try_once(send, BootInstant::now() + self.single_try.unwrap_or(self.timeout));
+        if result.as_ref().is_err_and(StoreError::is_transient) {
+            self.bulk = BulkUse::Never;
+        }
+        result.ok()
+    }
+
+    /// Sends several `requests` in one round trip, if the store can. Returns what is known of each. One without an
+    /// outcome was not executed, and one with an error may be repeated.
+    pub(super) fn apply_together(&mut self, requests: &[OpRequest<'_>]) -> Vec<Option<Outcome>> {
+        let mut outcomes = vec![None; requests.len()];
+        if requests.len() > 1 {
+            let sent = BootInstant::now();
+            self.in_bulk(|store, deadline| {
+                let Some(batches) = store.batches() else { return Ok(()) };
+                let answered = batches.apply_all(requests, deadline);
+                let failed = |error| vec![Some(Outcome::new(Err(error), store.connection())); requests.len()];
+                outcomes = answered.clone().unwrap_or_else(failed);
+                answered.map(drop)
+            });
+            for (request, outcome) in requests.iter().zip(&outcomes) {
+                let Some(Outcome { result, .. }) = outcome else { continue };
+                traced::answer(request.key.as_str(), request.op, result, sent);
+            }
+        }
+        outcomes
     }
 
     /// Logs that `subcommand` failed for `key` and returns the code, so that the caller can go on with its other keys.

@@ -1,20 +1,55 @@
 //! `rlock completions`: shell scripts that complete rlock's options, keys and the wrapped command.
 
+use std::collections::HashSet;
+use std::env;
+
 use clap::{Command, CommandFactory as _};
 use clap_complete::shells::{Bash, Fish, Zsh};
 
+use super::client::RetryingClient;
 use crate::cli::{Cli, Shell};
 use crate::exit::{Exit, ExitKind};
 use crate::report;
+use crate::settings::Settings;
+use crate::store::{Found, Scope, SearchQuery};
+use crate::text::escape;
 
-/// A sed script that extracts one key per line from `list --json`. It avoids double backslashes, which fish would
-/// collapse, and skips keys that contain a `\u` escape, which nobody could type.
-const KEYS: &str = r#"s/^[{]"v":1,"key":"(([^"\]|[\]["\])*)".*/\1/; t key; d; :key; s/[\](["\])/\1/g; p"#;
+/// The scripts set this variable for `rlock list`, which then prints the names of keys for them.
+const FOR_KEYS: &str = "_RLOCK_COMPLETE_KEYS";
 const PERIODS: &str = "hour day week month";
 
 /// Prints the completion script for `shell`.
 pub fn completions(shell: Shell) -> anyhow::Result<Exit> {
     report::print(&script(shell))?;
+    Ok(ExitKind::Ok.exit())
+}
+
+/// Whether a completion script has called this process for the names of keys.
+pub(crate) fn asks_for_keys() -> bool {
+    env::var_os(FOR_KEYS).is_some()
+}
+
+/// Prints the keys that have a log, a holder or a waiter. Each is printed as soon as it is found, since the script stops
+/// a long search. Leaves out the keys that nobody could type.
+pub(crate) fn keys(settings: &Settings) -> anyhow::Result<Exit> {
+    let mut client = RetryingClient::open(settings)?;
+    let mut printed = HashSet::new();
+    let mut visit = |found| match found {
+        Found::Key(key, _) if escape(key.as_str()) == key.as_str() && printed.insert(key.clone()) => {
+            report::print(&format!("{key}\n")).is_ok()
+        }
+        _ => true,
+    };
+    for scope in [Scope::Logged, Scope::InUse] {
+        let searched = client.request(|store, deadline| {
+            store.search(SearchQuery { scope, pattern: None, request_timeout: deadline.left() }, &mut visit)
+        });
+        match searched {
+            // A user may have the right to only the logs, or only the locks.
+            Err(error) if ExitKind::of(&error) == ExitKind::Refused => {}
+            searched => searched?,
+        }
+    }
     Ok(ExitKind::Ok.exit())
 }
 
@@ -29,7 +64,9 @@ pub fn script(shell: Shell) -> String {
     }
     let generated = String::from_utf8_lossy(&out);
     let filled_in = |text: &str| {
-        text.replace("@KEYS@", KEYS).replace("@PERIODS@", PERIODS).replace("@VALUED@", &valued(&command).join(" "))
+        text.replace("@FOR_KEYS@", FOR_KEYS)
+            .replace("@PERIODS@", PERIODS)
+            .replace("@VALUED@", &valued(&command).join(" "))
     };
     match shell {
         Shell::Bash => generated.into_owned() + &filled_in(include_str!("completions/dynamic.bash")),

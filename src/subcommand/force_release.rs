@@ -7,6 +7,7 @@ mod foreign;
 mod pattern;
 mod stop;
 
+use std::cell::LazyCell;
 use std::fs::OpenOptions;
 use std::io::{BufRead as _, BufReader, IsTerminal as _, Write as _};
 
@@ -188,7 +189,9 @@ impl<'a> Removal<'a> {
         let mut status =
             if force.now && claim.is_none() { inspect_even_if_damaged(client, key) } else { client.inspect(key) }?;
         let recovery = status.take_recovery();
-        let paused = paused::paused(client.store.as_mut(), key, &status);
+        let store = client.store.name();
+        let log = LazyCell::new(|| client.history(key, paused::entries_to_search()).unwrap_or_default());
+        let paused = paused::paused(&store, key, &status, &log);
         paused::add_paused(&mut status, &paused);
         if status.is_free() {
             status.foreign = recovery;

@@ -1,23 +1,23 @@
 //! `rlock history`: the entries of a key's log.
 
 mod fold;
+mod select;
 mod table;
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::BTreeMap;
 
 use serde::Serialize;
 
 use self::fold::Line;
+use self::select::{Logs, SelectedLog, read};
 use self::table::{table, token};
 use super::client::RetryingClient;
-use super::damage::{Damage, why_damaged};
-use super::search::search;
 use crate::claim::ClaimId;
 use crate::exit::{Exit, ExitKind};
-use crate::history::{Cause, History, LogEntry, LogEvent, Losses, MOST_ENTRIES, RunVerdict, Span};
+use crate::history::{Cause, LogEntry, LogEvent, RunVerdict};
 use crate::key::Key;
 use crate::report::{Notice, Owner, Screen};
-use crate::settings::{Patterns, Selection, Settings};
+use crate::settings::{Selection, Settings};
 use crate::text::instant;
 
 #[derive(Serialize)]
@@ -86,13 +86,12 @@ pub(crate) fn history(
     let mut client = RetryingClient::open(settings)?;
     let width = Screen::width();
     let is_folded = width.is_some() && !settings.output.json;
-    let (logs, damage) = read(&mut client, keys, name, selection)?;
+    let Logs { selected: logs, count, damage } = read(&mut client, keys, name, selection, is_folded)?;
     let mut all = Vec::<Line<'_>>::new();
     let mut cut_logs = 0;
-    for SelectedLog { key, entries, losses, cut_runs, cut_skips, is_log_empty, last_success_ms } in &logs {
+    for log @ SelectedLog { key, cut_runs, cut_skips, is_log_empty, last_success_ms, .. } in &logs {
         let key = key.as_str();
-        let lines =
-            if is_folded { fold::folded(key, entries, losses) } else { fold::unfolded(key, entries.clone(), losses) };
+        let lines = log.lines(is_folded);
         let is_cut = (*cut_runs > 0 || *cut_skips > 0) && selection.lines.is_none_or(|most| most > lines.len());
         if keys.is_empty() {
             cut_logs += usize::from(is_cut);
@@ -106,7 +105,7 @@ pub(crate) fn history(
         all.extend(lines);
     }
     if cut_logs > 0 {
-        let text = format!("{cut_logs} of {} logs no longer have all runs; name a key to see how many", logs.len());
+        let text = format!("{cut_logs} of {count} logs no longer have all runs; name a key to see how many");
         client.logger.log(&Notice::Warning(&text));
     }
     all.sort_by_cached_key(|line| line.entry.at_ms);
@@ -121,80 +120,6 @@ pub(crate) fn history(
         client.note_unsearched();
     }
     Ok(damage.report(&client.logger, ExitKind::Ok.exit()))
-}
-
-/// The selected entries of a key's log, and how many runs and skips have been trimmed from it.
-struct SelectedLog {
-    key: Key,
-    entries: Vec<LogEntry>,
-    /// The entries that explain lost leases, whether or not they are selected.
-    losses: Losses,
-    cut_runs: u64,
-    cut_skips: u64,
-    is_log_empty: bool,
-    last_success_ms: Option<u64>,
-}
-
-fn read(
-    client: &mut RetryingClient<'_>,
-    keys: &[Key],
-    name: Option<&str>,
-    selection: Selection,
-) -> anyhow::Result<(Vec<SelectedLog>, Damage)> {
-    let selected = |key: &Key, log: History| {
-        let mut span = log.span(selection.since.at_ms(log.now_ms));
-        if let Some(name) = name {
-            keep_job(&mut span.entries, name);
-        }
-        SelectedLog {
-            key: key.clone(),
-            cut_runs: span.cut_runs,
-            cut_skips: if selection.failed { 0 } else { span.unlisted_skips() },
-            // Copy the entries, to free the capacity of those that were filtered out.
-            entries: select(span, selection.failed).as_slice().into(),
-            losses: Losses::of(&log),
-            is_log_empty: log.entries.is_empty(),
-            last_success_ms: log.totals.last_success_ms,
-        }
-    };
-    if !keys.is_empty() {
-        return Damage::read_each(BTreeSet::from_iter(keys), why_damaged, |key| {
-            Ok(selected(key, client.history(key, MOST_ENTRIES)?))
-        });
-    }
-    let mut all = Vec::new();
-    let ((), damage) = search(client, &Patterns::default(), |search| {
-        search.logs(MOST_ENTRIES, |key, log| all.push(selected(key, log)))
-    })?;
-    Ok((all, damage))
-}
-
-/// Keeps the entries of the job `name`, and those of `retire` that concern it.
-fn keep_job(entries: &mut Vec<LogEntry>, name: &str) {
-    let has_name = |entry: &&LogEntry| Owner::from_members(&entry.metadata).once_name.as_deref() == Some(name);
-    let claims: HashSet<_> = entries.iter().filter(has_name).filter_map(|entry| entry.id).collect();
-    entries.retain(|entry| {
-        let ends = entry.ends();
-        entry.is_retirement()
-            || entry.id.iter().chain(&ends.failures).any(|id| claims.contains(id))
-            || ends.jobs.iter().any(|line| line.name() == name)
-            || ends.excused.keys().any(|label| label.strip_prefix(name).is_some_and(|rest| rest.starts_with('@')))
-    });
-}
-
-fn select(Span { mut entries, .. }: Span, only_failed: bool) -> Vec<LogEntry> {
-    // Hide a `released` entry that directly follows the same claim's `finished` entry.
-    entries.dedup_by(|next, last| {
-        last.event == LogEvent::Finished && next.event == LogEvent::Released && last.id == next.id
-    });
-    // Hide a `released` entry that is the only remaining entry of a skipped run.
-    let mut seen = HashSet::new();
-    entries.retain(|entry| {
-        let is_first = seen.insert(entry.id);
-        !(is_first && entry.event == LogEvent::Released && entry.is_minor())
-    });
-    entries.retain(|entry| entry.is_failure() || entry.is_unproven() || !only_failed);
-    entries
 }
 
 fn view<'a>(key: &'a str, entry: &'a LogEntry) -> EntryView<'a> {

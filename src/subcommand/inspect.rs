@@ -4,10 +4,11 @@ use std::slice;
 
 use super::client::RetryingClient;
 use super::damage::{Damage, why_damaged};
-use super::paused::paused;
+use super::paused::{self, paused};
+use super::read_ahead::ReadAhead;
 use crate::clock::BootInstant;
 use crate::exit::{Exit, ExitKind};
-use crate::history::{History, MOST_ENTRIES};
+use crate::history::{History, MOST_ENTRIES, keep_newest};
 use crate::key::Key;
 use crate::report::blocks::Blocks;
 use crate::report::table::wrapped;
@@ -25,7 +26,9 @@ const CONTINUATION: &str = "          ";
 pub(crate) fn inspect(settings: &Settings, keys: &[Key]) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
     let mut is_partly_damaged = false;
-    let (views, damage) = Damage::read_each(keys, why_damaged, |key| read(&mut client, key, &mut is_partly_damaged))?;
+    let mut statuses = ReadAhead::new(keys);
+    let read = |key| read(&mut client, &mut statuses, key, &mut is_partly_damaged);
+    let (views, damage) = Damage::read_each(keys, why_damaged, read)?;
     client.print(&views, || blocks(&views, Screen::width()))?;
     let exit = client.explain_free(&views);
     let exit = damage.report(&client.logger, exit);
@@ -34,8 +37,13 @@ pub(crate) fn inspect(settings: &Settings, keys: &[Key]) -> anyhow::Result<Exit>
 
 /// Reads the full view of `key`. If the store fails, still prints this host's paused runs, since an outage is what
 /// pauses them.
-fn read(client: &mut RetryingClient<'_>, key: &Key, is_partly_damaged: &mut bool) -> anyhow::Result<KeyView> {
-    let inspection = client.inspect(key).inspect_err(|_| {
+fn read(
+    client: &mut RetryingClient<'_>,
+    statuses: &mut ReadAhead<KeyStatus>,
+    key: &Key,
+    is_partly_damaged: &mut bool,
+) -> anyhow::Result<KeyView> {
+    let inspection = statuses.inspect(client, key).inspect_err(|_| {
         for run in &PausedView::here(key.as_str(), &client.store.name()) {
             client.logger.log(&Notice::Run(key.as_str(), RunNotice::Pause(PauseNotice::Found(run))));
         }
@@ -57,7 +65,8 @@ fn read(client: &mut RetryingClient<'_>, key: &Key, is_partly_damaged: &mut bool
 }
 
 /// Builds the view of `key`, with the details that need further requests, and omits what cannot be read. `warn` gets
-/// the errors from reading `--once` records and other conditions that block runs, such as a grace.
+/// the errors from reading `--once` records and other conditions that block runs, such as a grace, and learns if the
+/// log gave no answer.
 pub(super) fn full_view(
     store: &mut dyn Backend,
     settings: &StoreSettings,
@@ -68,12 +77,20 @@ pub(super) fn full_view(
     mut warn: impl FnMut(&StoreError),
 ) -> KeyView {
     let mut view = KeyView::of(key.as_str(), &store.name(), status);
-    view.paused = paused(store, key, status);
+    // The reads share `--store-timeout`, but each gets a try.
+    let end = BootInstant::now() + settings.timeout;
+    let deadline = || end.max(BootInstant::now() + timing::LONGEST_TRY);
+
     let needs_all = view.holders.iter().any(|holder| holder.revoked || holder.who.ci_job.is_some());
-    let log = read_log(store, key, if needs_all { MOST_ENTRIES } else { job::RECENT_ENTRIES });
+    let shown = if needs_all { MOST_ENTRIES } else { job::RECENT_ENTRIES };
+    let newest = if status.is_free() { shown.max(paused::entries_to_search()) } else { shown };
+    let logs = store.history(slice::from_ref(key), newest, deadline());
+    logs.as_ref().err().filter(|error| error.is_transient()).into_iter().for_each(&mut warn);
+    let mut log = logs.unwrap_or_default().pop().unwrap_or_default();
+    view.paused = paused(&store.name(), key, status, &&log);
+    keep_newest(&mut log.entries, shown, shown);
     add_from_log(&log, status, &mut view);
 
-    let deadline = || BootInstant::now() + timing::LONGEST_TRY;
     let records = once::current(store.once_records(key, deadline()).inspect_err(&mut warn).unwrap_or_default());
     let obstacles = store.obstacles(key, deadline()).inspect_err(&mut warn).unwrap_or_default();
     view.replica = obstacles.iter().any(|obstacle| matches!(obstacle, Obstacle::Replica));
@@ -124,12 +141,6 @@ fn wrapped_command(line: &str, width: usize) -> String {
         text.extend(if fits { [" ", "", word] } else { [" \\\n", CONTINUATION, word] });
     }
     text + "\n"
-}
-
-/// Reads the `newest` entries of the key's log, which is empty if it cannot be read.
-fn read_log(store: &mut dyn Backend, key: &Key, newest: usize) -> History {
-    let logs = store.history(slice::from_ref(key), newest, BootInstant::now() + timing::LONGEST_TRY);
-    logs.unwrap_or_default().pop().unwrap_or_default()
 }
 
 /// Adds who has told a holder to stop, when and why, and why a lock outlives its command or CI job.

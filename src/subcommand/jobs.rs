@@ -7,11 +7,12 @@ use super::damage::{Damage, why_damaged};
 use super::search::search;
 use crate::exit::{Error, ExitKind};
 use crate::health::JobState;
+use crate::history::History;
 use crate::key::Key;
 use crate::report::job::{JobView, RECENT_ENTRIES};
-use crate::report::ticked;
+use crate::report::{KeyView, ticked};
 use crate::settings::{Patterns, Settings};
-use crate::store::{Scope, glob};
+use crate::store::{KeyStatus, Scope, glob};
 use crate::suggestion;
 
 /// Fails if the log is turned off, because a job's failures would then go unnoticed.
@@ -23,26 +24,27 @@ pub(super) fn require_log(client: &RetryingClient<'_>) -> Result<(), Error> {
 }
 
 /// Returns the jobs that match `patterns` and are not retired, worst first. Includes jobs that the store does not know,
-/// if the config file expects them or has an error for them.
+/// if the config file expects them or has an error for them. Shows `each` what was read of a key that the store knows.
 pub(super) fn read(
     client: &mut RetryingClient<'_>,
     patterns: &Patterns,
     settings: &Settings,
+    each: &mut dyn FnMut(&Key, &KeyStatus, &History),
 ) -> anyhow::Result<(Vec<JobView>, Damage)> {
     require_log(client)?;
     let Settings { expected, audit, .. } = settings;
     let mut jobs = Vec::new();
     let mut unread: BTreeSet<_> = expected.keys().filter(|key| patterns.selects(key.as_str())).cloned().collect();
+    let store = client.store.name();
     let ((), mut damage) = search(client, patterns, |search| {
-        let in_use = search.held_as(Scope::InUseOrBlocked, Box::new)?;
-        let logged = search.logged()?;
-        let mut keys: BTreeSet<_> = logged.iter().chain(in_use.keys()).cloned().collect();
-        keys.extend(unread.clone());
-        search.read_logs(&Vec::from_iter(keys), RECENT_ENTRIES, |key, log| {
+        let found = search.jobs(Scope::Jobs, &unread)?;
+        search.read_logs(&found.keys().cloned().collect::<Vec<_>>(), RECENT_ENTRIES, |key, log| {
             unread.remove(key);
-            let job = JobView::new(key.as_str(), &log, in_use.get(key).map(Box::as_ref), &audit.configured(key));
+            let status = found[key].as_ref().inspect(|status| each(key, status, &log));
+            let lock = status.filter(|it| !it.is_unknown()).map(|status| KeyView::of(key.as_str(), &store, status));
+            let job = JobView::new(key.as_str(), &log, lock.as_ref(), &audit.configured(key));
             // Skip a key that only another program locks. Force-releasing such a lock creates a log, but not a job.
-            let has_log_without_runs = logged.binary_search(key).is_ok() && log.totals.count() == 0;
+            let has_log_without_runs = log.exists() && log.totals.count() == 0;
             let is_only_foreign = job.state == JobState::Held && job.holders == 0 && job.waiters == 0;
             if !(has_log_without_runs && is_only_foreign) {
                 jobs.push(job);
@@ -58,14 +60,14 @@ pub(super) fn read(
         return Err(ExitKind::Refused.error(why).into());
     }
     add_refused(client, &mut jobs, &mut damage, patterns, settings)?;
-    // Drop retired jobs, and jobs of which nothing is known. A job looks unknown if its first run began between the
-    // search for held keys and the search for logs.
+    // Drop retired jobs, and jobs of which nothing is known. A job looks unknown if its first run began after its
+    // lock was read.
     jobs.retain(|job| job.state != JobState::Retired && !job.is_unknown());
     jobs.sort_by_cached_key(|job| job.state);
     Ok((jobs, damage))
 }
 
-/// Adds the jobs whose runs fail without a log entry, because of a damaged record, a config error or a full store.
+/// Adds the jobs whose runs fail without a log entry, because of a damaged record or a config error.
 pub(super) fn add_refused(
     client: &mut RetryingClient<'_>,
     jobs: &mut Vec<JobView>,
@@ -91,12 +93,8 @@ pub(super) fn add_refused(
     let (globs, keys): (Vec<_>, Vec<_>) = unseen.partition(|job| glob::has_wildcard(&job.key));
     jobs.extend(keys);
     // List a key pattern whose settings in the config file would fail new jobs, unless another row shows that error.
-    for glob in globs {
-        if jobs.iter().all(|job| job.gauges.reason != glob.gauges.reason) {
-            jobs.push(glob);
-        }
-    }
-    jobs.extend(super::unlogged::row(client));
+    let mut reasons: HashSet<_> = jobs.iter().map(|job| job.gauges.reason.clone()).collect();
+    jobs.extend(globs.into_iter().filter(|glob| reasons.insert(glob.gauges.reason.clone())));
     Ok(())
 }
 

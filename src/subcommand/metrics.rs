@@ -6,13 +6,14 @@ use std::path::Path;
 use super::client::RetryingClient;
 use super::jobs::add_refused;
 use super::search::search;
+use super::unlogged;
 use crate::exit::{Exit, ExitKind};
 use crate::history::History;
 use crate::key::Key;
 use crate::report::job::{JobView, RECENT_ENTRIES};
 use crate::report::{self, KeyView, Notice, metrics};
 use crate::settings::{Patterns, Settings};
-use crate::store::{KeyStatus, glob};
+use crate::store::{KeyStatus, Scope, glob};
 
 /// Prints the metrics, or replaces `output` with them (73 if that fails). If the store fails, the old file stays.
 pub(crate) fn metrics(settings: &Settings, patterns: &Patterns, output: Option<&Path>) -> anyhow::Result<Exit> {
@@ -27,18 +28,17 @@ pub(crate) fn metrics(settings: &Settings, patterns: &Patterns, output: Option<&
     // A separately stored log is optional, so that a user who may read only the locks still gets metrics.
     let is_optional = client.store.features().separate_log;
     let ((mut found, has_log), mut damage) = search(&mut client, patterns, |search| {
-        let mut found = search.known()?;
         let is_refused =
             |key: &&Key| !glob::has_wildcard(key.as_str()) && settings.audit.configured(key).refusal.is_some();
-        let refused = settings.audit.table_names().filter(is_refused);
-        for key in settings.expected.keys().chain(refused).filter(|key| patterns.selects(key.as_str())) {
-            found.entry(key.clone()).or_default();
-        }
+        let expected = settings.expected.keys().chain(settings.audit.table_names().filter(is_refused));
+        let found = search.jobs(Scope::Either, expected.filter(|key| patterns.selects(key.as_str())))?;
+        let mut found: BTreeMap<_, _> = found.into_iter().map(|(key, it)| (key, it.unwrap_or_default())).collect();
         let keys: Vec<_> = found.keys().cloned().collect();
         // Reads as many entries as `status`, so that both raise the same alarms.
         let read = search.read_logs(&keys, RECENT_ENTRIES, |key, log| {
             judged.insert(key.clone(), judge(key, &found[key], log));
         });
+        found.retain(|key, _| !search.is_unknown(key));
         match read {
             // This server keeps no log.
             Err(error) if ExitKind::of(&error) == ExitKind::Config => Ok((found, false)),
@@ -51,6 +51,7 @@ pub(crate) fn metrics(settings: &Settings, patterns: &Patterns, output: Option<&
     let row = |(key, status)| judged.remove(key).unwrap_or_else(|| judge(key, status, History::default()));
     let (keys, mut jobs): (Vec<_>, Vec<_>) = found.iter().map(row).unzip();
     add_refused(&mut client, &mut jobs, &mut damage, patterns, settings)?;
+    jobs.extend(unlogged::row(&mut client));
     if keys.is_empty() {
         client.note_default_store();
     }

@@ -1,24 +1,32 @@
 //! The runs that `--on-lost pause` has paused, which the store no longer lists once their leases have expired.
 //! `inspect` shows them, and `force-release` keeps them from resuming.
 
-use std::slice;
+use std::ops::Deref;
 
 use crate::claim::{ClaimId, Entry, Limit};
-use crate::clock::{BootInstant, ms};
-use crate::history::Retention;
+use crate::clock::ms;
+use crate::history::{History, Retention};
 use crate::key::Key;
 use crate::report::{Owner, PausedView};
-use crate::store::{Backend, KeyStatus};
+use crate::store::KeyStatus;
 use crate::timing;
 
+/// How many entries of a log are searched for paused runs.
+pub(super) fn entries_to_search() -> usize {
+    Retention::default().entries
+}
+
 /// Returns this host's runs on `key` that `--on-lost pause` has paused. If the key is free, adds other hosts' paused
-/// runs from its log.
-pub(super) fn paused(store: &mut dyn Backend, key: &Key, status: &KeyStatus) -> Vec<PausedView> {
-    let mut runs = PausedView::here(key.as_str(), &store.name());
+/// runs from its `log`.
+pub(super) fn paused(
+    store: &str,
+    key: &Key,
+    status: &KeyStatus,
+    log: &impl Deref<Target = History>,
+) -> Vec<PausedView> {
+    let mut runs = PausedView::here(key.as_str(), store);
     if status.is_free() {
-        let logs =
-            store.history(slice::from_ref(key), Retention::default().entries, BootInstant::now() + timing::LONGEST_TRY);
-        let logged = logs.iter().flatten().flat_map(|log| PausedView::in_log(&log.entries, status));
+        let logged = PausedView::in_log(&log.entries, status).into_iter();
         let others: Vec<_> = logged.filter(|other| runs.iter().all(|run| run.claim != other.claim)).collect();
         runs.extend(others);
     }

@@ -23,12 +23,14 @@ use super::acquired::Acquired;
 use super::claim_result::ClaimResult;
 use super::client::RetryingClient;
 use super::locking_processes::locking_processes;
+use super::read_ahead::ReadAhead;
 use crate::child::mark;
 use crate::ci;
 use crate::claim::{AcquireRequest, AcquireResult, Entry, Limit, Op, OpResult, RevokeResult};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Exit, ExitKind};
 use crate::history::{History, LogEntry, LogEvent, MOST_ENTRIES, RunResult};
+use crate::key::Key;
 use crate::lock::claim_file::{ClaimFile, ClaimFileListing};
 use crate::lock::inherited::{self, ClaimList};
 use crate::lock::traced;
@@ -36,7 +38,7 @@ use crate::lock::{boot, running_step};
 use crate::report::{ClaimNotice, Notice, Owner};
 use crate::settings::Settings;
 use crate::store::StoreErrorKind::{Cancelled, Indeterminate, NotReplicated};
-use crate::store::{ClaimOutcome, Intent, KeyStatus, OpRequest, PastClaim, StoreError};
+use crate::store::{ClaimOutcome, Intent, KeyStatus, OpRequest, Outcome, PastClaim, StoreError, bulk};
 use crate::timing;
 
 /// Releases `claims` in reverse order, and returns the highest exit code: 79 if a claim expired and another got its
@@ -58,19 +60,41 @@ pub(crate) fn release(settings: &Settings, claims: &ClaimList, wait: Option<Dura
     }
 
     let is_vacant = wait_for_adopters(&client, &acquired, wait)?;
-    let files = LazyCell::new(ClaimFileListing::take);
-    let mut released = Vec::new();
-    for claim in &acquired {
-        let result = if is_vacant {
-            claim
-                .release(&mut client, &files)
-                .or_else(|error| ClaimResult::failed(&mut client, "release", claim.key, error))?
-        } else {
+    if !is_vacant {
+        for claim in &acquired {
             let by = claim.file.as_ref().and_then(|file| file.descriptors().find_map(locking_processes));
-            claim.report(&client, ClaimNotice::InUse { by: by.as_deref() }, ExitKind::Busy)
-        };
-        released.extend(result.is_released().then_some(claim));
-        worst = worst.max(result.finish(&client, claim.key, claim.id));
+            let result = claim.report(&client, ClaimNotice::InUse { by: by.as_deref() }, ExitKind::Busy);
+            worst = worst.max(result.finish(&client, claim.key, claim.id));
+        }
+        return Ok(Exit::Code(worst));
+    }
+
+    let mut released = Vec::new();
+    let files = LazyCell::new(ClaimFileListing::take);
+    let mut statuses = ReadAhead::new(acquired.iter().map(|claim| claim.key));
+    let at_once = if client.store.batches().is_some() { bulk::MOST_KEYS } else { 1 };
+    for claims in acquired.chunks(at_once) {
+        let mut closed = Vec::new();
+        for claim in claims {
+            match claim.close(&mut client, &mut statuses, &files) {
+                Ok(closing) => closed.push((claim, closing)),
+                Err(error) => {
+                    let result = ClaimResult::failed(&mut client, "release", claim.key, error)?;
+                    worst = worst.max(result.finish(&client, claim.key, claim.id));
+                }
+            }
+        }
+
+        let requests = closed.iter().filter_map(|(claim, closing)| closing.request(claim.key));
+        let mut outcomes = client.apply_together(&requests.collect::<Vec<_>>()).into_iter();
+        for (claim, closing) in closed {
+            let outcome = closing.request(claim.key).and_then(|_| outcomes.next()?);
+            let result = claim
+                .release(&mut client, &closing, outcome)
+                .or_else(|error| ClaimResult::failed(&mut client, "release", claim.key, error))?;
+            released.extend(result.is_released().then_some(claim));
+            worst = worst.max(result.finish(&client, claim.key, claim.id));
+        }
     }
     followed::name_separate_locks(&client, &released);
     Ok(Exit::Code(worst))
@@ -111,27 +135,58 @@ fn has_room(status: &KeyStatus, limit: Limit) -> bool {
     status.foreign.is_none() && strictest.allows(status.holders.len() + 1)
 }
 
+/// A claim that runs on this host can no longer adopt.
+struct Closing {
+    status: KeyStatus,
+    /// Whether the claim's local file still let runs adopt it. If not, an earlier release has sent its request, which may
+    /// still take effect.
+    was_open: bool,
+    /// The operation that ends the claim, and its log entry. `None` if it does not hold, or is in use elsewhere.
+    end: Option<(Op, LogEntry)>,
+}
+
+impl Closing {
+    fn request<'a>(&'a self, key: &'a Key) -> Option<OpRequest<'a>> {
+        let (op, note) = self.end.as_ref()?;
+        Some(OpRequest { note: Some(note), intent: Intent::Release, ..OpRequest::new(key, op) })
+    }
+}
+
 impl Acquired<'_> {
-    fn release(&self, client: &mut RetryingClient<'_>, files: &ClaimFileListing) -> anyhow::Result<ClaimResult> {
-        let mut status = client.inspect(self.key)?;
+    fn close(
+        &self,
+        client: &mut RetryingClient<'_>,
+        statuses: &mut ReadAhead<KeyStatus>,
+        files: &ClaimFileListing,
+    ) -> anyhow::Result<Closing> {
+        let mut status = statuses.inspect(client, self.key)?;
         status.take_recovery();
         running_step::log_killed(client.store.as_mut(), self.key, self.id, files);
-        // Note whether the claim's local file still lets runs adopt it. If not, an earlier release has sent its
-        // request, which may still take effect.
         let was_open = self.file.as_ref().and_then(ClaimFile::info).is_some();
         if let Some(file) = &self.file {
             file.begin_closing().map_err(|error| {
                 ExitKind::Os.error(format!("cannot close the claim's file in /dev/shm or /tmp: {error}"))
             })?;
         }
-        let result = if let Some(held) = self.entry(&status) {
-            let result = self.release_held(client, &status, held, was_open)?;
+        let end = self.entry(&status).and_then(|held| self.end_of(held, status.now_ms));
+        Ok(Closing { status, was_open, end })
+    }
+
+    /// Releases a closed claim, unless a batch has brought an `outcome` with the store's answer.
+    fn release(
+        &self,
+        client: &mut RetryingClient<'_>,
+        closing: &Closing,
+        outcome: Option<Outcome>,
+    ) -> anyhow::Result<ClaimResult> {
+        let result = if let Some(held) = self.entry(&closing.status) {
+            let result = self.release_held(client, closing, held, outcome)?;
             if result.is_released() {
                 super::freeze::notes::note_end(client, self.key, held, Duration::ZERO)?;
             }
             result
         } else {
-            let result = self.explain_not_held(client, &status, was_open)?;
+            let result = self.explain_not_held(client, &closing.status, closing.was_open)?;
             client.end_if_lost(self.key, self.id, self.file.is_some())?;
             result
         };
@@ -139,14 +194,8 @@ impl Acquired<'_> {
         Ok(result)
     }
 
-    /// Releases a claim that still holds. If the request definitely failed, lets runs adopt the claim again.
-    fn release_held(
-        &self,
-        client: &mut RetryingClient<'_>,
-        status: &KeyStatus,
-        held: &Entry,
-        was_open: bool,
-    ) -> anyhow::Result<ClaimResult> {
+    /// Returns the operation that ends the claim `held`, and its log entry. `None` if a run elsewhere has adopted it.
+    fn end_of(&self, held: &Entry, now_ms: u64) -> Option<(Op, LogEntry)> {
         let id = self.id;
         let owner = Owner::from_members(&held.metadata);
         // Release outright if no run can be using the claim: we have locked the local file that such a run would lock,
@@ -159,22 +208,34 @@ impl Acquired<'_> {
             (!held.process).then_some(Op::Revoke { id, ttl_ms: 0 })
         };
         let result = Some(RunResult::Released);
-        let held_ms = Some(status.now_ms.saturating_sub(held.since_ms));
+        let held_ms = Some(now_ms.saturating_sub(held.since_ms));
         let here = Owner::this_process(None);
         let is_outside_job = followed::is_outside_job(self, &owner);
         let is_other = (&here.host, &here.user) != (&owner.host, &owner.user) || self.file.is_none() || is_outside_job;
         let log_entry =
             LogEntry { result, held_ms, outcome: Some("released".into()), ..LogEntry::about(LogEvent::Finished, held) }
                 .with_released_by(is_other.then(|| here.to_members()));
+        Some((op?, log_entry))
+    }
+
+    /// Releases a claim that still holds. If the request definitely failed, lets runs adopt the claim again.
+    fn release_held(
+        &self,
+        client: &mut RetryingClient<'_>,
+        closing: &Closing,
+        held: &Entry,
+        mut outcome: Option<Outcome>,
+    ) -> anyhow::Result<ClaimResult> {
+        let Closing { status, was_open, .. } = closing;
         // On a quorum, never let runs adopt the claim again after a failed release: even if a majority refuses, a
         // silent server may apply the release.
-        let mut can_reopen = was_open && status.servers.is_empty();
+        let mut can_reopen = *was_open && status.servers.is_empty();
+        let failed = outcome.take_if(|outcome| outcome.result.is_err());
+        can_reopen &= !failed.is_some_and(|outcome| outcome.result.as_ref().is_err_and(may_arrive));
         let mut warning = None;
-        let response = op.map(|op| {
+        let response = closing.request(self.key).map(|request| {
             client.request(|store, deadline| {
-                let request =
-                    OpRequest { note: Some(&log_entry), intent: Intent::Release, ..OpRequest::new(self.key, &op) };
-                let outcome = traced::apply(store, request, deadline);
+                let outcome = outcome.take().unwrap_or_else(|| traced::apply(store, request, deadline));
                 warning = outcome.warning;
                 let reply = outcome.result;
                 can_reopen &= !reply.as_ref().is_err_and(may_arrive);
@@ -185,12 +246,13 @@ impl Acquired<'_> {
         if can_reopen && matches!(response, Some(Err(_))) {
             self.file.iter().for_each(ClaimFile::reopen);
         }
+        let owner = Owner::from_members(&held.metadata);
         Ok(match response.transpose()? {
             None | Some(OpResult::Revoke(RevokeResult::Revoked { .. })) => {
                 let left_ms = held.until_ms.saturating_sub(status.now_ms);
                 self.report(client, ClaimNotice::AdoptedElsewhere { who: &owner, left_ms }, ExitKind::Busy)
             }
-            Some(_) if is_outside_job => {
+            Some(_) if followed::is_outside_job(self, &owner) => {
                 ClaimResult::released_despite(client, self.key, ClaimNotice::OutsideJob(&owner))
             }
             Some(_) => ClaimResult::RELEASED,

@@ -7,7 +7,8 @@ use super::acquired::Acquired;
 use super::claim_result::ClaimResult;
 use super::client::RetryingClient;
 use super::freeze::notes;
-use crate::claim::{Op, OpResult, RenewRequest, RenewResult};
+use crate::ci;
+use crate::claim::{Entry, Op, OpResult, RenewRequest, RenewResult};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Exit, ExitKind};
 use crate::history::MOST_ENTRIES;
@@ -15,6 +16,7 @@ use crate::lock::inherited::ClaimList;
 use crate::registry;
 use crate::report::{ClaimNotice, Notice};
 use crate::settings::Settings;
+use crate::store::OpRequest;
 use crate::timing;
 
 /// Renews each claim for `ttl`, or for its own ttl, but never restores a lost claim. Returns the highest exit code: 79
@@ -24,10 +26,16 @@ pub(crate) fn renew(settings: &Settings, claims: &ClaimList, ttl: Option<Duratio
     if let Some(ttl) = ttl {
         registry::check_renewal(client.store.as_ref(), ttl)?;
     }
-    let (acquired, mut worst) = Acquired::select(claims, "renew", &mut client)?;
-    for claim in &acquired {
+    let (mut acquired, mut worst) = Acquired::select(claims, "renew", &mut client)?;
+    let renewals: Vec<_> = acquired.iter().map(|claim| claim.renewal(ttl)).collect();
+    let requests =
+        acquired.iter().zip(&renewals).filter_map(|(claim, op)| Some(OpRequest::new(claim.key, op.as_ref()?)));
+    let mut outcomes = client.apply_together(&requests.collect::<Vec<_>>()).into_iter();
+
+    for claim in &mut acquired {
+        let answer = claim.held.as_ref().and_then(|_| outcomes.next()??.result.ok());
         let result = claim
-            .renew(&mut client, ttl)
+            .renew(&mut client, ttl, answer)
             .or_else(|error| ClaimResult::failed(&mut client, "renew", claim.key, error))?;
         worst = worst.max(result.finish(&client, claim.key, claim.id));
     }
@@ -42,24 +50,31 @@ fn is_longer_freeze(left: Duration, ttl: Duration) -> bool {
 }
 
 impl Acquired<'_> {
-    fn renew(&self, client: &mut RetryingClient<'_>, ttl: Option<Duration>) -> anyhow::Result<ClaimResult> {
+    /// The request that renews the claim for `ttl`, or for its own ttl. `None` if it does not hold.
+    fn renewal(&self, ttl: Option<Duration>) -> Option<Op> {
+        let Entry { id, limit, ttl_ms, .. } = *self.held.as_ref()?;
+        let ttl_ms = ttl.map_or(ttl_ms, ms);
+        Some(Op::Renew(RenewRequest { id, limit, ttl_ms, process: false, token: None, metadata: String::new() }))
+    }
+
+    /// Renews the claim, unless a batch has brought the store's `answer`, and reports the result.
+    fn renew(
+        &mut self,
+        client: &mut RetryingClient<'_>,
+        ttl: Option<Duration>,
+        answer: Option<OpResult>,
+    ) -> anyhow::Result<ClaimResult> {
         let Self { id, key, .. } = *self;
-        let status = client.inspect(key)?;
-        let renewal = self.entry(&status).map(|held| {
-            let ttl_ms = ttl.map_or(held.ttl_ms, ms);
-            Op::Renew(RenewRequest {
-                id,
-                limit: held.limit,
-                ttl_ms,
-                process: false,
-                token: None,
-                metadata: String::new(),
-            })
-        });
-        let result = renewal.map(|renewal| client.apply(key, &renewal)).transpose()?;
+        if ci::is_kept_for_own_step(id) {
+            self.held = self.entry(&client.inspect(key)?).cloned();
+        }
+        let result = match (answer, self.renewal(ttl)) {
+            (None, Some(renewal)) => Some(client.apply(key, &renewal)?),
+            (answer, _) => answer,
+        };
         if let Some(OpResult::Renew(RenewResult::Renewed { left_ms, .. })) = result {
             self.file.iter().for_each(|file| file.keep_for(Duration::from_millis(left_ms)));
-            if let Some(held) = self.entry(&status) {
+            if let Some(held) = &self.held {
                 notes::note_end(client, key, held, Duration::from_millis(left_ms))?;
             }
             if ttl.is_some_and(|ttl| is_longer_freeze(Duration::from_millis(left_ms), ttl)) {
@@ -69,7 +84,8 @@ impl Acquired<'_> {
             return Ok(ClaimResult::renewed(left_ms));
         }
         // Look for a revocation in the log. A failed read only makes the message less specific.
-        let logs = client.store.history(slice::from_ref(key), MOST_ENTRIES, BootInstant::now() + timing::LONGEST_TRY);
+        let logs =
+            client.store.history(slice::from_ref(key), MOST_ENTRIES, BootInstant::now() + client.settings.timeout);
         let why = match logs.iter().flatten().find_map(|log| log.revocation(id)) {
             None if result != Some(OpResult::Renew(RenewResult::Revoked)) => {
                 ClaimNotice::NotRenewed { store: &client.store.name() }

@@ -1,29 +1,27 @@
 //! Finds keys and reads their logs, with a progress line if that takes long.
 
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem;
 use std::time::Duration;
 
 use super::batches::KeyBatches;
 use super::client::{RetryingClient, catch_sigint};
 use super::damage::{Damage, why_damaged};
+use super::read_ahead::{ReadAhead, logs_at_once};
 use crate::clock::BootInstant;
 use crate::exit::ExitKind;
 use crate::history::History;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
-use crate::report::job::RECENT_ENTRIES;
 use crate::report::{KeyView, Logger, Notice};
 use crate::settings::Patterns;
-use crate::store::{Found, KeyStatus, OtherKey, Scope, SearchQuery, bulk};
+use crate::store::{Found, KeyStatus, OtherKey, Scope, SearchQuery, bulk, glob};
 use crate::sys;
 
 /// How long a search runs before it shows a progress line.
 pub(super) const PROGRESS_AFTER: Duration = Duration::from_millis(500);
 pub(super) const PROGRESS_EVERY: Duration = Duration::from_millis(100);
-/// How many whole logs one request reads. They are in memory at the same time.
-const WHOLE_LOGS: usize = 16;
 
 struct ProgressLine {
     logger: Logger,
@@ -55,6 +53,8 @@ pub(super) struct KeySearch<'a, 'b> {
     progress: ProgressLine,
     damage: Damage,
     others: BTreeSet<OtherKey>,
+    /// The named keys that count as found only if they turn out to have a log, each with the scope of its search.
+    presumed: HashMap<Key, Scope>,
 }
 
 /// Runs `work`, then removes the progress line. Also returns the keys that were left out as damaged.
@@ -74,7 +74,14 @@ impl<'a, 'b> KeySearch<'a, 'b> {
         let logger = client.logger.clone();
         let cancel = client.cancel.clone();
         let progress = ProgressLine { logger, cancel, redraw_at: BootInstant::now() + PROGRESS_AFTER, is_drawn: false };
-        Self { client, patterns, progress, damage: Damage::default(), others: BTreeSet::new() }
+        Self {
+            client,
+            patterns,
+            progress,
+            damage: Damage::default(),
+            others: BTreeSet::new(),
+            presumed: HashMap::new(),
+        }
     }
 
     fn finish(self) -> anyhow::Result<Damage> {
@@ -99,7 +106,7 @@ impl<'a, 'b> KeySearch<'a, 'b> {
     ) -> anyhow::Result<BTreeMap<Key, T>> {
         let name = self.client.store.name();
         let keep = |key: &Key, status| summary(KeyView::of(key.as_str(), &name, &status));
-        self.find(scope, keep)
+        self.find(scope, false, keep)
     }
 
     /// Returns a `summary` of each key that any program holds, and whether the list was truncated.
@@ -109,13 +116,15 @@ impl<'a, 'b> KeySearch<'a, 'b> {
         let is_cut = others.len() > OtherKey::MOST;
         let all = u64::try_from(others.len().min(OtherKey::MOST)).ok();
         let mut refusal = None;
+        let uninspected = others.iter().take(OtherKey::MOST).map(|other| &other.key);
+        let mut statuses = ReadAhead::new(uninspected.filter(|key| !found.contains_key(key)));
         for (searched, OtherKey { key, .. }) in (0..).zip(others).take(OtherKey::MOST) {
             let goes_on = self.progress.show(&Notice::Searching { searched, all, found: found.len() });
             if !goes_on {
                 break;
             }
             let Entry::Vacant(place) = found.entry(key) else { continue };
-            match self.client.inspect(place.key()) {
+            match statuses.inspect(self.client, place.key()) {
                 Err(error) if ExitKind::of(&error) == ExitKind::Refused => refusal = Some(error),
                 Ok(status) if status.is_unknown() => {}
                 status => {
@@ -136,18 +145,33 @@ impl<'a, 'b> KeySearch<'a, 'b> {
 
     /// The keys that have a holder, a waiter or a log.
     pub(super) fn known(&mut self) -> anyhow::Result<BTreeMap<Key, KeyStatus>> {
-        self.find(Scope::Either, |_, status| status)
+        self.find(Scope::Either, false, |_, status| status)
+    }
+
+    /// Returns the keys in `scope` and the `expected` keys, for [`Self::read_logs`]. Only the former have a status. A
+    /// named key may be among them although [nothing is known](Self::is_unknown) of it.
+    pub(super) fn jobs<'k>(
+        &mut self,
+        scope: Scope,
+        expected: impl IntoIterator<Item = &'k Key>,
+    ) -> anyhow::Result<BTreeMap<Key, Option<KeyStatus>>> {
+        let mut found = self.find(scope, true, |_, status| Some(status))?;
+        for key in expected {
+            self.presumed.remove(key);
+            found.entry(key.clone()).or_default();
+        }
+        Ok(found)
+    }
+
+    /// Whether `key` was named, and neither its status nor the logs read so far show that the store knows it.
+    pub(super) fn is_unknown(&self, key: &Key) -> bool {
+        self.presumed.contains_key(key)
     }
 
     /// Calls [`Self::read_logs`] for all keys that have a log, in sorted order.
     pub(super) fn logs(&mut self, newest: usize, each: impl FnMut(&Key, History)) -> anyhow::Result<()> {
-        let keys = self.logged()?;
+        let keys = Vec::from_iter(self.keys(Scope::Logged)?);
         self.read_logs(&keys, newest, each)
-    }
-
-    /// Returns the keys that have a log, sorted.
-    pub(super) fn logged(&mut self) -> anyhow::Result<Vec<Key>> {
-        Ok(Vec::from_iter(self.keys(Scope::Logged)?))
     }
 
     /// Returns the keys that may have records to export. It may miss a key that a pattern names literally.
@@ -163,8 +187,7 @@ impl<'a, 'b> KeySearch<'a, 'b> {
         newest: usize,
         mut each: impl FnMut(&Key, History),
     ) -> anyhow::Result<()> {
-        let at_once = if newest <= RECENT_ENTRIES { bulk::MOST_KEYS } else { WHOLE_LOGS };
-        let mut batches = KeyBatches::new(keys, at_once);
+        let mut batches = KeyBatches::new(keys, logs_at_once(newest));
         let mut read = 0;
         let mut refusal = None;
         while let Some(batch) = batches.take_next() {
@@ -175,16 +198,27 @@ impl<'a, 'b> KeySearch<'a, 'b> {
             match self.client.request(|store, deadline| store.history(batch, newest, deadline)) {
                 Ok(logs) => {
                     read += batch.len();
-                    batch.iter().zip(logs).for_each(|(key, log)| each(key, log));
+                    for (key, log) in batch.iter().zip(logs) {
+                        if log.exists() {
+                            self.presumed.remove(key);
+                        }
+                        if !self.is_unknown(key) {
+                            each(key, log);
+                        }
+                    }
                 }
                 Err(error) if ExitKind::of(&error) != ExitKind::Refused && why_damaged(&error).is_none() => {
                     return Err(error);
                 }
                 Err(_) if batch.len() > 1 => batches.retry_in_parts(batch),
-                Err(error) => match why_damaged(&error) {
-                    Some(why) => self.damage.add(&batch[0], why),
-                    None => refusal = Some(error),
-                },
+                Err(error) if why_damaged(&error).is_some() => self.damage.add(&batch[0], format!("{error:#}")),
+                Err(error) => {
+                    // A search for the name fails if it is an error that this user may not read the key.
+                    if let Some(&scope) = self.presumed.get(&batch[0]) {
+                        self.scan_store(scope, &[Some(&glob::escaped(batch[0].as_str()))], &mut |_, _| false)?;
+                    }
+                    refusal = Some(error);
+                }
             }
         }
         refusal.filter(|_| read == 0).map_or(Ok(()), Err)
@@ -192,13 +226,18 @@ impl<'a, 'b> KeySearch<'a, 'b> {
 
     fn keys(&mut self, scope: Scope) -> anyhow::Result<BTreeSet<Key>> {
         let mut keys = BTreeSet::new();
-        self.scan(scope, &mut |key, _| keys.insert(key))?;
+        self.scan(scope, true, &mut |key, _| keys.insert(key))?;
         Ok(keys)
     }
 
-    fn find<T>(&mut self, scope: Scope, keep: impl Fn(&Key, KeyStatus) -> T) -> anyhow::Result<BTreeMap<Key, T>> {
+    fn find<T>(
+        &mut self,
+        scope: Scope,
+        presumes: bool,
+        keep: impl Fn(&Key, KeyStatus) -> T,
+    ) -> anyhow::Result<BTreeMap<Key, T>> {
         let mut found = BTreeMap::new();
-        self.scan(scope, &mut |key, status| {
+        self.scan(scope, presumes, &mut |key, status| {
             let kept = keep(&key, status);
             found.insert(key, kept).is_none()
         })?;
@@ -207,7 +246,71 @@ impl<'a, 'b> KeySearch<'a, 'b> {
 
     /// Passes each key in `scope` to `add`, which returns whether the key is new. A store may return a key twice, and a
     /// failed search starts over.
-    fn scan(&mut self, scope: Scope, add: &mut dyn FnMut(Key, KeyStatus) -> bool) -> anyhow::Result<()> {
+    ///
+    /// Several names are looked up together. If the caller `presumes`, it also gets the names that may have a log.
+    fn scan(
+        &mut self,
+        scope: Scope,
+        presumes: bool,
+        add: &mut dyn FnMut(Key, KeyStatus) -> bool,
+    ) -> anyhow::Result<()> {
+        let mut patterns = Vec::new();
+        let mut names = Vec::new();
+        for pattern in self.patterns.globs() {
+            match pattern.and_then(|pattern| Key::parse(&glob::literal(pattern)?).ok()) {
+                Some(key) if self.patterns.given().len() > 1 => {
+                    names.push((pattern, self.client.settings.url.canonical(&key).unwrap_or(key)));
+                }
+                _ => patterns.push(pattern),
+            }
+        }
+
+        let mut free = Vec::new();
+        for names in names.chunks(bulk::MOST_KEYS) {
+            let keys: Vec<_> = names.iter().map(|(_, key)| key.clone()).collect();
+            for ((pattern, key), status) in names.iter().zip(self.statuses(scope, &keys)?) {
+                match status {
+                    Some(status) if !status.holders.is_empty() || !status.queue.is_empty() => {
+                        add(key.clone(), status);
+                    }
+                    Some(status) if status.is_unknown() && !scope.has_logged_keys() => {}
+                    Some(status) if status.is_unknown() && presumes => free.push((key.clone(), status)),
+                    // Each store has its own rules for errors, and for the locks of other programs.
+                    _ => patterns.push(*pattern),
+                }
+            }
+        }
+
+        if !patterns.is_empty() {
+            self.scan_store(scope, &patterns, add)?;
+        }
+        for (key, status) in free {
+            let is_new = add(key.clone(), status);
+            self.presumed.extend(is_new.then_some((key, scope)));
+        }
+        Ok(())
+    }
+
+    /// Reads in bulk what a search in `scope` needs to know of the locks of `keys`.
+    fn statuses(&mut self, scope: Scope, keys: &[Key]) -> anyhow::Result<bulk::BulkValues<KeyStatus>> {
+        if !scope.has_keys_in_use() {
+            return Ok(vec![Some(KeyStatus::default()); keys.len()]);
+        }
+        match self.client.request(|store, deadline| store.statuses(keys, deadline)) {
+            Err(error) if ExitKind::of(&error) == ExitKind::Refused || why_damaged(&error).is_some() => {
+                Ok(vec![None; keys.len()])
+            }
+            statuses => statuses,
+        }
+    }
+
+    /// Has the store search for `patterns`. It keeps them apart, since a user's permissions may cover only those prefixes.
+    fn scan_store(
+        &mut self,
+        scope: Scope,
+        patterns: &[Option<&str>],
+        add: &mut dyn FnMut(Key, KeyStatus) -> bool,
+    ) -> anyhow::Result<()> {
         let mut found = 0;
         let mut visit = |event| match event {
             Found::Key(key, status) => {
@@ -224,12 +327,12 @@ impl<'a, 'b> KeySearch<'a, 'b> {
             }
             Found::Progress(searched, all) => self.progress.show(&Notice::Searching { searched, all, found }),
         };
-        // Search each pattern separately, since a user's permissions may cover only those prefixes.
-        for pattern in self.patterns.globs() {
-            self.client.request(|store, deadline| {
-                store.search(SearchQuery { scope, pattern, request_timeout: deadline.left() }, &mut visit)
-            })?;
-        }
-        Ok(())
+        self.client.request(|store, deadline| {
+            store.search_each(
+                SearchQuery { scope, pattern: None, request_timeout: deadline.left() },
+                patterns,
+                &mut visit,
+            )
+        })
     }
 }

@@ -6,7 +6,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 
 use super::client::RetryingClient;
 use super::damage::Damage;
-use super::jobs;
+use super::{jobs, unlogged};
 use crate::exit::{Exit, ExitKind};
 use crate::file::output::Blocking;
 use crate::history::{RunResult, word};
@@ -15,7 +15,6 @@ use crate::report::job::{JobView, hints};
 use crate::report::table::{Shrink, aligned, aligned_within, wrapped};
 use crate::report::{Notice, Screen};
 use crate::settings::{Patterns, Settings};
-use crate::store::glob;
 use crate::text::{columns, short_ms, shown};
 
 const HEAD: [&str; 5] = ["JOB", "STATE", "LAST OK", "RECENT", "DETAIL"];
@@ -56,11 +55,12 @@ pub(super) fn read(
     patterns: &Patterns,
     settings: &Settings,
 ) -> anyhow::Result<(Vec<JobView>, Damage)> {
-    let (mut jobs, damage) = jobs::read(client, patterns, settings)?;
-    let several = patterns.given().iter().filter(|_| patterns.given().len() > 1);
-    let is_matched = |it: &str| jobs.iter().any(|job| glob::selects(Some(it), &job.key));
-    let unmatched: BTreeSet<_> = several.filter(|pattern| !is_matched(pattern)).collect();
-    jobs.extend(unmatched.into_iter().map(|pattern| JobView::unmatched(pattern)));
+    let (mut jobs, damage) = jobs::read(client, patterns, settings, &mut |_, _, _| {})?;
+    jobs.extend(unlogged::row(client));
+    if patterns.given().len() > 1 {
+        let unmatched = BTreeSet::from_iter(patterns.unmatched(jobs.iter().map(|job| job.key.as_str())));
+        jobs.extend(unmatched.into_iter().map(JobView::unmatched));
+    }
     jobs.sort_by_cached_key(|job| job.state);
     Ok((jobs, damage))
 }

@@ -4,6 +4,7 @@ use serde::Serialize;
 
 use super::client::RetryingClient;
 use super::damage::{Damage, why_damaged};
+use super::read_ahead::ReadAhead;
 use crate::exit::Exit;
 use crate::key::Key;
 use crate::report::table::{Shrink, aligned_within};
@@ -31,8 +32,9 @@ struct TtlView<'a> {
 /// Prints the time left, one line per key, labelled if there are several. Exits 1 if any key is free.
 pub(crate) fn ttl(settings: &Settings, keys: &[Key], ms: bool) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
-    let (views, damage) =
-        Damage::read_each(keys, why_damaged, |key| client.inspect(key).map(|status| client.view(key, &status)))?;
+    let mut statuses = ReadAhead::new(keys);
+    let read = |key| statuses.inspect(&mut client, key).map(|status| client.view(key, &status));
+    let (views, damage) = Damage::read_each(keys, why_damaged, read)?;
     for view in &views {
         client.note_servers(view);
     }

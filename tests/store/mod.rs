@@ -19,6 +19,7 @@ mod postgres;
 mod quorum;
 mod records;
 mod recovery;
+mod round_trips;
 mod routing;
 mod script;
 mod suite;

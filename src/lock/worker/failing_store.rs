@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
-use crate::history::{History, Totals};
+use crate::history::History;
 use crate::key::Key;
 use crate::net::extended_wait::Scout;
 use crate::once::OnceRecord;
 use crate::store::doctor::{DoctorReport, DoctorRequest};
-use crate::store::transfer::{Transfers, Work};
+use crate::store::transfer::{Merge, Transfers, Work};
 use crate::store::{
     Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Liveness, Locking, Obstacle,
     OpRequest, Outcome, PastClaim, Records, Recovers, Repairs, SearchQuery, StoreError, StoreResult, Visit, Voter,
@@ -93,19 +93,11 @@ impl Records for FailingStore {
 }
 
 impl Transfers for FailingStore {
-    fn read_work(&mut self, _: &Key, _: BootInstant) -> StoreResult<Work> {
+    fn read_work(&mut self, _: &[Key], _: BootInstant) -> StoreResult<Vec<Work>> {
         Err(self.error.clone())
     }
 
-    fn merge_once(&mut self, _: &Key, _: &[OnceRecord], _: BootInstant) -> StoreResult<()> {
-        Err(self.error.clone())
-    }
-
-    fn merge_build(&mut self, _: &Key, _: &str, _: BootInstant) -> StoreResult<()> {
-        Err(self.error.clone())
-    }
-
-    fn merge_totals(&mut self, _: &Key, _: &Totals, _: BootInstant) -> StoreResult<()> {
+    fn merge(&mut self, _: &[(Key, Merge)], _: BootInstant) -> StoreResult<()> {
         Err(self.error.clone())
     }
 

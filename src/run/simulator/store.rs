@@ -165,9 +165,15 @@ impl RecordStore for Client {
         })
     }
 
-    fn list_records(&mut self, start: &RecordName, _: BootInstant) -> StoreResult<Vec<String>> {
-        let leaf = |name: &String| Some(start.leaf.clone() + name.strip_prefix(&start.to_string())?);
-        self.call(|server, _| server.records.keys().filter_map(leaf).collect())
+    fn read_in_bulk(&mut self, starts: &[RecordName], _: BootInstant) -> StoreResult<BulkValues<Leaves>> {
+        self.call(|server, _| {
+            let read = |start: &RecordName| {
+                let leaf = |name: &String| Some(start.leaf.clone() + name.strip_prefix(&start.to_string())?);
+                let leaves = server.records.keys().filter_map(leaf);
+                Some(leaves.map(|leaf| (leaf.clone(), server.record(&start.sibling(leaf)))).collect())
+            };
+            starts.iter().map(read).collect()
+        })
     }
 
     fn clock(&self) -> ServerClock {
@@ -186,11 +192,11 @@ impl RecordStore for Client {
         unreachable!("the log is off")
     }
 
-    fn read_in_bulk(&mut self, _: &[RecordName], _: BootInstant) -> StoreResult<BulkValues<Leaves>> {
-        unreachable!("not part of a run")
+    fn list_records(&mut self, _: &RecordName, _: BootInstant) -> StoreResult<Vec<String>> {
+        unreachable!("the log is off")
     }
 
-    fn holders_in_bulk(&mut self, _: &[Key], _: BootInstant) -> StoreResult<BulkValues<Vec<claim::ClaimId>>> {
+    fn statuses(&mut self, _: &[Key], _: BootInstant) -> StoreResult<BulkValues<KeyStatus>> {
         unreachable!("not part of a run")
     }
 

@@ -52,10 +52,16 @@ pub(super) fn locks(client: &mut Client, keys: &[Key], deadline: BootInstant) ->
     };
     let locks: Vec<_> = dirs.iter().map(lock).collect();
     let absent = locks.iter().flatten().filter(|lock| lock.tree.lock().is_none());
-    let checks: Vec<_> = absent.map(|lock| KvOp::new("check-index", &lock.tree.lock_key())).collect();
-    // Check that absent locks are not just hidden by the ACL. A hidden lock causes a refusal, and any other a conflict.
-    for checks in checks.chunks(MOST_OPS) {
-        client.fetch(checks, deadline)?;
-    }
+    check_readable(client, absent.map(|lock| lock.tree.lock_key()), deadline)?;
     Ok(locks)
+}
+
+/// Fails if the ACL hides any of `paths`, which seem absent. A hidden path causes a refusal, and any other a conflict.
+pub(super) fn check_readable(
+    client: &mut Client,
+    paths: impl Iterator<Item = String>,
+    deadline: BootInstant,
+) -> StoreResult<()> {
+    let checks: Vec<_> = paths.map(|path| KvOp::new("check-index", &path)).collect();
+    checks.chunks(MOST_OPS).try_for_each(|checks| client.fetch(checks, deadline).map(drop))
 }

@@ -165,16 +165,17 @@ fn names_by_prefix(client: &mut Client, start: &str, deadline: BootInstant) -> S
     Ok(names?.unwrap_or_default())
 }
 
-fn read_in_bulk(client: &mut Client, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<(Subtree, Known)>> {
+pub(super) fn statuses(client: &mut Client, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<KeyStatus>> {
+    let allowed = deadline.left();
     let locks = locks(client, keys, deadline)?;
     let abandoned: Vec<_> = locks.iter().flatten().flat_map(|lock| lock.tree.abandoned()).collect();
     // If the bulk test for lock delays fails, as with a restricted ACL token, each key is tested separately later.
     let delayed = client.delayed(&abandoned, deadline).unwrap_or(abandoned);
-    let known = |Lock { tree, waiters }| {
+    let mut status = |Lock { tree, waiters }| {
         let known = Known { waiters: Some(waiters), has_no_delay: !delayed.contains(&tree.lock_key()) };
-        (tree, known)
+        status_of(client, &tree, known, BootInstant::now() + allowed)
     };
-    Ok(locks.into_iter().map(|lock| lock.map(known)).collect())
+    locks.into_iter().map(|lock| lock.map(&mut status).transpose()).collect()
 }
 
 pub(super) fn find_keys(
@@ -199,11 +200,8 @@ pub(super) fn find_keys(
     let all: Vec<_> = names.iter().filter_map(key_of).collect();
     let mut done = 0;
     for keys in all.chunks(bulk::MOST_KEYS) {
-        for (key, lock) in bulk::attempt(keys, || read_in_bulk(client, keys, deadline())) {
-            let status = match lock {
-                Some((tree, known)) => status_of(client, &tree, known, deadline())?,
-                None => key_status(client, key, deadline())?,
-            };
+        for (key, status) in bulk::attempt(keys, || statuses(client, keys, deadline())) {
+            let status = status.map_or_else(|| key_status(client, key, deadline()), Ok)?;
             done += 1;
             let goes_on = status.is_free() || on_event(Found::Key(key.clone(), status));
             if !goes_on || !on_event(Found::Progress(done, Some(all.len() as u64))) {

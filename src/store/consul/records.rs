@@ -8,7 +8,7 @@ use crate::clock::{BootInstant, ServerClock, wall_ms};
 use crate::key::Key;
 use crate::store::bulk::BulkValues;
 use crate::store::records::{Leaves, Record, RecordChange, RecordName, RecordStore};
-use crate::store::{BackendUrl as _, ClaimOutcome, PastClaim, SearchQuery, StoreResult, Visit};
+use crate::store::{BackendUrl as _, ClaimOutcome, KeyStatus, PastClaim, SearchQuery, StoreResult, Visit};
 
 impl Consul {
     fn for_records<T>(&mut self, request: impl FnOnce(&mut Client) -> StoreResult<T>) -> StoreResult<T> {
@@ -47,16 +47,24 @@ impl RecordStore for Consul {
         Ok(matches!(self.for_records(|client| client.write(&ops, deadline))?, Commit::Done(())))
     }
 
-    /// Reads the records under each prefix. Yields `None` for an empty folder, which the ACL may only be hiding.
     fn read_in_bulk(&mut self, starts: &[RecordName], deadline: BootInstant) -> StoreResult<BulkValues<Leaves>> {
         let prefixes: Vec<_> = starts.iter().map(|start| self.record_path(start)).collect();
-        let found = bulk::read(&mut self.client, &prefixes, deadline)?;
+        let found = self.for_records(|client| {
+            let found = bulk::read(client, &prefixes, deadline)?;
+            let empty = prefixes.iter().zip(&found).filter(|(_, pairs)| pairs.as_ref().is_some_and(Vec::is_empty));
+            bulk::check_readable(client, empty.map(|(prefix, _)| prefix.clone()), deadline)?;
+            Ok(found)
+        })?;
         let leaves = |(start, pairs): (&RecordName, Option<Vec<KvPair>>)| {
             let folder = self.record_path(&start.sibling(String::new()));
             let leaf = |pair: &KvPair| Some((pair.key.strip_prefix(&folder)?.into(), record(pair)));
-            pairs.filter(|pairs| !pairs.is_empty())?.iter().map(leaf).collect()
+            pairs?.iter().map(leaf).collect()
         };
         Ok(starts.iter().zip(found).map(leaves).collect())
+    }
+
+    fn statuses(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<KeyStatus>> {
+        super::inspect::statuses(&mut self.client, keys, deadline)
     }
 
     fn holders_in_bulk(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<Vec<ClaimId>>> {

@@ -62,7 +62,7 @@ impl Etcd {
     ) -> StoreResult<BulkValues<Leaves>> {
         let range = |start| api::with(api::prefixed(&self.record_path(start)), [("limit", MOST_TOGETHER.into())]);
         let ranges: Vec<_> = starts.iter().map(range).collect();
-        let found = read(&mut self.client, &ranges, deadline)?;
+        let found = self.for_records(|client| read(client, &ranges, deadline))?;
         let leaves = |(start, found): (&RecordName, Option<RangeResponse>)| {
             let folder = self.record_path(&start.sibling(String::new()));
             let leaf = |kv: KeyValue| Some((str::from_utf8(&kv.key).ok()?.strip_prefix(&folder)?.into(), record(kv)));

@@ -9,6 +9,7 @@ use super::client::api::{self, KeyValue};
 use super::layout::{self, Listing, ROOT, Ticket, TicketState};
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
+use crate::store::records::RecordStore as _;
 use crate::store::{Foreign, ForeignKind, Found, KeyStatus, StoreResult, Visit, bulk, glob};
 use crate::text::shown;
 
@@ -36,7 +37,7 @@ impl Etcd {
         self.status_of(&listing, deadline)
     }
 
-    fn status_of(&mut self, listing: &Listing, deadline: BootInstant) -> StoreResult<KeyStatus> {
+    pub(super) fn status_of(&mut self, listing: &Listing, deadline: BootInstant) -> StoreResult<KeyStatus> {
         let mut status = KeyStatus { now_ms: wall_ms(), ..KeyStatus::default() };
         let api::ResponseHeader { cluster_id, revision, .. } = listing.header;
         status.facts.push(("etcd".into(), format!("cluster {cluster_id:x} at revision {revision}")));
@@ -114,9 +115,8 @@ impl Etcd {
     fn visit_keys(&mut self, keys: &[Key], request_timeout: Duration, on_event: Visit<'_>) -> StoreResult<bool> {
         let deadline = || BootInstant::now() + request_timeout;
         for keys in keys.chunks(bulk::MOST_KEYS) {
-            for (key, listing) in bulk::attempt(keys, || self.listings(keys, deadline())) {
-                let listing = listing.map_or_else(|| self.read_listing(key, deadline()), Ok)?;
-                let status = self.status_of(&listing, deadline())?;
+            for (key, status) in bulk::attempt(keys, || self.statuses(keys, deadline())) {
+                let status = status.map_or_else(|| self.key_status(key, deadline()), Ok)?;
                 if !status.is_unknown() && !on_event(Found::Key(key.clone(), status)) {
                     return Ok(false);
                 }

@@ -9,10 +9,10 @@ use crate::clock::{BootInstant, ServerClock};
 use crate::key::Key;
 use crate::store::bulk::BulkValues;
 use crate::store::records::{Leaves, Record, RecordChange, RecordName, RecordStore};
-use crate::store::{ClaimOutcome, PastClaim, SearchQuery, StoreResult, Visit};
+use crate::store::{ClaimOutcome, KeyStatus, PastClaim, SearchQuery, StoreResult, Visit};
 
 impl Etcd {
-    fn for_records<T>(&mut self, request: impl FnOnce(&mut Client) -> StoreResult<T>) -> StoreResult<T> {
+    pub(super) fn for_records<T>(&mut self, request: impl FnOnce(&mut Client) -> StoreResult<T>) -> StoreResult<T> {
         self.client.is_for_records = true;
         let result = request(&mut self.client);
         self.client.is_for_records = false;
@@ -70,6 +70,14 @@ impl RecordStore for Etcd {
 
     fn read_in_bulk(&mut self, starts: &[RecordName], deadline: BootInstant) -> StoreResult<BulkValues<Leaves>> {
         self.records_by_prefix(starts, deadline)
+    }
+
+    fn statuses(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<KeyStatus>> {
+        let allowed = deadline.left();
+        let listings = self.listings(keys, deadline)?;
+        let status =
+            |listing: Option<Listing>| listing.map(|it| self.status_of(&it, BootInstant::now() + allowed)).transpose();
+        listings.into_iter().map(status).collect()
     }
 
     fn holders_in_bulk(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<Vec<ClaimId>>> {

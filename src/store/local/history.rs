@@ -412,13 +412,14 @@ fn list(url: &LocalUrl, root: &Root) -> StoreResult<Vec<String>> {
 pub(super) fn search(store: &mut Local, pattern: Option<&str>, step: Duration, each: Visit<'_>) -> StoreResult<()> {
     let names = BTreeSet::from_iter(store.list_with_mirror(BootInstant::now() + step, list)?);
     let url = &store.url;
+    let free = KeyStatus { whose: Some(url.whose()), ..KeyStatus::default() };
     for (name, searched) in names.iter().filter(|name| !name.starts_with('.')).zip(0..) {
         let found = match key_named(url, name) {
             Err(StoreError { kind: Config, text: why, .. }) => damaged(url, name, pattern, why),
             key => Key::parse(&key?)
                 .ok()
                 .filter(|key| glob::selects(pattern, key.as_str()))
-                .map(|key| Found::Key(key, KeyStatus::default())),
+                .map(|key| Found::Key(key, free.clone())),
         };
         let goes_on = found.is_none_or(&mut *each);
         if !goes_on || !each(Found::Progress(searched, Some(names.len() as u64))) {

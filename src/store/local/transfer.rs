@@ -9,28 +9,31 @@ use super::once::ONCE;
 use super::synced::SyncedFiles;
 use super::{Local, history};
 use crate::clock::BootInstant;
-use crate::history::Totals;
 use crate::key::Key;
-use crate::once::OnceRecord;
-use crate::store::transfer::{Transfers, Work};
+use crate::store::transfer::{Merge, Transfers, Work};
 use crate::store::{Backend as _, Found, KeyStatus, Obstacle, StoreResult, Visit, glob};
 
 impl Transfers for Local {
-    fn read_work(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Work> {
-        let build = self.obstacles(key, deadline)?.into_iter().find_map(Obstacle::into_build);
-        Ok(Work { once: self.read_once_records(key, deadline)?, build })
+    fn read_work(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<Vec<Work>> {
+        let allowed = deadline.left();
+        let read = |key| {
+            let deadline = BootInstant::now() + allowed;
+            let build = self.obstacles(key, deadline)?.into_iter().find_map(Obstacle::into_build);
+            Ok(Work { once: self.read_once_records(key, deadline)?, build })
+        };
+        keys.iter().map(read).collect()
     }
 
-    fn merge_once(&mut self, key: &Key, records: &[OnceRecord], deadline: BootInstant) -> StoreResult<()> {
-        self.retry_if_full(key, deadline, |store| store.import_once(key, records, deadline))
-    }
-
-    fn merge_build(&mut self, key: &Key, metadata: &str, deadline: BootInstant) -> StoreResult<()> {
-        self.retry_if_full(key, deadline, |store| store.import_build(key, metadata, deadline))
-    }
-
-    fn merge_totals(&mut self, key: &Key, totals: &Totals, deadline: BootInstant) -> StoreResult<()> {
-        self.retry_if_full(key, deadline, |store| store.import_totals(key, totals, deadline))
+    fn merge(&mut self, merges: &[(Key, Merge)], deadline: BootInstant) -> StoreResult<()> {
+        let allowed = deadline.left();
+        merges.iter().try_for_each(|(key, merge)| {
+            let deadline = BootInstant::now() + allowed;
+            self.retry_if_full(key, deadline, |store| match merge {
+                Merge::Once(records) => store.import_once(key, records, deadline),
+                Merge::Build(metadata) => store.import_build(key, metadata, deadline),
+                Merge::Totals(totals) => store.import_totals(key, totals, deadline),
+            })
+        })
     }
 
     fn has_clock_tokens(&self) -> bool {

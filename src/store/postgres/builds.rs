@@ -7,6 +7,7 @@ use crate::claim::{ClaimId, HighestBuild};
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::store::StoreResult;
+use crate::store::bulk::BulkValues;
 use crate::store::records::OwnBuilds;
 use crate::store::transfer::is_higher;
 
@@ -17,6 +18,11 @@ impl OwnBuilds for Postgres {
             self.schema()
         );
         self.read_keys(&statement, deadline)
+    }
+
+    fn builds(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<Option<String>>> {
+        let highest = |snapshot: layout::Snapshot| snapshot.header.memory.highest.map(|highest| highest.metadata);
+        Ok(self.snapshots(keys, 0, deadline)?.into_iter().map(|snapshot| snapshot.map(highest)).collect())
     }
 
     fn merge_build(&mut self, key: &Key, metadata: &str, deadline: BootInstant) -> StoreResult<()> {

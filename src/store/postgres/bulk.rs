@@ -1,30 +1,36 @@
 //! Reads the rows of many keys in one request.
 
-use super::inspect::{add, status_of};
+use super::inspect::add;
 use super::layout::Snapshot;
 use super::records::{LAST, record};
 use super::{Postgres, sql};
 use crate::clock::BootInstant;
 use crate::key::Key;
+use crate::store::StoreResult;
 use crate::store::bulk::BulkValues;
 use crate::store::records::{Leaves, MOST_TOGETHER, RecordName};
-use crate::store::{KeyStatus, StoreResult};
 
 impl Postgres {
-    pub(super) fn statuses(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<KeyStatus>> {
+    /// Reads the rows of each key, with up to `waiter_limit` waiters.
+    pub(super) fn snapshots(
+        &mut self,
+        keys: &[Key],
+        waiter_limit: usize,
+        deadline: BootInstant,
+    ) -> StoreResult<BulkValues<Snapshot>> {
         let statements: Vec<_> =
-            keys.iter().map(|key| sql::snapshot(self.schema(), key, None, sql::ALL, false)).collect();
+            keys.iter().map(|key| sql::snapshot(self.schema(), key, None, waiter_limit, false)).collect();
         let rows = self.client.read(&statements.join("; "), deadline)?;
         let decode = |rows: &[_]| {
             let mut snapshot = Snapshot::default();
             rows.iter().try_for_each(|row| add(&mut snapshot, row))?;
-            Some(status_of(snapshot))
+            Some(snapshot)
         };
-        let statuses: Option<Vec<_>> = rows.chunk_by(|_, row| row.text(0) != "clock").map(decode).collect();
-        // One damaged row discards every status: it may sort before the row that starts its key's
+        let snapshots: Option<Vec<_>> = rows.chunk_by(|_, row| row.text(0) != "clock").map(decode).collect();
+        // One damaged row discards every snapshot: it may sort before the row that starts its key's
         // group, so its key is unknown.
-        let mut statuses = statuses.into_iter().flatten();
-        Ok(keys.iter().map(|_| statuses.next()).collect())
+        let mut snapshots = snapshots.into_iter().flatten();
+        Ok(keys.iter().map(|_| snapshots.next()).collect())
     }
 
     pub(super) fn records_by_prefix(

@@ -10,6 +10,7 @@ use crate::claim::{ClaimId, Op, State};
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::store::StoreErrorKind::Config;
+use crate::store::records::RecordStore as _;
 use crate::store::{
     Foreign, ForeignKind, Found, KeyStatus, Obstacle, SearchQuery, StoreError, StoreResult, Visit, bulk, glob,
 };

@@ -3,14 +3,15 @@
 use postgres_protocol::escape::escape_literal;
 
 use super::client::Row;
+use super::inspect::status_of;
 use super::ops::new_version;
 use super::{Postgres, sql};
-use crate::claim::{ClaimId, Entry};
+use crate::claim::Entry;
 use crate::clock::{BootInstant, ServerClock};
 use crate::key::Key;
 use crate::store::bulk::BulkValues;
 use crate::store::records::{ABSENT, Leaves, OwnBuilds, Record, RecordChange, RecordName, RecordStore};
-use crate::store::{ClaimOutcome, Obstacle, PastClaim, Recovers, SearchQuery, StoreResult, Visit};
+use crate::store::{ClaimOutcome, KeyStatus, Obstacle, PastClaim, Recovers, SearchQuery, StoreResult, Visit};
 
 /// How many names one request of a sweep reads.
 const PAGE: usize = 10_000;
@@ -98,8 +99,8 @@ impl RecordStore for Postgres {
         self.records_by_prefix(starts, deadline)
     }
 
-    fn holders_in_bulk(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<Vec<ClaimId>>> {
-        Ok(self.statuses(keys, deadline)?.into_iter().map(|status| Some(status?.holder_ids())).collect())
+    fn statuses(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<KeyStatus>> {
+        Ok(self.snapshots(keys, sql::ALL, deadline)?.into_iter().map(|snapshot| snapshot.map(status_of)).collect())
     }
 
     fn list_records(&mut self, start: &RecordName, deadline: BootInstant) -> StoreResult<Vec<String>> {

@@ -11,18 +11,37 @@ use super::worker::JobKind;
 use super::{Quorum, tally};
 use crate::clock::BootInstant;
 use crate::key::Key;
+use crate::store::bulk::BulkValues;
 use crate::store::{Backend, Found, KeyStatus, Obstacle, SearchQuery, StoreResult, Visit};
 
 /// How often a search reports its progress.
 const PROGRESS_EVERY: Duration = Duration::from_millis(50);
 
+/// Merges the statuses of `servers`, with the certainty of the server whose foreign lock is shown.
+fn with_certainty(servers: &[(String, StoreResult<KeyStatus>)]) -> KeyStatus {
+    let status = merge::status(servers.to_vec());
+    let source = servers.iter().flat_map(|(_, found)| found).find(|found| found.foreign == status.foreign);
+    KeyStatus { certainty: source.map(|found| found.certainty).unwrap_or_default(), ..status }
+}
+
 impl WorkerPool {
     pub(super) fn inspect(&self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
         let key = key.clone();
         let servers = self.query_all(deadline, move |store, deadline| store.inspect(&key, deadline))?;
-        let status = merge::status(servers.clone());
-        let source = servers.iter().flat_map(|(_, found)| found).find(|found| found.foreign == status.foreign);
-        Ok(KeyStatus { certainty: source.map(|found| found.certainty).unwrap_or_default(), ..status })
+        Ok(with_certainty(&servers))
+    }
+
+    /// Inspects `keys` in bulk. Yields `None` for a key that any server which answers cannot read in bulk.
+    pub(super) fn statuses(&self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<KeyStatus>> {
+        let wanted = keys.to_vec();
+        let servers = self.query_all(deadline, move |store, deadline| store.statuses(&wanted, deadline))?;
+        let of_key = |at: usize| {
+            let views = servers.iter().map(|(name, all)| {
+                Some((name.clone(), all.as_ref().map(|all| all[at].clone()).map_err(Clone::clone).transpose()?))
+            });
+            Some(with_certainty(&views.collect::<Option<Vec<_>>>()?))
+        };
+        Ok((0..keys.len()).map(of_key).collect())
     }
 
     /// Probes the servers while another request is overdue, and fails only if a majority is silent. An immediate
@@ -51,16 +70,22 @@ impl Quorum {
     }
 
     /// Searches all servers, and merges what they find.
-    pub(super) fn search_all(&mut self, query: SearchQuery<'_>, each: Visit<'_>) -> StoreResult<()> {
-        let SearchQuery { scope, pattern, request_timeout } = query;
+    pub(super) fn search_all(
+        &mut self,
+        query: SearchQuery<'_>,
+        patterns: &[Option<&str>],
+        each: Visit<'_>,
+    ) -> StoreResult<()> {
+        let SearchQuery { scope, request_timeout, .. } = query;
         let pool = self.pool()?;
-        let pattern = pattern.map(str::to_owned);
+        let patterns: Vec<_> = patterns.iter().map(|pattern| pattern.map(str::to_owned)).collect();
         let (progress, reports) = channel();
         let (other_sender, others) = channel();
         let search = move |store: &mut dyn Backend, _| {
             let mut found = HashMap::new();
-            store.search(
-                SearchQuery { scope, pattern: pattern.as_deref(), request_timeout },
+            store.search_each(
+                SearchQuery { scope, pattern: None, request_timeout },
+                &patterns.iter().map(Option::as_deref).collect::<Vec<_>>(),
                 &mut |event| match event {
                     Found::Progress(searched, all) => progress.send((searched, all)).is_ok(),
                     Found::Other(other) => other_sender.send(other).is_ok(),

@@ -20,6 +20,15 @@ fn highest<'a>(records: &'a [OnceRecord], offer: Option<&OnceRecord>) -> Option<
     })
 }
 
+/// Returns the most advanced of the servers' `records` for each ID.
+pub(super) fn most_advanced(records: impl Iterator<Item = OnceRecord>) -> Vec<OnceRecord> {
+    let mut by_id = BTreeMap::<_, Vec<_>>::new();
+    for record in records {
+        by_id.entry(record.id.clone()).or_default().push(record);
+    }
+    by_id.values().filter_map(|records| highest(records, None)).cloned().collect()
+}
+
 impl Quorum {
     pub(super) fn read_once_record(
         &mut self,
@@ -68,10 +77,6 @@ impl Quorum {
     ) -> StoreResult<Vec<OnceRecord>> {
         let key = key.clone();
         let servers = self.pool()?.query_all(deadline, move |store, deadline| list(store, &key, deadline))?;
-        let mut by_id = BTreeMap::<_, Vec<_>>::new();
-        for record in servers.into_iter().filter_map(|(_, records)| records.ok()).flatten() {
-            by_id.entry(record.id.clone()).or_default().push(record);
-        }
-        Ok(by_id.values().filter_map(|records| highest(records, None)).cloned().collect())
+        Ok(most_advanced(servers.into_iter().filter_map(|(_, records)| records.ok()).flatten()))
     }
 }

@@ -1,35 +1,27 @@
 //! Export and import on a quorum. Each server merges for itself, and a majority must succeed.
 
 use super::Quorum;
+use super::once::most_advanced;
 use crate::clock::BootInstant;
-use crate::history::Totals;
 use crate::key::Key;
-use crate::once::OnceRecord;
-use crate::store::StoreErrorKind::Config;
-use crate::store::transfer::{Transfers, Work};
-use crate::store::{Locking as _, StoreResult};
+use crate::store::StoreResult;
+use crate::store::transfer::{Merge, Transfers, Work};
 
 impl Transfers for Quorum {
-    fn read_work(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Work> {
-        let once =
-            self.read_once_records(key, deadline, |store, key, deadline| Ok(store.read_work(key, deadline)?.once))?;
-        Ok(Work { once, build: None })
+    fn read_work(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<Vec<Work>> {
+        let wanted = keys.to_vec();
+        let servers = self.pool()?.query_all(deadline, move |store, deadline| store.read_work(&wanted, deadline))?;
+        let mut answers: Vec<_> = servers.into_iter().flat_map(|(_, all)| all).map(Vec::into_iter).collect();
+        let next_key = |_| {
+            let records = answers.iter_mut().filter_map(Iterator::next).flat_map(|work| work.once);
+            Work { once: most_advanced(records), build: None }
+        };
+        Ok(keys.iter().map(next_key).collect())
     }
 
-    fn merge_once(&mut self, key: &Key, records: &[OnceRecord], deadline: BootInstant) -> StoreResult<()> {
-        let key = key.clone();
-        let records = records.to_vec();
-        self.pool()?.query_all(deadline, move |store, deadline| store.merge_once(&key, &records, deadline)).map(drop)
-    }
-
-    fn merge_build(&mut self, _: &Key, _: &str, _: BootInstant) -> StoreResult<()> {
-        Err(Config.error(format!("{} keeps no build numbers", self.name())))
-    }
-
-    fn merge_totals(&mut self, key: &Key, totals: &Totals, deadline: BootInstant) -> StoreResult<()> {
-        let key = key.clone();
-        let totals = totals.clone();
-        self.pool()?.query_all(deadline, move |store, deadline| store.merge_totals(&key, &totals, deadline)).map(drop)
+    fn merge(&mut self, merges: &[(Key, Merge)], deadline: BootInstant) -> StoreResult<()> {
+        let merges = merges.to_vec();
+        self.pool()?.query_all(deadline, move |store, deadline| store.merge(&merges, deadline)).map(drop)
     }
 
     fn has_clock_tokens(&self) -> bool {

@@ -1,11 +1,11 @@
 //! Reads the logs of many keys in a few requests, by the same steps as [`super::history`] takes for one key.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 
 use super::history::{StoredLog, is_in_log, join};
 use super::log::{Head, OldLog, Part};
 use super::name::{OLD_LOG, RecordName};
-use super::read::{PER_RECORD, content, read_all, sort_by_age, spelling};
+use super::read::{PER_RECORD, common_start, content, read_of_keys, sort_by_age, spelling};
 use super::{MOST_AT_ONCE, Record, RecordStore, envelope};
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
@@ -45,25 +45,33 @@ pub(super) fn histories(
 
 fn read_logs(store: &mut dyn RecordStore, names: &[String], deadline: BootInstant) -> StoreResult<Logs> {
     let mut logs = Logs::new();
-    let old_leaves: BTreeSet<_> = names.iter().map(|name| RecordName::of_key(OLD_LOG, name).leaf).collect();
-    let Some(start) = common_start(&old_leaves) else { return Ok(logs) };
-    let start = RecordName { folder: OLD_LOG.into(), leaf: start };
-    let old_logs = read_all(store, &start, |leaf| old_leaves.contains(leaf), deadline)?;
-    let starts: Vec<_> = names.iter().map(|name| RecordName::in_log(name, "")).collect();
-    for ((name, start), found) in names.iter().zip(&starts).zip(store.read_in_bulk(&starts, deadline)?) {
-        let Some(found) = found else { continue };
-        let mut records = named(start, found, is_in_log);
-        sort_by_age(&mut records);
-        let mut log = StoredLog::decode(store, records)?;
-        let old_name = RecordName::of_key(OLD_LOG, name);
-        let old = match old_logs.iter().find(|(other, _)| *other == old_name) {
-            Some((_, record)) => content(store, &old_name, record)?,
-            None => OldLog::default(),
-        };
+    for (name, stored) in names.iter().zip(stored_logs(store, names, deadline)?) {
+        let Some((mut log, old)) = stored else { continue };
         log.count(&old);
         logs.insert(name.clone(), (log.head, old));
     }
     Ok(logs)
+}
+
+/// Reads the log, and the log in the old format, of each key that is spelled as in `names`.
+pub(super) fn stored_logs(
+    store: &mut dyn RecordStore,
+    names: &[String],
+    deadline: BootInstant,
+) -> StoreResult<BulkValues<(StoredLog, OldLog)>> {
+    if names.is_empty() {
+        return Ok(Vec::new());
+    }
+    let old_logs = read_of_keys(store, OLD_LOG, names, deadline)?;
+    let starts: Vec<_> = names.iter().map(|name| RecordName::in_log(name, "")).collect();
+    let found = store.read_in_bulk(&starts, deadline)?;
+    let decode = |((start, found), (old_name, old)): ((&RecordName, Option<_>), (RecordName, Record))| {
+        let Some(found) = found else { return Ok(None) };
+        let mut records = named(start, found, is_in_log);
+        sort_by_age(&mut records);
+        Ok(Some((StoredLog::decode(store, records)?, content(store, &old_name, &old)?)))
+    };
+    starts.iter().zip(found).zip(old_logs).map(decode).collect()
 }
 
 /// Returns, by key, the runs that no longer hold although their end is not logged.
@@ -129,10 +137,4 @@ fn read_parts(
 /// Keeps the `found` records whose short name is `wanted`, and gives them their full names in the folder of `start`.
 fn named(start: &RecordName, found: Vec<(String, Record)>, wanted: impl Fn(&str) -> bool) -> Vec<(RecordName, Record)> {
     found.into_iter().filter(|(leaf, _)| wanted(leaf)).map(|(leaf, record)| (start.sibling(leaf), record)).collect()
-}
-
-/// Returns the longest common prefix of `leaves`, or `None` if the set is empty.
-fn common_start(leaves: &BTreeSet<String>) -> Option<String> {
-    let pairs = leaves.first()?.chars().zip(leaves.last()?.chars());
-    Some(pairs.map_while(|(first, last)| (first == last).then_some(first)).collect())
 }

@@ -19,22 +19,24 @@ use crate::store::{StoreError, StoreResult};
 const LEAST_ITEMS: usize = 16;
 /// The most appended log records that one transaction compacts. The rest of the transaction is reserved for writing the
 /// log's summary record, and for writing and deleting batches of older entries.
-const MOST_ITEMS: usize = MOST_AT_ONCE - 1 - 2 * (MOST_WRITTEN + MOST_DELETED);
+pub(super) const MOST_ITEMS: usize = MOST_AT_ONCE - 1 - 2 * (MOST_WRITTEN + MOST_DELETED);
 const MOST_WRITTEN: usize = 4;
 const MOST_DELETED: usize = 5;
 
 /// The size of a round, as the number by which the limits above are divided.
 #[derive(Clone, Copy)]
-struct RoundSize(usize);
+pub(super) struct RoundSize(usize);
 
 impl RoundSize {
+    pub(super) const FULL: Self = Self(1);
+
     fn of(self, limit: usize) -> usize {
         (limit / self.0).max(1)
     }
 
     /// Calls `work` with rounds of the full size, and then of half the last size while the server refuses them.
     fn fit(mut work: impl FnMut(Self) -> StoreResult<()>) -> StoreResult<()> {
-        let mut size = Self(1);
+        let mut size = Self::FULL;
         loop {
             match work(size) {
                 Err(error) if error.is_too_large() && size.of(MOST_ITEMS) > 1 => size.0 *= 2,
@@ -97,27 +99,39 @@ pub(super) fn merge(
     let old = read_old(store, name, deadline)?;
     RoundSize::fit(|size| {
         loop {
-            let mut log = StoredLog::read(store, name, size.of(MOST_ITEMS), deadline)?;
-            let mut changes = log.count(&old);
-            if log.unread == 0 {
-                let has_changed = log.head.merge(totals, retention.into(), time::now_ms(store));
-                if !has_changed {
-                    return Ok(());
-                }
-            }
+            let log = StoredLog::read(store, name, size.of(MOST_ITEMS), deadline)?;
+            let is_whole = log.unread == 0;
             let now = Now::of(store, deadline)?;
-            changes.extend(move_parts(store, name, &mut log.head, size, now, deadline)?);
-            changes.push(RecordChange::put(
-                RecordName::in_log(name, HEAD),
-                log.version,
-                envelope::encode(&log.head, None),
-            ));
-            let is_stored = store.commit(&changes, deadline)?;
-            if is_stored && log.unread == 0 {
+            let changes = merged(store, name, (log, &old), (totals, retention), size, now, deadline)?;
+            let is_stored = changes.is_empty() || store.commit(&changes, deadline)?;
+            if is_stored && is_whole {
                 return Ok(());
             }
         }
     })
+}
+
+/// Returns the changes that compact `log`. If all of it has been read, they also merge the imported `totals`, and there
+/// are none if those add nothing.
+pub(super) fn merged(
+    store: &mut dyn RecordStore,
+    name: &str,
+    (mut log, old): (StoredLog, &OldLog),
+    (totals, retention): (&Totals, Retention),
+    size: RoundSize,
+    now: Now,
+    deadline: BootInstant,
+) -> StoreResult<Vec<RecordChange>> {
+    let mut changes = log.count(old);
+    if log.unread == 0 {
+        let has_changed = log.head.merge(totals, retention.into(), time::now_ms(store));
+        if !has_changed {
+            return Ok(Vec::new());
+        }
+    }
+    changes.extend(move_parts(store, name, &mut log.head, size, now, deadline)?);
+    changes.push(RecordChange::put(RecordName::in_log(name, HEAD), log.version, envelope::encode(&log.head, None)));
+    Ok(changes)
 }
 
 /// Returns the changes that delete batches of log entries beyond the retention limits, and write newly filled batches.

@@ -144,8 +144,9 @@ pub(super) fn search(store: &mut dyn RecordStore, query: SearchQuery<'_>, on_eve
         // Strip the `.PART` suffix from the name of a `--once` record.
         keys.extend(leaves.iter().filter_map(|leaf| name::key_of(leaf.split('.').next()?)));
     }
+    let free = KeyStatus { is_unordered: !store.features().ordered, ..KeyStatus::default() };
     for key in keys.into_iter().filter(|key| glob::selects(pattern, key.as_str())) {
-        if !on_event(Found::Key(key, KeyStatus::default())) {
+        if !on_event(Found::Key(key, free.clone())) {
             break;
         }
     }

@@ -1,9 +1,10 @@
 //! The records of `--once`. A key's IDs are spread over [`PARTS`] records by hash, so that each write stays small.
 
 use std::collections::BTreeMap;
+use std::slice;
 
 use super::envelope::{self, Content};
-use super::read::{read, spelling};
+use super::read::{content, read, spelling};
 use super::time::{self, Now};
 use super::{Record, RecordChange, RecordName, RecordStore};
 use crate::clock::BootInstant;
@@ -73,37 +74,49 @@ pub(super) fn offer(
     }
 }
 
-/// Reads the existing records over which a key's `--once` IDs are spread, by the last component of their names.
-fn read_parts(
-    store: &mut dyn RecordStore,
-    key: &Key,
-    deadline: BootInstant,
-) -> StoreResult<BTreeMap<String, (Record, Vec<OnceRecord>)>> {
-    let start = RecordName::once(&spelling(store, key));
-    let all = (0..PARTS).map(|part| start.sibling(format!("{}{part:x}", start.leaf))).collect();
-    let mut parts = BTreeMap::new();
-    for name in store.existing(&start, all, deadline)? {
-        parts.insert(name.leaf.clone(), read(store, &name, deadline)?);
+/// The records over which a key's `--once` IDs are spread, by the last component of their names.
+pub(super) struct OnceParts(BTreeMap<String, (Record, Vec<OnceRecord>)>);
+
+impl OnceParts {
+    /// Reads the parts of each of `keys`.
+    pub(super) fn of_all(store: &mut dyn RecordStore, keys: &[Key], deadline: BootInstant) -> StoreResult<Vec<Self>> {
+        let starts: Vec<_> = keys.iter().map(|key| RecordName::once(&spelling(store, key))).collect();
+        let ends: Vec<_> = (0..PARTS).map(|part| format!("{part:x}")).collect();
+        let found = if keys.is_empty() { Vec::new() } else { store.read_named(&starts, &ends, deadline)? };
+        let mut all = Vec::new();
+        for (start, found) in starts.iter().zip(found) {
+            let mut found = found.map(BTreeMap::from_iter);
+            let mut parts = BTreeMap::new();
+            for name in ends.iter().map(|end| start.sibling(format!("{}{end}", start.leaf))) {
+                let record = match &mut found {
+                    Some(found) => found.remove(&name.leaf).unwrap_or_default(),
+                    None => store.read_record(&name, deadline)?,
+                };
+                let records = content(store, &name, &record)?;
+                parts.insert(name.leaf, (record, records));
+            }
+            all.push(Self(parts));
+        }
+        Ok(all)
     }
-    Ok(parts)
-}
 
-/// Reads all `--once` records of `key`.
-pub(super) fn all(store: &mut dyn RecordStore, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
-    Ok(read_parts(store, key, deadline)?.into_values().flat_map(|(_, records)| records).collect())
-}
+    pub(super) fn of(store: &mut dyn RecordStore, key: &Key, deadline: BootInstant) -> StoreResult<Self> {
+        Ok(Self::of_all(store, slice::from_ref(key), deadline)?.remove(0))
+    }
 
-/// Imports `--once` records. See [`Transfers::merge_once`](crate::store::transfer::Transfers::merge_once).
-pub(super) fn merge(
-    store: &mut dyn RecordStore,
-    key: &Key,
-    imported: &[OnceRecord],
-    deadline: BootInstant,
-) -> StoreResult<()> {
-    'reading: loop {
-        let mut parts = read_parts(store, key, deadline)?;
-        let now = Now::of(store, deadline)?;
-        let stored: Vec<_> = parts.values().flat_map(|(_, records)| records).cloned().collect();
+    pub(super) fn into_records(self) -> Vec<OnceRecord> {
+        self.0.into_values().flat_map(|(_, records)| records).collect()
+    }
+
+    /// Returns the changes that merge `imported` into these parts of `key`. Each may be stored without the others.
+    pub(super) fn merged(
+        mut self,
+        store: &dyn RecordStore,
+        key: &Key,
+        imported: &[OnceRecord],
+        now: Now,
+    ) -> Vec<RecordChange> {
+        let stored: Vec<_> = self.0.values().flat_map(|(_, records)| records).cloned().collect();
         let mut by_part = BTreeMap::<_, Vec<_>>::new();
         for record in once::merge::merged(&stored, imported) {
             by_part.entry(part_of(&record.id)).or_default().push(record);
@@ -111,17 +124,28 @@ pub(super) fn merge(
         let mut changes = Vec::new();
         for mut records in by_part.into_values() {
             let name = name_of(store, key, &records[0].id);
-            let (part, before) = parts.remove(&name.leaf).unwrap_or_default();
+            let (part, before) = self.0.remove(&name.leaf).unwrap_or_default();
             once::keep_latest(&mut records, KEPT_IN_PART, now.earliest_ms);
             if records != before {
-                changes.push(RecordChange::put(
-                    name,
-                    part.version,
-                    envelope::encode(&records, now.expiry(KEPT_FOR, &part.value)),
-                ));
+                let value = envelope::encode(&records, now.expiry(KEPT_FOR, &part.value));
+                changes.push(RecordChange::put(name, part.version, value));
             }
         }
-        for changes in changes.chunks(WRITTEN_TOGETHER) {
+        changes
+    }
+}
+
+/// Imports the `--once` records of one key.
+pub(super) fn merge(
+    store: &mut dyn RecordStore,
+    key: &Key,
+    imported: &[OnceRecord],
+    deadline: BootInstant,
+) -> StoreResult<()> {
+    'reading: loop {
+        let parts = OnceParts::of(store, key, deadline)?;
+        let now = Now::of(store, deadline)?;
+        for changes in parts.merged(store, key, imported, now).chunks(WRITTEN_TOGETHER) {
             let is_stored = store.commit_in_batches(changes, deadline)?;
             if !is_stored {
                 continue 'reading;

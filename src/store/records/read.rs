@@ -1,11 +1,14 @@
 //! Reads and decodes records. An undecodable record is an error, so that it is never overwritten.
 
+use std::collections::{BTreeSet, HashMap};
+
 use super::envelope::{self, Content};
 use super::name::HEAD;
 use super::{ABSENT, MOST_AT_ONCE, Record, RecordName, RecordStore};
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::store::StoreResult;
+use crate::text::common_prefix;
 
 /// Twice the memory, in bytes, that reading and decoding one log record usually takes.
 pub(super) const PER_RECORD: usize = 8 << 10;
@@ -33,6 +36,32 @@ pub(super) fn content<T: Content + Default>(
 ) -> StoreResult<T> {
     let content = if record.version == ABSENT { Ok(T::default()) } else { envelope::decode(&record.value) };
     content.map_err(|why| why.error(&store.name(), &store.record_path(name)))
+}
+
+/// Reads the record in `folder` of each key that is spelled as in `keys`, with one listing. Suits a folder in which few
+/// keys have a record.
+pub(super) fn read_of_keys(
+    store: &mut dyn RecordStore,
+    folder: &str,
+    keys: &[String],
+    deadline: BootInstant,
+) -> StoreResult<Vec<(RecordName, Record)>> {
+    let names: Vec<_> = keys.iter().map(|key| RecordName::of_key(folder, key)).collect();
+    let leaves: BTreeSet<_> = names.iter().map(|name| name.leaf.clone()).collect();
+    let Some(leaf) = common_start(&leaves) else { return Ok(Vec::new()) };
+    let start = RecordName { folder: folder.into(), leaf };
+    let found = read_all(store, &start, |leaf| leaves.contains(leaf), deadline)?;
+    let found: HashMap<_, _> = found.into_iter().map(|(name, record)| (name.leaf, record)).collect();
+    let with_record = |name: RecordName| {
+        let record = found.get(&name.leaf).cloned().unwrap_or_default();
+        (name, record)
+    };
+    Ok(names.into_iter().map(with_record).collect())
+}
+
+/// Returns the longest common prefix of `leaves`, or `None` if the set is empty.
+pub(super) fn common_start(leaves: &BTreeSet<String>) -> Option<String> {
+    Some(common_prefix(leaves.first()?, leaves.last()?).into())
 }
 
 /// Sorts a log's records: its compacted summary first, and then the others from oldest to newest.

@@ -12,21 +12,23 @@ use std::time::Duration;
 use super::bulk::histories;
 use super::log::{LoggedRelease, OpenRun};
 use super::name::HEAD;
+use super::once::OnceParts;
 use super::read::spelling;
 use super::supersede::{self, Arrival};
 use super::writer::LogWriter;
-use super::{RecordName, RecordStore, compact, history, once, sweep, time};
+use super::{RecordName, RecordStore, compact, history, once, sweep, time, transfer};
 use crate::claim::{
     AcquireRequest, AcquireResult, ClaimId, ClaimOptions, Detail, Limit, Op, OpResult, RenewRequest, RenewResult,
 };
 use crate::clock::{BootInstant, ms};
-use crate::history::{History, LogEntry, LogEvent, Retention, Totals};
+use crate::history::{History, LogEntry, LogEvent, Retention};
 use crate::key::Key;
 use crate::net::extended_wait::{self, Scout};
 use crate::once::OnceRecord;
 use crate::store::StoreErrorKind::{Cancelled, Config, Indeterminate, ProcessLimit, Refused};
+use crate::store::bulk::BulkValues;
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding};
-use crate::store::transfer::{Transfers, Work};
+use crate::store::transfer::{Merge, Transfers, Work};
 use crate::store::{
     Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, Intent, KeyStatus, Liveness, Locking, Obstacle,
     OpRequest, Options, Outcome, PastClaim, Records, Recovers, Recovery, Repairs, Scope, SearchQuery, StoreError,
@@ -413,9 +415,9 @@ impl Records for Recorded {
 
     /// Reads a key's `--once` records. Returns an empty list if the login may not read records.
     fn once_records(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
-        match once::all(self.store.as_mut(), key, deadline) {
+        match OnceParts::of(self.store.as_mut(), key, deadline) {
             Err(StoreError { kind: Refused, .. }) => Ok(Vec::new()),
-            all => all,
+            parts => parts.map(OnceParts::into_records),
         }
     }
 
@@ -425,24 +427,22 @@ impl Records for Recorded {
 }
 
 impl Transfers for Recorded {
-    fn read_work(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Work> {
-        let build = self.read_obstacles(key, deadline)?.into_iter().find_map(Obstacle::into_build);
-        Ok(Work { once: once::all(self.store.as_mut(), key, deadline)?, build })
+    fn read_work(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<Vec<Work>> {
+        let allowed = deadline.left();
+        let builds = bulk::attempt(keys, || transfer::builds(self.store.as_mut(), keys, deadline));
+        let parts = OnceParts::of_all(self.store.as_mut(), keys, BootInstant::now() + allowed)?;
+        let mut alone = |key| -> StoreResult<_> {
+            let obstacles = self.read_obstacles(key, BootInstant::now() + allowed)?;
+            Ok(obstacles.into_iter().find_map(Obstacle::into_build))
+        };
+        let work = |((key, build), parts): ((_, Option<_>), OnceParts)| {
+            Ok(Work { once: parts.into_records(), build: build.map_or_else(|| alone(key), Ok)? })
+        };
+        builds.into_iter().zip(parts).map(work).collect()
     }
 
-    fn merge_once(&mut self, key: &Key, records: &[OnceRecord], deadline: BootInstant) -> StoreResult<()> {
-        once::merge(self.store.as_mut(), key, records, deadline)
-    }
-
-    fn merge_build(&mut self, key: &Key, metadata: &str, deadline: BootInstant) -> StoreResult<()> {
-        match self.store.own_builds() {
-            Some(builds) => builds.merge_build(key, metadata, deadline),
-            None => supersede::merge(self.store.as_mut(), key, metadata, deadline),
-        }
-    }
-
-    fn merge_totals(&mut self, key: &Key, totals: &Totals, deadline: BootInstant) -> StoreResult<()> {
-        compact::merge(self.store.as_mut(), key, totals, self.retention, deadline)
+    fn merge(&mut self, merges: &[(Key, Merge)], deadline: BootInstant) -> StoreResult<()> {
+        transfer::merge(self.store.as_mut(), merges, self.retention, deadline.left())
     }
 
     fn has_clock_tokens(&self) -> bool {
@@ -455,10 +455,15 @@ impl Backend for Recorded {
         if query.scope.has_logged_keys() {
             match history::search(self.store.as_mut(), query, visit) {
                 Ok(()) | Err(StoreError { kind: Refused, .. }) if query.scope == Scope::Either => {}
+                Ok(()) if query.scope == Scope::Jobs => {}
                 result => return result,
             }
         }
         self.store.search_keys(query, visit)
+    }
+
+    fn statuses(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<KeyStatus>> {
+        self.store.statuses(keys, deadline)
     }
 
     fn obstacles(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<Obstacle>> {

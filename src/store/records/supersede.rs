@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use super::envelope::{self, Content};
 use super::name::SUPERSEDE;
-use super::read::{read, spelling};
+use super::read::{content, read, spelling};
 use super::time::{self, Now};
-use super::{RecordChange, RecordName, RecordStore};
+use super::{Record, RecordChange, RecordName, RecordStore};
 use crate::claim::{AcquireRequest, ClaimId, ClaimOptions, counts_at_grant};
 use crate::clock::BootInstant;
 use crate::key::Key;
@@ -53,6 +53,24 @@ impl SupersedeState {
         self.unlike = before.filter(|(_, other)| !is_like(&request.metadata, other)).or(self.unlike.take());
     }
 
+    /// Takes the build in the imported claim metadata `metadata` if it is the highest, and returns whether it was.
+    fn import(&mut self, metadata: &str) -> bool {
+        let is_highest = is_higher(metadata, self.highest.as_deref());
+        if is_highest {
+            self.highest = Some(metadata.into());
+        }
+        is_highest
+    }
+
+    /// The change that writes this state over the record `stored`.
+    fn replacing(&self, name: RecordName, stored: &Record, now: Now) -> RecordChange {
+        RecordChange::put(
+            name,
+            stored.version,
+            envelope::encode(self, now.expiry(timing::BUILD_KEPT_FOR, &stored.value)),
+        )
+    }
+
     fn higher_than(&self, options: ClaimOptions) -> Option<String> {
         self.highest.clone().filter(|highest| options.earlier_builds.count() && options.is_below(highest))
     }
@@ -78,8 +96,8 @@ fn update(
             return Ok(successor);
         }
         envelope::check_memory(envelope::WORKING_MEMORY)?;
-        let value = envelope::encode(&after, Now::of(store, deadline)?.expiry(timing::BUILD_KEPT_FOR, &stored.value));
-        let is_stored = store.commit(&[RecordChange::put(name.clone(), stored.version, value)], deadline)?;
+        let change = after.replacing(name.clone(), &stored, Now::of(store, deadline)?);
+        let is_stored = store.commit(&[change], deadline)?;
         if is_stored {
             return Ok(successor);
         }
@@ -168,15 +186,31 @@ pub(super) fn announce(store: &mut dyn RecordStore, key: &Key, metadata: &str, d
 }
 
 /// Imports a build if it is higher than the stored build.
-/// See [`Transfers::merge_build`](crate::store::transfer::Transfers::merge_build).
 pub(super) fn merge(store: &mut dyn RecordStore, key: &Key, metadata: &str, deadline: BootInstant) -> StoreResult<()> {
     let merged = update(store, key, deadline, |_, state| {
-        if is_higher(metadata, state.highest.as_deref()) {
-            state.highest = Some(metadata.into());
-        }
+        state.import(metadata);
         Ok(None)
     });
     merged.map(drop)
+}
+
+/// Returns the change with which [`merge`] would replace the record `stored`, if any.
+pub(super) fn merged(
+    store: &dyn RecordStore,
+    (name, stored): (RecordName, Record),
+    metadata: &str,
+    now: Now,
+) -> StoreResult<Option<RecordChange>> {
+    let mut state: SupersedeState = content(store, &name, &stored)?;
+    Ok(state.import(metadata).then(|| state.replacing(name, &stored, now)))
+}
+
+/// Returns the claim metadata of the highest build in the record `stored`.
+pub(super) fn highest_in(
+    store: &dyn RecordStore,
+    (name, stored): &(RecordName, Record),
+) -> StoreResult<Option<String>> {
+    content(store, name, stored).map(|state: SupersedeState| state.highest)
 }
 
 pub(super) fn highest_build(

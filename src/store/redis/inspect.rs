@@ -21,6 +21,7 @@ use super::{libraries, script};
 use crate::claim::{ClaimId, Entry};
 use crate::clock::{BootInstant, wall};
 use crate::key::Key;
+use crate::store::bulk::BulkValues;
 use crate::store::{Foreign, ForeignKind, KeyStatus, StoreResult};
 
 /// How many times a key is reread if it keeps changing between reads.
@@ -31,6 +32,17 @@ impl Client {
     pub(super) fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
         self.read_keys((Purpose::Inspect, Some(key)), deadline, |connection, mode| {
             statuses(connection, mode, std::slice::from_ref(key))?.remove(0)
+        })
+    }
+
+    /// Inspects `keys` together. Yields `None` for a key that gets an error, but fails on a redirect.
+    pub(super) fn inspect_all(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<KeyStatus>> {
+        self.read_keys((Purpose::Inspect, keys.first()), deadline, |connection, mode| {
+            let value = |status: RedisResult<KeyStatus>| match status {
+                Err(err) if err.redirect_node().is_some() => Err(err),
+                status => Ok(status.ok()),
+            };
+            statuses(connection, mode, keys)?.into_iter().map(value).collect()
         })
     }
 }
@@ -225,6 +237,7 @@ fn add_details(
     }
 
     let mut replies = read(connection, mode, &requests)?.into_iter();
+    let mut undescribed = Vec::new();
     for (key, status) in keys.iter().zip(statuses.iter_mut()) {
         let Ok(status) = status else { continue };
         let scores: Vec<_> = status.holders.iter().map(|held| held.id).zip(replies.by_ref()).collect();
@@ -232,9 +245,13 @@ fn add_details(
         let now_ms = status.now_ms;
         let is_live = |score: &Value| text(score).and_then(|end| end.parse().ok()).is_some_and(|end: u64| end > now_ms);
         status.revoked = scores.into_iter().filter(|(_, score)| is_live(score)).map(|(id, _)| id).collect();
-        if let Some(held) = status.foreign.as_mut().filter(|held| held.what.is_empty()) {
-            foreign::describe(connection, mode, key, held)?;
-        }
+        undescribed.extend(status.foreign.as_mut().filter(|held| held.what.is_empty()).map(|held| (key, held)));
+    }
+    foreign::describe(connection, mode, undescribed)?;
+
+    for (key, status) in keys.iter().zip(statuses) {
+        let Ok(status) = status else { continue };
+        status.certainty = status.foreign.as_ref().map(|found| libraries::certainty(key, found)).unwrap_or_default();
     }
     Ok(())
 }

@@ -8,13 +8,13 @@
 //! `SENTINEL FAILOVER` does not pause the old master, so for some seconds there are two, and no lock is requested while
 //! a sentinel reports a failover. A plain `CLUSTER FAILOVER` pauses the old master, and loses nothing.
 
+mod bulk;
 mod confirm;
 mod direct;
 mod discovery;
 mod doctor;
 mod foreign;
 mod log_fault;
-mod logs;
 mod migration;
 mod related;
 mod scout;

@@ -3,12 +3,12 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use redis::{Cmd, Value, cmd};
+use redis::{Cmd, RedisResult, Value, cmd};
 use serde_json::{Value as Json, json};
 
 use super::acl::rights::Purpose;
 use super::client::Client;
-use super::client::reads::{ReadMode, malformed, read};
+use super::client::reads::{ReadMode, read};
 use super::client::reply::{items, text};
 use super::layout::{BUILD_KEY, ONCE_KEY, side_key};
 use super::{history, script};
@@ -18,13 +18,15 @@ use crate::key::Key;
 use crate::once::{self, OnceRecord, merge};
 use crate::store::StoreErrorKind::{Config, Unavailable};
 use crate::store::StoreResult;
-use crate::store::transfer::{Work, is_higher};
+use crate::store::transfer::{Merge, Work, is_higher};
 use crate::timing;
 
 const SOURCE: &str = include_str!("lua/merge.lua");
 /// The index in the KEYS of `merge.lua` of the first Redis key to merge into. The lock's own key comes before it.
 const FIRST: u8 = 2;
 const SECOND: u8 = 3;
+/// The reply of `merge.lua` if it has written.
+const STORED: Value = Value::Int(1);
 
 fn on_side(command: &str, key: &Key, name: &str) -> Cmd {
     cmd(command).arg(side_key(key, name)).clone()
@@ -35,107 +37,119 @@ fn build_in(reply: &Value) -> Option<String> {
     text(reply).map(|tail| tail.trim_start_matches(',').into())
 }
 
+/// The side keys that `merge` changes, and the commands that read them.
+fn sides_of(key: &Key, merge: &Merge) -> (Vec<String>, Vec<Cmd>) {
+    let (sides, reads): (&[&str], _) = match merge {
+        Merge::Once(_) => (&[ONCE_KEY], vec![on_side("HVALS", key, ONCE_KEY)]),
+        Merge::Build(_) => (&[BUILD_KEY], vec![on_side("GET", key, BUILD_KEY)]),
+        Merge::Totals(_) => {
+            let failures = on_side("XREVRANGE", key, "log-failed").arg(&["+", "-"]).clone();
+            (&["log-totals", "log-failed"], vec![on_side("GET", key, "log-totals"), failures])
+        }
+    };
+    (sides.iter().map(|name| side_key(key, name)).collect(), reads)
+}
+
+/// The change that merges `imported` into the `stored` records of `--once`, which were parsed from `reply`. Leaves
+/// trimming to the next run that adds an ID.
+fn change_of_once(stored: &[OnceRecord], reply: &Value, imported: &[OnceRecord]) -> Option<Json> {
+    let by_id: HashMap<_, _> = stored.iter().zip(items(reply)).map(|old| (&old.0.id, old)).collect();
+    let mut reads = Vec::new();
+    let mut writes = Vec::new();
+    for record in merge::merged(stored, imported) {
+        let (old, old_text) = by_id.get(&record.id).copied().unzip();
+        if old != Some(&record) {
+            reads.push(json!({"command": ["HGET", FIRST, record.id], "reply": old_text.and_then(text)}));
+            writes.push(json!(["HSET", FIRST, record.id, record.to_json()]));
+        }
+    }
+    let expiry = json!(["PEXPIRE", FIRST, ms(once::KEPT_FOR).to_string()]);
+    (!writes.is_empty()).then(|| json!({"reads": reads, "writes": writes, "expiry": expiry}))
+}
+
+fn change_of_build(stored: &Value, metadata: &str) -> Option<Json> {
+    let change = json!({
+        "reads": [{"command": ["GET", FIRST], "reply": text(stored)}],
+        "writes": [["SET", FIRST, format!(",{metadata}")]],
+        "expiry": ["PEXPIRE", FIRST, ms(timing::BUILD_KEPT_FOR).to_string()],
+    });
+    is_higher(metadata, build_in(stored).as_deref()).then_some(change)
+}
+
+/// The change that merges `imported` into a key's run counters and failures. Only the counters are checked for
+/// concurrent changes, because every new failure changes them too.
+fn change_of_totals(stored: &Value, failed: &Value, imported: &Totals, retention: Retention) -> Option<Json> {
+    let mut totals = history::totals(stored, failed);
+    let has_changed = totals.merge(imported);
+    let reads = [json!({"command": ["GET", FIRST], "reply": text(stored)})];
+    has_changed.then(|| change_to(totals, retention, &reads))
+}
+
 impl Client {
-    pub(super) fn read_work(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Work> {
-        let reads = [on_side("HVALS", key, ONCE_KEY), on_side("GET", key, BUILD_KEY)];
-        let [records, build] = self.read_sides(key, &reads, deadline)?;
-        Ok(Work { once: self.records_in(key, &records)?, build: build_in(&build) })
+    pub(super) fn read_work(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<Vec<Work>> {
+        let reads = |key| (key, vec![on_side("HVALS", key, ONCE_KEY), on_side("GET", key, BUILD_KEY)]);
+        let replies = self.read_sides(&keys.iter().map(reads).collect::<Vec<_>>(), deadline)?;
+        let work = |(key, sides): (&Key, Vec<Value>)| {
+            Ok(Work { once: self.records_in(key, &sides[0])?, build: build_in(&sides[1]) })
+        };
+        keys.iter().zip(replies).map(work).collect()
     }
 
-    /// Merges imported `--once` records into the stored records. Leaves trimming to the next run that adds an ID.
-    pub(super) fn merge_once(&mut self, key: &Key, records: &[OnceRecord], deadline: BootInstant) -> StoreResult<()> {
-        self.update(key, &[ONCE_KEY], deadline, |client| {
-            let [reply] = client.read_sides(key, &[on_side("HVALS", key, ONCE_KEY)], deadline)?;
-            let stored = client.records_in(key, &reply)?;
-            let by_id: HashMap<_, _> = stored.iter().zip(items(&reply)).map(|old| (&old.0.id, old)).collect();
-            let mut reads = Vec::new();
-            let mut writes = Vec::new();
-            for record in merge::merged(&stored, records) {
-                let (old, old_text) = by_id.get(&record.id).copied().unzip();
-                if old != Some(&record) {
-                    reads.push(json!({"command": ["HGET", FIRST, record.id], "reply": old_text.and_then(text)}));
-                    writes.push(json!(["HSET", FIRST, record.id, record.to_json()]));
-                }
-            }
-            let expiry = json!(["PEXPIRE", FIRST, ms(once::KEPT_FOR).to_string()]);
-            Ok((!writes.is_empty()).then(|| json!({"reads": reads, "writes": writes, "expiry": expiry})))
-        })
-    }
-
-    pub(super) fn merge_build(&mut self, key: &Key, metadata: &str, deadline: BootInstant) -> StoreResult<()> {
-        self.update(key, &[BUILD_KEY], deadline, |client| {
-            let [stored] = client.read_sides(key, &[on_side("GET", key, BUILD_KEY)], deadline)?;
-            let change = json!({
-                "reads": [{"command": ["GET", FIRST], "reply": text(&stored)}],
-                "writes": [["SET", FIRST, format!(",{metadata}")]],
-                "expiry": ["PEXPIRE", FIRST, ms(timing::BUILD_KEPT_FOR).to_string()],
-            });
-            Ok(is_higher(metadata, build_in(&stored).as_deref()).then_some(change))
-        })
-    }
-
-    /// Merges `imported` into the key's run counters and failures. Only the counters are checked for concurrent
-    /// changes, because every new failure changes them too.
-    pub(super) fn merge_totals(
+    /// Stores each merge with a compare-and-swap, and repeats those whose data a run has changed.
+    pub(super) fn merge(
         &mut self,
-        key: &Key,
-        imported: &Totals,
+        merges: &[(Key, Merge)],
         retention: Retention,
         deadline: BootInstant,
     ) -> StoreResult<()> {
-        let sides = ["log-totals", "log-failed"];
-        let reads = [on_side("GET", key, sides[0]), on_side("XREVRANGE", key, sides[1]).arg(&["+", "-"]).clone()];
-        self.update(key, &sides, deadline, |client| {
-            let [stored, failed] = client.read_sides(key, &reads, deadline)?;
-            let mut totals = history::totals(&stored, &failed);
-            let has_changed = totals.merge(imported);
-            let reads = [json!({"command": ["GET", FIRST], "reply": text(&stored)})];
-            Ok(has_changed.then(|| change_to(totals, retention, &reads)))
-        })
-    }
+        let mut pending = Vec::from_iter(merges);
+        loop {
+            let requests: Vec<_> = pending.iter().map(|(key, merge)| (key, sides_of(key, merge).1)).collect();
+            let mut calls = Vec::new();
+            let mut sent = Vec::new();
+            for (one @ (key, merge), stored) in pending.into_iter().zip(self.read_sides(&requests, deadline)?) {
+                let change = match merge {
+                    Merge::Once(records) => change_of_once(&self.records_in(key, &stored[0])?, &stored[0], records),
+                    Merge::Build(metadata) => change_of_build(&stored[0], metadata),
+                    Merge::Totals(totals) => change_of_totals(&stored[0], &stored[1], totals, retention),
+                };
+                if let Some(change) = change {
+                    calls.push(self.call_of(key, &sides_of(key, merge).0, &change));
+                    sent.push(one);
+                }
+            }
 
-    /// Stores the change that `decide` returns with a compare-and-swap, and retries if a run has changed the data.
-    fn update(
-        &mut self,
-        key: &Key,
-        sides: &[&str],
-        deadline: BootInstant,
-        decide: impl Fn(&mut Self) -> StoreResult<Option<Json>>,
-    ) -> StoreResult<()> {
-        let sides: Vec<_> = sides.iter().map(|name| side_key(key, name)).collect();
-        while let Some(change) = decide(self)? {
-            let mut command = cmd("EVAL");
-            command.arg(SOURCE).arg(1 + sides.len()).arg(key.as_str()).arg(&sides).arg(change.to_string());
-            if self.is_importing() {
-                command = script::for_importing(SOURCE, key.as_str(), &command);
-            }
-            let is_stored: bool = self.request((Purpose::Change, Some(key)), deadline, |it| command.query(it))?;
-            if is_stored {
-                break;
-            }
+            let Some((first, _)) = sent.first() else { return Ok(()) };
+            let replies: Vec<_> = self.request((Purpose::Change, Some(first)), deadline, |connection| {
+                connection.pipeline(&calls)?.into_iter().map(Value::extract_error).collect()
+            })?;
+            pending = sent.into_iter().zip(replies).filter(|(_, reply)| *reply != STORED).map(|(one, _)| one).collect();
+            let Some((key, _)) = pending.first() else { return Ok(()) };
             if deadline.left().is_zero() {
                 return Err(Unavailable.error(format!("{}: runs keep changing `{key}`", self.name())));
             }
         }
-        Ok(())
     }
 
-    /// Reads the helper keys stored beside the lock `key`, in a Lua script if the user may run scripts, since a proxy
-    /// may send a plain read to another shard.
-    fn read_sides<const N: usize>(
-        &mut self,
-        key: &Key,
-        reads: &[Cmd; N],
-        deadline: BootInstant,
-    ) -> StoreResult<[Value; N]> {
-        self.request((Purpose::Inspect, Some(key)), deadline, |connection| {
-            let mut read_in = |mode| {
-                let replies = read(connection, mode, &[(key, reads.to_vec())])?.into_iter().map(Value::extract_error);
-                replies.collect::<Result<Vec<_>, _>>()?.try_into().map_err(|_| malformed())
-            };
-            let first = read_in(ReadMode::Script);
-            if ReadMode::Script.is_refused(&first) { read_in(ReadMode::Multi) } else { first }
-        })
+    fn call_of(&self, key: &Key, sides: &[String], change: &Json) -> Cmd {
+        let mut call = cmd("EVAL");
+        call.arg(SOURCE).arg(1 + sides.len()).arg(key.as_str()).arg(sides).arg(change.to_string());
+        if self.is_importing() { script::for_importing(SOURCE, key.as_str(), &call) } else { call }
+    }
+
+    /// Reads the helper keys stored beside each lock, and returns the replies for each. Uses a Lua script if the user
+    /// may run scripts, since a proxy may send a plain read to another shard.
+    fn read_sides(&mut self, requests: &[(&Key, Vec<Cmd>)], deadline: BootInstant) -> StoreResult<Vec<Vec<Value>>> {
+        let replies =
+            self.request((Purpose::Inspect, requests.first().map(|(key, _)| *key)), deadline, |connection| {
+                let mut read_in = |mode| -> RedisResult<Vec<_>> {
+                    read(connection, mode, requests)?.into_iter().map(Value::extract_error).collect()
+                };
+                let first = read_in(ReadMode::Script);
+                if ReadMode::Script.is_refused(&first) { read_in(ReadMode::Multi) } else { first }
+            })?;
+        let mut replies = replies.into_iter();
+        Ok(requests.iter().map(|(_, reads)| replies.by_ref().take(reads.len()).collect()).collect())
     }
 
     fn records_in(&self, key: &Key, reply: &Value) -> StoreResult<Vec<OnceRecord>> {

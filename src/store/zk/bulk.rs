@@ -14,6 +14,8 @@ use crate::store::{KeyStatus, StoreResult};
 
 /// The most record reads in flight: half of a server's limit for all clients. The server answers them from memory.
 const READS: usize = 500;
+/// A name that no record has.
+const NO_LEAF: &str = "none";
 
 impl Zk {
     /// Syncs with the leader, and then lists the children of each of `paths`.
@@ -47,7 +49,7 @@ impl Zk {
         Ok(paths.iter().map(queue).collect())
     }
 
-    pub(super) fn statuses(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<KeyStatus>> {
+    pub(super) fn key_statuses(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<KeyStatus>> {
         let queues = self.queues(keys, deadline)?;
         let all: Vec<_> = queues.iter().flatten().flatten().cloned().collect();
         let mut nodes = self.read(&all, deadline)?.into_iter();
@@ -58,8 +60,30 @@ impl Zk {
         Ok(keys.iter().zip(queues).map(status).collect())
     }
 
-    /// Reads the records under each prefix in `starts`.
-    /// Yields `None` for a missing folder, so that a separate read checks the user's permissions.
+    /// Reads the records whose names are one of `starts` followed by one of `ends`.
+    pub(super) fn records_by_name(
+        &mut self,
+        starts: &[RecordName],
+        ends: &[String],
+        deadline: BootInstant,
+    ) -> StoreResult<BulkValues<Leaves>> {
+        let names =
+            |start: &RecordName| ends.iter().map(|end| start.sibling(start.leaf.clone() + end)).collect::<Vec<_>>();
+        let names: Vec<_> = starts.iter().map(names).collect();
+        let paths: Vec<_> = names.iter().flatten().map(|name| self.record_path(name)).collect();
+        let reads = paths.iter().map(|path| Packet::GetData { path, watch: false });
+        let packets: Vec<_> = iter::once(Packet::Sync).chain(reads).collect();
+        self.session.connect(deadline)?;
+        let mut responses = self.session.call_in_batches(&packets, READS, deadline)?.into_iter().skip(1);
+        let read = |names: Vec<RecordName>| {
+            let mut nodes: Vec<_> = names.into_iter().zip(responses.by_ref()).collect();
+            nodes.retain(|(_, node)| !matches!(node, Err(jute::NO_NODE)));
+            nodes.into_iter().map(|(name, node)| Some((name.leaf, record(node.ok()?)))).collect()
+        };
+        Ok(names.into_iter().map(read).collect())
+    }
+
+    /// Reads the records under each prefix in `starts`, whose folders have the same parent.
     pub(super) fn records_by_prefix(
         &mut self,
         starts: &[RecordName],
@@ -67,11 +91,19 @@ impl Zk {
     ) -> StoreResult<BulkValues<Leaves>> {
         let folders: Vec<_> = starts.iter().map(|start| self.folder_path(start)).collect();
         let like = |(start, response): (&RecordName, ResponseOrCode)| {
-            let mut leaves = response.ok()?.children;
+            let mut leaves = match response {
+                Err(jute::NO_NODE) => Vec::new(),
+                response => response.ok()?.children,
+            };
             leaves.retain(|leaf| leaf.starts_with(&start.leaf));
             (leaves.len() < MOST_TOGETHER).then_some(leaves)
         };
-        let listings: Vec<_> = starts.iter().zip(self.list_all(&folders, deadline)?).map(like).collect();
+        let responses = self.list_all(&folders, deadline)?;
+        // `NO_NODE` needs no permission, so make a read that checks the parent's ACL.
+        if let Some((start, _)) = starts.iter().zip(&responses).find(|(_, it)| matches!(it, Err(jute::NO_NODE))) {
+            self.read_record(&start.sibling(NO_LEAF.into()), deadline)?;
+        }
+        let listings: Vec<_> = starts.iter().zip(responses).map(like).collect();
         let mut paths = Vec::new();
         for (start, leaves) in starts.iter().zip(&listings) {
             paths.extend(leaves.iter().flatten().map(|leaf| self.record_path(&start.sibling(leaf.clone()))));

@@ -117,7 +117,7 @@ impl Zk {
                 keys.extend(key.filter(|key| is_key && glob::selects(pattern, key.as_str())));
             }
             let deadline = || BootInstant::now() + request_timeout;
-            for (key, status) in bulk::attempt(&keys, || self.statuses(&keys, deadline())) {
+            for (key, status) in bulk::attempt(&keys, || self.key_statuses(&keys, deadline())) {
                 let status = status.map_or_else(|| self.key_status(key, deadline()), Ok)?;
                 if !status.is_unknown() && !on_event(Found::Key(key.clone(), status)) {
                     return Ok(());

@@ -4,13 +4,12 @@ use std::collections::HashMap;
 
 use super::client::jute::{self, AclEntry, CreateMode, NewNode, Packet, ResponseOrCode};
 use super::{Zk, acl, tree};
-use crate::claim::ClaimId;
 use crate::clock::{BootInstant, ServerClock};
 use crate::key::Key;
 use crate::store::StoreErrorKind::Refused;
 use crate::store::bulk::BulkValues;
 use crate::store::records::{ABSENT, Leaves, Record, RecordChange, RecordName, RecordStore};
-use crate::store::{BackendUrl as _, ClaimOutcome, PastClaim, SearchQuery, StoreResult, Visit};
+use crate::store::{BackendUrl as _, ClaimOutcome, KeyStatus, PastClaim, SearchQuery, StoreResult, Visit};
 
 /// The name of the node that contains all records. No key maps to this name.
 pub(super) const ROOT: &str = ":rlock1:records";
@@ -48,21 +47,32 @@ impl Zk {
         Ok(self.found_record(response, path)?.unwrap_or_default().children)
     }
 
-    /// Creates the folder of a new record if it is missing. Returns the record's ACL, or the code of a refusal.
-    fn prepare_folder(&mut self, name: &RecordName, deadline: BootInstant) -> StoreResult<Result<Vec<AclEntry>, i32>> {
-        let path = self.record_path(name);
-        let folder = folder_of(&path);
-        let parent = self.nearest_node(folder, deadline)?;
-        let for_records = acl::inherited(&parent.acl, self.session.identity());
-        let for_chroot = acl::of_path(&parent.acl, self.session.identity());
-        let create = |path| {
-            let acl = if str::contains(path, ROOT) { &for_records } else { &for_chroot };
-            // Make a per-key folder a container, so that the server removes it once it is empty.
-            let mode = if path == folder && name.is_nested() { CreateMode::Container } else { CreateMode::Persistent };
-            Packet::Create(NewNode { path, data: b"", acl, mode })
-        };
-        let responses = self.session.call_all(&parent.missing.into_iter().map(create).collect::<Vec<_>>(), deadline)?;
-        Ok(tree::refusal(responses).map_or(Ok(for_records), Err))
+    /// Creates the folders of new records if they are missing. Returns the ACL for the records of each folder, or the
+    /// code of a refusal.
+    fn prepare_folders<'a>(
+        &mut self,
+        names: impl Iterator<Item = &'a RecordName>,
+        deadline: BootInstant,
+    ) -> StoreResult<Result<HashMap<&'a String, Vec<AclEntry>>, i32>> {
+        let names: HashMap<_, _> = names.map(|name| (&name.folder, name)).collect();
+        let folders: Vec<_> = names.values().map(|name| self.folder_path(name)).collect();
+        let parents = self.nearest_nodes(&folders.iter().map(String::as_str).collect::<Vec<_>>(), deadline)?;
+        let identity = self.session.identity();
+        let acls: Vec<_> =
+            parents.iter().map(|it| (acl::inherited(&it.acl, identity), acl::of_path(&it.acl, identity))).collect();
+
+        let mut creations = Vec::new();
+        for ((name, parent), (for_records, for_chroot)) in names.values().zip(&parents).zip(&acls) {
+            for &path in &parent.missing {
+                let acl = if path.contains(ROOT) { for_records } else { for_chroot };
+                // Make a per-key folder a container, so that the server removes it once it is empty.
+                let is_container = name.is_nested() && parent.missing.last() == Some(&path);
+                let mode = if is_container { CreateMode::Container } else { CreateMode::Persistent };
+                creations.push(Packet::Create(NewNode { path, data: b"", acl, mode }));
+            }
+        }
+        let refusal = tree::refusal(self.session.call_all(&creations, deadline)?);
+        Ok(refusal.map_or_else(|| Ok(names.into_keys().zip(acls.into_iter().map(|(acl, _)| acl)).collect()), Err))
     }
 }
 
@@ -89,36 +99,25 @@ impl RecordStore for Zk {
         responses.map(|(response, path)| Ok(self.found_record(response, path)?.map(record))).collect()
     }
 
-    /// Returns the `names` that exist. Reads each name, since a listing would include the records of all keys.
-    fn existing(
+    /// Reads each name, since a listing would include the records of all keys.
+    fn read_named(
         &mut self,
-        _: &RecordName,
-        names: Vec<RecordName>,
+        starts: &[RecordName],
+        ends: &[String],
         deadline: BootInstant,
-    ) -> StoreResult<Vec<RecordName>> {
-        let paths: Vec<_> = names.iter().map(|name| self.record_path(name)).collect();
-        let reads = paths.iter().map(|path| Packet::GetData { path, watch: false });
-        let packets: Vec<_> = [Packet::Sync].into_iter().chain(reads).collect();
-        self.session.connect(deadline)?;
-        let found = names.into_iter().zip(self.session.call_all(&packets, deadline)?.split_off(1));
-        Ok(found.filter(|(_, response)| !matches!(response, Err(jute::NO_NODE))).map(|(name, _)| name).collect())
+    ) -> StoreResult<BulkValues<Leaves>> {
+        self.records_by_name(starts, ends, deadline)
     }
 
     fn commit(&mut self, changes: &[RecordChange], deadline: BootInstant) -> StoreResult<bool> {
         let paths: Vec<_> = changes.iter().map(|change| self.record_path(&change.name)).collect();
         let Some(first) = paths.first() else { return Ok(true) };
         self.session.connect(deadline)?;
-        let mut acls = HashMap::new();
-        for RecordChange { name, .. } in
-            changes.iter().filter(|change| change.version == ABSENT && change.value.is_some())
-        {
-            if !acls.contains_key(&name.folder) {
-                match self.prepare_folder(name, deadline)? {
-                    Ok(acl) => acls.insert(&name.folder, acl),
-                    Err(code) => return self.found_record(Err(code), first).map(|_| false),
-                };
-            }
-        }
+        let new = changes.iter().filter(|change| change.version == ABSENT && change.value.is_some());
+        let acls = match self.prepare_folders(new.map(|change| &change.name), deadline)? {
+            Ok(acls) => acls,
+            Err(code) => return self.found_record(Err(code), first).map(|_| false),
+        };
         let mut packets = Vec::new();
         for (change, path) in changes.iter().zip(&paths) {
             let version = i32::try_from(change.version.saturating_sub(1)).unwrap_or(jute::NO_VERSION);
@@ -142,8 +141,8 @@ impl RecordStore for Zk {
         self.records_by_prefix(starts, deadline)
     }
 
-    fn holders_in_bulk(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<Vec<ClaimId>>> {
-        Ok(self.statuses(keys, deadline)?.into_iter().map(|status| Some(status?.holder_ids())).collect())
+    fn statuses(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<KeyStatus>> {
+        self.key_statuses(keys, deadline)
     }
 
     fn list_records(&mut self, start: &RecordName, deadline: BootInstant) -> StoreResult<Vec<String>> {

@@ -17,17 +17,34 @@ pub(super) struct Ancestor<'a> {
 
 impl Zk {
     pub(super) fn nearest_node<'a>(&mut self, path: &'a str, deadline: BootInstant) -> StoreResult<Ancestor<'a>> {
-        let mut paths: Vec<_> = path.match_indices('/').map(|(end, _)| &path[..end]).chain([path]).collect();
+        Ok(self.nearest_nodes(&[path], deadline)?.remove(0))
+    }
+
+    /// Finds the deepest existing node on each of `paths`, without waiting for each response.
+    pub(super) fn nearest_nodes<'a>(
+        &mut self,
+        paths: &[&'a str],
+        deadline: BootInstant,
+    ) -> StoreResult<Vec<Ancestor<'a>>> {
+        let steps =
+            |path: &&'a str| path.match_indices('/').map(|(end, _)| &path[..end]).chain([*path]).collect::<Vec<_>>();
+        let all: Vec<_> = paths.iter().map(steps).collect();
         let packets: Vec<_> =
-            paths.iter().map(|path| Packet::GetAcl(if path.is_empty() { "/" } else { path })).collect();
-        let mut responses = self.session.call_all(&packets, deadline)?;
-        let at = responses.iter().rposition(|response| !matches!(response, Err(jute::NO_NODE))).unwrap_or(0);
-        let acl = match responses.swap_remove(at) {
-            Err(jute::NO_AUTH) => Vec::new(),
-            response => self.session.found(response, path)?.unwrap_or_default().acl,
-        };
-        let missing = paths.split_off(at + 1);
-        Ok(Ancestor { path: paths[at], acl, missing })
+            all.iter().flatten().map(|path| Packet::GetAcl(if path.is_empty() { "/" } else { path })).collect();
+        let mut responses = self.session.call_all(&packets, deadline)?.into_iter();
+
+        let mut ancestors = Vec::new();
+        for (path, mut steps) in paths.iter().zip(all) {
+            let mut responses: Vec<_> = responses.by_ref().take(steps.len()).collect();
+            let at = responses.iter().rposition(|response| !matches!(response, Err(jute::NO_NODE))).unwrap_or(0);
+            let acl = match responses.swap_remove(at) {
+                Err(jute::NO_AUTH) => Vec::new(),
+                response => self.session.found(response, path)?.unwrap_or_default().acl,
+            };
+            let missing = steps.split_off(at + 1);
+            ancestors.push(Ancestor { path: steps[at], acl, missing });
+        }
+        Ok(ancestors)
     }
 
     /// Finds out whether a node could be created below `path`, and changes nothing. See [`allowed`] for the response.

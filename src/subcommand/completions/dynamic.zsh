@@ -1,7 +1,7 @@
 # Completes the keys that have a holder, a waiter or a log. The generated part below completes the options.
 (( $+functions[_rlock_keys] )) ||
 _rlock_keys() {
-    local option value subcommand
+    local option value
     local -a expl keys store
     for option in --url --config --password-file --tls-ca --tls-cert --tls-key; do
         # The option may come after or before the subcommand.
@@ -10,9 +10,6 @@ _rlock_keys() {
             store+=($option ${(Q)value})
         fi
     done
-    for subcommand in list stats; do
-        value=$(timeout --foreground 2 rlock --store-timeout 1s $store $subcommand --json 2>/dev/null) || [[ -n $value ]] || break
-        keys+=(${(f)"$(print -r -- $value | sed -En '@KEYS@')"})
-    done
+    keys=(${(f)"$(@FOR_KEYS@=1 timeout --foreground 2 rlock --store-timeout 1s $store list 2>/dev/null)"})
     _wanted keys expl key compadd -a keys
 }

@@ -18,25 +18,29 @@ pub(super) fn select(
     patterns: &Patterns,
     settings: &Settings,
 ) -> anyhow::Result<BTreeSet<Key>> {
-    let mut keys = BTreeSet::new();
-    for pattern in patterns.given() {
-        if let Some(name) = glob::literal(pattern) {
-            keys.insert(named(client, &name)?);
-            continue;
-        }
-        let alone = Patterns::from(Some(pattern.as_str()));
-        let (jobs, _) = jobs::read(client, &alone, settings)?;
-        // `status` also has rows for a glob whose table in the config file is wrong, and for a store that cannot log.
-        let of_keys = jobs.iter().filter(|job| job.gauges.has_log || !glob::has_wildcard(&job.key));
-        let found: Vec<_> = of_keys.flat_map(|job| Key::parse(&job.key)).collect();
-        if found.is_empty() {
+    let globs = patterns.without_names();
+    let mut keys = if globs.given().is_empty() { BTreeSet::new() } else { of_jobs(client, &globs, settings)? };
+    for pattern in globs.unmatched(keys.iter().map(Key::as_str)) {
+        // Ask the store, which may spell its keys otherwise.
+        let alone = Patterns::from(Some(pattern));
+        if keys.is_empty() || of_jobs(client, &alone, settings)?.is_empty() {
             client.note_default_store();
             let why = jobs::none_found(&client.store.name(), &alone);
             return Err(ExitKind::No.error(format!("nothing was frozen: {why}")).into());
         }
-        keys.extend(found);
+    }
+
+    for name in patterns.given().iter().filter_map(|pattern| glob::literal(pattern)) {
+        keys.insert(named(client, &name)?);
     }
     Ok(keys)
+}
+
+fn of_jobs(client: &mut RetryingClient<'_>, globs: &Patterns, settings: &Settings) -> anyhow::Result<BTreeSet<Key>> {
+    let (jobs, _) = jobs::read(client, globs, settings, &mut |_, _, _| {})?;
+    // `status` also has rows for a glob whose table in the config file is wrong.
+    let of_keys = jobs.iter().filter(|job| job.gauges.has_log || !glob::has_wildcard(&job.key));
+    Ok(of_keys.flat_map(|job| Key::parse(&job.key)).collect())
 }
 
 /// Parses a key. A job that has never run can be frozen too, but gets a warning, since its key may be mistyped.

@@ -12,9 +12,11 @@ use crate::history::{History, KEPT_FAILURES};
 use crate::key::Key;
 use crate::report::{self, KeyView, Notice};
 use crate::settings::{Patterns, Settings};
-use crate::store::{Scope, bulk, glob};
+use crate::store::transfer::Work;
+use crate::store::{Scope, glob};
 use crate::subcommand::client::RetryingClient;
 use crate::subcommand::damage::why_damaged;
+use crate::subcommand::read_ahead::ReadAhead;
 use crate::subcommand::search::search;
 use crate::text::instant;
 
@@ -55,7 +57,7 @@ pub(crate) fn export(settings: &Settings, patterns: &Patterns) -> anyhow::Result
 
     let mut export =
         Export { client, held, damaged, named, key_sets: KeySets::default(), tally: Tally::new("exported"), code };
-    let written = export.write(keys);
+    let written = export.write(&keys);
     if written.is_ok() && !patterns.given().is_empty() {
         export.check_patterns();
     }
@@ -77,34 +79,34 @@ fn holder_of(lock: &KeyView) -> Option<String> {
 }
 
 impl Export<'_> {
-    fn write(&mut self, keys: BTreeSet<Key>) -> anyhow::Result<()> {
+    fn write(&mut self, keys: &BTreeSet<Key>) -> anyhow::Result<()> {
         report::print(&file::header(&self.client.store.name(), wall_ms()))?;
-        for keys in Vec::from_iter(keys).chunks(bulk::MOST_KEYS) {
-            let logs = self.client.request(|store, deadline| store.history(keys, KEPT_FAILURES, deadline));
-            let mut logs = match logs {
-                Err(error) if is_about_a_key(&error) => Vec::new().into_iter(),
-                logs => logs?.into_iter(),
-            };
-            for key in keys {
-                let exported = self.read(key, logs.next())?;
-                if exported != Exported::default() {
-                    report::print(&file::key_line(key, &exported))?;
-                    self.note(key, exported);
-                }
+        let mut logs = ReadAhead::new(keys);
+        let mut work = ReadAhead::new(keys);
+        for key in keys {
+            let exported = self.read(key, &mut logs, &mut work)?;
+            if exported != Exported::default() {
+                report::print(&file::key_line(key, &exported))?;
+                self.note(key, exported);
             }
         }
         Ok(report::print(&file::end(self.tally.keys()))?)
     }
 
-    /// Reads everything to export for `key`. `log` is its log, if that was already read in a batch.
-    fn read(&mut self, key: &Key, log: Option<History>) -> anyhow::Result<Exported> {
+    /// Reads everything to export for `key`.
+    fn read(
+        &mut self,
+        key: &Key,
+        logs: &mut ReadAhead<History>,
+        work: &mut ReadAhead<Work>,
+    ) -> anyhow::Result<Exported> {
         let mut unread = self.damaged.remove(key);
         if unread.is_some() {
             self.code = ExitKind::Config;
         }
-        let log = log.map_or_else(|| self.client.history(key, KEPT_FAILURES), Ok);
+        let log = logs.history(&mut self.client, key, KEPT_FAILURES);
         let History { entries, totals, .. } = self.or_unread(log, &mut unread)?;
-        let work = self.client.request(|store, deadline| store.read_work(key, deadline));
+        let work = work.work(&mut self.client, key);
         let mut work = self.or_unread(work, &mut unread)?;
         work.once.sort_by(|a, b| (a.at_ms, &a.id).cmp(&(b.at_ms, &b.id)));
         Ok(Exported {

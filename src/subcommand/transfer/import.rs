@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, IsTerminal as _, Read};
+use std::mem;
 use std::path::{Path, PathBuf};
 
 use super::file::{ExportReader, Exported};
@@ -15,16 +16,21 @@ use crate::key::Key;
 use crate::registry;
 use crate::report::Notice;
 use crate::settings::Settings;
-use crate::store::Requirement;
+use crate::store::transfer::Merge;
+use crate::store::{Requirement, bulk};
 use crate::subcommand::client::RetryingClient;
 use crate::subcommand::damage::why_damaged;
 
 /// How far a token may be ahead of the store's clock without a warning. That clock is known only to the second.
 const CLOCK_TOLERANCE_MS: u64 = 1000;
+/// A batch with this many `--once` records is full, which keeps its requests to a few megabytes.
+const MOST_IDS: usize = 4000;
 
 struct Import<'a> {
     client: RetryingClient<'a>,
     respeller: Respeller,
+    /// The keys that were read, and wait to be merged together.
+    batch: Vec<Respelled>,
     tally: Tally,
     code: ExitKind,
     /// The latest error, which is returned at the end. Earlier errors have already been printed.
@@ -42,6 +48,7 @@ pub(crate) fn import(settings: &Settings, files: &[PathBuf]) -> anyhow::Result<E
     let mut import = Import {
         client: RetryingClient::open(settings)?,
         respeller: Respeller::default(),
+        batch: Vec::new(),
         tally: Tally::new("imported"),
         code: ExitKind::Ok,
         last_error: None,
@@ -49,7 +56,8 @@ pub(crate) fn import(settings: &Settings, files: &[PathBuf]) -> anyhow::Result<E
         has_same_url: false,
     };
     let merged = files.iter().try_for_each(|path| import.merge_file(path));
-    let merged = merged.and_then(|()| import.respeller.finish().iter().try_for_each(|key| import.import_key(key)));
+    let merged = merged.and_then(|()| import.respeller.finish().into_iter().try_for_each(|key| import.add(key)));
+    let merged = merged.and_then(|()| import.flush());
     let is_stopped = merged.is_err();
     if let Some(error) = merged.err().or_else(|| import.refused.take_last()) {
         import.note_error(error);
@@ -98,19 +106,61 @@ impl Import<'_> {
                     let source_merges = reader.source().is_some_and(registry::merges_spellings);
                     let canonical = |key: &Key| self.client.settings.url.canonical(key);
                     if let Some(respelled) = self.respeller.add(key, exported, source_merges, canonical) {
-                        self.import_key(&respelled)?;
+                        self.add(respelled)?;
                     }
                 }
-                Err(error) => self.note_error(error.into()),
+                Err(error) => {
+                    self.flush()?;
+                    self.note_error(error.into());
+                }
             }
         }
         self.has_same_url |= reader.source() == Some(&self.client.store.name());
-        Ok(())
+        self.flush()
     }
 
-    /// Imports one key. Collects errors that concern only this key, and fails only if the next key would fail too.
-    fn import_key(&mut self, Respelled { key, exported, remark, .. }: &Respelled) -> anyhow::Result<()> {
-        if let Err(error) = self.merge(key, exported) {
+    /// Adds a key to the batch, and merges that once it is full. The first key goes alone, to find out whether the store
+    /// takes any.
+    fn add(&mut self, key: Respelled) -> anyhow::Result<()> {
+        self.batch.push(key);
+        let ids: usize = self.batch.iter().map(|key| key.exported.work.once.len()).sum();
+        let has_room = self.batch.len() < bulk::MOST_KEYS && ids < MOST_IDS;
+        if has_room && self.tally.keys() > 0 && self.client.may_use_bulk() { Ok(()) } else { self.flush() }
+    }
+
+    /// Merges the keys of the batch: together if that works, and otherwise one by one.
+    fn flush(&mut self) -> anyhow::Result<()> {
+        let batch = mem::take(&mut self.batch);
+        let merges: Vec<_> = batch.iter().flat_map(|key| self.merges(key)).collect();
+        let is_merged =
+            batch.len() > 1 && self.client.in_bulk(|store, deadline| store.merge(&merges, deadline)).is_some();
+        batch.iter().try_for_each(|key| self.import_key(key, is_merged))
+    }
+
+    /// Returns those parts of a key's export that the store can keep.
+    fn merges(&self, Respelled { key, exported: Exported { work, totals, .. }, .. }: &Respelled) -> Vec<(Key, Merge)> {
+        let once = (!work.once.is_empty()).then(|| Merge::Once(work.once.clone()));
+        let build = work.build.clone().filter(|_| self.keeps_builds()).map(Merge::Build);
+        let totals = totals.clone().filter(|_| self.keeps_logs()).map(|totals| Merge::Totals(totals.into()));
+        [once, build, totals].into_iter().flatten().map(|merge| (key.clone(), merge)).collect()
+    }
+
+    fn keeps_builds(&self) -> bool {
+        self.client.store.features().supersede
+    }
+
+    fn keeps_logs(&self) -> bool {
+        self.client.settings.options.log.entries > 0
+    }
+
+    /// Imports one key, unless it `is_merged`, and notes what is left out. Collects errors that concern only this key,
+    /// and fails only if the next key would fail too.
+    fn import_key(&mut self, respelled: &Respelled, is_merged: bool) -> anyhow::Result<()> {
+        let Respelled { key, exported, remark, .. } = respelled;
+        let merges = if is_merged { Vec::new() } else { self.merges(respelled) };
+        let result =
+            merges.chunks(1).try_for_each(|one| self.client.request(|store, deadline| store.merge(one, deadline)));
+        if let Err(error) = result {
             if ExitKind::of(&error) == ExitKind::Refused {
                 return self.refused.add(key, error);
             }
@@ -119,11 +169,24 @@ impl Import<'_> {
             self.code = ExitKind::Config;
             return Ok(());
         }
+
+        if exported.work.build.is_some() && !self.keeps_builds() {
+            self.leave_out(key, "the build number is left out, since the new store lacks --supersede".into());
+        }
+        if exported.totals.is_some() && !self.keeps_logs() {
+            self.leave_out(key, "the status is left out, since the log is turned off; raise log-entries".into());
+        }
         if let Some(why) = &exported.unread {
             self.leave_out(key, format!("the export lacks some records, and has said: {why}"));
         }
-        let remarks =
-            [remark.map(Into::into), exported.held.clone(), self.unusable(exported), self.lower_tokens(exported)];
+        let warning = self.client.store.take_warning();
+        let remarks = [
+            warning,
+            remark.map(Into::into),
+            exported.held.clone(),
+            self.unusable(exported),
+            self.lower_tokens(exported),
+        ];
         for text in remarks.into_iter().flatten() {
             self.tally.remark(key, text);
         }
@@ -137,30 +200,6 @@ impl Import<'_> {
             self.client.logger.log(&Notice::Error(&earlier));
             self.client.flush();
         }
-    }
-
-    fn merge(&mut self, key: &Key, Exported { work, totals, .. }: &Exported) -> anyhow::Result<()> {
-        if !work.once.is_empty() {
-            self.client.request(|store, deadline| store.merge_once(key, &work.once, deadline))?;
-        }
-        match &work.build {
-            Some(_) if !self.client.store.features().supersede => {
-                self.leave_out(key, "the build number is left out, since the new store lacks --supersede".into());
-            }
-            Some(build) => self.client.request(|store, deadline| store.merge_build(key, build, deadline))?,
-            None => {}
-        }
-        match totals {
-            Some(_) if self.client.settings.options.log.entries == 0 => {
-                self.leave_out(key, "the status is left out, since the log is turned off; raise log-entries".into());
-            }
-            Some(totals) => self.client.request(|store, deadline| store.merge_totals(key, totals, deadline))?,
-            None => {}
-        }
-        if let Some(warning) = self.client.store.take_warning() {
-            self.tally.remark(key, warning);
-        }
-        Ok(())
     }
 
     fn leave_out(&mut self, key: &Key, why: String) {

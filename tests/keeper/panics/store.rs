@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use rlock::claim::{ClaimId, Op};
 use rlock::clock::BootInstant;
-use rlock::history::{History, Totals};
+use rlock::history::History;
 use rlock::key::Key;
 use rlock::net::extended_wait::Scout;
 use rlock::once::OnceRecord;
 use rlock::store::doctor::{DoctorReport, DoctorRequest};
-use rlock::store::transfer::{Transfers, Work};
+use rlock::store::transfer::{Merge, Transfers, Work};
 use rlock::store::{
     Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Liveness, Locking, Obstacle,
     OpRequest, Outcome, PastClaim, Records, Recovers, Repairs, SearchQuery, StoreResult, Visit, Voter,
@@ -95,20 +95,12 @@ impl Records for Panics {
 }
 
 impl Transfers for Panics {
-    fn read_work(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Work> {
-        self.store.read_work(key, deadline)
+    fn read_work(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<Vec<Work>> {
+        self.store.read_work(keys, deadline)
     }
 
-    fn merge_once(&mut self, key: &Key, records: &[OnceRecord], deadline: BootInstant) -> StoreResult<()> {
-        self.store.merge_once(key, records, deadline)
-    }
-
-    fn merge_build(&mut self, key: &Key, metadata: &str, deadline: BootInstant) -> StoreResult<()> {
-        self.store.merge_build(key, metadata, deadline)
-    }
-
-    fn merge_totals(&mut self, key: &Key, totals: &Totals, deadline: BootInstant) -> StoreResult<()> {
-        self.store.merge_totals(key, totals, deadline)
+    fn merge(&mut self, merges: &[(Key, Merge)], deadline: BootInstant) -> StoreResult<()> {
+        self.store.merge(merges, deadline)
     }
 
     fn has_clock_tokens(&self) -> bool {

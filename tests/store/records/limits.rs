@@ -2,6 +2,7 @@
 
 use kit::{Cmd, ConsulPrefix, Etcd, Fixture, ZkServer, ZooKeeper, ample, key, open, until};
 use rlock::history::MOST_ENTRIES;
+use rlock::store::transfer::Merge;
 
 use super::growth::{log_failure, old_record, open_keeping};
 use super::{records, tidy};
@@ -92,7 +93,7 @@ fn etcd_with_small_transactions_compacts_and_imports_a_log() {
         let log = store.history(&[key("job")], MOST_ENTRIES, ample()).unwrap().remove(0);
         let claims: Vec<_> = log.entries.iter().map(|entry| entry.id.unwrap().bits()).collect();
         assert_eq!((claims, log.totals.count()), ((251..=350).collect(), 350));
-        store.merge_totals(&key("job"), &log.totals, ample()).unwrap();
+        store.merge(&[(key("job"), Merge::Totals(log.totals.into()))], ample()).unwrap();
     }
 }
 

@@ -85,40 +85,61 @@ fn remove(connection: &mut Connection, key: &Key, shown: &Foreign) -> RedisResul
         .query(connection)
 }
 
-/// Describes a value that is not a string. Only values in a compact encoding are fetched, because those are small. A
+/// For a type of collection: the command that counts its members, its name, and the words for one and for many members.
+fn collection(found: &Foreign) -> Option<[&'static str; 4]> {
+    Some(match found.kind.name() {
+        "hash" => ["HLEN", "another program's hash", "field", "fields"],
+        "list" => ["LLEN", "another program's list", "element", "elements"],
+        "set" => ["SCARD", "another program's set", "member", "members"],
+        "zset" => ["ZCARD", "another program's sorted set", "member", "members"],
+        "stream" => ["XLEN", "a stream", "entry", "entries"],
+        _ => return None,
+    })
+}
+
+/// Describes values that are not strings. Only values in a compact encoding are fetched, because those are small. A
 /// refused read just makes the description vaguer.
-pub(super) fn describe(connection: &mut Connection, mode: ReadMode, key: &Key, found: &mut Foreign) -> RedisResult<()> {
-    let (length, noun, one, many) = match found.kind.name() {
-        "hash" => ("HLEN", "another program's hash", "field", "fields"),
-        "list" => ("LLEN", "another program's list", "element", "elements"),
-        "set" => ("SCARD", "another program's set", "member", "members"),
-        "zset" => ("ZCARD", "another program's sorted set", "member", "members"),
-        "stream" => ("XLEN", "a stream", "entry", "entries"),
-        kind => {
-            found.what = format!("a value of type {kind}");
-            return Ok(());
-        }
-    };
-    let requests = vec![cmd(length).arg(key.as_str()).clone(), cmd("OBJECT").arg("ENCODING").arg(key.as_str()).clone()];
-    let replies = read(connection, mode, &[(key, requests)])?;
-    let is_small = replies.get(1).and_then(text).is_some_and(|how| matches!(&*how, "listpack" | "ziplist"));
-    let fetch = match found.kind.name() {
-        "hash" if is_small => vec![cmd("HGETALL").arg(key.as_str()).clone()],
-        "zset" if is_small => vec![cmd("ZRANGE").arg(key.as_str()).arg(0).arg(MOST_MEMBERS).clone()],
-        _ => Vec::new(),
-    };
-    let content = read(connection, mode, &[(key, fetch)])?;
-    let parts: Vec<&[u8]> = content.iter().flat_map(items).filter_map(bytes).collect();
-    let library = match found.kind.name() {
-        "hash" => hash(key, &parts, found),
-        "zset" => sorted_set(key, &parts, found),
-        _ => None,
-    };
-    found.what = library.unwrap_or_else(|| match replies.first() {
-        Some(Value::Int(1)) => format!("{noun} with 1 {one}"),
-        Some(Value::Int(count)) => format!("{noun} with {count} {many}"),
-        _ => format!("{noun} with some {many}"),
-    });
+pub(super) fn describe(connection: &mut Connection, mode: ReadMode, all: Vec<(&Key, &mut Foreign)>) -> RedisResult<()> {
+    let mut collections = Vec::new();
+    let mut requests = Vec::new();
+    for (key, found) in all {
+        let Some([length, words @ ..]) = collection(found) else {
+            found.what = format!("a value of type {}", found.kind.name());
+            continue;
+        };
+        let encoding = cmd("OBJECT").arg("ENCODING").arg(key.as_str()).clone();
+        requests.push((key, vec![cmd(length).arg(key.as_str()).clone(), encoding]));
+        collections.push((key, found, words));
+    }
+    let shapes = read(connection, mode, &requests)?;
+
+    let mut fetches = Vec::new();
+    for ((key, found, _), shape) in collections.iter().zip(shapes.chunks_exact(2)) {
+        let is_small = text(&shape[1]).is_some_and(|how| matches!(&*how, "listpack" | "ziplist"));
+        let fetch = match found.kind.name() {
+            "hash" if is_small => vec![cmd("HGETALL").arg(key.as_str()).clone()],
+            "zset" if is_small => vec![cmd("ZRANGE").arg(key.as_str()).arg(0).arg(MOST_MEMBERS).clone()],
+            _ => Vec::new(),
+        };
+        fetches.push((*key, fetch));
+    }
+    let contents = read(connection, mode, &fetches)?;
+
+    let mut contents = contents.iter();
+    let details = shapes.chunks_exact(2).zip(&fetches);
+    for ((key, found, [noun, one, many]), (shape, (_, fetch))) in collections.into_iter().zip(details) {
+        let parts: Vec<&[u8]> = contents.by_ref().take(fetch.len()).flat_map(items).filter_map(bytes).collect();
+        let library = match found.kind.name() {
+            "hash" => hash(key, &parts, found),
+            "zset" => sorted_set(key, &parts, found),
+            _ => None,
+        };
+        found.what = library.unwrap_or_else(|| match shape[0] {
+            Value::Int(1) => format!("{noun} with 1 {one}"),
+            Value::Int(count) => format!("{noun} with {count} {many}"),
+            _ => format!("{noun} with some {many}"),
+        });
+    }
     Ok(())
 }
 

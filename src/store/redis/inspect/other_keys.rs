@@ -1,6 +1,7 @@
 //! Collects other programs' keys from a scan, in bounded memory. Reads only their expiries.
 
 use std::collections::BTreeSet;
+use std::mem;
 use std::time::Duration;
 
 use redis::{Value, cmd};
@@ -11,12 +12,12 @@ use crate::store::redis::acl::rights::Purpose;
 use crate::store::redis::client::Client;
 use crate::store::redis::client::reads::read;
 use crate::store::redis::libraries;
-use crate::store::{OtherKey, StoreError, StoreResult, glob};
+use crate::store::{OtherKey, StoreError, StoreResult};
 use crate::suggestion;
 use crate::text::shown_bytes;
 
-/// How many expiries one request reads.
-const KEYS_AT_ONCE: usize = 500;
+/// How many keys are collected before one request reads their expiries.
+const KEYS_AT_ONCE: usize = 3000;
 /// How many columns of a name a warning shows.
 const MOST_SHOWN: usize = 200;
 /// The reply to PTTL for a key without an expiry.
@@ -25,6 +26,8 @@ const NO_EXPIRY: Value = Value::Int(-1);
 #[derive(Default)]
 pub(super) struct OtherKeys {
     first: BTreeSet<OtherKey>,
+    /// The keys whose expiries have yet to be read.
+    unread: Vec<Key>,
     /// Why this user may not read one of the keys.
     refusal: Option<StoreError>,
     /// The first matching name that is not a valid rlock key, for the warning.
@@ -34,39 +37,46 @@ pub(super) struct OtherKeys {
 }
 
 impl OtherKeys {
-    /// Adds the scanned `names` that match `pattern`, except for the helper keys that are stored beside a lock.
-    pub(super) fn add(
-        &mut self,
-        client: &mut Client,
-        pattern: Option<&str>,
-        names: &[Vec<u8>],
-        timeout: Duration,
-    ) -> StoreResult<()> {
-        let keys: Vec<_> = names.iter().filter_map(|name| self.select(pattern, name)).collect();
-        for keys in keys.chunks(KEYS_AT_ONCE) {
-            let requests: Vec<_> = keys.iter().map(|key| (key, vec![cmd("PTTL").arg(key.as_str()).clone()])).collect();
-            let replies =
-                client.read_keys((Purpose::List, keys.first()), BootInstant::now() + timeout, |connection, mode| {
-                    read(connection, *mode, &requests)
-                })?;
-            for (key, reply) in keys.iter().zip(replies) {
-                match reply {
-                    Value::ServerError(error) if error.code() == "NOPERM" => {
-                        let explain = || client.context(Some(key), Purpose::Inspect).explain(&error.into(), None);
-                        self.refusal.get_or_insert_with(explain);
-                    }
-                    // Keep the key on other errors: the caller inspects it, and follows a redirect or reports the
-                    // error.
-                    reply => self.keep(OtherKey { expires: reply != NO_EXPIRY, key: key.clone() }),
+    /// Adds the scanned `names` that are `wanted`, except for the helper keys that are stored beside a lock.
+    pub(super) fn add(&mut self, names: &[Vec<u8>], wanted: impl Fn(&str) -> bool) {
+        for name in names {
+            let key = self.select(name, &wanted).filter(|key| self.may_be_kept(key));
+            self.unread.extend(key);
+        }
+    }
+
+    /// Whether `key` would be among the first keys if it never expired.
+    fn may_be_kept(&self, key: &Key) -> bool {
+        self.first.len() <= OtherKey::MOST || self.first.last().is_some_and(|last| last.expires || *key < last.key)
+    }
+
+    /// Reads the expiries of the added keys, once there are enough or the server's scan `is_over`.
+    pub(super) fn read_expiries(&mut self, client: &mut Client, is_over: bool, timeout: Duration) -> StoreResult<()> {
+        if self.unread.len() < if is_over { 1 } else { KEYS_AT_ONCE } {
+            return Ok(());
+        }
+        let keys = mem::take(&mut self.unread);
+        let requests: Vec<_> = keys.iter().map(|key| (key, vec![cmd("PTTL").arg(key.as_str()).clone()])).collect();
+        let replies =
+            client.read_keys((Purpose::List, keys.first()), BootInstant::now() + timeout, |connection, mode| {
+                read(connection, *mode, &requests)
+            })?;
+        for (key, reply) in keys.into_iter().zip(replies) {
+            match reply {
+                Value::ServerError(error) if error.code() == "NOPERM" => {
+                    let explain = || client.context(Some(&key), Purpose::Inspect).explain(&error.into(), None);
+                    self.refusal.get_or_insert_with(explain);
                 }
+                // Keep the key on other errors: the caller inspects it, and follows a redirect or reports the error.
+                reply => self.keep(OtherKey { expires: reply != NO_EXPIRY, key }),
             }
         }
         Ok(())
     }
 
-    fn select(&mut self, pattern: Option<&str>, name: &[u8]) -> Option<Key> {
+    fn select(&mut self, name: &[u8], wanted: impl Fn(&str) -> bool) -> Option<Key> {
         let text = String::from_utf8_lossy(name);
-        if text.contains(":rlock1:") || !glob::selects(pattern, &text) {
+        if text.contains(":rlock1:") || !wanted(&text) {
             return None;
         }
         if libraries::is_side_key(&text) {

@@ -2,6 +2,7 @@
 //! beside them, whose names contain `:rlock1:`.
 
 use std::collections::HashSet;
+use std::mem;
 use std::time::Duration;
 
 use redis::{ConnectionLike as _, Value, cmd};
@@ -16,42 +17,49 @@ use crate::store::redis::client::reply::items;
 use crate::store::redis::layout::{BUILD_KEY, LOG_KEYS, ONCE_KEY, key_of};
 use crate::store::redis::{Redis, inspect};
 use crate::store::{Found, KeyStatus, Scope, StoreError, StoreResult, Visit, bulk, glob};
+use crate::text::common_prefix;
 
 /// Keys per SCAN: a few milliseconds of server time. `cargo bench --bench load` measures it.
 const STEP: u64 = 3000;
 /// After this many keys the search may be long, so fetch the total to show progress.
 const FEW: u64 = 10 * STEP;
 
+/// One pattern of a search, and what this user may read of its keys.
+struct Sought<'a> {
+    pattern: Option<&'a str>,
+    refused: Option<StoreError>,
+    any_readable: bool,
+}
+
 /// The state of a key search across one or more servers.
 pub(in crate::store::redis) struct Search<'a> {
     wanted: Scope,
-    pattern: Option<&'a str>,
+    sought: Vec<Sought<'a>>,
     /// The timeout of one request.
     step: Duration,
     /// Keys that have left the cluster node on which they were found, or are leaving it.
     pub(in crate::store::redis) redirected: Vec<Key>,
     /// Roughly how many keys were scanned.
     searched: u64,
-    /// The keys already inspected. SCAN may return a key twice.
-    inspected: HashSet<Key>,
+    /// The keys that may be in use. SCAN may return a key twice.
+    candidates: HashSet<Key>,
+    /// The candidates that wait for a full batch.
+    uninspected: Vec<Key>,
     reported: HashSet<Key>,
-    refused: Option<StoreError>,
-    any_readable: bool,
     others: OtherKeys,
 }
 
 impl<'a> Search<'a> {
-    pub(in crate::store::redis) fn new(wanted: Scope, pattern: Option<&'a str>, step: Duration) -> Self {
+    pub(in crate::store::redis) fn new(wanted: Scope, patterns: &[Option<&'a str>], step: Duration) -> Self {
         Self {
             wanted,
-            pattern,
+            sought: patterns.iter().map(|&pattern| Sought { pattern, refused: None, any_readable: false }).collect(),
             step,
             redirected: Vec::new(),
             searched: 0,
-            inspected: HashSet::new(),
+            candidates: HashSet::new(),
+            uninspected: Vec::new(),
             reported: HashSet::new(),
-            refused: None,
-            any_readable: false,
             others: OtherKeys::default(),
         }
     }
@@ -71,12 +79,12 @@ impl<'a> Search<'a> {
         self.others.side_key()
     }
 
-    /// Reports the keys of other programs. Fails if this user could read none of the keys that were found.
+    /// Reports the keys of other programs. Fails if this user could read none of the keys that a pattern has found.
     pub(in crate::store::redis) fn finish(self, each: Visit<'_>) -> StoreResult<()> {
-        let refused = self.refused.or_else(|| self.others.refusal());
+        let mut unreadable = self.sought.into_iter().filter(|sought| !sought.any_readable);
+        let refused = unreadable.find_map(|sought| sought.refused.or_else(|| self.others.refusal()));
         let others = self.others.into_keys();
         if let Some(error) = refused
-            && !self.any_readable
             && others.is_empty()
         {
             return Err(error);
@@ -85,17 +93,25 @@ impl<'a> Search<'a> {
         Ok(())
     }
 
+    /// The glob with which the server picks the names that may matter.
+    fn server_glob(&self) -> String {
+        // A literal prefix needs no escaping, because it contains no glob characters.
+        let prefixes = self.sought.iter().map(|sought| glob::literal_prefix(sought.pattern));
+        let prefix = prefixes.reduce(common_prefix).unwrap_or_default();
+        let sides = |side| format!("{prefix}*:rlock1:{side}*");
+        match (self.wanted, &self.sought[..]) {
+            (Scope::InUse, _) => sides("token"),
+            (Scope::Logged, _) => sides("log"),
+            (Scope::Jobs | Scope::Either, _) => sides("[tl]o"),
+            (Scope::Recorded, _) => sides("[lob]"),
+            (Scope::InUseOrOther, [only]) => glob::coarse(only.pattern),
+            (Scope::InUseOrOther, _) => format!("{prefix}*"),
+        }
+    }
+
     /// Searches one server. Returns false if `each` has ended the search.
     pub(in crate::store::redis) fn scan_node(&mut self, store: &mut Redis, each: Visit<'_>) -> StoreResult<bool> {
-        // The literal prefix needs no escaping, because it contains no glob characters.
-        let sides = |side| format!("{}*:rlock1:{side}*", glob::literal_prefix(self.pattern));
-        let glob = match self.wanted {
-            Scope::InUse => sides("token"),
-            Scope::Logged => sides("log"),
-            Scope::Either | Scope::InUseOrBlocked => sides("[tl]o"),
-            Scope::Recorded => sides("[lob]"),
-            Scope::InUseOrOther => glob::coarse(self.pattern),
-        };
+        let glob = self.server_glob();
         let mut cursor = "0".to_owned();
         let mut total = None;
         loop {
@@ -107,27 +123,29 @@ impl<'a> Search<'a> {
             }
             let (next, names) = scan(store, &cursor, &glob, self.step)?;
             self.searched += STEP;
+            let is_last = next == "0";
             if self.wanted == Scope::InUseOrOther {
-                self.others.add(&mut store.client, self.pattern, &names, self.step)?;
+                self.others.add(&names, |name| selects(&self.sought, name));
+                self.others.read_expiries(&mut store.client, is_last, self.step)?;
             }
-            if !self.report(store, &names, each)? {
-                return Ok(false);
-            }
-            if next == "0" {
-                return Ok(true);
+            let goes_on = self.report(store, &names, is_last, each)?;
+            if is_last || !goes_on {
+                return Ok(goes_on);
             }
             cursor = next;
         }
     }
 
     /// Calls `each` for the locks that the scanned Redis `names` belong to. Returns false if `each` ends the search.
-    fn report(&mut self, store: &mut Redis, names: &[Vec<u8>], each: Visit<'_>) -> StoreResult<bool> {
+    fn report(&mut self, store: &mut Redis, names: &[Vec<u8>], is_last: bool, each: Visit<'_>) -> StoreResult<bool> {
         let mut candidates = if self.wanted.has_keys_in_use() { self.keys_with(&["token"], names) } else { Vec::new() };
         if self.wanted.has_blocked_jobs() {
             candidates.extend(self.keys_with(&LOG_KEYS, names));
         }
-        candidates.retain(|key| self.inspected.insert(key.clone()));
-        for keys in candidates.chunks(bulk::MOST_KEYS) {
+        self.uninspected.extend(candidates.into_iter().filter(|key| self.candidates.insert(key.clone())));
+        let waiting = if is_last { 0 } else { self.uninspected.len() % bulk::MOST_KEYS };
+        let rest = self.uninspected.split_off(self.uninspected.len() - waiting);
+        for keys in mem::replace(&mut self.uninspected, rest).chunks(bulk::MOST_KEYS) {
             for (key, status) in self.inspect(store, keys)? {
                 self.reported.insert(key.clone());
                 if !each(Found::Key(key, status)) {
@@ -135,6 +153,7 @@ impl<'a> Search<'a> {
                 }
             }
         }
+
         let mut logged = if self.wanted.has_logged_keys() { self.keys_with(&LOG_KEYS, names) } else { Vec::new() };
         if self.wanted == Scope::Recorded {
             logged.extend(self.keys_with(&[ONCE_KEY, BUILD_KEY], names));
@@ -147,7 +166,7 @@ impl<'a> Search<'a> {
     fn keys_with(&self, sides: &[&str], names: &[Vec<u8>]) -> Vec<Key> {
         let names = names.iter().filter_map(|name| str::from_utf8(name).ok());
         let keys = names.filter_map(|name| sides.iter().find_map(|side| key_of(name, side)));
-        keys.filter(|key| glob::selects(self.pattern, key.as_str())).collect()
+        keys.filter(|key| selects(&self.sought, key.as_str())).collect()
     }
 
     /// Returns the status of each of `keys` that is in use and readable by this user.
@@ -165,16 +184,25 @@ impl<'a> Search<'a> {
             // Fail if MULTI or TIME is denied: the result would silently list only other programs' locks.
             let sees_no_claims =
                 self.wanted != Scope::InUseOrOther && status.as_ref().is_err_and(inspect::lacks_multi_or_time);
-            self.any_readable |= status.is_ok();
+            let mut matching = self.sought.iter_mut().filter(|sought| glob::selects(sought.pattern, key.as_str()));
+            if status.is_ok() {
+                matching.by_ref().for_each(|sought| sought.any_readable = true);
+            }
             match status.map_err(|err| store.client.context(Some(key), Purpose::Inspect).explain(&err, None)) {
                 // Skip a denied key, which may belong to another user.
-                Err(error @ StoreError { kind: Refused, .. }) if !sees_no_claims => self.refused = Some(error),
+                Err(error @ StoreError { kind: Refused, .. }) if !sees_no_claims => {
+                    matching.for_each(|sought| sought.refused = Some(error.clone()));
+                }
                 Ok(status) if status.is_unknown() => {}
                 status => in_use.push((key.clone(), status?)),
             }
         }
         Ok(in_use)
     }
+}
+
+fn selects(sought: &[Sought<'_>], key: &str) -> bool {
+    sought.iter().any(|sought| glob::selects(sought.pattern, key))
 }
 
 /// Sends one SCAN, and returns the next cursor and the names found. A repeated disconnect is taken to mean that SCAN is

@@ -5,34 +5,40 @@ use std::{mem, slice};
 
 use super::Router;
 use crate::clock::BootInstant;
-use crate::history::Totals;
+use crate::history::History;
 use crate::key::Key;
 use crate::store::redis::inspect::search::Search;
 use crate::store::{ForeignKind, Found, KeyStatus, Locking as _, Records as _, Scope, StoreResult, Visit, glob};
 
 impl Router {
-    /// Calls `each` with the `wanted` keys that match `pattern`, until it returns false.
+    /// Calls `each` with the `wanted` keys that match any of `patterns`, until it returns false.
     pub(super) fn search_for(
         &mut self,
         wanted: Scope,
-        pattern: Option<&str>,
+        patterns: &[Option<&str>],
         step: Duration,
         each: Visit<'_>,
     ) -> StoreResult<()> {
-        if let Some(literal) = pattern.and_then(glob::literal) {
-            match Key::parse(&literal) {
-                Ok(key) => {
-                    if let Some(status) = self.look_up(wanted, &key, step)? {
-                        each(Found::Key(key, status));
+        let mut globs = Vec::new();
+        for &pattern in patterns {
+            match pattern.and_then(glob::literal).map(|literal| Key::parse(&literal)) {
+                Some(Ok(key)) => {
+                    let status = self.look_up(wanted, &key, step)?;
+                    let goes_on = status.is_none_or(|status| each(Found::Key(key, status)));
+                    if !goes_on {
+                        return Ok(());
                     }
-                    return Ok(());
                 }
-                // Scan even though the name is not a valid rlock key, because another program may use it.
-                Err(_) if wanted == Scope::InUseOrOther => {}
-                Err(_) => return Ok(()),
+                // Only another program can use a name that is not a valid rlock key.
+                Some(Err(_)) if wanted != Scope::InUseOrOther => {}
+                _ => globs.push(pattern),
             }
         }
-        let mut search = Search::new(wanted, pattern, step);
+        if globs.is_empty() {
+            return Ok(());
+        }
+
+        let mut search = Search::new(wanted, &globs, step);
         if !self.scan_masters(&mut search, step, each)? {
             return Ok(());
         }
@@ -68,7 +74,7 @@ impl Router {
             return Ok(None);
         }
         let logs = self.history(slice::from_ref(key), 1, BootInstant::now() + step)?;
-        Ok(logs.iter().any(|log| !log.entries.is_empty() || log.totals != Totals::default()).then_some(status))
+        Ok(logs.iter().any(History::exists).then_some(status))
     }
 
     /// Appends `text` to the warning that `take_warning` returns next.

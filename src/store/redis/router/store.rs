@@ -6,15 +6,16 @@ use std::time::Duration;
 use super::{Router, Trust};
 use crate::claim::{ClaimId, Op};
 use crate::clock::{self, BootInstant};
-use crate::history::{History, Totals};
+use crate::history::History;
 use crate::key::Key;
 use crate::net::extended_wait::Scout;
 use crate::once::OnceRecord;
 use crate::store::StoreErrorKind::HostExhausted;
+use crate::store::bulk::BulkValues;
 use crate::store::doctor::{DoctorReport, DoctorRequest};
+use crate::store::redis::Redis;
 use crate::store::redis::history::history;
-use crate::store::redis::{Redis, libraries};
-use crate::store::transfer::{Transfers, Work};
+use crate::store::transfer::{Merge, Transfers, Work};
 use crate::store::{
     Backend, Ballot, Batches, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Liveness, Locking, Obstacle,
     OpRequest, Outcome, PastClaim, Records, Recovers, Recovery, Repairs, SearchQuery, SharesKeys, StoreResult, Visit,
@@ -93,9 +94,7 @@ impl Locking for Router {
     }
 
     fn inspect(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<KeyStatus> {
-        let status = self.route(key, deadline, |node| node.client.inspect(key, deadline))?;
-        let certainty = status.foreign.as_ref().map(|found| libraries::certainty(key, found)).unwrap_or_default();
-        Ok(KeyStatus { certainty, ..status })
+        self.route(key, deadline, |node| node.client.inspect(key, deadline))
     }
 
     fn diagnose(&mut self, request: &DoctorRequest, step: Duration) -> StoreResult<DoctorReport> {
@@ -121,11 +120,7 @@ impl Locking for Router {
 
 impl Records for Router {
     fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {
-        match keys {
-            [] => Ok(Vec::new()),
-            [_, _, ..] if self.is_cluster() => self.history_by_master(keys, newest, deadline),
-            [first, ..] => self.route(first, deadline, |node| history(&mut node.client, keys, newest, deadline)),
-        }
+        self.read_all(keys, deadline, |node, keys, deadline| history(&mut node.client, keys, newest, deadline))
     }
 
     fn read_once(&mut self, key: &Key, id: &str, deadline: BootInstant) -> StoreResult<Option<OnceRecord>> {
@@ -152,23 +147,15 @@ impl Records for Router {
 }
 
 impl Transfers for Router {
-    fn read_work(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Work> {
-        self.route(key, deadline, |node| node.client.read_work(key, deadline))
+    fn read_work(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<Vec<Work>> {
+        self.read_all(keys, deadline, |node, keys, deadline| node.client.read_work(keys, deadline))
     }
 
-    fn merge_once(&mut self, key: &Key, records: &[OnceRecord], deadline: BootInstant) -> StoreResult<()> {
-        self.route(key, deadline, |node| node.client.merge_once(key, records, deadline))?;
-        self.confirm_record(deadline)
-    }
-
-    fn merge_build(&mut self, key: &Key, metadata: &str, deadline: BootInstant) -> StoreResult<()> {
-        self.route(key, deadline, |node| node.client.merge_build(key, metadata, deadline))?;
-        self.confirm_record(deadline)
-    }
-
-    fn merge_totals(&mut self, key: &Key, totals: &Totals, deadline: BootInstant) -> StoreResult<()> {
-        self.route(key, deadline, |node| node.client.merge_totals(key, totals, node.retention, deadline))?;
-        self.confirm_record(deadline)
+    fn merge(&mut self, merges: &[(Key, Merge)], deadline: BootInstant) -> StoreResult<()> {
+        let merge = |node: &mut Redis, merges: &[(Key, Merge)], deadline| {
+            node.client.merge(merges, node.retention, deadline).map(|()| vec![(); merges.len()])
+        };
+        self.route_all(merges, |(key, _)| key, deadline, merge, Self::confirm_record).map(drop)
     }
 
     fn has_clock_tokens(&self) -> bool {
@@ -178,7 +165,15 @@ impl Transfers for Router {
 
 impl Backend for Router {
     fn search(&mut self, query: SearchQuery<'_>, visit: Visit<'_>) -> StoreResult<()> {
-        self.search_for(query.scope, query.pattern, query.request_timeout, visit)
+        self.search_each(query, &[query.pattern], visit)
+    }
+
+    fn search_each(&mut self, query: SearchQuery<'_>, patterns: &[Option<&str>], visit: Visit<'_>) -> StoreResult<()> {
+        self.search_for(query.scope, patterns, query.request_timeout, visit)
+    }
+
+    fn statuses(&mut self, keys: &[Key], deadline: BootInstant) -> StoreResult<BulkValues<KeyStatus>> {
+        self.read_all(keys, deadline, |node, keys, deadline| node.client.inspect_all(keys, deadline))
     }
 
     fn obstacles(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Vec<Obstacle>> {

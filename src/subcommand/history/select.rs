@@ -1,0 +1,159 @@
+//! Reads the logs for `history`, and selects their entries.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, HashSet};
+
+use super::fold::{self, Line};
+use crate::history::{History, LogEntry, LogEvent, Losses, MOST_ENTRIES, Span};
+use crate::key::Key;
+use crate::report::Owner;
+use crate::settings::{Patterns, Selection};
+use crate::subcommand::client::RetryingClient;
+use crate::subcommand::damage::{Damage, why_damaged};
+use crate::subcommand::read_ahead::{ReadAhead, logs_at_once};
+use crate::subcommand::search::{KeySearch, search};
+
+/// How many of a log's newest entries are read to date it. A loss is dated earlier than the entries before it.
+const DATING_ENTRIES: usize = 8;
+
+/// What was read of the logs.
+pub(super) struct Logs {
+    /// Sorted by key. With `--lines`, a log is left out if it is too old to have any of the lines.
+    pub(super) selected: Vec<SelectedLog>,
+    /// The number of logs, with those that were left out.
+    pub(super) count: usize,
+    pub(super) damage: Damage,
+}
+
+/// The selected entries of a key's log, and how many runs and skips have been trimmed from it.
+pub(super) struct SelectedLog {
+    pub(super) key: Key,
+    entries: Vec<LogEntry>,
+    /// The entries that explain lost leases, whether or not they are selected.
+    losses: Losses,
+    pub(super) cut_runs: u64,
+    pub(super) cut_skips: u64,
+    pub(super) is_log_empty: bool,
+    pub(super) last_success_ms: Option<u64>,
+}
+
+impl SelectedLog {
+    fn new(key: &Key, log: &History, name: Option<&str>, selection: Selection) -> Self {
+        let mut span = log.span(selection.since.at_ms(log.now_ms));
+        if let Some(name) = name {
+            keep_job(&mut span.entries, name);
+        }
+        Self {
+            key: key.clone(),
+            cut_runs: span.cut_runs,
+            cut_skips: if selection.failed { 0 } else { span.unlisted_skips() },
+            // Copy the entries, to free the capacity of those that were filtered out.
+            entries: select(span, selection.failed).as_slice().into(),
+            losses: Losses::of(log),
+            is_log_empty: log.entries.is_empty(),
+            last_success_ms: log.totals.last_success_ms,
+        }
+    }
+
+    pub(super) fn lines(&self, is_folded: bool) -> Vec<Line<'_>> {
+        let Self { key, entries, losses, .. } = self;
+        if is_folded {
+            fold::folded(key.as_str(), entries, losses)
+        } else {
+            fold::unfolded(key.as_str(), entries.clone(), losses)
+        }
+    }
+}
+
+/// Reads the logs of `keys`, or of all keys if there are none.
+pub(super) fn read(
+    client: &mut RetryingClient<'_>,
+    keys: &[Key],
+    name: Option<&str>,
+    selection: Selection,
+    is_folded: bool,
+) -> anyhow::Result<Logs> {
+    let select = |key: &Key, log: History| SelectedLog::new(key, &log, name, selection);
+    if !keys.is_empty() {
+        let keys = BTreeSet::from_iter(keys);
+        let mut logs = ReadAhead::new(keys.iter().copied());
+        let read = |key| Ok(select(key, logs.history(client, key, MOST_ENTRIES)?));
+        let (selected, damage) = Damage::read_each(keys, why_damaged, read)?;
+        return Ok(Logs { count: selected.len(), selected, damage });
+    }
+
+    let ((selected, count), damage) = search(client, &Patterns::default(), |search| {
+        if let Some(lines) = selection.lines {
+            return read_latest(search, lines, is_folded, select);
+        }
+        let mut all = Vec::new();
+        search.logs(MOST_ENTRIES, |key, log| all.push(select(key, log)))?;
+        let count = all.len();
+        Ok((all, count))
+    })?;
+    Ok(Logs { selected, count, damage })
+}
+
+/// Reads whole logs, the most recent first, until the others are too old to have any of the last `lines`. Also returns
+/// the number of all logs.
+fn read_latest(
+    search: &mut KeySearch<'_, '_>,
+    lines: usize,
+    is_folded: bool,
+    select: impl Fn(&Key, History) -> SelectedLog,
+) -> anyhow::Result<(Vec<SelectedLog>, usize)> {
+    let mut dated = Vec::new();
+    search.logs(DATING_ENTRIES, |key, log| {
+        let latest_ms = log.span(0).entries.iter().map(|entry| entry.at_ms).max();
+        dated.push((Reverse(latest_ms.max(log.totals.last_run_ms)), key.clone()));
+    })?;
+    dated.sort();
+
+    let mut all = Vec::new();
+    // The times of the last lines so far, the latest first.
+    let mut times = Vec::new();
+    for batch in dated.chunks(logs_at_once(MOST_ENTRIES)) {
+        let Reverse(latest_ms) = batch[0].0;
+        if times.len() == lines && times.last().is_some_and(|Reverse(at_ms)| Some(*at_ms) > latest_ms) {
+            break;
+        }
+        let keys: Vec<_> = batch.iter().map(|(_, key)| key.clone()).collect();
+        search.read_logs(&keys, MOST_ENTRIES, |key, log| {
+            let selected = select(key, log);
+            times.extend(selected.lines(is_folded).iter().map(|line| Reverse(line.entry.at_ms)));
+            all.push(selected);
+        })?;
+        times.sort_unstable();
+        times.truncate(lines);
+    }
+    all.sort_by_cached_key(|log| log.key.clone());
+    Ok((all, dated.len()))
+}
+
+/// Keeps the entries of the job `name`, and those of `retire` that concern it.
+fn keep_job(entries: &mut Vec<LogEntry>, name: &str) {
+    let has_name = |entry: &&LogEntry| Owner::from_members(&entry.metadata).once_name.as_deref() == Some(name);
+    let claims: HashSet<_> = entries.iter().filter(has_name).filter_map(|entry| entry.id).collect();
+    entries.retain(|entry| {
+        let ends = entry.ends();
+        entry.is_retirement()
+            || entry.id.iter().chain(&ends.failures).any(|id| claims.contains(id))
+            || ends.jobs.iter().any(|line| line.name() == name)
+            || ends.excused.keys().any(|label| label.strip_prefix(name).is_some_and(|rest| rest.starts_with('@')))
+    });
+}
+
+fn select(Span { mut entries, .. }: Span, only_failed: bool) -> Vec<LogEntry> {
+    // Hide a `released` entry that directly follows the same claim's `finished` entry.
+    entries.dedup_by(|next, last| {
+        last.event == LogEvent::Finished && next.event == LogEvent::Released && last.id == next.id
+    });
+    // Hide a `released` entry that is the only remaining entry of a skipped run.
+    let mut seen = HashSet::new();
+    entries.retain(|entry| {
+        let is_first = seen.insert(entry.id);
+        !(is_first && entry.event == LogEvent::Released && entry.is_minor())
+    });
+    entries.retain(|entry| entry.is_failure() || entry.is_unproven() || !only_failed);
+    entries
+}

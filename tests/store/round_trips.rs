@@ -1,0 +1,211 @@
+//! Subcommands that are about many keys take few round trips, and give the same result as for each key alone.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use kit::{Clocks, Distance, Done, Fixture, TestStore, Usage, hundred_jobs};
+use redis::cmd;
+use serde_json::{Value, json};
+
+/// How many IDs of `--once` each job has.
+const IDS: usize = 31;
+
+macro_rules! on_redis {
+    ($($test:ident)*) => {$(
+        mod $test {
+            #[test]
+            #[ignore = "needs Redis"]
+            fn redis() {
+                super::$test(&kit::Fixture::single());
+            }
+
+            #[test]
+            #[ignore = "slow: takes 10 s"]
+            fn cluster() {
+                super::$test(&kit::Fixture::<kit::Cluster>::new());
+            }
+
+            #[test]
+            #[ignore = "slow: takes 10 s"]
+            fn quorum() {
+                super::$test(&kit::Fixture::<kit::Quorum<3>>::new());
+            }
+        }
+    )*};
+}
+
+on_record_stores!(a_hundred_jobs_are_moved_and_read_in_bulk);
+
+mod on_redis {
+    use super::a_hundred_jobs_are_moved_and_read_in_bulk;
+
+    on_redis!(a_hundred_jobs_are_moved_and_read_in_bulk);
+}
+
+/// A store behind counting proxies.
+struct Far<'a, P: TestStore> {
+    fixture: &'a Fixture<P>,
+    distance: Distance,
+    clocks: Clocks,
+}
+
+impl<'a, P: TestStore> Far<'a, P> {
+    fn new(fixture: &'a Fixture<P>) -> Self {
+        Self { fixture, distance: Distance::to(&fixture.url()), clocks: Clocks::new() }
+    }
+
+    fn measure(&self, command: kit::Cmd) -> (Done, Usage) {
+        self.distance.take_usage();
+        let done = self.clocks.slow(command).env("RLOCK_URL", self.distance.url()).done();
+        (done, self.distance.take_usage())
+    }
+
+    /// Runs rlock, which must exit with `code` after at most `most` round trips. A cluster may take that many for each of
+    /// its three masters.
+    #[track_caller]
+    fn within(&self, most: u64, code: i32, args: &[&str]) -> Done {
+        let (done, Usage { round_trips, .. }) = self.measure(self.fixture.rlock(args));
+        let most = if self.distance.url().contains("cluster") { 3 * most } else { most };
+        assert!(round_trips <= most, "{} takes {round_trips} round trips, not {most}", args[0]);
+        done.code(code)
+    }
+
+    fn round_trips(&self, args: &[&str]) -> u64 {
+        self.measure(self.fixture.rlock(args)).1.round_trips
+    }
+}
+
+/// The lines of the keys in an export.
+fn key_lines(export: &str) -> Vec<Value> {
+    kit::json_lines(export).into_iter().filter(|line| line["key"].is_string()).collect()
+}
+
+/// An export in which each of the [`hundred_jobs`] has succeeded with [`IDS`] IDs.
+fn export_of_hundred_jobs() -> String {
+    let source = Fixture::single();
+    for id in 0..IDS {
+        source.run("job-0", &["--once", &format!("v{id}"), "--", "true"]).done().code(0);
+    }
+    let copy = "for _, name in ipairs(redis.call('KEYS', 'job-0:*')) do for n = 1, 99 do \
+                redis.call('COPY', name, (string.gsub(name, 'job%-0', 'job-' .. n))) end end";
+    cmd("EVAL").arg(copy).arg(0).exec(&mut source.server().connect()).unwrap();
+    source.rlock(["export"]).done().code(0).stdout
+}
+
+fn a_hundred_jobs_are_moved_and_read_in_bulk<P: TestStore>(fixture: &Fixture<P>) {
+    let far = Far::new(fixture);
+    let export = export_of_hundred_jobs();
+    fixture.write("export", &export);
+    fixture.rlock(["init"]).done();
+    far.within(if fixture.url().starts_with("redis") { 60 } else { 200 }, 0, &["import", "export"]);
+
+    let ids = |line: &Value| {
+        let ids: Vec<_> = line["once"].as_array().unwrap().iter().map(|it| (&it["id"], &it["claim"])).collect();
+        json!([line["key"], ids, line["totals"]["runs"]]).to_string()
+    };
+    let exported = far.within(40, 0, &["export"]).stdout;
+    let [before, after] = [&export, &exported].map(|text| key_lines(text).iter().map(ids).collect::<BTreeSet<_>>());
+    assert!(after.len() == 100 && after == before, "{:?}", before.difference(&after).next());
+
+    let of_status = far.round_trips(&["status"]);
+    assert_eq!(far.within(of_status + 2, 0, &["check", "--max-age", "1h"]).stdout.lines().count(), 100);
+
+    let jobs = hundred_jobs();
+    let names: Vec<_> = jobs[..48].iter().map(rlock::key::Key::as_str).chain(["never-ran", "nor-this"]).collect();
+    let with_names = |args: &[&'static str]| [args, &names].concat();
+    let states =
+        |done: Done| done.json().iter().map(|job| job["state"].as_str().unwrap().to_owned()).collect::<Vec<_>>();
+    let shown = states(far.within(15, 1, &with_names(&["status", "--json"])));
+    assert_eq!(shown, [vec!["missing"; 2], vec!["ok"; 48]].concat());
+    assert!(!far.within(15, 0, &with_names(&["metrics"])).stdout.contains("never-ran"));
+    assert_eq!(far.within(30, 0, &with_names(&["stats", "--json"])).json().len(), 48);
+    assert_eq!(far.within(15, 1, &with_names(&["ttl", "--json"])).json().len(), 50);
+    assert_eq!(far.within(30, 1, &with_names(&["check", "--max-age", "1h", "--json"])).json().len(), 50);
+
+    assert!(far.within(14, 1, &["inspect", "-v", "job-7"]).stdout.contains("v30"));
+    far.within(36, 0, &["run", "-k", "job-7", "--once-per", "day", "--", "true"]);
+    let (completed, usage) = far.measure(fixture.rlock(["list"]).env("_RLOCK_COMPLETE_KEYS", "1"));
+    assert_eq!(completed.stdout.lines().collect::<BTreeSet<_>>(), jobs.iter().map(rlock::key::Key::as_str).collect());
+    // etcd lists no folders, but the name of every record.
+    let most = if fixture.url().starts_with("etcd") { 200_000 } else { 50_000 };
+    assert!(usage.bytes < most, "the names take {} bytes", usage.bytes);
+}
+
+/// Each of the reads takes longer than one try of a run.
+#[test]
+#[ignore = "slow: takes 15 s"]
+fn inspect_shows_what_blocks_a_job_on_a_slow_link() {
+    let fixture = Fixture::single();
+    fixture.run("job", &["--once", "v1", "--supersede=7", "--", "true"]).done().code(0);
+    let distance = Distance::with_delay(&fixture.url(), Duration::from_millis(2200));
+    let inspect = || fixture.rlock(["inspect", "--json", "--store-timeout=1m", "job"]);
+    let [near, far] =
+        [inspect(), inspect().env("RLOCK_URL", distance.url())].map(|it| it.done().code(1).json().remove(0));
+    assert_eq!((&far["done"]["id"], &near["done"]["id"]), (&json!("v1"), &json!("v1")));
+    let kinds = |view: &Value| view["blocks"].as_array().unwrap().len();
+    assert!(kinds(&near) > 0 && kinds(&far) == kinds(&near), "{far}");
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn redis_is_scanned_once_for_any_number_of_patterns() {
+    let fixture = Fixture::single();
+    for key in ["a:1", "b:1", "c:1"] {
+        fixture.run(key, &["--", "true"]).done().code(0);
+    }
+    for args in
+        [&["status"][..], &["status", "a:*", "b:*"], &["metrics", "a:*", "b:*"], &["freeze", "--for=1m", "a:*", "b:*"]]
+    {
+        let before = fixture.server().calls("scan");
+        let shown = fixture.rlock(args).done().code(0);
+        assert_eq!(fixture.server().calls("scan") - before, 1, "{args:?}");
+        assert_eq!(shown.stdout.contains("c:1"), args.len() == 1, "{args:?}");
+    }
+    assert_eq!(fixture.keys(), ["a:1", "b:1"]);
+    fixture.rlock(["unfreeze", "*"]).done().code(0);
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn the_keys_of_other_programs_are_listed_in_bulk() {
+    let fixture = Fixture::single();
+    let fill = "for n = 1, 320 do redis.call('SET', 's' .. n, n); redis.call('HSET', 'h' .. n, 'field', n) end";
+    cmd("EVAL").arg(fill).arg(0).exec(&mut fixture.server().connect()).unwrap();
+    // A batch of hashes takes three round trips.
+    let listed = Far::new(&fixture).within(5 + 5 + 3 * 5, 0, &["list", "--all", "--json", "*"]).json();
+    assert_eq!(listed.len(), 640);
+    for key in ["h1", "h320", "s77"] {
+        let alone = fixture.rlock(["list", "--all", "--json", key]).done().json().remove(0);
+        assert_eq!(listed.iter().find(|line| line["key"] == key).unwrap()["foreign"], alone["foreign"]);
+    }
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn the_claims_of_64_keys_are_renewed_and_released_in_ten_round_trips() {
+    let fixture = Fixture::single();
+    let keys = hundred_jobs().into_iter().take(64).map(|key| format!("--key={key}"));
+    let claims = fixture.rlock(["acquire".into(), "--ttl=10m".into()].into_iter().chain(keys)).done().code(0).stdout;
+    let far = Far::new(&fixture);
+    let outcomes = |done: Done| done.json().iter().map(|line| line["outcome"].clone()).collect::<Vec<_>>();
+
+    assert_eq!(outcomes(far.within(10, 0, &["renew", "--json", "--ttl=1h", claims.trim()])), ["renewed"; 64]);
+    assert!(fixture.left("job-63").as_secs() > 600);
+    assert_eq!(outcomes(far.within(10, 0, &["release", "--json", claims.trim()])), ["released"; 64]);
+    assert_eq!(fixture.keys(), [""; 0]);
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn the_last_lines_of_history_need_only_the_latest_logs() {
+    let fixture = Fixture::single();
+    kit::log_runs(&fixture.url(), |_| 40);
+    let far = Far::new(&fixture);
+    for filter in [&[][..], &["--failed"]] {
+        let (whole, all) = far.measure(fixture.rlock([&["history", "--json"], filter].concat()));
+        let (last, few) = far.measure(fixture.rlock([&["history", "--json", "-n", "10"], filter].concat()));
+        let whole = whole.json();
+        assert_eq!(last.json(), whole[whole.len() - 10..]);
+        assert!(few.bytes < all.bytes / 2, "{} of {} bytes", few.bytes, all.bytes);
+    }
+}
