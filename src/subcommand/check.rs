@@ -132,17 +132,19 @@ fn check_each(
 ) -> Vec<CheckView> {
     let rules = Rules::new(client, settings, most);
     let unread = || keys.iter().filter(|key| !judged.contains_key(key));
-    let mut reader = Reader { client, statuses: ReadAhead::new(unread()), logs: ReadAhead::new(unread()) };
+    let hides_locks = client.store.features().hides_locks;
+    let statuses = if hides_locks { ReadAhead::new(keys) } else { ReadAhead::new(unread()) };
+    let mut reader = Reader { client, statuses, logs: ReadAhead::new(unread()) };
     let mut views = Vec::<CheckView>::new();
     for key in keys {
-        if let Some(view) = judged.remove(key) {
-            views.push(view);
-            continue;
-        }
-        let mut view = CheckView::new(key.as_str(), name);
+        let is_judged = judged.contains_key(key);
+        let mut view = judged.remove(key).unwrap_or_else(|| CheckView::new(key.as_str(), name));
         // Wait for a dead store once, not once per key.
         let read = match views.last().filter(|last| last.code == ExitKind::Unavailable.number()) {
+            _ if is_judged && !hides_locks => Ok(()),
             Some(last) => Err(ExitKind::Unavailable.error(last.why.clone()).into()),
+            // The search may have taken a lock for free that this user may not read.
+            None if is_judged => reader.status(key).map(drop),
             None if most == Thresholds::default() => view.read_job(&mut reader, key, settings),
             None => view.read(&mut reader, key, &rules),
         };

@@ -105,7 +105,8 @@ pub(crate) fn history(
         all.extend(lines);
     }
     if cut_logs > 0 {
-        let text = format!("{cut_logs} of {count} logs no longer have all runs; name a key to see how many");
+        let at_least = if logs.len() < count { "at least " } else { "" };
+        let text = format!("{at_least}{cut_logs} of {count} logs no longer have all runs; name a key to see how many");
         client.logger.log(&Notice::Warning(&text));
     }
     all.sort_by_cached_key(|line| line.entry.at_ms);

@@ -107,7 +107,8 @@ fn a_hundred_jobs_are_moved_and_read_in_bulk<P: TestStore>(fixture: &Fixture<P>)
     let [before, after] = [&export, &exported].map(|text| key_lines(text).iter().map(ids).collect::<BTreeSet<_>>());
     assert!(after.len() == 100 && after == before, "{:?}", before.difference(&after).next());
 
-    let of_status = far.round_trips(&["status"]);
+    // Where a search hides forbidden locks, `check` reads all locks in bulk too.
+    let of_status = far.round_trips(&["status"]) + if fixture.features().hides_locks { 10 } else { 0 };
     assert_eq!(far.within(of_status + 2, 0, &["check", "--max-age", "1h"]).stdout.lines().count(), 100);
 
     let jobs = hundred_jobs();

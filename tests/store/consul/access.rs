@@ -103,6 +103,11 @@ fn a_holder_that_the_token_may_not_see_is_not_taken_for_lost() {
     let shown = rlock("--password-file=reader stats --json").json();
     let losses: Vec<_> = shown.iter().map(|key| [&key["key"], &key["lost"]]).collect();
     assert_eq!(json!(losses), json!([["jobs/a", 0]]));
+
+    rlock("--password-file=root run -k hidden/b true");
+    let check = fixture.rlock(["--password-file=reader", "check", "--max-held=1h"]).env("RLOCK_URL", agent.url());
+    let lines = check.done().code(77).stdout;
+    assert!(lines.starts_with("RLOCK UNKNOWN - hidden/b") && lines.contains("OK - jobs/a"), "{lines}");
 }
 
 #[test]
