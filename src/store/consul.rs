@@ -107,7 +107,6 @@ impl Locking for Consul {
             limits: Limits::ExclusiveAndPermits,
             ordered: false,
             grant_window: true,
-            hides_locks: true,
             reasons: Vec::from_iter(is_limited.then(|| (MissingFeature::LongTtl, why.into()))),
             ..Features::plain()
         }

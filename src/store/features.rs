@@ -38,8 +38,6 @@ pub struct Features {
     pub next: bool,
     /// Whether the logs and the records of `--once` are stored apart from the locks, with separate permissions.
     pub separate_log: bool,
-    /// Whether a search silently leaves out a lock that the user may not read, although it finds the key's log.
-    pub hides_locks: bool,
     /// Whether the store must be dropped before the process exits, because its server otherwise logs an error.
     pub logs_out: bool,
     /// Store-specific error messages for unsupported features. They change only the wording, never what is refused.
@@ -104,7 +102,6 @@ impl Features {
             supersede: true,
             next: true,
             separate_log: false,
-            hides_locks: false,
             logs_out: false,
             reasons: Vec::new(),
         }

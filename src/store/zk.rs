@@ -88,13 +88,7 @@ impl Locking for Zk {
         let no_replicas = "a majority has every grant anyway; omit --wait-replicas";
         let reasons =
             vec![(MissingFeature::Detached, NOT_DETACHED.into()), (MissingFeature::Replicas, no_replicas.into())];
-        Features {
-            greatest_ttl: timing::GREATEST_TTL,
-            detached: false,
-            hides_locks: true,
-            reasons,
-            ..Features::plain()
-        }
+        Features { greatest_ttl: timing::GREATEST_TTL, detached: false, reasons, ..Features::plain() }
     }
 
     fn connection(&self) -> ConnectionState {

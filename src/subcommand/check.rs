@@ -132,7 +132,8 @@ fn check_each(
 ) -> Vec<CheckView> {
     let rules = Rules::new(client, settings, most);
     let unread = || keys.iter().filter(|key| !judged.contains_key(key));
-    let hides_locks = client.store.features().hides_locks;
+    // If logs are stored apart, a search takes a lock for free that is damaged, or that this user may not read.
+    let hides_locks = client.store.features().separate_log;
     let statuses = if hides_locks { ReadAhead::new(keys) } else { ReadAhead::new(unread()) };
     let mut reader = Reader { client, statuses, logs: ReadAhead::new(unread()) };
     let mut views = Vec::<CheckView>::new();
@@ -143,7 +144,6 @@ fn check_each(
         let read = match views.last().filter(|last| last.code == ExitKind::Unavailable.number()) {
             _ if is_judged && !hides_locks => Ok(()),
             Some(last) => Err(ExitKind::Unavailable.error(last.why.clone()).into()),
-            // The search may have taken a lock for free that this user may not read.
             None if is_judged => reader.status(key).map(drop),
             None if most == Thresholds::default() => view.read_job(&mut reader, key, settings),
             None => view.read(&mut reader, key, &rules),

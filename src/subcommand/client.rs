@@ -53,16 +53,6 @@ impl Retries {
     }
 }
 
-/// Whether a request about many keys is worth a try.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum BulkUse {
-    /// Not until a request succeeds, so that nobody waits twice for a dead store.
-    Later,
-    Now,
-    /// A bulk request has got no answer. It may be too large for the link.
-    Never,
-}
-
 /// A store whose requests are retried until it replies or `--store-timeout` expires.
 pub(super) struct RetryingClient<'a> {
     pub(super) store: Box<dyn Backend>,
@@ -74,7 +64,10 @@ pub(super) struct RetryingClient<'a> {
     timeout: Duration,
     /// Whether the last reply was slow. The next request then starts with the full timeout instead of a short attempt.
     is_slow: bool,
-    bulk: BulkUse,
+    /// Whether the last request has succeeded.
+    has_answered: bool,
+    /// How long the next request about many keys may take. `None` once the full timeout has been too short for one.
+    bulk_limit: Option<Duration>,
     /// If set, a request is tried once, for this long.
     pub(super) single_try: Option<Duration>,
     /// The store's last warning from [`RetryingClient::apply_forced`].
@@ -109,7 +102,8 @@ impl<'a> RetryingClient<'a> {
             logger,
             timeout: settings.store.timeout,
             is_slow: false,
-            bulk: BulkUse::Later,
+            has_answered: false,
+            bulk_limit: Some(timing::LONGEST_TRY),
             single_try: None,
             warning: None,
         }
@@ -133,52 +127,47 @@ impl<'a> RetryingClient<'a> {
         let began = BootInstant::now();
         let result = send(self.store.as_mut(), deadline);
         traced::failure("a request", &result, began);
-        self.bulk = match (self.bulk, &result) {
-            (BulkUse::Never, _) => BulkUse::Never,
-            (_, Ok(_)) => BulkUse::Now,
-            (_, Err(_)) => BulkUse::Later,
-        };
+        self.has_answered = result.is_ok();
         result
     }
 
-    /// Whether [`Self::in_bulk`] would send its request. A store on this host has no round trips to save.
+    /// Whether a request about many keys is worth a try. It must follow a success, so that nobody waits twice for a
+    /// dead store. A store on this host has no round trips to save.
     pub(super) fn may_use_bulk(&self) -> bool {
-        self.bulk == BulkUse::Now && self.store.features().other_hosts
+        self.has_answered && self.bulk_limit.is_some() && self.store.features().other_hosts
     }
 
-    /// Tries a request about many keys once, if that is worthwhile. After `None`, the caller handles each key alone, and
-    /// so learns of any error.
-    pub(super) fn in_bulk<T>(
+    /// Tries a request about many keys once. After an error the caller handles a key alone, and reports only that
+    /// request's error. The try is short, since a connection may have stalled, but the next gets more time.
+    pub(super) fn try_in_bulk<T>(
         &mut self,
         send: impl FnOnce(&mut dyn Backend, BootInstant) -> StoreResult<T>,
-    ) -> Option<T> {
-        if !self.may_use_bulk() {
-            return None;
-        }
-        let result = self.try_once(send, BootInstant::now() + self.single_try.unwrap_or(self.timeout));
+    ) -> StoreResult<T> {
+        let most = self.single_try.unwrap_or(self.timeout);
+        let limit = self.bulk_limit.filter(|_| !self.is_slow).map_or(most, |limit| limit.min(most));
+        let result = self.try_once(send, BootInstant::now() + limit);
         if result.as_ref().is_err_and(StoreError::is_transient) {
-            self.bulk = BulkUse::Never;
+            self.bulk_limit = (limit < most).then(|| timing::backoff(limit, most));
         }
-        result.ok()
+        result
     }
 
     /// Sends several `requests` in one round trip, if the store can. Returns what is known of each. One without an
     /// outcome was not executed, and one with an error may be repeated.
     pub(super) fn apply_together(&mut self, requests: &[OpRequest<'_>]) -> Vec<Option<Outcome>> {
-        let mut outcomes = vec![None; requests.len()];
-        if requests.len() > 1 {
-            let sent = BootInstant::now();
-            self.in_bulk(|store, deadline| {
-                let Some(batches) = store.batches() else { return Ok(()) };
-                let answered = batches.apply_all(requests, deadline);
-                let failed = |error| vec![Some(Outcome::new(Err(error), store.connection())); requests.len()];
-                outcomes = answered.clone().unwrap_or_else(failed);
-                answered.map(drop)
-            });
-            for (request, outcome) in requests.iter().zip(&outcomes) {
-                let Some(Outcome { result, .. }) = outcome else { continue };
-                traced::answer(request.key.as_str(), request.op, result, sent);
-            }
+        let unsent = || vec![None; requests.len()];
+        if requests.len() < 2 || !self.may_use_bulk() || self.store.batches().is_none() {
+            return unsent();
+        }
+        let sent = BootInstant::now();
+        let outcomes = self.try_in_bulk(|store, deadline| {
+            store.batches().map_or_else(|| Ok(unsent()), |it| it.apply_all(requests, deadline))
+        });
+        let failed = |error| vec![Some(Outcome::new(Err(error), self.store.connection())); requests.len()];
+        let outcomes = outcomes.unwrap_or_else(failed);
+        for (request, outcome) in requests.iter().zip(&outcomes) {
+            let Some(Outcome { result, .. }) = outcome else { continue };
+            traced::answer(request.key.as_str(), request.op, result, sent);
         }
         outcomes
     }

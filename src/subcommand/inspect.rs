@@ -15,7 +15,7 @@ use crate::report::table::wrapped;
 use crate::report::{KeyView, Notice, OnceView, PauseNotice, PausedView, RunNotice, Screen, hosts, job};
 use crate::settings::{Audit, Settings, StoreSettings};
 use crate::store::StoreErrorKind::Config;
-use crate::store::{Backend, KeyStatus, Obstacle, StoreError};
+use crate::store::{Backend, KeyStatus, Obstacle, StoreError, StoreResult};
 use crate::text::columns;
 use crate::{once, timing};
 
@@ -77,22 +77,22 @@ pub(super) fn full_view(
     mut warn: impl FnMut(&StoreError),
 ) -> KeyView {
     let mut view = KeyView::of(key.as_str(), &store.name(), status);
-    // The reads share `--store-timeout`, but each gets a try.
     let end = BootInstant::now() + settings.timeout;
-    let deadline = || end.max(BootInstant::now() + timing::LONGEST_TRY);
 
     let needs_all = view.holders.iter().any(|holder| holder.revoked || holder.who.ci_job.is_some());
     let shown = if needs_all { MOST_ENTRIES } else { job::RECENT_ENTRIES };
     let newest = if status.is_free() { shown.max(paused::entries_to_search()) } else { shown };
-    let logs = store.history(slice::from_ref(key), newest, deadline());
+    let logs = patiently(end, |deadline| store.history(slice::from_ref(key), newest, deadline));
     logs.as_ref().err().filter(|error| error.is_transient()).into_iter().for_each(&mut warn);
     let mut log = logs.unwrap_or_default().pop().unwrap_or_default();
     view.paused = paused(&store.name(), key, status, &&log);
     keep_newest(&mut log.entries, shown, shown);
     add_from_log(&log, status, &mut view);
 
-    let records = once::current(store.once_records(key, deadline()).inspect_err(&mut warn).unwrap_or_default());
-    let obstacles = store.obstacles(key, deadline()).inspect_err(&mut warn).unwrap_or_default();
+    let records = patiently(end, |deadline| store.once_records(key, deadline));
+    let records = once::current(records.inspect_err(&mut warn).unwrap_or_default());
+    let obstacles =
+        patiently(end, |deadline| store.obstacles(key, deadline)).inspect_err(&mut warn).unwrap_or_default();
     view.replica = obstacles.iter().any(|obstacle| matches!(obstacle, Obstacle::Replica));
 
     let configured = &audit.configured_for_retry(key);
@@ -114,6 +114,21 @@ pub(super) fn full_view(
     view.blocks.extend(obstacles.iter().filter_map(|obstacle| blocks.obstacle(obstacle)));
     view.blocks.extend(blocks.once(&records));
     view
+}
+
+/// Tries `read`. Until `end`, repeats it with twice the time whenever it has been too slow.
+fn patiently<T>(end: BootInstant, mut read: impl FnMut(BootInstant) -> StoreResult<T>) -> StoreResult<T> {
+    let mut limit = timing::LONGEST_TRY;
+    loop {
+        let began = BootInstant::now();
+        let result = read(began + limit);
+        // A server may cancel a request shortly before its deadline.
+        let was_slow = BootInstant::now().since(began) > limit / 2;
+        if !(was_slow && result.as_ref().is_err_and(StoreError::is_transient)) || end.left().is_zero() {
+            return result;
+        }
+        limit = timing::backoff(limit, end.left());
+    }
 }
 
 /// Formats one block of text per key, wrapped to `width` on a terminal.

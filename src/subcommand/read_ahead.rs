@@ -45,13 +45,19 @@ impl<T> ReadAhead<T> {
             return Some(value);
         }
         let at = self.coming.iter().position(|coming| coming == key)?;
-        self.coming.drain(..at);
-        let size = if client.may_use_bulk() { at_once.min(self.coming.len()) } else { 1 };
-        let keys: Vec<_> = self.coming.drain(..size).collect();
-        if size > 1 {
-            let values = client.in_bulk(|store, deadline| send(store, &keys, deadline)).unwrap_or_default();
-            self.read = keys.into_iter().zip(values).filter_map(|(key, value)| Some((key, value?))).collect();
+        self.coming.drain(..=at);
+        if !client.may_use_bulk() || self.coming.is_empty() {
+            return None;
         }
+
+        let keys: Vec<_> = [key].into_iter().chain(&self.coming).take(at_once).cloned().collect();
+        let values = match client.try_in_bulk(|store, deadline| send(store, &keys, deadline)) {
+            // The next key tries again, with more time.
+            Err(error) if error.is_transient() => return None,
+            values => values.unwrap_or_default(),
+        };
+        self.coming.drain(..keys.len() - 1);
+        self.read = keys.into_iter().zip(values).filter_map(|(key, value)| Some((key, value?))).collect();
         self.read.remove(key)
     }
 }

@@ -215,7 +215,12 @@ impl<'a, 'b> KeySearch<'a, 'b> {
                 Err(error) => {
                     // A search for the name fails if it is an error that this user may not read the key.
                     if let Some(&scope) = self.presumed.get(&batch[0]) {
-                        self.scan_store(scope, &[Some(&glob::escaped(batch[0].as_str()))], &mut |_, _| false)?;
+                        let mut is_found = false;
+                        let name = glob::escaped(batch[0].as_str());
+                        self.scan_store(scope, &[Some(&name)], &mut |_, _| !mem::replace(&mut is_found, true))?;
+                        if is_found {
+                            self.presumed.remove(&batch[0]);
+                        }
                     }
                     refusal = Some(error);
                 }

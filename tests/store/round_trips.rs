@@ -1,9 +1,11 @@
 //! Subcommands that are about many keys take few round trips, and give the same result as for each key alone.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use kit::{Clocks, Distance, Done, Fixture, TestStore, Usage, hundred_jobs};
+use kit::{Clocks, Distance, Done, Fate, Fixture, Proxy, TestStore, Usage, hundred_jobs};
 use redis::cmd;
 use serde_json::{Value, json};
 
@@ -107,8 +109,8 @@ fn a_hundred_jobs_are_moved_and_read_in_bulk<P: TestStore>(fixture: &Fixture<P>)
     let [before, after] = [&export, &exported].map(|text| key_lines(text).iter().map(ids).collect::<BTreeSet<_>>());
     assert!(after.len() == 100 && after == before, "{:?}", before.difference(&after).next());
 
-    // Where a search hides forbidden locks, `check` reads all locks in bulk too.
-    let of_status = far.round_trips(&["status"]) + if fixture.features().hides_locks { 10 } else { 0 };
+    // Where logs are stored apart, `check` reads all locks in bulk too.
+    let of_status = far.round_trips(&["status"]) + if fixture.features().separate_log { 10 } else { 0 };
     assert_eq!(far.within(of_status + 2, 0, &["check", "--max-age", "1h"]).stdout.lines().count(), 100);
 
     let jobs = hundred_jobs();
@@ -127,14 +129,14 @@ fn a_hundred_jobs_are_moved_and_read_in_bulk<P: TestStore>(fixture: &Fixture<P>)
     far.within(36, 0, &["run", "-k", "job-7", "--once-per", "day", "--", "true"]);
     let (completed, usage) = far.measure(fixture.rlock(["list"]).env("_RLOCK_COMPLETE_KEYS", "1"));
     assert_eq!(completed.stdout.lines().collect::<BTreeSet<_>>(), jobs.iter().map(rlock::key::Key::as_str).collect());
-    // etcd lists no folders, but the name of every record.
-    let most = if fixture.url().starts_with("etcd") { 200_000 } else { 50_000 };
+    // The search for locks gets the name of every record from etcd and Consul.
+    let most = if ["etcd", "consul"].iter().any(|it| fixture.url().starts_with(it)) { 200_000 } else { 50_000 };
     assert!(usage.bytes < most, "the names take {} bytes", usage.bytes);
 }
 
 /// Each of the reads takes longer than one try of a run.
 #[test]
-#[ignore = "slow: takes 15 s"]
+#[ignore = "slow: takes 25 s"]
 fn inspect_shows_what_blocks_a_job_on_a_slow_link() {
     let fixture = Fixture::single();
     fixture.run("job", &["--once", "v1", "--supersede=7", "--", "true"]).done().code(0);
@@ -194,6 +196,28 @@ fn the_claims_of_64_keys_are_renewed_and_released_in_ten_round_trips() {
     assert!(fixture.left("job-63").as_secs() > 600);
     assert_eq!(outcomes(far.within(10, 0, &["release", "--json", claims.trim()])), ["released"; 64]);
     assert_eq!(fixture.keys(), [""; 0]);
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn a_connection_that_stalls_in_a_bulk_request_costs_no_lease() {
+    let fixture = Fixture::single();
+    let claims = fixture.rlock(["acquire", "--ttl=20s", "-ka", "-kb", "-kc"]).done().code(0).stdout;
+    for command in ["TIME", "EVALSHA"] {
+        // Only a bulk request names both keys.
+        let has_stalled = Arc::new(AtomicBool::new(false));
+        let stalls = Arc::clone(&has_stalled);
+        let filter = move |_, to_server: bool, chunk: &[u8]| {
+            let text = String::from_utf8_lossy(chunk);
+            let is_bulk = to_server && [command, "b:rlock1:", "c:rlock1:"].iter().all(|part| text.contains(part));
+            if is_bulk && !stalls.swap(true, Ordering::Relaxed) { Fate::Drop } else { Fate::Pass }
+        };
+        let proxy = Proxy::start(fixture.server().port(), Arc::new(filter));
+        let url = format!("redis://127.0.0.1:{}", proxy.port());
+        fixture.rlock(["renew", claims.trim()]).env("RLOCK_URL", url).done().code(0);
+        assert!(has_stalled.load(Ordering::Relaxed), "{command}");
+    }
+    fixture.rlock(["release", claims.trim()]).done().code(0);
 }
 
 #[test]

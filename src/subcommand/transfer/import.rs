@@ -133,7 +133,7 @@ impl Import<'_> {
         let batch = mem::take(&mut self.batch);
         let merges: Vec<_> = batch.iter().flat_map(|key| self.merges(key)).collect();
         let is_merged =
-            batch.len() > 1 && self.client.in_bulk(|store, deadline| store.merge(&merges, deadline)).is_some();
+            batch.len() > 1 && self.client.try_in_bulk(|store, deadline| store.merge(&merges, deadline)).is_ok();
         batch.iter().try_for_each(|key| self.import_key(key, is_merged))
     }
 

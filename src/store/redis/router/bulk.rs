@@ -21,7 +21,8 @@ impl Router {
     }
 
     /// Runs `send` on each master with the `items` whose keys it has, and then `confirm`. Returns a value for each item.
-    /// If that fails in a cluster, sends those items one by one, because a redirect applies to a single key.
+    /// If a master of a cluster refuses them, sends its items one by one, because a redirect
+    /// applies to a single key.
     pub(super) fn route_all<I: Clone, T>(
         &mut self,
         items: &[I],
@@ -57,6 +58,12 @@ impl Router {
                 let replies = send(node, &own, deadline);
                 node.client.take_redirect();
                 let replies = replies.and_then(|replies| confirm(self, deadline).map(|()| replies));
+                if let Err(error) = &replies
+                    && deadline.left().is_zero()
+                {
+                    self.trust = Trust::Suspect;
+                    return Err(error.clone());
+                }
                 places.into_iter().zip(replies.unwrap_or_default()).for_each(|(at, reply)| values[at] = Some(reply));
             }
         }
