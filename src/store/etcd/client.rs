@@ -137,8 +137,8 @@ impl Client {
     }
 
     /// All keys in `range` without their values, read in pages at one revision.
-    pub(super) fn names(&mut self, range: Value, deadline: BootInstant) -> StoreResult<RangeResponse> {
-        let mut request = api::with(range, [("keys_only", true.into()), ("limit", PAGE.into())]);
+    pub(super) fn names(&mut self, range: Value, per_page: u64, deadline: BootInstant) -> StoreResult<RangeResponse> {
+        let mut request = api::with(range, [("keys_only", true.into()), ("limit", per_page.into())]);
         let mut all = self.range(&request, deadline)?;
         if request["revision"].as_str().is_none_or(|revision| revision == "0") {
             request = api::as_of(request, all.header.revision);

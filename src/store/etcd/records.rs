@@ -89,7 +89,9 @@ impl RecordStore for Etcd {
 
     fn list_records(&mut self, start: &RecordName, deadline: BootInstant) -> StoreResult<Vec<String>> {
         let prefix = self.record_path(start);
-        let found = self.for_records(|client| client.names(api::prefixed(&prefix), deadline))?;
+        // The server counts the rest of the range for each page, so a listing of all keys' records takes large pages.
+        let page = if start.is_nested() { PAGE } else { 10 * PAGE };
+        let found = self.for_records(|client| client.names(api::prefixed(&prefix), page, deadline))?;
         Ok(leaves(&prefix[..prefix.len() - start.leaf.len()], &found.kvs))
     }
 

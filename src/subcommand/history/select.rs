@@ -105,26 +105,25 @@ fn read_latest(
     let mut dated = Vec::new();
     search.logs(DATING_ENTRIES, |key, log| {
         let latest_ms = log.span(0).entries.iter().map(|entry| entry.at_ms).max();
-        dated.push((Reverse(latest_ms.max(log.totals.last_run_ms)), key.clone()));
+        dated.push(Reverse((latest_ms.max(log.totals.last_run_ms), key.clone())));
     })?;
     dated.sort();
 
     let mut all = Vec::new();
-    // The times of the last lines so far, the latest first.
-    let mut times = Vec::new();
+    // The time and the key of the last lines so far, the latest first. Lines are sorted by those two.
+    let mut last = Vec::new();
     for batch in dated.chunks(logs_at_once(MOST_ENTRIES)) {
-        let Reverse(latest_ms) = batch[0].0;
-        if times.len() == lines && times.last().is_some_and(|Reverse(at_ms)| Some(*at_ms) > latest_ms) {
+        if last.len() == lines && last.last().is_some_and(|oldest| *oldest < batch[0]) {
             break;
         }
-        let keys: Vec<_> = batch.iter().map(|(_, key)| key.clone()).collect();
+        let keys: Vec<_> = batch.iter().map(|Reverse((_, key))| key.clone()).collect();
         search.read_logs(&keys, MOST_ENTRIES, |key, log| {
             let selected = select(key, log);
-            times.extend(selected.lines(is_folded).iter().map(|line| Reverse(line.entry.at_ms)));
+            last.extend(selected.lines(is_folded).iter().map(|line| Reverse((Some(line.entry.at_ms), key.clone()))));
             all.push(selected);
         })?;
-        times.sort_unstable();
-        times.truncate(lines);
+        last.sort();
+        last.truncate(lines);
     }
     all.sort_by_cached_key(|log| log.key.clone());
     Ok((all, dated.len()))

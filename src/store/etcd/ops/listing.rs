@@ -10,6 +10,7 @@ use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::store::StoreErrorKind::Unavailable;
 use crate::store::etcd::Etcd;
+use crate::store::etcd::client::PAGE;
 use crate::store::etcd::client::api::{self, KeyValue, RangeResponse};
 use crate::store::etcd::layout::{self, Listing};
 use crate::store::{StoreError, StoreResult};
@@ -93,7 +94,7 @@ impl Etcd {
     /// Reads all claims on `key` at `revision`, or now for 0. Applications may keep any amount of data under the key,
     /// so this reads the names first, and then only the values that may be claims.
     pub(crate) fn read_listing_at(&mut self, key: &Key, revision: i64, deadline: BootInstant) -> StoreResult<Listing> {
-        let names = self.client.names(api::as_of(layout::tickets(key), revision), deadline)?;
+        let names = self.client.names(api::as_of(layout::tickets(key), revision), PAGE, deadline)?;
         let is_lease_known = names.kvs.iter().any(|kv| kv.lease != 0)
             || revision == 0 && names.kvs.len() > FIRST_VALUES && self.has_no_lease(key, deadline)?;
         let revision = if revision == 0 { names.header.revision } else { revision };
