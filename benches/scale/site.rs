@@ -69,7 +69,10 @@ impl Site {
     /// A work that fails is measured too, since some stores lack a subcommand. Its last message goes to stderr.
     pub(crate) fn measure(&self, work: &Work<'_>, delay: Duration) -> Cost {
         let [before, after] = work.around;
-        self.shell(before).0.output().unwrap();
+        // On ZooKeeper and Consul, each copy names the original as its key's spelling, so an import would merge them.
+        let source =
+            work.needs_empty_store.then(|| Self::filled(Store::Local, &self.dir.path().join("rlock"), self.jobs));
+        self.shell(before).env("RLOCK_URL", source.as_ref().unwrap_or(self).store.url()).0.output().unwrap();
         let empty = work.needs_empty_store.then(|| self.kind.start());
         let distance = Distance::with_delay(&empty.as_ref().unwrap_or(&self.store).url(), delay);
         let mut shell = self.shell(work.line).env("RLOCK_URL", distance.url()).under(&["time", "-qf%M", "-opeak"]);

@@ -9,7 +9,8 @@ pub(crate) struct Work<'a> {
     pub(crate) line: &'a str,
     /// The lines that prepare the work and clean up after it, which are not measured.
     pub(crate) around: [&'a str; 2],
-    /// Whether `line` gets a new store of the same kind, instead of the store with the jobs.
+    /// Whether `line` gets a new store of the same kind, instead of the store with the jobs. The line that prepares it
+    /// then gets the jobs in a local store.
     pub(crate) needs_empty_store: bool,
 }
 
