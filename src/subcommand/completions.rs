@@ -29,8 +29,8 @@ pub(crate) fn asks_for_keys() -> bool {
     env::var_os(FOR_KEYS).is_some()
 }
 
-/// Prints the keys that have a log, a holder or a waiter. Each is printed as soon as it is found, since the script stops
-/// a long search. Leaves out the keys that nobody could type.
+/// Prints the keys that have a log, a holder or a waiter. Each is printed as soon as it is found, since the script
+/// stops a long search. Leaves out the keys that nobody could type.
 pub(crate) fn keys(settings: &Settings) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
     let mut printed = HashSet::new();

@@ -138,8 +138,8 @@ fn has_room(status: &KeyStatus, limit: Limit) -> bool {
 /// A claim that runs on this host can no longer adopt.
 struct Closing {
     status: KeyStatus,
-    /// Whether the claim's local file still let runs adopt it. If not, an earlier release has sent its request, which may
-    /// still take effect.
+    /// Whether the claim's local file still let runs adopt it. If not, an earlier release has sent its request, which
+    /// may still take effect.
     was_open: bool,
     /// The operation that ends the claim, and its log entry. `None` if it does not hold, or is in use elsewhere.
     end: Option<(Op, LogEntry)>,

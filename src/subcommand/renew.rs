@@ -84,8 +84,7 @@ impl Acquired<'_> {
             return Ok(ClaimResult::renewed(left_ms));
         }
         // Look for a revocation in the log. A failed read only makes the message less specific.
-        let logs =
-            client.store.history(slice::from_ref(key), MOST_ENTRIES, BootInstant::now() + client.settings.timeout);
+        let logs = client.store.history(slice::from_ref(key), MOST_ENTRIES, BootInstant::now() + timing::LONGEST_TRY);
         let why = match logs.iter().flatten().find_map(|log| log.revocation(id)) {
             None if result != Some(OpResult::Renew(RenewResult::Revoked)) => {
                 ClaimNotice::NotRenewed { store: &client.store.name() }

@@ -309,7 +309,8 @@ impl<'a, 'b> KeySearch<'a, 'b> {
         }
     }
 
-    /// Has the store search for `patterns`. It keeps them apart, since a user's permissions may cover only those prefixes.
+    /// Has the store search for `patterns`. It keeps them apart, since a user's permissions may cover only those
+    /// prefixes.
     fn scan_store(
         &mut self,
         scope: Scope,

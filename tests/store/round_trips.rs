@@ -62,8 +62,8 @@ impl<'a, P: TestStore> Far<'a, P> {
         (done, self.distance.take_usage())
     }
 
-    /// Runs rlock, which must exit with `code` after at most `most` round trips. A cluster may take that many for each of
-    /// its three masters.
+    /// Runs rlock, which must exit with `code` after at most `most` round trips. A cluster may take that many for each
+    /// of its three masters.
     #[track_caller]
     fn within(&self, most: u64, code: i32, args: &[&str]) -> Done {
         let (done, Usage { round_trips, .. }) = self.measure(self.fixture.rlock(args));

@@ -119,8 +119,8 @@ impl Import<'_> {
         self.flush()
     }
 
-    /// Adds a key to the batch, and merges that once it is full. The first key goes alone, to find out whether the store
-    /// takes any.
+    /// Adds a key to the batch, and merges that once it is full. The first key goes alone, to find out whether the
+    /// store takes any.
     fn add(&mut self, key: Respelled) -> anyhow::Result<()> {
         self.batch.push(key);
         let ids: usize = self.batch.iter().map(|key| key.exported.work.once.len()).sum();

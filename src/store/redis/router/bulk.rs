@@ -20,9 +20,9 @@ impl Router {
         self.route_all(keys, |key| key, deadline, send, |_, _| Ok(()))
     }
 
-    /// Runs `send` on each master with the `items` whose keys it has, and then `confirm`. Returns a value for each item.
-    /// If a master of a cluster refuses them, sends its items one by one, because a redirect
-    /// applies to a single key.
+    /// Runs `send` on each master with the `items` whose keys it has, and then `confirm`. Returns a value for each
+    /// item. If a master of a cluster refuses them, sends its items one by one, because a redirect applies to a single
+    /// key.
     pub(super) fn route_all<I: Clone, T>(
         &mut self,
         items: &[I],
