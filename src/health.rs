@@ -116,12 +116,12 @@ pub(crate) struct Health<'a> {
     jobs: Jobs,
     /// The names and schedules of the jobs that are running now.
     running: Vec<JobSchedule>,
-    known: Known,
+    known: HealthCache,
 }
 
 /// The results that are worked out only once. Each covers all jobs of the key, and the advice on each job asks for it.
 #[derive(Default)]
-struct Known {
+struct HealthCache {
     failures: OnceCell<Vec<Failure>>,
     deadlines: OnceCell<Vec<Deadline>>,
     /// The job whose record lists each failed run.
@@ -167,7 +167,7 @@ impl<'a> Health<'a> {
             frozen_until_ms,
             jobs,
             running,
-            known: Known::default(),
+            known: HealthCache::default(),
         }
     }
 

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use self::fold::Line;
-use self::select::{Logs, SelectedLog, read};
+use self::select::{SelectedLog, SelectedLogs, read};
 use self::table::{table, token};
 use super::client::RetryingClient;
 use crate::claim::ClaimId;
@@ -86,7 +86,7 @@ pub(crate) fn history(
     let mut client = RetryingClient::open(settings)?;
     let width = Screen::width();
     let is_folded = width.is_some() && !settings.output.json;
-    let Logs { selected: logs, count, damage } = read(&mut client, keys, name, selection, is_folded)?;
+    let SelectedLogs { selected: logs, count, damage } = read(&mut client, keys, name, selection, is_folded)?;
     let mut all = Vec::<Line<'_>>::new();
     let mut cut_logs = 0;
     for log @ SelectedLog { key, cut_runs, cut_skips, is_log_empty, last_success_ms, .. } in &logs {

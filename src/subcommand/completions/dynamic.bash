@@ -3,7 +3,7 @@
 
 # Prints the keys that have a holder, a waiter or a log, one per line. The arguments are options that select the store.
 _rlock_keys() {
-    @FOR_KEYS@=1 timeout --foreground 2 rlock --store-timeout 1s "$@" list 2>/dev/null | sort
+    env @FOR_KEYS@=1 timeout --foreground 2 rlock --store-timeout 1s "$@" list 2>/dev/null | sort
 }
 
 # Offers the keys that begin with the word at the cursor, quoted for the shell.

@@ -17,7 +17,7 @@ use crate::subcommand::search::{KeySearch, search};
 const DATING_ENTRIES: usize = 8;
 
 /// What was read of the logs.
-pub(super) struct Logs {
+pub(super) struct SelectedLogs {
     /// Sorted by key. With `--lines`, a log is left out if it is too old to have any of the lines.
     pub(super) selected: Vec<SelectedLog>,
     /// The number of logs, with those that were left out.
@@ -72,14 +72,14 @@ pub(super) fn read(
     name: Option<&str>,
     selection: Selection,
     is_folded: bool,
-) -> anyhow::Result<Logs> {
+) -> anyhow::Result<SelectedLogs> {
     let select = |key: &Key, log: History| SelectedLog::new(key, &log, name, selection);
     if !keys.is_empty() {
         let keys = BTreeSet::from_iter(keys);
         let mut logs = ReadAhead::new(keys.iter().copied());
         let read = |key| Ok(select(key, logs.history(client, key, MOST_ENTRIES)?));
         let (selected, damage) = Damage::read_each(keys, why_damaged, read)?;
-        return Ok(Logs { count: selected.len(), selected, damage });
+        return Ok(SelectedLogs { count: selected.len(), selected, damage });
     }
 
     let ((selected, count), damage) = search(client, &Patterns::default(), |search| {
@@ -91,7 +91,7 @@ pub(super) fn read(
         let count = all.len();
         Ok((all, count))
     })?;
-    Ok(Logs { selected, count, damage })
+    Ok(SelectedLogs { selected, count, damage })
 }
 
 /// Reads whole logs, the most recent first, until the others are too old to have any of the last `lines`. Also returns
