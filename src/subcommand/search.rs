@@ -213,7 +213,8 @@ impl<'a, 'b> KeySearch<'a, 'b> {
                 Err(_) if batch.len() > 1 => batches.retry_in_parts(batch),
                 Err(error) if why_damaged(&error).is_some() => self.damage.add(&batch[0], format!("{error:#}")),
                 Err(error) => {
-                    // A search for the name fails if it is an error that this user may not read the key.
+                    // Search for the name after all: the store decides whether the key exists, and whether this
+                    // refusal is an error.
                     if let Some(&scope) = self.presumed.get(&batch[0]) {
                         let mut is_found = false;
                         let name = glob::escaped(batch[0].as_str());
