@@ -151,6 +151,20 @@ fn inspect_shows_what_blocks_a_job_on_a_slow_link() {
 
 #[test]
 #[ignore = "needs Redis"]
+fn a_watch_does_not_wait_for_a_log_that_stalls() {
+    let fixture = Fixture::single();
+    let filter = |_, to_server: bool, chunk: &[u8]| {
+        if to_server && String::from_utf8_lossy(chunk).contains("XREVRANGE") { Fate::Drop } else { Fate::Pass }
+    };
+    let proxy = Proxy::start(fixture.server().port(), Arc::new(filter));
+    let mut shell = fixture.rlock(["inspect"]).sibling("sh");
+    shell.0.args(["-c", r#"timeout 25 "$0" inspect --watch --store-timeout 10m job | head -n 1"#]).arg(kit::binary());
+    let first = shell.env("RLOCK_URL", format!("redis://127.0.0.1:{}", proxy.port())).done().stdout;
+    assert!(first.contains("job  free"), "{first:?}");
+}
+
+#[test]
+#[ignore = "needs Redis"]
 fn redis_is_scanned_once_for_any_number_of_patterns() {
     let fixture = Fixture::single();
     for key in ["a:1", "b:1", "c:1"] {

@@ -76,10 +76,11 @@ impl Subject for WatchedKeys {
 }
 
 fn read_keys(client: &mut RetryingClient<'_>, keys: &[Key], step: Duration) -> Reading<KeyView> {
+    client.single_try = Some(step);
     let why_damaged = |error: &StoreError| (error.kind == Config).then(|| error.to_string());
     Damage::read_each(BTreeSet::from_iter(keys), why_damaged, |key| {
         let status = client.store.inspect(key, BootInstant::now() + step)?;
-        Ok(full_view(client.store.as_mut(), client.settings, client.audit, key, &status, false, |_| {}))
+        Ok(full_view(client, key, &status, |_, _| {}))
     })
 }
 
