@@ -72,11 +72,12 @@ complete -c rlock -n "__rlock_in_options run" -l ttl -d 'Frees a dead host\'s lo
 complete -c rlock -n "__rlock_in_options run" -l max-runtime -d 'Stop the command after this long and exit 124 [default: never]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l once-per -d 'Succeed once per hour, day, week, month, DUR or cron time, on any host' -r -f -a "hour day week month"
 complete -c rlock -n "__rlock_in_options run" -l once -d 'Succeed once for this ID, such as a commit' -r -f
+complete -c rlock -n "__rlock_in_options run" -l name -l once-name -d 'Name the job, to tell it from others on its keys' -r -f
 complete -c rlock -n "__rlock_in_options run" -l expect -d 'Expect a success this often, or at cron times [default: by --once-per]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l overdue-after -d 'Let status report a due job that has no success after this long' -r -f
 complete -c rlock -n "__rlock_in_options run" -l permits -d 'Let at most N hold the key at once, this run included' -r -f
 complete -c rlock -n "__rlock_in_options run" -s c -d 'Run this string with the shell' -r -f -a "(__fish_complete_command)"
-complete -c rlock -n "__rlock_in_options run" -l name -l once-name -d 'Name the job, to tell it from other jobs on its keys' -r -f
+complete -c rlock -n "__rlock_in_options run" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__rlock_in_options run" -l label -d 'A note shown next to the holder' -r -f
 complete -c rlock -n "__rlock_in_options run" -l unset -d 'Ignore these settings of the config file, as in --unset once-per,skip' -r -f
 complete -c rlock -n "__rlock_in_options run" -l attempts -d 'Start the command at most N times for one ID, then end as if the lock were busy [default: no limit]' -r -f
@@ -98,7 +99,6 @@ complete -c rlock -n "__rlock_in_options run" -l kill-after -d 'The time between
 complete -c rlock -n "__rlock_in_options run" -l pause-at-most -d 'Kill a command that has been paused for this long, 1s to 24h [default: 1h]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l report -d 'Append the outcome as one line of JSON to a file, an open descriptor, or stdout (-)' -r -F
 complete -c rlock -n "__rlock_in_options run" -l metrics -d 'Replace this file with the run\'s Prometheus metrics at the end, unless rlock is killed; - is stdout' -r -F
-complete -c rlock -n "__rlock_in_options run" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__rlock_in_options run" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__rlock_in_options run" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__rlock_in_options run" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -113,6 +113,7 @@ complete -c rlock -n "__rlock_in_options run" -l log-entries -d 'Keep this many 
 complete -c rlock -n "__rlock_in_options run" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__rlock_in_options run" -s n -l nonblock -l nb -d 'Do not wait: exit 75 if the lock is held'
 complete -c rlock -n "__rlock_in_options run" -l skip -d 'Exit 0 silently if the lock is held, for cron; same as -n -qq -E 0'
+complete -c rlock -n "__rlock_in_options run" -l keep-stderr -d 'If the command fails, store the last 2 KiB of its stderr, for `history`'
 complete -c rlock -n "__rlock_in_options run" -l follow-job -d 'End the wait and the lock with the CI job, even in the background'
 complete -c rlock -n "__rlock_in_options run" -s s -l shared -d 'Share the lock with any number of other shared runs'
 complete -c rlock -n "__rlock_in_options run" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
@@ -127,7 +128,6 @@ complete -c rlock -n "__rlock_in_options run" -l die-with-parent -d 'Act as on T
 complete -c rlock -n "__rlock_in_options run" -l no-forward -d 'Do not forward signals to the command'
 complete -c rlock -n "__rlock_in_options run" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__rlock_in_options run" -s v -l verbose -d 'Also report transient events, such as failed renewals and restored locks'
-complete -c rlock -n "__rlock_in_options run" -l keep-stderr -d 'If the command fails, store the last 2 KiB of its stderr, for `history`'
 complete -c rlock -n "__rlock_in_options run" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__rlock_in_options run" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -s k -l key -d 'The key to lock: 1 to 512 bytes of text; repeat to lock several' -r -f -a "(__rlock_keys)"
@@ -139,6 +139,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand hold" -l format -d 'Print th
 env\t'Lines for a CI env file: RLOCK_CLAIM and, with one key, RLOCK_KEY, RLOCK_TOKEN and RLOCK_SLOT'
 sh\t'The same variables as shell commands, for eval'
 json\t'One JSON object'"
+complete -c rlock -n "__fish_rlock_using_subcommand hold" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l label -d 'A note shown next to the holder' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l unset -d 'Ignore these settings of the config file, as in --unset once-per,skip' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l supersede -d 'Displace earlier waiters that have this option too; with =N, the highest build number wins'
@@ -155,7 +156,6 @@ warn\t'Print a warning and let the command continue without the lock'"
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l signal -d 'The signal that --on-lost terminate sends first [default: TERM]' -r -f -a "(string split ' ' (kill -l))"
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l kill-after -d 'The time between --signal and KILL [default: a sixth of the ttl, at most 5s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l report -d 'Append the outcome as one line of JSON to a file, when the lock ends' -r -F
-complete -c rlock -n "__fish_rlock_using_subcommand hold" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand hold" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -191,12 +191,12 @@ complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l format -d 'How t
 env\t'Lines for a CI env file: RLOCK_CLAIM and, with one key, RLOCK_KEY, RLOCK_TOKEN and RLOCK_SLOT'
 sh\t'The same variables as shell commands, for eval'
 json\t'One JSON object'"
+complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l label -d 'A note shown next to the holder' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l unset -d 'Ignore these settings of the config file, as in --unset once-per,skip' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l supersede -d 'Displace earlier waiters that have this option too; with =N, the highest build number wins'
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -s E -l conflict-exit-code -d 'The exit code when the lock is busy; only `run` takes 0 [default: 75]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l wait-log -d 'How often to log a wait if stderr is not a terminal [default: after 1, 2 and 4 minutes, then every 5]' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand acquire" -l password-file -d 'Read the password, or Consul\'s token, from this file for each login' -r -F
@@ -237,7 +237,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand renew" -l log-max-age -d 'Re
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l json -d 'Print one JSON object per claim'
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand renew" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
-complete -c rlock -n "__fish_rlock_using_subcommand renew" -s h -l help -d 'Print help'
+complete -c rlock -n "__fish_rlock_using_subcommand renew" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand release" -s w -l wait -d 'Wait at most this long for the claim\'s runs, then exit 75 [default: forever]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
@@ -256,7 +256,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand release" -l json -d 'Print o
 complete -c rlock -n "__fish_rlock_using_subcommand release" -s q -l quiet -d 'Suppress messages about waiting'
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand release" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
-complete -c rlock -n "__fish_rlock_using_subcommand release" -s h -l help -d 'Print help'
+complete -c rlock -n "__fish_rlock_using_subcommand release" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
@@ -273,7 +273,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l json -d 'Print o
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s v -l verbose -d 'Also show what only this kind of store has'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand inspect" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
-complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s h -l help -d 'Print help'
+complete -c rlock -n "__fish_rlock_using_subcommand inspect" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
@@ -289,7 +289,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand list" -l json -d 'Print one 
 complete -c rlock -n "__fish_rlock_using_subcommand list" -s q -l quiet -d 'Do not show the progress of a long search'
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand list" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
-complete -c rlock -n "__fish_rlock_using_subcommand list" -s h -l help -d 'Print help'
+complete -c rlock -n "__fish_rlock_using_subcommand list" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
@@ -305,7 +305,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l json -d 'Print one J
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -s v -l verbose -d 'Show what each server of a quorum has, even if they agree'
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand ttl" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
-complete -c rlock -n "__fish_rlock_using_subcommand ttl" -s h -l help -d 'Print help'
+complete -c rlock -n "__fish_rlock_using_subcommand ttl" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l claim -d 'Act only on this holding or waiting claim, as shown by `inspect`; with ID@KEY, KEY may be left out' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l reason -d 'Why; shown to the holder or the waiter, and kept in the log, up to 256 bytes' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l label -d 'A note shown next to your user and host' -r -f
@@ -330,7 +330,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s q -l quiet
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s v -l verbose -d 'Also report the holder\'s lease, and each server of a quorum'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
-complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s h -l help -d 'Print help'
+complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand freeze" -l for -d 'How long the keys stay frozen after this command has returned, 2s to 30d' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand freeze" -l reason -d 'Why; shown to every run that meets the freeze' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand freeze" -s w -l wait -d 'Wait at most this long for running commands, then undo and exit 75 [default: forever]' -r -f
@@ -352,7 +352,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand freeze" -l log-max-age -d 'R
 complete -c rlock -n "__fish_rlock_using_subcommand freeze" -s q -l quiet -d 'Do not name the keys or the commands that are waited for'
 complete -c rlock -n "__fish_rlock_using_subcommand freeze" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand freeze" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
-complete -c rlock -n "__fish_rlock_using_subcommand freeze" -s h -l help -d 'Print help'
+complete -c rlock -n "__fish_rlock_using_subcommand freeze" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
@@ -368,7 +368,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l log-max-age -d 
 complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -s q -l quiet -d 'Do not name the keys or the commands that are waited for'
 complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
-complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -s h -l help -d 'Print help'
+complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand status" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand status" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand status" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
@@ -384,7 +384,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand status" -l json -d 'Print on
 complete -c rlock -n "__fish_rlock_using_subcommand status" -s q -l quiet -d 'Print only the jobs that have a problem'
 complete -c rlock -n "__fish_rlock_using_subcommand status" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand status" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
-complete -c rlock -n "__fish_rlock_using_subcommand status" -s h -l help -d 'Print help'
+complete -c rlock -n "__fish_rlock_using_subcommand status" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l since -d 'Show only entries newer than this, such as 24h, yesterday, 03:00 or \'2026-12-29 14:05\' in local time' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l lines -d 'Show only the last N entries' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l name -d 'Show only the runs that have this --name' -r -f
@@ -402,7 +402,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand history" -l failed -d 'Show 
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l json -d 'Print one JSON object per line instead of a table'
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand history" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
-complete -c rlock -n "__fish_rlock_using_subcommand history" -s h -l help -d 'Print help'
+complete -c rlock -n "__fish_rlock_using_subcommand history" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l since -d 'Count only runs that ended since then, such as 24h, yesterday, 03:00 or \'2026-12-29 14:05\' in local time' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
@@ -417,7 +417,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand stats" -l json -d 'Print one
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -s q -l quiet -d 'Do not show the progress of a long search'
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand stats" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
-complete -c rlock -n "__fish_rlock_using_subcommand stats" -s h -l help -d 'Print help'
+complete -c rlock -n "__fish_rlock_using_subcommand stats" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l name -d 'Check only the job that has this --name' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l max-age -d 'Fail unless a run has succeeded within this time, and so has each job that is failing or overdue' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l max-held -d 'Fail if a holder has had the key for longer than this' -r -f
@@ -439,7 +439,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand check" -l json -d 'Print one
 complete -c rlock -n "__fish_rlock_using_subcommand check" -s q -l quiet -d 'Print only the jobs that have a problem'
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand check" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
-complete -c rlock -n "__fish_rlock_using_subcommand check" -s h -l help -d 'Print help'
+complete -c rlock -n "__fish_rlock_using_subcommand check" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l output -d 'Replace this file atomically instead, for node_exporter\'s textfile collector; - is stdout' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
@@ -453,7 +453,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l tls-server-name 
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -s q -l quiet -d 'Do not show the progress of a long search'
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand metrics" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
-complete -c rlock -n "__fish_rlock_using_subcommand metrics" -s h -l help -d 'Print help'
+complete -c rlock -n "__fish_rlock_using_subcommand metrics" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l job -d 'Retire only this job of the key: NAME, NAME@SCHEDULE, or @SCHEDULE if it has no name' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l host -d 'Dismiss only the failures on this host, of all jobs or of --job; the expectations stay' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -s k -l key -d 'Same as giving KEY' -r -f -a "(__rlock_keys)"
@@ -471,7 +471,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand retire" -l log-max-age -d 'R
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l dismiss -d 'Dismiss the failures and missed runs so far, of all jobs or of --job, and expect the next run'
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand retire" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
-complete -c rlock -n "__fish_rlock_using_subcommand retire" -s h -l help -d 'Print help'
+complete -c rlock -n "__fish_rlock_using_subcommand retire" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__rlock_in_options fence" -l state -d 'The file that records the highest token seen, one per key; created if missing' -r -F
 complete -c rlock -n "__rlock_in_options fence" -l token -d 'The lock holder\'s RLOCK_TOKEN' -r -f
 complete -c rlock -n "__rlock_in_options fence" -s w -l wait -d 'Wait at most this long for the state file, then exit 75 [default: forever]' -r -f
@@ -481,7 +481,7 @@ complete -c rlock -n "__rlock_in_options fence" -s n -l nonblock -d 'Exit 75 at 
 complete -c rlock -n "__rlock_in_options fence" -l evict -d 'Stop a command that runs under a lower token, instead of waiting for its end'
 complete -c rlock -n "__rlock_in_options fence" -s q -l quiet -d 'Suppress messages about waiting; -qq also suppresses the busy message'
 complete -c rlock -n "__rlock_in_options fence" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
-complete -c rlock -n "__rlock_in_options fence" -s h -l help -d 'Print help'
+complete -c rlock -n "__rlock_in_options fence" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -s k -l key -d 'Check the permissions for this key, even while it is held' -r -f -a "(__rlock_keys)"
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l ttl -d 'Check for this lease, and print its timeline' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l kill-after -d 'The --kill-after of your runs, for the timeline' -r -f
@@ -502,7 +502,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l recovery-grace -d
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l json -d 'Print one JSON object'
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand doctor" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
-complete -c rlock -n "__fish_rlock_using_subcommand doctor" -s h -l help -d 'Print help'
+complete -c rlock -n "__fish_rlock_using_subcommand doctor" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand init" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand init" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand init" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
@@ -515,7 +515,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand init" -l tls-server-name -d 
 complete -c rlock -n "__fish_rlock_using_subcommand init" -s q -l quiet -d 'Do not say that the tables were created'
 complete -c rlock -n "__fish_rlock_using_subcommand init" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand init" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
-complete -c rlock -n "__fish_rlock_using_subcommand init" -s h -l help -d 'Print help'
+complete -c rlock -n "__fish_rlock_using_subcommand init" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand export" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand export" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand export" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
@@ -529,7 +529,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand export" -s q -l quiet -d 'Pr
 complete -c rlock -n "__fish_rlock_using_subcommand export" -s v -l verbose -d 'Name every key that a message is about'
 complete -c rlock -n "__fish_rlock_using_subcommand export" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand export" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
-complete -c rlock -n "__fish_rlock_using_subcommand export" -s h -l help -d 'Print help'
+complete -c rlock -n "__fish_rlock_using_subcommand export" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand import" -l url -d 'The store; see rlock run --help' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand import" -l config -d 'The config file [default: /etc/rlock/config.toml]' -r -F
 complete -c rlock -n "__fish_rlock_using_subcommand import" -l store-timeout -d 'Exit 69 if the store does not respond for this long [default: 30s]' -r -f
@@ -545,7 +545,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand import" -s q -l quiet -d 'Pr
 complete -c rlock -n "__fish_rlock_using_subcommand import" -s v -l verbose -d 'Name every key that a message is about'
 complete -c rlock -n "__fish_rlock_using_subcommand import" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand import" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
-complete -c rlock -n "__fish_rlock_using_subcommand import" -s h -l help -d 'Print help'
+complete -c rlock -n "__fish_rlock_using_subcommand import" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand completions" -s h -l help -d 'Print help (see more with \'--help\')'
 
 # The generated part above completes options and their values. The rest completes keys and the wrapped command.

@@ -3,7 +3,7 @@
 //! The man pages and the completions follow it. Parsing does not: every subcommand accepts every global option.
 
 use clap::builder::StyledStr;
-use clap::{Arg, ArgAction, Command};
+use clap::{Arg, Command};
 
 /// The template of a help page. The examples fill clap's `before-help` slot.
 const TEMPLATE: &str = "{about}\n\n{usage-heading} {usage}\n\n{before-help}{all-args}{after-help}";
@@ -41,9 +41,8 @@ const SUMMARIES: [(&str, &str); 19] = [
     ("-V, --version", "Print version"),
 ];
 
-/// The options that select and reach the store.
+/// The options that reach the store, besides `--url`. Only `--help` shows them.
 const STORE: &[&str] = &[
-    "url",
     "config",
     "store_timeout",
     "password_file",
@@ -60,7 +59,7 @@ const WRITING: &[&str] = &["recovery_grace", "log_entries", "log_max_age"];
 /// A heading, or `None` for clap's "Options", and the ids of the options below it.
 type HelpSection = (Option<&'static str>, &'static [&'static str]);
 
-/// The IDs of the options that `-h` shows for `run`, `hold` and `acquire`, besides `--url`.
+/// The everyday options of `run`, `hold` and `acquire`.
 const EVERYDAY: &[&str] = &[
     "keys",
     "nonblock",
@@ -70,8 +69,10 @@ const EVERYDAY: &[&str] = &[
     "max_runtime",
     "once_per",
     "once",
+    "once_name",
     "expect",
     "overdue_after",
+    "keep_stderr",
     "follow_job",
     "shared",
     "permits",
@@ -79,12 +80,17 @@ const EVERYDAY: &[&str] = &[
     "unlock",
     "shell",
     "trace",
+    "url",
 ];
+/// The everyday options for which `run -h` has no room.
+const BEYOND_RUNS_SCREEN: [&str; 3] = ["follow_job", "shared", "permits"];
+/// How many examples `-h` shows.
+const FIRST_EXAMPLES: usize = 3;
 
 /// The help sections of `run`, `hold` and `acquire`, most used first.
 const LOCKING_SECTIONS: &[HelpSection] = &[
     (None, EVERYDAY),
-    (Some("Lock options"), &["exclusive", "once_name", "label", "no_reenter", "unset"]),
+    (Some("Lock options"), &["exclusive", "label", "no_reenter", "unset"]),
     (Some("Once options"), &["attempts", "again"]),
     (
         Some("Waiting options"),
@@ -104,15 +110,18 @@ const LOCKING_SECTIONS: &[HelpSection] = &[
         ],
     ),
     (Some("Lost lease options"), &["on_lost", "signal", "kill_after", "pause_at_most"]),
-    (Some("Output options"), &["quiet", "verbose", "json", "report", "metrics", "keep_stderr"]),
+    (Some("Output options"), &["quiet", "verbose", "json", "report", "metrics"]),
     (Some("Store options"), STORE),
     (Some("Store options"), &["wait_replicas"]),
     (Some("Store options"), WRITING),
 ];
 
 /// The help sections of all subcommands but `run`, `hold` and `acquire`. A subcommand's own options come first.
-const OTHER_SECTIONS: &[HelpSection] =
-    &[(None, &["json", "quiet", "verbose", "trace"]), (Some("Store options"), STORE), (Some("Store options"), WRITING)];
+const OTHER_SECTIONS: &[HelpSection] = &[
+    (None, &["json", "quiet", "verbose", "trace", "url"]),
+    (Some("Store options"), STORE),
+    (Some("Store options"), WRITING),
+];
 
 /// Lays out the help of rlock itself, since clap has only one heading for subcommands.
 pub(super) fn group_subcommands(command: Command) -> Command {
@@ -137,11 +146,17 @@ pub(super) fn lay_out_when_built(subcommand: Command) -> Command {
 fn lay_out(subcommand: Command) -> Command {
     let name = subcommand.get_name().to_owned();
     let subcommand = subcommand.mut_args(|arg| if arg.is_global_set() { adapt_global(&name, arg) } else { arg });
-    match name.as_str() {
-        "run" | "hold" | "acquire" => on_two_pages(in_sections(subcommand, LOCKING_SECTIONS)),
-        "completions" => with_examples_first(subcommand),
-        _ => on_one_page(in_sections(subcommand, OTHER_SECTIONS)),
-    }
+    let subcommand = match name.as_str() {
+        "run" | "hold" | "acquire" => in_sections(subcommand, LOCKING_SECTIONS),
+        "completions" => subcommand,
+        _ => in_sections(subcommand, OTHER_SECTIONS),
+    };
+    // `-h` fits on one screen, so it has only the first section.
+    with_examples_first(subcommand).mut_args(|arg| {
+        let is_beyond = name == "run" && BEYOND_RUNS_SCREEN.contains(&arg.get_id().as_str());
+        let is_hidden = is_beyond || arg.get_help_heading().is_some();
+        arg.hide_short_help(is_hidden)
+    })
 }
 
 /// Hides a global option that has no effect in `subcommand`, or replaces its help with text specific to `subcommand`.
@@ -213,7 +228,8 @@ fn in_sections(mut subcommand: Command, sections: &[HelpSection]) -> Command {
     subcommand
 }
 
-/// Orders the help: the summary, the usage, the examples, the description, the options and the exit codes.
+/// Orders the help: the summary, the usage, the examples, the description, the options and the exit codes. `-h` has
+/// neither the description nor the exit codes.
 fn with_examples_first(subcommand: Command) -> Command {
     let summary = text(subcommand.get_about());
     let about = text(subcommand.get_long_about());
@@ -222,7 +238,7 @@ fn with_examples_first(subcommand: Command) -> Command {
     let (codes, examples) = after.split_at(after.find("Examples:").unwrap_or(after.len()));
     let more = format!("More: man rlock-{}", subcommand.get_name());
     subcommand
-        .before_help(examples.to_owned())
+        .before_help(examples.lines().take(1 + FIRST_EXAMPLES).collect::<Vec<_>>().join("\n"))
         .before_long_help(format!("{examples}{description}"))
         .after_long_help(format!("{codes}{more}"))
         .help_template(TEMPLATE.replace("{about}", &summary))
@@ -230,27 +246,6 @@ fn with_examples_first(subcommand: Command) -> Command {
 
 fn text(styled: Option<&StyledStr>) -> String {
     styled.map(ToString::to_string).unwrap_or_default()
-}
-
-/// Limits `-h` to the everyday options, so that it fits on one screen. `--help` also shows the rest.
-fn on_two_pages(subcommand: Command) -> Command {
-    with_examples_first(subcommand).mut_args(|arg| {
-        let is_shown = EVERYDAY.contains(&arg.get_id().as_str()) || arg.get_id() == "url" || arg.is_positional();
-        arg.hide_short_help(!is_shown)
-    })
-}
-
-/// Makes `-h` and `--help` the same page, with a line for each option.
-fn on_one_page(subcommand: Command) -> Command {
-    let subcommand = with_examples_first(subcommand).mut_args(|arg| arg.hide_short_help(false));
-    let before = text(subcommand.get_before_long_help());
-    let after = text(subcommand.get_after_long_help());
-    let help = Arg::new("help").short('h').long("help").action(ArgAction::HelpShort).help("Print help");
-    subcommand
-        .disable_help_flag(true)
-        .arg(help.help_heading(None).display_order(usize::MAX))
-        .before_help(before)
-        .after_help(after)
 }
 
 #[cfg(test)]

@@ -45,7 +45,7 @@ pub struct RunArgs {
     /// past.
     #[arg(long, value_name = "PERIOD", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub once_per: Option<String>,
-    /// Name the job, to tell it from other jobs on its keys
+    /// Name the job, to tell it from others on its keys
     ///
     /// `status` judges each name separately, and keeps track of it if you edit its schedule and command. With --once or
     /// --once-per, each name has its own IDs, so a job that gets a new name has no ID done (see rlock-once(7), Naming a

@@ -15,6 +15,11 @@ pub(crate) fn exit_codes() -> impl Iterator<Item = (u8, &'static str)> {
     exit::TABLE.iter().map(|(code, _, text)| (code.number(), *text)).filter(|(code, _)| *code < 128)
 }
 
+/// Whether `arg` is one of the global options for the store, which only rlock(1) describes.
+pub(crate) fn is_about_the_store(arg: &clap::Arg) -> bool {
+    arg.is_global_set() && (arg.get_id() == "url" || arg.get_help_heading() == Some("Store options"))
+}
+
 /// The page of exit codes, with a fresh table between its two markers.
 pub(crate) fn exit_codes_page() -> String {
     let begin = "<!-- exit codes -->\n";
@@ -79,7 +84,7 @@ fn every_option_has_its_text_in_the_help_and_in_man() {
         let help = letters(&kit::rlock([name, "--help"]).done().code(0).stdout);
         let page = letters(&read(&format!("man/rlock-{name}.1")));
         for arg in sub.get_arguments().filter(|arg| !arg.is_hide_set()) {
-            let is_in_main_page = arg.is_global_set() && arg.get_help_heading() == Some("Store options");
+            let is_in_main_page = is_about_the_store(arg);
             for paragraph in paragraphs(arg) {
                 assert!(help.contains(&letters(&paragraph)), "rlock {name} --help lacks: {paragraph}");
                 assert!(is_in_main_page || page.contains(&letters(&paragraph)), "rlock-{name}(1) lacks: {paragraph}");

@@ -102,7 +102,7 @@ fn a_subcommand_shows_only_the_global_options_that_affect_it() {
         let help = help(name, "--help");
         for arg in subcommand(name).get_arguments().filter(|arg| arg.is_global_set()) {
             let id = arg.get_id().as_str();
-            let is_usual = has_store && STORE.contains(&id) || id == "trace" && name != "completions";
+            let is_usual = has_store && (id == "url" || STORE.contains(&id)) || id == "trace" && name != "completions";
             let is_expected = is_usual || others.split(' ').any(|other| other == id);
             assert_eq!(!arg.is_hide_set(), is_expected, "{name}: {id}");
             let start = arg.get_short().map_or("    ".into(), |short| format!("-{short}, "));
@@ -110,10 +110,6 @@ fn a_subcommand_shows_only_the_global_options_that_affect_it() {
             assert_eq!(is_listed, is_expected, "{name}: {id}");
         }
     }
-}
-
-fn is_long(name: &str) -> bool {
-    matches!(name, "run" | "hold" | "acquire")
 }
 
 #[test]
@@ -149,18 +145,6 @@ fn every_subcommand_lists_its_exit_codes() {
 }
 
 #[test]
-fn a_help_of_one_page_is_short_and_omits_nothing_of_its_own() {
-    for name in SUBCOMMANDS.iter().map(|(line, ..)| name_of(line)).filter(|name| !is_long(name)) {
-        let mut own = subcommand(name).get_arguments().cloned().collect::<Vec<_>>();
-        own.retain(|arg| !arg.is_global_set() && arg.get_id() != "help");
-        assert!(own.iter().all(|arg| arg.get_long_help().is_none()), "{name}");
-    }
-    let ttl = help("ttl", "--help");
-    assert!(ttl.lines().count() <= 50, "{ttl}");
-    assert_eq!(ttl, help("ttl", "-h"));
-}
-
-#[test]
 fn the_help_names_every_store() {
     let Err(ParseExit::Shown(short)) = parse(["rlock", "-h"]) else { panic!("no help") };
     for scheme in ["redis://", "etcd://", "zk://", "consul://", "local:"] {
@@ -175,7 +159,7 @@ fn the_help_names_every_store() {
 fn the_examples_come_first_and_are_not_wrapped() {
     for name in Cli::command().get_subcommands().map(Command::get_name) {
         let help = help_in(80, name, "--help");
-        let examples = text(subcommand(name).get_before_help());
+        let examples = text(subcommand(name).get_before_long_help());
         assert_eq!(headings(&help)[0], "Examples", "{name}");
         for example in examples.lines().take_while(|line| !line.is_empty()) {
             assert!(help.lines().any(|line| line == example), "{name}: {example}");
@@ -185,14 +169,24 @@ fn the_examples_come_first_and_are_not_wrapped() {
 
 #[test]
 fn the_short_help_fits_a_screen() {
-    for help in ["run", "hold", "acquire"].map(|name| help(name, "-h")) {
-        assert!(help.lines().count() <= 35, "{help}");
+    for name in SUBCOMMANDS.iter().map(|(line, ..)| name_of(line)) {
+        let help = help(name, "-h");
+        assert!(help.lines().count() <= 30 && !help.contains("--tls") && !help.contains("Exit codes"), "{help}");
     }
 }
 
 #[test]
-fn the_short_help_of_run_has_the_option_for_a_missed_night() {
-    assert!(help("run", "-h").contains("--overdue-after <DUR>"));
+fn the_short_help_has_all_options_that_are_a_subcommands_own() {
+    for name in SUBCOMMANDS.iter().map(|(line, ..)| name_of(line)) {
+        let is_whole = subcommand(name).get_arguments().all(|arg| arg.is_global_set() || !arg.is_hide_short_help_set());
+        assert_eq!(is_whole, !matches!(name, "run" | "hold" | "acquire"), "{name}");
+    }
+}
+
+#[test]
+fn the_short_help_of_run_has_the_options_of_a_monitored_job() {
+    let help = help("run", "-h");
+    assert!(["--overdue-after <DUR>", "--name <NAME>", "--keep-stderr"].iter().all(|it| help.contains(it)), "{help}");
 }
 
 #[test]

@@ -10,7 +10,7 @@ use rlock::settings::{DEFAULT_PATH, file_keys};
 
 use super::{see_also, topics};
 use crate::docs::fields;
-use crate::docs::help::exit_codes;
+use crate::docs::help::{exit_codes, is_about_the_store};
 
 const ENVIRONMENT: [(&str, &str); 17] = [
     ("RLOCK_URL", "The store, unless --url is given. May contain a password."),
@@ -70,9 +70,9 @@ pub(super) fn pages() -> Vec<(String, String)> {
 fn page(command: &clap::Command) -> String {
     let mut out = Vec::new();
     let after = command.get_after_long_help().map(ToString::to_string).unwrap_or_default();
-    let before = command.get_before_help().unwrap().to_string();
+    let before = command.get_before_long_help().or(command.get_before_help()).unwrap().to_string();
     let is_main = command.get_name() == "rlock";
-    let is_shared = |arg: &clap::Arg| arg.is_global_set() && arg.get_help_heading() == Some("Store options");
+    let is_shared = |arg: &clap::Arg| !is_main && is_about_the_store(arg);
     let own = command.clone().mut_args(|arg| if is_shared(&arg) { arg.hide(true) } else { with_full_text(arg) });
     let man = Man::new(own).date("").source("rlock").manual("rlock");
     man.render_title(&mut out).unwrap();
