@@ -14,8 +14,9 @@ die() {
 
 has_rlock() {
     command -v rlock >/dev/null || return
-    [[ $(rlock acquire --help) == *--follow-job* ]] && return
-    say "$(command -v rlock) is older than 0.5.0, so this job gets its own rlock"
+    # Earlier releases lack `freeze`, and do not stop a step whose lease is lost.
+    rlock freeze --help &>/dev/null && return
+    say "$(command -v rlock) is older than 0.8.0, so this job gets its own rlock"
     return 1
 }
 

@@ -62,6 +62,16 @@ fn inside_another_action_the_archive_is_from_the_own_repository() {
 }
 
 #[test]
+fn an_rlock_that_would_not_stop_a_step_is_not_used() {
+    let fixture = Fixture::new();
+    let mut job = GitHubJob::start(&fixture, "a");
+    fixture.write("old", "#!/bin/sh\ntest $1 = acquire && echo --follow-job\n");
+    job.step("mkdir bin; install old bin/rlock; ln -s /bin/false bin/cargo", 0);
+    let output = job.step(&action("PATH=$PWD/bin:$PATH INPUT_KEY=job GITHUB_ACTION_PATH=$PWD"), 1);
+    assert!(output.contains("is older than 0.8.0"), "{output}");
+}
+
+#[test]
 fn a_second_use_on_a_key_gets_advice_that_the_action_can_follow() {
     let fixture = Fixture::new();
     kit::needs!(fixture.features().detached);
