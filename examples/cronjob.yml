@@ -20,9 +20,7 @@ spec:
               image: backup
               # No --skip: a pod that replaces a dead one must wait for its lease to expire.
               # After the day's success, even a pod that you start by hand runs nothing. With --verbose, its log says so.
-              # Before you add --name to a job that already runs, see "Naming a job" in rlock-once(7).
-              command: [rlock, run, '--key=job:backup', --name=backup, --once-per=day, --overdue-after=7h,
-                        --verbose, --max-runtime=2h, --, backup]
+              command: [rlock, run, '--key=job:backup', --once-per=day, --overdue-after=7h, --verbose, --, backup]
               env:
                 - name: TZ
                   value: UTC0

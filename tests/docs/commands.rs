@@ -53,6 +53,7 @@ const NOT_RUN: &[(&str, &[&str])] = &[
         ],
     ),
     ("README.md", &["A CI job"]),
+    ("docs/jobs/cron.md", &["Moving an existing crontab"]),
     ("docs/stores/redis.md", &["Commands by subcommand"]),
     // scripts/archive.sh, scripts/deb.sh and tests/store do the same with commands of their own.
     ("docs/install.md", &["Static binary", "Debian package"]),

@@ -15,7 +15,7 @@ mkdir -p /var/spool/cron/crontabs
 export TZ=NOON$(($(date -u +%-H) - 12))
 { echo "TZ=$TZ"; echo RLOCK_RECOVERY_GRACE=0; cat table; } | crontab -
 # Only a job that has run before catches up.
-rlock run -qk job:backup --name backup --once "$(date -d yesterday +%F)T02:30/$(date +%F)T02:30" --log-entries 0 true
+rlock run -qk job:backup --once "$(date -d yesterday +%F)T02:30/$(date +%F)T02:30" --log-entries 0 true
 cat > /usr/local/bin/backup <<END
 #!/bin/sh
 echo \$(hostname) >> $PWD/starts

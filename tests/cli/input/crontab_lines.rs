@@ -90,3 +90,19 @@ fn all_help_fits_80_columns() {
         }
     }
 }
+
+#[test]
+fn the_manuals_moved_entry_still_writes_its_log_and_keeps_its_stderr() {
+    let fixture = Fixture::new();
+    shell(&fixture, "mkdir shop; echo 'echo disk full >&2; exit 2' > shop/dump.sh; chmod +x shop/dump.sh").is(0, "");
+    let page = manual::read("docs/jobs/cron.md");
+    for entry in manual::blocks(&page, "crontab").into_iter().filter(|block| block.contains("/srv/shop")) {
+        assert!(!entry.replace("\\%", "").contains('%'), "cron would cut {entry}");
+        let line = entry.split_once("  ").unwrap().1.replace("\\%", "%");
+        let line = line.replace("/srv/", "").replace("/run/lock/", "").replace("/var/log/", "$top/");
+        let line = line.replace("--skip", "--skip --keep-stderr --again");
+        shell(&fixture, &format!("top=$PWD; {line}")).is(2, "");
+    }
+    shell(&fixture, "grep -c 'disk full' dump.log").is(0, "2\n");
+    shell(&fixture, "rlock history --failed job:dump | grep -c 'disk full'").is(0, "1\n");
+}

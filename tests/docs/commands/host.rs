@@ -131,7 +131,7 @@ fn install(at: &Path) {
     }
     program(&at.join("bin/retry"), RETRY);
     let scripts = ["work/deploy.sh", "work/report.sh", "work/dump.sh", "work/migrate.sh"];
-    for name in ["bin/cmd", "bin/report", "bin/backup", "bin/server"].into_iter().chain(scripts) {
+    for name in ["bin/cmd", "bin/report", "bin/backup", "bin/server", "bin/pg_dump"].into_iter().chain(scripts) {
         program(&at.join(name), "echo \"${0##*/} ran\"");
     }
 }
