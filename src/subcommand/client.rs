@@ -60,7 +60,7 @@ pub(super) struct RetryingClient<'a> {
     pub(super) audit: &'a Audit,
     pub(super) cancel: Cancel,
     pub(super) logger: Logger,
-    /// `--store-timeout`, until [`RetryingClient::hurry_after`] shortens it.
+    /// `--store-timeout`, until [`RetryingClient::failed`] shortens it.
     timeout: Duration,
     /// Whether the last reply was slow. The next request then starts with the full timeout instead of a short attempt.
     is_slow: bool,
@@ -176,20 +176,14 @@ impl<'a> RetryingClient<'a> {
     /// Passes on an error that is not about the key: an interrupt, or a usage error.
     pub(super) fn failed(&mut self, subcommand: &str, key: &Key, error: anyhow::Error) -> anyhow::Result<ExitKind> {
         let code = ExitKind::of(&error);
-        if matches!(code, ExitKind::Interrupted | ExitKind::Usage) {
-            return Err(error);
+        match code {
+            ExitKind::Interrupted | ExitKind::Usage => return Err(error),
+            // Shorten the timeout: the other keys may be on healthy servers, but must not each wait for a dead store.
+            ExitKind::Unavailable | ExitKind::Os => self.timeout = self.timeout.min(timing::LONGEST_TRY),
+            _ => {}
         }
-        self.hurry_after(&error);
         self.logger.log(&Notice::Claim(key.as_str(), ClaimNotice::Failed { subcommand, why: &format!("{error:#}") }));
         Ok(code)
-    }
-
-    /// Shortens the timeout if `error` is an outage. Further requests may reach healthy servers, but must not each wait
-    /// for a dead store.
-    pub(super) fn hurry_after(&mut self, error: &anyhow::Error) {
-        if matches!(ExitKind::of(error), ExitKind::Unavailable | ExitKind::Os) {
-            self.timeout = self.timeout.min(timing::LONGEST_TRY);
-        }
     }
 
     /// Retries transient errors until `timeout`. Each attempt gets more time than the last, for slow links.

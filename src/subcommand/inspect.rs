@@ -1,19 +1,23 @@
 //! `rlock inspect`: who holds a key, and who is waiting for it.
 
+use std::slice;
+
 use super::client::RetryingClient;
 use super::damage::{Damage, why_damaged};
 use super::paused::{self, paused};
 use super::read_ahead::ReadAhead;
+use crate::clock::BootInstant;
 use crate::exit::{Exit, ExitKind};
 use crate::history::{History, MOST_ENTRIES, keep_newest};
 use crate::key::Key;
-use crate::once;
 use crate::report::blocks::Blocks;
 use crate::report::table::wrapped;
-use crate::report::{KeyView, Notice, OnceView, PauseNotice, PausedView, RunNotice, Screen, hosts, job};
+use crate::report::{KeyView, Logger, Notice, OnceView, PauseNotice, PausedView, RunNotice, Screen, hosts, job};
 use crate::settings::Settings;
-use crate::store::{KeyStatus, Obstacle};
+use crate::store::StoreErrorKind::Config;
+use crate::store::{KeyStatus, Obstacle, StoreError, StoreResult};
 use crate::text::columns;
+use crate::{once, timing};
 
 /// The indentation of a wrapped line, which aligns it with the value column.
 const CONTINUATION: &str = "          ";
@@ -45,10 +49,9 @@ fn read(
         }
         client.flush();
     })?;
-    let warn = |client: &mut RetryingClient<'_>, error: anyhow::Error| {
-        *is_partly_damaged |= ExitKind::of(&error) == ExitKind::Config;
-        client.logger.log(&Notice::Error(&error));
-        client.hurry_after(&error);
+    let warn = |logger: &Logger, error: &StoreError| {
+        *is_partly_damaged |= error.kind == Config;
+        logger.log(&Notice::StoreFailed(error));
     };
     Ok(full_view(client, key, &inspection, warn))
 }
@@ -60,28 +63,31 @@ pub(super) fn full_view(
     client: &mut RetryingClient<'_>,
     key: &Key,
     status: &KeyStatus,
-    mut warn: impl FnMut(&mut RetryingClient<'_>, anyhow::Error),
+    mut warn: impl FnMut(&Logger, &StoreError),
 ) -> KeyView {
-    let RetryingClient { settings, audit, .. } = *client;
-    let mut view = client.view(key, status);
+    let RetryingClient { ref mut store, settings, audit, ref logger, single_try, .. } = *client;
+    let mut warn = |error: &StoreError| warn(logger, error);
+    let mut view = KeyView::of(key.as_str(), &store.name(), status);
+    let end = BootInstant::now() + settings.timeout;
 
     let needs_all = view.holders.iter().any(|holder| holder.revoked || holder.who.ci_job.is_some());
     let shown = if needs_all { MOST_ENTRIES } else { job::RECENT_ENTRIES };
     let newest = if status.is_free() { shown.max(paused::entries_to_search()) } else { shown };
-    let log = client.history(key, newest).map_err(|error| {
-        if ExitKind::of(&error) == ExitKind::Unavailable {
-            warn(client, error);
-        }
-    });
-    let mut log = log.unwrap_or_default();
-    view.paused = paused(&client.store.name(), key, status, &&log);
+    let mut read_log = |deadline| store.history(slice::from_ref(key), newest, deadline);
+    let logs = match single_try {
+        Some(limit) => read_log(BootInstant::now() + limit),
+        None => patiently(end, read_log),
+    };
+    logs.as_ref().err().filter(|error| error.is_transient()).into_iter().for_each(&mut warn);
+    let mut log = logs.unwrap_or_default().pop().unwrap_or_default();
+    view.paused = paused(&store.name(), key, status, &&log);
     keep_newest(&mut log.entries, shown, shown);
     add_from_log(&log, status, &mut view);
 
-    let records = client.request(|store, deadline| store.once_records(key, deadline));
-    let records = once::current(records.map_err(|error| warn(client, error)).unwrap_or_default());
-    let obstacles = client.request(|store, deadline| store.obstacles(key, deadline));
-    let obstacles = obstacles.map_err(|error| warn(client, error)).unwrap_or_default();
+    let records = patiently(end, |deadline| store.once_records(key, deadline));
+    let records = once::current(records.inspect_err(&mut warn).unwrap_or_default());
+    let obstacles =
+        patiently(end, |deadline| store.obstacles(key, deadline)).inspect_err(&mut warn).unwrap_or_default();
     view.replica = obstacles.iter().any(|obstacle| matches!(obstacle, Obstacle::Replica));
 
     let configured = &audit.configured_for_retry(key);
@@ -93,7 +99,7 @@ pub(super) fn full_view(
     view.zones = hosts::zones(&health, &log, &status.holders);
 
     (view.done, view.started) = OnceView::latest(&records);
-    if client.logger.output().verbose {
+    if logger.output().verbose {
         view.facts.clone_from(&status.facts);
         view.ids = records.iter().map(OnceView::new).collect();
     }
@@ -103,6 +109,21 @@ pub(super) fn full_view(
     view.blocks.extend(obstacles.iter().filter_map(|obstacle| blocks.obstacle(obstacle)));
     view.blocks.extend(blocks.once(&records));
     view
+}
+
+/// Tries `read`. Until `end`, repeats it with twice the time whenever it has been too slow.
+fn patiently<T>(end: BootInstant, mut read: impl FnMut(BootInstant) -> StoreResult<T>) -> StoreResult<T> {
+    let mut limit = timing::LONGEST_TRY;
+    loop {
+        let began = BootInstant::now();
+        let result = read(began + limit);
+        // A server may cancel a request shortly before its deadline.
+        let was_slow = BootInstant::now().since(began) > limit / 2;
+        if !(was_slow && result.as_ref().is_err_and(StoreError::is_transient)) || end.left().is_zero() {
+            return result;
+        }
+        limit = timing::backoff(limit, end.left());
+    }
 }
 
 /// Formats one block of text per key, wrapped to `width` on a terminal.

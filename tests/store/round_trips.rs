@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use kit::{Clocks, Distance, Done, Fate, Fixture, Proxy, TestStore, Usage, hundred_jobs};
@@ -149,6 +149,25 @@ fn inspect_shows_what_blocks_a_job_on_a_slow_link() {
     assert!(kinds(&near) > 0 && kinds(&far) == kinds(&near), "{far}");
 }
 
+/// Empty unless `inspect` prints it long before its `--store-timeout`.
+fn first_line_of_inspect(fixture: &Fixture<kit::Redis>, proxy: &Proxy, options: &str) -> String {
+    let script = format!(r#"timeout 25 "$0" inspect {options} --store-timeout 10m job | head -n 1"#);
+    let mut shell = fixture.rlock(["inspect"]).sibling("sh");
+    shell.0.args(["-c", &script]).arg(kit::binary());
+    shell.env("RLOCK_URL", format!("redis://127.0.0.1:{}", proxy.port())).done().stdout
+}
+
+/// A proxy that numbers the requests after the first read of a log, from 0, and gives each its `fate`.
+fn after_the_log(fixture: &Fixture<kit::Redis>, fate: fn(usize) -> Fate) -> Proxy {
+    let (has_read_log, requests) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let filter = move |_, to_server: bool, chunk: &[u8]| {
+        let reads_log = String::from_utf8_lossy(chunk).contains("XREVRANGE");
+        let is_later = to_server && has_read_log.fetch_or(reads_log, Ordering::SeqCst);
+        if is_later { fate(requests.fetch_add(1, Ordering::SeqCst)) } else { Fate::Pass }
+    };
+    Proxy::start(fixture.server().port(), Arc::new(filter))
+}
+
 #[test]
 #[ignore = "needs Redis"]
 fn a_watch_does_not_wait_for_a_log_that_stalls() {
@@ -157,10 +176,26 @@ fn a_watch_does_not_wait_for_a_log_that_stalls() {
         if to_server && String::from_utf8_lossy(chunk).contains("XREVRANGE") { Fate::Drop } else { Fate::Pass }
     };
     let proxy = Proxy::start(fixture.server().port(), Arc::new(filter));
-    let mut shell = fixture.rlock(["inspect"]).sibling("sh");
-    shell.0.args(["-c", r#"timeout 25 "$0" inspect --watch --store-timeout 10m job | head -n 1"#]).arg(kit::binary());
-    let first = shell.env("RLOCK_URL", format!("redis://127.0.0.1:{}", proxy.port())).done().stdout;
+    let first = first_line_of_inspect(&fixture, &proxy, "--watch");
     assert!(first.contains("job  free"), "{first:?}");
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn a_watch_repeats_a_read_of_the_records_that_stalls() {
+    let fixture = Fixture::single();
+    fixture.run("job", &["--once", "v1", "--", "true"]).done().code(0);
+    let proxy = after_the_log(&fixture, |request| if request == 0 { Fate::Drop } else { Fate::Pass });
+    let first = first_line_of_inspect(&fixture, &proxy, "--watch --json");
+    assert_eq!(serde_json::from_str::<Value>(&first).unwrap()["done"]["id"], "v1");
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn inspect_does_not_wait_for_a_server_that_dies_between_its_reads() {
+    let fixture = Fixture::single();
+    let first = first_line_of_inspect(&fixture, &after_the_log(&fixture, |_| Fate::Close), "--json");
+    assert!(first.contains(r#""free":true"#), "{first:?}");
 }
 
 #[test]

@@ -76,6 +76,7 @@ impl Subject for WatchedKeys {
 }
 
 fn read_keys(client: &mut RetryingClient<'_>, keys: &[Key], step: Duration) -> Reading<KeyView> {
+    // A log that stalls must not hold up the screen.
     client.single_try = Some(step);
     let why_damaged = |error: &StoreError| (error.kind == Config).then(|| error.to_string());
     Damage::read_each(BTreeSet::from_iter(keys), why_damaged, |key| {
