@@ -12,8 +12,8 @@ inputs:
     required: false
   archive:
     description: >-
-      The URL or the path of a release archive, for a runner that has no rlock in its PATH. By default it is the archive
-      of this version among the releases of the action's repository.
+      The URL or the path of a release archive, for a runner without rlock 0.8.0 or later in its PATH. By default it is
+      the archive of this version among the releases of the action's repository.
     required: false
   sha256:
     description: The checksum of that archive. By default it comes from the file SHA256SUMS beside the archive.

@@ -160,7 +160,7 @@ fn lay_out(subcommand: Command) -> Command {
 }
 
 /// Hides a global option that has no effect in `subcommand`, or replaces its help with text specific to `subcommand`.
-/// Only `run`, `hold` and `acquire` have a long help, which describes the global options in full.
+/// Only the long help of `run`, `hold` and `acquire` describes the global options in full.
 fn adapt_global(subcommand: &str, arg: Arg) -> Arg {
     let arg = if matches!(subcommand, "run" | "hold" | "acquire") { arg } else { arg.long_help(None) };
     let id = arg.get_id().as_str();

@@ -56,7 +56,7 @@ pub struct LockArgs {
     pub supersede: Option<Option<String>>,
     /// Go to the head of the queue, behind only earlier waiters that have this option too
     ///
-    /// The holder is not disturbed. Use this to freeze a key with acquire, or for an urgent run.
+    /// The holder is not disturbed. Use this for an urgent run.
     #[arg(long)]
     pub next: bool,
     /// The exit code when the lock is busy; only `run` takes 0 [default: 75]
