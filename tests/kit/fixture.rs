@@ -270,7 +270,7 @@ impl<P: TestStore> Fixture<P> {
         self.client.borrow_mut().inspect(&Key::parse(key).unwrap(), BootInstant::now() + PATIENCE)
     }
 
-    /// The keys that somebody holds or waits for.
+    /// The keys that somebody holds or waits for. They are sorted, since Redis's order changes with each start.
     pub fn keys(&self) -> Vec<String> {
         let mut keys = Vec::new();
         let listed = self.client.borrow_mut().list(None, PATIENCE, &mut |key, _| {
@@ -278,6 +278,7 @@ impl<P: TestStore> Fixture<P> {
             true
         });
         listed.unwrap();
+        keys.sort();
         keys
     }
 
