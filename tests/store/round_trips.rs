@@ -62,18 +62,29 @@ impl<'a, P: TestStore> Far<'a, P> {
         (done, self.distance.take_usage())
     }
 
-    /// Runs rlock, which must exit with `code` after at most `most` round trips. A cluster may take that many for each
-    /// of its three masters.
+    /// A cluster may take `most` round trips for each of its three masters.
+    fn allowed(&self, most: u64) -> u64 {
+        if self.distance.url().contains("cluster") { 3 * most } else { most }
+    }
+
+    /// Runs rlock, which must exit with `code` after at most `most` round trips.
     #[track_caller]
     fn within(&self, most: u64, code: i32, args: &[&str]) -> Done {
         let (done, Usage { round_trips, .. }) = self.measure(self.fixture.rlock(args));
-        let most = if self.distance.url().contains("cluster") { 3 * most } else { most };
+        let most = self.allowed(most);
         assert!(round_trips <= most, "{} takes {round_trips} round trips, not {most}", args[0]);
         done.code(code)
     }
 
     fn round_trips(&self, args: &[&str]) -> u64 {
         self.measure(self.fixture.rlock(args)).1.round_trips
+    }
+
+    /// The round trips of a run with `--once-per`, unless its random claim makes it the one in 32 that also sweeps.
+    fn first_run_of_a_period(&self, job: &str) -> Option<u64> {
+        let (done, usage) = self.measure(self.fixture.run(job, &["--once-per=day", "printenv", "RLOCK_CLAIM"]));
+        let claim = u128::from_str_radix(done.code(0).stdout.split_once('@').unwrap().0, 16).unwrap();
+        (!claim.is_multiple_of(32)).then_some(usage.round_trips)
     }
 }
 
@@ -126,7 +137,9 @@ fn a_hundred_jobs_are_moved_and_read_in_bulk<P: TestStore>(fixture: &Fixture<P>)
     assert_eq!(far.within(30, 1, &with_names(&["check", "--max-age", "1h", "--json"])).json().len(), 50);
 
     assert!(far.within(14, 1, &["inspect", "-v", "job-7"]).stdout.contains("v30"));
-    far.within(36, 0, &["run", "-k", "job-7", "--once-per", "day", "--", "true"]);
+    let of_run = jobs.iter().find_map(|job| far.first_run_of_a_period(job.as_str())).unwrap();
+    assert!(of_run <= far.allowed(36), "run takes {of_run} round trips");
+
     let (completed, usage) = far.measure(fixture.rlock(["list"]).env("_RLOCK_COMPLETE_KEYS", "1"));
     assert_eq!(completed.stdout.lines().collect::<BTreeSet<_>>(), jobs.iter().map(rlock::key::Key::as_str).collect());
     // The search for locks gets the name of every record from etcd and Consul.
