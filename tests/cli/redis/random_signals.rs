@@ -124,7 +124,7 @@ impl Case {
         let mut keeper = Vec::new();
         let mut faults = self.faults.iter().peekable();
         let mut is_swept = false;
-        until("everything has ended", || {
+        until(&format!("everything has ended: {self:?}"), || {
             let found = children(&run.pid().to_string()).into_iter().filter(|pid| is_keeper(pid));
             keeper.extend(found.take(usize::from(keeper.is_empty())));
             let before = self.tree();
@@ -149,6 +149,9 @@ impl Case {
                 for signal in [Signal::SIGCONT, Signal::SIGTERM] {
                     self.inject(&run, &keeper, &Fault { after: at, target: Target::Both, signal });
                 }
+            }
+            // Again and again: a run that was stopped early may only now start a command that ignores TERM.
+            if !is_over && is_swept {
                 for pid in self.tree().keys() {
                     let _ = kill(Pid::from_raw(pid.parse().unwrap()), Signal::SIGKILL);
                 }
