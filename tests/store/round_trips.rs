@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use kit::{Clocks, Distance, Done, Fate, Fixture, Proxy, TestStore, Usage, hundred_jobs};
 use redis::cmd;
+use rlock::claim::ClaimId;
 use serde_json::{Value, json};
 
 /// How many IDs of `--once` each job has.
@@ -83,8 +84,8 @@ impl<'a, P: TestStore> Far<'a, P> {
     /// The round trips of a run with `--once-per`, unless its random claim makes it the one in 32 that also sweeps.
     fn first_run_of_a_period(&self, job: &str) -> Option<u64> {
         let (done, usage) = self.measure(self.fixture.run(job, &["--once-per=day", "printenv", "RLOCK_CLAIM"]));
-        let claim = u128::from_str_radix(done.code(0).stdout.split_once('@').unwrap().0, 16).unwrap();
-        (!claim.is_multiple_of(32)).then_some(usage.round_trips)
+        let claim = ClaimId::parse(done.code(0).stdout.split_once('@').unwrap().0).unwrap();
+        (!claim.bits().is_multiple_of(32)).then_some(usage.round_trips)
     }
 }
 
