@@ -434,13 +434,51 @@ fn an_expired_permit_was_overtaken_only_if_no_permit_is_left() {
     kit::needs!(fixture.has_permits());
     let [one, two] = [(); 2].map(|()| acquire(&fixture, &["--permits=2", "--ttl=2s"]));
     fixture.freed("job");
-    for (claim, code) in [(one, 0), (two, 79)] {
+    // Consul shows that the key was granted since, but not to how many.
+    let with_a_permit_left = if fixture.url().starts_with("consul") { 79 } else { 0 };
+    for (claim, code) in [(one, with_a_permit_left), (two, 79)] {
         acquire(&fixture, &["--permits=2"]);
         release(&fixture, &claim).assert_only_message(code, "`job`");
     }
 }
 
+#[test]
+fn a_step_does_not_go_on_once_its_claim_has_ended() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.features().detached);
+    let expired = acquire(&fixture, &["--ttl=2s"]);
+    fixture.freed("job");
+    let removed = acquire(&fixture, &[]);
+    fixture.rlock(["force-release", "--yes", "job"]).done().code(0);
+
+    for claim in [expired, removed] {
+        let step = |options: &[&str]| {
+            fixture.run("job", &[options, &["echo", "ran"]].concat()).env("RLOCK_CLAIM", &claim).done()
+        };
+        for options in [&[][..], &["--skip"], &["-s", "-k", "a"], &["--once=v1"]] {
+            if options.contains(&"-s") && !fixture.takes("-s") {
+                continue;
+            }
+            step(options).assert_only_message(79, "`job`: the lease is lost: the claim in RLOCK_CLAIM has ended");
+        }
+        let hold = r#"exec 9< /dev/null; "$R" hold -k job 9 && echo ran"#;
+        fixture.through("sh", &["-c", hold]).env("RLOCK_CLAIM", &claim).done().assert_only_message(79, "has ended");
+        assert!(!fixture.is_held("job") && !fixture.is_held("a"));
+
+        // The script may still take a new lock on purpose.
+        step(&["--no-reenter"]).is(0, "ran\n");
+        step(&["--url", &kit::Fixture::<kit::Directory>::new().url()]).is(0, "ran\n");
+        let both = fixture.rlock(["acquire", "--ttl=1m", "-k", "job", "--format=env"]).env("RLOCK_CLAIM", &claim);
+        let both = both.done().code(0).stdout;
+        let both = both.lines().find_map(|line| line.strip_prefix("RLOCK_CLAIM=")).unwrap();
+        fixture.run("job", &["echo", "ran"]).env("RLOCK_CLAIM", both).done().is(0, "ran\n");
+        release(&fixture, both);
+        step(&[]).is(0, "ran\n");
+    }
+}
+
 kit::core_tests![
+    a_step_does_not_go_on_once_its_claim_has_ended,
     a_key_is_held_from_acquire_to_release,
     claims_add_up_in_the_environment_and_one_argument_releases_them_all,
     renew_uses_the_claims_ttl_and_never_shortens_the_lease

@@ -89,7 +89,10 @@ fn each_named_job_has_a_row_and_the_json_a_line_for_the_key() {
     assert_eq!(states(&fixture), json!([["dump", "failing"], ["migrate", "ok"]]));
     let [job, other] = &rlock(&fixture, "status --json").json()[..] else { panic!("a line for each key") };
     assert!(job["state"] == "failing" && job["jobs"][0]["last_success_at"].is_null(), "{job}");
-    assert_eq!(job["jobs"][1]["last_success_at"], job["last_success_at"]);
+    let success = |row: &serde_json::Value| humantime::parse_rfc3339(row["last_success_at"].as_str().unwrap()).unwrap();
+    let apart = success(job).duration_since(success(&job["jobs"][1])).unwrap_or_else(|error| error.duration());
+    // Each server of a quorum dates the success by itself.
+    assert!(apart.is_zero() || fixture.quorum_size() > 0 && apart.as_secs() < 5, "{job}");
     assert!(other["jobs"][0]["name"].is_null() && other["jobs"][0]["state"] == "ok", "{other}");
 
     rlock(&fixture, "retire --job dump job").is(0, "");
