@@ -162,7 +162,7 @@ pub trait Recovers {
     fn set_grace(&mut self, grace: Duration);
 
     /// Sets a longer grace for a server that shows that it has a past. It does not count against `--store-timeout`.
-    fn set_grace_with_past(&mut self, _grace: Duration) {}
+    fn set_grace_with_past(&mut self, grace: Duration);
 
     /// Says that this client keeps no lease alive, so that no run waits for it after a loss of data. Call it before the
     /// first request.

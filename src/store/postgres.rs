@@ -54,6 +54,10 @@ struct ClaimState {
 struct Postgres {
     client: Client,
     grace: Duration,
+    /// The grace after a promotion or a restore, if that is longer.
+    grace_with_past: Duration,
+    /// The last epoch for which the server was asked whether it was ever promoted, and its answer.
+    promotion: Option<(Option<u64>, bool)>,
     claims: HashMap<(Key, ClaimId), ClaimState>,
     /// The holders that the last operation has found expired.
     losses: Vec<Entry>,
@@ -61,7 +65,14 @@ struct Postgres {
 
 impl Postgres {
     fn new(client: Client) -> Self {
-        Self { client, grace: Duration::ZERO, claims: HashMap::new(), losses: Vec::new() }
+        Self {
+            client,
+            grace: Duration::ZERO,
+            grace_with_past: Duration::ZERO,
+            promotion: None,
+            claims: HashMap::new(),
+            losses: Vec::new(),
+        }
     }
 
     fn schema(&self) -> &layout::Schema {
@@ -136,6 +147,10 @@ impl Locking for Postgres {
 impl Recovers for Postgres {
     fn set_grace(&mut self, grace: Duration) {
         self.grace = grace;
+    }
+
+    fn set_grace_with_past(&mut self, grace: Duration) {
+        self.grace_with_past = grace;
     }
 
     fn hold_no_lease(&mut self) {

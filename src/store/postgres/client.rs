@@ -141,6 +141,11 @@ impl Client {
         self.rows_of(reply)
     }
 
+    /// Runs a `query` for one truth value on the primary. Returns `None` if the server refuses it.
+    pub(super) fn ask(&mut self, query: &str, deadline: BootInstant) -> StoreResult<Option<bool>> {
+        Ok(self.on_primary(query, false, deadline)?.rows.first().map(|row| row.text(0) == "t"))
+    }
+
     fn rows_of(&self, reply: Reply) -> StoreResult<Vec<Row>> {
         reply.error.map_or(Ok(reply.rows), |error| Err(error.of_request(&self.url)))
     }

@@ -12,7 +12,7 @@ use crate::timing;
 
 /// The name of the row in `rlock_records`. Its version is the time, and its value is an [`Incarnation`] as JSON.
 pub(super) const RECORD: &str = "first-seen";
-/// How long nothing is granted after a restore, since no run can recognise every holder that is locked out.
+/// The shortest time for which nothing is granted after a restore, since no run can recognise every holder that is locked out.
 const RESTORE_GRACE: Duration = timing::DEFAULT_TTL;
 /// How long runs wait at most for the privileges of a session that they recognise as rlock's.
 const LONGEST_WAIT_FOR_RIGHTS: Duration = Duration::from_secs(10 * 60);
@@ -67,11 +67,11 @@ impl FirstSeen {
         self.tables.is_restored || self.tables.constraints != constraints
     }
 
-    /// How much of the grace after a restore is left at `now_ms`. It begins anew with each `epoch`, and so with each
+    /// How much of the `grace` after a restore is left at `now_ms`. It begins anew with each `epoch`, and so with each
     /// sight of a session that is locked out, but ends with the wait for rights.
-    pub(super) fn grace_left(self, epoch: Option<u64>, now_ms: u64) -> Duration {
+    pub(super) fn grace_left(self, grace: Duration, epoch: Option<u64>, now_ms: u64) -> Duration {
         let began_ms = epoch.unwrap_or(now_ms).max(self.at_ms);
-        let left = left_of(RESTORE_GRACE, began_ms, now_ms).min(self.wait_for_rights_left(now_ms));
+        let left = left_of(grace.max(RESTORE_GRACE), began_ms, now_ms).min(self.wait_for_rights_left(now_ms));
         if self.tables.is_restored { left } else { Duration::ZERO }
     }
 
@@ -97,12 +97,13 @@ mod tests {
     #[test]
     fn only_tables_that_replace_others_have_the_long_grace() {
         let first = FirstSeen::updated(None, 7, false, HOUR_MS);
-        assert_eq!(first.grace_left(None, HOUR_MS), Duration::ZERO);
+        assert_eq!(first.grace_left(Duration::MAX, None, HOUR_MS), Duration::ZERO);
         // On Aurora, every start of the server looks like a restore to the older records.
         assert_eq!(FirstSeen::updated(Some(first), 7, true, 2 * HOUR_MS), first);
         for restored in [FirstSeen::updated(Some(first), 8, false, HOUR_MS), FirstSeen::updated(None, 8, true, HOUR_MS)]
         {
-            let left = |epoch, after_s: u64| restored.grace_left(epoch, HOUR_MS + after_s * 1000).as_secs();
+            let left =
+                |epoch, after_s: u64| restored.grace_left(Duration::ZERO, epoch, HOUR_MS + after_s * 1000).as_secs();
             assert_eq!([left(Some(0), 1), left(Some(HOUR_MS + 60_000), 61), left(None, 590)], [29, 29, 10]);
             assert_eq!(FirstSeen::updated(Some(restored), 8, false, 2 * HOUR_MS), restored);
         }
@@ -114,7 +115,7 @@ mod tests {
             for value in [&value, r#"{"constraints":7,"is_restored":true}"#] {
                 let seen = FirstSeen::updated(Some(FirstSeen::parse(version, value.as_bytes())), 7, false, now_ms);
                 prop_assert_eq!(FirstSeen::parse(seen.version(), &seen.value()), seen);
-                prop_assert!(seen.grace_left(Some(now_ms), now_ms + 30_000).is_zero());
+                prop_assert!(seen.grace_left(Duration::ZERO, Some(now_ms), now_ms + 30_000).is_zero());
                 prop_assert!(seen.wait_for_rights_left(now_ms + 600_000).is_zero());
             }
         }

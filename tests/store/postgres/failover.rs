@@ -105,6 +105,49 @@ fn nothing_is_granted_in_the_grace_and_permits_reclaim_in_any_order() {
     assert_eq!(stores[1].history(&[key("late")], 9, ample()).unwrap()[0].totals.unproven_reclaims, 1);
 }
 
+/// Begins a run with the default grace, and returns it with the seconds for which it is told to wait.
+pub(super) fn wait_in_grace(fixture: &Fixture, url: &str, ttl: &str) -> (kit::Running, u64) {
+    let line = r#"exec env -u RLOCK_RECOVERY_GRACE "$R" run -k job -n --ttl "$0" --trace echo ran 2> trace"#;
+    fixture.write("trace", "");
+    let run = fixture.through("sh", &["-c", line, ttl]).env("RLOCK_URL", url).start();
+    let left = || {
+        let line = fixture.lines("trace").into_iter().find(|line| line.contains("for another "))?;
+        let left = line.split("for another ").nth(1)?.split(' ').next()?;
+        Some(humantime::parse_duration(left).unwrap().as_secs())
+    };
+    until("it is in the grace", || left().is_some());
+    (run, left().unwrap())
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn by_default_a_promoted_server_outwaits_the_lease_that_it_has_lost() {
+    let (mut fixture, standby, _) = with_standby();
+    detach(&fixture, &standby);
+    let [mut holder] = runs(&fixture.url());
+    holder.acquire("job", 1);
+    standby.promote();
+
+    let (_, left) = wait_in_grace(&fixture, &standby.url(), "4m");
+    assert!((200..=240).contains(&left), "{left}");
+    // A login that may not ask for the timeline must assume a promotion.
+    standby.sql("REVOKE EXECUTE ON FUNCTION pg_walfile_name FROM PUBLIC");
+    let (_, left) = wait_in_grace(&fixture, &standby.url(), "1h");
+    assert!((260..=300).contains(&left), "{left}");
+
+    let (run, left) = wait_in_grace(&fixture, &standby.url(), "6s");
+    assert!(left <= 30, "{left}");
+    standby.sql("UPDATE rlock.rlock_epoch SET began_ms = began_ms - 30000");
+    run.done().is(0, "ran\n");
+
+    // A crash loses no grant.
+    holder.release("job", 1);
+    fixture.store.crash_and_restart();
+    let (run, left) = wait_in_grace(&fixture, &fixture.url(), "4m");
+    assert!(left <= 3, "{left}");
+    run.done().is(0, "ran\n");
+}
+
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn a_commit_that_no_synchronous_standby_has_is_no_answer() {

@@ -229,3 +229,12 @@ fn each_command_of_a_line_is_judged_by_its_own_words() {
         }
     }
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn by_default_restored_tables_outwait_a_long_lease() {
+    let fixture = used("");
+    as_owner(&fixture, "pg_dump -Fc app > dump; pg_restore --clean -d app dump").done().code(0);
+    let (_, left) = super::failover::wait_in_grace(&fixture, &fixture.url(), "4m");
+    assert!((200..=240).contains(&left), "{left}");
+}
