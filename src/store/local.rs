@@ -41,8 +41,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use self::claim_state::ClaimState;
+use self::client::flock::QueuedThreads;
 use self::client::host::Host;
-use self::client::key_dir::QueuedThreads;
 use self::client::root::Root;
 use self::mirror::Copier;
 pub(crate) use self::url::LocalUrl;

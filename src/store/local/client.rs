@@ -1,5 +1,6 @@
 //! Access to the store's directories: opening the root, and locking a key's directory.
 
+pub(super) mod flock;
 pub(super) mod host;
 pub(super) mod key_dir;
 pub(super) mod path;
@@ -11,8 +12,9 @@ use std::sync::Arc;
 
 use nix::errno::Errno;
 
+use self::flock::flock;
 use self::host::Host;
-use self::key_dir::{DirAccess, KeyDir, flock, name_of};
+use self::key_dir::{DirAccess, KeyDir, name_of};
 use self::path::{KEYS, READ_DIR, file_id};
 use self::root::Root;
 use super::Local;

@@ -48,6 +48,51 @@ fn the_wait_for_a_locked_directory_times_out() {
 }
 
 #[test]
+fn a_try_that_times_out_keeps_its_place_for_the_next() {
+    let local = LocalDir::new();
+    let mut store = local.open();
+    store.acquire("job", 1);
+    let folder = local.folder("job");
+    let lock = || Flock::lock(File::open(&folder).expect("the directory"), FlockArg::LockExclusive).expect("a lock");
+    let guard = lock();
+    let inode = format!(":{} ", guard.metadata().unwrap().ino());
+    let is_waiter = |line: &&str| line.contains("->") && line.contains(&inode);
+    let waiters = || fs::read_to_string("/proc/locks").unwrap().lines().filter(is_waiter).count();
+
+    store.send_renew(&key("job"), &renew_request(1), BootInstant::now()).unwrap_err();
+    promptly("the store waits", || waiters() == 1);
+    std::thread::scope(|scope| {
+        // This one keeps the lock until the test ends.
+        let behind = scope.spawn(lock);
+        promptly("another waits behind it", || waiters() == 2);
+
+        // A try that sees no progress sets the directory's time.
+        guard.set_modified(std::time::UNIX_EPOCH).unwrap();
+        let next_try = scope.spawn(|| store.try_renew("job", 1));
+        promptly("the next try waits", || guard.metadata().unwrap().mtime() != 0);
+        drop(guard);
+        expect!(next_try.join().unwrap(), Ok(RenewResult::Renewed { .. }));
+        drop(behind.join());
+    });
+}
+
+#[test]
+fn a_busy_directory_is_not_called_stuck() {
+    let local = LocalDir::new();
+    let mut store = local.open();
+    store.acquire("job", 1);
+    let _guard = Flock::lock(File::open(local.folder("job")).unwrap(), FlockArg::LockExclusive).expect("a lock");
+    std::thread::scope(|scope| {
+        let late = scope.spawn(|| store.send_renew(&key("job"), &renew_request(1), kit::after(3000)));
+        while !late.is_finished() {
+            local.advance("job", 1);
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        expect!(late.join().unwrap(), Err(StoreError { kind: Unavailable, text, .. }) if text.contains("too many runs"));
+    });
+}
+
+#[test]
 fn a_process_stopped_in_the_middle_of_an_operation_is_resumed() {
     for kind in ["-x", "-s"] {
         let local = LocalDir::new();

@@ -4,14 +4,10 @@
 //! state file is therefore always damaged, never merely unused. Nothing here is synced, so a power cut causes such
 //! damage too. An empty file named after the boot id shows whether anybody can have held the key since the reboot.
 
-use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::fs::File;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
-use std::sync::mpsc::{self, Receiver};
-use std::time::Duration;
-use std::{io, thread};
 
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg, OFlag, renameat};
@@ -20,7 +16,6 @@ use nix::unistd::{UnlinkatFlags, unlinkat};
 
 use super::host::Host;
 use super::path::{FileId, KEYS, READ_DIR, file_id, is_stale, lstat, names_in};
-use super::resume;
 use super::root::Root;
 use super::sharing::temporary_name;
 use crate::clock::BootInstant;
@@ -31,20 +26,13 @@ use crate::store::local::layout::state_file::StateFile;
 use crate::store::local::url::LocalUrl;
 use crate::store::policy::fnv1a;
 use crate::store::{StoreError, StoreResult};
-use crate::{sys, text, timing};
+use crate::text;
 
 /// The name prefix of an empty file which shows that the key was used in a boot. The boot id follows.
 const BOOT: &str = ".boot-";
 /// The maximum length of a directory name; file systems allow 255 bytes. Longer names are cut and end in the key's
 /// hash.
 const LONGEST_NAME: usize = 200;
-/// The pauses between non-blocking attempts to lock. Another process's operation takes a fraction of a millisecond.
-const PAUSES_US: [u64; 6] = [20, 40, 80, 160, 320, 640];
-/// During a longer wait: the first and the longest interval between checks that other processes make progress.
-const FIRST_CHECK: Duration = Duration::from_millis(20);
-const LONGEST_CHECK: Duration = Duration::from_secs(1);
-/// Enough stack for a thread that only calls `flock`, in bytes.
-const STACK: usize = 64 * 1024;
 
 /// Whether a directory is locked shared, to read, or exclusively, to write.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -53,9 +41,7 @@ pub(in crate::store::local) enum DirAccess {
     Write,
 }
 
-type Locked = Flock<OwnedFd>;
-/// Maps each directory that a thread is waiting to lock to the event that fires when the thread ends.
-pub(in crate::store::local) type QueuedThreads = HashMap<FileId, Cancel>;
+pub(super) type Locked = Flock<OwnedFd>;
 
 /// A locked directory.
 pub(in crate::store::local) struct KeyDir {
@@ -162,76 +148,6 @@ fn remove(parent: &OwnedFd, name: &str, fd: &OwnedFd) {
         let _ = unlinkat(fd, file.as_str(), UnlinkatFlags::NoRemoveDir);
     }
     let _ = unlinkat(parent, name, UnlinkatFlags::RemoveDir);
-}
-
-/// `flock` with a deadline: a process that is frozen in the middle of an operation keeps the lock.
-///
-/// The lock is usually free within moments. For a longer wait a thread joins the kernel's queue, which is fair and
-/// wakes one waiter at a time: a thousand polling waiters would starve the lock's holder of CPU. A thread that outlives
-/// its deadline stays in `queued`, and no second thread is started for the directory until it has ended.
-pub(super) fn flock(
-    url: &LocalUrl,
-    mut fd: OwnedFd,
-    identity: FileId,
-    access: DirAccess,
-    deadline: BootInstant,
-    cancel: &Cancel,
-    queued: &mut QueuedThreads,
-) -> StoreResult<Locked> {
-    let failed = url.cannot("lock a key's directory");
-    let (nonblocking, blocking) = match access {
-        DirAccess::Read => (FlockArg::LockSharedNonblock, FlockArg::LockShared),
-        DirAccess::Write => (FlockArg::LockExclusiveNonblock, FlockArg::LockExclusive),
-    };
-    queued.retain(|_, done| !done.is_fired());
-    for pause in PAUSES_US.map(Duration::from_micros) {
-        match Flock::lock(fd, nonblocking) {
-            Err((back, Errno::EWOULDBLOCK | Errno::EINTR)) => fd = back,
-            locked => return locked.map_err(|(_, errno)| failed(errno)),
-        }
-        wait(&[], cancel, deadline.min(BootInstant::now() + pause))?;
-    }
-    let mut last_write = StateFile::written_at(&fd);
-    let mut interval = FIRST_CHECK;
-    let mut result = None;
-    loop {
-        if result.is_none() && queued.get(&identity).is_none_or(Cancel::is_fired) {
-            queued.remove(&identity);
-            let (done, receiver) = lock_in_thread(&fd, blocking).map_err(|error| failed(sys::errno_of(&error)))?;
-            queued.insert(identity, done);
-            result = Some(receiver);
-        }
-        let done = &queued[&identity];
-        wait(&[(done, PollFlags::POLLIN)], cancel, deadline.min(BootInstant::now() + interval))?;
-        if let Some(Ok(locked)) = result.as_ref().map(Receiver::try_recv) {
-            queued.remove(&identity);
-            return locked.map_err(failed);
-        }
-        if deadline.left().is_zero() {
-            let why = "another rlock is stuck in the middle of an operation; was it stopped or frozen?";
-            return Err(url.unavailable(format!("{why} (fuser -v {}/*)", url.quoted(KEYS))));
-        }
-        let written = StateFile::written_at(&fd);
-        if written == last_write && resume::take_turn(&fd, written.into_iter().flatten().max()) {
-            resume::holders_of(identity, || StateFile::written_at(&fd) == written && !done.is_fired());
-        }
-        last_write = written;
-        interval = timing::backoff(interval, LONGEST_CHECK);
-    }
-}
-
-/// Starts a thread that blocks in `flock`. The returned eventfd fires once the result can be received.
-fn lock_in_thread(fd: &OwnedFd, kind: FlockArg) -> io::Result<(Cancel, Receiver<nix::Result<Locked>>)> {
-    let fd = fd.try_clone()?;
-    let done = Cancel::new()?;
-    let (sender, result) = mpsc::channel();
-    let notifier = done.clone();
-    thread::Builder::new().name("lock".into()).stack_size(STACK).spawn(move || {
-        // If the caller has given up, the failed send drops the lock and so releases it.
-        let _ = sender.send(Flock::lock(fd, kind).map_err(|(_, errno)| errno));
-        notifier.fire();
-    })?;
-    Ok((done, result))
 }
 
 /// [`poll::wait`], with cancellation as an error.
