@@ -48,6 +48,11 @@ pub(crate) fn is_disposable() -> bool {
     is_on("CI_DISPOSABLE_ENVIRONMENT") || env::var_os("RUNNER_ENVIRONMENT").is_some_and(|kind| kind == "github-hosted")
 }
 
+/// Whether the runner is Gitea's or Forgejo's. Both imitate GitHub Actions, but leave a job's processes running.
+pub(crate) fn is_gitea() -> bool {
+    is_on("GITEA_ACTIONS")
+}
+
 /// Whether this process is among those that Jenkins signals when it aborts a step.
 pub(crate) fn is_jenkins_step() -> bool {
     is_on("JENKINS_SERVER_COOKIE")

@@ -5,7 +5,7 @@
 //! `--ttl`.
 
 use super::{RunSettings, Task, given, table};
-use crate::ci::{GitHubJob, JobProcesses, System};
+use crate::ci::{self, GitHubJob, JobProcesses, System};
 use crate::cli::{AcquireArgs, LockArgs, TaskArgs};
 use crate::exit::{Error, ExitKind};
 
@@ -92,6 +92,10 @@ fn job_processes() -> Result<JobProcesses, String> {
 /// Finds the GitHub Actions job for `acquire` to follow. An error gives the cause and a workaround.
 fn github_job() -> Result<GitHubJob, (&'static str, &'static str)> {
     match System::detect() {
+        Some(System::GitHub) if ci::is_gitea() => Err((
+            "on Gitea, a cancelled step can outlive its job",
+            "give the step `shell: rlock run -k KEY -- bash -eo pipefail {0}`",
+        )),
         Some(System::GitHub) => GitHubJob::find().map_err(|cause| (cause, RELEASE_BY_HAND)),
         Some(System::GitLab) => Err((
             "on GitLab, `acquire` could not stop a cancelled job",

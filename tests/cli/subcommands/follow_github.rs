@@ -195,6 +195,20 @@ fn a_container_is_refused() {
     assert!(output.contains("as from a container; pass a --ttl"), "{output}");
 }
 
+#[test]
+fn giteas_runner_is_not_followed_by_acquire() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.features().detached);
+    let mut job = GitHubJob::start(&fixture, "a");
+    for options in ["", "--follow-job"] {
+        let output = job.step(&format!("GITEA_ACTIONS=true {}", acquire(options)), 64);
+        assert!(output.contains("Gitea") && output.contains("shell: rlock run"), "{output}");
+        assert!(!fixture.is_held("job"));
+    }
+    job.step("GITEA_ACTIONS=true rlock run -k job true", 0);
+    job.step(&format!("GITEA_ACTIONS=true {}", acquire("--ttl 1m")), 0);
+}
+
 /// Jobs queue for one key. They end in a random order, each in a random way, while they wait or work.
 #[test]
 fn random_ends_leave_no_lock_and_cause_no_overlap() {
