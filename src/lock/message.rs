@@ -85,6 +85,8 @@ pub(crate) enum AcquireFailure {
     Lost(Loss, Option<Box<KeyStatus>>),
     /// An enclosing claim holds the key and cannot be adopted.
     HeldAround,
+    /// The claim that the run must adopt no longer holds.
+    ClaimEnded,
     /// There was no usable answer `after` this long; `last` is the last error.
     Silent { after: Duration, last: StoreError },
     /// The store returned a permanent error.

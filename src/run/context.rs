@@ -228,6 +228,7 @@ impl<'a> RunContext<'a> {
             AcquireFailure::Busy { .. } | AcquireFailure::QueueFull { .. } | AcquireFailure::Removed => ExitKind::Busy,
             AcquireFailure::HeldAround if self.work.meets_own_lock_as_busy(self.run) => ExitKind::Busy,
             AcquireFailure::HeldAround => ExitKind::Usage,
+            AcquireFailure::ClaimEnded => ExitKind::Lost,
             AcquireFailure::Lost(_, status) => {
                 self.state.note_status_at_loss(status.clone());
                 ExitKind::Lost

@@ -367,6 +367,8 @@ fn worker_claim(
         has_owner: !outer.info.acquired,
         // `acquire` cannot adopt: its `release` would end the enclosing claim.
         is_enough: request.process && outer.limit().stricter(run.limit) == outer.limit(),
+        // A script relies on its `acquire` until it releases. A run's claim may linger in a daemon's environment.
+        is_required: request.process && outer.info.acquired && outer.info.store == store,
     });
 
     let config = ClaimConfig { request, wait: run.wait, store_timeout: context.settings.store.timeout, store };

@@ -21,6 +21,8 @@ pub(crate) struct Adoption {
     pub has_owner: bool,
     /// Whether the enclosing claim covers what this run requests. If it does not and still holds, the run is refused.
     pub is_enough: bool,
+    /// Whether the run fails if the claim has ended, instead of acquiring one of its own.
+    pub is_required: bool,
 }
 
 impl Adoption {
@@ -67,6 +69,7 @@ impl Claimant {
                 self.adoption = Some(Adoption { ttl_ms, ..adoption });
                 self.granted((sent, now), connection, adoption.token, left_ms);
             }
+            (Some(Adoption { is_required: true, .. }), _) => self.fail(AcquireFailure::ClaimEnded),
             _ => {
                 self.holders.set_missed_claim((result == RenewResult::Gone).then(|| self.id()));
                 self.adoption = None;

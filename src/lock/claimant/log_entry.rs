@@ -44,7 +44,7 @@ impl Claimant {
                 AcquireFailure::Silent { last: error, .. } | AcquireFailure::Failed(error) => {
                     not_obtained(error.code())
                 }
-                AcquireFailure::Lost(..) => not_obtained(ExitKind::Lost),
+                AcquireFailure::Lost(..) | AcquireFailure::ClaimEnded => not_obtained(ExitKind::Lost),
                 AcquireFailure::GivenUp | AcquireFailure::HeldAround => summary?.clone(),
             },
             Phase::Releasing { .. } => summary?.clone(),

@@ -101,7 +101,14 @@ impl Run {
 
     fn adoption(&self, store: usize) -> Option<Adoption> {
         let token = *self.tokens.get(self.members.iter().position(|(own, _)| *own == store)?)?;
-        Some(Adoption { id: self.claim(store)?, token, ttl_ms: ms(self.ttl), has_owner: true, is_enough: true })
+        Some(Adoption {
+            id: self.claim(store)?,
+            token,
+            ttl_ms: ms(self.ttl),
+            has_owner: true,
+            is_enough: true,
+            is_required: false,
+        })
     }
 }
 

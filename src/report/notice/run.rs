@@ -51,6 +51,7 @@ pub enum RunNotice<'a> {
     WasNotHeld { keep: bool },
     NotReleased { keep: bool, error: &'a str, left: Duration },
     LostTooOften { on_lost: Option<OnLost> },
+    ClaimEnded,
     NotReleasedInOutage { keep: bool, error: &'a str, blocks: Duration },
     ScriptStopped(i32),
     ClientStopped(&'a str),
@@ -91,6 +92,10 @@ impl RunNotice<'_> {
                 format!("the lease is lost: {}; {then} ({hint})", cause(loss, error, look))
             }
             Self::LostTooOften { on_lost } => lost_too_often(on_lost),
+            Self::ClaimEnded => format!(
+                "the lease is lost: the claim in RLOCK_CLAIM has ended; not run; to take a new lock, although others \
+                 may have held it meanwhile, pass --no-reenter ({hint})"
+            ),
             Self::Suspended(left) => suspended(left, "the command will be stopped"),
             Self::SuspendedUnguarded(left) => suspended(left, "the command will go on without it (--on-lost warn)"),
             Self::SuspendedHolding => "suspended; the lock stays held, so other runs wait".into(),

@@ -57,9 +57,14 @@ impl World {
         let adoption = match spec.role {
             _ if owner.is_killed => return,
             Role::Adopts(_) if owner.command != Command::Runs => return,
-            Role::Adopts(at) => {
-                Some(Adoption { id: testing::id(at), token: owner.token, ttl_ms, has_owner: true, is_enough: true })
-            }
+            Role::Adopts(at) => Some(Adoption {
+                id: testing::id(at),
+                token: owner.token,
+                ttl_ms,
+                has_owner: true,
+                is_enough: true,
+                is_required: false,
+            }),
             _ => None,
         };
         let options = ClaimOptions { wants_slot: self.plan.has_slots && spec.limit > 1, ..ClaimOptions::default() };
