@@ -60,18 +60,17 @@ fn the_steps_of_an_acquire_and_of_a_hold_take_turns() {
 
 /// `release` deletes the turns of the claim.
 #[test]
-fn runs_that_find_the_claim_lost_need_no_turn() {
+fn runs_whose_store_lacks_the_claim_need_no_turn() {
     let fixture = with_work();
-    kit::needs!(fixture.features().detached);
-    let claim = fixture.rlock(["acquire", "-k", "job", "--ttl", "1m"]).done().code(0).stdout;
+    let other = kit::Fixture::<kit::Directory>::new();
+    let claim = other.rlock(["acquire", "-k", "job", "--ttl", "1m"]).done().code(0).stdout;
     let step = |args: &[&str]| fixture.run("job", args).env("RLOCK_CLAIM", claim.trim()).start();
-    fixture.rlock(["force-release", "--yes", "job"]).done().code(0);
 
     let first = step(&["perl", "work"]);
     fixture.written("pid");
     let second = step(&["-q", "-c", PROBE]);
     fixture.waiting("job", 1);
-    fixture.rlock(["release", claim.trim()]).done().code(79);
+    other.rlock(["release", claim.trim()]).done().code(0);
 
     fixture.write("end", "");
     first.done().is(0, "");
