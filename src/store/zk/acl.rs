@@ -49,23 +49,18 @@ pub(super) fn inherited(parent: &[AclEntry], identity: Identity) -> Vec<AclEntry
     acl
 }
 
-/// Returns the ACL for a persistent node on the path to a key. If a login cannot copy the whole of `parent`, everyone
-/// may read the node, since the other users could not queue otherwise.
+/// Returns the ACL for a persistent node on the path to a key. With a login, it also lets everyone read: a user or
+/// a password that is added later could otherwise not see who holds the key.
 pub(super) fn of_path(parent: &[AclEntry], identity: Identity) -> Vec<AclEntry> {
-    let is_incomplete = parent.is_empty() || parent.iter().any(is_hidden);
     let mut acl = inherited(parent, identity);
-    acl.extend((identity == Identity::Login && is_incomplete).then(|| anyone(READ)));
+    acl.extend((identity == Identity::Login).then(|| anyone(READ)));
     acl
 }
 
-/// Returns the ACL for a claim's node or its container. With a login, `world` may at most read.
+/// Returns the ACL for a claim's node or its container. With a login, `world` may only read, whatever `parent` allows.
 pub(super) fn of_lock(parent: &[AclEntry], identity: Identity) -> Vec<AclEntry> {
     let mut acl = of_path(parent, identity);
-    if identity == Identity::Login {
-        let may_read =
-            acl.extract_if(.., |entry| entry.scheme == "world").fold(0, |all, it| all | it.permissions & READ);
-        acl.extend((may_read != 0).then(|| anyone(READ)));
-    }
+    acl.retain(|entry| identity != Identity::Login || entry.scheme != "world" || entry.permissions == READ);
     acl
 }
 
@@ -83,16 +78,6 @@ mod tests {
         assert_eq!(of_lock(&[host], Identity::Certificate), [entry(ALL - 16, "x509", "CN=a")]);
         assert_eq!(of_lock(&[], Identity::Certificate), [creator()]);
         assert_eq!(inherited(&[entry(ALL, "digest", "bob:x")], Identity::Login), [creator()]);
-    }
-
-    #[test]
-    fn a_login_lets_strangers_read_only_if_it_cannot_copy_its_peers() {
-        let (peer, hidden) = (entry(ALL, "digest", "bob:hash"), entry(ALL - 16, "digest", "bob:x"));
-        for of_node in [of_path, of_lock] {
-            assert_eq!(of_node(std::slice::from_ref(&peer), Identity::Login), [peer.clone(), creator()]);
-            assert_eq!(of_node(std::slice::from_ref(&hidden), Identity::Login), [creator(), anyone(READ)]);
-            assert_eq!(of_node(&[], Identity::Login), [creator(), anyone(READ)]);
-        }
     }
 
     #[test]

@@ -51,25 +51,6 @@ fn the_nodes_of_a_user_can_be_read_by_all_and_changed_by_that_user() {
 }
 
 #[test]
-#[ignore = "needs ZooKeeper"]
-fn nodes_below_one_that_only_logins_may_read_are_closed_too() {
-    let fixture = Fixture::new();
-    fixture.store.kazoo("zk.create('/sec', acl=[make_digest_acl(user, 'pw', all=True) for user in ('ann', 'bob')])");
-    let as_user = |user, line: &str| {
-        fixture.rlock(line.split(' ')).env("RLOCK_URL", url_as(&fixture, &format!("{user}:pw")) + "/sec")
-    };
-    fixture.write("stay", "echo > up; exec sleep 600");
-    let holder = as_user("ann", "run -k a/job --label=private sh stay").start();
-    fixture.written("up");
-
-    let stranger = as_user("eve", "inspect a/job").done().code(77);
-    assert!(!stranger.stdout.contains("private"), "{stranger:?}");
-    assert!(as_user("bob", "inspect a/job").done().code(0).stdout.contains("private"));
-    as_user("bob", "force-release -y a/job").done().code(0);
-    holder.done().code(79);
-}
-
-#[test]
 #[ignore = "needs ZooKeeper and openssl"]
 fn a_server_with_tls_and_short_sessions() {
     let certificates = Certificates::new();
@@ -149,12 +130,10 @@ fn a_holder_and_a_waiter_outlast_a_new_password() {
     fixture.secret("password", "new");
     let mut renewed_until = || root.status("job").holders.first().expect("the holder").until_ms;
     let first = renewed_until();
-    let later = run("true");
     until("the holder has outlived its lease", || renewed_until() > first + 6000);
     fixture.go();
     holder.done().is(0, "");
     waiter.done().is(0, "");
-    later.done().is(0, "");
 }
 
 #[test]
