@@ -66,8 +66,8 @@ pub struct LockArgs {
     ///
     /// By default, if RLOCK_CLAIM names a claim on the same key, a run adopts this claim: it works under the existing
     /// lock, and takes turns with the other runs that do. If the run would wait forever for an enclosing rlock, it is
-    /// refused. If the claim of an `acquire` has ended without a release, the run exits 79. This option turns these
-    /// rules off.
+    /// refused. If the claim of an `acquire` or a freeze has ended, the run exits 79, unless this user has ended it on
+    /// this host. This option turns these rules off.
     #[arg(long)]
     pub no_reenter: bool,
     /// End the wait and the lock with the CI job, even in the background
@@ -75,7 +75,7 @@ pub struct LockArgs {
     /// By default, `run` and `hold` act as on TERM when a CI job that has them in its foreground ends or is cancelled.
     /// On GitHub Actions, `acquire` without --ttl leaves a process that renews the lease, stops the running step if the
     /// lease is lost, and releases the lock at the end of the job. With this option, rlock exits 64 where it cannot
-    /// follow the job.
+    /// follow the job, as `acquire` cannot on Gitea.
     ///
     /// RLOCK_FOLLOW_JOB=true, or `follow-job = true` in the config file, turns the option on wherever it can work,
     /// except for `acquire --ttl`. With `false`, only the option follows a job. See rlock-ci(7).

@@ -78,7 +78,8 @@ fn step<'a>(context: &RunContext<'_>, key: &'a Key, summary: &LogEntry) -> Optio
     let note = |outer: &OuterClaim| context.enclosing.step_entry(outer, summary);
     let note = if context.state.has_workers() {
         let mut members = context.members.ids_at(StoreLevel::Configured).map(|id| &context.members[id]);
-        note(members.find(|member| member.key == *key && member.token.is_some())?.outer.as_ref()?)
+        let is_lost = context.state.outcome() == ExitKind::Lost;
+        note(members.find(|member| member.key == *key && (member.token.is_some() || is_lost))?.outer.as_ref()?)
     } else {
         note(&context.enclosing.enter(key, &context.settings.store.url.name())?)
     };

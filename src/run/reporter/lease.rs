@@ -13,6 +13,8 @@ use crate::run::context::RunContext;
 use crate::run::members::StoreLevel;
 use crate::text::instant;
 
+const NOT_IN_STORE: &str = "the store no longer had it";
+
 impl Reporter {
     pub(in crate::run) fn short_ttl(&self, context: &RunContext<'_>, round_trip: Duration) {
         if self.is_first_in_store(context) {
@@ -92,7 +94,7 @@ impl Reporter {
             _ if loss == Loss::Revoked || status.revocation.is_some() => FORCE_RELEASED,
             Loss::Gone if is_given_up => "the store kept losing it",
             Loss::Gone if matches!(notice, RunNotice::Pause(_)) => "another run held the key during a pause",
-            Loss::Gone if status.is_free() => "the store no longer had it",
+            Loss::Gone if status.is_free() => NOT_IN_STORE,
             Loss::Gone => "somebody else had the key",
             _ if error.is_some() => "renewals failed, or were answered too late",
             _ => "not renewed in time: rlock was probably suspended or starved of CPU",
@@ -100,6 +102,12 @@ impl Reporter {
 
         self.explain(context, notice);
         self.report.holder = status.holders.first().map(|other| HolderView::new(other, false, status.now_ms));
+    }
+
+    /// Reports that the claim of this step had ended before the step began.
+    pub(super) fn claim_ended(&mut self, context: &RunContext<'_>) {
+        self.loss.get_or_insert(NOT_IN_STORE);
+        self.explain(context, RunNotice::ClaimEnded);
     }
 
     /// Reports that the thread that talks to the store has ended, unless the command is over and that is expected.

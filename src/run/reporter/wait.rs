@@ -155,7 +155,7 @@ impl Reporter {
                 };
                 self.deadlock(context, deadlock);
             }
-            AcquireFailure::ClaimEnded => self.explain(context, RunNotice::ClaimEnded),
+            AcquireFailure::ClaimEnded => self.claim_ended(context),
             AcquireFailure::Lost(loss, _) => self.lost(context, loss),
             AcquireFailure::Busy { held, waited } => {
                 self.busy(context, &held, &Notice::Busy { key, held: &held, waited, queue });

@@ -12,7 +12,7 @@ use crate::timing;
 
 /// The name of the row in `rlock_records`. Its version is the time, and its value is an [`Incarnation`] as JSON.
 pub(super) const RECORD: &str = "first-seen";
-/// The shortest time for which nothing is granted after a restore, since no run can recognise every holder that is locked out.
+/// The shortest grace after a restore, since no run can recognise every holder that is locked out.
 const RESTORE_GRACE: Duration = timing::DEFAULT_TTL;
 /// How long runs wait at most for the privileges of a session that they recognise as rlock's.
 const LONGEST_WAIT_FOR_RIGHTS: Duration = Duration::from_secs(10 * 60);

@@ -464,6 +464,8 @@ fn a_step_does_not_go_on_once_its_claim_has_ended() {
         let hold = r#"exec 9< /dev/null; "$R" hold -k job 9 && echo ran"#;
         fixture.through("sh", &["-c", hold]).env("RLOCK_CLAIM", &claim).done().assert_only_message(79, "has ended");
         assert!(!fixture.is_held("job") && !fixture.is_held("a"));
+        let log = fixture.rlock(["history", "job"]).done().code(0).stdout;
+        assert!(log.lines().any(|line| line.contains("(echo)") && line.contains("no longer had it")), "{log}");
 
         // The script may still take a new lock on purpose.
         step(&["--no-reenter"]).is(0, "ran\n");
@@ -475,6 +477,17 @@ fn a_step_does_not_go_on_once_its_claim_has_ended() {
         release(&fixture, both);
         step(&[]).is(0, "ran\n");
     }
+}
+
+#[test]
+fn maintenance_that_outlasts_its_freeze_fails_and_raises_an_alarm() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.features().detached);
+    fixture.run("job", &["true"]).done().is(0, "");
+    let script = r#"eval "$("$R" freeze -q job --for 2s --format sh)"
+        while "$R" ttl job > /dev/null; do sleep 0.1; done; "$R" run -k job echo ran"#;
+    fixture.through("sh", &["-c", script]).done().assert_only_message(79, "unset RLOCK_CLAIM");
+    assert!(fixture.rlock(["status", "job"]).done().code(1).stdout.contains("failing"));
 }
 
 kit::core_tests![
