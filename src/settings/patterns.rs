@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::ffi::OsString;
+use std::fmt;
 
 use super::given::Given;
 use crate::exit::Error;
@@ -12,11 +13,18 @@ use crate::store::glob::{self, GlobSet};
 pub(super) const LONGEST_PATTERN: usize = 2048;
 
 /// The patterns on a command line. Without any, every key is selected.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct Patterns {
     given: Vec<String>,
     /// The patterns, numbered by their places in `given`.
     set: GlobSet,
+}
+
+/// Omits the set, whose order differs between equal patterns.
+impl fmt::Debug for Patterns {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.given.fmt(f)
+    }
 }
 
 impl Patterns {
