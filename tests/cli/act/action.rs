@@ -73,7 +73,8 @@ fn an_archive_is_used_only_with_its_checksum() {
     says(job(&fixture, &[("archive", &archive), ("sha256", "0a")]).done(), 1, &format!("{checksum}, not 0a"));
     fixture.write(&format!("{}/SHA256SUMS", archive.rsplit_once('/').unwrap().0), "");
     says(job(&fixture, &[("archive", &archive)]).done(), 1, "give the input sha256");
-    fixture.through("install", &["-D", "/bin/true", "old/rlock"]).done().is(0, "");
+    fixture.write("lacks-freeze", "#!/bin/sh\n[ \"$1\" != freeze ] || exit 64\n");
+    fixture.through("install", &["-D", "lacks-freeze", "old/rlock"]).done().is(0, "");
     let path = format!("{}:{SYSTEM}", fixture.path("old").display());
     says(job(&fixture, &[("archive", &archive), ("sha256", &checksum)]).env("PATH", path).done(), 0, "is older");
     assert_eq!(fixture.lines("log"), ["./migrate.sh", "./deploy.sh"].repeat(2));

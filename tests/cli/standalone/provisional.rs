@@ -71,18 +71,12 @@ fn the_full_lease_outlasts_an_outage_even_if_it_is_confirmed_after_the_start() {
     let fixture = Fixture::single();
     fixture.fifo("go");
     let (proxy, is_down) = failing_after(&fixture, "\n3600000\r");
-    let line = "echo > began; read x < go";
-    let run = fixture.run("job", &["--url", &proxy.url(), "-v", "--ttl=1h", "-c", line]).start();
+    let line = r#"exec "$R" run -k job --trace --ttl=1h -c 'echo > began; read x < go' 2> trace"#;
+    let run = fixture.through("sh", &["-c", line]).env("RLOCK_URL", proxy.url()).start();
     fixture.written("began");
-    let unconfirmed = fixture.held("job").until_ms;
     is_down.store(false, Ordering::SeqCst);
-    // By the second renewal, the reply to the first has arrived.
-    let renewed = kit::until("it has renewed", || Some(fixture.held("job").until_ms).filter(|it| *it > unconfirmed));
-    kit::until("it has renewed again", || {
-        proxy.cut();
-        sleep(Duration::from_millis(500));
-        fixture.held("job").until_ms > renewed
-    });
+    // The server would show a renewal before its reply has passed the proxy.
+    kit::until("it has renewed", || fixture.lines("trace").iter().any(|line| line.contains("renewed for 1h")));
     is_down.store(true, Ordering::SeqCst);
     sleep(SHORT);
     is_down.store(false, Ordering::SeqCst);
