@@ -5,6 +5,8 @@
 #   scripts/deployments.sh tls cluster      those named; also `tcp` for one plain Redis, and `local`
 #   scripts/deployments.sh --short          only those that `kit::core_tests!` names: what the full tier does
 #
+# With --short, RLOCK_UNWANTED may be a regular expression for tests to leave out.
+#
 # Needs what scripts/test.sh --install installs. It counts the tests that do not apply to a store; tests/kit/skips.rs pins the
 # reasons that each store may have. The logs are kept in target/deployments.
 set -euo pipefail
@@ -73,7 +75,7 @@ for name; do
     has_failed=
     : >"$log"
     if [[ $core ]]; then
-        run "^($core)\$" "^cli::$other::"
+        run "^($core)\$" "^cli::$other::${RLOCK_UNWANTED:+|$RLOCK_UNWANTED}"
     else
         run_everything
     fi

@@ -15,7 +15,7 @@ source scripts/common.sh
 C_LIBRARY='^cli::run::(hosts|inheritance|startup)::|^cli::redis::open_connections::the_last_good_address|^cli::.*::tls::the_files'
 # These set rlock's clock with LD_PRELOAD.
 PRELOADING='::standalone::(alerts|once_edits|once_periods)::|::a_free_lock_on_a_healthy_server|::the_store_timeout_bounds_the_grace'
-PRELOADING+='|::after_a_release_that_was_declined|::a_signal_ends_the_first_request'
+PRELOADING+='|::after_a_release_that_was_declined|::a_signal_ends_the_first_request|::a_host_whose_clock_is_in'
 
 prefix=$(realpath -m "${CARGO_TARGET_DIR:-target}/static")
 
@@ -40,10 +40,10 @@ chroot "$prefix" /bin/rlock --version
 
 export RLOCK_TEST_BINARY=$prefix/bin/rlock
 if [[ ${1-} == --short ]]; then
-    scripts/deployments.sh --short tcp local
+    RLOCK_UNWANTED=$PRELOADING scripts/deployments.sh --short tcp local
     run_matching integration "$C_LIBRARY" "$LONG" --include-ignored --quiet
 else
     begin_long_form
     run_matching integration ^cli:: "$LONG|$PRELOADING" --include-ignored
-    RLOCK_DEPLOYMENT=tcp run_matching integration "$EVERY_STORE" "$LONG" --include-ignored
+    RLOCK_DEPLOYMENT=tcp run_matching integration "$EVERY_STORE" "$LONG|$PRELOADING" --include-ignored
 fi

@@ -228,10 +228,13 @@ impl CheckView {
         [view.last_success_age_ms, view.last_failure_age_ms, view.held_ms] = ages;
         let finding = if detail.is_empty() { word(state) } else { format!("{}: {detail}", word(state)) };
         view.add(if state.is_problem() { ExitKind::No } else { ExitKind::Ok }, &finding);
-        // Name the job that has succeeded, so that its success is not read as that of a failing job.
-        let latest = key.jobs.iter().find(|job| job.last_success_age_ms == view.last_success_age_ms);
-        let whose = latest.filter(|_| name.is_none() && key.jobs.len() > 1).and_then(|job| job.name.as_deref());
         if let Some(age) = view.last_success_age_ms {
+            // Name the job that has succeeded, so that its success is not read as that of a failing job. A quorum may
+            // date it slightly differently for the job and for the key.
+            let successes = key.jobs.iter().filter_map(|job| Some((job.name.as_deref(), job.last_success_age_ms?)));
+            let nearest = successes.min_by_key(|(_, own)| own.abs_diff(age));
+            let is_shown = |(whose, _): &(Option<&str>, u64)| whose.is_some() && name.is_none() && key.jobs.len() > 1;
+            let (whose, age) = nearest.filter(is_shown).unwrap_or((None, age));
             view.add(ExitKind::Ok, &with_name(whose, &format!("last success {} ago", short_ms(age))));
         }
         view
