@@ -66,8 +66,8 @@ pub struct LockArgs {
     ///
     /// By default, if RLOCK_CLAIM names a claim on the same key, a run adopts this claim: it works under the existing
     /// lock, and takes turns with the other runs that do. If the run would wait forever for an enclosing rlock, it is
-    /// refused. If the claim of an `acquire` or a freeze has ended, the run exits 79, unless this user has ended it on
-    /// this host. This option turns these rules off.
+    /// refused. If the claim of an `acquire` or a freeze has expired, or was ended by force or from elsewhere, the run
+    /// exits 79. This option turns these rules off.
     #[arg(long)]
     pub no_reenter: bool,
     /// End the wait and the lock with the CI job, even in the background

@@ -94,7 +94,7 @@ impl RunNotice<'_> {
             Self::LostTooOften { on_lost } => lost_too_often(on_lost),
             Self::ClaimEnded => format!(
                 "the lease is lost: the claim in RLOCK_CLAIM has ended; not run; to take a new lock, although others \
-                 may have held it meanwhile, unset RLOCK_CLAIM ({hint})"
+                 may have held it meanwhile, pass --no-reenter ({hint})"
             ),
             Self::Suspended(left) => suspended(left, "the command will be stopped"),
             Self::SuspendedUnguarded(left) => suspended(left, "the command will go on without it (--on-lost warn)"),

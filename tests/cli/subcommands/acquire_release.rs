@@ -486,7 +486,7 @@ fn maintenance_that_outlasts_its_freeze_fails_and_raises_an_alarm() {
     fixture.run("job", &["true"]).done().is(0, "");
     let script = r#"eval "$("$R" freeze -q job --for 2s --format sh)"
         while "$R" ttl job > /dev/null; do sleep 0.1; done; "$R" run -k job echo ran"#;
-    fixture.through("sh", &["-c", script]).done().assert_only_message(79, "unset RLOCK_CLAIM");
+    fixture.through("sh", &["-c", script]).done().assert_only_message(79, "pass --no-reenter");
     assert!(fixture.rlock(["status", "job"]).done().code(1).stdout.contains("failing"));
 }
 
