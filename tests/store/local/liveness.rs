@@ -2,8 +2,9 @@
 
 use std::fs;
 
-use kit::{Calls as _, TTL, ample, id, key, promptly, record};
-use rlock::claim::{AcquireResult, RenewResult};
+use kit::{Calls as _, TTL, acquire_request, ample, id, key, promptly, record, renew_request};
+use rlock::claim::{AcquireRequest, AcquireResult, Limit, RenewRequest, RenewResult};
+use rlock::store::Backend;
 
 use super::LocalDir;
 use crate::store::support::{StoreExt as _, runs};
@@ -62,6 +63,30 @@ fn dead_waiters_leave_the_queue_and_the_one_behind_them_is_woken() {
     last.wakes("job", 5);
     assert_eq!(last.enqueue("job", 5), 1);
     assert_eq!(last.status("job").queue.len(), 1);
+}
+
+/// Hundreds of readers renew all the time. If each looked at all the others, their renewals would come too late.
+#[test]
+fn a_renewal_looks_at_other_holders_only_if_a_waiter_could_join_them() {
+    for (waiter_limit, is_served) in [(None, false), (Some(Limit::EXCLUSIVE), false), (Some(Limit::of(2)), true)] {
+        let local = LocalDir::new();
+        let [mut reader, mut killed, mut waiter] = runs(&local.url());
+        let ask = |store: &mut Box<dyn Backend>, claim, limit| {
+            let request = AcquireRequest { limit, ..acquire_request(claim, true) };
+            store.send_acquire(&key("job"), &request, ample()).unwrap()
+        };
+        ask(&mut reader, 1, Limit::SHARED);
+        ask(&mut killed, 2, Limit::SHARED);
+        waiter_limit.map(|limit| ask(&mut waiter, 3, limit));
+        drop(killed);
+        local.await_death(id(2));
+
+        let renewal = RenewRequest { limit: Limit::SHARED, ..renew_request(1) };
+        expect!(reader.send_renew(&key("job"), &renewal, ample()), Ok(RenewResult::Renewed { .. }));
+        let stored: Vec<_> = record::state(&local.folder("job")).holders.iter().map(|held| held.id).collect();
+        assert_eq!(stored, [id(1), id(if is_served { 3 } else { 2 })], "{waiter_limit:?}");
+        assert!(reader.status("job").holders.iter().all(|held| held.id != id(2)));
+    }
 }
 
 #[test]

@@ -126,7 +126,11 @@ impl Saved {
         }
         let may_queue = matches!(op, Op::Acquire(_)) && !self.has_holder(op.id());
         let requester = may_queue.then_some(op.id());
-        let mut expired = self.expire_dead(fifos, requester, now_us);
+        let mut expired = if self.is_plain_renewal(op, fifos, now_us) {
+            Vec::new()
+        } else {
+            self.expire_dead(fifos, requester, now_us)
+        };
         if may_queue && is_superseding(op) {
             // Remove dead superseding waiters from the whole queue, so that no build is refused in favour of a dead
             // build.
@@ -147,6 +151,15 @@ impl Saved {
             applied.events.extend(transaction.events);
         }
         (applied, expired)
+    }
+
+    /// Whether `op` renews a live holder that no waiter could join, so that the deaths of other holders change nothing.
+    /// To look for those would be a large part of the work for hundreds of readers.
+    fn is_plain_renewal(&self, op: &Op, fifos: &Fifos, now_us: u64) -> bool {
+        let is_live = |entry: &Entry| entry.until_ms > now_us / 1000 && !(entry.process && fifos.is_dead(entry.id));
+        matches!(op, Op::Renew(request) if !request.is_announcement())
+            && self.state.holders.iter().any(|held| held.id == op.id() && is_live(held))
+            && self.state.queue.first().is_none_or(|waiter| waiter.limit.is_exclusive() && is_live(waiter))
     }
 
     /// Expires the leases of dead holders. Removes the dead waiters at the head of the queue and those directly ahead

@@ -82,7 +82,9 @@ impl Frame {
                 let has_first_checksum =
                     layout == SELF_CONTAINED && !text.ends_with(&[0]) && first_checksum(generation, text) == sum;
                 if has_first_checksum || checksum(generation, text) == sum {
-                    return Ok(Self { layout, generation, text: text.to_vec(), has_first_checksum });
+                    bytes.truncate(end);
+                    bytes.drain(..HEAD);
+                    return Ok(Self { layout, generation, text: bytes, has_first_checksum });
                 }
             }
         }
@@ -229,7 +231,9 @@ fn first_checksum(generation: u64, text: &[u8]) -> u64 {
 }
 
 fn words(text: &[u8]) -> impl Iterator<Item = u64> {
-    text.chunks(8).map(|bytes| bytes.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte)))
+    let (whole, rest) = text.as_chunks();
+    let last = rest.iter().rev().map(|byte| u64::from(*byte)).reduce(|word, byte| word << 8 | byte);
+    whole.iter().map(|bytes| u64::from_le_bytes(*bytes)).chain(last)
 }
 
 #[cfg(test)]
