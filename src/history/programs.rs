@@ -31,7 +31,7 @@ struct FailedProgram {
 }
 
 impl FailedPrograms {
-    /// Applies the end of a run.
+    /// Applies the end of a run or step.
     pub(super) fn add(&mut self, run: &LogEntry) {
         self.0.retain(|_, failed| run.at_ms < failed.at_ms.saturating_add(OUTLASTS_MS));
         self.retain(|failure| !run.makes_up_for(failure));
@@ -58,8 +58,9 @@ impl FailedProgram {
 }
 
 impl LogEntry {
-    /// The program of a failed run without a name. `None` if any success should end the failure: a misspelled program
-    /// never runs again, and a stop was somebody's decision. A job that was refused its ID has its own rule.
+    /// The program of a failed run without a name, or of a failed step, which counts for no job. `None` if any success
+    /// should end the failure: a misspelled program never runs again, and a stop was somebody's decision. A job that
+    /// was refused its ID has its own rule.
     fn failed_program(&self) -> Option<String> {
         let is_exempt = self.was_told_to_stop()
             || self.code == Some(ExitKind::NotFound.number())
@@ -67,7 +68,7 @@ impl LogEntry {
         if !self.is_failure() || self.cannot_succeed() || is_exempt {
             return None;
         }
-        OwnerMembers::of(&self.metadata).filter(|owner| owner.once_name.is_none())?.cmd
+        OwnerMembers::of(&self.metadata).filter(|owner| owner.once_name.is_none() || self.is_step())?.cmd
     }
 
     pub(crate) fn program(&self) -> Option<String> {
@@ -80,10 +81,15 @@ impl LogEntry {
     }
 
     /// Whether this run has succeeded with the program or the ID of `failure`, or with `true`, or has marked a job's
-    /// period as done. A reader never does the work of a writer.
+    /// period as done. A reader never does the work of a writer, and a step only that of an earlier claim's step.
     pub(super) fn makes_up_for(&self, failure: &Self) -> bool {
         let is_lesser = self.limit == Some(Limit::SHARED) && failure.limit != self.limit;
-        if self.result != Some(RunResult::Succeeded) || is_lesser {
+        let has_succeeded = if self.is_step() {
+            self.has_run_well() && failure.is_step() && failure.id != self.id
+        } else {
+            self.result == Some(RunResult::Succeeded)
+        };
+        if !has_succeeded || is_lesser {
             return false;
         }
         OwnerMembers::of(&self.metadata).zip(OwnerMembers::of(&failure.metadata)).is_some_and(|(own, failed)| {

@@ -1,8 +1,7 @@
 //! A key's *totals*: counters and job state over all its runs. `store/redis/lua/log.lua` keeps the same on Redis.
 //!
 //! A run counts twice only if it was counted as lost, and its command then turns out to have ended by itself: after a
-//! pause, or because the release came late. Such a success hides no failure of a later run. A step's failure is
-//! resolved by a successful run, or by a successful step of a later `acquire`.
+//! pause, or because the release came late. Such a success hides no failure of a later run.
 
 mod merge;
 
@@ -224,6 +223,7 @@ impl Totals {
             };
             self.failure_slot(&step).take_if(is_resolved);
         }
+        self.programs.add(&step);
         step
     }
 

@@ -95,15 +95,14 @@ impl Reporter {
         let keys = context.run.keys.clone();
         let report = self.report.clone();
         let result = summary.result;
-        let job = context.job();
         let is_slip = summary.was_told_to_stop() || summary.code == Some(ExitKind::NotFound.number());
         let run = MeasuredRun {
             // No later run would replace the file of a name that was refused.
             name: context.run.once_name.clone().filter(|_| summary.cause() != Some(Cause::UnusableName)),
-            author: Author::new(&context.owner, job.is_none() && !is_slip),
+            author: Author::new(&context.owner, !is_slip),
             health,
             is_shared: context.run.limit == Limit::SHARED,
-            job,
+            job: context.job(),
             now_ms: wall_ms(),
         };
         let target = path.clone();

@@ -109,6 +109,37 @@ fn steps_are_logged_and_their_job_counts_once() {
 }
 
 #[test]
+fn a_rollback_does_not_end_the_failure_of_a_step() {
+    let fixture = with_metrics();
+    kit::needs!(fixture.features().detached);
+    let job = |key: &str, steps: &str| {
+        let run = format!(r#"run() {{ "$R" run -k {key} --metrics metrics "$@"; }}"#);
+        let acquire = format!(r#"export RLOCK_CLAIM=$("$R" acquire --ttl=30s -q -k {key})"#);
+        fixture
+            .through("bash", &["-c", &format!(r#"{run}; {acquire}; {steps}; "$R" release $RLOCK_CLAIM"#)])
+            .done()
+            .code(0);
+    };
+    let is_clean = |line: &String| line.ends_with(r#"shared="false"} 0.0"#);
+    let is_clean_in_file = |key| fixture.lines(&format!("metrics/rlock-{key}.prom")).iter().any(is_clean);
+
+    job("job", "run test 1 = 2");
+    job("job", "run sleep 0");
+    fixture.run("job", &["--metrics", "metrics", "sleep", "0"]).done().code(0);
+    let shown = fixture.rlock(["status", "job"]).done().code(1).stdout;
+    assert!(shown.contains("exit 1") && !is_clean_in_file("job"), "{shown}");
+    job("job", "run test 1 = 1");
+    fixture.rlock(["status", "job"]).done().code(0);
+    assert!(is_clean_in_file("job"));
+
+    job("named", "run --name deploy test 1 = 2");
+    job("named", "run --name rollback sleep 0");
+    fixture.rlock(["status", "named"]).done().code(1);
+    job("named", "run --name deploy test 1 = 1");
+    fixture.rlock(["status", "named"]).done().code(0);
+}
+
+#[test]
 fn the_signal_that_killed_a_command_is_named() {
     let fixture = Fixture::new();
     script(&fixture, r#""$R" run -k job -c 'kill -KILL $$'; "$R" run -k job -c 'exit 137'"#);

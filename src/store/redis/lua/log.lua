@@ -199,8 +199,12 @@ do
   end
 
   -- Mirrors LogEntry::makes_up_for.
-  local function makes_up_for(entry, failure)
-    if entry.result ~= 'succeeded' or entry.limit == 0 and failure.limit ~= 0 then
+  local function makes_up_for(entry, has_failed, failure)
+    local has_succeeded = entry.result == 'succeeded'
+    if entry.event == 'step' then
+      has_succeeded = not has_failed and failure.event == 'step' and failure.id ~= entry.id
+    end
+    if not has_succeeded or entry.limit == 0 and failure.limit ~= 0 then
       return false
     end
     local own, failed = owner_of(entry), owner_of(failure)
@@ -212,14 +216,14 @@ do
   local function track_programs(totals, entry, json, now, has_failed)
     local programs = totals.programs or {}
     for program, failed in pairs(programs) do
-      if now >= failed.at_ms + OUTLASTS_MS or makes_up_for(entry, cjson.decode(failed.failure)) then
+      if now >= failed.at_ms + OUTLASTS_MS or makes_up_for(entry, has_failed, cjson.decode(failed.failure)) then
         programs[program] = nil
       end
     end
     local is_exempt = entry.cause == 'stopped' or entry.outcome == 'interrupted' or entry.code == 127
       or entry.cause == 'unnamed_job'
     local owner = has_failed and not is_exempt and not cannot_succeed(entry) and owner_of(entry)
-    if owner and not owner.once_name and type(owner.cmd) == 'string' then
+    if owner and (not owner.once_name or entry.event == 'step') and type(owner.cmd) == 'string' then
       programs[owner.cmd] = nil
       jobs.make_room(programs, MOST_PROGRAMS, function(failed) return failed.at_ms end)
       programs[owner.cmd] = { at_ms = now, failure = with_members(json, '"at_ms":%.0f', now) }
@@ -257,6 +261,7 @@ do
     elseif failure and failure.event == 'step' and failure.id ~= entry.id then
       totals[slot] = nil
     end
+    track_programs(totals, entry, json, now, has_failed)
     return has_failed
   end
 
