@@ -272,7 +272,7 @@ impl Keeper {
         }
     }
 
-    /// Says when the next renewal is due if the lease is lasting. The keeper then stands in for a stopped rlock.
+    /// Says when a lasting lease's next renewal must have its result. The keeper then stands in for an absent rlock.
     pub(crate) fn set_renewal_due(&self, at: Option<BootInstant>) {
         self.shared.set_renewal_due(at);
     }

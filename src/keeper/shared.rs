@@ -164,7 +164,7 @@ impl SharedState {
         Sightings { witness, keeper, since: (ms != 0).then(|| BootInstant::at(Duration::from_millis(ms))) }
     }
 
-    /// Publishes when the next renewal of a lasting lease is due; `None` for any other lease.
+    /// Publishes when the result of the next renewal of a lasting lease is due; `None` for any other lease.
     pub(super) fn set_renewal_due(self, at: Option<BootInstant>) {
         self.0[RENEWAL_DUE].store(at.map_or(0, whole_ms), Ordering::SeqCst);
     }

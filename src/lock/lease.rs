@@ -135,9 +135,11 @@ impl Lease {
         self.deadline + timing::margin(self.config.ttl)
     }
 
-    /// When the next renewal is due, if the lease is lasting.
+    /// When the result of the next renewal is due, if the lease is lasting. A keeper that asked the store any sooner
+    /// would compete with that renewal, and in a crowd make all others late too.
     pub(crate) fn lasting_renewal_due(&self) -> Option<BootInstant> {
-        self.is_lasting().then(|| self.sent + timing::renew_every(self.config.ttl))
+        let LeaseConfig { ttl, .. } = self.config;
+        self.is_lasting().then(|| self.sent + timing::renew_every(ttl) + timing::try_limit(ttl, None, true))
     }
 
     pub(crate) fn is_lasting(&self) -> bool {
@@ -377,7 +379,7 @@ mod tests {
         for on_lost in [OnLost::Terminate, OnLost::Kill, OnLost::Warn, OnLost::Pause(TTL)] {
             let mut lasting = lease(on_lost);
             lasting.renewed(at(0), TTL + timing::LASTING);
-            assert_eq!(lasting.lasting_renewal_due(), Some(at(10_000)));
+            assert_eq!(lasting.lasting_renewal_due(), Some(at(12_000)));
             assert_eq!((lasting.due(at(DAY)), lasting.is_paused(at(DAY))), (None, false));
             assert!(lasting.is_held(at(1)) && !lasting.is_held(at(DAY)), "a start needs a recent renewal");
 

@@ -12,8 +12,8 @@ use crate::sys::descriptors::Descriptor;
 use crate::sys::proc;
 use crate::timing;
 
-/// The time between two checks. A revoked lease lasts a ttl. Noticing that rlock is absent and the kill delay take at
-/// most a third of it each, so this must be less than a third of the least ttl.
+/// The time between two checks. A revoked lease lasts a ttl. Noticing that rlock is absent takes up to two fifths of
+/// it, and the kill delay a third, so this must be at most a quarter of the least ttl.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
 #[derive(Default)]

@@ -1,9 +1,11 @@
 //! Neither a sleep of the host nor a stop costs a live run its lock or its command.
 
-use std::fs;
+use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
 
-use kit::{Clocks, Cmd, LOGS_SIGNALS, Running, is_alive, send, state, until};
+use kit::{Clocks, Cmd, LOGS_SIGNALS, Running, is_alive, send, state, until, within};
+use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::Signal;
 
 use super::Fixture;
@@ -62,6 +64,27 @@ fn a_sleep_of_the_host_costs_nothing() {
         assert_eq!(run.done().code(0).stderr, "", "{options:?}");
         assert_eq!(fixture.lines("got"), [""; 0], "{options:?}");
     }
+}
+
+/// In a crowd, the keepers' requests would make more renewals late, until leases are lost.
+#[test]
+#[ignore = "slow: takes 12 s"]
+fn the_keeper_does_not_compete_with_a_renewal() {
+    let fixture = Fixture::new();
+    let run = fixture.run("job", &LOGGER).start();
+    fixture.written("pid");
+    let folder = File::open(fixture.store.path().join("keys/job")).unwrap();
+    let guard = Flock::lock(folder, FlockArg::LockExclusive).expect("a lock");
+    let inode = format!(":{} ", guard.metadata().unwrap().ino());
+    let is_waiter = |line: &&str| line.contains("->") && line.contains(&inode);
+    let waiters = || fs::read_to_string("/proc/locks").unwrap().lines().filter(is_waiter).count();
+
+    within(Duration::from_secs(30), || waiters() > 0).expect("a renewal");
+    assert_eq!(within(Duration::from_secs(1), || waiters() > 1), None, "the keeper waits too");
+
+    drop(guard);
+    fixture.write("stop", "");
+    run.done().code(0);
 }
 
 #[test]
