@@ -58,9 +58,9 @@ impl FailedProgram {
 }
 
 impl LogEntry {
-    /// The program of a failed run without a name, or of a failed step, which counts for no job. `None` if any success
-    /// should end the failure: a misspelled program never runs again, and a stop was somebody's decision. A job that
-    /// was refused its ID has its own rule.
+    /// The program of a failure without a name, or the name of a failed step, since a step counts for no job. `None` if
+    /// any success should end the failure: a misspelled program never runs again, and a stop was somebody's decision.
+    /// A job that was refused its ID has its own rule.
     fn failed_program(&self) -> Option<String> {
         let is_exempt = self.was_told_to_stop()
             || self.code == Some(ExitKind::NotFound.number())
@@ -68,7 +68,8 @@ impl LogEntry {
         if !self.is_failure() || self.cannot_succeed() || is_exempt {
             return None;
         }
-        OwnerMembers::of(&self.metadata).filter(|owner| owner.once_name.is_none() || self.is_step())?.cmd
+        let owner = OwnerMembers::of(&self.metadata)?;
+        if owner.once_name.is_some() { owner.once_name.filter(|_| self.is_step()) } else { owner.cmd }
     }
 
     pub(crate) fn program(&self) -> Option<String> {
@@ -81,7 +82,8 @@ impl LogEntry {
     }
 
     /// Whether this run has succeeded with the program or the ID of `failure`, or with `true`, or has marked a job's
-    /// period as done. A reader never does the work of a writer, and a step only that of an earlier claim's step.
+    /// period as done. If both have names, those decide. A reader never does the work of a writer, and a step only that
+    /// of an earlier claim's step.
     pub(super) fn makes_up_for(&self, failure: &Self) -> bool {
         let is_lesser = self.limit == Some(Limit::SHARED) && failure.limit != self.limit;
         let has_succeeded = if self.is_step() {
@@ -93,6 +95,9 @@ impl LogEntry {
             return false;
         }
         OwnerMembers::of(&self.metadata).zip(OwnerMembers::of(&failure.metadata)).is_some_and(|(own, failed)| {
+            if own.once_name.is_some() && failed.once_name.is_some() {
+                return own.once_name == failed.once_name;
+            }
             let is_retry = failed.once.is_some() && (own.once == failed.once || !self.marked().is_empty());
             own.cmd == failed.cmd || own.cmd.as_deref() == Some(MARK) || is_retry && own.once_name.is_none()
         })

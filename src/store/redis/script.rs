@@ -37,7 +37,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The Lua lock script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "72cddb44764f33404f540811af94d8145537bb89";
+pub const SHA1: &str = "0e9afebbcf07c53960fb55dd87cbe25ecad12b18";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 

@@ -133,9 +133,9 @@ fn a_rollback_does_not_end_the_failure_of_a_step() {
     assert!(is_clean_in_file("job"));
 
     job("named", "run --name deploy test 1 = 2");
-    job("named", "run --name rollback sleep 0");
+    job("named", "run --name rollback test 1 = 1");
     fixture.rlock(["status", "named"]).done().code(1);
-    job("named", "run --name deploy test 1 = 1");
+    job("named", "run --name deploy sleep 0");
     fixture.rlock(["status", "named"]).done().code(0);
 }
 

@@ -208,11 +208,14 @@ do
       return false
     end
     local own, failed = owner_of(entry), owner_of(failure)
+    if own and own.once_name and failed.once_name then
+      return own.once_name == failed.once_name
+    end
     local is_retry = own and failed.once and (own.once == failed.once or entry.marked) and not own.once_name
     return own and (own.cmd == failed.cmd or own.cmd == 'true' or is_retry)
   end
 
-  -- Updates the last failure of each program without a name. Mirrors FailedPrograms::add.
+  -- Updates the last failure of each step, and each program without a name. Mirrors FailedPrograms::add.
   local function track_programs(totals, entry, json, now, has_failed)
     local programs = totals.programs or {}
     for program, failed in pairs(programs) do
@@ -223,10 +226,11 @@ do
     local is_exempt = entry.cause == 'stopped' or entry.outcome == 'interrupted' or entry.code == 127
       or entry.cause == 'unnamed_job'
     local owner = has_failed and not is_exempt and not cannot_succeed(entry) and owner_of(entry)
-    if owner and (not owner.once_name or entry.event == 'step') and type(owner.cmd) == 'string' then
-      programs[owner.cmd] = nil
+    local program = owner and (not owner.once_name or entry.event == 'step') and (owner.once_name or owner.cmd)
+    if type(program) == 'string' then
+      programs[program] = nil
       jobs.make_room(programs, MOST_PROGRAMS, function(failed) return failed.at_ms end)
-      programs[owner.cmd] = { at_ms = now, failure = with_members(json, '"at_ms":%.0f', now) }
+      programs[program] = { at_ms = now, failure = with_members(json, '"at_ms":%.0f', now) }
     end
     totals.programs = next(programs) and programs
   end
