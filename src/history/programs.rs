@@ -69,7 +69,11 @@ impl LogEntry {
             return None;
         }
         let owner = OwnerMembers::of(&self.metadata)?;
-        if owner.once_name.is_some() { owner.once_name.filter(|_| self.is_step()) } else { owner.cmd }
+        match owner.once_name {
+            // No program has a slash in its name.
+            Some(name) => self.is_step().then(|| format!("/{name}")),
+            None => owner.cmd,
+        }
     }
 
     pub(crate) fn program(&self) -> Option<String> {

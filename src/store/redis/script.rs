@@ -37,7 +37,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The Lua lock script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "0e9afebbcf07c53960fb55dd87cbe25ecad12b18";
+pub const SHA1: &str = "74eeab316c27ff7a1914874711f3f42f2f0a8ea9";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 

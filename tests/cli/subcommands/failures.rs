@@ -137,6 +137,11 @@ fn a_rollback_does_not_end_the_failure_of_a_step() {
     fixture.rlock(["status", "named"]).done().code(1);
     job("named", "run --name deploy sleep 0");
     fixture.rlock(["status", "named"]).done().code(0);
+
+    fixture.run("named", &["false"]).done().code(1);
+    job("named", "run --name false test 1 = 2");
+    job("named", "run --name false test 1 = 1");
+    fixture.rlock(["status", "named"]).done().code(1);
 }
 
 #[test]

@@ -226,7 +226,10 @@ do
     local is_exempt = entry.cause == 'stopped' or entry.outcome == 'interrupted' or entry.code == 127
       or entry.cause == 'unnamed_job'
     local owner = has_failed and not is_exempt and not cannot_succeed(entry) and owner_of(entry)
-    local program = owner and (not owner.once_name or entry.event == 'step') and (owner.once_name or owner.cmd)
+    local program = owner and owner.cmd
+    if owner and owner.once_name then
+      program = entry.event == 'step' and type(owner.once_name) == 'string' and '/' .. owner.once_name
+    end
     if type(program) == 'string' then
       programs[program] = nil
       jobs.make_room(programs, MOST_PROGRAMS, function(failed) return failed.at_ms end)
