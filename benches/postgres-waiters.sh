@@ -114,6 +114,6 @@ RLOCK_URL+='?sslmode=disable'
 echo
 echo '| waiters | drained in | logins for each waiter | served | out of order |'
 echo '|---|---|---|---|---|'
-for waiters in 100 1000; do
+for waiters in 50 100 500; do
     drain $waiters
 done
