@@ -143,15 +143,23 @@ impl TestStore {
         }
     }
 
-    /// The server's keys without a TTL. There must be none, except pins that still have a claim.
+    /// The keys without a TTL. There must be none, except on a server that `evicts`: pins that still have a claim, and
+    /// what raises an alarm, which a sweep removes.
     pub(crate) fn keys_without_ttl(&self, evicts: bool) -> Vec<String> {
         let Self::Server(redis_server) = self else { return Vec::new() };
         let mut redis = redis_server.server.connect();
         let keys: Vec<String> = redis::cmd("KEYS").arg("*").query(&mut redis).expect("KEYS");
         let mut left = |key: &String| redis::cmd("PTTL").arg(key).query::<i64>(&mut redis).expect("PTTL");
         let lasting: Vec<_> = keys.into_iter().filter(|key| left(key) == -1).collect();
-        let mut fields = |key: &String| redis::cmd("HLEN").arg(key).query::<usize>(&mut redis).expect("HLEN");
-        lasting.into_iter().filter(|key| !(evicts && key.contains(":rlock1:pins") && fields(key) > 1)).collect()
+        let mut is_kept_from_eviction = |key: &String| match key.split(':').nth(2) {
+            Some("pins") => redis::cmd("HLEN").arg(key).query::<usize>(&mut redis).expect("HLEN") > 1,
+            Some("log-open") => true,
+            Some("log-totals") => {
+                redis::cmd("GET").arg(key).query::<String>(&mut redis).expect("GET").contains(r#""expires_ms":"#)
+            }
+            _ => false,
+        };
+        lasting.into_iter().filter(|key| !(evicts && is_kept_from_eviction(key))).collect()
     }
 
     /// Whether this fault can be injected here.
