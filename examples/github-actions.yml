@@ -12,7 +12,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
       # The lock is held from this step to the end of the job.
-      - uses: OWNER/rlock@v0.8.0
+      - uses: OWNER/rlock@v0.9.0
         with:
           key: job:deploy
           wait: 30m

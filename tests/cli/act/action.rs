@@ -68,7 +68,7 @@ fn an_archive_is_used_only_with_its_checksum() {
     from_own_repository.0.arg(format!("--env=GITHUB_SERVER_URL={server}"));
     from_own_repository
         .0
-        .arg(format!("--local-repository={server}/OWNER/rlock@v0.8.0={}", fixture.path("action").display()));
+        .arg(format!("--local-repository={server}/OWNER/rlock@v0.9.0={}", fixture.path("action").display()));
     from_own_repository.done().code(0);
     says(job(&fixture, &[("archive", &archive), ("sha256", "0a")]).done(), 1, &format!("{checksum}, not 0a"));
     fixture.write(&format!("{}/SHA256SUMS", archive.rsplit_once('/').unwrap().0), "");

@@ -41,7 +41,7 @@ fn act(fixture: &Fixture, workflow: &str) -> Cmd {
     let mut act = fixture.through(&format!("{}/act", crate::docs::tool("act")), &["push", "--rm", "--no-cache-server"]);
     act.0.args(["--platform=self-hosted=-self-hosted", "--container-daemon-socket=-", "--concurrent-jobs=2"]);
     act.0.arg("--directory=project").arg("--workflows").arg(home.join("workflow.yml"));
-    act.0.arg(format!("--local-repository=OWNER/rlock@v0.8.0={}", fixture.path("action").display()));
+    act.0.arg(format!("--local-repository=OWNER/rlock@v0.9.0={}", fixture.path("action").display()));
     act.0.arg(format!("--secret=RLOCK_URL={}", fixture.url()));
     act.env("HOME", &home)
         .env("DOCKER_HOST", format!("unix://{}/none", home.display()))
