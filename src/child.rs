@@ -21,7 +21,7 @@ use crate::exit::{Error, ExitKind};
 use crate::file::{open_regular, read_within};
 
 pub use tree::daemons::BackgroundProcess;
-pub(crate) use tree::daemons::CommandStart;
+pub(crate) use tree::daemons::{Census, CommandStart};
 pub(crate) use tree::family::{Family, Process, is_shell_name};
 pub use tree::freeze::{BlockReason, FreezeStatus, Freezer, PauseBlocker};
 pub(crate) use tree::script::{Script, ScriptOrigin};

@@ -183,7 +183,7 @@ pub struct LogEntry {
     /// The metadata of the user who revoked the claim.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub by: Option<String>,
-    /// The reason given for the revocation.
+    /// The reason given for the revocation, or the text that names background processes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
     /// The members that only some entries have, and those of a newer rlock.
@@ -328,14 +328,18 @@ impl LogEntry {
         if self.is_failure() { self.with_field(ATTEMPTS_LEFT, left) } else { self }
     }
 
-    /// Whether the run has failed, but its ID is done: `--max-runtime` has stopped only its background work.
+    /// Whether the run has failed, but its ID is done. 0.8.0 stored that if `--max-runtime` stopped only background work.
     pub(crate) fn is_done_despite_failure(&self) -> bool {
         self.field(RECORDED) == Some(true)
     }
 
-    pub(crate) fn with_recorded(self, is_recorded: bool) -> Self {
-        let is_news = is_recorded && self.is_failure();
-        self.with_field(RECORDED, is_news.then_some(true))
+    /// The text that names the background work which rlock has stopped, if this is the end of a run.
+    pub(crate) fn stopped_work(&self) -> Option<&str> {
+        if matches!(self.event, LogEvent::Finished | LogEvent::Step) { self.reason.as_deref() } else { None }
+    }
+
+    pub(crate) fn with_stopped_work(self, text: Option<String>) -> Self {
+        Self { reason: text.filter(|_| self.is_failure()), ..self }
     }
 
     /// The jobs whose present period this run has marked as done, although it may have another command.

@@ -190,8 +190,11 @@ pub(crate) const LONGEST_GRACE: Duration = Duration::from_secs(5 * 60);
 /// key, and delays the release by at most this long.
 pub const LINGER: Duration = Duration::from_millis(25);
 
-/// How long the processes that outlive a command have to end or to become daemons, before rlock names or stops them.
+/// How long the processes that outlive a command have to end or to become daemons, before rlock names them.
 pub(crate) const SETTLE: Duration = Duration::from_secs(1);
+
+/// How long the background work of a failed command may go on, such as the mail of its alert.
+pub(crate) const WORK_AFTER_FAILURE: Duration = Duration::from_secs(30);
 
 /// The backoff or timeout to use after `last`: twice as long, at most `longest`.
 pub fn backoff(last: Duration, longest: Duration) -> Duration {

@@ -13,7 +13,8 @@ use nix::unistd::Pid;
 
 use crate::sys::byte_locks::{self, FoundLock};
 use crate::sys::descriptors::{Depth, Descriptor};
-use crate::sys::proc::{self, Stat};
+use crate::sys::dispositions::Dispositions;
+use crate::sys::proc;
 
 /// The high bits of the offset at which `hold` locks a byte of a script's file. They tell its byte locks from other
 /// programs'. The three lowest bits stay zero, so that the kernel never merges neighbouring locks.
@@ -97,7 +98,7 @@ impl Mark {
     pub(crate) fn awaits_this_process(self) -> bool {
         let lineage = iter::successors(Some(Pid::this()), |pid| proc::parent_of(*pid));
         let Some(script) = lineage.take_while(|pid| self.is_in(*pid, Depth::All)).last() else { return false };
-        let ignores_int = |pid| Stat::of(pid).is_some_and(|stat| stat.ignores(libc::SIGINT));
+        let ignores_int = |pid| Dispositions::of(pid).ignores(libc::SIGINT);
         !ignores_int(Pid::this()) || ignores_int(script)
     }
 

@@ -7,6 +7,7 @@ use nix::unistd::{Pid, getsid};
 
 use crate::clock::BootInstant;
 use crate::sys;
+use crate::sys::dispositions::Dispositions;
 use crate::sys::proc::Stat;
 
 /// How long to wait for a busy shell to fall asleep. One that loops over built-in commands never does.
@@ -32,11 +33,11 @@ fn is_newly_ignored(shell: Pid, signal: i32) -> bool {
 /// So a handler counts only once the shell is asleep.
 fn ignores(shell: Pid, signal: i32) -> bool {
     let latest = BootInstant::now() + SHELL_TIMEOUT;
-    while let Some(stat) = Stat::of(shell) {
-        if !stat.catches(signal) || stat.is_asleep() || stat.is_dead() || BootInstant::now() >= latest {
-            return stat.ignores(signal);
+    loop {
+        let signals = Dispositions::of(shell);
+        if !signals.catches(signal) || !signals.is_running || BootInstant::now() >= latest {
+            return signals.ignores(signal);
         }
         thread::sleep(Duration::from_millis(1));
     }
-    false
 }

@@ -154,7 +154,7 @@ impl Notice<'_> {
             | Self::StoreSilent { .. }
             | Self::Retried { .. }
             | Self::FenceLocked(_)
-            | Self::Run(_, Obtained(_) | WorkerAwaited(_))
+            | Self::Run(_, Obtained(_) | WorkerAwaited { .. } | RunNotice::LeftRunning(_))
             | Self::Claim(_, ClaimNotice::Waiting)
             | Self::ForceRelease(_, Waiting { .. } | NotReleasedYet { .. } | NowAdvice(_)) => Level::Waiting,
             Self::Busy { .. } | Self::QueueFull { .. } | Self::Superseded { .. } => Level::Busy,

@@ -2,10 +2,11 @@
 //!
 //! The event loops of `run` and `fence` share this, so that both treat signals and job control alike.
 
+mod background;
 mod direct;
 mod trace;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::mem::take;
 use std::time::Duration;
@@ -13,11 +14,12 @@ use std::{iter, thread};
 
 use nix::unistd::Pid;
 
+use self::background::BackgroundWork;
 use self::direct::{Audience, DirectSignal, WITNESS_TIME};
 use self::trace::{CommandTrace, TREE};
 use super::events::Input;
 use super::supervisor::Supervisor;
-use crate::child::{self, BackgroundProcess, CommandStart, Program, StoppedServices, Survivor, Tree};
+use crate::child::{self, BackgroundProcess, Census, CommandStart, Program, StoppedServices, Survivor, Tree};
 use crate::clock::BootInstant;
 use crate::keeper::{self, Keeper, KeeperEvent};
 use crate::key::Key;
@@ -42,8 +44,8 @@ pub(crate) struct SupervisedCommand {
     /// When rlock itself sent its last KILL.
     killed_at: Cell<Option<BootInstant>>,
     services: Option<StoppedServices>,
-    /// What tells the command's daemons from its work, while they are neither counted nor signalled.
-    spared: Option<CommandStart>,
+    /// The command's background work, while its daemons are neither counted nor signalled.
+    background: Option<RefCell<BackgroundWork>>,
     /// Each signal whose last sending also went to processes of the command.
     direct: BTreeMap<i32, DirectSignal>,
     trace: CommandTrace,
@@ -59,7 +61,7 @@ impl SupervisedCommand {
             has_resumed: false,
             killed_at: Cell::new(None),
             services: None,
-            spared: None,
+            background: None,
             direct: BTreeMap::new(),
             trace: CommandTrace::new(program, keepers_signal),
         }
@@ -82,8 +84,8 @@ impl SupervisedCommand {
 
     fn tree(&self) -> Option<Tree> {
         let tree = self.keeper.as_ref()?.tree().noting(self.services);
-        Some(match &self.spared {
-            Some(start) => tree.without_daemons(start),
+        Some(match &self.background {
+            Some(background) => background.borrow_mut().work_in(tree),
             None => tree,
         })
     }
@@ -92,25 +94,38 @@ impl SupervisedCommand {
     /// `keys`.
     pub(super) fn spare_daemons(&mut self, are_spared: bool, program: &Program, keys: &[Key]) {
         let first = self.keeper.as_ref().filter(|keeper| are_spared && !keeper.is_empty()).and_then(Keeper::first);
-        self.spared = first.map(|first| self.spared.take().unwrap_or_else(|| CommandStart::of(program, first)));
-        if let Some(start) = &mut self.spared {
-            start.rivals = Register::Rivals.of(keys);
+        let new = |first| RefCell::new(BackgroundWork::new(CommandStart::of(program, first)));
+        self.background = first.map(|first| self.background.take().unwrap_or_else(|| new(first)));
+        if let Some(background) = &mut self.background {
+            background.get_mut().start.rivals = Register::Rivals.of(keys);
         }
     }
 
-    /// The background process that a message names.
-    pub(super) fn named_worker(&self) -> Option<BackgroundProcess> {
-        self.worker().map(BackgroundProcess::or_its_program)
+    /// A background process that is no daemon, while daemons are spared.
+    pub(super) fn worker(&self) -> Option<BackgroundProcess> {
+        self.background.as_ref()?.borrow_mut().worker(&self.keeper.as_ref()?.tree())
     }
 
-    /// A background process that is no daemon, while daemons are spared.
-    fn worker(&self) -> Option<BackgroundProcess> {
-        self.keeper.as_ref()?.tree().worker(self.spared.as_ref()?)
+    /// Notes that the background work is about to be stopped while daemons are spared, and returns the process to name.
+    pub(super) fn begin_stopping_work(&self) -> Option<BackgroundProcess> {
+        self.background.as_ref()?.borrow_mut().begin_stop(&self.keeper.as_ref()?.tree())
+    }
+
+    /// The processes that `program` has left, also while daemons are not spared.
+    pub(super) fn census(&self, program: &Program) -> Option<Census> {
+        let keeper = self.keeper.as_ref()?;
+        Some(keeper.tree().census(&CommandStart::of(program, keeper.first()?)))
+    }
+
+    /// A process of the command's session that is spared.
+    pub(super) fn spared_in_session(&self) -> Option<BackgroundProcess> {
+        let start = &self.background.as_ref()?.borrow().start;
+        self.keeper.as_ref()?.tree().census(start).spared_in_session(start)
     }
 
     /// Whether a quick check finds a process that the run waits for. The check can miss one.
     pub(super) fn sees_live_process(&self) -> bool {
-        match self.spared {
+        match self.background {
             Some(_) => self.worker().is_some(),
             None => self.keeper.as_ref().is_some_and(Keeper::sees_live_process),
         }
@@ -288,7 +303,7 @@ impl SupervisedCommand {
 
     /// The number of the command's live processes, including descendants.
     pub(crate) fn count(&self) -> usize {
-        match self.spared {
+        match self.background {
             Some(_) => self.tree().map_or(0, |tree| tree.count()),
             None => self.keeper.as_ref().map_or(0, Keeper::count),
         }

@@ -29,6 +29,7 @@ use super::parent::Parent;
 use super::reporter::Reporter;
 use super::supervisor::Supervisor;
 use super::{after_kill, claim_events};
+use crate::child::BackgroundProcess;
 use crate::child::{Process, Program};
 use crate::ci::{JobProcesses, StoppedList};
 use crate::clock::BootInstant;
@@ -91,6 +92,8 @@ pub(super) struct EventLoop<'a, 'b> {
     has_awaited_adopter: bool,
     /// When to make sure again that the key's log names the background process that keeps the run open.
     log_worker_at: Option<BootInstant>,
+    /// A process of the command's session that the run does not wait for.
+    left_running: Option<BackgroundProcess>,
 }
 
 impl<'a, 'b> EventLoop<'a, 'b> {
@@ -115,6 +118,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             client: None,
             has_awaited_adopter: false,
             log_worker_at: None,
+            left_running: None,
         }
     }
 
@@ -360,7 +364,11 @@ impl<'a, 'b> EventLoop<'a, 'b> {
                     self.reporter.not_forwarded(number, &first);
                 }
             }
-            Action::SignalTree(number) => self.signal_tree(number),
+            Action::SignalTree(number) => {
+                let stops_work = self.note_stopped_work();
+                self.signal_tree(number);
+                return stops_work.then_some(Input::WorkStopped);
+            }
             Action::KillTree { by: deadline } => return Some(self.kill_tree(deadline)),
             Action::CheckTree if self.resources.command.sees_live_process() => return Some(Input::Survivors(1)),
             Action::CountSurvivors | Action::CheckTree => return Some(self.count_survivors()),
@@ -450,7 +458,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     fn overran(&mut self) {
         self.note_client();
         self.context.state.on_overrun();
-        match self.resources.command.named_worker().filter(|_| self.supervisor.has_overrun_after_success()) {
+        match self.resources.command.worker() {
             Some(worker) => self.reporter.explain(self.context, RunNotice::WorkerOverran(&worker, self.context.run)),
             None => self.reporter.overran(self.context),
         }
@@ -499,6 +507,13 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         let count = self.resources.command.count();
         let with_daemons = self.keeper().filter(|_| self.supervisor.spares_daemons()).map_or(count, Keeper::count);
         self.reporter.record_left_running(with_daemons);
+        if count == 0 && self.supervisor.is_holding_tree() && self.context.work.script().is_none() {
+            // A signal to the whole process group may be what has ended the work.
+            self.read_signals();
+        }
+        if count == 0 && with_daemons > 0 {
+            self.left_running = self.resources.command.spared_in_session();
+        }
         self.notice_cut_short();
         Input::Survivors(count)
     }

@@ -40,6 +40,8 @@ pub(super) struct Reporter {
     renewal_errors: BTreeMap<MemberId, String>,
     /// The kind of reason for which the run first lost a lease.
     loss: Option<&'static str>,
+    /// The text that names the background work which rlock has stopped.
+    stopped_work: Option<String>,
     /// The log entry that says who removed this run from a queue.
     removal: Option<LogEntry>,
     /// When `--on-lost pause` paused the command, if it is paused now.
@@ -67,6 +69,7 @@ impl Reporter {
             subject: MemberId::from_index(0),
             renewal_errors: BTreeMap::new(),
             loss: None,
+            stopped_work: None,
             removal: None,
             paused_since: None,
             terminal: None,

@@ -170,6 +170,7 @@ impl Supervisor {
             | Input::Stopped(_)
             | Input::Ended(_)
             | Input::Survivors(_)
+            | Input::WorkStopped
             | Input::TreeSize(_)
             | Input::Signal { .. } => {}
             _ => self.tick(now),
@@ -230,6 +231,7 @@ impl Supervisor {
             Input::NotPaused => self.lost(Loss::Late, now),
             Input::KeeperGone => self.keeper_gone(now),
             Input::Survivors(count) => self.counted(count, now),
+            Input::WorkStopped => self.work_stopped(),
             Input::Killed { all } if self.stage == Stage::Killing => self.killed(all, now),
             // Ignore a plain timer event, and any input that no longer applies at this stage.
             _ => {}

@@ -1,7 +1,6 @@
 //! Resolves `--hold-tree` and `--leave-running`.
 
 use std::cmp::Ordering;
-use std::{env, process};
 
 use super::sources::Sources;
 use super::table::{HOLD_TREE, LEAVE_RUNNING};
@@ -11,10 +10,8 @@ use crate::exit::{Error, ExitKind};
 /// What a run does about the processes that outlive its command's first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Leftovers {
-    /// Wait for all but daemons. If the first process has failed, stop them instead.
+    /// Wait for all but daemons. If the first process has failed, stop them after a while.
     Await,
-    /// Stop all but daemons, since they would die at rlock's exit anyway.
-    Stop,
     /// Wait for all, even for daemons (`--hold-tree`).
     Hold,
     /// End the run without them (`--leave-running`).
@@ -28,15 +25,9 @@ pub(super) fn resolve(args: &RunArgs, sources: &Sources) -> Result<Leftovers, Er
     match (hold.cmp(&leave), sources.place(LEAVE_RUNNING).filter(|_| leave.1.is_some())) {
         (Ordering::Greater, _) => Ok(Leftovers::Hold),
         (Ordering::Less, _) => Ok(Leftovers::Leave),
-        (Ordering::Equal, None) => Ok(if is_main_process() { Leftovers::Stop } else { Leftovers::Await }),
+        (Ordering::Equal, None) => Ok(Leftovers::Await),
         (Ordering::Equal, Some(place)) => {
             Err(ExitKind::Config.error(format!("{place}: `leave-running` contradicts `hold-tree`; keep one")))
         }
     }
-}
-
-/// Whether this process is the first of a container, or one that systemd has started for a service.
-fn is_main_process() -> bool {
-    let pid = process::id();
-    pid == 1 || env::var("SYSTEMD_EXEC_PID").is_ok_and(|main| main.parse() == Ok(pid))
 }

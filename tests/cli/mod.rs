@@ -13,6 +13,7 @@ mod locks;
 mod logins;
 mod nested;
 mod output;
+mod programs;
 mod redis;
 mod run;
 mod signals;

@@ -1,109 +1,38 @@
 //! Tells a command's background work, which needs its lock, from the daemons that it has started.
 //!
-//! A process is a daemon if it has left the command's session, if it ignores HUP although the command did not start
-//! that way, or if it has changed a variable by which Jenkins finds a step's processes. The descendants of a daemon
-//! belong to it. So does a process that reads from a daemon through a pipe, as `tee` does after `exec > >(tee log)`:
-//! it cannot end before the daemon. So does the subshell that bash keeps for `cd dir && nohup server &`.
+//! `signs.rs` reads what a process shows by itself, and `rule.rs` draws the conclusions for its relatives.
+
+mod rule;
+mod signs;
 
 use std::collections::{HashSet, VecDeque};
-use std::ffi::OsString;
-use std::path::{Path, PathBuf};
-use std::{env, fmt, iter};
+use std::fmt;
 
-use nix::unistd::{Pid, getsid};
+use nix::unistd::Pid;
 
+use self::rule::{Relations, Role};
+pub(crate) use self::signs::CommandStart;
 use super::Tree;
 use super::listing::Children;
-use crate::child::{Program, simple_commands};
-use crate::clock::BootInstant;
-use crate::sys;
-use crate::sys::descriptors::{Depth, Descriptor};
+use crate::sys::listeners::Listeners;
 use crate::sys::proc::{self, Stat, listed_children};
 use crate::text::shown;
 
-/// The variables by which Jenkins finds the processes of a step or a build. It sets the first in every step.
-const JENKINS_VARIABLES: [&str; 3] = ["JENKINS_SERVER_COOKIE", "JENKINS_NODE_COOKIE", "BUILD_ID"];
-
-/// The programs that may start their command in a session of its own.
-const NEW_SESSION: [&str; 3] = ["su", "runuser", "sudo"];
-
-/// What a command has started with, and a daemon changes.
-#[derive(Debug)]
-pub(crate) struct CommandStart {
-    /// rlock's session, and the one that the command's first process may have begun.
-    sessions: [Option<Pid>; 2],
-    /// Whether the command may also have a session that rlock has not seen begin.
-    has_unseen_session: bool,
-    ignores_hup: bool,
-    jenkins_variables: Vec<(&'static str, OsString)>,
-    /// The runs that queue for the command's own key. They count as daemons, or the run would wait for itself.
-    pub(crate) rivals: Vec<Pid>,
-}
-
-impl CommandStart {
-    pub(crate) fn of(program: &Program, first: Pid) -> Self {
-        let is_jenkins = env::var_os(JENKINS_VARIABLES[0]).is_some();
-        let names = JENKINS_VARIABLES.into_iter().filter(|_| is_jenkins);
-        let commands = simple_commands::of_arguments(program.argv());
-        let mut words = commands.iter().flat_map(|command| &command.words);
-        Self {
-            sessions: [getsid(None).ok(), Some(first)],
-            has_unseen_session: words.any(|word| NEW_SESSION.iter().any(|name| Path::new(word).ends_with(name))),
-            ignores_hup: sys::ignored_at_entry() & sys::bit(libc::SIGHUP) != 0 || program.path().ends_with("nohup"),
-            jenkins_variables: names.filter_map(|name| Some((name, env::var_os(name)?))).collect(),
-            rivals: Vec::new(),
-        }
-    }
-
-    fn is_daemon(&self, pid: Pid, stat: &Stat) -> bool {
-        // A nested run's keeper has its own session but guards work. Its relay is the reverse.
-        if proc::is_keeper_name(&stat.comm) {
-            return false;
-        }
-        // A missing variable shows nothing: `env -i` and sudo drop them all.
-        let has_changed =
-            |(name, value): &(&str, OsString)| proc::variable_of(pid, name).is_some_and(|it| it != *value);
-        stat.comm.as_bytes() == proc::RELAY_NAME.to_bytes()
-            || self.rivals.contains(&pid)
-            || self.has_left_session(stat)
-            || stat.ignores(libc::SIGHUP) && !self.ignores_hup
-            || self.jenkins_variables.iter().any(has_changed)
-            || self.only_awaits_daemon(stat)
-    }
-
-    /// In an unseen session, work is what a shell has started with `&`, which ignores INT and QUIT, and has outlived.
-    fn has_left_session(&self, stat: &Stat) -> bool {
-        let is_work = || {
-            let is_orphaned = Stat::of(stat.session).is_none_or(|leader| leader.is_dead());
-            // A subshell that has only just been forked ignores nothing yet.
-            let is_new = stat.is_fork() && !stat.is_asleep();
-            is_orphaned && (is_new || stat.ignores(libc::SIGINT) && stat.ignores(libc::SIGQUIT))
-        };
-        !(self.sessions.contains(&Some(stat.session)) || self.has_unseen_session && is_work())
-    }
-
-    /// Whether this is a subshell that waits for a daemon which it has started on purpose. bash puts the path of the
-    /// program that it starts into `_`.
-    fn only_awaits_daemon(&self, stat: &Stat) -> bool {
-        let Some(child) = stat.is_fork().then(|| stat.awaited_child()).flatten() else { return false };
-        let is_detacher = |path: OsString| ["nohup", "setsid"].iter().any(|name| Path::new(&path).ends_with(name));
-        let is_meant = self.rivals.contains(&child) || proc::variable_of(child, "_").is_some_and(is_detacher);
-        is_meant && Stat::of(child).is_some_and(|stat| self.is_daemon(child, &stat))
-    }
-}
-
-/// A background process that needs the command's lock.
+/// A process that has outlived its command's first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackgroundProcess {
     pid: Pid,
+    started: u64,
     name: String,
 }
 
 impl BackgroundProcess {
-    /// A subshell has its script's name, so the program that it waits for says more.
-    pub(crate) fn or_its_program(self) -> Self {
-        let child = Stat::of(self.pid).filter(Stat::is_fork).and_then(|stat| stat.awaited_child());
-        child.and_then(|pid| Some(Self { pid, name: Stat::of(pid)?.comm })).unwrap_or(self)
+    fn of(stat: &Stat) -> Self {
+        Self { pid: stat.pid, started: stat.started, name: stat.comm.clone() }
+    }
+
+    pub(crate) fn is_alive(&self) -> bool {
+        Stat::of(self.pid).is_some_and(|stat| stat.started == self.started && stat.needs_lock())
     }
 }
 
@@ -113,66 +42,115 @@ impl fmt::Display for BackgroundProcess {
     }
 }
 
+/// The live processes of a tree, parents first, each with its role. It can miss one that forks and exits meanwhile.
+pub(crate) struct Census {
+    stats: Vec<Stat>,
+    relations: Vec<Relations>,
+    signs: Vec<Role>,
+    roles: Vec<Role>,
+}
+
 impl Tree {
-    /// Excludes the daemons.
-    #[must_use]
-    pub(crate) fn without_daemons(self, command: &CommandStart) -> Self {
-        let (daemons, others): (Vec<_>, Vec<_>) = self.sorted(command).partition(|(_, is_daemon)| *is_daemon);
-        let mut spared: Vec<_> = daemons.iter().map(|(daemon, _)| daemon.pid).collect();
-        let mut readers: Vec<_> = others.iter().filter_map(|(it, _)| Some((it.pid, input_pipe(it.pid)?))).collect();
-
-        // A reader may feed the next, as in `nohup server | ts | logger &`.
-        let mut checked = 0;
-        while checked < spared.len() && !readers.is_empty() {
-            let pipes = pipes_written_by(spared[checked]);
-            spared.extend(readers.extract_if(.., |(_, pipe)| pipes.contains(pipe)).map(|(pid, _)| pid));
-            checked += 1;
+    pub(crate) fn census(&self, command: &CommandStart) -> Census {
+        let (stats, mut relations) = self.relatives();
+        let mut listeners = Listeners::default();
+        let mut sessions = command.sessions();
+        let mut signs = Vec::new();
+        for (stat, relation) in stats.iter().zip(&mut relations) {
+            let parent = relation.parent.map(|at| &stats[at]);
+            sessions.extend(parent.and_then(|parent| signs::session_started_for(stat, parent)));
+            // Spare the search for sockets where it cannot change anything.
+            let is_settled = relation.parent.is_some_and(|at| signs[at] == Role::Daemon);
+            signs.push(if is_settled { Role::Daemon } else { command.sign(stat, parent, &sessions, &mut listeners) });
+            relation.is_stopped = command.has_stopped(stat);
+            relation.input = command.input_pipe(stat.pid);
         }
-        self.without(&spared)
-    }
 
-    /// Returns the oldest background process that is no daemon. It prefers one that reads from no pipe, which takes
-    /// only a few reads of /proc. It can miss a process that forks and exits meanwhile.
-    pub(crate) fn worker(&self, command: &CommandStart) -> Option<BackgroundProcess> {
-        let workers = |tree: &Self| tree.sorted(command).filter_map(|(it, is_daemon)| (!is_daemon).then_some(it));
-        workers(self)
-            .find(|worker| input_pipe(worker.pid).is_none())
-            .or_else(|| workers(&self.clone().without_daemons(command)).next())
-    }
-
-    /// Yields the live processes, parents first, each with whether it is a daemon. Leaves out a daemon's descendants.
-    fn sorted<'a>(&self, command: &'a CommandStart) -> impl Iterator<Item = (BackgroundProcess, bool)> + use<'a> {
-        let children = Children::new(listed_children);
-        let except = self.except.clone();
-        let mut parents: VecDeque<_> = self.roots().collect();
-        let mut pending = VecDeque::new();
-        iter::from_fn(move || {
-            loop {
-                let Some(pid) = pending.pop_front() else {
-                    pending.extend(children.of(parents.pop_front()?).unwrap_or_default());
-                    continue;
-                };
-                let Some(stat) = Stat::of(pid).filter(|stat| stat.needs_lock() && !except.contains(&pid)) else {
-                    continue;
-                };
-                let is_daemon = command.is_daemon(pid, &stat);
-                parents.extend((!is_daemon).then_some(pid));
-                return Some((BackgroundProcess { pid, name: stat.comm }, is_daemon));
+        if relations.iter().any(|it| it.input.is_some()) && signs.iter().any(|sign| *sign != Role::Work) {
+            for (stat, relation) in stats.iter().zip(&mut relations) {
+                relation.outputs = signs::files_written_by(stat.pid);
             }
-        })
+        }
+        Census { roles: rule::roles(&relations, signs.clone()), stats, relations, signs }
+    }
+
+    /// Lists the live processes, parents first, with how they depend on their parents and children.
+    fn relatives(&self) -> (Vec<Stat>, Vec<Relations>) {
+        let children = Children::new(listed_children);
+        let mut seen: HashSet<Pid> = self.except.iter().chain(&self.through).copied().collect();
+        let (mut stats, mut relations): (Vec<Stat>, Vec<Relations>) = (Vec::new(), Vec::new());
+        for root in self.roots() {
+            let mut parents = VecDeque::from([(root, None::<usize>)]);
+            while let Some((pid, parent)) = parents.pop_front() {
+                let listed = children.of(pid).unwrap_or_default();
+                let found: Vec<_> = listed.into_iter().filter(|child| seen.insert(*child)).map(Stat::of).collect();
+                if let Some(at) = parent.filter(|_| !found.is_empty()) {
+                    relations[at].is_waiting = found.iter().all(Option::is_some) && stats[at].is_still_asleep();
+                }
+                // A nested run's witness is idle, and ends with its keeper.
+                let counts = |stat: &Stat| stat.needs_lock() && stat.comm.as_bytes() != proc::WITNESS_NAME.to_bytes();
+                for stat in found.into_iter().flatten().filter(counts) {
+                    parents.push_back((stat.pid, Some(stats.len())));
+                    let is_subshell = stat.is_fork() && !proc::is_keeper_name(&stat.comm);
+                    relations.push(Relations { parent, is_subshell, ..Relations::default() });
+                    stats.push(stat);
+                }
+            }
+        }
+        (stats, relations)
     }
 }
 
-/// The name of the pipe or FIFO that is the stdin of `pid`.
-fn input_pipe(pid: Pid) -> Option<PathBuf> {
-    let stdin = Descriptor { pid, number: libc::STDIN_FILENO };
-    stdin.target().filter(|_| stdin.is_pipe())
-}
+impl Census {
+    /// The processes that need no lock.
+    pub(crate) fn spared(&self) -> Vec<Pid> {
+        self.those(|role| role != Role::Work).map(|at| self.stats[at].pid).collect()
+    }
 
-/// The names of what `daemon` and its descendants have open for writing.
-fn pipes_written_by(daemon: Pid) -> HashSet<PathBuf> {
-    let mut family = vec![daemon];
-    Tree::below(daemon).visit(listed_children, BootInstant::now(), |_, pid| family.push(pid));
-    let descriptors = family.into_iter().flat_map(|pid| Depth::Shallow.descriptors_of(pid));
-    descriptors.filter(|fd| fd.is_for_writing()).filter_map(Descriptor::target).collect()
+    /// The processes that need the lock.
+    pub(crate) fn work(&self) -> impl Iterator<Item = BackgroundProcess> {
+        self.those(|role| role == Role::Work).map(|at| BackgroundProcess::of(&self.stats[at]))
+    }
+
+    /// The work that a message names: the oldest, and preferably the first of its pipeline.
+    pub(crate) fn worker(&self) -> Option<BackgroundProcess> {
+        self.first_of_pipeline().or_else(|| self.work().next())
+    }
+
+    /// The oldest work that reads from no pipe of the command.
+    pub(crate) fn first_of_pipeline(&self) -> Option<BackgroundProcess> {
+        self.named(self.those(|role| role == Role::Work).filter(|at| self.relations[*at].input.is_none()))
+    }
+
+    /// The oldest process, whatever its role.
+    pub(crate) fn any(&self) -> Option<BackgroundProcess> {
+        self.named(self.those(|role| role != Role::Relay))
+    }
+
+    /// The oldest process of the command's session that needs no lock, and is not one of rlock's. A server comes before
+    /// its wrapper and its reader.
+    pub(crate) fn spared_in_session(&self, command: &CommandStart) -> Option<BackgroundProcess> {
+        let sessions = command.sessions();
+        let is_named = |stat: &Stat| !proc::is_helper_name(&stat.comm) && !command.has_left_session(stat, &sessions);
+        let spared: Vec<_> = self.those(|role| role != Role::Work).filter(|at| is_named(&self.stats[*at])).collect();
+        // A run that waits for the key will have the lock, so its wrapper and its reader are no news.
+        let has_rival = self.stats.iter().any(|stat| command.rivals.contains(&stat.pid));
+        self.named(spared.iter().copied().filter(|at| self.signs[*at] != Role::Work))
+            .or_else(|| self.named(spared.into_iter().filter(|_| !has_rival)))
+    }
+
+    fn those(&self, is_wanted: impl Fn(Role) -> bool) -> impl Iterator<Item = usize> {
+        (0..self.roles.len()).filter(move |at| is_wanted(self.roles[*at]))
+    }
+
+    /// Returns the first of the `candidates`. A subshell has its script's name, so its child says more.
+    fn named(&self, mut candidates: impl Iterator<Item = usize>) -> Option<BackgroundProcess> {
+        let mut named = candidates.next()?;
+        for at in candidates {
+            if self.relations[named].is_subshell && self.relations[at].parent == Some(named) {
+                named = at;
+            }
+        }
+        Some(BackgroundProcess::of(&self.stats[named]))
+    }
 }

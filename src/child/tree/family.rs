@@ -11,6 +11,7 @@ use nix::unistd::Pid;
 use super::listing::Children;
 use super::{SurvivalReason, is_overdue};
 use crate::clock::BootInstant;
+use crate::sys::dispositions::Dispositions;
 use crate::sys::proc::{self, Stat, listed_children};
 use crate::sys::reaper::ProcessHandle;
 
@@ -62,7 +63,8 @@ impl Process {
     fn is_interactive_shell(self) -> bool {
         let Some(stat) = self.stat().filter(|stat| is_shell_name(&stat.comm) && !stat.is_fork()) else { return false };
         let arguments = proc::arguments_of(self.pid);
-        let has_job_control = stat.has_terminal && stat.group == self.pid && stat.ignores(libc::SIGTSTP);
+        let has_job_control =
+            stat.has_terminal && stat.group == self.pid && Dispositions::of(self.pid).ignores(libc::SIGTSTP);
         (has_job_control || has_flag(&arguments, 'i')) && !has_commands(&arguments)
     }
 }

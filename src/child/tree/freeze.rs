@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{ScanHistory, SurvivalReason, Survivor, Tree};
 use crate::clock::BootInstant;
+use crate::sys::dispositions::Dispositions;
 use crate::sys::proc::{self, Stat, ThreadState};
 use crate::sys::{self, Change};
 
@@ -127,7 +128,7 @@ impl Freezer {
     /// may have opted out of stop notifications.
     fn hide_from_parent(&self, pid: Pid) {
         if let Some(parent) = proc::parent_of(pid).filter(|parent| self.stopped.contains(parent))
-            && Stat::of(parent).is_some_and(|stat| !stat.catches(libc::SIGCHLD))
+            && !Dispositions::of(parent).catches(libc::SIGCHLD)
         {
             // Ignore errors: the parent may have been killed meanwhile.
             let _ = sys::kill(parent, libc::SIGCHLD);

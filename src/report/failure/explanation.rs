@@ -11,6 +11,7 @@ use crate::text::shown;
 
 /// What has ended a run. A log entry has this text as its `loss` if force-release revoked the claim.
 pub(crate) const FORCE_RELEASED: &str = "force-released";
+const TOLD_TO_STOP: &str = "told to stop";
 const SEE_STDERR: &str = "see rlock's stderr on that host";
 
 /// Why a run ended, where rlock knows more than the command's exit status.
@@ -32,6 +33,8 @@ impl Explanation {
             Some(Self::because("not run", why))
         } else if run.cause() == Some(Cause::TimedOut) {
             Some(Self::plain("gave up waiting"))
+        } else if run.cause() == Some(Cause::Stopped) && run.stopped_work().is_some() {
+            Some(Self::of_stop(TOLD_TO_STOP, run))
         } else {
             Self::of_outcome(run)
         }
@@ -39,7 +42,7 @@ impl Explanation {
 
     /// Like [`Self::of`], and also explains a run that has passed a signal to stop on to its command.
     pub(super) fn of_failure(run: &LogEntry, log: &History) -> Option<Self> {
-        Self::of(run, log).or_else(|| run.was_told_to_stop().then(|| Self::plain("told to stop")))
+        Self::of(run, log).or_else(|| run.was_told_to_stop().then(|| Self::plain(TOLD_TO_STOP)))
     }
 
     fn plain(what: &'static str) -> Self {
@@ -48,6 +51,10 @@ impl Explanation {
 
     fn because(what: &'static str, why: &str) -> Self {
         Self { what, why: Some(why.into()) }
+    }
+
+    fn of_stop(what: &'static str, run: &LogEntry) -> Self {
+        Self { what, why: run.stopped_work().map(|text| shown(text, MOST_SHOWN)) }
     }
 
     fn of_loss(run: &LogEntry, log: &History) -> Self {
@@ -84,7 +91,7 @@ impl Explanation {
         let is_exactly = |kind: ExitKind| is(kind) && run.code == Some(kind.number());
         let failed = if run.held_ms.is_none() { "not run" } else { "rlock failed" };
         Some(match () {
-            () if is(ExitKind::MaxRuntime) => Self::plain("exceeded --max-runtime"),
+            () if is(ExitKind::MaxRuntime) => Self::of_stop("exceeded --max-runtime", run),
             () if is_exactly(ExitKind::CannotRun) => Self::plain("command cannot be run"),
             () if is(ExitKind::NotFound) => Self::plain("command not found"),
             () if is(ExitKind::Interrupted) => Self::plain("interrupted while waiting"),

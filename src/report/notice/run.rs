@@ -11,12 +11,12 @@ use crate::report::phrases::{MOST_NAMED, STARVED, forced, held_by, may_go_on, re
 use crate::settings::RunSettings;
 use crate::store::KeyStatus;
 use crate::text::{instant, short, shown};
-use crate::{signal, suggestion};
+use crate::{signal, suggestion, timing};
 
 const NOT_KEPT: &str = "not kept as --hold-at-least asks";
 const NOT_EXPECTED: &str = "this run does not count for --expect: its claim is adopted; give --expect to the outer run";
 const OR_PAUSE: &str = ", or --on-lost pause, which can resume the command (see: man rlock-fencing, Pausing)";
-const TO_LEAVE: &str = "to let it run without the lock, start it with setsid, or pass --leave-running";
+const TO_LEAVE: &str = "to let it run without the lock, start it with setsid -f, or pass --leave-running";
 
 /// A message about a run's lease or command. `error` is the store's last error, `look` the key's status, `keep` whether
 /// `--hold-at-least` was given, and `on_lost` is `None` if the command never started.
@@ -55,8 +55,9 @@ pub enum RunNotice<'a> {
     NotReleasedInOutage { keep: bool, error: &'a str, blocks: Duration },
     ScriptStopped(i32),
     ClientStopped(&'a str),
-    WorkerAwaited(Option<&'a BackgroundProcess>),
-    WorkerStopped { worker: Option<&'a BackgroundProcess>, has_failed: bool },
+    WorkerAwaited { worker: Option<&'a BackgroundProcess>, has_failed: bool },
+    WorkerStopped(Option<&'a BackgroundProcess>),
+    LeftRunning(&'a BackgroundProcess),
     WorkerOverran(&'a BackgroundProcess, &'a RunSettings),
     AdopterCannotExpect,
     JobEnded(Option<i32>),
@@ -73,6 +74,11 @@ impl RunNotice<'_> {
     /// Says which background process keeps a run open.
     pub(crate) fn kept_open_by(worker: Option<&BackgroundProcess>) -> String {
         format!("{} still runs after the command has exited", named(worker))
+    }
+
+    /// Says which background process rlock has stopped.
+    pub(crate) fn stopped_work(worker: Option<&BackgroundProcess>) -> String {
+        format!("rlock stopped {}, which the command had left running", named(worker))
     }
 
     /// Returns the message. `hint` says how to inspect the key.
@@ -127,10 +133,13 @@ impl RunNotice<'_> {
             Self::ClientStopped(client) => may_go_on(client),
             Self::ServicesStopped(names) => services_stopped(names),
             Self::AdopterCannotExpect => NOT_EXPECTED.into(),
-            Self::WorkerAwaited(worker) => {
-                format!("{}, so the lock stays held; {TO_LEAVE}", Self::kept_open_by(worker))
+            Self::WorkerAwaited { worker, has_failed } => worker_awaited(worker, has_failed),
+            Self::WorkerStopped(worker) => {
+                format!("stopping {}, which the failed command left running; {TO_LEAVE}", named(worker))
             }
-            Self::WorkerStopped { worker, has_failed } => worker_stopped(worker, has_failed),
+            Self::LeftRunning(process) => {
+                format!("{process} runs on without the lock; to wait for it, pass --hold-tree")
+            }
             Self::WorkerOverran(worker, run) => worker_overran(worker, run),
             Self::ParentDied(signal) => stopped_because(PARENT_DIED, signal),
             Self::JobEnded(signal) => stopped_because("the CI job has ended", signal),
@@ -159,22 +168,18 @@ fn named(worker: Option<&BackgroundProcess>) -> String {
     worker.map_or("a background process".into(), ToString::to_string)
 }
 
-fn worker_stopped(worker: Option<&BackgroundProcess>, has_failed: bool) -> String {
-    let worker = named(worker);
+fn worker_awaited(worker: Option<&BackgroundProcess>, has_failed: bool) -> String {
     if has_failed {
-        format!("stopping {worker}, which the failed command left running; {TO_LEAVE}")
+        let most = short(timing::WORK_AFTER_FAILURE);
+        format!("{} still runs after the command has failed, and has {most} to end; {TO_LEAVE}", named(worker))
     } else {
-        format!(
-            "stopping {worker}, which the command left running and would die with this container or service; to let \
-             it finish, pass --hold-tree"
-        )
+        format!("{}, so the lock stays held; {TO_LEAVE}", RunNotice::kept_open_by(worker))
     }
 }
 
 fn worker_overran(worker: &BackgroundProcess, run: &RunSettings) -> String {
     let most = short(run.max_runtime.unwrap_or_default());
-    let id = if run.once.is_some() { "; the ID counts as done, so only --again repeats it" } else { "" };
-    format!("stopping {worker}, which the command left running beyond {most} (--max-runtime){id}; {TO_LEAVE}")
+    format!("stopping {worker}, which the command left running beyond {most} (--max-runtime); {TO_LEAVE}")
 }
 
 fn services_stopped(names: &[String]) -> String {

@@ -78,10 +78,8 @@ impl EventLoop<'_, '_> {
         let deadline = self.deadline().filter(|_| !self.is_hurried).map_or(deadline, |lease| lease.max(deadline));
         let Some(admission) = &mut self.admission else { return false };
         admission.abandon();
-        // Repeating the command would probably leave the same background work behind, so a person must decide.
-        let has_succeeded = self.context.state.has_succeeded(self.supervisor.exit())
-            || self.supervisor.has_overrun_after_success() && self.context.state.outcome() == ExitKind::MaxRuntime;
-        has_succeeded && admission.begin_recording(BootInstant::now(), deadline)
+        self.context.state.has_succeeded(self.supervisor.exit())
+            && admission.begin_recording(BootInstant::now(), deadline)
     }
 
     /// Cancels the checks of `--once` and `--supersede=N`, and lets a run that never requested its lock log its end.

@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use super::EventLoop;
 use crate::clock::{BootInstant, ms};
+use crate::exit::ExitKind;
 use crate::history::LogEntry;
 use crate::report::RunNotice;
 use crate::run::members::StoreLevel;
 use crate::run::setup;
+use crate::settings::Leftovers;
 
 /// How often a run that stays open makes sure that the key's log says why. Newer entries can push that out, and
 /// another process can take the place of the one that was named.
@@ -15,14 +17,37 @@ const LOG_EVERY: Duration = Duration::from_secs(10);
 
 impl EventLoop<'_, '_> {
     pub(super) fn say_awaited(&mut self) {
-        self.log(RunNotice::WorkerAwaited(self.resources.command.named_worker().as_ref()));
+        let has_failed = !self.context.state.has_succeeded(self.supervisor.exit());
+        self.log(RunNotice::WorkerAwaited { worker: self.resources.command.worker().as_ref(), has_failed });
         self.log_worker_at = (self.context.settings.store.options.log.entries > 0).then(BootInstant::now);
     }
 
     pub(super) fn say_leftovers_stopped(&mut self) {
         self.note_client();
-        let has_failed = !self.context.state.has_succeeded(self.supervisor.exit());
-        self.log(RunNotice::WorkerStopped { worker: self.resources.command.named_worker().as_ref(), has_failed });
+        self.log(RunNotice::WorkerStopped(self.resources.command.worker().as_ref()));
+    }
+
+    /// Notes the background work that a signal to the command's processes is about to stop, and returns whether there
+    /// is any.
+    pub(super) fn note_stopped_work(&mut self) -> bool {
+        let command = &self.resources.command;
+        let has_ended = self.context.state.is_started() && command.first.is_none();
+        if !has_ended || self.context.work.script().is_some() || self.context.state.outcome() == ExitKind::Lost {
+            return false;
+        }
+
+        let census = || command.census(&self.resources.program);
+        let worker = if self.supervisor.spares_daemons() {
+            command.begin_stopping_work()
+        } else if self.context.run.leftovers == Leftovers::Hold || self.has_awaited_adopter {
+            census().and_then(|census| census.any())
+        } else {
+            // The first process has obeyed a stop signal. Its `tee` was about to end anyway.
+            let Some(worker) = census().and_then(|census| census.first_of_pipeline()) else { return false };
+            Some(worker)
+        };
+        self.reporter.note_stopped_work(worker.as_ref());
+        true
     }
 
     /// Names the process in the log of each key if that is due, so that `inspect` and `status` show it on any host.
@@ -35,7 +60,7 @@ impl EventLoop<'_, '_> {
         self.log_worker_at = Some(now + LOG_EVERY);
         self.context.has_logged_worker = true;
 
-        let worker = self.resources.command.named_worker();
+        let worker = self.resources.command.worker();
         let why = RunNotice::kept_open_by(worker.as_ref());
         for id in self.context.members.ids_at(StoreLevel::Configured) {
             let Ok(unused) = setup::new_claim_id() else { return };

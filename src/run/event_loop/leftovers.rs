@@ -1,4 +1,4 @@
-//! Warns of what a run may leave behind: work behind a client such as ssh, and held keys.
+//! Warns of what a run may leave behind: work behind a client such as ssh, daemons, and held keys.
 
 use super::EventLoop;
 use crate::child::remote_client;
@@ -29,7 +29,7 @@ impl EventLoop<'_, '_> {
         self.reporter.may_stay_held(context, &ClaimList(claims));
     }
 
-    /// Warns of remote work that may still be running, and of services that a stop has ended. Call it
+    /// Warns of remote work and of daemons that may still be running, and of services that a stop has ended. Call it
     /// once the command has ended.
     pub(super) fn report_leftovers(&self) {
         let context = &self.context;
@@ -39,6 +39,11 @@ impl EventLoop<'_, '_> {
         let services = self.resources.command.stopped_services();
         if !services.is_empty() {
             self.log(RunNotice::ServicesStopped(&services));
+        }
+        // If all claims are adopted, the lock stays held.
+        let frees_key = context.members.configured().any(|member| member.outer.is_none());
+        if let Some(process) = self.left_running.as_ref().filter(|process| frees_key && process.is_alive()) {
+            self.log(RunNotice::LeftRunning(process));
         }
         let ran_on = context.state.outcome() == ExitKind::Lost && context.run.on_lost == OnLost::Warn;
         if context.state.outcome() != ExitKind::Ok && !ran_on

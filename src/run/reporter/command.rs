@@ -4,7 +4,7 @@ use std::slice;
 use std::time::Duration;
 
 use super::Reporter;
-use crate::child::{HIDDEN, Survivor};
+use crate::child::{BackgroundProcess, HIDDEN, Survivor};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, ExitKind};
 use crate::lock::lease::{Lease, OnLost};
@@ -122,6 +122,10 @@ impl Reporter {
             && context.run.on_lost.pause_at_most().is_none()
             && !self.report.claims.iter().any(|claim| claim.adopted);
         self.log(context, if could_pause { RunNotice::KilledLateUnpaused(by) } else { RunNotice::KilledLate(by) });
+    }
+
+    pub(in crate::run) fn note_stopped_work(&mut self, worker: Option<&BackgroundProcess>) {
+        self.stopped_work = Some(RunNotice::stopped_work(worker));
     }
 
     pub(in crate::run) fn record_left_running(&mut self, count: usize) {

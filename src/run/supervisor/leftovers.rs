@@ -1,7 +1,7 @@
 //! Decides what happens to the processes that outlive the command's first.
 //!
-//! By default the run waits for them, except for daemons. If the first process has failed, it stops them instead: a
-//! failed script often never reaches the `kill` of its helper.
+//! By default the run waits for them, except for daemons. If the first process has failed, it stops them after
+//! 30 s: a failed script often never reaches the `kill` of its helper.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::settings::Leftovers;
 use crate::{signal, timing};
 
 /// The shortest and the longest time between two checks of the processes. Most end at once, as `tee` does, but some
-/// live for days. A check reads about five files in /proc.
+/// live for days.
 const FIRST_CHECK: Duration = Duration::from_millis(1);
 const CHECK_EVERY: Duration = Duration::from_millis(50);
 
@@ -42,17 +42,10 @@ impl Supervisor {
         self.background.filter(|_| self.is_holding_tree()).map(|background| background.since)
     }
 
-    /// Whether `--max-runtime` has stopped nothing but the background work of a command that had succeeded.
-    pub(in crate::run) fn has_overrun_after_success(&self) -> bool {
-        self.cause() == Some(StopCause::Overrun)
-            && self.background.is_some_and(|background| background.has_succeeded)
-            && !self.was_told_to_stop
-    }
-
     /// Handles the first process's exit with `code`.
     pub(super) fn exited(&mut self, code: u8, now: BootInstant) {
         self.exit = Exit::Code(code);
-        if self.stopping.is_none() && matches!(self.policy.leftovers, Leftovers::Await | Leftovers::Stop) {
+        if self.stopping.is_none() && self.policy.leftovers == Leftovers::Await {
             self.background = Some(Aftermath { since: now, has_succeeded: code == 0, is_named: false });
         }
     }
@@ -67,16 +60,26 @@ impl Supervisor {
         self.stage = Stage::Draining { count_at: now + pause };
     }
 
-    /// Handles a check that has found background work. Once that has had its time to end or to leave, it is either
-    /// stopped or named.
+    /// Handles a check that has found background work. Names it once it has had its time to end or to leave.
     pub(super) fn found_work(&mut self, now: BootInstant) {
-        let Some(background) = self.background.as_mut().filter(|it| now >= it.since + timing::SETTLE) else { return };
-        if !background.has_succeeded || self.policy.leftovers == Leftovers::Stop {
+        let Some(background) = &mut self.background else { return };
+        let waited = now.since(background.since);
+        if !background.has_succeeded && waited >= timing::WORK_AFTER_FAILURE {
             self.actions.push(Action::SayLeftoversStopped);
             self.signal_tree(StopCause::Leftovers, self.policy.signal, now);
-        } else if !background.is_named {
+        } else if !background.is_named && waited >= timing::SETTLE {
             background.is_named = true;
             self.actions.push(Action::SayAwaited);
+        }
+    }
+
+    /// Makes rlock die of the stop signal that has ended background work, where it would have exited with 0.
+    pub(super) fn work_stopped(&mut self) {
+        if let Some(StopCause::Signal(number)) = self.cause()
+            && self.was_told_to_stop
+            && self.exit == Exit::Code(0)
+        {
+            self.exit = Exit::Signal(number);
         }
     }
 
@@ -98,7 +101,7 @@ mod tests {
     use crate::child::ChildStatus;
     use crate::lock::lease::{Loss, OnLost};
     use crate::run::events::Input;
-    use crate::run::supervisor::tests::{at, running};
+    use crate::run::supervisor::tests::{at, running, signal};
 
     const STOP: [Action; 2] = [Action::SayLeftoversStopped, Action::SignalTree(libc::SIGTERM)];
     const RELEASE: Action = Action::Release { keep_until: None };
@@ -107,6 +110,8 @@ mod tests {
     fn left(leftovers: Leftovers, code: i32) -> Supervisor {
         let mut run = running(OnLost::Terminate);
         run.policy.leftovers = leftovers;
+        let _ = run.next(Input::Ttl(Duration::from_secs(300)), at(1000));
+        let _ = run.next(Input::Renewed { sent: at(1000), left: Duration::from_secs(300) }, at(1000));
         assert_eq!(run.next(Input::Ended(ChildStatus::Code(code)), at(1000)), [Action::CountSurvivors]);
         assert_eq!(run.next(Input::Survivors(1), at(1000)), [Action::SayHoldingTree(1)]);
         run
@@ -118,22 +123,32 @@ mod tests {
     }
 
     #[test]
-    fn after_a_second_the_work_is_named_once_or_stopped() {
-        for (leftovers, code, due) in [
-            (Leftovers::Await, 0, &[Action::SayAwaited][..]),
-            (Leftovers::Await, 1, &STOP),
-            (Leftovers::Stop, 0, &STOP),
-            (Leftovers::Hold, 1, &[]),
+    fn work_is_named_once_after_a_second_and_stopped_30_s_after_a_failure() {
+        for (leftovers, code, named, stopped) in [
+            (Leftovers::Await, 0, &[Action::SayAwaited][..], &[][..]),
+            (Leftovers::Await, 1, &[Action::SayAwaited], &STOP),
+            (Leftovers::Hold, 1, &[], &[]),
         ] {
             let mut run = left(leftovers, code);
             assert_eq!(check(&mut run, 1900, 1), []);
-            assert_eq!(check(&mut run, 2000, 1), due);
+            assert_eq!(check(&mut run, 2000, 1), named);
+            assert_eq!(check(&mut run, 30_900, 1), []);
+            assert_eq!(check(&mut run, 31_000, 1), stopped);
             assert_eq!(run.spares_daemons(), leftovers != Leftovers::Hold);
-            if due != STOP {
-                assert_eq!(check(&mut run, 3000, 1), []);
-            }
-            assert_eq!(run.next(Input::Survivors(0), at(3001)), [RELEASE]);
+            assert_eq!(run.next(Input::Survivors(0), at(31_001)), [RELEASE]);
             assert_eq!(run.exit(), Exit::Code(code.try_into().unwrap()));
+        }
+    }
+
+    #[test]
+    fn a_signal_that_stops_work_replaces_a_success_but_not_a_failure() {
+        for leftovers in [Leftovers::Await, Leftovers::Hold] {
+            for (code, exit) in [(0, Exit::Signal(libc::SIGTERM)), (3, Exit::Code(3))] {
+                let mut run = left(leftovers, code);
+                assert!(run.next(signal(libc::SIGTERM), at(1001)).contains(&Action::SignalTree(libc::SIGTERM)));
+                assert_eq!(run.next(Input::WorkStopped, at(1001)), []);
+                assert_eq!(run.exit(), exit);
+            }
         }
     }
 
@@ -144,18 +159,18 @@ mod tests {
             run.policy.max_runtime = Some(Duration::from_millis(1500));
             assert_eq!(run.next(Input::Tick, at(1501)), [Action::SayOverrun, Action::SignalTree(libc::SIGTERM)]);
             assert!(run.spares_daemons());
-            assert_eq!(run.has_overrun_after_success(), code == 0);
+            assert_eq!(run.exit(), crate::exit::ExitKind::MaxRuntime.exit());
             let _ = run.next(Input::Lost(Loss::Gone), at(1502));
-            assert!(!run.spares_daemons() && !run.has_overrun_after_success());
+            assert!(!run.spares_daemons());
         }
     }
 
     #[test]
     fn a_daemon_that_has_adopted_the_claim_is_awaited_after_the_others_were_stopped() {
         let mut run = left(Leftovers::Await, 1);
-        assert_eq!(check(&mut run, 2000, 1), STOP);
-        assert_eq!(run.next(Input::Survivors(0), at(2001)), [RELEASE]);
-        assert_eq!(run.next(Input::Adopted, at(2001)), []);
-        assert_eq!(run.next(Input::Tick, at(2100)), [RELEASE]);
+        assert_eq!(check(&mut run, 31_000, 1), STOP);
+        assert_eq!(run.next(Input::Survivors(0), at(31_001)), [RELEASE]);
+        assert_eq!(run.next(Input::Adopted, at(31_001)), []);
+        assert_eq!(run.next(Input::Tick, at(31_100)), [RELEASE]);
     }
 }

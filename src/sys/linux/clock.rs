@@ -18,6 +18,11 @@ pub(crate) fn since_boot() -> Duration {
     clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(Duration::ZERO, Duration::from)
 }
 
+/// The processor time that this thread has used.
+pub(crate) fn thread_time() -> Duration {
+    clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map_or(Duration::ZERO, Duration::from)
+}
+
 /// By how many microseconds [`since_boot`] is ahead of the machine's own clock.
 pub(crate) fn namespace_offset_us() -> io::Result<i64> {
     let here = fs::read_link(NAMESPACE_LINKS[0]);

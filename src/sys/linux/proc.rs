@@ -81,7 +81,7 @@ pub(crate) fn boot_id() -> io::Result<&'static str> {
 
 /// The fields of /proc/PID/stat that rlock uses.
 pub(crate) struct Stat {
-    pid: Pid,
+    pub(crate) pid: Pid,
     /// The kernel's name for the process.
     pub(crate) comm: String,
     state: char,
@@ -93,10 +93,6 @@ pub(crate) struct Stat {
     pub(crate) threads: u32,
     /// The start time, in clock ticks since boot. It distinguishes processes that reuse a pid.
     pub(crate) started: u64,
-    /// The signals up to 31 that are ignored, one bit each.
-    pub(crate) ignored: u64,
-    /// The signals up to 31 that have a handler, one bit each.
-    caught: u64,
     /// The page faults of the children that the process has reaped. Each further child raises it.
     faults_of_reaped: u64,
     /// A dead process's status, as `waitpid` would give it. It is 0 for a process that we may not inspect.
@@ -121,8 +117,6 @@ impl Stat {
             has_terminal: stat.tty_nr != 0,
             threads: stat.num_threads.try_into().ok()?,
             started: stat.starttime,
-            ignored: stat.sigignore,
-            caught: stat.sigcatch,
             faults_of_reaped: stat.cminflt,
             exit_status: stat.exit_code.unwrap_or_default(),
         })
@@ -138,26 +132,15 @@ impl Stat {
         u128::from(self.started + 1) * 10 <= since_boot.as_millis()
     }
 
-    pub(crate) fn ignores(&self, signal: i32) -> bool {
-        self.ignored & crate::sys::bit(signal) != 0
-    }
-
-    pub(crate) fn catches(&self, signal: i32) -> bool {
-        self.caught & crate::sys::bit(signal) != 0
-    }
-
     /// Whether the process's main thread is waiting for an event, such as the exit of a child.
     pub(crate) fn is_asleep(&self) -> bool {
         self.state == 'S'
     }
 
-    /// The process's only child, if the process does nothing but wait for its exit.
-    pub(crate) fn awaited_child(&self) -> Option<Pid> {
-        let is_waiting = fs::read_to_string(format!("/proc/{}/wchan", self.pid)).ok()?.contains("do_wait");
-        let [child] = children_of(self.pid)[..] else { return None };
-        // Otherwise it may have waited for another child, which is gone by now.
-        let has_reaped = Self::of(self.pid)?.faults_of_reaped != self.faults_of_reaped;
-        (is_waiting && !has_reaped).then_some(child)
+    /// Whether the process was asleep, is so now, and has reaped no child in between.
+    pub(crate) fn is_still_asleep(&self) -> bool {
+        let is_unchanged = |now: Self| now.is_asleep() && now.faults_of_reaped == self.faults_of_reaped;
+        self.is_asleep() && Self::of(self.pid).is_some_and(is_unchanged)
     }
 
     /// Whether the process's main thread is running or runnable.

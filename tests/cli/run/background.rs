@@ -14,9 +14,9 @@ use crate::cli::support::overlap::{BEGUN, next_run, with_work};
 
 kit::core_tests!(
     the_next_run_waits_for_background_work,
-    a_failed_commands_work_is_stopped_before_the_next_run,
+    a_failed_commands_work_may_end_under_the_lock,
     daemons_keep_no_run_open,
-    max_runtime_spares_daemons_and_leaves_the_id_done,
+    max_runtime_spares_daemons_and_leaves_the_id_open,
 );
 
 /// A second daemon, which writes `daemon.pid`.
@@ -45,7 +45,7 @@ fn the_next_run_waits_for_background_work() {
 
     fixture.write("end", "");
     next.done().is(0, "alone\n");
-    run.done().assert_message(0, &[&name, "setsid", "--leave-running"]);
+    run.done().assert_message(0, &[&name, "setsid -f", "--leave-running"]);
     assert!(fixture.lines("got").is_empty());
 }
 
@@ -83,14 +83,32 @@ fn an_ignored_hup_shows_nothing_if_the_command_started_that_way() {
 }
 
 #[test]
-fn a_failed_commands_work_is_stopped_before_the_next_run() {
+fn a_failed_commands_work_may_end_under_the_lock() {
+    for alert in ["trap 'perl work &' EXIT", "exec > >(cat > /dev/null; perl work)"] {
+        let fixture = with_work();
+        let run = start(&fixture, &["--shell=bash"], &format!("{alert}; exit 3"));
+        let next = next_run(&fixture);
+        run.await_message();
+        fixture.write("end", "");
+        next.done().is(0, "alone\n");
+        run.done().assert_message(3, &["`perl`", "has failed, and has 30s to end"]);
+        assert!(fixture.lines("got").is_empty());
+    }
+}
+
+#[test]
+fn a_failed_commands_work_is_stopped_after_30_s() {
     for is_stubborn in [false, true] {
         let fixture = with_work();
         if is_stubborn {
             fixture.write("stubborn", "");
         }
         let line = format!("set -e; {DAEMON}; perl work & {BEGUN}; (exit 3); wait");
-        let run = start(&fixture, &["--kill-after=2s", "--report=report"], &line);
+        let clocks = kit::Clocks::new();
+        clocks.set_shared(rlock::clock::wall_ms());
+        let run = clocks.shared(fixture.run("job", &["--ttl=10m", "--kill-after=2s", "-c", &line])).start();
+        run.await_message();
+        clocks.sleep_shared(Duration::from_secs(29));
         next_run(&fixture).done().is(0, "alone\n");
 
         let done = run.done().code(3);
@@ -123,9 +141,11 @@ fn a_subshell_is_a_daemon_only_while_it_waits_for_one() {
         ("cd . && nohup perl work", true),
         ("cd . && setsid perl work", true),
         ("start() { nohup perl work; }; start", true),
+        ("perl -e '$SIG{HUP} = q(IGNORE); $0 = q(title); do q(./work)'; exit", true),
         ("cd . && perl work", false),
-        ("nohup sleep 0.5 & perl work; exit", false),
-        ("perl -e '$SIG{HUP} = q(IGNORE); do q(./work)'; exit", false),
+        ("nohup sleep 600 & perl work; exit", false),
+        ("nohup sleep 600 & for _ in {1..200}; do /bin/true; done; perl work; exit", false),
+        ("sleep 1; perl work", false),
     ] {
         let fixture = with_work();
         let run = start(&fixture, &["-q", "--shell=bash"], &format!("exec &> /dev/null; {{ {line}; }} & exit"));
@@ -134,6 +154,53 @@ fn a_subshell_is_a_daemon_only_while_it_waits_for_one() {
             fixture.write("end", "");
         }
         run.done().is(0, "");
+    }
+}
+
+/// A program for `perl -e` that listens on a unix socket, and then does the work.
+const LISTENS: &str = "use IO::Socket; $s = IO::Socket::UNIX->new(Local => q(socket), Listen => 1); do q(./work)";
+
+#[test]
+fn a_process_that_listens_is_a_daemon_and_so_are_its_wrappers() {
+    let on_tcp = "use IO::Socket; $s = IO::Socket::INET->new(LocalAddr => q(127.0.0.1), Listen => 1); do q(./work)";
+    for (wrapper, program) in [("", LISTENS), ("", on_tcp), ("timeout 100", LISTENS), ("\"$R\" run -k other", LISTENS)]
+    {
+        for code in [0, 3] {
+            let fixture = with_work();
+            let run = start(&fixture, &[], &format!("{wrapper} perl -e '{program}' & {BEGUN}; exit {code}"));
+            let name = format!("`perl` (pid {}) runs on without the lock", fixture.written("pid"));
+            run.done().assert_message(code, &[&name, "--hold-tree"]);
+            assert!(is_alive(&fixture.written("pid")) && !fixture.is_held("job"), "{wrapper} {program}");
+        }
+    }
+}
+
+#[test]
+fn a_connection_or_a_socket_that_rlock_has_passed_on_makes_no_daemon() {
+    let listen = "use IO::Socket; $^F = 9; $s = IO::Socket::UNIX->new(Local => q(socket), Listen => 1); exec @ARGV";
+    let connects = "perl -e 'use IO::Socket; $c = IO::Socket::UNIX->new(Peer => q(socket)) or die; do q(./work)' &";
+    let fixture = with_work();
+    let run = fixture.run("job", &["-c", connects]).under(&["perl", "-e", listen]).start();
+    await_named(&fixture);
+    fixture.write("end", "");
+    run.done().assert_message(0, &["still runs"]);
+}
+
+#[test]
+fn only_a_process_of_the_commands_session_is_said_to_run_on() {
+    for (options, line, name) in [
+        ("-n", format!("nohup perl work & {BEGUN}"), Some("`perl`")),
+        ("-n", "sleep 600 &".into(), Some("`sleep`")),
+        ("-n", "tail -n 5 -f work > /dev/null &".into(), Some("`tail`")),
+        ("-n", format!("setsid perl work & {BEGUN}"), None),
+        ("-n", "(\"$R\" run -qk job --no-reenter true; exit) &".into(), None),
+        ("-q", format!("nohup perl work & {BEGUN}"), None),
+    ] {
+        let done = with_work().run("job", &[options, "-c", &line]).env("R", kit::binary()).done();
+        match name {
+            Some(name) => done.assert_message(0, &[name, "runs on without the lock"]),
+            None => done.is(0, ""),
+        }
     }
 }
 
@@ -168,6 +235,30 @@ fn the_session_that_su_starts_is_the_commands() {
         }
         run.done().is(0, "");
     }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn an_ignored_int_shows_nothing_if_rlock_started_that_way() {
+    let fixture = with_work();
+    fixture.through("chown", &["daemon", "."]).done().is(0, "");
+    let daemon = "setsid perl -e 'fork or exec qw(perl work)' > /dev/null 2>&1";
+    let run = fixture.run("job", &["-q", "su", "daemon", "-s", "/bin/sh", "-c", daemon]);
+    run.under(&["sh", "-c", "trap '' INT QUIT; exec \"$@\"", "-"]).done().is(0, "");
+    assert!(is_alive(&fixture.written("pid")));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_stop_reaches_the_work_behind_su() {
+    let fixture = with_work();
+    fixture.write("stubborn", "");
+    fixture.through("chown", &["daemon", "."]).done().is(0, "");
+    let run = start(&fixture, &["--kill-after=3s"], "su daemon -s /bin/sh -c 'perl work | cat' &");
+    run.await_message();
+    run.signal(Signal::SIGTERM);
+    next_run(&fixture).done().is(0, "alone\n");
+    run.done().died(Signal::SIGTERM);
 }
 
 #[test]
@@ -223,23 +314,42 @@ fn rlocks_own_background_processes_hang_no_run() {
 }
 
 #[test]
-fn max_runtime_spares_daemons_and_leaves_the_id_done() {
+fn max_runtime_spares_daemons_and_leaves_the_id_open() {
     let fixture = with_work();
     let limit = format!("--max-runtime={}s", kit::with_room(Duration::from_secs(2)).as_secs());
     let run = start(&fixture, &["-q", "--once=v1", &limit], &format!("{DAEMON}; perl work &"));
     next_run(&fixture).done().is(0, "alone\n");
-    run.done().assert_message(124, &["stopping `perl`", "--max-runtime", "--again"]);
+    run.done().assert_message(124, &["stopping `perl`", "--max-runtime"]);
     assert!(is_alive(&fixture.written("daemon.pid")));
-    assert_eq!(fixture.run("job", &["-q", "--once=v1", "setsid", "echo", "repeated"]).done().code(0).stdout, "");
+    assert_named_and_open(&fixture);
 }
 
+/// Asserts that `status` and `history` name the stopped work, and that the ID `v1` is not done.
+fn assert_named_and_open(fixture: &Fixture) {
+    let name = format!("rlock stopped `perl` (pid {})", fixture.written("pid"));
+    let status = fixture.rlock(["status", "--json"]).done().code(1).json().remove(0);
+    assert!(status["detail"].as_str().unwrap().contains(&name), "{status}");
+    assert!(fixture.rlock(["history", "job"]).done().stdout.contains(&name));
+    assert_eq!(fixture.run("job", &["-q", "--once=v1", "-c", "echo repeated; exit"]).done().stdout, "repeated\n");
+}
+
+/// 0.8.0 has logged such a failure if `--max-runtime` stopped only background work.
 #[test]
 fn status_keeps_the_failure_of_an_id_that_is_done_and_advises_again() {
     for once in ["--once=v1", "--once-per=month"] {
-        let fixture = with_work();
-        let run = |line| fixture.run("job", &["--skip", once, "--name=a", "--max-runtime=3s", "-c", line]).done();
-        run("perl work &").code(124);
-        assert_eq!(run("perl work &").code(0).stdout, "");
+        let fixture = Fixture::new();
+        let run = || fixture.run("job", &["--skip", once, "--name=a", "echo", "ran"]).done().code(0).stdout;
+        assert_eq!(run(), "ran\n");
+        let (mut store, _) = kit::open(&fixture.url());
+        let log = store.history(&[key("job")], 10, ample()).unwrap().remove(0);
+        let id = kit::id(1);
+        let success = log.entries.into_iter().rfind(|entry| entry.code == Some(0)).unwrap();
+        let (result, outcome) = (Some(rlock::history::RunResult::Failed), Some("max_runtime".into()));
+        let unknown = [("recorded".into(), true.into())].into();
+        let failure = LogEntry { id: Some(id), at_ms: 0, result, outcome, code: Some(124), unknown, ..success };
+        let release = Op::Release { id, ttl_ms: 0 };
+        store.apply(OpRequest::of_owner(&key("job"), &release, Some(&failure)), ample()).result.unwrap();
+        assert_eq!(run(), "");
 
         let status = fixture.rlock(["status", "--json"]).done().code(1).json().remove(0);
         assert_eq!(status["state"], "failing");
@@ -253,38 +363,64 @@ fn status_keeps_the_failure_of_an_id_that_is_done_and_advises_again() {
 
 #[test]
 fn a_stop_signal_ends_the_wait_and_spares_daemons() {
-    let fixture = with_work();
-    let run = start(&fixture, &["--once=v1"], &format!("{DAEMON}; perl work &"));
-    run.await_message();
-    run.signal(Signal::SIGTERM);
-    next_run(&fixture).done().is(0, "alone\n");
-    run.done().code(0);
-    assert!(is_alive(&fixture.written("daemon.pid")));
-    assert_eq!(fixture.run("job", &["-q", "--once=v1", "echo", "repeated"]).done().stdout, "repeated\n");
+    // A signal to the process group ends the work before rlock can.
+    for target in ["", "-"] {
+        let fixture = with_work();
+        let line = format!("{DAEMON}; perl work &");
+        let run = fixture.run("job", &["--once=v1", "-c", &line]).under(&["setsid"]).start();
+        await_named(&fixture);
+        fixture.through("kill", &["--", &format!("{target}{}", run.pid())]).done().is(0, "");
+        next_run(&fixture).done().is(0, "alone\n");
+        run.done().died(Signal::SIGTERM);
+        assert!(is_alive(&fixture.written("daemon.pid")));
+        assert_named_and_open(&fixture);
+    }
 }
 
 #[test]
-fn a_services_main_process_stops_the_work() {
-    let fixture = with_work();
-    let line = "SYSTEMD_EXEC_PID=$$ exec \"$R\" run -k job -c 'perl work &'";
-    fixture.through("sh", &["-c", line]).done().assert_message(0, &["stopping `perl`", "--hold-tree"]);
-    assert_eq!(fixture.lines("got"), ["TERM"]);
+fn a_command_that_exits_with_0_on_term_succeeds_only_if_rlock_stops_no_work() {
+    for (rest, is_work) in [("perl work &", true), ("sleep 600 &", false), ("exec > >(exec perl work)", false)] {
+        let fixture = with_work();
+        let line = format!("trap 'exit 0' TERM; {rest}\nwhile sleep 0.05; do echo > ready; done");
+        let run = fixture.run("job", &["--shell=bash", "-c", &line]).start();
+        fixture.written(if rest.contains("perl") { "pid" } else { "ready" });
+        run.signal(Signal::SIGTERM);
+        let status = run.done().status;
+        assert_eq!(status.code(), (!is_work).then_some(0), "{rest}");
+    }
+}
 
-    // A script of the service has inherited the variable.
+#[test]
+fn work_that_ignores_hup_in_its_clean_up_is_still_awaited() {
     let fixture = with_work();
-    let run = fixture.through("sh", &["-c", "SYSTEMD_EXEC_PID=$$ \"$R\" run -qk job -c 'perl work &'; exit"]).start();
-    await_named(&fixture);
-    fixture.write("end", "");
-    run.done().is(0, "");
+    let work = "perl -e '$SIG{TERM} = sub { $SIG{HUP} = q(IGNORE); do q(./work) }; `echo > ready`; sleep 600' &";
+    let run = fixture.run("job", &["--kill-after=2s", "-c", work]).start();
+    fixture.written("ready");
+    run.await_message();
+    run.signal(Signal::SIGTERM);
+    fixture.written("pid");
+    next_run(&fixture).done().is(0, "alone\n");
+    run.done().died(Signal::SIGTERM);
+}
+
+#[test]
+fn a_services_main_process_waits_for_the_work() {
+    awaits_work_under(&["sh", "-c", "SYSTEMD_EXEC_PID=$$ exec \"$@\"", "-"]);
 }
 
 #[test]
 #[ignore = "needs root"]
-fn pid_1_stops_the_work() {
+fn pid_1_waits_for_the_work() {
+    awaits_work_under(&["unshare", "--pid", "--fork", "--mount-proc"]);
+}
+
+fn awaits_work_under(wrapper: &[&str]) {
     let fixture = with_work();
-    let run = fixture.run("job", &["-c", "perl work &"]).under(&["unshare", "--pid", "--fork", "--mount-proc"]);
-    run.done().assert_message(0, &["stopping `perl`"]);
-    assert_eq!(fixture.lines("got"), ["TERM"]);
+    let run = fixture.run("job", &["--once=v1", "-c", "perl work &"]).under(wrapper).start();
+    run.await_message();
+    fixture.write("end", "");
+    run.done().assert_message(0, &["`perl`", "still runs"]);
+    assert!(fixture.lines("got").is_empty());
 }
 
 #[test]

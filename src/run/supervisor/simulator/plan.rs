@@ -105,6 +105,8 @@ impl Plan {
         for spec in &mut self.owners {
             spec.code = random.one_in(3).into();
             spec.background = random.skewed(3 * S);
+            // Some work outlasts the time that it gets after a failure.
+            spec.background += if spec.code != 0 && random.one_in(4) { 30 * S } else { 0 };
         }
         self
     }

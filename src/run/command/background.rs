@@ -1,0 +1,49 @@
+//! Watches a command's background work, while its daemons are neither counted nor signalled.
+
+use crate::child::{BackgroundProcess, CommandStart, Tree};
+use crate::clock::BootInstant;
+use crate::sys::clock::thread_time;
+
+/// The pause after a census, as a multiple of its processor time. The table of a busy host's sockets is slow to read.
+const PAUSE_FACTOR: u32 = 20;
+
+pub(super) struct BackgroundWork {
+    pub(super) start: CommandStart,
+    /// The work that was found last.
+    worker: Option<BackgroundProcess>,
+    next_census_at: BootInstant,
+}
+
+impl BackgroundWork {
+    pub(super) fn new(start: CommandStart) -> Self {
+        Self { start, worker: None, next_census_at: BootInstant::now() }
+    }
+
+    /// Returns `tree` without the processes that need no lock.
+    pub(super) fn work_in(&mut self, tree: Tree) -> Tree {
+        let census = tree.census(&self.start);
+        self.worker = census.worker().or(self.worker.take());
+        tree.without(&census.spared())
+    }
+
+    /// Returns a process of `tree` that needs the lock. It can miss one.
+    pub(super) fn worker(&mut self, tree: &Tree) -> Option<BackgroundProcess> {
+        let is_recent = BootInstant::now() < self.next_census_at;
+        if is_recent && self.worker.as_ref().is_some_and(BackgroundProcess::is_alive) {
+            return self.worker.clone();
+        }
+        let began = thread_time();
+        let worker = tree.census(&self.start).worker();
+        self.next_census_at = BootInstant::now() + thread_time().saturating_sub(began) * PAUSE_FACTOR;
+        self.worker = worker.clone().or(self.worker.take());
+        worker
+    }
+
+    /// Notes that the work in `tree` is about to be stopped, and returns the process to name. That may be dead already,
+    /// if it has got the same signal as rlock.
+    pub(super) fn begin_stop(&mut self, tree: &Tree) -> Option<BackgroundProcess> {
+        let census = tree.census(&self.start);
+        self.start.note_stopped(census.work());
+        census.worker().or(self.worker.take())
+    }
+}
