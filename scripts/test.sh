@@ -22,7 +22,7 @@ Runs tests that \`cargo test\` reports as ignored, because they are slow or need
   --help      print this help
 
 It needs root on Debian, and micromamba. It installs some 40 Debian packages, and Consul and other tools under target.
---rest also builds a current PgBouncer, and installs act and lock libraries from PyPI, npm and Maven Central.
+--rest adds some 20, builds a current PgBouncer, and installs act and lock libraries from PyPI, npm and Maven Central.
 --long also needs Go, Maven, pip and the git history. A test that lacks what it needs fails. The logs are kept in $logs.
 
 To run single tests, use cargo: cargo test --test integration -- --include-ignored cli::local::fence::
@@ -34,6 +34,7 @@ CI_TESTS='^(docs|interface|upgrade|store::suite)::'
 CI_TESTS+='|^cli::redis::(bystanders|lost_lease|stuck_locks)::|^cli::standalone::(force_release|inspect|shifts)::'
 CI_TESTS+='|^faults::(failover|killed|late_requests|partition|recovery|server_faults)::'
 CI_TESTS+='|^cli::subcommands::(follow_containers|follow_sudo|lost_steps)::|^cli::(trace|run::(hidepid|sandboxes))::'
+CI_TESTS+='|^cli::programs::.*::common::|^cli::run::background::'
 # Among those, this one builds rlock twice more.
 BUILDS=::the_readme_builds_and_installs_from_a_checkout
 # A build would starve the tests beside it.
@@ -54,6 +55,7 @@ need_everything() {
     need etcdctl etcd-client
     need fish fish
     need git git
+    need gunicorn gunicorn
     need haproxy haproxy
     need hostname hostname
     need ip iproute2
@@ -63,6 +65,8 @@ need_everything() {
     need less less
     need make make
     need man man-db
+    need memcached memcached
+    need node nodejs
     need nutcracker nutcracker
     need openssl openssl
     need perl perl-base
@@ -82,6 +86,7 @@ need_everything() {
     need tmux tmux
     need zsh zsh
     need /usr/lib/python3/dist-packages/kazoo python3-kazoo
+    need /usr/sbin/nginx nginx-light
     need /usr/sbin/pgbouncer pgbouncer
     need /usr/sbin/sshd openssh-server
     need /usr/share/java/curator-recipes.jar libcurator-recipes-java
@@ -89,6 +94,29 @@ need_everything() {
     need /usr/share/zoneinfo/Pacific/Chatham tzdata
     # Debian keeps the server's programs out of PATH.
     compgen -G '/usr/lib/postgresql/*/bin/pg_ctl' >/dev/null || need pg_ctl postgresql
+}
+
+# The rest of what tests/cli/programs starts.
+need_programs() {
+    need borg borgbackup
+    need celery celery
+    need dbus-daemon dbus-daemon
+    need gpg-agent gpg-agent
+    need npm npm
+    need php php-cli
+    need puma puma
+    need rclone rclone
+    need restic restic
+    need rsync rsync
+    need screen screen
+    need socat socat
+    need supervisord supervisor
+    need uwsgi uwsgi-core
+    need Xvfb xvfb
+    need xz xz-utils
+    need zstd zstd
+    need /usr/sbin/logrotate logrotate
+    need /usr/sbin/mosquitto mosquitto
 }
 
 need_containers() {
@@ -232,6 +260,7 @@ esac
 
 command -v cargo >/dev/null || die "cargo is not in PATH; install Rust (https://rustup.rs)"
 need_everything
+[[ $mode != *rest ]] || need_programs
 [[ $mode != --long ]] || need_containers
 install_missing
 scripts/consul.sh --path >/dev/null

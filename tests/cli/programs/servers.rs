@@ -33,24 +33,30 @@ const SERVERS: &str = r#"
     postgres="postgres -D db -k '' -h 127.0.0.1"
 "#;
 
-fn outlives_its_run(script: &str, check: &str) {
+/// `before` precedes rlock on its line.
+fn outlives_its_run(before: &str, script: &str, check: &str) {
     for code in [0, 3] {
         let script = format!("{SERVERS}\n{script}\nexit {code}");
-        let driver = r#"
-            $WRAPPER "$R" run -k job -- bash script > out 2> said
+        let driver = format!(
+            r#"{before} "$R" run -k job -- bash script > out 2> said
             echo "exit $?"
             "$R" run -nk job echo free
             cat said >&2
-            timeout 20 bash check && echo alive || cat out log >&2"#;
-        let driver = driver.replace("$WRAPPER", if script.contains("# on Jenkins") { JENKINS } else { "" });
+            timeout 20 bash check && echo alive || cat out log >&2"#
+        );
         let done = on_own_host(&FILES, &[("script", &script), ("check", &format!("await {check}"))], &driver);
         assert_eq!(done.stdout, format!("exit {code}\nfree\nalive\n"), "{done:?}");
         assert!(!done.stderr.contains("stopping"), "{done:?}");
     }
 }
 
-/// Jenkins starts each step with HUP, INT and QUIT ignored.
-const JENKINS: &str = "trap '' HUP INT QUIT; JENKINS_SERVER_COOKIE=durable BUILD_ID=7";
+/// Jenkins starts each step with these signals ignored, so nohup changes nothing.
+#[test]
+#[ignore = "needs root and the programs"]
+fn gunicorn_on_jenkins() {
+    let step = "trap '' HUP INT QUIT; JENKINS_SERVER_COOKIE=durable BUILD_ID=7";
+    outlives_its_run(step, "nohup $gunicorn > log 2>&1 & await web", "web");
+}
 
 /// Declares a test for each script, and the command that succeeds while its server lives.
 macro_rules! servers {
@@ -58,7 +64,7 @@ macro_rules! servers {
         #[test]
         #[ignore = "needs root and the programs"]
         fn $name() {
-            super::outlives_its_run($script, $check);
+            super::outlives_its_run("", $script, $check);
         }
     )*};
 }
@@ -81,7 +87,7 @@ mod common {
 
 mod undo_nohup {
     servers! {
-        uwsgi: "nohup uwsgi --master --http-socket 127.0.0.1:8000 --need-app=0 > log 2>&1 & await port" => "port",
+        uwsgi: "nohup uwsgi --master --http-socket 127.0.0.1:8000 > log 2>&1 & await port" => "port",
         puma: "nohup puma -b tcp://127.0.0.1:8000 > log 2>&1 & await web" => "web",
         puma_cluster: "nohup puma -w 2 -b tcp://127.0.0.1:8000 > log 2>&1 & await web" => "web",
         node: "nohup node app.js > log 2>&1 & await web" => "web",
@@ -118,10 +124,9 @@ mod ways_to_start {
         runuser: "runuser -u nobody -- $memcached > log 2>&1 &" => "port",
         all_output_through_tee: "exec > >(tee log) 2>&1; nohup $gunicorn & await web" => "web",
         a_run_on_another_key: "\"$R\" run -k leader -- $gunicorn > log 2>&1 &" => "web",
-        on_jenkins: "# on Jenkins\nnohup $gunicorn > log 2>&1 & await web" => "web",
         celery_with_setsid_behind_sudo:
             "sudo -u nobody setsid -f celery -A tasks worker -c 1 -l info > log 2>&1; await grep ready log"
-            => "pgrep celery",
+            => "pgrep -f '[t]asks worker'",
         tail_into_a_filter: "touch log; tail -F log | grep --line-buffered error > errors &" => "pgrep -x tail",
     }
 }
@@ -161,7 +166,7 @@ mod exceptions {
     #[ignore = "needs root and the programs"]
     fn a_celery_worker() {
         let script = "C_FORCE_ROOT=1 nohup celery -A tasks worker -c 1 -l info > log 2>&1 & await grep ready log";
-        keeps_its_run_open(script, "`celery`");
+        keeps_its_run_open(script, "still runs");
     }
 
     #[test]

@@ -9,7 +9,10 @@ use super::on_own_host;
 const FILES: [(&str, &str); 4] = [
     ("data", "SELECT 'done';\n"),
     ("Makefile", "all: a b\na b:\n\tflock -s gate cp data $@\n"),
-    ("rotate.conf", "old.log {\n su root root\n rotate 1\n postrotate\n  flock -s gate cp data out\n endscript\n}\n"),
+    (
+        "rotate.conf",
+        "\"old.log\" {\n su root root\n rotate 1\n postrotate\n  flock -s gate cp data out\n endscript\n}\n",
+    ),
     (
         "listens.py",
         "import socket\ns = socket.create_server(('127.0.0.1', 8000))\nopen('out', 'w').write(open('input').read())\n",
@@ -82,7 +85,7 @@ mod common {
         stays_under_the_lock;
         pg_dump_behind_su: [locked_table!()]
             "su postgres -c 'pg_dump -h 127.0.0.1' > out &" => "grep 'dump complete' out",
-        waiting_only_for_the_last: "gzip < input > out & true & wait $!" => "zcmp out data",
+        waiting_only_for_the_last: "gzip < input > out & true & wait $!" => "gunzip < out | cmp - data",
         a_delayed_start: "(sleep 3; cp input out) &" => "cmp out data",
         a_failure_before_the_wait: "set -e; sqlite3 < input > out & false; wait" => "grep done out",
     }
@@ -91,7 +94,7 @@ mod common {
 mod ways_to_leave {
     work! {
         stays_under_the_lock;
-        a_log_of_its_own: "xz < input > out 2> worker.log &" => "xzcmp out data",
+        a_log_of_its_own: "xz < input > out 2> worker.log &" => "unxz < out | cmp - data",
         all_output_in_a_log: "exec >> all.log 2>&1; sort input > out &" => "cmp out data",
         a_function: "pack() { zstd < input > packed; zstd -d < packed > out; }; pack &" => "cmp out data",
         a_loop: "for name in a b; do flock -s gate cp data $name; done &" => "cmp a data && cmp b data",
@@ -104,7 +107,7 @@ mod ways_to_leave {
         beside_a_server: "(memcached -u nobody -l 127.0.0.1 -p 8000 & cp input out; true) &" => "cmp out data",
         behind_a_tail_that_ends: "tail -n +1 input | sqlite3 > out &" => "grep done out",
         behind_a_sleep: "sleep 600 | cp input out &" => "cmp out data",
-        a_mail_from_a_trap: "trap 'cat input | tee out &' EXIT; exit 1" => "cmp out data",
+        an_alert_from_a_trap: "trap 'cat input | tee out &' EXIT; exit 1" => "cmp out data",
     }
 }
 

@@ -370,7 +370,8 @@ fn a_stop_signal_ends_the_wait_and_spares_daemons() {
         let run = fixture.run("job", &["--once=v1", "-c", &line]).under(&["setsid"]).start();
         await_named(&fixture);
         fixture.through("kill", &["--", &format!("{target}{}", run.pid())]).done().is(0, "");
-        next_run(&fixture).done().is(0, "alone\n");
+        fixture.freed("job");
+        assert!(!is_alive(&fixture.written("pid")));
         run.done().died(Signal::SIGTERM);
         assert!(is_alive(&fixture.written("daemon.pid")));
         assert_named_and_open(&fixture);
