@@ -12,7 +12,7 @@ usage: scripts/test.sh --ci | --rest | --long | --install | --install-rest
 Runs tests that \`cargo test\` reports as ignored, because they are slow or need a server, root or another program.
 
   --ci        those that .ci/run runs: the manual's commands, what releases have promised, the contract of the stores on
-              every store, the main faults on Redis, and the unit and integration tests marked "needs Redis"
+              every store, the main faults on Redis, a dozen real programs, and the tests marked "needs Redis"
   --rest      all others but the long forms, and the random tests at their full length; .ci/run --full adds these
   --long      the long forms: measurements, assertions on speed, longer random tests, every deployment, other versions of
               the servers, upgrades, other builds and the oldest Rust. They take hours, and want a quiet machine.

@@ -124,8 +124,8 @@ pub struct RunArgs {
     pub hold_tree: bool,
     /// End the run with the command's first process, and let the others run on without the lock
     ///
-    /// By default rlock waits for the command's background processes, or stops them if the first process has failed.
-    /// Only daemons run on, such as those that were started with setsid.
+    /// By default rlock waits for the command's background processes, but for only 30s if the first process has failed.
+    /// Only daemons run on, such as those that listen on a socket or were started with setsid -f.
     #[arg(long, conflicts_with = "hold_tree")]
     pub leave_running: bool,
     /// Act as on TERM when the process that started rlock dies
