@@ -129,7 +129,7 @@ fn a_daemon_keeps_its_stderr_but_not_the_lock_or_stdout() {
     let line = "(trap \"\" HUP; read x < go; echo late >&2) > /dev/null & echo early >&2; false";
     fixture.fifo("pipe");
     let _reader = fixture.through("sh", &["-c", "cat pipe > all"]).start();
-    let script = format!(r#"x=$("$R" run -k job --keep-stderr -c '{line}' 2> pipe)"#);
+    let script = format!(r#"x=$("$R" run -qk job --keep-stderr -c '{line}' 2> pipe)"#);
     fixture.through("sh", &["-c", &script]).done().is(1, "");
     assert!(!fixture.is_held("job"));
     assert_eq!(kept(&fixture), ["early\n"]);

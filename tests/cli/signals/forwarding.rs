@@ -67,7 +67,7 @@ fn after_term_the_whole_tree_is_gone_before_the_key_is_free() {
 fn a_daemon_survives_a_normal_exit() {
     let fixture = Fixture::new();
     let line = "nohup sleep 100 > /dev/null 2>&1 & echo $! > child; echo $$ > pid";
-    fixture.run("job", &["--report", "report", "--", "sh", "-c", line]).done().is(0, "");
+    fixture.run("job", &["--report", "report", "--", "sh", "-c", line]).done().assert_only_message(0, "runs on");
     let child = fixture.written("child");
     assert!(is_alive(&child));
     send(&child, Signal::SIGKILL);
