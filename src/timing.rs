@@ -190,7 +190,8 @@ pub(crate) const LONGEST_GRACE: Duration = Duration::from_secs(5 * 60);
 /// key, and delays the release by at most this long.
 pub const LINGER: Duration = Duration::from_millis(25);
 
-/// How long the processes that outlive a command have to end or to become daemons, before rlock names them.
+/// How long the processes that outlive a command have to end or to become daemons, before rlock names them. A
+/// listener has as long to start, before its parent counts as its wrapper.
 pub(crate) const SETTLE: Duration = Duration::from_secs(1);
 
 /// How long the background work of a failed command may go on, such as the mail of its alert.

@@ -106,6 +106,11 @@ impl SupervisedCommand {
         self.background.as_ref()?.borrow_mut().worker(&self.keeper.as_ref()?.tree())
     }
 
+    /// Whether some of the background work may still turn out to be a daemon's wrapper.
+    pub(super) fn is_unsettled(&self) -> bool {
+        self.background.as_ref().is_some_and(|background| background.borrow().is_unsettled)
+    }
+
     /// Notes that the background work is about to be stopped while daemons are spared, and returns the process to name.
     pub(super) fn begin_stopping_work(&self) -> Option<BackgroundProcess> {
         self.background.as_ref()?.borrow_mut().begin_stop(&self.keeper.as_ref()?.tree())

@@ -90,6 +90,8 @@ pub(super) struct EventLoop<'a, 'b> {
     /// The name of a remote client, such as ssh, that was running when the command was told to stop.
     client: Option<&'static str>,
     has_awaited_adopter: bool,
+    /// Whether the background process that keeps the run open is yet to be named on stderr.
+    is_naming_due: bool,
     /// When to make sure again that the key's log names the background process that keeps the run open.
     log_worker_at: Option<BootInstant>,
     /// A process of the command's session that the run does not wait for.
@@ -117,6 +119,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             lost_lease_end: None,
             client: None,
             has_awaited_adopter: false,
+            is_naming_due: false,
             log_worker_at: None,
             left_running: None,
         }
@@ -143,7 +146,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             self.read_claim_events();
             self.drive_admission();
             self.drive_extension();
-            self.log_worker();
+            self.name_worker();
 
             if let Some(exit) = self.exit {
                 self.report_unreleased();
@@ -372,7 +375,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             Action::KillTree { by: deadline } => return Some(self.kill_tree(deadline)),
             Action::CheckTree if self.resources.command.sees_live_process() => return Some(Input::Survivors(1)),
             Action::CountSurvivors | Action::CheckTree => return Some(self.count_survivors()),
-            Action::SayAwaited => self.say_awaited(),
+            Action::SayAwaited => self.is_naming_due = true,
             Action::SayLeftoversStopped => self.say_leftovers_stopped(),
             Action::SayLost(loss) => self.lost(loss),
             Action::SayOverrun => self.overran(),

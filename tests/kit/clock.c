@@ -7,6 +7,7 @@
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <fcntl.h>
+#include <limits.h>
 #include <netdb.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -80,7 +81,8 @@ int timer_settime(timer_t timer, int flags, const struct itimerspec *restrict wa
 
 int timerfd_settime(int timer, int flags, const struct itimerspec *wanted, struct itimerspec *old) {
     struct itimerspec real = unshifted(*wanted);
-    if (slow_from && to_ns(wanted->it_value) > slow_from) {
+    /* A lease on the local store lasts ten years, and 50 times that would overflow. */
+    if (slow_from && to_ns(wanted->it_value) > slow_from && to_ns(wanted->it_value) < LLONG_MAX / SLOWER) {
         real.it_value = from_ns(slow_from + (to_ns(wanted->it_value) - slow_from) * SLOWER);
     }
     return (int)syscall(SYS_timerfd_settime, timer, flags, &real, old);

@@ -122,6 +122,12 @@ impl Census {
         self.named(self.those(|role| role == Role::Work).filter(|at| self.relations[*at].input.is_none()))
     }
 
+    /// Whether some work may turn out to be the wrapper of a listener that is starting.
+    pub(crate) fn is_unsettled(&self) -> bool {
+        let is_work = |at: usize| self.roles[at] == Role::Work;
+        self.those(|role| role == Role::Starting).any(|at| self.relations[at].parent.is_some_and(is_work))
+    }
+
     /// The oldest process, whatever its role.
     pub(crate) fn any(&self) -> Option<BackgroundProcess> {
         self.named(self.those(|role| role != Role::Relay))

@@ -1,6 +1,6 @@
 //! Watches a command's background work, while its daemons are neither counted nor signalled.
 
-use crate::child::{BackgroundProcess, CommandStart, Tree};
+use crate::child::{BackgroundProcess, Census, CommandStart, Tree};
 use crate::clock::BootInstant;
 use crate::sys::clock::thread_time;
 
@@ -11,19 +11,20 @@ pub(super) struct BackgroundWork {
     pub(super) start: CommandStart,
     /// The work that was found last.
     worker: Option<BackgroundProcess>,
+    /// What the last census has said.
+    pub(super) is_unsettled: bool,
     next_census_at: BootInstant,
 }
 
 impl BackgroundWork {
     pub(super) fn new(start: CommandStart) -> Self {
-        Self { start, worker: None, next_census_at: BootInstant::now() }
+        Self { start, worker: None, is_unsettled: false, next_census_at: BootInstant::now() }
     }
 
     /// Returns `tree` without the processes that need no lock.
     pub(super) fn work_in(&mut self, tree: Tree) -> Tree {
-        let census = tree.census(&self.start);
-        self.worker = census.worker().or(self.worker.take());
-        tree.without(&census.spared())
+        let spared = self.census(&tree).spared();
+        tree.without(&spared)
     }
 
     /// Returns a process of `tree` that needs the lock. It can miss one.
@@ -32,18 +33,23 @@ impl BackgroundWork {
         if is_recent && self.worker.as_ref().is_some_and(BackgroundProcess::is_alive) {
             return self.worker.clone();
         }
-        let began = thread_time();
-        let worker = tree.census(&self.start).worker();
-        self.next_census_at = BootInstant::now() + thread_time().saturating_sub(began) * PAUSE_FACTOR;
-        self.worker = worker.clone().or(self.worker.take());
-        worker
+        self.census(tree).worker()
     }
 
     /// Notes that the work in `tree` is about to be stopped, and returns the process to name. That may be dead already,
     /// if it has got the same signal as rlock.
     pub(super) fn begin_stop(&mut self, tree: &Tree) -> Option<BackgroundProcess> {
-        let census = tree.census(&self.start);
+        let census = self.census(tree);
         self.start.note_stopped(census.work());
-        census.worker().or(self.worker.take())
+        self.worker.clone()
+    }
+
+    fn census(&mut self, tree: &Tree) -> Census {
+        let began = thread_time();
+        let census = tree.census(&self.start);
+        self.next_census_at = BootInstant::now() + thread_time().saturating_sub(began) * PAUSE_FACTOR;
+        self.worker = census.worker().or(self.worker.take());
+        self.is_unsettled = census.is_unsettled();
+        census
     }
 }

@@ -16,7 +16,12 @@ use crate::settings::Leftovers;
 const LOG_EVERY: Duration = Duration::from_secs(10);
 
 impl EventLoop<'_, '_> {
-    pub(super) fn say_awaited(&mut self) {
+    /// Names the work on stderr if that is due, unless the run may be about to end without it.
+    fn say_awaited(&mut self) {
+        if !self.is_naming_due || self.resources.command.is_unsettled() {
+            return;
+        }
+        self.is_naming_due = false;
         let has_failed = !self.context.state.has_succeeded(self.supervisor.exit());
         self.log(RunNotice::WorkerAwaited { worker: self.resources.command.worker().as_ref(), has_failed });
         self.log_worker_at = (self.context.settings.store.options.log.entries > 0).then(BootInstant::now);
@@ -50,10 +55,12 @@ impl EventLoop<'_, '_> {
         true
     }
 
-    /// Names the process in the log of each key if that is due, so that `inspect` and `status` show it on any host.
-    pub(super) fn log_worker(&mut self) {
-        let now = BootInstant::now();
+    /// Names the process on stderr and in the log of each key when that is due. `inspect` and `status` then show it on
+    /// any host.
+    pub(super) fn name_worker(&mut self) {
         let Some(since) = self.supervisor.awaits_since() else { return };
+        self.say_awaited();
+        let now = BootInstant::now();
         if self.log_worker_at.is_none_or(|at| now < at) {
             return;
         }

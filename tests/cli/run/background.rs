@@ -176,6 +176,21 @@ fn a_process_that_listens_is_a_daemon_and_so_are_its_wrappers() {
 }
 
 #[test]
+fn work_that_waits_a_moment_for_its_server_is_no_wrapper() {
+    let fixture = with_work();
+    fixture.fifo("up");
+    let server = "use IO::Socket; $s = IO::Socket::UNIX->new(Local => q(socket), Listen => 1); \
+                  select $_, $_, $_, 0.3; open UP, q(> up); close UP; sleep 600";
+    let line = format!("(perl -e '{server}' & read x < up; perl work; kill $!) &");
+    let clocks = kit::Clocks::new();
+    let run = clocks.slow(fixture.run("job", &["-q", "-c", &line])).start();
+    fixture.written("pid");
+    assert!(fixture.is_held("job"));
+    fixture.write("end", "");
+    run.done().is(0, "");
+}
+
+#[test]
 fn a_connection_or_a_socket_that_rlock_has_passed_on_makes_no_daemon() {
     let listen = "use IO::Socket; $^F = 9; $s = IO::Socket::UNIX->new(Local => q(socket), Listen => 1); exec @ARGV";
     let connects = "perl -e 'use IO::Socket; $c = IO::Socket::UNIX->new(Peer => q(socket)) or die; do q(./work)' &";

@@ -11,6 +11,8 @@ pub(super) enum Role {
     Idle,
     /// The relay of a nested run's `--keep-stderr`. It says nothing about its parent.
     Relay,
+    /// A listener in its first second. Its parent may only be waiting for it to be ready, as xvfb-run does.
+    Starting,
     /// A daemon that has only left the session. Its parent may have arranged that, and wait for its work.
     Detached,
     Daemon,
@@ -48,7 +50,7 @@ pub(super) fn roles(all: &[Relations], signs: Vec<Role>) -> Vec<Role> {
         let written = pipes_of_daemons(all, &roles);
         for (at, process) in all.iter().enumerate() {
             // A descendant belongs to its daemon.
-            let inherited = process.parent.map(|parent| roles[parent]).filter(|role| *role >= Role::Detached);
+            let inherited = process.parent.map(|parent| roles[parent]).filter(|role| *role >= Role::Starting);
             raise(all, &mut roles, at, inherited.unwrap_or(Role::Work));
             // A reader cannot end before its daemon, as `tee` after `exec > >(tee log)`.
             if process.input.as_ref().is_some_and(|pipe| written.contains(pipe)) {
@@ -97,7 +99,7 @@ fn pipes_of_daemons<'a>(all: &'a [Relations], roles: &[Role]) -> HashSet<&'a Pat
 mod tests {
     use proptest::prelude::*;
 
-    use super::Role::{Daemon, Detached, Idle, Relay, Work};
+    use super::Role::{Daemon, Detached, Idle, Relay, Starting, Work};
     use super::*;
 
     fn program(parent: Option<usize>) -> Relations {
@@ -139,6 +141,11 @@ mod tests {
     }
 
     #[test]
+    fn a_listener_that_is_starting_frees_its_children_but_not_its_parent() {
+        assert_eq!(work(&[(subshell(None), Work), (program(Some(0)), Starting), (program(Some(1)), Work)]), [0]);
+    }
+
+    #[test]
     fn readers_follow_a_daemon_but_not_a_sleep() {
         let pipeline = |sign| {
             let [first, second] = [piped(Some(0), None, "a"), piped(Some(0), Some("a"), "b")];
@@ -167,7 +174,7 @@ mod tests {
             for (at, (parent, [is_subshell, is_waiting], input, output, sign)) in drawn.into_iter().enumerate() {
                 let pipes = piped((parent < at).then_some(parent), Some(&input.to_string()), &output.to_string());
                 all.push(Relations { is_subshell, is_waiting, ..pipes });
-                signs.push(*[Daemon, Detached].get(sign).unwrap_or(&Work));
+                signs.push(*[Daemon, Detached, Starting].get(sign).unwrap_or(&Work));
             }
             let has_daemon = signs.iter().any(|sign| *sign != Work);
             let roles = roles(&all, signs);

@@ -10,11 +10,12 @@ use nix::unistd::{Pid, getsid};
 use super::BackgroundProcess;
 use super::rule::Role;
 use crate::child::{Program, simple_commands};
-use crate::sys;
+use crate::clock::BootInstant;
 use crate::sys::descriptors::{Depth, Descriptor};
 use crate::sys::dispositions::Dispositions;
 use crate::sys::listeners::Listeners;
 use crate::sys::proc::{self, Stat};
+use crate::{sys, timing};
 
 /// The variables by which Jenkins finds the processes of a step or a build. It sets the first in every step.
 const JENKINS_VARIABLES: [&str; 3] = ["JENKINS_SERVER_COOKIE", "JENKINS_NODE_COOKIE", "BUILD_ID"];
@@ -89,12 +90,14 @@ impl CommandStart {
         let is_daemon = is_orphan && (has_left_session || follows_file(stat))
             || self.rivals.contains(&stat.pid)
             || !self.ignores_hup && Dispositions::of(stat.pid).ignores(libc::SIGHUP)
-            || self.hides_from_jenkins(stat.pid)
-            || self.listens(stat.pid, listeners);
-        if is_daemon {
+            || self.hides_from_jenkins(stat.pid);
+        let listens = !is_daemon && self.listens(stat.pid, listeners);
+        if is_daemon || listens && stat.had_started_by(BootInstant::now().before(timing::SETTLE).since_boot()) {
             Role::Daemon
         } else if has_left_session {
             Role::Detached
+        } else if listens {
+            Role::Starting
         } else if is_orphan && stat.comm == "sleep" {
             Role::Idle
         } else {
