@@ -3,7 +3,7 @@
 //! The decisions are pure state machines: `claimant` acquires, renews and releases one claim, `lock_set` holds several
 //! together, and `lease` says when the command must be signalled and killed. `worker` sends a claimant's requests to
 //! its store, and `handle` is the main thread's link to the workers. `claim_file` is the lock file that adopters share
-//! with an owner. `cycle` finds a deadlock among waiters.
+//! with an owner, and `turns` makes them take turns. `cycle` finds a deadlock among waiters.
 
 pub(crate) mod boot;
 pub mod claim_file;
@@ -21,4 +21,5 @@ mod renewal_schedule;
 pub(crate) mod running_step;
 mod slowness;
 pub(crate) mod traced;
+pub(crate) mod turns;
 pub(crate) mod worker;

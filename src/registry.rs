@@ -1,7 +1,6 @@
 //! The list of stores: which scheme names which, and how each is opened.
 
 use std::ops::Deref;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -231,11 +230,6 @@ pub(crate) fn run_refusal(store: &dyn Backend, ttl: Duration, replicas: u32) -> 
 /// Returns the local store that `--local-first` locks before `store`; `None` if `store` is itself local.
 pub(crate) fn local_level(store: &dyn Backend) -> Option<Url> {
     store.features().other_hosts.then(|| Url::new(local::LocalUrl::first_level()))
-}
-
-/// Returns the local store in which the adopters of one claim take turns.
-pub(crate) fn turns_in(directory: PathBuf) -> Url {
-    Url::new(local::LocalUrl::of_turns(directory))
 }
 
 #[cfg(test)]

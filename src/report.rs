@@ -25,6 +25,7 @@ mod stderr;
 pub(crate) mod table;
 mod terminal;
 mod traced;
+mod turns;
 mod view;
 
 use std::io::{self, ErrorKind, Write as _};
@@ -39,6 +40,7 @@ use crate::file::output::{Blocking, to_stdout};
 pub use doctor::{DoctorView, TimelineView};
 pub(crate) use failure::{Explanation, FORCE_RELEASED};
 pub(crate) use keyboard::Keyboard;
+pub(crate) use notice::claim::cycle_steps;
 pub use notice::claim::{ClaimNotice, Deadlock};
 pub use notice::force_release::ForceReleaseNotice;
 pub(crate) use notice::no_store;
@@ -59,6 +61,7 @@ pub use stderr::Logger;
 pub(crate) use stderr::{end_trace, show_trace};
 pub use terminal::Terminal;
 pub(crate) use traced::trace_status;
+pub use turns::TurnView;
 pub use view::{ForeignView, HolderView, KeyView};
 
 /// How long rlock may delay its exit to check a failed program for Windows line endings.

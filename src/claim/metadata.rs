@@ -59,6 +59,7 @@ const ONCE_NAME: &str = "once_name";
 const ONCE_PER: &str = "once_per";
 const SET: &str = "set";
 const SET_SIZE: &str = "set_size";
+const MAY_KEEP: &str = "may_keep";
 const KEEPS: &str = "keeps";
 
 /// The metadata fields that describe a claim's owner, in their stored order. `report::Owner` says what each means.
@@ -253,29 +254,44 @@ pub(crate) fn without_supersede(metadata: &str) -> String {
     ClaimOptions { wants_slot, slot, next, ..ClaimOptions::default() }.applied_to(metadata)
 }
 
-/// Adds to `metadata` the references of the claims that stay held while its claim waits, as many as there is room for.
-/// A reference needs no escaping.
-pub(crate) fn with_kept(metadata: String, references: impl IntoIterator<Item = String>) -> String {
-    let start = format!(r#"{metadata},"{KEEPS}":"#);
-    let room = (LONGEST_METADATA - LONGEST_OPTIONS).saturating_sub(start.len() + 1);
-    // In JSON, each reference also takes two quotes, and a comma or a bracket.
-    let fits = |room: &mut usize, reference: String| {
-        *room = room.checked_sub(reference.len() + 3)?;
-        Some(reference)
+/// The references of the claims that stay held while a claim waits. A reference needs no escaping.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct KeptReferences {
+    /// Those that must stay held.
+    pub(crate) certain: Vec<String>,
+    /// Those that may be released meanwhile.
+    pub(crate) possible: Vec<String>,
+}
+
+/// Adds to `metadata` as many of the `kept` references as there is room for, the certain ones first.
+pub(crate) fn with_kept(metadata: String, kept: KeptReferences) -> String {
+    let with = |possible: &[String], certain: &[String]| {
+        format!(r#"{metadata},"{MAY_KEEP}":{},"{KEEPS}":{}"#, Value::from(possible), Value::from(certain))
     };
-    let listed: Vec<_> = references.into_iter().scan(room, fits).collect();
-    if listed.is_empty() { metadata } else { format!("{start}{}", Value::from(listed)) }
+    let KeptReferences { mut certain, mut possible } = kept;
+    while !certain.is_empty() || !possible.is_empty() {
+        let listed = with(&possible, &certain);
+        if listed.len() <= LONGEST_METADATA - LONGEST_OPTIONS {
+            return listed;
+        }
+        possible.pop().or_else(|| certain.pop());
+    }
+    metadata
 }
 
 /// Returns `metadata` without what [`with_kept`] has added, which only matters while its claim waits.
 pub(crate) fn without_kept(metadata: &str) -> &str {
-    metadata.split_once(&format!(r#","{KEEPS}":"#)).map_or(metadata, |(before, _)| before)
+    metadata.split_once(&format!(r#","{MAY_KEEP}":"#)).map_or(metadata, |(before, _)| before)
 }
 
-/// Reads the references that [`with_kept`] has added.
-pub(crate) fn kept(metadata: &str) -> Vec<String> {
-    let list = has(metadata, KEEPS).then(|| member(metadata, KEEPS)).flatten();
-    list.and_then(|list| Vec::deserialize(list).ok()).unwrap_or_default()
+/// Reads the references that [`with_kept`] has added. 0.8.0 wrote one list, in which any may be a guess.
+pub(crate) fn kept(metadata: &str) -> KeptReferences {
+    let list = |name| has(metadata, name).then(|| Vec::deserialize(member(metadata, name)?).ok()).flatten();
+    let keeps = list(KEEPS).unwrap_or_default();
+    match list(MAY_KEEP) {
+        Some(possible) => KeptReferences { certain: keeps, possible },
+        None => KeptReferences { certain: Vec::new(), possible: keeps },
+    }
 }
 
 /// Removes the program's name from `metadata` if it `is_private`.

@@ -10,7 +10,7 @@
 //! file, and treat it as closed.
 //!
 //! These are open file description locks: a keeper shares them across the fork, and unlike `flock`, a failed upgrade
-//! keeps the shared lock.
+//! keeps the shared lock. They cover the first byte, and the others serve for the adopters' turns.
 //!
 //! When a user logs out, logind deletes their files in memory. A run's claim file is then reached through the keeper
 //! that has it open. No process outlasts `acquire`, so its claim file has a spare copy in `/tmp`. A process that finds
@@ -30,14 +30,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::claim::{ClaimId, Limit};
 use crate::clock::BootInstant;
-use crate::sys::{self, proc};
+use crate::sys::{self, byte_locks, proc};
 use crate::timing;
 
 /// The folders for claim files. The first is in memory, so it never blocks, and it needs no home directory. Both are
 /// world-writable, but a claim file is created before its random name is published, and other users' files are ignored.
 const FOLDERS: [&str; 2] = [sys::fs::MEMORY_DIR, "/tmp"];
 const PREFIX: &str = "rlock-";
-/// The extension that makes the name of a claim file that of its adopters' directory.
+/// The extension of the directory that adopters of 0.8.0 leave beside a claim file.
 const TURNS: &str = "turns";
 /// The space that a new claim file reserves for its content. A full file system still lets an empty file be created.
 const RESERVED_BYTES: i64 = 4096;
@@ -75,25 +75,25 @@ pub struct ClaimInfo {
     pub token: u64,
     /// Whether `rlock acquire` made the claim, in which case no process owns it.
     pub acquired: bool,
-    /// The shell job that has made the claim.
+    /// The shell job that the owner certainly waits for. Only a `run` without `--max-runtime` has one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shell_job: Option<ShellJob>,
-    /// The claim's metadata, present only with `--on-lost pause` and for an `acquire` that follows a CI job. A turn
-    /// has only its slot here.
+    /// The claim's metadata, present only with `--on-lost pause` and for an `acquire` that follows a CI job.
     #[serde(rename = "record")]
     pub metadata: Option<String>,
 }
 
 /// What the foreground commands of a script have in common. Job control, `timeout` and `setsid` change the process
-/// group, and a shell without job control ignores SIGINT in what it starts with `&`.
+/// group, a shell without job control ignores SIGINT in what it starts with `&`, and `nohup` ignores SIGHUP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShellJob {
     /// The id of the process group.
     pub group: i32,
     /// Whether the commands start with SIGINT ignored.
     pub ignores_int: bool,
-    /// The pid of the shell or subshell that has called `hold` or `acquire`.
-    pub script: Option<i32>,
+    /// Whether the commands start with SIGHUP ignored.
+    #[serde(default)]
+    pub ignores_hup: bool,
 }
 
 /// The lock file that a claim's owner shares with its adopters. *Open* means that it admits adopters, not that a
@@ -178,6 +178,11 @@ impl ClaimFile {
     /// This file, and its spare copy in `/tmp` if that was found.
     fn files(&self) -> impl Iterator<Item = &File> {
         iter::once(&self.file).chain(self.spare.as_ref().map(|spare| &spare.file))
+    }
+
+    /// [`Self::files`], each with the folder in which it was created.
+    pub(super) fn copies(&self) -> impl Iterator<Item = (&File, &Path)> {
+        iter::once(self).chain(self.spare.as_deref()).filter_map(|copy| Some((&copy.file, copy.path.parent()?)))
     }
 
     /// The descriptors that carry the locks on this file and its spare copy in `/tmp`.
@@ -275,7 +280,7 @@ impl ClaimFile {
     /// next `release` would only repeat the request.
     pub(crate) fn finish_closing(&self) {
         let _ = self.empty();
-        let _ = fs::remove_dir_all(self.turns());
+        let _ = fs::remove_dir_all(self.path.with_extension(TURNS));
         self.spare.iter().for_each(|spare| spare.remove());
     }
 
@@ -352,13 +357,7 @@ impl ClaimFile {
         self.spare.iter().for_each(|spare| spare.keep_for(lease));
     }
 
-    /// The directory in which the claim's adopters take turns. It is beside the file that outlasts a logout.
-    pub(crate) fn turns(&self) -> PathBuf {
-        self.spare.as_deref().unwrap_or(self).path.with_extension(TURNS)
-    }
-
-    /// Deletes the file, its spare copy in `/tmp` and its adopters' turns. Best effort: a later run removes abandoned
-    /// files.
+    /// Deletes the file and its spare copy in `/tmp`. Best effort: a later run removes abandoned files.
     pub fn remove(&self) {
         let _ = fs::remove_dir_all(self.path.with_extension(TURNS));
         let _ = fs::remove_file(&self.path);
@@ -375,9 +374,9 @@ impl ClaimFile {
         proc::open_names(pid).filter_map(|name| claim_named(&name))
     }
 
-    /// Sets the lock on the whole file without blocking; false if another lock is in the way.
+    /// Sets the lock on the first byte without blocking; false if another lock is in the way.
     fn lock(&self, kind: i32) -> bool {
-        self.descriptors().all(|fd| sys::set_file_lock(fd, kind))
+        self.files().all(|file| byte_locks::set(file, kind, 0).is_ok())
     }
 }
 

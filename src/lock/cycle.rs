@@ -1,11 +1,13 @@
 //! Finds a deadlock among the waiters of several keys, and chooses the waiter that gives up. No I/O.
 //!
 //! A waiter whose wait has no limit lists in its metadata the claims that it *keeps*: those that stay held for as long
-//! as it waits. Every other holder is expected to leave, and every other waiter to get its turn or give up.
+//! as it waits. Every other holder is expected to leave, and every other waiter to get its turn or give up. A cycle is
+//! a deadlock only if all its claims must stay held. If some only may, it is named, and everybody keeps waiting.
 //!
 //! Runs that take keys in sorted order cannot deadlock. So in each cycle, some waiter keeps a key that sorts after the
 //! key that it waits for. Of those waiters, the one with the highest claim id gives up.
 
+pub(crate) mod survey;
 #[cfg(test)]
 mod tests;
 pub(super) mod watch;
@@ -14,6 +16,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::iter;
 
 use super::inherited::ClaimList;
+use crate::claim::metadata::KeptReferences;
 use crate::claim::{ClaimId, Entry, Limit, metadata};
 use crate::key::Key;
 use crate::store::KeyStatus;
@@ -25,10 +28,26 @@ pub struct KeyWait {
     pub(crate) waiter: Entry,
 }
 
-/// The claims that the waiter with this `metadata` keeps. A freeze gives way by itself, and so keeps nothing.
-fn kept_by(metadata: &str) -> ClaimList {
-    let references = if metadata::is_freeze(metadata) { Vec::new() } else { metadata::kept(metadata) };
-    ClaimList::parse(&references.join(",")).unwrap_or_default()
+/// How sure it is that claims stay held, and so that a cycle through them never ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CycleCertainty {
+    Certain,
+    Possible,
+}
+
+/// The claims that the waiter with this `metadata` keeps with at least this `certainty`. A freeze gives way by itself,
+/// and so keeps nothing.
+fn kept_by(metadata: &str, certainty: CycleCertainty) -> ClaimList {
+    let mut kept = if metadata::is_freeze(metadata) { KeptReferences::default() } else { metadata::kept(metadata) };
+    if certainty == CycleCertainty::Possible {
+        kept.certain.extend(kept.possible);
+    }
+    ClaimList::parse(&kept.certain.join(",")).unwrap_or_default()
+}
+
+/// The keys that the waiter with this `metadata` may keep.
+fn keys_kept_by(metadata: &str) -> Vec<Key> {
+    kept_by(metadata, CycleCertainty::Possible).0.into_iter().map(|(_, key)| key).collect()
 }
 
 /// A waiter that keeps claims.
@@ -86,10 +105,14 @@ struct Knot<'a> {
 impl<'a> Knot<'a> {
     /// Finds the waiters that wait for `own` and that `own` waits for, directly or not, if they alone keep each other
     /// waiting. A waiter that is only stuck behind a deadlock is no part of it.
-    fn around(own: ClaimId, keys: &'a BTreeMap<Key, KeyStatus>) -> Option<Self> {
+    fn around(own: ClaimId, keys: &'a BTreeMap<Key, KeyStatus>, certainty: CycleCertainty) -> Option<Self> {
         let of_key = |(key, status): (&'a Key, &'a KeyStatus)| {
-            let waiter =
-                move |(position, it): (_, &Entry)| KeepingWaiter { key, status, position, kept: kept_by(&it.metadata) };
+            let waiter = move |(position, it): (_, &Entry)| KeepingWaiter {
+                key,
+                status,
+                position,
+                kept: kept_by(&it.metadata, certainty),
+            };
             status.queue.iter().enumerate().map(waiter)
         };
         let mut waiters: Vec<_> = keys.iter().flat_map(of_key).filter(|it| !it.kept.0.is_empty()).collect();

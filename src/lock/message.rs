@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::cycle::KeyWait;
+use super::cycle::{CycleCertainty, KeyWait};
 use super::lease::Loss;
 use crate::clock::BootInstant;
 use crate::store::{KeyStatus, StoreError};
@@ -45,8 +45,8 @@ impl ClaimCommand {
 pub(crate) enum ClaimEvent {
     /// The claim is queued at `position`, counted from 1, behind the holders in `held`.
     Waiting { position: usize, held: Box<KeyStatus> },
-    /// The claim is part of this deadlock, and is the one that must give up. Its own wait comes first.
-    Cycle(Vec<KeyWait>),
+    /// The claim is part of this cycle, and must give up if that is certain to be a deadlock. Its own wait comes first.
+    Cycle(CycleCertainty, Vec<KeyWait>),
     /// The store has given no usable reply since the instant `since`. The claimant retries up to `until`.
     Silent { error: String, since: BootInstant, until: BootInstant },
     /// The request sent at `sent` was granted with the fencing token `number` and `left` of a lease of `ttl`.

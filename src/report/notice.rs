@@ -77,6 +77,12 @@ pub enum Notice<'a> {
         waited: Duration,
         is_live: bool,
     },
+    /// The run waits for its turn among the runs that have adopted one claim.
+    TurnAwaited {
+        key: &'a str,
+        held: &'a KeyStatus,
+        waited: Duration,
+    },
     WaitSuspended(&'a str),
     Busy {
         key: &'a str,
@@ -151,13 +157,17 @@ impl Notice<'_> {
             Self::Run(_, CountsAsZero(_) | Delayed(_) | HoldingTree(_) | Restored | NotRenewed(_) | Kept { .. })
             | Self::ForceRelease(_, ForceReleaseNotice::Revoked { .. }) => Level::Verbose,
             Self::Queued { .. }
+            | Self::TurnAwaited { .. }
             | Self::StoreSilent { .. }
             | Self::Retried { .. }
             | Self::FenceLocked(_)
             | Self::Run(_, Obtained(_) | WorkerAwaited { .. } | RunNotice::LeftRunning(_))
             | Self::Claim(_, ClaimNotice::Waiting)
             | Self::ForceRelease(_, Waiting { .. } | NotReleasedYet { .. } | NowAdvice(_)) => Level::Waiting,
-            Self::Busy { .. } | Self::QueueFull { .. } | Self::Superseded { .. } => Level::Busy,
+            Self::Busy { .. }
+            | Self::QueueFull { .. }
+            | Self::Superseded { .. }
+            | Self::Claim(_, ClaimNotice::PossibleCycle(_)) => Level::Busy,
             Self::Once(_, notice) => notice.level(),
             _ => Level::Always,
         }
@@ -195,6 +205,7 @@ impl fmt::Display for Notice<'_> {
                 format!("{last}; {what} within {}{}", short(within), advised(advice))
             }
             Self::Queued { key, held, position, waited, is_live } => busy::queued(key, held, position, waited, is_live),
+            Self::TurnAwaited { key, held, waited } => busy::turn_awaited(key, held, waited),
             Self::WaitSuspended(key) => {
                 let key = ticked(key);
                 let left = short(timing::HEARTBEAT);

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::{Logger, Notice, Owner};
+use super::{BusyIn, Logger, Notice, Owner};
 use crate::claim::{ClaimId, Entry};
 use crate::clock::{BootInstant, ms};
 use crate::store::KeyStatus;
@@ -31,7 +31,7 @@ pub struct WaitProgress {
 /// The last event of the wait.
 #[derive(Debug)]
 enum Latest {
-    Queued { key: String, began: BootInstant, position: usize, held: Box<KeyStatus>, at: BootInstant },
+    Queued { key: String, queue: BusyIn, began: BootInstant, position: usize, held: Box<KeyStatus>, at: BootInstant },
     Silent { error: String, since: BootInstant, until: BootInstant },
 }
 
@@ -42,8 +42,8 @@ impl WaitProgress {
     }
 
     /// Notes the latest queue position and holders of a wait that started at `began`.
-    pub fn queued(&mut self, key: &str, began: BootInstant, position: usize, held: Box<KeyStatus>) {
-        self.latest = Some(Latest::Queued { key: key.into(), began, position, held, at: BootInstant::now() });
+    pub fn queued(&mut self, key: &str, queue: BusyIn, began: BootInstant, position: usize, held: Box<KeyStatus>) {
+        self.latest = Some(Latest::Queued { key: key.into(), queue, began, position, held, at: BootInstant::now() });
     }
 
     /// Notes that the store has been unresponsive from `since`, and that rlock retries up to `until`.
@@ -97,12 +97,17 @@ impl WaitProgress {
                     logger.log(&Notice::StoreSilent { error, tried, left });
                 }
             }
-            Some(Latest::Queued { key, began, position, held, at }) => {
+            Some(Latest::Queued { key, queue, began, position, held, at }) => {
                 let held = &held.at(held.now_ms + ms(now.since(*at)));
                 let waited = now.since(*began);
                 let is_live = logger.can_be_live();
                 let lines = &mut self.lines;
-                let notice = |is_live| Notice::Queued { key, held, position: *position, waited, is_live };
+                let notice = |is_live| match queue {
+                    BusyIn::Turns => Notice::TurnAwaited { key, held, waited },
+                    BusyIn::Store | BusyIn::LocalFirst => {
+                        Notice::Queued { key, held, position: *position, waited, is_live }
+                    }
+                };
                 let is_frozen = is_frozen(held);
                 let is_endless = is_frozen || held.foreign.as_ref().is_some_and(|foreign| foreign.left.is_none());
                 // Behind a freeze or a lock that never expires, print a message that stays, even on a terminal, where

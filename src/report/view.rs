@@ -10,7 +10,7 @@ use super::blocks::BlockView;
 use super::phrases::{self, MOST_SHOWN, NOT_RENEWING, and_more, kind, kind_name};
 use super::related_keys::CAUTION;
 use super::servers::ServerView;
-use super::{OnceView, Owner, PausedView};
+use super::{OnceView, Owner, PausedView, TurnView};
 use crate::claim::{ClaimId, Entry, Limit};
 use crate::clock::ms;
 use crate::history::LogEntry;
@@ -45,6 +45,11 @@ pub struct KeyView {
     pub waiters: Option<usize>,
     /// From `inspect`: the paused runs, each with its claim, its owner and `paused_ms` (null if it may be dead instead).
     pub paused: Vec<PausedView>,
+    /// From `inspect`, on the holder's host and as its user: the nested runs that take turns. Each has its owner, the
+    /// `claim` that it adopts, whether it is `waiting`, and the `elapsed_ms` of its wait or its turn.
+    pub turns: Vec<TurnView>,
+    /// From `inspect`: the waiters of a possible deadlock that involves the key, as a message.
+    pub cycle: Option<String>,
     /// From `inspect`: the last ID that --once has done, with its `id`, `name`, `done`, `attempts`, `host`, `cmd`,
     /// `key_count` and `recorded_at`.
     pub done: Option<OnceView>,
@@ -345,6 +350,8 @@ impl KeyView {
             queue: queue.collect(),
             waiters: if is_listed { Some(listed) } else { status.unlisted_waiters },
             paused: Vec::new(),
+            turns: Vec::new(),
+            cycle: None,
             done: None,
             started: None,
             ids: Vec::new(),
@@ -390,6 +397,7 @@ impl KeyView {
         for holder in &self.holders {
             line("held by", &(holder.who.in_full() + &self.other_kind(holder.limit) + holder.end()));
             holder.details(&mut line);
+            self.turns.iter().filter(|turn| turn.claim == holder.claim).for_each(|turn| line("nested", &turn.line()));
         }
         for run in &self.paused {
             line("paused", &run.line());
@@ -411,6 +419,7 @@ impl KeyView {
         for (position, text) in self.waiter_lines() {
             line(if position == 1 { "queue" } else { "" }, &format!("{position}. {text}"));
         }
+        self.cycle.iter().for_each(|cycle| line("cycle", cycle));
 
         let latest = self.done.iter().chain(&self.started).filter(|_| self.ids.is_empty());
         for once in latest.chain(&self.ids) {

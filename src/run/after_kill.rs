@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use super::context::RunContext;
 use super::members::StoreLevel;
-use super::turn;
 use crate::claim::Op;
 use crate::clock::{BootInstant, ms};
 use crate::exit::ExitKind;
@@ -110,20 +109,9 @@ fn release(claims: &RunClaims<'_, '_>, started: Option<BootInstant>, reason: Opt
     }
 
     if reason.is_some() {
-        release_turns(context, deadline)?;
+        // A stopped rlock would keep its turns.
+        context.members.leave_turns();
     }
     context.members.remove_closed_files();
-    Some(())
-}
-
-/// Gives back the turns of a nested run, which its stopped rlock would keep alive.
-fn release_turns(context: &RunContext<'_>, deadline: BootInstant) -> Option<()> {
-    for (id, member) in context.members.ids().map(|id| (id, &context.members[id])) {
-        let Some((outer, own)) = member.outer.as_ref().zip(context.members.turn_for(id)) else { continue };
-        let own = &context.members[own];
-        let release = Op::Release { id: own.claim, ttl_ms: 0 };
-        let mut store = turn::open_store(&outer.claim_file, &Cancel::new().ok()?);
-        store.apply(OpRequest::new(&own.turn.as_ref()?.key, &release), deadline).result.ok()?;
-    }
     Some(())
 }

@@ -3,14 +3,13 @@
 
 use super::context::RunContext;
 use super::events::Input;
-use super::kept::KeptClaims;
 use super::reporter::Reporter;
 use crate::ci;
 use crate::claim::Detail;
 use crate::clock::BootInstant;
 use crate::exit::{Exit, ExitKind};
 use crate::history::Cause;
-use crate::lock::cycle::KeyWait;
+use crate::lock::cycle::CycleCertainty;
 use crate::lock::handle::LockHandle;
 use crate::lock::member::MemberId;
 use crate::lock::message::{AcquireFailure, ClaimCommand, ClaimEvent};
@@ -57,7 +56,7 @@ fn apply(
         }
         ClaimEvent::Silent { error, since, until } => reporter.store_silent(context, error, since, until),
         ClaimEvent::NotAdopted => {
-            // Give the turn back, since its store is deleted with the enclosing claim.
+            // A run with a claim of its own needs no turn.
             if let Some(turn) = context.members.turn_for(member) {
                 lock.forget(turn, ClaimCommand::give_up(BootInstant::now()));
             }
@@ -78,7 +77,12 @@ fn apply(
             }
             return Some(Input::NotObtained(not_obtained(context, reporter, member, failure)));
         }
-        ClaimEvent::Cycle(waits) => return break_cycle(context, reporter, &waits),
+        ClaimEvent::Cycle(CycleCertainty::Certain, waits) => {
+            context.state.on_not_run(ExitKind::Usage);
+            reporter.cycle(context, &waits);
+            return Some(Input::SelfDeadlock);
+        }
+        ClaimEvent::Cycle(CycleCertainty::Possible, waits) => reporter.possible_cycle(context, &waits),
         ClaimEvent::ShortTtl(round_trip) => reporter.short_ttl(context, round_trip),
         ClaimEvent::ClockJumped(ms) => reporter.clock_jumped(context, ms),
         ClaimEvent::Warning(text) => reporter.warning(&text),
@@ -143,17 +147,6 @@ fn detect_deadlock(context: &mut RunContext<'_>, reporter: &mut Reporter, member
     } else if context.is_held_by_own_job(member, status) {
         reporter.held_by_own_job(context);
     }
-}
-
-/// Ends the wait of a run that must give up in a deadlock with other runs.
-fn break_cycle(context: &mut RunContext<'_>, reporter: &mut Reporter, waits: &[KeyWait]) -> Option<Input> {
-    // At the run's start, its script may not have gone on to the next command yet.
-    if !KeptClaims::of(context).has_any_of(&waits.first()?.waiter.metadata) {
-        return None;
-    }
-    context.state.on_not_run(ExitKind::Usage);
-    reporter.cycle(context, waits);
-    Some(Input::SelfDeadlock)
 }
 
 /// Whether a deadlock has been detected. During a wait, only a deadlock sets the outcome to a usage error.

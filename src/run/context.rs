@@ -10,7 +10,6 @@ use super::kept_stderr::KeptStderr;
 use super::members::{Members, StoreLevel};
 use super::own_job;
 use super::state::RunState;
-use super::turn::Turn;
 use super::work::RunWork;
 use crate::child::mark::Mark;
 use crate::ci;
@@ -140,12 +139,8 @@ impl<'a> RunContext<'a> {
             // Under an exclusive lock, the turns hand out the slots. Under a permit, all runs have that permit's.
             let in_force = match &self.members[id].outer {
                 Some(outer) if outer.limit().is_exclusive() => turn.map_or(Some(1), slot),
-                Some(OuterClaim { parent: Some(parent), .. }) => parent.slot().or(slot(id)),
-                _ => slot(id),
+                outer => outer.as_ref().and_then(OuterClaim::inherited_slot).or(slot(id)),
             };
-            if let Some(turn) = turn {
-                self.members[turn].slot = in_force;
-            }
             self.members[id].slot = in_force.filter(|_| self.options.wants_slot);
         }
     }
@@ -155,20 +150,15 @@ impl<'a> RunContext<'a> {
         let store = self.settings.store.url.name();
         let is_described = self.owner.pause_at_most_ms.is_some() || self.owner.ci_job.is_some();
         let metadata = is_described.then(|| self.owner.to_members());
-        self.members.granted(tokens, |member, token| {
-            let info = ClaimInfo {
-                store: store.clone(),
-                key: member.key.to_string(),
-                limit: self.run.limit,
-                ttl_ms: ms(self.run.ttl),
-                token,
-                acquired: self.owner.acquired,
-                shell_job: self.work.shell_job(self.run),
-                metadata: metadata.clone(),
-            };
-            let Some(Turn { store, key, passed_on, .. }) = &member.turn else { return info };
-            let metadata = member.slot.map(|slot| metadata::with_slot("", slot));
-            ClaimInfo { store: store.clone(), key: key.to_string(), limit: *passed_on, metadata, ..info }
+        self.members.granted(tokens, |member, token| ClaimInfo {
+            store: store.clone(),
+            key: member.key.to_string(),
+            limit: self.run.limit,
+            ttl_ms: ms(self.run.ttl),
+            token,
+            acquired: self.owner.acquired,
+            shell_job: self.work.awaited_job(self.run),
+            metadata: metadata.clone(),
         });
         self.ttl = ttl;
         self.state.on_granted();

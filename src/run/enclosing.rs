@@ -2,12 +2,13 @@
 
 use std::cell::OnceCell;
 use std::collections::HashMap;
-use std::{iter, slice, thread};
+use std::os::fd::RawFd;
+use std::sync::Arc;
+use std::{slice, thread};
 
 use nix::unistd::Pid;
 
 use super::register::Register;
-use super::turn::{self, ParentTurn, Turn};
 use crate::child::mark::Mark;
 use crate::claim::{ClaimId, Entry, Limit};
 use crate::clock::{BootInstant, ms};
@@ -15,6 +16,7 @@ use crate::history::LogEntry;
 use crate::key::Key;
 use crate::lock::claim_file::{ClaimFile, ClaimInfo};
 use crate::lock::inherited::{self, ClaimList};
+use crate::lock::turns::{Turn, Turns};
 use crate::once::OnceRecord;
 use crate::once::attempt::Presence;
 use crate::once::job::StoredId;
@@ -26,19 +28,23 @@ pub(super) struct OuterClaim {
     pub(super) id: ClaimId,
     pub(super) info: ClaimInfo,
     pub(super) claim_file: ClaimFile,
-    /// The turn of the run in between, if that has adopted the claim too. Its file is locked in the same way.
-    pub(super) parent: Option<ParentTurn>,
+    /// The turns under the claim, unless its adopters need none.
+    pub(super) turns: Option<Arc<Turns>>,
+    /// The turns of the runs in between that have adopted the claim too, innermost first.
+    pub(super) ancestors: Vec<Turn>,
+    /// The note of the innermost of those, if this run has no turn of its own. An open file shows it to other processes.
+    pub(super) shared_note: Option<ClaimFile>,
 }
 
 impl OuterClaim {
     /// The kind of lock that this run finds around it.
     pub(super) fn limit(&self) -> Limit {
-        self.parent.as_ref().map_or(self.info.limit, |parent| parent.info.limit)
+        self.ancestors.first().map_or(self.info.limit, |parent| parent.passed_on)
     }
 
-    /// The turn of a run that adopts this claim with `limit`.
-    pub(super) fn turn(&self, limit: Limit) -> Option<Turn> {
-        Turn::under((self.id, &self.claim_file), self.parent.as_ref(), self.limit(), limit)
+    /// The slot of the permit that a run in between has got under an exclusive lock.
+    pub(super) fn inherited_slot(&self) -> Option<u32> {
+        self.ancestors.iter().find(|turn| turn.limit == turn.passed_on)?.slot
     }
 
     /// The ttl with which adopters renew the claim. `None` for a freeze, whose ttl would postpone its end with every
@@ -70,9 +76,14 @@ impl OuterClaim {
         }
     }
 
-    /// The claim's file, and that of the parent's turn.
-    pub(super) fn files(&self) -> impl Iterator<Item = &ClaimFile> {
-        iter::once(&self.claim_file).chain(self.parent.as_ref().map(|parent| &parent.claim_file))
+    /// The descriptors that keep the claim from being released, and the turns from passing on.
+    pub(super) fn descriptors(&self) -> impl Iterator<Item = RawFd> {
+        self.claim_file.descriptors().chain(self.turns.iter().flat_map(|turns| turns.descriptors()))
+    }
+
+    /// Gives up this run's turn and those of its ancestors, for the keeper too.
+    pub(super) fn leave_turns(&self) {
+        self.turns.iter().for_each(|turns| turns.leave());
     }
 }
 
@@ -117,19 +128,19 @@ impl Enclosing {
         for id in self.inherited.on(key) {
             let Some(claim_file) = ClaimFile::find(id) else { continue };
             let Some(info) = claim_file.enter() else { continue };
-            entered.push(OuterClaim { id, info, claim_file, parent: None });
+            entered.push(OuterClaim { id, info, claim_file, turns: None, ancestors: Vec::new(), shared_note: None });
         }
         // Dropping the claims that are not chosen unlocks their files.
         entered.into_iter().min_by_key(|outer| outer.info.store != store)
     }
 
-    /// Returns the turns under `outer` that enclose this run, innermost first. Scripts often pass on `RLOCK_CLAIM`
-    /// alone, and a container hides the processes around it, so both the processes and `RLOCK_TURN` count.
-    pub(super) fn turns(&self, key: &Key, outer: &OuterClaim) -> Vec<ParentTurn> {
+    /// Returns ids among which are those of the turns on `key` that enclose this run. Scripts often pass on
+    /// `RLOCK_CLAIM` alone, and a container hides the processes around it, so both the processes and `RLOCK_TURN` count.
+    pub(super) fn turn_ids(&self, key: &Key) -> Vec<ClaimId> {
         let is_own_scripts = |hold: &Pid| Mark::served_by(*hold).is_some_and(Mark::is_in_lineage);
         let holds = Register::Holds.of(slice::from_ref(key)).into_iter().filter(is_own_scripts);
         let used = self.runs().iter().copied().chain(holds).flat_map(ClaimFile::all_used_by);
-        turn::among(&outer.claim_file, used.chain(inherited::turns()).filter(|id| *id != outer.id))
+        used.chain(inherited::turns()).collect()
     }
 
     /// Returns the inherited claims to pass on to the command, without the released ones. A released claim stays in a

@@ -1,7 +1,10 @@
-//! Finds the claims that stay held for as long as this run waits. Its claims list them, so that a deadlock shows.
+//! Finds the claims that stay held while this run waits. Its claims list them, so that a deadlock shows.
 //!
-//! Those are the run's earlier keys, and the claims of the scripts that wait for it. A script waits for the commands of
-//! its own [`ShellJob`], and not for one that it has started with `&`, under `timeout` or as a daemon.
+//! Two kinds of claim *must* stay held: the run's earlier keys, and those of a `run` around it, which waits for all the
+//! work of its command. Any other claim around it *may* stay held: a script can release its `acquire` or `hold`
+//! whenever it likes, and nothing shows whether it waits for this run.
+
+use std::iter;
 
 use nix::unistd::Pid;
 
@@ -13,17 +16,21 @@ use crate::claim::{ClaimId, metadata};
 use crate::key::Key;
 use crate::lock::claim_file::{ClaimFile, ShellJob};
 use crate::lock::inherited::ClaimList;
+use crate::lock::turns::TurnNote;
 use crate::sys::descriptors::Descriptor;
 use crate::sys::proc::{self, Stat};
 
 /// How many claims a waiter lists. Each request about a holder carries its metadata, so that must stay small.
 const MOST_LISTED: usize = 8;
 
-/// The claims that a run may keep while it waits. Both lists are empty if the wait ends by itself.
+/// The claims that a run keeps while it waits. All lists are empty if the wait ends by itself.
 #[derive(Default)]
 pub(super) struct KeptClaims {
-    around: ClaimList,
     own: ClaimList,
+    /// The claims of the runs that wait for this run.
+    awaiting: ClaimList,
+    /// The other claims around this run.
+    possible: ClaimList,
 }
 
 impl KeptClaims {
@@ -32,55 +39,53 @@ impl KeptClaims {
             return Self::default();
         }
         let inherited = context.enclosing.unreleased().0.into_iter().map(|(id, _)| id);
-        let around = inherited.chain(of_scripts_holds(context)).filter_map(|id| Some((id, awaiting_key(context, id)?)));
-        let around = around.filter(|(_, key)| !context.run.keys.contains(key));
-        Self { around: ClaimList::default().with(around), own: context.members.references() }
-    }
-
-    /// Whether the run still keeps any of the claims that its waiter with this `metadata` has listed.
-    pub(super) fn has_any_of(&self, metadata: &str) -> bool {
-        let listed = ClaimList::parse(&metadata::kept(metadata).join(",")).unwrap_or_default();
-        self.around.0.iter().chain(&self.own.0).any(|claim| listed.0.contains(claim))
+        let around = inherited.chain(of_scripts_holds(context)).filter_map(|id| Some((id, key_in_store(context, id)?)));
+        let around = ClaimList::default().with(around.filter(|(_, key)| !context.run.keys.contains(key)));
+        let used = if around.0.is_empty() { Vec::new() } else { of_awaiting_runs(context) };
+        let (awaiting, possible) = around.0.into_iter().partition(|(id, _)| used.contains(id));
+        Self { own: context.members.references(), awaiting: ClaimList(awaiting), possible: ClaimList(possible) }
     }
 
     /// Adds to the `metadata` of `member` the claims that stay held while that claim waits.
     pub(super) fn added_to(&self, metadata: String, member: &Member) -> String {
+        if member.level != StoreLevel::Configured {
+            return metadata;
+        }
+        let reference = |claim: &(ClaimId, Key)| ClaimList(vec![claim.clone()]).to_string();
         let earlier = self.own.0.iter().filter(|(_, key)| *key < member.key);
-        let kept = self.around.0.iter().chain(earlier).filter(|_| member.level == StoreLevel::Configured);
-        metadata::with_kept(metadata, kept.take(MOST_LISTED).map(|claim| ClaimList(vec![claim.clone()]).to_string()))
+        let certain: Vec<_> = self.awaiting.0.iter().chain(earlier).take(MOST_LISTED).map(reference).collect();
+        let possible = self.possible.0.iter().take(MOST_LISTED - certain.len()).map(reference).collect();
+        metadata::with_kept(metadata, metadata::KeptReferences { certain, possible })
     }
 }
 
-/// The key of the claim `id`, if that claim is held in the run's store by a script that waits for the run.
-fn awaiting_key(context: &RunContext<'_>, id: ClaimId) -> Option<Key> {
+/// The key of the claim `id`, if that claim is held on this host and in the run's store.
+fn key_in_store(context: &RunContext<'_>, id: ClaimId) -> Option<Key> {
     let info = ClaimFile::find(id)?.info()?;
-    let job: ShellJob = context.work.shell_job(context.run)?;
-    let script = info.shell_job.filter(|it| (it.group, it.ignores_int) == (job.group, job.ignores_int))?.script;
-    let has_gone_on = has_shell_gone_on(context.work.called_process(context.run), script.map(Pid::from_raw));
-    Key::parse(&info.key).ok().filter(|_| !has_gone_on && info.store == context.settings.store.url.name())
+    Key::parse(&info.key).ok().filter(|_| info.store == context.settings.store.url.name())
 }
 
-/// Whether the shell that has started `called` has started another command since, and so does not wait for it. Looks
-/// through subshells, but not beyond the `script` that has the claim.
-fn has_shell_gone_on(called: Pid, script: Option<Pid>) -> bool {
-    let stdin = |pid| Descriptor { pid, number: libc::STDIN_FILENO }.target();
-    let mut child = called;
-    while let Some((shell, stat)) = proc::parent_of(child).and_then(|pid| Some((pid, Stat::of(pid)?))) {
-        if proc::is_keeper_name(&stat.comm) {
-            break;
-        }
-        let is_in_pipeline = |pid| stdin(pid) != stdin(shell) && stdin(pid).is_some_and(|it| it.is_relative());
-        // The kernel lists children in the order of their start.
-        let mut later = proc::children_of(shell).into_iter().skip_while(|pid| *pid != child).skip(1);
-        if later.any(|pid| !is_in_pipeline(pid)) {
-            return true;
-        }
-        if !stat.is_fork() || Some(shell) == script {
-            break;
-        }
-        child = shell;
+/// The claims of the runs around this one that cannot end before it. The search ends at a `timeout` or at a run that
+/// does not wait, since either may end this run's wait.
+fn of_awaiting_runs(context: &RunContext<'_>) -> Vec<ClaimId> {
+    // A run with `--no-reenter` can count as a daemon.
+    let Some(job) = context.work.shell_job(context.run).filter(|_| context.run.reenter) else { return Vec::new() };
+    let ancestors = iter::successors(proc::parent_of(Pid::this()), |pid| proc::parent_of(*pid));
+    let named = ancestors.map_while(|pid| Some((pid, Stat::of(pid)?.comm))).take_while(|(_, name)| name != "timeout");
+    let runs = named.filter(|(_, name)| proc::is_keeper_name(name)).filter_map(|(keeper, _)| proc::parent_of(keeper));
+    let used = runs.map(|run| ClaimFile::all_used_by(run).collect::<Vec<_>>());
+    used.take_while(|ids| awaits(ids, job)).flatten().collect()
+}
+
+/// Whether the run that uses the claim files `ids` waits for the commands of `job`. A run that has adopted a claim says
+/// so in the note of its turn, since the claim's file describes its owner.
+fn awaits(ids: &[ClaimId], job: ShellJob) -> bool {
+    let files: Vec<_> = ids.iter().filter_map(|id| ClaimFile::find(*id)).collect();
+    let mut jobs: Vec<_> = files.iter().filter_map(TurnNote::read).map(|note| note.shell_job).collect();
+    if jobs.is_empty() {
+        jobs.extend(files.iter().filter_map(ClaimFile::info).map(|info| info.shell_job));
     }
-    false
+    !jobs.is_empty() && jobs.iter().all(|awaited| *awaited == Some(job))
 }
 
 /// The claims of the `hold` calls whose descriptors this run has inherited. A script need not export them.

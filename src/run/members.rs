@@ -5,13 +5,13 @@ use std::os::fd::{AsRawFd as _, RawFd};
 use std::time::Duration;
 
 use super::enclosing::OuterClaim;
-use super::turn::Turn;
 use crate::claim::{ClaimId, Limit};
 use crate::key::Key;
 use crate::lock::claim_file::{ClaimFile, ClaimInfo};
 use crate::lock::inherited::ClaimList;
 use crate::lock::lock_set::LockSet;
 use crate::lock::member::MemberId;
+use crate::lock::turns::Turn;
 use crate::report::ClaimView;
 
 /// The store that a claim is made in.
@@ -19,7 +19,7 @@ use crate::report::ClaimView;
 pub(super) enum StoreLevel {
     /// The host's own queue, with `--local-first`. The command never learns of these claims.
     LocalFirst,
-    /// The store in which the runs that adopt one claim take turns.
+    /// The turns of the runs that adopt one claim.
     Turn,
     /// The configured store.
     Configured,
@@ -43,6 +43,10 @@ pub(super) struct Member {
 }
 
 impl Member {
+    pub(super) fn new(key: &Key, level: StoreLevel, claim: ClaimId) -> Self {
+        Self { key: key.clone(), level, claim, claim_file: None, outer: None, turn: None, token: None, slot: None }
+    }
+
     /// What the trace calls this claim.
     pub(super) fn subject(&self) -> String {
         match self.level {
@@ -64,8 +68,8 @@ impl Member {
     /// Gives up adopting the enclosing run's claim, which turned out not to hold the key.
     pub(super) fn leave_outer(&mut self) {
         if let Some(outer) = self.outer.take() {
+            outer.leave_turns();
             outer.claim_file.leave();
-            outer.parent.into_iter().for_each(|parent| parent.claim_file.leave());
         }
     }
 }
@@ -133,14 +137,20 @@ impl Members {
         self.0.iter().filter_map(|member| member.claim_file.as_ref())
     }
 
-    fn outer_files(&self) -> impl Iterator<Item = &ClaimFile> {
-        self.0.iter().filter_map(|member| member.outer.as_ref()).flat_map(OuterClaim::files)
+    fn outers(&self) -> impl Iterator<Item = &OuterClaim> {
+        self.0.iter().filter_map(|member| member.outer.as_ref())
+    }
+
+    /// Gives up all turns. Call it only once the command's processes are dead.
+    pub(super) fn leave_turns(&self) {
+        self.outers().for_each(OuterClaim::leave_turns);
     }
 
     /// The descriptors of the files through which claims are adopted. They must stay locked until all of the command's
     /// processes are dead.
     pub(super) fn descriptors(&self) -> Vec<RawFd> {
-        self.own_files().chain(self.outer_files()).flat_map(ClaimFile::descriptors).collect()
+        let own = self.own_files().flat_map(ClaimFile::descriptors);
+        own.chain(self.outers().flat_map(OuterClaim::descriptors)).collect()
     }
 
     /// The descriptors of the files through which nested runs adopt this run's claims. The keeper flags a pause of the
@@ -153,7 +163,8 @@ impl Members {
     pub(super) fn granted(&mut self, tokens: Vec<Option<u64>>, info: impl Fn(&Member, u64) -> ClaimInfo) {
         for (member, token) in self.0.iter_mut().zip(tokens) {
             member.token = token;
-            if let Some(info) = token.filter(|_| member.outer.is_none()).map(|token| info(member, token))
+            let is_own = member.outer.is_none() && member.turn.is_none();
+            if let Some(info) = token.filter(|_| is_own).map(|token| info(member, token))
                 && let Some(claim_file) = &mut member.claim_file
             {
                 claim_file.open(&info);
@@ -175,7 +186,7 @@ impl Members {
 
     /// Touches the local files of adopted claims, so that the clean-up of old files keeps them.
     pub(super) fn touch_outer_files(&self) {
-        self.outer_files().for_each(ClaimFile::touch);
+        self.outers().for_each(|outer| outer.claim_file.touch());
     }
 
     /// Returns the claims as `--report` shows them. Only an exclusive `limit` has tokens.

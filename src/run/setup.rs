@@ -2,6 +2,7 @@
 //! or socket exists.
 
 use std::os::fd::{AsRawFd as _, RawFd};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -31,6 +32,7 @@ use crate::lock::claim_file::ClaimFile;
 use crate::lock::claimant::{Adoption, ClaimConfig, Claimant};
 use crate::lock::handle::{LockHandle, WorkerSpec};
 use crate::lock::member::MemberId;
+use crate::lock::turns::{TurnNote, TurnStore, Turns};
 use crate::lock::worker::WorkerClaim;
 use crate::net::cancel::Cancel;
 use crate::report::{self, ticked};
@@ -74,16 +76,7 @@ impl OpenStore {
         let claim = new_claim_id()?;
         self.claims.push(claim);
         keep.extend(self.store.liveness().and_then(|store| store.register(claim)).map(|fd| fd.as_raw_fd()));
-        Ok(Member {
-            key: key.clone(),
-            level: self.level,
-            claim,
-            claim_file: None,
-            outer: None,
-            turn: None,
-            token: None,
-            slot: None,
-        })
+        Ok(Member::new(key, self.level, claim))
     }
 
     /// Makes the claim of `member` last as long as its processes, if the store can see them.
@@ -94,11 +87,9 @@ impl OpenStore {
     }
 
     /// If the store detects a holder's death by the closing of a descriptor, makes this run keep the claim `id` alive
-    /// too, adds that descriptor to `keep`, and returns true. Returns false if the claim is dead.
-    fn join(&mut self, id: ClaimId, keep: &mut Vec<RawFd>) -> bool {
-        let fd = self.store.liveness().and_then(|store| store.register_adopter(id)).map(|fd| fd.as_raw_fd());
-        keep.extend(fd);
-        fd.is_some()
+    /// too, and adds that descriptor to `keep`.
+    fn join(&mut self, id: ClaimId, keep: &mut Vec<RawFd>) {
+        keep.extend(self.store.liveness().and_then(|store| store.register_adopter(id)).map(|fd| fd.as_raw_fd()));
     }
 }
 
@@ -239,8 +230,8 @@ pub(super) fn create_members(
             member.outer = context.enclosing.enter(key, &configured.store.name());
         }
         if let Some(outer) = &mut member.outer {
-            let is_lasting = configured.join(outer.id, &mut keep);
-            stores.extend(add_turn(context, key, outer, is_lasting, &mut keep)?);
+            configured.join(outer.id, &mut keep);
+            stores.extend(add_turn(context, key, outer)?);
         }
         member.claim_file = ClaimFile::create(member.claim);
         // A run that adopts a claim skips the queue of `--local-first`, whose runs may be waiting for that very claim.
@@ -267,39 +258,44 @@ pub(super) fn create_members(
     Ok((stores, keep))
 }
 
-/// Finds the parent's turn for `outer`, and adds the run's own turn to `context.members`. Returns the store of the
-/// turns, unless the run needs none. The turn `is_lasting` if `outer` is.
-fn add_turn(
-    context: &mut RunContext<'_>,
-    key: &Key,
-    outer: &mut OuterClaim,
-    is_lasting: bool,
-    keep: &mut Vec<RawFd>,
-) -> anyhow::Result<Option<OpenStore>> {
+/// Joins the turns around this run under `outer`, and adds the run's own turn to `context.members`. Returns the store
+/// of that turn, unless the run needs none.
+fn add_turn(context: &mut RunContext<'_>, key: &Key, outer: &mut OuterClaim) -> anyhow::Result<Option<OpenStore>> {
     // `acquire` cannot adopt, and the runs under a shared lock exclude nobody.
     if context.run.command.is_none() || outer.info.limit == Limit::SHARED {
         return Ok(None);
     }
-    let mut store = OpenStore::new(StoreLevel::Turn, |cancel| Ok(turn::open_store(&outer.claim_file, cancel)))?;
+    let turns = Arc::new(Turns::under(outer.id, &outer.claim_file).with_context(no_descriptor)?);
+    let deadline = BootInstant::now() + context.settings.store.timeout;
+    outer.ancestors = turns.join(&context.enclosing.turn_ids(key), deadline).map_err(|error| {
+        ExitKind::Unavailable.error(format!("{}: cannot take a turn: {error}; not run", ticked(key.as_str())))
+    })?;
+    outer.turns = Some(Arc::clone(&turns));
 
-    // The file of a killed run still looks open.
-    let mut parents = context.enclosing.turns(key, outer).into_iter();
-    let mut joined = Vec::new();
-    outer.parent = parents.find(|parent| parent.claim_file.enter().is_some() && store.join(parent.id, &mut joined));
-    let turn = outer.turn(context.run.limit).filter(|_| !context.enclosing.repeats(outer.id));
-    let Some(turn) = turn else { return Ok(None) };
+    let id = turns.new_id(u32::from_ne_bytes(random()?));
+    let Some(turn) = turn::wanted(id, outer, context.run.limit).filter(|_| !context.enclosing.repeats(outer.id)) else {
+        outer.shared_note = outer.ancestors.first().and_then(|parent| ClaimFile::find(parent.id));
+        return Ok(None);
+    };
+    let member = Member::new(key, StoreLevel::Turn, id);
+    context.members.add(Member { claim_file: ClaimFile::create(id), turn: Some(turn), ..member });
+    let store = OpenStore::new(StoreLevel::Turn, |cancel| Ok(Box::new(TurnStore::new(turns, turn, cancel.clone()))))?;
+    Ok(Some(OpenStore { claims: vec![id], ..store }))
+}
 
-    keep.extend(joined);
-    let member = store.new_member(key, keep)?;
-    if is_lasting {
-        store.make_lasting(&member);
+/// Describes the run to the siblings with which it takes turns.
+fn write_turn_notes(context: &RunContext<'_>) {
+    for file in context.members.ids_at(StoreLevel::Turn).filter_map(|id| context.members[id].claim_file.as_ref()) {
+        TurnNote::write(file, context.owner.to_members(), context.work.awaited_job(context.run));
     }
-    context.members.add(Member { claim_file: ClaimFile::create(member.claim), turn: Some(turn), ..member });
-    Ok(Some(store))
+}
+
+fn no_descriptor() -> Error {
+    ExitKind::Os.error("cannot open a descriptor (see ulimit -n)")
 }
 
 fn new_cancel() -> anyhow::Result<Cancel> {
-    Cancel::new().context(ExitKind::Os.error("cannot open a descriptor (see ulimit -n)"))
+    Cancel::new().with_context(no_descriptor)
 }
 
 /// Starts a thread for each store, to send its requests. One of the threads requests the first key.
@@ -311,6 +307,7 @@ pub(super) fn start_workers(
     let delay = random_delay(context.run.jitter)?;
     context.begin_wait(delay);
     reporter.begin_wait(context, delay);
+    write_turn_notes(context);
 
     let lock_set = context.members.lock_set(context.settings.store.timeout);
     let first = MemberId::from_index(lock_set.first());
@@ -377,8 +374,7 @@ fn worker_claim(
         claimant.adopting(adoption).when_busy(run.max_queue, run.busy_code).held_back(context.precheck.is_none());
     let claimant = claimant.provisional(is_provisional.then_some(run.ttl));
     let claimant = claimant.nested(member.level == StoreLevel::Configured && context.enclosing.has_claims());
-    let key = member.turn.as_ref().map_or(&member.key, |turn| &turn.key).clone();
-    WorkerClaim { member: id, key, claimant, subject: member.subject() }
+    WorkerClaim { member: id, key: member.key.clone(), claimant, subject: member.subject() }
 }
 
 /// The ttl of the run's turn on `key`. It is never the shortest, so that the turn does not move the deadline.

@@ -9,7 +9,7 @@ use super::script_link::ScriptLink;
 use crate::child::Script;
 use crate::lock::claim_file::ShellJob;
 use crate::report::{RunNotice, Terminal};
-use crate::settings::RunSettings;
+use crate::settings::{Leftovers, RunSettings};
 use crate::{sys, timing};
 
 pub(super) enum RunWork {
@@ -44,11 +44,16 @@ impl RunWork {
 
     /// The shell job of [`Self::called_process`].
     pub(super) fn shell_job(&self, run: &RunSettings) -> Option<ShellJob> {
-        let called = self.called_process(run);
-        let group = getpgid(Some(called)).ok()?.as_raw();
+        let group = getpgid(Some(self.called_process(run))).ok()?.as_raw();
+        let ignores = |signal| sys::ignored_at_entry() & sys::bit(signal) != 0;
+        Some(ShellJob { group, ignores_int: ignores(libc::SIGINT), ignores_hup: ignores(libc::SIGHUP) })
+    }
+
+    /// The shell job whose commands must all end before this run does. Only a `run` that waits for its command's work
+    /// without a limit has one.
+    pub(super) fn awaited_job(&self, run: &RunSettings) -> Option<ShellJob> {
         let is_run = self.script().is_none() && run.command.is_some();
-        let script = if is_run { None } else { sys::proc::parent_of(called).map(Pid::as_raw) };
-        Some(ShellJob { group, ignores_int: sys::ignored_at_entry() & sys::bit(libc::SIGINT) != 0, script })
+        self.shell_job(run).filter(|_| is_run && run.max_runtime.is_none() && run.leftovers != Leftovers::Leave)
     }
 
     /// Whether rlock learns the work's exit code. Only a script's parent learns how the script ended.

@@ -10,9 +10,12 @@ use crate::clock::BootInstant;
 use crate::exit::{Exit, ExitKind};
 use crate::history::{History, MOST_ENTRIES, keep_newest};
 use crate::key::Key;
+use crate::lock::cycle::survey::cycle_through;
 use crate::report::blocks::Blocks;
 use crate::report::table::wrapped;
-use crate::report::{KeyView, Logger, Notice, OnceView, PauseNotice, PausedView, RunNotice, Screen, hosts, job};
+use crate::report::{
+    KeyView, Logger, Notice, OnceView, PauseNotice, PausedView, RunNotice, Screen, TurnView, cycle_steps, hosts, job,
+};
 use crate::settings::Settings;
 use crate::store::StoreErrorKind::Config;
 use crate::store::{KeyStatus, Obstacle, StoreError, StoreResult};
@@ -53,7 +56,13 @@ fn read(
         *is_partly_damaged |= error.kind == Config;
         logger.log(&Notice::StoreFailed(error));
     };
-    Ok(full_view(client, key, &inspection, warn))
+    let mut view = full_view(client, key, &inspection, warn);
+    let end = BootInstant::now() + client.settings.timeout;
+    let read_kept = |kept: &Key| patiently(end, |deadline| client.store.inspect(kept, deadline.min(end))).ok();
+    let cycle = cycle_through(key, &inspection, read_kept);
+    view.cycle = cycle.map(|waits| format!("possible deadlock: {}", cycle_steps(&waits, false)));
+    view.turns = TurnView::here(&inspection.holders);
+    Ok(view)
 }
 
 /// Builds the view of `key`, with the details that need further requests, and omits what cannot be read. `warn` gets

@@ -71,7 +71,7 @@ fn claims_keep_their_stored_form() {
     assert_stored_as::<ClaimInfo>(
         r#"{"store":"s","key":"k","limit":1,"ttl_ms":2,"number":7,"acquired":true,"record":"r"}"#,
     );
-    assert_stored_as::<crate::lock::claim_file::ShellJob>(r#"{"group":9,"ignores_int":true,"script":8}"#);
+    assert_stored_as::<crate::lock::claim_file::ShellJob>(r#"{"group":9,"ignores_int":true,"ignores_hup":false}"#);
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::mem;
 use std::time::Duration;
 
-use super::{KeyWait, Knot, kept_by};
+use super::{CycleCertainty, KeyWait, Knot, keys_kept_by};
 use crate::claim::{ClaimId, Entry};
 use crate::clock::{BootInstant, ms};
 use crate::key::Key;
@@ -37,11 +37,14 @@ pub(in crate::lock) struct CycleWatch {
     /// The keys that this login may not read.
     refused: HashSet<Key>,
     suspicion: Option<Suspicion>,
+    /// Whether the watch has reported a possible cycle, which it does once.
+    has_named: bool,
 }
 
 /// The waiters of a deadlock, as the first look that found it saw them.
 struct Suspicion {
     since: BootInstant,
+    certainty: CycleCertainty,
     waiters: BTreeMap<ClaimId, Entry>,
 }
 
@@ -54,7 +57,7 @@ impl CycleWatch {
         metadata: &str,
         features: impl FnOnce() -> Features,
     ) -> Option<Self> {
-        let kept: Vec<_> = kept_by(metadata).0.into_iter().map(|(_, key)| key).collect();
+        let kept = keys_kept_by(metadata);
         let features = kept.iter().any(|kept| kept > key).then(features)?;
         features.ordered.then(|| Self {
             own,
@@ -66,6 +69,7 @@ impl CycleWatch {
             read: BTreeMap::new(),
             refused: HashSet::new(),
             suspicion: None,
+            has_named: false,
         })
     }
 
@@ -94,17 +98,17 @@ impl CycleWatch {
         self.unread.last()
     }
 
-    /// Takes the status of [`Self::next_key`]. Returns the cycle if the claim must give up.
+    /// Takes the status of [`Self::next_key`]. Returns a certain cycle if the claim must give up, and at most once a
+    /// possible one.
     pub(in crate::lock) fn on_read(
         &mut self,
         status: StoreResult<KeyStatus>,
         now: BootInstant,
-    ) -> Option<Vec<KeyWait>> {
+    ) -> Option<(CycleCertainty, Vec<KeyWait>)> {
         let key = self.unread.pop()?;
         match status {
             Ok(status) => {
-                let kept = status.queue.iter().flat_map(|waiter| kept_by(&waiter.metadata).0);
-                let keys = kept.map(|(_, key)| key).collect();
+                let keys = status.queue.iter().flat_map(|waiter| keys_kept_by(&waiter.metadata)).collect();
                 self.read.insert(key, status);
                 self.plan(keys);
             }
@@ -117,13 +121,23 @@ impl CycleWatch {
         if self.unread.is_empty() { self.conclude(now) } else { None }
     }
 
-    fn conclude(&mut self, now: BootInstant) -> Option<Vec<KeyWait>> {
+    /// The cycle that this claim has to report. Of a certain deadlock, only the waiter that gives up says anything.
+    fn knot<'a>(&self, keys: &'a BTreeMap<Key, KeyStatus>) -> Option<(CycleCertainty, Knot<'a>)> {
+        match Knot::around(self.own, keys, CycleCertainty::Certain) {
+            Some(knot) => (knot.loser() == Some(self.own)).then_some((CycleCertainty::Certain, knot)),
+            None if self.has_named => None,
+            None => Some((CycleCertainty::Possible, Knot::around(self.own, keys, CycleCertainty::Possible)?)),
+        }
+    }
+
+    fn conclude(&mut self, now: BootInstant) -> Option<(CycleCertainty, Vec<KeyWait>)> {
         let keys = mem::take(&mut self.read);
         let earlier = self.suspicion.take();
-        let knot = Knot::around(self.own, &keys).filter(|knot| knot.loser() == Some(self.own))?;
+        let (certainty, knot) = self.knot(&keys)?;
         let waiters: BTreeMap<_, _> = knot.waiters.iter().map(|it| (it.entry().id, it.entry().clone())).collect();
-        let Some(earlier) = earlier.filter(|earlier| earlier.waiters.keys().eq(waiters.keys())) else {
-            self.suspicion = Some(Suspicion { since: now, waiters });
+        let is_same = |earlier: &Suspicion| earlier.certainty == certainty && earlier.waiters.keys().eq(waiters.keys());
+        let Some(earlier) = earlier.filter(is_same) else {
+            self.suspicion = Some(Suspicion { since: now, certainty, waiters });
             return None;
         };
 
@@ -136,7 +150,8 @@ impl CycleWatch {
             }
         };
         if earlier.waiters.values().zip(waiters.values()).filter(|(it, _)| it.id != self.own).all(is_alive) {
-            return Some(knot.cycle(self.own));
+            self.has_named = true;
+            return Some((certainty, knot.cycle(self.own)));
         }
         self.suspicion = Some(earlier);
         None

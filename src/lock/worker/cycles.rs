@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use super::{StoreWorker, WorkerClaim, WorkerMessage};
 use crate::clock::BootInstant;
+use crate::lock::cycle::CycleCertainty;
 use crate::lock::cycle::watch::CycleWatch;
 use crate::lock::message::ClaimEvent;
 use crate::lock::traced;
@@ -20,7 +21,7 @@ pub(super) fn watches(store: &dyn Backend, claims: &[WorkerClaim]) -> HashMap<us
 }
 
 impl StoreWorker {
-    /// Inspects the next key for the watch of the claim at this index, and reports a deadlock that the claim must end.
+    /// Inspects the next key for the watch of the claim at this index, and reports any cycle that it finds.
     pub(super) fn look_for_cycle(&mut self, at: usize) {
         let Some(watch) = self.watches.get_mut(&at) else { return };
         let Some(key) = watch.next_key() else { return };
@@ -30,10 +31,12 @@ impl StoreWorker {
         traced::failure(format_args!("{key}: looking for a deadlock"), &status, sent);
 
         let is_interrupted = matches!(status, Err(StoreError { kind: Cancelled, .. }));
-        if let Some(waits) = watch.on_read(status, BootInstant::now()) {
-            self.watches.remove(&at);
+        if let Some((certainty, waits)) = watch.on_read(status, BootInstant::now()) {
+            if certainty == CycleCertainty::Certain {
+                self.watches.remove(&at);
+            }
             let member = self.claims[at].member;
-            self.outbox.send(WorkerMessage::Event { member, event: ClaimEvent::Cycle(waits), detail: None });
+            self.outbox.send(WorkerMessage::Event { member, event: ClaimEvent::Cycle(certainty, waits), detail: None });
         }
         if is_interrupted {
             self.interrupted();

@@ -3,17 +3,18 @@
 use std::time::Duration;
 
 use crate::report::Owner;
-use crate::report::phrases::{held_until_done, inspect_hint, ticked};
+use crate::report::phrases::{and_more, held_until_done, inspect_hint, ticked};
+use crate::report::turns::UNNAMED;
 use crate::store::{ForeignKind, KeyStatus};
 use crate::suggestion;
-use crate::text::{abridged, fitted, short, shown};
+use crate::text::{abridged, fitted, short, short_ms, shown};
 
 const LIMIT: &str = "(--wait sets a limit)";
 /// How many columns of a key the live line shows.
 const LONGEST_LIVE_KEY: usize = 40;
 
 /// Where a run has found a key busy.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BusyIn {
     /// In the configured store.
     Store,
@@ -32,7 +33,22 @@ pub(super) fn busy(key: &str, held: &KeyStatus, waited: Option<Duration>, queue:
         BusyIn::LocalFirst => format!("--local-first; see: {}", suggestion::local_command("inspect", &[key])),
         BusyIn::Turns => "runs inside one lock take turns; see: man rlock-locks, Nested runs".into(),
     };
-    format!("{}; {waited}not run ({hint})", is_held(key, held))
+    let held = if queue == BusyIn::Turns { is_held_by_sibling(key, held) } else { is_held(key, held) };
+    format!("{held}; {waited}not run ({hint})")
+}
+
+pub(super) fn turn_awaited(key: &str, held: &KeyStatus, waited: Duration) -> String {
+    let advice = "runs inside one lock take turns; if they need each other, as in a pipeline, pass -s to each";
+    format!("waiting {} for its turn: {} ({advice})", short(waited), is_held_by_sibling(key, held))
+}
+
+/// Formats "KEY is held by …" for a turn, which has no lease.
+fn is_held_by_sibling(key: &str, held: &KeyStatus) -> String {
+    let Some(first) = held.holders.first() else { return format!("{} is held by {UNNAMED}", ticked(key)) };
+    let owner = Owner::from_members(&first.metadata);
+    let name = if owner.pid.is_some() { owner.shown() } else { UNNAMED.into() };
+    let held_for = short_ms(held.now_ms.saturating_sub(first.since_ms));
+    format!("{} is held by {name} for {held_for}{}", ticked(key), and_more(held.more))
 }
 
 pub(super) fn queue_full(key: &str, held: &KeyStatus, waiting: usize) -> String {

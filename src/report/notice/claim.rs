@@ -83,10 +83,11 @@ fn own_job(advice: &str) -> String {
     )
 }
 
-/// Names each waiter of a deadlock, beginning with this run.
-fn cycle(waits: &[KeyWait]) -> String {
+/// Names each waiter of a cycle. The first is this run if `is_own`.
+pub(crate) fn cycle_steps(waits: &[KeyWait], is_own: bool) -> String {
     let step = |(at, wait): (usize, &KeyWait)| {
-        let who = if at == 0 { "this run".into() } else { Owner::from_members(&wait.waiter.metadata).shown() };
+        let who =
+            if is_own && at == 0 { "this run".into() } else { Owner::from_members(&wait.waiter.metadata).shown() };
         let before = &waits[(at + waits.len() - 1) % waits.len()];
         if before.key == wait.key {
             format!("{who} is ahead in the queue of {}", ticked(wait.key.as_str()))
@@ -94,8 +95,7 @@ fn cycle(waits: &[KeyWait]) -> String {
             format!("{who} has {} and waits for {}", ticked(before.key.as_str()), ticked(wait.key.as_str()))
         }
     };
-    let steps: Vec<_> = waits.iter().enumerate().map(step).collect();
-    format!("deadlock: {}; not run: nest the keys in sorted order, or take them in one run", steps.join(", and "))
+    waits.iter().enumerate().map(step).collect::<Vec<_>>().join(", and ")
 }
 
 /// What `renew` or `release` found, why they or `force-release` failed for a key, or why a nested run gave up.
@@ -143,6 +143,7 @@ pub enum ClaimNotice<'a> {
     /// The claim of this owner followed a CI job, and was released from outside that job.
     OutsideJob(&'a Owner),
     Cycle(&'a [KeyWait]),
+    PossibleCycle(&'a [KeyWait]),
 }
 
 impl ClaimNotice<'_> {
@@ -159,7 +160,15 @@ impl ClaimNotice<'_> {
                 short_ms(left_ms),
                 if has_next { "queue another acquire with --next, and " } else { "" }
             ),
-            Self::Cycle(waits) => cycle(waits),
+            Self::Cycle(waits) => format!(
+                "deadlock: {}; not run: nest the keys in sorted order, or take them in one run",
+                cycle_steps(waits, true)
+            ),
+            Self::PossibleCycle(waits) => format!(
+                "possible deadlock: {}; still waiting, since a key may yet be released; if none is, stop one of these \
+                 runs, and nest the keys in sorted order",
+                cycle_steps(waits, true)
+            ),
             Self::OtherStore { store } => format!("left alone: it was acquired in {store}; give that store as --url"),
             Self::OtherKey => "left alone: the claim is for another key; pass it exactly as acquire printed it".into(),
             Self::OwnedByRun => {

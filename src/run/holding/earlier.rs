@@ -72,6 +72,6 @@ fn claims_of(pid: Pid) -> impl Iterator<Item = (ClaimId, ClaimInfo)> {
     ClaimFile::all_used_by(pid).filter_map(move |id| {
         let file = ClaimFile::find(id)?;
         let info = file.info()?;
-        Some((id, ClaimInfo { limit: turn::limit_of(pid, &file).unwrap_or(info.limit), ..info }))
+        Some((id, ClaimInfo { limit: turn::limit_of(pid, id, &file).unwrap_or(info.limit), ..info }))
     })
 }

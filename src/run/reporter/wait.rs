@@ -47,7 +47,16 @@ impl Reporter {
         }
         traced::set_waiting(true);
         trace_status(&context.members[self.subject].subject(), &held, Some(position));
-        self.progress.queued(self.key(context), context.began, position, held);
+        self.progress.queued(self.key(context), self.queue(context), context.began, position, held);
+    }
+
+    /// Where the claim that the present event concerns has asked for its key.
+    fn queue(&self, context: &RunContext<'_>) -> BusyIn {
+        match context.members[self.subject].level {
+            StoreLevel::LocalFirst => BusyIn::LocalFirst,
+            StoreLevel::Turn => BusyIn::Turns,
+            StoreLevel::Configured => BusyIn::Store,
+        }
     }
 
     pub(in crate::run) fn store_silent(
@@ -115,6 +124,10 @@ impl Reporter {
         self.explain_with(&Notice::Claim(self.key(context), ClaimNotice::Cycle(waits)));
     }
 
+    pub(in crate::run) fn possible_cycle(&self, context: &RunContext<'_>, waits: &[KeyWait]) {
+        self.logger.log(&Notice::Claim(self.key(context), ClaimNotice::PossibleCycle(waits)));
+    }
+
     /// Says once that the run's own CI job has the key.
     pub(in crate::run) fn held_by_own_job(&mut self, context: &RunContext<'_>) {
         if !self.has_named_own_job {
@@ -136,11 +149,7 @@ impl Reporter {
         self.trace_limit(context, &failure);
         let key = self.key(context);
         let member = &context.members[self.subject];
-        let queue = match member.level {
-            StoreLevel::LocalFirst => BusyIn::LocalFirst,
-            StoreLevel::Turn => BusyIn::Turns,
-            StoreLevel::Configured => BusyIn::Store,
-        };
+        let queue = self.queue(context);
 
         match failure {
             // rlock gave up the wait itself, and has already printed why.

@@ -49,8 +49,6 @@ pub(crate) struct LocalUrl {
     pub(super) is_default: bool,
     /// Whether this store is the per-host queue of `--local-first`, whose directory no URL can change.
     pub(super) is_first_level: bool,
-    /// Whether this store lies beside a claim's file. Whoever can move it can move that file too.
-    pub(super) trusts_ancestors: bool,
     /// The directory that keeps a copy of the records and logs, if a reboot empties this one.
     pub(super) mirror: Option<Box<Self>>,
     pub(super) store_timeout: Option<Duration>,
@@ -67,16 +65,6 @@ impl LocalUrl {
     /// Returns this user's default directory, as the per-host queue of `--local-first`.
     pub(crate) fn first_level() -> Self {
         Self::of_user(true)
-    }
-
-    /// The directory in which the adopters of one claim take turns. Its parent may be a symbolic link, like a home.
-    pub(crate) fn of_turns(path: PathBuf) -> Self {
-        Self {
-            home: path.parent().map(Into::into).unwrap_or_default(),
-            path,
-            trusts_ancestors: true,
-            ..Self::default()
-        }
     }
 
     fn of_user(is_first_level: bool) -> Self {

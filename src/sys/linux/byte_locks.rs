@@ -20,7 +20,8 @@ fn request(kind: i32, l_start: i64, l_len: i64) -> libc::flock {
     libc::flock { l_type: kind.try_into().unwrap_or_default(), l_whence: 0, l_start, l_len, l_pid: 0 }
 }
 
-fn set(fd: impl AsFd, kind: i32, offset: i64) -> nix::Result<()> {
+/// Sets or removes the lock on a byte, without blocking.
+pub(crate) fn set(fd: impl AsFd, kind: i32, offset: i64) -> nix::Result<()> {
     fcntl(fd, FcntlArg::F_OFD_SETLK(&request(kind, offset, 1))).map(drop)
 }
 
@@ -32,6 +33,11 @@ pub(crate) fn lock(fd: impl AsFd, offset: i64) -> nix::Result<()> {
     }
 }
 
+/// Locks a byte shared, without blocking.
+pub(crate) fn lock_shared(fd: impl AsFd, offset: i64) -> nix::Result<()> {
+    set(fd, libc::F_RDLCK, offset)
+}
+
 /// Locks a byte exclusively, and blocks until that is possible.
 pub(crate) fn await_lock(fd: impl AsFd, offset: i64) -> nix::Result<()> {
     fcntl(fd, FcntlArg::F_OFD_SETLKW(&request(libc::F_WRLCK, offset, 1))).map(drop)
@@ -40,6 +46,11 @@ pub(crate) fn await_lock(fd: impl AsFd, offset: i64) -> nix::Result<()> {
 pub(crate) fn unlock(fd: impl AsFd, offset: i64) {
     // Unlocking fails only where no lock could have been set.
     let _ = set(fd, libc::F_UNLCK, offset);
+}
+
+/// Removes the locks on all of these bytes at once.
+pub(crate) fn unlock_all(fd: impl AsFd, bytes: &RangeInclusive<i64>) {
+    let _ = fcntl(fd, FcntlArg::F_OFD_SETLK(&request(libc::F_UNLCK, *bytes.start(), bytes.end() - bytes.start() + 1)));
 }
 
 /// Blocks while another open file description has the byte locked exclusively. Returns at once if `fd` is write-only.

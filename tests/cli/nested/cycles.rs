@@ -63,17 +63,89 @@ fn of_two_runs_that_nest_in_opposite_orders_one_exits_64() {
     opposite_orders(RUN, THEN_RUN);
 }
 
-#[test]
-fn scripts_with_hold_need_not_export_their_claims() {
-    opposite_orders(HOLD, THEN_HOLD);
-    opposite_orders(HOLD, THEN_RUN);
+/// Asserts that the script with `keys` `b` and `a` names a possible cycle once and keeps waiting, and that `inspect`
+/// shows the cycle. `end` ends the cycle.
+fn assert_only_named(first: (&str, &str), second: (&str, &str), end: impl FnOnce(&Fixture)) {
+    let fixture = Fixture::new();
+    needs!(fixture.features().ordered);
+    fixture.fifo("go");
+    let first = script(&fixture, (first.0, ""), first.1, ["a", "b"]);
+    let second = script(&fixture, (second.0, ""), second.1, ["b", "a"]);
+    outlast_the_search(&fixture, "a");
+    second.await_message();
+    for key in ["a", "b"] {
+        let text = fixture.rlock(["inspect", key]).done().code(0).stdout;
+        assert!(text.contains("cycle   possible deadlock: ") && text.contains("has `b` and waits for `a`"), "{text}");
+    }
+    end(&fixture);
+    first.done();
+    second.done().assert_only_message(0, "possible deadlock: this run has `b` and waits for `a`, and ");
+}
+
+/// Ends the wait of the first script's run.
+fn stop_waiter(fixture: &Fixture) {
+    let waiter = fixture.rlock(["inspect", "--json", "b"]).done().json()[0]["queue"][0]["pid"].to_string();
+    kit::send(&waiter, Signal::SIGTERM);
 }
 
 #[test]
-fn a_cycle_under_acquire_is_found() {
+fn a_cycle_under_hold_is_named_although_the_claims_are_not_exported() {
+    assert_only_named((HOLD, THEN_HOLD), (HOLD, THEN_RUN), stop_waiter);
+}
+
+#[test]
+fn a_cycle_under_acquire_is_named() {
     needs!(Fixture::new().features().detached);
-    opposite_orders(ACQUIRE, THEN_RUN);
-    opposite_orders(ACQUIRE, r#"inner=$("$R" acquire -q --ttl 6s -k "$2") && "$R" release -q "$inner""#);
+    let then_acquire = r#"inner=$("$R" acquire -q --ttl 6s -k "$2") && "$R" release -q "$inner""#;
+    assert_only_named((ACQUIRE, THEN_RUN), (ACQUIRE, then_acquire), stop_waiter);
+}
+
+#[test]
+fn a_step_waits_for_its_command_like_any_run() {
+    needs!(Fixture::new().features().detached);
+    opposite_orders(&ACQUIRE.replace("INNER", RUN), THEN_RUN);
+}
+
+/// The first script has `a` through `outer`, runs `inner`, and gives `a` up when the test says so.
+fn assert_release_is_awaited(outer: &str, inner: &str) {
+    needs!(Fixture::new().features().detached);
+    assert_only_named((outer, inner), (RUN, THEN_RUN), Fixture::go);
+}
+
+#[test]
+#[ignore = "needs Python"]
+fn a_script_that_has_started_a_run_with_popen_may_yet_release() {
+    let python = r#"python3 -c 'import os, subprocess, sys
+run = subprocess.Popen([os.environ["R"], "run", "-q", "--ttl=6s", "-k", sys.argv[1], "true"])
+open("go").read()
+subprocess.run([os.environ["R"], "release", "-q", os.environ["RLOCK_CLAIM"]])
+sys.exit(run.wait())' "$2"; exit"#;
+    assert_release_is_awaited(ACQUIRE, python);
+}
+
+#[test]
+fn a_script_that_has_started_a_run_in_a_function_may_yet_release() {
+    // With SIGINT ignored from the start, nothing shows what runs in the background.
+    let inner =
+        format!(r#"f() {{ {THEN_RUN}; }}; f "$@" & read x < go; "$R" release -q "$RLOCK_CLAIM"; wait $!; exit"#);
+    assert_release_is_awaited(&format!("trap '' INT; {ACQUIRE}"), &inner);
+    let inner = format!("{THEN_RUN} 8>&- & read x < go; exec 8>&-; wait $!");
+    assert_release_is_awaited(&format!("trap '' INT; {HOLD}"), &inner);
+}
+
+#[test]
+fn a_run_that_need_not_outlast_its_nested_run_is_in_no_deadlock() {
+    for option in ["--max-runtime=1h", "--leave-running"] {
+        assert_only_named((&RUN.replace("$OPTIONS", option), THEN_RUN), (RUN, THEN_RUN), stop_waiter);
+    }
+}
+
+#[test]
+fn a_wait_that_the_command_may_end_is_in_no_deadlock() {
+    let inners = [format!("timeout 1h {THEN_RUN}"), format!("timeout --foreground 1h {THEN_RUN}")];
+    for inner in inners.into_iter().chain([format!("{THEN_RUN} & wait"), format!("nohup {THEN_RUN}")]) {
+        assert_only_named((RUN, &inner), (RUN, THEN_RUN), stop_waiter);
+    }
 }
 
 #[test]
@@ -110,48 +182,17 @@ fn a_permit_that_will_be_free_is_awaited() {
     }
 }
 
-/// The first script writes the pid of its waiter, or of the program around it, to `pid`, and the test ends that wait.
-fn assert_no_cycle(outer: &str, inner: &str) {
-    let fixture = Fixture::new();
-    needs!(fixture.features().ordered);
-    let first = script(&fixture, (outer, ""), inner, ["a", "b"]);
-    let second = script(&fixture, (RUN, ""), THEN_RUN, ["b", "a"]);
-    outlast_the_search(&fixture, "a");
-    kit::send(fixture.written("pid").trim(), Signal::SIGTERM);
-    first.done();
-    second.done().is(0, "");
-}
-
 #[test]
 fn a_wait_with_a_limit_is_in_no_cycle() {
-    assert_no_cycle(RUN, r#"echo $$ > pid; exec "$R" run -q --ttl 6s -w 1h -k "$2" true"#);
-}
-
-#[test]
-fn a_wait_under_timeout_is_in_no_cycle() {
-    assert_no_cycle(HOLD, r#"echo $$ > pid; exec timeout 1h "$R" run -q --ttl 6s -k "$2" true"#);
-}
-
-#[test]
-fn a_wait_in_the_background_is_in_no_cycle() {
-    assert_no_cycle(HOLD, r#""$R" run -q --ttl 6s -k "$2" true & echo $! > pid; wait"#);
-}
-
-#[test]
-fn a_script_that_has_gone_on_is_in_no_cycle() {
     let fixture = Fixture::new();
     needs!(fixture.features().ordered);
-    needs!(fixture.features().detached);
-    let first = script(&fixture, (RUN, ""), THEN_RUN, ["a", "b"]);
-    // With SIGINT ignored from the start, nothing else shows what runs in the background.
-    let outer = format!("trap '' INT; {ACQUIRE}");
-    let inner = format!(r#"{THEN_RUN} & cat go; "$R" release -q "$RLOCK_CLAIM"; wait $!; exit"#);
-    fixture.fifo("go");
-    let second = script(&fixture, (&outer, ""), &inner, ["b", "a"]);
+    let first = script(&fixture, (RUN, ""), r#""$R" run -q --ttl 6s -w 1h -k "$2" true"#, ["a", "b"]);
+    let second = script(&fixture, (RUN, ""), THEN_RUN, ["b", "a"]);
     outlast_the_search(&fixture, "a");
-    fixture.go();
-    first.done().is(0, "");
-    second.done().code(0);
+    assert!(fixture.rlock(["inspect", "--json", "a"]).done().json()[0]["cycle"].is_null());
+    stop_waiter(&fixture);
+    first.done();
+    second.done().is(0, "");
 }
 
 #[test]

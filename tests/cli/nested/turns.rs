@@ -58,7 +58,6 @@ fn the_steps_of_an_acquire_and_of_a_hold_take_turns() {
     }
 }
 
-/// `release` deletes the turns of the claim.
 #[test]
 fn runs_whose_store_lacks_the_claim_need_no_turn() {
     let fixture = with_work();
@@ -93,6 +92,86 @@ fn a_sibling_waits_fails_or_skips_as_it_asks_and_names_the_other() {
     for line in [&busy[0], &fixture.lines("wait.log")[0]] {
         assert!(line.contains("`job` is held by") && line.contains("(perl, first)"), "{line}");
     }
+}
+
+#[test]
+#[ignore = "needs make"]
+fn the_recipes_of_a_parallel_make_take_turns() {
+    let fixture = Fixture::new();
+    fixture
+        .write("Makefile", format!("all: $(shell seq 24)\n$(shell seq 24):\n\t@\"$$R\" run -qk job -c '{RECIPE}'\n"));
+    inside(&fixture, &[], "make -j8").done().is(0, "");
+    assert_eq!(fixture.lines("ran").len(), 24);
+}
+
+/// Starts a script in which `perl work` has the turn, and the runs with these `options` queue in this order. Each
+/// appends its number to `ran`, and has its pid in `waiter-NUMBER`.
+fn queue_up(fixture: &Fixture, options: &[&str]) -> Running {
+    let waiter = |(number, option)| {
+        format!(
+            r#""$R" run -k job {option} -c 'echo {number} >> ran' 2> {number}.log & waiter=$!
+            until [ -s {number}.log ]; do sleep 0.02; done; echo $waiter > waiter-{number}"#
+        )
+    };
+    let waiters: Vec<_> = (1..).zip(options).map(waiter).collect();
+    let script = format!("\"$R\" run -k job -- perl work & {BEGUN}; {}; wait", waiters.join("; "));
+    let run = inside(fixture, &[], &script);
+    fixture.written(&format!("waiter-{}", options.len()));
+    run
+}
+
+#[test]
+fn siblings_queue_in_order_and_by_their_options() {
+    let fixture = with_work();
+    kit::needs!(fixture.features().next);
+    let run = queue_up(&fixture, &["", "", "--next", "--max-queue=2"]);
+    assert!(fixture.written("4.log").contains("3 waiting is more than --max-queue"));
+    fixture.write("end", "");
+    run.done().is(0, "");
+    assert_eq!(fixture.lines("ran"), ["3", "1", "2"]);
+}
+
+#[test]
+fn the_line_of_a_wait_and_inspect_say_that_a_run_waits_for_its_turn() {
+    let fixture = with_work();
+    let run = queue_up(&fixture, &["--label=second"]);
+    let line = fixture.written("1.log");
+    assert!(line.contains("for its turn: `job` is held by") && line.contains("pipeline"), "{line}");
+    let text = fixture.rlock(["inspect", "job"]).done().code(0).stdout;
+    assert!(text.contains("(perl) has had its turn for") && text.contains("second) has waited"), "{text}");
+    let turns = fixture.rlock(["inspect", "--json", "job"]).done().json()[0]["turns"].clone();
+    assert!(turns[0]["waiting"] == false && turns[1]["waiting"] == true && turns[1]["label"] == "second", "{turns}");
+
+    // The look-alike waits for the key itself.
+    let outsider = fixture.run("job", &["-w", "1.5", "true"]).done().code(75);
+    assert!(outsider.stderr.contains("waiting") && !outsider.stderr.contains("turn"), "{outsider:?}");
+    fixture.write("end", "");
+    run.done().is(0, "");
+}
+
+#[test]
+#[ignore = "slow: takes 12 s"]
+fn a_suspended_or_killed_waiter_is_passed() {
+    let fixture = with_work();
+    let run = queue_up(&fixture, &["", "", ""]);
+    send(&fixture.written("waiter-1"), Signal::SIGSTOP);
+    send(&fixture.written("waiter-2"), Signal::SIGKILL);
+    fixture.write("end", "");
+    assert_eq!(fixture.written("ran"), "3");
+    send(&fixture.written("waiter-1"), Signal::SIGCONT);
+    run.done().code(0);
+    assert_eq!(fixture.lines("ran"), ["3", "1"]);
+}
+
+#[test]
+fn a_shared_turn_lasts_while_a_run_inside_it_has_no_turn() {
+    let fixture = with_work();
+    let weaker = weaker(&fixture);
+    let script = format!(
+        r#""$R" run -k job {weaker} -c 'setsid "$R" run -k job {weaker} -- perl work & {BEGUN}' &
+        {BEGUN}; "$R" run -qqk job -w 1 -- echo ran; touch end; "$R" run -qk job -c '{PROBE}'; wait"#
+    );
+    inside(&fixture, &[], &script).done().is(0, "alone\n");
 }
 
 #[test]

@@ -240,16 +240,14 @@ fn nested_runs_side_by_side_take_turns_at_an_id() {
     let _outer = fixture.run("job", &["-c", "echo $RLOCK_CLAIM > claim; exec sleep 600"]).start();
     let claim = fixture.written("claim");
     fixture.fifo("go");
-    let line = "echo >> ran; read x < go";
+    let line = "echo $RLOCK_TURN >> ran; read x < go";
     let step = |wait| fixture.run("job", &[wait, "--once=a", "-c", line]).env("RLOCK_CLAIM", &claim);
     let first = step("-n").start();
-    fixture.written("ran");
+    let turn = fixture.written("ran");
     step("-n").done().assert_only_message(75, "take turns");
 
-    // A run of 0.7.0 has no turn either.
-    let turns =
-        format!("mv /dev/shm/rlock-*-{}.turns . || mv /tmp/rlock-*-{0}.turns .", claim.split('@').next().unwrap());
-    fixture.through("sh", &["-c", &turns]).done().code(0);
+    // These runs do not wait for the first one's turn, and neither does a run of an earlier release.
+    let step = |wait| step(wait).env("RLOCK_TURN", &turn);
     step("-n").done().assert_only_message(75, "`a` is running under the same claim; not run");
     let second = step("-w1h").start();
     second.await_message();

@@ -135,9 +135,6 @@ impl Walk<'_> {
 
     /// Refuses the current directory if another user can replace its entries.
     fn check_ancestor(&self, stat: &FileStat) -> StoreResult<()> {
-        if self.url.trusts_ancestors {
-            return Ok(());
-        }
         let mode = Mode::from_bits_truncate(stat.st_mode);
         let gid = Gid::from_raw(stat.st_gid);
         let is_open_to = |others: Mode| mode.intersects(others) && !mode.contains(Mode::S_ISVTX);
