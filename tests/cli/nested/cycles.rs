@@ -129,7 +129,7 @@ fn a_script_that_has_started_a_run_in_a_function_may_yet_release() {
     let inner =
         format!(r#"f() {{ {THEN_RUN}; }}; f "$@" & read x < go; "$R" release -q "$RLOCK_CLAIM"; wait $!; exit"#);
     assert_release_is_awaited(&format!("trap '' INT; {ACQUIRE}"), &inner);
-    let inner = format!("{THEN_RUN} 8>&- & read x < go; exec 8>&-; wait $!");
+    let inner = format!(r#"{THEN_RUN} & read x < go; "$R" hold -u 8; wait $!"#);
     assert_release_is_awaited(&format!("trap '' INT; {HOLD}"), &inner);
 }
 
