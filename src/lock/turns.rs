@@ -29,6 +29,9 @@ use crate::clock::{BootInstant, ms};
 /// The number that stands for the adopted claim. A turn's number is the bits in which its id differs from the claim's.
 const CLAIM: u32 = 0;
 
+/// The unit of [`Fact::Since`].
+const TICK_MS: u64 = 100;
+
 /// What a run asks of its siblings.
 #[derive(Clone, Copy)]
 pub(crate) struct Turn {
@@ -194,13 +197,13 @@ impl Turns {
     fn restart_clock(&self, id: ClaimId) -> io::Result<()> {
         let number = self.number_of(id).unwrap_or(CLAIM);
         self.board.take_back_all(number, Fact::Since);
-        self.board.put(number, Fact::Since, u32::try_from(now_ms() / 1000).unwrap_or(u32::MAX))
+        self.board.put(number, Fact::Since, tick_of(now_ms()))
     }
 
     /// Describes the run with the turn `id` as a claim, on the clock of [`now_ms`].
     fn entry(&self, id: ClaimId, limit: Limit, slot: Option<u32>) -> Entry {
         let since = self.number_of(id).and_then(|number| self.board.value(number, Fact::Since).ok()?);
-        let since_ms = since.map_or_else(now_ms, |seconds| u64::from(seconds) * 1000);
+        let since_ms = since.map_or_else(now_ms, last_time_of);
         let metadata = ClaimFile::find(id).as_ref().and_then(TurnNote::read).map(|note| note.metadata);
         let metadata = metadata.unwrap_or_default();
         let metadata = slot.map(|slot| with_slot(&metadata, slot)).unwrap_or(metadata);
@@ -227,6 +230,17 @@ impl Turns {
         }
         holders
     }
+}
+
+/// A time as the value of a fact. It wraps round after ten months.
+fn tick_of(at_ms: u64) -> u32 {
+    u32::try_from((at_ms / TICK_MS) & u64::from(GREATEST_VALUE)).unwrap_or_default()
+}
+
+/// The last time at which [`tick_of`] was `tick`.
+fn last_time_of(tick: u32) -> u64 {
+    let now_ms = now_ms();
+    now_ms.saturating_sub(u64::from(tick_of(now_ms).wrapping_sub(tick) & GREATEST_VALUE) * TICK_MS)
 }
 
 /// The clock of the turns, in milliseconds since the boot. It decides the order of waiters at most, never who may run.

@@ -32,7 +32,7 @@ pub(super) struct OuterClaim {
     pub(super) turns: Option<Arc<Turns>>,
     /// The turns of the runs in between that have adopted the claim too, innermost first.
     pub(super) ancestors: Vec<Turn>,
-    /// The note of the innermost of those, if this run has no turn of its own. An open file shows it to other processes.
+    /// The note of the innermost of those, if this run has no turn of its own. Other processes see that it is open.
     pub(super) shared_note: Option<ClaimFile>,
 }
 
@@ -135,7 +135,7 @@ impl Enclosing {
     }
 
     /// Returns ids among which are those of the turns on `key` that enclose this run. Scripts often pass on
-    /// `RLOCK_CLAIM` alone, and a container hides the processes around it, so both the processes and `RLOCK_TURN` count.
+    /// `RLOCK_CLAIM` alone, and a container hides the processes around it, so the processes and `RLOCK_TURN` count.
     pub(super) fn turn_ids(&self, key: &Key) -> Vec<ClaimId> {
         let is_own_scripts = |hold: &Pid| Mark::served_by(*hold).is_some_and(Mark::is_in_lineage);
         let holds = Register::Holds.of(slice::from_ref(key)).into_iter().filter(is_own_scripts);

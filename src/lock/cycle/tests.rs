@@ -69,7 +69,7 @@ impl Nesting {
         }
     }
 
-    /// The scripts that still wait once all others have ended. A waiter ends too unless it keeps claims with `certainty`.
+    /// The scripts that still wait once all others have ended. A waiter that keeps nothing with `certainty` ends.
     fn stuck(mut self, certainty: CycleCertainty) -> BTreeSet<usize> {
         for script in (0..SCRIPTS).cycle().take(SCRIPTS * SCRIPTS) {
             if self.waiter_of(script).is_none_or(|(_, waiter)| kept_by(&waiter.metadata, certainty).0.is_empty()) {
@@ -162,7 +162,8 @@ proptest! {
                 let id = wait.waiter.id;
                 prop_assert!(stuck.iter().any(|it| nesting.waiter_of(*it).unwrap().1.id == id), "its wait would end");
                 prop_assert!(in_cycles.insert(id), "two waiters give up for one cycle");
-                prop_assert!(next.key == wait.key || kept_by(&next.waiter.metadata, CycleCertainty::Certain).on(&wait.key).next().is_some());
+                let kept = kept_by(&next.waiter.metadata, CycleCertainty::Certain);
+                prop_assert!(next.key == wait.key || kept.on(&wait.key).next().is_some());
             }
         }
         prop_assert_eq!(in_cycles.is_empty(), stuck.is_empty());

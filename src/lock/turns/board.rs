@@ -40,7 +40,7 @@ pub(super) enum Fact {
     Limit = 6,
     PassedOn = 7,
     Slot = 8,
-    /// When the run began to wait or to run, in seconds since the boot.
+    /// When the run began to wait or to run.
     Since = 9,
 }
 

@@ -77,8 +77,8 @@ fn a_run_without_a_file_of_its_own_waits_for_no_ancestor() {
 #[test]
 #[ignore = "needs root"]
 fn turns_survive_a_logout() {
-    // logind's `RemoveIPC`, and a wait for the next renewal.
-    let logout = "'find /dev/shm -mindepth 1 -delete; sleep 1.5'";
+    // What logind's `RemoveIPC` does.
+    let logout = "'find /dev/shm -mindepth 1 -delete'";
     let as_tom =
         "mkdir -m 777 /run/tom; export RLOCK_URL=local:/run/tom/locks; chown 54321 /run/tom; chmod 755 /run/tom";
     assert_turns(LOCAL, &format!("{RUN} {logout}"));
