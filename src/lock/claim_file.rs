@@ -10,13 +10,14 @@
 //! file, and treat it as closed.
 //!
 //! These are open file description locks: a keeper shares them across the fork, and unlike `flock`, a failed upgrade
-//! keeps the shared lock. They cover the first byte, and the others serve for the adopters' turns.
+//! keeps the shared lock. They cover the first two bytes, and the others serve for the adopters' turns.
 //!
 //! When a user logs out, logind deletes their files in memory. A run's claim file is then reached through the keeper
 //! that has it open. No process outlasts `acquire`, so its claim file has a spare copy in `/tmp`. A process that finds
 //! both files locks and updates both.
 
 use std::fs::{self, DirEntry, File, Metadata, OpenOptions, Permissions};
+use std::ops::RangeInclusive;
 use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
@@ -39,6 +40,8 @@ const FOLDERS: [&str; 2] = [sys::fs::MEMORY_DIR, "/tmp"];
 const PREFIX: &str = "rlock-";
 /// The extension of the directory that adopters of 0.8.0 leave beside a claim file.
 const TURNS: &str = "turns";
+/// The bytes that owners and adopters lock. `release` names the processes that have a lock on more than one byte.
+pub(super) const OWN_BYTES: RangeInclusive<i64> = 0..=1;
 /// The space that a new claim file reserves for its content. A full file system still lets an empty file be created.
 const RESERVED_BYTES: i64 = 4096;
 /// The mode of a claim file that could not be written. Its keeper still has it open, and a nested run must not take it
@@ -374,9 +377,9 @@ impl ClaimFile {
         proc::open_names(pid).filter_map(|name| claim_named(&name))
     }
 
-    /// Sets the lock on the first byte without blocking; false if another lock is in the way.
+    /// Sets the lock on [`OWN_BYTES`] without blocking; false if another lock is in the way.
     fn lock(&self, kind: i32) -> bool {
-        self.files().all(|file| byte_locks::set(file, kind, 0).is_ok())
+        self.files().all(|file| byte_locks::set_all(file, kind, &OWN_BYTES))
     }
 }
 

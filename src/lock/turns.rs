@@ -20,7 +20,7 @@ use std::os::fd::RawFd;
 
 use self::board::{Board, Fact, GREATEST_VALUE};
 pub(crate) use self::note::TurnNote;
-use self::place::QueuePlace;
+use self::place::TurnPlace;
 pub(crate) use self::store::TurnStore;
 use super::claim_file::ClaimFile;
 use crate::claim::{ClaimId, Entry, Limit, with_slot};
@@ -173,13 +173,13 @@ impl Turns {
     }
 
     /// The places of the waiting siblings of `turn`, up to `last`, in any order.
-    fn places(&self, turn: &Turn, last: QueuePlace) -> impl Iterator<Item = io::Result<QueuePlace>> {
+    fn places(&self, turn: &Turn, last: TurnPlace) -> impl Iterator<Item = io::Result<TurnPlace>> {
         let parent = self.number_of(turn.parent).unwrap_or(CLAIM);
-        self.board.values(parent, Fact::Place, last.0).map(|place| place.map(QueuePlace))
+        self.board.values(parent, Fact::Place, last.0).map(|place| place.map(TurnPlace))
     }
 
     /// Moves the run that wants `turn` from one place in the queue to another. `None` is outside the queue.
-    fn move_place(&self, turn: &Turn, from: Option<QueuePlace>, to: Option<QueuePlace>) -> io::Result<()> {
+    fn move_place(&self, turn: &Turn, from: Option<TurnPlace>, to: Option<TurnPlace>) -> io::Result<()> {
         let [number, parent] = [turn.id, turn.parent].map(|id| self.number_of(id).unwrap_or(CLAIM));
         to.iter().try_for_each(|place| self.board.put(parent, Fact::Place, place.0))?;
         if let Some(former) = from.filter(|_| from != to) {

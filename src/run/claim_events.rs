@@ -9,7 +9,7 @@ use crate::claim::Detail;
 use crate::clock::BootInstant;
 use crate::exit::{Exit, ExitKind};
 use crate::history::Cause;
-use crate::lock::cycle::CycleCertainty;
+use crate::lock::cycle::{CycleCertainty, KeyWait};
 use crate::lock::handle::LockHandle;
 use crate::lock::member::MemberId;
 use crate::lock::message::{AcquireFailure, ClaimCommand, ClaimEvent};
@@ -77,11 +77,7 @@ fn apply(
             }
             return Some(Input::NotObtained(not_obtained(context, reporter, member, failure)));
         }
-        ClaimEvent::Cycle(CycleCertainty::Certain, waits) => {
-            context.state.on_not_run(ExitKind::Usage);
-            reporter.cycle(context, &waits);
-            return Some(Input::SelfDeadlock);
-        }
+        ClaimEvent::Cycle(CycleCertainty::Certain, waits) => return Some(break_cycle(context, reporter, &waits)),
         ClaimEvent::Cycle(CycleCertainty::Possible, waits) => reporter.possible_cycle(context, &waits),
         ClaimEvent::ShortTtl(round_trip) => reporter.short_ttl(context, round_trip),
         ClaimEvent::ClockJumped(ms) => reporter.clock_jumped(context, ms),
@@ -147,6 +143,13 @@ fn detect_deadlock(context: &mut RunContext<'_>, reporter: &mut Reporter, member
     } else if context.is_held_by_own_job(member, status) {
         reporter.held_by_own_job(context);
     }
+}
+
+/// Ends the wait of a run that must give up in a deadlock with other runs.
+fn break_cycle(context: &mut RunContext<'_>, reporter: &mut Reporter, waits: &[KeyWait]) -> Input {
+    context.state.on_not_run(ExitKind::Usage);
+    reporter.cycle(context, waits);
+    Input::SelfDeadlock
 }
 
 /// Whether a deadlock has been detected. During a wait, only a deadlock sets the outcome to a usage error.

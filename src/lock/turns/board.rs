@@ -14,7 +14,7 @@ use std::{io, iter, thread};
 
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
-use crate::lock::claim_file::ClaimFile;
+use crate::lock::claim_file::{ClaimFile, OWN_BYTES};
 use crate::sys::byte_locks::{self, FoundLock};
 
 const SUBJECT_BITS: u32 = 29;
@@ -28,7 +28,7 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(4);
 /// The kinds of fact about a turn, or about the claim itself. Their numbers are part of the format.
 #[derive(Clone, Copy)]
 pub(super) enum Fact {
-    /// Of the claim: a run is about to add a turn. Byte 0 is the claim file's own lock, so no fact has the number 0.
+    /// Of the claim: a run is about to add a turn. No fact has the number 0, which could meet [`OWN_BYTES`].
     Busy = 1,
     /// Of the claim: the number of a turn for which a run waits, at any depth.
     Waiter = 2,
@@ -91,7 +91,9 @@ impl Board {
     }
 
     fn unlock(&self, bytes: &RangeInclusive<i64>) {
-        self.files().for_each(|file| byte_locks::unlock_all(file, bytes));
+        for file in self.files() {
+            byte_locks::set_all(file, libc::F_UNLCK, bytes);
+        }
     }
 
     pub(super) fn take_back(&self, subject: u32, fact: Fact, value: u32) {
@@ -105,7 +107,7 @@ impl Board {
 
     /// Takes back all of this run's facts.
     pub(super) fn clear(&self) {
-        self.unlock(&(1..=i64::MAX));
+        self.unlock(&(OWN_BYTES.end() + 1..=i64::MAX));
     }
 
     /// Finds a byte among `bytes` that another run has locked.
@@ -171,5 +173,17 @@ impl Board {
             // The clock's last digits keep two runs from trying in step.
             thread::sleep(LONGEST_PAUSE * (1 + BootInstant::now().since_boot().subsec_micros() % 64) / 64);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn facts_keep_their_offsets() {
+        let board = Board { carriers: Vec::new(), salt: 0b110 };
+        assert_eq!(board.offset(0b011, Fact::Child, 7), 0b101 << 33 | 3 << 29 | 7 << 1);
+        assert_eq!(board.offset(0b110, Fact::Limit, u32::MAX), (7 << 29) - 2);
     }
 }

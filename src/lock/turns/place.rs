@@ -12,9 +12,9 @@ const SECONDS: u32 = 1 << SECOND_BITS;
 const ORDINARY: u32 = GREATEST_VALUE / 2 + 1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct QueuePlace(pub(super) u32);
+pub(super) struct TurnPlace(pub(super) u32);
 
-impl QueuePlace {
+impl TurnPlace {
     /// The last place of the runs that have `--next`, or of all runs.
     pub(super) fn last(is_next: bool) -> Self {
         Self(if is_next { ORDINARY - 1 } else { GREATEST_VALUE })
@@ -59,20 +59,20 @@ mod tests {
 
     #[test]
     fn places_sort_by_next_and_then_by_arrival() {
-        let first = QueuePlace::behind(&[], false).asked_at(200_000);
-        let second = QueuePlace::behind(&[first], false).asked_at(1000);
-        let urgent = QueuePlace::behind(&[], true).asked_at(255_000);
+        let first = TurnPlace::behind(&[], false).asked_at(200_000);
+        let second = TurnPlace::behind(&[first], false).asked_at(1000);
+        let urgent = TurnPlace::behind(&[], true).asked_at(255_000);
         assert!(urgent <= first.last_ahead() && first <= second.last_ahead() && urgent > urgent.last_ahead());
         for is_next in [false, true] {
-            let last = QueuePlace::last(is_next);
-            assert_eq!(QueuePlace::behind(&[last], is_next).ticket(), last.ticket());
+            let last = TurnPlace::last(is_next);
+            assert_eq!(TurnPlace::behind(&[last], is_next).ticket(), last.ticket());
         }
     }
 
     #[test]
     fn a_run_that_no_longer_asks_loses_its_place() {
         for asked in [5_u64, 250, 255, 1_000_000] {
-            let place = QueuePlace::behind(&[], false).asked_at(asked * 1000);
+            let place = TurnPlace::behind(&[], false).asked_at(asked * 1000);
             let kept = [asked - 1, asked, asked + 9, asked + 10, asked + 200].map(|now| place.is_kept(now * 1000));
             assert_eq!(kept, [true, true, true, false, false]);
         }

@@ -9,7 +9,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::place::QueuePlace;
+use super::place::TurnPlace;
 use super::{Turn, Turns, now_ms};
 use crate::claim::{
     AcquireRequest, AcquireResult, ClaimId, ClaimOptions, Detail, Entry, Op, OpResult, ReleaseResult, RenewResult,
@@ -35,7 +35,7 @@ pub(crate) struct TurnStore {
     cancel: Cancel,
     /// The request that the run has made.
     request: Option<AcquireRequest>,
-    place: Option<QueuePlace>,
+    place: Option<TurnPlace>,
     is_taken: bool,
     /// The sibling that was last named as the holder.
     named: Option<Entry>,
@@ -47,29 +47,29 @@ impl TurnStore {
     }
 
     /// The places of the siblings that go before `place` and still ask.
-    fn ahead_of(&self, place: QueuePlace) -> impl Iterator<Item = io::Result<QueuePlace>> {
+    fn ahead_of(&self, place: TurnPlace) -> impl Iterator<Item = io::Result<TurnPlace>> {
         let places = self.turns.places(&self.turn, place.last_ahead());
         places.filter(|other| other.as_ref().map_or(true, |other| other.is_kept(now_ms())))
     }
 
     /// How long a run at `place` may sleep. `None` if it may take its turn.
-    fn pause(&self, place: QueuePlace) -> io::Result<Option<Duration>> {
+    fn pause(&self, place: TurnPlace) -> io::Result<Option<Duration>> {
         Ok(match self.ahead_of(place).next().transpose()? {
             Some(other) => Some((POLL_EVERY * (1 + place.ticket() - other.ticket())).min(timing::REFRESH)),
             None => (!self.turns.has_room(&self.turn)?).then_some(POLL_EVERY),
         })
     }
 
-    fn move_to(&mut self, place: Option<QueuePlace>) -> io::Result<()> {
+    fn move_to(&mut self, place: Option<TurnPlace>) -> io::Result<()> {
         self.turns.move_place(&self.turn, self.place, place)?;
         self.place = place;
         Ok(())
     }
 
     /// The place of a run that arrives now.
-    fn new_place(&self, is_next: bool) -> io::Result<QueuePlace> {
-        let others = self.turns.places(&self.turn, QueuePlace::last(is_next)).collect::<io::Result<Vec<_>>>()?;
-        Ok(QueuePlace::behind(&others, is_next))
+    fn new_place(&self, is_next: bool) -> io::Result<TurnPlace> {
+        let others = self.turns.places(&self.turn, TurnPlace::last(is_next)).collect::<io::Result<Vec<_>>>()?;
+        Ok(TurnPlace::behind(&others, is_next))
     }
 
     fn acquire(&mut self, request: &AcquireRequest, deadline: BootInstant) -> io::Result<AcquireResult> {
@@ -140,8 +140,9 @@ fn lasting(ttl_ms: u64) -> u64 {
     ttl_ms + ms(timing::LASTING)
 }
 
-fn failed(error: impl ToString) -> StoreError {
-    Unavailable.error(format!("cannot take a turn among the nested runs: {}", error.to_string()))
+#[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
+fn failed(error: io::Error) -> StoreError {
+    Unavailable.error(format!("cannot take a turn among the nested runs: {error}"))
 }
 
 impl Locking for TurnStore {

@@ -20,8 +20,7 @@ fn request(kind: i32, l_start: i64, l_len: i64) -> libc::flock {
     libc::flock { l_type: kind.try_into().unwrap_or_default(), l_whence: 0, l_start, l_len, l_pid: 0 }
 }
 
-/// Sets or removes the lock on a byte, without blocking.
-pub(crate) fn set(fd: impl AsFd, kind: i32, offset: i64) -> nix::Result<()> {
+fn set(fd: impl AsFd, kind: i32, offset: i64) -> nix::Result<()> {
     fcntl(fd, FcntlArg::F_OFD_SETLK(&request(kind, offset, 1))).map(drop)
 }
 
@@ -48,9 +47,9 @@ pub(crate) fn unlock(fd: impl AsFd, offset: i64) {
     let _ = set(fd, libc::F_UNLCK, offset);
 }
 
-/// Removes the locks on all of these bytes at once.
-pub(crate) fn unlock_all(fd: impl AsFd, bytes: &RangeInclusive<i64>) {
-    let _ = fcntl(fd, FcntlArg::F_OFD_SETLK(&request(libc::F_UNLCK, *bytes.start(), bytes.end() - bytes.start() + 1)));
+/// Sets or removes the locks on all of these bytes at once, without blocking. Returns whether that succeeded.
+pub(crate) fn set_all(fd: impl AsFd, kind: i32, bytes: &RangeInclusive<i64>) -> bool {
+    fcntl(fd, FcntlArg::F_OFD_SETLK(&request(kind, *bytes.start(), bytes.end() - bytes.start() + 1))).is_ok()
 }
 
 /// Blocks while another open file description has the byte locked exclusively. Returns at once if `fd` is write-only.
