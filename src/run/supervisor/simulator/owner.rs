@@ -294,7 +294,7 @@ impl World {
             ClaimEvent::Released(_) => Input::Released,
             ClaimEvent::Waiting { .. }
             | ClaimEvent::Silent { .. }
-            | ClaimEvent::Cycle(_)
+            | ClaimEvent::Cycle(..)
             | ClaimEvent::NotAdopted
             | ClaimEvent::ShortTtl(_)
             | ClaimEvent::Warning(_)
