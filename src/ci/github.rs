@@ -66,6 +66,8 @@ fn directory_in(variable: impl Fn(&str) -> Option<OsString>) -> Option<OsString>
 pub(crate) struct GitHubJob {
     id: u64,
     runner: Process,
+    /// The first process of the step that takes the lock.
+    own_step: Option<Process>,
     /// A directory that the runner empties at the end of the job.
     directory: PathBuf,
     /// The value of `RUNNER_TRACKING_ID`. At the end of the job, the runner kills the processes that have it.
@@ -85,7 +87,8 @@ impl GitHubJob {
         let is_runners = |id: &OsString| is_worker(runner.pid) && id.as_encoded_bytes().starts_with(b"github_");
         let step = lineage().find(|pid| proc::parent_of(*pid) == Some(runner.pid));
         let id = step.and_then(job_id::of_step).unwrap_or_default();
-        Ok(Self { id, runner, directory, tracking_id: env::var_os(TRACKING_ID).filter(is_runners) })
+        let tracking_id = env::var_os(TRACKING_ID).filter(is_runners);
+        Ok(Self { id, runner, own_step: step.and_then(Process::of), directory, tracking_id })
     }
 
     /// The number by which the job's steps recognise its claims.
@@ -106,16 +109,16 @@ impl GitHubJob {
         proc::all_pids().filter_map(Process::of).filter(is_tracked).collect()
     }
 
-    /// The first process of the step that runs now.
-    fn running_step(&self) -> Option<Process> {
-        let temp = env::var_os(TEMP)?;
+    /// The first process of each step that runs now. With `background: true`, several steps run at once.
+    fn running_steps(&self) -> Vec<Process> {
+        let Some(temp) = env::var_os(TEMP) else { return Vec::new() };
         // The variables of a step under sudo cannot be read.
         let is_step = |pid: &Pid| {
             proc::was_started_with(*pid, TEMP, &temp) != Some(false) && job_id::of_step(*pid) == Some(self.id)
         };
         let steps = proc::children_of(self.runner.pid).into_iter().filter(is_step).filter_map(Process::of);
         // Nor can those of a process that is exiting, and it is too late to make that one fail.
-        steps.filter(|step| step.pid != Pid::this() && !proc::is_exiting(step.pid)).min()
+        steps.filter(|step| step.pid != Pid::this() && !proc::is_exiting(step.pid)).collect()
     }
 
     /// Starts watching for the job's end, and exempts this process from the runner's clean-up. `unique` goes into the
@@ -144,7 +147,7 @@ fn start_sentinel() -> io::Result<UnixStream> {
 /// Watches a job for its end.
 pub(crate) struct JobWatch {
     job: GitHubJob,
-    /// A file that the runner deletes at the end of the job. It names the step that a loss of any lock has failed.
+    /// A file that the runner deletes at the end of the job. It names the steps that a loss of any lock has failed.
     marker: PathBuf,
     sentinel: Option<UnixStream>,
 }

@@ -1,5 +1,5 @@
 //! An `acquire` that follows a job of GitHub Actions: keeps the claims until the job ends, and then releases them. If
-//! a lease is lost, it stops the job's running step.
+//! a lease is lost, it stops the job's running steps.
 
 use std::time::Duration;
 use std::{slice, thread};
@@ -74,7 +74,7 @@ fn stop_job(claims: HeldClaims, job: &JobWatch, lost: &LostClaim, granted: BootI
     let why = Notice::Run(key.as_str(), notice).to_string();
 
     let mut stop = job.begin_stop();
-    stop.fail_step(&why);
+    stop.fail_steps(&why);
     // Keep this order. The next step may begin right after TERM, and must not adopt a claim. A nested run must not exit
     // before TERM, or its script would go on to the next line.
     claims.bar_adopters();
@@ -83,7 +83,7 @@ fn stop_job(claims: HeldClaims, job: &JobWatch, lost: &LostClaim, granted: BootI
 
     // A process that survives KILL keeps the lock until the lease ends.
     while stop.is_alive() && claims.has_lease() {
-        if stop.fail_step(&why) {
+        if stop.fail_steps(&why) {
             stop.signal(libc::SIGTERM);
         }
         if kill_at.left().is_zero() {
@@ -102,8 +102,8 @@ fn stop_job(claims: HeldClaims, job: &JobWatch, lost: &LostClaim, granted: BootI
     thread::scope(|scope| {
         // A store that is down must not delay the look for the next step.
         scope.spawn(|| {
-            while !stop.has_step() && !job.has_ended() {
-                if stop.fail_step(&why) {
+            while !stop.has_failed_step() && !job.has_ended() {
+                if stop.fail_steps(&why) {
                     stop.kill();
                 }
                 thread::sleep(STOP_EVERY);

@@ -3,7 +3,7 @@
 use kit::{Proxy, Way, is_alive, until};
 
 use super::Fixture;
-use crate::cli::support::github_job::GitHubJob;
+use crate::cli::support::github_job::{BackgroundStep, GitHubJob};
 use crate::cli::support::overlap::{PROBE, next_run, with_work};
 use crate::cli::support::suspend::stop_between_operations;
 
@@ -272,6 +272,81 @@ fn a_loss_between_two_steps_kills_the_next_and_no_other() {
     until("the renewer has ended", || !job.has_processes());
     fixture.go();
     next.done().is(0, "");
+}
+
+#[test]
+fn an_older_background_step_is_spared_and_the_younger_steps_fail() {
+    let fixture = with_work();
+    kit::needs!(fixture.features().detached);
+    fixture.fifo("go");
+    let mut job = GitHubJob::start(&fixture, "a");
+    let server =
+        job.background_step("(read < go; (sleep 600 & echo $! > orphan); sleep 600 & echo $! > child; wait) &");
+    job.step("rlock acquire -k job", 0);
+    fixture.go();
+    let servers_processes = ["orphan", "child"].map(|name| fixture.written(name));
+    let younger = ["(setsid sleep 600 & echo $! > helper)", "trap 'exit 0' TERM"].map(|it| job.background_step(it));
+    job.begin_step("perl work; exit");
+    fixture.written("pid");
+    let next = next_run(&fixture);
+    fixture.waiting("job", 1);
+
+    force_release(&fixture);
+    next.done().is(0, "alone\n");
+    server.assert_is_spared();
+    assert!(servers_processes.iter().all(|pid| is_alive(pid)));
+    younger.iter().for_each(BackgroundStep::assert_has_failed);
+    assert!(!is_alive(&fixture.written("helper")));
+    assert!(job.await_step(143).contains("the lease is lost"));
+    assert_eq!(job.step("sleep 0.3; echo always", 0), "always\n");
+}
+
+#[test]
+fn a_background_step_that_took_the_lock_fails_with_the_step_beside_it() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.features().detached);
+    let mut job = GitHubJob::start(&fixture, "a");
+    let own = job.background_step("rlock acquire -k job");
+    job.begin_step("echo yes > began; sleep 600");
+    fixture.written("began");
+
+    force_release(&fixture);
+    own.assert_has_failed();
+    assert!(job.await_step(143).contains("the lease is lost"));
+}
+
+#[test]
+fn a_loss_between_two_steps_kills_the_next_beside_an_older_background_step() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.features().detached);
+    let mut job = GitHubJob::start(&fixture, "a");
+    let server = job.background_step("");
+    job.step("rlock acquire -k job", 0);
+
+    force_release(&fixture);
+    server.assert_is_spared();
+    job.step("sleep 600", 137);
+    job.step("sleep 0.3", 0);
+    server.assert_is_spared();
+}
+
+#[test]
+fn a_second_loss_fails_the_background_step_that_only_its_lock_covers() {
+    let fixture = Fixture::new();
+    kit::needs!(fixture.features().detached);
+    let mut job = locked(&fixture, "");
+    let between = job.background_step("");
+    job.step("rlock acquire -k second", 0);
+    job.begin_step("echo yes > began; sleep 600");
+    fixture.written("began");
+    fixture.rlock(["force-release", "--yes", "second"]).done().code(0);
+    between.assert_is_spared();
+    job.await_step(143);
+
+    let rollback = job.background_step("");
+    force_release(&fixture);
+    between.assert_has_failed();
+    rollback.assert_is_spared();
 }
 
 /// The runner fails a step whose file of outputs has a line without `=` or `<<`.

@@ -9,15 +9,48 @@ use nix::unistd::Pid;
 
 use super::manual;
 
-/// Runs each step that appears in the directory `$0`, with earlier steps' variables, and reads all its output.
+/// Runs each step that appears in the directory `$0`, with earlier steps' variables, and reads all its output. It does
+/// not wait for a background step.
 const WORKER: &str = r#"
 for ((n = 1; ; n++)); do
     until [[ -e $0/step$n ]]; do sleep 0.02; done
     mapfile -t variables < "$0/env"
-    env GITHUB_ACTIONS=true GITHUB_ENV="$0/env" RUNNER_TEMP="$0/temp" RUNNER_TRACKING_ID="github_$0" "${variables[@]}" \
-        bash -e "$0/step$n" 2>&1 | cat > "$0/output"
-    echo "${PIPESTATUS[0]}" > "$0/code$n"
+    : > "$0/outputs$n"
+    step=(env GITHUB_ACTIONS=true GITHUB_ENV="$0/env" GITHUB_OUTPUT="$0/outputs$n" RUNNER_TEMP="$0/temp"
+        RUNNER_TRACKING_ID="github_$0" "${variables[@]}" bash -e "$0/step$n")
+    if [[ -e $0/background$n ]]; then
+        "${step[@]}" &>> "$0/background$n" &
+        echo $! > "$0/pid$n"
+    else
+        "${step[@]}" 2>&1 | cat > "$0/output"
+        echo "${PIPESTATUS[0]}" > "$0/code$n"
+    fi
 done"#;
+
+/// A step with `background: true`.
+pub(crate) struct BackgroundStep {
+    pid: String,
+    log: String,
+    outputs: String,
+}
+
+impl BackgroundStep {
+    #[track_caller]
+    pub(crate) fn assert_is_spared(&self) {
+        assert_eq!([&self.log, &self.outputs].map(|path| fs::read_to_string(path).unwrap()), ["", ""]);
+        assert!(kit::is_alive(&self.pid));
+    }
+
+    /// Asserts that the step is dead, was told why once, and would fail whatever its exit code.
+    #[track_caller]
+    pub(crate) fn assert_has_failed(&self) {
+        assert!(!kit::is_alive(&self.pid));
+        for path in [&self.log, &self.outputs] {
+            let text = fs::read_to_string(path).unwrap();
+            assert_eq!(text.matches("the lease is lost").count(), 1, "{path}: {text}");
+        }
+    }
+}
 
 pub(crate) struct GitHubJob<'a, P> {
     fixture: &'a Fixture<P>,
@@ -41,6 +74,16 @@ impl<'a, P: TestStore> GitHubJob<'a, P> {
         let draft = format!("{}/draft", self.directory);
         fs::write(&draft, script).unwrap();
         fs::rename(draft, format!("{}/step{}", self.directory, self.steps)).unwrap();
+    }
+
+    /// Starts a background step, and waits until it has run `script`. It then sleeps.
+    pub(crate) fn background_step(&mut self, script: &str) -> BackgroundStep {
+        let [log, outputs, pid, ready] = ["background", "outputs", "pid", "ready"]
+            .map(|name| format!("{}/{name}{}", self.directory, self.steps + 1));
+        fs::write(&log, "").unwrap();
+        self.begin_step(&format!("{script}\necho yes > {}; sleep 600", kit::quoted(&ready)));
+        self.fixture.written(&ready);
+        BackgroundStep { pid: self.fixture.written(&pid), log, outputs }
     }
 
     /// Waits for the last step to exit with `code`, and returns its output.
