@@ -36,7 +36,7 @@ use serde::{Deserialize, Serialize};
 pub use self::claims::{ClaimLoss, GuardedClaims, StopReason};
 pub use self::pause::{PAUSED_MODE, PauseEvent, PauseRule, PauseSpec, PauseStep};
 use self::shared::SharedState;
-pub(crate) use self::sightings::Sightings;
+pub(crate) use self::sightings::{Sightings, UnreadSignals};
 use crate::child::{ChildStatus, Program, Script, StoppedServices, Survivor, Tree};
 use crate::clock::BootInstant;
 use crate::exit::{Error, ExitKind};

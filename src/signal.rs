@@ -168,10 +168,14 @@ pub fn is_deadly(signal: i32) -> bool {
         && !matches!(signal, libc::SIGCHLD | libc::SIGCONT | libc::SIGURG | libc::SIGWINCH | libc::SIGSTOP)
 }
 
-/// The signals that reach the command only once even if they are sent to rlock as well, one bit each.
+/// Whether the signal reaches the command only once even if it is sent to rlock as well.
+pub(crate) fn is_witnessed(signal: i32) -> bool {
+    is_forwardable(signal) && is_deadly(signal)
+}
+
+/// The signals for which [`is_witnessed`] holds, one bit each.
 pub(crate) fn witnessed() -> u64 {
-    let signals = (1..=sys::LAST_SIGNAL).filter(|signal| is_forwardable(*signal) && is_deadly(*signal));
-    signals.fold(0, |all, signal| all | sys::bit(signal))
+    (1..=sys::LAST_SIGNAL).filter(|signal| is_witnessed(*signal)).fold(0, |all, signal| all | sys::bit(signal))
 }
 
 /// Dies of `signal` as the command did: an interactive shell breaks out of a loop on a signal, but not on an exit code.

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use nix::unistd::Pid;
 
-use super::{Deadlines, Sightings, StopReason};
+use super::{Deadlines, StopReason};
 use crate::child::StoppedServices;
 use crate::clock::{self, BootInstant};
 use crate::sys;
+use crate::sys::witness::SignalTally;
 
 // The index of each word in the shared memory.
 const DEADLINES: usize = 0;
@@ -24,12 +25,11 @@ const IS_LEFT: usize = 8;
 const IS_SIGNALLED: usize = 9;
 const WITNESS: usize = 10;
 const IS_WITNESSING: usize = 11;
-const SEEN_BY_WITNESS: usize = 12;
-const SEEN_BY_KEEPER: usize = 13;
-const RENEWAL_DUE: usize = 14;
-const STOP_REASON: usize = 15;
-const SEEN_AT: usize = 16;
-const SERVICES: usize = 17;
+const SEEN_BY_KEEPER: usize = 12;
+const RENEWAL_DUE: usize = 13;
+const STOP_REASON: usize = 14;
+const SEEN_BY_WITNESS: usize = 15;
+const SERVICES: usize = SEEN_BY_WITNESS + SignalTally::WORDS;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SharedState(&'static [AtomicU64; SERVICES + StoppedServices::WORDS]);
@@ -145,23 +145,16 @@ impl SharedState {
         self.0[IS_WITNESSING].load(Ordering::SeqCst) != 0
     }
 
-    /// The words for the signals that the witness has got, and for the time of the first.
-    pub(super) fn seen_by_witness(self) -> [&'static AtomicU64; 2] {
-        [&self.0[SEEN_BY_WITNESS], &self.0[SEEN_AT]]
+    pub(super) fn seen_by_witness(self) -> SignalTally {
+        SignalTally(&self.0[SEEN_BY_WITNESS..SERVICES])
     }
 
     pub(super) fn note_seen_by_keeper(self, signals: u64) {
         self.0[SEEN_BY_KEEPER].fetch_or(signals, Ordering::SeqCst);
     }
 
-    pub(super) fn has_sightings(self) -> bool {
-        self.0[SEEN_BY_WITNESS].load(Ordering::SeqCst) | self.0[SEEN_BY_KEEPER].load(Ordering::SeqCst) != 0
-    }
-
-    pub(super) fn take_sightings(self) -> Sightings {
-        let take = |index: usize| self.0[index].swap(0, Ordering::SeqCst);
-        let [witness, keeper, ms] = [SEEN_BY_WITNESS, SEEN_BY_KEEPER, SEEN_AT].map(take);
-        Sightings { witness, keeper, since: (ms != 0).then(|| BootInstant::at(Duration::from_millis(ms))) }
+    pub(super) fn take_seen_by_keeper(self) -> u64 {
+        self.0[SEEN_BY_KEEPER].swap(0, Ordering::SeqCst)
     }
 
     /// Publishes when the result of the next renewal of a lasting lease is due; `None` for any other lease.

@@ -4,13 +4,20 @@ use super::Keeper;
 use crate::clock::BootInstant;
 use crate::sys::proc;
 
-/// The signals that rlock's helpers have got, one bit each.
-#[derive(Clone, Copy, Debug)]
+/// The signals that rlock's helpers have read.
+#[derive(Debug, Default)]
 pub(crate) struct Sightings {
+    /// Each signal as often as the witness has read it, with the earliest time at which that may have been.
+    pub(crate) witness: Vec<(i32, BootInstant)>,
+    /// The keeper's signals, one bit each.
+    pub(crate) keeper: u64,
+}
+
+/// The signals that rlock's helpers have got but not yet read, one bit each.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct UnreadSignals {
     pub(crate) witness: u64,
     pub(crate) keeper: u64,
-    /// When the witness read the first of them.
-    pub(crate) since: Option<BootInstant>,
 }
 
 impl Keeper {
@@ -19,17 +26,15 @@ impl Keeper {
         self.shared.is_witnessing() && !self.is_gone
     }
 
-    /// Whether the keeper or its witness has noted a signal since the last [`Self::take_sightings`].
-    pub(crate) fn has_sightings(&self) -> bool {
-        self.shared.has_sightings()
+    /// The signals that the keeper and its witness have read since the last call.
+    pub(crate) fn take_sightings(&self) -> Sightings {
+        let witness = self.shared.seen_by_witness().take().map(|(signal, at)| (signal, BootInstant::at(at))).collect();
+        Sightings { witness, keeper: self.shared.take_seen_by_keeper() }
     }
 
-    /// The signals that the keeper and its witness have got since the last call, even if they have yet to read them.
-    pub(crate) fn take_sightings(&self) -> Sightings {
+    pub(crate) fn unread_signals(&self) -> UnreadSignals {
         // A stopped witness may have had its signals for long.
         let witness = self.shared.witness().filter(|pid| !proc::is_stopped(*pid));
-        let [witness, keeper] = [witness, Some(self.pid)].map(|pid| pid.map_or(0, proc::pending_signals));
-        let noted = self.shared.take_sightings();
-        Sightings { witness: witness | noted.witness, keeper: keeper | noted.keeper, ..noted }
+        UnreadSignals { witness: witness.map_or(0, proc::pending_signals), keeper: proc::pending_signals(self.pid) }
     }
 }

@@ -4,18 +4,21 @@
 
 mod background;
 mod direct;
+mod incoming;
+mod signal_queue;
 mod trace;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::mem::take;
+use std::thread;
 use std::time::Duration;
-use std::{iter, thread};
 
 use nix::unistd::Pid;
 
 use self::background::BackgroundWork;
-use self::direct::{Audience, DirectSignal, WITNESS_TIME};
+use self::direct::DirectSignal;
+use self::signal_queue::SignalQueue;
 use self::trace::{CommandTrace, TREE};
 use super::events::Input;
 use super::supervisor::Supervisor;
@@ -25,7 +28,7 @@ use crate::keeper::{self, Keeper, KeeperEvent};
 use crate::key::Key;
 use crate::run::register::Register;
 use crate::signal::{self, Received, Signals};
-use crate::sys::{self, proc};
+use crate::sys::proc;
 
 /// How long the keeper may take to exit.
 const KEEPER_EXIT_TIMEOUT: Duration = Duration::from_millis(200);
@@ -48,6 +51,7 @@ pub(crate) struct SupervisedCommand {
     background: Option<RefCell<BackgroundWork>>,
     /// Each signal whose last sending also went to processes of the command.
     direct: BTreeMap<i32, DirectSignal>,
+    queue: SignalQueue,
     trace: CommandTrace,
 }
 
@@ -63,6 +67,7 @@ impl SupervisedCommand {
             services: None,
             background: None,
             direct: BTreeMap::new(),
+            queue: SignalQueue::default(),
             trace: CommandTrace::new(program, keepers_signal),
         }
     }
@@ -136,39 +141,6 @@ impl SupervisedCommand {
         }
     }
 
-    /// Reads the pending signals, and finds out who else has got them. That takes up to [`WITNESS_TIME`], but never
-    /// delays a step of the `supervisor`.
-    pub(crate) fn read_signals(&mut self, signals: &Signals, supervisor: &Supervisor) -> Vec<Received> {
-        let pending = || iter::from_fn(|| signals.read());
-        let mut all: Vec<_> = pending().collect();
-        let is_witnessed = |received: &Received| signal::witnessed() & sys::bit(received.signal) != 0;
-        let Some(keeper) = self.keeper.as_ref().filter(|keeper| keeper.is_witnessing()) else { return all };
-        // Take even a sighting that rlock has no signal for, or it would hide a later one.
-        if !all.iter().any(is_witnessed) && !keeper.has_sightings() {
-            return all;
-        }
-
-        let read_at = BootInstant::now();
-        thread::sleep(supervisor.deadline().map_or(WITNESS_TIME, |deadline| deadline.left().min(WITNESS_TIME)));
-        let mut seen = keeper.take_sightings();
-        all.extend(pending());
-        let at = seen.since.map_or(read_at, |since| since.min(read_at)).before(WITNESS_TIME);
-        if keeper.guards_script() {
-            // A script has no witness, but a supervisor that signals the keeper has no reason to spare the script.
-            seen.witness = seen.keeper;
-        }
-
-        for received in all.iter().filter(|received| is_witnessed(received)) {
-            let is_from_rlock = received.sender.is_some_and(direct::is_rlock);
-            let is_from_supervisor = || is_from_rlock || received.sender.is_some_and(direct::is_manager);
-            match Audience::of(received.signal, seen, is_from_supervisor) {
-                Some(audience) => self.direct.insert(received.signal, DirectSignal { at, audience, is_from_rlock }),
-                None => self.direct.remove(&received.signal),
-            };
-        }
-        all
-    }
-
     /// Whether the last signal `number` has reached processes of the command directly.
     pub(super) fn is_direct(&self, number: i32) -> bool {
         self.direct.contains_key(&number)
@@ -227,7 +199,7 @@ impl SupervisedCommand {
     /// and returns whether it was suspended.
     pub(crate) fn suspend(&mut self, number: i32, supervisor: &Supervisor, before_stop: impl FnOnce()) -> bool {
         self.mark_suspended(self.first.is_some());
-        let is_due = self.first.is_none() || self.is_first_stopped(supervisor);
+        let is_due = (self.first.is_none() || self.is_first_stopped(supervisor)) && !self.is_about_to_resume();
         if is_due {
             crate::trace::step(|| format!("suspending rlock with {}", signal::name(number)));
             before_stop();

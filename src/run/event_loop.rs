@@ -168,6 +168,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
         let admission_at = self.admission.as_ref().and_then(Admission::wake_at);
         let due = [
             self.supervisor.wake_at(),
+            self.resources.command.next_signal_at(),
             admission_at,
             self.extension_ends_at(),
             self.count_at,
@@ -210,7 +211,10 @@ impl<'a, 'b> EventLoop<'a, 'b> {
     }
 
     fn read_signals(&mut self) {
-        for received in self.resources.command.read_signals(&self.resources.signals, &self.supervisor) {
+        for _ in 0..self.resources.command.queue_signals(&self.resources.signals) {
+            let Some(received) = self.resources.command.next_signal(&self.resources.signals, &self.supervisor) else {
+                continue;
+            };
             if received.signal == libc::SIGCHLD
                 && let Some(parent) = &mut self.resources.parent
             {

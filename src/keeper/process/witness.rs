@@ -14,8 +14,8 @@ impl KeeperProcess {
     /// witness, rlock forwards every signal.
     pub(super) fn start_witness(&mut self) {
         let exits_on = if self.spec.witness_exits_on_term { bit(libc::SIGTERM) } else { 0 };
-        let [seen, seen_at] = self.shared.seen_by_witness();
-        let spec = WitnessSpec { signals: signal::witnessed(), exits_on, seen, seen_at, to_wake: self.rlock };
+        let tally = self.shared.seen_by_witness();
+        let spec = WitnessSpec { signals: signal::witnessed(), exits_on, tally, to_wake: self.rlock };
         self.witness = SignalWitness::start(spec).ok();
         self.shared.set_witness(self.witness.as_ref().map(|witness| witness.pid));
     }

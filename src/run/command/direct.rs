@@ -15,8 +15,6 @@ use nix::unistd::{Pid, getpgid, getpgrp};
 use crate::child::is_shell_name;
 use crate::ci::lineage;
 use crate::clock::BootInstant;
-use crate::keeper::Sightings;
-use crate::sys::bit;
 use crate::sys::proc::{self, Stat};
 
 /// How far apart a sender may signal rlock and the witness.
@@ -31,9 +29,9 @@ pub(super) enum Audience {
 }
 
 impl Audience {
-    /// Who has got `signal`; `None` in doubt.
-    pub(super) fn of(signal: i32, seen: Sightings, is_from_supervisor: impl FnOnce() -> bool) -> Option<Self> {
-        match [seen.witness, seen.keeper].map(|signals| signals & bit(signal) != 0) {
+    /// Who has got a signal, given which of rlock's helpers have; `None` in doubt.
+    pub(super) fn of(has_witness: bool, has_keeper: bool, is_from_supervisor: impl FnOnce() -> bool) -> Option<Self> {
+        match [has_witness, has_keeper] {
             [true, false] => Some(Self::Group),
             [true, true] => is_from_supervisor().then_some(Self::All),
             [false, _] => None,
@@ -86,18 +84,14 @@ mod tests {
 
     #[test]
     fn only_the_witness_can_show_that_the_command_has_got_a_signal() {
-        let [term, other] = [libc::SIGTERM, libc::SIGHUP].map(bit);
-        for (witness, keeper, is_from_supervisor, audience) in [
-            (term, other, false, Some(Audience::Group)),
-            (term, term, true, Some(Audience::All)),
-            (term, term, false, None),
-            (other, term, true, None),
-            (0, 0, true, None),
+        for (has_witness, has_keeper, is_from_supervisor, audience) in [
+            (true, false, false, Some(Audience::Group)),
+            (true, true, true, Some(Audience::All)),
+            (true, true, false, None),
+            (false, true, true, None),
+            (false, false, true, None),
         ] {
-            assert_eq!(
-                Audience::of(libc::SIGTERM, Sightings { witness, keeper, since: None }, || is_from_supervisor),
-                audience
-            );
+            assert_eq!(Audience::of(has_witness, has_keeper, || is_from_supervisor), audience);
         }
     }
 }

@@ -120,7 +120,8 @@ impl<'a> FenceLoop<'a> {
 
     /// Waits for a signal, an event from the keeper, or the next timed step in supervising the command.
     fn await_events(&mut self) {
-        let left = self.supervisor.wake_at().map(BootInstant::left);
+        let due = [self.supervisor.wake_at(), self.command.next_signal_at()];
+        let left = due.into_iter().flatten().min().map(BootInstant::left);
         let keeper = match &self.command.keeper {
             Some(keeper) if self.awaits_keeper => keeper,
             // The process tree is being stopped. Sleep without watching signals, which must not interrupt that.
@@ -136,7 +137,8 @@ impl<'a> FenceLoop<'a> {
     }
 
     fn read_signals(&mut self) {
-        for received in self.command.read_signals(&self.signals, &self.supervisor) {
+        for _ in 0..self.command.queue_signals(&self.signals) {
+            let Some(received) = self.command.next_signal(&self.signals, &self.supervisor) else { continue };
             let input = self.command.on_signal(received, &self.supervisor);
             if let Some(input) = input {
                 self.feed(input);

@@ -8,6 +8,7 @@ use std::ffi::{c_int, c_void};
 use std::mem::ManuallyDrop;
 use std::os::fd::{AsRawFd as _, RawFd};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::sys::signalfd::{SfdFlags, SignalFd};
@@ -17,6 +18,7 @@ use rustix::process::{self, Signal};
 
 use super::proc::WITNESS_NAME;
 use super::signal_set;
+use super::signals::LAST_SIGNAL;
 use crate::sys::{bit, kill, wait_child};
 
 const STACK_BYTES: usize = 32 << 10;
@@ -27,11 +29,35 @@ pub(crate) struct WitnessSpec {
     /// The signals to note, and those after which to exit, one [`bit`] each.
     pub(crate) signals: u64,
     pub(crate) exits_on: u64,
-    /// The word in which it sets the bit of each signal, and the process that then gets SIGCHLD.
-    pub(crate) seen: &'static AtomicU64,
+    /// Where it counts each signal, and the process that then gets SIGCHLD.
+    pub(crate) tally: SignalTally,
     pub(crate) to_wake: Pid,
-    /// The word in which it stores the milliseconds since boot of a signal, if the word is 0.
-    pub(crate) seen_at: &'static AtomicU64,
+}
+
+/// Counts signals in shared memory. Each signal has a word, with the milliseconds since boot of the first above the count.
+#[derive(Clone, Copy)]
+pub(crate) struct SignalTally(pub(crate) &'static [AtomicU64]);
+
+impl SignalTally {
+    pub(crate) const WORDS: usize = LAST_SIGNAL as usize + 1;
+    const COUNT_BITS: u32 = 16;
+    const MOST: u64 = (1 << Self::COUNT_BITS) - 1;
+
+    fn add(self, signal: i32, since_boot: Duration) {
+        let Some(word) = self.0.get(signal.unsigned_abs() as usize) else { return };
+        let first = u64::try_from(since_boot.as_millis()).unwrap_or(0) << Self::COUNT_BITS | 1;
+        let next = |old| if old == 0 { Some(first) } else { (old & Self::MOST < Self::MOST).then_some(old + 1) };
+        // This fails only if the count is full.
+        let _ = word.fetch_update(Ordering::SeqCst, Ordering::SeqCst, next);
+    }
+
+    /// Takes the signals that were counted, each as often as it came, and with the time since boot of the first.
+    pub(crate) fn take(self) -> impl Iterator<Item = (i32, Duration)> {
+        (0..).zip(self.0).flat_map(|(signal, word)| {
+            let word = word.swap(0, Ordering::SeqCst);
+            (0..word & Self::MOST).map(move |_| (signal, Duration::from_millis(word >> Self::COUNT_BITS)))
+        })
+    }
 }
 
 /// What the child reads.
@@ -58,7 +84,7 @@ impl SignalWitness {
         let start = Box::into_raw(Box::new(WitnessStart { spec, signals, parent: process::getpid() }));
         let top = ManuallyDrop::new(stack).spare_capacity_mut().as_mut_ptr_range().end;
         let flags = libc::CLONE_VM | libc::CLONE_FILES | libc::CLONE_FS | libc::SIGCONT;
-        // SAFETY: the child uses only its stack and `start`, which are never freed, and two atomic words.
+        // SAFETY: the child uses only its stack and `start`, which are never freed, and the atomic words of the tally.
         let pid = unsafe { libc::clone(run, top.cast(), flags, start.cast()) };
         Ok(Self { pid: Pid::from_raw(Errno::result(pid)?), descriptor })
     }
@@ -92,12 +118,10 @@ extern "C" fn run(start: *mut c_void) -> c_int {
 
     let mut info = [0; size_of::<libc::signalfd_siginfo>()];
     while rustix::io::read(signals, &mut info).is_ok() {
-        let signal = bit(i32::from_ne_bytes([info[0], info[1], info[2], info[3]]));
-        let now_ms = super::clock::since_boot().as_millis().try_into().unwrap_or(0);
-        let _ = spec.seen_at.compare_exchange(0, now_ms, Ordering::SeqCst, Ordering::SeqCst);
-        spec.seen.fetch_or(signal, Ordering::SeqCst);
+        let signal = i32::from_ne_bytes([info[0], info[1], info[2], info[3]]);
+        spec.tally.add(signal, super::clock::since_boot());
         let _ = process::Pid::from_raw(spec.to_wake.as_raw()).map(|pid| process::kill_process(pid, Signal::CHILD));
-        if spec.exits_on & signal != 0 {
+        if spec.exits_on & bit(signal) != 0 {
             break;
         }
     }

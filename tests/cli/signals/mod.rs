@@ -1,5 +1,6 @@
 //! Signals and job control.
 
+mod bursts;
 mod forwarding;
 pub(crate) mod kill_and_stop;
 mod once_each;

@@ -11,7 +11,7 @@ use super::Fixture;
 use crate::cli::program;
 
 /// Starts `run` in a process group of its own, and waits until the logger runs and its keeper is idle.
-fn started(fixture: &Fixture, mut run: Cmd) -> Running {
+pub(super) fn started(fixture: &Fixture, mut run: Cmd) -> Running {
     fixture.write("logger", LOGS_SIGNALS);
     run.0.process_group(0);
     let run = run.start();
@@ -26,7 +26,7 @@ fn started(fixture: &Fixture, mut run: Cmd) -> Running {
 }
 
 /// `pid` and its descendants, parents first.
-fn family(pid: &str) -> Vec<String> {
+pub(super) fn family(pid: &str) -> Vec<String> {
     [pid.to_owned()].into_iter().chain(children(pid).iter().flat_map(|child| family(child))).collect()
 }
 
@@ -53,7 +53,7 @@ fn stop_with(fixture: &Fixture, run: &Running, stop: impl FnOnce()) {
     }
 }
 
-/// Returns how often the logger has got TERM. rlock forwards in numeric order, so WINCH comes after any TERM.
+/// Returns how often the logger has got TERM. rlock forwards in order, so WINCH comes after any TERM.
 fn count_terms(fixture: &Fixture, run: &Running) -> usize {
     let count = |name: &str| fixture.lines("got").iter().filter(|it| *it == name).count();
     let before = count("WINCH");
