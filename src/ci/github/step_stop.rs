@@ -32,8 +32,8 @@ use crate::sys::descriptors::Descriptor;
 use crate::sys::proc;
 use crate::text::escape;
 
-/// The variable that names a step's file of outputs. Each step has its own file, so it also shows which step has started
-/// a process, even an orphan.
+/// The variable that names a step's file of outputs. Each step has its own file, so it also shows which step has
+/// started a process, even an orphan.
 const OUTPUTS: &str = "GITHUB_OUTPUT";
 /// The runner fails a step whose file of outputs has a line without `=`, whatever the step's exit code.
 const INVALID_OUTPUT: &str = "\nrlock has stopped this step, since the lease is lost\n";

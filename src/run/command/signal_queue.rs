@@ -37,8 +37,8 @@ pub(super) struct SignalQueue {
 }
 
 impl SignalQueue {
-    /// Adds what rlock and its helpers have read. `sightings` is `None` while the helpers' signals say nothing about the
-    /// command's, and then there is nothing to wait for.
+    /// Adds what rlock and its helpers have read. `sightings` is `None` while the helpers' signals say nothing about
+    /// the command's, and then there is nothing to wait for.
     pub(super) fn add(&mut self, sightings: Option<Sightings>, received: &[Received], now: BootInstant) {
         let is_witnessing = sightings.is_some();
         let Sightings { witness, keeper } = sightings.unwrap_or_default();

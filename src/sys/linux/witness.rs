@@ -34,7 +34,8 @@ pub(crate) struct WitnessSpec {
     pub(crate) to_wake: Pid,
 }
 
-/// Counts signals in shared memory. Each signal has a word, with the milliseconds since boot of the first above the count.
+/// Counts signals in shared memory. Each kind of signal has a word. Its low bits hold the count, and the others the
+/// milliseconds since boot of the first signal.
 #[derive(Clone, Copy)]
 pub(crate) struct SignalTally(pub(crate) &'static [AtomicU64]);
 

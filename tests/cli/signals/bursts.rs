@@ -149,7 +149,8 @@ fn an_endless_burst_is_forwarded_and_costs_no_lease() {
     assert_eq!(recorded(&fixture, run).len(), sent);
 }
 
-/// CONT comes while TSTP is queued, or just after it was forwarded. One that comes just as rlock suspends itself is lost.
+/// CONT comes while TSTP is queued, or just after it was forwarded. The kernel discards a CONT that comes at the
+/// instant at which rlock suspends itself.
 #[test]
 fn a_suspension_within_a_burst_ends_with_its_cont() {
     for between in [0, 2] {
