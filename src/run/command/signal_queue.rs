@@ -21,6 +21,8 @@ pub(super) struct Sending {
     signal: i32,
     /// When the first of them read it.
     pub(super) at: BootInstant,
+    /// When rlock learned of it, and how long it waits from then.
+    queued_at: BootInstant,
     delay: Duration,
     /// rlock's own copy. A sending without one leaves the queue like any other, or it would hide a later signal.
     pub(super) received: Option<Received>,
@@ -44,7 +46,9 @@ impl SignalQueue {
         let Sightings { witness, keeper } = sightings.unwrap_or_default();
         for (signal, at) in witness {
             if self.counted_early & bit(signal) == 0 {
-                self.join(signal, at, WITNESS_TIME, |sending| !sending.has_witness).has_witness = true;
+                let sending = self.join(signal, now, WITNESS_TIME, |sending| !sending.has_witness);
+                sending.has_witness = true;
+                sending.at = sending.at.min(at);
             }
             self.counted_early &= !bit(signal);
         }
@@ -74,23 +78,23 @@ impl SignalQueue {
         signal::is_witnessed(signal) || signal::is_forwardable(signal) && is_in_burst()
     }
 
-    /// The oldest sending of `signal` that still `lacks` the copy which was read `at`, or else a new sending.
-    fn join(&mut self, signal: i32, at: BootInstant, delay: Duration, lacks: fn(&Sending) -> bool) -> &mut Sending {
+    /// The oldest sending of `signal` that still `lacks` a copy, or else a new sending.
+    fn join(&mut self, signal: i32, now: BootInstant, delay: Duration, lacks: fn(&Sending) -> bool) -> &mut Sending {
         let found = self.sendings.iter().position(|sending| sending.signal == signal && lacks(sending));
         let index = found.unwrap_or(self.sendings.len());
         if found.is_none() {
-            self.sendings.push_back(Sending {
+            let new = Sending {
                 signal,
-                at,
+                at: now,
+                queued_at: now,
                 delay,
                 received: None,
                 has_witness: false,
                 has_keeper: false,
-            });
+            };
+            self.sendings.push_back(new);
         }
-        let sending = &mut self.sendings[index];
-        sending.at = sending.at.min(at);
-        sending
+        &mut self.sendings[index]
     }
 
     pub(super) fn len(&self) -> usize {
@@ -104,7 +108,7 @@ impl SignalQueue {
 
     /// When the oldest sending is due.
     pub(super) fn due_at(&self) -> Option<BootInstant> {
-        self.sendings.front().map(|sending| sending.at + sending.delay)
+        self.sendings.front().map(|sending| sending.queued_at + sending.delay)
     }
 
     /// Whether the helpers note signals like the oldest.
@@ -190,6 +194,14 @@ mod tests {
         assert_leaves(&[(0, SIGHUP, "w"), (20, SIGHUP, "r")], &[(50, SIGHUP, "rw")]);
         assert_leaves(&[(0, SIGHUP, "rr"), (20, SIGHUP, "ww")], &[(50, SIGHUP, "rw"), (50, SIGHUP, "rw")]);
         assert_leaves(&[(0, SIGHUP, "w"), (20, SIGUSR1, "r")], &[(50, SIGHUP, "w"), (70, SIGUSR1, "r")]);
+    }
+
+    #[test]
+    fn a_late_rlock_still_waits_for_the_other_copies() {
+        let mut queue = SignalQueue::default();
+        queue.add(Some(Sightings { witness: vec![(SIGHUP, at(10))], keeper: 0 }), &[], at(100));
+        assert_eq!(queue.due_at(), Some(at(150)));
+        assert_eq!(queue.pop(UnreadSignals::default()).unwrap().at, at(10));
     }
 
     #[test]

@@ -1,11 +1,12 @@
 //! Signals that follow each other faster than rlock forwards them all arrive, once each and in order.
 //!
-//! The kernel merges and sorts the signals of any process that stalls, so most results here must only hold mostly.
+//! The kernel merges and sorts the signals of any process that stalls, so only the long forms demand that a whole burst
+//! arrives as it was sent.
 
 use std::thread::sleep;
 use std::time::Duration;
 
-use kit::{Running, mostly, within};
+use kit::{Running, mostly, when_quiet, within};
 use libc::{SIGCONT, SIGHUP, SIGINT, SIGTERM, SIGTSTP, SIGUSR1, SIGUSR2, SIGWINCH};
 use nix::unistd::{Pid, getpgid};
 use rlock::clock::BootInstant;
@@ -13,6 +14,13 @@ use rlock::clock::BootInstant;
 use super::Fixture;
 use super::once_each::{family, started};
 use crate::cli::program;
+
+kit::long_forms!(
+    one_kind_arrives_as_often_as_it_was_sent,
+    mixed_kinds_arrive_in_order,
+    real_time_signals_arrive_in_order,
+    a_burst_to_the_group_or_to_every_process_is_not_forwarded,
+);
 
 const GAP: Duration = Duration::from_millis(20);
 /// The signal that ends the recorder. It has the highest number, so it cannot overtake another.
@@ -30,8 +38,6 @@ const RECORDER: &str = r#"
     `echo $$ > pid`;
     my $none = POSIX::SigSet->new;
     sigsuspend $none while 1;"#;
-
-const MIXED: [i32; 10] = [SIGTERM, SIGUSR2, SIGUSR1, SIGWINCH, SIGWINCH, SIGHUP, 41, 40, SIGINT, SIGHUP];
 
 /// Sends a signal to some of a run's processes.
 type Sender = fn(&Targets, i32);
@@ -94,24 +100,44 @@ fn burst(wrapper: &[&str], signals: &[i32], senders: &[Sender]) -> Vec<i32> {
     got
 }
 
-#[test]
-fn one_kind_arrives_as_often_as_it_was_sent() {
-    for wrapper in wrappers() {
-        mostly("ten arrive", || burst(&wrapper, &[SIGUSR1; 10], &[to_rlock]) == [SIGUSR1; 10]);
+/// The most signals that stand in the same order in both lists.
+fn in_order(sent: &[i32], got: &[i32]) -> usize {
+    match (sent, got) {
+        ([first, sent @ ..], [other, got @ ..]) if first == other => 1 + in_order(sent, got),
+        ([_, later_sent @ ..], [_, later_got @ ..]) => in_order(later_sent, got).max(in_order(sent, later_got)),
+        _ => 0,
     }
 }
 
+/// Asserts that the command gets the `signals` as they were sent. A busy machine may merge or swap two, but adds none.
+#[track_caller]
+fn assert_arrive(wrapper: &[&str], signals: &[i32], sender: Sender) {
+    mostly("nearly all arrive in order, and none twice", || {
+        let got = burst(wrapper, signals, &[sender]);
+        got.len() <= signals.len() && in_order(signals, &got) + 2 >= signals.len()
+    });
+    when_quiet("all arrive in order", || burst(wrapper, signals, &[sender]) == signals);
+}
+
+#[test]
+fn one_kind_arrives_as_often_as_it_was_sent() {
+    for wrapper in wrappers() {
+        assert_arrive(&wrapper, &[SIGUSR1; 10], to_rlock);
+    }
+}
+
+/// The numbers fall, since the kernel delivers the lowest pending signal first.
 #[test]
 fn mixed_kinds_arrive_in_order() {
+    let signals = [41, 40, SIGWINCH, SIGWINCH, SIGTERM, SIGUSR2, SIGUSR1, SIGUSR1, SIGINT, SIGHUP];
     for wrapper in wrappers() {
-        mostly("they arrive in order", || burst(&wrapper, &MIXED, &[to_rlock]) == MIXED);
+        assert_arrive(&wrapper, &signals, to_rlock);
     }
 }
 
 #[test]
 fn real_time_signals_arrive_in_order() {
-    let signals = [49, 48, 47, 46, 46, 46, 43, 42, 41, 40];
-    mostly("they arrive in order", || burst(&wrappers()[0], &signals, &[to_rlock]) == signals);
+    assert_arrive(&wrappers()[0], &[49, 48, 47, 46, 45, 44, 43, 42, 41, 40], to_rlock);
 }
 
 #[test]
@@ -119,7 +145,7 @@ fn a_burst_to_the_group_or_to_every_process_is_not_forwarded() {
     let signals = [SIGUSR1, SIGUSR1, SIGUSR1, 40, 40, 40, SIGTERM, SIGUSR2, SIGHUP, SIGTERM];
     for wrapper in wrappers() {
         for sender in [to_group, to_all] {
-            mostly("each arrives once", || burst(&wrapper, &signals, &[sender]) == signals);
+            assert_arrive(&wrapper, &signals, sender);
         }
     }
 }
