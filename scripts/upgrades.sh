@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Lets each release since 0.2.0 and the present build contend on every store. It builds them from the git history.
+# Lets the latest release and the present build contend on every store. It builds the release from the git history.
 #
-#   scripts/upgrades.sh                 all stores, about 40 minutes on two cores with the builds
+#   scripts/upgrades.sh                 all stores
 #   scripts/upgrades.sh local etcd      those named
-#   scripts/upgrades.sh --capture       adds what the latest release stores to tests/upgrade/fixtures; needs root
+#   scripts/upgrades.sh --capture       adds what the release stores to tests/upgrade/fixtures; needs root
 #
-# A variable such as RLOCK_RELEASE_4C7F1F7 may name a binary that is already built, by absolute path.
+# RLOCK_LATEST_RELEASE may name a binary of the release that is already built, by absolute path.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # Each test runs ten workers.
@@ -13,28 +13,23 @@ export RUST_TEST_THREADS=${RUST_TEST_THREADS:-2}
 # shellcheck source=scripts/common.sh
 source scripts/common.sh
 
-commits=(4c7f1f7 6ddf7f6 0effb77 a0ee2a31 1bd7dd45 880c8290 1b0b24e7)
-[[ ${1-} != --capture ]] || commits=("${commits[-1]}")
+commit=1aa683d7
 
-releases=$(realpath -m "${CARGO_TARGET_DIR:-target}/releases")
-for commit in "${commits[@]}"; do
-    variable=RLOCK_RELEASE_${commit^^}
-    [[ -z ${!variable-} ]] || continue
+if [[ -z ${RLOCK_LATEST_RELEASE-} ]]; then
+    releases=$(realpath -m "${CARGO_TARGET_DIR:-target}/releases")
     source=$releases/$commit
     if [[ ! -x $source/rlock ]]; then
         if ! git cat-file -e "$commit^{commit}" 2>/dev/null; then
-            echo "scripts/upgrades.sh: the history lacks $commit; run git fetch --unshallow, or set $variable" >&2
+            echo "scripts/upgrades.sh: the history lacks $commit; run git fetch --unshallow, or set RLOCK_LATEST_RELEASE" >&2
             exit 66
         fi
         mkdir -p "$source"
         git archive "$commit" | tar -x -C "$source"
-        # Otherwise cargo takes it for a member of the workspace around it.
-        grep -qx '\[workspace]' "$source/Cargo.toml" || printf '\n[workspace]\n' >>"$source/Cargo.toml"
         cargo build --locked --bin rlock --manifest-path "$source/Cargo.toml" --target-dir "$releases/build"
         cp "$releases/build/debug/rlock" "$source/rlock"
     fi
-    export "$variable=$source/rlock"
-done
+    export RLOCK_LATEST_RELEASE=$source/rlock
+fi
 
 if [[ ${1-} == --capture ]]; then
     # Claims record their host, and no fixture may have the name of this one.

@@ -24,7 +24,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # scripts/upgrades.sh builds the earlier releases.
+          # scripts/upgrades.sh builds the latest release.
           fetch-depth: 0
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v2

@@ -6,9 +6,9 @@ use crate::interface::facts::{Facts, RELEASE, recorded};
 use crate::interface::{output, started, typed};
 
 const SUBCOMMANDS: &str = "run hold acquire renew release force-release inspect ttl list history stats check metrics \
-    status retire export import doctor";
+    status retire freeze unfreeze export import doctor";
 /// The releases whose SQL has created tables on PostgreSQL. Those tables still exist.
-const WITH_TABLES: [&str; 6] = ["6ddf7f6", "0effb77", "a0ee2a31", "1bd7dd45", "880c8290", RELEASE];
+const WITH_TABLES: [&str; 7] = ["6ddf7f6", "0effb77", "a0ee2a31", "1bd7dd45", "880c8290", "1b0b24e7", RELEASE];
 const READERS: &str = "inspect ttl list history stats check metrics status export";
 
 /// A store that has a user for each subcommand, of the same name.
@@ -66,6 +66,14 @@ impl<'a, P: TestStore> Limited<'a, P> {
         self.works("run -k job:e --expect 1h --keep-stderr true");
         assert!(self.works("status job:e").contains("expected every 1h"));
         self.works("retire job:e");
+    }
+
+    fn freezes(&self) {
+        self.works("run -k job:z true");
+        self.works("freeze job:z* --for 1h");
+        assert!(self.0.is_held("job:z"));
+        self.works("unfreeze job:*");
+        assert!(!self.0.is_held("job:z"));
     }
 
     fn exports_and_imports(&self) {
@@ -146,6 +154,7 @@ impl Limited<'_, Redis> {
 
 fn suffices_on_one_server<'a>(fixture: &'a Fixture<Redis>, name: Option<&str>) -> Limited<'a, Redis> {
     let limited = Limited::new(fixture, std::slice::from_ref(fixture.server()), name);
+    limited.freezes();
     limited.locks_and_inspects();
     limited.removes_foreign_locks();
     limited.holds_and_retires();

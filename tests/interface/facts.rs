@@ -6,10 +6,10 @@ use std::fs;
 use std::path::PathBuf;
 
 /// The last release. Its recordings have all that the earlier releases had.
-pub(crate) const RELEASE: &str = "1b0b24e7";
+pub(crate) const RELEASE: &str = "1aa683d7";
 
 /// What has changed on purpose, with an upgrade step in the changelog. These lines replace those of the fixtures.
-const CHANGED: &str = "hold -n -E 0 -k held 9: 64";
+const CHANGED: &str = "";
 
 const WIDTH: usize = 120;
 

@@ -109,6 +109,11 @@ fn options_and_steps<P: TestStore>(fixture: &Fixture<P>, facts: &mut Facts) {
         for subcommand in ["renew", "release", "release", "renew"] {
             facts.add_output(fixture, &format!("{subcommand} {claim}"));
         }
+        output(fixture, "freeze cold --for 1h --reason why");
+        output(fixture, "run -k cold --skip --report report true");
+        for line in ["inspect cold", "status cold", "history cold"] {
+            facts.add_output(fixture, line);
+        }
     }
     facts.add_json("--report", &fixture.reports("report"));
 }
@@ -146,7 +151,7 @@ fn json_of<P: TestStore>(fixture: &Fixture<P>) -> Facts {
     for line in ["acquire -k a -k b --ttl 1h", "acquire -k c -s --ttl 1h", "acquire -k d --permits 2 --ttl 1h"] {
         facts.add_json("acquire", &json_lines(&output(fixture, &format!("{line} --format json"))));
     }
-    for line in ["acquire -k e", "inspect c d", "force-release --yes --now a", "history job a", "stats job"] {
+    for line in ["acquire -k e --ttl 30s", "inspect c d", "force-release --yes --now a", "history job a", "stats job"] {
         facts.add_output(fixture, line);
     }
     facts.add_doctor(fixture);

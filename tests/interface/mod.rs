@@ -14,10 +14,9 @@ mod text;
 
 use kit::{Cmd, Fixture, Running, TestStore, rlock};
 
-/// rlock with the arguments in `line`, and the `--ttl` that the changelog has users add to `acquire`.
+/// rlock with the arguments in `line`.
 fn typed<P: TestStore>(fixture: &Fixture<P>, line: &str) -> Cmd {
-    let needs_ttl = line.contains("acquire -k") && !line.contains("--ttl");
-    fixture.rlock(line.split_whitespace().chain(needs_ttl.then_some("--ttl=30s")))
+    fixture.rlock(line.split_whitespace())
 }
 
 /// The output of a command line that must succeed.

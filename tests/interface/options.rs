@@ -149,10 +149,10 @@ fn variables_are_set_as_before() {
         facts.add(line, assignments(&done.stdout));
     }
     for line in [
-        "acquire -k c --format env",
-        "acquire -k d --format sh",
-        "acquire -k e -k f --format env",
-        "acquire -k g --permits 2 --format env",
+        "acquire -k c --format env --ttl 30s",
+        "acquire -k d --format sh --ttl 30s",
+        "acquire -k e -k f --format env --ttl 30s",
+        "acquire -k g --permits 2 --format env --ttl 30s",
     ] {
         facts.add(line, assignments(&output(&fixture, line)));
     }

@@ -4,8 +4,7 @@ use std::fs;
 
 use kit::{Directory, Fixture};
 
-use crate::upgrade::Build::{self, Present};
-use crate::upgrade::LATEST;
+use crate::upgrade::Build::{self, Latest, Present};
 use crate::upgrade::snapshot::Snapshot;
 
 const V0_1_0_BUILD_1: &str = include_str!("fixtures/3073d74-files.txt");
@@ -17,10 +16,11 @@ const V0_5_0: &str = include_str!("fixtures/a0ee2a31-files.txt");
 const V0_6_0: &str = include_str!("fixtures/1bd7dd45-files.txt");
 const V0_6_1: &str = include_str!("fixtures/880c8290-files.txt");
 const V0_7_0: &str = include_str!("fixtures/1b0b24e7-files.txt");
+const V0_8_0: &str = include_str!("fixtures/1aa683d7-files.txt");
 
 #[test]
 fn the_fence_state_of_each_release_keeps_its_token() {
-    for text in [V0_1_0_BUILD_2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0] {
+    for text in [V0_1_0_BUILD_2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0, V0_8_0] {
         let snapshot = Snapshot::parse(text);
         let section = snapshot.get(&["fence"]);
         let fixture = Fixture::<Directory>::new();
@@ -47,7 +47,7 @@ fn accepts(build: Build, fixture: &Fixture<Directory>, setting: &str) -> bool {
 #[ignore = "slow: takes 3 s"]
 fn every_setting_of_each_release_is_accepted() {
     let fixture = Fixture::<Directory>::new();
-    for text in [V0_1_0_BUILD_1, V0_1_0_BUILD_2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0] {
+    for text in [V0_1_0_BUILD_1, V0_1_0_BUILD_2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0, V0_8_0] {
         for setting in Snapshot::parse(text).get(&["config"]).text.lines() {
             assert!(accepts(Present, &fixture, setting), "{setting}");
         }
@@ -57,7 +57,7 @@ fn every_setting_of_each_release_is_accepted() {
 
 #[test]
 fn the_settings_of_each_release_take_effect() {
-    for text in [V0_1_0_BUILD_1, V0_1_0_BUILD_2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0] {
+    for text in [V0_1_0_BUILD_1, V0_1_0_BUILD_2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0, V0_8_0] {
         let snapshot = Snapshot::parse(text);
         let is_chosen = |line: &&str| ["label ", "ttl ", "nonblock "].iter().any(|name| line.starts_with(name));
         let settings: Vec<_> = snapshot.get(&["config"]).text.lines().filter(is_chosen).collect();
@@ -79,12 +79,12 @@ fn capture_files() {
     let mut snapshot = Snapshot::default();
     let settings = rlock::settings::file_keys().map(|(name, example)| format!("{name} = {example}"));
     let settings = settings.map(|setting| setting.replace("/etc/rlock/", ""));
-    let settings: Vec<_> = settings.filter(|setting| accepts(LATEST, &fixture, setting)).collect();
+    let settings: Vec<_> = settings.filter(|setting| accepts(Latest, &fixture, setting)).collect();
     let table = r#"keys."job:*" = { ttl = "1m", expect = "1h" }"#;
-    assert!(accepts(LATEST, &fixture, table));
+    assert!(accepts(Latest, &fixture, table));
     snapshot.add("config", &format!("{}\n{table}", settings.join("\n")));
-    let token = LATEST.token(&fixture, "job");
-    LATEST.on(&fixture, &format!("fence --state state --token {token} true")).done().is(0, "");
+    let token = Latest.token(&fixture, "job");
+    Latest.on(&fixture, &format!("fence --state state --token {token} true")).done().is(0, "");
     snapshot.add(&format!("fence {token}"), &fs::read_to_string(fixture.path("state")).unwrap());
     snapshot.save("files");
 }

@@ -1,10 +1,13 @@
 //! The present build reads layout 1 with the checksums of both builds of 0.1.0, and writes only layout 2.
 
 use std::fs;
+use std::os::unix::fs::DirBuilderExt as _;
 
 use kit::{Directory, Fixture};
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
+use nix::sys::stat::Mode;
+use nix::unistd::mkfifo;
 use serde_json::Value;
 
 use crate::upgrade::Build::Present;
@@ -12,7 +15,7 @@ use crate::upgrade::snapshot::{Snapshot, renumbered};
 use crate::upgrade::stored::Stored as _;
 use crate::upgrade::stored::local::{
     Checksum, RecordCopy, V0_1_0_BUILD_1, V0_1_0_BUILD_2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0,
-    edited, write_files,
+    V0_8_0, edited, write_files,
 };
 
 const OF_BUILD_1: (&str, Checksum) = ("rlock1", Checksum::First);
@@ -85,7 +88,7 @@ fn a_record_of_0_1_0_build_1_gets_layout_2_and_keeps_its_holder_and_token() {
 
 #[test]
 fn after_a_reboot_the_unchanged_bytes_of_each_release_give_their_last_token() {
-    for text in [V0_1_0_BUILD_1, V0_1_0_BUILD_2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0] {
+    for text in [V0_1_0_BUILD_1, V0_1_0_BUILD_2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0, V0_8_0] {
         let snapshot = Snapshot::parse(text);
         let fixture = Fixture::<Directory>::new();
         write_files(&fixture.store.path(), &snapshot, |_, text| text.to_owned());
@@ -109,6 +112,22 @@ fn both_holders_count_where_0_1_0_build_1_has_ignored_build_2() {
     Present.on(&fixture, "run -n -k step true").done().code(75);
     assert_eq!(fixture.inspect("step").holders.len(), 2);
     assert_format(&fixture, "step", LAYOUT_2);
+}
+
+/// Since 0.8.0, the lease of a running holder does not expire.
+#[test]
+fn a_lasting_holder_of_0_8_0_keeps_its_key_while_its_fifo_is_open() {
+    let fixture = loaded(V0_8_0);
+    let claims = fixture.store.path().join("claims");
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(&claims).unwrap();
+    let fifo = claims.join(fixture.held("slots").id.to_string());
+    mkfifo(&fifo, Mode::S_IRUSR | Mode::S_IWUSR).unwrap();
+    let holder = fs::File::options().read(true).write(true).open(fifo).unwrap();
+    let after_two_ttls = |json: &str| renumbered(json, "origin_us", |us| us + 7_200_000_000);
+    kit::record::rewrite(&fixture.store.path().join("keys/slots"), after_two_ttls);
+    Present.on(&fixture, "run -n -k slots true").done().code(75);
+    drop(holder);
+    Present.on(&fixture, "run -w 20s -k slots true").done().code(0);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! A release and the present build use the same keys at once, on every store that the release has.
+//! The latest release and the present build use the same keys at once, on every store.
 
 use std::thread;
 
@@ -6,7 +6,7 @@ use kit::{Cluster, ConsulPrefix, Directory, Etcd, Fixture, Postgres, Quorum, Red
 use nix::sys::signal::Signal;
 
 use crate::cli::support::github_job::GitHubJob;
-use crate::upgrade::Build::{self, Present, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0};
+use crate::upgrade::Build::{self, Latest, Present};
 
 const ROUNDS: usize = 10;
 /// Together more than a local record has room for, so that the queue file is used.
@@ -18,73 +18,72 @@ const WRITER: &str = "mkdir inside || echo writer >> overlaps; [ -z \"$(ls reade
 const READER: &str = "touch readers/$$; sleep 0.01; [ ! -d inside ] || echo writer >> overlaps; rm readers/$$";
 const HOLDER: &str = "echo $RLOCK_TOKEN > $RLOCK_KEY; read -r _ < go";
 
-fn has_records(fixture: &Fixture<impl TestStore>) -> bool {
-    ["postgres:", "etcd:", "zk:", "consul:"].iter().any(|scheme| fixture.url().starts_with(scheme))
-}
+/// Each build takes each part.
+const PAIRS: [(Build, Build); 2] = [(Latest, Present), (Present, Latest)];
 
-fn upgrade<P: TestStore>(release: Build, store: &str) {
+fn upgrade<P: TestStore>(store: &str) {
     let fixture = Fixture::<P>::new();
     fixture.fifo("go");
-    contend(&fixture, release, store);
-    for (one, other) in [(release, Present), (Present, release)] {
+    contend(&fixture, store);
+    for (one, other) in PAIRS {
         hand_over(&fixture, one, other);
         force_release(&fixture, one, other);
-        if fixture.features().detached {
-            steps(&fixture, one, other);
-        }
         once(&fixture, one, other);
+        monitoring(&fixture, one, other);
+        transfer(&fixture, one, other);
+        named_jobs(&fixture, one, other);
+        dismissal(&fixture, one, other);
         if fixture.features().supersede {
             shared_options(&fixture, one, other);
         }
-        if release >= V0_3_0 {
-            monitoring(&fixture, one, other);
-        }
-        if release >= V0_4_0 {
-            transfer(&fixture, one, other);
-        }
-        if release >= V0_5_0 {
-            named_jobs(&fixture, one, other);
-        }
-        if release >= V0_6_0 {
-            dismissal(&fixture, one, other);
-        }
-        if release >= V0_6_0 && fixture.features().detached {
+        if fixture.features().detached {
+            steps(&fixture, one, other);
             own_ci_job(&fixture, one, other);
+            freeze(&fixture, one, other);
+        }
+        if P::detects_death() {
+            suspended_holder(&fixture, one, other);
         }
     }
-    if P::detects_death() {
-        suspended_holder(&fixture, release);
-    }
-    if release >= V0_5_0 && fixture.features().detached {
-        same_boot(&fixture, release);
+    if fixture.features().detached {
+        same_boot(&fixture);
     }
 }
 
-/// A suspended run keeps its key against the release, whose `force-release` frees it.
-fn suspended_holder(fixture: &Fixture<impl TestStore>, release: Build) {
-    let _holder = Present.run(fixture, "-k suspended --ttl 2s", "echo $$ > suspended; exec sleep 600").start();
-    let command = fixture.written("suspended");
-    let rlock = rlock::report::Owner::from_members(&fixture.held("suspended").metadata).pid.unwrap();
+/// `other` respects the freeze of `one`, and ends it.
+fn freeze(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
+    one.on(fixture, "freeze frozen --for 1h --reason upgrade").done().code(0);
+    other.on(fixture, "run -n -k frozen true").done().assert_message(75, &["upgrade", "frozen until"]);
+    other.on(fixture, "unfreeze frozen").done().code(0);
+    one.on(fixture, "run -n -k frozen true").done().code(0);
+}
+
+/// A suspended run of `one` keeps its key against `other`, whose `force-release` frees it.
+fn suspended_holder(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
+    let key = format!("suspended-{}", one.name());
+    let _holder = one.run(fixture, &format!("-k {key} --ttl 2s"), "echo $$ > $RLOCK_KEY; exec sleep 600").start();
+    let command = fixture.written(&key);
+    let rlock = rlock::report::Owner::from_members(&fixture.held(&key).metadata).pid.unwrap();
     crate::cli::support::suspend::stop_between_operations(&rlock.to_string());
-    release.on(fixture, "run -w 4s -k suspended true").done().code(75);
-    release.on(fixture, "force-release --yes suspended").done().code(0);
+    other.on(fixture, &format!("run -w 4s -k {key} true")).done().code(75);
+    other.on(fixture, &format!("force-release --yes {key}")).done().code(0);
     assert!(!kit::is_alive(&command));
 }
 
 /// Every round has a new key, so that the builds also race to create it.
-fn contend<P: TestStore>(fixture: &Fixture<P>, release: Build, store: &str) {
+fn contend<P: TestStore>(fixture: &Fixture<P>, store: &str) {
     std::fs::create_dir(fixture.path("readers")).unwrap();
     let mut builds = Vec::new();
     for round in 0..ROUNDS {
         let key = format!("round{round}");
         if round % 2 == 1 {
-            release.token(fixture, &key);
+            Latest.token(fixture, &key);
         }
         let worker = |build: Build, kind: &str, script| {
             let run = |_| build.run(fixture, &format!("-q {kind} -k {key}"), script).env("BUILD", build.name());
             (build, (0..RUNS).map(run).collect::<Vec<_>>())
         };
-        let both = [release, Present];
+        let both = [Latest, Present];
         let writers = both.repeat(WORKERS).into_iter().map(|build| worker(build, "-x", WRITER));
         let readers = both.into_iter().filter(|_| fixture.takes("-s"));
         let workers = writers.chain(readers.map(|build| worker(build, "-s", READER)));
@@ -100,7 +99,7 @@ fn contend<P: TestStore>(fixture: &Fixture<P>, release: Build, store: &str) {
         let lines = fixture.lines(&key);
         let grants: Vec<_> = lines.iter().map(|line| line.split_once(' ').unwrap()).collect();
         assert!(grants.iter().map(|(_, token)| token.parse::<u64>().unwrap()).is_sorted_by(|a, b| a < b), "{lines:?}");
-        builds.extend(grants.iter().map(|(build, _)| *build == release.name()));
+        builds.extend(grants.iter().map(|(build, _)| *build == Latest.name()));
     }
     assert_eq!(fixture.lines("overlaps"), [""; 0]);
     assert_eq!(builds.len(), ROUNDS * 2 * WORKERS * RUNS);
@@ -108,7 +107,7 @@ fn contend<P: TestStore>(fixture: &Fixture<P>, release: Build, store: &str) {
     let changes = builds.windows(2).filter(|two| two[0] != two[1]).count();
     assert!(changes > 0);
     let new = builds.len() - old;
-    println!("{store}, {}: {old} old runs, {new} new, {changes} changes, 0 overlaps", release.name());
+    println!("{store}, {}: {old} old runs, {new} new, {changes} changes, 0 overlaps", Latest.name());
 }
 
 /// `one` holds and renews while `other` waits.
@@ -167,25 +166,14 @@ fn steps(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
     assert!(second > first);
     other.on(fixture, &format!("force-release --yes --now {key}")).done().code(0);
     one.with(fixture, &["renew", &claim]).done().code(79);
-    if has_records(fixture) && [one, other].contains(&V0_2_0) {
-        // Only the present build reads both versions of the log.
-        let entries = Present.on(fixture, &format!("history --json {key}")).done().code(0).json();
-        let shown: Vec<_> = entries.iter().map(|entry| format!("{} {}", entry["event"], entry["token"])).collect();
-        for (event, token) in [("acquired", first), ("finished", first), ("acquired", second), ("condemned", second)] {
-            assert!(shown.contains(&format!("\"{event}\" {token}")), "no {event} {token} in {shown:?}");
-        }
-        let stats = Present.on(fixture, &format!("stats --json {key}")).done().code(0).json().remove(0);
-        assert_eq!([&stats["busy"], &stats["released"], &stats["lost"]], [1, 1, 0], "{stats}");
-    } else if !has_records(fixture) || one >= V0_3_0 && other >= V0_3_0 {
-        let [own, others] = [one, other].map(|build| {
-            let entries = build.on(fixture, &format!("history --json {key}")).done().code(0).json();
-            entries.iter().map(|entry| format!("{} {}", entry["event"], entry["token"])).collect::<Vec<_>>()
-        });
-        assert!(own.contains(&"\"finished\" null".to_owned()), "no skip in {own:?}");
-        assert_eq!(own, others);
-        for (event, token) in [("acquired", first), ("finished", first), ("acquired", second), ("condemned", second)] {
-            assert!(others.contains(&format!("\"{event}\" {token}")), "no {event} {token} in {others:?}");
-        }
+    let [own, others] = [one, other].map(|build| {
+        let entries = build.on(fixture, &format!("history --json {key}")).done().code(0).json();
+        entries.iter().map(|entry| format!("{} {}", entry["event"], entry["token"])).collect::<Vec<_>>()
+    });
+    assert!(own.contains(&"\"finished\" null".to_owned()), "no skip in {own:?}");
+    assert_eq!(own, others);
+    for (event, token) in [("acquired", first), ("finished", first), ("acquired", second), ("condemned", second)] {
+        assert!(others.contains(&format!("\"{event}\" {token}")), "no {event} {token} in {others:?}");
     }
 }
 
@@ -250,9 +238,9 @@ fn own_ci_job(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
     fixture.freed(&key);
 }
 
-/// Both builds store the same digests of the machine and its boot, by which `release` recognises a reboot.
-fn same_boot(fixture: &Fixture<impl TestStore>, release: Build) {
-    let [old, new] = [release, Present].map(|build| {
+/// Both builds store the same digests of the machine and its boot, by which each recognises a reboot.
+fn same_boot(fixture: &Fixture<impl TestStore>) {
+    let [old, new] = [Latest, Present].map(|build| {
         let key = format!("booted-{}", build.name());
         build.on(fixture, &format!("acquire --ttl=30s -k {key}")).done().code(0);
         let record: serde_json::Value = serde_json::from_str(&format!("{{{}}}", fixture.held(&key).metadata)).unwrap();
@@ -307,36 +295,31 @@ fn shared_options(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
 }
 
 macro_rules! on {
-    ($($name:ident: $place:ty, $releases:expr;)*) => {$(
+    ($($name:ident: $place:ty;)*) => {$(
         #[test]
-        #[ignore = "long: runs the releases, which scripts/upgrades.sh builds"]
+        #[ignore = "long: runs the latest release, which scripts/upgrades.sh builds"]
         fn $name() {
-            for release in $releases {
-                upgrade::<$place>(release, stringify!($name));
-            }
+            upgrade::<$place>(stringify!($name));
         }
     )*};
 }
 
 on! {
-    local: Directory, [V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
-    redis: Redis, [V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
-    sentinel: Sentinel, [V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
-    cluster: Cluster, [V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
-    quorum: Quorum<3>, [V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
-    postgres: Postgres, [V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
-    etcd: Etcd, [V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
-    zookeeper: ZooKeeper, [V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
-    consul: ConsulPrefix, [V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0];
+    local: Directory;
+    redis: Redis;
+    sentinel: Sentinel;
+    cluster: Cluster;
+    quorum: Quorum<3>;
+    postgres: Postgres;
+    etcd: Etcd;
+    zookeeper: ZooKeeper;
+    consul: ConsulPrefix;
 }
 
 #[test]
-#[ignore = "long: runs the releases, which scripts/upgrades.sh builds"]
+#[ignore = "long: runs the latest release, which scripts/upgrades.sh builds"]
 fn redis_is_flushed_and_a_waiter_of_one_build_protects_a_holder_of_the_other() {
-    for (one, other) in [V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0]
-        .into_iter()
-        .flat_map(|release| [(release, Present), (Present, release)])
-    {
+    for (one, other) in PAIRS {
         let fixture = Fixture::single();
         fixture.fifo("go");
         let holder = one.run(&fixture, "-k job --ttl 1h", HOLDER).start();

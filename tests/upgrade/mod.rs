@@ -1,11 +1,11 @@
 //! Upgrades never break a lock. Most tests load what each release stored into real stores; the long forms run
-//! the releases themselves, and `scripts/upgrades.sh` builds those.
+//! the latest release itself, which `scripts/upgrades.sh` builds.
 
 /// Fence state and config files.
 mod files;
 /// The layouts and checksums of a local record.
 mod layouts;
-/// The releases and the present build on one store at the same time.
+/// The latest release and the present build on one store at the same time.
 mod long_contend;
 /// The text format of the fixtures.
 mod snapshot;
@@ -14,32 +14,18 @@ mod stored;
 
 use kit::{Cmd, Fixture, TestStore};
 
-/// A build of rlock, oldest first. 0.1.0 is missing, since it may not run beside the present build.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]
+/// A build of rlock. Only the latest release must be able to run beside the present build.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Build {
-    V0_2_0,
-    V0_3_0,
-    V0_4_0,
-    V0_5_0,
-    V0_6_0,
-    V0_6_1,
-    V0_7_0,
+    Latest,
     Present,
 }
 
-/// The release whose fixtures `scripts/upgrades.sh --capture` writes.
-const LATEST: Build = Build::V0_7_0;
-
 impl Build {
+    /// The release's name is its commit, with which the names of its fixtures begin.
     fn name(self) -> &'static str {
         match self {
-            Self::V0_2_0 => "4c7f1f7",
-            Self::V0_3_0 => "6ddf7f6",
-            Self::V0_4_0 => "0effb77",
-            Self::V0_5_0 => "a0ee2a31",
-            Self::V0_6_0 => "1bd7dd45",
-            Self::V0_6_1 => "880c8290",
-            Self::V0_7_0 => "1b0b24e7",
+            Self::Latest => "1aa683d7",
             Self::Present => "present",
         }
     }
@@ -49,8 +35,7 @@ impl Build {
         if self == Self::Present {
             return kit::binary().display().to_string();
         }
-        let variable = format!("RLOCK_RELEASE_{}", self.name().to_uppercase());
-        std::env::var(&variable).unwrap_or_else(|_| panic!("scripts/upgrades.sh sets {variable}"))
+        std::env::var("RLOCK_LATEST_RELEASE").expect("scripts/upgrades.sh sets RLOCK_LATEST_RELEASE")
     }
 
     /// This build with these arguments, on the fixture's store.

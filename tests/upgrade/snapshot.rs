@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::fs;
 
-use crate::upgrade::LATEST;
+use crate::upgrade::Build::Latest;
 
 pub(crate) struct Section {
     pub(crate) words: Vec<String>,
@@ -70,7 +70,7 @@ impl Snapshot {
             let separator = if text.is_empty() { "" } else { "\n" };
             writeln!(all, "=== {}{separator}{text}", words.join(" ")).unwrap();
         }
-        let path = format!("{}/tests/upgrade/fixtures/{}-{name}.txt", env!("CARGO_MANIFEST_DIR"), LATEST.name());
+        let path = format!("{}/tests/upgrade/fixtures/{}-{name}.txt", env!("CARGO_MANIFEST_DIR"), Latest.name());
         assert!(!fs::exists(&path).unwrap(), "{path} is captured already");
         fs::write(path, all).unwrap();
     }

@@ -7,6 +7,7 @@ mod ci_jobs;
 mod consul;
 mod etcd;
 mod export;
+mod freezes;
 mod jobs;
 pub(crate) mod local;
 mod mirror;
@@ -29,8 +30,7 @@ use serde_json::Value;
 use self::postgres::Database;
 use self::redis::Servers;
 use self::reports::{add_report, assert_reports_alike, report, totals};
-use crate::upgrade::Build::Present;
-use crate::upgrade::LATEST;
+use crate::upgrade::Build::{Latest, Present};
 use crate::upgrade::snapshot::Snapshot;
 
 /// A store's clock is set this far before the capture, so no heartbeat expires and the clock yields no greater token.
@@ -59,7 +59,7 @@ pub(crate) trait Stored: TestStore {
 /// Starts a run of the latest release, and waits until its command runs.
 fn start(fixture: &Fixture<impl TestStore>, options: &str) -> Running {
     fixture.write("started", "");
-    let run = LATEST.run(fixture, &format!("{options} --ttl 1h"), "echo yes > started; exec sleep 1000").start();
+    let run = Latest.run(fixture, &format!("{options} --ttl 1h"), "echo yes > started; exec sleep 1000").start();
     fixture.written("started");
     run
 }
@@ -69,25 +69,29 @@ fn run_jobs<P: Stored>(fixture: &Fixture<P>) -> (Vec<&'static str>, Vec<Running>
     // These go first, since they take a while and leave no waiters.
     let mut keys = jobs::run_jobs(fixture);
     schedules::run_jobs(fixture);
+    keys.extend(fixture.features().detached.then(|| freezes::run_jobs(fixture)));
     keys.extend([PAST, "job", "a/b", "pool"]);
-    LATEST.on(fixture, &format!("run -k {PAST} true")).done().code(0);
-    LATEST.on(fixture, &format!("run -k {PAST} false")).done().code(1);
+    Latest.on(fixture, &format!("run -k {PAST} true")).done().code(0);
+    Latest.on(fixture, &format!("run -k {PAST} false")).done().code(1);
     let pool = if fixture.has_permits() { "-k pool --permits 2" } else { "-k pool -s" };
     let mut runs = Vec::from(["-k job --label nightly", "-k a/b", pool, pool].map(|options| start(fixture, options)));
-    LATEST.on(fixture, "run -k job --skip true").done().code(0);
+    Latest.on(fixture, "run -k job --skip true").done().code(0);
     let waiters = if fixture.features().ordered { P::WAITERS } else { 0 };
     for position in 1..=waiters {
         let kind = if position == 2 { "-s" } else { "-x" };
-        runs.push(LATEST.on(fixture, &format!("run -k job --ttl 1h {kind} true")).start());
+        runs.push(Latest.on(fixture, &format!("run -k job --ttl 1h {kind} true")).start());
         fixture.waiting("job", position);
     }
     if fixture.features().detached {
-        LATEST.on(fixture, "run -k kept --hold-at-least 1h true").done().code(0);
+        Latest.on(fixture, "run -k kept --hold-at-least 1h true").done().code(0);
         // The first claim leaves a tombstone.
-        let claim = LATEST.on(fixture, "acquire --ttl=30s -k step").done().code(0).stdout;
-        LATEST.with(fixture, &["release", claim.trim()]).done().code(0);
-        LATEST.on(fixture, "acquire -k step --ttl 1h").done().code(0);
-        keys.extend(["kept", "step"]);
+        let claim = Latest.on(fixture, "acquire --ttl=30s -k step").done().code(0).stdout;
+        Latest.with(fixture, &["release", claim.trim()]).done().code(0);
+        Latest.on(fixture, "acquire -k step --ttl 1h").done().code(0);
+        // A step leaves the directory of its turn beside the claim file.
+        let claim = Latest.on(fixture, "acquire -k adopted --ttl 1h").done().code(0).stdout;
+        Latest.on(fixture, "run -k adopted true").env("RLOCK_CLAIM", claim.trim()).done().code(0);
+        keys.extend(["kept", "step", "adopted"]);
     }
     keys.extend(options::run_jobs(fixture, &mut runs));
     (keys, runs)
@@ -95,13 +99,14 @@ fn run_jobs<P: Stored>(fixture: &Fixture<P>) -> (Vec<&'static str>, Vec<Running>
 
 fn capture<P: Stored>(name: &str) {
     let fixture = Fixture::<P>::new();
+    Latest.on(&fixture, "init").done().code(0);
     let ci_job = fixture.features().detached.then(|| ci_jobs::run_jobs(&fixture));
     let (mut keys, _runs) = run_jobs(&fixture);
     keys.extend(ci_job.iter().flat_map(|_| ci_jobs::KEYS));
     for key in &keys {
         // Some stores log a grant only after the command has started.
         let is_logged =
-            |held: &Entry| report(LATEST, &fixture, &format!("history {key}")).contains(&held.id.to_string());
+            |held: &Entry| report(Latest, &fixture, &format!("history {key}")).contains(&held.id.to_string());
         until("the grants are logged", || fixture.inspect(key).holders.iter().all(is_logged));
     }
     let mut snapshot = Snapshot::default();
@@ -109,7 +114,7 @@ fn capture<P: Stored>(name: &str) {
     for key in keys {
         add_report(&mut snapshot, &fixture, &format!("inspect {key}"));
         add_report(&mut snapshot, &fixture, &format!("history {key}"));
-        snapshot.add(&format!("metrics {key}"), &totals(LATEST, &fixture, key));
+        snapshot.add(&format!("metrics {key}"), &totals(Latest, &fixture, key));
     }
     for line in jobs::REPORTS {
         add_report(&mut snapshot, &fixture, line);
@@ -160,6 +165,9 @@ fn check<P: Stored>(text: &str) -> Fixture<P> {
     if snapshot.mentions("outlived") {
         ci_jobs::check(&fixture);
     }
+    if snapshot.mentions(freezes::KEY) {
+        freezes::check(&fixture);
+    }
     if snapshot.mentions("slashed") {
         assert_eq!(Present.run(&fixture, "-k /slashed --once done", "echo ran").done().code(0).stdout, "");
     }
@@ -181,6 +189,8 @@ fn check<P: Stored>(text: &str) -> Fixture<P> {
             let claim = format!("{}@step", then["holders"][0]["claim"].as_str().unwrap());
             Present.with(&fixture, &["renew", &claim]).done().code(0);
             Present.with(&fixture, &["release", &claim]).done().code(0);
+        } else if key == freezes::KEY {
+            Present.with(&fixture, &["unfreeze", key]).done().code(0);
         } else if is_held {
             Present.with(&fixture, &["force-release", "--now", "--yes", key]).done().code(0);
         }
@@ -524,6 +534,47 @@ fn reads_the_zookeeper_nodes_of_0_7_0() {
 #[ignore = "needs Consul"]
 fn reads_the_consul_keys_of_0_7_0() {
     check::<ConsulPrefix>(include_str!("fixtures/1b0b24e7-consul.txt"));
+}
+
+#[test]
+fn reads_the_directory_of_0_8_0() {
+    check::<Directory>(local::V0_8_0);
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn reads_the_redis_keys_of_0_8_0() {
+    check::<Servers<1>>(include_str!("fixtures/1aa683d7-redis.txt"));
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn reads_the_quorum_of_0_8_0() {
+    check::<Servers<3>>(include_str!("fixtures/1aa683d7-quorum.txt"));
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn reads_the_postgres_tables_of_0_8_0() {
+    check::<Database>(include_str!("fixtures/1aa683d7-postgres.txt"));
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn reads_the_etcd_keys_of_0_8_0() {
+    check::<Etcd>(include_str!("fixtures/1aa683d7-etcd.txt"));
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn reads_the_zookeeper_nodes_of_0_8_0() {
+    check::<ZooKeeper>(include_str!("fixtures/1aa683d7-zk.txt"));
+}
+
+#[test]
+#[ignore = "needs Consul"]
+fn reads_the_consul_keys_of_0_8_0() {
+    check::<ConsulPrefix>(include_str!("fixtures/1aa683d7-consul.txt"));
 }
 
 #[test]

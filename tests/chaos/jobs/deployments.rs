@@ -234,7 +234,7 @@ impl Deployment {
     pub(super) fn with_advised_login(&self) -> String {
         let name = format!("{:?}: '~job:*' ", self.kind).to_lowercase();
         let rules =
-            include_str!("../../interface/1b0b24e7/acl.txt").replace(" +wait", "").replace(" '+cluster|nodes'", "");
+            include_str!("../../interface/1aa683d7/acl.txt").replace(" +wait", "").replace(" '+cluster|nodes'", "");
         let rule = rules.lines().find_map(|line| line.strip_prefix(&name)).unwrap();
         for host in 0..NEAR {
             redis(host, &format!("ACL SETUSER old on >secret ~* {rule}"));

@@ -1,11 +1,11 @@
 //! What a release has stored of its jobs: expectations, kept failures, and whose record of `--once` is whose.
 
-use kit::Fixture;
+use kit::{Clocks, Fixture};
 
 use super::reports::assert_reports_alike;
+use super::schedules::run_release;
 use super::{Stored, Tokens};
-use crate::upgrade::Build::Present;
-use crate::upgrade::LATEST;
+use crate::upgrade::Build::{Latest, Present};
 use crate::upgrade::snapshot::Snapshot;
 
 /// The reports that show these jobs, beside those that every key gets.
@@ -14,10 +14,10 @@ pub(super) const REPORTS: [&str; 5] =
 
 /// Returns the keys of the jobs.
 pub(super) fn run_jobs(fixture: &Fixture<impl Stored>) -> Vec<&'static str> {
-    let succeed = |line: &str| LATEST.on(fixture, line).done().code(0).stdout;
-    let fail = |options| LATEST.run(fixture, options, "echo disk full >&2; exit 2").done().code(2);
+    let succeed = |line: &str| Latest.on(fixture, line).done().code(0).stdout;
+    let fail = |options| Latest.run(fixture, options, "echo disk full >&2; exit 2").done().code(2);
     succeed("run -k expected --expect 1h true");
-    succeed("run -k daily --once-per day true");
+    run_release(fixture, &Clocks::new(), "run -k daily --once-per day true").code(0);
     succeed("run -k retired --expect 1h true");
     succeed("retire retired");
     fail("-k failing --keep-stderr");
@@ -30,9 +30,15 @@ pub(super) fn run_jobs(fixture: &Fixture<impl Stored>) -> Vec<&'static str> {
     for _ in 0..3 {
         succeed("run -k mended --log-entries 3 true");
     }
+
+    // The success of another program ends no failure. Only the totals still know the program that has failed.
+    Latest.on(fixture, "run -k two-programs --log-entries 1 false").done().code(1);
+    for _ in 0..3 {
+        succeed("run -k two-programs --log-entries 1 echo");
+    }
     if fixture.features().detached {
         let claim = succeed("acquire -k cleared --ttl 1h");
-        LATEST.on(fixture, "run -k cleared false").env("RLOCK_CLAIM", claim.trim()).done().code(1);
+        Latest.on(fixture, "run -k cleared false").env("RLOCK_CLAIM", claim.trim()).done().code(1);
     }
     succeed("force-release --yes --now cleared");
 
@@ -48,7 +54,7 @@ pub(super) fn run_jobs(fixture: &Fixture<impl Stored>) -> Vec<&'static str> {
 /// Runs a job until its log has a head and a part, on a store that has those.
 fn fill_log(fixture: &Fixture<impl Stored>) {
     let lacks_part = || {
-        LATEST.on(fixture, "run -k compacted true").done().code(0);
+        Latest.on(fixture, "run -k compacted true").done().code(0);
         let mut snapshot = Snapshot::default();
         fixture.store.dump(&mut snapshot);
         snapshot.mentions("log2/compacted/") && !snapshot.mentions("log2-parts/compacted/")
@@ -68,4 +74,11 @@ pub(super) fn check<P: Stored>(snapshot: &Snapshot) {
     assert_eq!(ran("-k named --once id --once-name first"), "");
     assert_eq!(ran("-k named -k other --once id"), "");
     assert_eq!(ran("-k named --once id --once-name second"), "ran\n");
+    if snapshot.mentions("two-programs") {
+        ran("-k two-programs");
+        Present.on(&fixture, "status two-programs").done().code(1);
+        // This is the program that has failed.
+        Present.on(&fixture, "run -k two-programs --success-codes 1 false").done().code(0);
+        Present.on(&fixture, "status two-programs").done().code(0);
+    }
 }

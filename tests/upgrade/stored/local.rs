@@ -1,4 +1,5 @@
-//! A directory: `file PATH OFFSET` has bytes of a file, without the zeros behind them. `gate CLAIM` is a claim file.
+//! A directory: `file PATH OFFSET` has bytes of a file, without the zeros behind them. `gate CLAIM` is a claim file,
+//! and `turns PATH` a file in the directory beside it.
 
 use std::fs::{self, DirBuilder, File};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
@@ -22,6 +23,7 @@ pub(crate) const V0_5_0: &str = include_str!("../fixtures/a0ee2a31-local.txt");
 pub(crate) const V0_6_0: &str = include_str!("../fixtures/1bd7dd45-local.txt");
 pub(crate) const V0_6_1: &str = include_str!("../fixtures/880c8290-local.txt");
 pub(crate) const V0_7_0: &str = include_str!("../fixtures/1b0b24e7-local.txt");
+pub(crate) const V0_8_0: &str = include_str!("../fixtures/1aa683d7-local.txt");
 
 /// The size of a slot in the queue file.
 const SLOT: usize = 4096;
@@ -47,20 +49,29 @@ impl Stored for Directory {
             let _locked = Flock::lock(File::open(&folder).unwrap(), FlockArg::LockShared).unwrap();
             entries(&folder).into_iter().for_each(&mut add);
         }
-        ["builds", "logs", "once"].iter().flat_map(|name| entries(&self.path().join(name))).for_each(add);
-        for held in kit::record::state(&self.path().join("keys/step")).holders {
+        ["builds", "freezes", "logs", "once"].iter().flat_map(|name| entries(&self.path().join(name))).for_each(add);
+        for held in
+            ["keys/step", "keys/adopted"].iter().flat_map(|key| kit::record::state(&self.path().join(key)).holders)
+        {
             let text = fs::read_to_string(claim_file(&held.id.to_string())).unwrap();
             snapshot.add(&format!("gate {}", held.id), &text.replace(&self.url(), STORE));
+            let turns = PathBuf::from(claim_file(&held.id.to_string()) + ".turns");
+            for path in entries(&turns.join("keys")).iter().flat_map(|folder| entries(folder)) {
+                let name = path.strip_prefix(&turns).unwrap().display();
+                snapshot.add(&format!("turns {name}"), fs::read_to_string(&path).unwrap().trim_end_matches('\0'));
+            }
         }
     }
 
-    /// A record gets this boot's id and clock, and a build, a log or an ID present times. No other byte changes.
+    /// A record gets this boot's id and clock, and the other files present times. No other byte changes.
     fn load(&self, snapshot: &Snapshot) -> Tokens {
         let now_ms = wall_ms();
         let origin_us = (snapshot.at_ms() - EARLIER_MS) * 1000 - us(BootInstant::now().since_boot());
         write_files(&self.path(), snapshot, |name, text| {
             if ["builds/", "logs/", "once/"].iter().any(|folder| name.starts_with(folder)) {
                 snapshot.moved_to(now_ms, text, &["at_ms", "due_ms"])
+            } else if name.starts_with("freezes/") {
+                snapshot.moved_to(now_ms, text, &["since_ms", "until_ms"])
             } else if name.ends_with("/queue") || text.is_empty() {
                 text.to_owned()
             } else {
@@ -77,11 +88,20 @@ impl Stored for Directory {
 /// Writes the files of a fixture. `edit` gets the path and the text of each section.
 pub(crate) fn write_files(store: &Path, snapshot: &Snapshot, edit: impl Fn(&str, &str) -> String) {
     for section in snapshot.all("file") {
-        let path = store.join(&section.words[1]);
-        DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap()).unwrap();
-        let file = File::options().write(true).create(true).truncate(false).mode(0o600).open(path).unwrap();
+        let file = private_file(&store.join(&section.words[1]));
         file.write_all_at(edit(&section.words[1], &section.text).as_bytes(), section.number(2)).unwrap();
     }
+}
+
+/// Opens a file for writing, and creates it and its folders if they are missing.
+fn private_file(path: &Path) -> File {
+    DirBuilder::new().recursive(true).mode(0o700).create(path.parent().unwrap()).unwrap();
+    File::options().write(true).create(true).truncate(false).mode(0o600).open(path).unwrap()
+}
+
+/// An edit for [`write_files`] that gives a freeze another boot id, even on the host that has captured it.
+pub(super) fn of_another_boot(name: &str, text: &str) -> String {
+    if name.starts_with("freezes/") { text.replace(&boot_id(), "another") } else { text.to_owned() }
 }
 
 /// The checksums of the two releases.
@@ -149,31 +169,42 @@ pub(super) fn unused_claim() -> String {
 
 #[test]
 fn the_claim_file_of_each_release_admits_a_step() {
-    admits_a_step(V0_1_0_BUILD_2);
-    admits_a_step(V0_2_0);
-    admits_a_step(V0_3_0);
-    admits_a_step(V0_4_0);
-    admits_a_step(V0_5_0);
-    admits_a_step(V0_6_0);
-    admits_a_step(V0_6_1);
-    admits_a_step(V0_7_0);
+    for text in [V0_1_0_BUILD_2, V0_2_0, V0_3_0, V0_4_0, V0_5_0, V0_6_0, V0_6_1, V0_7_0, V0_8_0] {
+        admits_a_step(text, "step");
+    }
 }
 
-fn admits_a_step(text: &str) {
+#[test]
+fn a_claim_file_with_the_turns_of_0_8_0_admits_a_step() {
+    assert!(Snapshot::parse(V0_8_0).all("turns").count() > 0);
+    admits_a_step(V0_8_0, "adopted");
+}
+
+fn admits_a_step(text: &str, key: &str) {
     let snapshot = Snapshot::parse(text);
     let fixture = Fixture::<Directory>::new();
     fixture.store.load(&snapshot);
-    let section = snapshot.get(&["gate"]);
+    let section = snapshot.get(&["gate", &fixture.held(key).id.to_string()]);
     let claim = unused_claim();
-    kit::record::rewrite(&fixture.store.path().join("keys/step"), |json| json.replace(&section.words[1], &claim));
+    kit::record::rewrite(&fixture.store.path().join("keys").join(key), |json| json.replace(&section.words[1], &claim));
     fixture.secret("gate", &section.text.replace(STORE, &fixture.url()));
     let file = claim_file(&claim);
     fs::copy(fixture.path("gate"), &file).unwrap();
-    let claim = format!("{claim}@step");
-    let token = fixture.held("step").token;
-    let step = Present.run(&fixture, "-n -k step", "echo $RLOCK_TOKEN").env("RLOCK_CLAIM", &claim).done();
+    let turns = PathBuf::from(format!("{file}.turns"));
+    for turn in snapshot.all("turns").filter(|turn| turn.words[1].contains(&section.words[1])) {
+        let path = turns.join(turn.words[1].replace(&section.words[1], &claim));
+        let renamed = |json: &str| json.replace(&section.words[1], &claim);
+        let text = if turn.text.is_empty() { String::new() } else { edited(&turn.text, renamed) };
+        private_file(&path).write_all_at(text.as_bytes(), 0).unwrap();
+    }
+    let claim = format!("{claim}@{key}");
+    let token = fixture.held(key).token;
+    let step = Present.run(&fixture, &format!("-n -k {key}"), "echo $RLOCK_TOKEN").env("RLOCK_CLAIM", &claim).done();
     Present.with(&fixture, &["release", &claim]).done().is(0, "");
     fs::remove_file(file).unwrap();
+    if turns.exists() {
+        fs::remove_dir_all(turns).unwrap();
+    }
     step.is(0, &format!("{token}\n"));
-    assert!(!fixture.is_held("step"));
+    assert!(!fixture.is_held(key));
 }

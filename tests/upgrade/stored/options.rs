@@ -3,31 +3,30 @@
 use kit::{Fixture, Running, TestStore};
 
 use super::start;
-use crate::upgrade::Build::Present;
-use crate::upgrade::LATEST;
+use crate::upgrade::Build::{Latest, Present};
 
 /// Returns the keys of the jobs, and adds the runs that still hold or wait.
 pub(super) fn run_jobs(fixture: &Fixture<impl TestStore>, runs: &mut Vec<Running>) -> Vec<&'static str> {
     let mut keys = vec!["once"];
-    LATEST.on(fixture, "run -k once --once done true").done().code(0);
+    Latest.on(fixture, "run -k once --once done true").done().code(0);
     // ZooKeeper and Consul drop the slash from the key, and keep it in the record.
-    LATEST.on(fixture, "run -k /slashed --once done true").done().code(0);
-    LATEST.on(fixture, "run -k once --once failed false").done().code(1);
+    Latest.on(fixture, "run -k /slashed --once done true").done().code(0);
+    Latest.on(fixture, "run -k once --once failed false").done().code(1);
     if fixture.features().slots {
         runs.push(start(fixture, "-k slots --permits 2"));
         keys.push("slots");
     }
     if fixture.features().supersede {
-        LATEST.on(fixture, "run -k built --supersede=7 true").done().code(0);
+        Latest.on(fixture, "run -k built --supersede=7 true").done().code(0);
         runs.push(start(fixture, "-k deploy"));
-        let displaced = LATEST.on(fixture, "run -k deploy --supersede=1 true").start();
+        let displaced = Latest.on(fixture, "run -k deploy --supersede=1 true").start();
         fixture.waiting("deploy", 1);
-        runs.push(LATEST.on(fixture, "run -k deploy --supersede=2 true").start());
+        runs.push(Latest.on(fixture, "run -k deploy --supersede=2 true").start());
         displaced.done().code(75);
         keys.extend(["built", "deploy"]);
     }
     if fixture.features().next {
-        runs.push(LATEST.on(fixture, "run -k deploy --next true").start());
+        runs.push(Latest.on(fixture, "run -k deploy --next true").start());
         fixture.waiting("deploy", 2);
     }
     keys

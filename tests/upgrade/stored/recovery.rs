@@ -5,11 +5,10 @@ use nix::sys::signal::Signal;
 
 use super::redis::Servers;
 use super::{Stored as _, add_report, check, start};
-use crate::upgrade::Build::Present;
-use crate::upgrade::LATEST;
+use crate::upgrade::Build::{Latest, Present};
 use crate::upgrade::snapshot::Snapshot;
 
-const RELEASES: [&str; 7] = [
+const RELEASES: [&str; 8] = [
     include_str!("../fixtures/4c7f1f7-recovery.txt"),
     include_str!("../fixtures/6ddf7f6-recovery.txt"),
     include_str!("../fixtures/0effb77-recovery.txt"),
@@ -17,6 +16,7 @@ const RELEASES: [&str; 7] = [
     include_str!("../fixtures/1bd7dd45-recovery.txt"),
     include_str!("../fixtures/880c8290-recovery.txt"),
     include_str!("../fixtures/1b0b24e7-recovery.txt"),
+    include_str!("../fixtures/1aa683d7-recovery.txt"),
 ];
 
 #[test]
@@ -56,7 +56,7 @@ fn capture_recovery() {
     let fixture = Fixture::<Servers<1>>::new();
     let [server] = &fixture.store.0;
     let holder = start(&fixture, "-k flushed");
-    let waiter = LATEST.on(&fixture, "run -k flushed true").start();
+    let waiter = Latest.on(&fixture, "run -k flushed true").start();
     fixture.waiting("flushed", 1);
     holder.signal(Signal::SIGSTOP);
     until("the holder is stopped", || kit::state(&holder.pid().to_string()) == Some('T'));

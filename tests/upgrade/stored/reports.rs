@@ -6,8 +6,7 @@ use kit::{Fixture, TestStore};
 use serde_json::Value;
 
 use super::Tokens;
-use crate::upgrade::Build::{self, Present};
-use crate::upgrade::LATEST;
+use crate::upgrade::Build::{self, Latest, Present};
 use crate::upgrade::snapshot::{Section, Snapshot};
 
 /// The members of a report that depend on when and where it was made.
@@ -15,7 +14,7 @@ const VARYING: &str = "store left_ms held_ms waiting_ms waited_ms since_at until
     facts servers command advice due_at last_success_at last_success_age_ms last_failure_age_ms";
 
 pub(super) fn add_report(snapshot: &mut Snapshot, fixture: &Fixture<impl TestStore>, line: &str) {
-    snapshot.add(line, &report(LATEST, fixture, line));
+    snapshot.add(line, &report(Latest, fixture, line));
 }
 
 /// The JSON lines of a command line, without the members that vary or are empty.

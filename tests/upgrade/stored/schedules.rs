@@ -10,11 +10,10 @@ use super::postgres::Database;
 use super::redis::Servers;
 use super::reports::covers;
 use super::{Stored, Tokens, local};
-use crate::upgrade::Build::Present;
-use crate::upgrade::LATEST;
+use crate::upgrade::Build::{Latest, Present};
 use crate::upgrade::snapshot::Snapshot;
 
-const KEYS: [&str; 11] = [
+const KEYS: [&str; 13] = [
     "each-day",
     "nightly",
     "edited",
@@ -26,16 +25,18 @@ const KEYS: [&str; 11] = [
     "retried",
     "by-hand",
     "ahead",
+    "closed",
+    "thawed",
 ];
 const BERLIN: &str = "CET-1CEST,M3.5.0,M10.5.0/3";
 const DAY_MS: u64 = 24 * 3_600_000;
 
 /// Runs the latest release with its host's clock set to the store's, which may be far behind during a capture.
-fn run_release(fixture: &Fixture<impl TestStore>, clocks: &Clocks, line: &str) -> Done {
+pub(super) fn run_release(fixture: &Fixture<impl TestStore>, clocks: &Clocks, line: &str) -> Done {
     let words = pasted(line);
     let args: Vec<_> = words.iter().map(String::as_str).collect();
     let zone = if line.contains("-k abroad") { BERLIN } else { "UTC0" };
-    clocks.at(fixture.inspect("job").now_ms, LATEST.with(fixture, &args).env("TZ", zone)).done()
+    clocks.at(fixture.inspect("job").now_ms, Latest.with(fixture, &args).env("TZ", zone)).done()
 }
 
 /// The logs are so short that the local store moves the schedules into its totals.
@@ -64,12 +65,20 @@ pub(super) fn run_jobs(fixture: &Fixture<impl TestStore>) {
         ("-k by-hand --name backup", "true", 0),
         ("-k ahead --once-per day --name backup", "false", 1),
         ("-k ahead --once 2100-01-01 --name backup", "true", 0),
+        // A new schedule closes its present period without a run.
+        ("-k closed --once-per '0 0 1 1 *'", "false", 0),
+        ("-k thawed --expect 1h", "true", 0),
     ] {
         run_release(fixture, &clocks, &format!("run --log-entries 1 {options} {command}")).code(code);
     }
     run_release(fixture, &clocks, "retire --job prune one-retired").code(0);
     run_release(fixture, &clocks, "retire --host localhost dismissed").code(0);
     run_release(fixture, &clocks, "retire --dismiss excused").code(0);
+    if fixture.features().detached {
+        run_release(fixture, &clocks, "freeze thawed --for 1h").code(0);
+        run_release(fixture, &clocks, "unfreeze thawed").code(0);
+        run_release(fixture, &clocks, "run --log-entries 1 -k thawed --expect 1h true").code(0);
+    }
 }
 
 /// Adds a section `schedule KEY` with the status of each job.
@@ -77,7 +86,14 @@ pub(super) fn add_reports(snapshot: &mut Snapshot, fixture: &Fixture<impl TestSt
     let clocks = Clocks::new();
     for key in KEYS {
         let mut status = run_release(fixture, &clocks, &format!("status --json {key}")).json().remove(0);
-        status.as_object_mut().unwrap().retain(|name, _| !name.ends_with("_age_ms") && name != "advice");
+        let remove_varying = |job: &mut Value| {
+            job.as_object_mut().unwrap().retain(|name, _| !name.ends_with("_age_ms") && name != "advice");
+        };
+        remove_varying(&mut status);
+        for job in status["jobs"].as_array_mut().unwrap() {
+            remove_varying(job);
+            job.as_object_mut().unwrap().remove("last_success_at");
+        }
         snapshot.add(&format!("schedule {key}"), &status.to_string());
     }
 }
@@ -96,13 +112,18 @@ pub(super) fn check(fixture: &Fixture<impl Stored>, snapshot: &Snapshot) {
         then.as_object_mut().unwrap().remove("last_success_at");
         // Releases before 0.6.0 did not name the zone of a time.
         let detail = then["detail"].as_str().unwrap();
-        if detail.contains("due ") && !detail.ends_with(" UTC") {
+        if detail.contains("due ") && !detail.contains(" UTC") {
             then["detail"] = format!("{detail} UTC").into();
         }
         let now = status_at(snapshot.at_ms(), key);
         assert!(covers(&now, &then, &Tokens::new()), "now:\n{now}\nthen:\n{then}");
     }
     assert_eq!(status_at(snapshot.at_ms() + 2 * DAY_MS, "nightly")["state"], "overdue");
+    if snapshot.mentions("0 0 1 1 *") {
+        fixture.store.set_clock(snapshot.at_ms());
+        let run = Present.with(fixture, &["run", "-k", "closed", "--once-per", "0 0 1 1 *", "echo", "ran"]);
+        assert_eq!(clocks.at(snapshot.at_ms(), run.env("TZ", "UTC0")).done().code(0).stdout, "");
+    }
 }
 
 fn check_on<P: Stored>(text: &str) {
@@ -114,7 +135,7 @@ fn check_on<P: Stored>(text: &str) {
 
 #[test]
 fn the_schedules_in_a_directory_are_judged_as_before() {
-    for text in [local::V0_4_0, local::V0_5_0, local::V0_6_0, local::V0_6_1, local::V0_7_0] {
+    for text in [local::V0_4_0, local::V0_5_0, local::V0_6_0, local::V0_6_1, local::V0_7_0, local::V0_8_0] {
         let snapshot = Snapshot::parse(text);
         let fixture = Fixture::<Directory>::new();
         local::write_files(&fixture.store.path(), &snapshot, |_, text| text.to_owned());
@@ -133,8 +154,10 @@ fn the_schedules_on_redis_and_a_quorum_are_judged_as_before() {
     check_on::<Servers<3>>(include_str!("../fixtures/1bd7dd45-quorum.txt"));
     check_on::<Servers<1>>(include_str!("../fixtures/880c8290-redis.txt"));
     check_on::<Servers<1>>(include_str!("../fixtures/1b0b24e7-redis.txt"));
+    check_on::<Servers<1>>(include_str!("../fixtures/1aa683d7-redis.txt"));
     check_on::<Servers<3>>(include_str!("../fixtures/880c8290-quorum.txt"));
     check_on::<Servers<3>>(include_str!("../fixtures/1b0b24e7-quorum.txt"));
+    check_on::<Servers<3>>(include_str!("../fixtures/1aa683d7-quorum.txt"));
 }
 
 #[test]
@@ -145,4 +168,5 @@ fn the_schedules_on_postgres_are_judged_as_before() {
     check_on::<Database>(include_str!("../fixtures/1bd7dd45-postgres.txt"));
     check_on::<Database>(include_str!("../fixtures/880c8290-postgres.txt"));
     check_on::<Database>(include_str!("../fixtures/1b0b24e7-postgres.txt"));
+    check_on::<Database>(include_str!("../fixtures/1aa683d7-postgres.txt"));
 }

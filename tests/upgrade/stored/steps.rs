@@ -7,8 +7,7 @@ use std::path::Path;
 use kit::{Directory, Fixture};
 
 use super::local::{claim_file, entries, unused_claim};
-use crate::upgrade::Build::{self, Present};
-use crate::upgrade::LATEST;
+use crate::upgrade::Build::{self, Latest, Present};
 use crate::upgrade::snapshot::Snapshot;
 
 /// Acquires the key `job`, and returns the claim's ID.
@@ -22,6 +21,7 @@ fn the_note_of_a_killed_step_is_logged_at_the_release() {
     check(include_str!("../fixtures/1bd7dd45-step.txt"));
     check(include_str!("../fixtures/880c8290-step.txt"));
     check(include_str!("../fixtures/1b0b24e7-step.txt"));
+    check(include_str!("../fixtures/1aa683d7-step.txt"));
 }
 
 fn check(text: &str) {
@@ -41,8 +41,8 @@ fn check(text: &str) {
 #[ignore = "writes fixtures: scripts/upgrades.sh --capture"]
 fn capture_step() {
     let fixture = Fixture::<Directory>::new();
-    let claim = acquire(LATEST, &fixture);
-    let step = LATEST.run(&fixture, "-k job", "echo yes > started; exec sleep 1000");
+    let claim = acquire(Latest, &fixture);
+    let step = Latest.run(&fixture, "-k job", "echo yes > started; exec sleep 1000");
     let _step = step.env("RLOCK_CLAIM", format!("{claim}@job")).start();
     fixture.written("started");
     let mut texts = entries(Path::new("/dev/shm")).into_iter().filter_map(|path| fs::read_to_string(path).ok());
