@@ -2,8 +2,10 @@
 
 mod lookup;
 pub(crate) mod mark;
+pub(crate) mod pipes;
 pub(crate) mod script_stderr;
 pub(crate) mod shell_line;
+mod shell_parser;
 pub(crate) mod shell_syntax;
 pub(crate) mod simple_commands;
 mod tree;

@@ -1,6 +1,7 @@
 //! Text for people: escaping, truncation, quoting, durations and timestamps.
 
 mod placeholder;
+mod similar;
 mod stray;
 
 use std::fmt::Write as _;
@@ -10,8 +11,11 @@ use percent_encoding::percent_decode_str;
 use unicode_width::UnicodeWidthChar as _;
 
 pub(crate) use self::placeholder::placeholder;
+pub(crate) use self::similar::is_slip_for;
 pub use self::stray::unseen;
-pub(crate) use self::stray::{is_typographic_dash, lookalike, stray, without_wrapping, wrapping};
+pub(crate) use self::stray::{
+    is_quoted, is_typographic_dash, lookalike, needless_invisible, stray, without_wrapping, wrapping,
+};
 
 /// The last millisecond that RFC 3339 can represent, in the year 9999.
 const LAST_INSTANT_MS: u64 = 253_402_300_799_999;

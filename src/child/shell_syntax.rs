@@ -1,9 +1,10 @@
-//! Finds what /bin/sh would misread in a `-c` shell line, and the pipes that can hide a failure.
+//! Finds what /bin/sh would misread in a `-c` shell line.
 
 use std::ffi::OsStr;
 use std::path::Path;
 
 use super::shell_line::program_in;
+use super::shell_parser::{all_commands, parse};
 use super::{SHELL, lookup};
 use crate::exit::{Error, ExitKind};
 
@@ -26,14 +27,6 @@ pub(crate) fn check(line: &OsStr) -> Result<(), Error> {
     Err(ExitKind::Usage.error(format!(
         "-c runs {SHELL} ({shell}), where `{syntax}` {effect}; not run; add --shell bash, or --shell sh if that is meant"
     )))
-}
-
-/// Whether `line` has a pipe, and does not set pipefail.
-pub(crate) fn has_unchecked_pipe(line: &str) -> bool {
-    let bare = without_patterns(&masked(line, false));
-    let words: Vec<_> = bare.split_whitespace().collect();
-    let sets_pipefail = |pair: &[&str]| pair[0].starts_with('-') && pair[1].starts_with("pipefail");
-    bare.replace("||", ";").replace(">|", ">").contains('|') && !words.windows(2).any(sets_pipefail)
 }
 
 /// Whether /bin/sh is sure to have pipefail. dash has had it only since 2024.
@@ -61,21 +54,14 @@ fn real_shell() -> Option<String> {
     Some(Path::new(SHELL).canonicalize().ok()?.file_name()?.to_str()?.to_owned())
 }
 
+/// Returns the harmful operators and commands in `line`. A line may define a function in place of such a command.
 fn harmful_syntax(line: &str) -> Vec<&'static str> {
-    let bare = without_patterns(&masked(line, false)).replace("&&", ";");
-    let commands = bare.split(SEPARATORS).flat_map(|command| command.split('(')).map(without_keyword);
-    let programs: Vec<_> = commands.filter_map(|command| Some(command.split_once([' ', '\t'])?.0)).collect();
-    HARMFUL.into_iter().filter(|it| programs.contains(it) || *it == "&>" && bare.contains(it)).collect()
-}
-
-/// Removes the patterns of `case`, in which `|` means "or".
-fn without_patterns(bare: &str) -> String {
-    let Some((before, cases)) = bare.split_once("case ").filter(|(_, rest)| rest.contains("esac")) else {
-        return bare.into();
-    };
-    let has_ended = |pattern: &str| pattern.contains("esac");
-    let arms = cases.split(";;").map(|arm| arm.split_once(')').filter(|it| !has_ended(it.0)).map_or(arm, |it| it.1));
-    [before].into_iter().chain(arms).collect::<Vec<_>>().join(";")
+    let list = parse(line);
+    let commands = all_commands(&list);
+    let is_defined = |name| commands.iter().any(|command| command.function.as_deref() == Some(name));
+    let is_run = |name| commands.iter().any(|command| command.program() == name);
+    let is_operator = |text| commands.iter().flat_map(|command| &command.redirections).any(|it| it.starts_with(text));
+    HARMFUL.into_iter().filter(|it| is_operator(*it) || is_run(*it) && !is_defined(*it)).collect()
 }
 
 fn bash_syntax(line: &str) -> Option<String> {
@@ -173,36 +159,11 @@ mod tests {
         }
     }
 
-    #[test]
-    fn only_a_real_pipe_needs_pipefail() {
-        for line in [
-            "a|b",
-            "a || b | c",
-            "psql <<E | tee\nselect 1\nE",
-            "set +o pipefail; a | b",
-            "echo pipefail | b",
-            "case $a in b|c) d | e;; esac",
-            "case $a in b) c;; esac | (d)",
-        ] {
-            assert!(has_unchecked_pipe(line), "{line}");
-        }
-        for line in [
-            "a || b",
-            "a >| f",
-            "grep 'a|b' \"c|d\" e\\|f # g | h",
-            "set -euo pipefail; a | b",
-            "psql <<E\nselect a | b\nE",
-            "case $a in b|c) d;; e|f) g;; esac",
-        ] {
-            assert!(!has_unchecked_pipe(line), "{line}");
-        }
-    }
-
     proptest! {
         #[test]
         fn quoted_text_is_no_syntax(text in "[ -&(-~\n]{0,20}", any: String) {
             let line = format!("job '{text} &> {{a,b}} $RANDOM | &'");
-            prop_assert!(warning(line.as_ref()).is_none() && check(line.as_ref()).is_ok() && !has_unchecked_pipe(&line));
+            prop_assert!(warning(line.as_ref()).is_none() && check(line.as_ref()).is_ok());
             prop_assert!(any.contains('&') || !harmful_syntax(&any).contains(&"&>"));
         }
     }

@@ -8,7 +8,7 @@ use strsim::damerau_levenshtein;
 
 use super::Cli;
 use super::usage_error::wants_value;
-use crate::text::{abridged, is_typographic_dash};
+use crate::text::{abridged, is_slip_for, is_typographic_dash};
 
 /// The minimum length of a long option whose typos are detected. Typos of shorter names look too much like a short
 /// option with a value, such as `-kex`.
@@ -64,8 +64,11 @@ fn after_one_dash(word: &str) -> Option<&str> {
 
 fn explain(cli: &Command, word: &str) -> Option<String> {
     if let Some(name) = after_one_dash(word) {
-        let word = is_no_cluster(cli, name).then_some(name);
-        let long = similar_long(cli, name).or(word).or_else(|| long_that_begins(cli, name))?;
+        if !is_near_long(cli, name) && !is_no_cluster(cli, name) && !begins_like_long(cli, name) {
+            return None;
+        }
+        let exact = long_names(cli).find(|long| *long == name);
+        let long = exact.or_else(|| long_names(cli).find(|long| is_slip_for(name, long))).unwrap_or(name);
         let advice = format!("put blanks between those, or write --{long}");
         return Some(format!("-{name} has one dash, so it would be read as short options; {advice}"));
     }
@@ -76,21 +79,21 @@ fn explain(cli: &Command, word: &str) -> Option<String> {
     is_option.then(|| format!("`{word}` begins with a typographic dash, so it is no option; write {dashes}{name}"))
 }
 
-/// The long option that `name` is, or is one typo away from.
-fn similar_long<'a>(cli: &'a Command, name: &str) -> Option<&'a str> {
+/// Whether `name` is a long option, or is one typo away from one.
+fn is_near_long(cli: &Command, name: &str) -> bool {
     // A typo must keep the first letter: `-kreport` means `-k report`, not `--report`.
-    let is_typo = |long: &&str| {
+    let is_typo = |long: &str| {
         let is_near = long.len() >= LEAST_LENGTH_FOR_TYPOS && long.len().abs_diff(name.len()) <= 1;
         is_near && long.get(..1) == name.get(..1) && damerau_levenshtein(long, name) == 1
     };
-    long_names(cli).find(|long| *long == name).or_else(|| long_names(cli).find(is_typo))
+    long_names(cli).any(|long| long == name || is_typo(long))
 }
 
-/// Returns the long option whose first word is a prefix of `name`, such as `--skip` for `-skip-if-held`.
-fn long_that_begins<'a>(cli: &'a Command, name: &str) -> Option<&'a str> {
+/// Whether `name` begins with the first word of a long option, as `-skip-if-held` does.
+fn begins_like_long(cli: &Command, name: &str) -> bool {
     let is_words = name.chars().all(|c| c.is_ascii_lowercase() || matches!(c, '-' | '_'));
     let begins = |long: &str| long.split('-').next().is_some_and(|first| first.len() > 2 && name.starts_with(first));
-    long_names(cli).find(|long| is_words && begins(long))
+    is_words && long_names(cli).any(begins)
 }
 
 /// Whether `-name` cannot be a cluster of short options, because a letter in it is not an option. clap may miss that:
@@ -143,9 +146,9 @@ mod tests {
     fn typos_and_typographic_dashes_are_caught() {
         for (line, right) in [
             ("run -k job -skp x", "--skip"),
-            ("run -k job -skip-if-held x", "--skip"),
+            ("run -k job -skip-if-held x", "--skip-if-held"),
             ("run -k job -shared-lock x", "--shared-lock"),
-            ("run -k job -kill x", "--kill-after"),
+            ("run -k job -kill x", "--kill"),
             ("run -keys job x", "--key"),
             ("run -k job -nowait x", "--nowait"),
             ("check job -hush", "--hush"),

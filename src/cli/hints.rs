@@ -1,7 +1,5 @@
 //! What a user probably meant by a word that rlock does not know, such as an option of flock, timeout, curl or git.
 
-use strsim::damerau_levenshtein;
-
 /// The man pages of section 7, and their aliases.
 const TOPICS: &str = "\
     ci configuration consul cron etcd etcd-zookeeper-consul exit-codes fencing guarantees guide install locks \
@@ -9,23 +7,6 @@ const TOPICS: &str = "\
 
 const SET_STORE: &str = "if you mean the store, set it with --url or RLOCK_URL, as in redis://USER@HOST:PORT/DB";
 const USE_RUN: &str = "the subcommand is missing, as in `rlock run -k KEY -- COMMAND`";
-/// How many first letters make two words related, as `failures` and `failed` are. `max` says too little.
-const SHORTEST_STEM: usize = 4;
-
-/// Whether `typed` is `name` abbreviated, made longer, with another ending, or with a typo. If it begins alike, every
-/// third letter may be wrong. clap's own measure is too lax: it takes `--silent` for `--tls-insecure`.
-pub(super) fn is_slip_for(typed: &str, name: &str) -> bool {
-    let [typed, name] = [typed, name].map(|word| word.trim_start_matches('-'));
-    let stem = typed.chars().zip(name.chars()).take_while(|(one, other)| one == other && *one != '-').count();
-    let [typed, name] = [typed, name].map(|word| word.replace(['-', '_'], ""));
-    let mut letters = name.chars();
-    let is_abbreviated = typed.chars().all(|letter| letters.any(|other| other == letter));
-    let typos = damerau_levenshtein(&typed, &name);
-    typos <= 1
-        || typed.starts_with(&name)
-        || stem >= SHORTEST_STEM
-        || stem > 0 && (is_abbreviated || typos <= typed.len() / 3)
-}
 
 /// Explains a misplaced URL, without repeating it: it may have a password.
 pub(super) fn for_url(word: &str) -> Option<String> {
@@ -64,6 +45,9 @@ fn instead_of(option: &str, subcommand: &str) -> Option<&'static str> {
         ("-k" | "--key", _) => return instead_of_a_key(subcommand),
         ("-n" | "-w" | "-x" | "-s" | "-e" | "-E" | "-c" | "--nonblock" | "--wait" | "--timeout", "") => USE_RUN,
         ("--no-wait" | "--nowait", "run" | "hold" | "acquire") => "pass -n to fail at once if the lock is busy",
+        ("--skip-if-locked" | "--skip-if-held" | "--skip-if-busy" | "--skip-if-running", "run") => {
+            "pass --skip to exit 0 if the lock is busy"
+        }
         ("-f" | "--force", "force-release") => "pass --yes to skip the question",
         ("-f" | "--force", "release") => "`rlock force-release KEY` frees a key without its claim",
         ("--force", "run") => {
@@ -75,7 +59,7 @@ fn instead_of(option: &str, subcommand: &str) -> Option<&'static str> {
         ("-t" | "--time" | "--duration" | "--max-wait", "run" | "hold") => {
             "--wait limits the wait for the lock, and --ttl sets the length of the lease"
         }
-        ("-m" | "--max-time" | "--runtime", "run" | "hold") => {
+        ("-m" | "--max-time" | "--runtime" | "--time-limit", "run" | "hold") => {
             "--wait limits the wait for the lock, and --max-runtime stops a job that takes too long"
         }
         ("--ttl" | "--until" | "--time" | "--duration", "freeze") => "--for sets how long the keys stay frozen",

@@ -8,7 +8,7 @@ use clap::{Arg, CommandFactory as _};
 use strsim::damerau_levenshtein;
 
 use super::{Cli, ParseExit, hints};
-use crate::text::quoted;
+use crate::text::{is_slip_for, quoted};
 
 /// The subcommands whose operands are keys or patterns, which may begin with a dash.
 const TAKE_KEYS: [&str; 12] = [
@@ -162,7 +162,7 @@ fn similar(error: &clap::Error, kind: ContextKind, typed: &str, noun: &str) -> O
         ContextValue::Strings(names) => names,
         _ => return None,
     };
-    let names: Vec<_> = names.iter().filter(|name| hints::is_slip_for(typed, name)).map(String::as_str).collect();
+    let names: Vec<_> = names.iter().filter(|name| is_slip_for(typed, name)).map(String::as_str).collect();
     match names[..] {
         [] => None,
         [name] => Some(format!("; a similar {noun} exists: '{name}'")),

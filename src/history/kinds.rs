@@ -95,7 +95,7 @@ pub enum Cause {
     Stopped,
     /// The run was skipped because a new cron expression does not catch up.
     NewSchedule,
-    /// The run was refused for a placeholder, a blank or an empty part in its key, ID, name or store's path.
+    /// The run was refused for a placeholder, a stray character or an empty part in its key, ID, name or store's path.
     UnusableName,
     /// The run was refused because /bin/sh would misread its line.
     BashSyntax,
@@ -114,7 +114,9 @@ impl Cause {
     /// Says why rlock refused the run, if it did.
     pub(crate) fn refusal(self) -> Option<&'static str> {
         Some(match self {
-            Self::UnusableName => "its key, ID, name or store has an unexpanded or empty variable, or a stray blank",
+            Self::UnusableName => {
+                "its key, ID, name or store has an unexpanded or empty variable, or a stray character"
+            }
             Self::BashSyntax => "its line needs --shell bash",
             Self::UncheckedPipe => "its line has a pipe without pipefail",
             Self::UnnamedJob => "another program has taken its ID, so it needs a --name",

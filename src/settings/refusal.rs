@@ -3,7 +3,7 @@
 use super::given::Given;
 use super::slip::Slip;
 use super::{Command, RunSettings};
-use crate::child::shell_syntax;
+use crate::child::{pipes, shell_syntax};
 use crate::exit::{Error, ExitKind};
 use crate::history::Cause;
 use crate::lock::inherited::ClaimList;
@@ -47,7 +47,7 @@ impl Refusal {
         let line = line.to_string_lossy();
         // An enclosing run may store stderr. These characters may mark a password, and a crontab needs `\%`.
         let is_private = !ClaimList::inherited().0.is_empty() || line.contains(['=', '@', '%']);
-        (run.once.is_some() && shell_syntax::has_unchecked_pipe(&line)).then(|| Self {
+        (run.once.is_some() && pipes::has_unchecked_pipe(&line)).then(|| Self {
             cause: Cause::UncheckedPipe,
             error: ExitKind::Usage.error(
                 "the line has a pipe, so a failure before its last command would mark the ID as done; not run; if \

@@ -7,7 +7,7 @@ use super::RunSettings;
 use crate::exit::{Error, ExitKind};
 use crate::history::jobs::SHARED;
 use crate::store::doctor::Finding;
-use crate::text::{abridged, placeholder, unseen};
+use crate::text::{abridged, is_quoted, needless_invisible, placeholder, unseen};
 
 /// The maximum number of characters of a name that a warning quotes.
 pub(super) const MOST_SHOWN: usize = 120;
@@ -35,7 +35,19 @@ impl Slip {
             fix: "give each job a key of its own, such as PROJECT:JOB",
         };
         let why = "all values of the variable share one lock";
-        Self::of_variable("key", key, why).or_else(|| is_relative_path(key).then(path))
+        let of_variable = || Self::of_variable("key", key, why);
+        Self::of_twin(key).or_else(of_variable).or_else(|| is_relative_path(key).then(path))
+    }
+
+    /// Finds a key that is meant to be another, whose jobs it would not lock out. An ID may need its quotes.
+    fn of_twin(key: &str) -> Option<Self> {
+        let (what, fix) = if is_quoted(key) && placeholder(key).is_none() {
+            ("has a pair of literal quotes around it".into(), "remove them")
+        } else {
+            (needless_invisible(key)?, "type the key again")
+        };
+        let what = format!("the key `{}` {what}, so it only looks like another key", abridged(key, MOST_SHOWN));
+        Some(Self { what, why: None, fix })
     }
 
     /// Like [`Self::in_key`], for a key whose leading slash ZooKeeper or Consul may have dropped.

@@ -15,6 +15,7 @@ use crate::claim::Limit;
 use crate::cli::{OnLostArg, TaskArgs};
 use crate::exit::Error;
 use crate::once::period::Period;
+use crate::text::is_slip_for;
 use crate::timing::{GREATEST_ACQUIRED_TTL, GREATEST_TTL as DAY, LEAST_TTL, LONGEST_PAUSE};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -249,7 +250,7 @@ pub(super) fn nearest(name: &str) -> Option<&'static SettingSpec> {
     let name = name.trim_start_matches('-');
     let most = if name.len() < 6 { 1 } else { 2 };
     let spellings = SETTINGS.iter().map(|setting| setting.name).chain([ONCE_NAME]);
-    let candidates = spellings.filter(|known| known.len().abs_diff(name.len()) <= most);
+    let candidates = spellings.filter(|known| known.len().abs_diff(name.len()) <= most && is_slip_for(name, known));
     let distances = candidates.map(|known| (strsim::osa_distance(name, known), known));
     named(distances.filter(|(distance, _)| *distance <= most).min()?.1)
 }

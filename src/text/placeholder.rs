@@ -23,7 +23,9 @@ fn bracketed_length(text: &str) -> Option<usize> {
 fn variable_length(before: &str, text: &str) -> Option<usize> {
     let name = text.strip_prefix('$')?.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next()?;
     let outer = before.rsplit(|c: char| !c.is_alphanumeric() && c != '$').next()?;
-    (!name.is_empty() && !is_nested_class(outer, name)).then_some(1 + name.len())
+    // A shell's parameters have one digit. BigQuery names a partition `events$20270108`.
+    let is_number = name.bytes().take_while(u8::is_ascii_digit).count() > 1;
+    (!name.is_empty() && !is_number && !is_nested_class(outer, name)).then_some(1 + name.len())
 }
 
 /// Whether `outer$name` looks like `Billing$Nightly` or `Billing$1` in Java, and not like `v$TAG` or `db$name`.
@@ -56,6 +58,16 @@ mod tests {
         }
         for text in ["Billing$TAG", "v$1", "db$name", "job:$Name", "Billing$Nightly:$host"] {
             assert!(placeholder(text).is_some(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_number_of_several_digits_is_no_placeholder() {
+        for text in ["events$20270108", "$10", "t$2027_eu"] {
+            assert_eq!(placeholder(text), None, "{text}");
+        }
+        for (text, found) in [("v$1_2", "$1_2"), ("${10}", "${10}"), ("t$2027:$DAY", "$DAY"), ("t$D20", "$D20")] {
+            assert_eq!(placeholder(text), Some(found));
         }
     }
 

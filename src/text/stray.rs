@@ -7,6 +7,8 @@ use super::{escape, is_deceptive};
 const QUOTES: [char; 9] = ['"', '\'', '`', '‘', '’', '‚', '“', '”', '„'];
 /// Invisible characters that some scripts and emoji need. They count as stray only in otherwise ASCII text.
 const JOINERS: [char; 3] = ['\u{200c}', '\u{200d}', '\u{fe0f}'];
+/// The zero-width space, the word joiner, the byte order mark and the soft hyphen, which are part of no word's spelling.
+const BREAK_HINTS: [char; 4] = ['\u{200b}', '\u{2060}', '\u{feff}', '\u{ad}'];
 
 /// Describes leading or trailing whitespace, or any control character, as a phrase such as "ends in a tab".
 pub fn unseen(text: &str) -> Option<String> {
@@ -32,8 +34,34 @@ fn named(c: char) -> String {
 /// Describes stray whitespace or control characters like [`unseen`], or else literal quotes around `text`. No URL, path
 /// or duration is meant to have these.
 pub(crate) fn wrapping(text: &str) -> Option<String> {
-    let is_quoted = text.strip_prefix(QUOTES).is_some_and(|rest| rest.ends_with(QUOTES));
-    unseen(text).or_else(|| is_quoted.then(|| "has a pair of literal quotes around it".into()))
+    let has_quotes = text.strip_prefix(QUOTES).is_some_and(|rest| rest.ends_with(QUOTES));
+    unseen(text).or_else(|| has_quotes.then(|| "has a pair of literal quotes around it".into()))
+}
+
+/// Whether all of `text` is one quotation, as `"job"` is, and `"public"."users"` is not.
+pub(crate) fn is_quoted(text: &str) -> bool {
+    let mut inside = text.chars();
+    let (Some(first), Some(last)) = (inside.next(), inside.next_back()) else { return false };
+    QUOTES.contains(&first) && QUOTES.contains(&last) && !inside.as_str().contains([first, last])
+}
+
+/// Describes an invisible character that the rest of `text` has no use for. Persian and emoji need joiners, Hebrew
+/// needs marks of direction, and Khmer has zero-width spaces between its words.
+pub(crate) fn needless_invisible(text: &str) -> Option<String> {
+    let is_invisible = |c: char| is_deceptive(c) || JOINERS.contains(&c);
+    let is_ascii = text.chars().all(|c| c.is_ascii() || is_invisible(c));
+    let is_needless =
+        |c: &char| is_ascii && is_invisible(*c) || BREAK_HINTS.contains(c) && !text.contains(has_no_blanks);
+    text.chars().find(is_needless).map(has_invisible)
+}
+
+/// Whether `c` is Thai, Lao, Burmese or Khmer, which are written without blanks.
+fn has_no_blanks(c: char) -> bool {
+    matches!(c, '\u{e00}'..='\u{eff}' | '\u{1000}'..='\u{109f}' | '\u{1780}'..='\u{17ff}')
+}
+
+fn has_invisible(c: char) -> String {
+    format!("has the invisible character {}", code_point(c))
 }
 
 /// Removes what an env file leaves on a variable if no shell reads it: blanks, a carriage return, and a pair of quotes.
@@ -46,7 +74,7 @@ pub(crate) fn without_wrapping(text: &str) -> &str {
 pub(crate) fn stray(text: &str) -> Option<String> {
     let is_ascii = text.chars().all(|c| c.is_ascii() || JOINERS.contains(&c));
     let invisible = text.chars().find(|c| is_deceptive(*c) || is_ascii && JOINERS.contains(c));
-    wrapping(text).or_else(|| invisible.map(|c| format!("has the invisible character {}", code_point(c))))
+    wrapping(text).or_else(|| invisible.map(has_invisible))
 }
 
 /// Describes a stray character like [`stray`], or else a lookalike of a keyboard character, such as an en dash.

@@ -10,6 +10,7 @@ mod limits;
 mod names;
 mod queue_options;
 mod refusals;
+mod shell_lines;
 mod slips;
 mod urls;
 

@@ -5,7 +5,7 @@ use super::{Fixture, typed};
 #[test]
 fn a_key_that_looks_like_another_is_locked_as_it_is_with_a_warning() {
     let fixture = Fixture::new();
-    for (key, what) in [("j\u{a0}ob", "U+00A0"), ("j\u{200b}ob", "U+200B"), ("'job'", "literal quotes")] {
+    for (key, what) in [("j\u{a0}ob", "U+00A0"), ("j\u{2013}ob", "U+2013"), ("'a' or 'b'", "literal quotes")] {
         let words = [what, "only looks like another key"];
         fixture.run(key, &["--skip", "true"]).done().assert_message(0, &words);
         fixture.rlock(["acquire", "--ttl=30s", "-k", key]).done().assert_message(0, &words);

@@ -56,6 +56,57 @@ fn names_that_only_look_alike_are_taken() {
 }
 
 #[test]
+fn a_dollar_before_several_digits_is_no_placeholder() {
+    let fixture = Fixture::new();
+    for text in ["events$20270108", "bq:app.events$2027010812:load", "plan$10"] {
+        fixture.run(text, &["--once", text, "--name", text, "echo"]).done().is(0, "\n");
+    }
+    for text in ["events$1", "events$DAY", "events${20270108}", "events$20270108:$HOST"] {
+        fixture.run(text, &["echo"]).done().assert_only_message(64, "unexpanded placeholder");
+    }
+}
+
+#[test]
+fn a_key_in_quotes_or_with_an_invisible_character_is_refused_until_it_is_retired() {
+    let quoted = ["\"job\"", "'job'", "“job”", "„job“", "\"'job'\"", "\"it's\"", "\"\""];
+    let invisible =
+        ["j\u{200b}ob", "\u{feff}job", "job\u{200e}", "j\u{200d}ob", "j\u{ad}ob", "é\u{2060}", "鍵\u{200b}"];
+    let keys = quoted.map(|key| (key, "literal quotes")).into_iter().chain(invisible.map(|key| (key, "invisible")));
+    for (key, words) in keys {
+        let fixture = Fixture::new();
+        assert_refused(&fixture, &fixture.run(key, &["--skip", "echo"]).done(), words, "stray character");
+        fixture.rlock(["acquire", "--ttl=1m", "-k", key]).done().assert_only_message(64, words);
+        assert!(typed(&fixture, "doctor").code(1).stdout.contains(words));
+        for (subcommand, code) in [("inspect", 1), ("history", 0), ("retire", 0)] {
+            fixture.rlock([subcommand, key]).done().code(code);
+        }
+        typed(&fixture, "doctor").code(0);
+    }
+}
+
+#[test]
+fn a_key_that_needs_its_quotes_or_invisible_characters_is_taken() {
+    let fixture = Fixture::new();
+    for key in [
+        "\"public\".\"users\"",
+        "table:\"Users\"",
+        "'tis",
+        "\"",
+        "می\u{200c}خواهم",
+        "job:שלום\u{200f}",
+        "ការ\u{200b}ងារ",
+        "葛\u{e0100}",
+        "👨\u{200d}👩",
+        "1\u{fe0f}\u{20e3}",
+        "🏴\u{e0067}\u{e0062}\u{e0073}\u{e0063}\u{e0074}\u{e007f}",
+    ] {
+        assert_eq!(fixture.run(key, &["echo"]).done().code(0).stdout, "\n");
+    }
+    // An ETag has quotes.
+    assert_eq!(fixture.run("job", &["--once", "\"33a64df5\"", "echo"]).done().code(0).stdout, "\n");
+}
+
+#[test]
 fn a_stores_path_with_a_mistake_is_refused() {
     let fixture = Fixture::new();
     let on = |path: &str, line: &str| {
@@ -71,7 +122,7 @@ fn a_stores_path_with_a_mistake_is_refused() {
 }
 
 /// Whether /bin/sh lacks the syntax of bash, as on Debian.
-fn has_dash() -> bool {
+pub(super) fn has_dash() -> bool {
     std::fs::canonicalize("/bin/sh").unwrap().ends_with("dash")
 }
 
@@ -119,6 +170,9 @@ fn other_lines_with_a_bar_run() {
         ("chosen", &["--once=v1", "--shell=sh", "-c", "false | echo a"]),
         ("program", &["--once=v1", "sh", "-c", "false | echo a"]),
         ("or", &["--once=v1", "-c", "false || echo a # | b"]),
+        ("name", &["--once=v1", "-c", "echo $(echo a- | tr -d -)"]),
+        ("quotes", &["--once=v1", "-c", r#"echo "$(echo b | sed "s|b|a|")""#]),
+        ("sum", &["--once=v1", "-c", "[ $((1|2)) = 3 ] && echo a"]),
         ("case", &["--once=v1", "-c", "case '|' in a|'|') echo a;; esac"]),
     ] {
         fixture.run(key, options).done().is(0, "a\n");

@@ -24,7 +24,11 @@ fn the_words_of_other_tools_get_a_hint_to_what_was_meant() {
         ("acquire job", 64, "pass the key with -k"),
         ("-n /run/lock/job.lock true", 64, "`rlock run -k KEY -- COMMAND`"),
         ("run -k job --max-run 5 true", 64, "a similar argument exists: '--max-runtime'"),
-        ("run -k job --skip-if-locked true", 64, "a similar argument exists: '--skip'"),
+        ("run -k job --skip-if-locked true", 64, "pass --skip"),
+        ("run -k job --time-limit 5 true", 64, "--max-runtime stops a job"),
+        ("run -k job --timout 5 true", 64, "a similar argument exists: '--timeout'"),
+        ("run -k job --wait-logs 5 true", 64, "a similar argument exists: '--wait-log'"),
+        ("run -k job --verbosity true", 64, "a similar argument exists: '--verbose'"),
         ("run -k job --max_run_time 3 true", 64, "a similar argument exists: '--max-runtime'"),
         ("history --failures", 64, "a similar argument exists: '--failed'"),
         ("list --password-cmd x", 64, "a similar argument exists: '--password-command'"),
@@ -60,6 +64,33 @@ fn a_name_that_merely_looks_alike_is_not_suggested() {
     ] {
         let done = rlock(line.split(' ')).done().code(64);
         assert!(!done.stderr.contains("similar"), "{line}: {done:?}");
+    }
+}
+
+#[test]
+fn an_option_with_another_meaning_is_not_suggested() {
+    let of_run = "time-limit wait-for min-runtime wait-lock wait-interval timeout-signal ttl-ms min-queue max-retries \
+        hold-at-most pause-at-least kill-before keep-stdout skip-verify key-file key-prefix namespace once-daily on-host \
+        no-lock exclude except export repeat repo text tty shards shell-escape password-stdin tls-verify log-max-size";
+    let others = ["acquire --for", "freeze --force", "doctor --format", "history --file"];
+    let lines = of_run.split(' ').map(|name| format!("run --{name}")).chain(others.map(String::from));
+    let suggests = |line: &String| rlock(line.split(' ')).done().code(64).stderr.contains("similar");
+    assert_eq!(lines.filter(suggests).collect::<Vec<_>>(), [""; 0]);
+}
+
+#[test]
+fn one_dash_or_the_config_file_brings_no_other_meaning_either() {
+    for name in ["skip-verify", "key-file", "wait-for", "kill-before"] {
+        let done = rlock(["run", "-k", "job", &format!("-{name}"), "true"]).done();
+        done.assert_only_message(64, &format!("or write --{name}"));
+    }
+    let fixture = Fixture::new();
+    for (name, other, is_suggested) in
+        [("min-runtime", "max-runtime", false), ("wait-for", "wait-log", false), ("max-runtme", "max-runtime", true)]
+    {
+        fixture.secret("config", &format!("{name} = \"1m\"\n"));
+        let done = fixture.run("job", &["--config=config", "true"]).done().code(78);
+        assert_eq!(done.stderr.contains(&format!("`{other}`")), is_suggested, "{done:?}");
     }
 }
 
