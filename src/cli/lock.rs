@@ -73,8 +73,8 @@ pub struct LockArgs {
     /// End the wait and the lock with the CI job, even in the background
     ///
     /// By default, `run` and `hold` act as on TERM when a CI job that has them in its foreground ends or is cancelled.
-    /// On GitHub Actions, `acquire` without --ttl leaves a process that renews the lease, stops the running step if the
-    /// lease is lost, and releases the lock at the end of the job. With this option, rlock exits 64 where it cannot
+    /// On GitHub Actions, `acquire` without --ttl leaves a process that renews the lease, stops the running steps if
+    /// the lease is lost, and releases the lock at the end of the job. With this option, rlock exits 64 where it cannot
     /// follow the job, as `acquire` cannot on Gitea.
     ///
     /// RLOCK_FOLLOW_JOB=true, or `follow-job = true` in the config file, turns the option on wherever it can work,
