@@ -4,14 +4,14 @@
 use super::shell_parser::{Pipeline, Separator, ShellCommand, StatusUse, all_commands, parse};
 
 /// Programs that only supply text, as in `echo "$PASSWORD" | docker login`. Under pipefail, `yes` would always fail.
-const NEVER_FAILING: [&str; 3] = ["echo", "printf", "yes"];
+const NEVER_FAILING: [&str; 5] = ["date", "echo", "hostname", "printf", "yes"];
 
 /// Whether `line` lacks pipefail, and has a pipeline that needs it.
 pub(crate) fn has_unchecked_pipe(line: &str) -> bool {
     let list = parse(line);
     let commands = all_commands(&list);
     let checks = StatusChecks {
-        exits_on_error: commands.iter().any(|it| sets(it, "errexit") || it.program() == "set" && has_flag(it, 'e')),
+        exits_on_error: commands.iter().copied().any(may_set_errexit),
         waits_for_a_job: commands.iter().any(|it| it.program() == "wait" && !it.arguments().is_empty()),
         checking_functions: commands
             .iter()
@@ -51,7 +51,7 @@ impl StatusChecks {
             // a | b & wait $!
             (Separator::Background, _) => self.waits_for_a_job,
             // a | b || true
-            (Separator::Or, Some(next)) => !matches!(next.text.trim_end(), "true" | ":"),
+            (Separator::Or, Some(next)) => !only_succeeds(next),
             // a | b && c
             (Separator::And | Separator::Or, _) => true,
             // a | b; exit $?
@@ -64,10 +64,23 @@ impl StatusChecks {
     }
 }
 
-/// Whether a command before the last can fail unnoticed. `grep -q` notices, since it misses the text that it asks for.
+/// Whether `command` is `set -e`, or reads a file that may have that.
+fn may_set_errexit(command: &ShellCommand) -> bool {
+    let is_set = command.program() == "set" && has_flag(command, 'e') || sets(command, "errexit");
+    is_set || matches!(command.program(), "." | "source")
+}
+
+fn only_succeeds(pipeline: &Pipeline) -> bool {
+    matches!(&pipeline.commands[..], [only] if matches!(only.program(), "true" | "/bin/true" | "/usr/bin/true" | ":"))
+}
+
+/// Whether a command before the last can fail unnoticed. `grep -q` notices, since it misses the text that it asks for,
+/// but a copy that `tee` has made may be incomplete.
 fn loses_status(pipeline: &Pipeline) -> bool {
     let Some((last, earlier)) = pipeline.commands.split_last() else { return false };
-    let is_question = last.program() == "grep" && has_flag(last, 'q') && !has_flag(last, 'v');
+    let is_quiet = has_flag(last, 'q') || last.arguments().iter().any(|word| word == "--quiet");
+    let is_copied = earlier.iter().any(|command| command.program() == "tee");
+    let is_question = matches!(last.program(), "grep" | "egrep") && is_quiet && !has_flag(last, 'v') && !is_copied;
     !is_question && earlier.iter().any(|command| !NEVER_FAILING.contains(&command.program()))
 }
 

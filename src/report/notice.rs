@@ -161,7 +161,7 @@ impl Notice<'_> {
             | Self::StoreSilent { .. }
             | Self::Retried { .. }
             | Self::FenceLocked(_)
-            | Self::Run(_, Obtained(_) | WorkerAwaited { .. } | RunNotice::LeftRunning(_))
+            | Self::Run(_, Obtained(_) | WorkerAwaited { .. } | RunNotice::LeftRunning { .. })
             | Self::Claim(_, ClaimNotice::Waiting)
             | Self::ForceRelease(_, Waiting { .. } | NotReleasedYet { .. } | NowAdvice(_)) => Level::Waiting,
             Self::Busy { .. }

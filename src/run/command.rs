@@ -32,6 +32,8 @@ use crate::sys::proc;
 
 /// How long the keeper may take to exit.
 const KEEPER_EXIT_TIMEOUT: Duration = Duration::from_millis(200);
+/// How long a reader may take to end once its input has ended.
+const READER_TIMEOUT: Duration = Duration::from_millis(200);
 /// The extra time that a killed process gets before it is reported as a survivor.
 pub(super) const SURVIVOR_TIMEOUT: Duration = Duration::from_millis(200);
 
@@ -127,17 +129,33 @@ impl SupervisedCommand {
         Some(keeper.tree().census(&CommandStart::of(program, keeper.first()?)))
     }
 
-    /// A process of the command's session that is spared.
-    pub(super) fn spared_in_session(&self) -> Option<BackgroundProcess> {
-        let start = &self.background.as_ref()?.borrow().start;
-        self.keeper.as_ref()?.tree().census(start).spared_in_session(start)
+    /// The work that `program` has left on its exit after a stop signal. A reader such as `tee` first gets a moment to
+    /// end by itself.
+    pub(super) fn work_after_stop(&self, program: &Program, supervisor: &Supervisor) -> Option<BackgroundProcess> {
+        let deadline = (BootInstant::now() + READER_TIMEOUT).min(supervisor.deadline().unwrap_or(BootInstant::NEVER));
+        loop {
+            let census = self.census(program)?;
+            let worker = census.worker()?;
+            if census.first_of_pipeline().is_some() || deadline.left().is_zero() {
+                return Some(worker);
+            }
+            thread::sleep(READER_TIMEOUT / 20);
+        }
+    }
+
+    /// The processes of the command's session that are spared.
+    pub(super) fn spared_in_session(&self) -> Vec<BackgroundProcess> {
+        let (Some(background), Some(keeper)) = (&self.background, &self.keeper) else { return Vec::new() };
+        let start = &background.borrow().start;
+        keeper.tree().census(start).spared_in_session(start)
     }
 
     /// Whether a quick check finds a process that the run waits for. The check can miss one.
     pub(super) fn sees_live_process(&self) -> bool {
-        match self.background {
-            Some(_) => self.worker().is_some(),
-            None => self.keeper.as_ref().is_some_and(Keeper::sees_live_process),
+        let Some(keeper) = &self.keeper else { return false };
+        match &self.background {
+            Some(background) => background.borrow_mut().sees_work(&keeper.tree()),
+            None => keeper.sees_live_process(),
         }
     }
 

@@ -18,6 +18,7 @@ use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::unistd::Pid;
 
+use self::background::Naming;
 use self::extension::Extension;
 use super::admission::Admission;
 use super::command::{SURVIVOR_TIMEOUT, SupervisedCommand};
@@ -90,12 +91,9 @@ pub(super) struct EventLoop<'a, 'b> {
     /// The name of a remote client, such as ssh, that was running when the command was told to stop.
     client: Option<&'static str>,
     has_awaited_adopter: bool,
-    /// Whether the background process that keeps the run open is yet to be named on stderr.
-    is_naming_due: bool,
-    /// When to make sure again that the key's log names the background process that keeps the run open.
-    log_worker_at: Option<BootInstant>,
-    /// A process of the command's session that the run does not wait for.
-    left_running: Option<BackgroundProcess>,
+    naming: Naming,
+    /// The processes of the command's session that the run does not wait for.
+    left_running: Vec<BackgroundProcess>,
 }
 
 impl<'a, 'b> EventLoop<'a, 'b> {
@@ -119,9 +117,8 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             lost_lease_end: None,
             client: None,
             has_awaited_adopter: false,
-            is_naming_due: false,
-            log_worker_at: None,
-            left_running: None,
+            naming: Naming::Idle,
+            left_running: Vec::new(),
         }
     }
 
@@ -150,6 +147,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
 
             if let Some(exit) = self.exit {
                 self.report_unreleased();
+                self.report_left_running();
                 self.reap_keeper();
                 return Ok(exit);
             }
@@ -379,7 +377,7 @@ impl<'a, 'b> EventLoop<'a, 'b> {
             Action::KillTree { by: deadline } => return Some(self.kill_tree(deadline)),
             Action::CheckTree if self.resources.command.sees_live_process() => return Some(Input::Survivors(1)),
             Action::CountSurvivors | Action::CheckTree => return Some(self.count_survivors()),
-            Action::SayAwaited => self.is_naming_due = true,
+            Action::SayAwaited => self.naming = Naming::Due,
             Action::SayLeftoversStopped => self.say_leftovers_stopped(),
             Action::SayLost(loss) => self.lost(loss),
             Action::SayOverrun => self.overran(),

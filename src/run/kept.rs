@@ -17,7 +17,9 @@ use crate::key::Key;
 use crate::lock::claim_file::{ClaimFile, ShellJob};
 use crate::lock::inherited::ClaimList;
 use crate::lock::turns::TurnNote;
+use crate::sys;
 use crate::sys::descriptors::Descriptor;
+use crate::sys::dispositions::Dispositions;
 use crate::sys::proc::{self, Stat};
 
 /// How many claims a waiter lists. Each request about a holder carries its metadata, so that must stay small.
@@ -65,16 +67,25 @@ fn key_in_store(context: &RunContext<'_>, id: ClaimId) -> Option<Key> {
     Key::parse(&info.key).ok().filter(|_| info.store == context.settings.store.url.name())
 }
 
-/// The claims of the runs around this one that cannot end before it. The search ends at a `timeout` or at a run that
-/// does not wait, since either may end this run's wait.
+/// The claims of the runs around this one that cannot end before it. The search ends at a process that may end this
+/// run's wait, or at a run that does not wait.
 fn of_awaiting_runs(context: &RunContext<'_>) -> Vec<ClaimId> {
-    // A run with `--no-reenter` can count as a daemon.
-    let Some(job) = context.work.shell_job(context.run).filter(|_| context.run.reenter) else { return Vec::new() };
-    let ancestors = iter::successors(proc::parent_of(Pid::this()), |pid| proc::parent_of(*pid));
-    let named = ancestors.map_while(|pid| Some((pid, Stat::of(pid)?.comm))).take_while(|(_, name)| name != "timeout");
-    let runs = named.filter(|(_, name)| proc::is_keeper_name(name)).filter_map(|(keeper, _)| proc::parent_of(keeper));
+    // With `--no-reenter`, a run counts as a daemon of a run around it that has one of its keys.
+    let shares_key = context.enclosing.unreleased().0.iter().any(|(_, key)| context.run.keys.contains(key));
+    let is_rival = shares_key && !context.run.reenter;
+    let Some(job) = context.work.shell_job(context.run).filter(|_| !is_rival) else { return Vec::new() };
+
+    let ancestors = iter::successors(proc::parent_of(Pid::this()).and_then(Stat::of), |stat| Stat::of(stat.parent));
+    let waiting = ancestors.take_while(|stat| stat.comm != "timeout" && !is_background_subshell(stat));
+    let runs = waiting.filter(|stat| proc::is_keeper_name(&stat.comm)).map(|keeper| keeper.parent);
     let used = runs.map(|run| ClaimFile::all_used_by(run).collect::<Vec<_>>());
     used.take_while(|ids| awaits(ids, job)).flatten().collect()
+}
+
+/// Whether this is bash's subshell for a function or a list with `&`. It ignores QUIT, but does not pass that on.
+fn is_background_subshell(stat: &Stat) -> bool {
+    let is_passed_on = sys::ignored_at_entry() & sys::bit(libc::SIGQUIT) != 0;
+    stat.is_subshell() && !is_passed_on && Dispositions::of(stat.pid).ignores(libc::SIGQUIT)
 }
 
 /// Whether the run that uses the claim files `ids` waits for the commands of `job`. A run that has adopted a claim says

@@ -6,7 +6,8 @@ mod rule;
 mod signs;
 
 use std::collections::{HashSet, VecDeque};
-use std::fmt;
+use std::time::Duration;
+use std::{fmt, thread};
 
 use nix::unistd::Pid;
 
@@ -14,25 +15,45 @@ use self::rule::{Relations, Role};
 pub(crate) use self::signs::CommandStart;
 use super::Tree;
 use super::listing::Children;
+use crate::clock::BootInstant;
 use crate::sys::listeners::Listeners;
 use crate::sys::proc::{self, Stat, listed_children};
 use crate::text::shown;
+use crate::timing;
 
 /// A process that has outlived its command's first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackgroundProcess {
     pid: Pid,
     started: u64,
+    session: Pid,
     name: String,
 }
 
 impl BackgroundProcess {
     fn of(stat: &Stat) -> Self {
-        Self { pid: stat.pid, started: stat.started, name: stat.comm.clone() }
+        Self { pid: stat.pid, started: stat.started, session: stat.session, name: stat.comm.clone() }
+    }
+
+    fn stat(&self) -> Option<Stat> {
+        Stat::of(self.pid).filter(|stat| stat.started == self.started && stat.needs_lock())
     }
 
     pub(crate) fn is_alive(&self) -> bool {
-        Stat::of(self.pid).is_some_and(|stat| stat.started == self.started && stat.needs_lock())
+        self.stat().is_some()
+    }
+
+    /// Returns the process under its present name, if it stays in its session. A daemon that has only just been forked
+    /// may be about to leave, so this waits until the process sleeps or has begun to work.
+    pub(crate) fn if_staying(&self) -> Option<Self> {
+        let deadline = BootInstant::now() + timing::SETTLE;
+        loop {
+            let stat = self.stat().filter(|stat| stat.session == self.session)?;
+            if stat.is_asleep() || stat.ticks_used > 1 || deadline.left().is_zero() {
+                return Some(Self::of(&stat));
+            }
+            thread::sleep(Duration::from_millis(1));
+        }
     }
 }
 
@@ -56,12 +77,20 @@ impl Tree {
         let mut listeners = Listeners::default();
         let mut sessions = command.sessions();
         let mut signs = Vec::new();
+        let mut installs = Vec::new();
         for (stat, relation) in stats.iter().zip(&mut relations) {
             let parent = relation.parent.map(|at| &stats[at]);
             sessions.extend(parent.and_then(|parent| signs::session_started_for(stat, parent)));
-            // Spare the search for sockets where it cannot change anything.
-            let is_settled = relation.parent.is_some_and(|at| signs[at] == Role::Daemon);
-            signs.push(if is_settled { Role::Daemon } else { command.sign(stat, parent, &sessions, &mut listeners) });
+            let is_installing = signs::is_installer(stat) || relation.parent.is_some_and(|at| installs[at]);
+            installs.push(is_installing);
+            signs.push(if relation.parent.is_some_and(|at| signs[at] == Role::Daemon) {
+                // That spares the search for its sockets.
+                Role::Daemon
+            } else if is_installing {
+                Role::Work
+            } else {
+                command.sign(stat, parent, &sessions, &mut listeners)
+            });
             relation.is_stopped = command.has_stopped(stat);
             relation.input = command.input_pipe(stat.pid);
         }
@@ -91,8 +120,13 @@ impl Tree {
                 let counts = |stat: &Stat| stat.needs_lock() && stat.comm.as_bytes() != proc::WITNESS_NAME.to_bytes();
                 for stat in found.into_iter().flatten().filter(counts) {
                     parents.push_back((stat.pid, Some(stats.len())));
-                    let is_subshell = stat.is_fork() && !proc::is_keeper_name(&stat.comm);
-                    relations.push(Relations { parent, is_subshell, ..Relations::default() });
+                    let birth = (stat.started, stat.pid.as_raw());
+                    relations.push(Relations {
+                        parent,
+                        birth,
+                        is_subshell: stat.is_subshell(),
+                        ..Relations::default()
+                    });
                     stats.push(stat);
                 }
             }
@@ -133,16 +167,19 @@ impl Census {
         self.named(self.those(|role| role != Role::Relay))
     }
 
-    /// The oldest process of the command's session that needs no lock, and is not one of rlock's. A server comes before
-    /// its wrapper and its reader.
-    pub(crate) fn spared_in_session(&self, command: &CommandStart) -> Option<BackgroundProcess> {
+    /// The processes of the command's session that need no lock, and are not rlock's. A server comes before its
+    /// wrapper and its reader.
+    pub(crate) fn spared_in_session(&self, command: &CommandStart) -> Vec<BackgroundProcess> {
         let sessions = command.sessions();
         let is_named = |stat: &Stat| !proc::is_helper_name(&stat.comm) && !command.has_left_session(stat, &sessions);
-        let spared: Vec<_> = self.those(|role| role != Role::Work).filter(|at| is_named(&self.stats[*at])).collect();
+        let mut spared: Vec<_> =
+            self.those(|role| role != Role::Work).filter(|at| is_named(&self.stats[*at])).collect();
         // A run that waits for the key will have the lock, so its wrapper and its reader are no news.
-        let has_rival = self.stats.iter().any(|stat| command.rivals.contains(&stat.pid));
-        self.named(spared.iter().copied().filter(|at| self.signs[*at] != Role::Work))
-            .or_else(|| self.named(spared.into_iter().filter(|_| !has_rival)))
+        if self.stats.iter().any(|stat| command.rivals.contains(&stat.pid)) {
+            spared.retain(|at| self.signs[*at] != Role::Work);
+        }
+        spared.sort_by_cached_key(|at| (self.signs[*at] == Role::Work, self.relations[*at].is_subshell));
+        spared.into_iter().map(|at| BackgroundProcess::of(&self.stats[at])).collect()
     }
 
     fn those(&self, is_wanted: impl Fn(Role) -> bool) -> impl Iterator<Item = usize> {

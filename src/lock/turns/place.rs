@@ -45,7 +45,7 @@ impl TurnPlace {
     /// Whether the run has asked recently. It may have done so just after `now_ms` was read.
     pub(super) fn is_kept(self, now_ms: u64) -> bool {
         let age = (second_of(now_ms) + 1).wrapping_sub(self.0) % SECONDS;
-        u64::from(age) <= timing::HEARTBEAT.as_secs()
+        u64::from(age) <= 1 + timing::WINDOW.as_secs()
     }
 }
 
@@ -73,7 +73,7 @@ mod tests {
     fn a_run_that_no_longer_asks_loses_its_place() {
         for asked in [5_u64, 250, 255, 1_000_000] {
             let place = TurnPlace::behind(&[], false).asked_at(asked * 1000);
-            let kept = [asked - 1, asked, asked + 9, asked + 10, asked + 200].map(|now| place.is_kept(now * 1000));
+            let kept = [asked - 1, asked, asked + 3, asked + 4, asked + 200].map(|now| place.is_kept(now * 1000));
             assert_eq!(kept, [true, true, true, false, false]);
         }
     }

@@ -57,7 +57,7 @@ pub enum RunNotice<'a> {
     ClientStopped(&'a str),
     WorkerAwaited { worker: Option<&'a BackgroundProcess>, has_failed: bool },
     WorkerStopped(Option<&'a BackgroundProcess>),
-    LeftRunning(&'a BackgroundProcess),
+    LeftRunning { process: &'a BackgroundProcess, is_doomed: bool },
     WorkerOverran(&'a BackgroundProcess, &'a RunSettings),
     AdopterCannotExpect,
     JobEnded(Option<i32>),
@@ -137,8 +137,9 @@ impl RunNotice<'_> {
             Self::WorkerStopped(worker) => {
                 format!("stopping {}, which the failed command left running; {TO_LEAVE}", named(worker))
             }
-            Self::LeftRunning(process) => {
-                format!("{process} runs on without the lock; to wait for it, pass --hold-tree")
+            Self::LeftRunning { process, is_doomed } => {
+                let fate = if is_doomed { "dies with this container" } else { "runs on without the lock" };
+                format!("{process} {fate}; to wait for it, pass --hold-tree")
             }
             Self::WorkerOverran(worker, run) => worker_overran(worker, run),
             Self::ParentDied(signal) => stopped_because(PARENT_DIED, signal),

@@ -9,7 +9,9 @@ const PAUSE_FACTOR: u32 = 20;
 
 pub(super) struct BackgroundWork {
     pub(super) start: CommandStart,
-    /// The work that was found last.
+    /// The work of the last census, parents first.
+    work: Vec<BackgroundProcess>,
+    /// The work to name that was found last.
     worker: Option<BackgroundProcess>,
     /// What the last census has said.
     pub(super) is_unsettled: bool,
@@ -18,7 +20,7 @@ pub(super) struct BackgroundWork {
 
 impl BackgroundWork {
     pub(super) fn new(start: CommandStart) -> Self {
-        Self { start, worker: None, is_unsettled: false, next_census_at: BootInstant::now() }
+        Self { start, work: Vec::new(), worker: None, is_unsettled: false, next_census_at: BootInstant::now() }
     }
 
     /// Returns `tree` without the processes that need no lock.
@@ -27,12 +29,14 @@ impl BackgroundWork {
         tree.without(&spared)
     }
 
-    /// Returns a process of `tree` that needs the lock. It can miss one.
-    pub(super) fn worker(&mut self, tree: &Tree) -> Option<BackgroundProcess> {
+    /// Whether a quick check finds a process of `tree` that needs the lock. It can miss one.
+    pub(super) fn sees_work(&mut self, tree: &Tree) -> bool {
         let is_recent = BootInstant::now() < self.next_census_at;
-        if is_recent && self.worker.as_ref().is_some_and(BackgroundProcess::is_alive) {
-            return self.worker.clone();
-        }
+        is_recent && self.work.iter().any(BackgroundProcess::is_alive) || self.worker(tree).is_some()
+    }
+
+    /// Returns the process of `tree` that a message names. It can miss one.
+    pub(super) fn worker(&mut self, tree: &Tree) -> Option<BackgroundProcess> {
         self.census(tree).worker()
     }
 
@@ -48,6 +52,7 @@ impl BackgroundWork {
         let began = thread_time();
         let census = tree.census(&self.start);
         self.next_census_at = BootInstant::now() + thread_time().saturating_sub(began) * PAUSE_FACTOR;
+        self.work = census.work().collect();
         self.worker = census.worker().or(self.worker.take());
         self.is_unsettled = census.is_unsettled();
         census

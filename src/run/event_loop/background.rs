@@ -15,16 +15,26 @@ use crate::settings::Leftovers;
 /// another process can take the place of the one that was named.
 const LOG_EVERY: Duration = Duration::from_secs(10);
 
+/// The next step in naming the background process that keeps the run open.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Naming {
+    Idle,
+    /// Name it on stderr.
+    Due,
+    /// Make sure at this time that the key's log names it.
+    LogAt(BootInstant),
+}
+
 impl EventLoop<'_, '_> {
     /// Names the work on stderr if that is due, unless the run may be about to end without it.
     fn say_awaited(&mut self) {
-        if !self.is_naming_due || self.resources.command.is_unsettled() {
+        if self.naming != Naming::Due || self.resources.command.is_unsettled() {
             return;
         }
-        self.is_naming_due = false;
         let has_failed = !self.context.state.has_succeeded(self.supervisor.exit());
         self.log(RunNotice::WorkerAwaited { worker: self.resources.command.worker().as_ref(), has_failed });
-        self.log_worker_at = (self.context.settings.store.options.log.entries > 0).then(BootInstant::now);
+        let has_log = self.context.settings.store.options.log.entries > 0;
+        self.naming = if has_log { Naming::LogAt(BootInstant::now()) } else { Naming::Idle };
     }
 
     pub(super) fn say_leftovers_stopped(&mut self) {
@@ -41,14 +51,13 @@ impl EventLoop<'_, '_> {
             return false;
         }
 
-        let census = || command.census(&self.resources.program);
+        let program = &self.resources.program;
         let worker = if self.supervisor.spares_daemons() {
             command.begin_stopping_work()
         } else if self.context.run.leftovers == Leftovers::Hold || self.has_awaited_adopter {
-            census().and_then(|census| census.any())
+            command.census(program).and_then(|census| census.any())
         } else {
-            // The first process has obeyed a stop signal. Its `tee` was about to end anyway.
-            let Some(worker) = census().and_then(|census| census.first_of_pipeline()) else { return false };
+            let Some(worker) = command.work_after_stop(program, &self.supervisor) else { return false };
             Some(worker)
         };
         self.reporter.note_stopped_work(worker.as_ref());
@@ -61,10 +70,10 @@ impl EventLoop<'_, '_> {
         let Some(since) = self.supervisor.awaits_since() else { return };
         self.say_awaited();
         let now = BootInstant::now();
-        if self.log_worker_at.is_none_or(|at| now < at) {
+        if !matches!(self.naming, Naming::LogAt(at) if now >= at) {
             return;
         }
-        self.log_worker_at = Some(now + LOG_EVERY);
+        self.naming = Naming::LogAt(now + LOG_EVERY);
         self.context.has_logged_worker = true;
 
         let worker = self.resources.command.worker();

@@ -1,7 +1,9 @@
 //! Warns of what a run may leave behind: work behind a client such as ssh, daemons, and held keys.
 
+use std::process;
+
 use super::EventLoop;
-use crate::child::remote_client;
+use crate::child::{BackgroundProcess, remote_client};
 use crate::clock::BootInstant;
 use crate::exit::ExitKind;
 use crate::lock::inherited::ClaimList;
@@ -29,7 +31,18 @@ impl EventLoop<'_, '_> {
         self.reporter.may_stay_held(context, &ClaimList(claims));
     }
 
-    /// Warns of remote work and of daemons that may still be running, and of services that a stop has ended. Call it
+    /// Names a process of the command's session that runs on. Call it after the release, since it may wait.
+    pub(super) fn report_left_running(&self) {
+        // If all claims are adopted, the lock stays held.
+        if self.context.members.configured().all(|member| member.outer.is_some()) {
+            return;
+        }
+        if let Some(process) = self.left_running.iter().find_map(BackgroundProcess::if_staying) {
+            self.log(RunNotice::LeftRunning { process: &process, is_doomed: process::id() == 1 });
+        }
+    }
+
+    /// Warns of remote work that may still be running, and of services that a stop has ended. Call it
     /// once the command has ended.
     pub(super) fn report_leftovers(&self) {
         let context = &self.context;
@@ -39,11 +52,6 @@ impl EventLoop<'_, '_> {
         let services = self.resources.command.stopped_services();
         if !services.is_empty() {
             self.log(RunNotice::ServicesStopped(&services));
-        }
-        // If all claims are adopted, the lock stays held.
-        let frees_key = context.members.configured().any(|member| member.outer.is_none());
-        if let Some(process) = self.left_running.as_ref().filter(|process| frees_key && process.is_alive()) {
-            self.log(RunNotice::LeftRunning(process));
         }
         let ran_on = context.state.outcome() == ExitKind::Lost && context.run.on_lost == OnLost::Warn;
         if context.state.outcome() != ExitKind::Ok && !ran_on

@@ -21,6 +21,9 @@ pub(crate) const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// What the kernel appends to the path of an open file that was deleted.
 const DELETED: &str = " (deleted)";
 
+/// The names of the shells' program files.
+const SHELLS: [&str; 9] = ["ash", "bash", "busybox", "dash", "ksh", "ksh93", "mksh", "sh", "zsh"];
+
 /// The keeper's process name, by which a nested rlock recognises the runs around it. It must not contain
 /// `rlock`, or `pkill rlock` would kill the keeper too.
 pub(crate) const KEEPER_NAME: &CStr = c"lease-keeper";
@@ -93,6 +96,8 @@ pub(crate) struct Stat {
     pub(crate) threads: u32,
     /// The start time, in clock ticks since boot. It distinguishes processes that reuse a pid.
     pub(crate) started: u64,
+    /// The processor time that the process has used, in clock ticks.
+    pub(crate) ticks_used: u64,
     /// The page faults of the children that the process has reaped. Each further child raises it.
     faults_of_reaped: u64,
     /// A dead process's status, as `waitpid` would give it. It is 0 for a process that we may not inspect.
@@ -117,6 +122,7 @@ impl Stat {
             has_terminal: stat.tty_nr != 0,
             threads: stat.num_threads.try_into().ok()?,
             started: stat.starttime,
+            ticks_used: stat.utime + stat.stime,
             faults_of_reaped: stat.cminflt,
             exit_status: stat.exit_code.unwrap_or_default(),
         })
@@ -125,6 +131,15 @@ impl Stat {
     /// Whether the process has not called exec since its fork, like a subshell.
     pub(crate) fn is_fork(&self) -> bool {
         self.flags & libc::PF_FORKNOEXEC.unsigned_abs() != 0
+    }
+
+    /// Whether the process is a fork of a shell. Another user's process never counts, unless we may inspect it.
+    pub(crate) fn is_subshell(&self) -> bool {
+        let is_shell = |path: PathBuf| {
+            let name = path.file_name().and_then(OsStr::to_str).unwrap_or_default();
+            SHELLS.contains(&name.trim_end_matches(DELETED))
+        };
+        self.is_fork() && fs::read_link(format!("/proc/{}/exe", self.pid)).is_ok_and(is_shell)
     }
 
     /// Whether the process certainly existed at this time since boot. A tick is 10 ms.

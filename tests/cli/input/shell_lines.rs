@@ -27,6 +27,7 @@ fn prepared() -> Fixture {
         std::fs::set_permissions(fixture.path(name), std::fs::Permissions::from_mode(0o755)).unwrap();
     }
     fixture.write("f", "a|b\n");
+    fixture.write("strict", "set -e\n");
     fixture.write("vars", "A=1\n");
     fixture
 }

@@ -149,6 +149,18 @@ fn a_wait_that_the_command_may_end_is_in_no_deadlock() {
 }
 
 #[test]
+fn a_function_that_bash_has_started_in_the_background_is_in_no_deadlock() {
+    let inner = format!(r#"f() {{ {THEN_RUN}; :; }}; f "$@" & wait"#);
+    assert_only_named((&RUN.replace("-- sh", "-- bash"), &inner), (RUN, THEN_RUN), stop_waiter);
+}
+
+#[test]
+fn a_subshell_in_the_foreground_and_no_reenter_on_another_key_leave_a_deadlock_certain() {
+    let inner = THEN_RUN.replace("-q", "-q --no-reenter");
+    opposite_orders(&RUN.replace("-- sh", "-- bash"), &format!("({inner}; exit); exit"));
+}
+
+#[test]
 fn a_longer_cycle_is_named_in_full() {
     let fixture = Fixture::new();
     needs!(fixture.features().ordered);

@@ -127,6 +127,8 @@ mod ways_to_start {
         celery_with_setsid_behind_sudo:
             "sudo -u nobody setsid -f celery -A tasks worker -c 1 -l info > log 2>&1; await grep ready log"
             => "pgrep -f '[t]asks worker'",
+        a_killed_watchdog_beside_tee:
+            "exec > >(tee log); (sleep 300; kill $$) & dog=$!; await pgrep -fx 'sleep 300'; kill $dog" => "pgrep -x tee",
         tail_into_a_filter: "touch log; tail -F log | grep --line-buffered error > errors &" => "pgrep -x tail",
     }
 }

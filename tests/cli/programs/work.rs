@@ -80,6 +80,19 @@ macro_rules! locked_table {
     };
 }
 
+/// Builds a package whose installation lasts until the test lets the work end, and makes apt use a database of its own.
+macro_rules! package {
+    () => {
+        r##"mkdir -p x/DEBIAN admin/updates lists/partial cache/archives/partial; touch admin/status
+        printf '%s\n' 'Package: x' 'Version: 1' 'Architecture: all' 'Maintainer: x' 'Description: x' > x/DEBIAN/control
+        printf '#!/bin/sh\nflock -s "%s/gate" true\n' "$PWD" > x/DEBIAN/postinst; chmod -R 755 x; dpkg-deb -b x
+        echo "Dir::State \"$PWD\"; Dir::State::status \"$PWD/admin/status\"; Dir::Cache \"$PWD/cache\";
+            Dir::Log \"$PWD\"; Dir::Etc::sourcelist \"-\"; Dir::Etc::sourceparts \"-\";
+            DPkg::Options { \"--admindir=$PWD/admin\"; \"--log=/dev/null\"; };" > apt.conf
+        for hook in Pre-Invoke Post-Invoke Pre-Install-Pkgs; do echo "#clear DPkg::$hook;"; done >> apt.conf"##
+    };
+}
+
 mod common {
     work! {
         stays_under_the_lock;
@@ -127,6 +140,7 @@ mod programs {
             "restic -r repo -p data backup --stdin < input &" => "restic -r repo -p data dump latest stdin | cmp - data",
         borg: ["borg init -e none repo"]
             "borg create repo::a - < input &" => "borg extract --lock-wait 0 --stdout repo::a | cmp - data",
+        apt_get_in_a_script: [package!()] "(apt-get -c apt.conf -y install ./x.deb; cp data out) &" => "cmp out data",
         logrotate: ["cp data old.log; chmod 644 rotate.conf"] "logrotate -f -s state rotate.conf &" => "cmp out data",
     }
 }
@@ -138,6 +152,7 @@ mod exceptions {
         under_nohup: "nohup cp input out &" => "cmp out data",
         with_hup_ignored: "trap '' HUP; cp input out &" => "cmp out data",
         left_by_su_in_a_script: "su nobody -s /bin/sh -c 'cp input out &'" => "cmp out data",
+        in_a_script_whose_step_has_nohup: "(nohup cp input copy; cp copy out) &" => "cmp out data",
         that_listens: "python3 listens.py & await port" => "cmp out data",
         in_a_subshell_whose_only_child_is_a_tunnel:
             "(socat TCP-LISTEN:8000,bind=127.0.0.1 EXEC:cat & read -r row < input; echo \"$row\" > out; kill $!) &

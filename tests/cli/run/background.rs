@@ -58,6 +58,8 @@ fn work_is_awaited_however_it_was_started() {
         "timeout 100 perl work &",
         "\"$R\" run -k other -- perl work &",
         "exec setsid sh -c 'perl work &'",
+        // A fork is no subshell unless it is a shell's.
+        "perl -e 'fork or system qw(setsid perl work)'",
         // As node does, this program resets HUP.
         "nohup perl -e '$SIG{HUP} = \"DEFAULT\"; `echo > reset`; do \"./work\"' 2> /dev/null & until [ -e reset ]; do :; done",
     ] {
@@ -217,6 +219,22 @@ fn only_a_process_of_the_commands_session_is_said_to_run_on() {
             None => done.is(0, ""),
         }
     }
+}
+
+#[test]
+fn a_daemon_that_is_about_to_leave_the_session_is_not_said_to_run_on() {
+    let fixture = with_work();
+    for _ in 0..40 {
+        fixture.run("job", &["-c", "nohup env setsid sleep 600 > /dev/null 2>&1 &"]).done().is(0, "");
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn pid_1_says_that_a_daemon_dies() {
+    let fixture = with_work();
+    let run = fixture.run("job", &["-c", &format!("nohup perl work & {BEGUN}")]);
+    run.under(&["unshare", "--pid", "--fork", "--mount-proc"]).done().assert_message(0, &["dies with this container"]);
 }
 
 #[test]
@@ -395,11 +413,16 @@ fn a_stop_signal_ends_the_wait_and_spares_daemons() {
 
 #[test]
 fn a_command_that_exits_with_0_on_term_succeeds_only_if_rlock_stops_no_work() {
-    for (rest, is_work) in [("perl work &", true), ("sleep 600 &", false), ("exec > >(exec perl work)", false)] {
+    for (rest, is_work) in
+        [("perl work &", true), ("echo | perl work &", true), ("sleep 600 &", false), ("exec > >(tee log)", false)]
+    {
         let fixture = with_work();
         let line = format!("trap 'exit 0' TERM; {rest}\nwhile sleep 0.05; do echo > ready; done");
-        let run = fixture.run("job", &["--shell=bash", "-c", &line]).start();
-        fixture.written(if rest.contains("perl") { "pid" } else { "ready" });
+        let clocks = kit::Clocks::new();
+        let run = fixture.run("job", &["--shell=bash", "-c", &line]);
+        // Even a stalled tee must end within the moment that rlock gives it.
+        let run = if rest.contains("tee") { clocks.slow(run) } else { run }.start();
+        fixture.written(if is_work { "pid" } else { "ready" });
         run.signal(Signal::SIGTERM);
         let status = run.done().status;
         assert_eq!(status.code(), (!is_work).then_some(0), "{rest}");

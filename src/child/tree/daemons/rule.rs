@@ -1,13 +1,13 @@
 //! Decides which processes are daemons because of their relatives, without I/O.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::path::PathBuf;
 
 /// What a background process is to its run. Only work needs the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Role {
     Work,
-    /// An orphaned `sleep`. It says nothing about its reader, as in `sleep 60 | client &`.
+    /// An orphaned `sleep`.
     Idle,
     /// The relay of a nested run's `--keep-stderr`. It says nothing about its parent.
     Relay,
@@ -23,6 +23,8 @@ pub(super) enum Role {
 pub(super) struct Relations {
     /// `None` for an orphan.
     pub(super) parent: Option<usize>,
+    /// Its start time and its pid, which sort processes by age.
+    pub(super) birth: (u64, i32),
     pub(super) is_subshell: bool,
     /// Whether it was asleep while its children were listed. A shell between two commands is not.
     pub(super) is_waiting: bool,
@@ -47,13 +49,15 @@ pub(super) fn roles(all: &[Relations], signs: Vec<Role>) -> Vec<Role> {
         for (at, least_child) in least_of_children(all, &before).into_iter().enumerate() {
             raise(all, &mut roles, at, as_wrapper(&all[at], least_child));
         }
-        let written = pipes_of_daemons(all, &roles);
+        let writers = writers_of_pipes(all, &roles);
         for (at, process) in all.iter().enumerate() {
             // A descendant belongs to its daemon.
             let inherited = process.parent.map(|parent| roles[parent]).filter(|role| *role >= Role::Starting);
             raise(all, &mut roles, at, inherited.unwrap_or(Role::Work));
-            // A reader cannot end before its daemon, as `tee` after `exec > >(tee log)`.
-            if process.input.as_ref().is_some_and(|pipe| written.contains(pipe)) {
+            // A reader cannot end before its daemon, as `tee` after `exec > >(tee log)`. A `sleep` that is older than
+            // its reader only keeps the input of some work open, as in `sleep 60 | client &`.
+            let keeps_open = |writer: &usize| roles[*writer] != Role::Idle || all[*writer].birth > process.birth;
+            if process.input.as_ref().and_then(|pipe| writers.get(pipe)).is_some_and(|it| it.iter().any(keeps_open)) {
                 raise(all, &mut roles, at, Role::Daemon);
             }
         }
@@ -91,8 +95,15 @@ fn least_of_children(all: &[Relations], roles: &[Role]) -> Vec<Option<Role>> {
     least
 }
 
-fn pipes_of_daemons<'a>(all: &'a [Relations], roles: &[Role]) -> HashSet<&'a PathBuf> {
-    all.iter().zip(roles).filter(|(_, role)| **role >= Role::Relay).flat_map(|(it, _)| &it.outputs).collect()
+/// The writers of each file or pipe, apart from work.
+fn writers_of_pipes<'a>(all: &'a [Relations], roles: &[Role]) -> HashMap<&'a PathBuf, Vec<usize>> {
+    let mut writers: HashMap<_, Vec<_>> = HashMap::new();
+    for (at, process) in all.iter().enumerate().filter(|(at, _)| roles[*at] != Role::Work) {
+        for output in &process.outputs {
+            writers.entry(output).or_default().push(at);
+        }
+    }
+    writers
 }
 
 #[cfg(test)]
@@ -146,14 +157,20 @@ mod tests {
     }
 
     #[test]
-    fn readers_follow_a_daemon_but_not_a_sleep() {
+    fn readers_follow_a_daemon_and_a_younger_sleep() {
         let pipeline = |sign| {
             let [first, second] = [piped(Some(0), None, "a"), piped(Some(0), Some("a"), "b")];
             work(&[(subshell(None), Work), (piped(Some(0), Some("b"), "log"), Work), (second, Work), (first, sign)])
         };
         assert_eq!(pipeline(Daemon), [0; 0]);
         assert_eq!(pipeline(Work), [0, 1, 2, 3]);
-        assert_eq!(work(&[(piped(None, None, "a"), Idle), (piped(None, Some("a"), "log"), Work)]), [1]);
+        let reader = Relations { birth: (5, 10), ..piped(None, Some("a"), "log") };
+        for (birth, expected) in [((5, 9), &[1][..]), ((5, 11), &[]), ((6, 2), &[])] {
+            assert_eq!(
+                work(&[(Relations { birth, ..piped(None, None, "a") }, Idle), (reader.clone(), Work)]),
+                expected
+            );
+        }
     }
 
     #[test]

@@ -23,6 +23,9 @@ const JENKINS_VARIABLES: [&str; 3] = ["JENKINS_SERVER_COOKIE", "JENKINS_NODE_COO
 /// The programs that may start their command in a session of its own.
 const NEW_SESSION: [&str; 3] = ["su", "runuser", "sudo"];
 
+/// The programs that ignore HUP while they install packages, and pass that on.
+const INSTALLERS: [&str; 5] = ["apt", "apt-get", "aptitude", "dpkg", "unattended-upgr"];
+
 /// The signals that a script ignores in what it starts with `&`.
 const IGNORED_IN_BACKGROUND: [i32; 2] = [libc::SIGINT, libc::SIGQUIT];
 
@@ -132,6 +135,11 @@ impl CommandStart {
         let stdin = Descriptor { pid, number: libc::STDIN_FILENO };
         stdin.target().filter(|name| !self.passed_on.contains(name) && stdin.is_pipe())
     }
+}
+
+/// Whether the process and its descendants are work, whatever they show.
+pub(super) fn is_installer(stat: &Stat) -> bool {
+    INSTALLERS.contains(&stat.comm.as_str())
 }
 
 /// The session that su or sudo has begun for its `child`, as in `su postgres -c pg_dump &`. It is the command's.
