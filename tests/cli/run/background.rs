@@ -180,15 +180,15 @@ fn a_process_that_listens_is_a_daemon_and_so_are_its_wrappers() {
 #[test]
 fn work_that_waits_a_moment_for_its_server_is_no_wrapper() {
     let fixture = with_work();
-    fixture.fifo("up");
-    let server = "use IO::Socket; $s = IO::Socket::UNIX->new(Local => q(socket), Listen => 1); \
-                  select $_, $_, $_, 0.3; open UP, q(> up); close UP; sleep 600";
-    let line = format!("(perl -e '{server}' & read x < up; perl work; kill $!) &");
+    fixture.fifo("go");
+    fixture.write("script", format!("(perl -e '{LISTENS}' & read x < go; touch end) & {BEGUN}"));
+    // With this clock, the server stays young however busy the machine is.
     let clocks = kit::Clocks::new();
-    let run = clocks.slow(fixture.run("job", &["-q", "-c", &line])).start();
-    fixture.written("pid");
+    let mut run = clocks.slow(fixture.through("sh", &["-c", "\"$R\" run -vk job sh script 2> log"])).start();
+    let waits = || fixture.lines("log").iter().any(|line| line.contains("has exited; waiting for"));
+    until("it has looked at the processes", || waits() || run.is_over());
     assert!(fixture.is_held("job"));
-    fixture.write("end", "");
+    fixture.go();
     run.done().is(0, "");
 }
 
