@@ -35,7 +35,7 @@ fn ignores(shell: Pid, signal: i32) -> bool {
     let latest = BootInstant::now() + SHELL_TIMEOUT;
     loop {
         let signals = Dispositions::of(shell);
-        if !signals.catches(signal) || !signals.is_running || BootInstant::now() >= latest {
+        if !signals.catches(signal) || signals.is_at_rest || BootInstant::now() >= latest {
             return signals.ignores(signal);
         }
         thread::sleep(Duration::from_millis(1));

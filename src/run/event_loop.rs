@@ -18,7 +18,6 @@ use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::unistd::Pid;
 
-use self::background::Naming;
 use self::extension::Extension;
 use super::admission::Admission;
 use super::command::{SURVIVOR_TIMEOUT, SupervisedCommand};
@@ -69,6 +68,16 @@ pub(super) struct Resources {
 struct PlannedRelease {
     retry_until: BootInstant,
     keep_until: Option<BootInstant>,
+}
+
+/// The next step in naming the background process that keeps the run open.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Naming {
+    Idle,
+    /// Name it on stderr.
+    Due,
+    /// Make sure at this time that the key's log names it.
+    LogAt(BootInstant),
 }
 
 pub(super) struct EventLoop<'a, 'b> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::EventLoop;
+use super::{EventLoop, Naming};
 use crate::clock::{BootInstant, ms};
 use crate::exit::ExitKind;
 use crate::history::LogEntry;
@@ -14,16 +14,6 @@ use crate::settings::Leftovers;
 /// How often a run that stays open makes sure that the key's log says why. Newer entries can push that out, and
 /// another process can take the place of the one that was named.
 const LOG_EVERY: Duration = Duration::from_secs(10);
-
-/// The next step in naming the background process that keeps the run open.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Naming {
-    Idle,
-    /// Name it on stderr.
-    Due,
-    /// Make sure at this time that the key's log names it.
-    LogAt(BootInstant),
-}
 
 impl EventLoop<'_, '_> {
     /// Names the work on stderr if that is due, unless the run may be about to end without it.

@@ -11,8 +11,8 @@ use crate::sys::bit;
 pub(crate) struct Dispositions {
     ignored: u64,
     caught: u64,
-    /// Whether the main thread was running or runnable at that moment.
-    pub(crate) is_running: bool,
+    /// Whether the main thread was asleep or dead at that moment.
+    pub(crate) is_at_rest: bool,
 }
 
 impl Dispositions {
@@ -24,7 +24,7 @@ impl Dispositions {
     fn parse(status: &str) -> Self {
         let field = |name| status.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default().trim();
         let mask = |name| u64::from_str_radix(field(name), 16).unwrap_or(0);
-        Self { ignored: mask("SigIgn:"), caught: mask("SigCgt:"), is_running: field("State:").starts_with('R') }
+        Self { ignored: mask("SigIgn:"), caught: mask("SigCgt:"), is_at_rest: field("State:").starts_with(['S', 'Z']) }
     }
 
     pub(crate) fn ignores(self, signal: i32) -> bool {
@@ -45,8 +45,8 @@ mod tests {
     proptest! {
         #[test]
         fn the_masks_are_read_whatever_the_name(name in "(SigIgn:|[^\n]){0,8}", ignored: u64, caught: u64) {
-            let status = format!("Name:\t{name}\nState:\tR (running)\nSigIgn:\t{ignored:016x}\nSigCgt:\t{caught:016x}\n");
-            prop_assert_eq!(Dispositions::parse(&status), Dispositions { ignored, caught, is_running: true });
+            let status = format!("Name:\t{name}\nState:\tS (sleeping)\nSigIgn:\t{ignored:016x}\nSigCgt:\t{caught:016x}\n");
+            prop_assert_eq!(Dispositions::parse(&status), Dispositions { ignored, caught, is_at_rest: true });
         }
     }
 
