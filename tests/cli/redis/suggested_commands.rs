@@ -4,9 +4,9 @@ use kit::{Done, pasted};
 
 use super::Fixture;
 
-/// Names that a shell would misread without quoting.
+/// Names that a shell would misread without quoting. A key may have a zero-width space only in a script like Khmer.
 const NAMES: [&str; 8] =
-    ["-n", "--", "a;b|c&(d)<e>#~!", "it's", "a$Home `id \"x\\", "~root", "*", "-5%\\ \u{200b}\u{2028}'"];
+    ["-n", "--", "a;b|c&(d)<e>#~!", "it's", "a$Home `id \"x\\", "~root", "*", "-5%\\ ក\u{200b}\u{2028}'"];
 
 /// The text between two markers in stderr.
 #[track_caller]
