@@ -49,7 +49,7 @@ fn rlock_can_be_pid_1_of_a_container() {
     assert!(geteuid().is_root(), "this test must run as root: it makes a PID namespace");
     let fixture = Fixture::new();
     let unshare = |args: &[&str]| fixture.run("job", args).under(&["unshare", "-pf", "--mount-proc", "--kill-child"]);
-    unshare(&["--", "sh", "-c", "sleep 0.1 & true; exit 6"]).done().is(6, "");
+    unshare(&["--", "sh", "-c", "(sleep 0.1; true) & true; exit 6"]).done().is(6, "");
     // PID 1 cannot kill itself with a signal, so the exit code reports it.
     unshare(&["--", "sh", "-c", "kill -TERM $$"]).done().is(143, "");
     let line = "setsid sh -c 'touch session; exec sleep 100' & touch first; wait";
