@@ -10,6 +10,7 @@
 //! histories, and the model of the simulator. Times are milliseconds of the store's clock unless a name says `us`.
 
 mod entry;
+pub(crate) mod freeze;
 mod memory;
 pub mod metadata;
 mod op;
@@ -26,7 +27,7 @@ use crate::timing;
 
 pub use self::entry::{ClaimId, Entry, Limit};
 pub use self::op::{
-    AcquireRequest, AcquireResult, Op, OpResult, ReleaseResult, RenewRequest, RenewResult, RevokeResult,
+    AcquireRequest, AcquireResult, AmendRequest, Op, OpResult, ReleaseResult, RenewRequest, RenewResult, RevokeResult,
 };
 
 pub(crate) use self::metadata::{counts_at_grant, with_slot, without_supersede};
@@ -128,6 +129,7 @@ impl Transaction<'_> {
         match op {
             Op::Acquire(request) => OpResult::Acquire(self.acquire(request)),
             Op::Renew(request) => OpResult::Renew(self.renew(request)),
+            Op::Amend(request) => OpResult::Renew(self.amend(request)),
             Op::Release { id, ttl_ms } => OpResult::Release(self.release(*id, *ttl_ms)),
             Op::Finish { id, left_ms, ttl_ms } => OpResult::Renew(self.finish(*id, *left_ms, *ttl_ms)),
             Op::Revoke { id, ttl_ms } => OpResult::Revoke(self.revoke(*id, *ttl_ms)),
@@ -251,6 +253,22 @@ impl Transaction<'_> {
         self.emit(EventKind::Restored, entry.clone());
         self.state.holders.push(entry);
         RenewResult::Renewed { left_ms: self.extend(self.state.holders.len() - 1, ttl_ms), restored: true }
+    }
+
+    /// Replaces a holder's metadata, and perhaps its lease, if the metadata is still what the caller has read.
+    /// Otherwise the result is `Gone`. Only freezes need this, and only this can shorten a lease that stays renewable.
+    pub fn amend(&mut self, request: &AmendRequest) -> RenewResult {
+        self.serve();
+        let now = self.now_ms();
+        let Some(held) = self.state.holders.iter_mut().find(|held| request.applies_to(held.id, &held.metadata)) else {
+            return RenewResult::Gone;
+        };
+        held.metadata.clone_from(&request.metadata);
+        if let Some(lease_ms) = request.lease_of(held.process) {
+            held.until_ms = now + lease_ms;
+            held.ttl_ms = lease_ms;
+        }
+        RenewResult::Renewed { left_ms: held.until_ms - now, restored: false }
     }
 
     /// Releases a claim: removes the holder or waiter. `ttl_ms` is the lease that a delayed request of this claim could

@@ -24,8 +24,9 @@ pub(crate) use self::failures::Failure;
 pub(crate) use self::named::NamedJob;
 pub(crate) use self::periods::{OnceId, attempts_left};
 pub(crate) use self::remedies::Remedy;
-pub(crate) use self::stuck::MOST_KEPT_OPEN_MS;
+pub(crate) use self::stuck::{MOST_FREEZE_WAIT_MS, MOST_KEPT_OPEN_MS};
 use crate::claim::ClaimId;
+use crate::claim::freeze::Freeze;
 use crate::claim::metadata::{self, OwnerMembers};
 use crate::exit::Error;
 use crate::history::jobs::{Job, JobSchedule, Jobs, MOST_JOBS};
@@ -45,7 +46,7 @@ pub(crate) enum JobState {
     /// A problem: a run has failed, and no success of its job has followed. Or one host keeps failing.
     Failing,
     /// A problem: a run has held the key for longer than its --warn-held, or without that option for so long that it
-    /// probably hangs. Or a background process has kept it open for an hour.
+    /// probably hangs. Or a background process has kept it open for an hour, or a freeze has waited for an hour.
     Stuck,
     /// A problem: a success was expected by now.
     Overdue,
@@ -80,6 +81,8 @@ pub(crate) enum Problem<'a> {
     Stuck(&'a LogEntry, u64),
     /// A run has waited too long for background work. Contains its grant, and the text that names the process.
     KeptOpen(&'a LogEntry, &'a str),
+    /// A freeze has waited too long for its keys.
+    WaitingFreeze(&'a Freeze),
     Overdue(&'a Deadline),
     /// The last success is dated this many milliseconds in the future, which would hide an overdue job.
     DatedAhead(u64),
@@ -91,7 +94,7 @@ impl Problem<'_> {
         match self {
             Self::Misconfigured(_) => JobState::Misconfigured,
             Self::Failing(_) => JobState::Failing,
-            Self::Stuck(..) | Self::KeptOpen(..) => JobState::Stuck,
+            Self::Stuck(..) | Self::KeptOpen(..) | Self::WaitingFreeze(_) => JobState::Stuck,
             Self::Overdue(_) | Self::DatedAhead(_) => JobState::Overdue,
             Self::Missing => JobState::Missing,
         }
@@ -109,9 +112,11 @@ pub(crate) struct Health<'a> {
     /// Whether an `acquire` or another program has the key.
     is_held: bool,
     has_waiters: bool,
-    /// The key's past freezes, and the present one.
+    queued: Vec<JobSchedule>,
+    /// The key's past maintenance windows, and the present one.
     freezes: Freezes,
     frozen_until_ms: Option<u64>,
+    waiting_freezes: Vec<Freeze>,
     /// The store's records of the key's jobs, updated with what the current holders' metadata says about their jobs.
     jobs: Jobs,
     /// The names and schedules of the jobs that are running now.
@@ -146,33 +151,26 @@ impl<'a> Health<'a> {
             running.extend(jobs.add(grant, false));
         }
 
-        let frozen = acquired.iter().filter(|grant| metadata::is_freeze(&grant.metadata));
-        let present = frozen.filter_map(|grant| Some((grant.at_ms, grant.at_ms.saturating_add(grant.left_ms()?))));
-        let present = present.max_by_key(|(_, until_ms)| *until_ms);
-        let mut freezes = log.totals.freezes.clone();
-        if let Some((from_ms, until_ms)) = present {
-            freezes.set(from_ms, until_ms);
-        }
-        let frozen_until_ms = present.map(|(_, until_ms)| until_ms);
-
-        let has_waiters = false;
         Self {
             log,
             configured,
             runs: grants,
             acquired,
             is_held,
-            has_waiters,
-            freezes,
-            frozen_until_ms,
+            has_waiters: false,
+            queued: Vec::new(),
+            freezes: log.totals.freezes.clone(),
+            frozen_until_ms: None,
+            waiting_freezes: Vec::new(),
             jobs,
             running,
             known: HealthCache::default(),
         }
     }
 
-    pub(crate) fn with_waiters(self, has_waiters: bool) -> Self {
-        Self { has_waiters, ..self }
+    /// Adds whether anybody waits for the key, and the jobs of the runs that are known to be `queued`.
+    pub(crate) fn with_waiters(self, has_waiters: bool, queued: Vec<JobSchedule>) -> Self {
+        Self { has_waiters, queued, ..self }
     }
 
     /// The key's jobs that are still monitored, each with its name and schedule.

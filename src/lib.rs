@@ -134,7 +134,7 @@ fn dispatch(cli: &Cli) -> anyhow::Result<Exit> {
         Task::Release { claims, wait } => subcommand::release::release(&settings, &claims, wait),
         Task::ForceRelease(force) => subcommand::force_release::force_release(&settings, &force),
         Task::Freeze(freeze) => subcommand::freeze::freeze(&settings, &freeze),
-        Task::Unfreeze(patterns) => subcommand::unfreeze::unfreeze(&settings, &patterns),
+        Task::Unfreeze { patterns, all } => subcommand::unfreeze::unfreeze(&settings, &patterns, all),
         Task::Inspect { keys, watch: false } => subcommand::inspect::inspect(&settings, &keys),
         Task::Inspect { keys, watch: true } => subcommand::watch::inspect(&settings, keys),
         Task::List(_) if subcommand::completions::asks_for_keys() => subcommand::completions::keys(&settings),

@@ -6,6 +6,7 @@ mod append;
 pub(crate) mod blocks;
 mod doctor;
 mod failure;
+pub(crate) mod freezes;
 pub(crate) mod hosts;
 pub(crate) mod job;
 mod keyboard;

@@ -7,6 +7,7 @@ pub(crate) mod stored;
 use kit::Random;
 use proptest::prelude::ProptestConfig;
 
+use crate::claim::freeze::Freeze;
 use crate::claim::{AcquireRequest, ClaimId, ClaimOptions, Limit};
 
 /// The ID of the simulated claim with this index.
@@ -29,6 +30,24 @@ pub(crate) fn acquire_request(bits: u128, wait: bool) -> AcquireRequest {
         process: kit_request.process,
         wait,
         metadata: kit_request.metadata,
+    }
+}
+
+/// Returns a complete freeze with the id `bits`, which ends at `until_ms`.
+pub(crate) fn freeze(bits: u128, until_ms: u64) -> Freeze {
+    Freeze {
+        id: ClaimId::from_bits(bits),
+        since_ms: 0,
+        until_ms,
+        length_ms: until_ms,
+        is_waiting: false,
+        has_claims: false,
+        argument: "job:*".into(),
+        host: Some("web1".into()),
+        pid: bits.try_into().ok(),
+        user: Some("deploy".into()),
+        reason: None,
+        unknown: [].into(),
     }
 }
 

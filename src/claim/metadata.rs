@@ -14,7 +14,7 @@ use serde_json::{Map, Value};
 use super::options::{ClaimOptions, EarlierBuilds};
 use crate::text::{cut_with_ellipsis, is_plain_path};
 
-/// The maximum length of a claim's metadata, in bytes.
+/// The maximum length of a claim's metadata in bytes, apart from a list of freezes.
 pub const LONGEST_METADATA: usize = 1024;
 
 /// The metadata field that says how long `--on-lost pause` may pause the claim's command. A store must keep the key's
@@ -51,6 +51,7 @@ const WARN_HELD_MS: &str = "warn_held_ms";
 const MAY_HOLD_MS: &str = "may_hold_ms";
 const ACQUIRED: &str = "acquired";
 const FREEZE: &str = "freeze";
+const FREEZES: &str = "freezes";
 const MACHINE: &str = "machine";
 const BOOT: &str = "boot";
 const CI_JOB: &str = "ci_job";
@@ -349,6 +350,16 @@ pub(crate) fn is_acquired(metadata: &str) -> bool {
 /// Whether `rlock freeze` made the claim.
 pub(crate) fn is_freeze(metadata: &str) -> bool {
     has(metadata, FREEZE)
+}
+
+/// Adds the `list` of a claim's freezes to its `metadata`, as the last member.
+pub(super) fn with_freezes(metadata: &str, list: &str) -> String {
+    format!(r#"{metadata},"{FREEZES}":{list}"#)
+}
+
+/// Undoes [`with_freezes`].
+pub(super) fn split_freezes(metadata: &str) -> (&str, Option<&str>) {
+    metadata.split_once(&format!(r#","{FREEZES}":"#)).map_or((metadata, None), |(before, list)| (before, Some(list)))
 }
 
 /// Whether the claim's run has `--on-lost pause`, and so may come back after its lease has expired.

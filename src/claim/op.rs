@@ -2,6 +2,8 @@
 
 use super::entry::{ClaimId, Entry, Limit};
 use super::options::ClaimOptions;
+use crate::clock::ms;
+use crate::timing;
 
 /// The arguments of an acquire request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -77,6 +79,31 @@ impl RenewRequest {
     }
 }
 
+/// The arguments of an amendment.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct AmendRequest {
+    /// The holder to change.
+    pub id: ClaimId,
+    /// The metadata that the holder must have.
+    pub expected: String,
+    /// Its new metadata.
+    pub metadata: String,
+    /// Its new lease, which is not 0; `None` leaves the lease as it is.
+    pub lease_ms: Option<u64>,
+}
+
+impl AmendRequest {
+    pub(crate) fn applies_to(&self, id: ClaimId, metadata: &str) -> bool {
+        id == self.id && metadata == self.expected
+    }
+
+    /// The new lease of a holder. If it `has_process`, that may have just renewed it, and relies on its whole ttl.
+    pub(crate) fn lease_of(&self, has_process: bool) -> Option<u64> {
+        let least_ms = if has_process { ms(timing::FREEZE_STEP_TTL) } else { 0 };
+        self.lease_ms.map(|lease_ms| lease_ms.max(least_ms))
+    }
+}
+
 /// The result of a renewal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RenewResult {
@@ -125,6 +152,8 @@ pub enum Op {
     Acquire(AcquireRequest),
     /// See [`crate::claim::Transaction::renew`].
     Renew(RenewRequest),
+    /// See [`crate::claim::Transaction::amend`].
+    Amend(AmendRequest),
     /// See [`crate::claim::Transaction::release`].
     Release {
         /// The claim to release.
@@ -159,6 +188,7 @@ impl Op {
         match self {
             Self::Acquire(AcquireRequest { id, .. })
             | Self::Renew(RenewRequest { id, .. })
+            | Self::Amend(AmendRequest { id, .. })
             | Self::Release { id, .. }
             | Self::Finish { id, .. }
             | Self::Revoke { id, .. } => *id,
@@ -171,7 +201,7 @@ impl Op {
 pub enum OpResult {
     /// The result of an acquire request.
     Acquire(AcquireResult),
-    /// The result of a renewal, or of a release that `--hold-at-least` delays.
+    /// The result of a renewal, of an amendment, or of a release that `--hold-at-least` delays.
     Renew(RenewResult),
     /// The result of a release.
     Release(ReleaseResult),

@@ -18,7 +18,7 @@ pub struct FreezeArgs {
     /// How long the keys stay frozen after this command has returned, 2s to 30d
     #[arg(long, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true)]
     pub r#for: String,
-    /// Why; shown to every run that meets the freeze
+    /// Why; shown by status and inspect, and to runs that wait
     #[arg(long, value_name = "TEXT", value_hint = ValueHint::Other)]
     pub reason: Option<OsString>,
     /// Wait at most this long for running commands, then undo and exit 75 [default: forever]
@@ -47,16 +47,19 @@ pub struct UnfreezeArgs {
     /// The keys, or globs: * ? [a-z]
     #[arg(value_name = "PATTERN", required = true, value_hint = ValueHint::Other)]
     pub patterns: Vec<OsString>,
+    /// End every freeze of these keys, whoever has made it
+    #[arg(long)]
+    pub all: bool,
 }
 
 const AFTER_FREEZE: &str = concat!(
     "Exit codes:
   0    every key is frozen
   1    a pattern matches no job, so nothing was frozen
-  64   a usage error, or a wait that could never end: an enclosing run holds a key",
+  64   a usage error, or a key that an enclosing run holds; without -w, also a hot standby's",
     common_codes!(69, 70, 71),
     "
-  75   undone: --wait ran out, or somebody ended the freeze before it was complete
+  75   undone: --wait ran out, somebody ended the waiting freeze, or a key has too many freezes
   77   refused by the store: login or permission
   78   bad configuration, or a store that cannot hold a key that long
   if a signal ends the wait, rlock undoes the freeze and dies of that signal
@@ -68,13 +71,14 @@ Examples:
 
 const AFTER_UNFREEZE: &str = concat!(
     "Exit codes:
-  0    none of the keys is frozen any more
-  1    a key or a pattern matches nothing on record
+  0    each argument has ended a freeze; any that remain are named
+  1    an argument has found nothing to end, as after its freeze has expired
   64   a usage error, or a call inside a run under the freeze",
     common_codes!(69, 70, 71, 77),
     "
   78   bad configuration, or a key is damaged
 
 Examples:
-  rlock unfreeze 'job:shop:*'"
+  rlock unfreeze 'job:shop:*'
+  rlock unfreeze --all job:db"
 );

@@ -127,13 +127,14 @@ pub enum TaskArgs {
     /// Keep jobs from starting, for a maintenance window.
     ///
     /// Waits for the commands that are running, stops none, and returns when all keys are frozen. Runs then wait, skip
-    /// or fail as for any holder, and their alarms are postponed. Freezing a key again extends its freeze. See
-    /// rlock-locks(7).
+    /// or fail as for any holder, and their alarms are postponed. Each freeze has its own reason and end, and a key is
+    /// frozen while any of them lasts. See rlock-locks(7).
     Freeze(FreezeArgs),
     /// End a freeze early, from any host.
     ///
-    /// Leaves all other locks alone, and lists the missed periods of a day or longer, which are still owed. It waits
-    /// for commands that run under the freeze. From another host or as another user, it stops them instead.
+    /// Ends a key's only freeze or, of several, the newest that was made with the same argument. It leaves all other
+    /// locks alone, and lists the missed periods of a day or longer, which are still owed. It waits for commands that
+    /// run under the freeze. From another host or as another user, it stops them instead.
     Unfreeze(UnfreezeArgs),
     /// The subcommands that read the log.
     #[command(flatten)]

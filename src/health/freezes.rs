@@ -4,6 +4,7 @@ use std::iter::successors;
 use std::time::Duration;
 
 use super::{Deadline, Health, OnceId};
+use crate::claim::freeze::Freeze;
 use crate::clock::ms;
 use crate::history::jobs::{Job, JobSchedule};
 use crate::history::timetable::SHORTEST_DAY_MS;
@@ -13,22 +14,68 @@ use crate::history::{Cause, LogEntry};
 const OWED_MS: u64 = SHORTEST_DAY_MS;
 
 impl Health<'_> {
-    /// When the freeze that has the key ends.
+    /// Adds the freezes that hold the key or wait for it. Only those that are complete postpone alarms.
+    pub(crate) fn with_freezes(mut self, freezes: Vec<Freeze>) -> Self {
+        let (waiting, complete): (Vec<_>, Vec<_>) = freezes.into_iter().partition(|freeze| freeze.is_waiting);
+        self.waiting_freezes = waiting;
+        self.frozen_until_ms = complete.iter().map(|freeze| freeze.until_ms).max();
+        if let Some((grant, until_ms)) = self.acquired.first().zip(self.frozen_until_ms) {
+            self.freezes.set(grant.at_ms, until_ms);
+        }
+        self
+    }
+
+    /// When the key's last freeze ends.
     pub(crate) fn frozen_until_ms(&self) -> Option<u64> {
         self.frozen_until_ms
     }
 
     /// How old the success at `success_ms` may get, if it should be followed by another within `usual`.
     pub(crate) fn allowed_age(&self, success_ms: u64, usual: Duration) -> Duration {
-        let limit_ms = self.freezes.iter().fold(success_ms.saturating_add(ms(usual)), |limit_ms, freeze| {
-            let is_held_up = self.jobs().any(|(line, _)| self.has_held_up(&line, freeze));
-            interval_limit_ms(limit_ms, ms(usual), freeze, is_held_up)
-        });
+        let mut limit_ms = success_ms.saturating_add(ms(usual));
+        let mut postponed_by = None;
+        for window in self.freezes.iter() {
+            if postponed_by.is_some_and(|earlier| !self.jobs().any(|(line, _)| self.has_tried(&line, earlier, window)))
+            {
+                break;
+            }
+            let is_held_up = self.jobs().any(|(line, _)| self.has_held_up(&line, window));
+            let later_ms = interval_limit_ms(limit_ms, ms(usual), window, is_held_up);
+            if later_ms > limit_ms {
+                postponed_by = Some(window);
+            }
+            limit_ms = later_ms;
+        }
         Duration::from_millis(limit_ms - success_ms)
     }
 
-    pub(super) fn after_freezes(&self, deadline: Deadline) -> Deadline {
-        self.freezes.iter().fold(deadline, |deadline, freeze| self.after_freeze(deadline, freeze))
+    /// Postpones `deadline` by each window in turn. A job that has died is postponed only once, or a freeze every night
+    /// would hide it.
+    pub(super) fn after_freezes(&self, mut deadline: Deadline) -> Deadline {
+        let mut postponed_by = None;
+        for window in self.freezes.iter() {
+            if postponed_by.is_some_and(|earlier| !self.has_tried(&deadline.job(), earlier, window)) {
+                break;
+            }
+            let before_ms = deadline.overdue_at_ms;
+            deadline = self.after_freeze(deadline, window);
+            if deadline.overdue_at_ms > before_ms {
+                postponed_by = Some(window);
+            }
+        }
+        deadline
+    }
+
+    /// Whether the job has tried to run since the `earlier` window began, so that a `later` one may postpone it again.
+    fn has_tried(&self, line: &JobSchedule, [from_ms, _]: [u64; 2], [_, until_ms]: [u64; 2]) -> bool {
+        // A run that waits behind the present freeze has logged nothing yet.
+        let is_waiting = self.log.now_ms < until_ms && self.queued.iter().any(|run| run.name() == line.name());
+        let last_ms = match self.job(line) {
+            Some(job) => Some(job.at_ms()),
+            // Only the config file expects this job, such as a `hold`, so any run on the key counts.
+            None => self.log.entries.iter().filter(|run| run.result.is_some()).map(|run| run.at_ms).max(),
+        };
+        is_waiting || last_ms >= Some(from_ms)
     }
 
     fn after_freeze(&self, mut deadline: Deadline, [from_ms, until_ms]: [u64; 2]) -> Deadline {

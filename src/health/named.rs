@@ -37,7 +37,7 @@ impl Health<'_> {
             Problem::Failing(failure) => Some(failure.line.clone()),
             Problem::Stuck(grant, _) | Problem::KeptOpen(grant, _) => Some(grant.line()),
             Problem::Overdue(deadline) => Some(self.job_due(deadline)),
-            Problem::Misconfigured(_) | Problem::DatedAhead(_) | Problem::Missing => None,
+            Problem::Misconfigured(_) | Problem::WaitingFreeze(_) | Problem::DatedAhead(_) | Problem::Missing => None,
         }
     }
 

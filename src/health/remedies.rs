@@ -28,6 +28,8 @@ pub(crate) enum Remedy {
     ForceRelease(ClaimId),
     /// Free the key: its holder may hang, or keep the job from running.
     FreeKey,
+    /// Interrupt the call of `freeze`, or stop the run that it waits for.
+    InterruptFreeze,
     /// Edit the config file: the expectation comes from the key's table there.
     EditConfig,
 }
@@ -51,6 +53,7 @@ impl Health<'_> {
             Problem::Stuck(grant, _) | Problem::KeptOpen(grant, _) => {
                 Vec::from_iter(grant.id.map(Remedy::ForceRelease))
             }
+            Problem::WaitingFreeze(_) => vec![Remedy::InterruptFreeze],
             Problem::Overdue(deadline) => self.for_overdue(deadline),
             Problem::Missing => vec![Remedy::RunOwnLine, Remedy::EditConfig],
         }

@@ -1,4 +1,4 @@
-//! Decides whether a run has held its key for too long.
+//! Decides whether a run has held its key for too long, or a freeze has waited for too long.
 
 use std::collections::HashSet;
 
@@ -10,12 +10,15 @@ use crate::history::{LogEntry, RunResult};
 /// How long a background process may keep a run open before the run is stuck.
 pub(crate) const MOST_KEPT_OPEN_MS: u64 = 3_600_000;
 
+/// How long a freeze may wait for its keys before it is stuck.
+pub(crate) const MOST_FREEZE_WAIT_MS: u64 = 3_600_000;
+
 /// Without `--warn-held`, a run may hold for this long, and for [`TIMES_LONGEST`] times its job's longest success.
 const LEAST_HELD_MS: u64 = 3_600_000;
 const TIMES_LONGEST: u64 = 10;
 
 impl Health<'_> {
-    /// For each job's name, the problem of the oldest holder that is stuck.
+    /// For each job's name, the problem of the oldest holder that is stuck. Then that of the oldest waiting freeze.
     pub(super) fn stuck(&self) -> Vec<Problem<'_>> {
         let kept_open =
             self.runs.iter().chain(&self.acquired).filter_map(|grant| Some((grant, self.kept_open(grant)?)));
@@ -23,7 +26,16 @@ impl Health<'_> {
         let mut names = HashSet::new();
         let first =
             kept_open.chain(overlong).filter(|(grant, _)| names.insert(grant.line().given_name().map(String::from)));
-        first.map(|(_, problem)| problem).collect()
+        let freeze = self.waiting_freezes.iter().min_by_key(|freeze| freeze.since_ms);
+        let freeze = freeze.filter(|freeze| self.log.now_ms.saturating_sub(freeze.since_ms) > MOST_FREEZE_WAIT_MS);
+        first.map(|(_, problem)| problem).chain(freeze.map(Problem::WaitingFreeze)).collect()
+    }
+
+    /// Whether the job of the run with this `grant` has succeeded before, and the run has not lasted far longer.
+    pub(crate) fn is_like_a_success(&self, grant: &LogEntry) -> bool {
+        let longest_ms = OwnerMembers::of(&grant.metadata).and_then(|owner| self.longest_success_ms(grant, &owner));
+        let held_ms = self.log.now_ms.saturating_sub(grant.at_ms);
+        longest_ms.is_some_and(|longest_ms| held_ms <= longest_ms.saturating_mul(TIMES_LONGEST))
     }
 
     fn kept_open<'b>(&'b self, grant: &'b LogEntry) -> Option<Problem<'b>> {

@@ -35,6 +35,7 @@ pub(super) fn result(subject: &str, op: &Op, result: &StoreResult<OpResult>, sen
     let request = match op {
         Op::Acquire(_) => "acquiring",
         Op::Renew(_) => "renewing",
+        Op::Amend(_) => "changing the freezes",
         Op::Release { .. } | Op::Finish { .. } => "releasing",
         Op::Revoke { .. } => "revoking",
     };
@@ -84,10 +85,12 @@ fn describe(op: &Op, result: &OpResult) -> String {
         OpResult::Acquire(AcquireResult::Gone) => "removed from the queue".into(),
         OpResult::Renew(RenewResult::Renewed { left_ms, restored }) => match op {
             Op::Finish { .. } => format!("kept for another {} (--hold-at-least)", lease(left_ms)),
+            Op::Amend(_) => format!("changed the freezes, lease {} left", lease(left_ms)),
             _ if restored => format!("restored for {}, after an expiry or a loss of data", lease(left_ms)),
             _ => format!("renewed for {}", lease(left_ms)),
         },
         OpResult::Renew(RenewResult::Revoked) => "not renewed, because of a force-release".into(),
+        OpResult::Renew(RenewResult::Gone) if matches!(op, Op::Amend(_)) => "somebody else changed the freezes".into(),
         OpResult::Renew(RenewResult::Gone) => "not renewed, because the lock has ended".into(),
         OpResult::Release(ReleaseResult::Held(_)) | OpResult::Revoke(RevokeResult::Released) => "released".into(),
         OpResult::Release(ReleaseResult::Waited(_)) => "left the queue".into(),

@@ -9,6 +9,7 @@ use serde::Serialize;
 use super::Owner;
 use super::phrases::{MOST_SHOWN, held_by, now_advice};
 use crate::claim::Entry;
+use crate::claim::freeze::FreezeList;
 use crate::clock::ms;
 use crate::history::History;
 use crate::key::Key;
@@ -156,7 +157,9 @@ impl Blocks<'_> {
     fn release(&self) -> Option<String> {
         let [held] = &self.status.holders[..] else { return None };
         if Owner::from_members(&held.metadata).freeze {
-            return Some(suggestion::command("unfreeze", &[&crate::store::glob::escaped(self.key)]));
+            let has_several = FreezeList::of(held, self.status.now_ms).all.len() > 1;
+            let subcommand = if has_several { "unfreeze --all" } else { "unfreeze" };
+            return Some(suggestion::command(subcommand, &[&crate::store::glob::escaped(self.key)]));
         }
         let claim = ClaimList(vec![(held.id, Key::parse(self.key).ok()?)]).to_string();
         (Owner::from_members(&held.metadata).is_unattended() && !held.process)

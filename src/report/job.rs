@@ -198,20 +198,21 @@ fn reason(
 
 /// Evaluates a key's health from its `log`, and from its `lock` if the key is in use.
 pub(crate) fn health<'a>(log: &'a History, lock: Option<&KeyView>, configured: &'a Configured) -> Health<'a> {
-    let grant = |holder: &HolderView| {
-        let entry = LogEntry {
-            at_ms: log.now_ms.saturating_sub(holder.held_ms),
-            event: LogEvent::Acquired,
-            id: Some(holder.claim),
-            limit: Some(Limit::of(holder.limit)),
-            metadata: holder.who.to_members(),
-            ..LogEntry::default()
-        };
-        entry.with_left_ms(holder.held_ms.saturating_add(holder.left_ms))
+    let Some(lock) = lock else { return Health::new(log, Vec::new(), false, configured) };
+    let grant = |holder: &HolderView| LogEntry {
+        at_ms: log.now_ms.saturating_sub(holder.held_ms),
+        event: LogEvent::Acquired,
+        id: Some(holder.claim),
+        limit: Some(Limit::of(holder.limit)),
+        metadata: holder.who.to_members(),
+        ..LogEntry::default()
     };
-    let grants = lock.iter().flat_map(|lock| &lock.holders).filter(|holder| !holder.ended).map(grant).collect();
-    Health::new(log, grants, lock.is_some_and(|lock| lock.foreign.is_some()), configured)
-        .with_waiters(lock.is_some_and(|lock| lock.waiting() > 0))
+    let grants = lock.holders.iter().filter(|holder| !holder.ended).map(grant).collect();
+    let runs = lock.queue.iter().filter(|waiter| !waiter.who.acquired);
+    let queued = runs.map(|waiter| LogEntry { metadata: waiter.who.to_members(), ..LogEntry::default() }.line());
+    Health::new(log, grants, lock.foreign.is_some(), configured)
+        .with_waiters(lock.waiting() > 0, queued.collect())
+        .with_freezes(lock.freezes.iter().map(|freeze| freeze.stored.clone()).collect())
 }
 
 /// Lists the periods that the key's jobs still owe after a freeze, each with the command that makes it up.
@@ -268,6 +269,10 @@ fn in_use(lock: &KeyView, log: &History) -> Option<String> {
     let background = lock.holders.iter().find_map(|holder| log.background_wait(holder.claim));
     let background = background.map(|wait| format!("; {}", escape(wait.why))).unwrap_or_default();
     let text = match (lock.oldest_running(), &lock.foreign) {
+        (Some(holder), _) if holder.who.freeze && lock.freezes.iter().all(|freeze| freeze.until_at.is_none()) => {
+            let state = if lock.freezes.is_empty() { "is ending" } else { "waits for other keys" };
+            format!("a freeze on {} {state}", host(holder.who.clone()))
+        }
         (Some(holder), _) if holder.who.acquired => {
             let who = holder
                 .who

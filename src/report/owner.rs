@@ -12,6 +12,7 @@ use super::within;
 use crate::child::{Program, shell_line};
 use crate::ci::GitHubJob;
 use crate::claim::ClaimOptions;
+use crate::claim::freeze::{Freeze, FreezeList};
 use crate::claim::metadata::{ACQUIRE, HOLD, OwnerMembers};
 use crate::history::timetable::Timetable;
 use crate::lock::boot;
@@ -169,9 +170,21 @@ impl Owner {
         self.stored().to_metadata(options)
     }
 
-    /// Parses a claim's metadata, ignoring unknown and malformed fields.
+    /// Describes the call that has made `freeze`.
+    pub(crate) fn of_freeze(freeze: &Freeze) -> Self {
+        let Freeze { host, pid, user, reason, .. } = freeze.clone();
+        Self { host, pid, user, label: reason, acquired: true, freeze: true, ..Self::default() }
+    }
+
+    /// Parses a claim's metadata, ignoring unknown and malformed fields. The owner of a claim with several freezes is
+    /// the maker of the one that ends last.
     pub fn from_members(metadata: &str) -> Self {
-        let Some(stored) = OwnerMembers::of(metadata) else { return Self::default() };
+        let Some(mut stored) = OwnerMembers::of(metadata) else { return Self::default() };
+        let freezes =
+            if stored.freeze { FreezeList::stored(metadata).unwrap_or_default() } else { FreezeList::default() };
+        if let Some(Freeze { host, pid, user, reason, .. }) = freezes.longest().or(freezes.all.last()).cloned() {
+            stored = OwnerMembers { host, pid, user, label: reason, ..stored };
+        }
         let ClaimOptions { slot, supersede, build, earlier_builds, next, .. } = ClaimOptions::of(metadata);
         Self {
             slot,
@@ -223,6 +236,11 @@ impl Owner {
     /// Like [`Self::shown`], with room for the reason of a freeze.
     pub(crate) fn as_freezer(&self) -> String {
         self.shown_up_to(4 * MOST_SHOWN)
+    }
+
+    /// Whether the claim is a run's with `--wait forever`, and with nothing else that says that it ends.
+    pub(crate) fn has_options_of_standby(&self) -> bool {
+        !self.acquired && self.cmd.as_deref() != Some(HOLD) && self.may_hold_ms.is_none()
     }
 
     /// Whether the claim is from an `acquire` that has left no process to renew it.

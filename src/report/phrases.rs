@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::owner::Owner;
+use crate::claim::Entry;
 use crate::claim::Limit;
-use crate::clock::ms;
+use crate::claim::freeze::FreezeList;
 use crate::history::LogEntry;
 use crate::once::job::StoredId;
 use crate::once::period;
 use crate::store::{Foreign, KeyStatus};
+use crate::suggestion;
 use crate::text::{instant, short, short_ms, shown};
-use crate::{suggestion, timing};
 
 /// How much of a key or a foreign value is shown, in columns.
 pub(super) const MOST_SHOWN: usize = 120;
@@ -80,14 +81,7 @@ fn holders(held: &KeyStatus, after_lease_of_run: &str) -> String {
     let more = and_more(held.holders.len() - 1 + held.more);
     let left = short_ms(first.until_ms.saturating_sub(held.now_ms));
     if owner.freeze {
-        // An unfinished `freeze` keeps renewing a short lease.
-        let is_short = first.until_ms.saturating_sub(held.now_ms) <= ms(timing::PROVISIONAL_TTL * 2);
-        let unless = if is_short { " unless extended" } else { "" };
-        return format!(
-            "held by {}, frozen until {}{unless}, {left} left",
-            owner.as_freezer(),
-            instant(first.until_ms)
-        );
+        return format!("held by {}, {}", owner.as_freezer(), frozen_until(first, held.now_ms));
     }
     if !first.process && !owner.acquired {
         return format!("kept until {}, {left} left, after a run of {name} that ended{more}", instant(first.until_ms));
@@ -106,6 +100,21 @@ fn holders(held: &KeyStatus, after_lease_of_run: &str) -> String {
         None => format!("{after_lease_of_run},"),
     };
     format!("held by {name} for {held_for}, lease {left} left{until}{more}{kind}")
+}
+
+/// Says when the freezes of the claim `held` end.
+fn frozen_until(held: &Entry, now_ms: u64) -> String {
+    let freezes = FreezeList::of(held, now_ms);
+    let Some(longest) = freezes.longest() else {
+        return if freezes.all.is_empty() { "whose freeze is ending" } else { "which waits for other keys" }.into();
+    };
+    let others = match freezes.all.len() - 1 {
+        0 => String::new(),
+        1 => ", and another freeze".into(),
+        count => format!(", and {count} other freezes"),
+    };
+    let left = short_ms(longest.until_ms.saturating_sub(now_ms));
+    format!("frozen until {}, {left} left{others}", instant(longest.until_ms))
 }
 
 /// Describes another program's lock, as in `a Laravel job lock (string), 21s left`.

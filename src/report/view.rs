@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use super::blocks::BlockView;
+use super::freezes::FreezeView;
 use super::phrases::{self, MOST_SHOWN, NOT_RENEWING, and_more, kind, kind_name};
 use super::related_keys::CAUTION;
 use super::servers::ServerView;
@@ -43,6 +44,9 @@ pub struct KeyView {
     pub queue: Vec<WaiterView>,
     /// The number of waiters of all programs, also where the store cannot list them; null if it cannot count them.
     pub waiters: Option<usize>,
+    /// The freezes that hold the key or wait for it. Each has `since_at`, `until_at` (null while it waits), the
+    /// `argument` that it was made with, and its `host`, `pid`, `user` and `reason`.
+    pub freezes: Vec<FreezeView>,
     /// From `inspect`: the paused runs, each with its claim, its owner and `paused_ms` (null if it may be dead instead).
     pub paused: Vec<PausedView>,
     /// From `inspect`, on the holder's host and as its user: the nested runs that take turns. Each has its owner, the
@@ -359,6 +363,7 @@ impl KeyView {
             foreign_queue: foreign_queue.collect(),
             facts: Vec::new(),
             servers: status.servers.iter().map(ServerView::new).collect(),
+            freezes: FreezeView::all(status),
             blocks: Vec::new(),
             failure: None,
             failing_hosts: Vec::new(),
@@ -399,6 +404,7 @@ impl KeyView {
             holder.details(&mut line);
             self.turns.iter().filter(|turn| turn.claim == holder.claim).for_each(|turn| line("nested", &turn.line()));
         }
+        self.freezes.iter().for_each(|freeze| line("freeze", &freeze.line()));
         for run in &self.paused {
             line("paused", &run.line());
         }

@@ -18,6 +18,8 @@ pub struct FreezeSettings {
     pub(crate) reason: Option<String>,
     /// How long to wait for the holders; `None` for no limit.
     pub(crate) wait: Option<Duration>,
+    /// Whether the command line has `--wait`.
+    pub(crate) states_wait: bool,
     pub(crate) format: Option<ClaimsFormat>,
 }
 
@@ -29,6 +31,7 @@ impl FreezeSettings {
             length: Given::from_cli("--for", &args.r#for).duration(&(timing::LEAST_TTL..=YEAR))?,
             reason: args.reason.as_ref().filter(|it| !it.is_empty()).map(|it| it.to_string_lossy().into_owned()),
             wait: wait.transpose()?.flatten(),
+            states_wait: args.wait.is_some(),
             format: args.format,
         })
     }

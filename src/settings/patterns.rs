@@ -56,6 +56,11 @@ impl Patterns {
         self.given.is_empty() || !self.set.matching(key).is_empty()
     }
 
+    /// The given patterns that match `key`.
+    pub(crate) fn selecting(&self, key: &str) -> impl Iterator<Item = &str> {
+        self.set.matching(key).into_iter().map(|at| self.given[at].as_str())
+    }
+
     /// The given patterns that match none of `keys`.
     pub(crate) fn unmatched<'a>(&self, keys: impl IntoIterator<Item = &'a str>) -> Vec<&str> {
         let matched: HashSet<_> = keys.into_iter().flat_map(|key| self.set.matching(key)).collect();

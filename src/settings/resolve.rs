@@ -106,7 +106,7 @@ fn task(cli: &Cli, sources: &Sources, started: Duration, warnings: &mut Vec<Stri
             Task::ForceRelease(claims::force_release(args, keys(&args.keys)?, chosen_wait(args.wait.as_ref())?)?)
         }
         TaskArgs::Freeze(args) => Task::Freeze(FreezeSettings::parse(args)?),
-        TaskArgs::Unfreeze(args) => Task::Unfreeze(Patterns::parse(&args.patterns)?),
+        TaskArgs::Unfreeze(args) => Task::Unfreeze { patterns: Patterns::parse(&args.patterns)?, all: args.all },
         TaskArgs::Init => Task::Init,
         TaskArgs::Transfer(TransferArgs::Export { patterns }) => Task::Export(Patterns::parse(patterns)?),
         TaskArgs::Transfer(TransferArgs::Import { files }) => Task::Import(

@@ -133,9 +133,11 @@ impl RunSettings {
         self.busy_code == 0 && self.wait == Some(Duration::ZERO)
     }
 
-    /// Whether the run has a command, and is no hot standby. A standby has `--wait forever`, and no expectation or ID.
+    /// Whether the run has a command, and is no hot standby. A standby has `--wait forever`, and no expectation, ID or
+    /// `--max-runtime`.
     pub(crate) fn is_meant_to_end(&self) -> bool {
-        let is_standby = self.states_wait && self.wait.is_none() && self.expect.is_none() && self.once.is_none();
+        let states_end = self.expect.is_some() || self.once.is_some() || self.max_runtime.is_some();
+        let is_standby = self.states_wait && self.wait.is_none() && !states_end;
         self.command.is_some() && !is_standby
     }
 

@@ -26,8 +26,13 @@ pub enum Task {
     ForceRelease(ForceReleaseSettings),
     /// Keep jobs from starting for a while.
     Freeze(FreezeSettings),
-    /// End the freezes of the keys.
-    Unfreeze(Patterns),
+    /// End a freeze of each key, or all of them.
+    Unfreeze {
+        /// The keys.
+        patterns: Patterns,
+        /// Whether `--all` is given.
+        all: bool,
+    },
     /// Show the keys, and with `watch` refresh them until interrupted.
     Inspect { keys: Vec<Key>, watch: bool },
     /// List keys.
@@ -60,7 +65,7 @@ impl Task {
     /// Whether the task evaluates the health of jobs, and so needs the config file's settings for every job.
     pub(super) fn judges_jobs(&self) -> bool {
         matches!(self, Self::Status { .. } | Self::Check { .. } | Self::Metrics { .. } | Self::Retire { .. })
-            || matches!(self, Self::Freeze(_) | Self::Unfreeze(_))
+            || matches!(self, Self::Freeze(_) | Self::Unfreeze { .. })
     }
 }
 

@@ -117,7 +117,7 @@ fn names(task: &Task) -> Vec<(&'static str, &str)> {
         Task::Status { patterns, .. }
         | Task::Stats { patterns, .. }
         | Task::Metrics { patterns, .. }
-        | Task::Unfreeze(patterns)
+        | Task::Unfreeze { patterns, .. }
         | Task::Export(patterns) => of_patterns(patterns.given()),
         Task::List(ListTask::InUse { pattern, .. }) => of_patterns(pattern.as_slice()),
         Task::List(ListTask::All(pattern)) | Task::Doctor(DoctorTask::Acl { pattern, .. }) => {
@@ -175,7 +175,7 @@ fn about_json(task: &Task) -> Option<&'static str> {
     match task {
         Task::Run(run) if run.report.is_none() => Some("--report - prints the outcome as JSON"),
         Task::Retire { .. } | Task::Import(_) | Task::Init => Some("the exit code tells the outcome"),
-        Task::Freeze(_) | Task::Unfreeze(_) => Some("`status --json` shows which keys are frozen"),
+        Task::Freeze(_) | Task::Unfreeze { .. } => Some("`status --json` shows which keys are frozen"),
         Task::Metrics { .. } => Some("`stats` and `list` print the same figures as JSON"),
         _ => None,
     }

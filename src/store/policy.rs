@@ -87,7 +87,7 @@ pub(super) fn result_if_held_by(newer: &Foreign, op: &Op) -> OpResult {
             OpResult::Acquire(AcquireResult::Waiting { position: 1, next_expiry_ms, count: 0, holders })
         }
         Op::Acquire(_) => OpResult::Acquire(AcquireResult::Busy { count: 0, holders }),
-        Op::Renew(_) | Op::Finish { .. } => OpResult::Renew(RenewResult::Gone),
+        Op::Renew(_) | Op::Amend(_) | Op::Finish { .. } => OpResult::Renew(RenewResult::Gone),
         Op::Release { .. } => OpResult::Release(ReleaseResult::Unknown),
         Op::Revoke { .. } => OpResult::Revoke(RevokeResult::Unknown),
     }

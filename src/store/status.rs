@@ -75,6 +75,10 @@ impl KeyStatus {
         self.foreign.take_if(|found| found.kind == ForeignKind::Recovery)
     }
 
+    pub(crate) fn holder(&self, id: ClaimId) -> Option<&Entry> {
+        self.holders.iter().find(|held| held.id == id)
+    }
+
     pub(crate) fn holder_ids(&self) -> Vec<ClaimId> {
         self.holders.iter().map(|held| held.id).collect()
     }

@@ -86,9 +86,13 @@ impl<'a> Acquired<'a> {
         self.file.as_ref().and_then(ClaimFile::kept_info)
     }
 
+    pub(super) fn is_freeze(&self) -> bool {
+        self.owner.as_ref().is_some_and(|owner| owner.freeze)
+    }
+
     /// Returns the claim's entry among the key's holders.
     pub(super) fn entry<'b>(&self, status: &'b KeyStatus) -> Option<&'b Entry> {
-        status.holders.iter().find(|holder| holder.id == self.id)
+        status.holder(self.id)
     }
 
     /// Logs `what` about the claim as the reason for `code`.

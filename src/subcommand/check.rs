@@ -366,7 +366,7 @@ impl CheckView {
     }
 
     fn judge_state(&mut self, state: &KeyStatus, key: &KeyView, most: Thresholds) {
-        let is_frozen = key.holders.iter().any(|holder| holder.who.freeze);
+        let is_frozen = key.freezes.iter().any(|freeze| freeze.until_at.is_some());
         let most = if is_frozen { Thresholds::default() } else { most };
         let oldest = self.name.as_deref().map_or_else(|| key.oldest_running(), |name| lock_of(key, Some(name)));
         let waiters = key.waiting();

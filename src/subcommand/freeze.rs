@@ -4,11 +4,16 @@
 //! the order of keys that prevents deadlocks, so it gives a key back to a running job that needs it. It keeps no
 //! descriptor for a key, and polls the store instead of listening.
 
+mod amend;
+pub(super) mod argument;
+pub(super) mod by_claim;
 mod claims;
+pub(super) mod ending;
 mod give_way;
 mod interrupt;
 mod keys;
 pub(super) mod notes;
+mod standby;
 mod window;
 
 use std::collections::BTreeSet;
@@ -19,14 +24,14 @@ use super::client::RetryingClient;
 use crate::claim::Limit;
 use crate::exit::{Error, Exit, ExitKind};
 use crate::key::Key;
-use crate::report::{Notice, ticked};
+use crate::report::{Notice, freezes};
 use crate::settings::{FreezeSettings, Settings};
 use crate::signal::Signals;
 use crate::store::Requirement;
-use crate::text::{instant, short};
+use crate::text::short;
 use crate::{registry, report};
 
-/// Freezes all selected keys, or none. An earlier freeze stays in either case.
+/// Freezes all selected keys, or none. Other freezes stay in either case.
 pub(crate) fn freeze(settings: &Settings, freeze: &FreezeSettings) -> anyhow::Result<Exit> {
     let signals = Signals::block_all()?;
     let mut client = RetryingClient::open(settings)?;
@@ -68,10 +73,7 @@ fn freeze_keys(client: &mut RetryingClient<'_>, keys: BTreeSet<Key>, freeze: &Fr
 
 /// Names the frozen keys on stdout, or on stderr if stdout is for the claims.
 fn tell(client: &RetryingClient<'_>, frozen: &[Frozen], freeze: &FreezeSettings) -> anyhow::Result<()> {
-    let lines = frozen.iter().map(|it| {
-        let earlier = it.earlier.as_ref().map(|owner| format!("; it was already frozen by {}", owner.as_freezer()));
-        format!("{} is frozen until {}{}", ticked(it.key.as_str()), instant(it.until_ms), earlier.unwrap_or_default())
-    });
+    let lines = frozen.iter().map(|it| freezes::made(it.key.as_str(), &it.own, &it.others));
     let is_quiet = client.logger.output().quiet > 0;
     let lines = lines.filter(|_| !is_quiet);
     let Some(format) = freeze.format else {

@@ -22,6 +22,7 @@ use self::expiry::{Expiry, expiry_of, has_later_grant};
 use super::acquired::Acquired;
 use super::claim_result::ClaimResult;
 use super::client::RetryingClient;
+use super::freeze::{by_claim, ending};
 use super::locking_processes::locking_processes;
 use super::read_ahead::ReadAhead;
 use crate::child::mark;
@@ -69,6 +70,7 @@ pub(crate) fn release(settings: &Settings, claims: &ClaimList, wait: Option<Dura
         return Ok(Exit::Code(worst));
     }
 
+    worst = worst.max(end_freezes(&mut client, &mut acquired)?);
     let mut released = Vec::new();
     let files = LazyCell::new(ClaimFileListing::take);
     let mut statuses = ReadAhead::new(acquired.iter().map(|claim| claim.key));
@@ -98,6 +100,20 @@ pub(crate) fn release(settings: &Settings, claims: &ClaimList, wait: Option<Dura
     }
     followed::name_separate_locks(&client, &released);
     Ok(Exit::Code(worst))
+}
+
+/// Ends the freezes among `claims`, and takes out the claims that other freezes still need. Returns their highest exit
+/// code.
+fn end_freezes(client: &mut RetryingClient<'_>, claims: &mut Vec<Acquired<'_>>) -> anyhow::Result<u8> {
+    let mut worst = 0;
+    for claim in std::mem::take(claims) {
+        let result = if claim.is_freeze() { by_claim::release(client, &claim) } else { Ok(None) };
+        match result.or_else(|error| ClaimResult::failed(client, "release", claim.key, error).map(Some))? {
+            Some(result) => worst = worst.max(result.finish(client, claim.key, claim.id)),
+            None => claims.push(claim),
+        }
+    }
+    Ok(worst)
 }
 
 /// Waits for the runs that have adopted `claims`, by locking the claim files. Returns false on timeout. The runs renew
@@ -163,11 +179,7 @@ impl Acquired<'_> {
         status.take_recovery();
         running_step::log_killed(client.store.as_mut(), self.key, self.id, files);
         let was_open = self.file.as_ref().and_then(ClaimFile::info).is_some();
-        if let Some(file) = &self.file {
-            file.begin_closing().map_err(|error| {
-                ExitKind::Os.error(format!("cannot close the claim's file in /dev/shm or /tmp: {error}"))
-            })?;
-        }
+        self.file.as_ref().map_or(Ok(()), ending::close_file)?;
         let end = self.entry(&status).and_then(|held| self.end_of(held, status.now_ms));
         Ok(Closing { status, was_open, end })
     }
@@ -180,11 +192,7 @@ impl Acquired<'_> {
         outcome: Option<Outcome>,
     ) -> anyhow::Result<ClaimResult> {
         let result = if let Some(held) = self.entry(&closing.status) {
-            let result = self.release_held(client, closing, held, outcome)?;
-            if result.is_released() {
-                super::freeze::notes::note_end(client, self.key, held, Duration::ZERO)?;
-            }
-            result
+            self.release_held(client, closing, held, outcome)?
         } else {
             let result = self.explain_not_held(client, &closing.status, closing.was_open)?;
             client.end_if_lost(self.key, self.id, self.file.is_some())?;

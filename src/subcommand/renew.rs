@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::acquired::Acquired;
 use super::claim_result::ClaimResult;
 use super::client::RetryingClient;
-use super::freeze::notes;
+use super::freeze::by_claim;
 use crate::ci;
 use crate::claim::{Entry, Op, OpResult, RenewRequest, RenewResult};
 use crate::clock::{BootInstant, ms};
@@ -32,8 +32,8 @@ pub(crate) fn renew(settings: &Settings, claims: &ClaimList, ttl: Option<Duratio
         acquired.iter().zip(&renewals).filter_map(|(claim, op)| Some(OpRequest::new(claim.key, op.as_ref()?)));
     let mut outcomes = client.apply_together(&requests.collect::<Vec<_>>()).into_iter();
 
-    for claim in &mut acquired {
-        let answer = claim.held.as_ref().and_then(|_| outcomes.next()??.result.ok());
+    for (claim, renewal) in acquired.iter_mut().zip(&renewals) {
+        let answer = renewal.as_ref().and_then(|_| outcomes.next()??.result.ok());
         let result = claim
             .renew(&mut client, ttl, answer)
             .or_else(|error| ClaimResult::failed(&mut client, "renew", claim.key, error))?;
@@ -50,9 +50,9 @@ fn is_longer_freeze(left: Duration, ttl: Duration) -> bool {
 }
 
 impl Acquired<'_> {
-    /// The request that renews the claim for `ttl`, or for its own ttl. `None` if it does not hold.
+    /// The request that renews the claim for `ttl`, or for its own ttl. `None` if it does not hold, or is a freeze.
     fn renewal(&self, ttl: Option<Duration>) -> Option<Op> {
-        let Entry { id, limit, ttl_ms, .. } = *self.held.as_ref()?;
+        let Entry { id, limit, ttl_ms, .. } = *self.held.as_ref().filter(|_| !self.is_freeze())?;
         let ttl_ms = ttl.map_or(ttl_ms, ms);
         Some(Op::Renew(RenewRequest { id, limit, ttl_ms, process: false, token: None, metadata: String::new() }))
     }
@@ -69,14 +69,12 @@ impl Acquired<'_> {
             self.held = self.entry(&client.inspect(key)?).cloned();
         }
         let result = match (answer, self.renewal(ttl)) {
+            _ if self.is_freeze() => Some(OpResult::Renew(by_claim::renew(client, self, ttl)?)),
             (None, Some(renewal)) => Some(client.apply(key, &renewal)?),
             (answer, _) => answer,
         };
         if let Some(OpResult::Renew(RenewResult::Renewed { left_ms, .. })) = result {
             self.file.iter().for_each(|file| file.keep_for(Duration::from_millis(left_ms)));
-            if let Some(held) = &self.held {
-                notes::note_end(client, key, held, Duration::from_millis(left_ms))?;
-            }
             if ttl.is_some_and(|ttl| is_longer_freeze(Duration::from_millis(left_ms), ttl)) {
                 let has_next = client.store.features().next;
                 client.logger.log(&Notice::Claim(key.as_str(), ClaimNotice::NotShortened { left_ms, has_next }));

@@ -1,54 +1,54 @@
-//! `rlock unfreeze`: ends the freezes of keys, and no other claim.
+//! `rlock unfreeze`: ends freezes, and no other claim. The end of a key's last freeze releases their shared claim.
 //!
-//! No job may start beside a run that has adopted a freeze's claim. On the host that has the claim's file, `unfreeze`
-//! waits for such runs. Elsewhere it cannot tell whether they have ended, so it revokes the claim, and releases it once
-//! their leases are over.
+//! No job may start beside a run that has adopted that claim. On the host that has the claim's file, `unfreeze` waits
+//! for such runs. Elsewhere it cannot tell whether they have ended, so it revokes the claim, and releases it once their
+//! leases are over.
+
+mod choice;
 
 use std::time::Duration;
 
 use super::client::RetryingClient;
-use super::freeze::notes;
+use super::freeze::{argument, ending, notes};
 use super::jobs;
 use super::search::{KeySearch, search};
 use crate::child::mark;
+use crate::claim::freeze::{Freeze, FreezeList};
 use crate::claim::{Entry, Op, OpResult, RevokeResult, metadata};
-use crate::clock::BootInstant;
+use crate::clock::{BootInstant, ms};
 use crate::exit::{Exit, ExitKind};
 use crate::key::Key;
 use crate::lock::claim_file::ClaimFile;
 use crate::lock::inherited;
 use crate::report::job::{RECENT_ENTRIES, owed};
-use crate::report::{self, Notice, Owner, ticked};
+use crate::report::{self, Notice, Owner, freezes, ticked};
 use crate::settings::{Patterns, Settings};
-use crate::store::{KeyStatus, glob};
+use crate::store::KeyStatus;
 use crate::text::short;
 use crate::timing;
 
-/// Ends the freezes of the selected keys, and returns the highest exit code. Tries all keys even if some fail.
-pub(crate) fn unfreeze(settings: &Settings, patterns: &Patterns) -> anyhow::Result<Exit> {
+/// Ends a freeze of each selected key, or `all` of them. Tries all keys even if some fail, and returns the highest exit
+/// code.
+pub(crate) fn unfreeze(settings: &Settings, patterns: &Patterns, all: bool) -> anyhow::Result<Exit> {
     let mut client = RetryingClient::open(settings)?;
     let patterns = &patterns.respelled(|key| settings.store.url.canonical(key));
     let (known, damage) = search(&mut client, patterns, KeySearch::known)?;
     let mut thaw = Thaw { client, settings, metadata: Owner::this_process(None).to_members(), worst: ExitKind::Ok };
 
-    for pattern in patterns.given().iter().map(|pattern| Some(pattern.as_str())) {
-        let mut matches = known.iter().filter(|(key, _)| glob::selects(pattern, key.as_str())).peekable();
-        if matches.peek().is_none() && !damage.has_match(pattern) {
-            thaw.client.note_default_store();
-            thaw.warn(&format!(
-                "nothing to unfreeze: {}",
-                jobs::none_found(&thaw.client.store.name(), &pattern.into())
-            ));
-            thaw.worst = ExitKind::No;
-        } else if !matches.any(|(_, status)| status.has_freeze()) {
-            thaw.tell(&format!("{} is not frozen", ticked(pattern.unwrap_or_default())));
-        }
+    // Choose before anything ends: a cancelled freeze undoes itself, which would leave another as a key's only one.
+    let frozen = known.iter().filter(|(_, status)| status.has_freeze());
+    let choices: Vec<_> = frozen.map(|(key, status)| KeyChoice::new(key, status, patterns, all)).collect();
+    let unknown = patterns.unmatched(known.keys().map(Key::as_str));
+    let unfrozen = patterns.unmatched(choices.iter().map(|choice| choice.key.as_str()));
+    let ambiguous = patterns.unmatched(choices.iter().filter(|it| it.has_work()).map(|choice| choice.key.as_str()));
+    for pattern in ambiguous.into_iter().filter(|pattern| !damage.has_match(Some(pattern))) {
+        thaw.refuse(pattern, unknown.contains(&pattern), unfrozen.contains(&pattern));
     }
 
     let mut revoked = Vec::new();
-    for (key, status) in known.iter().filter(|(_, status)| status.has_freeze()) {
-        let ended = thaw.end(key, status);
-        revoked.extend(thaw.checked(key, ended)?.flatten().map(|held| (key, held)));
+    for choice in &choices {
+        let ended = thaw.end(choice);
+        revoked.extend(thaw.checked(choice.key, ended)?.flatten().map(|held| (choice, held)));
     }
     if !revoked.is_empty() {
         let time = short(timing::FREEZE_STEP_TTL);
@@ -57,15 +57,45 @@ pub(crate) fn unfreeze(settings: &Settings, patterns: &Patterns) -> anyhow::Resu
         ));
         thaw.client.sleep(timing::FREEZE_STEP_TTL)?;
     }
-    for (key, held) in revoked {
-        let released = thaw.release(key, held, &Op::Release { id: held.id, ttl_ms: 0 });
-        thaw.checked(key, released)?;
+    for (choice, held) in revoked {
+        let released = thaw.release(choice.key, &held, &Op::Release { id: held.id, ttl_ms: 0 });
+        let told = released.and_then(|_| thaw.report(choice, &[]));
+        thaw.checked(choice.key, told)?;
     }
     Ok(damage.report(&thaw.client.logger, thaw.worst.exit()))
 }
 
-fn is_freeze(claim: &Entry) -> bool {
-    metadata::is_freeze(&claim.metadata)
+/// What is to end on one key.
+struct KeyChoice<'a> {
+    key: &'a Key,
+    argument: String,
+    ended: Vec<Freeze>,
+    /// Whether the key is held by a claim that an interrupted call has begun to end.
+    is_closing: bool,
+}
+
+impl<'a> KeyChoice<'a> {
+    fn new(key: &'a Key, status: &KeyStatus, patterns: &Patterns, all: bool) -> Self {
+        let claims = status.holders.iter().chain(&status.queue);
+        let freezes: Vec<_> = claims.flat_map(|claim| FreezeList::of(claim, status.now_ms).all).collect();
+        let argument = argument::of_key(patterns, key);
+        let is_closing = frozen_holder(status).is_some_and(|held| FreezeList::of(held, status.now_ms).all.is_empty());
+        // A repeated call finishes its work, and leaves a freeze that waits for that.
+        let ended = if is_closing && !all { Vec::new() } else { choice::chosen(&freezes, &argument, all) };
+        Self { key, argument, ended, is_closing }
+    }
+
+    fn has_work(&self) -> bool {
+        self.is_closing || !self.ended.is_empty()
+    }
+
+    fn ends(&self, freeze: &Freeze) -> bool {
+        self.ended.iter().any(|ended| ended.id == freeze.id)
+    }
+}
+
+fn frozen_holder(status: &KeyStatus) -> Option<&Entry> {
+    status.holders.iter().find(|held| metadata::is_freeze(&held.metadata))
 }
 
 /// An `unfreeze` in progress.
@@ -78,26 +108,84 @@ struct Thaw<'a> {
 }
 
 impl Thaw<'_> {
-    /// Ends the freezes that hold `key` or wait for it. Returns the holder if it could only be revoked.
-    fn end<'k>(&mut self, key: &Key, status: &'k KeyStatus) -> anyhow::Result<Option<&'k Entry>> {
-        for &Entry { id, ttl_ms, .. } in status.queue.iter().filter(|waiter| is_freeze(waiter)) {
-            self.client.apply(key, &Op::Release { id, ttl_ms })?;
-            self.tell(&format!("{}: cancelled a freeze that was still waiting for the key", ticked(key.as_str())));
+    /// Says why `pattern` ends nothing.
+    fn refuse(&mut self, pattern: &str, is_unknown: bool, is_unfrozen: bool) {
+        let shown = ticked(pattern);
+        let why = if is_unknown {
+            self.client.note_default_store();
+            jobs::none_found(&self.client.store.name(), &Some(pattern).into())
+        } else if is_unfrozen {
+            format!("{shown} is not frozen; if a freeze has expired or was lost, jobs may have run since")
+        } else {
+            format!("none of several freezes was made with {shown}; pass the argument of one of them, or --all")
+        };
+        self.warn(&format!("nothing to unfreeze: {why}"));
+        self.worst = ExitKind::No;
+    }
+
+    /// Ends the chosen freezes of a key, and says so. Returns their claim instead if it could only be revoked.
+    fn end(&mut self, choice: &KeyChoice<'_>) -> anyhow::Result<Option<Entry>> {
+        let key = choice.key;
+        let status = self.client.inspect(key)?;
+        let mut remaining = Vec::new();
+        for waiter in &status.queue {
+            let freezes = FreezeList::of(waiter, status.now_ms).all;
+            if freezes.iter().any(|freeze| choice.ends(freeze)) {
+                self.client.apply(key, &Op::Release { id: waiter.id, ttl_ms: waiter.ttl_ms })?;
+            } else {
+                remaining.extend(freezes);
+            }
         }
-        let Some(held) = status.holders.iter().find(|held| is_freeze(held)) else { return Ok(None) };
+
+        if let Some(held) = frozen_holder(&status) {
+            let listed = FreezeList::of(held, status.now_ms).all;
+            let (ended, mut others): (Vec<_>, Vec<_>) = listed.into_iter().partition(|freeze| choice.ends(freeze));
+            if !ended.is_empty() || choice.is_closing && others.is_empty() {
+                let Some(rest) = self.end_listed(key, held, &ended, &others)? else { return Ok(Some(held.clone())) };
+                others = rest;
+            }
+            remaining.splice(..0, others);
+        }
+        self.report(choice, &remaining)?;
+        Ok(None)
+    }
+
+    /// Removes the freezes `ended` from the claim `held`, and releases it if no `others` remain. Returns those that
+    /// do, or `None` if the claim could only be revoked.
+    fn end_listed(
+        &mut self,
+        key: &Key,
+        held: &Entry,
+        ended: &[Freeze],
+        others: &[Freeze],
+    ) -> anyhow::Result<Option<Vec<Freeze>>> {
         let id = held.id;
-        let Some(file) = ClaimFile::exists(id).then(|| ClaimFile::find(id)).flatten() else {
+        let file = ClaimFile::exists(id).then(|| ClaimFile::find(id)).flatten();
+        // The runs on this host may belong to another freeze that has printed the claim.
+        let locked = file.as_ref().filter(|_| !others.iter().any(|freeze| freeze.has_claims));
+        if let Some(file) = locked {
+            self.await_adopters(key, held, file)?;
+        }
+        // A waiting freeze would take the key again, unless it finds its tombstone.
+        for freeze in ended.iter().filter(|freeze| freeze.is_waiting && freeze.id != id) {
+            self.client.apply(key, &Op::Release { id: freeze.id, ttl_ms: ms(timing::PROVISIONAL_TTL) })?;
+        }
+        let Some(amended) = ending::remove(&mut self.client, key, id, ended, locked)? else {
+            return Ok(Some(Vec::new()));
+        };
+        if !amended.is_closed() {
+            return Ok(Some(amended.freezes.all));
+        }
+
+        let Some(file) = file else {
             // A revocation releases the claim unless a run has adopted it.
-            let is_released = self.release(key, held, &Op::Revoke { id, ttl_ms: 0 })?;
-            return Ok((!is_released).then_some(held));
+            return Ok(self.release(key, &amended.held, &Op::Revoke { id, ttl_ms: 0 })?.then(Vec::new));
         };
         self.await_adopters(key, held, &file)?;
-        file.begin_closing().map_err(|error| {
-            ExitKind::Os.error(format!("cannot close the claim's file in /dev/shm or /tmp: {error}"))
-        })?;
-        self.release(key, held, &Op::Release { id, ttl_ms: 0 })?;
+        ending::close_file(&file)?;
+        self.release(key, &amended.held, &Op::Release { id, ttl_ms: 0 })?;
         file.finish_closing();
-        Ok(None)
+        Ok(Some(Vec::new()))
     }
 
     /// Locks the claim's `file`, once no run has adopted the claim. Fails with 64 inside such a run.
@@ -118,26 +206,39 @@ impl Thaw<'_> {
         Ok(())
     }
 
-    /// Ends the claim `held` with `op`, and prints what the key's jobs still owe. Returns false if it is only revoked.
+    /// Ends the closed claim `held` with `op`. Returns false if it is only revoked.
     fn release(&mut self, key: &Key, held: &Entry, op: &Op) -> anyhow::Result<bool> {
         let result = notes::end_claim(&mut self.client, key, held, op, Some(&self.metadata))?;
-        if matches!(result, OpResult::Revoke(RevokeResult::Revoked { .. })) {
-            return Ok(false);
-        }
-        notes::postpone_alarms(&mut self.client, key, held.id, &self.metadata, Duration::ZERO)?;
+        Ok(!matches!(result, OpResult::Revoke(RevokeResult::Revoked { .. })))
+    }
+
+    /// Prints whose freezes of a key have ended and which are `remaining`, or else what its jobs still owe. `-q` hides
+    /// only the end of a freeze that was made with the same argument.
+    fn report(&mut self, choice: &KeyChoice<'_>, remaining: &[Freeze]) -> anyhow::Result<()> {
+        let key = choice.key;
+        let is_quiet = self.client.logger.output().quiet > 0;
         let mut lines = Vec::new();
-        if self.client.logger.output().quiet == 0 {
+        for (at, freeze) in choice.ended.iter().enumerate() {
+            if !is_quiet || freeze.argument != choice.argument {
+                lines.push(freezes::ended(key.as_str(), freeze, remaining.is_empty() && at + 1 == choice.ended.len()));
+            }
+        }
+        if choice.ended.is_empty() && remaining.is_empty() && !is_quiet {
             lines.push(format!("{} is no longer frozen", ticked(key.as_str())));
         }
-        match self.client.history(key, RECENT_ENTRIES) {
-            Ok(log) => lines.extend(owed(key.as_str(), &log, &self.settings.audit.configured(key))),
-            Err(error) => {
-                self.warn(&format!("{}: cannot tell which runs were missed: {error:#}", ticked(key.as_str())));
+        lines.extend(remaining.iter().map(|freeze| freezes::remaining(key.as_str(), freeze)));
+
+        let has_thawed = choice.is_closing || choice.ended.iter().any(|freeze| !freeze.is_waiting);
+        if has_thawed && remaining.iter().all(|freeze| freeze.is_waiting) {
+            match self.client.history(key, RECENT_ENTRIES) {
+                Ok(log) => lines.extend(owed(key.as_str(), &log, &self.settings.audit.configured(key))),
+                Err(error) => {
+                    self.warn(&format!("{}: cannot tell which runs were missed: {error:#}", ticked(key.as_str())));
+                }
             }
         }
         self.client.flush();
-        report::print(&lines.into_iter().map(|line| line + "\n").collect::<Vec<_>>().concat())?;
-        Ok(true)
+        Ok(report::print(&lines.into_iter().map(|line| line + "\n").collect::<Vec<_>>().concat())?)
     }
 
     /// Reports an error that concerns only `key`, and passes on any other.

@@ -179,7 +179,7 @@ impl World {
             Op::Renew(_) => (self.spend(|budget| &mut budget.renews)?, Phase::Holding),
             Op::Release { .. } => (self.spend(|budget| &mut budget.releases)?, Phase::Done),
             Op::Finish { .. } => (self.spend(|budget| &mut budget.finishes)?, Phase::Finished),
-            Op::Revoke { .. } => unreachable!("only operators revoke"),
+            Op::Amend(_) | Op::Revoke { .. } => unreachable!("only operators amend or revoke"),
         };
         world.clients[client].phase = phase;
         Some(world)

@@ -59,7 +59,7 @@ fn holders_stay(old: &State, new: &State, op: &Op, now_ms: u64) -> bool {
                 Op::Release { .. } => true,
                 Op::Finish { left_ms, .. } => *left_ms == 0 || tombstone(old, by).is_some_and(|before| before.revoked),
                 Op::Revoke { .. } => !held.process,
-                Op::Acquire(_) | Op::Renew(_) => false,
+                Op::Acquire(_) | Op::Renew(_) | Op::Amend(_) => false,
             };
         held.until_ms <= now_ms || own || find(&new.holders, held.id).is_some()
     })
@@ -149,6 +149,6 @@ fn tombstones_are_left(old: &State, new: &State, op: &Op, now_ms: u64) -> bool {
     match op {
         Op::Release { .. } | Op::Finish { .. } => is_released,
         Op::Revoke { .. } => left,
-        Op::Acquire(_) | Op::Renew(_) => true,
+        Op::Acquire(_) | Op::Renew(_) | Op::Amend(_) => true,
     }
 }

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use crate::claim::{ClaimId, Entry, Limit, metadata};
-use crate::clock::{BootInstant, ms};
+use crate::claim::freeze::FreezeList;
+use crate::claim::{ClaimId, Entry, Limit};
+use crate::clock::BootInstant;
 use crate::lock::message::AcquireFailure;
 use crate::store::{ConnectionState, KeyStatus};
 use crate::timing;
@@ -64,10 +65,10 @@ impl Holders {
         self.has_met_freeze
     }
 
-    /// Whether a freeze holds the key on a short lease, as it does while it waits for other keys.
+    /// Whether the key is held by freezes that all still wait for other keys.
     pub(super) fn is_freeze_unfinished(&self) -> bool {
-        let is_short = |held: &Entry| held.ttl_ms <= ms(timing::LONGEST_UNFINISHED_FREEZE);
-        self.held.holders.iter().any(|held| metadata::is_freeze(&held.metadata) && is_short(held))
+        let mut lists = self.held.holders.iter().map(|held| FreezeList::of(held, self.held.now_ms));
+        lists.any(|freezes| !freezes.all.is_empty() && freezes.longest().is_none())
     }
 
     /// Returns true, once, if the holders have room for a claim with `limit`. Then only the waiters ahead keep that

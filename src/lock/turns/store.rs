@@ -168,6 +168,7 @@ impl Locking for TurnStore {
             Op::Renew(request) => {
                 Ok(OpResult::Renew(RenewResult::Renewed { left_ms: lasting(request.ttl_ms), restored: false }))
             }
+            Op::Amend(_) => Ok(OpResult::Renew(RenewResult::Gone)),
             Op::Release { .. } | Op::Finish { .. } | Op::Revoke { .. } => Ok(OpResult::Release(self.release())),
         };
         Outcome { detail: self.turn.slot.map(Detail::Slot), ..Outcome::of(result, self) }

@@ -221,6 +221,11 @@ impl Adviser<'_> {
             Remedy::FreeKey => {
                 (AdvisedAction::Inspect, "To see what holds the key, and how to free it".into(), on_key("inspect"))
             }
+            Remedy::InterruptFreeze => (
+                AdvisedAction::Inspect,
+                "Interrupt that call, or stop the run that it waits for. To see what holds each key".into(),
+                Some(suggestion::command("list", &[])),
+            ),
             Remedy::EditConfig => (
                 AdvisedAction::Retire,
                 "If the job is no longer expected, first remove it from the config file".into(),

@@ -1,7 +1,9 @@
 //! Formats a job's problems, and informational remarks.
 
 use super::{dated_ahead, minute};
-use crate::health::{Deadline, Failure, Health, JobState, MOST_KEPT_OPEN_MS, OnceId, Problem, host_of};
+use crate::health::{
+    Deadline, Failure, Health, JobState, MOST_FREEZE_WAIT_MS, MOST_KEPT_OPEN_MS, OnceId, Problem, host_of,
+};
 use crate::history::History;
 use crate::history::jobs::{JobSchedule, MOST_JOBS};
 use crate::report::Owner;
@@ -20,6 +22,12 @@ pub(super) fn cause(problem: &Problem<'_>, log: &History) -> (String, Option<Str
         Problem::KeptOpen(grant, why) => {
             let place = host(Owner::from_members(&grant.metadata));
             (format!("on {place}, {}, for more than {}", escape(why), short_ms(MOST_KEPT_OPEN_MS)), host_of(grant))
+        }
+        Problem::WaitingFreeze(freeze) => {
+            let place = host(Owner::of_freeze(freeze));
+            let pid = freeze.pid.map(|pid| format!(" (pid {pid})")).unwrap_or_default();
+            let time = short_ms(MOST_FREEZE_WAIT_MS);
+            (format!("a freeze on {place}{pid} has waited for more than {time}"), freeze.host.clone())
         }
         Problem::Overdue(missed) => {
             let place = missed.host.as_ref().map(|host| format!(", last run on {}", shown(host, MOST_SHOWN)));

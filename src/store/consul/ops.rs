@@ -43,6 +43,7 @@ impl Consul {
         let result = match op {
             Op::Acquire(request) => operation.acquire_unless_throttled(request).map(OpResult::Acquire),
             Op::Renew(request) => operation.renew(request.ttl_ms, request.process).map(OpResult::Renew),
+            Op::Amend(request) => operation.amend(request).map(OpResult::Renew),
             Op::Release { .. } => operation.release().map(OpResult::Release),
             Op::Finish { left_ms, .. } => operation.finish(*left_ms).map(OpResult::Renew),
             Op::Revoke { .. } => operation.revoke().map(OpResult::Revoke),

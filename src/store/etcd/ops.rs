@@ -22,7 +22,7 @@ impl Etcd {
     pub(super) fn operate(&mut self, request: OpRequest<'_>, deadline: BootInstant) -> StoreResult<OpResult> {
         let OpRequest { key, op, note, intent, is_provisional } = request;
         self.is_provisional = is_provisional;
-        if !matches!(op, Op::Acquire(_) | Op::Renew(_)) {
+        if !matches!(op, Op::Acquire(_) | Op::Renew(_) | Op::Amend(_)) {
             let is_release = matches!(intent, Intent::EndOfRun | Intent::Release);
             self.claim_state(key, op.id()).tombstone_value = is_release.then_some(layout::RELEASED);
             // Treat a skipped run as its claim's creator even if it requested nothing. Otherwise every skip would leave
@@ -36,6 +36,7 @@ impl Etcd {
                 self.acquire(key, request, self.acquire_deadline(request.id, deadline)).map(OpResult::Acquire)
             }
             Op::Renew(request) => self.renew(key, request, deadline).map(OpResult::Renew),
+            Op::Amend(request) => self.amend(key, request, deadline).map(OpResult::Renew),
             &Op::Release { id, ttl_ms } => self.release(key, id, ttl_ms, deadline).map(OpResult::Release),
             &Op::Finish { id, left_ms, ttl_ms } => self.finish(key, id, left_ms, ttl_ms, deadline).map(OpResult::Renew),
             &Op::Revoke { id, ttl_ms } => self.revoke(key, id, ttl_ms, deadline).map(OpResult::Revoke),

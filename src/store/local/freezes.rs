@@ -45,13 +45,14 @@ fn holder(saved: &Saved) -> Option<&Entry> {
     saved.state.holders.first().filter(|held| metadata::is_freeze(&held.metadata))
 }
 
-/// Whether `request` may end the freeze in `saved`, or sets its end. The renewals of adopters and of an unfinished
-/// `freeze` do not count, since a reboot ends those processes.
+/// Whether `request` may end the freeze in `saved`, or sets its end. The renewals of adopters and the amendments of a
+/// waiting `freeze` do not count, since a reboot ends those processes.
 pub(super) fn changes_freeze(request: OpRequest<'_>, saved: &Saved) -> bool {
     holder(saved).is_some_and(|held| held.id == request.op.id())
         && match request.op {
             Op::Acquire(_) => false,
-            Op::Renew(renewal) => !renewal.process && !request.is_provisional,
+            Op::Renew(renewal) => !renewal.process,
+            Op::Amend(_) => !request.is_provisional,
             Op::Release { .. } | Op::Finish { .. } | Op::Revoke { .. } => true,
         }
 }

@@ -140,7 +140,7 @@ fn difference<'a>(snapshot: &'a Snapshot, op: &Op, state: &State, version: u64) 
     for (id, mut claim) in claims_of(state) {
         let place = |claim: &Claim| (claim.role(), claim.entry().map(|entry| entry.since_ms));
         let in_place = old.remove(&id).filter(|row| place(&row.claim) == place(&claim));
-        let gets_lease = id == op.id() && matches!(op, Op::Renew(_));
+        let gets_lease = id == op.id() && matches!(op, Op::Renew(_) | Op::Amend(_));
         claim.epoch = in_place.filter(|_| !gets_lease).map_or(snapshot.epoch.unwrap_or(0), |row| row.claim.epoch);
         if in_place.is_none_or(|row| row.claim != claim) {
             // A waiter's heartbeat keeps the row's version, so that it cannot conflict with the

@@ -44,6 +44,7 @@ impl Quorum {
                 let was_woken = self.woken.remove(&id);
                 pool.renew(key, renew, self.contender(key, id), was_woken, deadline).map(OpResult::Renew)
             }
+            Op::Amend(_) => pool.amend(key, op, deadline).map(OpResult::Renew),
             _ => {
                 let is_own = self.contenders.remove(&(key.clone(), id)).is_some();
                 pool.end(key, &(op.clone(), Ballot { note: note.cloned(), ..Ballot::default() }), is_own, deadline)

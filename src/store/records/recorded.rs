@@ -336,6 +336,7 @@ impl Locking for Recorded {
             _ if self.retention.entries == 0 => self.store.apply(request, deadline),
             Op::Acquire(acquire) => self.acquire(request, acquire, deadline),
             Op::Renew(renew) => self.renew(request, renew, deadline),
+            Op::Amend(_) => self.store.apply(request, deadline),
             Op::Release { .. } | Op::Finish { .. } | Op::Revoke { .. } => self.end(request, deadline),
         }
     }

@@ -125,12 +125,12 @@ impl Claims {
     }
 }
 
-/// Whether `result` grants or renews a lease, which must be replicated. `Op::Finish` gets the same reply as a renewal,
-/// but needs no replication.
+/// Whether `result` grants, renews or amends a lease, which must be replicated. `Op::Finish` gets the same reply as a
+/// renewal, but needs no replication.
 pub(super) fn is_leased(op: &Op, result: &StoreResult<OpResult>) -> bool {
     matches!(
         (op, result),
         (Op::Acquire(_), Ok(OpResult::Acquire(AcquireResult::Granted { .. })))
-            | (Op::Renew(_), Ok(OpResult::Renew(RenewResult::Renewed { .. })))
+            | (Op::Renew(_) | Op::Amend(_), Ok(OpResult::Renew(RenewResult::Renewed { .. })))
     )
 }

@@ -37,7 +37,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The Lua lock script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "74eeab316c27ff7a1914874711f3f42f2f0a8ea9";
+pub const SHA1: &str = "b902b07911e03b939b5344845dde74c499583047";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 
@@ -88,6 +88,10 @@ impl Call {
             Op::Renew(RenewRequest { limit, ttl_ms, process, token, metadata, .. }) => {
                 let token = token.map(|token| token.to_string()).unwrap_or_default();
                 call("renew", ttl_ms).with_claim(*limit, *process, metadata).with(&token)
+            }
+            Op::Amend(request) => {
+                let [lease_ms, adopted_ms] = [false, true].map(|process| request.lease_of(process).unwrap_or(0));
+                call("amend", &lease_ms).with(&adopted_ms).with(&request.expected).with(&request.metadata)
             }
             Op::Release { ttl_ms, .. } => call("drop", ttl_ms),
             Op::Finish { left_ms, ttl_ms, .. } => call("finish", ttl_ms).with(left_ms),
@@ -203,11 +207,11 @@ fn result(op: &Op, status: &str, fields: &[Value]) -> Option<OpResult> {
         }),
         (Op::Acquire(_), "busy") => OpResult::Acquire(AcquireResult::Busy { count: count(2)?, holders: holders(3)? }),
         (Op::Acquire(_), "gone") => OpResult::Acquire(AcquireResult::Gone),
-        (Op::Renew(_) | Op::Finish { .. }, "renewed") => {
+        (Op::Renew(_) | Op::Amend(_) | Op::Finish { .. }, "renewed") => {
             OpResult::Renew(RenewResult::Renewed { left_ms: integer(fields, 2)?, restored: integer(fields, 3)? == 1 })
         }
         (Op::Renew(_) | Op::Finish { .. }, "condemned") => OpResult::Renew(RenewResult::Revoked),
-        (Op::Renew(_) | Op::Finish { .. }, "gone") => OpResult::Renew(RenewResult::Gone),
+        (Op::Renew(_) | Op::Amend(_) | Op::Finish { .. }, "gone") => OpResult::Renew(RenewResult::Gone),
         (Op::Release { .. }, "held") => OpResult::Release(ReleaseResult::Held(removed(2)?)),
         (Op::Release { .. }, "waited") => OpResult::Release(ReleaseResult::Waited(removed(2)?)),
         (Op::Release { .. }, "unknown") => OpResult::Release(ReleaseResult::Unknown),

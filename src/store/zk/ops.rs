@@ -58,7 +58,7 @@ impl Zk {
             Op::Renew(request) => self.renew(key, request, &mut state, deadline).map(OpResult::Renew),
             Op::Release { id, .. } => self.release(key, *id, &state, deadline).map(OpResult::Release),
             Op::Revoke { id, .. } => self.revoke(key, *id, deadline).map(OpResult::Revoke),
-            Op::Finish { .. } => Err(Config.error(format!("{}: {NOT_DETACHED}", self.session.url))),
+            Op::Amend(_) | Op::Finish { .. } => Err(Config.error(format!("{}: {NOT_DETACHED}", self.session.url))),
         };
         let result = match result {
             // Treat a refusal as transient once the claim has a node: the password is probably being rotated.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::window::Frozen;
+use super::window::{Frozen, is_made_here};
 use crate::claim::{ClaimId, Limit};
 use crate::cli::ClaimsFormat;
 use crate::clock::ms;
@@ -40,20 +40,18 @@ pub(super) fn print(
     format: ClaimsFormat,
     length: Duration,
 ) -> Result<(), Error> {
-    // The adopters of a claim take turns through its file, so only one host and user may have that.
     let here = Owner::this_process(None);
-    let is_own = |it: &&Frozen| it.earlier.as_ref().is_none_or(|by| (&by.host, &by.user) == (&here.host, &here.user));
-    let (own, others): (Vec<_>, Vec<_>) = frozen.iter().partition(is_own);
+    let (own, others): (Vec<_>, Vec<_>) = frozen.iter().partition(|it| is_made_here(&it.claim, &here));
     for claim in own {
         admit_adopters(client, claim, length);
     }
     if let Some(first) = others.first() {
         let keys = ticked(first.key.as_str()) + &and_more(others.len() - 1);
-        let warning = format!("{keys}: runs can use the claim only on the host and as the user that froze the key");
+        let warning = format!("{keys}: runs can use the claim only on the host and as the user that froze it first");
         client.logger.log(&Notice::Warning(&warning));
     }
 
-    let claims = frozen.iter().map(|it| (it.id, it.key.clone()));
+    let claims = frozen.iter().map(|it| (it.claim.id, it.key.clone()));
     let mut inherited = ClaimList::inherited();
     inherited
         .0
@@ -69,16 +67,22 @@ pub(super) fn print(
     printed.map_err(|error| ExitKind::Os.error(format!("cannot print the claims: {error}")))
 }
 
-/// Creates the claim's file unless it exists. Best effort: without it, a run under the claim exits 64.
-fn admit_adopters(client: &RetryingClient<'_>, claim: &Frozen, length: Duration) {
-    let lease = Duration::from_millis(claim.until_ms.saturating_sub(client.store.connection().now_ms));
-    if ClaimFile::exists(claim.id) {
-        return ClaimFile::find(claim.id).iter().for_each(|file| file.keep_for(lease));
-    }
-    let Some(mut file) = ClaimFile::create(claim.id) else { return };
+/// Creates the claim's file, or opens it again. Best effort: without it, a run under the claim exits 64.
+fn admit_adopters(client: &RetryingClient<'_>, frozen: &Frozen, length: Duration) {
+    let claim = &frozen.claim;
+    let until_ms = frozen.others.iter().map(|other| other.until_ms).fold(frozen.own.until_ms, u64::max);
+    let lease = Duration::from_millis(until_ms.saturating_sub(client.store.connection().now_ms));
+    let created = if ClaimFile::exists(claim.id) { None } else { ClaimFile::create(claim.id) };
+    let Some(mut file) = created else {
+        if let Some(file) = ClaimFile::find(claim.id) {
+            file.reopen();
+            file.keep_for(lease);
+        }
+        return;
+    };
     file.open(&ClaimInfo {
         store: client.settings.url.name(),
-        key: claim.key.to_string(),
+        key: frozen.key.to_string(),
         limit: Limit::EXCLUSIVE,
         // Adopters renew for this long, which leaves the end of the freeze where it is.
         ttl_ms: ms(timing::FREEZE_STEP_TTL.min(length).max(client.store.features().least_ttl)),

@@ -1,9 +1,7 @@
 //! What `freeze` and `unfreeze` write to a key's log.
 
-use std::time::Duration;
-
-use crate::claim::{ClaimId, Entry, Op, OpResult, metadata};
-use crate::clock::ms;
+use super::amend::Amended;
+use crate::claim::{Entry, Op, OpResult};
 use crate::history::{LogEntry, LogEvent, RunResult};
 use crate::key::Key;
 use crate::lock::traced;
@@ -11,34 +9,38 @@ use crate::run::new_claim_id;
 use crate::store::{Intent, OpRequest};
 use crate::subcommand::client::RetryingClient;
 
-/// Postpones the alarms of `key` by `left`, or ends that if it is zero. `claim` is the freeze, and `metadata`
-/// describes the caller.
-pub(in crate::subcommand) fn postpone_alarms(
+/// Postpones the alarms of `key` for a freeze that has just become complete. The time for which it has held the key
+/// while it waited now counts too. `metadata` describes the caller.
+pub(super) fn note_start(
     client: &mut RetryingClient<'_>,
     key: &Key,
-    claim: ClaimId,
+    amended: &Amended,
     metadata: &str,
-    left: Duration,
 ) -> anyhow::Result<()> {
-    // Send the log entry with the release of an unused claim ID, which has no other effect.
-    let release = Op::Release { id: new_claim_id()?, ttl_ms: 0 };
-    let note = LogEntry::frozen(claim, metadata.into(), ms(left));
-    client.request(|store, deadline| store.apply(OpRequest::of_owner(key, &release, Some(&note)), deadline).result)?;
-    Ok(())
+    let held_ms = Some(amended.now_ms.saturating_sub(amended.held.since_ms));
+    append(client, key, &LogEntry { held_ms, ..entry(amended, metadata) })
 }
 
-/// Calls [`postpone_alarms`] if `held` is a freeze, whose end `renew` or `release` has just moved.
-pub(in crate::subcommand) fn note_end(
+/// Postpones the alarms of `key` until its last complete freeze ends, or no longer if it has none.
+pub(super) fn note_end(
     client: &mut RetryingClient<'_>,
     key: &Key,
-    held: &Entry,
-    left: Duration,
+    amended: &Amended,
+    metadata: &str,
 ) -> anyhow::Result<()> {
-    if metadata::is_freeze(&held.metadata) {
-        postpone_alarms(client, key, held.id, &held.metadata, left)
-    } else {
-        Ok(())
-    }
+    append(client, key, &entry(amended, metadata))
+}
+
+fn entry(Amended { held, freezes, now_ms }: &Amended, metadata: &str) -> LogEntry {
+    let left_ms = freezes.longest().map_or(0, |freeze| freeze.until_ms.saturating_sub(*now_ms));
+    LogEntry::frozen(held.id, metadata.into(), left_ms)
+}
+
+fn append(client: &mut RetryingClient<'_>, key: &Key, note: &LogEntry) -> anyhow::Result<()> {
+    // Send the log entry with the release of an unused claim ID, which has no other effect.
+    let release = Op::Release { id: new_claim_id()?, ttl_ms: 0 };
+    client.request(|store, deadline| store.apply(OpRequest::of_owner(key, &release, Some(note)), deadline).result)?;
+    Ok(())
 }
 
 /// Ends the claim `held` with `op`, and logs that as a release. `by` describes the caller, unless it made the claim.

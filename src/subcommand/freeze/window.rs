@@ -1,23 +1,28 @@
-//! Takes the keys of a freeze, keeps them while it waits for the others, and then gives all their full lease.
+//! Takes the keys of a freeze, keeps them while it waits for the others, and then freezes all for the full time.
 //!
-//! Until then the leases are short, so a freeze that is killed soon ends by itself. A key that is frozen already keeps
-//! its claim, which is only renewed. So there is no gap, and the maintenance under that claim goes on.
+//! Until then the freeze is listed as waiting, and ends soon unless it is renewed. So one that is killed ends by itself.
+//! On a key that is frozen already, it joins the claim of the other freezes. So there is no gap, and the maintenance
+//! under that claim goes on.
 
+mod asking;
 mod waiting;
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
 
-use super::notes;
-use crate::claim::{ClaimId, ClaimOptions, Entry, Limit, Op, OpResult, RenewRequest, RenewResult, metadata};
+use super::amend::{Amended, amend};
+use super::{argument, notes};
+use crate::claim::freeze::{Freeze, FreezeChange, Unchangeable};
+use crate::claim::metadata::{self, OwnerMembers};
+use crate::claim::{ClaimId, ClaimOptions, Entry, Op};
 use crate::clock::{BootInstant, ms};
-use crate::exit::Error;
+use crate::exit::{Error, ExitKind};
 use crate::key::Key;
-use crate::lock::traced;
-use crate::report::{Notice, Owner};
+use crate::report::job::RECENT_ENTRIES;
+use crate::report::{Notice, Owner, ticked};
 use crate::run::new_claim_id;
 use crate::settings::FreezeSettings;
-use crate::store::{KeyStatus, OpRequest};
+use crate::store::KeyStatus;
 use crate::subcommand::client::RetryingClient;
 use crate::text::short;
 use crate::timing;
@@ -28,37 +33,39 @@ const ROUNDING: Duration = Duration::from_secs(1);
 /// A key whose freeze is complete.
 pub(super) struct Frozen {
     pub(super) key: Key,
-    pub(super) id: ClaimId,
-    pub(super) token: u64,
-    pub(super) until_ms: u64,
-    /// Who had frozen the key before, if this freeze has only extended that.
-    pub(super) earlier: Option<Owner>,
+    pub(super) claim: Entry,
+    pub(super) own: Freeze,
+    /// The key's other complete freezes, in the order in which they end.
+    pub(super) others: Vec<Freeze>,
 }
 
 /// How far the freeze has got with a key.
 enum KeyStage {
-    /// The claim has yet to be requested, or must be requested again.
+    /// The key has yet to be requested, or must be requested again.
     Wanted,
-    /// The claim is queued behind these holders.
+    /// The freeze's claim is queued behind these holders.
     Queued(Box<KeyStatus>),
-    Held(Entry),
-    /// The claim of another freeze holds the key. This freeze extends it, but never releases it.
-    Joined(Entry),
+    /// The claim that holds the key lists the freeze as waiting.
+    Held,
+    /// The freeze has its full length.
+    Complete(Box<Amended>),
 }
 
 /// One key of the freeze.
 struct WindowKey {
     key: Key,
-    /// The freeze's own claim on the key.
-    id: ClaimId,
+    argument: String,
+    /// The claim with which the freeze asks for the key.
+    claim_id: ClaimId,
+    /// Whether the store may know that claim.
+    has_asked: bool,
+    freeze_id: ClaimId,
+    /// The holder that lists the freeze, or may do so after an unanswered request.
+    listed_in: Option<ClaimId>,
     stage: KeyStage,
-    /// The longest lease that was requested for `id`; zero while the store cannot know that claim.
-    requested: Duration,
     /// When the key needs its next request.
     due: BootInstant,
-    lease_ends: BootInstant,
-    /// Until when this freeze has postponed the key's alarms.
-    postponed_until: Option<BootInstant>,
+    ends: BootInstant,
     /// Since when the freeze has kept other runs waiting for the key.
     contested_since: Option<BootInstant>,
     /// Whether the freeze has just given the key up for a waiter that may not belong to a running job.
@@ -68,32 +75,15 @@ struct WindowKey {
 }
 
 impl WindowKey {
-    fn holder(&self) -> Option<&Entry> {
-        if let KeyStage::Held(held) | KeyStage::Joined(held) = &self.stage { Some(held) } else { None }
+    fn is_held(&self) -> bool {
+        matches!(self.stage, KeyStage::Held | KeyStage::Complete(_))
     }
 
-    /// The claim that holds the key, or else the freeze's own.
-    fn claim(&self) -> ClaimId {
-        self.holder().map_or(self.id, |held| held.id)
-    }
-
-    /// The least lease that keeps an unfinished freeze from undoing a claim which this freeze has joined.
-    fn noticeable_lease(&self) -> Duration {
-        let KeyStage::Joined(held) = &self.stage else { return Duration::ZERO };
-        let ttl = Duration::from_millis(held.ttl_ms);
-        if ttl <= timing::LONGEST_UNFINISHED_FREEZE { ttl + ROUNDING * 2 } else { Duration::ZERO }
-    }
-
-    /// Updates the stage of a frozen key from its `status`.
-    fn observe(&mut self, status: &KeyStatus) {
-        let Some(held) = status.holders.iter().find(|held| held.id == self.claim()) else {
-            self.stage = KeyStage::Wanted;
-            return;
-        };
-        self.lease_ends = BootInstant::now() + Duration::from_millis(held.until_ms.saturating_sub(status.now_ms));
-        // A longer lease shows that another freeze has extended the claim, and relies on it.
-        let is_own = matches!(self.stage, KeyStage::Held(_)) && held.ttl_ms <= ms(self.requested + ROUNDING);
-        self.stage = if is_own { KeyStage::Held(held.clone()) } else { KeyStage::Joined(held.clone()) };
+    fn frozen(&self) -> Option<Frozen> {
+        let KeyStage::Complete(amended) = &self.stage else { return None };
+        let own = amended.freezes.get(self.freeze_id)?.clone();
+        let others = amended.freezes.all.iter().filter(|it| it.id != own.id && !it.is_waiting).cloned().collect();
+        Some(Frozen { key: self.key.clone(), claim: amended.held.clone(), own, others })
     }
 }
 
@@ -105,6 +95,8 @@ pub(super) struct MaintenanceWindow<'a, 'b> {
     metadata: String,
     keys: Vec<WindowKey>,
     began: BootInstant,
+    /// From when `--wait` counts. A grace moves this.
+    wait_began: BootInstant,
     /// The recent average time of a request.
     pace: Duration,
     /// The holders and the warnings that the user has been told of.
@@ -120,23 +112,27 @@ impl<'a, 'b> MaintenanceWindow<'a, 'b> {
         let owner = Owner::this_process(settings.reason.clone());
         let owner = Owner { cmd: Some(metadata::ACQUIRE.into()), acquired: true, freeze: true, ..owner };
         let metadata = owner.to_metadata(ClaimOptions { next: client.store.features().next, ..Default::default() });
+        let patterns = settings.patterns.respelled(|key| client.settings.url.canonical(key));
         let began = BootInstant::now();
         let wanted = |key| {
             Ok(WindowKey {
+                argument: argument::of_key(&patterns, &key),
                 key,
-                id: new_claim_id()?,
+                claim_id: new_claim_id()?,
+                has_asked: false,
+                freeze_id: new_claim_id()?,
+                listed_in: None,
                 stage: KeyStage::Wanted,
-                requested: Duration::ZERO,
                 due: began,
-                lease_ends: began,
-                postponed_until: None,
+                ends: began,
                 contested_since: None,
                 is_guess: false,
                 guesses: 0,
             })
         };
         let keys = keys.into_iter().map(wanted).collect::<Result<_, Error>>()?;
-        Ok(Self { client, settings, owner, metadata, keys, began, pace: Duration::ZERO, told: HashSet::new() })
+        let (pace, told) = Default::default();
+        Ok(Self { client, settings, owner, metadata, keys, began, wait_began: began, pace, told })
     }
 
     pub(super) fn client(&self) -> &RetryingClient<'b> {
@@ -147,126 +143,181 @@ impl<'a, 'b> MaintenanceWindow<'a, 'b> {
     pub(super) fn open(&mut self) -> anyhow::Result<Vec<Frozen>> {
         loop {
             self.take_all()?;
-            self.extend(|_| true)?;
+            self.complete(|_| true)?;
             // Repeat the first keys if the others took longer than expected.
             let end = BootInstant::now() + self.settings.length;
-            self.extend(|key| key.lease_ends + ROUNDING < end)?;
-            let now_ms = self.client.store.connection().now_ms;
-            let frozen = |key: &WindowKey| {
-                let Entry { id, token, metadata, .. } = key.holder()?.clone();
-                let earlier = matches!(key.stage, KeyStage::Joined(_)).then(|| Owner::from_members(&metadata));
-                Some(Frozen { key: key.key.clone(), id, token, until_ms: now_ms + ms(key.lease_ends.left()), earlier })
-            };
-            if let Some(frozen) = self.keys.iter().map(frozen).collect() {
+            self.complete(|key| key.ends + ROUNDING < end)?;
+            if let Some(frozen) = self.keys.iter().map(WindowKey::frozen).collect() {
                 return Ok(frozen);
             }
         }
     }
 
-    /// Gives the frozen keys that are `selected` their full lease, plus the time that the remaining keys will take.
-    fn extend(&mut self, selected: impl Fn(&WindowKey) -> bool) -> anyhow::Result<()> {
+    /// Freezes the keys that are `selected` for the full time, plus the time that the remaining keys will take. Stops
+    /// if a key has been lost.
+    fn complete(&mut self, selected: impl Fn(&WindowKey) -> bool) -> anyhow::Result<()> {
         let mut pending: Vec<_> = (0..self.keys.len()).filter(|at| selected(&self.keys[*at])).collect();
-        pending.sort_by_cached_key(|at| std::cmp::Reverse(self.keys[*at].lease_ends));
-        while let Some(at) = pending.pop() {
-            let lease = self.settings.length + self.time_for(pending.len());
-            let lease = self.allowed(lease.max(self.keys[at].noticeable_lease()));
-            // Leave a much longer freeze alone, since etcd would start all of its lease again.
-            if self.keys[at].lease_ends.left() < lease + self.short_lease() * 2 {
-                self.renew(at, lease, false)?;
-            }
-            if self.keys[at].holder().is_some() {
-                self.postpone_alarms(at, self.keys[at].lease_ends.left())?;
-            }
+        pending.sort_by_cached_key(|at| std::cmp::Reverse(self.keys[*at].ends));
+        let mut has_all = self.keys.iter().all(WindowKey::is_held);
+        while let Some(at) = pending.pop().filter(|_| has_all) {
+            let began = BootInstant::now();
+            let length = self.allowed(self.settings.length + self.time_for(pending.len()));
+            let status = self.inspect(at)?;
+            self.update(at, status, length, false)?;
+            self.note_pace(BootInstant::now().since(began) / 3);
+            has_all = self.keys[at].is_held();
         }
         Ok(())
     }
 
-    /// Releases the claims that this freeze has made, and says so.
+    /// Describes the freeze of a key, as it waits.
+    fn waiting_freeze(&self, at: usize, now_ms: u64, left: Duration) -> Freeze {
+        let Owner { host, pid, user, label, .. } = self.owner.clone();
+        Freeze {
+            id: self.keys[at].freeze_id,
+            since_ms: now_ms.saturating_sub(ms(BootInstant::now().since(self.began))),
+            until_ms: now_ms + ms(left),
+            length_ms: ms(self.settings.length),
+            is_waiting: true,
+            has_claims: false,
+            argument: self.keys[at].argument.clone(),
+            host,
+            pid,
+            user,
+            reason: label,
+            unknown: BTreeMap::new(),
+        }
+    }
+
+    /// Makes the freeze of a held key end after `left`. If it has ended already, the key is wanted again.
+    fn update(&mut self, at: usize, status: KeyStatus, left: Duration, is_waiting: bool) -> anyhow::Result<()> {
+        let Some(held) = self.holder_in(at, &status) else { return self.lose(at) };
+        let has_claims = !is_waiting && self.settings.format.is_some() && is_made_here(held, &self.owner);
+        let freeze = Freeze { is_waiting, has_claims, ..self.waiting_freeze(at, status.now_ms, left) };
+        let (id, sent) = (held.id, BootInstant::now());
+        let Some(amended) = self.amend(at, id, status, &FreezeChange::Update(freeze))? else { return self.lose(at) };
+
+        let key = &mut self.keys[at];
+        let was_complete = matches!(key.stage, KeyStage::Complete(_));
+        key.ends = sent + left;
+        key.stage = if is_waiting { KeyStage::Held } else { KeyStage::Complete(Box::new(amended.clone())) };
+        if !is_waiting {
+            notes::note_start(self.client, &key.key, &amended, &self.metadata)?;
+        } else if was_complete {
+            notes::note_end(self.client, &key.key, &amended, &self.metadata)?;
+        }
+        Ok(())
+    }
+
+    /// The holder that has listed the freeze of a key, unless it has ended or was revoked.
+    fn holder_in<'s>(&self, at: usize, status: &'s KeyStatus) -> Option<&'s Entry> {
+        status.holder(self.keys[at].listed_in?).filter(|held| !status.revoked.contains(&held.id))
+    }
+
+    /// Makes `change` to the holder `id` of a key. `None` if the claim or the freeze has ended.
+    fn amend(
+        &mut self,
+        at: usize,
+        id: ClaimId,
+        status: KeyStatus,
+        change: &FreezeChange,
+    ) -> anyhow::Result<Option<Amended>> {
+        let key = &self.keys[at].key;
+        match amend(self.client, key, id, status, change)? {
+            Ok(amended) => Ok(Some(amended)),
+            Err(Unchangeable::Absent) => Ok(None),
+            Err(Unchangeable::Full) => {
+                let why = "has no room for another freeze; end one with `rlock unfreeze`";
+                Err(ExitKind::Busy.error(format!("nothing was frozen: {} {why}", ticked(key.as_str()))).into())
+            }
+        }
+    }
+
+    /// Handles a key whose freeze is no longer listed. Fails with 75 if `force-release` has ended it.
+    fn lose(&mut self, at: usize) -> anyhow::Result<()> {
+        let WindowKey { key, listed_in, .. } = &self.keys[at];
+        let log = self.client.history(key, RECENT_ENTRIES).unwrap_or_default();
+        if listed_in.is_some_and(|id| log.revocation(id).is_some()) {
+            return Err(cancelled(key).into());
+        }
+        self.start_again(at)
+    }
+
+    /// Prepares to ask for a key again. The freeze's id serves as the next claim, which the store refuses if `unfreeze`
+    /// has cancelled the freeze.
+    fn start_again(&mut self, at: usize) -> anyhow::Result<()> {
+        // Where waiters race for a key, they need time to win.
+        let pause = if self.client.store.features().ordered { Duration::ZERO } else { timing::WINDOW };
+        let key = &mut self.keys[at];
+        key.claim_id = std::mem::replace(&mut key.freeze_id, new_claim_id()?);
+        key.listed_in = None;
+        key.stage = KeyStage::Wanted;
+        key.due = BootInstant::now() + pause;
+        key.contested_since = None;
+        Ok(())
+    }
+
+    /// Ends this freeze on all keys, and leaves the other freezes.
     pub(super) fn undo(&mut self) {
         // A second Ctrl-C ends the undoing.
         self.client.cancel.clear();
-        let lease = self.keys.iter().map(|key| key.requested).max().unwrap_or_default();
+        let left = self.keys.iter().map(|key| key.ends.left()).fold(self.short_lease(), Duration::max);
         if let Err(error) = (0..self.keys.len()).try_for_each(|at| self.undo_key(at)) {
-            let left = short(lease);
+            let left = short(left);
             self.warn(format!("some keys may stay frozen for {left}, or until you run `rlock unfreeze`: {error:#}"));
         }
     }
 
     fn undo_key(&mut self, at: usize) -> anyhow::Result<()> {
-        if matches!(self.keys[at].stage, KeyStage::Held(_)) {
-            let status = self.inspect(at)?;
-            self.keys[at].observe(&status);
+        self.leave_queue(at)?;
+        let Some(id) = self.keys[at].listed_in else { return Ok(()) };
+        let status = self.inspect(at)?;
+        let change = FreezeChange::Remove(vec![self.keys[at].freeze_id]);
+        let Some(amended) = self.amend(at, id, status, &change)? else { return Ok(()) };
+        if matches!(self.keys[at].stage, KeyStage::Complete(_)) {
+            notes::note_end(self.client, &self.keys[at].key, &amended, &self.metadata)?;
         }
-        if matches!(self.keys[at].stage, KeyStage::Joined(_)) {
-            return Ok(());
-        }
-        self.release(at)?;
-        self.keys[at].postponed_until.map_or(Ok(()), |_| self.postpone_alarms(at, Duration::ZERO))
+        self.release_if_closed(at, &amended)
     }
 
-    /// Ends the freeze's own claim on a key, and prepares a new claim.
-    fn release(&mut self, at: usize) -> anyhow::Result<()> {
+    /// Withdraws the claim with which the freeze has asked for a key. No other freeze can have joined it.
+    fn leave_queue(&mut self, at: usize) -> anyhow::Result<()> {
         let key = &mut self.keys[at];
-        let release = Op::Release { id: key.id, ttl_ms: ms(key.requested.min(timing::PROVISIONAL_TTL)) };
-        if let KeyStage::Held(held) = &key.stage {
-            notes::end_claim(self.client, &key.key, held, &release, None)?;
-        } else if !key.requested.is_zero() {
-            self.client.apply(&key.key, &release)?;
-        }
-        key.id = new_claim_id()?;
-        key.stage = KeyStage::Wanted;
-        key.requested = Duration::ZERO;
-        key.contested_since = None;
-        Ok(())
-    }
-
-    /// Makes the lease of a frozen key last at least `lease`. If the claim has ended, the key is wanted again.
-    fn renew(&mut self, at: usize, lease: Duration, is_provisional: bool) -> anyhow::Result<()> {
-        let key = &mut self.keys[at];
-        let Some(id) = key.holder().map(|held| held.id) else { return Ok(()) };
-        if id == key.id {
-            key.requested = key.requested.max(lease);
-        }
-        let metadata = String::new();
-        let request =
-            RenewRequest { id, limit: Limit::EXCLUSIVE, ttl_ms: ms(lease), process: false, token: None, metadata };
-        let sent = BootInstant::now();
-        match self.apply(at, &Op::Renew(request), is_provisional)? {
-            OpResult::Renew(RenewResult::Renewed { left_ms, .. }) => {
-                self.keys[at].lease_ends = sent + Duration::from_millis(left_ms);
-            }
-            _ => self.keys[at].stage = KeyStage::Wanted,
+        if key.has_asked {
+            self.client.apply(&key.key, &Op::Release { id: key.claim_id, ttl_ms: ms(timing::PROVISIONAL_TTL) })?;
+            key.claim_id = new_claim_id()?;
+            key.has_asked = false;
         }
         Ok(())
     }
 
-    fn postpone_alarms(&mut self, at: usize, left: Duration) -> anyhow::Result<()> {
-        let key = &mut self.keys[at];
-        key.postponed_until = Some(BootInstant::now() + left);
-        notes::postpone_alarms(self.client, &key.key, key.claim(), &self.metadata, left)
-    }
-
-    fn apply(&mut self, at: usize, op: &Op, is_provisional: bool) -> anyhow::Result<OpResult> {
-        let request = OpRequest { is_provisional, ..OpRequest::new(&self.keys[at].key, op) };
-        let (result, warning, took) = self.client.request(|store, deadline| {
-            let sent = BootInstant::now();
-            let outcome = traced::apply(store, request, deadline);
-            Ok((outcome.result?, outcome.warning, BootInstant::now().since(sent)))
-        })?;
-        self.pace = (self.pace * 31 + took) / 32;
-        if let Some(warning) = warning {
-            self.warn(warning);
+    /// Releases a claim that has no freeze left. One that a run has adopted expires instead, after that run.
+    fn release_if_closed(&mut self, at: usize, amended: &Amended) -> anyhow::Result<()> {
+        let held = &amended.held;
+        if amended.is_closed() && !held.process {
+            // A revocation releases the claim, unless a run has adopted it just now.
+            notes::end_claim(self.client, &self.keys[at].key, held, &Op::Revoke { id: held.id, ttl_ms: 0 }, None)?;
         }
-        Ok(result)
+        Ok(())
     }
 
     fn inspect(&mut self, at: usize) -> anyhow::Result<KeyStatus> {
         self.client.inspect(&self.keys[at].key)
     }
 
-    /// Estimates how long it takes to send each of so many `keys` two requests.
+    fn note_pace(&mut self, took: Duration) {
+        self.pace = (self.pace * 31 + took) / 32;
+    }
+
+    /// Estimates how long it takes to send each of so many `keys` three requests.
     fn time_for(&self, keys: usize) -> Duration {
-        self.pace.saturating_mul(u32::try_from(keys * 2).unwrap_or(u32::MAX))
+        self.pace.saturating_mul(u32::try_from(keys * 3).unwrap_or(u32::MAX))
+    }
+
+    /// For how long a key stays held while the freeze waits for others.
+    fn short_lease(&self) -> Duration {
+        let lease = self.settings.length.min(timing::PROVISIONAL_TTL) + self.time_for(self.keys.len());
+        self.allowed(lease.min(timing::LONGEST_UNFINISHED_FREEZE))
     }
 
     /// The nearest lease that the store grants.
@@ -282,4 +333,14 @@ impl<'a, 'b> MaintenanceWindow<'a, 'b> {
             self.told.insert(warning);
         }
     }
+}
+
+/// Whether the host and the user of `here` have made the claim `held`. Its adopters take turns through its file, so
+/// only they may have that.
+pub(super) fn is_made_here(held: &Entry, here: &Owner) -> bool {
+    OwnerMembers::of(&held.metadata).is_some_and(|maker| (&maker.host, &maker.user) == (&here.host, &here.user))
+}
+
+fn cancelled(key: &Key) -> Error {
+    ExitKind::Busy.error(format!("nothing was frozen: somebody has ended the freeze of {}", ticked(key.as_str())))
 }

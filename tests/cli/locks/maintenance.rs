@@ -1,5 +1,8 @@
 //! `freeze` and `unfreeze`, and the runs that meet a freeze.
 
+mod histories;
+mod overlapping;
+
 use std::time::Duration;
 
 use kit::{Done, Running, until};
@@ -69,10 +72,13 @@ fn a_freeze_names_its_keys_tells_runs_why_and_ends_without_a_failure() {
     typed(&fixture, "status -q").is(0, "");
     assert!(typed(&fixture, "inspect job:a").stdout.contains("rlock unfreeze "));
 
-    typed(&fixture, "unfreeze job:*").is(0, "`job:a` is no longer frozen\n`job:b` is no longer frozen\n");
+    let said = typed(&fixture, "unfreeze job:*").code(0).stdout;
+    let ended: Vec<_> = said.lines().filter_map(|line| line.split_once(" is no longer frozen: ended the")).collect();
+    assert_eq!(ended.iter().map(|it| it.0).collect::<Vec<_>>(), ["`job:a`", "`job:b`"], "{said}");
+    assert!(ended[0].1.ends_with("(rlock freeze, database upgrade)"), "{said}");
     typed(&fixture, "status -q").is(0, "");
     fixture.run("job:a", &["-n", "true"]).done().is(0, "");
-    typed(&fixture, "unfreeze job:*").assert_only_message(0, "is not frozen");
+    typed(&fixture, "unfreeze job:*").assert_only_message(1, "is not frozen");
 }
 
 #[test]
@@ -199,7 +205,7 @@ fn a_freeze_that_runs_out_is_no_failure() {
 }
 
 #[test]
-fn freezing_again_extends_the_claims_that_the_maintenance_runs_under() {
+fn freezing_again_keeps_the_claims_that_the_maintenance_runs_under() {
     let fixture = with_jobs();
     kit::needs!(is_detached_for_hours(&fixture));
     let exports = typed(&fixture, "freeze job:* --for=1h --format=sh").code(0).stdout;
@@ -210,12 +216,12 @@ fn freezing_again_extends_the_claims_that_the_maintenance_runs_under() {
     assert!(typed(&fixture, "freeze job:* --for=2h").code(0).stdout.contains("already frozen by"));
     typed(&fixture, "freeze job:* --for=1m").code(0);
     assert!(fixture.held("job:a").id == first && fixture.left("job:a") > HOUR * 19 / 10);
-    under(r#""$R" run -k job:a -- "$R" unfreeze job:a"#).done().assert_only_message(64, "is still frozen");
+    under(r#""$R" run -k job:a -- "$R" unfreeze --all job:a"#).done().assert_only_message(64, "is still frozen");
 
     fixture.fifo("go");
     let step = under(r#""$R" run -k job:a -c 'touch began; read x < go; test ! -e ran'"#).start();
     until("the step runs", || fixture.path("began").exists());
-    let unfreeze = fixture.rlock(["unfreeze", "job:*"]).start();
+    let unfreeze = fixture.rlock(["unfreeze", "--all", "job:*"]).start();
     unfreeze.await_message();
     fixture.go();
     step.done().is(0, "");
@@ -278,8 +284,8 @@ fn a_thousand_keys_need_few_descriptors() {
     let fixture = Fixture::new();
     kit::needs!(is_detached_for_hours(&fixture));
     let script = r#"set -e; ulimit -n 32; eval "$("$R" freeze -q $(seq -f job:%g 1000) --for=1h --format=sh)"
-        "$R" run -k job:1000 echo ran; "$R" freeze 'job:*' --for=2h | wc -l; "$R" unfreeze 'job:*' | wc -l"#;
-    fixture.through("sh", &["-c", script]).done().is(0, "ran\n1000\n1000\n");
+        "$R" run -k job:1000 echo ran; "$R" freeze 'job:*' --for=2h | wc -l; "$R" unfreeze --all 'job:*' | wc -l"#;
+    fixture.through("sh", &["-c", script]).done().is(0, "ran\n1000\n2000\n");
     assert_eq!(fixture.keys(), [""; 0]);
 }
 
@@ -330,8 +336,58 @@ fn a_freeze_waits_behind_one_that_is_being_ended() {
     assert!(typed(&fixture, "freeze job:a --for=1h -w 1s").code(75).stderr.contains("gave up"));
 }
 
+#[test]
+fn a_freeze_refuses_to_wait_for_a_standby_unless_it_is_told_to() {
+    let fixture = with_jobs();
+    kit::needs!(fixture.features().detached);
+    fixture.fifo("go");
+    let serve = |options: &[&str]| {
+        let args = [&["-q", "--wait", "forever"], options, &["-c", "cat go"]].concat();
+        let run = fixture.run("job:b", &args).start();
+        until("it holds", || fixture.is_held("job:b"));
+        run
+    };
+    let standby = serve(&[]);
+    let refused = fixture.rlock(["freeze", "job:*", "--for=1m"]).start();
+    refused.await_message();
+    until("the freeze has left", || !fixture.is_held("job:a") && fixture.inspect("job:b").queue.is_empty());
+    refused.done().assert_only_message(64, "`job:b` is held by a hot standby");
+    typed(&fixture, "freeze -q job:* --for=1m -w1").assert_only_message(75, "gave up");
+    std::thread::sleep(Duration::from_secs(1));
+    fixture.go();
+    standby.done().code(0);
+
+    // A job with the same options has succeeded before, or says that it ends.
+    for options in [&[][..], &["--name=new", "--max-runtime=1h"]] {
+        let job = serve(options);
+        let freeze = fixture.rlock(["freeze", "job:*", "--for=1m"]).start();
+        freeze.await_message();
+        fixture.go();
+        job.done().code(0);
+        freeze.done().assert_message(0, &["waiting"]);
+        typed(&fixture, "unfreeze job:*").code(0);
+    }
+}
+
+#[test]
+fn a_waiting_freeze_postpones_no_alarm_until_it_is_complete() {
+    let fixture = with_jobs();
+    kit::needs!(is_detached_for_hours(&fixture));
+    fixture.run("job:b", &["--expect=6s", "true"]).done().is(0, "");
+    let (job, freeze) = halfway(&fixture, "true");
+    until("job:b is overdue", || typed(&fixture, "status job:b").stdout.contains("overdue"));
+    assert!(!typed(&fixture, "metrics").stdout.contains("\nrlock_frozen_until"));
+    fixture.go();
+    job.done().is(0, "");
+    freeze.done().code(0);
+    assert!(typed(&fixture, "status job:b").code(0).stdout.contains("frozen"));
+    typed(&fixture, "unfreeze job:*").code(0);
+    typed(&fixture, "status -q").is(0, "");
+}
+
 kit::core_tests![
+    a_waiting_freeze_postpones_no_alarm_until_it_is_complete,
     a_freeze_gives_way_to_the_nested_runs_of_a_running_job,
     a_freeze_names_its_keys_tells_runs_why_and_ends_without_a_failure,
-    freezing_again_extends_the_claims_that_the_maintenance_runs_under
+    freezing_again_keeps_the_claims_that_the_maintenance_runs_under
 ];

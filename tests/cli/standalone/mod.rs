@@ -7,6 +7,7 @@ mod descriptors;
 mod errors;
 mod evictions;
 mod force_release;
+mod freezes;
 mod full_server;
 mod history;
 mod incidents;

@@ -1,9 +1,9 @@
-//! Renews a claim.
+//! Renews or amends a claim.
 
 use std::time::Duration;
 
 use super::ClaimOperation;
-use crate::claim::RenewResult;
+use crate::claim::{AmendRequest, RenewResult};
 use crate::clock::{ms, wall_ms};
 use crate::store::StoreResult;
 use crate::store::consul::client::Commit;
@@ -31,6 +31,27 @@ impl ClaimOperation<'_> {
                 matches!(commit, Commit::Done(after) if self.own(&after).is_some())
             } else {
                 false
+            };
+            if is_done {
+                return Ok(RenewResult::Renewed { left_ms, restored: false });
+            }
+        }
+        Ok(RenewResult::Gone)
+    }
+
+    pub(super) fn amend(&mut self, request: &AmendRequest) -> StoreResult<RenewResult> {
+        let is_meant = |holder: &HolderInfo| request.applies_to(holder.claim.id, &holder.claim.metadata);
+        while let Some((mut holder, tree)) = self.find()?.filter(|(holder, _)| is_meant(holder)) {
+            holder.claim.metadata.clone_from(&request.metadata);
+            let lease_ms = request.lease_of(holder.claim.process);
+            if let Some(lease_ms) = lease_ms {
+                holder.claim.ttl_ms = lease_ms;
+                holder.claim.until_ms = wall_ms().saturating_add(lease_ms);
+            }
+            let left_ms = holder.claim.until_ms.saturating_sub(wall_ms());
+            let is_done = match lease_ms {
+                Some(lease_ms) => self.transfer(&tree, holder, lease_ms)?,
+                None => self.commits(&tree, &tree.update(&holder))?,
             };
             if is_done {
                 return Ok(RenewResult::Renewed { left_ms, restored: false });

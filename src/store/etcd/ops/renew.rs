@@ -7,7 +7,7 @@
 //! revokes the leases that have expired on its own clock, although the new leader has renewed them.
 
 use crate::claim::metadata::may_pause;
-use crate::claim::{AcquireRequest, RenewRequest, RenewResult};
+use crate::claim::{AcquireRequest, AmendRequest, RenewRequest, RenewResult};
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
 use crate::store::StoreResult;
@@ -55,6 +55,40 @@ impl Etcd {
                 state.seen = Some((ticket, began));
                 state.held_at = header.revision;
                 return Ok(RenewResult::Renewed { left_ms, restored });
+            }
+        }
+    }
+
+    /// Amends a holder. A lease of another length is a new etcd lease.
+    pub(super) fn amend(
+        &mut self,
+        key: &Key,
+        request: &AmendRequest,
+        deadline: BootInstant,
+    ) -> StoreResult<RenewResult> {
+        let is_meant = |Ticket { claim, .. }: &Ticket| {
+            claim.state != TicketState::Queued && request.applies_to(claim.id, &claim.metadata)
+        };
+        loop {
+            let (ticket, header) = self.read_ticket(key, request.id, deadline)?;
+            let Some(mut ticket) = ticket.filter(is_meant) else { return Ok(RenewResult::Gone) };
+            let left_ms = match request.lease_of(ticket.claim.process) {
+                None => self.client.time_to_live(ticket.lease, deadline)?,
+                // First stop an adopter's renewals of the old lease, on which it could rely beyond the new one.
+                Some(_) if ticket.claim.process && ticket.claim.term != 0 => {
+                    ticket.claim.term = 0;
+                    self.rewrite(&ticket, deadline)?;
+                    continue;
+                }
+                Some(lease_ms) => {
+                    ticket = ticket.on(&self.client.grant_lease(0, lease_ms, deadline)?);
+                    ticket.claim.term = header.raft_term;
+                    ticket.claim.ttl_ms
+                }
+            };
+            ticket.claim.metadata.clone_from(&request.metadata);
+            if self.rewrite(&ticket, deadline)?.is_some() {
+                return Ok(RenewResult::Renewed { left_ms, restored: false });
             }
         }
     }

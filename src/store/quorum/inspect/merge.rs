@@ -41,7 +41,11 @@ fn agreed(statuses: &[&KeyStatus], needed: usize) -> KeyStatus {
         copies.sort_by_cached_key(|(copy, _)| Reverse(copy.until_ms));
         // Show a claim as revoked only if every copy is, so that `force-release` retries until then.
         merged.revoked.extend(copies.iter().all(|(_, is_revoked)| *is_revoked).then_some(id));
-        merged.holders.push(copies.iter().fold(copies[needed - 1].0.clone(), |held, (copy, _)| Entry {
+        // A server may have missed an amendment. In a tie, show the metadata with more freezes.
+        let support = |text: &&String| (copies.iter().filter(|(copy, _)| copy.metadata == **text).count(), text.len());
+        let metadata = copies.iter().map(|(copy, _)| &copy.metadata).max_by_key(support).cloned().unwrap_or_default();
+        let lease = Entry { metadata, ..copies[needed - 1].0.clone() };
+        merged.holders.push(copies.iter().fold(lease, |held, (copy, _)| Entry {
             process: held.process || copy.process,
             token: held.token.max(copy.token),
             since_ms: held.since_ms.min(copy.since_ms),

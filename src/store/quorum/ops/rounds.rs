@@ -11,7 +11,7 @@ use crate::store::quorum::contender::{Broadcast, Contender, try_ends};
 use crate::store::quorum::pool::{Round, STRAGGLER, WorkerPool};
 use crate::store::quorum::tally::{self, Election};
 use crate::store::quorum::worker::{JobKind, WorkerState};
-use crate::store::{Outcome, Recovery, StoreError, StoreResult};
+use crate::store::{Ballot, Outcome, Recovery, StoreError, StoreResult};
 use crate::timing;
 
 /// The round trip to assume before one is measured. Also the minimum, since threads on a busy host are no faster.
@@ -35,7 +35,7 @@ impl WorkerPool {
         let kind = match op {
             Op::Acquire(_) => JobKind::Vote(op.id()),
             Op::Renew(_) => JobKind::Lease(op.id()),
-            Op::Revoke { .. } => JobKind::Other,
+            Op::Amend(_) | Op::Revoke { .. } => JobKind::Other,
             _ if ballot.attempt > 0 => JobKind::Undo(op.id()),
             _ => JobKind::Release(op.id()),
         };
@@ -238,6 +238,18 @@ impl WorkerPool {
             let restoring = RenewRequest { limit, token: Some(token), metadata, ..renew.clone() };
             self.propose(key, contender.renewal(&restoring, extended_wait::latest(deadline)), deadline, |_| true)
         }))
+    }
+
+    /// Amends a claim on each server that has the expected metadata. The result is `Gone` unless those are a majority.
+    /// Nothing is undone, so the caller amends the other copies next.
+    pub(super) fn amend(&self, key: &Key, op: &Op, deadline: BootInstant) -> StoreResult<RenewResult> {
+        let mut round = self.propose(key, (op.clone(), Ballot::default()), deadline, |_| true);
+        round.gather_majority()?;
+        round.settle(|_| STRAGGLER)?;
+        if !tally::has_majority(&round.replies) {
+            return Err(round.failure());
+        }
+        Ok(tally::renewal(&round.replies).unwrap_or(RenewResult::Gone))
     }
 
     /// Releases, finishes or revokes a claim. The process may exit next, and a copy left on a minority would last for a

@@ -260,6 +260,27 @@ function operations.renew()
   return { 'renewed', now, ttl, 1 }
 end
 
+local is_cut_short = false
+
+-- A ttl of 0 leaves the lease as it is.
+function operations.amend()
+  local held = holders.find(id)
+  if not held or string.sub(held.tail, 2) ~= request.expected then
+    return { 'gone', now }
+  end
+  held.tail = new_entry().tail
+  if ttl > 0 then
+    held.ttl = held.process and request.ttl_with_process or ttl
+    is_cut_short = now + held.ttl < held.ends
+    held.ends = now + held.ttl
+  end
+  if is_cut_short then
+    recovery.forget_seen()
+  end
+  holders.put(held)
+  return { 'renewed', now, held.ends - now, 0 }
+end
+
 function operations.drop()
   -- Discard a grant's unread wake-up, but keep a revocation's: the holder still needs it.
   if own_tombstone ~= 'condemned' then
@@ -289,6 +310,7 @@ function operations.finish()
   held.ends = ends
   held.process = false
   held.is_kept = true
+  is_cut_short = true
   holders.put(held)
   serve()
   return { 'renewed', now, ends - now, 0 }
@@ -316,7 +338,7 @@ end
 -- Wakes waiters if a lease may end before their next poll: a shortened lease, or the brief first lease (WINDOW) of a
 -- waiter that may be dead. Only long waits poll less often than WINDOW. Wakes three, since they may be dead too; after
 -- three such leases, dead waiters have nearly expired.
-local function alert_waiters(is_cut_short)
+local function alert_waiters()
   if not (has_queue and (has_served or is_cut_short)) then
     return
   end
@@ -342,7 +364,7 @@ local function apply(name, operation)
   local reply = operation()
   holders.save()
   holders.keep_token_beyond_lease()
-  alert_waiters(name == 'finish' and reply[1] == 'renewed')
+  alert_waiters()
   local leased = (reply[1] == 'granted' or (reply[1] == 'renewed' and name == 'renew')) and holders.find(id)
   local slot = leased and options.remember(leased, reply[1] == 'granted')
   reply[5] = reply[5] or slot or nil

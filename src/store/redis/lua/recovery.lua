@@ -7,7 +7,8 @@
 -- blocks the whole key. `hash` stands for holders that nobody could name, and lasts for one grace. If a waiter has
 -- counted them, `count:N` also lasts until N hold again or have left a tombstone.
 --
--- CLEARED has the time of the last `force-release --now`. What a waiter saw before then is not put back.
+-- CLEARED has the time of the last `force-release --now`, or of the last amendment that has shortened a lease. What a
+-- waiter saw before then is not put back, and a holder does not put back its longer lease.
 --
 -- A missing TOKEN shows a waiter that the server has lost data, but any claim creates it again. So CREATED has the time
 -- of that for a minute, unless the new token shows it.
@@ -175,6 +176,18 @@ do
     end
   end
 
+  local function was_cleared()
+    local cleared = tonumber(redis.call('GET', CLEARED) or '')
+    return cleared and witness.seen_at <= cleared and cleared <= now
+  end
+
+  -- Keeps clients from taking a shortened lease for a loss of data.
+  function recovery.forget_seen()
+    if CLEARED then
+      redis.call('SET', CLEARED, int(now), 'PX', DAY)
+    end
+  end
+
   local function restore_own(e)
     local held = holders.find(id)
     -- The server may have gone back to an earlier grant to this claim, with another slot.
@@ -183,7 +196,7 @@ do
     if e.ends <= now or is_held and held.ends >= e.ends then
       return
     elseif is_held and held.ends > now then
-      held.ends = e.ends
+      held.ends = was_cleared() and held.ends or e.ends
       return holders.put(held)
     elseif is_overtaken(e) then
       return
@@ -231,11 +244,6 @@ do
   local function latest_time()
     local newest = holders.nth(holders.BY_AGE, holders.count)
     return math.max(now, newest and newest.since or 0)
-  end
-
-  local function was_cleared()
-    local cleared = tonumber(redis.call('GET', CLEARED) or '')
-    return cleared and witness.seen_at <= cleared and cleared <= now
   end
 
   -- Whether the holder `e` was released or force-released after the client saw it. Revoking a claim without a process

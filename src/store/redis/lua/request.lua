@@ -27,7 +27,7 @@ do
     retention = { entries = most_entries, age = entry_age, totals_age = totals_age },
     -- An entry for the log, as JSON that starts with its result, or else empty.
     note = note,
-    -- ask (acquire), renew, finish, drop (release) or condemn (revoke).
+    -- ask (acquire), renew, amend, finish, drop (release) or condemn (revoke).
     operation = operation,
     id = id,
     ttl = tonumber(ttl),
@@ -56,6 +56,11 @@ do
       -- A renewal without a token sends an empty argument, which becomes nil.
       request.token = tonumber(wait_or_token)
     end
+  elseif request.operation == 'amend' then
+    local ttl_with_process, expected, metadata = unpack(ARGV, OPERATION_ARGS)
+    request.ttl_with_process = tonumber(ttl_with_process)
+    request.expected = expected
+    request.metadata = metadata
   elseif request.operation == 'finish' then
     request.lease_left = tonumber(ARGV[OPERATION_ARGS])
   end

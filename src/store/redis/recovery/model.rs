@@ -319,7 +319,7 @@ impl Script<'_> {
         let is_own = witness.is_some_and(|witness| witness.kind == WitnessKind::Own);
         match witness.filter(|witness| !witness.holders.is_empty()) {
             Some(witness) if !is_own => self.restore_from_waiter(witness),
-            Some(witness) if !self.has_tombstone(self.id) => self.restore_own(&witness.holders[0]),
+            Some(witness) if !self.has_tombstone(self.id) => self.restore_own(&witness.holders[0], witness),
             _ => {}
         }
         self.awaited_left();
@@ -415,7 +415,7 @@ impl Script<'_> {
         }
     }
 
-    fn restore_own(&mut self, own: &Entry) {
+    fn restore_own(&mut self, own: &Entry, witness: &Witness) {
         let held = self.find(self.id);
         let has_expired = own.until_ms <= self.now && !self.has(Flaw::ExpiryIsLoss);
         let slot = |entry: &Entry| ClaimOptions::of(&entry.metadata).slot;
@@ -424,7 +424,8 @@ impl Script<'_> {
             return;
         }
         if let Some(held) = same_grant.filter(|held| held.until_ms > self.now) {
-            return self.put(Role::Holds, Entry { until_ms: own.until_ms, ..held });
+            let until_ms = if self.was_cleared(witness) { held.until_ms } else { own.until_ms };
+            return self.put(Role::Holds, Entry { until_ms, ..held });
         }
         if self.is_overtaken(own) || self.has(Flaw::OwnWitnessIgnored) {
             return;
@@ -531,6 +532,7 @@ impl Script<'_> {
         let ttl_ms = match self.op {
             Op::Acquire(ask) => ask.ttl_ms,
             Op::Renew(renew) => renew.ttl_ms,
+            Op::Amend(amend) => amend.lease_ms.unwrap_or(0),
             Op::Release { ttl_ms, .. } | Op::Finish { ttl_ms, .. } | Op::Revoke { ttl_ms, .. } => *ttl_ms,
         };
         let is_known = self.has_trace() || self.find(self.id).is_some() || self.waiter(self.id).is_some();

@@ -9,8 +9,8 @@ use redis::Cmd;
 use super::interference::{FOREIGN, Interference, NEVER};
 use super::readback::{self, Snapshot};
 use crate::claim::{
-    AcquireRequest, AcquireResult, Applied, ClaimId, ClaimOptions, Detail, Entry, Event, EventKind, Limit, Memory, Op,
-    OpResult, RenewRequest, RenewResult, State,
+    AcquireRequest, AcquireResult, AmendRequest, Applied, ClaimId, ClaimOptions, Detail, Entry, Event, EventKind,
+    Limit, Memory, Op, OpResult, RenewRequest, RenewResult, State,
 };
 use crate::key::Key;
 
@@ -120,7 +120,12 @@ impl KeyModel {
         // `Op::Finish` keeps the key after the command, and logs the lease's future end at once. On a revoked claim it
         // is a plain release.
         let finished = matches!((&op, &result), (Op::Finish { .. }, OpResult::Renew(RenewResult::Renewed { .. })));
-        fresh.extend(self.alert(op.id(), &events, now, finished));
+        let end = |state: &State| state.holders.iter().find(|held| held.id == op.id()).map(|held| held.until_ms);
+        // A holder with a process is first cut to one ttl if the clock was set back.
+        let before_ms = previous.holders.iter().find(|held| held.id == op.id());
+        let before_ms = before_ms.map(|it| if it.process { it.until_ms.min(now + it.ttl_ms) } else { it.until_ms });
+        let is_cut = matches!(op, Op::Amend(_)) && end(&self.state).zip(before_ms).is_some_and(|(new, old)| new < old);
+        fresh.extend(self.alert(op.id(), &events, now, finished || is_cut));
         let seen = self.seen(&events, now, finished);
         let label = format!("{now_us} {}: expire {expire}, {interference:?}, {op:?} -> {result:?}", self.key);
         Step { label, before, expire, op, result: shown(result), detail, seen, fresh }
@@ -149,7 +154,14 @@ impl KeyModel {
                 let metadata = ClaimOptions { slot: None, ..options }.applied_to(owner);
                 Op::Acquire(AcquireRequest { id, limit, ttl_ms, process, wait: rng.percent(75), metadata })
             }
-            50..75 => {
+            50..55 => {
+                let held = self.state.holders.iter().find(|held| held.id == id);
+                let expected = held.filter(|_| rng.percent(80)).map_or(owner.into(), |held| held.metadata.clone());
+                let metadata = ClaimOptions::of(&expected).applied_to(rng.pick(&["", r#""pid":7,"label":"é""#]));
+                let lease_ms = rng.pick(&[None, Some(2000), Some(60_000)]);
+                Op::Amend(AmendRequest { id, expected, metadata, lease_ms })
+            }
+            55..75 => {
                 let any = rng.pick(&[None, Some(last), Some(last.saturating_sub(1)), Some(last + 1000)]);
                 let token = if rng.percent(60) { token } else { any };
                 Op::Renew(RenewRequest { id, limit, ttl_ms, process, token, metadata: options.applied_to(owner) })
@@ -199,14 +211,14 @@ impl KeyModel {
         fresh
     }
 
-    /// Models the script's `alert_waiters`, and returns the claims woken. A `finished` lease wakes the first waiter. A
-    /// finish or a hand-over also wakes any of the first three waiters that has waited for 30 s.
-    fn alert(&mut self, sender: ClaimId, events: &[Event], now: u64, finished: bool) -> Vec<ClaimId> {
-        let has_changed = finished || events.iter().any(|event| event.what == EventKind::Served);
+    /// Models the script's `alert_waiters`, and returns the claims woken. A shortened lease wakes the first waiter.
+    /// That or a hand-over also wakes any of the first three waiters that has waited for 30 s.
+    fn alert(&mut self, sender: ClaimId, events: &[Event], now: u64, is_cut: bool) -> Vec<ClaimId> {
+        let has_changed = is_cut || events.iter().any(|event| event.what == EventKind::Served);
         let mut woken = Vec::new();
         for (at, waiter) in self.state.queue.iter().enumerate().take(3) {
             let is_long_wait = now.saturating_sub(waiter.since_ms) >= 30_000;
-            if waiter.id != sender && (finished && at == 0 || has_changed && is_long_wait) {
+            if waiter.id != sender && (is_cut && at == 0 || has_changed && is_long_wait) {
                 *self.wakes.entry(waiter.id).or_default() += 1;
                 woken.push(waiter.id);
             }

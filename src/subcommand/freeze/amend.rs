@@ -1,0 +1,138 @@
+//! Changes the freezes that share a claim: reads the claim, amends it, and repeats that if somebody else was quicker.
+
+use std::collections::BTreeSet;
+
+use crate::claim::freeze::{FreezeChange, FreezeList, Unchangeable};
+use crate::claim::{AmendRequest, ClaimId, Entry, Op, OpResult, RenewResult};
+use crate::clock::ms;
+use crate::key::Key;
+use crate::lock::traced;
+use crate::report::Notice;
+use crate::store::{KeyStatus, OpRequest};
+use crate::subcommand::client::RetryingClient;
+use crate::timing;
+
+/// A claim after a change of its freezes.
+#[derive(Clone)]
+pub(in crate::subcommand) struct Amended {
+    /// The claim before the change.
+    pub(in crate::subcommand) held: Entry,
+    pub(in crate::subcommand) freezes: FreezeList,
+    pub(in crate::subcommand) now_ms: u64,
+}
+
+impl Amended {
+    pub(in crate::subcommand) fn is_closed(&self) -> bool {
+        self.freezes.all.is_empty()
+    }
+}
+
+/// Makes `change` to the claim `id`. `status` must be fresh, since the change can replace the lease.
+pub(in crate::subcommand) fn amend(
+    client: &mut RetryingClient<'_>,
+    key: &Key,
+    id: ClaimId,
+    mut status: KeyStatus,
+    change: &FreezeChange,
+) -> anyhow::Result<Result<Amended, Unchangeable>> {
+    loop {
+        let Some(held) = status.holder(id).cloned() else { return Ok(Err(Unchangeable::Absent)) };
+        let now_ms = status.now_ms;
+        let amendments = match plan(&status, &held, change, ms(client.store.features().least_ttl)) {
+            Ok(amendments) => amendments,
+            Err(why) => return Ok(Err(why)),
+        };
+
+        let mut is_stored = false;
+        for (request, _) in &amendments {
+            is_stored |= send(client, key, request, change)?;
+        }
+        if let ([(_, freezes)], true) = (&amendments[..], is_stored) {
+            return Ok(Ok(Amended { held, freezes: freezes.clone(), now_ms }));
+        }
+
+        // A reply may have been lost, or each request may have reached only some servers of a quorum.
+        client.sleep(timing::LINGER)?;
+        status = client.inspect(key)?;
+        if let Some(freezes) = stored_result(&status, id, &amendments) {
+            return Ok(Ok(Amended { held, freezes, now_ms }));
+        }
+    }
+}
+
+/// The metadata of the claim `id` on each server that has it. Only a quorum has several, and they can differ.
+fn copies(status: &KeyStatus, id: ClaimId) -> Vec<&str> {
+    let mut servers: Vec<_> = status.servers.iter().flat_map(|(_, status)| status).collect();
+    if status.servers.is_empty() {
+        servers.push(status);
+    }
+    servers.into_iter().filter_map(|server| Some(server.holder(id)?.metadata.as_str())).collect()
+}
+
+fn is_majority(status: &KeyStatus, copies: usize) -> bool {
+    copies * 2 > status.servers.len()
+}
+
+/// Returns a request for each different copy of `held`, with the freezes that it leaves. Each server's own list is
+/// changed, so no freeze that a majority has is ever overwritten.
+fn plan(
+    status: &KeyStatus,
+    held: &Entry,
+    change: &FreezeChange,
+    least_ms: u64,
+) -> Result<Vec<(AmendRequest, FreezeList)>, Unchangeable> {
+    let copies = copies(status, held.id);
+    let revision = FreezeList::of(held, status.now_ms).revision;
+    let mut amendments = Vec::new();
+    let mut reached = 0;
+    let mut why = Unchangeable::Absent;
+    for metadata in BTreeSet::from_iter(&copies) {
+        let copy = Entry { metadata: (*metadata).into(), ..held.clone() };
+        // With one revision, the copies become equal once they have the same freezes.
+        let mut freezes = FreezeList { revision, ..FreezeList::of(&copy, status.now_ms) };
+        match freezes.amend(&copy, change, status.now_ms, least_ms) {
+            Ok(request) => {
+                reached += copies.iter().filter(|other| *other == metadata).count();
+                amendments.push((request, freezes));
+            }
+            Err(refusal) => why = refusal,
+        }
+    }
+    if is_majority(status, reached) { Ok(amendments) } else { Err(why) }
+}
+
+/// Sends `request`, and returns whether the store has applied it.
+fn send(
+    client: &mut RetryingClient<'_>,
+    key: &Key,
+    request: &AmendRequest,
+    change: &FreezeChange,
+) -> anyhow::Result<bool> {
+    let op = Op::Amend(request.clone());
+    let is_provisional = matches!(change, FreezeChange::Join(it) | FreezeChange::Update(it) if it.is_waiting);
+    let request = OpRequest { is_provisional, ..OpRequest::new(key, &op) };
+    let (result, warning) = client.request(|store, deadline| {
+        let outcome = traced::apply(store, request, deadline);
+        Ok((outcome.result?, outcome.warning))
+    })?;
+    if let Some(warning) = warning.filter(|warning| client.warning.as_ref() != Some(warning)) {
+        client.logger.log(&Notice::Warning(&warning));
+        client.warning = Some(warning);
+    }
+    Ok(matches!(result, OpResult::Renew(RenewResult::Renewed { .. })))
+}
+
+/// The freezes of the claim `id`, if a majority has stored one of the `amendments`. It is closed only if a majority
+/// has closed it.
+fn stored_result(status: &KeyStatus, id: ClaimId, amendments: &[(AmendRequest, FreezeList)]) -> Option<FreezeList> {
+    let result_of = |metadata| amendments.iter().find(|(request, _)| request.metadata == metadata);
+    let results = copies(status, id).into_iter().filter_map(result_of).map(|(_, freezes)| freezes);
+    let (closed, open): (Vec<_>, Vec<_>) = results.partition(|freezes| freezes.all.is_empty());
+    if is_majority(status, closed.len()) {
+        closed.first().copied().cloned()
+    } else if is_majority(status, closed.len() + open.len()) {
+        open.first().copied().cloned()
+    } else {
+        None
+    }
+}

@@ -1,0 +1,65 @@
+//! What `renew` and `release` do with a claim that `freeze` has printed. They leave the key's other freezes alone.
+
+use std::slice;
+use std::time::Duration;
+
+use super::amend::amend;
+use super::{ending, notes};
+use crate::claim::RenewResult;
+use crate::claim::freeze::{Freeze, FreezeChange, FreezeList};
+use crate::clock::ms;
+use crate::report::{Notice, Owner, freezes};
+use crate::subcommand::acquired::Acquired;
+use crate::subcommand::claim_result::ClaimResult;
+use crate::subcommand::client::RetryingClient;
+
+/// Makes the claim's freeze last at least `ttl`, or its own length again.
+pub(in crate::subcommand) fn renew(
+    client: &mut RetryingClient<'_>,
+    claim: &Acquired<'_>,
+    ttl: Option<Duration>,
+) -> anyhow::Result<RenewResult> {
+    let status = client.inspect(claim.key)?;
+    if status.revoked.contains(&claim.id) {
+        return Ok(RenewResult::Revoked);
+    }
+    let now_ms = status.now_ms;
+    let own = claim.entry(&status).and_then(|held| FreezeList::of(held, now_ms).behind_claim(held).cloned());
+    let Some(own) = own else { return Ok(RenewResult::Gone) };
+
+    let ttl_ms = ttl.map_or(own.length_ms, ms);
+    let until_ms = own.until_ms.max(now_ms + ttl_ms);
+    let renewed = Freeze { until_ms, length_ms: own.length_ms.max(ttl_ms), is_waiting: false, ..own };
+    let Ok(amended) = amend(client, claim.key, claim.id, status, &FreezeChange::Update(renewed))? else {
+        return Ok(RenewResult::Gone);
+    };
+    notes::note_end(client, claim.key, &amended, &Owner::this_process(None).to_members())?;
+    Ok(RenewResult::Renewed { left_ms: until_ms - now_ms, restored: false })
+}
+
+/// Ends the claim's freeze. Returns `None` if no other remains, so that the claim itself is to be released. The caller
+/// has locked the claim's file.
+pub(in crate::subcommand) fn release(
+    client: &mut RetryingClient<'_>,
+    claim: &Acquired<'_>,
+) -> anyhow::Result<Option<ClaimResult>> {
+    let status = client.inspect(claim.key)?;
+    let Some(held) = claim.entry(&status) else { return Ok(None) };
+    let mut remaining = FreezeList::of(held, status.now_ms);
+    let is_adopted_elsewhere = held.process && claim.file.is_none();
+    if remaining.all.is_empty() || remaining.all.len() == 1 && is_adopted_elsewhere {
+        return Ok(None);
+    }
+
+    let mut result = ClaimResult::RELEASED_BEFORE;
+    if let Some(own) = remaining.behind_claim(held) {
+        let amended = ending::remove(client, claim.key, claim.id, slice::from_ref(own), claim.file.as_ref())?;
+        let Some(amended) = amended.filter(|amended| !amended.is_closed()) else { return Ok(None) };
+        remaining = amended.freezes;
+        result = ClaimResult::RELEASED;
+    }
+    for freeze in &remaining.all {
+        client.logger.log(&Notice::Warning(&freezes::remaining(claim.key.as_str(), freeze)));
+    }
+    Ok(Some(result))
+}
