@@ -15,6 +15,7 @@ use crate::text::{abridged, escape, shown};
 
 /// How many characters of a label or a line of stderr are shown.
 pub(super) const MOST_SHOWN: usize = 160;
+const NO_ATTEMPTS: &str = "no attempts left";
 
 /// Formats the owner's host name. The domain stays, since two hosts may differ only in it.
 pub(super) fn host(owner: Owner) -> String {
@@ -23,27 +24,31 @@ pub(super) fn host(owner: Owner) -> String {
 
 /// Describes a failed `run` of `log`, as in `exit 2 on web3: No space left on device`.
 pub(super) fn cause(run: &LogEntry, log: &History) -> String {
-    text(run, log, Explanation::of_failure(run, log), "")
+    text(run, log, "")
 }
 
 /// Like [`cause`], but also says if the run's ID has no attempts left.
 pub(super) fn describe(run: &LogEntry, log: &History) -> String {
-    text(run, log, Explanation::of_failure(run, log), &attempts_remark(run, log))
+    let remark = id_without_attempts(run, log).map(|id| format!(", {NO_ATTEMPTS} for {id}"));
+    text(run, log, &remark.unwrap_or_default())
 }
 
-/// Like [`describe`], for a metric's label. Alert rules match its words, so it has no [`Explanation`].
+/// Describes a failed `run` for a metric's label, as in `exit 2 on web3`. Everybody can read a label, so it quotes
+/// neither the command nor a person. Alert rules match its words, so it has no [`Explanation`].
 pub(super) fn label(run: &LogEntry, log: &History) -> String {
-    text(run, log, None, &attempts_remark(run, log))
+    let remark = id_without_attempts(run, log).map(|_| format!(", {NO_ATTEMPTS}"));
+    format!("{} on {}{}", how(run), host(Owner::from_members(&run.metadata)), remark.unwrap_or_default())
 }
 
-fn attempts_remark(run: &LogEntry, log: &History) -> String {
+/// Formats the run's ID of `--once`, if that has no attempts left.
+fn id_without_attempts(run: &LogEntry, log: &History) -> Option<String> {
     let owner = Owner::from_members(&run.metadata);
-    let id = owner.once.as_deref().filter(|id| attempts_left(log, id, &run.line()) == Some(0));
-    let id = id.map(|id| brief_id(StoredId { id, name: owner.once_name.as_deref(), keys: None }));
-    id.map(|id| format!(", no attempts left for {id}")).unwrap_or_default()
+    let id = owner.once.as_deref().filter(|id| attempts_left(log, id, &run.line()) == Some(0))?;
+    Some(brief_id(StoredId { id, name: owner.once_name.as_deref(), keys: None }))
 }
 
-fn text(run: &LogEntry, log: &History, explanation: Option<Explanation>, remark: &str) -> String {
+fn text(run: &LogEntry, log: &History, remark: &str) -> String {
+    let explanation = Explanation::of_failure(run, log);
     let host = host(Owner::from_members(&run.metadata));
     let is_revoked =
         run.result == Some(RunResult::ForceReleased) || explanation.as_ref().is_some_and(Explanation::is_force_release);

@@ -6,8 +6,8 @@ use crate::health::{
 };
 use crate::history::History;
 use crate::history::jobs::{JobSchedule, MOST_JOBS};
-use crate::report::Owner;
 use crate::report::failure::{self, MOST_SHOWN, describe, host};
+use crate::report::{Owner, RunNotice};
 use crate::text::{escape, quoted, short_ms, shown};
 
 /// The cause of a problem, which does not change as time passes, and the host that it is about.
@@ -38,10 +38,12 @@ pub(super) fn cause(problem: &Problem<'_>, log: &History) -> (String, Option<Str
     }
 }
 
-/// The cause of a problem in the metric's label `reason`.
+/// The cause of a problem in the metric's label `reason`, without any text that a command has chosen.
 pub(super) fn label(problem: &Problem<'_>, log: &History) -> String {
     match problem {
         Problem::Failing(failed) => of_job(failed, &failure::label(&failed.run, log)),
+        // A process can give itself any name.
+        Problem::KeptOpen(grant, _) => cause(&Problem::KeptOpen(grant, &RunNotice::kept_open_by(None)), log).0,
         _ => cause(problem, log).0,
     }
 }

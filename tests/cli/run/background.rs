@@ -519,6 +519,8 @@ fn becomes_stuck(fixture: &Fixture, healthy: &str) {
         let status = fixture.rlock(["status", "--json"]).done().json().remove(0);
         assert!(status["state"] == state && status["detail"].as_str().unwrap().contains(&name), "{status}");
     }
+    let metrics = fixture.rlock(["metrics"]).done().code(0).stdout;
+    assert!(metrics.contains(", a background process still runs") && !metrics.contains("perl"), "{metrics}");
     fixture.write("end", "");
 }
 

@@ -240,6 +240,30 @@ fn a_force_release_is_told_with_who_and_why() {
 }
 
 #[test]
+fn a_label_quotes_neither_a_command_nor_a_person() {
+    let fixture = Fixture::new();
+    let holder = fixture.holder_until_go(&[]);
+    fixture.rlock(["force-release", "-y", "--label=hush", "--reason=hush", "job"]).done().code(0);
+    holder.done().code(79);
+    let fail = "--metrics . --keep-stderr -c 'echo error: hush >&2; exit 2'";
+    for options in ["-k plain", "-k named --name dump", "-k once --once hush --attempts 1"] {
+        script(&fixture, &format!(r#""$R" run {options} {fail}"#));
+    }
+
+    let host = nix::unistd::gethostname().unwrap().into_string().unwrap();
+    let metrics = fixture.rlock(["metrics"]).done().code(0).stdout;
+    let reasons: Vec<_> = metrics.lines().filter_map(|line| line.split_once(",reason=")).map(|it| it.1).collect();
+    let expected = ["force-released on @", "dump: exit 2 on @", "exit 2 on @, no attempts left", "exit 2 on @"];
+    assert_eq!(reasons, expected.map(|reason| format!("\"{}\"}} 1", reason.replace('@', &host))));
+    let of_runs = ["plain", "named@dump", "once"].map(|job| fixture.path(&format!("rlock-{job}.prom")));
+    let of_runs = of_runs.map(|file| fs::read_to_string(file).unwrap()).concat();
+    assert!((metrics + &of_runs).lines().all(|line| line.starts_with('#') || !line.contains("hush")));
+
+    let jobs = fixture.rlock(["status", "--json"]).done().json();
+    assert!(jobs.iter().all(|job| job["detail"].as_str().unwrap().contains(": hush")), "{jobs:?}");
+}
+
+#[test]
 fn attempts_that_are_used_up_are_told_for_their_own_id() {
     let fixture = Fixture::new();
     let run = |id: &str| fixture.run("job", &["--skip", "--attempts=1", "--once", id, "false"]).done();
