@@ -110,6 +110,36 @@ fn a_cut_export_names_its_line_and_can_be_imported_again() {
 }
 
 #[test]
+fn an_export_that_was_saved_through_a_terminal_is_read() {
+    let old = after(&["run -k a --once v1 true", "run -k b false"]);
+    let saved = |line: &str| {
+        let shell = old.through("sh", &["-c", line]).env("SHELL", "/bin/sh").env("TERM", "xterm");
+        shell.env("EXPORT", r#""$R" export"#).done().code(0);
+        fs::read_to_string(old.path("saved")).unwrap()
+    };
+    for line in [
+        // As with `docker run -t` or `ssh -t`.
+        r#"script -qec "$EXPORT" /dev/null > saved"#,
+        r#"script -qec 'script -qec "$EXPORT" /dev/null' /dev/null > saved"#,
+        r#"script -ec "$EXPORT" /dev/null > saved"#,
+        r#"script -qec "$EXPORT" saved"#,
+    ] {
+        let text = saved(line);
+        assert!(text.contains("\x1b[33mrlock:") && text.contains("\r\n"), "{text:?}");
+        let new = after(&[]);
+        import(&new, &text).assert_message(0, &["imported 2 keys"]);
+        assert_eq!([state(&new, "a"), state(&new, "b")], ["ok", "failing"]);
+        import(&new, &format!("[sudo] password for ann: \r\n{text}Connection to web1 closed.\r\n")).code(0);
+
+        import(&new, &text.replacen("v1", "v2", 1)).assert_message(78, &["the line of `a`"]);
+        import(&new, &text.replace("end_of_keys", "")).code(78);
+        import(&new, &format!("{text}\x1b[31mKilled\x1b[0m\r\n")).assert_message(78, &["not part of an export"]);
+    }
+    let failed = saved(r#"script -qc "$EXPORT --url none:" saved"#);
+    import(&old, &failed).assert_message(78, &["is empty"]);
+}
+
+#[test]
 fn damage_keeps_no_other_key_from_being_imported() {
     let whole = export(&after(&["run -k a --once v1 true", "run -k b --once v1 false"]));
     let new = after(&[]);

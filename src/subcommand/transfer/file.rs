@@ -23,9 +23,13 @@ const FORMAT: u64 = 1;
 const HEADER: &str = "rlock_export";
 const END: &str = "end_of_keys";
 const SUM: &str = "sum";
-/// The maximum number of consecutive lines that are not JSON objects. With more, the input is rejected as not an
-/// export.
+/// The maximum number of consecutive lines that are neither JSON objects nor messages. With more, the input is
+/// rejected as not an export.
 const MOST_FOREIGN_LINES: usize = 1000;
+/// The beginnings of the messages that are saved with an export, through a terminal or by `2>&1`: those of rlock, and
+/// those of sudo, ssh and script around it.
+const MESSAGES: [&str; 6] =
+    ["rlock: ", "[sudo] ", "Connection to ", "Shared connection to ", "Script started", "Script done"];
 
 /// The exported data of one key.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -85,7 +89,7 @@ pub(super) struct ExportReader<R> {
     source: Option<String>,
     /// The number of consecutive lines so far that were not JSON objects.
     foreign_lines: usize,
-    /// Whether the input has had nothing but rlock's messages so far.
+    /// Whether the input has had nothing but [`MESSAGES`] so far.
     is_empty: bool,
 }
 
@@ -144,14 +148,14 @@ impl<R: Read> ExportReader<R> {
     }
 
     fn read_line(&mut self, line: &[u8]) -> Result<Option<(Key, Exported)>, Error> {
+        // Messages have no limit, since a long search redraws its progress line thousands of times.
+        if MESSAGES.iter().any(|start| line.starts_with(start.as_bytes())) {
+            return Ok(None);
+        }
         let value: Value = serde_json::from_slice(line).unwrap_or_default();
         self.foreign_lines = if value.is_object() { 0 } else { self.foreign_lines + 1 };
         if self.foreign_lines > MOST_FOREIGN_LINES {
             return Err(self.give_up(&format!("more than {MOST_FOREIGN_LINES} lines in a row are no records")));
-        }
-        // `export > FILE 2>&1` saves rlock's own messages too.
-        if line.starts_with(b"rlock: ") {
-            return Ok(None);
         }
         self.is_empty = false;
         let number = |name| value.get(name).and_then(Value::as_u64);
@@ -312,7 +316,23 @@ mod tests {
         assert!(last.unwrap().unwrap_err().to_string().contains("line 1001: more than 1000 lines"));
     }
 
+    #[test]
+    fn a_long_search_on_a_terminal_is_no_endless_input() {
+        let wipe = "\r\x1b[K\x1b[C\x1b[J\r";
+        let progress = format!("\x1b[?7l\x1b[33mrlock:\x1b[0m searching\x1b[?7h\r{wipe}").repeat(5000);
+        assert_eq!(read((progress + &file_of(&sample("x"))).as_bytes()), Ok(vec![sample("x")]));
+    }
+
     proptest! {
+        #[test]
+        fn an_export_is_read_whatever_a_terminal_puts_between_its_lines(
+            text in "(?s).{0,20}|\x1b\\[0m",
+            between in "(\r{1,2}\n(\x1b\\[33mrlock:\x1b\\[0m [a-z{}é]{1,9}\r\n|\x1b\\[[?0-9]{0,1}[Klh])?){1,3}",
+        ) {
+            let saved = format!("\n{}", file_of(&sample(&text))).replace('\n', &between);
+            prop_assert_eq!(read(saved.as_bytes()), Ok(vec![sample(&text)]));
+        }
+
         #[test]
         fn a_file_that_was_saved_again_is_read(text in ".{0,20}", ending in " ?(\n|\r\n|\r){1,2}", encoding in 0..3) {
             let sample = sample(&text);

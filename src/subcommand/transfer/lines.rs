@@ -1,7 +1,8 @@
-//! Splits an export into lines, however an editor or Windows has saved it.
+//! Splits an export into lines, however an editor, a terminal or Windows has saved it.
 
 use std::io::{self, BufReader, Read};
 
+use anstream::adapter::strip_str;
 use encoding_rs_io::DecodeReaderBytes;
 
 /// The maximum length of an export's line in bytes: twice what the records and run counters of one key can take.
@@ -9,6 +10,7 @@ pub(super) const LONGEST_LINE: usize = 4 << 20;
 /// What joining files leaves at the start of a line: a file's U+FEFF, padding, and the DOS end-of-file character.
 /// After UTF-16, such a single byte is decoded as U+FFFD.
 const IGNORED_AT_START: &[u8] = "\u{feff}\0\x1a\u{fffd}".as_bytes();
+const ESCAPE: u8 = 0x1b;
 
 pub(super) struct Lines<R> {
     bytes: io::Bytes<BufReader<DecodeReaderBytes<R, Vec<u8>>>>,
@@ -45,6 +47,7 @@ impl<R: Read> Lines<R> {
             let previous = std::mem::replace(&mut self.previous, byte);
             if matches!(byte, b'\r' | b'\n') {
                 self.ended += usize::from([previous, byte] != *b"\r\n");
+                line = without_escapes(line);
                 if !line.is_empty() {
                     break;
                 }
@@ -53,6 +56,14 @@ impl<R: Read> Lines<R> {
                 line.push(byte);
             }
         }
-        Ok(Some(line).filter(|line| !line.is_empty()))
+        Ok(Some(without_escapes(line)).filter(|line| !line.is_empty()))
     }
+}
+
+/// Removes a terminal's escape sequences, such as colours. An export itself has none, since JSON cannot.
+fn without_escapes(line: Vec<u8>) -> Vec<u8> {
+    if !line.contains(&ESCAPE) {
+        return line;
+    }
+    strip_str(&String::from_utf8_lossy(&line)).to_string().trim_start().into()
 }
