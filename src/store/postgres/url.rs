@@ -6,11 +6,11 @@ pub(super) mod passfile;
 pub(super) mod security;
 mod variables;
 
-use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, fs};
 
 use nix::unistd::{User, geteuid};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -18,6 +18,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 pub(crate) use self::frameworks::Dialect;
 use self::parameters::Parameters;
 use self::security::{Security, SslMode};
+use self::variables::Completed;
 use super::catalog::{HOLDER_NAME, TOOL_NAME};
 use super::client::Client;
 use super::layout::Schema;
@@ -42,6 +43,8 @@ const MOST_HOSTS: usize = 32;
 const LONGEST_HOST: usize = 255;
 /// The timeout for reading the files and the user name that complete a URL. Either may come over a network.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The directories in which a server on `localhost` usually has its socket.
+const USUAL_DIRECTORIES: [&str; 3] = ["/run/postgresql", "/var/run/postgresql", "/tmp"];
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 
 #[derive(Clone)]
@@ -54,18 +57,36 @@ pub(super) struct UrlHost {
 }
 
 impl UrlHost {
-    fn is_local(&self) -> bool {
-        let Self { name, .. } = self;
-        name == "localhost" || name.starts_with(['/', '@']) || name.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
+    fn is_socket(&self) -> bool {
+        self.address.is_none() && self.name.starts_with(['/', '@'])
     }
 
-    /// Whether both are one server. Names are compared without resolving them.
+    fn is_localhost(&self) -> bool {
+        ["localhost", "127.0.0.1", "::1"].iter().any(|name| name.eq_ignore_ascii_case(&self.name))
+    }
+
+    /// Whether this is a socket in `directory`, also through a link such as `/var/run`.
+    fn is_socket_in(&self, directory: &str) -> bool {
+        let real = |path: &str| fs::canonicalize(path).unwrap_or_else(|_| path.into());
+        self.is_socket() && real(&self.name) == real(directory)
+    }
+
+    /// Whether both are known to be one server. Names are compared without resolving them.
     fn is_same_server(&self, other: &Self) -> bool {
+        // A socket in another directory may be a proxy's, such as that of Cloud SQL.
+        let is_usual = |host: &Self| host.is_localhost() || USUAL_DIRECTORIES.iter().any(|it| host.is_socket_in(it));
         let is_same_host = match (self.address, other.address) {
             (Some(one), Some(other)) => one == other,
-            _ => self.name.eq_ignore_ascii_case(&other.name) || self.is_local() && other.is_local(),
+            _ if self.is_socket() && other.is_socket() => self.is_socket_in(&other.name),
+            _ => self.name.eq_ignore_ascii_case(&other.name) || is_usual(self) && is_usual(other),
         };
         self.port == other.port && is_same_host
+    }
+
+    /// Like [`Self::is_same_server`], but a socket in any directory may be that of `localhost`.
+    fn may_be_same_server(&self, other: &Self) -> bool {
+        let is_socket_and_port = self.is_socket() && other.is_localhost() || self.is_localhost() && other.is_socket();
+        self.is_same_server(other) || self.port == other.port && is_socket_and_port
     }
 
     pub(super) fn endpoint(&self) -> Endpoint {
@@ -96,6 +117,8 @@ pub(crate) struct PostgresUrl {
     pub(super) server_options: Option<String>,
     /// A hint for a failed login, if the variables are for another server.
     pub(super) left_out: Option<String>,
+    /// A hint for a server that does not meet the demands of such variables.
+    pub(super) demanded: Option<String>,
 }
 
 impl PostgresUrl {
@@ -108,8 +131,10 @@ impl PostgresUrl {
     pub(crate) fn parse_as(rest: &str, dialect: Dialect) -> Result<Self, String> {
         let given = Parameters::of_url(rest, dialect)?;
         let complete = move || {
-            let (given, left_out) = variables::complete(given, &home())?;
-            Ok(Self { left_out, ..Self::of(&given)? })
+            let Completed { given, left_out, demands } = variables::complete(given, &home())?;
+            let mut url = Self { left_out, demanded: variables::hint(&given, &demands), ..Self::of(&given)? };
+            url.security.is_mode_a_minimum = demands.contains(&"sslmode");
+            Ok(url)
         };
         read_within(LOOKUP_TIMEOUT, complete).ok_or_else(|| {
             format!(
@@ -155,6 +180,7 @@ impl PostgresUrl {
             application: given.get("application_name").unwrap_or(HOLDER_NAME).into(),
             server_options: given.get("options").map(Into::into),
             left_out: None,
+            demanded: None,
         })
     }
 
@@ -192,14 +218,13 @@ impl PostgresUrl {
         if self.schema == Schema::default() { name } else { format!("{name}?rlock-schema={}", self.schema.name()) }
     }
 
-    /// Whether the two URLs have a host and port in common.
+    /// Whether the two URLs may have a server in common.
     pub(super) fn shares_a_server_with(&self, other: &Self) -> bool {
-        self.hosts.iter().any(|own| other.hosts.iter().any(|host| own.is_same_server(host)))
+        self.hosts.iter().any(|own| other.hosts.iter().any(|host| own.may_be_same_server(host)))
     }
 
     fn may_encrypt(&self) -> bool {
-        self.security.mode != SslMode::Disable
-            && self.hosts.iter().any(|host| matches!(host.endpoint(), Endpoint::Tcp { .. }))
+        self.security.mode != SslMode::Disable && !self.hosts.iter().all(UrlHost::is_socket)
     }
 }
 

@@ -18,7 +18,7 @@ use crate::net::dial::{Dialer, Endpoint};
 use crate::net::reread::Rereader;
 use crate::net::stream::Stream;
 use crate::net::tls::{TlsClient, TlsFailure};
-use crate::store::StoreErrorKind::{Cancelled, Refused, Unavailable};
+use crate::store::StoreErrorKind::{Cancelled, Config, Refused, Unavailable};
 use crate::store::access::PasswordSource;
 use crate::store::postgres::PostgresUrl;
 use crate::store::postgres::url::passfile::{self, Passfile};
@@ -114,6 +114,9 @@ impl Connector {
                 error.text += &self.login_hint;
                 self.kept_password = None;
                 self.passwords.refused();
+            }
+            if let (Config, Some(demanded)) = (error.kind, &self.url.demanded) {
+                error.text.extend(["; ", demanded]);
             }
             if error.kind != Cancelled {
                 self.next_host();

@@ -125,6 +125,13 @@ impl Parameters {
         Ok(self)
     }
 
+    /// Copies the parameter `name` from `other` unless it is set here, and returns whether it did.
+    pub(super) fn take_from(&mut self, other: &Self, name: &str) -> bool {
+        let value = other.0.get(name).filter(|_| !self.0.contains_key(name));
+        self.0.extend(value.map(|value| (name.into(), value.clone())));
+        value.is_some()
+    }
+
     pub(super) fn has_host(&self) -> bool {
         self.get("host").or(self.get("hostaddr")).is_some()
     }

@@ -38,6 +38,8 @@ const LOGINS: [&str; 7] = ["none", "password", "md5", "scram-sha-256", "gss", "s
 #[derive(Clone)]
 pub(in crate::store::postgres) struct Security {
     pub(in crate::store::postgres) mode: SslMode,
+    /// Whether `mode` was meant for another server, so that it must not keep rlock's options from checking more.
+    pub(super) is_mode_a_minimum: bool,
     pub(in crate::store::postgres) binding: Binding,
     /// The `requirepeer` parameter: the user that the server behind a Unix socket must run as.
     pub(in crate::store::postgres) peer: Option<String>,
@@ -54,7 +56,7 @@ impl Security {
     pub(super) fn of(given: &Parameters, directory: &Path) -> Result<Self, String> {
         let trusts_system = given.get("sslrootcert") == Some("system");
         let default = if given.get("requiressl") == Some("1") { SslMode::Require } else { SslMode::Prefer };
-        let mode = if trusts_system || given.get("sslaccept") == Some("strict") {
+        let mode = if implies_verification(given) {
             given.choice("sslmode", &MODES[2..]).map(|_| SslMode::VerifyFull)?
         } else {
             given.choice("sslmode", &MODES)?.unwrap_or(default)
@@ -80,6 +82,7 @@ impl Security {
         };
         Ok(Self {
             mode,
+            is_mode_a_minimum: false,
             binding: given.choice("channel_binding", &BINDINGS)?.unwrap_or(Binding::Prefer),
             peer: given.get("requirepeer").map(Into::into),
             in_url: TlsFiles { ca: own("sslrootcert", &ca), cert: own("sslcert", &cert), key: own("sslkey", &key) },
@@ -97,7 +100,7 @@ impl Security {
             SslMode::Disable => SslMode::Disable,
             // Without a private CA, check the name too: anybody can get a certificate from the system's CAs.
             SslMode::VerifyCa if self.files(files).ca.is_none() => SslMode::VerifyFull,
-            mode if mode < SslMode::VerifyCa && wants_checks => SslMode::VerifyFull,
+            mode if (mode < SslMode::VerifyCa || self.is_mode_a_minimum) && wants_checks => SslMode::VerifyFull,
             mode if files.cert.is_some() || checks.is_insecure.is_some() => mode.max(SslMode::Require),
             mode => mode,
         };
@@ -136,6 +139,11 @@ impl Security {
             Err(format!("wants the login `{method}`, which require_auth forbids; change that or pg_hba.conf"))
         }
     }
+}
+
+/// Whether a parameter other than `sslmode` asks for `verify-full`.
+pub(super) fn implies_verification(given: &Parameters) -> bool {
+    given.get("sslrootcert") == Some("system") || given.get("sslaccept") == Some("strict")
 }
 
 /// Returns the login methods that `require_auth` allows. It lists either allowed methods, or forbidden ones with `!`.
