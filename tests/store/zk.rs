@@ -2,6 +2,7 @@
 
 mod access;
 mod clients;
+mod closed_claims;
 mod ensemble;
 
 use std::sync::{Arc, Mutex};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use super::client::PIPELINE;
 use super::client::jute::{self, Packet, Znode};
-use super::client::{LONGEST_MS, PIPELINE};
 use super::layout::{LEASES, LOCKS, LockNode, NodeData, Recipe, entry};
 use super::{Zk, records};
 use crate::clock::{BootInstant, wall_ms};
@@ -11,8 +11,6 @@ use crate::key::Key;
 use crate::store::{Foreign, ForeignKind, Found, KeyStatus, StoreResult, Visit, bulk, glob};
 use crate::text::shown_bytes;
 
-/// A server's default for `maxSessionTimeout`: 20 ticks of 2 s.
-const USUAL_LONGEST_SESSION: Duration = Duration::from_secs(40);
 /// How many columns of another program's data, usually its address, go into its description.
 const MOST_SHOWN: usize = 40;
 
@@ -66,15 +64,12 @@ impl Zk {
     }
 
     fn foreign(&self, name: &LockNode, node: &Znode) -> Foreign {
-        let timeout = self.session.timeout();
-        let longest =
-            if self.session.requested_ms == LONGEST_MS { timeout } else { timeout.max(USUAL_LONGEST_SESSION) };
         let is_persistent = node.stat.owner == 0 && node.stat.czxid != 0;
         Foreign {
             kind: ForeignKind::Value("znode".into()),
             what: describe_foreign(name, node),
             value: node.data.clone(),
-            left: (!is_persistent).then_some(longest),
+            left: (!is_persistent).then(|| self.longest_session()),
             seen: vec![name.path.clone().into(), node.stat.czxid.to_be_bytes().into()],
         }
     }

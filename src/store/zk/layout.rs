@@ -171,6 +171,12 @@ impl NodeData {
         }
     }
 
+    /// Returns the data that is shown for a claim which this user may not read. Its name still gives its id and limit.
+    pub(super) fn unreadable(since_ms: u64, ttl_ms: u64) -> Self {
+        let metadata = r#""label":"this login may not read the claim, so its times are estimates""#.into();
+        Self { ttl_ms, since_ms: Some(since_ms), metadata, ..Self::default() }
+    }
+
     pub(super) fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).unwrap_or_default()
     }

@@ -8,16 +8,19 @@ use std::collections::BTreeSet;
 use std::mem;
 use std::time::Duration;
 
-use super::client::jute::{self, ANY_VERSION, Packet, ResponseOrCode, Znode};
+use super::client::jute::{self, ANY_VERSION, NodeStat, Packet, ResponseOrCode, Znode};
 use super::client::{LONGEST_MS, ZkSession};
 use super::layout::{LEASES, LockNode, NodeData, Queue, Recipe};
 use super::{ClaimState, Zk};
 use crate::claim::{AcquireRequest, ClaimId, Op, OpResult, RenewRequest, RenewResult};
-use crate::clock::{BootInstant, ms};
+use crate::clock::{BootInstant, ms, wall_ms};
 use crate::key::Key;
 use crate::store::StoreErrorKind::{Cancelled, Config, Refused, Unavailable};
 use crate::store::{StoreError, StoreResult};
 use crate::timing;
+
+/// A server's default for `maxSessionTimeout`: 20 ticks of 2 s.
+const USUAL_LONGEST_SESSION: Duration = Duration::from_secs(40);
 
 pub(super) const NOT_DETACHED: &str =
     "a claim cannot outlive its process, which keeps its ZooKeeper session alive; use `run` without --hold-at-least";
@@ -171,15 +174,35 @@ impl Zk {
         Ok(())
     }
 
-    /// Reads the nodes, with `None` for a deleted node. An unreadable node counts as empty, with an unknown session.
+    /// Reads the nodes, with `None` for a deleted node. An unreadable claim gets a stand-in, and any other
+    /// unreadable node counts as empty. The session of both is unknown.
     pub(super) fn read(&mut self, names: &[LockNode], deadline: BootInstant) -> StoreResult<Vec<Option<Znode>>> {
         let packets: Vec<_> = names.iter().map(|name| Packet::GetData { path: &name.path, watch: false }).collect();
         let responses = self.session.call_all(&packets, deadline)?.into_iter().zip(names);
         let found = responses.map(|(response, name)| match response {
+            Err(jute::NO_AUTH) if name.id.is_some() => self.stand_in(name, deadline),
             Err(jute::NO_AUTH) => Ok(Some(Znode::default())),
             response => self.session.found(response, &name.path),
         });
         found.collect()
+    }
+
+    /// Describes a claim that this user may not read. It counts from the creation of its node, or of its parent on a
+    /// server that hides even that. So it is never shown as younger than it is.
+    fn stand_in(&mut self, name: &LockNode, deadline: BootInstant) -> StoreResult<Option<Znode>> {
+        let parent = name.path.rsplit_once('/').unwrap_or_default().0;
+        let [own, of_parent] = self.session.call([Packet::Exists(&name.path), Packet::Exists(parent)], deadline)?;
+        let response = own.or_else(|code| if code == jute::NO_AUTH { of_parent } else { Err(code) });
+        let Some(node) = self.session.found(response, &name.path)? else { return Ok(None) };
+        let data = NodeData::unreadable(node.stat.ctime_ms, ms(self.longest_session())).encode();
+        let stat = NodeStat { ctime_ms: node.stat.ctime_ms, mtime_ms: wall_ms(), ..NodeStat::default() };
+        Ok(Some(Znode { data, stat, ..Znode::default() }))
+    }
+
+    /// Estimates the longest timeout that another client's session can have.
+    pub(super) fn longest_session(&self) -> Duration {
+        let timeout = self.session.timeout();
+        if self.session.requested_ms == LONGEST_MS { timeout } else { timeout.max(USUAL_LONGEST_SESSION) }
     }
 
     fn delete<'a>(&mut self, names: impl Iterator<Item = &'a LockNode>, deadline: BootInstant) -> StoreResult<()> {

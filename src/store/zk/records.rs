@@ -58,13 +58,11 @@ impl Zk {
         let folders: Vec<_> = names.values().map(|name| self.folder_path(name)).collect();
         let parents = self.nearest_nodes(&folders.iter().map(String::as_str).collect::<Vec<_>>(), deadline)?;
         let identity = self.session.identity();
-        let acls: Vec<_> =
-            parents.iter().map(|it| (acl::inherited(&it.acl, identity), acl::of_path(&it.acl, identity))).collect();
+        let acls: Vec<_> = parents.iter().map(|it| acl::inherited(it.acl(), identity)).collect();
 
         let mut creations = Vec::new();
-        for ((name, parent), (for_records, for_chroot)) in names.values().zip(&parents).zip(&acls) {
+        for ((name, parent), acl) in names.values().zip(&parents).zip(&acls) {
             for &path in &parent.missing {
-                let acl = if path.contains(ROOT) { for_records } else { for_chroot };
                 // Make a per-key folder a container, so that the server removes it once it is empty.
                 let is_container = name.is_nested() && parent.missing.last() == Some(&path);
                 let mode = if is_container { CreateMode::Container } else { CreateMode::Persistent };
@@ -72,7 +70,7 @@ impl Zk {
             }
         }
         let refusal = tree::refusal(self.session.call_all(&creations, deadline)?);
-        Ok(refusal.map_or_else(|| Ok(names.into_keys().zip(acls.into_iter().map(|(acl, _)| acl)).collect()), Err))
+        Ok(refusal.map_or_else(|| Ok(names.into_keys().zip(acls).collect()), Err))
     }
 }
 
@@ -84,7 +82,7 @@ impl RecordStore for Zk {
         // `NO_NODE` needs no permission, so check the parent's ACL. Otherwise a forbidden log would look empty.
         if matches!(response, Err(jute::NO_NODE)) {
             let parent = self.nearest_node(path, deadline)?;
-            if parent.path.contains(ROOT) && parent.acl.is_empty() {
+            if parent.path.contains(ROOT) && parent.acl().is_empty() {
                 response = Err(jute::NO_AUTH);
             }
         }

@@ -9,10 +9,18 @@ use crate::store::StoreResult;
 pub(super) struct Ancestor<'a> {
     /// The existing node's path, which is empty for the root.
     pub(super) path: &'a str,
-    /// The node's ACL, which is empty if this user may not read it.
-    pub(super) acl: Vec<AclEntry>,
+    /// The ACLs from the chroot down to the node, or only the node's if the chroot is missing. An ACL is empty if this
+    /// user may not read it.
+    pub(super) acls: Vec<Vec<AclEntry>>,
     /// The paths still to be created below the node, ending with the full path.
     pub(super) missing: Vec<&'a str>,
+}
+
+impl Ancestor<'_> {
+    /// The node's own ACL.
+    pub(super) fn acl(&self) -> &[AclEntry] {
+        self.acls.last().map_or(&[], Vec::as_slice)
+    }
 }
 
 impl Zk {
@@ -33,16 +41,20 @@ impl Zk {
             all.iter().flatten().map(|path| Packet::GetAcl(if path.is_empty() { "/" } else { path })).collect();
         let mut responses = self.session.call_all(&packets, deadline)?.into_iter();
 
+        let chroot_depth = self.session.url.chroot.matches('/').count();
         let mut ancestors = Vec::new();
         for (path, mut steps) in paths.iter().zip(all) {
-            let mut responses: Vec<_> = responses.by_ref().take(steps.len()).collect();
+            let responses: Vec<_> = responses.by_ref().take(steps.len()).collect();
             let at = responses.iter().rposition(|response| !matches!(response, Err(jute::NO_NODE))).unwrap_or(0);
-            let acl = match responses.swap_remove(at) {
-                Err(jute::NO_AUTH) => Vec::new(),
-                response => self.session.found(response, path)?.unwrap_or_default().acl,
-            };
+            let mut acls = Vec::new();
+            for response in responses.into_iter().take(at + 1).skip(chroot_depth.min(at)) {
+                acls.push(match response {
+                    Err(jute::NO_AUTH) => Vec::new(),
+                    response => self.session.found(response, path)?.unwrap_or_default().acl,
+                });
+            }
             let missing = steps.split_off(at + 1);
-            ancestors.push(Ancestor { path: steps[at], acl, missing });
+            ancestors.push(Ancestor { path: steps[at], acls, missing });
         }
         Ok(ancestors)
     }
@@ -51,7 +63,7 @@ impl Zk {
     pub(super) fn try_create(&mut self, path: &str, deadline: BootInstant) -> StoreResult<ResponseOrCode> {
         let parent = self.nearest_node(path, deadline)?;
         let path = &format!("{}/:rlock1:trial", parent.path);
-        let acl = &acl::of_lock(&parent.acl, self.session.identity());
+        let acl = &acl::of_claim(&parent.acls, self.session.identity());
         let trial = Packet::TryCreate(NewNode { path, data: b"", acl, mode: CreateMode::Ephemeral });
         self.session.call([trial], deadline).map(|[response]| response)
     }

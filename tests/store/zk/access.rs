@@ -130,10 +130,12 @@ fn a_holder_and_a_waiter_outlast_a_new_password() {
     fixture.secret("password", "new");
     let mut renewed_until = || root.status("job").holders.first().expect("the holder").until_ms;
     let first = renewed_until();
+    let later = run("true");
     until("the holder has outlived its lease", || renewed_until() > first + 6000);
     fixture.go();
     holder.done().is(0, "");
     waiter.done().is(0, "");
+    later.done().is(0, "");
 }
 
 #[test]

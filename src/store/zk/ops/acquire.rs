@@ -167,17 +167,23 @@ impl Zk {
         // Make the key's ancestors persistent, since others may come to rely on them.
         // For kazoo the key's own node is persistent too, since kazoo creates a lock's path only once.
         let is_lasting = |path: &str| path.len() < key_path.len() || recipe == Recipe::Kazoo;
+        let chroot_length = self.session.url.chroot.len();
         let mut is_refused = false;
         // Retry until the node exists, since the server may remove an empty container at any moment.
         loop {
             let nearest = self.nearest_node(&parent, deadline)?;
-            let for_path = &acl::of_path(&nearest.acl, self.session.identity());
-            let for_lock = &acl::of_lock(&nearest.acl, self.session.identity());
+            let [for_chroot, for_path, for_container] =
+                &[acl::inherited, acl::of_path, acl::of_container].map(|of| of(nearest.acl(), self.session.identity()));
             let parents = nearest.missing.iter().map(|path| {
-                let (acl, mode) = if is_lasting(path) { (for_path, Persistent) } else { (for_lock, Container) };
+                let (acl, mode) = match path.len() {
+                    length if length <= chroot_length => (for_chroot, Persistent),
+                    _ if is_lasting(path) => (for_path, Persistent),
+                    _ => (for_container, Container),
+                };
                 NewNode { path, data: b"", acl, mode }
             });
-            let own = NewNode { path, data, acl: for_lock, mode: EphemeralSequential };
+            let acl = &acl::of_claim(&nearest.acls, self.session.identity());
+            let own = NewNode { path, data, acl, mode: EphemeralSequential };
             let packets: Vec<_> = parents.chain([own]).map(Packet::Create).collect();
             state.session = self.session.id();
             let (queue, mut responses) = self.list_queue(key, &packets, deadline)?;

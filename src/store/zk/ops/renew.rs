@@ -98,7 +98,7 @@ impl Zk {
             let path = queue.nodes[at].adopter_path(session);
             if queue.of(id).all(|name| name.path != path) {
                 let parent = self.nearest_node(path.rsplit_once('/').unwrap_or_default().0, deadline)?;
-                let acl = &acl::of_lock(&parent.acl, self.session.identity());
+                let acl = &acl::of_claim(&parent.acls, self.session.identity());
                 let own = NewNode { path: &path, data: &data.encode(), acl, mode: CreateMode::Ephemeral };
                 let create = Packet::CreateBeside { node: own, sibling, version: node.stat.version };
                 match self.session.call([create], deadline)? {
