@@ -178,25 +178,42 @@ impl Zk {
     /// unreadable node counts as empty. The session of both is unknown.
     pub(super) fn read(&mut self, names: &[LockNode], deadline: BootInstant) -> StoreResult<Vec<Option<Znode>>> {
         let packets: Vec<_> = names.iter().map(|name| Packet::GetData { path: &name.path, watch: false }).collect();
-        let responses = self.session.call_all(&packets, deadline)?.into_iter().zip(names);
-        let found = responses.map(|(response, name)| match response {
-            Err(jute::NO_AUTH) if name.id.is_some() => self.stand_in(name, deadline),
+        let responses = self.session.call_all(&packets, deadline)?;
+        let is_closed =
+            |name: &LockNode, response: &ResponseOrCode| name.id.is_some() && matches!(response, Err(jute::NO_AUTH));
+        let closed = names.iter().zip(&responses).filter(|(name, response)| is_closed(name, response));
+        let mut dates = self.creation_times(closed.map(|(name, _)| name), deadline)?.into_iter();
+
+        let found = names.iter().zip(responses).map(|(name, response)| match response {
+            _ if is_closed(name, &response) => Ok(dates.next().flatten().map(|since_ms| self.stand_in(since_ms))),
             Err(jute::NO_AUTH) => Ok(Some(Znode::default())),
             response => self.session.found(response, &name.path),
         });
         found.collect()
     }
 
-    /// Describes a claim that this user may not read. It counts from the creation of its node, or of its parent on a
-    /// server that hides even that. So it is never shown as younger than it is.
-    fn stand_in(&mut self, name: &LockNode, deadline: BootInstant) -> StoreResult<Option<Znode>> {
-        let parent = name.path.rsplit_once('/').unwrap_or_default().0;
-        let [own, of_parent] = self.session.call([Packet::Exists(&name.path), Packet::Exists(parent)], deadline)?;
-        let response = own.or_else(|code| if code == jute::NO_AUTH { of_parent } else { Err(code) });
-        let Some(node) = self.session.found(response, &name.path)? else { return Ok(None) };
-        let data = NodeData::unreadable(node.stat.ctime_ms, ms(self.longest_session())).encode();
-        let stat = NodeStat { ctime_ms: node.stat.ctime_ms, mtime_ms: wall_ms(), ..NodeStat::default() };
-        Ok(Some(Znode { data, stat, ..Znode::default() }))
+    /// Returns when each unreadable node was created, with `None` for a deleted node. If the server hides even that, it
+    /// takes the time of the node's parent, so that a claim is never shown as younger than it is.
+    fn creation_times<'a>(
+        &mut self,
+        names: impl Iterator<Item = &'a LockNode>,
+        deadline: BootInstant,
+    ) -> StoreResult<Vec<Option<u64>>> {
+        let paths: Vec<_> = names.map(|name| [&name.path, name.path.rsplit_once('/').unwrap_or_default().0]).collect();
+        let packets: Vec<_> = paths.iter().flatten().map(|path| Packet::Exists(path)).collect();
+        let responses = self.session.call_all(&packets, deadline)?;
+        let times = paths.iter().zip(responses.chunks(2)).map(|([path, _], both)| {
+            let response = if matches!(both[0], Err(jute::NO_AUTH)) { &both[1] } else { &both[0] };
+            Ok(self.session.found(response.clone(), path)?.map(|node| node.stat.ctime_ms))
+        });
+        times.collect()
+    }
+
+    /// Returns the node that is shown for an unreadable claim. It counts as just renewed.
+    fn stand_in(&self, since_ms: u64) -> Znode {
+        let data = NodeData::unreadable(since_ms, ms(self.longest_session())).encode();
+        let stat = NodeStat { ctime_ms: since_ms, mtime_ms: wall_ms(), ..NodeStat::default() };
+        Znode { data, stat, ..Znode::default() }
     }
 
     /// Estimates the longest timeout that another client's session can have.

@@ -157,7 +157,7 @@ fn a_socket_in_another_directory_is_another_server() {
     fixture.store.encrypt(&Certificates::new(), "server", "local all jobs md5");
     let own = fixture.store.dir.path().to_str().unwrap();
     symlink(own, fixture.path("link")).unwrap();
-    let link = fixture.path("link").display().to_string();
+    let alias = fixture.path("link").display().to_string();
     let with = |host: &str, named: &str| {
         let line = format!("jobs@/app?host={host}&port=$PORT PGHOST={named} PGPORT=$PORT PGPASSWORD=hush");
         run(&fixture, fixture.store.port, &line)
@@ -172,7 +172,7 @@ fn a_socket_in_another_directory_is_another_server() {
     ] {
         with(host, named).assert_message(77, &["wants a password", "left out", "PGPASSWORD"]);
     }
-    for (host, named) in [(own, own), (own, &format!("{own}/")), (own, &link), ("127.0.0.1", "/var/run/postgresql")] {
+    for (host, named) in [(own, own), (own, &format!("{own}/")), (own, &alias), ("127.0.0.1", "/var/run/postgresql")] {
         with(host, named).is(0, "ran\n");
     }
     let line = format!("app@/app?host={own}&port=$PORT PGHOST=/cloudsql/shop PGPORT=$PORT PGOPTIONS=--nothing=1");

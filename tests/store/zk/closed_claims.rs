@@ -12,7 +12,7 @@ fn as_user(fixture: &Fixture, login: &str, chroot: &str, line: &str) -> Cmd {
 
 /// Starts `run`, whose command is `sh stay`, and waits for that. The command ends with [`Fixture::go`].
 fn holding(fixture: &Fixture, run: Cmd) -> Running {
-    fixture.write("stay", "echo > up; read x < go; rm up");
+    fixture.write("stay", "echo $RLOCK_CLAIM > up; read x < go; rm up");
     let holder = run.start();
     fixture.written("up");
     holder
@@ -97,6 +97,7 @@ fn a_claim_of_the_old_password_still_holds() {
     for kind in ["--label=new", "--shared", "--permits=2"] {
         new(&format!("run -n -k job {kind} true")).done().assert_message(75, &["is held by", "may not read the claim"]);
     }
+    new("run -k job true").env("RLOCK_CLAIM", fixture.written("up")).done().assert_message(77, &["denies access"]);
     assert!(new("list").done().code(0).stdout.contains("exclusive"));
     let check = |most: &str| new(&format!("check job --max-held={most}")).done().status.code();
     assert_eq!([check("1h"), check("1ms")], [Some(0), Some(1)]);
