@@ -106,7 +106,7 @@ pub struct StoreSettings {
     pub timeout: Duration,
     /// How long a server that has just started or been promoted grants nothing new.
     pub recovery_grace: Duration,
-    /// The same for a server that was promoted, or has loaded or restored data; `None` if the user has set the grace.
+    /// The same for a server that may have lost holders; `None` if the user has set the grace.
     pub grace_with_past: Option<Duration>,
     /// Whether a reply from Redis under Sentinel or Cluster counts only once it is confirmed to be from the current
     /// master.

@@ -178,8 +178,8 @@ pub(crate) const HOLDER_CHECK: Duration = Duration::from_secs(1);
 /// 1 s to spare.
 pub(crate) const RECOVERY_GRACE: Duration = Duration::from_secs(3);
 
-/// The default grace of a run with this `ttl` on a server that was promoted, or has loaded or restored data. Such a
-/// server has probably lost holders, and one that cannot reach it runs on until its lease ends.
+/// The default grace of a run with this `ttl` on a server that was promoted, or has loaded or restored data, and on a
+/// remote Redis. Such a server may have lost holders, and one that cannot reach it runs on until its lease ends.
 pub(crate) fn grace_with_past(ttl: Duration) -> Duration {
     ttl.clamp(DEFAULT_TTL, LONGEST_GRACE)
 }

@@ -75,9 +75,10 @@ pub struct Global {
     /// counts against --store-timeout, not --wait. If it is as long as the longest ttl in use, even a holder that
     /// cannot reach the server is safe.
     ///
-    /// On a server that was promoted, or has loaded or restored data, the default is the run's ttl, between 30s and 5m.
-    /// On PostgreSQL, any time other than 0 is raised to at least 18s with a pooler, and to 30s after a restore. These
-    /// longer times do not count against --store-timeout. See "When Redis loses a lock" in rlock-redis-failover(7).
+    /// The default is the run's ttl, between 30s and 5m, on a server that was promoted or has loaded or restored data,
+    /// and on a Redis that is reached by neither loopback nor a unix socket. On PostgreSQL, any time other than 0 is
+    /// raised to at least 18s with a pooler, and to 30s after a restore. These longer times do not count against
+    /// --store-timeout. See "When Redis loses a lock" in rlock-redis-failover(7).
     #[arg(long, global = true, value_name = "DUR", value_hint = ValueHint::Other, allow_negative_numbers = true, env = "RLOCK_RECOVERY_GRACE", hide_env_values = true)]
     pub recovery_grace: Option<String>,
     /// Whether the grace came from the environment.

@@ -95,15 +95,11 @@ pub(super) fn result_if_held_by(newer: &Foreign, op: &Op) -> OpResult {
 
 /// Returns the error for a request that is declined during the recovery grace, of which `left` remains.
 pub(super) fn in_grace(name: &impl Display, left: Duration) -> StoreError {
-    grace_error(name, left, "--recovery-grace, which must fit in --store-timeout")
+    in_grace_with_hint(name, left, "--recovery-grace, which must fit in --store-timeout")
 }
 
-/// The same for a grace that does not count against `--store-timeout`.
-pub(super) fn in_default_grace(name: &impl Display, left: Duration) -> StoreError {
-    grace_error(name, left, "see --recovery-grace")
-}
-
-fn grace_error(name: &impl Display, left: Duration, hint: &str) -> StoreError {
+/// The same with another `hint`, for a grace that does not count against `--store-timeout`.
+pub(super) fn in_grace_with_hint(name: &impl Display, left: Duration, hint: &str) -> StoreError {
     let why = "has just started, been promoted or lost data, so holders get to reclaim their locks first";
     Unavailable.error(format!("{name} {why}, for another {} ({hint})", text::short(left)))
 }

@@ -64,7 +64,7 @@ impl Postgres {
             let hint = "if no job can be running, give --recovery-grace 0";
             Unavailable.error(format!("{name}: rlock's tables have been restored or replaced, {first} ({hint})"))
         } else if grace == self.grace_with_past {
-            policy::in_default_grace(name, left)
+            policy::in_grace_with_hint(name, left, "see --recovery-grace")
         } else if grace > self.grace {
             let why = "has new tables, or has just started, been promoted or lost data";
             Unavailable.error(format!("{name} {why}, {first} (the grace behind a pooler)"))

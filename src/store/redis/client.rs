@@ -170,6 +170,11 @@ impl Client {
         self.connection.as_ref().and_then(Connection::peer)
     }
 
+    /// Whether the current connection is [remote](Connection::is_remote).
+    pub(super) fn is_remote(&self) -> bool {
+        self.connection.as_ref().is_some_and(Connection::is_remote)
+    }
+
     /// When the current connection was last used.
     pub(super) fn used_at(&self) -> Option<BootInstant> {
         self.connection.as_ref().map(|connection| connection.used_at)

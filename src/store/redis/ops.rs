@@ -110,7 +110,11 @@ impl Redis {
         if envelope.put_off_ms > 0 {
             let left = Duration::from_millis(envelope.put_off_ms);
             return Err(if self.has_long_grace() {
-                policy::in_default_grace(&name, left)
+                policy::in_grace_with_hint(
+                    &name,
+                    left,
+                    "on a throwaway server, as in CI, --recovery-grace=0 skips this",
+                )
             } else {
                 policy::in_grace(&name, left)
             });
@@ -140,8 +144,10 @@ impl Redis {
     /// Runs the Lua lock script by its digest, or sends its text if the server has not cached it.
     fn call(&mut self, key: &Key, op: &Op, call: &Call, deadline: BootInstant) -> StoreResult<Value> {
         self.client.await_overdue_pop(op, deadline)?;
-        let first = if self.client.is_importing() { call.for_importing() } else { call.by_name() };
+        let is_importing = self.client.is_importing();
         self.client.request((Purpose::Change, Some(key)), deadline, |connection| {
+            let call = call.over(connection);
+            let first = if is_importing { call.for_importing() } else { call.by_name() };
             let reply = match first.query(connection) {
                 Err(err) if err.code() == Some("NOSCRIPT") => call.by_text().query(connection),
                 cached => cached,

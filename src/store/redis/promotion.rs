@@ -63,9 +63,9 @@ impl Promotion {
 /// The time for which a server that has just started or been promoted grants nothing new.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct GraceLengths {
-    /// The grace of a new, empty server.
+    /// The grace of a new, empty server that is reached by loopback or a unix socket.
     pub new: Duration,
-    /// The grace of a server that has loaded keys or was promoted, if that is longer.
+    /// The grace of any other server, which may have a past, if that is longer.
     pub with_past: Duration,
 }
 

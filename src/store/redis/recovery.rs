@@ -23,11 +23,13 @@ pub(crate) mod model;
 #[cfg(test)]
 mod simulator;
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::time::Duration;
 
 use redis::Value;
 
+use super::client::connection::Connection;
 use super::client::reply::{items, text};
 use super::layout::{RECOVERY_KEYS, entry_text, side_key};
 use super::promotion::GraceLengths;
@@ -96,6 +98,12 @@ impl Call {
         };
         let call = call.with(&kind).with(seen_ms).with(count).with(&holders.len());
         holders.iter().fold(call, |call, holder| call.with(&entry_text(holder)))
+    }
+
+    /// Completes the call for `connection`. The script cannot see a client's address, which decides the length of the
+    /// grace. A call that is not [recovering](Self::recovering) ignores the further argument.
+    pub(super) fn over(&self, connection: &Connection) -> Cow<'_, Self> {
+        if connection.is_remote() { Cow::Owned(self.clone().with(&"remote")) } else { Cow::Borrowed(self) }
     }
 }
 

@@ -37,7 +37,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The Lua lock script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "b902b07911e03b939b5344845dde74c499583047";
+pub const SHA1: &str = "937883a7b90adcb3d742798ed7f291c372351db4";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 

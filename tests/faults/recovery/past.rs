@@ -97,6 +97,41 @@ fn an_append_only_file_shows_its_past_by_the_keys_log() {
 }
 
 #[test]
+#[ignore = "needs root, iproute2 and Redis"]
+fn a_remote_run_waits_for_a_holder_that_an_empty_server_has_forgotten() {
+    // The address exists only in this thread's own network.
+    const REMOTE: &str = "192.0.2.1";
+    let in_own_network = || {
+        nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).unwrap();
+        let set_up = format!("ip link set lo up && ip address add {REMOTE} dev lo");
+        assert!(std::process::Command::new("sh").args(["-c", &set_up]).status().unwrap().success());
+        let mut fixture = Fixture::on(Server::with(&[&format!("bind 127.0.0.1 {REMOTE}"), "protected-mode no"]));
+        let url = format!("redis://{REMOTE}:{}", fixture.server().port());
+        let holder = fixture.holder_until_go(&["--url", &url, "--ttl=2m"]);
+
+        kit::freeze_server(&holder.pid().to_string());
+        fixture.restart();
+        let newcomer = fixture.run("job", &["--url", &url, "-n", "touch", "ran"]).with_default_grace().start();
+        newcomer.await_message();
+        // A first try on the server's own host does not wait that long.
+        for local in [fixture.server().url(), fixture.server().unix_url()] {
+            fixture.run("first", &["--url", &local, "true"]).with_default_grace().done().code(0);
+        }
+        fixture.run("throwaway", &["--url", &url, "--recovery-grace=0", "true"]).done().is(0, "");
+        thread::sleep(Duration::from_secs(3));
+        assert!(!fixture.path("ran").exists());
+        assert!(grace_left(&fixture, &["--url", &url]) > 4.0);
+
+        holder.signal(nix::sys::signal::Signal::SIGCONT);
+        let said = newcomer.done().code(75).stderr;
+        assert!(said.contains("throwaway server") && said.contains("--recovery-grace=0"), "{said}");
+        fixture.go();
+        holder.done();
+    };
+    thread::spawn(in_own_network).join().unwrap();
+}
+
+#[test]
 #[ignore = "needs Redis"]
 fn a_promotion_has_the_long_grace() {
     let fixture = crate::cli::standalone::recovery::promoted();

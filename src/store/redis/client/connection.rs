@@ -62,6 +62,11 @@ impl Connection {
         self.stream.peer()
     }
 
+    /// Whether the server is reached by neither loopback nor a unix socket. `0.0.0.0` connects to loopback.
+    pub(in crate::store::redis) fn is_remote(&self) -> bool {
+        self.peer().is_some_and(|address| !address.is_loopback())
+    }
+
     /// Whether a complete request got no reply at all, so that the server may still execute it.
     pub(in crate::store::redis) fn is_unanswered(&self) -> bool {
         self.owed.is_some()

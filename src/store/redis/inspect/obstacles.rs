@@ -89,7 +89,7 @@ impl Client {
         };
         let promoted = text(&promoted).unwrap_or_default();
         let grace = now_ms.and_then(|now_ms| {
-            let has_past = info.has_past(&text(&totals).unwrap_or_default(), now_ms);
+            let has_past = self.is_remote() || info.has_past(&text(&totals).unwrap_or_default(), now_ms);
             let length = if has_past { lengths.longest() } else { lengths.new };
             self.grace_of(key, length, &info, &promoted, now_ms, deadline)
         });

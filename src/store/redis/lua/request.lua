@@ -35,6 +35,8 @@ do
     grace = 0,
     grace_with_past = 0,
     least_grace_left = 0,
+    -- Whether the client is connected by neither loopback nor a unix socket.
+    is_remote = false,
   }
 
   -- A quorum appends its ballot to the operation. A `try` of 0 means that the claim does not try for a majority.
@@ -71,6 +73,7 @@ do
     request.grace = tonumber(grace)
     request.grace_with_past = tonumber(grace_with_past)
     request.least_grace_left = tonumber(least_grace_left)
+    request.is_remote = ARGV[WITNESSED_ENTRIES + tonumber(shown)] == 'remote'
     -- The holders that the client last saw: when, how many, and the entries of the first few.
     request.witness = {
       kind = kind,

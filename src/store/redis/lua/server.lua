@@ -76,10 +76,11 @@ do
     return tonumber(loaded) + tonumber(expired) > 0 or ran_at and ran_at < started() - 2 * SECOND
   end
 
-  -- How much longer nothing new is granted, because writes may have been lost.
+  -- How much longer nothing new is granted, because writes may have been lost. A server that has lost everything looks
+  -- new, so it counts as new only for a client on its own host, as on a first try.
   function server.grace_left()
     local is_recent = server.began() + request.grace_with_past > now
-    local has_past = is_recent and (server.promoted_at() > 0 or has_loaded_keys())
+    local has_past = is_recent and (request.is_remote or server.promoted_at() > 0 or has_loaded_keys())
     local grace = has_past and request.grace_with_past or request.grace
     return math.max(server.began() + grace - now, request.least_grace_left)
   end

@@ -8,7 +8,6 @@ use crate::clock::BootInstant;
 use crate::store::redis::Redis;
 use crate::store::redis::acl::rights::Purpose;
 use crate::store::redis::claims::is_leased;
-use crate::store::redis::script::Call;
 use crate::store::{OpRequest, Outcome, StoreResult};
 
 impl Redis {
@@ -22,9 +21,10 @@ impl Redis {
     ) -> StoreResult<Vec<Option<Outcome>>> {
         let sent = BootInstant::now();
         let calls: Vec<_> = batch.iter().map(|one| self.prepare(*one, sent)).collect();
-        let commands: Vec<_> = calls.iter().map(Call::by_name).collect();
-        let values =
-            self.client.request((Purpose::Change, None), deadline, |connection| connection.pipeline(&commands));
+        let values = self.client.request((Purpose::Change, None), deadline, |connection| {
+            let commands: Vec<_> = calls.iter().map(|call| call.over(connection).by_name()).collect();
+            connection.pipeline(&commands)
+        });
         let values = values.inspect_err(|error| {
             for (OpRequest { key, op, .. }, call) in batch.iter().zip(&calls) {
                 self.conclude(key, op, call, sent, Err(error.clone()));
