@@ -41,6 +41,8 @@ pub struct DoctorRequest {
     pub kill_delay: Duration,
     /// For one server of a quorum: how long it has no vote after a restart.
     pub sit_out: Option<Duration>,
+    /// Whether jobs log their runs. The diagnosis itself logs nothing.
+    pub keeps_log: bool,
 }
 
 impl DoctorRequest {
@@ -254,6 +256,7 @@ mod tests {
                 ttl,
                 kill_delay: timing::default_kill_delay(ttl),
                 sit_out: None,
+                keeps_log: true,
             }
         }
     }

@@ -29,6 +29,7 @@ struct AclView<'a> {
 
 /// Diagnoses the store. Exits 1 if there are problems; fails if the store cannot be judged.
 pub(crate) fn doctor(settings: &Settings, doctor: &DoctorSettings) -> anyhow::Result<Exit> {
+    let keeps_log = settings.store.options.log.entries > 0;
     // Turn the log off, so that the test lock does not appear in the statistics.
     let mut settings = settings.clone();
     settings.store.options.log.entries = 0;
@@ -43,6 +44,7 @@ pub(crate) fn doctor(settings: &Settings, doctor: &DoctorSettings) -> anyhow::Re
         ttl: doctor.ttl,
         kill_delay: doctor.kill_delay,
         sit_out: None,
+        keeps_log,
     };
     let refusal = registry::run_refusal(client.store.as_ref(), doctor.ttl, settings.store.options.replicas);
     let in_file = config::findings(&settings.audit, client.store.as_ref(), refusal.as_deref());

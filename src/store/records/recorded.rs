@@ -301,6 +301,17 @@ impl Recorded {
     }
 }
 
+/// The finding about a login that may not write the log. That is a problem, unless the settings turn the log off.
+fn log_denied(refusal: String, keeps_log: bool) -> Finding {
+    let what = "this login cannot keep the log";
+    if !keeps_log {
+        return Finding::note("permissions", what, "locks work, but --once exits 77", refusal);
+    }
+    let why = "locks work, but failures are recorded nowhere, --expect has no effect, and --once exits 77";
+    let fix = format!("{refusal}; if the login is meant only for locks, set log-entries = 0 in the config file");
+    Finding::problem("permissions", what, why, fix)
+}
+
 fn tidies(id: ClaimId) -> bool {
     id.bits().is_multiple_of(TIDY_EVERY)
 }
@@ -369,8 +380,7 @@ impl Locking for Recorded {
         if let Err(StoreError { kind: Refused, text: refusal, .. }) =
             self.store.check_record(&name, BootInstant::now() + request_timeout)
         {
-            let why = "locks work, but runs are not logged, and --once exits 77";
-            report.findings.push(Finding::note("permissions", "this login cannot keep the log", why, refusal));
+            report.findings.push(log_denied(refusal, request.keeps_log));
         }
         Ok(report)
     }

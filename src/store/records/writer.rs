@@ -4,6 +4,7 @@ use super::log::Item;
 use super::name::ITEM;
 use super::read::spelling;
 use super::{ABSENT, RecordChange, RecordName, RecordStore};
+use crate::claim::metadata;
 use crate::clock::BootInstant;
 use crate::history::Retention;
 use crate::key::Key;
@@ -75,7 +76,8 @@ impl LogWriter {
         if error.kind == Unavailable && !end.is_failure() {
             self.undo(store, deadline);
         }
-        // A login may be meant only for locks. `doctor` notes that it keeps no log.
-        (error.kind != Refused).then(|| policy::not_logged(&self.key, &error))
+        // A login may be meant only for locks, but not if somebody expects the job's successes in the log.
+        let is_expected = metadata::expect_ms(&end.metadata).is_some();
+        (error.kind != Refused || is_expected).then(|| policy::not_logged(&self.key, &error))
     }
 }

@@ -23,6 +23,7 @@ fn found(url: &str, check: &str) -> String {
         ttl: TTL,
         kill_delay: TTL / 6,
         sit_out: None,
+        keeps_log: true,
     };
     let findings = open(url).0.diagnose(&request, PATIENCE).unwrap().findings;
     findings.into_iter().filter(|finding| finding.check == check).map(|finding| finding.what).collect()

@@ -76,8 +76,9 @@ fn a_token_from_a_file_is_enough_over_tls_and_may_be_rotated() {
         let all = rlock(line).done().json()[0]["findings"].as_array().unwrap().clone();
         all.iter().filter(|finding| finding["severity"] == "problem").map(|finding| finding["check"].clone()).collect()
     };
-    assert_eq!(problems("doctor --json --key jobs/a --ttl=60s"), [""; 0]);
-    assert_eq!(problems("doctor --json --key jobs/a --ttl=61s"), ["lock-delay", "settings"]);
+    // This policy leaves out the log.
+    assert_eq!(problems("doctor --json --key jobs/a --ttl=60s"), ["permissions"]);
+    assert_eq!(problems("doctor --json --key jobs/a --ttl=61s"), ["lock-delay", "permissions", "settings"]);
     fixture.secret("token", CONSUL_ROOT);
     assert!(problems("doctor --json").contains(&json!("persistence")));
 }

@@ -39,7 +39,8 @@ fn a_login_is_renewed_and_each_refusal_explained() {
     rlock("app:hunter2%20", "run -k job true").assert_message(77, &["the password ends in a blank"]);
     rlock("app:hunter2", "run -k other true").assert_message(77, &["grant-permission"]);
     rlock("app:hunter2", "list job*").code(0);
-    rlock("app:hunter2", "doctor --key job").code(0);
+    let report = rlock("app:hunter2", "doctor --key job").code(1).stdout;
+    assert!(report.contains("cannot keep the log") && report.contains("1 problem found"), "{report}");
     assert!(rlock("app:hunter2", "doctor").code(1).stdout.contains("grant-permission"));
 }
 
@@ -153,7 +154,7 @@ fn the_role_of_etcdctl_lock_is_enough_to_run_and_the_log_names_its_grant() {
     rlock("acquire --ttl=30s -k job").done().code(0);
     let metrics = rlock("metrics job*").done().code(0).stdout;
     assert!(metrics.contains("rlock_holders{") && !metrics.contains("runs_total"), "{metrics}");
-    assert!(rlock("doctor -k #").done().code(0).stdout.contains("cannot keep the log"));
+    assert!(rlock("doctor -k #").done().code(1).stdout.contains("cannot keep the log"));
     for line in ["history #", "stats", "run -k # --once=a true", "run -k # --supersede true"] {
         rlock(line).done().assert_message(77, &["--prefix readwrite :rlock1:/"]);
     }

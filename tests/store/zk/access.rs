@@ -147,7 +147,8 @@ fn doctor_with_a_key_agrees_with_run_and_changes_nothing() {
          zk.set_acls('/', READ_ACL_UNSAFE)",
     );
     for (key, code) in [("closed/job", 77), ("job", 77), ("gone/job", 78), ("open/a/job", 0)] {
-        let report = fixture.rlock(["doctor", "-k", key]).done().code(code).stdout;
+        // The one key that can be locked has no log, which is a problem.
+        let report = fixture.rlock(["doctor", "-k", key]).done().code(code.max(1)).stdout;
         assert_eq!(report.contains("cannot keep the log"), code == 0, "{report}");
         assert_eq!(fixture.store.kazoo("print(zk.get_children('/open'))"), "[]\n");
         fixture.run(key, &["true"]).done().code(code);
