@@ -59,9 +59,11 @@ pub trait Locking: Send {
     /// Takes a pending warning about degraded operation that no [`Outcome`] has reported yet.
     fn take_warning(&mut self) -> Option<String>;
 
-    /// Says why the store cannot log now, as on a full disk. Needs no write permission. `None` if the store can log, or
-    /// does not tell.
-    fn log_fault(&mut self, _deadline: BootInstant) -> Option<String> {
+    /// Says why the store would refuse a run's writes now. Writes nothing, and needs no write permission. `key` is any
+    /// key that this login may read. `None` if the store takes writes, or does not tell.
+    ///
+    /// The default suits a store that answers no read while it takes no write.
+    fn write_fault(&mut self, _key: Option<&Key>, _deadline: BootInstant) -> Option<WriteFault> {
         None
     }
 
@@ -161,7 +163,7 @@ pub trait Recovers {
     /// Sets how long a server that has just started or been promoted grants no new lock. The default is zero.
     fn set_grace(&mut self, grace: Duration);
 
-    /// Sets a longer grace for a server that shows that it has a past. It does not count against `--store-timeout`.
+    /// Sets a longer grace for a server that may have a past. It does not count against `--store-timeout`.
     fn set_grace_with_past(&mut self, grace: Duration);
 
     /// Says that this client keeps no lease alive, so that no run waits for it after a loss of data. Call it before the
@@ -193,6 +195,14 @@ pub trait Voter {
 
     /// Returns a lower bound on the uptime of the server of `key`, or `None` if the server does not report it.
     fn uptime(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Option<Duration>>;
+}
+
+/// Why a store that answers reads would refuse a run's writes. Each text names the store, the cause and the way out.
+pub enum WriteFault {
+    /// No lock can be taken.
+    Refuses(String),
+    /// Locks may still work, but runs may not be logged.
+    CannotLog(String),
 }
 
 /// One operation on a claim.

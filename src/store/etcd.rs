@@ -4,6 +4,7 @@
 //! The server decides nothing: each client reads the list and works out whether it holds. Every write is conditional on
 //! what was read, so that a delayed write changes nothing.
 
+mod alarm;
 mod bulk;
 mod client;
 mod doctor;
@@ -28,6 +29,7 @@ use super::doctor::{DoctorReport, DoctorRequest};
 use super::endpoints::Endpoints;
 use super::{
     Certainty, ConnectionState, Features, Foreign, KeyStatus, Locking, OpRequest, Options, Outcome, StoreResult,
+    WriteFault,
 };
 use crate::claim::ClaimId;
 use crate::clock::{self, BootInstant};
@@ -125,9 +127,9 @@ impl Locking for Etcd {
         Outcome::of(self.operate(request, deadline), self)
     }
 
-    fn log_fault(&mut self, deadline: BootInstant) -> Option<String> {
-        let alarm = self.alarm(deadline).ok()??;
-        Some(format!("{}: {}; {}", self.name(), alarm.what, alarm.fix))
+    fn write_fault(&mut self, _: Option<&Key>, deadline: BootInstant) -> Option<WriteFault> {
+        let alarm = alarm::find(&mut self.client, deadline).ok()??;
+        Some(WriteFault::Refuses(format!("{}: {}; {}", self.name(), alarm.what, alarm.fix)))
     }
 
     fn wait(&mut self, claims: &[(&Key, ClaimId)], until: BootInstant) -> StoreResult<Option<ClaimId>> {

@@ -51,6 +51,7 @@ use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
     Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Liveness, Locking, Obstacle,
     OpRequest, Outcome, PastClaim, Records, Recovers, Repairs, Scope, SearchQuery, StoreResult, Visit, Voter,
+    WriteFault,
 };
 use crate::claim::ClaimId;
 use crate::clock::{self, BootInstant};
@@ -60,6 +61,7 @@ use crate::net::background::Background;
 use crate::net::cancel::Cancel;
 use crate::net::extended_wait::Scout;
 use crate::once::OnceRecord;
+use crate::sys;
 
 /// How soon a claim notices that its directory was deleted, or a revocation that its FIFO could not report.
 const RECHECK: Duration = Duration::from_secs(1);
@@ -158,8 +160,12 @@ impl Locking for Local {
         self.warning.take()
     }
 
-    fn log_fault(&mut self, _: BootInstant) -> Option<String> {
-        self.lack_of_room()
+    fn write_fault(&mut self, _: Option<&Key>, _: BootInstant) -> Option<WriteFault> {
+        if self.url.open(false).ok()?.is_some_and(|root| sys::fs::is_read_only_for_all(&root.fd)) {
+            let why = format!("the file system of {} is read-only; see the kernel's log for disk errors", self.url);
+            return Some(WriteFault::Refuses(why));
+        }
+        self.lack_of_room().map(WriteFault::CannotLog)
     }
 }
 

@@ -23,8 +23,10 @@ mod records;
 mod recovery;
 mod restore_warning;
 mod sql;
+mod standbys;
 mod url;
 mod wait;
+mod write_fault;
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -36,7 +38,7 @@ use self::wait::Place;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
     ConnectionState, Features, Foreign, KeyStatus, Locking, MissingFeature, OpRequest, Outcome, Pace, Recovers,
-    StoreResult,
+    StoreResult, WriteFault,
 };
 use crate::claim::{ClaimId, Entry};
 use crate::clock::BootInstant;
@@ -133,6 +135,10 @@ impl Locking for Postgres {
 
     fn take_warning(&mut self) -> Option<String> {
         self.client.tables.warning.take()
+    }
+
+    fn write_fault(&mut self, _: Option<&Key>, deadline: BootInstant) -> Option<WriteFault> {
+        write_fault::find(&mut self.client, deadline).map(WriteFault::Refuses)
     }
 
     fn go_idle(&mut self) {

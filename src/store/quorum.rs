@@ -38,12 +38,13 @@ use std::time::Duration;
 use self::contender::Contender;
 use self::pool::{STRAGGLER, WorkerPool};
 pub(crate) use self::url::QuorumUrl;
+use super::StoreErrorKind::Unavailable;
 use super::bulk::BulkValues;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
     Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Limits, Liveness, Locking, Obstacle,
     OpRequest, Options, Outcome, Pace, PastClaim, Records, Recovers, Repairs, SearchQuery, SharesKeys, StoreResult,
-    Visit, Voter, policy,
+    Visit, Voter, WriteFault, policy,
 };
 use crate::claim::ClaimId;
 use crate::clock::{self, BootInstant};
@@ -158,11 +159,14 @@ impl Locking for Quorum {
         next_expiry.map_or(self.pause, |next_expiry| next_expiry.min(self.pause))
     }
 
-    fn log_fault(&mut self, deadline: BootInstant) -> Option<String> {
-        let servers = self.pool().ok()?.query_all(deadline, |store, deadline| Ok(store.log_fault(deadline))).ok()?;
-        let mut faults: Vec<_> = servers.into_iter().filter_map(|(_, fault)| fault.ok()?).collect();
-        let others = self.url.servers.len() - faults.len();
-        faults.pop().filter(|_| others < tally::majority(&self.url.servers))
+    /// Reports a fault only if no majority takes writes. A server that does not answer takes none.
+    fn write_fault(&mut self, key: Option<&Key>, deadline: BootInstant) -> Option<WriteFault> {
+        let key = key.cloned();
+        let ask = move |store: &mut dyn Backend, deadline| match store.write_fault(key.as_ref(), deadline) {
+            Some(WriteFault::Refuses(why) | WriteFault::CannotLog(why)) => Err(Unavailable.error(why)),
+            None => Ok(()),
+        };
+        Some(WriteFault::Refuses(self.pool().ok()?.query_all(deadline, ask).err()?.text))
     }
 
     fn take_warning(&mut self) -> Option<String> {

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::client::RetryingClient;
 use super::read_ahead::ReadAhead;
-use super::{jobs, unlogged};
+use super::{jobs, store_fault};
 use crate::clock::ms;
 use crate::exit::{Error, Exit, ExitKind};
 use crate::health::{Failure, Health, JobState, MOST_AHEAD_MS};
@@ -100,10 +100,6 @@ fn check_all(
         Ok(found) => found,
         Err(error) => return vec![finding("*", ExitKind::of(&error), &format!("{error:#}"))],
     };
-    if !has_thresholds {
-        jobs.extend(unlogged::row(client));
-        jobs.sort_by_cached_key(|job| job.state);
-    }
     jobs.retain(|job| damage.keys().all(|(key, _)| key.as_str() != job.key));
     jobs.retain(|key| name.is_none_or(|name| job_named(key, name).is_some()));
     let mut views = if has_thresholds {
@@ -111,7 +107,10 @@ fn check_all(
         let keys: Vec<_> = jobs.iter().filter(is_key).flat_map(|job| Key::parse(&job.key)).collect();
         check_each(client, settings, &keys, judged, name, most)
     } else {
-        jobs.iter().map(|key| CheckView::of_job(key, name)).collect()
+        // The store's fault concerns every job, whatever its name.
+        let fault = store_fault::row(client, &jobs).map(|row| CheckView::of_job(&row, None));
+        jobs.sort_by_cached_key(|job| job.state);
+        fault.into_iter().chain(jobs.iter().map(|key| CheckView::of_job(key, name))).collect()
     };
     views.extend(damage.keys().map(|(key, why)| finding(key.as_str(), ExitKind::Config, why)));
     if views.is_empty() {
@@ -151,7 +150,7 @@ fn check_each(
         views.push(view.or_failed(read));
     }
     let has_answered = views.iter().any(|view| view.code != ExitKind::Unavailable.number());
-    if let Some(fault) = has_answered.then(|| unlogged::fault(client)).flatten() {
+    if let Some(fault) = has_answered.then(|| store_fault::describe(client, keys.first())).flatten() {
         for view in &mut views {
             view.add(ExitKind::No, &fault);
         }

@@ -6,7 +6,7 @@ use std::path::Path;
 use super::client::RetryingClient;
 use super::jobs::add_refused;
 use super::search::search;
-use super::unlogged;
+use super::store_fault;
 use crate::exit::{Exit, ExitKind};
 use crate::history::History;
 use crate::key::Key;
@@ -51,7 +51,7 @@ pub(crate) fn metrics(settings: &Settings, patterns: &Patterns, output: Option<&
     let row = |(key, status)| judged.remove(key).unwrap_or_else(|| judge(key, status, History::default()));
     let (keys, mut jobs): (Vec<_>, Vec<_>) = found.iter().map(row).unzip();
     add_refused(&mut client, &mut jobs, &mut damage, patterns, settings)?;
-    jobs.extend(unlogged::row(&mut client));
+    jobs.extend(store_fault::row(&mut client, &jobs));
     if keys.is_empty() {
         client.note_default_store();
     }

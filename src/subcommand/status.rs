@@ -6,7 +6,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 
 use super::client::RetryingClient;
 use super::damage::Damage;
-use super::{jobs, unlogged};
+use super::{jobs, store_fault};
 use crate::exit::{Exit, ExitKind};
 use crate::file::output::Blocking;
 use crate::history::{RunResult, word};
@@ -56,7 +56,7 @@ pub(super) fn read(
     settings: &Settings,
 ) -> anyhow::Result<(Vec<JobView>, Damage)> {
     let (mut jobs, damage) = jobs::read(client, patterns, settings, &mut |_, _, _| {})?;
-    jobs.extend(unlogged::row(client));
+    jobs.extend(store_fault::row(client, &jobs));
     if patterns.given().len() > 1 {
         let unmatched = BTreeSet::from_iter(patterns.unmatched(jobs.iter().map(|job| job.key.as_str())));
         jobs.extend(unmatched.into_iter().map(JobView::unmatched));

@@ -214,6 +214,14 @@ impl Client {
         self.decode(result)
     }
 
+    /// Sends a request that newer versions of etcd allow only to root. Returns null if it is refused.
+    pub(super) fn call_if_allowed(&mut self, method: &str, deadline: BootInstant) -> StoreResult<Value> {
+        match self.call(method, &json!({}), deadline) {
+            Err(StoreError { kind: Refused, .. }) => Ok(Value::Null),
+            reply => reply,
+        }
+    }
+
     pub(super) fn explain(&self, error: &HttpError) -> StoreError {
         self.endpoints.explain(error, self.has_answered)
     }

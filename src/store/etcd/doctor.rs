@@ -5,9 +5,9 @@ use std::time::Duration;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
+use super::client::Client;
 use super::client::api::{self, ResponseHeader, as_number};
-use super::client::{Client, MAKE_SPACE};
-use super::{Etcd, SCHEME_AND_PORT};
+use super::{Etcd, SCHEME_AND_PORT, alarm};
 use crate::clock::BootInstant;
 use crate::key::Key;
 use crate::net::url::parse_host;
@@ -32,14 +32,6 @@ fn advertised(member: &Value) -> Option<(String, u16)> {
 fn identify(member: &mut Client, deadline: BootInstant) -> StoreResult<ResponseHeader> {
     let no_lease: Value = member.call("kv/lease/timetolive", &json!({}), deadline)?;
     Ok(ResponseHeader::deserialize(&no_lease["header"]).unwrap_or_default())
-}
-
-/// Sends a request that newer versions of etcd allow only to root. Returns null if it is refused.
-fn call_if_allowed(client: &mut Client, method: &str, deadline: BootInstant) -> StoreResult<Value> {
-    match client.call(method, &json!({}), deadline) {
-        Err(StoreError { kind: Refused, .. }) => Ok(Value::Null),
-        reply => reply,
-    }
 }
 
 /// Reads one member's identity and status.
@@ -75,10 +67,10 @@ impl Etcd {
     ) -> StoreResult<DoctorReport> {
         // A wrong login must fail here, since the next request ignores a refusal.
         identify(&mut self.client, BootInstant::now() + request_timeout)?;
-        let list = call_if_allowed(&mut self.client, "cluster/member/list", BootInstant::now() + request_timeout)?;
+        let list = self.client.call_if_allowed("cluster/member/list", BootInstant::now() + request_timeout)?;
         let voters: Vec<_> = items(&list["members"]).filter(|member| member["isLearner"] != true).collect();
         let mut report = self.check_members(&voters, request_timeout);
-        if let Some(alarm) = self.alarm(BootInstant::now() + request_timeout)? {
+        if let Some(alarm) = alarm::find(&mut self.client, BootInstant::now() + request_timeout)? {
             report.findings.push(alarm);
             return Ok(report);
         }
@@ -89,16 +81,6 @@ impl Etcd {
             finding => report.findings.extend(finding?),
         }
         Ok(report)
-    }
-
-    /// Finds an alarm, under which etcd refuses every write. Finds none if the user may not ask.
-    pub(super) fn alarm(&mut self, deadline: BootInstant) -> StoreResult<Option<Finding>> {
-        let alarms = call_if_allowed(&mut self.client, "maintenance/alarm", deadline)?;
-        Ok(alarms["alarms"][0]["alarm"].as_str().map(|alarm| {
-            let fix = if alarm == "NOSPACE" { MAKE_SPACE } else { "replace the member that etcdctl alarm list names" };
-            let why = "no lock can be taken, and no run is logged, until it is disarmed";
-            Finding::problem("alarm", format!("the alarm {alarm} is raised"), why, fix)
-        }))
     }
 
     /// Notes a server that is not compacted.

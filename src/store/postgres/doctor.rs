@@ -1,7 +1,5 @@
 //! `doctor` on PostgreSQL. It writes nothing, and needs no special rights.
 
-mod standbys;
-
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -11,6 +9,7 @@ use super::catalog::{Blocker, Catalog, init_advice};
 use super::client::Client;
 use super::creation::{self, DATABASE_OWNER, SEQUENCE};
 use super::layout::Schema;
+use super::standbys::{self, RECEIVERS};
 use super::url::security::{Binding, SslMode};
 use super::{Postgres, sql};
 use crate::clock::{BootInstant, ms, wall_ms};
@@ -61,8 +60,7 @@ fn survey_statement(schema: &Schema) -> String {
            current_setting('fsync')::bool AS fsync, current_setting('autovacuum')::bool AS autovacuum, \
            current_setting('track_activities')::bool AS track_activities, \
            current_setting('synchronous_standby_names') AS synchronous_names, \
-           ARRAY(SELECT application_name FROM pg_stat_replication \
-             WHERE coalesce(state = 'streaming', application_name <> 'pg_basebackup')) AS receivers, \
+           ARRAY({RECEIVERS}) AS receivers, \
            EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query_start < now() - interval '10 s') \
              AS has_hung_commit, \
            coalesce((SELECT bool_and(has_table_privilege({DATABASE_OWNER}, oid, 'SELECT') \

@@ -29,7 +29,7 @@ pub(super) fn histories(
     let mut logs = read_logs(store, &names, deadline)?;
     let mut missing = missing_runs(store, keys, &mut logs, deadline)?;
     // While the store cannot log, a run without an end may have ended well.
-    if !missing.is_empty() && store.log_fault(deadline).is_some() {
+    if !missing.is_empty() && store.write_fault(keys.first(), deadline).is_some() {
         missing.clear();
     }
     // Reread each log with a run that seems lost: it may have ended between reading its log and reading the holders.

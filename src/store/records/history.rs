@@ -94,7 +94,7 @@ pub(super) fn history(
         missing.retain(|id| status.holders.iter().all(|held| held.id != *id));
     }
     // While the store cannot log, a run without an end may have ended well.
-    if !missing.is_empty() && store.log_fault(deadline).is_some() {
+    if !missing.is_empty() && store.write_fault(Some(key), deadline).is_some() {
         missing.clear();
     }
     if !missing.is_empty() {

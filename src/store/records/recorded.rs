@@ -32,7 +32,7 @@ use crate::store::transfer::{Merge, Transfers, Work};
 use crate::store::{
     Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, Intent, KeyStatus, Liveness, Locking, Obstacle,
     OpRequest, Options, Outcome, PastClaim, Records, Recovers, Recovery, Repairs, Scope, SearchQuery, StoreError,
-    StoreResult, Visit, Voter, bulk, policy,
+    StoreResult, Visit, Voter, WriteFault, bulk, policy,
 };
 use crate::timing;
 
@@ -395,8 +395,8 @@ impl Locking for Recorded {
         self.store.take_warning()
     }
 
-    fn log_fault(&mut self, deadline: BootInstant) -> Option<String> {
-        self.store.log_fault(deadline)
+    fn write_fault(&mut self, key: Option<&Key>, deadline: BootInstant) -> Option<WriteFault> {
+        self.store.write_fault(key, deadline)
     }
 
     fn go_idle(&mut self) {

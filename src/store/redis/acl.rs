@@ -3,7 +3,7 @@
 //! Locks work without the optional permissions. `+info` enables the recovery grace, and copies of claims and `--once`
 //! records that a `volatile` policy cannot evict; only a quorum whose servers may not vote after a restart requires it.
 //! With `+evalsha`, `inspect` sees that a promotion's grace is over. With the permissions of `inspect`, `run` can
-//! report who took a lock that it lost.
+//! report who took a lock that it lost. With `+eval` and `+info`, monitoring sees why a server would refuse writes.
 
 pub(super) mod rights;
 
@@ -54,7 +54,7 @@ const NEEDS: &Rights = &[
     ("doctor", &[INFO]),
 ];
 
-/// Each subcommand's optional commands. They protect locks against data loss, or show a grace or a lock library's name.
+/// Each subcommand's optional commands. They protect locks against data loss, or show more of a server's state.
 const PROTECTIONS: &Rights = &[
     ("run", &[INFO, TRACKING, SWEEP]),
     ("hold", &[INFO, TRACKING, SWEEP]),
@@ -66,6 +66,9 @@ const PROTECTIONS: &Rights = &[
     ("unfreeze", &[INFO]),
     ("inspect", &[INFO, "evalsha"]),
     ("list", &[FOREIGN_HASH]),
+    ("status", &[INFO, "eval"]),
+    ("check", &[INFO, "eval"]),
+    ("metrics", &[INFO, "eval"]),
     ("retire", &[INFO, SWEEP]),
     ("import", &[INFO]),
 ];
@@ -93,10 +96,11 @@ pub(super) fn command(
     policy::check_subcommands(subcommands, &known)?;
     let is_wanted = |name: &str| subcommands.is_empty() || subcommands.iter().any(|wanted| wanted == name);
     let mut names = needed_by(is_wanted);
+    let writes = names.contains("eval");
     names.extend(listed_in(PROTECTIONS, is_wanted));
-    names.extend((options.replicas > 0 && names.contains("eval")).then_some("wait"));
+    names.extend((options.replicas > 0 && writes).then_some("wait"));
     names.extend(routing.split_whitespace());
-    if names.contains("eval") {
+    if writes {
         names.extend(for_confirmation(routing));
     }
     names.extend((db != 0).then_some("select"));

@@ -14,7 +14,6 @@ mod direct;
 mod discovery;
 mod doctor;
 mod foreign;
-mod log_fault;
 mod migration;
 mod related;
 mod scout;
@@ -23,6 +22,7 @@ mod store;
 pub(super) mod topology;
 pub(super) mod url;
 mod wait;
+mod write_fault;
 
 use std::mem;
 use std::time::Duration;

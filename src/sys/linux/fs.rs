@@ -152,6 +152,19 @@ pub(crate) fn is_private_tmp(path: &Path, directory: &OwnedFd) -> bool {
     (is_var_tmp || path.starts_with("/tmp")) && mount_of(directory).is_some_and(is_private)
 }
 
+/// Whether the file system of `directory` is read-only, as after a disk error. A read-only mount of a writable file
+/// system, as in a container or under systemd's `ProtectSystem`, does not count.
+pub(crate) fn is_read_only_for_all(directory: &OwnedFd) -> bool {
+    mount_of(directory).is_some_and(|mount| has_read_only_file_system(&mount))
+}
+
+/// Reads the last field of a line of mountinfo, which has the options of the file system. After an error, newer kernels
+/// leave ext4 `rw` and add `emergency_ro`.
+fn has_read_only_file_system(mount: &str) -> bool {
+    let options = mount.rsplit(' ').next().unwrap_or_default();
+    options.split(',').any(|option| matches!(option, "ro" | "emergency_ro"))
+}
+
 /// Returns the line of /proc/self/mountinfo for the mount that contains `directory`.
 fn mount_of(directory: impl AsFd) -> Option<String> {
     let info = fs::read_to_string(format!("/proc/self/fdinfo/{}", directory.as_fd().as_raw_fd())).ok()?;
@@ -163,6 +176,13 @@ fn mount_of(directory: impl AsFd) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_file_systems_own_options_make_it_read_only() {
+        let is = |own, shared| has_read_only_file_system(&format!("7 5 8:1 / /a {own} - ext4 /dev/sda1 {shared}"));
+        assert!(is("ro", "ro") && is("rw", "rw,errors=remount-ro,emergency_ro"));
+        assert!(!is("ro", "rw,errors=remount-ro"));
+    }
 
     #[test]
     fn shared_file_systems_are_recognised_by_magic_number_and_mount_type() {

@@ -25,3 +25,4 @@ mod supersede_faults;
 mod tables;
 mod tls;
 mod unlogged;
+mod unwritable;

@@ -8,7 +8,7 @@ const NOT_LOGGED: &str = "the end of this run was not logged";
 
 /// Asserts that each way to monitor the store reports that it cannot log because of `cause`, and blames no run.
 #[track_caller]
-fn assert_reported(rlock: impl Fn(&[&str]) -> Done, cause: &str) {
+pub(super) fn assert_reported(rlock: impl Fn(&[&str]) -> Done, cause: &str) {
     let checks = [&["check"][..], &["check", "good"], &["check", "good", "--max-age=1h"], &["check", "--max-held=1h"]];
     for args in [&["status", "-q"][..], &["status", "good"], &["metrics"]].into_iter().chain(checks) {
         let out = rlock(args).code((args[0] != "metrics").into()).stdout;
@@ -45,6 +45,12 @@ impl SmallDisk {
 
     fn url(&self) -> String {
         format!("local:{}/locks", self.0.path().display())
+    }
+
+    fn remount(&self, options: &str) {
+        let mut mount = std::process::Command::new("mount");
+        mount.args(["-o", &format!("remount,{options}")]).arg(self.0.path());
+        Cmd(mount).done().code(0);
     }
 
     fn fill(&self) {
@@ -85,6 +91,20 @@ fn a_full_disk_is_reported_by_runs_and_by_monitoring() {
     disk.clear();
     rlock(&["status", "-q"]).is(0, "");
     run("true").is(0, "");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_read_only_file_system_is_reported_but_not_a_read_only_mount() {
+    let disk = SmallDisk::mount();
+    let fixture = Fixture::<Directory>::new();
+    let rlock = |args: &[&str]| fixture.rlock(args).env("RLOCK_URL", disk.url()).done();
+    rlock(&["run", "-k", "good", "true"]).is(0, "");
+    disk.remount("bind,ro");
+    rlock(&["status", "-q"]).is(0, "");
+    disk.remount("ro");
+    rlock(&["run", "-k", "good", "true"]).code(78);
+    assert_reported(rlock, "is read-only");
 }
 
 #[test]
@@ -167,6 +187,10 @@ fn redis_logs_without_memory_and_is_reported_without_a_disk() {
     fixture.redis::<()>(&["BGSAVE"]);
     until("it has failed", || fixture.redis::<String>(&["INFO", "persistence"]).contains("bgsave_status:err"));
     assert_reported(rlock, "MISCONF");
+    for (name, right) in [("informed", "+info"), ("connected", "+@connection")] {
+        let url = super::unwritable::monitor(fixture.server(), name, right);
+        assert_reported(|args| fixture.rlock(args).env("RLOCK_URL", &url).done(), "MISCONF");
+    }
     assert!(rlock(&["doctor"]).code(1).stdout.contains("MISCONF"));
 
     fixture.redis::<()>(&["CONFIG", "SET", "stop-writes-on-bgsave-error", "no"]);

@@ -21,3 +21,9 @@ pub(in crate::store::redis) fn text(value: &Value) -> Option<Cow<'_, str>> {
 pub(in crate::store::redis) fn items(value: &Value) -> &[Value] {
     if let Value::Array(items) = value { items } else { &[] }
 }
+
+/// Returns the value of the field `name` in the reply to `HELLO 2`.
+pub(in crate::store::redis) fn hello_field(hello: &Value, name: &str) -> Option<String> {
+    let field = items(hello).chunks_exact(2).find(|field| text(&field[0]).as_deref() == Some(name))?;
+    text(&field[1]).map(Into::into)
+}

@@ -18,7 +18,7 @@ use crate::net::tls::TlsFiles;
 use crate::store::StoreErrorKind::{Cancelled, Config, HostExhausted, Indeterminate, Refused, Unavailable};
 use crate::store::redis::acl::rights::Purpose;
 use crate::store::redis::client::connection::Connection;
-use crate::store::redis::client::reply::{items, text};
+use crate::store::redis::client::reply::{hello_field, text};
 use crate::store::redis::{Redis, RedisUrl};
 use crate::store::{Access, Backend, BackendUrl, Options, Reason, StoreError, StoreResult};
 use crate::text::quoted;
@@ -160,9 +160,8 @@ impl Router {
 /// INFO falsely reports a cluster.
 fn is_in_cluster_mode(connection: &mut Connection) -> redis::RedisResult<bool> {
     let hello = connection.req_command(cmd("HELLO").arg(2))?;
-    let mut fields = items(&hello).chunks_exact(2);
-    if let Some([_, mode]) = fields.find(|field| text(&field[0]).as_deref() == Some("mode")) {
-        return Ok(text(mode).as_deref() == Some("cluster"));
+    if let Some(mode) = hello_field(&hello, "mode") {
+        return Ok(mode == "cluster");
     }
     let info = connection.req_command(cmd("INFO").arg("cluster"))?;
     Ok(text(&info).is_some_and(|info| info.contains("cluster_enabled:1")))

@@ -19,7 +19,7 @@ use crate::store::transfer::{Merge, Transfers, Work};
 use crate::store::{
     Backend, Ballot, Batches, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Liveness, Locking, Obstacle,
     OpRequest, Outcome, PastClaim, Records, Recovers, Recovery, Repairs, SearchQuery, SharesKeys, StoreResult, Visit,
-    Voter,
+    Voter, WriteFault,
 };
 use crate::timing;
 
@@ -109,8 +109,8 @@ impl Locking for Router {
         self.nodes.first().map_or(timing::REFRESH, |node| node.refresh_interval(position, next_expiry))
     }
 
-    fn log_fault(&mut self, deadline: BootInstant) -> Option<String> {
-        self.disk_fault(deadline)
+    fn write_fault(&mut self, key: Option<&Key>, deadline: BootInstant) -> Option<WriteFault> {
+        self.refusal_of_writes(key, deadline).map(WriteFault::Refuses)
     }
 
     fn take_warning(&mut self) -> Option<String> {

@@ -1,5 +1,9 @@
 //! Reads `synchronous_standby_names`, since only a privileged role sees which standby is synchronous. No I/O.
 
+/// A query for the names of the connected replication clients that are not known to lag.
+pub(super) const RECEIVERS: &str = "SELECT application_name FROM pg_stat_replication \
+    WHERE coalesce(state = 'streaming', application_name <> 'pg_basebackup')";
+
 /// Whether enough of the standbys named in `setting` are `connected` for a commit to complete.
 pub(super) fn suffice(setting: &str, connected: &[String]) -> bool {
     let (needed, names) = parse(setting);
