@@ -332,7 +332,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l trace -d '
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand force-release" -s h -l help -d 'Print help (see more with \'--help\')'
 complete -c rlock -n "__fish_rlock_using_subcommand freeze" -l for -d 'How long the keys stay frozen after this command has returned, 2s to 30d' -r -f
-complete -c rlock -n "__fish_rlock_using_subcommand freeze" -l reason -d 'Why; shown to every run that meets the freeze' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand freeze" -l reason -d 'Why; shown by status and inspect, and to runs that wait' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand freeze" -s w -l wait -d 'Wait at most this long for running commands, then undo and exit 75 [default: forever]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand freeze" -l format -d 'Print the claims, so that the maintenance can run under them on this host' -r -f -a "sh\t'A shell command that sets RLOCK_CLAIM, for eval'
 env\t'A line for a CI env file'
@@ -365,6 +365,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l tls-server-name
 complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l recovery-grace -d 'How long Redis or PostgreSQL, after a restart or a promotion, grants nothing new [default: 3s, or longer]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
+complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l all -d 'End every freeze of these keys, whoever has made it'
 complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -s q -l quiet -d 'Do not name the keys or the commands that are waited for'
 complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'

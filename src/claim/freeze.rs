@@ -139,10 +139,10 @@ impl FreezeList {
         }
 
         // The last freeze lasts as long as the lease, which adopters and a new leader of etcd prolong.
-        let Some(last) = list.all.pop() else { return list };
+        let Some(longest) = list.all.pop() else { return list };
         list.all.retain(|freeze| freeze.until_ms > now_ms);
         list.all.iter_mut().for_each(|freeze| freeze.until_ms = freeze.until_ms.min(claim.until_ms));
-        list.all.push(Freeze { until_ms: claim.until_ms, ..last });
+        list.all.push(Freeze { until_ms: claim.until_ms, ..longest });
         list
     }
 
@@ -170,13 +170,13 @@ impl FreezeList {
     }
 
     /// Makes `change` to the list of the holder `held`, and returns the request that stores the result. The store
-    /// grants no lease of less than `least_ms`.
+    /// grants no lease of less than `shortest_ms`.
     pub(crate) fn amend(
         &mut self,
         held: &Entry,
         change: &FreezeChange,
         now_ms: u64,
-        least_ms: u64,
+        shortest_ms: u64,
     ) -> Result<AmendRequest, Unchangeable> {
         match change {
             FreezeChange::Join(freeze) if self.is_joinable() => self.put(freeze),
@@ -191,7 +191,7 @@ impl FreezeList {
         // A closed claim ends soon even if its release is interrupted.
         let closed_ms = held.until_ms.min(now_ms + ms(timing::FREEZE_STEP_TTL));
         let until_ms = self.all.last().map_or(closed_ms, |last| last.until_ms);
-        let lease_ms = (until_ms != held.until_ms).then(|| until_ms.saturating_sub(now_ms).max(least_ms));
+        let lease_ms = (until_ms != held.until_ms).then(|| until_ms.saturating_sub(now_ms).max(shortest_ms));
         let metadata = self.fitted_after(metadata::split_freezes(&held.metadata).0)?;
         Ok(AmendRequest { id: held.id, expected: held.metadata.clone(), metadata, lease_ms })
     }

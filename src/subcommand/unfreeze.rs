@@ -141,7 +141,9 @@ impl Thaw<'_> {
             let listed = FreezeList::of(held, status.now_ms).all;
             let (ended, mut others): (Vec<_>, Vec<_>) = listed.into_iter().partition(|freeze| choice.ends(freeze));
             if !ended.is_empty() || choice.is_closing && others.is_empty() {
-                let Some(rest) = self.end_listed(key, held, &ended, &others)? else { return Ok(Some(held.clone())) };
+                let Some(rest) = self.end_listed(key, &status, held, &ended, &others)? else {
+                    return Ok(Some(held.clone()));
+                };
                 others = rest;
             }
             remaining.splice(..0, others);
@@ -155,6 +157,7 @@ impl Thaw<'_> {
     fn end_listed(
         &mut self,
         key: &Key,
+        status: &KeyStatus,
         held: &Entry,
         ended: &[Freeze],
         others: &[Freeze],
@@ -163,14 +166,16 @@ impl Thaw<'_> {
         let file = ClaimFile::exists(id).then(|| ClaimFile::find(id)).flatten();
         // The runs on this host may belong to another freeze that has printed the claim.
         let locked = file.as_ref().filter(|_| !others.iter().any(|freeze| freeze.has_claims));
+        let mut status = status.clone();
         if let Some(file) = locked {
             self.await_adopters(key, held, file)?;
+            status = self.client.inspect(key)?;
         }
         // A waiting freeze would take the key again, unless it finds its tombstone.
         for freeze in ended.iter().filter(|freeze| freeze.is_waiting && freeze.id != id) {
             self.client.apply(key, &Op::Release { id: freeze.id, ttl_ms: ms(timing::PROVISIONAL_TTL) })?;
         }
-        let Some(amended) = ending::remove(&mut self.client, key, id, ended, locked)? else {
+        let Some(amended) = ending::remove(&mut self.client, key, id, status, ended, locked)? else {
             return Ok(Some(Vec::new()));
         };
         if !amended.is_closed() {

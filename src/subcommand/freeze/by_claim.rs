@@ -53,7 +53,7 @@ pub(in crate::subcommand) fn release(
 
     let mut result = ClaimResult::RELEASED_BEFORE;
     if let Some(own) = remaining.behind_claim(held) {
-        let amended = ending::remove(client, claim.key, claim.id, slice::from_ref(own), claim.file.as_ref())?;
+        let amended = ending::remove(client, claim.key, claim.id, status, slice::from_ref(own), claim.file.as_ref())?;
         let Some(amended) = amended.filter(|amended| !amended.is_closed()) else { return Ok(None) };
         remaining = amended.freezes;
         result = ClaimResult::RELEASED;

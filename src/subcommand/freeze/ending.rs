@@ -8,9 +8,11 @@ use crate::exit::{Error, ExitKind};
 use crate::key::Key;
 use crate::lock::claim_file::ClaimFile;
 use crate::report::Owner;
+use crate::store::KeyStatus;
 use crate::subcommand::client::RetryingClient;
 
 /// Removes the freezes `ended` from the claim `id`, and lets their alarms resume. `None` if the claim has ended.
+/// `status` must be fresh.
 ///
 /// `file` is the claim's file, if the caller has locked it against adopters. It stays open only for another freeze that
 /// has printed the claim. Otherwise a script could go on to run its commands during somebody else's maintenance.
@@ -18,13 +20,14 @@ pub(in crate::subcommand) fn remove(
     client: &mut RetryingClient<'_>,
     key: &Key,
     id: ClaimId,
+    status: KeyStatus,
     ended: &[Freeze],
     file: Option<&ClaimFile>,
 ) -> anyhow::Result<Option<Amended>> {
     // Close the file first, since a freeze that joins after the amendment opens it again.
     file.map_or(Ok(()), close_file)?;
     let change = FreezeChange::Remove(ended.iter().map(|freeze| freeze.id).collect());
-    let amended = client.inspect(key).and_then(|status| amend(client, key, id, status, &change));
+    let amended = amend(client, key, id, status, &change);
     let stays_open = match &amended {
         Ok(Ok(amended)) => has_claims(&amended.freezes),
         Ok(Err(_)) => false,
