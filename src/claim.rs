@@ -232,10 +232,10 @@ impl Transaction<'_> {
             if has_other_slot || request.token.is_some_and(|token| token < held.token) {
                 return RenewResult::Gone;
             }
-            held.process |= request.process;
             held.token = held.token.max(request.token.unwrap_or(0));
             self.state.last_token = self.state.last_token.max(held.token);
             let successor = if request.is_announcement() { self.announce(request) } else { None };
+            self.state.holders[at].process |= request.process;
             let left_ms = self.extend(at, request.ttl_ms);
             self.detail = successor.map(Detail::Superseded).or(self.detail.take());
             return RenewResult::Renewed { left_ms, restored: false };
