@@ -366,7 +366,7 @@ complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l recovery-grace 
 complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l log-entries -d 'Keep this many entries in a key\'s log, at most 10000; 0 turns the log off [default: 64]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l log-max-age -d 'Remove log entries older than this [default: 7d]' -r -f
 complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l all -d 'End every freeze of these keys, whoever has made it'
-complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -s q -l quiet -d 'Do not name the keys or the commands that are waited for'
+complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -s q -l quiet -d 'Name only the freezes that remain, or that were not your own'
 complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l trace -d 'Print each step to stderr; the lines are for people, and may change'
 complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -l tls-insecure -d 'For TLS, accept any certificate, even that of an impostor'
 complete -c rlock -n "__fish_rlock_using_subcommand unfreeze" -s h -l help -d 'Print help (see more with \'--help\')'

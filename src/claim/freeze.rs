@@ -20,6 +20,8 @@ use crate::timing;
 const LONGEST_LISTED: usize = 3800;
 /// To make room for another freeze, reasons are cut down to this many bytes.
 const SHORTEST_REASON: usize = 64;
+/// By how much a store may lengthen a ttl.
+const ROUNDING_MS: u64 = 1000;
 
 /// What one call of `rlock freeze` has done to one key. Times are milliseconds since 1970, on the store's clock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +36,7 @@ pub(crate) struct Freeze {
     /// Whether the call still waits for other keys, and so keeps moving `until_ms`.
     #[serde(rename = "waiting")]
     pub(crate) is_waiting: bool,
-    /// Whether the call has printed the claim for runs to adopt.
+    /// Whether the call has printed the claim.
     #[serde(rename = "claims")]
     pub(crate) has_claims: bool,
     /// The key or glob on the command line. A long one ends in a checksum. Empty if it is not known.
@@ -49,9 +51,10 @@ pub(crate) struct Freeze {
 }
 
 impl Freeze {
-    /// A freeze that the claim's list lacks, because 0.8.0 has made or extended the claim.
-    fn unlisted(held: &Entry, is_waiting: bool) -> Self {
-        let owner = OwnerMembers::of(&held.metadata);
+    /// A freeze that the claim's list lacks, because 0.8.0 has made or extended the claim. Only the claim's maker is
+    /// known as an `owner`.
+    fn unlisted(held: &Entry, owner: Option<OwnerMembers>, is_waiting: bool) -> Self {
+        let has_claims = owner.is_some();
         let (host, pid, user, reason) = owner.map(|it| (it.host, it.pid, it.user, it.label)).unwrap_or_default();
         Self {
             id: held.id,
@@ -59,7 +62,7 @@ impl Freeze {
             until_ms: held.until_ms,
             length_ms: held.ttl_ms,
             is_waiting,
-            has_claims: true,
+            has_claims,
             argument: String::new(),
             host,
             pid,
@@ -67,6 +70,17 @@ impl Freeze {
             reason,
             unknown: BTreeMap::new(),
         }
+    }
+
+    pub(crate) fn is_by(&self, host: Option<&str>, user: Option<&str>) -> bool {
+        (self.host.as_deref(), self.user.as_deref()) == (host, user)
+    }
+
+    /// Whether this freeze's runs can adopt the claim `held`. They take turns through its file, which only the host and
+    /// the user that have made the claim may have.
+    pub(crate) fn has_adopters(&self, held: &Entry) -> bool {
+        let maker = OwnerMembers::of(&held.metadata);
+        self.has_claims && maker.is_some_and(|maker| self.is_by(maker.host.as_deref(), maker.user.as_deref()))
     }
 
     /// Whether this freeze only repeats `earlier` and outlasts it, as in a loop that freezes a key every minute.
@@ -105,15 +119,18 @@ pub(crate) enum Unchangeable {
 /// The freezes that share a claim, in the order in which they end.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FreezeList {
-    /// Grows with each amendment, so that a delayed request finds other metadata than it expects.
+    /// A random number for each amendment, and 0 before the first. So a delayed request finds other metadata than it
+    /// expects, and a caller recognises its own change.
     pub(crate) revision: u64,
+    /// The claim's ttl after that amendment.
+    ttl_ms: u64,
     pub(crate) all: Vec<Freeze>,
 }
 
 impl FreezeList {
     /// The metadata of a new claim, whose `owner` asks for the key on behalf of `freeze`.
     pub(crate) fn first_metadata(owner: &str, freeze: Freeze) -> String {
-        let mut list = Self { revision: 0, all: vec![freeze] };
+        let mut list = Self { all: vec![freeze], ..Self::default() };
         list.fitted_after(owner).unwrap_or_else(|_| owner.into())
     }
 
@@ -130,11 +147,17 @@ impl FreezeList {
         // A waiting freeze takes only short leases.
         let is_short = claim.ttl_ms <= ms(timing::LONGEST_UNFINISHED_FREEZE);
         let Some(mut list) = Self::stored(&claim.metadata) else {
-            return Self { revision: (!is_short).into(), all: vec![Freeze::unlisted(claim, is_short)] };
+            let only = Freeze::unlisted(claim, OwnerMembers::of(&claim.metadata), is_short);
+            return Self { revision: (!is_short).into(), ttl_ms: claim.ttl_ms, all: vec![only] };
         };
-        if !is_short && list.all.last().is_some_and(|last| last.is_waiting) {
-            list.all.retain(|freeze| freeze.id != claim.id);
-            list.all.push(Freeze::unlisted(claim, false));
+
+        // A freeze of 0.8.0 shows only as a longer ttl. Adopters raise the ttl too, and some stores round it up.
+        let adopted_ms = if claim.process { ms(timing::FREEZE_STEP_TTL) } else { 0 };
+        let listed_ms = list.ttl_ms.max(adopted_ms).saturating_add(ROUNDING_MS);
+        let is_extended = if list.revision == 0 { !is_short } else { claim.ttl_ms > listed_ms };
+        if is_extended && !list.all.is_empty() {
+            let id = ClaimId::from_bits(claim.id.bits() ^ u128::from(list.revision));
+            list.all.push(Freeze { id, ..Freeze::unlisted(claim, None, false) });
             list.revision = list.revision.max(1);
         }
 
@@ -160,21 +183,19 @@ impl FreezeList {
         self.all.iter().rfind(|freeze| !freeze.is_waiting)
     }
 
-    /// The freeze that `renew` and `release` mean by the claim `held`: the newest that has printed the claim, or else
-    /// the one that has made it.
-    pub(crate) fn behind_claim(&self, held: &Entry) -> Option<&Freeze> {
-        let owner = OwnerMembers::of(&held.metadata)?;
-        let is_maker = |freeze: &Freeze| (&freeze.host, freeze.pid) == (&owner.host, owner.pid);
-        let complete = self.all.iter().filter(|freeze| !freeze.is_waiting);
-        complete.filter(|freeze| freeze.has_claims || is_maker(freeze)).max_by_key(|it| (it.has_claims, it.since_ms))
+    /// The freeze that `renew` and `release` mean by the claim: the newest that has printed it. One that this `host` and
+    /// `user` have made comes first.
+    pub(crate) fn behind_claim(&self, host: Option<&str>, user: Option<&str>) -> Option<&Freeze> {
+        self.all.iter().filter(|freeze| freeze.has_claims).max_by_key(|it| (it.is_by(host, user), it.since_ms))
     }
 
-    /// Makes `change` to the list of the holder `held`, and returns the request that stores the result. The store
-    /// grants no lease of less than `shortest_ms`.
+    /// Makes `change` to the list of the holder `held`, and returns the request that stores the result as this
+    /// `revision`. The store grants no lease of less than `shortest_ms`.
     pub(crate) fn amend(
         &mut self,
         held: &Entry,
         change: &FreezeChange,
+        revision: u64,
         now_ms: u64,
         shortest_ms: u64,
     ) -> Result<AmendRequest, Unchangeable> {
@@ -186,12 +207,13 @@ impl FreezeList {
             FreezeChange::Close => self.all.clear(),
             _ => return Err(Unchangeable::Absent),
         }
-        self.revision = self.revision.saturating_add(1);
+        self.revision = revision;
 
         // A closed claim ends soon even if its release is interrupted.
         let closed_ms = held.until_ms.min(now_ms + ms(timing::FREEZE_STEP_TTL));
         let until_ms = self.all.last().map_or(closed_ms, |last| last.until_ms);
         let lease_ms = (until_ms != held.until_ms).then(|| until_ms.saturating_sub(now_ms).max(shortest_ms));
+        self.ttl_ms = lease_ms.unwrap_or(held.ttl_ms);
         let metadata = self.fitted_after(metadata::split_freezes(&held.metadata).0)?;
         Ok(AmendRequest { id: held.id, expected: held.metadata.clone(), metadata, lease_ms })
     }

@@ -4,7 +4,7 @@
 //! the order of keys that prevents deadlocks, so it gives a key back to a running job that needs it. It keeps no
 //! descriptor for a key, and polls the store instead of listening.
 
-mod amend;
+pub(super) mod amend;
 pub(super) mod argument;
 pub(super) mod by_claim;
 mod claims;

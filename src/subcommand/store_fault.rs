@@ -11,7 +11,9 @@ use crate::store::WriteFault;
 pub(super) fn describe(client: &mut RetryingClient<'_>, key: Option<&Key>) -> Option<String> {
     let deadline = BootInstant::now() + client.single_try.unwrap_or(client.settings.timeout);
     match client.store.write_fault(key, deadline)? {
-        WriteFault::Refuses(why) => Some(format!("the store refuses writes, so runs fail, and it cannot log: {why}")),
+        WriteFault::Refuses(why) => {
+            Some(format!("the store refuses writes, so runs can fail, and it cannot log: {why}"))
+        }
         WriteFault::CannotLog(_) if client.settings.options.log.entries == 0 => None,
         WriteFault::CannotLog(why) => Some(format!("the store cannot log, so failures may go unnoticed: {why}")),
     }

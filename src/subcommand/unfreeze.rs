@@ -9,6 +9,7 @@ mod choice;
 use std::time::Duration;
 
 use super::client::RetryingClient;
+use super::freeze::amend::Amended;
 use super::freeze::{argument, ending, notes};
 use super::jobs;
 use super::search::{KeySearch, search};
@@ -33,11 +34,11 @@ pub(crate) fn unfreeze(settings: &Settings, patterns: &Patterns, all: bool) -> a
     let mut client = RetryingClient::open(settings)?;
     let patterns = &patterns.respelled(|key| settings.store.url.canonical(key));
     let (known, damage) = search(&mut client, patterns, KeySearch::known)?;
-    let mut thaw = Thaw { client, settings, metadata: Owner::this_process(None).to_members(), worst: ExitKind::Ok };
+    let mut thaw = Thaw { client, settings, owner: Owner::this_process(None), worst: ExitKind::Ok };
 
     // Choose before anything ends: a cancelled freeze undoes itself, which would leave another as a key's only one.
     let frozen = known.iter().filter(|(_, status)| status.has_freeze());
-    let choices: Vec<_> = frozen.map(|(key, status)| KeyChoice::new(key, status, patterns, all)).collect();
+    let mut choices: Vec<_> = frozen.map(|(key, status)| KeyChoice::new(key, status, patterns, all)).collect();
     let unknown = patterns.unmatched(known.keys().map(Key::as_str));
     let unfrozen = patterns.unmatched(choices.iter().map(|choice| choice.key.as_str()));
     let ambiguous = patterns.unmatched(choices.iter().filter(|it| it.has_work()).map(|choice| choice.key.as_str()));
@@ -46,9 +47,9 @@ pub(crate) fn unfreeze(settings: &Settings, patterns: &Patterns, all: bool) -> a
     }
 
     let mut revoked = Vec::new();
-    for choice in &choices {
+    for choice in &mut choices {
         let ended = thaw.end(choice);
-        revoked.extend(thaw.checked(choice.key, ended)?.flatten().map(|held| (choice, held)));
+        revoked.extend(thaw.checked(choice.key, ended)?.flatten().map(|held| (&*choice, held)));
     }
     if !revoked.is_empty() {
         let time = short(timing::FREEZE_STEP_TTL);
@@ -70,6 +71,7 @@ struct KeyChoice<'a> {
     key: &'a Key,
     argument: String,
     ended: Vec<Freeze>,
+    substitutes: Vec<Freeze>,
     /// Whether the key is held by a claim that an interrupted call has begun to end.
     is_closing: bool,
 }
@@ -82,7 +84,7 @@ impl<'a> KeyChoice<'a> {
         let is_closing = frozen_holder(status).is_some_and(|held| FreezeList::of(held, status.now_ms).all.is_empty());
         // A repeated call finishes its work, and leaves a freeze that waits for that.
         let ended = if is_closing && !all { Vec::new() } else { choice::chosen(&freezes, &argument, all) };
-        Self { key, argument, ended, is_closing }
+        Self { key, argument, substitutes: choice::substitutes(&freezes, &ended), ended, is_closing }
     }
 
     fn has_work(&self) -> bool {
@@ -91,6 +93,16 @@ impl<'a> KeyChoice<'a> {
 
     fn ends(&self, freeze: &Freeze) -> bool {
         self.ended.iter().any(|ended| ended.id == freeze.id)
+    }
+
+    /// Chooses the next freeze if the claim `held` shows that somebody else has ended the chosen one. Returns whether
+    /// it has done so.
+    fn choose_again(&mut self, held: &Entry, now_ms: u64) -> bool {
+        let listed = FreezeList::of(held, now_ms);
+        let is_taken = self.ended.iter().all(|freeze| freeze.until_ms > now_ms && listed.get(freeze.id).is_none());
+        let Some(next) = self.substitutes.pop_if(|_| is_taken) else { return false };
+        self.ended = vec![next];
+        true
     }
 }
 
@@ -102,8 +114,7 @@ fn frozen_holder(status: &KeyStatus) -> Option<&Entry> {
 struct Thaw<'a> {
     client: RetryingClient<'a>,
     settings: &'a Settings,
-    /// The description of this process for the log.
-    metadata: String,
+    owner: Owner,
     worst: ExitKind,
 }
 
@@ -124,7 +135,7 @@ impl Thaw<'_> {
     }
 
     /// Ends the chosen freezes of a key, and says so. Returns their claim instead if it could only be revoked.
-    fn end(&mut self, choice: &KeyChoice<'_>) -> anyhow::Result<Option<Entry>> {
+    fn end(&mut self, choice: &mut KeyChoice<'_>) -> anyhow::Result<Option<Entry>> {
         let key = choice.key;
         let status = self.client.inspect(key)?;
         let mut remaining = Vec::new();
@@ -138,13 +149,27 @@ impl Thaw<'_> {
         }
 
         if let Some(held) = frozen_holder(&status) {
+            while choice.choose_again(held, status.now_ms) {}
             let listed = FreezeList::of(held, status.now_ms).all;
             let (ended, mut others): (Vec<_>, Vec<_>) = listed.into_iter().partition(|freeze| choice.ends(freeze));
             if !ended.is_empty() || choice.is_closing && others.is_empty() {
-                let Some(rest) = self.end_listed(key, &status, held, &ended, &others)? else {
-                    return Ok(Some(held.clone()));
-                };
-                others = rest;
+                let file = ClaimFile::exists(held.id).then(|| ClaimFile::find(held.id)).flatten();
+                // The runs on this host may belong to another freeze that has printed the claim.
+                let own_file = file.as_ref().filter(|_| !others.iter().any(|freeze| freeze.has_adopters(held)));
+                others.clear();
+                match self.remove(key, &status, held, &ended, own_file)? {
+                    None => {}
+                    Some(amended) if amended.is_closed() => {
+                        if !self.release_closed(key, &amended.held, file)? {
+                            return Ok(Some(amended.held));
+                        }
+                    }
+                    Some(amended) if choice.choose_again(&amended.held, amended.now_ms) => {
+                        drop(file);
+                        return self.end(choice);
+                    }
+                    Some(amended) => others = amended.freezes.all,
+                }
             }
             remaining.splice(..0, others);
         }
@@ -152,22 +177,18 @@ impl Thaw<'_> {
         Ok(None)
     }
 
-    /// Removes the freezes `ended` from the claim `held`, and releases it if no `others` remain. Returns those that
-    /// do, or `None` if the claim could only be revoked.
-    fn end_listed(
+    /// Removes the freezes `ended` from the claim `held`, after the runs that have adopted it through `file`.
+    fn remove(
         &mut self,
         key: &Key,
         status: &KeyStatus,
         held: &Entry,
         ended: &[Freeze],
-        others: &[Freeze],
-    ) -> anyhow::Result<Option<Vec<Freeze>>> {
+        file: Option<&ClaimFile>,
+    ) -> anyhow::Result<Option<Amended>> {
         let id = held.id;
-        let file = ClaimFile::exists(id).then(|| ClaimFile::find(id)).flatten();
-        // The runs on this host may belong to another freeze that has printed the claim.
-        let locked = file.as_ref().filter(|_| !others.iter().any(|freeze| freeze.has_claims));
         let mut status = status.clone();
-        if let Some(file) = locked {
+        if let Some(file) = file {
             self.await_adopters(key, held, file)?;
             status = self.client.inspect(key)?;
         }
@@ -175,22 +196,19 @@ impl Thaw<'_> {
         for freeze in ended.iter().filter(|freeze| freeze.is_waiting && freeze.id != id) {
             self.client.apply(key, &Op::Release { id: freeze.id, ttl_ms: ms(timing::PROVISIONAL_TTL) })?;
         }
-        let Some(amended) = ending::remove(&mut self.client, key, id, status, ended, locked)? else {
-            return Ok(Some(Vec::new()));
-        };
-        if !amended.is_closed() {
-            return Ok(Some(amended.freezes.all));
-        }
+        ending::remove(&mut self.client, key, id, status, ended, file)
+    }
 
-        let Some(file) = file else {
-            // A revocation releases the claim unless a run has adopted it.
-            return Ok(self.release(key, &amended.held, &Op::Revoke { id, ttl_ms: 0 })?.then(Vec::new));
-        };
+    /// Releases the closed claim `held`, whose `file` may be on this host. Returns false if it could only be revoked.
+    fn release_closed(&mut self, key: &Key, held: &Entry, file: Option<ClaimFile>) -> anyhow::Result<bool> {
+        let id = held.id;
+        // A revocation releases the claim unless a run has adopted it.
+        let Some(file) = file else { return self.release(key, held, &Op::Revoke { id, ttl_ms: 0 }) };
         self.await_adopters(key, held, &file)?;
         ending::close_file(&file)?;
-        self.release(key, &amended.held, &Op::Release { id, ttl_ms: 0 })?;
+        self.release(key, held, &Op::Release { id, ttl_ms: 0 })?;
         file.finish_closing();
-        Ok(Some(Vec::new()))
+        Ok(true)
     }
 
     /// Locks the claim's `file`, once no run has adopted the claim. Fails with 64 inside such a run.
@@ -213,18 +231,19 @@ impl Thaw<'_> {
 
     /// Ends the closed claim `held` with `op`. Returns false if it is only revoked.
     fn release(&mut self, key: &Key, held: &Entry, op: &Op) -> anyhow::Result<bool> {
-        let result = notes::end_claim(&mut self.client, key, held, op, Some(&self.metadata))?;
+        let result = notes::end_claim(&mut self.client, key, held, op, Some(&self.owner.to_members()))?;
         Ok(!matches!(result, OpResult::Revoke(RevokeResult::Revoked { .. })))
     }
 
     /// Prints whose freezes of a key have ended and which are `remaining`, or else what its jobs still owe. `-q` hides
-    /// only the end of a freeze that was made with the same argument.
+    /// only the end of a freeze that this host and user have made with the same argument.
     fn report(&mut self, choice: &KeyChoice<'_>, remaining: &[Freeze]) -> anyhow::Result<()> {
         let key = choice.key;
         let is_quiet = self.client.logger.output().quiet > 0;
         let mut lines = Vec::new();
         for (at, freeze) in choice.ended.iter().enumerate() {
-            if !is_quiet || freeze.argument != choice.argument {
+            let is_own = freeze.is_by(self.owner.host.as_deref(), self.owner.user.as_deref());
+            if !(is_quiet && is_own && freeze.argument == choice.argument) {
                 lines.push(freezes::ended(key.as_str(), freeze, remaining.is_empty() && at + 1 == choice.ended.len()));
             }
         }

@@ -24,7 +24,8 @@ fn frozen(until_ms: u64) -> State {
 
 fn request(state: &State, change: &FreezeChange, now_ms: u64) -> Result<AmendRequest, Unchangeable> {
     let held = state.holders.first().filter(|held| held.until_ms > now_ms).ok_or(Unchangeable::Absent)?;
-    FreezeList::of(held, now_ms).amend(held, change, now_ms, 1)
+    let mut freezes = FreezeList::of(held, now_ms);
+    freezes.amend(held, change, freezes.revision + 1, now_ms, 1)
 }
 
 fn change(state: &mut State, change: &FreezeChange, now_ms: u64) -> Result<(), Unchangeable> {
@@ -77,6 +78,13 @@ fn an_adopter_keeps_its_whole_ttl() {
 }
 
 #[test]
+fn an_adopters_renewal_is_no_further_freeze() {
+    let mut state = frozen(5000);
+    renew(&mut state, 30_000, true, 0);
+    assert_eq!(ends(&state, 0), [(1, 30_000)]);
+}
+
+#[test]
 fn what_the_last_release_has_frozen_stays() {
     let mut made = held_with(OWNER.into(), HOUR_MS);
     change(&mut made, &FreezeChange::Join(freeze(2, 2 * HOUR_MS)), 0).unwrap();
@@ -88,6 +96,17 @@ fn what_the_last_release_has_frozen_stays() {
     renew(&mut extended, HOUR_MS, false, 0);
     change(&mut extended, &remove(1), 0).unwrap();
     assert_eq!(ends(&extended, 0), [(99, HOUR_MS)]);
+
+    // It has extended the claim of a confirmed freeze, which waits or is complete.
+    for (own, ttl_ms) in [(Freeze { is_waiting: true, ..freeze(1, 30_000) }, 32_000), (freeze(1, HOUR_MS), 2 * HOUR_MS)]
+    {
+        let mut state = frozen(HOUR_MS);
+        change(&mut state, &FreezeChange::Update(own.clone()), 0).unwrap();
+        renew(&mut state, ttl_ms, false, 0);
+        change(&mut state, &FreezeChange::Update(own), 0).unwrap();
+        change(&mut state, &remove(1), 0).unwrap();
+        assert_eq!(ends(&state, 0).iter().map(|it| it.1).collect::<Vec<_>>(), [ttl_ms]);
+    }
 
     // It may still undo a short one.
     let mut unfinished = held_with(OWNER.into(), 30_000);

@@ -8,14 +8,27 @@ use crate::clock::ms;
 use crate::key::Key;
 use crate::lock::traced;
 use crate::report::Notice;
+use crate::run::new_claim_id;
 use crate::store::{KeyStatus, OpRequest};
 use crate::subcommand::client::RetryingClient;
 use crate::timing;
 
+/// How many revisions there are to draw from. Any program that reads JSON keeps such a number exact.
+const REVISIONS: u128 = 1 << 48;
+
+/// The store's answer to one request.
+#[derive(PartialEq, Eq)]
+enum AmendResult {
+    Stored,
+    Refused,
+    /// A retry was refused, perhaps because the first try had worked.
+    Doubtful,
+}
+
 /// A claim after a change of its freezes.
 #[derive(Clone)]
 pub(in crate::subcommand) struct Amended {
-    /// The claim before the change.
+    /// The claim before the change. If an earlier try may have made the change unnoticed, the claim before that try.
     pub(in crate::subcommand) held: Entry,
     pub(in crate::subcommand) freezes: FreezeList,
     pub(in crate::subcommand) now_ms: u64,
@@ -35,19 +48,22 @@ pub(in crate::subcommand) fn amend(
     mut status: KeyStatus,
     change: &FreezeChange,
 ) -> anyhow::Result<Result<Amended, Unchangeable>> {
+    let mut before_doubt = None;
     loop {
         let Some(held) = status.holder(id).cloned() else { return Ok(Err(Unchangeable::Absent)) };
         let now_ms = status.now_ms;
-        let amendments = match plan(&status, &held, change, ms(client.store.features().least_ttl)) {
+        let revision = u64::try_from(new_claim_id()?.bits() % REVISIONS).unwrap_or_default() + 1;
+        let amendments = match plan(&status, &held, change, revision, ms(client.store.features().least_ttl)) {
             Ok(amendments) => amendments,
             Err(why) => return Ok(Err(why)),
         };
 
-        let mut is_stored = false;
+        let mut results = Vec::new();
         for (request, _) in &amendments {
-            is_stored |= send(client, key, request, change)?;
+            results.push(send(client, key, request, change)?);
         }
-        if let ([(_, freezes)], true) = (&amendments[..], is_stored) {
+        let held = before_doubt.clone().unwrap_or(held);
+        if let ([(_, freezes)], [AmendResult::Stored]) = (&amendments[..], &results[..]) {
             return Ok(Ok(Amended { held, freezes: freezes.clone(), now_ms }));
         }
 
@@ -56,6 +72,9 @@ pub(in crate::subcommand) fn amend(
         status = client.inspect(key)?;
         if let Some(freezes) = stored_result(&status, id, &amendments) {
             return Ok(Ok(Amended { held, freezes, now_ms }));
+        }
+        if results != [AmendResult::Refused] || !status.servers.is_empty() {
+            before_doubt = Some(held);
         }
     }
 }
@@ -79,18 +98,17 @@ fn plan(
     status: &KeyStatus,
     held: &Entry,
     change: &FreezeChange,
+    revision: u64,
     least_ms: u64,
 ) -> Result<Vec<(AmendRequest, FreezeList)>, Unchangeable> {
     let copies = copies(status, held.id);
-    let revision = FreezeList::of(held, status.now_ms).revision;
     let mut amendments = Vec::new();
     let mut reached = 0;
     let mut why = Unchangeable::Absent;
     for metadata in BTreeSet::from_iter(&copies) {
         let copy = Entry { metadata: (*metadata).into(), ..held.clone() };
-        // With one revision, the copies become equal once they have the same freezes.
-        let mut freezes = FreezeList { revision, ..FreezeList::of(&copy, status.now_ms) };
-        match freezes.amend(&copy, change, status.now_ms, least_ms) {
+        let mut freezes = FreezeList::of(&copy, status.now_ms);
+        match freezes.amend(&copy, change, revision, status.now_ms, least_ms) {
             Ok(request) => {
                 reached += copies.iter().filter(|other| *other == metadata).count();
                 amendments.push((request, freezes));
@@ -101,17 +119,18 @@ fn plan(
     if is_majority(status, reached) { Ok(amendments) } else { Err(why) }
 }
 
-/// Sends `request`, and returns whether the store has applied it.
 fn send(
     client: &mut RetryingClient<'_>,
     key: &Key,
     request: &AmendRequest,
     change: &FreezeChange,
-) -> anyhow::Result<bool> {
+) -> anyhow::Result<AmendResult> {
     let op = Op::Amend(request.clone());
     let is_provisional = matches!(change, FreezeChange::Join(it) | FreezeChange::Update(it) if it.is_waiting);
     let request = OpRequest { is_provisional, ..OpRequest::new(key, &op) };
+    let mut tries = 0;
     let (result, warning) = client.request(|store, deadline| {
+        tries += 1;
         let outcome = traced::apply(store, request, deadline);
         Ok((outcome.result?, outcome.warning))
     })?;
@@ -119,7 +138,11 @@ fn send(
         client.logger.log(&Notice::Warning(&warning));
         client.warning = Some(warning);
     }
-    Ok(matches!(result, OpResult::Renew(RenewResult::Renewed { .. })))
+    Ok(match result {
+        OpResult::Renew(RenewResult::Renewed { .. }) => AmendResult::Stored,
+        _ if tries > 1 => AmendResult::Doubtful,
+        _ => AmendResult::Refused,
+    })
 }
 
 /// The freezes of the claim `id`, if a majority has stored one of the `amendments`. It is closed only if a majority

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::window::{Frozen, is_made_here};
+use super::window::Frozen;
 use crate::claim::{ClaimId, Limit};
 use crate::cli::ClaimsFormat;
 use crate::clock::ms;
@@ -12,7 +12,7 @@ use crate::file::output::to_stdout;
 use crate::key::Key;
 use crate::lock::claim_file::{ClaimFile, ClaimInfo};
 use crate::lock::inherited::{CLAIM, ClaimList};
-use crate::report::{self, Notice, Owner, and_more, ticked};
+use crate::report::{self, Notice, and_more, ticked};
 use crate::subcommand::client::RetryingClient;
 use crate::timing;
 
@@ -40,8 +40,7 @@ pub(super) fn print(
     format: ClaimsFormat,
     length: Duration,
 ) -> Result<(), Error> {
-    let here = Owner::this_process(None);
-    let (own, others): (Vec<_>, Vec<_>) = frozen.iter().partition(|it| is_made_here(&it.claim, &here));
+    let (own, others): (Vec<_>, Vec<_>) = frozen.iter().partition(|it| it.own.has_adopters(&it.claim));
     for claim in own {
         admit_adopters(client, claim, length);
     }

@@ -3,7 +3,7 @@
 use super::amend::{Amended, amend};
 use super::notes;
 use crate::claim::ClaimId;
-use crate::claim::freeze::{Freeze, FreezeChange, FreezeList};
+use crate::claim::freeze::{Freeze, FreezeChange};
 use crate::exit::{Error, ExitKind};
 use crate::key::Key;
 use crate::lock::claim_file::ClaimFile;
@@ -29,7 +29,7 @@ pub(in crate::subcommand) fn remove(
     let change = FreezeChange::Remove(ended.iter().map(|freeze| freeze.id).collect());
     let amended = amend(client, key, id, status, &change);
     let stays_open = match &amended {
-        Ok(Ok(amended)) => has_claims(&amended.freezes),
+        Ok(Ok(amended)) => amended.freezes.all.iter().any(|freeze| freeze.has_adopters(&amended.held)),
         Ok(Err(_)) => false,
         Err(_) => true,
     };
@@ -42,10 +42,6 @@ pub(in crate::subcommand) fn remove(
         notes::note_end(client, key, &amended, &Owner::this_process(None).to_members())?;
     }
     Ok(Some(amended))
-}
-
-fn has_claims(freezes: &FreezeList) -> bool {
-    freezes.all.iter().any(|freeze| freeze.has_claims)
 }
 
 /// Keeps new runs from adopting a claim, whose `file` the caller has locked.

@@ -13,7 +13,7 @@ use std::time::Duration;
 use super::amend::{Amended, amend};
 use super::{argument, notes};
 use crate::claim::freeze::{Freeze, FreezeChange, Unchangeable};
-use crate::claim::metadata::{self, OwnerMembers};
+use crate::claim::metadata;
 use crate::claim::{ClaimId, ClaimOptions, Entry, Op};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, ExitKind};
@@ -192,7 +192,7 @@ impl<'a, 'b> MaintenanceWindow<'a, 'b> {
     /// Makes the freeze of a held key end after `left`. If it has ended already, the key is wanted again.
     fn update(&mut self, at: usize, status: KeyStatus, left: Duration, is_waiting: bool) -> anyhow::Result<()> {
         let Some(held) = self.holder_in(at, &status) else { return self.lose(at) };
-        let has_claims = !is_waiting && self.settings.format.is_some() && is_made_here(held, &self.owner);
+        let has_claims = !is_waiting && self.settings.format.is_some();
         let freeze = Freeze { is_waiting, has_claims, ..self.waiting_freeze(at, status.now_ms, left) };
         let (id, sent) = (held.id, BootInstant::now());
         let Some(amended) = self.amend(at, id, status, &FreezeChange::Update(freeze))? else { return self.lose(at) };
@@ -333,12 +333,6 @@ impl<'a, 'b> MaintenanceWindow<'a, 'b> {
             self.told.insert(warning);
         }
     }
-}
-
-/// Whether the host and the user of `here` have made the claim `held`. Its adopters take turns through its file, so
-/// only they may have that.
-pub(super) fn is_made_here(held: &Entry, here: &Owner) -> bool {
-    OwnerMembers::of(&held.metadata).is_some_and(|maker| (&maker.host, &maker.user) == (&here.host, &here.user))
 }
 
 fn cancelled(key: &Key) -> Error {

@@ -13,6 +13,16 @@ pub(super) fn chosen(freezes: &[Freeze], argument: &str, all: bool) -> Vec<Freez
     alike.max_by_key(|freeze| (!freeze.is_waiting, freeze.since_ms)).cloned().into_iter().collect()
 }
 
+/// Returns the freezes that can take the place of the `chosen` one, oldest first. Two deploys that end at the same moment
+/// choose the same freeze, and the slower must end the other.
+pub(super) fn substitutes(freezes: &[Freeze], chosen: &[Freeze]) -> Vec<Freeze> {
+    let [chosen @ Freeze { is_waiting: false, .. }] = chosen else { return Vec::new() };
+    let is_alike = |it: &&Freeze| it.id != chosen.id && it.argument == chosen.argument && !it.is_waiting;
+    let mut alike: Vec<_> = freezes.iter().filter(is_alike).cloned().collect();
+    alike.sort_by_cached_key(|freeze| freeze.since_ms);
+    alike
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

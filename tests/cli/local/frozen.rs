@@ -18,7 +18,7 @@ const WINDOW: &str = r#"
     $R run -n -k a echo WRONG 2>&1 | grep -c 'new kernel'; $R run -n -k lock echo free; reboot
     $R status | grep -c ' frozen '; $R status -q; reboot
     eval "$($R freeze -q a --for 2h --format sh)"; $R run -k a echo under; unset RLOCK_CLAIM; reboot
-    $R ttl a | grep -c '^1h59\|^2h'; $R unfreeze -q a b; reboot
+    $R ttl a | grep -c '^1h59\|^2h'; $R unfreeze --all a b > /dev/null; reboot
     for key in a b c; do $R run -qq -n -k $key echo $key; done
     "#;
 

@@ -204,6 +204,7 @@ fn a_read_only_postgres_is_reported_and_a_read_only_role_is_not() {
     server.set(READ_ONLY, "off");
 
     alter(&format!("ROLE secure SET {READ_ONLY} = on"));
+    server.sql("REVOKE SELECT ON pg_settings FROM PUBLIC");
     assert_content(at(&fixture, &monitor));
     alter(&format!("DATABASE app SET {READ_ONLY} = yes"));
     for url in [&own, &monitor] {

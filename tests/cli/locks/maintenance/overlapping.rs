@@ -176,6 +176,48 @@ fn the_claims_of_a_freeze_renew_and_release_only_that_freeze() {
 }
 
 #[test]
+fn a_repeated_release_leaves_a_freeze_that_was_there_first() {
+    let fixture = with_jobs();
+    kit::needs!(is_detached_for_hours(&fixture));
+    typed(&fixture, "freeze job:a --for=1h --reason=audit").code(0);
+    let claims = typed(&fixture, "freeze job:a --for=10m --format=word").code(0).stdout;
+    for _ in 0..2 {
+        fixture.rlock(["release", claims.trim()]).done().assert_only_message(0, "is still frozen");
+        assert_eq!(freezes(&fixture, "job:a"), ["audit job:a"]);
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn another_host_releases_its_own_freeze_and_ends_no_other_in_silence() {
+    let fixture = with_jobs();
+    kit::needs!(is_detached_for_hours(&fixture));
+    let renamed = ["unshare", "--uts", "sh", "-c", r#"hostname web2 && exec "$@""#, "sh"];
+    let on_web2 = |line: &str| fixture.rlock(line.split(' ')).under(&renamed).done().code(0).stdout;
+    let claims = on_web2("freeze job:a --for=10m --format=word --reason=deploy");
+    typed(&fixture, "freeze job:a --for=1h --format=word --reason=audit").code(0);
+    on_web2(&format!("release {}", claims.trim()));
+    assert_eq!(freezes(&fixture, "job:a"), ["audit job:a"]);
+    assert!(on_web2("unfreeze -q job:a").contains("audit"));
+}
+
+#[test]
+fn two_deploys_that_end_at_once_end_both_freezes() {
+    let fixture = Fixture::new();
+    kit::needs!(is_detached_for_hours(&fixture) && fixture.features().ordered);
+    let keys: Vec<_> = (0..10).map(|number| format!("job:{number}")).collect();
+    let keys = keys.join(" ");
+    for _ in 0..2 {
+        typed(&fixture, &format!("freeze -q --for=1h {keys}")).code(0);
+    }
+    let line = format!("unfreeze {keys}");
+    for unfreeze in [(); 2].map(|()| fixture.rlock(line.split(' ')).start()) {
+        assert_eq!(unfreeze.done().code(0).stdout.matches("ended the freeze").count(), 10);
+    }
+    assert_eq!(fixture.keys(), [""; 0]);
+}
+
+#[test]
 fn a_script_runs_under_no_freeze_but_its_own() {
     let fixture = with_jobs();
     kit::needs!(is_detached_for_hours(&fixture));
