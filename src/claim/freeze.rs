@@ -183,8 +183,8 @@ impl FreezeList {
         self.all.iter().rfind(|freeze| !freeze.is_waiting)
     }
 
-    /// The freeze that `renew` and `release` mean by the claim: the newest that has printed it. One that this `host` and
-    /// `user` have made comes first.
+    /// The freeze that `renew` and `release` mean by the claim: the newest that has printed it. One that this `host`
+    /// and `user` have made comes first.
     pub(crate) fn behind_claim(&self, host: Option<&str>, user: Option<&str>) -> Option<&Freeze> {
         self.all.iter().filter(|freeze| freeze.has_claims).max_by_key(|it| (it.is_by(host, user), it.since_ms))
     }

@@ -8,14 +8,15 @@ mod choice;
 
 use std::time::Duration;
 
+use self::choice::{KeyChoice, frozen_holder};
 use super::client::RetryingClient;
 use super::freeze::amend::Amended;
-use super::freeze::{argument, ending, notes};
+use super::freeze::{ending, notes};
 use super::jobs;
 use super::search::{KeySearch, search};
 use crate::child::mark;
 use crate::claim::freeze::{Freeze, FreezeList};
-use crate::claim::{Entry, Op, OpResult, RevokeResult, metadata};
+use crate::claim::{Entry, Op, OpResult, RevokeResult};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Exit, ExitKind};
 use crate::key::Key;
@@ -66,48 +67,14 @@ pub(crate) fn unfreeze(settings: &Settings, patterns: &Patterns, all: bool) -> a
     Ok(damage.report(&thaw.client.logger, thaw.worst.exit()))
 }
 
-/// What is to end on one key.
-struct KeyChoice<'a> {
-    key: &'a Key,
-    argument: String,
-    ended: Vec<Freeze>,
-    substitutes: Vec<Freeze>,
-    /// Whether the key is held by a claim that an interrupted call has begun to end.
-    is_closing: bool,
-}
-
-impl<'a> KeyChoice<'a> {
-    fn new(key: &'a Key, status: &KeyStatus, patterns: &Patterns, all: bool) -> Self {
-        let claims = status.holders.iter().chain(&status.queue);
-        let freezes: Vec<_> = claims.flat_map(|claim| FreezeList::of(claim, status.now_ms).all).collect();
-        let argument = argument::of_key(patterns, key);
-        let is_closing = frozen_holder(status).is_some_and(|held| FreezeList::of(held, status.now_ms).all.is_empty());
-        // A repeated call finishes its work, and leaves a freeze that waits for that.
-        let ended = if is_closing && !all { Vec::new() } else { choice::chosen(&freezes, &argument, all) };
-        Self { key, argument, substitutes: choice::substitutes(&freezes, &ended), ended, is_closing }
-    }
-
-    fn has_work(&self) -> bool {
-        self.is_closing || !self.ended.is_empty()
-    }
-
-    fn ends(&self, freeze: &Freeze) -> bool {
-        self.ended.iter().any(|ended| ended.id == freeze.id)
-    }
-
-    /// Chooses the next freeze if the claim `held` shows that somebody else has ended the chosen one. Returns whether
-    /// it has done so.
-    fn choose_again(&mut self, held: &Entry, now_ms: u64) -> bool {
-        let listed = FreezeList::of(held, now_ms);
-        let is_taken = self.ended.iter().all(|freeze| freeze.until_ms > now_ms && listed.get(freeze.id).is_none());
-        let Some(next) = self.substitutes.pop_if(|_| is_taken) else { return false };
-        self.ended = vec![next];
-        true
-    }
-}
-
-fn frozen_holder(status: &KeyStatus) -> Option<&Entry> {
-    status.holders.iter().find(|held| metadata::is_freeze(&held.metadata))
+/// What has become of the claim that holds a key.
+enum HolderAfter {
+    /// It has these freezes left, or has ended if there are none.
+    Lists(Vec<Freeze>),
+    /// It has none left, but a run elsewhere has adopted it.
+    Revoked,
+    /// Another call has ended the chosen freeze, so the next one was chosen.
+    Overtaken,
 }
 
 /// An `unfreeze` in progress.
@@ -149,32 +116,47 @@ impl Thaw<'_> {
         }
 
         if let Some(held) = frozen_holder(&status) {
-            while choice.choose_again(held, status.now_ms) {}
-            let listed = FreezeList::of(held, status.now_ms).all;
-            let (ended, mut others): (Vec<_>, Vec<_>) = listed.into_iter().partition(|freeze| choice.ends(freeze));
-            if !ended.is_empty() || choice.is_closing && others.is_empty() {
-                let file = ClaimFile::exists(held.id).then(|| ClaimFile::find(held.id)).flatten();
-                // The runs on this host may belong to another freeze that has printed the claim.
-                let own_file = file.as_ref().filter(|_| !others.iter().any(|freeze| freeze.has_adopters(held)));
-                others.clear();
-                match self.remove(key, &status, held, &ended, own_file)? {
-                    None => {}
-                    Some(amended) if amended.is_closed() => {
-                        if !self.release_closed(key, &amended.held, file)? {
-                            return Ok(Some(amended.held));
-                        }
-                    }
-                    Some(amended) if choice.choose_again(&amended.held, amended.now_ms) => {
-                        drop(file);
-                        return self.end(choice);
-                    }
-                    Some(amended) => others = amended.freezes.all,
-                }
+            match self.end_in_holder(choice, &status, held)? {
+                HolderAfter::Lists(others) => drop(remaining.splice(..0, others)),
+                HolderAfter::Revoked => return Ok(Some(held.clone())),
+                HolderAfter::Overtaken => return self.end(choice),
             }
-            remaining.splice(..0, others);
         }
         self.report(choice, &remaining)?;
         Ok(None)
+    }
+
+    /// Ends the chosen freezes that the claim `held` lists, and releases it if no other remains.
+    fn end_in_holder(
+        &mut self,
+        choice: &mut KeyChoice<'_>,
+        status: &KeyStatus,
+        held: &Entry,
+    ) -> anyhow::Result<HolderAfter> {
+        if choice.choose_again(held, status.now_ms) {
+            return Ok(HolderAfter::Overtaken);
+        }
+        let listed = FreezeList::of(held, status.now_ms).all;
+        let is_unfinished = choice.is_closing && listed.is_empty();
+        let (ended, others): (Vec<_>, Vec<_>) = listed.into_iter().partition(|freeze| choice.ends(freeze));
+        if ended.is_empty() && !is_unfinished {
+            return Ok(HolderAfter::Lists(others));
+        }
+
+        let file = ClaimFile::exists(held.id).then(|| ClaimFile::find(held.id)).flatten();
+        // The runs on this host may belong to another freeze that has printed the claim.
+        let own_file = file.as_ref().filter(|_| !others.iter().any(|freeze| freeze.has_adopters(held)));
+        let Some(amended) = self.remove(choice.key, status, held, &ended, own_file)? else {
+            return Ok(HolderAfter::Lists(Vec::new()));
+        };
+        if amended.is_closed() {
+            let is_released = self.release_closed(choice.key, &amended.held, file)?;
+            Ok(if is_released { HolderAfter::Lists(Vec::new()) } else { HolderAfter::Revoked })
+        } else if choice.choose_again(&amended.held, amended.now_ms) {
+            Ok(HolderAfter::Overtaken)
+        } else {
+            Ok(HolderAfter::Lists(amended.freezes.all))
+        }
     }
 
     /// Removes the freezes `ended` from the claim `held`, after the runs that have adopted it through `file`.

@@ -59,12 +59,12 @@ fn freeze(fixture: &Fixture<impl TestStore>, one: Build, other: Build) {
 
     // The latest release's freeze outlasts the end of this build's, whichever came first.
     for build in [one, other] {
-        let length = if matches!(build, Build::Latest) { "2h" } else { "1h" };
+        let length = if matches!(build, Latest) { "2h" } else { "1h" };
         build.on(fixture, &format!("freeze frozen --for {length}")).done().code(0);
     }
-    Build::Present.on(fixture, "unfreeze frozen").done().code(0);
+    Present.on(fixture, "unfreeze frozen").done().code(0);
     assert!(fixture.left("frozen").as_secs() > 7000);
-    Build::Present.on(fixture, "unfreeze frozen").done().code(0);
+    Present.on(fixture, "unfreeze frozen").done().code(0);
 }
 
 /// A suspended run of `one` keeps its key against `other`, whose `force-release` frees it.

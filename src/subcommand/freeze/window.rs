@@ -1,8 +1,8 @@
 //! Takes the keys of a freeze, keeps them while it waits for the others, and then freezes all for the full time.
 //!
-//! Until then the freeze is listed as waiting, and ends soon unless it is renewed. So one that is killed ends by itself.
-//! On a key that is frozen already, it joins the claim of the other freezes. So there is no gap, and the maintenance
-//! under that claim goes on.
+//! Until then the freeze is listed as waiting, and ends soon unless it is renewed. So one that is killed ends by
+//! itself. On a key that is frozen already, it joins the claim of the other freezes. So there is no gap, and the
+//! maintenance under that claim goes on.
 
 mod asking;
 mod waiting;

@@ -7,6 +7,7 @@ use nix::sys::signal::Signal;
 
 use super::{Fixture, HOUR, halfway, is_detached_for_hours, is_frozen, typed, with_jobs};
 use crate::cli::support::sandbox::ELSEWHERE;
+use crate::cli::support::suspend::stop_between_operations;
 
 /// The reason and the argument of each freeze of `key`, in the order in which they end.
 fn freezes(fixture: &Fixture, key: &str) -> Vec<String> {
@@ -26,7 +27,7 @@ fn an_interrupt_leaves_a_freeze_that_has_returned() {
     let job = fixture.holder_until_go(&[]);
     let first = fixture.rlock(["freeze", "job", "--for=1h"]).start();
     fixture.waiting("job", 1);
-    // The second freeze keeps waiting for another key, and is first in the queue of neither.
+    // The second freeze keeps waiting for another key.
     let other = typed(&fixture, "acquire -k job:a --ttl=1h").code(0).stdout;
     let second = fixture.rlock(["freeze", "job", "job:a", "--for=1h"]).start();
     fixture.waiting("job", 2);
@@ -40,7 +41,7 @@ fn an_interrupt_leaves_a_freeze_that_has_returned() {
 }
 
 #[test]
-fn an_interrupt_leaves_a_freeze_that_has_joined_its_unconfirmed_claim() {
+fn an_interrupt_just_after_the_grant_leaves_the_other_freeze() {
     let fixture = with_jobs();
     kit::needs!(is_detached_for_hours(&fixture) && fixture.features().ordered);
     let job = fixture.holder_until_go(&[]);
@@ -49,8 +50,7 @@ fn an_interrupt_leaves_a_freeze_that_has_joined_its_unconfirmed_claim() {
     let second = fixture.rlock(["freeze", "job", "--for=1h"]).start();
     fixture.waiting("job", 2);
     // The key passes to the first freeze, which is too slow to notice before the interrupt.
-    let stopped = crate::cli::support::suspend::stop_between_operations;
-    stopped(&first.pid().to_string());
+    stop_between_operations(&first.pid().to_string());
     fixture.go();
     job.done().is(0, "");
     std::thread::sleep(Duration::from_secs(1));
