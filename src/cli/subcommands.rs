@@ -134,7 +134,7 @@ pub enum TaskArgs {
     ///
     /// Ends a key's only freeze or, of several, the newest that was made with the same argument. It leaves all other
     /// locks alone, and lists the missed periods of a day or longer, which are still owed. It waits for commands that
-    /// run under the freeze. From another host or as another user, it stops them instead.
+    /// run under the freeze. From another host or as another user, ending the key's last freeze stops them instead.
     Unfreeze(UnfreezeArgs),
     /// The subcommands that read the log.
     #[command(flatten)]

@@ -3,8 +3,7 @@
 use serde::Serialize;
 
 use super::{Owner, and_more, ticked};
-use crate::claim::freeze::{Freeze, FreezeList};
-use crate::store::KeyStatus;
+use crate::claim::freeze::Freeze;
 use crate::text::instant;
 
 /// One call of `freeze` on one key.
@@ -29,13 +28,7 @@ pub struct FreezeView {
 }
 
 impl FreezeView {
-    /// The freezes that hold a key, and then those in its queue.
-    pub(super) fn all(status: &KeyStatus) -> Vec<Self> {
-        let claims = status.holders.iter().chain(&status.queue);
-        claims.flat_map(|claim| FreezeList::of(claim, status.now_ms).all).map(Self::new).collect()
-    }
-
-    fn new(stored: Freeze) -> Self {
+    pub(super) fn new(stored: Freeze) -> Self {
         let Freeze { since_ms, until_ms, is_waiting, argument, host, pid, user, reason, .. } = stored.clone();
         let until_at = (!is_waiting).then(|| instant(until_ms));
         let argument = (!argument.is_empty()).then_some(argument);

@@ -363,7 +363,7 @@ impl KeyView {
             foreign_queue: foreign_queue.collect(),
             facts: Vec::new(),
             servers: status.servers.iter().map(ServerView::new).collect(),
-            freezes: FreezeView::all(status),
+            freezes: status.freezes().into_iter().map(FreezeView::new).collect(),
             blocks: Vec::new(),
             failure: None,
             failing_hosts: Vec::new(),

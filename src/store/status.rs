@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::{StoreResult, policy};
+use crate::claim::freeze::{Freeze, FreezeList};
 use crate::claim::{ClaimId, Entry, metadata};
 use crate::history::LogEntry;
 
@@ -86,6 +87,11 @@ impl KeyStatus {
     /// Whether nobody holds the key.
     pub fn is_free(&self) -> bool {
         self.holders.is_empty() && self.foreign.is_none()
+    }
+
+    /// The freezes that hold the key, and then those in its queue.
+    pub(crate) fn freezes(&self) -> Vec<Freeze> {
+        self.holders.iter().chain(&self.queue).flat_map(|claim| FreezeList::of(claim, self.now_ms).all).collect()
     }
 
     /// Whether a freeze holds the key or waits for it.

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use crate::claim::freeze::{FreezeChange, FreezeList, Unchangeable};
-use crate::claim::{AmendRequest, ClaimId, Entry, Op, OpResult, RenewResult};
-use crate::clock::ms;
+use crate::claim::{AmendRequest, ClaimId, Entry, Op, OpResult, RenewRequest, RenewResult};
+use crate::clock::{BootInstant, ms};
+use crate::exit::ExitKind;
 use crate::key::Key;
 use crate::lock::traced;
-use crate::report::Notice;
+use crate::report::{Notice, ticked};
 use crate::run::new_claim_id;
 use crate::store::{KeyStatus, OpRequest};
 use crate::subcommand::client::RetryingClient;
@@ -40,7 +41,8 @@ impl Amended {
     }
 }
 
-/// Makes `change` to the claim `id`. `status` must be fresh, since the change can replace the lease.
+/// Makes `change` to the claim `id`. `status` must be fresh, since the change can replace the lease. Fails with 69 if
+/// the store has not taken the change within `--store-timeout`.
 pub(in crate::subcommand) fn amend(
     client: &mut RetryingClient<'_>,
     key: &Key,
@@ -48,10 +50,17 @@ pub(in crate::subcommand) fn amend(
     mut status: KeyStatus,
     change: &FreezeChange,
 ) -> anyhow::Result<Result<Amended, Unchangeable>> {
+    let deadline = BootInstant::now() + client.settings.timeout;
     let mut before_doubt = None;
     loop {
         let Some(held) = status.holder(id).cloned() else { return Ok(Err(Unchangeable::Absent)) };
         let now_ms = status.now_ms;
+        if !is_majority(&status, copies(&status, id).len()) {
+            restore_copies(client, key, &held, now_ms)?;
+            status = read_again(client, key, deadline)?;
+            continue;
+        }
+
         let revision = u64::try_from(new_claim_id()?.bits() % REVISIONS).unwrap_or_default() + 1;
         let amendments = match plan(&status, &held, change, revision, ms(client.store.features().least_ttl)) {
             Ok(amendments) => amendments,
@@ -68,8 +77,7 @@ pub(in crate::subcommand) fn amend(
         }
 
         // A reply may have been lost, or each request may have reached only some servers of a quorum.
-        client.sleep(timing::LINGER)?;
-        status = client.inspect(key)?;
+        status = read_again(client, key, deadline)?;
         if let Some(freezes) = stored_result(&status, id, &amendments) {
             return Ok(Ok(Amended { held, freezes, now_ms }));
         }
@@ -77,6 +85,25 @@ pub(in crate::subcommand) fn amend(
             before_doubt = Some(held);
         }
     }
+}
+
+/// Reads the key after a short pause, unless `deadline` has passed.
+fn read_again(client: &mut RetryingClient<'_>, key: &Key, deadline: BootInstant) -> anyhow::Result<KeyStatus> {
+    if deadline.left().is_zero() {
+        let why = "the store has not confirmed the change of its freezes; see `rlock doctor`";
+        return Err(ExitKind::Unavailable.error(format!("{}: {why}", ticked(key.as_str()))).into());
+    }
+    client.sleep(timing::LINGER)?;
+    client.inspect(key)
+}
+
+/// Copies the claim `held` to the servers of a quorum that lack it, as after they have restarted in turn. A renewal for
+/// the time that is left does that.
+fn restore_copies(client: &mut RetryingClient<'_>, key: &Key, held: &Entry, now_ms: u64) -> anyhow::Result<()> {
+    let Entry { id, limit, until_ms, .. } = *held;
+    let ttl_ms = until_ms.saturating_sub(now_ms).max(1);
+    let renewal = RenewRequest { id, limit, ttl_ms, process: false, token: None, metadata: String::new() };
+    client.apply(key, &Op::Renew(renewal)).map(drop)
 }
 
 /// The metadata of the claim `id` on each server that has it. Only a quorum has several, and they can differ.

@@ -43,7 +43,7 @@ pub(super) struct Frozen {
 enum KeyStage {
     /// The key has yet to be requested, or must be requested again.
     Wanted,
-    /// The freeze's claim is queued behind these holders.
+    /// The freeze waits behind these holders.
     Queued(Box<KeyStatus>),
     /// The claim that holds the key lists the freeze as waiting.
     Held,

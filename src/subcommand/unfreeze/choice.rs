@@ -19,8 +19,7 @@ pub(super) struct KeyChoice<'a> {
 
 impl<'a> KeyChoice<'a> {
     pub(super) fn new(key: &'a Key, status: &KeyStatus, patterns: &Patterns, all: bool) -> Self {
-        let claims = status.holders.iter().chain(&status.queue);
-        let freezes: Vec<_> = claims.flat_map(|claim| FreezeList::of(claim, status.now_ms).all).collect();
+        let freezes = status.freezes();
         let argument = argument::of_key(patterns, key);
         let is_closing = frozen_holder(status).is_some_and(|held| FreezeList::of(held, status.now_ms).all.is_empty());
         // A repeated call finishes its work, and leaves a freeze that waits for that.

@@ -380,6 +380,8 @@ fn a_waiting_freeze_postpones_no_alarm_until_it_is_complete() {
     fixture.go();
     job.done().is(0, "");
     freeze.done().code(0);
+    // Where waiters are not listed, the freeze may have let go of the key before the deadline, and the alarm stays.
+    kit::needs!(fixture.features().ordered);
     assert!(typed(&fixture, "status job:b").code(0).stdout.contains("frozen"));
     typed(&fixture, "unfreeze job:*").code(0);
     typed(&fixture, "status -q").is(0, "");

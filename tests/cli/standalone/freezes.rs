@@ -1,9 +1,9 @@
-//! Freezes on a Redis server that is in its grace, and on a quorum whose servers disagree.
+//! Freezes on a Redis server that recovers locks, and on a quorum whose servers disagree.
 
 use std::thread::sleep;
 use std::time::Duration;
 
-use kit::{Fixture, Quorum};
+use kit::{Fixture, Quorum, until};
 
 use super::recovery::promoted;
 
@@ -19,6 +19,28 @@ fn a_freeze_waits_out_a_grace_that_is_longer_than_its_timeouts() {
     fixture.server().step_clock(600_000);
     assert!(freeze.done().code(0).stderr.contains("been promoted"));
     assert!(fixture.left("job") > Duration::from_secs(3000));
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn an_adopter_does_not_take_a_shortened_lease_for_a_loss() {
+    let fixture = Fixture::single();
+    let typed = |line: &str| fixture.rlock(line.split(' ')).done().code(0).stdout;
+    let claims = typed("freeze job --for=6s --format=word");
+    typed("freeze job --for=10m --format=word");
+    typed("freeze jo? --for=3h");
+    fixture.fifo("go");
+    let step = fixture.run("job", &["-c", "echo > began; read x < go"]).env("RLOCK_CLAIM", claims.trim()).start();
+    fixture.written("began");
+
+    typed("unfreeze jo?");
+    let until_ms = fixture.held("job").until_ms;
+    // Each call of the script is now a renewal by the adopter.
+    let calls = fixture.server().calls("evalsha");
+    until("it has renewed", || fixture.server().calls("evalsha") > calls);
+    assert_eq!(fixture.held("job").until_ms, until_ms);
+    fixture.go();
+    step.done().is(0, "");
 }
 
 #[test]
@@ -40,4 +62,33 @@ fn a_server_of_a_quorum_that_has_missed_a_freeze_cannot_end_it() {
     fixture.run("job", &["-n", "true"]).done().code(75);
     assert!(typed("unfreeze jo?").code(0).stdout.contains("is no longer frozen"));
     fixture.run("job", &["-n", "true"]).done().is(0, "");
+}
+
+/// A quorum whose first server lacks the freeze of `job`.
+fn frozen_on_a_bare_majority() -> Fixture<Quorum<3>> {
+    let fixture = Fixture::<Quorum<3>>::new();
+    fixture.rlock(["freeze", "job", "--for=2m", "--reason=audit"]).done().code(0);
+    redis::cmd("FLUSHALL").exec(&mut fixture.store.servers()[0].connect()).unwrap();
+    fixture
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn freezes_begin_and_end_while_a_quorums_servers_restart_in_turn() {
+    let mut fixture = frozen_on_a_bare_majority();
+    fixture.store.servers_mut()[1].stop();
+    fixture.rlock(["freeze", "job", "--for=1m", "-w5"]).done().code(0);
+    fixture.rlock(["unfreeze", "--all", "job"]).done().code(0);
+    fixture.run("job", &["-n", "true"]).done().code(0);
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn unfreeze_gives_up_if_no_majority_takes_its_change() {
+    let fixture = frozen_on_a_bare_majority();
+    let mut refusing = fixture.store.servers()[1].connect();
+    redis::cmd("CONFIG").arg(&["SET", "min-replicas-to-write", "1"]).exec(&mut refusing).unwrap();
+    // Another program's value keeps the first server from getting a copy.
+    redis::cmd("SET").arg(&["job", "taken"]).exec(&mut fixture.store.servers()[0].connect()).unwrap();
+    fixture.rlock(["unfreeze", "job", "--store-timeout=2s"]).done().code(69);
 }

@@ -122,15 +122,15 @@ impl MaintenanceWindow<'_, '_> {
         self.ask_again_later(at, kinship)
     }
 
-    /// Adds the freeze to the claim `id` of other freezes. If that has ended meanwhile, the key is wanted again.
+    /// Adds the freeze to the claim `id` of other freezes. If that fails, the wait goes on.
     fn join(&mut self, at: usize, id: ClaimId, status: KeyStatus) -> anyhow::Result<()> {
         self.leave_queue(at)?;
         let lease = self.short_lease();
         let change = FreezeChange::Join(self.waiting_freeze(at, status.now_ms, lease));
         self.keys[at].listed_in = Some(id);
         self.keys[at].ends = BootInstant::now() + lease;
-        let has_joined = self.amend(at, id, status, &change)?.is_some();
-        self.keys[at].stage = if has_joined { KeyStage::Held } else { KeyStage::Wanted };
+        let has_joined = self.amend(at, id, status.clone(), &change)?.is_some();
+        self.keys[at].stage = if has_joined { KeyStage::Held } else { KeyStage::Queued(Box::new(status)) };
         Ok(())
     }
 

@@ -107,23 +107,6 @@ fn the_end_of_the_longer_freeze_leaves_only_the_shorter_time() {
 }
 
 #[test]
-fn a_run_under_the_shorter_freeze_does_not_bring_back_the_longer() {
-    let fixture = with_jobs();
-    kit::needs!(is_detached_for_hours(&fixture));
-    let claims = typed(&fixture, "freeze job --for=3s --format=word").code(0).stdout;
-    typed(&fixture, "freeze job --for=10m --format=word").code(0);
-    typed(&fixture, "freeze jo? --for=3h").code(0);
-    fixture.fifo("go");
-    let step = fixture.run("job", &["-c", "echo > began; read x < go"]).env("RLOCK_CLAIM", claims.trim()).start();
-    fixture.written("began");
-    typed(&fixture, "unfreeze jo?").code(0);
-    std::thread::sleep(Duration::from_secs(2));
-    assert!(fixture.left("job") < HOUR / 2);
-    fixture.go();
-    step.done().is(0, "");
-}
-
-#[test]
 fn unfreeze_ends_nothing_by_guess_and_all_on_request() {
     let fixture = with_jobs();
     kit::needs!(is_detached_for_hours(&fixture));
@@ -279,6 +262,5 @@ fn a_freeze_ends_in_30_s_although_its_end_is_interrupted() {
 
 kit::core_tests![
     a_deploy_leaves_an_operators_freeze_in_either_order,
-    a_run_under_the_shorter_freeze_does_not_bring_back_the_longer,
     the_end_of_the_longer_freeze_leaves_only_the_shorter_time
 ];
