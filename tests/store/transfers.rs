@@ -123,6 +123,8 @@ fn an_export_that_was_saved_through_a_terminal_is_read() {
         r#"script -qec 'script -qec "$EXPORT" /dev/null' /dev/null > saved"#,
         r#"script -ec "$EXPORT" /dev/null > saved"#,
         r#"script -qec "$EXPORT" saved"#,
+        // The inner of two terminals may get a NUL byte and echo it. Here that always happens.
+        r#"printf '\0' | script -qec "until grep -qF '^@' saved; do sleep 0.02; done; $EXPORT" /dev/null > saved"#,
     ] {
         let text = saved(line);
         assert!(text.contains("\x1b[33mrlock:") && text.contains("\r\n"), "{text:?}");

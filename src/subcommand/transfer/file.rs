@@ -30,6 +30,9 @@ const MOST_FOREIGN_LINES: usize = 1000;
 /// those of sudo, ssh and script around it.
 const MESSAGES: [&str; 6] =
     ["rlock: ", "[sudo] ", "Connection to ", "Shared connection to ", "Script started", "Script done"];
+/// How a terminal echoes a NUL byte. The inner of two terminals may get that byte at any moment after the outer's input
+/// has ended, as with `script -c 'sudo rlock export'` under cron.
+const ECHO: &str = "^@";
 
 /// The exported data of one key.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -142,7 +145,7 @@ impl<R: Read> ExportReader<R> {
         if let Some(header) = self.glued_header.take() {
             return Ok(Some(header));
         }
-        let mut line = self.lines.next()?;
+        let mut line = self.lines.next()?.map(without_echo);
         self.glued_header = line.as_mut().and_then(|line| Some(line.split_off(header_within(line)?)));
         Ok(line)
     }
@@ -157,6 +160,11 @@ impl<R: Read> ExportReader<R> {
         if self.foreign_lines > MOST_FOREIGN_LINES {
             return Err(self.give_up(&format!("more than {MOST_FOREIGN_LINES} lines in a row are no records")));
         }
+        // The line had only an echo.
+        if line.is_empty() {
+            return Ok(None);
+        }
+
         self.is_empty = false;
         let number = |name| value.get(name).and_then(Value::as_u64);
         match (self.place, number(HEADER), number(END)) {
@@ -232,6 +240,15 @@ impl<R: Read> ExportReader<R> {
     fn error(&self, text: &str) -> Error {
         ExitKind::Config.error(format!("{}, line {}: {text}", self.name, self.lines.number()))
     }
+}
+
+/// Removes [`ECHO`] from `line`, unless the line's checksum shows that it is the user's own text.
+fn without_echo(line: Vec<u8>) -> Vec<u8> {
+    let text = String::from_utf8_lossy(&line);
+    if !text.contains(ECHO) || serde_json::from_slice(&line).ok().and_then(decode).is_some() {
+        return line;
+    }
+    text.replace(ECHO, "").trim_start().into()
 }
 
 /// Returns the offset of a header that starts in the middle of `line`.
@@ -321,6 +338,27 @@ mod tests {
         let wipe = "\r\x1b[K\x1b[C\x1b[J\r";
         let progress = format!("\x1b[?7l\x1b[33mrlock:\x1b[0m searching\x1b[?7h\r{wipe}").repeat(5000);
         assert_eq!(read((progress + &file_of(&sample("x"))).as_bytes()), Ok(vec![sample("x")]));
+    }
+
+    #[test]
+    fn an_export_is_read_wherever_a_terminal_echoes_the_end_of_its_input() {
+        let keys = vec![sample("x"), sample("^")];
+        let files: String = keys.iter().map(file_of).collect();
+        let saved = format!("rlock: searching\n{files}rlock: exported\nScript done.\n").replace('\n', "\r\n");
+        for at in 0..=saved.len() {
+            let echoed = format!("{}^@{}", &saved[..at], &saved[at..]);
+            assert_eq!(read(echoed.as_bytes()).as_ref(), Ok(&keys), "{echoed:?}");
+        }
+    }
+
+    #[test]
+    fn text_that_looks_like_an_echo_is_kept_or_its_key_is_named() {
+        let file = file_of(&sample("a^@b"));
+        assert_eq!(read(file.as_bytes()), Ok(vec![sample("a^@b")]));
+        assert_eq!(read(format!("^@{file}^@").as_bytes()), Ok(vec![sample("a^@b")]));
+
+        let error = read(file.replace("a^@b", "^@a^@b").as_bytes()).unwrap_err().to_string();
+        assert!(error.contains("line 2: the line of `job:é😀` is cut, damaged"), "{error}");
     }
 
     proptest! {
