@@ -6,6 +6,10 @@ use std::fs;
 
 use kit::{Directory, Done, Fixture, Quorum, TestStore, pasted};
 
+/// Two IDs of `--once` in an export. Without its quotes, an ID could also match the random path in the header.
+const ID: &str = r#""v1""#;
+const OTHER_ID: &str = r#""v2""#;
+
 fn rlock(fixture: &Fixture<impl TestStore>, line: &str) -> Done {
     fixture.rlock(pasted(line)).done()
 }
@@ -133,7 +137,7 @@ fn an_export_that_was_saved_through_a_terminal_is_read() {
         assert_eq!([state(&new, "a"), state(&new, "b")], ["ok", "failing"]);
         import(&new, &format!("[sudo] password for ann: \r\n{text}Connection to web1 closed.\r\n")).code(0);
 
-        import(&new, &text.replacen("v1", "v2", 1)).assert_message(78, &["the line of `a`"]);
+        import(&new, &text.replacen(ID, OTHER_ID, 1)).assert_message(78, &["the line of `a`"]);
         import(&new, &text.replace("end_of_keys", "")).code(78);
         import(&new, &format!("{text}\x1b[31mKilled\x1b[0m\r\n")).assert_message(78, &["not part of an export"]);
     }
@@ -145,7 +149,7 @@ fn an_export_that_was_saved_through_a_terminal_is_read() {
 fn damage_keeps_no_other_key_from_being_imported() {
     let whole = export(&after(&["run -k a --once v1 true", "run -k b --once v1 false"]));
     let new = after(&[]);
-    new.write("edited", whole.replacen("v1", "v2", 1));
+    new.write("edited", whole.replacen(ID, OTHER_ID, 1));
     new.write("sound", export(&after(&["run -k c true"])));
     rlock(&new, "import edited sound").assert_message(78, &["edited, line 2", "imported 2 keys"]);
     assert_eq!([state(&new, "b"), state(&new, "c")], ["failing", "ok"]);
@@ -172,7 +176,7 @@ fn a_bad_export_keeps_none_that_follow_in_its_stream_from_being_imported() {
 #[test]
 fn each_damaged_line_is_named_with_its_key() {
     let whole = export(&after(&["run -k a --once v1 true", "run -k b true", "run -k c --once v1 true"]));
-    let stderr = import(&after(&[]), &whole.replace("v1", "v2")).code(78).stderr;
+    let stderr = import(&after(&[]), &whole.replace(ID, OTHER_ID)).code(78).stderr;
     let lines: Vec<_> = stderr.lines().collect();
     assert!(lines[0].contains("line 2: the line of `a`") && lines[1].contains("line 4: the line of `c`"), "{stderr}");
 }
