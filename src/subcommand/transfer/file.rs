@@ -242,13 +242,17 @@ impl<R: Read> ExportReader<R> {
     }
 }
 
-/// Removes [`ECHO`] from `line`, unless the line's checksum shows that it is the user's own text.
+/// Removes [`ECHO`] from `line`. Inside a key's line it may be the user's own text, so the checksum decides.
 fn without_echo(line: Vec<u8>) -> Vec<u8> {
     let text = String::from_utf8_lossy(&line);
-    if !text.contains(ECHO) || serde_json::from_slice(&line).ok().and_then(decode).is_some() {
+    if !text.contains(ECHO) {
         return line;
     }
-    text.replace(ECHO, "").trim_start().into()
+
+    let trimmed = text.trim_start_matches(ECHO).trim_end_matches(ECHO);
+    let stripped = trimmed.replace(ECHO, "");
+    let is_mended = serde_json::from_str(&stripped).ok().and_then(decode).is_some();
+    if is_mended || key_in(trimmed.as_bytes()).is_none() { stripped.into() } else { trimmed.into() }
 }
 
 /// Returns the offset of a header that starts in the middle of `line`.
@@ -355,10 +359,11 @@ mod tests {
     fn text_that_looks_like_an_echo_is_kept_or_its_key_is_named() {
         let file = file_of(&sample("a^@b"));
         assert_eq!(read(file.as_bytes()), Ok(vec![sample("a^@b")]));
-        assert_eq!(read(format!("^@{file}^@").as_bytes()), Ok(vec![sample("a^@b")]));
+        assert_eq!(read(file.replace('\n', "^@\n^@^@").as_bytes()), Ok(vec![sample("a^@b")]));
 
-        let error = read(file.replace("a^@b", "^@a^@b").as_bytes()).unwrap_err().to_string();
-        assert!(error.contains("line 2: the line of `job:é😀` is cut, damaged"), "{error}");
+        let file = file_of(&(Key::parse("k^@y").unwrap(), sample("x").1));
+        let error = read(file.replace("build", "bu^@ild").as_bytes()).unwrap_err().to_string();
+        assert!(error.contains("line 2: the line of `k^@y` is cut, damaged"), "{error}");
     }
 
     proptest! {
