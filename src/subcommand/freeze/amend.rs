@@ -1,6 +1,6 @@
 //! Changes the freezes that share a claim: reads the claim, amends it, and repeats that if somebody else was quicker.
 
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
 
 use crate::claim::freeze::{FreezeChange, FreezeList, Unchangeable};
 use crate::claim::{AmendRequest, ClaimId, Entry, Op, OpResult, RenewRequest, RenewResult};
@@ -106,13 +106,18 @@ fn restore_copies(client: &mut RetryingClient<'_>, key: &Key, held: &Entry, now_
     client.apply(key, &Op::Renew(renewal)).map(drop)
 }
 
-/// The metadata of the claim `id` on each server that has it. Only a quorum has several, and they can differ.
-fn copies(status: &KeyStatus, id: ClaimId) -> Vec<&str> {
+/// The claim `id` on each server that has it, with its end on the clock of `status`. Only a quorum has several copies,
+/// and they can differ.
+fn copies(status: &KeyStatus, id: ClaimId) -> Vec<Entry> {
     let mut servers: Vec<_> = status.servers.iter().flat_map(|(_, status)| status).collect();
     if status.servers.is_empty() {
         servers.push(status);
     }
-    servers.into_iter().filter_map(|server| Some(server.holder(id)?.metadata.as_str())).collect()
+    let copy_on = |server: &KeyStatus| {
+        let copy = server.holder(id)?.clone();
+        Some(Entry { until_ms: copy.until_ms.saturating_add(status.now_ms).saturating_sub(server.now_ms), ..copy })
+    };
+    servers.into_iter().filter_map(copy_on).collect()
 }
 
 fn is_majority(status: &KeyStatus, copies: usize) -> bool {
@@ -128,16 +133,17 @@ fn plan(
     revision: u64,
     least_ms: u64,
 ) -> Result<Vec<(AmendRequest, FreezeList)>, Unchangeable> {
-    let copies = copies(status, held.id);
+    let mut copies = copies(status, held.id);
+    copies.sort_by_cached_key(|copy| (copy.metadata.clone(), Reverse(copy.until_ms)));
     let mut amendments = Vec::new();
     let mut reached = 0;
     let mut why = Unchangeable::Absent;
-    for metadata in BTreeSet::from_iter(&copies) {
-        let copy = Entry { metadata: (*metadata).into(), ..held.clone() };
+    for alike in copies.chunk_by(|one, other| one.metadata == other.metadata) {
+        let copy = Entry { process: held.process, ..alike[0].clone() };
         let mut freezes = FreezeList::of(&copy, status.now_ms);
         match freezes.amend(&copy, change, revision, status.now_ms, least_ms) {
             Ok(request) => {
-                reached += copies.iter().filter(|other| *other == metadata).count();
+                reached += alike.len();
                 amendments.push((request, freezes));
             }
             Err(refusal) => why = refusal,
@@ -175,7 +181,7 @@ fn send(
 /// The freezes of the claim `id`, if a majority has stored one of the `amendments`. It is closed only if a majority
 /// has closed it.
 fn stored_result(status: &KeyStatus, id: ClaimId, amendments: &[(AmendRequest, FreezeList)]) -> Option<FreezeList> {
-    let result_of = |metadata| amendments.iter().find(|(request, _)| request.metadata == metadata);
+    let result_of = |copy: Entry| amendments.iter().find(|(request, _)| request.metadata == copy.metadata);
     let results = copies(status, id).into_iter().filter_map(result_of).map(|(_, freezes)| freezes);
     let (closed, open): (Vec<_>, Vec<_>) = results.partition(|freezes| freezes.all.is_empty());
     if is_majority(status, closed.len()) {

@@ -64,6 +64,26 @@ fn a_server_of_a_quorum_that_has_missed_a_freeze_cannot_end_it() {
     fixture.run("job", &["-n", "true"]).done().is(0, "");
 }
 
+#[test]
+#[ignore = "needs Redis"]
+fn a_server_of_a_quorum_that_has_missed_an_end_adds_no_freeze() {
+    let mut fixture = Fixture::<Quorum<3>>::new();
+    fixture.rlock(["freeze", "job", "--for=2m", "--reason=deploy"]).done().code(0);
+    fixture.rlock(["freeze", "jo?", "--for=5m", "--reason=audit"]).done().code(0);
+    let mut behind = fixture.store.servers()[2].connect();
+    let stale: String = redis::cmd("GET").arg("job").query(&mut behind).unwrap();
+    let left_ms: u64 = redis::cmd("PTTL").arg("job").query(&mut behind).unwrap();
+    fixture.rlock(["unfreeze", "jo?"]).done().code(0);
+    redis::cmd("SET").arg(&["job", &stale, "PX"]).arg(left_ms).exec(&mut behind).unwrap();
+    fixture.store.servers_mut()[0].stop();
+
+    // The two servers that answer disagree, so the longer freeze counts again.
+    let said = fixture.rlock(["unfreeze", "jo?"]).done().code(0).stdout;
+    assert_eq!(said.matches("is still frozen").count(), 1, "{said}");
+    assert!(fixture.rlock(["unfreeze", "job"]).done().code(0).stdout.contains("is no longer frozen"));
+    fixture.run("job", &["-n", "true"]).done().code(0);
+}
+
 /// A quorum whose first server lacks the freeze of `job`.
 fn frozen_on_a_bare_majority() -> Fixture<Quorum<3>> {
     let fixture = Fixture::<Quorum<3>>::new();

@@ -44,7 +44,11 @@ fn agreed(statuses: &[&KeyStatus], needed: usize) -> KeyStatus {
         // A server may have missed an amendment. In a tie, show the metadata with more freezes.
         let support = |text: &&String| (copies.iter().filter(|(copy, _)| copy.metadata == **text).count(), text.len());
         let metadata = copies.iter().map(|(copy, _)| &copy.metadata).max_by_key(support).cloned().unwrap_or_default();
-        let lease = Entry { metadata, ..copies[needed - 1].0.clone() };
+        // A list of freezes is read together with its own ttl.
+        let (longer, shorter) = copies.split_at(needed - 1);
+        let source = shorter.iter().chain(longer).find(|(copy, _)| copy.metadata == metadata);
+        let ttl_ms = source.map_or(0, |(copy, _)| copy.ttl_ms);
+        let lease = Entry { ttl_ms, metadata, ..shorter[0].0.clone() };
         merged.holders.push(copies.iter().fold(lease, |held, (copy, _)| Entry {
             process: held.process || copy.process,
             token: held.token.max(copy.token),
@@ -82,6 +86,18 @@ mod tests {
     #[test]
     fn a_lease_lasts_while_a_majority_has_it_whatever_their_clocks() {
         assert_eq!(leases([holding(1, 500, 90), holding(1, 9000, 10), holding(1, 7, 40)].map(Ok)), [(1, 40)]);
+    }
+
+    #[test]
+    fn the_ttl_comes_from_a_server_that_has_the_metadata() {
+        let copy = |metadata: &str, ttl_ms| {
+            let mut status = holding(1, 5, ttl_ms);
+            status.holders[0] = Entry { metadata: metadata.into(), ttl_ms, ..status.holders[0].clone() };
+            (String::new(), Ok(status))
+        };
+        let silent = (String::new(), Err(StoreError::cancelled()));
+        let held = status(vec![copy("short", 900), copy("the longer", 20), silent]).holders.remove(0);
+        assert_eq!((held.metadata.as_str(), held.ttl_ms, held.until_ms), ("the longer", 20, 905));
     }
 
     #[test]

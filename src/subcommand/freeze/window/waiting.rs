@@ -48,11 +48,14 @@ impl MaintenanceWindow<'_, '_> {
     fn check_wait(&self, next: usize) -> Result<(), Error> {
         let Some(wait) = self.wait_that_is_over() else { return Ok(()) };
         let WindowKey { key, stage: KeyStage::Queued(status), .. } = &self.keys[next] else { return Ok(()) };
-        let who =
-            status.holders.first().map_or("another program".into(), |it| Owner::from_members(&it.metadata).shown());
+        let why = match status.holders.first() {
+            Some(held) => format!("it is held by {}", Owner::from_members(&held.metadata).shown()),
+            None if status.foreign.is_some() => "it is held by another program".into(),
+            None => "see `rlock inspect`".into(),
+        };
         let more = and_more(self.keys.iter().filter(|key| !key.is_held()).count() - 1);
         Err(ExitKind::Busy.error(format!(
-            "nothing was frozen: gave up after {} of waiting (--wait) for {}{more}; it is held by {who}",
+            "nothing was frozen: gave up after {} of waiting (--wait) for {}{more}; {why}",
             short(wait),
             ticked(key.as_str())
         )))
