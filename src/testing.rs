@@ -42,6 +42,7 @@ pub(crate) fn freeze(bits: u128, until_ms: u64) -> Freeze {
         length_ms: until_ms,
         is_waiting: false,
         has_claims: false,
+        tag: None,
         argument: "job:*".into(),
         host: Some("web1".into()),
         pid: bits.try_into().ok(),

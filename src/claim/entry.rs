@@ -21,6 +21,16 @@ impl ClaimId {
         self.0
     }
 
+    /// The id that names `freeze` among those that share this claim. Its upper half is the claim's plus 1, so a list of
+    /// claims shows whose tag it is, even after the claim has ended.
+    pub(crate) fn tag(self, freeze: Self) -> Self {
+        Self(((self.upper_half() + 1) << 64) | (freeze.0 & u128::from(u64::MAX)))
+    }
+
+    pub(crate) fn upper_half(self) -> u128 {
+        self.0 >> 64
+    }
+
     /// Parses exactly 32 lower-case hexadecimal digits.
     pub fn parse(text: &str) -> Option<Self> {
         let plain = text.len() == 32 && text.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));

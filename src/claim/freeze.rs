@@ -39,6 +39,9 @@ pub(crate) struct Freeze {
     /// Whether the call has printed the claim.
     #[serde(rename = "claims")]
     pub(crate) has_claims: bool,
+    /// The [tag](ClaimId::tag) that the call has printed with the claim, unless the call has made that claim.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) tag: Option<ClaimId>,
     /// The key or glob on the command line. A long one ends in a checksum. Empty if it is not known.
     pub(crate) argument: String,
     pub(crate) host: Option<String>,
@@ -63,6 +66,7 @@ impl Freeze {
             length_ms: held.ttl_ms,
             is_waiting,
             has_claims,
+            tag: None,
             argument: String::new(),
             host,
             pid,
@@ -183,10 +187,9 @@ impl FreezeList {
         self.all.iter().rfind(|freeze| !freeze.is_waiting)
     }
 
-    /// The freeze that `renew` and `release` mean by the claim: the newest that has printed it. One that this `host`
-    /// and `user` have made comes first.
-    pub(crate) fn behind_claim(&self, host: Option<&str>, user: Option<&str>) -> Option<&Freeze> {
-        self.all.iter().filter(|freeze| freeze.has_claims).max_by_key(|it| (it.is_by(host, user), it.since_ms))
+    /// The freeze that has printed the claim with this `tag`, or without one. `None` if that freeze has ended.
+    pub(crate) fn printer(&self, tag: Option<ClaimId>) -> Option<&Freeze> {
+        self.all.iter().find(|freeze| freeze.has_claims && freeze.tag == tag)
     }
 
     /// Makes `change` to the list of the holder `held`, and returns the request that stores the result as this

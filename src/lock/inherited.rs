@@ -1,5 +1,6 @@
 //! Nested runs: `RLOCK_CLAIM` lists the claims that enclosing runs hold, outermost first.
 
+use std::collections::HashMap;
 use std::{fmt, iter};
 
 use nix::unistd::{Pid, getppid};
@@ -43,6 +44,12 @@ impl ClaimList {
     /// The claims on `key`, innermost first.
     pub fn on(&self, key: &Key) -> impl Iterator<Item = ClaimId> {
         self.0.iter().rev().filter(move |(_, other)| other == key).map(|(id, _)| *id)
+    }
+
+    /// Maps each id that is only the [tag](ClaimId::tag) of a freeze to its claim.
+    pub(crate) fn tags(&self) -> HashMap<ClaimId, ClaimId> {
+        let claims: HashMap<_, _> = self.0.iter().map(|(id, _)| (id.tag(*id).upper_half(), *id)).collect();
+        self.0.iter().filter_map(|(id, _)| Some((*id, *claims.get(&id.upper_half())?))).collect()
     }
 
     /// Appends `claims`, skipping duplicates.
@@ -96,6 +103,16 @@ mod tests {
         assert_eq!(claims.on(&key).collect::<Vec<_>>(), [inner, outer]);
         assert_eq!(claims.on(&Key::parse("k").unwrap()).next(), None);
         assert_eq!(ClaimList::parse(&claims.to_string()), Some(claims));
+    }
+
+    #[test]
+    fn a_tag_is_told_from_its_claim_in_any_order() {
+        let [claim, freeze, other] = [7 << 90, 3 << 80 | 5, u128::MAX].map(ClaimId::from_bits);
+        let tag = claim.tag(freeze);
+        for ids in [[tag, claim, other], [claim, other, tag]] {
+            let list = ClaimList(ids.map(|id| (id, Key::parse("k").unwrap())).into());
+            assert_eq!(list.tags(), [(tag, claim)].into());
+        }
     }
 
     #[test]

@@ -146,7 +146,9 @@ impl Enclosing {
     /// Returns the inherited claims to pass on to the command, without the released ones. A released claim stays in a
     /// script's environment, where it would make every `renew "$RLOCK_CLAIM"` fail.
     pub(super) fn unreleased(&self) -> ClaimList {
-        ClaimList(self.inherited.0.iter().filter(|(id, _)| self.in_reach.get(id) != Some(&false)).cloned().collect())
+        let tags = self.inherited.tags();
+        let is_released = |id| self.in_reach.get(tags.get(id).unwrap_or(id)) == Some(&false);
+        ClaimList(self.inherited.0.iter().filter(|(id, _)| !is_released(id)).cloned().collect())
     }
 
     /// Whether an inherited claim on `key` could be adopted when this run began.

@@ -131,6 +131,7 @@ impl ForceReleaseSettings {
         if self.references.0.is_empty() {
             return self.keys.iter().map(|key| (key, self.claim)).collect();
         }
-        self.references.0.iter().map(|(id, key)| (key, Some(*id))).collect()
+        let tags = self.references.tags();
+        self.references.0.iter().filter(|(id, _)| !tags.contains_key(id)).map(|(id, key)| (key, Some(*id))).collect()
     }
 }

@@ -1,5 +1,7 @@
 //! Which of the given claims `renew` and `release` may touch.
 
+use std::collections::HashMap;
+
 use super::claim_result::ClaimResult;
 use super::client::RetryingClient;
 use super::read_ahead::ReadAhead;
@@ -17,6 +19,8 @@ use crate::store::KeyStatus;
 pub(super) struct Acquired<'a> {
     pub(super) id: ClaimId,
     pub(super) key: &'a Key,
+    /// The tag that a freeze has printed with the claim.
+    pub(super) tag: Option<ClaimId>,
     /// The local file that runs lock while they adopt the claim. `None` if `acquire` ran on another host, as another
     /// user or in another container.
     pub(super) file: Option<ClaimFile>,
@@ -41,10 +45,15 @@ impl<'a> Acquired<'a> {
         };
         let mut acquired = Vec::new();
         let mut worst = ExitKind::Ok.number();
-        let mut statuses = ReadAhead::new(claims.0.iter().map(|(_, key)| key));
-        for &(id, ref key) in &claims.0 {
+        let tags = claims.tags();
+        let (given_tags, proper): (Vec<_>, Vec<_>) = claims.0.iter().partition(|(id, _)| tags.contains_key(id));
+        let tag_of: HashMap<_, _> = given_tags.into_iter().map(|(tag, _)| (tags[tag], *tag)).collect();
+
+        let mut statuses = ReadAhead::new(proper.iter().map(|(_, key)| key));
+        for &(id, ref key) in proper {
             registry::require_detached(client.store.as_ref())?;
-            let mut claim = Self { id, key, file: ClaimFile::find(id), owner: None, held: None };
+            let mut claim =
+                Self { id, key, tag: tag_of.get(&id).copied(), file: ClaimFile::find(id), owner: None, held: None };
             let info = claim.info();
             if info.as_ref().is_some_and(|info| !info.acquired) {
                 continue;

@@ -71,7 +71,7 @@ fn claims_keep_their_stored_form() {
     assert_stored_as::<Memory>("$MEMORY");
     assert_stored_as::<FreezeList>(
         r#"{"revision":1,"ttl_ms":5,"all":[{"id":$ID,"since_ms":1,"until_ms":2,"length_ms":3,"waiting":true,
-            "claims":true,"argument":"job:*","host":"h","pid":4,"user":"u","reason":"r","later":true}]}"#,
+            "claims":true,"tag":$ID,"argument":"job:*","host":"h","pid":4,"user":"u","reason":"r","later":true}]}"#,
     );
     assert_stored_as::<ClaimInfo>(
         r#"{"store":"s","key":"k","limit":1,"ttl_ms":2,"number":7,"acquired":true,"record":"r"}"#,

@@ -13,15 +13,6 @@ use crate::subcommand::acquired::Acquired;
 use crate::subcommand::claim_result::ClaimResult;
 use crate::subcommand::client::RetryingClient;
 
-/// The one of `freezes` that has printed `claim`. `None` if that has ended.
-fn printer(freezes: &FreezeList, claim: &Acquired<'_>) -> Option<Freeze> {
-    let here = Owner::this_process(None);
-    let (host, user) = (here.host.as_deref(), here.user.as_deref());
-    // A closed file shows that this host has ended its own freeze already, as when a trap repeats the release.
-    let has_ended_here = claim.file.as_ref().is_some_and(|file| file.info().is_none());
-    freezes.behind_claim(host, user).filter(|freeze| !has_ended_here || freeze.is_by(host, user)).cloned()
-}
-
 /// Makes the claim's freeze last at least `ttl`, or its own length again.
 pub(in crate::subcommand) fn renew(
     client: &mut RetryingClient<'_>,
@@ -33,7 +24,7 @@ pub(in crate::subcommand) fn renew(
         return Ok(RenewResult::Revoked);
     }
     let now_ms = status.now_ms;
-    let own = claim.entry(&status).and_then(|held| printer(&FreezeList::of(held, now_ms), claim));
+    let own = claim.entry(&status).and_then(|held| FreezeList::of(held, now_ms).printer(claim.tag).cloned());
     let Some(own) = own else { return Ok(RenewResult::Gone) };
 
     let ttl_ms = ttl.map_or(own.length_ms, ms);
@@ -61,7 +52,7 @@ pub(in crate::subcommand) fn release(
     }
 
     let mut result = ClaimResult::RELEASED_BEFORE;
-    if let Some(own) = printer(&remaining, claim) {
+    if let Some(own) = remaining.printer(claim.tag).cloned() {
         let amended = ending::remove(client, claim.key, claim.id, status, slice::from_ref(&own), claim.file.as_ref())?;
         let Some(amended) = amended.filter(|amended| !amended.is_closed()) else { return Ok(None) };
         remaining = amended.freezes;

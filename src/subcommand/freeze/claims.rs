@@ -21,14 +21,16 @@ const LONGEST_LIST: usize = 120 << 10;
 
 /// Fails with 64 if the claims on `keys` would not fit into `RLOCK_CLAIM`.
 pub(super) fn check_length(keys: &BTreeSet<Key>) -> Result<(), Error> {
-    let claims = ClaimList(keys.iter().map(|key| (ClaimId::from_bits(0), key.clone())).collect());
+    check_list(&ClaimList(keys.iter().map(|key| (ClaimId::from_bits(0), key.clone())).collect()), keys.len())
+}
+
+fn check_list(claims: &ClaimList, keys: usize) -> Result<(), Error> {
     if claims.to_string().len() <= LONGEST_LIST {
         return Ok(());
     }
     Err(ExitKind::Usage.error(format!(
-        "nothing was frozen: the claims of {} keys do not fit into {CLAIM}; freeze them without --format, and then \
-         again with it for the keys that the maintenance needs",
-        keys.len()
+        "nothing was frozen: the claims of {keys} keys do not fit into {CLAIM}; freeze them without --format, and then \
+         again with it for the keys that the maintenance needs"
     )))
 }
 
@@ -40,6 +42,10 @@ pub(super) fn print(
     format: ClaimsFormat,
     length: Duration,
 ) -> Result<(), Error> {
+    let references = |it: &Frozen| [it.own.tag, Some(it.claim.id)].map(|id| Some((id?, it.key.clone())));
+    let claims = ClaimList(frozen.iter().flat_map(references).flatten().collect());
+    check_list(&claims, frozen.len())?;
+
     let (own, others): (Vec<_>, Vec<_>) = frozen.iter().partition(|it| it.own.has_adopters(&it.claim));
     for claim in own {
         admit_adopters(client, claim, length);
@@ -50,12 +56,11 @@ pub(super) fn print(
         client.logger.log(&Notice::Warning(&warning));
     }
 
-    let claims = frozen.iter().map(|it| (it.claim.id, it.key.clone()));
     let mut inherited = ClaimList::inherited();
     inherited
         .0
         .retain(|(_, key)| format != ClaimsFormat::Word && frozen.binary_search_by_key(&key, |it| &it.key).is_err());
-    let claims = ClaimList(inherited.0.into_iter().chain(claims).collect());
+    let claims = ClaimList(inherited.0.into_iter().chain(claims.0).collect());
     let text = match format {
         ClaimsFormat::Sh => format!("export {CLAIM}='{claims}';\n"),
         ClaimsFormat::Env => format!("{CLAIM}={claims}\n"),

@@ -62,6 +62,8 @@ struct WindowKey {
     freeze_id: ClaimId,
     /// The holder that lists the freeze, or may do so after an unanswered request.
     listed_in: Option<ClaimId>,
+    /// Whether another freeze has made that holder.
+    has_joined: bool,
     stage: KeyStage,
     /// When the key needs its next request.
     due: BootInstant,
@@ -122,6 +124,7 @@ impl<'a, 'b> MaintenanceWindow<'a, 'b> {
                 has_asked: false,
                 freeze_id: new_claim_id()?,
                 listed_in: None,
+                has_joined: false,
                 stage: KeyStage::Wanted,
                 due: began,
                 ends: began,
@@ -180,6 +183,7 @@ impl<'a, 'b> MaintenanceWindow<'a, 'b> {
             length_ms: ms(self.settings.length),
             is_waiting: true,
             has_claims: false,
+            tag: None,
             argument: self.keys[at].argument.clone(),
             host,
             pid,
@@ -193,7 +197,8 @@ impl<'a, 'b> MaintenanceWindow<'a, 'b> {
     fn update(&mut self, at: usize, status: KeyStatus, left: Duration, is_waiting: bool) -> anyhow::Result<()> {
         let Some(held) = self.holder_in(at, &status) else { return self.lose(at) };
         let has_claims = !is_waiting && self.settings.format.is_some();
-        let freeze = Freeze { is_waiting, has_claims, ..self.waiting_freeze(at, status.now_ms, left) };
+        let tag = (has_claims && self.keys[at].has_joined).then(|| held.id.tag(self.keys[at].freeze_id));
+        let freeze = Freeze { is_waiting, has_claims, tag, ..self.waiting_freeze(at, status.now_ms, left) };
         let (id, sent) = (held.id, BootInstant::now());
         let Some(amended) = self.amend(at, id, status, &FreezeChange::Update(freeze))? else { return self.lose(at) };
 

@@ -171,6 +171,52 @@ fn a_repeated_release_leaves_a_freeze_that_was_there_first() {
 }
 
 #[test]
+fn of_two_freezes_that_have_printed_claims_each_releases_only_itself() {
+    let printed = |fixture: &Fixture, reason: &str| {
+        let length = if reason == "audit" { "3h" } else { "10m" };
+        typed(fixture, &format!("freeze job:a --for={length} --format=word --reason={reason}")).code(0).stdout
+    };
+    for order in [["audit", "deploy"], ["deploy", "audit"]] {
+        let fixture = with_jobs();
+        kit::needs!(is_detached_for_hours(&fixture));
+        let mut claims = order.map(|reason| (reason, printed(&fixture, reason)));
+        claims.sort();
+        let [audit, deploy] = claims.each_ref().map(|(_, claims)| claims.trim());
+
+        // A step passes the claims on to its command.
+        let renewal = ["-c", r#""$R" renew --ttl=4h "$RLOCK_CLAIM""#];
+        fixture.run("job:a", &renewal).env("R", kit::binary()).env("RLOCK_CLAIM", deploy).done().is(0, "");
+        assert_eq!(freezes(&fixture, "job:a"), ["audit job:a", "deploy job:a"]);
+        for _ in 0..2 {
+            fixture.rlock(["release", deploy]).done().assert_only_message(0, "is still frozen");
+            assert_eq!(freezes(&fixture, "job:a"), ["audit job:a"]);
+        }
+        fixture.rlock(["renew", deploy]).done().assert_only_message(79, "`job:a`");
+
+        fixture.rlock(["release", audit]).done().is(0, "");
+        for claims in [audit, deploy] {
+            fixture.rlock(["release", claims]).done().is(0, "");
+            let passed_on = fixture.run("job:a", &["-n", "printenv", "RLOCK_CLAIM"]).env("RLOCK_CLAIM", claims).done();
+            assert_eq!(passed_on.code(0).stdout.matches('@').count(), 1);
+        }
+    }
+}
+
+#[test]
+fn a_deploy_that_outlasts_its_freeze_releases_no_other() {
+    let fixture = with_jobs();
+    kit::needs!(is_detached_for_hours(&fixture));
+    typed(&fixture, "freeze job:a --for=1h --format=word --reason=audit").code(0);
+    let claims = typed(&fixture, "freeze job:a --for=2s --format=word").code(0).stdout;
+    until("it has expired", || freezes(&fixture, "job:a").len() == 1);
+    fixture.rlock(["release", claims.trim()]).done().assert_only_message(0, "is still frozen");
+    assert_eq!(freezes(&fixture, "job:a"), ["audit job:a"]);
+
+    fixture.rlock(["force-release", "--yes", "--claim", claims.trim()]).done().code(0);
+    assert!(!fixture.is_held("job:a"));
+}
+
+#[test]
 #[ignore = "needs root"]
 fn another_host_releases_its_own_freeze_and_ends_no_other_in_silence() {
     let fixture = with_jobs();
