@@ -103,6 +103,8 @@ pub(crate) enum FreezeChange {
     Join(Freeze),
     /// Replaces the freeze with the same id, unless that has ended.
     Update(Freeze),
+    /// Makes the freeze `id` complete, and at least this long, unless it has ended.
+    Prolong { id: ClaimId, until_ms: u64, length_ms: u64 },
     /// Removes the freezes with these ids.
     Remove(Vec<ClaimId>),
     /// Removes all freezes, unless one is complete. The others queue again.
@@ -205,6 +207,12 @@ impl FreezeList {
         match change {
             FreezeChange::Join(freeze) if self.is_joinable() => self.put(freeze),
             FreezeChange::Update(freeze) if self.get(freeze.id).is_some() => self.put(freeze),
+            &FreezeChange::Prolong { id, until_ms, length_ms } => {
+                let old = self.get(id).ok_or(Unchangeable::Absent)?.clone();
+                let until_ms = until_ms.max(old.until_ms);
+                let length_ms = length_ms.max(old.length_ms);
+                self.put(&Freeze { until_ms, length_ms, is_waiting: false, ..old });
+            }
             FreezeChange::Remove(ids) => self.all.retain(|freeze| !ids.contains(&freeze.id)),
             FreezeChange::GiveWay if self.longest().is_none() => self.all.clear(),
             FreezeChange::Close => self.all.clear(),

@@ -108,7 +108,7 @@ fn restore_copies(client: &mut RetryingClient<'_>, key: &Key, held: &Entry, now_
 
 /// The claim `id` on each server that has it, with its end on the clock of `status`. Only a quorum has several copies,
 /// and they can differ.
-fn copies(status: &KeyStatus, id: ClaimId) -> Vec<Entry> {
+pub(super) fn copies(status: &KeyStatus, id: ClaimId) -> Vec<Entry> {
     let mut servers: Vec<_> = status.servers.iter().flat_map(|(_, status)| status).collect();
     if status.servers.is_empty() {
         servers.push(status);

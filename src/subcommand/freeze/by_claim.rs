@@ -3,15 +3,22 @@
 use std::slice;
 use std::time::Duration;
 
-use super::amend::amend;
+use super::amend::{amend, copies};
 use super::{ending, notes};
 use crate::claim::RenewResult;
 use crate::claim::freeze::{Freeze, FreezeChange, FreezeList};
 use crate::clock::ms;
 use crate::report::{Notice, Owner, freezes};
+use crate::store::KeyStatus;
 use crate::subcommand::acquired::Acquired;
 use crate::subcommand::claim_result::ClaimResult;
 use crate::subcommand::client::RetryingClient;
+
+/// The freeze that has printed `claim`. `None` if it has ended. One server of a quorum may have missed it.
+fn printer(status: &KeyStatus, claim: &Acquired<'_>) -> Option<Freeze> {
+    let on_server = |copy| FreezeList::of(&copy, status.now_ms).printer(claim.tag).cloned();
+    copies(status, claim.id).into_iter().filter_map(on_server).max_by_key(|freeze| freeze.length_ms)
+}
 
 /// Makes the claim's freeze last at least `ttl`, or its own length again.
 pub(in crate::subcommand) fn renew(
@@ -24,17 +31,15 @@ pub(in crate::subcommand) fn renew(
         return Ok(RenewResult::Revoked);
     }
     let now_ms = status.now_ms;
-    let own = claim.entry(&status).and_then(|held| FreezeList::of(held, now_ms).printer(claim.tag).cloned());
-    let Some(own) = own else { return Ok(RenewResult::Gone) };
+    let Some(own) = printer(&status, claim) else { return Ok(RenewResult::Gone) };
 
-    let ttl_ms = ttl.map_or(own.length_ms, ms);
-    let until_ms = own.until_ms.max(now_ms + ttl_ms);
-    let renewed = Freeze { until_ms, length_ms: own.length_ms.max(ttl_ms), is_waiting: false, ..own };
-    let Ok(amended) = amend(client, claim.key, claim.id, status, &FreezeChange::Update(renewed))? else {
+    let length_ms = ttl.map_or(own.length_ms, ms);
+    let change = FreezeChange::Prolong { id: own.id, until_ms: now_ms + length_ms, length_ms };
+    let Ok(amended) = amend(client, claim.key, claim.id, status, &change)? else {
         return Ok(RenewResult::Gone);
     };
     notes::note_end(client, claim.key, &amended, &Owner::this_process(None).to_members())?;
-    Ok(RenewResult::Renewed { left_ms: until_ms - now_ms, restored: false })
+    Ok(RenewResult::Renewed { left_ms: length_ms.max(own.until_ms.saturating_sub(now_ms)), restored: false })
 }
 
 /// Ends the claim's freeze. Returns `None` if no other remains, so that the claim itself is to be released. The caller
@@ -52,7 +57,7 @@ pub(in crate::subcommand) fn release(
     }
 
     let mut result = ClaimResult::RELEASED_BEFORE;
-    if let Some(own) = remaining.printer(claim.tag).cloned() {
+    if let Some(own) = printer(&status, claim) {
         let amended = ending::remove(client, claim.key, claim.id, status, slice::from_ref(&own), claim.file.as_ref())?;
         let Some(amended) = amended.filter(|amended| !amended.is_closed()) else { return Ok(None) };
         remaining = amended.freezes;

@@ -3,7 +3,7 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use kit::{Fixture, Quorum, until};
+use kit::{Clocks, Fixture, Quorum, until};
 
 use super::recovery::promoted;
 
@@ -50,10 +50,10 @@ fn a_server_of_a_quorum_that_has_missed_a_freeze_cannot_end_it() {
     let typed = |line: &str| fixture.rlock(line.split(' ')).done();
     let servers = fixture.store.servers();
     let (first, last) = (&servers[0], &servers[servers.len() - 1]);
-    typed("freeze job --for=1m --reason=deploy").code(0);
+    on_all_servers(&fixture, "freeze job --for=1m --reason=deploy");
     let value = |server: &kit::Server| redis::cmd("GET").arg("job").query::<String>(&mut server.connect()).unwrap();
     let stale = value(first);
-    typed("freeze jo? --for=1m --reason=audit").code(0);
+    on_all_servers(&fixture, "freeze jo? --for=1m --reason=audit");
     redis::cmd("SET").arg(&["job", &stale, "KEEPTTL"]).exec(&mut first.connect()).unwrap();
 
     assert!(typed("unfreeze job").code(0).stdout.contains("is still frozen"));
@@ -64,19 +64,31 @@ fn a_server_of_a_quorum_that_has_missed_a_freeze_cannot_end_it() {
     fixture.run("job", &["-n", "true"]).done().is(0, "");
 }
 
-#[test]
-#[ignore = "needs Redis"]
-fn a_server_of_a_quorum_that_has_missed_an_end_adds_no_freeze() {
+/// Types the lines `before` and `missed`, and returns the output of each. Then only two servers answer, and one of them
+/// has missed the latter.
+fn with_a_stale_server(before: &[&str], missed: &[&str]) -> (Fixture<Quorum<3>>, Vec<String>) {
     let mut fixture = Fixture::<Quorum<3>>::new();
-    fixture.rlock(["freeze", "job", "--for=2m", "--reason=deploy"]).done().code(0);
-    fixture.rlock(["freeze", "jo?", "--for=5m", "--reason=audit"]).done().code(0);
+    let mut printed: Vec<_> = before.iter().map(|line| on_all_servers(&fixture, line)).collect();
     let mut behind = fixture.store.servers()[2].connect();
     let stale: String = redis::cmd("GET").arg("job").query(&mut behind).unwrap();
     let left_ms: u64 = redis::cmd("PTTL").arg("job").query(&mut behind).unwrap();
-    fixture.rlock(["unfreeze", "jo?"]).done().code(0);
+    for line in missed {
+        printed.push(on_all_servers(&fixture, &line.replace("CLAIM", &printed[0])));
+    }
     redis::cmd("SET").arg(&["job", &stale, "PX"]).arg(left_ms).exec(&mut behind).unwrap();
     fixture.store.servers_mut()[0].stop();
+    (fixture, printed)
+}
 
+/// Types `line` so that it reaches even a server that stalls.
+fn on_all_servers(fixture: &Fixture<Quorum<3>>, line: &str) -> String {
+    Clocks::new().slow(fixture.rlock(line.split(' '))).done().code(0).stdout.trim().into()
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn a_server_of_a_quorum_that_has_missed_an_end_adds_no_freeze() {
+    let (fixture, _) = with_a_stale_server(&["freeze job --for=2m", "freeze jo? --for=5m"], &["unfreeze jo?"]);
     // The two servers that answer disagree, so the longer freeze counts again.
     let said = fixture.rlock(["unfreeze", "jo?"]).done().code(0).stdout;
     assert_eq!(said.matches("is still frozen").count(), 1, "{said}");
@@ -84,10 +96,28 @@ fn a_server_of_a_quorum_that_has_missed_an_end_adds_no_freeze() {
     fixture.run("job", &["-n", "true"]).done().code(0);
 }
 
+#[test]
+#[ignore = "needs Redis"]
+fn a_renewal_beside_a_stale_server_shortens_no_freeze() {
+    let before = ["freeze job --for=1m --format=word", "freeze jo? --for=2m"];
+    let (fixture, printed) = with_a_stale_server(&before, &["renew --ttl=5m CLAIM", "unfreeze jo?"]);
+    fixture.rlock(["renew", &printed[0]]).done().code(0);
+    assert!(fixture.left("job") > Duration::from_secs(200));
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn a_release_finds_a_freeze_that_a_stale_server_lacks() {
+    let before = ["freeze job --for=1m", &format!("freeze jo? --for=2m --reason={}", "long".repeat(50))];
+    let (fixture, printed) = with_a_stale_server(&before, &["freeze job --for=5m --format=word", "unfreeze jo?"]);
+    fixture.rlock(["release", &printed[2]]).done().code(0);
+    assert!(fixture.left("job") < Duration::from_secs(122));
+}
+
 /// A quorum whose first server lacks the freeze of `job`.
 fn frozen_on_a_bare_majority() -> Fixture<Quorum<3>> {
     let fixture = Fixture::<Quorum<3>>::new();
-    fixture.rlock(["freeze", "job", "--for=2m", "--reason=audit"]).done().code(0);
+    on_all_servers(&fixture, "freeze job --for=2m --reason=audit");
     redis::cmd("FLUSHALL").exec(&mut fixture.store.servers()[0].connect()).unwrap();
     fixture
 }
