@@ -27,6 +27,7 @@ impl ClaimId {
         Self(((self.upper_half() + 1) << 64) | (freeze.0 & u128::from(u64::MAX)))
     }
 
+    /// The upper 64 bits, which all tags of one claim share.
     pub(crate) fn upper_half(self) -> u128 {
         self.0 >> 64
     }

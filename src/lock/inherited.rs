@@ -52,6 +52,14 @@ impl ClaimList {
         self.0.iter().filter_map(|(id, _)| Some((*id, *claims.get(&id.upper_half())?))).collect()
     }
 
+    /// The claims in the list, each with its key and its tag. A tag is not returned as a claim.
+    pub(crate) fn tagged(&self) -> Vec<(ClaimId, &Key, Option<ClaimId>)> {
+        let tags = self.tags();
+        let tag_of: HashMap<_, _> = self.0.iter().filter_map(|(id, _)| Some((*tags.get(id)?, *id))).collect();
+        let claims = self.0.iter().filter(|(id, _)| !tags.contains_key(id));
+        claims.map(|(id, key)| (*id, key, tag_of.get(id).copied())).collect()
+    }
+
     /// Appends `claims`, skipping duplicates.
     #[must_use]
     pub fn with(mut self, claims: impl IntoIterator<Item = (ClaimId, Key)>) -> Self {

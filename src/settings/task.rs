@@ -131,7 +131,6 @@ impl ForceReleaseSettings {
         if self.references.0.is_empty() {
             return self.keys.iter().map(|key| (key, self.claim)).collect();
         }
-        let tags = self.references.tags();
-        self.references.0.iter().filter(|(id, _)| !tags.contains_key(id)).map(|(id, key)| (key, Some(*id))).collect()
+        self.references.tagged().into_iter().map(|(id, key, _)| (key, Some(id))).collect()
     }
 }

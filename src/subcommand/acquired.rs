@@ -1,7 +1,5 @@
 //! Which of the given claims `renew` and `release` may touch.
 
-use std::collections::HashMap;
-
 use super::claim_result::ClaimResult;
 use super::client::RetryingClient;
 use super::read_ahead::ReadAhead;
@@ -45,15 +43,11 @@ impl<'a> Acquired<'a> {
         };
         let mut acquired = Vec::new();
         let mut worst = ExitKind::Ok.number();
-        let tags = claims.tags();
-        let (given_tags, proper): (Vec<_>, Vec<_>) = claims.0.iter().partition(|(id, _)| tags.contains_key(id));
-        let tag_of: HashMap<_, _> = given_tags.into_iter().map(|(tag, _)| (tags[tag], *tag)).collect();
-
-        let mut statuses = ReadAhead::new(proper.iter().map(|(_, key)| key));
-        for &(id, ref key) in proper {
+        let tagged = claims.tagged();
+        let mut statuses = ReadAhead::new(tagged.iter().map(|(_, key, _)| *key));
+        for (id, key, tag) in tagged {
             registry::require_detached(client.store.as_ref())?;
-            let mut claim =
-                Self { id, key, tag: tag_of.get(&id).copied(), file: ClaimFile::find(id), owner: None, held: None };
+            let mut claim = Self { id, key, tag, file: ClaimFile::find(id), owner: None, held: None };
             let info = claim.info();
             if info.as_ref().is_some_and(|info| !info.acquired) {
                 continue;

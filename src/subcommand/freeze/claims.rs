@@ -24,6 +24,7 @@ pub(super) fn check_length(keys: &BTreeSet<Key>) -> Result<(), Error> {
     check_list(&ClaimList(keys.iter().map(|key| (ClaimId::from_bits(0), key.clone())).collect()), keys.len())
 }
 
+/// Fails with 64 if `claims`, which are on so many `keys`, do not fit into `RLOCK_CLAIM`.
 fn check_list(claims: &ClaimList, keys: usize) -> Result<(), Error> {
     if claims.to_string().len() <= LONGEST_LIST {
         return Ok(());

@@ -63,7 +63,7 @@ struct WindowKey {
     /// The holder that lists the freeze, or may do so after an unanswered request.
     listed_in: Option<ClaimId>,
     /// Whether another freeze has made that holder.
-    has_joined: bool,
+    has_other_maker: bool,
     stage: KeyStage,
     /// When the key needs its next request.
     due: BootInstant,
@@ -124,7 +124,7 @@ impl<'a, 'b> MaintenanceWindow<'a, 'b> {
                 has_asked: false,
                 freeze_id: new_claim_id()?,
                 listed_in: None,
-                has_joined: false,
+                has_other_maker: false,
                 stage: KeyStage::Wanted,
                 due: began,
                 ends: began,
@@ -197,7 +197,7 @@ impl<'a, 'b> MaintenanceWindow<'a, 'b> {
     fn update(&mut self, at: usize, status: KeyStatus, left: Duration, is_waiting: bool) -> anyhow::Result<()> {
         let Some(held) = self.holder_in(at, &status) else { return self.lose(at) };
         let has_claims = !is_waiting && self.settings.format.is_some();
-        let tag = (has_claims && self.keys[at].has_joined).then(|| held.id.tag(self.keys[at].freeze_id));
+        let tag = (has_claims && self.keys[at].has_other_maker).then(|| held.id.tag(self.keys[at].freeze_id));
         let freeze = Freeze { is_waiting, has_claims, tag, ..self.waiting_freeze(at, status.now_ms, left) };
         let (id, sent) = (held.id, BootInstant::now());
         let Some(amended) = self.amend(at, id, status, &FreezeChange::Update(freeze))? else { return self.lose(at) };

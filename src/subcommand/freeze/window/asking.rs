@@ -36,7 +36,7 @@ impl MaintenanceWindow<'_, '_> {
             OpResult::Acquire(AcquireResult::Granted { left_ms, .. }) => {
                 key.listed_in = Some(mem::replace(&mut key.claim_id, new_claim_id()?));
                 key.has_asked = false;
-                key.has_joined = false;
+                key.has_other_maker = false;
                 key.stage = KeyStage::Held;
                 key.ends = sent + Duration::from_millis(left_ms);
                 Ok(())
@@ -129,7 +129,7 @@ impl MaintenanceWindow<'_, '_> {
         let lease = self.short_lease();
         let change = FreezeChange::Join(self.waiting_freeze(at, status.now_ms, lease));
         self.keys[at].listed_in = Some(id);
-        self.keys[at].has_joined = true;
+        self.keys[at].has_other_maker = true;
         self.keys[at].ends = BootInstant::now() + lease;
         let has_joined = self.amend(at, id, status.clone(), &change)?.is_some();
         self.keys[at].stage = if has_joined { KeyStage::Held } else { KeyStage::Queued(Box::new(status)) };
