@@ -136,7 +136,7 @@ impl SupervisedCommand {
         loop {
             let census = self.census(program)?;
             let worker = census.worker()?;
-            if census.first_of_pipeline().is_some() || deadline.left().is_zero() {
+            if !census.has_only_readers() || deadline.left().is_zero() {
                 return Some(worker);
             }
             thread::sleep(READER_TIMEOUT / 20);

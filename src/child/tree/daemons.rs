@@ -152,8 +152,14 @@ impl Census {
     }
 
     /// The oldest work that reads from no pipe of the command.
-    pub(crate) fn first_of_pipeline(&self) -> Option<BackgroundProcess> {
+    fn first_of_pipeline(&self) -> Option<BackgroundProcess> {
         self.named(self.those(|role| role == Role::Work).filter(|at| self.relations[*at].input.is_none()))
+    }
+
+    /// Whether all work reads from a pipe of the command, or has closed its stdin, as `tee` does just before it exits.
+    pub(crate) fn has_only_readers(&self) -> bool {
+        let is_reader = |at: usize| self.relations[at].input.is_some() || signs::has_closed_stdin(self.stats[at].pid);
+        self.those(|role| role == Role::Work).all(is_reader)
     }
 
     /// Whether some work may turn out to be the wrapper of a listener that is starting.

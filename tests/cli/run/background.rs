@@ -413,16 +413,26 @@ fn a_stop_signal_ends_the_wait_and_spares_daemons() {
 
 #[test]
 fn a_command_that_exits_with_0_on_term_succeeds_only_if_rlock_stops_no_work() {
-    for (rest, is_work) in
-        [("perl work &", true), ("echo | perl work &", true), ("sleep 600 &", false), ("exec > >(tee log)", false)]
-    {
+    // Like tee, this reader closes its stdin before it exits.
+    let closing = "exec > >(exec perl -e 'mkdir q(reads); 1 while <STDIN>; close STDIN; select $_, $_, $_, 0.5')";
+    for (rest, is_work) in [
+        ("perl work &", true),
+        ("echo | perl work &", true),
+        ("sleep 600 &", false),
+        ("exec > >(echo > reads; exec tee log)", false),
+        (closing, false),
+    ] {
         let fixture = with_work();
         let line = format!("trap 'exit 0' TERM; {rest}\nwhile sleep 0.05; do echo > ready; done");
         let clocks = kit::Clocks::new();
         let run = fixture.run("job", &["--shell=bash", "-c", &line]);
         // Even a stalled tee must end within the moment that rlock gives it.
-        let run = if rest.contains("tee") { clocks.slow(run) } else { run }.start();
+        let has_reader = rest.starts_with("exec");
+        let run = if has_reader { clocks.slow(run) } else { run }.start();
         fixture.written(if is_work { "pid" } else { "ready" });
+        if has_reader {
+            until("the reader has begun", || fixture.path("reads").exists());
+        }
         run.signal(Signal::SIGTERM);
         let status = run.done().status;
         assert_eq!(status.code(), (!is_work).then_some(0), "{rest}");

@@ -137,6 +137,11 @@ impl CommandStart {
     }
 }
 
+/// Whether `pid` is known to have no stdin.
+pub(super) fn has_closed_stdin(pid: Pid) -> bool {
+    Descriptor { pid, number: libc::STDIN_FILENO }.target().is_none() && !proc::hides_descriptors(pid)
+}
+
 /// Whether the process and its descendants are work, whatever they show.
 pub(super) fn is_installer(stat: &Stat) -> bool {
     INSTALLERS.contains(&stat.comm.as_str())
