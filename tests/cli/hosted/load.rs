@@ -91,24 +91,27 @@ fn a_literal_key_needs_no_scan_and_a_pattern_one_pass() {
 #[ignore = "needs Redis"]
 fn many_keys_are_renewed_and_released_together() {
     let fixture = Fixture::single();
-    let proxy = Proxy::on_replies(fixture.server().port(), |_| {
+    // Requests that wait for each other's replies cannot arrive in one chunk.
+    let chunks = Arc::new(AtomicUsize::new(0));
+    let seen = Arc::clone(&chunks);
+    let proxy = Proxy::on_requests(fixture.server().port(), move |_, _| {
+        seen.fetch_add(1, Ordering::Relaxed);
         std::thread::sleep(Duration::from_millis(5));
         Fate::Pass
     });
-    let writes = || fixture.redis::<redis::InfoDict>(&["INFO", "stats"]).get::<u64>("total_writes_processed").unwrap();
     fixture.fifo("go");
     let mut run = fixture.rlock(["run", "--url", &proxy.url(), "--ttl=9s", "-c", "echo > up; read x < go"]);
     run.0.args((0..64).map(|key| format!("-k{key}")));
     let holder = run.start();
     fixture.written("up");
-    let before = writes();
+    chunks.store(0, Ordering::Relaxed);
     let scripts = fixture.server().calls("evalsha");
     // Long enough for a renewal, and without requests of its own.
     std::thread::sleep(Duration::from_secs(4));
     fixture.go();
     holder.done().is(0, "");
-    let replies = writes() - before;
+    let chunks = u64::try_from(chunks.load(Ordering::Relaxed)).unwrap();
     let scripts = fixture.server().calls("evalsha") - scripts;
-    assert!(scripts >= 128 && replies < scripts / 3, "{scripts} scripts, {replies} writes");
+    assert!(scripts >= 128 && chunks < scripts / 3, "{scripts} scripts in {chunks} chunks");
     assert_eq!(fixture.keys(), [""; 0]);
 }
