@@ -25,9 +25,8 @@ pub mod clock;
 #[doc(hidden)]
 pub mod exit;
 mod file;
-mod health;
 #[doc(hidden)]
-pub mod history;
+pub mod job;
 #[doc(hidden)]
 pub mod keeper;
 #[doc(hidden)]
@@ -36,8 +35,6 @@ pub mod key;
 pub mod lock;
 #[doc(hidden)]
 pub mod net;
-#[doc(hidden)]
-pub mod once;
 #[doc(hidden)]
 pub mod registry;
 #[doc(hidden)]

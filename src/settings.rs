@@ -61,7 +61,6 @@ pub(crate) use once::OnceSettings;
 pub use patterns::Patterns;
 use resolve::resolve;
 pub(crate) use resolve::{check_state_path, chosen_wait, cli_wait};
-pub use retire::RetireTarget;
 pub use run::RunSettings;
 pub(crate) use run::cli_shell;
 pub use since::Since;
@@ -70,7 +69,6 @@ use sources::Sources;
 pub use table::file_keys;
 pub(crate) use table::subcommands_using;
 pub use task::{DoctorSettings, DoctorTask, ForceReleaseSettings, ListTask, Task};
-pub(crate) use timetable::Configured;
 pub(crate) use zone::utc_offset;
 
 /// The minimum timeout for reading a file at startup. `--store-timeout` alone may be too short for a busy disk.

@@ -47,7 +47,7 @@ pub use self::shared_keys::{KeyRelation, RelatedKey, SharesKeys, Unsearched};
 pub use self::status::{Certainty, ClaimOutcome, Foreign, ForeignKind, KeyStatus, Obstacle};
 pub use self::url::BackendUrl;
 use crate::clock::BootInstant;
-use crate::history::{LogEntry, Retention};
+use crate::job::{LogEntry, Retention};
 use crate::net::tls::TlsFiles;
 
 /// A store's settings other than its URL.

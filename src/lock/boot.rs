@@ -7,7 +7,7 @@ use std::time::Duration;
 use nix::unistd::gethostname;
 
 use crate::file::read_within;
-use crate::once::job::digest;
+use crate::job::once::job::digest;
 use crate::sys::{self, proc};
 
 const MACHINE_ID: &str = "/etc/machine-id";

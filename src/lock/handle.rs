@@ -16,7 +16,7 @@ use super::slowness::Slowness;
 use super::worker::{MemberCommand, Outbox, StoreWorker, WorkerClaim, WorkerCommand, WorkerMessage};
 use crate::claim::Detail;
 use crate::clock::BootInstant;
-use crate::history::LogEntry;
+use crate::job::LogEntry;
 use crate::net::cancel::Cancel;
 use crate::net::poll;
 use crate::store::{Backend, StoreError, StoreResult};

@@ -2,10 +2,10 @@
 
 use crate::claim::{Detail, OpResult, RenewResult};
 use crate::clock::{BootInstant, wall_ms};
-use crate::history::History;
+use crate::job::History;
+use crate::job::once::OnceRecord;
+use crate::job::once::attempt::{OnceRequest, Presence, WallClocks};
 use crate::key::Key;
-use crate::once::OnceRecord;
-use crate::once::attempt::{OnceRequest, Presence, WallClocks};
 use crate::store::StoreErrorKind::{Config, Refused};
 use crate::store::{Backend, StoreError, StoreResult};
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::claim_file::{ClaimFile, ClaimFileListing};
 use crate::claim::{ClaimId, Op};
 use crate::clock::{BootInstant, ms};
-use crate::history::LogEntry;
+use crate::job::LogEntry;
 use crate::key::Key;
 use crate::store::{Backend, OpRequest};
 use crate::timing;

@@ -21,7 +21,7 @@ use super::query::{Answer, Query};
 use super::traced;
 use crate::claim::{AcquireResult, ClaimId, Detail, Op, OpResult};
 use crate::clock::BootInstant;
-use crate::history::LogEntry;
+use crate::job::LogEntry;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::extended_wait::without;

@@ -7,9 +7,8 @@ pub(crate) use self::explanation::{Explanation, FORCE_RELEASED};
 use super::phrases::brief_id;
 use super::{Owner, revoked_by};
 use crate::exit::ExitKind;
-use crate::health::attempts_left;
-use crate::history::{Cause, History, LogEntry, RunResult, word};
-use crate::once::job::StoredId;
+use crate::job::once::job::StoredId;
+use crate::job::{Cause, History, LogEntry, RunResult, attempts_left, word};
 use crate::signal;
 use crate::text::{abridged, escape, shown};
 

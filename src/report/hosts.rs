@@ -9,8 +9,7 @@ use super::failure::{MOST_SHOWN, describe};
 use super::phrases::and_more;
 use crate::claim::Entry;
 use crate::claim::metadata::OwnerMembers;
-use crate::health::{Failure, Health};
-use crate::history::History;
+use crate::job::{Failure, Health, History};
 use crate::text::{short_ms, shown};
 
 /// How many hosts are named for one zone.

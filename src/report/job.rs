@@ -20,12 +20,13 @@ use super::phrases::FOLLOWED;
 use super::{HolderView, KeyView, and_more};
 use crate::claim::Limit;
 use crate::exit::Error;
-use crate::health::{Deadline, Failure, Health, JobState, OnceId, Problem};
-use crate::history::{History, LogEntry, LogEvent, RECENT_RUNS, RunResult, RunVerdict};
-use crate::once::OnceRecord;
-use crate::once::job::StoredId;
+use crate::job::once::OnceRecord;
+use crate::job::once::job::StoredId;
+use crate::job::{
+    Configured, Deadline, Failure, Health, History, JobState, LogEntry, LogEvent, OnceId, Problem, RECENT_RUNS,
+    RunResult, RunVerdict,
+};
 use crate::report::local_time::{local_time, local_zone};
-use crate::settings::Configured;
 use crate::text::{escape, instant, short_ms, shown};
 
 /// How many log entries to read for the RECENT column of `status`. Runs with steps may need more.

@@ -13,7 +13,7 @@ use super::job::JobView;
 use super::{KeyView, Report};
 use crate::clock::{self, wall_ms};
 use crate::file::output::{Blocking, copy_if_descriptor};
-use crate::history::{BUCKETS_MS, Cause, Histogram, RunResult, RunVerdict, Totals, word};
+use crate::job::{BUCKETS_MS, Cause, Histogram, RunResult, RunVerdict, Totals, word};
 use crate::key::Key;
 
 const UNPROVEN_HELP: &str = "How often a lost lock was taken again although another run may have held it meanwhile.";

@@ -2,8 +2,8 @@
 
 use serde::Serialize;
 
-use crate::once::OnceRecord;
-use crate::once::job::{LONGEST_NAME, StoredId};
+use crate::job::once::OnceRecord;
+use crate::job::once::job::{LONGEST_NAME, StoredId};
 use crate::text::{instant, shown};
 
 /// An ID of --once or --once-per.

@@ -16,7 +16,7 @@ use crate::claim::ClaimId;
 use crate::clock::wall_ms;
 use crate::exit::{Error, ExitKind};
 use crate::file::output::copy_if_descriptor;
-use crate::history::{Cause, LogEntry, RunVerdict};
+use crate::job::{Cause, LogEntry, RunVerdict};
 use crate::key::Key;
 use crate::settings::ReportTarget;
 use crate::sys;

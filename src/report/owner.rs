@@ -14,7 +14,7 @@ use crate::ci::GitHubJob;
 use crate::claim::ClaimOptions;
 use crate::claim::freeze::{Freeze, FreezeList};
 use crate::claim::metadata::{ACQUIRE, HOLD, OwnerMembers};
-use crate::history::timetable::Timetable;
+use crate::job::schedule::timetable::Timetable;
 use crate::lock::boot;
 use crate::settings::{Command, RunSettings};
 use crate::text::{is_plain_path, shown};

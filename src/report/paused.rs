@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::Owner;
 use crate::claim::{ClaimId, Limit};
 use crate::clock::ms;
-use crate::history::{LogEntry, LogEvent};
+use crate::job::{LogEntry, LogEvent};
 use crate::lock::claim_file::ClaimFile;
 use crate::store::KeyStatus;
 use crate::text::short_ms;

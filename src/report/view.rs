@@ -14,7 +14,7 @@ use super::servers::ServerView;
 use super::{OnceView, Owner, PausedView, TurnView};
 use crate::claim::{ClaimId, Entry, Limit};
 use crate::clock::ms;
-use crate::history::LogEntry;
+use crate::job::LogEntry;
 use crate::store::{Certainty, Foreign, KeyStatus};
 use crate::text::{escape, instant, short_ms, shown, shown_bytes};
 use crate::timing;

@@ -7,12 +7,12 @@
 use std::time::Duration;
 
 use crate::clock::BootInstant;
-use crate::history::History;
+use crate::job::History;
+use crate::job::once::OnceRecord;
+use crate::job::once::ambiguity::Ambiguity;
+use crate::job::once::attempt::{Attempt, Objection, OnceRequest, Step};
 use crate::lock::claimant::PrecheckResult;
 use crate::lock::query::{Answer, Query};
-use crate::once::OnceRecord;
-use crate::once::ambiguity::Ambiguity;
-use crate::once::attempt::{Attempt, Objection, OnceRequest, Step};
 use crate::report::job::RECENT_ENTRIES;
 use crate::store::StoreErrorKind::{Cancelled, Config, Indeterminate, ProcessLimit, Refused};
 use crate::store::{StoreError, StoreResult};

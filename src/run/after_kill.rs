@@ -9,7 +9,7 @@ use super::members::StoreLevel;
 use crate::claim::Op;
 use crate::clock::{BootInstant, ms};
 use crate::exit::ExitKind;
-use crate::history::LogEntry;
+use crate::job::LogEntry;
 use crate::keeper::{ClaimLoss, GuardedClaims, StopReason};
 use crate::lock::{running_step, worker};
 use crate::net::cancel::Cancel;

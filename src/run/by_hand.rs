@@ -5,13 +5,11 @@ use std::io::{self, IsTerminal as _};
 use super::context::RunContext;
 use super::members::StoreLevel;
 use crate::exit::ExitKind;
-use crate::health::Health;
-use crate::history::jobs::JobSchedule;
-use crate::history::{History, LogEntry};
-use crate::once::period::is_period;
+use crate::job::schedule::period::is_period;
+use crate::job::{Configured, Health, History, JobSchedule, LogEntry};
 use crate::report::job::effects;
 use crate::report::ticked;
-use crate::settings::{Configured, RunSettings};
+use crate::settings::RunSettings;
 
 const LOG_UNREAD: &str =
     "cannot read the key's log, so this run counts for a scheduled job only with that job's name or command line";

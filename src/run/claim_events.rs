@@ -8,7 +8,7 @@ use crate::ci;
 use crate::claim::Detail;
 use crate::clock::BootInstant;
 use crate::exit::{Exit, ExitKind};
-use crate::history::Cause;
+use crate::job::Cause;
 use crate::lock::cycle::{CycleCertainty, KeyWait};
 use crate::lock::handle::LockHandle;
 use crate::lock::member::MemberId;

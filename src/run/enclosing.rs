@@ -12,14 +12,14 @@ use super::register::Register;
 use crate::child::mark::Mark;
 use crate::claim::{ClaimId, Entry, Limit};
 use crate::clock::{BootInstant, ms};
-use crate::history::LogEntry;
+use crate::job::LogEntry;
+use crate::job::once::OnceRecord;
+use crate::job::once::attempt::Presence;
+use crate::job::once::job::StoredId;
 use crate::key::Key;
 use crate::lock::claim_file::{ClaimFile, ClaimInfo};
 use crate::lock::inherited::{self, ClaimList};
 use crate::lock::turns::{Turn, Turns};
-use crate::once::OnceRecord;
-use crate::once::attempt::Presence;
-use crate::once::job::StoredId;
 use crate::report::{Deadlock, Owner};
 use crate::timing;
 

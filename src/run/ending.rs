@@ -3,7 +3,7 @@
 use super::context::RunContext;
 use super::state::StartStage;
 use crate::exit::{Error, Exit, ExitKind};
-use crate::history::{ALREADY_DONE, Cause, LogEntry, RunResult, word};
+use crate::job::{ALREADY_DONE, Cause, LogEntry, RunResult, word};
 
 const WAIT_ENDED: &str = "a signal ended the wait";
 const MAY_HAVE_RUN: &str = "a signal came before the keeper confirmed the start; the command may have run";

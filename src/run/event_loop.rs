@@ -34,7 +34,7 @@ use crate::child::{Process, Program};
 use crate::ci::{JobProcesses, StoppedList};
 use crate::clock::BootInstant;
 use crate::exit::{Exit, ExitKind};
-use crate::history::Cause;
+use crate::job::Cause;
 use crate::keeper::{Keeper, KeeperEvent, StartFailure};
 use crate::lock::handle::LockHandle;
 use crate::lock::lease::{Lease, LeaseConfig, Loss, OnLost};

@@ -5,7 +5,7 @@ use std::thread;
 use super::members::Members;
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
-use crate::history::LogEntry;
+use crate::job::LogEntry;
 use crate::key::Key;
 use crate::lock::claim_file::ClaimFile;
 use crate::lock::handle::LockHandle;

@@ -14,7 +14,7 @@ use super::setup;
 use crate::claim::{ClaimId, Op};
 use crate::clock::BootInstant;
 use crate::exit::ExitKind;
-use crate::history::{Cause, LogEntry, RunResult};
+use crate::job::{Cause, LogEntry, RunResult};
 use crate::key::Key;
 use crate::lock::claimant::PrecheckResult;
 use crate::net::cancel::Cancel;

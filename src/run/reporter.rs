@@ -17,8 +17,7 @@ use super::context::RunContext;
 use crate::child::script_stderr::Announcement;
 use crate::child::{Script, Survivor};
 use crate::clock::{BootInstant, ms};
-use crate::history::LogEntry;
-use crate::history::jobs::JobSchedule;
+use crate::job::{JobSchedule, LogEntry};
 use crate::lock::member::MemberId;
 use crate::report::{Logger, Notice, Report, RunNotice, Terminal, WaitProgress};
 

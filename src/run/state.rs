@@ -3,7 +3,7 @@
 use crate::child::ChildStatus;
 use crate::clock::BootInstant;
 use crate::exit::{Error, Exit, ExitKind};
-use crate::history::Cause;
+use crate::job::Cause;
 use crate::lock::message::Release;
 use crate::store::KeyStatus;
 

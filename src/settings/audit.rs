@@ -8,9 +8,10 @@ use std::time::Duration;
 use super::file::{File, Mistake, Section, Value};
 use super::sources::Sources;
 use super::table::{self, SettingSpec};
-use super::{Configured, RunSettings, jobs, run};
+use super::{RunSettings, jobs, run, timetable};
 use crate::cli::{LockArgs, OnLostArg, RunArgs};
 use crate::exit::Error;
+use crate::job::Configured;
 use crate::key::Key;
 use crate::store::glob;
 use crate::timing;
@@ -42,7 +43,7 @@ impl Audit {
 
     /// The keys whose own table expects a job, each with the longest time between two successes.
     pub(super) fn expected(&self) -> BTreeMap<Key, Duration> {
-        let every = |key| Configured::new(&jobs::of_plain_run(&self.file, Some(key)), true, self.started).every;
+        let every = |key| timetable::configured(&jobs::of_plain_run(&self.file, Some(key)), true, self.started).every;
         let keys = self.table_names().filter(|name| !glob::has_wildcard(name.as_str()));
         keys.filter_map(|key| Some((key.clone(), every(key)?))).collect()
     }
@@ -54,13 +55,13 @@ impl Audit {
         Configured {
             refusal: self.trial(Some(key)).err(),
             ttl_refusal: run::ttl(None, &sources).err(),
-            ..Configured::new(&sources, is_named, self.started)
+            ..timetable::configured(&sources, is_named, self.started)
         }
     }
 
     /// What the file says about a retry on `key`. It omits the schedule, since the time zone's file may hang.
     pub(crate) fn configured_for_retry(&self, key: &Key) -> Configured {
-        Configured::new(&jobs::of_plain_run(&self.file, Some(key)), false, self.started)
+        timetable::configured(&jobs::of_plain_run(&self.file, Some(key)), false, self.started)
     }
 
     /// Returns an error for each config line that could not be read as a setting.
@@ -103,7 +104,7 @@ impl Audit {
             if sources.in_file(table::ONCE_PER).is_none() {
                 note(table::ATTEMPTS, "has no effect without `once-per` or --once");
             }
-            if Configured::new(&sources, true, self.started).timetable.is_none() {
+            if timetable::configured(&sources, true, self.started).timetable.is_none() {
                 note(table::OVERDUE_AFTER, "has no effect without --once-per, or a cron expression for --expect");
             }
             if sources.value_in_file(table::ON_LOST) != Ok(Some(OnLostArg::Pause)) {

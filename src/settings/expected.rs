@@ -6,9 +6,9 @@ use super::duration::YEAR;
 use super::given::Given;
 use super::period::{length, period};
 use crate::exit::Error;
-use crate::once::LONGEST_ID;
-use crate::once::period::Period;
-use crate::once::schedule::Schedule;
+use crate::job::once::LONGEST_ID;
+use crate::job::schedule::cron::Schedule;
+use crate::job::schedule::period::Period;
 
 pub(super) enum Expected {
     Every(Duration),

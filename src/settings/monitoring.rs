@@ -6,11 +6,11 @@ use std::time::Duration;
 use super::given::Given;
 use super::sources::Sources;
 use super::table::{self, AGE};
-use super::{Patterns, RetireTarget, Since, Task, values};
+use super::{Patterns, Since, Task, retire, values};
 use crate::cli::{Global, MonitorArgs};
 use crate::exit::{Error, ExitKind};
 use crate::file::STDOUT;
-use crate::history::{MOST_ENTRIES, Retention};
+use crate::job::{MOST_ENTRIES, Retention};
 
 /// Which entries `history` shows.
 #[derive(Clone, Copy, Debug)]
@@ -43,10 +43,9 @@ pub(super) fn task(args: &MonitorArgs, now: Duration, warnings: &mut Vec<String>
         |name, text: &Option<String>| text.as_ref().map(|it| values::count(&Given::from_cli(name, it))).transpose();
     Ok(match args {
         MonitorArgs::Status { patterns, watch } => Task::Status { patterns: Patterns::parse(patterns)?, watch: *watch },
-        MonitorArgs::Retire { keys, job, host, dismiss, .. } => Task::Retire {
-            keys: values::keys(keys)?,
-            target: RetireTarget::parse(job.as_ref(), host.as_ref(), *dismiss)?,
-        },
+        MonitorArgs::Retire { keys, job, host, dismiss, .. } => {
+            Task::Retire { keys: values::keys(keys)?, target: retire::target(job.as_ref(), host.as_ref(), *dismiss)? }
+        }
         MonitorArgs::History { keys, since, lines, failed, name } => Task::History {
             name: job_name(name.as_ref())?,
             selection: Selection {

@@ -12,13 +12,13 @@ use super::zone::Zone;
 use super::{RunSettings, table, values};
 use crate::cli::RunArgs;
 use crate::exit::{Error, ExitKind};
-use crate::history::jobs::OncePer;
-use crate::once::ambiguity::Ambiguity;
-use crate::once::edit::Cadence;
-use crate::once::invocation::Invocation;
-use crate::once::period::{Interval, Period};
-use crate::once::schedule::Schedule;
-use crate::once::{LONGEST_ID, Once};
+use crate::job::OncePer;
+use crate::job::once::ambiguity::Ambiguity;
+use crate::job::once::edit::Cadence;
+use crate::job::once::invocation::Invocation;
+use crate::job::once::{LONGEST_ID, Once};
+use crate::job::schedule::cron::Schedule;
+use crate::job::schedule::period::{Interval, Period};
 
 /// The settings of a run with `--once` or `--once-per`.
 #[derive(Clone, Debug)]

@@ -9,9 +9,9 @@ use super::given::Given;
 use crate::child::Program;
 use crate::cli::RunArgs;
 use crate::exit::Error;
-use crate::once::period::Period;
-use crate::once::schedule::Schedule;
-use crate::once::{KEPT_FOR, LONGEST_ID};
+use crate::job::once::{KEPT_FOR, LONGEST_ID};
+use crate::job::schedule::cron::Schedule;
+use crate::job::schedule::period::Period;
 use crate::text::{shown, unseen};
 
 /// The valid lengths of a fixed period. A `--once` record must be kept for two periods, which sets the maximum.

@@ -5,7 +5,7 @@ use super::slip::Slip;
 use super::{Command, RunSettings};
 use crate::child::{pipes, shell_syntax};
 use crate::exit::{Error, ExitKind};
-use crate::history::Cause;
+use crate::job::Cause;
 use crate::lock::inherited::ClaimList;
 use crate::registry;
 use crate::text::quoted;

@@ -15,7 +15,7 @@ use crate::ci::{GitHubJob, JobProcesses};
 use crate::claim::{ClaimOptions, EarlierBuilds, Limit};
 use crate::cli::{AcquireArgs, Format, LockArgs, OnLostArg, RunArgs};
 use crate::exit::{Error, ExitKind};
-use crate::history::timetable::Timetable;
+use crate::job::schedule::timetable::Timetable;
 use crate::key::Key;
 use crate::lock::lease::OnLost;
 use crate::store::Requirement;

@@ -5,7 +5,7 @@ use std::fmt;
 
 use super::RunSettings;
 use crate::exit::{Error, ExitKind};
-use crate::history::jobs::SHARED;
+use crate::job::SHARED;
 use crate::store::doctor::Finding;
 use crate::text::{abridged, is_quoted, needless_invisible, placeholder, unseen};
 

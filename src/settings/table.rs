@@ -14,7 +14,7 @@ use super::values;
 use crate::claim::Limit;
 use crate::cli::{OnLostArg, TaskArgs};
 use crate::exit::Error;
-use crate::once::period::Period;
+use crate::job::schedule::period::Period;
 use crate::text::is_slip_for;
 use crate::timing::{GREATEST_ACQUIRED_TTL, GREATEST_TTL as DAY, LEAST_TTL, LONGEST_PAUSE};
 

@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::{FreezeSettings, Patterns, RetireTarget, RunSettings, Selection, Since, Thresholds};
+use super::{FreezeSettings, Patterns, RunSettings, Selection, Since, Thresholds};
 use crate::claim::ClaimId;
 use crate::cli::Format;
+use crate::job::RetireTarget;
 use crate::key::Key;
 use crate::lock::inherited::ClaimList;
 

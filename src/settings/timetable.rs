@@ -11,47 +11,25 @@ use super::{RunSettings, table};
 use crate::cli::{LockArgs, RunArgs};
 use crate::clock::ms;
 use crate::exit::{Error, ExitKind};
-use crate::history::jobs::JobSchedule;
-use crate::history::timetable::Timetable;
-use crate::once::period::Period;
+use crate::job::schedule::period::Period;
+use crate::job::schedule::timetable::Timetable;
+use crate::job::{Configured, JobSchedule};
 
-/// What this host's config file says about the health of a job.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Configured {
-    /// The longest time allowed between two successes. For a job with a schedule, that is two periods.
-    pub(crate) every: Option<Duration>,
-    pub(crate) timetable: Option<Timetable>,
-    pub(crate) warn_held: Option<Duration>,
-    /// The name and the schedule of the job that the key's config table expects.
-    pub(crate) line: Option<JobSchedule>,
-    /// Whether a `hold` counts as a run of the expected job. False if the table has the run-only `once-per` or `name`.
-    pub(crate) counts_holds: bool,
-    /// The settings of the file that would refuse, delay or reschedule a retry with `--once`.
-    pub(crate) unfit_for_retry: Vec<&'static str>,
-    /// The config error with which a run without options would fail.
-    pub(crate) refusal: Option<Error>,
-    /// The error with which `run` and `hold` would reject the configured ttl, which may still suit `acquire`.
-    pub(crate) ttl_refusal: Option<Error>,
-}
-
-impl Configured {
-    /// Reads a job's monitoring settings, skipping invalid values. `is_named` means that the key has its own table, so
-    /// the job is known to exist.
-    pub(super) fn new(sources: &Sources, is_named: bool, now: Duration) -> Self {
-        let warn_held = sources.value_in_file(table::WARN_HELD).ok().flatten().flatten();
-        // Discard warnings about an unknown time zone, since the job's runs print them.
-        let read = || read(&RunArgs::with_only(LockArgs::none()), sources, now, &mut Vec::new()).ok();
-        let (every, timetable) = is_named.then(read).flatten().unwrap_or_default();
-        let every = every.or_else(|| timetable.as_ref()?.longest_gap(ms(now)));
-        let name = sources.value_in_file(table::NAME).ok().flatten();
-        let counts_holds = name.is_none() && sources.in_file(table::ONCE_PER).is_none();
-        let line = every.map(|every| JobSchedule::of_table(name.unwrap_or_default(), timetable.as_ref(), ms(every)));
-        let unfit: [&table::SettingSpec; 3] = [table::ATTEMPTS, table::EXPECT, table::JITTER];
-        let unfit =
-            unfit.into_iter().filter(|setting| sources.in_file(setting).is_some()).map(table::SettingSpec::name);
-        let unfit_for_retry = unfit.chain(sources.is_on(table::SKIP).then(|| table::SKIP.name())).collect();
-        Self { every, timetable, warn_held, line, counts_holds, unfit_for_retry, ..Self::default() }
-    }
+/// Reads a job's monitoring settings, skipping invalid values. `is_named` means that the key has its own table, so
+/// the job is known to exist.
+pub(super) fn configured(sources: &Sources, is_named: bool, now: Duration) -> Configured {
+    let warn_held = sources.value_in_file(table::WARN_HELD).ok().flatten().flatten();
+    // Discard warnings about an unknown time zone, since the job's runs print them.
+    let read = || read(&RunArgs::with_only(LockArgs::none()), sources, now, &mut Vec::new()).ok();
+    let (every, timetable) = is_named.then(read).flatten().unwrap_or_default();
+    let every = every.or_else(|| timetable.as_ref()?.longest_gap(ms(now)));
+    let name = sources.value_in_file(table::NAME).ok().flatten();
+    let counts_holds = name.is_none() && sources.in_file(table::ONCE_PER).is_none();
+    let line = every.map(|every| JobSchedule::of_table(name.unwrap_or_default(), timetable.as_ref(), ms(every)));
+    let unfit: [&table::SettingSpec; 3] = [table::ATTEMPTS, table::EXPECT, table::JITTER];
+    let unfit = unfit.into_iter().filter(|setting| sources.in_file(setting).is_some()).map(table::SettingSpec::name);
+    let unfit_for_retry = unfit.chain(sources.is_on(table::SKIP).then(|| table::SKIP.name())).collect();
+    Configured { every, timetable, warn_held, line, counts_holds, unfit_for_retry, ..Configured::default() }
 }
 
 /// Sets the expected interval and the schedule of `run`. `started` is the wall clock at rlock's start.

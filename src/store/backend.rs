@@ -15,10 +15,10 @@ use super::{
 };
 use crate::claim::{ClaimId, Detail, Limit, Op, OpResult};
 use crate::clock::BootInstant;
-use crate::history::{History, LogEntry};
+use crate::job::once::OnceRecord;
+use crate::job::{History, LogEntry};
 use crate::key::Key;
 use crate::net::extended_wait::Scout;
-use crate::once::OnceRecord;
 
 /// A store's lock operations. They manage each key's holders, which have leases, and its waiters.
 pub trait Locking: Send {

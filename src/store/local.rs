@@ -55,12 +55,12 @@ use super::{
 };
 use crate::claim::ClaimId;
 use crate::clock::{self, BootInstant};
-use crate::history::{History, Retention};
+use crate::job::once::OnceRecord;
+use crate::job::{History, Retention};
 use crate::key::Key;
 use crate::net::background::Background;
 use crate::net::cancel::Cancel;
 use crate::net::extended_wait::Scout;
-use crate::once::OnceRecord;
 use crate::sys;
 
 /// How soon a claim notices that its directory was deleted, or a revocation that its FIFO could not report.

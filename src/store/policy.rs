@@ -9,7 +9,7 @@ use super::{Foreign, Options, StoreResult};
 use crate::claim::{AcquireResult, Entry, Op, OpResult, ReleaseResult, RenewResult, RevokeResult, metadata};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, ExitKind};
-use crate::history::{LogEntry, LogEvent, RunResult};
+use crate::job::{LogEntry, LogEvent, RunResult};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::extended_wait::{OverdueReason, Probe, Scout};

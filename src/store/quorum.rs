@@ -48,11 +48,11 @@ use super::{
 };
 use crate::claim::ClaimId;
 use crate::clock::{self, BootInstant};
-use crate::history::History;
+use crate::job::History;
+use crate::job::once::OnceRecord;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::extended_wait::Scout;
-use crate::once::OnceRecord;
 use crate::timing;
 
 /// A store of independent Redis servers, of which a majority decides.

@@ -36,7 +36,7 @@ pub(crate) use self::router::url::Deployment;
 pub(crate) use self::url::RedisUrl;
 use super::{ConnectionState, Options};
 use crate::clock::BootInstant;
-use crate::history::Retention;
+use crate::job::Retention;
 use crate::net::cancel::Cancel;
 use crate::timing;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{StoreResult, policy};
 use crate::claim::freeze::{Freeze, FreezeList};
 use crate::claim::{ClaimId, Entry, metadata};
-use crate::history::LogEntry;
+use crate::job::LogEntry;
 
 /// How sure a store is that another program's value is a lock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

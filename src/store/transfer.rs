@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 use super::StoreResult;
 use crate::claim::ClaimOptions;
 use crate::clock::BootInstant;
-use crate::history::Totals;
+use crate::job::Totals;
+use crate::job::once::OnceRecord;
 use crate::key::Key;
-use crate::once::OnceRecord;
 
 /// A key's `--once` records and highest build, which decide whether a run still has work to do.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

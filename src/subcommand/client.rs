@@ -7,7 +7,7 @@ use serde::Serialize;
 use crate::claim::{ClaimId, Op, OpResult};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, Exit, ExitKind};
-use crate::history::{History, LogEntry};
+use crate::job::{History, LogEntry};
 use crate::key::Key;
 use crate::lock::traced;
 use crate::net::cancel::Cancel;

@@ -12,7 +12,7 @@ use crate::claim::{ClaimId, Op};
 use crate::cli::Format;
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Exit, ExitKind};
-use crate::history::{LogEntry, MOST_ENTRIES, RunResult};
+use crate::job::{LogEntry, MOST_ENTRIES, RunResult};
 use crate::key::Key;
 use crate::lock::inherited::ClaimList;
 use crate::lock::lease::{Loss, OnLost};

@@ -19,7 +19,7 @@ use crate::claim::{ClaimId, Entry, Op};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, Exit, ExitKind};
 use crate::file::output::Blocking;
-use crate::history::{LogEntry, LogEvent, RunResult};
+use crate::job::{LogEntry, LogEvent, RunResult};
 use crate::key::Key;
 use crate::report::related_keys::{self, CAUTION};
 use crate::report::{ForceReleaseNotice, ForeignView, HolderView, KeyView, Notice, Owner, ServerView, and_more};

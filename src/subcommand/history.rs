@@ -14,7 +14,7 @@ use self::table::{table, token};
 use super::client::RetryingClient;
 use crate::claim::ClaimId;
 use crate::exit::{Exit, ExitKind};
-use crate::history::{Cause, LogEntry, LogEvent, RunVerdict};
+use crate::job::{Cause, LogEntry, LogEvent, RunVerdict};
 use crate::key::Key;
 use crate::report::{Notice, Owner, Screen};
 use crate::settings::{Selection, Settings};

@@ -8,7 +8,8 @@ use super::paused::{self, paused};
 use super::read_ahead::ReadAhead;
 use crate::clock::BootInstant;
 use crate::exit::{Exit, ExitKind};
-use crate::history::{History, MOST_ENTRIES, keep_newest};
+use crate::job::once;
+use crate::job::{History, MOST_ENTRIES, keep_newest};
 use crate::key::Key;
 use crate::lock::cycle::survey::cycle_through;
 use crate::report::blocks::Blocks;
@@ -20,7 +21,7 @@ use crate::settings::Settings;
 use crate::store::StoreErrorKind::Config;
 use crate::store::{KeyStatus, Obstacle, StoreError, StoreResult};
 use crate::text::columns;
-use crate::{once, timing};
+use crate::timing;
 
 /// The indentation of a wrapped line, which aligns it with the value column.
 const CONTINUATION: &str = "          ";

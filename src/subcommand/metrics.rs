@@ -8,7 +8,7 @@ use super::jobs::add_refused;
 use super::search::search;
 use super::store_fault;
 use crate::exit::{Exit, ExitKind};
-use crate::history::History;
+use crate::job::History;
 use crate::key::Key;
 use crate::report::job::{JobView, RECENT_ENTRIES};
 use crate::report::{self, KeyView, Notice, metrics};

@@ -5,7 +5,7 @@ use std::ops::Deref;
 
 use crate::claim::{ClaimId, Entry, Limit};
 use crate::clock::ms;
-use crate::history::{History, Retention};
+use crate::job::{History, Retention};
 use crate::key::Key;
 use crate::report::{Owner, PausedView};
 use crate::store::KeyStatus;

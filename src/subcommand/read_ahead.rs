@@ -4,7 +4,7 @@ use std::collections::{HashMap, VecDeque};
 
 use super::client::RetryingClient;
 use crate::clock::BootInstant;
-use crate::history::History;
+use crate::job::History;
 use crate::key::Key;
 use crate::report;
 use crate::report::job::RECENT_ENTRIES;

@@ -30,7 +30,7 @@ use crate::ci;
 use crate::claim::{AcquireRequest, AcquireResult, Entry, Limit, Op, OpResult, RevokeResult};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Exit, ExitKind};
-use crate::history::{History, LogEntry, LogEvent, MOST_ENTRIES, RunResult};
+use crate::job::{History, LogEntry, LogEvent, MOST_ENTRIES, RunResult};
 use crate::key::Key;
 use crate::lock::claim_file::{ClaimFile, ClaimFileListing};
 use crate::lock::inherited::{self, ClaimList};

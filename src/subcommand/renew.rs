@@ -11,7 +11,7 @@ use crate::ci;
 use crate::claim::{Entry, Op, OpResult, RenewRequest, RenewResult};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Exit, ExitKind};
-use crate::history::MOST_ENTRIES;
+use crate::job::MOST_ENTRIES;
 use crate::lock::inherited::ClaimList;
 use crate::registry;
 use crate::report::{ClaimNotice, Notice};

@@ -11,7 +11,7 @@ use super::damage::{Damage, why_damaged};
 use super::read_ahead::{ReadAhead, logs_at_once};
 use crate::clock::BootInstant;
 use crate::exit::ExitKind;
-use crate::history::History;
+use crate::job::History;
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::report::{KeyView, Logger, Notice};

@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::client::RetryingClient;
 use super::search::search;
 use crate::exit::{Exit, ExitKind};
-use crate::history::{Cause, History, LogEntry, LogEvent, MOST_ENTRIES, RunResult};
+use crate::job::{Cause, History, LogEntry, LogEvent, MOST_ENTRIES, RunResult};
 use crate::report::table::{Shrink, aligned, aligned_within, fits};
 use crate::report::{Screen, ticked};
 use crate::settings::{Patterns, Settings, Since};

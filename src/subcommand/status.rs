@@ -9,7 +9,7 @@ use super::damage::Damage;
 use super::{jobs, store_fault};
 use crate::exit::{Exit, ExitKind};
 use crate::file::output::Blocking;
-use crate::history::{RunResult, word};
+use crate::job::{RunResult, word};
 use crate::report::job::rows::RowView;
 use crate::report::job::{JobView, hints};
 use crate::report::table::{Shrink, aligned, aligned_within, wrapped};

@@ -6,8 +6,7 @@ use serde::de::DeserializeOwned;
 
 use crate::claim::freeze::FreezeList;
 use crate::claim::{Memory, State};
-use crate::history::due::Due;
-use crate::history::{Cause, LogEntry, LogEvent, RetiredItems, RunResult, Totals, word};
+use crate::job::{Cause, Due, LogEntry, LogEvent, RetiredItems, RunResult, Totals, word};
 use crate::lock::claim_file::ClaimInfo;
 use crate::store::transfer::Work;
 

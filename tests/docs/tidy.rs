@@ -11,8 +11,8 @@ use std::path::Path;
 use items::Items;
 
 /// The layers, highest first. A file may use its own layer and those after it, so `net` cannot use any store.
-const LAYERS: &str = "main lib subcommand run report health settings cli registry ci lock keeper child signal \
-                      store/* store history once claim key net exit trace clock timing suggestion secret text file sys";
+const LAYERS: &str = "main lib subcommand run report settings cli registry ci lock keeper child signal \
+                      store/* store job claim key net exit trace clock timing suggestion secret text file sys";
 
 /// Public items that src does not use, each with the reason to keep it.
 const KEPT_UNUSED: &[&str] = &[

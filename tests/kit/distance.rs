@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rlock::claim::{Limit, Op};
 use rlock::exit::ExitKind;
-use rlock::history::LogEntry;
+use rlock::job::LogEntry;
 use rlock::key::Key;
 use rlock::store::OpRequest;
 

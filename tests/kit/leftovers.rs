@@ -10,7 +10,7 @@ use std::time::Duration;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rlock::clock::BootInstant;
-use rlock::history::MOST_ENTRIES;
+use rlock::job::MOST_ENTRIES;
 use rlock::store::{Backend, Found, Scope, SearchQuery};
 
 use crate::{PROMPT, children, open, within};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rlock::claim::{AcquireRequest, ClaimId, ClaimOptions, EarlierBuilds, Limit, RenewRequest};
 use rlock::clock::BootInstant;
-use rlock::history::Retention;
+use rlock::job::Retention;
 use rlock::key::Key;
 use rlock::net::cancel::Cancel;
 use rlock::registry::Url;

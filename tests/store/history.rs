@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 
 use kit::{Directory, TestStore as _, acquire_request, ample, id, key, open, until};
 use rlock::claim::{AcquireRequest, Op, RenewRequest};
-use rlock::history::RunResult::{Busy, Failed, ForceReleased, Lost, Succeeded};
-use rlock::history::{History, LogEntry, LogEvent, MOST_ENTRIES, Retention, RunResult};
+use rlock::job::RunResult::{Busy, Failed, ForceReleased, Lost, Succeeded};
+use rlock::job::{History, LogEntry, LogEvent, MOST_ENTRIES, Retention, RunResult};
 use rlock::registry::Url;
 use rlock::store::{Backend, Found, Intent, OpRequest, Options, Scope, SearchQuery};
 

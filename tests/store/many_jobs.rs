@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use kit::{Calls as _, Distance, Fixture, TTL, TestStore, acquire_request, ample, hundred_jobs, id, open};
 use rlock::claim::AcquireRequest;
-use rlock::history::{History, MOST_ENTRIES};
+use rlock::job::{History, MOST_ENTRIES};
 use rlock::key::Key;
 use rlock::store::Backend;
 

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::time::{Duration, SystemTime};
 
 use kit::{Directory, Random, TestStore as _, ample, id, key, open};
-use rlock::once::OnceRecord;
+use rlock::job::once::OnceRecord;
 use rlock::store::Backend;
 
 use crate::store::support::StoreExt as _;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use kit::{Random, Server, acquire_request, key};
 use rlock::claim::{AcquireRequest, Limit, Op, OpResult, RenewRequest, RenewResult};
 use rlock::clock::{BootInstant, ms, us};
-use rlock::history::Retention;
+use rlock::job::Retention;
 use rlock::key::Key;
 use rlock::store::quorum::contender::{Broadcast, Contender, try_ends};
 use rlock::store::quorum::tally::{self, Election};

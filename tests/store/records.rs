@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use kit::{Fixture, ample, id, key, open, until};
 use rlock::claim::Op;
 use rlock::exit::ExitKind;
-use rlock::history::LogEntry;
-use rlock::once::OnceRecord;
+use rlock::job::LogEntry;
+use rlock::job::once::OnceRecord;
 use rlock::store::OpRequest;
 use serde_json::{Value, json};
 

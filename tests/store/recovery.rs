@@ -5,7 +5,7 @@ use std::time::Duration;
 use kit::{Calls as _, Server, TTL, acquire_request, ample, id, key, renew_request, until};
 use redis::FromRedisValue;
 use rlock::claim::{AcquireRequest, AcquireResult, ClaimOptions, Limit, Op, OpResult, RenewRequest, RenewResult};
-use rlock::history::LogEvent;
+use rlock::job::LogEvent;
 use rlock::store::StoreErrorKind::Unavailable;
 use rlock::store::redis::layout::side_key;
 use rlock::store::{Backend, OpRequest, Recovery, StoreError, StoreResult};

@@ -4,7 +4,7 @@ use super::{Claimant, Phase};
 use crate::claim::Detail;
 use crate::clock::{BootInstant, ms};
 use crate::exit::ExitKind;
-use crate::history::{Cause, LogEntry};
+use crate::job::{Cause, LogEntry};
 use crate::lock::message::AcquireFailure;
 
 impl Claimant {

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
-use crate::history::History;
+use crate::job::History;
+use crate::job::once::OnceRecord;
 use crate::key::Key;
 use crate::net::extended_wait::Scout;
-use crate::once::OnceRecord;
 use crate::store::doctor::{DoctorReport, DoctorRequest};
 use crate::store::transfer::{Merge, Transfers, Work};
 use crate::store::{

@@ -6,7 +6,7 @@ use std::slice;
 use super::StoreWorker;
 use crate::claim::Op;
 use crate::clock::BootInstant;
-use crate::history::{LogEntry, RECENT_RUNS};
+use crate::job::{LogEntry, RECENT_RUNS};
 use crate::store::StoreErrorKind::Cancelled;
 use crate::store::{OpRequest, StoreError};
 

@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 
 use super::{BlockKind, BlockView, Blocks};
 use crate::clock::ms;
-use crate::health::attempts_left;
-use crate::history::jobs::{JobSchedule, OncePer};
-use crate::once::job::StoredId;
-use crate::once::period::{Interval, is_period};
-use crate::once::{self, OnceRecord};
+use crate::job::once::job::StoredId;
+use crate::job::once::{self, OnceRecord};
+use crate::job::schedule::period::{Interval, is_period};
+use crate::job::{JobSchedule, OncePer, attempts_left};
 use crate::report::job::{self, USUAL_OPTIONS};
 use crate::report::phrases::{and_more, brief_id};
 use crate::store::glob;

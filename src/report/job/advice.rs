@@ -3,13 +3,13 @@
 use serde::Serialize;
 
 use super::{detail, minute_in};
-use crate::health::{Deadline, Failure, Health, OnceId, Problem, Remedy, attempts_left};
-use crate::history::History;
-use crate::history::jobs::{JobSchedule, KeySet};
-use crate::once::job::{MARK, StoredId};
-use crate::once::period::{Interval, brief, is_period};
+use crate::job::once::job::{MARK, StoredId};
+use crate::job::schedule::period::{Interval, brief, is_period};
+use crate::job::{
+    Configured, Deadline, Failure, Health, History, JobSchedule, KeySet, OnceId, Problem, Remedy, RetireTarget,
+    attempts_left,
+};
 use crate::report::{Owner, ticked};
-use crate::settings::{Configured, RetireTarget};
 use crate::suggestion;
 use crate::text::{quoted, short_ms};
 

@@ -1,11 +1,10 @@
 //! Formats a job's problems, and informational remarks.
 
 use super::{dated_ahead, minute};
-use crate::health::{
-    Deadline, Failure, Health, JobState, MOST_FREEZE_WAIT_MS, MOST_KEPT_OPEN_MS, OnceId, Problem, host_of,
+use crate::job::{
+    Deadline, Failure, Health, History, JobSchedule, JobState, MOST_FREEZE_WAIT_MS, MOST_JOBS, MOST_KEPT_OPEN_MS,
+    OnceId, Problem, host_of,
 };
-use crate::history::History;
-use crate::history::jobs::{JobSchedule, MOST_JOBS};
 use crate::report::failure::{self, MOST_SHOWN, describe, host};
 use crate::report::{Owner, RunNotice};
 use crate::text::{escape, quoted, short_ms, shown};

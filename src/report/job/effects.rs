@@ -2,9 +2,7 @@
 
 use super::advice::{id_options, key_options, option, subject};
 use super::{detail, minute_in};
-use crate::health::{Caveat, Health, attempts_left};
-use crate::history::jobs::JobSchedule;
-use crate::history::{History, word};
+use crate::job::{Caveat, Health, History, JobSchedule, attempts_left, word};
 use crate::report::ticked;
 
 /// Says what a run on `key` will leave as it is, and what the run lacks. The text follows the key's name.

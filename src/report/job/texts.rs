@@ -2,8 +2,7 @@
 
 use super::advice::{Advice, Adviser};
 use super::detail;
-use crate::health::{JobState, OnceId, Problem};
-use crate::history::word;
+use crate::job::{JobState, OnceId, Problem, word};
 
 pub(super) struct Texts {
     /// All causes and remarks.

@@ -3,8 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::history::OUTLASTS_MS;
-use crate::once::job::MARK;
+use crate::job::OUTLASTS_MS;
+use crate::job::once::job::MARK;
 use crate::report::Owner;
 
 const COMMENT: &str = "# The run without a name: ";

@@ -1,7 +1,7 @@
 //! The notices about claims that span processes: nested runs, `renew` and `release`.
 
 use crate::claim::Limit;
-use crate::history::LogEntry;
+use crate::job::LogEntry;
 use crate::lock::cycle::KeyWait;
 use crate::lock::inherited::ClaimList;
 use crate::report::Owner;

@@ -1,11 +1,11 @@
 //! The notices of `--once`. Each follows the name of its key.
 
 use super::Level;
+use crate::job::once::OnceRecord;
+use crate::job::once::ambiguity::Ambiguity;
+use crate::job::once::attempt::{Objection, WallClocks};
+use crate::job::once::job::{LONGEST_NAME, StoredId};
 use crate::key::Key;
-use crate::once::OnceRecord;
-use crate::once::ambiguity::Ambiguity;
-use crate::once::attempt::{Objection, WallClocks};
-use crate::once::job::{LONGEST_NAME, StoredId};
 use crate::report::job::{key_options, options_of};
 use crate::report::phrases::brief_id;
 use crate::store::StoreError;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::pause::PauseNotice;
 use crate::child::BackgroundProcess;
-use crate::history::LogEntry;
+use crate::job::LogEntry;
 use crate::lock::inherited::ClaimList;
 use crate::lock::lease::{Loss, OnLost};
 use crate::report::phrases::{MOST_NAMED, STARVED, forced, held_by, may_go_on, revoked_by, suspended};

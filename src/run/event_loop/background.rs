@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{EventLoop, Naming};
 use crate::clock::{BootInstant, ms};
 use crate::exit::ExitKind;
-use crate::history::LogEntry;
+use crate::job::LogEntry;
 use crate::report::RunNotice;
 use crate::run::members::StoreLevel;
 use crate::run::setup;

@@ -3,7 +3,7 @@
 use super::EventLoop;
 use crate::claim::Limit;
 use crate::clock::BootInstant;
-use crate::history::Cause;
+use crate::job::Cause;
 use crate::report::RunNotice;
 use crate::run::claim_output;
 use crate::run::events::{Action, Input};

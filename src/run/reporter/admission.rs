@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use super::Reporter;
 use crate::ci;
+use crate::job::once::OnceRecord;
+use crate::job::once::ambiguity::Ambiguity;
 use crate::key::Key;
 use crate::lock::claimant::PrecheckResult;
 use crate::lock::member::MemberId;
-use crate::once::OnceRecord;
-use crate::once::ambiguity::Ambiguity;
 use crate::report::{NotRecorded, Notice, OnceNotice, RunNotice};
 use crate::run::by_hand::Outlook;
 use crate::run::context::RunContext;

@@ -6,7 +6,7 @@ use super::Reporter;
 use crate::claim::Limit;
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::exit::ExitKind;
-use crate::history::{Cause, LogEntry};
+use crate::job::{Cause, LogEntry};
 use crate::report::metrics::author::Author;
 use crate::report::metrics::run_file::{self, KnownHealth, MeasuredRun};
 use crate::report::{Notice, Owner, ReportFile, RunNotice, RunOutcome, metrics, within};

@@ -2,8 +2,8 @@
 
 use super::Reporter;
 use crate::exit::ExitKind;
+use crate::job::once::job::StoredId;
 use crate::lock::message::AcquireFailure;
-use crate::once::job::StoredId;
 use crate::run::context::RunContext;
 use crate::text::short;
 use crate::trace;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::Reporter;
 use crate::clock::BootInstant;
-use crate::history::LogEntry;
-use crate::history::timetable::Timetable;
+use crate::job::LogEntry;
+use crate::job::schedule::timetable::Timetable;
 use crate::lock::cycle::KeyWait;
 use crate::lock::message::AcquireFailure;
 use crate::lock::traced;

@@ -8,15 +8,15 @@ use kit::jobs::Violation;
 use kit::jobs::crontabs::{self, Tick};
 
 use crate::claim::ClaimId;
+use crate::job::once::ambiguity::Ambiguity;
+use crate::job::once::attempt::{Attempt, OnceRequest, Step, WallClocks};
+use crate::job::once::edit::Cadence;
+use crate::job::once::invocation::Invocation;
+use crate::job::once::job::JobNote;
+use crate::job::once::{Once, OnceRecord};
+use crate::job::schedule::cron::Schedule;
+use crate::job::schedule::period::Period;
 use crate::key::Key;
-use crate::once::ambiguity::Ambiguity;
-use crate::once::attempt::{Attempt, OnceRequest, Step, WallClocks};
-use crate::once::edit::Cadence;
-use crate::once::invocation::Invocation;
-use crate::once::job::JobNote;
-use crate::once::period::Period;
-use crate::once::schedule::Schedule;
-use crate::once::{Once, OnceRecord};
 
 /// The Unix time at which the simulation starts: Monday, 2027-03-01.
 const MONDAY_SECS: u64 = 1_803_859_200;

@@ -11,12 +11,12 @@ use crate::claim::{
     RenewResult, without_supersede,
 };
 use crate::clock::BootInstant;
+use crate::job::once::attempt::{Attempt, OnceRequest, Presence, WallClocks};
+use crate::job::once::job::JobNote;
+use crate::job::once::{Once, OnceRecord};
 use crate::key::Key;
 use crate::lock::claimant::PrecheckResult;
 use crate::lock::query::{Answer, Query};
-use crate::once::attempt::{Attempt, OnceRequest, Presence, WallClocks};
-use crate::once::job::JobNote;
-use crate::once::{Once, OnceRecord};
 use crate::report;
 use crate::run::admission::{Admission, AdmissionAction, AdmissionConfig, AdmissionPhase};
 use crate::store::records::Recorded;

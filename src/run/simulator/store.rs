@@ -9,7 +9,8 @@ use kit::jobs::Shown;
 use super::{Bug, Kind, World};
 use crate::claim::{Applied, ClaimOptions, Memory, Op, State, without_supersede};
 use crate::clock::{BootInstant, ServerClock};
-use crate::history::{History, Retention};
+use crate::job::once;
+use crate::job::{History, Retention};
 use crate::key::Key;
 use crate::net::extended_wait::Scout;
 use crate::report::OnceView;
@@ -21,7 +22,7 @@ use crate::store::{
     Backend as _, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Locking, Obstacle, OpRequest, Options,
     Outcome, PastClaim, Records as _, SearchQuery, StoreResult, Visit,
 };
-use crate::{claim, once, registry};
+use crate::{claim, registry};
 
 #[derive(Default)]
 pub(super) struct Server {

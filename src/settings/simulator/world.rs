@@ -11,7 +11,7 @@ use super::model::{End, Model, Obligation, Reason, Run};
 use super::plan::{Event, Outages, Plan, Tick, draw};
 use super::product::{Product, TTL};
 use super::{Bug, alerts};
-use crate::health::JobState;
+use crate::job::JobState;
 use crate::report::job::JobView;
 
 /// How long before and after each event the status is checked. Events fall on whole seconds.

@@ -13,7 +13,7 @@ use super::client::api;
 use super::layout::{self, Ticket, TicketState};
 use crate::claim::{AcquireResult, ClaimId, Op, OpResult};
 use crate::clock::BootInstant;
-use crate::history::LogEntry;
+use crate::job::LogEntry;
 use crate::key::Key;
 use crate::store::{Intent, OpRequest, StoreResult};
 use crate::timing;

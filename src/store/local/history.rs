@@ -34,7 +34,7 @@ use super::url::LocalUrl;
 use super::wait::fifo::Fifos;
 use crate::claim::{AcquireResult, ClaimId, Entry, Event, EventKind, Limit, Op, OpResult};
 use crate::clock::{BootInstant, ms, wall_ms};
-use crate::history::{
+use crate::job::{
     History, LogEntry, LogEvent, LossDating, MOST_MINOR_ENTRIES, Retention, RunResult, Totals, keep_newest,
 };
 use crate::key::Key;

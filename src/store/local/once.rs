@@ -9,8 +9,8 @@ use super::mirror::task::MirrorTask;
 use super::synced::SyncedFiles;
 use super::url::LocalUrl;
 use crate::clock::{self, BootInstant};
+use crate::job::once::{self, KEPT_FOR, OnceRecord};
 use crate::key::Key;
-use crate::once::{self, KEPT_FOR, OnceRecord};
 use crate::store::{StoreError, StoreResult};
 
 pub(super) const ONCE: SyncedFiles = SyncedFiles::new("once", KEPT_FOR);

@@ -19,7 +19,7 @@ use crate::claim::{
     AcquireResult, Applied, ClaimId, Detail, Entry, Event, EventKind, Op, OpResult, ReleaseResult, RenewResult, State,
 };
 use crate::clock::{self, BootInstant};
-use crate::history::{LogEntry, RunResult};
+use crate::job::{LogEntry, RunResult};
 use crate::key::Key;
 use crate::store::{Foreign, OpRequest, StoreResult, policy};
 

@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use super::Quorum;
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
-use crate::history::jobs::Jobs;
-use crate::history::{History, LogEntry, LogEvent, LossDating, RunResult, Totals, keep_newest};
+use crate::job::{History, Jobs, LogEntry, LogEvent, LossDating, RunResult, Totals, keep_newest};
 use crate::key::Key;
 use crate::store::StoreResult;
 

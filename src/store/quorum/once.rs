@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use super::Quorum;
 use crate::clock::BootInstant;
+use crate::job::once::OnceRecord;
+use crate::job::once::ambiguity::is_warning_record;
 use crate::key::Key;
-use crate::once::OnceRecord;
-use crate::once::ambiguity::is_warning_record;
 use crate::store::{Backend, StoreResult};
 
 /// Returns the most advanced of the servers' `--once` records for one ID. In a tie, a rival's record beats this run's

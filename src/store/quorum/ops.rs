@@ -9,7 +9,7 @@ use super::contender::Contender;
 use super::pool::WorkerPool;
 use crate::claim::{AcquireRequest, AcquireResult, ClaimId, Op, OpResult, RenewRequest};
 use crate::clock::{self, BootInstant};
-use crate::history::LogEntry;
+use crate::job::LogEntry;
 use crate::key::Key;
 use crate::net::extended_wait;
 use crate::store::StoreErrorKind::{Cancelled, Config};

@@ -9,7 +9,7 @@ use super::read::{PER_RECORD, common_start, content, read_of_keys, sort_by_age, 
 use super::{MOST_AT_ONCE, Record, RecordStore, envelope};
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
-use crate::history::History;
+use crate::job::History;
 use crate::key::Key;
 use crate::store::StoreResult;
 use crate::store::bulk::BulkValues;

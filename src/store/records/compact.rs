@@ -10,7 +10,7 @@ use super::read::{read, read_all, spelling};
 use super::time::{self, Now};
 use super::{ABSENT, MOST_AT_ONCE, RecordChange, RecordName, RecordStore, envelope};
 use crate::clock::BootInstant;
-use crate::history::{Retention, Totals};
+use crate::job::{Retention, Totals};
 use crate::key::Key;
 use crate::store::StoreErrorKind::{Config, ProcessLimit};
 use crate::store::{StoreError, StoreResult};

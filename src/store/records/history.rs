@@ -9,7 +9,7 @@ use super::read::{content, read, read_all, read_oldest, spelling};
 use super::{Record, RecordChange, RecordStore, time};
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
-use crate::history::{History, keep_newest};
+use crate::job::{History, keep_newest};
 use crate::key::Key;
 use crate::store::{Found, KeyStatus, Scope, SearchQuery, StoreResult, Visit, glob};
 

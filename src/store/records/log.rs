@@ -23,7 +23,7 @@ pub(super) use self::stream::{LogStream, Part};
 use super::envelope::Content;
 use crate::claim::{ClaimId, Entry};
 use crate::clock::ms;
-use crate::history::{History, LogEntry, LogEvent, LossDating, ResolutionTimes, Totals, keep_newest};
+use crate::job::{History, LogEntry, LogEvent, LossDating, ResolutionTimes, Totals, keep_newest};
 
 /// The compacted state of a key's log: its run counters, the runs whose end is not logged, and its latest entries.
 #[derive(Default, Serialize, Deserialize)]

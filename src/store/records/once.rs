@@ -8,8 +8,8 @@ use super::read::{content, read, spelling};
 use super::time::{self, Now};
 use super::{Record, RecordChange, RecordName, RecordStore};
 use crate::clock::BootInstant;
+use crate::job::once::{self, KEPT_FOR, KEPT_RECORDS, OnceRecord};
 use crate::key::Key;
-use crate::once::{self, KEPT_FOR, KEPT_RECORDS, OnceRecord};
 use crate::store::{StoreResult, policy};
 
 const PARTS: usize = 16;
@@ -158,7 +158,7 @@ pub(super) fn merge(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::once::period::Period;
+    use crate::job::schedule::period::Period;
 
     fn id_at(period: &Period, secs: u64) -> String {
         period.at(jiff::Timestamp::from_second(secs.cast_signed()).unwrap(), &jiff::tz::TimeZone::UTC).unwrap().id

@@ -21,10 +21,10 @@ use crate::claim::{
     AcquireRequest, AcquireResult, ClaimId, ClaimOptions, Detail, Limit, Op, OpResult, RenewRequest, RenewResult,
 };
 use crate::clock::{BootInstant, ms};
-use crate::history::{History, LogEntry, LogEvent, Retention};
+use crate::job::once::OnceRecord;
+use crate::job::{History, LogEntry, LogEvent, Retention};
 use crate::key::Key;
 use crate::net::extended_wait::{self, Scout};
-use crate::once::OnceRecord;
 use crate::store::StoreErrorKind::{Cancelled, Config, Indeterminate, ProcessLimit, Refused};
 use crate::store::bulk::BulkValues;
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding};

@@ -11,7 +11,7 @@ use super::read::{read_of_keys, spelling};
 use super::time::Now;
 use super::{MOST_AT_ONCE, RecordChange, RecordStore, compact, once, supersede};
 use crate::clock::BootInstant;
-use crate::history::Retention;
+use crate::job::Retention;
 use crate::key::Key;
 use crate::store::StoreResult;
 use crate::store::bulk::BulkValues;

@@ -6,7 +6,7 @@ use super::read::spelling;
 use super::{ABSENT, RecordChange, RecordName, RecordStore};
 use crate::claim::metadata;
 use crate::clock::BootInstant;
-use crate::history::Retention;
+use crate::job::Retention;
 use crate::key::Key;
 use crate::store::StoreErrorKind::{Config, Refused, Unavailable};
 use crate::store::{StoreError, StoreResult, policy};

@@ -12,7 +12,7 @@ use super::client::reply::{items, text};
 use super::layout::{LOG_KEYS, side_key};
 use super::{inspect, script};
 use crate::clock::BootInstant;
-use crate::history::{History, KEPT_FAILURES, LogEntry, LogEvent, LossDating, RunResult, Totals, keep_newest};
+use crate::job::{History, KEPT_FAILURES, LogEntry, LogEvent, LossDating, RunResult, Totals, keep_newest};
 use crate::key::Key;
 use crate::store::{StoreResult, policy};
 

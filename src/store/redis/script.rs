@@ -16,7 +16,7 @@ use crate::claim::{
     RenewResult, RevokeResult,
 };
 use crate::clock::ms;
-use crate::history::{LogEntry, Retention, word};
+use crate::job::{LogEntry, Retention, word};
 use crate::key::Key;
 use crate::store::Ballot;
 use crate::text::cut;
@@ -305,12 +305,12 @@ mod tests {
             ("MANY_TOMBSTONES", crate::claim::MANY_TOMBSTONES as u64),
             ("LONGEST_VALUE", LONGEST_VALUE as u64),
             ("MOST_SHOWN", crate::store::redis::recovery::SEEN_BY_ALL as u64),
-            ("MOST_MINOR", crate::history::MOST_MINOR_ENTRIES as u64),
-            ("FAILURE_AGE", ms(crate::history::FAILURE_KEPT_FOR)),
+            ("MOST_MINOR", crate::job::MOST_MINOR_ENTRIES as u64),
+            ("FAILURE_AGE", ms(crate::job::FAILURE_KEPT_FOR)),
         ] {
             assert!(SOURCE.contains(&format!("local {name} = {value}\n")), "{name}");
         }
-        assert!(SOURCE.contains(&crate::history::BUCKETS_MS.map(|bound| bound.to_string()).join(", ")));
+        assert!(SOURCE.contains(&crate::job::BUCKETS_MS.map(|bound| bound.to_string()).join(", ")));
         assert!(SOURCE.contains(&format!("MARKER = '{MARKER}'")));
     }
 }

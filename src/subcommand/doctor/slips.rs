@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use crate::claim::metadata::OwnerMembers;
 use crate::clock::BootInstant;
-use crate::history::History;
-use crate::history::jobs::SHARED;
+use crate::job::once::job::StoredId;
+use crate::job::once::{self, OnceRecord};
+use crate::job::{History, SHARED};
 use crate::key::Key;
-use crate::once::job::StoredId;
-use crate::once::{self, OnceRecord};
 use crate::registry;
 use crate::report::job::RECENT_ENTRIES;
 use crate::settings::{Audit, Slip};

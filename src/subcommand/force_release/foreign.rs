@@ -5,7 +5,7 @@ use std::iter;
 
 use super::{Explained, Removal, Target, Verdict};
 use crate::claim::Op;
-use crate::history::{LogEntry, LogEvent, word};
+use crate::job::{LogEntry, LogEvent, word};
 use crate::key::Key;
 use crate::report::job::RECENT_ENTRIES;
 use crate::report::{ForceReleaseNotice, Notice, Owner, related_keys, ticked};

@@ -7,7 +7,7 @@ use super::{Explained, Removal, Verdict, follows_job};
 use crate::claim::{Entry, Op, OpResult, RenewRequest, RevokeResult, without_supersede};
 use crate::clock::{BootInstant, ms};
 use crate::exit::ExitKind;
-use crate::history::MOST_ENTRIES;
+use crate::job::MOST_ENTRIES;
 use crate::lock::claim_file::ClaimFile;
 use crate::report::{ForceReleaseNotice, HolderView, Owner, trace_status};
 use crate::store::KeyStatus;

@@ -2,7 +2,7 @@
 
 use super::amend::Amended;
 use crate::claim::{Entry, Op, OpResult};
-use crate::history::{LogEntry, LogEvent, RunResult};
+use crate::job::{LogEntry, LogEvent, RunResult};
 use crate::key::Key;
 use crate::lock::traced;
 use crate::run::new_claim_id;

@@ -1,12 +1,10 @@
 //! Recognises a hot standby, which never frees its key for a freeze.
 
 use crate::claim::Entry;
-use crate::health::Health;
-use crate::history::{LogEntry, LogEvent};
+use crate::job::{Configured, Health, LogEntry, LogEvent};
 use crate::key::Key;
 use crate::report::Owner;
 use crate::report::job::RECENT_ENTRIES;
-use crate::settings::Configured;
 use crate::subcommand::client::RetryingClient;
 
 /// Whether `held` is probably the run of a standby. A job may have the same options, but its successes show that it

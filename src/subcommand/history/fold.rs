@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use crate::history::{History, LogEntry, Losses, word};
+use crate::job::{History, LogEntry, Losses, word};
 use crate::report::Owner;
 
 pub(super) struct Line<'a> {

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashSet};
 
 use super::fold::{self, Line};
-use crate::history::{History, LogEntry, LogEvent, Losses, MOST_ENTRIES, Span};
+use crate::job::{History, LogEntry, LogEvent, Losses, MOST_ENTRIES, Span};
 use crate::key::Key;
 use crate::report::Owner;
 use crate::settings::{Patterns, Selection};

@@ -4,7 +4,7 @@ use std::iter;
 
 use super::fold::{Folded, Line};
 use crate::claim::Limit;
-use crate::history::{History, LogEntry, LogEvent, word};
+use crate::job::{History, LogEntry, LogEvent, word};
 use crate::report::local_time::{local_time, local_zone};
 use crate::report::table::{Shrink, aligned, aligned_within, drop_domains, fits, wrapped};
 use crate::report::{Explanation, Owner, revoked_by};

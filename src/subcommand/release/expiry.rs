@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 
 use crate::claim::{ClaimId, Limit};
-use crate::history::{History, LogEntry, LogEvent};
+use crate::job::{History, LogEntry, LogEvent};
 
 /// How a claim ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use super::key_sets::KeySets;
 use super::tally::Tally;
 use crate::clock::wall_ms;
 use crate::exit::{Exit, ExitKind};
-use crate::history::{History, KEPT_FAILURES};
+use crate::job::{History, KEPT_FAILURES};
 use crate::key::Key;
 use crate::report::{self, KeyView, Notice};
 use crate::settings::{Patterns, Settings};

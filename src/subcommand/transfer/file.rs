@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::lines::{LONGEST_LINE, Lines};
 use crate::exit::{Error, ExitKind};
-use crate::history::Totals;
+use crate::job::Totals;
 use crate::key::Key;
 use crate::report::ticked;
 use crate::store::policy::fnv1a;

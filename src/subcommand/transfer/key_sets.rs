@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use crate::job::once::OnceRecord;
 use crate::key::Key;
-use crate::once::OnceRecord;
 
 /// The exported keys of each multi-key job, indexed by the digest and the size of the job's full key set.
 #[derive(Default)]

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::mem;
 
 use super::file::Exported;
+use crate::job::once::OnceRecord;
+use crate::job::once::job::{JobNote, StoredId, keys_digest};
 use crate::key::Key;
-use crate::once::OnceRecord;
-use crate::once::job::{JobNote, StoredId, keys_digest};
 
 const UNKNOWN_SPELLING: &str = "the old store ignores a leading slash, but the new store does not; make sure that each \
     job writes the key exactly as shown, or it repeats its work";

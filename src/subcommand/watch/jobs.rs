@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::subject::{Reading, Subject};
 use crate::exit::ExitKind;
-use crate::history::word;
+use crate::job::word;
 use crate::report::job::rows::RowView;
 use crate::report::job::{JobView, hints};
 use crate::settings::{Patterns, Settings};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use kit::{Running, ample, is_alive, key, until};
 use nix::sys::signal::Signal;
 use rlock::claim::Op;
-use rlock::history::LogEntry;
+use rlock::job::LogEntry;
 use rlock::store::OpRequest;
 
 use super::Fixture;
@@ -377,7 +377,7 @@ fn status_keeps_the_failure_of_an_id_that_is_done_and_advises_again() {
         let log = store.history(&[key("job")], 10, ample()).unwrap().remove(0);
         let id = kit::id(1);
         let success = log.entries.into_iter().rfind(|entry| entry.code == Some(0)).unwrap();
-        let (result, outcome) = (Some(rlock::history::RunResult::Failed), Some("max_runtime".into()));
+        let (result, outcome) = (Some(rlock::job::RunResult::Failed), Some("max_runtime".into()));
         let unknown = [("recorded".into(), true.into())].into();
         let failure = LogEntry { id: Some(id), at_ms: 0, result, outcome, code: Some(124), unknown, ..success };
         let release = Op::Release { id, ttl_ms: 0 };
@@ -520,7 +520,7 @@ fn becomes_stuck(fixture: &Fixture, healthy: &str) {
     // Repeat the run's entry, as it would be logged so much later.
     for (minutes, state) in [(55, healthy), (65, "stuck")] {
         let id = kit::id(minutes.into());
-        let result = Some(rlock::history::RunResult::Released);
+        let result = Some(rlock::job::RunResult::Released);
         let entry = LogEntry { id: Some(id), at_ms: 0, result, waited_ms: Some(minutes * 60_000), ..logged.clone() };
         store
             .apply(OpRequest::of_owner(&key("job"), &Op::Release { id, ttl_ms: 0 }, Some(&entry)), ample())

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use rlock::claim::{ClaimId, Op};
 use rlock::clock::BootInstant;
-use rlock::history::History;
+use rlock::job::History;
+use rlock::job::once::OnceRecord;
 use rlock::key::Key;
 use rlock::net::extended_wait::Scout;
-use rlock::once::OnceRecord;
 use rlock::store::doctor::{DoctorReport, DoctorRequest};
 use rlock::store::transfer::{Merge, Transfers, Work};
 use rlock::store::{

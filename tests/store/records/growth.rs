@@ -9,7 +9,7 @@ use nix::fcntl::{Flock, FlockArg};
 use rlock::claim::Op;
 use rlock::clock::wall_ms;
 use rlock::exit::ExitKind;
-use rlock::history::{LogEntry, MOST_ENTRIES, Retention};
+use rlock::job::{LogEntry, MOST_ENTRIES, Retention};
 use rlock::net::cancel::Cancel;
 use rlock::registry::Url;
 use rlock::store::{Backend, OpRequest, Options};

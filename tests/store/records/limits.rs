@@ -1,7 +1,7 @@
 //! Folders that outgrow a reply, and servers that take only small transactions.
 
 use kit::{Cmd, ConsulPrefix, Etcd, Fixture, ZkServer, ZooKeeper, ample, key, open, until};
-use rlock::history::MOST_ENTRIES;
+use rlock::job::MOST_ENTRIES;
 use rlock::store::transfer::Merge;
 
 use super::growth::{log_failure, old_record, open_keeping};

@@ -3,7 +3,7 @@ use std::thread;
 use kit::{Calls as _, Certificates, Cluster, TestStore as _, acquire_request, ample, hosts, id, key, open, until};
 use rlock::claim::{AcquireRequest, AcquireResult, Limit};
 use rlock::clock::BootInstant;
-use rlock::once::OnceRecord;
+use rlock::job::once::OnceRecord;
 use rlock::store::StoreError;
 use rlock::store::StoreErrorKind::{Indeterminate, Refused, Unavailable};
 

@@ -2,9 +2,9 @@
 
 use super::TurnStore;
 use crate::clock::BootInstant;
-use crate::history::History;
+use crate::job::History;
+use crate::job::once::OnceRecord;
 use crate::key::Key;
-use crate::once::OnceRecord;
 use crate::store::StoreErrorKind::Config;
 use crate::store::transfer::{Merge, Transfers, Work};
 use crate::store::{

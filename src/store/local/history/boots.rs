@@ -4,7 +4,7 @@
 
 use super::ParsedLog;
 use crate::claim::ClaimId;
-use crate::history::{LogEntry, LogEvent};
+use crate::job::{LogEntry, LogEvent};
 use crate::sys::proc;
 
 /// How much of a boot id is stored: its first 32 random bits.

@@ -9,7 +9,7 @@ use nix::fcntl::OFlag;
 use super::{APPEND, HEAD, LOGS, LONGEST, ParsedLog, open, read_file, replace};
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
-use crate::history::{LogEntry, LogEvent, Retention};
+use crate::job::{LogEntry, LogEvent, Retention};
 use crate::key::Key;
 use crate::store::StoreResult;
 use crate::store::local::Local;

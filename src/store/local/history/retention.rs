@@ -9,7 +9,7 @@ use nix::fcntl::OFlag;
 use nix::unistd::{UnlinkatFlags, unlinkat};
 
 use super::{LOGS, ParsedLog, head, open};
-use crate::history::Retention;
+use crate::job::Retention;
 use crate::store::local::client::path::{lstat, names_in};
 use crate::store::local::client::root::Root;
 use crate::{clock, sys};

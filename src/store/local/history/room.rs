@@ -9,7 +9,7 @@ use nix::errno::Errno;
 
 use super::boots;
 use crate::clock::wall_ms;
-use crate::history::{LogEntry, LogEvent};
+use crate::job::{LogEntry, LogEvent};
 use crate::store::local::Local;
 use crate::store::policy;
 use crate::sys;

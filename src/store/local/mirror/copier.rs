@@ -13,7 +13,7 @@ use nix::unistd::Pid;
 use super::task::MirrorTask;
 use super::writer::perform;
 use crate::clock::BootInstant;
-use crate::history::Retention;
+use crate::job::Retention;
 use crate::net::cancel::Cancel;
 use crate::net::poll::Abort;
 use crate::net::stream::ready;

@@ -7,7 +7,7 @@ use nix::sys::stat::{UtimensatFlags, utimensat};
 use nix::sys::time::TimeSpec;
 
 use super::task::MirrorTask;
-use crate::history::Retention;
+use crate::job::Retention;
 use crate::store::StoreError;
 use crate::store::local::builds::{self, BUILDS};
 use crate::store::local::client::path::KEYS;

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::claim::{ClaimId, Limit};
 use crate::clock::ms;
-use crate::history::{LogEntry, LogEvent, MOST_MINOR_ENTRIES, Retention, RunResult};
+use crate::job::{LogEntry, LogEvent, MOST_MINOR_ENTRIES, Retention, RunResult};
 
 const FORMAT: u32 = 2;
 

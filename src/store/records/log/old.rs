@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::OpenRun;
 use crate::claim::ClaimId;
-use crate::history::{History, LogEntry, LogEvent, LossDating, ResolutionTimes, RunResult, Totals};
+use crate::job::{History, LogEntry, LogEvent, LossDating, ResolutionTimes, RunResult, Totals};
 use crate::store::records::envelope::Content;
 
 #[derive(Default, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::history::LogEntry;
+use crate::job::LogEntry;
 use crate::store::records::envelope::Content;
 
 /// How many older log entries are stored together in one record.

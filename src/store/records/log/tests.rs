@@ -7,7 +7,7 @@ use super::*;
 use crate::claim::Limit;
 use crate::claim::metadata::ACQUIRE;
 use crate::exit::ExitKind;
-use crate::history::{Cause, RunResult};
+use crate::job::{Cause, RunResult};
 use crate::report::Owner;
 use crate::store::records::envelope;
 use crate::testing::stored::assert_stored_as;

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use self::events::{Event, Events};
 use crate::claim::{ClaimId, Op};
 use crate::clock::ms;
-use crate::history::{History, KEPT_FAILURES, LogEntry, Retention, Totals};
+use crate::job::{History, KEPT_FAILURES, LogEntry, Retention, Totals};
 use crate::key::Key;
 use crate::store::policy;
 use crate::store::redis::layout::{LOG_KEYS, side_key};

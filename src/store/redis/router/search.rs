@@ -5,7 +5,7 @@ use std::{mem, slice};
 
 use super::Router;
 use crate::clock::BootInstant;
-use crate::history::History;
+use crate::job::History;
 use crate::key::Key;
 use crate::store::redis::inspect::search::Search;
 use crate::store::{ForeignKind, Found, KeyStatus, Locking as _, Records as _, Scope, StoreResult, Visit, glob};

@@ -18,7 +18,7 @@ use kit::{Random, Server};
 use redis::{Cmd, Value};
 
 use crate::claim::{AcquireResult, ClaimId, Detail, Op, OpResult, RenewResult};
-use crate::history::Retention;
+use crate::job::Retention;
 use crate::store::redis::script::{self, Call};
 use generator::{KeyModel, Step};
 

@@ -8,12 +8,11 @@ use kit::Random;
 use crate::claim::metadata::{self, ACQUIRE, HOLD};
 use crate::claim::{ClaimId, ClaimOptions, Entry, Limit};
 use crate::exit::ExitKind;
-use crate::history::due::Due;
-use crate::history::timetable::Timetable;
-use crate::history::{ALREADY_DONE, BUCKETS_MS, Cause, LogEntry, LogEvent, RetiredItems, RunResult};
-use crate::once::job::MARK;
-use crate::once::period::Period;
-use crate::once::schedule::Schedule;
+use crate::job::once::job::MARK;
+use crate::job::schedule::cron::Schedule;
+use crate::job::schedule::period::Period;
+use crate::job::schedule::timetable::Timetable;
+use crate::job::{ALREADY_DONE, BUCKETS_MS, Cause, Due, LogEntry, LogEvent, RetiredItems, RunResult};
 use crate::report::Owner;
 
 /// The clock starts in 2100, so that nothing expires by the server's real clock.

@@ -18,7 +18,7 @@ use crate::claim::{
     AcquireRequest, AcquireResult, ClaimId, ClaimOptions, Detail, Limit, Op, OpResult, RenewRequest, RenewResult,
 };
 use crate::clock::BootInstant;
-use crate::history::Retention;
+use crate::job::Retention;
 use crate::key::Key;
 use crate::store::redis::recovery::model::{Awaited, Conditions, Evicted, Keys, Outcome, Pins, Role};
 use crate::store::redis::recovery::{Envelope, Reclaim, Witness, Witnesses};

@@ -155,8 +155,8 @@ fn tombstone((member, until_ms): &(String, u64)) -> Result<Tombstone, String> {
 }
 
 fn event(fields: &BTreeMap<String, String>) -> Option<(String, ClaimId, u64, u64)> {
-    let entry: crate::history::LogEntry = serde_json::from_str(fields.get("entry")?).ok()?;
-    Some((crate::history::word(entry.event), entry.id?, entry.token?, entry.held_ms.or(entry.waited_ms)?))
+    let entry: crate::job::LogEntry = serde_json::from_str(fields.get("entry")?).ok()?;
+    Some((crate::job::word(entry.event), entry.id?, entry.token?, entry.held_ms.or(entry.waited_ms)?))
 }
 
 /// Checks that every key has an expiry that matches its contents.

@@ -1,0 +1,120 @@
+//! What it takes to name a job's present period of `--once-per`, and to mark it as done.
+
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+use serde::{Deserialize, Serialize};
+
+use super::run::Run;
+use crate::claim::metadata::OwnerMembers;
+use crate::job::history::{LogEntry, is_default};
+use crate::job::schedule::period::{Interval, Period};
+
+/// The keys that a run takes together, as far as its metadata lists them. It is empty for a single key.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct KeySet {
+    #[serde(skip_serializing_if = "is_default")]
+    listed: Vec<String>,
+    size: usize,
+}
+
+impl KeySet {
+    pub(crate) fn of(owner: &OwnerMembers) -> Self {
+        Self { listed: owner.set.clone(), size: owner.set_size }
+    }
+
+    /// All keys of a run that has `key`; `None` if some did not fit into its metadata.
+    pub(crate) fn all<'a>(&'a self, key: &'a str) -> Option<Vec<&'a str>> {
+        if self.size == 0 {
+            return Some(vec![key]);
+        }
+        (self.listed.len() == self.size).then(|| self.listed.iter().map(String::as_str).collect())
+    }
+
+    /// Whether the two sets agree in all that is known of both.
+    pub(crate) fn matches(&self, other: &Self) -> bool {
+        self.size == other.size && self.listed.iter().zip(&other.listed).all(|(own, other)| own == other)
+    }
+}
+
+/// A job's `--once-per`, and the keys that its IDs belong to.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct OncePer {
+    rule: String,
+    #[serde(skip_serializing_if = "is_default")]
+    keys: KeySet,
+}
+
+impl OncePer {
+    /// Joins a time zone and a period to their stored form.
+    pub(crate) fn rule(posix_zone: &str, period: &str) -> String {
+        format!("{posix_zone} {period}")
+    }
+
+    pub(super) fn of(owner: &OwnerMembers) -> Option<Self> {
+        Some(Self { rule: owner.once_per.clone()?, keys: KeySet::of(owner) })
+    }
+
+    /// Reads the option from the log entry of a run. 0.5.0 did not state it, but then the run's ID was that of its
+    /// schedule's present period.
+    pub(crate) fn in_entry(entry: &LogEntry) -> Option<Self> {
+        let owner = Run::of(entry)?.owner;
+        Self::of(&owner).or_else(|| {
+            let rule = Self::rule(owner.zone.as_ref()?, owner.schedule.as_ref()?);
+            let implied = Self { rule, keys: KeySet::of(&owner) };
+            (Some(implied.at(entry.began_ms())?.id) == owner.once).then_some(implied)
+        })
+    }
+
+    pub(crate) fn keys(&self) -> &KeySet {
+        &self.keys
+    }
+
+    pub(crate) fn zone(&self) -> Option<TimeZone> {
+        TimeZone::posix(self.rule.split_once(' ')?.0).ok()
+    }
+
+    /// The period that contains `at_ms`.
+    pub(crate) fn at(&self, at_ms: u64) -> Option<Interval> {
+        let at = Timestamp::from_millisecond(at_ms.try_into().ok()?).ok()?;
+        self.period()?.at(at, &self.zone()?)
+    }
+
+    /// The period that has this `id`.
+    pub(crate) fn named(&self, id: &str) -> Option<Interval> {
+        self.at(Interval::named(id, &self.zone()?)?.start_ms()).filter(|period| period.id == id)
+    }
+
+    pub(crate) fn is_cron(&self) -> bool {
+        matches!(self.period(), Some(Period::Cron(_)))
+    }
+
+    fn period(&self) -> Option<Period> {
+        Period::from_text(self.rule.split_once(' ')?.1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::job::schedule::period;
+
+    proptest! {
+        #[test]
+        fn a_stored_rule_gives_the_period_around_a_time_or_none(
+            zone in "UTC0|CET-1CEST,M3\\.5\\.0,M10\\.5\\.0/3",
+            text in "day|week|month|[1-9]0m|[0-9] [0-9] \\* \\* [1-5*]",
+            at_ms in 1_700_000_000_000..2_000_000_000_000_u64,
+            junk: String,
+        ) {
+            let at = |rule| OncePer { rule, ..OncePer::default() }.at(at_ms);
+            let found = at(OncePer::rule(&zone, &text)).unwrap();
+            prop_assert!((found.start_ms()..found.end_ms()).contains(&at_ms));
+            prop_assert!(!period::brief(&found.id).contains('/'));
+            prop_assert_eq!(at(OncePer::rule(&zone, &(junk + "…"))), None);
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! Merges the run counters that two stores have of one key. They may have counted the same runs, so nothing is added
+//! up: the higher counter and the newer value win.
+
+use std::cmp::max_by_key;
+
+use super::{Histogram, Totals};
+use crate::claim::Limit;
+use crate::job::history::expectation::Expectation;
+use crate::job::history::jobs::Jobs;
+use crate::job::history::{LogEntry, rewrite};
+
+impl Totals {
+    /// Clears the fields that are meaningful only in the store that wrote them.
+    pub(crate) fn for_export(mut self) -> Self {
+        [&mut self.reader_failure, &mut self.writer_failure].into_iter().flatten().for_each(rewrite);
+        self.jobs.remove_shell();
+        Self { kept_ms: None, finished: String::new(), lost: String::new(), ..self }
+    }
+
+    /// Merges `other` into these totals, and returns whether anything changed.
+    pub(crate) fn merge(&mut self, other: &Self) -> bool {
+        let own = self.clone();
+        self.merge_counters(other);
+        self.merge_times(other);
+        self.expected = max_by_key(other.expected, own.expected, |expected| expected.at_ms);
+        if let Some(at_ms) = self.last_run_ms.filter(|at_ms| self.expected.retired && *at_ms > self.expected.at_ms) {
+            self.expected = Expectation { at_ms, ..Expectation::default() };
+        }
+        let mut failures = [other.failures_beside(&own), own.failures_beside(other)].concat();
+        failures.sort_by_cached_key(|failure| failure.at_ms);
+        self.set_failures(&failures);
+        self.keep_failures(&other.failed);
+        self.set_jobs(own.jobs_beside(other).with_imported(&other.jobs_beside(&own)));
+        *self != own
+    }
+
+    fn merge_counters(&mut self, other: &Self) {
+        for (result, theirs) in &other.runs {
+            let count = self.runs.entry(*result).or_default();
+            *count = (*count).max(*theirs);
+        }
+        self.held.raise_to(&other.held);
+        self.waited.raise_to(&other.waited);
+        self.already_done = self.already_done.max(other.already_done);
+        self.timeouts = self.timeouts.max(other.timeouts);
+        self.unproven_reclaims = self.unproven_reclaims.max(other.unproven_reclaims);
+        if other.last_run_ms > self.last_run_ms {
+            self.recent.clone_from(&other.recent);
+            self.programs.clone_from(&other.programs);
+        }
+    }
+
+    /// The time of the last success. `None` if this store has seen only shared runs while the other store has seen a
+    /// run that is not shared (`has_writer`).
+    fn success_ms(&self, has_writer: bool) -> Option<u64> {
+        if self.has_writer || !has_writer { self.last_success_ms } else { None }
+    }
+
+    /// Keeps the later value of each timestamp.
+    pub(super) fn merge_times(&mut self, other: &Self) {
+        self.last_success_ms = self.success_ms(other.has_writer).max(other.success_ms(self.has_writer));
+        self.has_writer |= other.has_writer;
+        self.reader_success_ms = self.reader_success_ms.max(other.reader_success_ms);
+        self.last_run_ms = self.last_run_ms.max(other.last_run_ms);
+        self.blocked_ms = self.blocked_ms.max(other.blocked_ms);
+        self.last_hold_ms = self.last_hold_ms.max(other.last_hold_ms);
+        self.retired_ms = self.retired_ms.max(other.retired_ms);
+        self.merge_excuses(other);
+        for (id, at_ms) in &other.dismissed {
+            self.remember_dismissal(*id, *self.dismissed.get(id).unwrap_or(at_ms).max(at_ms));
+        }
+    }
+
+    /// When the key was last retired. Also checks the expectation, the only place where 0.3.0 stores a retirement.
+    pub(crate) fn last_retirement_ms(&self) -> Option<u64> {
+        self.retired_ms.max(self.expected.retired.then_some(self.expected.at_ms))
+    }
+
+    /// Whether a user has dismissed `failure` in this store, or a later failure that had taken its place among the
+    /// unresolved failures in `open`.
+    fn has_dismissed(&self, failure: &LogEntry, open: &[LogEntry]) -> bool {
+        let is_among = |all: &[LogEntry]| all.iter().any(|it| it.is_same_end(failure));
+        let has_later = self.dismissed.values().any(|at_ms| *at_ms > failure.at_ms);
+        self.is_dismissed(failure) || has_later && is_among(&self.failed) && !is_among(open)
+    }
+
+    /// The failures in this store that no success, retirement or other event in the `other` store has resolved.
+    fn failures_beside(&self, other: &Self) -> Vec<LogEntry> {
+        let theirs = other.failures();
+        let has_ended = |failure: &LogEntry| {
+            let ends = [
+                other.success_ms(self.has_writer),
+                other.last_retirement_ms(),
+                if failure.limit == Some(Limit::SHARED) { other.reader_success_ms } else { None },
+                // Any later run may have resolved a failed step, `acquire` or `hold`, which leaves no other trace.
+                if failure.is_step() || failure.cannot_succeed() { other.last_run_ms } else { None },
+            ];
+            ends.iter().any(|end_ms| *end_ms > Some(failure.at_ms)) && !theirs.iter().any(|it| it.is_same_end(failure))
+        };
+        self.failures()
+            .into_iter()
+            .filter(|failure| !has_ended(failure) && !other.has_dismissed(failure, &theirs))
+            .collect()
+    }
+
+    /// The jobs to keep in a merge with `other`. A retirement there, or a success that an older rlock counted for no
+    /// particular job, makes the jobs from before it stale.
+    fn jobs_beside(&self, other: &Self) -> Jobs {
+        let unknown_success_ms = if other.jobs().next().is_none() { other.success_ms(true) } else { None };
+        let mut jobs = self.current_jobs().cloned().unwrap_or_default();
+        let theirs = other.jobs.failures();
+        jobs.retain_failures(|failure| !other.has_dismissed(failure, &theirs));
+        jobs.seen_after(other.last_retirement_ms().max(unknown_success_ms))
+    }
+}
+
+impl Histogram {
+    fn raise_to(&mut self, other: &Self) {
+        for (count, theirs) in self.buckets.iter_mut().zip(other.buckets) {
+            *count = theirs.max(*count);
+        }
+        self.count = self.count.max(other.count);
+        self.sum_ms = self.sum_ms.max(other.sum_ms);
+    }
+}

@@ -1,0 +1,6 @@
+//! When a job should run: cron expressions, periods, and the times at which it is due and overdue.
+
+pub(crate) mod cron;
+pub(super) mod due;
+pub(crate) mod period;
+pub(crate) mod timetable;
