@@ -32,8 +32,7 @@ use crate::claim::ClaimId;
 use crate::claim::freeze::Freeze;
 use crate::claim::metadata;
 use crate::exit::Error;
-use crate::job::history::jobs::{Job, JobSchedule, Jobs, MOST_JOBS};
-use crate::job::history::{Freezes, History, LogEntry};
+use crate::job::{Freezes, History, Job, JobSchedule, Jobs, LogEntry, MOST_JOBS};
 
 /// How far ahead of the store's clock a success may be dated: clocks differ a little across a quorum or a failover.
 pub(crate) const MOST_AHEAD_MS: u64 = 60_000;

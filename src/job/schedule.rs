@@ -2,5 +2,7 @@
 
 pub(crate) mod cron;
 pub(super) mod due;
+pub(super) mod expectation;
+pub(super) mod once_per;
 pub(crate) mod period;
 pub(crate) mod timetable;

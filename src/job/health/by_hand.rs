@@ -3,8 +3,7 @@
 use super::{Health, JobState, OnceId};
 use crate::claim::Limit;
 use crate::claim::metadata::OwnerMembers;
-use crate::job::history::LogEntry;
-use crate::job::history::jobs::{Job, JobSchedule};
+use crate::job::{Job, JobSchedule, LogEntry};
 
 /// A way in which the success of a run would leave a job as it is.
 pub(crate) struct Caveat {

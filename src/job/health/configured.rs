@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::exit::Error;
-use crate::job::history::jobs::JobSchedule;
+use crate::job::JobSchedule;
 use crate::job::schedule::timetable::Timetable;
 
 /// What this host's config file says about the health of a job.

@@ -3,10 +3,10 @@
 use super::{Health, host_of};
 use crate::claim::metadata;
 use crate::clock::ms;
-use crate::job::history::expectation::Expectation;
-use crate::job::history::jobs::{Job, JobSchedule};
 use crate::job::schedule::due::Due;
+use crate::job::schedule::expectation::Expectation;
 use crate::job::schedule::timetable::Timetable;
+use crate::job::{Job, JobSchedule};
 
 /// When one job must next succeed. Times are milliseconds since 1970.
 #[derive(Clone, Debug, Default)]

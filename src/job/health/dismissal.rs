@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Deadline, Health, host_of};
 use crate::claim::ClaimId;
-use crate::job::history::jobs::JobSchedule;
-use crate::job::history::{LogEntry, LogEvent, RetiredItems};
+use crate::job::log::RetiredItems;
+use crate::job::{JobSchedule, LogEntry, LogEvent};
 
 /// The job and host that `retire` is limited to. Without any option, it retires the whole key.
 #[derive(Clone, Debug, Default)]

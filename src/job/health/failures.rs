@@ -4,8 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 
 use super::Health;
-use crate::job::history::jobs::{Job, JobSchedule};
-use crate::job::history::{LogEntry, OUTLASTS_MS};
+use crate::job::{Job, JobSchedule, LogEntry, OUTLASTS_MS};
 
 pub(crate) struct Failure {
     pub(crate) run: LogEntry,

@@ -6,9 +6,8 @@ use std::time::Duration;
 use super::{Deadline, Health, OnceId};
 use crate::claim::freeze::Freeze;
 use crate::clock::ms;
-use crate::job::history::jobs::{Job, JobSchedule};
-use crate::job::history::{Cause, LogEntry};
 use crate::job::schedule::timetable::SHORTEST_DAY_MS;
+use crate::job::{Cause, Job, JobSchedule, LogEntry};
 
 /// The shortest period that is still owed after a freeze.
 const OWED_MS: u64 = SHORTEST_DAY_MS;
@@ -195,7 +194,7 @@ mod tests {
     use crate::claim::ClaimId;
     use crate::exit::ExitKind;
     use crate::job::Configured;
-    use crate::job::history::History;
+    use crate::job::History;
 
     #[test]
     fn a_wait_of_an_earlier_release_that_runs_out_in_a_freeze_is_no_failure() {

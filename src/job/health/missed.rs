@@ -2,7 +2,7 @@
 //! daily check.
 
 use super::{Deadline, Health, OnceId};
-use crate::job::history::jobs::JobSchedule;
+use crate::job::JobSchedule;
 use crate::job::schedule::timetable::SHORTEST_DAY_MS;
 
 /// For how long a missed period keeps its job overdue after its end, or after a deadline that a freeze has postponed.

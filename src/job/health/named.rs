@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Deadline, Failure, Health, JobState, Problem};
 use crate::claim::Limit;
-use crate::job::history::jobs::{JobSchedule, ProgramSuccess, SHARED};
-use crate::job::history::{LogEntry, RunResult};
+use crate::job::{JobSchedule, LogEntry, ProgramSuccess, RunResult, SHARED};
 
 /// The health of the job that has this name, under all its schedules.
 pub(crate) struct NamedJob<'a> {

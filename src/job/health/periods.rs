@@ -4,9 +4,8 @@ use jiff::tz::TimeZone;
 
 use super::Health;
 use crate::claim::metadata::OwnerMembers;
-use crate::job::history::jobs::{JobSchedule, KeySet, OncePer};
-use crate::job::history::{Cause, History, LogEntry, RunResult, RunVerdict};
 use crate::job::schedule::period::{Interval, is_period};
+use crate::job::{Cause, History, JobSchedule, KeySet, LogEntry, OncePer, RunResult, RunVerdict};
 
 /// An ID of a job, with all that a run needs to mark it as done.
 #[derive(Clone)]

@@ -1,7 +1,7 @@
 //! Finds the job that may do the work of a failing or overdue job. Only the advice depends on this.
 
 use super::Health;
-use crate::job::history::jobs::{Job, JobSchedule};
+use crate::job::{Job, JobSchedule};
 
 /// A scheduled job that may do the same work as a job with a problem.
 pub(crate) struct Relative {

@@ -5,9 +5,8 @@ use std::collections::BTreeSet;
 use super::dismissal::RetireTarget;
 use super::{Deadline, Failure, Health, OnceId, Problem, attempts_left, host_of};
 use crate::claim::ClaimId;
-use crate::job::history::jobs::{JobSchedule, KeySet};
-use crate::job::history::{Cause, LogEntry};
 use crate::job::schedule::period::is_period;
+use crate::job::{Cause, JobSchedule, KeySet, LogEntry};
 
 pub(crate) enum Remedy {
     Retry(OnceId),

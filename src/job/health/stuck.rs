@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use super::{Health, Problem};
 use crate::claim::metadata::OwnerMembers;
 use crate::clock::ms;
-use crate::job::history::{LogEntry, RunResult};
+use crate::job::{LogEntry, RunResult};
 
 /// How long a background process may keep a run open before the run is stuck.
 pub(crate) const MOST_KEPT_OPEN_MS: u64 = 3_600_000;

@@ -6,12 +6,12 @@ use std::collections::{BTreeSet, HashMap};
 use super::{Job, Jobs, line_of};
 
 impl Jobs {
-    pub(in crate::job::history) fn seen_after(mut self, at_ms: Option<u64>) -> Self {
+    pub(crate) fn seen_after(mut self, at_ms: Option<u64>) -> Self {
         self.0.retain(|_, job| Some(job.at_ms()) > at_ms);
         self
     }
 
-    pub(in crate::job::history) fn with_imported(mut self, other: &Self) -> Self {
+    pub(crate) fn with_imported(mut self, other: &Self) -> Self {
         self.merge(other, Job::merged_with);
         self
     }

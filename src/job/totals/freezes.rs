@@ -4,8 +4,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{LEFT_MS, LogEntry, LogEvent, RunResult};
 use crate::claim::ClaimId;
+use crate::job::log::LEFT_MS;
+use crate::job::{LogEntry, LogEvent, RunResult};
 
 /// How many of its last freezes a key remembers.
 const MOST_FREEZES: usize = 8;
@@ -35,7 +36,7 @@ pub(crate) struct Freezes(Vec<[u64; 2]>);
 
 impl Freezes {
     /// Applies the entry `frozen`, or the force-release of a freeze. Either moves the end of a freeze that is in force.
-    pub(super) fn add(&mut self, entry: &LogEntry) {
+    pub(crate) fn add(&mut self, entry: &LogEntry) {
         let from_ms = entry.at_ms.saturating_sub(entry.held_ms.unwrap_or(0));
         self.set(from_ms, entry.at_ms.saturating_add(entry.left_ms().unwrap_or(0)));
     }
@@ -50,7 +51,7 @@ impl Freezes {
     }
 
     /// Takes the freezes of `other` if it has a later one. Of two ends of the same freeze, its own stays.
-    pub(super) fn merge(&mut self, other: &Self) {
+    pub(crate) fn merge(&mut self, other: &Self) {
         if other.0.last().map(|[from_ms, _]| from_ms) > self.0.last().map(|[_, until_ms]| until_ms) {
             self.clone_from(other);
         }

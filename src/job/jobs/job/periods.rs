@@ -6,11 +6,10 @@ use std::iter::successors;
 use serde::{Deserialize, Serialize};
 
 use super::{Job, parsed};
-use crate::job::history::jobs::KeySet;
-use crate::job::history::jobs::run::Run;
 use crate::job::schedule::due::Due;
 use crate::job::schedule::period::Interval;
 use crate::job::schedule::timetable::SHORTEST_DAY_MS;
+use crate::job::{KeySet, Run};
 
 /// How many periods are searched for the first that no manual run has done.
 const MOST_SEARCHED: usize = 10;
@@ -40,18 +39,18 @@ impl MissedSpan {
 
 impl Job {
     /// The ID of a period that `run` has done with `--once`, if it belongs to this job, whose IDs have this `name`.
-    pub(in crate::job::history::jobs) fn period_done_by<'a>(&self, name: &str, run: &'a Run<'_>) -> Option<&'a str> {
+    pub(in crate::job::jobs) fn period_done_by<'a>(&self, name: &str, run: &'a Run<'_>) -> Option<&'a str> {
         let id = run.period_id().filter(|_| run.is_done() && self.is_monitored())?;
         let has_keys = self.once_per.as_ref()?.keys().matches(&KeySet::of(&run.owner));
         (has_keys && run.owner.once_name.as_deref().unwrap_or_default() == name).then_some(id)
     }
 
-    pub(in crate::job::history::jobs) fn add_period(&mut self, id: &str, at_ms: u64) {
+    pub(in crate::job::jobs) fn add_period(&mut self, id: &str, at_ms: u64) {
         self.manual.add_id(id, at_ms);
     }
 
     /// Whether the job's open failure is that of a run with this `id`.
-    pub(in crate::job::history::jobs) fn has_failed_for(&self, id: &str) -> bool {
+    pub(in crate::job::jobs) fn has_failed_for(&self, id: &str) -> bool {
         let failed = self.failure.as_deref().and_then(parsed).and_then(|run| run.owner());
         failed.is_some_and(|run| run.once.as_deref() == Some(id))
     }

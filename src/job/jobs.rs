@@ -5,14 +5,9 @@
 //! line of the same job. A run without a schedule, or from a host that an edit has not reached, counts as a manual run.
 //! So does a run that has marked the job's present period as done, or the period in which it has failed.
 
-mod edits;
 mod job;
 mod manual;
 mod merge;
-mod once_per;
-mod relation;
-mod run;
-mod schedule;
 mod successes;
 
 use std::collections::BTreeMap;
@@ -20,16 +15,13 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::job::Job;
-pub(crate) use self::once_per::{KeySet, OncePer};
-use self::relation::Relation;
-use self::run::Run;
-pub(crate) use self::schedule::{JobSchedule, SHARED};
 pub(crate) use self::successes::ProgramSuccess;
-use super::{LogEntry, RunResult};
+use super::identity::Relation;
+use super::{JobSchedule, LogEntry, Run, RunResult};
 
 /// The most jobs whose state the store keeps for one key. `MOST_HOSTS` is the most hosts kept per job.
 pub(crate) const MOST_JOBS: usize = 32;
-const MOST_HOSTS: usize = 8;
+pub(super) const MOST_HOSTS: usize = 8;
 /// The most programs whose successes a job keeps, and whose failures a key keeps.
 pub(super) const MOST_PROGRAMS: usize = 8;
 
@@ -37,7 +29,7 @@ pub(super) const MOST_PROGRAMS: usize = 8;
 /// use.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(crate) struct Jobs(BTreeMap<String, Job>);
+pub(crate) struct Jobs(pub(super) BTreeMap<String, Job>);
 
 impl Jobs {
     /// Applies a finished run or a holder's grant, and returns the names and schedules of the jobs that it counts for.
@@ -141,18 +133,18 @@ impl Jobs {
         self.insert(line.name(), Job::retired(line, at_ms));
     }
 
-    fn find(&self, is_wanted: impl Fn(&str, &Job) -> bool) -> Option<String> {
+    pub(super) fn find(&self, is_wanted: impl Fn(&str, &Job) -> bool) -> Option<String> {
         self.0.iter().find(|(handle, job)| is_wanted(handle, job)).map(|(handle, _)| handle.clone())
     }
 
     /// The handle of the job with the name and schedule in `line`. If 0.4.0 has left several, a monitored job is
     /// preferred.
-    fn handle_of(&self, line: &JobSchedule) -> Option<String> {
+    pub(super) fn handle_of(&self, line: &JobSchedule) -> Option<String> {
         let matches = |handle: &str, job: &Job| line_of(handle, job).matches(line);
         self.find(|handle, job| job.is_monitored() && matches(handle, job)).or_else(|| self.find(matches))
     }
 
-    fn line(&self, handle: &str) -> JobSchedule {
+    pub(super) fn line(&self, handle: &str) -> JobSchedule {
         line_of(handle, &self.0[handle])
     }
 
@@ -184,7 +176,7 @@ enum Placement {
     ByHand(Vec<String>),
 }
 
-fn name_in(handle: &str) -> &str {
+pub(super) fn name_in(handle: &str) -> &str {
     handle.split_once('\t').map_or(handle, |(name, _)| name)
 }
 

@@ -4,8 +4,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{LogEntry, RunResult, RunVerdict, is_default};
 use crate::claim::metadata;
+use crate::job::{LogEntry, RunResult, RunVerdict, is_default};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -22,13 +22,13 @@ pub(crate) struct Expectation {
 }
 
 impl Expectation {
-    pub(super) fn retired_at(at_ms: u64) -> Self {
+    pub(crate) fn retired_at(at_ms: u64) -> Self {
         Self { at_ms, retired: true, ..Self::default() }
     }
 
     /// Returns the expectation after `run`. A run that states no interval, such as a manual run, changes nothing except
     /// to end a retirement.
-    pub(super) fn after(self, run: &LogEntry) -> Self {
+    pub(crate) fn after(self, run: &LogEntry) -> Self {
         let at_ms = run.at_ms;
         let Some(every_ms) = metadata::expect_ms(&run.metadata) else {
             return if self.retired { Self { at_ms, ..Self::default() } } else { self };

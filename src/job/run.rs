@@ -1,11 +1,10 @@
 //! What a log entry says about the job of its run.
 
-use super::schedule::{JobSchedule, SHARED};
+use super::{JobSchedule, LogEntry, RunResult, RunVerdict, SHARED};
 use crate::claim::Limit;
 use crate::claim::metadata::OwnerMembers;
-use crate::job::history::{LogEntry, RunResult, RunVerdict};
 
-pub(super) struct Run<'a> {
+pub(crate) struct Run<'a> {
     pub(super) entry: &'a LogEntry,
     pub(super) owner: OwnerMembers,
     pub(super) line: JobSchedule,

@@ -3,6 +3,7 @@
 //! A run counts twice only if it was counted as lost, and its command then turns out to have ended by itself: after a
 //! pause, or because the release came late. Such a success hides no failure of a later run.
 
+mod freezes;
 mod merge;
 
 use std::collections::BTreeMap;
@@ -11,12 +12,13 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::expectation::Expectation;
-use super::jobs::{Job, JobSchedule, Jobs, make_room};
-use super::programs::FailedPrograms;
+pub(super) use self::freezes::Freezes;
+use super::failures::FailedPrograms;
+use super::log::{Earlier, FAILURE_KEPT_FOR, STDERR, Skips};
+use super::schedule::expectation::Expectation;
 use super::{
-    Cause, Earlier, FAILURE_KEPT_FOR, Freezes, KEPT_FAILURES, LogEntry, LogEvent, RECENT_RUNS, RunResult, RunVerdict,
-    STDERR, Skips, is_default,
+    Cause, Job, JobSchedule, Jobs, KEPT_FAILURES, LogEntry, LogEvent, RECENT_RUNS, RunResult, RunVerdict, is_default,
+    make_room,
 };
 use crate::claim::{ClaimId, Limit, metadata};
 

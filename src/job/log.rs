@@ -13,17 +13,11 @@
 //! as one run.
 
 mod dismissal;
-pub(crate) mod expectation;
-mod freezes;
-pub(crate) mod jobs;
 mod join;
 mod kinds;
 mod loss;
 mod outlived;
-mod programs;
-mod resolution;
 mod span;
-mod totals;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -32,20 +26,15 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::json;
 
 pub(crate) use self::dismissal::RetiredItems;
-pub(crate) use self::freezes::Freezes;
-use self::jobs::JobSchedule;
 pub use self::kinds::{Cause, LogEvent, RunResult, RunVerdict};
 pub use self::loss::LossDating;
 pub(crate) use self::loss::{LeaseEnd, Losses};
-pub(crate) use self::programs::OUTLASTS_MS;
-pub(crate) use self::resolution::ResolutionTimes;
 pub(crate) use self::span::Span;
-pub use self::totals::{BUCKETS_MS, Histogram, Totals};
-use super::is_default;
+use super::schedule::due::Due;
+use super::{JobSchedule, OUTLASTS_MS, Totals, is_default};
 use crate::claim::metadata::OwnerMembers;
 use crate::claim::{ClaimId, Entry, Limit, metadata};
 use crate::exit::ExitKind;
-use crate::job::schedule::due::Due;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// The most entries that a log can be set to keep. At 1.5 KiB each, they fit in one reply of 16 MiB.
@@ -70,14 +59,14 @@ const EARLIER: &str = "earlier";
 const ENDS: &str = "ends";
 const HOLDER: &str = "holder";
 const KILLED_LATE_MS: &str = "killed_late_ms";
-const LEFT_MS: &str = "left_ms";
+pub(super) const LEFT_MS: &str = "left_ms";
 const LOSS: &str = "loss";
 const MARKED: &str = "marked";
 const PLAIN_CMD: &str = "plain_cmd";
 const RECORDED: &str = "recorded";
 const RELEASED_BY: &str = "released_by";
 const SIGNAL: &str = "signal";
-const STDERR: &str = "stderr";
+pub(super) const STDERR: &str = "stderr";
 const KNOWN_FIELDS: [&str; 16] = [
     ATTEMPTS_LEFT,
     CAUSE,
@@ -133,12 +122,12 @@ pub(crate) struct Skips {
 /// how many skips followed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-struct Earlier {
+pub(super) struct Earlier {
     /// The number of skips before this run.
     #[serde(flatten)]
-    skips: Skips,
+    pub(super) skips: Skips,
     /// When the previous run other than a skip ended; 0 if none is known.
-    run_ms: u64,
+    pub(super) run_ms: u64,
 }
 
 /// One log entry, in its stored form. Durations and times are milliseconds.
@@ -240,11 +229,11 @@ impl LogEntry {
         OwnerMembers::of(&self.metadata)
     }
 
-    fn field<'a, T: Deserialize<'a>>(&'a self, name: &str) -> Option<T> {
+    pub(super) fn field<'a, T: Deserialize<'a>>(&'a self, name: &str) -> Option<T> {
         T::deserialize(self.unknown.get(name)?).ok()
     }
 
-    fn with_field(mut self, name: &str, value: Option<impl Serialize>) -> Self {
+    pub(super) fn with_field(mut self, name: &str, value: Option<impl Serialize>) -> Self {
         self.unknown.extend(value.map(|value| (name.into(), json!(value))));
         self
     }
@@ -316,7 +305,7 @@ impl LogEntry {
     }
 
     /// When the job is next due and overdue, as of the end of this run.
-    fn due(&self) -> Option<Due> {
+    pub(super) fn due(&self) -> Option<Due> {
         self.field(DUE)
     }
 
@@ -348,7 +337,7 @@ impl LogEntry {
     }
 
     /// The jobs whose present period this run has marked as done, although it may have another command.
-    fn marked(&self) -> Vec<JobSchedule> {
+    pub(super) fn marked(&self) -> Vec<JobSchedule> {
         self.field(MARKED).unwrap_or_default()
     }
 
@@ -357,11 +346,11 @@ impl LogEntry {
     }
 
     /// The key's run counters just before this run. The store adds them to the entry of every counted run except skips.
-    fn earlier(&self) -> Option<Earlier> {
+    pub(super) fn earlier(&self) -> Option<Earlier> {
         self.field(EARLIER)
     }
 
-    fn set_earlier(&mut self, earlier: Earlier) {
+    pub(super) fn set_earlier(&mut self, earlier: Earlier) {
         self.unknown.insert(EARLIER.into(), json!(earlier));
     }
 
@@ -381,7 +370,7 @@ impl LogEntry {
     }
 
     /// Whether the entry is about an `acquire` or a `hold`, which can be released but never succeed.
-    fn cannot_succeed(&self) -> bool {
+    pub(super) fn cannot_succeed(&self) -> bool {
         metadata::is_acquire_or_hold(&self.metadata)
     }
 
@@ -445,7 +434,7 @@ impl LogEntry {
 }
 
 /// Encodes a stored entry again, without what a reader drops.
-fn rewrite(json: &mut String) {
+pub(super) fn rewrite(json: &mut String) {
     *json = serde_json::from_slice(json.as_bytes()).map_or(std::mem::take(json), |entry: LogEntry| entry.to_json());
 }
 

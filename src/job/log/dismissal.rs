@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::jobs::JobSchedule;
-use super::{ENDS, LogEntry, LogEvent, Totals};
+use super::{ENDS, LogEntry, LogEvent};
 use crate::claim::ClaimId;
+use crate::job::{JobSchedule, Totals};
 
 /// The jobs and failures that a log entry of `rlock retire` clears.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

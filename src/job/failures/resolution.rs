@@ -3,8 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{LogEntry, RunResult, Totals};
 use crate::claim::Limit;
+use crate::job::{LogEntry, RunResult, Totals};
 
 /// When a shared lock on the key was last released, when any other lock was, and when the key was last retired. The
 /// times are milliseconds since 1970; 0 for never.

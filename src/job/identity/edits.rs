@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::run::Run;
-use super::{JobSchedule, MOST_HOSTS, make_room};
+use super::JobSchedule;
+use crate::job::{MOST_HOSTS, Run, make_room};
 
 const MOST_LINES: usize = 8;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Edits {
+pub(crate) struct Edits {
     /// The job's former names and schedules, oldest first.
     lines: Vec<JobSchedule>,
     /// When each host first ran the job under its current name and schedule.
@@ -29,29 +29,29 @@ pub(super) struct Edits {
 }
 
 impl Edits {
-    pub(super) fn add(&mut self, replaced: JobSchedule) {
+    pub(crate) fn add(&mut self, replaced: JobSchedule) {
         self.lines.push(replaced);
         self.lines.drain(..self.lines.len().saturating_sub(MOST_LINES));
         self.hosts.clear();
         self.lapses_ms = None;
     }
 
-    pub(super) fn note_reversal(&mut self, restored: &JobSchedule, lapses_ms: Option<u64>) {
+    pub(crate) fn note_reversal(&mut self, restored: &JobSchedule, lapses_ms: Option<u64>) {
         self.lapses_ms = lapses_ms;
         self.forget(restored);
     }
 
     /// Whether a `run` under a former line follows a reversal so soon that its line has probably never been removed.
-    pub(super) fn takes_turns_with(&self, run: &Run<'_>) -> bool {
+    pub(crate) fn takes_turns_with(&self, run: &Run<'_>) -> bool {
         Some(run.entry.began_ms()) < self.lapses_ms
     }
 
-    pub(super) fn has(&self, line: &JobSchedule) -> bool {
+    pub(crate) fn has(&self, line: &JobSchedule) -> bool {
         self.lines.iter().any(|replaced| replaced.matches(line))
     }
 
     /// Notes that the run's host uses the job's current name and schedule.
-    pub(super) fn on_present(&mut self, run: &Run<'_>) {
+    pub(crate) fn on_present(&mut self, run: &Run<'_>) {
         let host = run.host();
         self.behind.take_if(|(behind, _)| *behind == host);
         if !self.lines.is_empty() && !self.hosts.contains_key(&host) {
@@ -61,26 +61,26 @@ impl Edits {
     }
 
     /// Whether the run's host had used the job's current name and schedule before the run began.
-    pub(super) fn has_reached(&self, run: &Run<'_>) -> bool {
+    pub(crate) fn has_reached(&self, run: &Run<'_>) -> bool {
         self.hosts.get(&run.host()).is_some_and(|since_ms| run.entry.began_ms() >= *since_ms)
     }
 
     /// Notes the host of a run under a former name or schedule, unless that host has used the current one.
-    pub(super) fn note_behind(&mut self, run: &Run<'_>) {
+    pub(crate) fn note_behind(&mut self, run: &Run<'_>) {
         if !self.hosts.contains_key(&run.host()) {
             self.behind = Some((run.host(), run.entry.at_ms));
         }
     }
 
     /// Stops treating `line` as replaced.
-    pub(super) fn forget(&mut self, line: &JobSchedule) {
+    pub(crate) fn forget(&mut self, line: &JobSchedule) {
         self.lines.retain(|replaced| !replaced.matches(line));
         if self.lines.is_empty() {
             *self = Self::default();
         }
     }
 
-    pub(super) fn behind(&self) -> Option<&(String, u64)> {
+    pub(crate) fn behind(&self) -> Option<&(String, u64)> {
         self.behind.as_ref()
     }
 }

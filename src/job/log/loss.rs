@@ -114,7 +114,7 @@ impl Losses {
 mod tests {
     use super::LossDating::{Exact, WithoutRenewals};
     use super::*;
-    use crate::job::history::RunResult;
+    use crate::job::RunResult;
 
     fn entry(event: LogEvent, at_ms: u64, held_ms: Option<u64>) -> LogEntry {
         let result = (event == LogEvent::Lost).then_some(RunResult::Lost);

@@ -4,10 +4,9 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 
-use super::run::Run;
+use super::period::{Interval, Period};
 use crate::claim::metadata::OwnerMembers;
-use crate::job::history::{LogEntry, is_default};
-use crate::job::schedule::period::{Interval, Period};
+use crate::job::{LogEntry, Run, is_default};
 
 /// The keys that a run takes together, as far as its metadata lists them. It is empty for a single key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,7 +51,7 @@ impl OncePer {
         format!("{posix_zone} {period}")
     }
 
-    pub(super) fn of(owner: &OwnerMembers) -> Option<Self> {
+    pub(crate) fn of(owner: &OwnerMembers) -> Option<Self> {
         Some(Self { rule: owner.once_per.clone()?, keys: KeySet::of(owner) })
     }
 

@@ -126,7 +126,7 @@ mod tests {
     use super::*;
     use crate::claim::ClaimId;
     use crate::exit::ExitKind;
-    use crate::job::history::{KEPT_FAILURES, keep_newest};
+    use crate::job::{KEPT_FAILURES, keep_newest};
 
     /// A log with one entry each millisecond from 1: `s` succeeds, `f` fails and `b` is skipped.
     fn log(letters: &str, most: usize) -> History {

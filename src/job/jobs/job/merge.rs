@@ -3,12 +3,12 @@
 use std::cmp::{Reverse, max_by_key};
 
 use super::{FailedHost, Job, MissedSpan};
-use crate::job::history::jobs::manual::ManualRuns;
-use crate::job::history::jobs::{MOST_HOSTS, make_room};
+use crate::job::jobs::manual::ManualRuns;
+use crate::job::jobs::{MOST_HOSTS, make_room};
 
 impl Job {
     /// Returns the newer state from two servers, each of which may have missed some runs.
-    pub(in crate::job::history::jobs) fn latest(&self, other: &Self) -> Self {
+    pub(in crate::job::jobs) fn latest(&self, other: &Self) -> Self {
         // Prefer a job with a schedule: a server that lost its data may have seen only a manual run.
         let later = max_by_key(other, self, |job| (job.line("").is_scheduled(), job.at_ms));
         let successes = self.successes.merged_with(&other.successes);
@@ -18,14 +18,14 @@ impl Job {
 
     /// Takes the last gap that `needed` of the job's `copies` on the servers have. A server that was down has seen no
     /// run in that time.
-    pub(in crate::job::history::jobs) fn confirm_gap(&mut self, copies: &[&Self], needed: usize) {
+    pub(in crate::job::jobs) fn confirm_gap(&mut self, copies: &[&Self], needed: usize) {
         let mut gaps: Vec<_> = copies.iter().filter_map(|copy| copy.gap).collect();
         gaps.sort_by_key(|gap| Reverse(gap.rank()));
         self.gap = gaps.get(needed.saturating_sub(1)).copied();
     }
 
     /// Merges the job's state from two stores that may have seen different runs, keeping the newer value of each field.
-    pub(in crate::job::history::jobs) fn merged_with(&self, other: &Self) -> Self {
+    pub(in crate::job::jobs) fn merged_with(&self, other: &Self) -> Self {
         let later = max_by_key(other, self, |job| (job.at_ms, job.replaced));
         if self.is_retired() || other.is_retired() {
             return later.clone();

@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::jobs::{MOST_PROGRAMS, make_room};
-use super::{Cause, LogEntry, RunResult};
 use crate::claim::Limit;
 use crate::exit::ExitKind;
+use crate::job::jobs::{MOST_PROGRAMS, make_room};
 use crate::job::once::job::MARK;
+use crate::job::{Cause, LogEntry, RunResult};
 
 /// For how long a failure outlasts the successes of other programs.
 pub(crate) const OUTLASTS_MS: u64 = 24 * 3_600_000;
@@ -19,7 +19,7 @@ pub(crate) const OUTLASTS_MS: u64 = 24 * 3_600_000;
 /// The last failure of each program, by its name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(super) struct FailedPrograms(BTreeMap<String, FailedProgram>);
+pub(crate) struct FailedPrograms(BTreeMap<String, FailedProgram>);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -31,7 +31,7 @@ struct FailedProgram {
 
 impl FailedPrograms {
     /// Applies the end of a run or step.
-    pub(super) fn add(&mut self, run: &LogEntry) {
+    pub(crate) fn add(&mut self, run: &LogEntry) {
         self.0.retain(|_, failed| run.at_ms < failed.at_ms.saturating_add(OUTLASTS_MS));
         self.retain(|failure| !run.makes_up_for(failure));
         if let Some(program) = run.failed_program() {
@@ -41,11 +41,11 @@ impl FailedPrograms {
         }
     }
 
-    pub(super) fn retain(&mut self, is_kept: impl Fn(&LogEntry) -> bool) {
+    pub(crate) fn retain(&mut self, is_kept: impl Fn(&LogEntry) -> bool) {
         self.0.retain(|_, failed| failed.run().is_some_and(|run| is_kept(&run)));
     }
 
-    pub(super) fn failures(&self) -> impl Iterator<Item = LogEntry> {
+    pub(crate) fn failures(&self) -> impl Iterator<Item = LogEntry> {
         self.0.values().filter_map(FailedProgram::run)
     }
 }
@@ -87,7 +87,7 @@ impl LogEntry {
     /// Whether this run has succeeded with the program or the ID of `failure`, or with `true`, or has marked a job's
     /// period as done. If both have names, those decide. A reader never does the work of a writer, and a step only that
     /// of an earlier claim's step.
-    pub(super) fn makes_up_for(&self, failure: &Self) -> bool {
+    pub(crate) fn makes_up_for(&self, failure: &Self) -> bool {
         let is_lesser = self.limit == Some(Limit::SHARED) && failure.limit != self.limit;
         let has_succeeded = if self.is_step() {
             self.has_run_well() && failure.is_step() && failure.id != self.id

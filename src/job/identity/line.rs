@@ -25,7 +25,7 @@ pub(crate) struct JobSchedule {
 }
 
 impl JobSchedule {
-    pub(super) fn new(name: String, timetable: Option<u64>, schedule: Option<String>, every_ms: Option<u64>) -> Self {
+    pub(crate) fn new(name: String, timetable: Option<u64>, schedule: Option<String>, every_ms: Option<u64>) -> Self {
         Self { name, timetable, schedule, every_ms: every_ms.filter(|ms| *ms > 0 && timetable.is_none()) }
     }
 
@@ -52,25 +52,25 @@ impl JobSchedule {
         self.timetable.is_some() || self.is_interval()
     }
 
-    pub(super) fn is_interval(&self) -> bool {
+    pub(crate) fn is_interval(&self) -> bool {
         self.every_ms.is_some()
     }
 
-    pub(super) fn timetable(&self) -> Option<u64> {
+    pub(crate) fn timetable(&self) -> Option<u64> {
         self.timetable
     }
 
-    pub(super) fn every_ms(&self) -> Option<u64> {
+    pub(crate) fn every_ms(&self) -> Option<u64> {
         self.every_ms
     }
 
-    pub(super) fn schedule(&self) -> Option<&str> {
+    pub(crate) fn schedule(&self) -> Option<&str> {
         self.schedule.as_deref()
     }
 
     /// Whether `self` and `other` have the same schedule, by checksum (which ignores spelling) or by text (which
     /// ignores the time zone).
-    pub(super) fn has_schedule_of(&self, other: &Self) -> bool {
+    pub(crate) fn has_schedule_of(&self, other: &Self) -> bool {
         (self.timetable, self.every_ms) == (other.timetable, other.every_ms)
             || self.schedule.is_some() && self.schedule == other.schedule
     }

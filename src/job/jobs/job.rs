@@ -8,17 +8,17 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use self::periods::MissedSpan;
-use super::edits::Edits;
 use super::manual::ManualRuns;
-use super::run::Run;
 use super::successes::{ProgramSuccess, Successes};
-use super::{JobSchedule, MOST_HOSTS, OncePer, make_room};
+use super::{MOST_HOSTS, make_room};
 use crate::claim::metadata::{self, OwnerMembers};
-use crate::job::history::expectation::Expectation;
-use crate::job::history::{Cause, LogEntry, RunResult, is_default, rewrite};
+use crate::job::identity::Edits;
+use crate::job::log::rewrite;
 use crate::job::once::job::MARK;
 use crate::job::schedule::due::Due;
+use crate::job::schedule::expectation::Expectation;
 use crate::job::schedule::timetable::Timetable;
+use crate::job::{Cause, JobSchedule, LogEntry, OncePer, Run, RunResult, is_default};
 
 /// How long a missed period or a host's failure is remembered, in addition to twice the job's interval.
 const REMEMBERED_MS: u64 = 7 * 24 * 3_600_000;
@@ -124,7 +124,7 @@ impl Job {
         JobSchedule::new(name.into(), self.timetable, self.schedule.clone(), Some(self.expected.every_ms))
     }
 
-    pub(super) fn is_command_of(&self, run: &Run<'_>) -> bool {
+    pub(crate) fn is_command_of(&self, run: &Run<'_>) -> bool {
         self.has_command(run.owner.cmd.as_ref(), run.owner.args)
     }
 
@@ -143,7 +143,7 @@ impl Job {
     }
 
     /// Whether the run uses a former name or schedule of this job, now called `name`. One of the two must still match.
-    pub(super) fn is_successor_of(&self, name: &str, run: &Run<'_>) -> bool {
+    pub(crate) fn is_successor_of(&self, name: &str, run: &Run<'_>) -> bool {
         let is_same = run.owner.once_name.is_some() || self.is_command_of(run);
         let is_close = name == run.line.name() || self.line(name).has_schedule_of(&run.line);
         self.is_monitored() && self.has_replaced(&run.line) && is_same && is_close
@@ -160,11 +160,11 @@ impl Job {
     }
 
     /// Whether the host of a `run` under a former name or schedule had already used the current one.
-    pub(super) fn is_edited_on_host_of(&self, run: &Run<'_>) -> bool {
+    pub(crate) fn is_edited_on_host_of(&self, run: &Run<'_>) -> bool {
         self.edits.has_reached(run)
     }
 
-    pub(super) fn takes_turns_with(&self, run: &Run<'_>) -> bool {
+    pub(crate) fn takes_turns_with(&self, run: &Run<'_>) -> bool {
         self.edits.takes_turns_with(run)
     }
 

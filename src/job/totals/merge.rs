@@ -5,9 +5,9 @@ use std::cmp::max_by_key;
 
 use super::{Histogram, Totals};
 use crate::claim::Limit;
-use crate::job::history::expectation::Expectation;
-use crate::job::history::jobs::Jobs;
-use crate::job::history::{LogEntry, rewrite};
+use crate::job::log::rewrite;
+use crate::job::schedule::expectation::Expectation;
+use crate::job::{Jobs, LogEntry};
 
 impl Totals {
     /// Clears the fields that are meaningful only in the store that wrote them.

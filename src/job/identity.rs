@@ -1,8 +1,11 @@
 //! Decides how a run relates to the jobs that a key already has. It changes nothing.
 
-use super::run::Run;
-use super::schedule::SHARED;
-use super::{Job, Jobs, name_in};
+mod edits;
+mod line;
+
+pub(super) use self::edits::Edits;
+pub(crate) use self::line::{JobSchedule, SHARED};
+use super::{Job, Jobs, Run, name_in};
 
 /// How a run relates to a key's jobs. Each string is the handle of a job.
 pub(super) enum Relation {
