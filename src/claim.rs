@@ -16,6 +16,7 @@ pub mod metadata;
 mod op;
 mod options;
 pub(crate) mod order;
+mod owner;
 mod queue;
 #[cfg(test)]
 mod simulator;
@@ -34,6 +35,7 @@ pub(crate) use self::metadata::{counts_at_grant, with_slot, without_supersede};
 pub use self::{
     memory::{Applied, Detail, Displaced, HighestBuild, Memory},
     options::{ClaimOptions, EarlierBuilds},
+    owner::Owner,
 };
 
 const HEARTBEAT_MS: u64 = timing::HEARTBEAT.as_secs() * 1000;

@@ -52,7 +52,6 @@ pub(crate) use notice::run::tree_stopped;
 pub use notice::{BusyIn, Notice};
 pub use once::OnceView;
 pub use outcome::{ClaimView, Report, ReportFile, RunOutcome};
-pub use owner::Owner;
 pub use paused::PausedView;
 pub use phrases::{and_more, revoked_by, ticked};
 pub use progress::WaitProgress;

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::metadata::{self, LONGEST_METADATA, OwnerMembers};
-use super::{AmendRequest, ClaimId, Entry};
+use super::metadata::{self, LONGEST_METADATA};
+use super::{AmendRequest, ClaimId, Entry, Owner};
 use crate::clock::ms;
 use crate::text::cut_with_ellipsis;
 use crate::timing;
@@ -56,7 +56,7 @@ pub(crate) struct Freeze {
 impl Freeze {
     /// A freeze that the claim's list lacks, because 0.8.0 has made or extended the claim. Only the claim's maker is
     /// known as an `owner`.
-    fn unlisted(held: &Entry, owner: Option<OwnerMembers>, is_waiting: bool) -> Self {
+    fn unlisted(held: &Entry, owner: Option<Owner>, is_waiting: bool) -> Self {
         let has_claims = owner.is_some();
         let (host, pid, user, reason) = owner.map(|it| (it.host, it.pid, it.user, it.label)).unwrap_or_default();
         Self {
@@ -83,7 +83,7 @@ impl Freeze {
     /// Whether this freeze's runs can adopt the claim `held`. They take turns through its file, which only the host and
     /// the user that have made the claim may have.
     pub(crate) fn has_adopters(&self, held: &Entry) -> bool {
-        let maker = OwnerMembers::of(&held.metadata);
+        let maker = Owner::of(&held.metadata);
         self.has_claims && maker.is_some_and(|maker| self.is_by(maker.host.as_deref(), maker.user.as_deref()))
     }
 
@@ -93,6 +93,34 @@ impl Freeze {
             == (&earlier.host, &earlier.user, &earlier.reason, &earlier.argument, earlier.has_claims);
         let are_complete = !self.is_waiting && !earlier.is_waiting;
         is_alike && are_complete && self.since_ms > earlier.since_ms && self.until_ms >= earlier.until_ms
+    }
+}
+
+impl Owner {
+    /// Describes the call that has made `freeze`.
+    pub(crate) fn of_freeze(freeze: &Freeze) -> Self {
+        Self { acquired: true, freeze: true, ..Self::default() }.with_caller_of(freeze)
+    }
+
+    /// Replaces the maker of a claim by the maker of its last freeze, if the claim's `metadata` lists any.
+    pub(super) fn or_last_freezer(self, metadata: &str) -> Self {
+        let freezes = FreezeList::stored(metadata).unwrap_or_default();
+        match freezes.longest().or(freezes.all.last()) {
+            Some(last) => self.with_caller_of(last),
+            None => self,
+        }
+    }
+
+    fn with_caller_of(self, freeze: &Freeze) -> Self {
+        let Freeze { host, pid, user, reason, .. } = freeze.clone();
+        Self { host, pid, user, label: reason, ..self }
+    }
+}
+
+impl Entry {
+    /// Whether `rlock freeze` made the claim. This is cheaper than parsing its owner, so it suits a whole queue.
+    pub(crate) fn is_freeze(&self) -> bool {
+        metadata::is_freeze(&self.metadata)
     }
 }
 
@@ -147,13 +175,13 @@ impl FreezeList {
 
     /// The freezes of a holder or waiter at `now_ms`. Empty if the `claim` is closed, or is no freeze.
     pub(crate) fn of(claim: &Entry, now_ms: u64) -> Self {
-        if !metadata::is_freeze(&claim.metadata) {
+        if !claim.is_freeze() {
             return Self::default();
         }
         // A waiting freeze takes only short leases.
         let is_short = claim.ttl_ms <= ms(timing::LONGEST_UNFINISHED_FREEZE);
         let Some(mut list) = Self::stored(&claim.metadata) else {
-            let only = Freeze::unlisted(claim, OwnerMembers::of(&claim.metadata), is_short);
+            let only = Freeze::unlisted(claim, Owner::of(&claim.metadata), is_short);
             return Self { revision: (!is_short).into(), ttl_ms: claim.ttl_ms, all: vec![only] };
         };
 

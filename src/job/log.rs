@@ -32,7 +32,7 @@ pub(crate) use self::loss::{LeaseEnd, Losses};
 pub(crate) use self::span::Span;
 use super::schedule::due::Due;
 use super::{JobSchedule, OUTLASTS_MS, Totals, is_default};
-use crate::claim::metadata::OwnerMembers;
+use crate::claim::Owner;
 use crate::claim::{ClaimId, Entry, Limit, metadata};
 use crate::exit::ExitKind;
 
@@ -225,8 +225,8 @@ impl LogEntry {
     }
 
     /// What the claim's metadata says about its run; `None` if that is not JSON.
-    pub(crate) fn owner(&self) -> Option<OwnerMembers> {
-        OwnerMembers::of(&self.metadata)
+    pub(crate) fn owner(&self) -> Option<Owner> {
+        Owner::of(&self.metadata)
     }
 
     pub(super) fn field<'a, T: Deserialize<'a>>(&'a self, name: &str) -> Option<T> {

@@ -1,12 +1,11 @@
 //! What a log entry says about the job of its run.
 
 use super::{JobSchedule, LogEntry, RunResult, RunVerdict, SHARED};
-use crate::claim::Limit;
-use crate::claim::metadata::OwnerMembers;
+use crate::claim::{Limit, Owner};
 
 pub(crate) struct Run<'a> {
     pub(super) entry: &'a LogEntry,
-    pub(super) owner: OwnerMembers,
+    pub(super) owner: Owner,
     pub(super) line: JobSchedule,
 }
 

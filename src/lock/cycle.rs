@@ -78,8 +78,8 @@ impl KeepingWaiter<'_> {
     /// The holders of this waiter's key, without those that leave whoever keeps them.
     fn staying_holders(&self) -> impl Iterator<Item = &Entry> {
         self.status.holders.iter().filter(|holder| {
-            (holder.process || metadata::is_acquired(&holder.metadata))
-                && !metadata::is_freeze(&holder.metadata)
+            (holder.process || holder.owner().acquired)
+                && !holder.is_freeze()
                 && !self.status.revoked.contains(&holder.id)
         })
     }

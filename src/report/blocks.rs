@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::Owner;
 use super::phrases::{MOST_SHOWN, held_by, now_advice};
-use crate::claim::Entry;
 use crate::claim::freeze::FreezeList;
+use crate::claim::{Entry, Owner};
 use crate::clock::ms;
 use crate::job::{Configured, History};
 use crate::key::Key;
@@ -102,7 +101,7 @@ impl Blocks<'_> {
 
     /// Describes one of several holders, with a command that leaves the others alone.
     fn one_holder(&self, held: &Entry) -> BlockView {
-        let owner = Owner::from_members(&held.metadata);
+        let owner = held.owner();
         let who = format!("{} for {}", owner.shown(), short_ms(self.status.now_ms.saturating_sub(held.since_ms)));
         let command = suggestion::command(&format!("force-release --claim {}", held.id), &[self.key]);
         let left = self.left_until(held.until_ms);
@@ -146,7 +145,7 @@ impl Blocks<'_> {
         if self.release().is_some() || !holders.iter().all(|held| revoked.contains(&held.id)) {
             return None;
         }
-        let advice = now_advice(holders.iter().map(|held| Owner::from_members(&held.metadata)));
+        let advice = now_advice(holders.iter().map(|held| held.owner()));
         let left = short_ms(block.left_ms?);
         let then = if self.status.queue.is_empty() { "be free" } else { "pass to a waiter" };
         Some(format!("the key will {then} in {left} at the latest, at {}; {advice}", block.until_at.as_ref()?))
@@ -155,14 +154,13 @@ impl Blocks<'_> {
     /// The command that ends a freeze from any host, unless a run has adopted its claim.
     fn release(&self) -> Option<String> {
         let [held] = &self.status.holders[..] else { return None };
-        if Owner::from_members(&held.metadata).freeze {
+        if held.owner().freeze {
             let has_several = FreezeList::of(held, self.status.now_ms).all.len() > 1;
             let subcommand = if has_several { "unfreeze --all" } else { "unfreeze" };
             return Some(suggestion::command(subcommand, &[&crate::store::glob::escaped(self.key)]));
         }
         let claim = ClaimList(vec![(held.id, Key::parse(self.key).ok()?)]).to_string();
-        (Owner::from_members(&held.metadata).is_unattended() && !held.process)
-            .then(|| suggestion::command("release", &[&claim]))
+        (held.owner().is_unattended() && !held.process).then(|| suggestion::command("release", &[&claim]))
     }
 
     /// Describes an obstacle that concerns the key. The key's view shows a replica as a fact about the store.

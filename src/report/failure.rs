@@ -5,7 +5,8 @@ mod reason;
 
 pub(crate) use self::explanation::{Explanation, FORCE_RELEASED};
 use super::phrases::brief_id;
-use super::{Owner, revoked_by};
+use super::revoked_by;
+use crate::claim::Owner;
 use crate::exit::ExitKind;
 use crate::job::once::job::StoredId;
 use crate::job::{Cause, History, LogEntry, RunResult, attempts_left, word};

@@ -2,7 +2,8 @@
 
 use serde::Serialize;
 
-use super::{Owner, and_more, ticked};
+use super::{and_more, ticked};
+use crate::claim::Owner;
 use crate::claim::freeze::Freeze;
 use crate::text::instant;
 

@@ -7,8 +7,7 @@ use jiff::{Timestamp, ZonedDateTime};
 
 use super::failure::{MOST_SHOWN, describe};
 use super::phrases::and_more;
-use crate::claim::Entry;
-use crate::claim::metadata::OwnerMembers;
+use crate::claim::{Entry, Owner};
 use crate::job::{Failure, Health, History};
 use crate::text::{short_ms, shown};
 
@@ -38,8 +37,8 @@ pub(crate) fn zones(health: &Health<'_>, log: &History, holders: &[Entry]) -> Ve
     let name =
         |zone: TimeZone| Some(shown(&ZonedDateTime::new(now?, zone).strftime("%Z (%:z)").to_string(), MOST_SHOWN));
     let metadata = log.entries.iter().map(|entry| &entry.metadata).chain(holders.iter().map(|held| &held.metadata));
-    let owners = metadata.filter_map(|metadata| OwnerMembers::of(metadata));
-    let zone_of_run = |run: OwnerMembers| {
+    let owners = metadata.filter_map(|metadata| Owner::of(metadata));
+    let zone_of_run = |run: Owner| {
         let zone = run.zone.or_else(|| Some(run.once_per?.split_once(' ')?.0.into()))?;
         Some(((run.host?, run.once_name), zone))
     };

@@ -11,8 +11,9 @@ use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use serde::Serialize;
 
 use super::append::write_line;
-use super::{HolderView, Owner, within};
+use super::{HolderView, within};
 use crate::claim::ClaimId;
+use crate::claim::Owner;
 use crate::clock::wall_ms;
 use crate::exit::{Error, ExitKind};
 use crate::file::output::copy_if_descriptor;

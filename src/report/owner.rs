@@ -1,4 +1,4 @@
-//! The owner of a claim, as stored in its metadata and shown to people.
+//! Describes this process as the owner of a claim, and shows an owner to people.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -6,14 +6,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use nix::unistd::{Uid, User, gethostname};
-use serde::Serialize;
 
 use super::within;
 use crate::child::{Program, shell_line};
 use crate::ci::GitHubJob;
-use crate::claim::ClaimOptions;
-use crate::claim::freeze::{Freeze, FreezeList};
-use crate::claim::metadata::{ACQUIRE, HOLD, OwnerMembers};
+use crate::claim::Owner;
+use crate::claim::metadata::{ACQUIRE, HOLD};
 use crate::job::schedule::timetable::Timetable;
 use crate::lock::boot;
 use crate::settings::{Command, RunSettings};
@@ -28,103 +26,17 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_millis(300);
 /// How much of a name is shown.
 const MOST_SHOWN: usize = 64;
 
-/// The process that made a claim, as the claim's metadata describes it. Another rlock version may omit any field.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-#[expect(clippy::struct_excessive_bools, reason = "independent options")]
-pub struct Owner {
-    /// The host's name.
-    pub host: Option<String>,
-    /// The pid of rlock.
-    pub pid: Option<u32>,
-    /// The user's name, or `uid N`.
-    pub user: Option<String>,
-    /// The program's name, without its directory and never its arguments.
-    pub cmd: Option<String>,
-    /// The text of `--label`; it ends in an ellipsis if it was cut.
-    pub label: Option<String>,
-    /// Whether `rlock acquire` made the claim.
-    pub acquired: bool,
-    /// Whether `rlock freeze` made the claim. Then `acquired` is true too, and `label` is the reason.
-    pub freeze: bool,
-    /// The keys that are taken together, as many as fit into the claim; empty for a single key.
-    pub set: Vec<String>,
-    /// How many keys are taken together; 0 for a single key.
-    pub set_size: usize,
-    /// The longest pause with --on-lost pause; otherwise null.
-    pub pause_at_most_ms: Option<u64>,
-    /// The ID of --once or --once-per.
-    pub once: Option<String>,
-    /// The NAME of --name.
-    pub once_name: Option<String>,
-    /// With --permits, the holder's slot, if the store has slots.
-    pub slot: Option<u32>,
-    /// Whether the run has --supersede.
-    pub supersede: bool,
-    /// The N of --supersede=N.
-    pub build: Option<u64>,
-    /// Whether the run has both --again and --supersede.
-    pub again: bool,
-    /// Whether the run has --next.
-    pub next: bool,
-    /// How often its job should succeed, by --expect or --once-per.
-    pub expect_ms: Option<u64>,
-    /// When the job's next period ends, if the job is expected to succeed on a schedule.
-    #[serde(skip)]
-    pub due_ms: Option<u64>,
-    /// A checksum of the schedule on which the job is expected to succeed.
-    #[serde(skip)]
-    pub timetable: Option<u64>,
-    /// The cron expression or period by which the job is expected to succeed.
-    #[serde(skip)]
-    pub schedule: Option<String>,
-    /// The time zone of the job's schedule, as a POSIX rule.
-    #[serde(skip)]
-    pub zone: Option<String>,
-    /// The run's `--overdue-after`.
-    #[serde(skip)]
-    pub overdue_after_ms: Option<u64>,
-    /// Whether the run's command line overrides any ttl of the config file.
-    #[serde(skip)]
-    pub own_ttl: bool,
-    /// Whether the run's `--once` ID names a period that is over.
-    #[serde(skip)]
-    pub backfill: bool,
-    /// Whether the run's `--once` ID names a period that has not begun.
-    #[serde(skip)]
-    pub ahead: bool,
-    /// A checksum of the command line. It is short because the arguments may be secret.
-    #[serde(skip)]
-    pub args: Option<u64>,
-    /// With --overdue-after, when its job is overdue if nothing else is known of the job.
-    #[serde(skip)]
-    pub overdue_ms: Option<u64>,
-    /// The run's `--warn-held`.
-    #[serde(skip)]
-    pub warn_held_ms: Option<u64>,
-    /// For how long the run is never `stuck`: its `--max-runtime`, or 0. `None` if it is not judged at all, like a hot
-    /// standby or a run of an earlier release.
-    #[serde(skip)]
-    pub may_hold_ms: Option<u64>,
-    /// For `acquire`: digests of its host's identity and of that host's boot id.
-    #[serde(skip)]
-    pub boot: Option<(u64, u64)>,
-    /// For an `acquire` that follows a CI job: a number that identifies the job on its host.
-    #[serde(skip)]
-    pub ci_job: Option<u64>,
-    /// With `--once-per`: the time zone as a POSIX rule, a space, and the period.
-    #[serde(skip)]
-    pub once_per: Option<String>,
-}
-
 impl Owner {
     /// Describes this process. May start a thread, so call it after the last fork.
     pub fn here(run: &RunSettings) -> Self {
         let set: Vec<String> =
             if run.keys.len() > 1 { run.keys.iter().map(ToString::to_string).collect() } else { Vec::new() };
+        let (machine, boot) = if run.command.is_none() { boot::present().unzip() } else { (None, None) };
         Self {
             cmd: run.command.as_ref().map_or(Some(ACQUIRE.into()), program),
             acquired: run.command.is_none(),
-            boot: run.command.is_none().then(boot::present).flatten(),
+            machine,
+            boot,
             ci_job: run.github_job.as_ref().map(GitHubJob::id),
             pause_at_most_ms: run.on_lost.pause_at_most().map(crate::clock::ms),
             once: run.once.as_ref().map(|once| once.work.id.clone()),
@@ -159,70 +71,6 @@ impl Owner {
         Self { host, pid: Some(std::process::id()), user: Some(user()), label, ..Self::default() }
     }
 
-    /// Returns the claim metadata: a JSON object without its braces, of at most
-    /// [`LONGEST_METADATA`](crate::claim::metadata::LONGEST_METADATA) bytes.
-    pub fn to_members(&self) -> String {
-        self.stored().to_members()
-    }
-
-    /// Returns the metadata of a claim with this owner and these `options`.
-    pub(crate) fn to_metadata(&self, options: ClaimOptions) -> String {
-        self.stored().to_metadata(options)
-    }
-
-    /// Describes the call that has made `freeze`.
-    pub(crate) fn of_freeze(freeze: &Freeze) -> Self {
-        let Freeze { host, pid, user, reason, .. } = freeze.clone();
-        Self { host, pid, user, label: reason, acquired: true, freeze: true, ..Self::default() }
-    }
-
-    /// Parses a claim's metadata, ignoring unknown and malformed fields. The owner of a claim with several freezes is
-    /// the maker of the one that ends last.
-    pub fn from_members(metadata: &str) -> Self {
-        let Some(mut stored) = OwnerMembers::of(metadata) else { return Self::default() };
-        let freezes =
-            if stored.freeze { FreezeList::stored(metadata).unwrap_or_default() } else { FreezeList::default() };
-        if let Some(Freeze { host, pid, user, reason, .. }) = freezes.longest().or(freezes.all.last()).cloned() {
-            stored = OwnerMembers { host, pid, user, label: reason, ..stored };
-        }
-        let ClaimOptions { slot, supersede, build, earlier_builds, next, .. } = ClaimOptions::of(metadata);
-        Self {
-            slot,
-            supersede,
-            build,
-            again: !earlier_builds.count(),
-            next,
-            host: stored.host,
-            pid: stored.pid,
-            user: stored.user,
-            cmd: stored.cmd,
-            label: stored.label,
-            expect_ms: stored.expect_ms,
-            due_ms: stored.due_ms,
-            timetable: stored.timetable,
-            schedule: stored.schedule,
-            zone: stored.zone,
-            overdue_after_ms: stored.overdue_after_ms,
-            own_ttl: stored.own_ttl,
-            backfill: stored.backfill,
-            ahead: stored.ahead,
-            args: stored.args,
-            overdue_ms: stored.overdue_ms,
-            warn_held_ms: stored.warn_held_ms,
-            may_hold_ms: stored.may_hold_ms,
-            acquired: stored.acquired,
-            freeze: stored.freeze,
-            boot: stored.boot,
-            ci_job: stored.ci_job,
-            pause_at_most_ms: stored.pause_at_most_ms,
-            once: stored.once,
-            once_name: stored.once_name,
-            once_per: stored.once_per,
-            set: stored.set,
-            set_size: stored.set_size,
-        }
-    }
-
     /// Formats the owner for messages, escaped and truncated: `backup@db1 pid 4121 (pg_dump, nightly)`.
     pub fn shown(&self) -> String {
         self.shown_up_to(MOST_SHOWN)
@@ -236,16 +84,6 @@ impl Owner {
     /// Like [`Self::shown`], with room for the reason of a freeze.
     pub(crate) fn as_freezer(&self) -> String {
         self.shown_up_to(4 * MOST_SHOWN)
-    }
-
-    /// Whether the claim is a run's with `--wait forever`, and with nothing else that says that it ends.
-    pub(crate) fn has_options_of_standby(&self) -> bool {
-        !self.acquired && self.cmd.as_deref() != Some(HOLD) && self.may_hold_ms.is_none()
-    }
-
-    /// Whether the claim is from an `acquire` that has left no process to renew it.
-    pub(crate) fn is_unattended(&self) -> bool {
-        self.acquired && self.ci_job.is_none()
     }
 
     /// The ID of `--once` with the job's name, not escaped.
@@ -266,39 +104,6 @@ impl Owner {
         let cmd = if self.freeze { Some("rlock freeze".into()) } else { part(&self.cmd) };
         let about: Vec<String> = [cmd, part(&self.label)].into_iter().flatten().collect();
         if about.is_empty() { line } else { format!("{line} ({})", about.join(", ")) }
-    }
-
-    fn stored(&self) -> OwnerMembers {
-        OwnerMembers {
-            host: self.host.clone(),
-            pid: self.pid,
-            user: self.user.clone(),
-            cmd: self.cmd.clone(),
-            label: self.label.clone(),
-            expect_ms: self.expect_ms,
-            due_ms: self.due_ms,
-            timetable: self.timetable,
-            schedule: self.schedule.clone(),
-            zone: self.zone.clone(),
-            overdue_after_ms: self.overdue_after_ms,
-            own_ttl: self.own_ttl,
-            backfill: self.backfill,
-            ahead: self.ahead,
-            args: self.args,
-            overdue_ms: self.overdue_ms,
-            warn_held_ms: self.warn_held_ms,
-            may_hold_ms: self.may_hold_ms,
-            acquired: self.acquired,
-            freeze: self.freeze,
-            boot: self.boot,
-            ci_job: self.ci_job,
-            pause_at_most_ms: self.pause_at_most_ms,
-            once: self.once.clone(),
-            once_name: self.once_name.clone(),
-            once_per: self.once_per.clone(),
-            set: self.set.clone(),
-            set_size: self.set_size,
-        }
     }
 }
 
@@ -348,6 +153,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::claim::ClaimOptions;
     use crate::claim::metadata::LONGEST_METADATA;
 
     fn db1() -> Owner {

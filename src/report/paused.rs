@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use serde::Serialize;
 
-use super::Owner;
+use crate::claim::Owner;
 use crate::claim::{ClaimId, Limit};
 use crate::clock::ms;
 use crate::job::{LogEntry, LogEvent};

@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::owner::Owner;
 use crate::claim::Entry;
-use crate::claim::Limit;
 use crate::claim::freeze::FreezeList;
+use crate::claim::{Limit, Owner};
 use crate::job::LogEntry;
 use crate::job::once::job::StoredId;
 use crate::job::schedule::period;
@@ -76,7 +75,7 @@ fn holders(held: &KeyStatus, after_lease_of_run: &str) -> String {
     let Some(first) = held.holders.first() else {
         return format!("held by {}", held.foreign.as_ref().map_or("something that is not rlock's".into(), foreign));
     };
-    let owner = Owner::from_members(&first.metadata);
+    let owner = first.owner();
     let name = owner.shown();
     let more = and_more(held.holders.len() - 1 + held.more);
     let left = short_ms(first.until_ms.saturating_sub(held.now_ms));

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use super::{BusyIn, Logger, Notice, Owner};
+use super::{BusyIn, Logger, Notice};
 use crate::claim::{ClaimId, Entry};
 use crate::clock::{BootInstant, ms};
 use crate::store::KeyStatus;
@@ -129,7 +129,7 @@ impl WaitProgress {
 
 fn is_frozen(held: &KeyStatus) -> bool {
     let is_long = |holder: &&Entry| holder.until_ms > held.now_ms + ms(FREEZE);
-    held.holders.first().filter(is_long).is_some_and(|holder| Owner::from_members(&holder.metadata).is_unattended())
+    held.holders.first().filter(is_long).is_some_and(|holder| holder.owner().is_unattended())
 }
 
 /// Tracks the "waiting" messages printed so far, other than those redrawn in place, to decide when the next is due.

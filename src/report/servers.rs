@@ -2,7 +2,6 @@
 
 use serde::Serialize;
 
-use super::Owner;
 use super::phrases::{self, and_more};
 use crate::claim::ClaimId;
 use crate::clock::ms;
@@ -36,7 +35,7 @@ impl ServerView {
         let (state, text) = match (&error, &status.holders[..], &status.foreign) {
             (Some(error), ..) => ("unknown", error.trim_start_matches(server).trim_start_matches([':', ' ']).into()),
             (_, [first, more @ ..], _) => {
-                let owner = Owner::from_members(&first.metadata).shown() + &and_more(more.len());
+                let owner = first.owner().shown() + &and_more(more.len());
                 ("held", format!("{owner}, {} left", short_ms(left_ms.unwrap_or_default())))
             }
             (.., Some(foreign)) => ("foreign", phrases::foreign(foreign)),

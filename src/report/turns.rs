@@ -4,7 +4,7 @@ use std::cell::LazyCell;
 
 use serde::Serialize;
 
-use super::Owner;
+use crate::claim::Owner;
 use crate::claim::{ClaimId, Entry, Limit};
 use crate::lock::claim_file::ClaimFile;
 use crate::lock::turns::{self, Turns};
@@ -33,7 +33,7 @@ impl TurnView {
         // A missing claim file is slow to look for, since it may be a deleted one that a keeper has open.
         let here = LazyCell::new(|| Owner::this_process(None));
         let may_be_here = |holder: &&Entry| {
-            let owner = Owner::from_members(&holder.metadata);
+            let owner = holder.owner();
             owner.user == here.user && (owner.host == here.host || ClaimFile::exists(holder.id))
         };
         let has_turns = |holder: &&Entry| holder.limit != Limit::SHARED;
@@ -48,7 +48,7 @@ impl TurnView {
             claim,
             waiting,
             elapsed_ms: turns::now_ms().saturating_sub(entry.since_ms),
-            who: Owner::from_members(&entry.metadata),
+            who: entry.owner(),
         };
         let holders = turns.holders().into_iter().map(|entry| view(entry, false));
         holders.chain(turns.waiters().into_iter().map(|entry| view(entry, true))).collect()

@@ -11,7 +11,8 @@ use super::freezes::FreezeView;
 use super::phrases::{self, MOST_SHOWN, NOT_RENEWING, and_more, kind, kind_name};
 use super::related_keys::CAUTION;
 use super::servers::ServerView;
-use super::{OnceView, Owner, PausedView, TurnView};
+use super::{OnceView, PausedView, TurnView};
+use crate::claim::Owner;
 use crate::claim::{ClaimId, Entry, Limit};
 use crate::clock::ms;
 use crate::job::LogEntry;
@@ -185,7 +186,7 @@ impl HolderView {
     /// Builds the view of a holder, as of `now_ms` on the store's clock.
     pub fn new(entry: &Entry, is_revoked: bool, now_ms: u64) -> Self {
         let ttl = Duration::from_millis(entry.ttl_ms);
-        let owner = Owner::from_members(&entry.metadata);
+        let owner = entry.owner();
         // A claim of a plain `rlock acquire` is renewed at no fixed times.
         let has_renewer = entry.process && !owner.acquired || owner.ci_job.is_some();
         let every = (has_renewer && !is_revoked).then(|| timing::renew_every(ttl));
@@ -335,7 +336,7 @@ impl KeyView {
             claim: entry.id,
             since_at: instant(entry.since_ms),
             waited_ms: status.now_ms.saturating_sub(entry.since_ms),
-            who: Owner::from_members(&entry.metadata),
+            who: entry.owner(),
         });
 
         let limit = status.holders.iter().map(|holder| holder.limit).reduce(Limit::stricter);

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use super::context::RunContext;
 use super::members::StoreLevel;
-use crate::claim::Op;
+use crate::claim::{Op, Owner};
 use crate::clock::{BootInstant, ms};
 use crate::exit::ExitKind;
 use crate::job::LogEntry;
 use crate::keeper::{ClaimLoss, GuardedClaims, StopReason};
 use crate::lock::{running_step, worker};
 use crate::net::cancel::Cancel;
-use crate::report::{FORCE_RELEASED, Owner};
+use crate::report::FORCE_RELEASED;
 use crate::store::OpRequest;
 use crate::timing;
 

@@ -13,7 +13,7 @@ use super::state::RunState;
 use super::work::RunWork;
 use crate::child::mark::Mark;
 use crate::ci;
-use crate::claim::{ClaimId, ClaimOptions, Detail, Entry, metadata};
+use crate::claim::{ClaimId, ClaimOptions, Detail, Entry, Owner};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, Exit, ExitKind};
 use crate::job::Cause;
@@ -24,7 +24,7 @@ use crate::lock::claimant::PrecheckResult;
 use crate::lock::inherited::{self, ClaimList};
 use crate::lock::member::MemberId;
 use crate::lock::message::AcquireFailure;
-use crate::report::{Deadlock, Owner};
+use crate::report::Deadlock;
 use crate::settings::{OnceSettings, RunSettings, Settings};
 use crate::store::KeyStatus;
 use crate::timing;
@@ -193,7 +193,7 @@ impl<'a> RunContext<'a> {
     /// has closed the descriptor of a GitLab job's `hold` may be in the background, and mean to wait.
     pub(super) fn is_held_by_own_job(&self, member: MemberId, status: &KeyStatus) -> bool {
         let is_jobs_hold = |pid| Mark::served_by(pid).is_some_and(Mark::is_in_lineage) && ci::is_of_gitlab(pid);
-        let holds = status.holders.iter().filter(|holder| metadata::is_hold(&holder.metadata));
+        let holds = status.holders.iter().filter(|holder| holder.owner().is_hold());
         let mut pids = holds.filter_map(|holder| self.local_pid(holder));
         self.members[member].turn.is_none()
             && (self.own_jobs_lock(member, status).is_some() || self.run.reenter && pids.any(is_jobs_hold))
@@ -206,7 +206,7 @@ impl<'a> RunContext<'a> {
 
     /// The pid of the rlock that owns `holder`, if that runs on this host.
     fn local_pid(&self, holder: &Entry) -> Option<Pid> {
-        let owner = Owner::from_members(&holder.metadata);
+        let owner = holder.owner();
         if owner.host == self.owner.host { owner.pid?.try_into().ok().map(Pid::from_raw) } else { None }
     }
 

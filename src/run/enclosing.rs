@@ -10,7 +10,7 @@ use nix::unistd::Pid;
 
 use super::register::Register;
 use crate::child::mark::Mark;
-use crate::claim::{ClaimId, Entry, Limit};
+use crate::claim::{ClaimId, Entry, Limit, Owner};
 use crate::clock::{BootInstant, ms};
 use crate::job::LogEntry;
 use crate::job::once::OnceRecord;
@@ -20,7 +20,7 @@ use crate::key::Key;
 use crate::lock::claim_file::{ClaimFile, ClaimInfo};
 use crate::lock::inherited::{self, ClaimList};
 use crate::lock::turns::{Turn, Turns};
-use crate::report::{Deadlock, Owner};
+use crate::report::Deadlock;
 use crate::timing;
 
 /// An enclosing claim that this run intends to adopt. A lock on the claim's local file keeps it from being released.
@@ -214,7 +214,7 @@ impl Enclosing {
     /// Returns the kind of deadlock if `holder` encloses this run, so that waiting could never end. `here` describes
     /// this run.
     pub(super) fn deadlock(&self, key: &Key, holder: &Entry, here: &Owner) -> Option<Deadlock> {
-        let owner = Owner::from_members(&holder.metadata);
+        let owner = holder.owner();
         if self.has(key, holder.id) {
             // An inherited claim deadlocks only if this run cannot reach the local file needed to adopt it. If it could
             // and still waits, the claim is being released or revoked.

@@ -6,7 +6,7 @@ use crate::child::Process;
 use crate::ci;
 use crate::claim::{Entry, Limit};
 use crate::lock::claim_file::ClaimFile;
-use crate::report::{Deadlock, Owner};
+use crate::report::Deadlock;
 use crate::settings::RunSettings;
 use crate::store::KeyStatus;
 
@@ -33,7 +33,7 @@ pub(super) fn deadlock(run: &RunSettings, status: &KeyStatus) -> Option<Deadlock
 
 /// Whether `holder` is a claim of this process's CI job that is still being renewed, and is not being released.
 fn lasts_as_long_as_own_job(holder: &Entry) -> bool {
-    let owner = Owner::from_members(&holder.metadata);
+    let owner = holder.owner();
     let renewer = || Process::of(Pid::from_raw(owner.pid?.try_into().ok()?))?.stat();
     owner.ci_job.is_some_and(|job| ci::is_in_job(job, holder.id))
         && renewer().is_some()

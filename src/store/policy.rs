@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::StoreError;
 use super::{Foreign, Options, StoreResult};
-use crate::claim::{AcquireResult, Entry, Op, OpResult, ReleaseResult, RenewResult, RevokeResult, metadata};
+use crate::claim::{AcquireResult, Entry, Op, OpResult, ReleaseResult, RenewResult, RevokeResult};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, ExitKind};
 use crate::job::{LogEntry, LogEvent, RunResult};
@@ -129,7 +129,7 @@ pub(super) fn is_lost(held: &Entry, now_ms: u64) -> bool {
 }
 
 pub(super) fn lost_at_ms(held: &Entry) -> u64 {
-    let pause_ms = metadata::pause_at_most_ms(&held.metadata).unwrap_or(0);
+    let pause_ms = held.owner().pause_at_most_ms.unwrap_or(0);
     held.until_ms.saturating_add(pause_ms)
 }
 
@@ -141,7 +141,7 @@ pub(super) fn loss(held: &Entry) -> LogEntry {
 
 /// Whether the holder's command is over, and only `--hold-at-least` keeps the key.
 pub(super) fn has_ended(held: &Entry) -> bool {
-    !held.process && !metadata::is_acquired(&held.metadata)
+    !held.process && !held.owner().acquired
 }
 
 /// Whether this many bytes can be allocated. Check first: a failed allocation aborts the process, which may hold a

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{StoreResult, policy};
 use crate::claim::freeze::{Freeze, FreezeList};
-use crate::claim::{ClaimId, Entry, metadata};
+use crate::claim::{ClaimId, Entry};
 use crate::job::LogEntry;
 
 /// How sure a store is that another program's value is a lock.
@@ -96,16 +96,14 @@ impl KeyStatus {
 
     /// Whether a freeze holds the key or waits for it.
     pub(crate) fn has_freeze(&self) -> bool {
-        self.holders.iter().chain(&self.queue).any(|claim| metadata::is_freeze(&claim.metadata))
+        self.holders.iter().chain(&self.queue).any(|claim| claim.is_freeze())
     }
 
     /// Whether a holder whose run has not ended is older than `most`. Another program's lock has no known age, so it
     /// counts only if it never expires. A freeze is meant to be long.
     pub fn is_held_longer_than(&self, most: Duration) -> bool {
         let age = |held: &Entry| Duration::from_millis(self.now_ms.saturating_sub(held.since_ms));
-        self.holders
-            .iter()
-            .any(|held| age(held) > most && !policy::has_ended(held) && !metadata::is_freeze(&held.metadata))
+        self.holders.iter().any(|held| age(held) > most && !policy::has_ended(held) && !held.is_freeze())
             || self.foreign.as_ref().is_some_and(|foreign| foreign.left.is_none())
     }
 

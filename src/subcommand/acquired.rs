@@ -4,13 +4,13 @@ use super::claim_result::ClaimResult;
 use super::client::RetryingClient;
 use super::read_ahead::ReadAhead;
 use crate::ci;
-use crate::claim::{ClaimId, Entry};
+use crate::claim::{ClaimId, Entry, Owner};
 use crate::exit::ExitKind;
 use crate::key::Key;
 use crate::lock::claim_file::{ClaimFile, ClaimInfo};
 use crate::lock::inherited::ClaimList;
 use crate::registry;
-use crate::report::{ClaimNotice, Notice, Owner};
+use crate::report::{ClaimNotice, Notice};
 use crate::store::KeyStatus;
 
 /// A claim that `acquire` made, and what this host knows of it.
@@ -64,7 +64,7 @@ impl<'a> Acquired<'a> {
                 }
             };
             claim.held = claim.entry(&status).cloned();
-            claim.owner = claim.held.as_ref().map(|held| Owner::from_members(&held.metadata));
+            claim.owner = claim.held.as_ref().map(|held| held.owner());
             match (&claim.owner, &info) {
                 (Some(owner), _) if !owner.acquired => {}
                 (None, Some(info)) if info.key != key.as_str() => return refuse(key, ClaimNotice::OtherKey),

@@ -15,14 +15,14 @@ use serde::Serialize;
 
 use super::client::{RetryingClient, catch_sigint};
 use super::paused;
-use crate::claim::{ClaimId, Entry, Op};
+use crate::claim::{ClaimId, Entry, Op, Owner};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, Exit, ExitKind};
 use crate::file::output::Blocking;
 use crate::job::{LogEntry, LogEvent, RunResult};
 use crate::key::Key;
 use crate::report::related_keys::{self, CAUTION};
-use crate::report::{ForceReleaseNotice, ForeignView, HolderView, KeyView, Notice, Owner, ServerView, and_more};
+use crate::report::{ForceReleaseNotice, ForeignView, HolderView, KeyView, Notice, ServerView, and_more};
 use crate::settings::{ForceReleaseSettings, Settings};
 use crate::store::StoreErrorKind::Config;
 use crate::store::{Certainty, Foreign, ForeignKind, KeyStatus, RelatedKey, StoreError};
@@ -373,14 +373,14 @@ fn inspect_even_if_damaged(client: &mut RetryingClient<'_>, key: &Key) -> anyhow
 }
 
 fn passed_at_once<'a>(was: &'a str, targets: &[Entry]) -> ForceReleaseNotice<'a> {
-    if !may_run(targets) && targets.iter().any(|held| Owner::from_members(&held.metadata).acquired) {
+    if !may_run(targets) && targets.iter().any(|held| held.owner().acquired) {
         return ForceReleaseNotice::AcquiredPassedAtOnce { was };
     }
     ForceReleaseNotice::PassedAtOnce { was, may_run: may_run(targets) }
 }
 
 fn follows_job(held: &Entry) -> bool {
-    Owner::from_members(&held.metadata).ci_job.is_some()
+    held.owner().ci_job.is_some()
 }
 
 /// Whether any target still has a command or a CI job. `--hold-at-least` keeps a key after its command has exited.

@@ -12,11 +12,11 @@ use self::fold::Line;
 use self::select::{SelectedLog, SelectedLogs, read};
 use self::table::{table, token};
 use super::client::RetryingClient;
-use crate::claim::ClaimId;
+use crate::claim::{ClaimId, Owner};
 use crate::exit::{Exit, ExitKind};
 use crate::job::{Cause, LogEntry, LogEvent, RunVerdict};
 use crate::key::Key;
-use crate::report::{Notice, Owner, Screen};
+use crate::report::{Notice, Screen};
 use crate::settings::{Selection, Settings};
 use crate::text::instant;
 

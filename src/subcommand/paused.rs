@@ -7,7 +7,7 @@ use crate::claim::{ClaimId, Entry, Limit};
 use crate::clock::ms;
 use crate::job::{History, Retention};
 use crate::key::Key;
-use crate::report::{Owner, PausedView};
+use crate::report::PausedView;
 use crate::store::KeyStatus;
 use crate::timing;
 
@@ -36,7 +36,7 @@ pub(super) fn paused(
 /// Returns the claim id, and for how many milliseconds the claim could still renew: the sum of its ttl, its
 /// `--pause-at-most` and an allowance for clock drift.
 pub(super) fn renewable_for(held: &Entry) -> (ClaimId, u64) {
-    let pause_ms = Owner::from_members(&held.metadata).pause_at_most_ms.unwrap_or(0).min(ms(timing::LONGEST_PAUSE));
+    let pause_ms = held.owner().pause_at_most_ms.unwrap_or(0).min(ms(timing::LONGEST_PAUSE));
     (held.id, held.ttl_ms + pause_ms + pause_ms / 100)
 }
 

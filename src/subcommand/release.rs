@@ -27,7 +27,7 @@ use super::locking_processes::locking_processes;
 use super::read_ahead::ReadAhead;
 use crate::child::mark;
 use crate::ci;
-use crate::claim::{AcquireRequest, AcquireResult, Entry, Limit, Op, OpResult, RevokeResult};
+use crate::claim::{AcquireRequest, AcquireResult, Entry, Limit, Op, OpResult, Owner, RevokeResult};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Exit, ExitKind};
 use crate::job::{History, LogEntry, LogEvent, MOST_ENTRIES, RunResult};
@@ -36,7 +36,7 @@ use crate::lock::claim_file::{ClaimFile, ClaimFileListing};
 use crate::lock::inherited::{self, ClaimList};
 use crate::lock::traced;
 use crate::lock::{boot, running_step};
-use crate::report::{ClaimNotice, Notice, Owner};
+use crate::report::{ClaimNotice, Notice};
 use crate::settings::Settings;
 use crate::store::StoreErrorKind::{Cancelled, Indeterminate, NotReplicated};
 use crate::store::{ClaimOutcome, Intent, KeyStatus, OpRequest, Outcome, PastClaim, StoreError, bulk};
@@ -205,10 +205,10 @@ impl Acquired<'_> {
     /// Returns the operation that ends the claim `held`, and its log entry. `None` if a run elsewhere has adopted it.
     fn end_of(&self, held: &Entry, now_ms: u64) -> Option<(Op, LogEntry)> {
         let id = self.id;
-        let owner = Owner::from_members(&held.metadata);
+        let owner = held.owner();
         // Release outright if no run can be using the claim: we have locked the local file that such a run would lock,
         // or the host of the `acquire` has rebooted. Only a run in the same boot can adopt the claim.
-        let op = if self.file.is_some() || owner.boot.is_some_and(boot::is_over) {
+        let op = if self.file.is_some() || owner.machine.zip(owner.boot).is_some_and(boot::is_over) {
             Some(Op::Release { id, ttl_ms: 0 })
         } else {
             // Without a lock on the claim's local file, a run could adopt the claim at any moment. So revoke the claim,
@@ -254,7 +254,7 @@ impl Acquired<'_> {
         if can_reopen && matches!(response, Some(Err(_))) {
             self.file.iter().for_each(ClaimFile::reopen);
         }
-        let owner = Owner::from_members(&held.metadata);
+        let owner = held.owner();
         Ok(match response.transpose()? {
             None | Some(OpResult::Revoke(RevokeResult::Revoked { .. })) => {
                 let left_ms = held.until_ms.saturating_sub(status.now_ms);

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use super::client::RetryingClient;
 use super::jobs;
-use crate::claim::Op;
+use crate::claim::{Op, Owner};
 use crate::exit::{Exit, ExitKind};
 use crate::job::{Health, JobSchedule, JobState, LogEntry, Problem, RetireTarget, host_of};
 use crate::key::Key;
 use crate::report::job::{RECENT_ENTRIES, effects, health};
-use crate::report::{Notice, Owner, ticked};
+use crate::report::{Notice, ticked};
 use crate::run::new_claim_id;
 use crate::settings::Settings;
 use crate::store::{OpRequest, glob};

@@ -20,7 +20,6 @@ use kit::jobs::{self, Fault, Job, KEYS, Mix, Order, Role, Tally};
 use kit::{Clocks, Cmd, Done, Fate, Fixture, Proxy, Random, Running, TestStore};
 use nix::sys::signal::Signal;
 use rlock::clock::{BootInstant, ms, wall_ms};
-use rlock::report::Owner;
 
 pub(crate) use self::crashes::CrashingPostgres;
 
@@ -124,7 +123,7 @@ impl<P: TestStore> World<P> {
             let waiters = KEYS
                 .iter()
                 .flat_map(|key| kit::until("the store answers", || self.fixture.try_inspect(key).ok()).queue);
-            let labels: Vec<_> = waiters.filter_map(|waiter| Owner::from_members(&waiter.metadata).label).collect();
+            let labels: Vec<_> = waiters.filter_map(|waiter| waiter.owner().label).collect();
             for process in &mut processes {
                 if !process.is_queued && labels.contains(&process.index.to_string()) {
                     self.on_queued(process, &plan[process.index], now_ms);

@@ -28,7 +28,7 @@ pub(crate) const CHECK: Type = ("subcommand", "struct CheckView");
 pub(crate) const JOB: Type = ("report", "struct JobView");
 pub(crate) const ROW: Type = ("report", "struct RowView");
 pub(crate) const STATES: Type = ("job", "enum JobState");
-const OWNER: Type = ("report", "struct Owner");
+const OWNER: Type = ("claim/owner", "struct Owner");
 
 /// The fields or variants of a type: how each is written in JSON, and what it is.
 pub(crate) fn documented((module, name): Type) -> Vec<(String, String)> {

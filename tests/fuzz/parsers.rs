@@ -1,11 +1,10 @@
 //! Parsers and their round trips. These run in-process, which allows thousands of cases instead of hundreds.
 
 use proptest::prelude::*;
-use rlock::claim::{ClaimId, Entry, Limit};
+use rlock::claim::{ClaimId, Entry, Limit, Owner};
 use rlock::key::Key;
 use rlock::lock::inherited::ClaimList;
 use rlock::registry::Url;
-use rlock::report::Owner;
 use rlock::store::redis::layout::{Stored, entry_text, key_of, parse_entry, side_key};
 
 use crate::{SECRET, assert_printable, config, entry, mutated};

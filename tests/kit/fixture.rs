@@ -15,7 +15,6 @@ use nix::unistd::mkfifo;
 use rlock::claim::{Entry, Limit};
 use rlock::clock::BootInstant;
 use rlock::key::Key;
-use rlock::report::Owner;
 use rlock::store::{Backend, Features, KeyStatus, Requirement, StoreResult};
 use serde_json::Value;
 
@@ -186,7 +185,7 @@ impl<P: TestStore> Fixture<P> {
         let line = args.join("=");
         let is_provisional =
             |held: &Entry| held.ttl_ms == 30_000 && line.contains("--ttl=") && !line.contains("--ttl=30");
-        let is_own = |held: &Entry| Owner::from_members(&held.metadata).pid == pid && !is_provisional(held);
+        let is_own = |held: &Entry| held.owner().pid == pid && !is_provisional(held);
         until(&format!("the run holds {key}"), || self.inspect(key).holders.iter().any(is_own));
         run
     }

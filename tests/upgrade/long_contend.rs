@@ -72,7 +72,7 @@ fn suspended_holder(fixture: &Fixture<impl TestStore>, one: Build, other: Build)
     let key = format!("suspended-{}", one.name());
     let _holder = one.run(fixture, &format!("-k {key} --ttl 2s"), "echo $$ > $RLOCK_KEY; exec sleep 600").start();
     let command = fixture.written(&key);
-    let rlock = rlock::report::Owner::from_members(&fixture.held(&key).metadata).pid.unwrap();
+    let rlock = fixture.held(&key).owner().pid.unwrap();
     crate::cli::support::suspend::stop_between_operations(&rlock.to_string());
     other.on(fixture, &format!("run -w 4s -k {key} true")).done().code(75);
     other.on(fixture, &format!("force-release --yes {key}")).done().code(0);

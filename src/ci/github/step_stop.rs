@@ -24,8 +24,7 @@ use nix::unistd::Pid;
 use super::{GitHubJob, MARKER, SENTINEL_NAME, StoppedList, kill};
 use crate::child::{Family, Process};
 use crate::ci::lineage;
-use crate::claim::ClaimId;
-use crate::claim::metadata::OwnerMembers;
+use crate::claim::{ClaimId, Owner};
 use crate::clock::BootInstant;
 use crate::lock::claim_file::ClaimFile;
 use crate::sys::descriptors::Descriptor;
@@ -175,7 +174,7 @@ fn mark_as_failed(step: Process, why: &str) {
 pub(crate) fn is_kept_for_own_step(claim: ClaimId) -> bool {
     let barred_owner = || {
         let file = ClaimFile::find(claim).filter(|file| file.info().is_none())?;
-        OwnerMembers::of(&file.kept_info()?.metadata?)
+        Owner::of(&file.kept_info()?.metadata?)
     };
     is_being_stopped() && barred_owner().is_some_and(|owner| owner.ci_job.is_some())
 }

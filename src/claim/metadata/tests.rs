@@ -2,7 +2,8 @@ use proptest::prelude::*;
 use proptest::{array, collection, option};
 
 use super::*;
-use crate::report::Owner;
+use crate::claim::Owner;
+use crate::text::cut_with_ellipsis;
 
 #[test]
 fn the_options_keep_their_stored_form() {
@@ -21,13 +22,13 @@ fn the_options_keep_their_stored_form() {
 
 #[test]
 fn only_a_member_of_the_metadata_allows_a_pause() {
-    assert!(may_pause(r#""pid":7,"pause_at_most_ms":9"#));
+    assert_eq!(Owner::from_members(r#""pid":7,"pause_at_most_ms":9"#).pause_at_most_ms, Some(9));
     for metadata in ["", r#""label":"pause_at_most_ms""#, r#""label":"\"pause_at_most_ms\":9""#] {
-        assert!(!may_pause(metadata), "{metadata}");
+        assert_eq!(Owner::from_members(metadata).pause_at_most_ms, None, "{metadata}");
     }
 }
 
-/// A copy of the metadata encoder of 0.3.0, which shares no constants with the current encoder.
+/// A copy of the metadata encoder of 0.8.0, which shares no constants with the current encoder.
 fn released_metadata(owner: &Owner, options: ClaimOptions) -> String {
     let longest = if options == ClaimOptions::default() { 1024 } else { 928 };
     let mut most = 1024;
@@ -52,18 +53,36 @@ fn released_members(owner: &Owner, most: usize) -> String {
         Some(key.clone())
     };
     let is_set = owner.set_size > 0;
+    let number = |number: Option<u64>| number.map(Value::from);
+    let flag = |is_set: bool| is_set.then_some(Value::Bool(true));
     let parts = [
         ("host", text(&owner.host).map(Value::from)),
         ("pid", owner.pid.map(Value::from)),
         ("user", text(&owner.user).map(Value::from)),
         ("cmd", text(&owner.cmd).map(Value::from)),
         ("label", text(&owner.label).map(Value::from)),
-        ("expect_ms", owner.expect_ms.map(Value::from)),
-        ("due_ms", owner.due_ms.map(Value::from)),
-        ("acquired", owner.acquired.then_some(Value::Bool(true))),
-        ("pause_at_most_ms", owner.pause_at_most_ms.map(Value::from)),
+        ("expect_ms", number(owner.expect_ms)),
+        ("due_ms", number(owner.due_ms)),
+        ("timetable", number(owner.timetable)),
+        ("schedule", text(&owner.schedule).map(Value::from)),
+        ("zone", text(&owner.zone).map(Value::from)),
+        ("overdue_after_ms", number(owner.overdue_after_ms)),
+        ("own_ttl", flag(owner.own_ttl)),
+        ("backfill", flag(owner.backfill)),
+        ("ahead", flag(owner.ahead)),
+        ("args", number(owner.args)),
+        ("overdue_ms", number(owner.overdue_ms)),
+        ("warn_held_ms", number(owner.warn_held_ms)),
+        ("may_hold_ms", number(owner.may_hold_ms)),
+        ("acquired", flag(owner.acquired)),
+        ("freeze", flag(owner.freeze)),
+        ("machine", number(owner.machine)),
+        ("boot", number(owner.boot)),
+        ("ci_job", number(owner.ci_job)),
+        ("pause_at_most_ms", number(owner.pause_at_most_ms)),
         ("once", text(&owner.once).map(Value::from)),
         ("once_name", text(&owner.once_name).map(Value::from)),
+        ("once_per", text(&owner.once_per).map(Value::from)),
         ("set", is_set.then(|| owner.set.iter().scan(most, fits).collect())),
         ("set_size", is_set.then(|| owner.set_size.into())),
     ];
@@ -78,15 +97,18 @@ const SHORT_TEXT: &str = r#"[a-zü"\\,]{0,9}|rlock (acquire|hold)|,"(once|acquir
 
 prop_compose! {
     fn owners(text: &'static str)(
-        [host, user, cmd, label, once, once_name] in array::uniform6(option::of(text)),
-        [expect_ms, due_ms, pause_at_most_ms] in any::<[Option<u64>; 3]>(),
+        [host, user, cmd, label, schedule, zone, once, once_name, once_per] in array::uniform9(option::of(text)),
+        [expect_ms, due_ms, timetable, overdue_after_ms, args, overdue_ms] in any::<[Option<u64>; 6]>(),
+        [warn_held_ms, may_hold_ms, machine, boot, ci_job, pause_at_most_ms] in any::<[Option<u64>; 6]>(),
+        [own_ttl, backfill, ahead, acquired, freeze] in any::<[bool; 5]>(),
         pid in any::<Option<u32>>(),
-        acquired in any::<bool>(),
         set in collection::vec(text, 0..4),
     ) -> Owner {
         let set_size = set.len();
-        let texts = Owner { host, user, cmd, label, once, once_name, ..Owner::default() };
-        Owner { pid, acquired, set, set_size, pause_at_most_ms, expect_ms, due_ms, ..texts }
+        let owner = Owner { host, user, cmd, label, schedule, zone, once, once_name, once_per, ..Owner::default() };
+        let owner = Owner { expect_ms, due_ms, timetable, overdue_after_ms, args, overdue_ms, ..owner };
+        let owner = Owner { warn_held_ms, may_hold_ms, machine, boot, ci_job, pause_at_most_ms, ..owner };
+        Owner { own_ttl, backfill, ahead, acquired, freeze, pid, set, set_size, ..owner }
     }
 }
 
@@ -119,12 +141,28 @@ proptest! {
         let metadata = owner.to_metadata(options);
         prop_assert_eq!(expect_ms(&metadata), owner.expect_ms);
         prop_assert_eq!(due_ms(&metadata), owner.due_ms);
-        prop_assert_eq!(pause_at_most_ms(&metadata), owner.pause_at_most_ms);
-        prop_assert_eq!(may_pause(&metadata), owner.pause_at_most_ms.is_some());
+        prop_assert_eq!(Owner::from_members(&metadata).pause_at_most_ms, owner.pause_at_most_ms);
+        prop_assert_eq!(is_freeze(&metadata), owner.freeze);
         prop_assert_eq!(is_acquired(&metadata), owner.acquired);
         prop_assert_eq!(is_acquire_or_hold(&metadata), matches!(owner.cmd.as_deref(), Some(ACQUIRE | HOLD)));
         let may_skip = owner.once.is_some() || owner.set_size > 0 && !owner.acquired;
         prop_assert_eq!(may_skip_after_grant(&metadata), may_skip);
+    }
+
+    #[test]
+    fn a_malformed_member_counts_as_absent(
+        owner in owners(SHORT_TEXT),
+        at: prop::sample::Index,
+        malformed in r#"null|-1|1\.5|18446744073709551616|\[7\]|\{"pid":7\}"#,
+    ) {
+        let known = Owner { pid: Some(1), ..owner }.to_members();
+        let mut members: Map<String, Value> = serde_json::from_str(&format!("{{{known}}}")).unwrap();
+        let name = members.keys().nth(at.index(members.len())).unwrap().clone();
+        members.remove(&name);
+        let others: Vec<_> = members.iter().map(|(name, value)| format!(r#""{name}":{value}"#)).collect();
+        // Of two members with one name, the last counts.
+        let damaged = Owner::of(&format!(r#"{known},"{name}":{malformed}"#));
+        prop_assert_eq!(damaged, Some(Owner::of(&others.join(",")).unwrap()));
     }
 
     #[test]

@@ -1,8 +1,7 @@
 //! What the success of a run that is about to start would mean for the jobs of its key.
 
 use super::{Health, JobState, OnceId};
-use crate::claim::Limit;
-use crate::claim::metadata::OwnerMembers;
+use crate::claim::{Limit, Owner};
 use crate::job::{Job, JobSchedule, LogEntry};
 
 /// A way in which the success of a run would leave a job as it is.
@@ -47,7 +46,7 @@ impl Health<'_> {
     }
 
     /// Whether the success of `run` would do a past period that the job still owes.
-    fn is_made_up_by(&self, line: &JobSchedule, run: &OwnerMembers) -> bool {
+    fn is_made_up_by(&self, line: &JobSchedule, run: &Owner) -> bool {
         let missed = self.deadlines().iter().filter(|it| it.job() == *line).find_map(|it| self.missed_id(it));
         missed.or_else(|| self.backfill(&self.open_id(line)?)).is_some_and(|past| past.is_marked_by(run))
     }

@@ -3,7 +3,7 @@
 use jiff::tz::TimeZone;
 
 use super::Health;
-use crate::claim::metadata::OwnerMembers;
+use crate::claim::Owner;
 use crate::job::schedule::period::{Interval, is_period};
 use crate::job::{Cause, History, JobSchedule, KeySet, LogEntry, OncePer, RunResult, RunVerdict};
 
@@ -19,7 +19,7 @@ pub(crate) struct OnceId {
 
 impl OnceId {
     /// Whether the success of a run with this metadata marks the ID as done for the job.
-    pub(super) fn is_marked_by(&self, run: &OwnerMembers) -> bool {
+    pub(super) fn is_marked_by(&self, run: &Owner) -> bool {
         has_id(run, &self.id, &self.job) && self.keys.matches(&KeySet::of(run))
     }
 }
@@ -136,7 +136,7 @@ impl Health<'_> {
     }
 }
 
-fn has_id(run: &OwnerMembers, id: &str, job: &JobSchedule) -> bool {
+fn has_id(run: &Owner, id: &str, job: &JobSchedule) -> bool {
     run.once.as_deref() == Some(id) && run.once_name.as_deref() == job.name_of_ids()
 }
 

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use super::{Health, Problem};
-use crate::claim::metadata::OwnerMembers;
+use crate::claim::Owner;
 use crate::clock::ms;
 use crate::job::{LogEntry, RunResult};
 
@@ -52,7 +52,7 @@ impl Health<'_> {
     }
 
     /// How long a run without `--warn-held` may hold. `None` if it is in nobody's way, or nothing says what is usual.
-    fn usual_limit_ms(&self, grant: &LogEntry, owner: &OwnerMembers) -> Option<u64> {
+    fn usual_limit_ms(&self, grant: &LogEntry, owner: &Owner) -> Option<u64> {
         let has_blocked = self.has_waiters || self.log.totals.blocked_ms >= Some(grant.at_ms);
         let least_ms = owner.may_hold_ms.filter(|_| has_blocked)?.max(LEAST_HELD_MS);
         Some(self.longest_success_ms(grant, owner)?.saturating_mul(TIMES_LONGEST).max(least_ms))
@@ -60,7 +60,7 @@ impl Health<'_> {
 
     /// The longest success with the run's name, or without a name with its program. The log adds those of earlier
     /// releases.
-    fn longest_success_ms(&self, grant: &LogEntry, owner: &OwnerMembers) -> Option<u64> {
+    fn longest_success_ms(&self, grant: &LogEntry, owner: &Owner) -> Option<u64> {
         let line = grant.line();
         let is_own = |program: Option<&str>| owner.once_name.is_some() || program == owner.cmd.as_deref();
         let stored = self.stored_successes(&line).filter(|(program, _)| is_own(Some(program)));

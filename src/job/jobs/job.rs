@@ -11,7 +11,7 @@ use self::periods::MissedSpan;
 use super::manual::ManualRuns;
 use super::successes::{ProgramSuccess, Successes};
 use super::{MOST_HOSTS, make_room};
-use crate::claim::metadata::{self, OwnerMembers};
+use crate::claim::{Owner, metadata};
 use crate::job::identity::Edits;
 use crate::job::log::rewrite;
 use crate::job::once::job::MARK;
@@ -307,8 +307,8 @@ impl Job {
     }
 
     /// Clears the failure of a second job without a name, if `succeeded` has run its program or has marked its ID.
-    pub(super) fn clear_refusal(&mut self, succeeded: &OwnerMembers) {
-        let is_cured = |refused: OwnerMembers| succeeded.cmd == refused.cmd || marks(succeeded, &refused);
+    pub(super) fn clear_refusal(&mut self, succeeded: &Owner) {
+        let is_cured = |refused: Owner| succeeded.cmd == refused.cmd || marks(succeeded, &refused);
         self.failure.take_if(|failure| refused_run(failure).is_some_and(is_cured));
     }
 
@@ -405,13 +405,13 @@ impl Job {
 }
 
 /// The run, if it has failed for lack of a name. The other program's success does not make up for that.
-fn refused_run(failure: &str) -> Option<OwnerMembers> {
+fn refused_run(failure: &str) -> Option<Owner> {
     let entry = parsed(failure).filter(|run| run.cause() == Some(Cause::UnnamedJob))?;
     entry.owner().filter(|run| run.cmd.is_some())
 }
 
 /// Whether `run` only marks the ID of `other` as done, or any period of its `--once-per`.
-fn marks(run: &OwnerMembers, other: &OwnerMembers) -> bool {
+fn marks(run: &Owner, other: &Owner) -> bool {
     let has_same_id = run.once == other.once || run.once_per.is_some() && run.once_per == other.once_per;
     run.cmd.as_deref() == Some(MARK) && run.once_name == other.once_name && has_same_id
 }

@@ -3,8 +3,7 @@
 use std::collections::HashSet;
 
 use super::{HOLDER, History, LogEntry, LogEvent, RunResult};
-use crate::claim::ClaimId;
-use crate::claim::metadata::OwnerMembers;
+use crate::claim::{ClaimId, Owner};
 
 impl LogEntry {
     /// Creates the entry for the run with this `metadata`. `id` is an unused claim id, so every release of rlock
@@ -47,7 +46,7 @@ pub(crate) struct BackgroundWait<'a> {
 impl History {
     /// Why the claim `holder` with this `metadata` still has the key, if its command or its CI job has ended.
     pub(crate) fn why_outlived(&self, holder: ClaimId, metadata: &str) -> Option<&str> {
-        let job = |metadata| OwnerMembers::of(metadata).and_then(|owner| Some((owner.host, owner.pid, owner.ci_job?)));
+        let job = |metadata| Owner::of(metadata).and_then(|owner| Some((owner.host, owner.pid, owner.ci_job?)));
         let own = job(metadata);
         let of_job =
             self.entries.iter().rfind(|it| it.why_outlived().is_some() && own.is_some() && job(&it.metadata) == own);

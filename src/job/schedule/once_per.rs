@@ -5,7 +5,7 @@ use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 
 use super::period::{Interval, Period};
-use crate::claim::metadata::OwnerMembers;
+use crate::claim::Owner;
 use crate::job::{LogEntry, Run, is_default};
 
 /// The keys that a run takes together, as far as its metadata lists them. It is empty for a single key.
@@ -18,7 +18,7 @@ pub(crate) struct KeySet {
 }
 
 impl KeySet {
-    pub(crate) fn of(owner: &OwnerMembers) -> Self {
+    pub(crate) fn of(owner: &Owner) -> Self {
         Self { listed: owner.set.clone(), size: owner.set_size }
     }
 
@@ -51,7 +51,7 @@ impl OncePer {
         format!("{posix_zone} {period}")
     }
 
-    pub(crate) fn of(owner: &OwnerMembers) -> Option<Self> {
+    pub(crate) fn of(owner: &Owner) -> Option<Self> {
         Some(Self { rule: owner.once_per.clone()?, keys: KeySet::of(owner) })
     }
 

@@ -3,9 +3,9 @@
 use std::fmt;
 
 use super::MOST_SHOWN;
+use crate::claim::Owner;
 use crate::exit::ExitKind;
 use crate::job::{Cause, History, LeaseEnd, LogEntry, LogEvent, LossDating, RunResult, word};
-use crate::report::Owner;
 use crate::report::local_time::{local_time, local_zone};
 use crate::text::shown;
 

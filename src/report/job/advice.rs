@@ -3,13 +3,14 @@
 use serde::Serialize;
 
 use super::{detail, minute_in};
+use crate::claim::Owner;
 use crate::job::once::job::{MARK, StoredId};
 use crate::job::schedule::period::{Interval, brief, is_period};
 use crate::job::{
     Configured, Deadline, Failure, Health, History, JobSchedule, KeySet, OnceId, Problem, Remedy, RetireTarget,
     attempts_left,
 };
-use crate::report::{Owner, ticked};
+use crate::report::ticked;
 use crate::suggestion;
 use crate::text::{quoted, short_ms};
 

@@ -1,12 +1,13 @@
 //! Formats a job's problems, and informational remarks.
 
 use super::{dated_ahead, minute};
+use crate::claim::Owner;
 use crate::job::{
     Deadline, Failure, Health, History, JobSchedule, JobState, MOST_FREEZE_WAIT_MS, MOST_JOBS, MOST_KEPT_OPEN_MS,
     OnceId, Problem, host_of,
 };
+use crate::report::RunNotice;
 use crate::report::failure::{self, MOST_SHOWN, describe, host};
-use crate::report::{Owner, RunNotice};
 use crate::text::{escape, quoted, short_ms, shown};
 
 /// The cause of a problem, which does not change as time passes, and the host that it is about.

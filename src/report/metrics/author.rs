@@ -3,9 +3,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::claim::Owner;
 use crate::job::OUTLASTS_MS;
 use crate::job::once::job::MARK;
-use crate::report::Owner;
 
 const COMMENT: &str = "# The run without a name: ";
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::report::Owner;
+use crate::claim::Owner;
 use crate::report::phrases::{and_more, held_until_done, inspect_hint, ticked};
 use crate::report::turns::UNNAMED;
 use crate::store::{ForeignKind, KeyStatus};
@@ -45,7 +45,7 @@ pub(super) fn turn_awaited(key: &str, held: &KeyStatus, waited: Duration) -> Str
 /// Formats "KEY is held by …" for a turn, which has no lease.
 fn is_held_by_sibling(key: &str, held: &KeyStatus) -> String {
     let Some(first) = held.holders.first() else { return format!("{} is held by {UNNAMED}", ticked(key)) };
-    let owner = Owner::from_members(&first.metadata);
+    let owner = first.owner();
     let name = if owner.pid.is_some() { owner.shown() } else { UNNAMED.into() };
     let held_for = short_ms(held.now_ms.saturating_sub(first.since_ms));
     format!("{} is held by {name} for {held_for}{}", ticked(key), and_more(held.more))

@@ -1,10 +1,9 @@
 //! The notices about claims that span processes: nested runs, `renew` and `release`.
 
-use crate::claim::Limit;
+use crate::claim::{Limit, Owner};
 use crate::job::LogEntry;
 use crate::lock::cycle::KeyWait;
 use crate::lock::inherited::ClaimList;
-use crate::report::Owner;
 use crate::report::phrases::{held_by, kind, revoked_by, ticked};
 use crate::store::KeyStatus;
 use crate::suggestion;
@@ -86,8 +85,7 @@ fn own_job(advice: &str) -> String {
 /// Names each waiter of a cycle. The first is this run if `is_own`.
 pub(crate) fn cycle_steps(waits: &[KeyWait], is_own: bool) -> String {
     let step = |(at, wait): (usize, &KeyWait)| {
-        let who =
-            if is_own && at == 0 { "this run".into() } else { Owner::from_members(&wait.waiter.metadata).shown() };
+        let who = if is_own && at == 0 { "this run".into() } else { wait.waiter.owner().shown() };
         let before = &waits[(at + waits.len() - 1) % waits.len()];
         if before.key == wait.key {
             format!("{who} is ahead in the queue of {}", ticked(wait.key.as_str()))

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use crate::child::remote_client;
-use crate::claim::ClaimId;
+use crate::claim::{ClaimId, Owner};
+use crate::report::HolderView;
 use crate::report::failure::host;
 use crate::report::phrases::{MOST_SHOWN, NOT_RENEWING, and_more, inspect_hint, may_go_on, now_advice, ticked};
 use crate::report::related_keys::CAUTION;
-use crate::report::{HolderView, Owner};
 use crate::store::KeyStatus;
 use crate::text::{short, short_ms, shown};
 
@@ -184,7 +184,7 @@ fn successor(before: &[HolderView], status: &KeyStatus) -> String {
         ([next, more @ ..], _) => {
             let how =
                 if before.iter().any(|held| held.claim == next.id) { "is still held by" } else { "has passed to" };
-            format!("{how} {}{}", Owner::from_members(&next.metadata).shown(), and_more(more.len()))
+            format!("{how} {}{}", next.owner().shown(), and_more(more.len()))
         }
         ([], Some(foreign)) => format!("is now {}", shown(&foreign.what, MOST_SHOWN)),
         ([], None) => "is free".into(),

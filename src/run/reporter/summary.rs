@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use super::Reporter;
-use crate::claim::Limit;
+use crate::claim::{Limit, Owner};
 use crate::clock::{BootInstant, ms, wall_ms};
 use crate::exit::ExitKind;
 use crate::job::{Cause, LogEntry};
 use crate::report::metrics::author::Author;
 use crate::report::metrics::run_file::{self, KnownHealth, MeasuredRun};
-use crate::report::{Notice, Owner, ReportFile, RunNotice, RunOutcome, metrics, within};
+use crate::report::{Notice, ReportFile, RunNotice, RunOutcome, metrics, within};
 use crate::run::context::RunContext;
 use crate::run::ending::Ending;
 

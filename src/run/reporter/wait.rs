@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use super::Reporter;
+use crate::claim::Owner;
 use crate::clock::BootInstant;
 use crate::job::LogEntry;
 use crate::job::schedule::timetable::Timetable;
 use crate::lock::cycle::KeyWait;
 use crate::lock::message::AcquireFailure;
 use crate::lock::traced;
-use crate::report::{BusyIn, ClaimNotice, Deadlock, HolderView, Notice, Owner, RunNotice, trace_status};
+use crate::report::{BusyIn, ClaimNotice, Deadlock, HolderView, Notice, RunNotice, trace_status};
 use crate::run::context::RunContext;
 use crate::run::members::StoreLevel;
 use crate::store::KeyStatus;

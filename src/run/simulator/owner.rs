@@ -17,7 +17,6 @@ use crate::job::once::{Once, OnceRecord};
 use crate::key::Key;
 use crate::lock::claimant::PrecheckResult;
 use crate::lock::query::{Answer, Query};
-use crate::report;
 use crate::run::admission::{Admission, AdmissionAction, AdmissionConfig, AdmissionPhase};
 use crate::store::records::Recorded;
 use crate::store::{Locking as _, OpRequest, Outcome, StoreResult};
@@ -130,7 +129,8 @@ impl Owner {
             next: job.next,
         };
         let once = job.id.map(|id| id.to_string());
-        report::Owner { pid: self.index.try_into().ok(), once, ..report::Owner::default() }.to_metadata(options)
+        crate::claim::Owner { pid: self.index.try_into().ok(), once, ..crate::claim::Owner::default() }
+            .to_metadata(options)
     }
 
     fn limit(&self) -> Limit {
@@ -327,7 +327,7 @@ impl Owner {
     }
 
     fn give_way(&mut self, world: &World, successor: &str) {
-        self.run.successor = report::Owner::from_members(successor).pid.map(|pid| pid as usize);
+        self.run.successor = crate::claim::Owner::from_members(successor).pid.map(|pid| pid as usize);
         self.end(world, Verdict::Superseded);
     }
 

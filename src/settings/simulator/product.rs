@@ -9,7 +9,7 @@ use super::calendar::{DAY, SECOND};
 use super::crontab::{HOSTS, Job};
 use super::model::End;
 use super::plan::Tick;
-use crate::claim::{ClaimId, Entry, Limit};
+use crate::claim::{ClaimId, Entry, Limit, Owner};
 use crate::cli::{self, Cli};
 use crate::exit::ExitKind;
 use crate::job::once::OnceRecord;
@@ -17,7 +17,7 @@ use crate::job::once::attempt::{Attempt, OnceRequest, Presence, Step, WallClocks
 use crate::job::once::job::JobNote;
 use crate::job::{ALREADY_DONE, Cause, Configured, History, LogEntry, LogEvent, RunResult, keep_newest};
 use crate::report::job::JobView;
-use crate::report::{KeyView, Owner, metrics};
+use crate::report::{KeyView, metrics};
 use crate::settings::file::File;
 use crate::settings::{RunSettings, Task, resolve};
 use crate::store::KeyStatus;

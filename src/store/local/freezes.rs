@@ -18,7 +18,7 @@ use super::layout::saved::Saved;
 use super::mirror::task::MirrorTask;
 use super::synced::SyncedFiles;
 use super::url::LocalUrl;
-use crate::claim::{Entry, Op, metadata};
+use crate::claim::{Entry, Op};
 use crate::clock::{self, BootInstant};
 use crate::key::Key;
 use crate::store::StoreErrorKind::Unavailable;
@@ -42,7 +42,7 @@ struct StoredFreeze {
 
 /// The freeze that holds a key, if any.
 fn holder(saved: &Saved) -> Option<&Entry> {
-    saved.state.holders.first().filter(|held| metadata::is_freeze(&held.metadata))
+    saved.state.holders.first().filter(|held| held.is_freeze())
 }
 
 /// Whether `request` may end the freeze in `saved`, or sets its end. The renewals of adopters and the amendments of a

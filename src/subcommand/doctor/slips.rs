@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::time::Duration;
 
-use crate::claim::metadata::OwnerMembers;
+use crate::claim::Owner;
 use crate::clock::BootInstant;
 use crate::job::once::job::StoredId;
 use crate::job::once::{self, OnceRecord};
@@ -85,7 +85,7 @@ fn in_last_runs(log: &History, records: &impl Deref<Target = Vec<OnceRecord>>) -
     let mut slips = Vec::new();
     for name in names {
         let last = log.entries.iter().rfind(|entry| entry.result.is_some() && entry.line().name() == name);
-        let (id, given_name) = if let Some(run) = last.and_then(|entry| OwnerMembers::of(&entry.metadata)) {
+        let (id, given_name) = if let Some(run) = last.and_then(|entry| Owner::of(&entry.metadata)) {
             (run.once, run.once_name)
         } else {
             let current = once::current(records.to_vec());

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::iter;
 
 use super::{Explained, Removal, Target, Verdict};
-use crate::claim::Op;
+use crate::claim::{Op, Owner};
 use crate::job::{LogEntry, LogEvent, word};
 use crate::key::Key;
 use crate::report::job::RECENT_ENTRIES;
-use crate::report::{ForceReleaseNotice, Notice, Owner, related_keys, ticked};
+use crate::report::{ForceReleaseNotice, Notice, related_keys, ticked};
 use crate::run::new_claim_id;
 use crate::store::StoreErrorKind::Indeterminate;
 use crate::store::{Certainty, Foreign, KeyRelation, OpRequest, RelatedKey, StoreError};

@@ -9,7 +9,7 @@ use crate::clock::{BootInstant, ms};
 use crate::exit::ExitKind;
 use crate::job::MOST_ENTRIES;
 use crate::lock::claim_file::ClaimFile;
-use crate::report::{ForceReleaseNotice, HolderView, Owner, trace_status};
+use crate::report::{ForceReleaseNotice, HolderView, trace_status};
 use crate::store::KeyStatus;
 use crate::subcommand::client::RetryingClient;
 use crate::subcommand::paused;
@@ -67,7 +67,7 @@ pub(super) fn stop_and_wait<'a>(
 
 /// Whether `held` comes from `rlock acquire` by another host or user, so that this process cannot see its steps end.
 fn is_acquired_elsewhere(held: &Entry) -> bool {
-    Owner::from_members(&held.metadata).is_unattended() && ClaimFile::find(held.id).is_none()
+    held.owner().is_unattended() && ClaimFile::find(held.id).is_none()
 }
 
 /// Makes the store keep the revoked claim of a CI job until its renewer has stopped the step, as it keeps a run's. Like
@@ -123,7 +123,7 @@ fn wait(
 
         // Release a revoked claim of `rlock acquire` once its local lock file shows that all its steps have ended,
         // which the store cannot tell. No new step can start: its renewal would find the claim revoked.
-        let is_unattended = |held: &&Entry| Owner::from_members(&held.metadata).is_unattended();
+        let is_unattended = |held: &&Entry| held.owner().is_unattended();
         for &Entry { id, ttl_ms, .. } in remaining.clone().filter(is_unattended) {
             if status.revoked.contains(&id) && ClaimFile::find(id).is_some_and(ClaimFile::is_vacant) {
                 client.apply(removal.key, &Op::Release { id, ttl_ms })?;

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use super::amend::{amend, copies};
 use super::{ending, notes};
-use crate::claim::RenewResult;
 use crate::claim::freeze::{Freeze, FreezeChange, FreezeList};
+use crate::claim::{Owner, RenewResult};
 use crate::clock::ms;
-use crate::report::{Notice, Owner, freezes};
+use crate::report::{Notice, freezes};
 use crate::store::KeyStatus;
 use crate::subcommand::acquired::Acquired;
 use crate::subcommand::claim_result::ClaimResult;

@@ -2,12 +2,11 @@
 
 use super::amend::{Amended, amend};
 use super::notes;
-use crate::claim::ClaimId;
 use crate::claim::freeze::{Freeze, FreezeChange};
+use crate::claim::{ClaimId, Owner};
 use crate::exit::{Error, ExitKind};
 use crate::key::Key;
 use crate::lock::claim_file::ClaimFile;
-use crate::report::Owner;
 use crate::store::KeyStatus;
 use crate::subcommand::client::RetryingClient;
 

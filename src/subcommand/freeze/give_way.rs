@@ -10,9 +10,8 @@ use std::time::Duration;
 use nix::unistd::Pid;
 
 use crate::child::mark;
-use crate::claim::{Entry, metadata};
+use crate::claim::{Entry, Owner, metadata};
 use crate::lock::inherited::CLAIM;
-use crate::report::Owner;
 use crate::sys::proc;
 
 /// How a waiter is related to a holder that the freeze waits for.
@@ -45,7 +44,7 @@ impl Kinship {
         if waiter.metadata.contains(&holder.id.to_string()) {
             return Self::Certain;
         }
-        let [waiter, owner] = [waiter, holder].map(|claim| Owner::from_members(&claim.metadata));
+        let [waiter, owner] = [waiter, holder].map(|claim| claim.owner());
         if waiter.host != owner.host {
             return Self::Unlikely;
         }
@@ -69,14 +68,14 @@ impl Kinship {
 
 /// Whether `holder` cannot end before this process, which `here` describes.
 pub(super) fn awaits(holder: &Entry, here: &Owner) -> bool {
-    let owner = Owner::from_members(&holder.metadata);
+    let owner = holder.owner();
     let is_own_hold = || mark::enclosing_holds().into_iter().any(|pid| u32::try_from(pid.as_raw()).ok() == owner.pid);
     owner.host == here.host && is_at_work(holder) && (encloses(holder, Pid::this()) || is_own_hold())
 }
 
 /// Whether the process `pid` descends from the run of `holder`, or has inherited its claim. Both are on this host.
 fn encloses(holder: &Entry, pid: Pid) -> bool {
-    let owner = Owner::from_members(&holder.metadata);
+    let owner = holder.owner();
     let mut ancestors = iter::successors(proc::parent_of(pid), |pid| proc::parent_of(*pid));
     !owner.acquired && ancestors.any(|pid| u32::try_from(pid.as_raw()).ok() == owner.pid)
         || proc::variable_of(pid, CLAIM).is_some_and(|list| list.to_string_lossy().contains(&holder.id.to_string()))
@@ -84,5 +83,5 @@ fn encloses(holder: &Entry, pid: Pid) -> bool {
 
 /// Whether a command or a script may still be at work under `holder`.
 pub(super) fn is_at_work(holder: &Entry) -> bool {
-    (holder.process || metadata::is_acquired(&holder.metadata)) && !metadata::is_freeze(&holder.metadata)
+    (holder.process || holder.owner().acquired) && !holder.is_freeze()
 }

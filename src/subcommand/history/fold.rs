@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use crate::claim::Owner;
 use crate::job::{History, LogEntry, Losses, word};
-use crate::report::Owner;
 
 pub(super) struct Line<'a> {
     pub(super) key: &'a str,

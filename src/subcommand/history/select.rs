@@ -4,9 +4,9 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashSet};
 
 use super::fold::{self, Line};
+use crate::claim::Owner;
 use crate::job::{History, LogEntry, LogEvent, Losses, MOST_ENTRIES, Span};
 use crate::key::Key;
-use crate::report::Owner;
 use crate::settings::{Patterns, Selection};
 use crate::subcommand::client::RetryingClient;
 use crate::subcommand::damage::{Damage, why_damaged};

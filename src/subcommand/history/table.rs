@@ -3,11 +3,11 @@
 use std::iter;
 
 use super::fold::{Folded, Line};
-use crate::claim::Limit;
+use crate::claim::{Limit, Owner};
 use crate::job::{History, LogEntry, LogEvent, word};
 use crate::report::local_time::{local_time, local_zone};
 use crate::report::table::{Shrink, aligned, aligned_within, drop_domains, fits, wrapped};
-use crate::report::{Explanation, Owner, revoked_by};
+use crate::report::{Explanation, revoked_by};
 use crate::signal;
 use crate::text::{escape, short_ms, shown};
 

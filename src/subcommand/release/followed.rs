@@ -3,7 +3,8 @@
 use std::process;
 
 use crate::ci;
-use crate::report::{Notice, Owner, ticked};
+use crate::claim::Owner;
+use crate::report::{Notice, ticked};
 use crate::subcommand::acquired::Acquired;
 use crate::subcommand::client::RetryingClient;
 

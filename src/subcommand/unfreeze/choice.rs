@@ -1,7 +1,7 @@
 //! Decides which freezes of a key `unfreeze` ends. No clock, no I/O.
 
+use crate::claim::Entry;
 use crate::claim::freeze::{Freeze, FreezeList};
-use crate::claim::{Entry, metadata};
 use crate::key::Key;
 use crate::settings::Patterns;
 use crate::store::KeyStatus;
@@ -47,7 +47,7 @@ impl<'a> KeyChoice<'a> {
 }
 
 pub(super) fn frozen_holder(status: &KeyStatus) -> Option<&Entry> {
-    status.holders.iter().find(|held| metadata::is_freeze(&held.metadata))
+    status.holders.iter().find(|held| held.is_freeze())
 }
 
 /// Returns those of a key's `freezes` that end. `argument` has selected the key, and `all` is the option.

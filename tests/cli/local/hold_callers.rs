@@ -2,7 +2,6 @@
 
 use kit::{dies, is_alive, send};
 use nix::sys::signal::Signal;
-use rlock::report::Owner;
 
 use super::Fixture;
 use crate::cli::support::tmux::Terminal;
@@ -58,7 +57,7 @@ fn with_no_forward_the_script_outlives_a_signal_to_rlock() {
     let script = fixture.through("sh", &["-c", text]).start();
     fixture.written("held");
     let held = fixture.held("job");
-    send(&Owner::from_members(&held.metadata).pid.unwrap().to_string(), Signal::SIGTERM);
+    send(&held.owner().pid.unwrap().to_string(), Signal::SIGTERM);
     kit::until("a renewal", || fixture.held("job").until_ms > held.until_ms);
     fixture.go();
     script.done().is(0, "");
@@ -97,7 +96,7 @@ fn an_orphan_that_cannot_be_seen_is_reported_without_blame_on_the_load() {
         (setpriv --reuid 65534 sh -c 'echo $$; exec sleep 100' > pid &)"#;
     let _script = fixture.through("setpriv", &["--bounding-set=-sys_ptrace", "sh", "-c", text]).start();
     let pid = fixture.written("pid");
-    let rlock = Owner::from_members(&fixture.held("job").metadata).pid.unwrap().to_string();
+    let rlock = fixture.held("job").owner().pid.unwrap().to_string();
     let _ = fixture.rlock(["force-release", "--yes", "job"]).done();
     dies(&rlock);
     let said = fixture.lines("said").concat();

@@ -6,7 +6,6 @@ use std::{fs, thread};
 
 use kit::{Cmd, Running, children, is_alive, send, until};
 use nix::sys::signal::Signal;
-use rlock::report::Owner;
 
 use super::Fixture;
 use crate::cli::support::sandbox::in_sandbox;
@@ -123,7 +122,7 @@ impl Case {
         fixture.written("pid");
         until("the worker is an orphan", || !self.shape.contains("orphaned") || fixture.path("orphaned").exists());
         let rlock = match self.subcommand {
-            Subcommand::Hold => Owner::from_members(&fixture.held("job").metadata).pid.unwrap().to_string(),
+            Subcommand::Hold => fixture.held("job").owner().pid.unwrap().to_string(),
             _ => job.pid().to_string(),
         };
         if self.way == Way::StopRlock {
@@ -285,7 +284,7 @@ fn the_first_signal_spares_the_commands_of_the_trap_that_it_starts() {
         for i in $(seq 300); do sleep 100 & done; echo > ready; wait"#;
     let script = fixture.through("sh", &["-c", line]).start();
     fixture.written("ready");
-    send(&Owner::from_members(&fixture.held("job").metadata).pid.unwrap().to_string(), Signal::SIGTERM);
+    send(&fixture.held("job").owner().pid.unwrap().to_string(), Signal::SIGTERM);
     let done = script.done();
     assert!(fixture.path("cleaned").exists(), "{done:?}");
 }

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use kit::{Done, Running, until};
 use nix::sys::signal::Signal;
-use rlock::report::Owner;
 
 use super::Fixture;
 use crate::cli::support::sandbox::ELSEWHERE;
@@ -33,7 +32,7 @@ fn typed(fixture: &Fixture, line: &str) -> Done {
 }
 
 fn is_frozen(fixture: &Fixture, key: &str) -> bool {
-    fixture.inspect(key).holders.iter().any(|held| Owner::from_members(&held.metadata).freeze)
+    fixture.inspect(key).holders.iter().any(|held| held.owner().freeze)
 }
 
 /// Starts a job on `job:a` that runs `then` after [`Fixture::go`], and a freeze that has `job:b` and waits.

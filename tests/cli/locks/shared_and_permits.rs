@@ -6,7 +6,6 @@ use std::thread;
 use kit::{Random, Running, promptly, until};
 use nix::sys::signal::Signal;
 use rlock::claim::{AcquireRequest, AcquireResult, Entry, Limit, State};
-use rlock::report::Owner;
 use rlock::store::Limits;
 use serde_json::{Value, json};
 
@@ -165,9 +164,7 @@ fn real_runs_follow_the_model() {
     let mut rng = Random::new(seed);
     let mut model = State::default();
     let mut runs = BTreeMap::new();
-    let labels = |entries: &[Entry]| -> Vec<_> {
-        entries.iter().map(|entry| Owner::from_members(&entry.metadata).label.unwrap()).collect()
-    };
+    let labels = |entries: &[Entry]| -> Vec<_> { entries.iter().map(|entry| entry.owner().label.unwrap()).collect() };
     for step in 0..kit::env_number("RLOCK_OPS").unwrap_or(150) {
         if rng.index(12) < runs.len() {
             let id = *runs.keys().nth(rng.index(runs.len())).unwrap();

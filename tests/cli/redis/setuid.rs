@@ -176,7 +176,7 @@ fn a_hidden_process_with_the_descriptor_keeps_a_hold() {
     let text = format!("exec 9> file 2> stderr; ./rlock hold -k job --ttl 6s 9 || exit; {BECOME_ROOT} &");
     fixture.through("setpriv", &[&format!("--reuid={USER}"), "--clear-groups", "sh", "-c", &text]).done().code(0);
     let privileged = privileged(&fixture);
-    let rlock = rlock::report::Owner::from_members(&fixture.held("job").metadata).pid.unwrap();
+    let rlock = fixture.held("job").owner().pid.unwrap();
     send(&rlock.to_string(), Signal::SIGTERM);
     until("it says so", || fixture.lines("stderr").iter().any(|line| line.ends_with("processes have ended")));
     assert!(fixture.written("stderr").contains("hidden from this user"));

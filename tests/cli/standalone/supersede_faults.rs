@@ -5,14 +5,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use kit::{Cmd, Directory, Etcd, Fate, Fixture, Proxy, Redis, TestStore, ZooKeeper, until};
 use nix::sys::signal::Signal;
-use rlock::report::Owner;
 
 fn deploy(fixture: &Fixture<impl TestStore>, name: &str, option: &str) -> Cmd {
     fixture.run("job", &["-q", "--ttl=6s", "--store-timeout=50s", "--label", name, option, "echo", name])
 }
 
 fn waits(fixture: &Fixture<impl TestStore>, name: &str) -> bool {
-    fixture.inspect("job").queue.iter().any(|waiter| Owner::from_members(&waiter.metadata).label.unwrap() == name)
+    fixture.inspect("job").queue.iter().any(|waiter| waiter.owner().label.unwrap() == name)
 }
 
 /// The older waiter gets only its first replies, until the newer one waits.

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use kit::{Cmd, Random, Running, children, is_alive, send, until};
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::sys::signal::Signal;
-use rlock::report::Owner;
 
 use super::Fixture;
 use crate::cli::support::stall::stall_before_events;
@@ -31,7 +30,7 @@ fn script(fixture: &Fixture, text: &str) -> Cmd {
 }
 
 fn background_rlock(fixture: &Fixture) -> String {
-    Owner::from_members(&fixture.held("job").metadata).pid.unwrap().to_string()
+    fixture.held("job").owner().pid.unwrap().to_string()
 }
 
 fn results(fixture: &Fixture) -> Vec<String> {
@@ -146,7 +145,7 @@ fn a_script_that_has_died_of_term_was_not_killed_late() {
     let text = "exec 9> file 2> said; hold --ttl 6s --kill-after 2s 9 || exit; echo > began; exec sleep 100";
     let script = in_shell(&fixture, "sh", text).start();
     fixture.written("began");
-    let rlock = rlock::report::Owner::from_members(&fixture.held("job").metadata).pid.unwrap().to_string();
+    let rlock = fixture.held("job").owner().pid.unwrap().to_string();
     crate::cli::support::suspend::stop_between_operations(&rlock);
     script.ended();
     fixture.freed("job");

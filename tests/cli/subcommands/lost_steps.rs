@@ -73,7 +73,7 @@ fn the_command_of_a_run_gets_one_term() {
         kit::needs!(fixture.features().detached);
         fixture.write("stubborn", "");
         let mut job = locked(&fixture, "");
-        let renewer = rlock::report::Owner::from_members(&fixture.held("job").metadata).pid.unwrap().to_string();
+        let renewer = fixture.held("job").owner().pid.unwrap().to_string();
         job.begin_step("rlock run -k job perl work & echo $! > run; wait");
         fixture.written("pid");
         let late = if is_renewer_first { fixture.written("run") } else { renewer };

@@ -115,7 +115,7 @@ fn unused_keys_are_swept_and_their_tokens_still_grow() {
 fn the_token_outlasts_the_pause_of_an_overtaken_claim() {
     let local = LocalDir::new();
     let mut store = local.open();
-    let metadata = format!("\"{}\":86400000", rlock::claim::metadata::PAUSE_MEMBER);
+    let metadata = rlock::claim::Owner { pause_at_most_ms: Some(86_400_000), ..Default::default() }.to_members();
     let op = rlock::claim::Op::Acquire(rlock::claim::AcquireRequest { metadata, ..kit::acquire_request(1, false) });
     store.apply(OpRequest::new(&kit::key("job"), &op), kit::ample()).result.unwrap();
     local.advance("job", HOUR_MS);

@@ -6,8 +6,7 @@
 //! After an election the entry moves to a new lease. In older versions of etcd, a leader that wakes from a stall
 //! revokes the leases that have expired on its own clock, although the new leader has renewed them.
 
-use crate::claim::metadata::may_pause;
-use crate::claim::{AcquireRequest, AmendRequest, RenewRequest, RenewResult};
+use crate::claim::{AcquireRequest, AmendRequest, Owner, RenewRequest, RenewResult};
 use crate::clock::{BootInstant, wall_ms};
 use crate::key::Key;
 use crate::store::StoreResult;
@@ -122,7 +121,7 @@ impl Etcd {
             return Ok(Some(if tombstone == REVOKED { RenewResult::Revoked } else { RenewResult::Gone }));
         }
         let may_be_revoked = self.visible_tombstones(key, id).is_empty();
-        if token.is_none() || !may_pause(&metadata) || may_be_revoked {
+        if token.is_none() || Owner::from_members(&metadata).pause_at_most_ms.is_none() || may_be_revoked {
             return Ok(Some(RenewResult::Gone));
         }
         let listing = self.create_ticket(

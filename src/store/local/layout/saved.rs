@@ -4,8 +4,9 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use super::backlog::Backlog;
 use super::extras::Extras;
-use crate::claim::metadata::may_pause;
-use crate::claim::{AcquireRequest, Applied, ClaimId, ClaimOptions, Entry, EventKind, Memory, Op, RenewRequest, State};
+use crate::claim::{
+    AcquireRequest, Applied, ClaimId, ClaimOptions, Entry, EventKind, Memory, Op, Owner, RenewRequest, State,
+};
 use crate::clock::{ms, us, wall};
 use crate::store::local::client::host::Host;
 use crate::store::local::lasting;
@@ -120,7 +121,7 @@ impl Saved {
     /// Applies `op` to the key's state, after expiring claims whose processes have died. Also returns those claims.
     pub(in crate::store::local) fn apply(&mut self, op: &Op, fifos: &Fifos, now_us: u64) -> (Applied, Vec<ClaimId>) {
         if let Op::Acquire(AcquireRequest { metadata, .. }) | Op::Renew(RenewRequest { metadata, .. }) = op
-            && may_pause(metadata)
+            && Owner::from_members(metadata).pause_at_most_ms.is_some()
         {
             self.keep_until_us = Some(now_us + us(timing::GREATEST_TTL + timing::LONGEST_PAUSE));
         }

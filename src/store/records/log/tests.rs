@@ -4,11 +4,10 @@ use proptest::sample::Index;
 use serde_json::json;
 
 use super::*;
-use crate::claim::Limit;
 use crate::claim::metadata::ACQUIRE;
+use crate::claim::{Limit, Owner};
 use crate::exit::ExitKind;
 use crate::job::{Cause, RunResult};
-use crate::report::Owner;
 use crate::store::records::envelope;
 use crate::testing::stored::assert_stored_as;
 

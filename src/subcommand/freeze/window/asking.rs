@@ -5,11 +5,11 @@ use std::{mem, slice};
 
 use super::{KeyStage, MaintenanceWindow, cancelled};
 use crate::claim::freeze::{FreezeChange, FreezeList};
-use crate::claim::{AcquireRequest, AcquireResult, ClaimId, Entry, Limit, Op, OpResult, metadata};
+use crate::claim::{AcquireRequest, AcquireResult, ClaimId, Entry, Limit, Op, OpResult};
 use crate::clock::{BootInstant, ms};
 use crate::exit::ExitKind;
 use crate::lock::traced;
-use crate::report::{Notice, Owner, ticked};
+use crate::report::{Notice, ticked};
 use crate::run::new_claim_id;
 use crate::store::{KeyStatus, OpRequest, Recovery};
 use crate::subcommand::freeze::give_way;
@@ -45,8 +45,7 @@ impl MaintenanceWindow<'_, '_> {
                 AcquireResult::Waiting { count, holders, .. } | AcquireResult::Busy { count, holders },
             ) => {
                 key.guesses += u32::from(was_guess);
-                let is_whole = count == 1
-                    && holders.iter().any(|held| held.limit.is_exclusive() && !metadata::is_freeze(&held.metadata));
+                let is_whole = count == 1 && holders.iter().any(|held| held.limit.is_exclusive() && !held.is_freeze());
                 let status =
                     if is_whole { KeyStatus { holders, now_ms, ..KeyStatus::default() } } else { self.inspect(at)? };
                 self.meet_holders(at, status)
@@ -99,7 +98,7 @@ impl MaintenanceWindow<'_, '_> {
 
     /// Handles a key that others hold.
     fn meet_holders(&mut self, at: usize, status: KeyStatus) -> anyhow::Result<()> {
-        if let Some(held) = status.holders.iter().find(|held| metadata::is_freeze(&held.metadata)) {
+        if let Some(held) = status.holders.iter().find(|held| held.is_freeze()) {
             let freezes = FreezeList::of(held, status.now_ms);
             let is_ending = freezes.all.is_empty() || status.revoked.contains(&held.id);
             let is_long = held.until_ms > status.now_ms + ms(timing::FREEZE_STEP_TTL + super::ROUNDING);
@@ -166,7 +165,7 @@ impl MaintenanceWindow<'_, '_> {
         let why = if give_way::awaits(held, &self.owner) {
             "is held around this command, so the wait could never end; freeze it from outside that lock".into()
         } else if !self.settings.states_wait && is_standby(self.client, key, held) {
-            let who = Owner::from_members(&held.metadata).shown();
+            let who = held.owner().shown();
             format!(
                 "is held by a hot standby, which probably never ends: {who}; leave that key out, or pass -w and stop \
                  the service"

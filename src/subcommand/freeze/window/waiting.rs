@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use super::{KeyStage, MaintenanceWindow, WindowKey};
+use crate::claim::Entry;
 use crate::claim::freeze::{FreezeChange, FreezeList};
-use crate::claim::{Entry, metadata};
 use crate::clock::BootInstant;
 use crate::exit::{Error, ExitKind};
-use crate::report::{Owner, and_more, ticked};
+use crate::report::{and_more, ticked};
 use crate::subcommand::freeze::give_way::{self, Kinship};
 use crate::text::short;
 
@@ -49,7 +49,7 @@ impl MaintenanceWindow<'_, '_> {
         let Some(wait) = self.wait_that_is_over() else { return Ok(()) };
         let WindowKey { key, stage: KeyStage::Queued(status), .. } = &self.keys[next] else { return Ok(()) };
         let why = match status.holders.first() {
-            Some(held) => format!("it is held by {}", Owner::from_members(&held.metadata).shown()),
+            Some(held) => format!("it is held by {}", held.owner().shown()),
             None if status.foreign.is_some() => "it is held by another program".into(),
             None => "see `rlock inspect`".into(),
         };
@@ -102,7 +102,7 @@ impl MaintenanceWindow<'_, '_> {
     /// Returns why the freeze should give a key to its `waiters`, if it should. `has_unlisted` is whether the store may
     /// have waiters that it does not list.
     pub(super) fn need_of(&mut self, at: usize, waiters: &[Entry], has_unlisted: bool) -> Option<Kinship> {
-        let waiters: Vec<_> = waiters.iter().filter(|waiter| !metadata::is_freeze(&waiter.metadata)).collect();
+        let waiters: Vec<_> = waiters.iter().filter(|waiter| !waiter.is_freeze()).collect();
         if waiters.is_empty() && !has_unlisted {
             self.keys[at].contested_since = None;
             return None;

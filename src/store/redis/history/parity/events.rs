@@ -6,14 +6,13 @@ use jiff::tz::TimeZone;
 use kit::Random;
 
 use crate::claim::metadata::{self, ACQUIRE, HOLD};
-use crate::claim::{ClaimId, ClaimOptions, Entry, Limit};
+use crate::claim::{ClaimId, ClaimOptions, Entry, Limit, Owner};
 use crate::exit::ExitKind;
 use crate::job::once::job::MARK;
 use crate::job::schedule::cron::Schedule;
 use crate::job::schedule::period::Period;
 use crate::job::schedule::timetable::Timetable;
 use crate::job::{ALREADY_DONE, BUCKETS_MS, Cause, Due, LogEntry, LogEvent, RetiredItems, RunResult};
-use crate::report::Owner;
 
 /// The clock starts in 2100, so that nothing expires by the server's real clock.
 const BEGINNING_MS: u64 = 4_102_444_800_000;
