@@ -41,6 +41,8 @@ pub mod registry;
 pub mod report;
 #[doc(hidden)]
 pub mod run;
+#[cfg(test)]
+mod scenarios;
 mod secret;
 #[doc(hidden)]
 pub mod settings;

@@ -190,6 +190,12 @@ impl Settings {
         Ok((settings, task))
     }
 
+    /// Resolves every setting as of `started`, from a config file with this `text`.
+    #[cfg(test)]
+    pub(crate) fn with_config(cli: &Cli, text: &str, started: Duration) -> Result<(Self, Task), Error> {
+        resolve(cli, File::parse(Path::new("config.toml"), text)?, started)
+    }
+
     /// Returns all warnings to print before any other output.
     pub(crate) fn warnings(&self) -> impl Iterator<Item = &str> {
         self.warning.iter().chain(&self.input_warnings).map(String::as_str)
@@ -198,6 +204,3 @@ impl Settings {
 
 #[cfg(test)]
 mod tests;
-
-#[cfg(test)]
-mod simulator;

@@ -4,11 +4,18 @@
 pub(crate) mod clock;
 pub(crate) mod stored;
 
+use std::cell::Cell;
+
 use kit::Random;
 use proptest::prelude::ProptestConfig;
 
 use crate::claim::freeze::Freeze;
 use crate::claim::{AcquireRequest, ClaimId, ClaimOptions, Limit};
+
+thread_local! {
+    /// The time zone of the host that this thread simulates, in the POSIX form. Setting `TZ` would affect all tests.
+    pub(crate) static ZONE: Cell<Option<&'static str>> = const { Cell::new(None) };
+}
 
 /// The ID of the simulated claim with this index.
 pub(crate) fn id(claim: usize) -> ClaimId {

@@ -50,7 +50,7 @@ impl Zones {
 
 fn zones() -> Cow<'static, Zones> {
     #[cfg(test)]
-    if let Some(posix) = super::simulator::zone() {
+    if let Some(posix) = crate::testing::ZONE.get() {
         return Cow::Owned(Zones { cron_tz: None, tz: None, host: Zone::new(HOST_ZONE.into(), parse(posix)) });
     }
     Cow::Borrowed(&ZONES)

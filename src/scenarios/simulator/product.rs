@@ -1,7 +1,6 @@
 //! The system under test: rlock's real components, wired as in `run` and `status`, on an in-memory store.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::time::Duration;
 
 use super::Bug;
@@ -18,8 +17,7 @@ use crate::job::once::job::JobNote;
 use crate::job::{ALREADY_DONE, Cause, Configured, History, LogEntry, LogEvent, RunResult, keep_newest};
 use crate::report::job::JobView;
 use crate::report::{KeyView, metrics};
-use crate::settings::file::File;
-use crate::settings::{RunSettings, Task, resolve};
+use crate::settings::{RunSettings, Settings, Task};
 use crate::store::KeyStatus;
 
 pub(super) const TTL: u64 = 30 * SECOND;
@@ -79,8 +77,8 @@ impl<'a> Product<'a> {
         let program = job.program.filter(|_| !self.has(Bug::ProgramNotLogged)).unwrap_or(PROGRAM);
         let line = format!("rlock|run|--url=redis://store|-k|{}|{}{name}|--|{program}", self.key, tick.line.options);
         let cli = self.lines.entry(line).or_insert_with_key(|line| cli::parse(line.split('|')).expect(line));
-        let file = File::parse(Path::new("config.toml"), "").unwrap();
-        let Ok((settings, Task::Run(run))) = resolve(cli, file, Duration::from_millis(tick.launched)) else {
+        let Ok((settings, Task::Run(run))) = Settings::with_config(cli, "", Duration::from_millis(tick.launched))
+        else {
             panic!("`{}` is refused", tick.line.options);
         };
         (*run, settings.warnings().map(Into::into).collect())

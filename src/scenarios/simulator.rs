@@ -2,12 +2,12 @@
 //! edits. rlock must miss no alarm, raise no false alarm, drop no run, repeat no run under one schedule, and cause
 //! no cron mail except one warning per new crontab line.
 //!
-//! The command line, the `--once` decision, each key's run counters, `status` and the metrics are the real code
+//! The command line, the `--once` decision, each key's totals, `status` and the metrics are the real code
 //! (`product.rs`). Cron, the store and the commands are simulated. `model.rs` says what must happen.
 //!
 //! ```sh
-//! RLOCK_SEEDS=100 cargo test --lib settings::simulator -- --ignored
-//! RLOCK_SEED=7 cargo test --lib settings::simulator::a_year -- --ignored --nocapture
+//! RLOCK_SEEDS=100 cargo test --lib scenarios::simulator -- --ignored
+//! RLOCK_SEED=7 cargo test --lib scenarios::simulator::a_year -- --ignored --nocapture
 //! ```
 
 mod alerts;
@@ -19,13 +19,12 @@ mod plan;
 mod product;
 mod world;
 
-use std::cell::Cell;
-
 use kit::Random;
 
 use self::model::{Obligation, Reason};
 use self::plan::Outages;
 use self::world::{Mismatch, Tally, World};
+use crate::testing::ZONE;
 
 /// How many years are simulated, each with its own random seed, unless `RLOCK_SEEDS` is set.
 const SEEDS: u64 = 1;
@@ -50,15 +49,6 @@ enum Bug {
     FailureRecordedAsDone,
     EditsIgnored,
     OtherArguments,
-}
-
-thread_local! {
-    static ZONE: Cell<Option<&'static str>> = const { Cell::new(None) };
-}
-
-/// Returns the simulated hosts' time zone while this thread runs a simulation. Setting `TZ` would affect all tests.
-pub(super) fn zone() -> Option<&'static str> {
-    ZONE.get()
 }
 
 /// Simulates a year for each `wanted` key. Each key has its own random generator, so it can be replayed alone.
