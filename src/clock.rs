@@ -22,6 +22,10 @@ impl BootInstant {
 
     /// The current instant.
     pub fn now() -> Self {
+        #[cfg(test)]
+        if let Some(since_boot) = crate::testing::host::read(|host| host.since_boot) {
+            return Self(since_boot);
+        }
         Self(sys::clock::since_boot())
     }
 
@@ -77,6 +81,10 @@ pub fn us(time: Duration) -> u64 {
 
 /// The wall clock, as the time since 1970. It can jump, so it must not time a lease.
 pub fn wall() -> Duration {
+    #[cfg(test)]
+    if let Some(wall) = crate::testing::host::read(|host| host.wall) {
+        return wall;
+    }
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 

@@ -97,6 +97,10 @@ pub fn print_unasked(text: String, limit: Duration) {
 
 /// Prints requested output to stdout. A closed pipe is not an error.
 pub fn print(text: &str) -> Result<(), Error> {
+    #[cfg(test)]
+    if crate::testing::host::capture(text) {
+        return Ok(());
+    }
     match to_stdout(text.as_bytes()) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {
             Err(ExitKind::Os.error(format!("cannot write to stdout: {error}; check whether its disk is full")))

@@ -121,4 +121,6 @@ fn supervise(
 }
 
 #[cfg(test)]
+pub(crate) mod simulated;
+#[cfg(test)]
 mod simulator;

@@ -114,6 +114,10 @@ pub struct StoreSettings {
 impl StoreSettings {
     /// Opens the store. It connects on the first request.
     pub fn open(&self, cancel: &Cancel) -> Box<dyn Backend> {
+        #[cfg(test)]
+        if let Some(store) = crate::testing::host::read(|host| (host.open_store)(&self.options)) {
+            return store;
+        }
         let mut store = self.url.open(&self.options, cancel);
         if let Some(store) = store.recovers() {
             store.set_grace(self.recovery_grace);

@@ -2,20 +2,14 @@
 //! that return rlock's types are of no use here.
 
 pub(crate) mod clock;
+pub(crate) mod host;
 pub(crate) mod stored;
-
-use std::cell::Cell;
 
 use kit::Random;
 use proptest::prelude::ProptestConfig;
 
 use crate::claim::freeze::Freeze;
 use crate::claim::{AcquireRequest, ClaimId, ClaimOptions, Limit};
-
-thread_local! {
-    /// The time zone of the host that this thread simulates, in the POSIX form. Setting `TZ` would affect all tests.
-    pub(crate) static ZONE: Cell<Option<&'static str>> = const { Cell::new(None) };
-}
 
 /// The ID of the simulated claim with this index.
 pub(crate) fn id(claim: usize) -> ClaimId {

@@ -116,6 +116,10 @@ impl Logger {
             Level::Busy => self.output.quiet < 2,
             Level::Always => true,
         };
+        #[cfg(test)]
+        if is_enabled && crate::testing::host::capture(&format!("{notice}\n")) {
+            return;
+        }
         if is_enabled {
             self.writer.submit(WriterMessage::Line(notice.to_string()));
         }

@@ -17,6 +17,8 @@ use crate::claim::{ClaimId, ClaimOptions, Detail, Entry, Owner};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, Exit, ExitKind};
 use crate::job::Cause;
+use crate::job::once::OnceRecord;
+use crate::job::once::attempt::Objection;
 use crate::job::once::job::JobNote;
 use crate::keeper::Environment;
 use crate::lock::claim_file::ClaimInfo;
@@ -232,6 +234,32 @@ impl<'a> RunContext<'a> {
         }
         self.state.on_not_run(outcome);
         if outcome == ExitKind::Busy { Exit::Code(self.run.busy_code) } else { outcome.exit() }
+    }
+
+    /// Sets the outcome of a run that `record` skips, since its ID is done or has no attempts left. Returns the exit.
+    pub(super) fn on_refused(&mut self, record: &OnceRecord) -> Exit {
+        if !record.done {
+            self.state.note_cause(Cause::NoAttemptsLeft);
+            self.state.on_not_run(ExitKind::Busy);
+            return Exit::Code(self.run.busy_code);
+        }
+        if record.is_closed() {
+            self.state.note_cause(Cause::NewSchedule);
+        }
+        self.state.on_found_done(record.at_ms);
+        self.state.on_not_run(ExitKind::Ok);
+        ExitKind::Ok.exit()
+    }
+
+    /// Sets the outcome of a run that `--once` fails with this `objection`, and returns the exit.
+    pub(super) fn on_objection(&mut self, objection: &Objection) -> Exit {
+        let (outcome, cause) = match objection {
+            Objection::OtherProgram(_) | Objection::OtherLine(_) => (ExitKind::Usage, Cause::UnnamedJob),
+            Objection::OtherPeriod(_) | Objection::DatedAhead(..) => (ExitKind::Config, Cause::WrongClock),
+        };
+        self.state.note_cause(cause);
+        self.state.on_not_run(outcome);
+        outcome.exit()
     }
 
     /// Returns the claim of the `acquire` that this run adopts as a step, if any.

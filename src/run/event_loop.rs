@@ -1,6 +1,6 @@
 //! The event loop: gathers what happened, asks the [`Supervisor`], and performs its actions.
 
-mod admission;
+pub(super) mod admission;
 mod background;
 mod caller;
 mod extension;

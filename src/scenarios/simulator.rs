@@ -1,13 +1,12 @@
 //! Simulates a year of sixteen jobs on three hosts in Berlin, with outages, failures, hangs, freezes, retirements and
 //! edits. rlock must miss no alarm, raise no false alarm, drop no run, repeat no run under one schedule, and cause
-//! no cron mail except one warning per new crontab line.
+//! no cron mail except one warning per new crontab line, and those of `--warn-held`.
 //!
-//! The command line, the `--once` decision, each key's totals, `status` and the metrics are the real code
-//! (`product.rs`). Cron, the store and the commands are simulated. `model.rs` says what must happen.
+//! `product.rs` runs the crontab on a simulated fleet, and `model.rs` says what must happen.
 //!
 //! ```sh
 //! RLOCK_SEEDS=100 cargo test --lib scenarios::simulator -- --ignored
-//! RLOCK_SEED=7 cargo test --lib scenarios::simulator::a_year -- --ignored --nocapture
+//! RLOCK_SEED=7 cargo test --lib scenarios::simulator::a_year -- --ignored
 //! ```
 
 mod alerts;
@@ -24,7 +23,6 @@ use kit::Random;
 use self::model::{Obligation, Reason};
 use self::plan::Outages;
 use self::world::{Mismatch, Tally, World};
-use crate::testing::ZONE;
 
 /// How many years are simulated, each with its own random seed, unless `RLOCK_SEEDS` is set.
 const SEEDS: u64 = 1;
@@ -53,13 +51,10 @@ enum Bug {
 
 /// Simulates a year for each `wanted` key. Each key has its own random generator, so it can be replayed alone.
 fn play(seed: u64, wanted: impl Fn(&str) -> bool, bug: Option<Bug>, tally: &mut Tally) {
-    let is_fixed = bug == Some(Bug::NoSummerTime);
-    ZONE.set(Some(if is_fixed { "CET-1" } else { calendar::BERLIN }));
     let outages = Outages::new(&mut Random::of(&[seed]));
     for (index, (key, jobs)) in (0..).zip(crontab::FLEET.iter()).filter(|(_, (key, _))| wanted(key)) {
         World::play(key, jobs, &outages, Random::of(&[seed, index]), bug, tally);
     }
-    ZONE.set(None);
 }
 
 fn assert_no_mismatch(seed: u64, tally: &Tally) {
@@ -70,16 +65,19 @@ fn assert_no_mismatch(seed: u64, tally: &Tally) {
 #[test]
 #[ignore = "slow: takes 20 s"]
 fn a_year_has_no_missed_and_no_false_alarm() {
+    kit::in_isolation(play_years);
+}
+
+fn play_years() {
     let mut tally = Tally::default();
     for seed in kit::seed_range(SEEDS) {
         play(seed, |_| true, None, &mut tally);
         assert_no_mismatch(seed, &tally);
     }
-    println!("{tally:?}");
     let looks = |obligation| tally.looks.get(&obligation).copied().unwrap_or(0);
     assert!(
         looks(Obligation::May) * 50 < looks(Obligation::Must) + looks(Obligation::MustNot),
-        "the model leaves too much open"
+        "the model leaves too much open: {tally:?}"
     );
     let reasons = [Reason::Failure, Reason::Host, Reason::Overdue, Reason::MissedPeriod, Reason::Stuck];
     assert!(kit::only_seed().is_some() || tally.reasons.keys().eq(&reasons), "some reason never came alone");
@@ -88,6 +86,10 @@ fn a_year_has_no_missed_and_no_false_alarm() {
 #[test]
 #[ignore = "slow: takes 12 s"]
 fn each_planted_bug_is_caught() {
+    kit::in_isolation(plant_bugs);
+}
+
+fn plant_bugs() {
     for (bug, key, mismatch) in [
         (Bug::ScheduleNotLogged, "sync", Mismatch::MissedAlarm),
         (Bug::ScheduleNotLogged, "sync", Mismatch::MissNotShown),

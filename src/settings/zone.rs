@@ -50,8 +50,8 @@ impl Zones {
 
 fn zones() -> Cow<'static, Zones> {
     #[cfg(test)]
-    if let Some(posix) = crate::testing::ZONE.get() {
-        return Cow::Owned(Zones { cron_tz: None, tz: None, host: Zone::new(HOST_ZONE.into(), parse(posix)) });
+    if let Some(posix) = crate::testing::host::read(|host| host.zone.clone()) {
+        return Cow::Owned(Zones { cron_tz: None, tz: None, host: Zone::new(HOST_ZONE.into(), parse(&posix)) });
     }
     Cow::Borrowed(&ZONES)
 }

@@ -13,6 +13,9 @@ const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sb
 /// The only variables that a program inherits from the test.
 const INHERITED: [&str; 5] = ["HOME", "LD_LIBRARY_PATH", "RUST_BACKTRACE", "TMPDIR", "TZDIR"];
 
+/// The variables that choose the seeds of a random test, which [`in_isolation`] passes on.
+const SEED_VARIABLES: [&str; 4] = ["RLOCK_FIRST", "RLOCK_FULL", "RLOCK_SEED", "RLOCK_SEEDS"];
+
 /// Marks the process in which [`in_isolation`] runs a test.
 const IS_ISOLATED: &str = "RLOCK_TEST_ISOLATED";
 
@@ -44,7 +47,8 @@ pub fn in_isolation(body: impl FnOnce()) {
     }
     // The standard harness names each thread after the path of its test.
     let test = thread::current().name().unwrap().to_owned();
-    crate::run_alone(isolated(env::current_exe().unwrap()).env(IS_ISOLATED, "1"), &test);
+    let seeds = SEED_VARIABLES.iter().filter_map(|name| Some((name, env::var_os(name)?)));
+    crate::run_alone(isolated(env::current_exe().unwrap()).envs(seeds).env(IS_ISOLATED, "1"), &test);
 }
 
 /// A temporary directory that only its owner can write to.

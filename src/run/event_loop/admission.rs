@@ -9,9 +9,8 @@ use super::extension::Extension;
 use crate::clock::BootInstant;
 use crate::exit::{Exit, ExitKind};
 use crate::job::Cause;
-use crate::job::once::OnceRecord;
 use crate::job::once::ambiguity::Ambiguity;
-use crate::job::once::attempt::{Attempt, Objection, OnceRequest};
+use crate::job::once::attempt::{Attempt, OnceRequest};
 use crate::lock::claimant::PrecheckResult;
 use crate::lock::inherited;
 use crate::lock::query::{Answer, Query};
@@ -23,7 +22,7 @@ use crate::run::members::StoreLevel;
 use crate::settings::OnceSettings;
 use crate::store::StoreResult;
 
-fn config(context: &RunContext<'_>) -> AdmissionConfig {
+pub(in crate::run) fn config(context: &RunContext<'_>) -> AdmissionConfig {
     let RunContext { run, settings, members, owner, .. } = context;
     let claims = members.configured().map(|member| (member.claim, member.adopted()));
     let host = owner.host.clone().unwrap_or_default();
@@ -151,9 +150,14 @@ impl EventLoop<'_, '_> {
             }
             AdmissionAction::Refuse(index, record) => {
                 self.reporter.refused(self.context, &run.keys[index], &record, &ambiguities(Some(&record)));
-                self.skip(&record);
+                let exit = self.context.on_refused(&record);
+                self.end_unstarted(exit);
             }
-            AdmissionAction::Object(index, objection) => self.object(index, &objection),
+            AdmissionAction::Object(index, objection) => {
+                self.reporter.not_admitted(&run.keys[index], &OnceNotice::Objected(&objection, &run.keys));
+                let exit = self.context.on_objection(&objection);
+                self.end_unstarted(exit);
+            }
             AdmissionAction::GiveWay(index, successor) => {
                 self.reporter.gave_way(self.context, self.context.members.of_key(index), &successor);
                 self.decline_as_busy(Some(Cause::Superseded));
@@ -197,28 +201,6 @@ impl EventLoop<'_, '_> {
         self.send_release();
     }
 
-    fn skip(&mut self, record: &OnceRecord) {
-        if !record.done {
-            return self.decline_as_busy(Some(Cause::NoAttemptsLeft));
-        }
-        if record.is_closed() {
-            self.context.state.note_cause(Cause::NewSchedule);
-        }
-        self.context.state.on_found_done(record.at_ms);
-        self.decline(ExitKind::Ok, ExitKind::Ok.exit());
-    }
-
-    fn object(&mut self, index: usize, objection: &Objection) {
-        let keys = &self.context.run.keys;
-        self.reporter.not_admitted(&keys[index], &OnceNotice::Objected(objection, keys));
-        let (outcome, cause) = match objection {
-            Objection::OtherProgram(_) | Objection::OtherLine(_) => (ExitKind::Usage, Cause::UnnamedJob),
-            Objection::OtherPeriod(_) | Objection::DatedAhead(..) => (ExitKind::Config, Cause::WrongClock),
-        };
-        self.context.state.note_cause(cause);
-        self.decline(outcome, outcome.exit());
-    }
-
     fn decline_as_busy(&mut self, cause: Option<Cause>) {
         if let Some(cause) = cause {
             self.context.state.note_cause(cause);
@@ -228,6 +210,10 @@ impl EventLoop<'_, '_> {
 
     fn decline(&mut self, outcome: ExitKind, exit: Exit) {
         self.context.state.on_not_run(outcome);
+        self.end_unstarted(exit);
+    }
+
+    fn end_unstarted(&mut self, exit: Exit) {
         let actions = self.supervisor.decline(exit);
         self.perform_all(actions);
     }

@@ -36,7 +36,6 @@ pub(super) enum Mismatch {
 pub(super) struct Tally {
     /// For each kind of mismatch: its count, and a description of the first occurrence.
     pub(super) mismatches: BTreeMap<Mismatch, (u64, String)>,
-    pub(super) ticks: u64,
     pub(super) looks: BTreeMap<Obligation, u64>,
     /// How often each reason, such as a failure, was the only cause for `status` to report a problem.
     pub(super) reasons: BTreeMap<Reason, u64>,
@@ -56,7 +55,7 @@ pub(super) struct World<'a> {
     random: Random,
     now: u64,
     broken: Range<u64>,
-    product: Product<'a>,
+    product: Product,
     models: Vec<Model<'a>>,
     holder: Option<Holder>,
     frozen_until: u64,
@@ -176,7 +175,7 @@ impl<'a> World<'a> {
         let look = Some((job.state, reasons));
         let has_changed = std::mem::replace(&mut self.last_look, look) != look;
         let is_wanted = has_changed && job.problem || self.tally.looks.values().sum::<u64>().is_multiple_of(13);
-        if is_wanted && alerts::is_firing(&self.product.metrics(job, now), now) != job.problem {
+        if is_wanted && alerts::is_firing(&self.product.metrics(job), now) != job.problem {
             self.mismatch(Mismatch::AlertsDiffer, &format!("{:?}: {}", job.state, job.detail));
         }
     }
@@ -188,11 +187,11 @@ impl<'a> World<'a> {
         }
         let is_free = self.holder.is_none() && self.now >= self.frozen_until;
         let outcome = self.product.tick(job, tick, self.now);
-        self.tally.ticks += 1;
         let verb = if outcome.has_started { "starts" } else { "skips" };
         self.trace(format!("{} {verb} {} {:?}", HOSTS[tick.host], tick.line.options, outcome.mail));
-        // Each new crontab line may cause one mail. Any other mail is a mismatch.
-        if !outcome.mail.is_empty() && self.mailed_edits[tick.job].replace(tick.edits) == Some(tick.edits) {
+        // Each new crontab line may cause one mail, and `--warn-held` asks for more. Any other mail is a mismatch.
+        let has_mail = outcome.mail.lines().any(|line| !line.contains("longer than --warn-held"));
+        if has_mail && self.mailed_edits[tick.job].replace(tick.edits) == Some(tick.edits) {
             self.mismatch(Mismatch::NeedlessMail, "a mail");
         }
         match (self.models[tick.job].starts(tick.line, tick.launched), outcome.has_started) {
