@@ -37,8 +37,8 @@ use std::time::Duration;
 
 pub use self::access::Access;
 pub use self::backend::{
-    Backend, Batches, Found, Intent, Liveness, Locking, OpRequest, OtherKey, Outcome, Pace, PastClaim, Records,
-    Recovers, Repairs, Scope, SearchQuery, Visit, Voter, WriteFault,
+    Appended, Backend, Batches, Found, Intent, Liveness, Locking, OpRequest, OtherKey, Outcome, Pace, PastClaim,
+    Records, Recovers, Repairs, Scope, SearchQuery, Visit, Voter, WriteFault,
 };
 pub use self::error::{Reason, StoreError, StoreErrorKind, StoreResult};
 pub use self::features::{Features, Limits, MissingFeature, Requirement};

@@ -398,9 +398,9 @@ impl ClaimFileListing {
     }
 
     /// Returns those that are this user's and not empty by now, unlocked and each by itself.
-    pub(super) fn written(&self) -> impl Iterator<Item = (ClaimId, ClaimFile)> {
+    pub(super) fn written(&self) -> impl Iterator<Item = ClaimFile> {
         let written = self.0.iter().filter(|(_, path)| path.symlink_metadata().is_ok_and(|stat| stat.len() > 0));
-        written.filter_map(|(id, path)| Some((*id, ClaimFile::open_at(path.clone(), &mut OpenOptions::new())?)))
+        written.filter_map(|(_, path)| ClaimFile::open_at(path.clone(), &mut OpenOptions::new()))
     }
 }
 

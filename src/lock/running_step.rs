@@ -7,11 +7,11 @@
 use serde::{Deserialize, Serialize};
 
 use super::claim_file::{ClaimFile, ClaimFileListing};
-use crate::claim::{ClaimId, Op};
+use crate::claim::ClaimId;
 use crate::clock::{BootInstant, ms};
 use crate::job::LogEntry;
 use crate::key::Key;
-use crate::store::{Backend, OpRequest};
+use crate::store::Backend;
 use crate::timing;
 
 const FORMAT: u8 = 1;
@@ -38,23 +38,21 @@ pub(crate) fn begin(own_file: &ClaimFile, entry: LogEntry) {
     let _ = own_file.write(&RunningStep { step: FORMAT, started_ms: now_ms(), entry });
 }
 
-/// Logs the entry that a killed step saved in `own_file`, if any, by releasing the step's unused claim `own_id`. Best
-/// effort.
-pub(crate) fn log(store: &mut dyn Backend, key: &Key, own_id: ClaimId, own_file: &ClaimFile) {
+/// Logs the entry that a killed step saved in `own_file`, if any. Best effort.
+pub(crate) fn log(store: &mut dyn Backend, key: &Key, own_file: &ClaimFile) {
     let Some(RunningStep { started_ms, entry, .. }) = RunningStep::read(own_file) else { return };
     let entry = LogEntry { held_ms: Some(now_ms().saturating_sub(started_ms)), ..entry };
-    let carrier = Op::Release { id: own_id, ttl_ms: 0 };
     let deadline = BootInstant::now() + timing::LONGEST_TRY;
-    if store.apply(OpRequest::of_owner(key, &carrier, Some(&entry)), deadline).result.is_ok() {
+    if store.append(key, &entry, deadline).result.is_ok() {
         own_file.remove();
     }
 }
 
 /// Logs the killed steps of the claim `adopted`. List the `files` once that claim has no adopters.
 pub(crate) fn log_killed(store: &mut dyn Backend, key: &Key, adopted: ClaimId, files: &ClaimFileListing) {
-    for (own_id, own_file) in files.written() {
+    for own_file in files.written() {
         if RunningStep::read(&own_file).is_some_and(|running| running.entry.id == Some(adopted)) {
-            log(store, key, own_id, &own_file);
+            log(store, key, &own_file);
         }
     }
 }

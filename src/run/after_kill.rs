@@ -80,7 +80,7 @@ fn release(claims: &RunClaims<'_, '_>, started: Option<BootInstant>, reason: Opt
 
     for member in context.members.configured().filter(|_| reason.is_none()) {
         if let Some(own_file) = &member.claim_file {
-            running_step::log(store.as_mut(), &member.key, member.claim, own_file);
+            running_step::log(store.as_mut(), &member.key, own_file);
         }
     }
 

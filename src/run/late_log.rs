@@ -11,14 +11,14 @@ use super::enclosing::OuterClaim;
 use super::members::StoreLevel;
 use super::reporter::Reporter;
 use super::setup;
-use crate::claim::{ClaimId, Op};
+use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::exit::ExitKind;
 use crate::job::{Cause, LogEntry, RunResult};
 use crate::key::Key;
 use crate::lock::claimant::PrecheckResult;
 use crate::net::cancel::Cancel;
-use crate::store::{OpRequest, policy};
+use crate::store::policy;
 
 /// How long writing the missing log entries may delay the exit.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ pub(super) fn write(context: &RunContext<'_>, summary: &LogEntry, reporter: &Rep
 
     let summary = LogEntry { metadata: context.metadata(StoreLevel::Configured), ..summary.clone() };
     let own = |id| LogEntry { id: Some(id), limit: Some(context.run.limit), ..summary.clone() };
-    let mut notes: Vec<_> = unlogged(context, &summary).into_iter().map(|(key, id)| (key, id, own(id))).collect();
+    let mut notes: Vec<_> = unlogged(context, &summary).into_iter().map(|(key, id)| (key, own(id))).collect();
     notes.extend(context.run.keys.iter().filter_map(|key| step(context, key, &summary)));
     notes.extend(ends_of_waits(context));
     if notes.is_empty() {
@@ -50,14 +50,13 @@ pub(super) fn write(context: &RunContext<'_>, summary: &LogEntry, reporter: &Rep
 
     let deadline = BootInstant::now() + TIMEOUT;
     let has_first_level = context.members.ids_at(StoreLevel::LocalFirst).next().is_some();
-    for (key, id, mut note) in notes {
+    for (key, mut note) in notes {
         // In the host's queue of `--local-first`, a run does not see that the first run waits for a freeze.
         let may_be_frozen = has_first_level && note.cause() == Some(Cause::TimedOut);
         if may_be_frozen && store.inspect(key, deadline).is_ok_and(|status| status.has_freeze()) {
             note = note.with_cause(Some(Cause::Frozen));
         }
-        let release = Op::Release { id, ttl_ms: 0 };
-        let outcome = store.apply(OpRequest::of_owner(key, &release, Some(&note)), deadline);
+        let outcome = store.append(key, &note, deadline);
         outcome.warning.inspect(|warning| reporter.warning(warning));
         if let Err(error) = outcome.result {
             // Any other entry may be a duplicate, or is that of a run which has said that it did nothing.
@@ -69,8 +68,8 @@ pub(super) fn write(context: &RunContext<'_>, summary: &LogEntry, reporter: &Rep
     }
 }
 
-/// If the run is a step on `key`, returns its log entry, and a fresh claim id whose release carries the entry.
-fn step<'a>(context: &RunContext<'_>, key: &'a Key, summary: &LogEntry) -> Option<(&'a Key, ClaimId, LogEntry)> {
+/// If the run is a step on `key`, returns its log entry.
+fn step<'a>(context: &RunContext<'_>, key: &'a Key, summary: &LogEntry) -> Option<(&'a Key, LogEntry)> {
     // Log neither a skip nor a `hold` as a step. A `hold` does not know whether its script has succeeded.
     if summary.is_skip() || summary.result == Some(RunResult::Released) {
         return None;
@@ -83,16 +82,16 @@ fn step<'a>(context: &RunContext<'_>, key: &'a Key, summary: &LogEntry) -> Optio
     } else {
         note(&context.enclosing.enter(key, &context.settings.store.url.name())?)
     };
-    Some((key, setup::new_claim_id().ok()?, note?))
+    Some((key, note?))
 }
 
 /// Returns the entries that say that the run no longer waits for background work. Only an adopted claim needs one,
 /// since it stays held.
-fn ends_of_waits<'a>(context: &'a RunContext<'_>) -> impl Iterator<Item = (&'a Key, ClaimId, LogEntry)> {
+fn ends_of_waits<'a>(context: &'a RunContext<'_>) -> impl Iterator<Item = (&'a Key, LogEntry)> {
     context.members.configured().filter(|_| context.has_logged_worker).filter_map(|member| {
         let (holder, id) = (member.adopted()?, setup::new_claim_id().ok()?);
         let entry = LogEntry::outlived(id, context.owner.to_members(), "its background processes have ended".into());
-        Some((&member.key, id, entry.with_wait(holder, None)))
+        Some((&member.key, entry.with_wait(holder, None)))
     })
 }
 

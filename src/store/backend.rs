@@ -11,7 +11,8 @@ use super::bulk::BulkValues;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::transfer::Transfers;
 use super::{
-    Ballot, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Obstacle, Recovery, SharesKeys, StoreResult,
+    Ballot, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Obstacle, Recovery, SharesKeys, StoreError,
+    StoreResult,
 };
 use crate::claim::{ClaimId, Detail, Limit, Op, OpResult};
 use crate::clock::BootInstant;
@@ -78,6 +79,13 @@ pub trait Locking: Send {
 
 /// Access to each key's log and `--once` records. Reading them needs no write permission.
 pub trait Records {
+    /// Appends `entry` to the key's log, apart from any operation on a claim. Leases that have expired count as lost
+    /// before it.
+    ///
+    /// An error means that the store could not be asked, so the request may be repeated. The write itself is best
+    /// effort, and a run's end that it misses leaves a warning.
+    fn append(&mut self, key: &Key, entry: &LogEntry, deadline: BootInstant) -> Outcome<Appended>;
+
     /// Reads the logs of at most 64 keys: each key's run counters, its `newest` entries, and as many minor entries,
     /// such as skips. A run whose lease has expired counts as lost, even if no operation has noticed that yet. A key
     /// that cannot be read in bulk gets a new timeout of the same length.
@@ -205,6 +213,15 @@ pub enum WriteFault {
     CannotLog(String),
 }
 
+/// What has become of an entry that was appended to a log.
+#[derive(Clone, Debug)]
+pub enum Appended {
+    /// The store has the entry, unless it keeps no log or the write has failed. Only reading the log tells.
+    Sent,
+    /// This login may not write the log. It may be meant only for locks.
+    Refused(StoreError),
+}
+
 /// One operation on a claim.
 #[derive(Clone, Copy)]
 pub struct OpRequest<'a> {
@@ -241,7 +258,7 @@ pub enum Intent {
     Other,
 }
 
-/// The result of an [`OpRequest`], with the connection state, hints and warning that came with it.
+/// The result of a request, with the connection state, hints and warning that came with it.
 #[derive(Clone)]
 pub struct Outcome<T = OpResult> {
     pub result: StoreResult<T>,

@@ -49,14 +49,14 @@ pub(crate) use self::url::LocalUrl;
 use super::bulk::BulkValues;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
-    Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Liveness, Locking, Obstacle,
-    OpRequest, Outcome, PastClaim, Records, Recovers, Repairs, Scope, SearchQuery, StoreResult, Visit, Voter,
+    Appended, Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Liveness, Locking,
+    Obstacle, OpRequest, Outcome, PastClaim, Records, Recovers, Repairs, Scope, SearchQuery, StoreResult, Visit, Voter,
     WriteFault,
 };
 use crate::claim::ClaimId;
 use crate::clock::{self, BootInstant};
 use crate::job::once::OnceRecord;
-use crate::job::{History, Retention};
+use crate::job::{History, LogEntry, Retention};
 use crate::key::Key;
 use crate::net::background::Background;
 use crate::net::cancel::Cancel;
@@ -170,6 +170,11 @@ impl Locking for Local {
 }
 
 impl Records for Local {
+    fn append(&mut self, key: &Key, entry: &LogEntry, deadline: BootInstant) -> Outcome<Appended> {
+        let result = self.append_entry(key, entry, deadline);
+        Outcome::of(result.map(|()| Appended::Sent), self)
+    }
+
     fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {
         let allowed = deadline.left();
         keys.iter().map(|key| self.read_log(key, newest, deadline, allowed)).collect()

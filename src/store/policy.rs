@@ -5,8 +5,8 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use super::StoreError;
-use super::{Foreign, Options, StoreResult};
-use crate::claim::{AcquireResult, Entry, Op, OpResult, ReleaseResult, RenewResult, RevokeResult};
+use super::{Appended, Foreign, Locking, OpRequest, Options, Outcome, StoreResult};
+use crate::claim::{AcquireResult, ClaimId, Entry, Op, OpResult, ReleaseResult, RenewResult, RevokeResult};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, ExitKind};
 use crate::job::{LogEntry, LogEvent, RunResult};
@@ -22,6 +22,27 @@ use crate::text;
 /// have worked, so a certificate or a file is probably being replaced, and a holder must keep trying.
 pub(super) fn transient_once_answered(error: StoreError, has_answered: bool, transient: StoreErrorKind) -> StoreError {
     if has_answered && matches!(error.kind, Refused | Config) { StoreError { kind: transient, ..error } } else { error }
+}
+
+/// Draws an id that no claim has.
+pub(super) fn unused_id() -> StoreResult<ClaimId> {
+    let mut bytes = [0; 16];
+    getrandom::fill(&mut bytes).map_err(|why| HostExhausted.error(format!("cannot get random numbers: {why}")))?;
+    Ok(ClaimId::from_bits(u128::from_ne_bytes(bytes)))
+}
+
+/// Appends `entry` to the log of `key` by sending it with the release of an unused claim.
+pub(super) fn append_by_release(
+    store: &mut dyn Locking,
+    key: &Key,
+    entry: &LogEntry,
+    deadline: BootInstant,
+) -> Outcome<Appended> {
+    let release = match unused_id() {
+        Ok(id) => Op::Release { id, ttl_ms: 0 },
+        Err(error) => return Outcome::of(Err(error), store),
+    };
+    store.apply(OpRequest::of_owner(key, &release, Some(entry)), deadline).map(|_| Appended::Sent)
 }
 
 /// Whether `entry` is what a run or a step reports of its own end.

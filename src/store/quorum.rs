@@ -42,14 +42,14 @@ use super::StoreErrorKind::Unavailable;
 use super::bulk::BulkValues;
 use super::doctor::{DoctorReport, DoctorRequest};
 use super::{
-    Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Limits, Liveness, Locking, Obstacle,
-    OpRequest, Options, Outcome, Pace, PastClaim, Records, Recovers, Repairs, SearchQuery, SharesKeys, StoreResult,
-    Visit, Voter, WriteFault, policy,
+    Appended, Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Limits, Liveness, Locking,
+    Obstacle, OpRequest, Options, Outcome, Pace, PastClaim, Records, Recovers, Repairs, SearchQuery, SharesKeys,
+    StoreResult, Visit, Voter, WriteFault, policy,
 };
 use crate::claim::ClaimId;
 use crate::clock::{self, BootInstant};
-use crate::job::History;
 use crate::job::once::OnceRecord;
+use crate::job::{History, LogEntry};
 use crate::key::Key;
 use crate::net::cancel::Cancel;
 use crate::net::extended_wait::Scout;
@@ -175,6 +175,10 @@ impl Locking for Quorum {
 }
 
 impl Records for Quorum {
+    fn append(&mut self, key: &Key, entry: &LogEntry, deadline: BootInstant) -> Outcome<Appended> {
+        policy::append_by_release(self, key, entry, deadline)
+    }
+
     fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {
         self.read_logs(keys, newest, deadline)
     }

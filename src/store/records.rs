@@ -178,6 +178,12 @@ pub(crate) trait RecordStore: Locking {
         false
     }
 
+    /// Looks for the expired holders of `key` without changing anything, for [`Self::take_losses`]. Fails if the store
+    /// cannot be asked about the key.
+    fn find_losses(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<()> {
+        self.inspect(key, deadline).map(drop)
+    }
+
     /// Takes the holders that the last operation found expired. Empty if the store does not report expiries.
     fn take_losses(&mut self) -> Vec<Entry> {
         Vec::new()

@@ -14,7 +14,7 @@ use crate::net::cancel::Cancel;
 use crate::net::poll::{self, Woken};
 use crate::report::{self, ClaimNotice, KeyView, Logger, Notice, Screen, related_keys};
 use crate::settings::{Audit, Settings, StoreSettings};
-use crate::store::{Backend, Intent, KeyStatus, OpRequest, Outcome, StoreError, StoreResult, glob};
+use crate::store::{Appended, Backend, Intent, KeyStatus, OpRequest, Outcome, StoreError, StoreResult, glob};
 use crate::text::safe_json;
 use crate::{sys, timing, trace};
 
@@ -260,6 +260,10 @@ impl<'a> RetryingClient<'a> {
         // Make the store remember the claim's end for long: a disconnected waiter could return and restore the claim.
         let ttl_ms = ms(timing::GREATEST_TTL);
         self.apply(key, &if unused { Op::Release { id, ttl_ms } } else { Op::Revoke { id, ttl_ms } }).map(drop)
+    }
+
+    pub(super) fn append(&mut self, key: &Key, entry: &LogEntry) -> anyhow::Result<Appended> {
+        self.request(|store, deadline| store.append(key, entry, deadline).result)
     }
 
     pub(super) fn history(&mut self, key: &Key, newest: usize) -> anyhow::Result<History> {

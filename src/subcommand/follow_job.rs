@@ -8,7 +8,7 @@ use super::client::RetryingClient;
 use super::release::{is_released, release};
 use crate::child::Survivor;
 use crate::ci::{self, GitHubJob, JobWatch};
-use crate::claim::{ClaimId, Op, Owner};
+use crate::claim::{ClaimId, Owner};
 use crate::cli::Format;
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Exit, ExitKind};
@@ -22,7 +22,6 @@ use crate::report::{Notice, RunNotice};
 use crate::run::held_claims::{HeldClaims, LostClaim};
 use crate::run::{new_claim_id, renewer};
 use crate::settings::{RunSettings, Settings};
-use crate::store::OpRequest;
 use crate::timing;
 
 /// How long killed processes may take to die before the log names them.
@@ -141,11 +140,7 @@ fn log_survivors(
     let mut client = RetryingClient::open(settings)?;
     let why = format!("the CI job has ended, but rlock {}", Notice::CannotStop(survivors));
     for (_, key) in &claims.0 {
-        let id = new_claim_id()?;
-        let note = LogEntry::outlived(id, Owner::here(run).to_members(), why.clone());
-        let carrier = Op::Release { id, ttl_ms: 0 };
-        client
-            .request(|store, deadline| store.apply(OpRequest::of_owner(key, &carrier, Some(&note)), deadline).result)?;
+        client.append(key, &LogEntry::outlived(new_claim_id()?, Owner::here(run).to_members(), why.clone()))?;
     }
     Ok(())
 }

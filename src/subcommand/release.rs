@@ -328,6 +328,8 @@ impl Acquired<'_> {
     }
 
     /// Logs the release of an expired claim, so that a repeated release on any host exits 0. Best effort.
+    ///
+    /// It is a real release, since its tombstone tells the same where the log does not.
     fn log_late_release(&self, client: &mut RetryingClient<'_>, log: &History, code: ExitKind) {
         let last = log.entries.iter().rfind(|entry| entry.id == Some(self.id) && !entry.is_step());
         let LogEntry { limit, token, held_ms, metadata, .. } = last.cloned().unwrap_or_default();

@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 
 use super::client::RetryingClient;
 use super::jobs;
-use crate::claim::{Op, Owner};
-use crate::exit::{Exit, ExitKind};
+use crate::claim::Owner;
+use crate::exit::{Error, Exit, ExitKind};
 use crate::job::{Health, JobSchedule, JobState, LogEntry, Problem, RetireTarget, host_of};
 use crate::key::Key;
 use crate::report::job::{RECENT_ENTRIES, effects, health};
 use crate::report::{Notice, ticked};
 use crate::run::new_claim_id;
 use crate::settings::Settings;
-use crate::store::{OpRequest, glob};
+use crate::store::{Appended, glob};
 use crate::suggestion;
 use crate::text::quoted;
 
@@ -58,12 +58,11 @@ fn retire_one(
     if !target.is_whole_key() && ends.is_empty() {
         return Ok(Some(not_found(&before, target)));
     }
-    // Send the log entry with the release of an unused claim ID, which has no other effect.
-    let id = new_claim_id()?;
     let new_note = if target.is_whole_key() { LogEntry::retirement } else { LogEntry::dismissal };
-    let note = new_note(id, Owner::this_process(None).to_members()).with_ends(&ends);
-    let release = Op::Release { id, ttl_ms: 0 };
-    client.request(|store, deadline| store.apply(OpRequest::of_owner(key, &release, Some(&note)), deadline).result)?;
+    let note = new_note(new_claim_id()?, Owner::this_process(None).to_members()).with_ends(&ends);
+    if let Appended::Refused(error) = client.append(key, &note)? {
+        return Err(Error::from(error).into());
+    }
     // Read the log back, because log writes are best effort.
     let later = client.history(key, RECENT_ENTRIES)?;
     let after = health(&later, lock.as_ref(), &configured);

@@ -8,7 +8,8 @@ use rlock::claim::{AcquireRequest, Op, RenewRequest};
 use rlock::job::RunResult::{Busy, Failed, ForceReleased, Lost, Succeeded};
 use rlock::job::{History, LogEntry, LogEvent, MOST_ENTRIES, Retention, RunResult};
 use rlock::registry::Url;
-use rlock::store::{Backend, Found, Intent, OpRequest, Options, Scope, SearchQuery};
+use rlock::store::{Appended, Backend, Found, Intent, OpRequest, Options, Scope, SearchQuery};
+use serde_json::json;
 
 use crate::store::support::StoreExt as _;
 
@@ -74,6 +75,57 @@ pub(crate) fn the_log_counts_each_run_once(url: &str) {
     assert_eq!(*finished, LogEntry { at_ms: finished.at_ms, unknown: finished.unknown.clone(), ..note(5, Failed) });
     assert_eq!(finished.unknown["earlier"]["busy"], 1);
     assert!(now_ms.abs_diff(finished.at_ms) < 60_000);
+}
+
+pub(crate) fn an_appended_entry_follows_a_loss_and_leaves_the_lock_alone(url: &str) {
+    let store = &mut *open(url).0;
+    let append = |entry: &LogEntry| {
+        let outcome = open(url).0.append(&key("job"), entry, ample());
+        assert!(matches!((&outcome.result, &outcome.warning), (Ok(Appended::Sent), None)), "{:?}", outcome.result);
+    };
+
+    // A run that has sent no request is counted once, and its id stays usable.
+    append(&note(1, Busy));
+    append(&note(1, Busy));
+    assert_eq!(history(store).totals.runs, [(Busy, 1)].into());
+    store.acquire("other", 1);
+    assert!(store.status("job").is_free());
+
+    // A step names a claim that goes on.
+    store.acquire("job", 2);
+    append(&LogEntry { event: LogEvent::Step, ..note(2, Succeeded) });
+    assert_eq!(store.status("job").holders[0].id, id(2));
+    assert!(history(store).entries.last().is_some_and(|entry| entry.event == LogEvent::Step));
+    finish(store, 2, Succeeded);
+
+    // On ZooKeeper, every request of its own store would extend this lease.
+    let brief = Op::Acquire(AcquireRequest { ttl_ms: 2000, ..acquire_request(3, false) });
+    open(url).0.apply(OpRequest::new(&key("job"), &brief), ample()).result.unwrap();
+    until("the lease has expired", || store.status("job").is_free());
+    let retirement = json!({"event": "retired", "id": id(4), "ends": {"lost": [id(3)]}});
+    append(&serde_json::from_value(retirement).unwrap());
+
+    let History { entries, totals, now_ms, .. } = history(store);
+    let [lost, retired] = &entries[entries.len() - 2..] else { unreachable!() };
+    assert_eq!([&lost.event, &retired.event], [&LogEvent::Lost, &LogEvent::Retired]);
+    assert_eq!(totals.runs[&Lost], 1);
+    assert!(now_ms.abs_diff(retired.at_ms) < 60_000);
+}
+
+#[test]
+fn an_append_leaves_no_tombstone_on_the_local_store() {
+    let place = Directory::start();
+    let store = &mut *open(&place.url()).0;
+    let has_tombstone = || {
+        let files = place.path().join("keys/job").read_dir().unwrap().map(|file| file.unwrap().path());
+        files
+            .map(|path| std::fs::read(path).unwrap())
+            .any(|state| String::from_utf8_lossy(&state).contains("condemned"))
+    };
+    store.append(&key("job"), &note(1, Busy), ample()).result.unwrap();
+    assert!(!has_tombstone());
+    finish(store, 2, Busy);
+    assert!(has_tombstone());
 }
 
 #[test]

@@ -20,6 +20,7 @@ on_record_stores!(
     a_queue_and_a_crowd_of_skips_are_counted_exactly
     a_holder_that_has_waited_is_logged_while_it_runs
     a_reason_without_the_log_gets_a_warning
+    an_append_writes_only_to_the_log
     a_sweep_deletes_only_what_has_expired
     a_record_that_cannot_be_read_is_kept_and_stops_no_lock
     a_run_that_cannot_compact_a_damaged_log_says_so
@@ -47,6 +48,20 @@ fn tidy<P: OtherClient>(fixture: &Fixture<P>, turn: u128) {
         .apply(OpRequest::of_owner(&key("tidy"), &Op::Release { id, ttl_ms: 0 }, Some(&note)), ample())
         .result
         .unwrap();
+}
+
+fn an_append_writes_only_to_the_log<P: OtherClient>(fixture: &Fixture<P>) {
+    let store = &mut *open(&fixture.url()).0;
+    let entry = LogEntry { id: Some(id(1)), ..LogEntry::finished(ExitKind::Ok, 1) };
+    fixture.run("other", &["true"]).done().is(0, "");
+    let before = fixture.store.read();
+    store.append(&key("job"), &entry, ample()).result.unwrap();
+
+    let mut added = fixture.store.read();
+    added.retain(|path, value| !before.contains_key(path) && !value.is_empty() && !path.contains("state/"));
+    let log = format!("{}log2/job/", P::RECORDS);
+    assert!(added.len() == 1 && added.keys().all(|path| path.starts_with(&log)), "{added:?}");
+    assert_eq!(counts(fixture, ["failed"]), json!([1]));
 }
 
 fn a_queue_and_a_crowd_of_skips_are_counted_exactly<P: OtherClient>(fixture: &Fixture<P>) {

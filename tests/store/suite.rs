@@ -7,7 +7,10 @@ use kit::{Calls as _, TTL, acquire_request, after, ample, id, key, open};
 use rlock::claim::{AcquireRequest, AcquireResult, Entry, Limit, RenewResult, RevokeResult};
 use rlock::store::{Backend, Requirement, StoreError};
 
-use crate::store::history::{the_log_counts_each_run_once, the_totals_outlast_a_flood_of_entries};
+use crate::store::history::{
+    an_appended_entry_follows_a_loss_and_leaves_the_lock_alone, the_log_counts_each_run_once,
+    the_totals_outlast_a_flood_of_entries,
+};
 use crate::store::once::the_highest_record_stays_whatever_the_order_of_the_offers;
 use crate::store::support::{StoreExt as _, WAKE_UP, runs, without_waiting};
 
@@ -24,6 +27,7 @@ macro_rules! suite {
             one_store_waits_for_several_claims_on_several_keys
             a_limit_admits_that_many_holders
             the_log_counts_each_run_once
+            an_appended_entry_follows_a_loss_and_leaves_the_lock_alone
             the_totals_outlast_a_flood_of_entries
             the_highest_record_stays_whatever_the_order_of_the_offers
             a_detached_claim_outlives_its_store

@@ -5,15 +5,16 @@ use std::time::Duration;
 
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
-use crate::job::History;
 use crate::job::once::OnceRecord;
+use crate::job::{History, LogEntry};
 use crate::key::Key;
 use crate::net::extended_wait::Scout;
 use crate::store::doctor::{DoctorReport, DoctorRequest};
 use crate::store::transfer::{Merge, Transfers, Work};
 use crate::store::{
-    Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Liveness, Locking, Obstacle,
-    OpRequest, Outcome, PastClaim, Records, Recovers, Repairs, SearchQuery, StoreError, StoreResult, Visit, Voter,
+    Appended, Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Liveness, Locking,
+    Obstacle, OpRequest, Outcome, PastClaim, Records, Recovers, Repairs, SearchQuery, StoreError, StoreResult, Visit,
+    Voter,
 };
 
 /// A store that fails every request with one error.
@@ -71,6 +72,10 @@ impl Locking for FailingStore {
 }
 
 impl Records for FailingStore {
+    fn append(&mut self, _: &Key, _: &LogEntry, _: BootInstant) -> Outcome<Appended> {
+        Outcome::of(Err(self.error.clone()), self)
+    }
+
     fn history(&mut self, _: &[Key], _: usize, _: BootInstant) -> StoreResult<Vec<History>> {
         Err(self.error.clone())
     }

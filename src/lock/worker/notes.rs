@@ -4,11 +4,10 @@ use std::collections::HashMap;
 use std::slice;
 
 use super::StoreWorker;
-use crate::claim::Op;
 use crate::clock::BootInstant;
 use crate::job::{LogEntry, RECENT_RUNS};
+use crate::store::StoreError;
 use crate::store::StoreErrorKind::Cancelled;
-use crate::store::{OpRequest, StoreError};
 
 /// How far back the entry may be. It is half of what `status` reads, so the entry is repeated before it is out of
 /// sight.
@@ -31,7 +30,6 @@ impl Notes {
 
 impl StoreWorker {
     pub(super) fn keep_logged(&mut self, at: usize, entry: Box<LogEntry>) {
-        let Some(id) = entry.id else { return };
         let key = &self.claims[at].key;
         let deadline = BootInstant::now() + self.claims[at].claimant.try_limit(&self.store.connection());
 
@@ -42,8 +40,7 @@ impl StoreWorker {
                 return;
             }
         }
-        let carrier = Op::Release { id, ttl_ms: 0 };
-        match self.store.apply(OpRequest::of_owner(key, &carrier, Some(&entry)), deadline).result {
+        match self.store.append(key, &entry, deadline).result {
             Ok(_) => drop(self.notes.logged.insert(at, entry.reason)),
             Err(StoreError { kind: Cancelled, .. }) => {
                 self.notes.plan(at, entry);

@@ -19,7 +19,7 @@ use crate::claim::{
     AcquireResult, Applied, ClaimId, Detail, Entry, Event, EventKind, Op, OpResult, ReleaseResult, RenewResult, State,
 };
 use crate::clock::{self, BootInstant};
-use crate::job::{LogEntry, RunResult};
+use crate::job::{LogEntry, LogEvent, RunResult};
 use crate::key::Key;
 use crate::store::{Foreign, OpRequest, StoreResult, policy};
 
@@ -63,6 +63,24 @@ impl Local {
             self.persist_freeze(key, deadline)?;
         }
         result
+    }
+
+    /// Appends `entry` to the key's log. It runs the locking rule too, with a release that ends nothing, so that dead
+    /// and expired holders are logged first.
+    pub(super) fn append_entry(&mut self, key: &Key, entry: &LogEntry, deadline: BootInstant) -> StoreResult<()> {
+        let id = policy::unused_id()?;
+        self.claim_state_mut(id).is_unused = true;
+        let result = self.operate(OpRequest::of_owner(key, &Op::Release { id, ttl_ms: 0 }, Some(entry)), deadline);
+        self.claims.retain(|(known, _)| *known != id);
+        result?;
+
+        // A run that ends without a request for this key has left a FIFO behind.
+        if entry.event == LogEvent::Finished
+            && let Ok(Some(root)) = self.root(false)
+        {
+            Fifos::new(&root).remove(entry.id);
+        }
+        Ok(())
     }
 
     /// Locks the key, applies `request` to its state file, and wakes the claims that are affected.
@@ -116,7 +134,7 @@ impl Local {
             lasting::after(op, &mut result, &mut saved.state.holders, claim.open_fifo());
         }
         let has_ended = is_registered && ends_claim(op, &result);
-        trim_tombstone(&mut saved, id, has_ended, note, now_us);
+        trim_tombstone(&mut saved, id, has_ended || claim.is_unused, note, now_us);
         claim.track_pause(&mut saved, is_only_pauser, has_ended);
         ended.extend(is_done_with_fifo(op, &result).then_some(id));
         self.write(&key_dir, state_file, &saved, position.is_some())?;

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::first_seen::FirstSeen;
 use crate::claim::{ClaimId, ClaimOptions, Entry, Memory, State, Tombstone};
-use crate::store::Foreign;
+use crate::store::{Foreign, policy};
 
 pub(super) const FORMAT: u32 = 1;
 /// The names of the two rows in `rlock_records` whose versions store the [`Origin`], a fingerprint of the tables that
@@ -167,6 +167,12 @@ impl Snapshot {
     /// Whether the claim has had no lease since the last crash or promotion.
     pub(super) fn is_old(&self, id: ClaimId) -> bool {
         self.row(id).map(|row| row.claim.epoch) != self.epoch
+    }
+
+    /// Whether the lease of `held` has expired for good. A holder may still return if it is paused, or if a promotion
+    /// has lost its renewal.
+    pub(super) fn has_lost(&self, held: &Entry) -> bool {
+        policy::is_lost(held, self.now_ms()) && !self.is_old(held.id)
     }
 
     pub(super) fn state(&self) -> State {

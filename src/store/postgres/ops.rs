@@ -33,11 +33,9 @@ pub(super) fn new_version() -> StoreResult<u64> {
 }
 
 /// Returns the other holders that `decision` found expired for good.
-/// Omits a holder that may still return, because it is paused or a promotion lost its renewal.
 fn losses(snapshot: &Snapshot, op: &Op, decision: &Decision) -> Vec<Entry> {
     let expired = decision.applied.events.iter().filter(|it| it.what == EventKind::Lost).map(|it| &it.entry);
-    let is_final = |held: &&Entry| policy::is_lost(held, snapshot.now_ms()) && !snapshot.is_old(held.id);
-    expired.filter(|held| held.id != op.id()).filter(is_final).cloned().collect()
+    expired.filter(|held| held.id != op.id() && snapshot.has_lost(held)).cloned().collect()
 }
 
 impl Postgres {

@@ -160,6 +160,13 @@ impl RecordStore for Postgres {
         true
     }
 
+    fn find_losses(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<()> {
+        let snapshot = self.snapshot(key, None, 0, deadline)?;
+        self.losses = snapshot.state().holders;
+        self.losses.retain(|held| snapshot.has_lost(held));
+        Ok(())
+    }
+
     fn take_losses(&mut self) -> Vec<Entry> {
         std::mem::take(&mut self.losses)
     }

@@ -30,9 +30,9 @@ use crate::store::bulk::BulkValues;
 use crate::store::doctor::{DoctorReport, DoctorRequest, Finding};
 use crate::store::transfer::{Merge, Transfers, Work};
 use crate::store::{
-    Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, Intent, KeyStatus, Liveness, Locking, Obstacle,
-    OpRequest, Options, Outcome, PastClaim, Records, Recovers, Recovery, Repairs, Scope, SearchQuery, StoreError,
-    StoreResult, Visit, Voter, WriteFault, bulk, policy,
+    Appended, Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, Intent, KeyStatus, Liveness, Locking,
+    Obstacle, OpRequest, Options, Outcome, PastClaim, Records, Recovers, Recovery, Repairs, Scope, SearchQuery,
+    StoreError, StoreResult, Visit, Voter, WriteFault, bulk, policy,
 };
 use crate::timing;
 
@@ -213,7 +213,45 @@ impl Recorded {
         if !claim.writer.has_logged() {
             return claim.writer.abandon_end(self.store.as_mut(), deadline);
         }
-        if intent == Intent::ForceRelease || self.is_holding() || !tidies(op.id()) {
+        if intent == Intent::ForceRelease { None } else { self.tidy(key, op.id(), deadline) }
+    }
+
+    /// Writes an `entry` that ends no claim of this process. `unused` is an id that no claim has.
+    fn write_entry(
+        &mut self,
+        key: &Key,
+        entry: &LogEntry,
+        unused: ClaimId,
+        deadline: BootInstant,
+    ) -> Outcome<Appended> {
+        let at_ms = time::now_ms(self.store.as_ref());
+        let mut writer = LogWriter::new(key, self.retention);
+        writer.unlogged.note = Some(LogEntry { at_ms, ..entry.clone() });
+        // The start of a freeze names a claim that goes on. Readers would take it for that claim's end, unless the item
+        // releases another.
+        if entry.event == LogEvent::Frozen && entry.held_ms.is_some() {
+            writer.unlogged.release = Some(LoggedRelease { id: unused, at_ms, kept_ms: 0 });
+        }
+
+        let deadline = self.log_deadline(deadline, BootInstant::now() + timing::LONGEST_TRY);
+        writer.flush(self.store.as_mut(), deadline);
+        let warning = if writer.has_logged() {
+            self.tidy(key, unused, deadline)
+        } else {
+            writer.abandon_end(self.store.as_mut(), deadline)
+        };
+
+        let appended = match writer.failure {
+            Some(error @ StoreError { kind: Refused, .. }) => Appended::Refused(error),
+            _ => Appended::Sent,
+        };
+        let outcome = Outcome::of(Ok(appended), self);
+        Outcome { warning: warning.or(outcome.warning), ..outcome }
+    }
+
+    /// Compacts the log and sweeps the store, if the random `id` says so and no claim holds. Returns a warning, if any.
+    fn tidy(&mut self, key: &Key, id: ClaimId, deadline: BootInstant) -> Option<String> {
+        if self.is_holding() || !tidies(id) {
             return None;
         }
         let warning = match compact::compact(self.store.as_mut(), key, deadline) {
@@ -222,7 +260,7 @@ impl Recorded {
             }
             _ => None,
         };
-        let _ = sweep::sweep(self.store.as_mut(), usize::from((op.id().bits() / TIDY_EVERY).to_le_bytes()[0]));
+        let _ = sweep::sweep(self.store.as_mut(), usize::from((id.bits() / TIDY_EVERY).to_le_bytes()[0]));
         warning
     }
 
@@ -409,6 +447,20 @@ impl Locking for Recorded {
 }
 
 impl Records for Recorded {
+    fn append(&mut self, key: &Key, entry: &LogEntry, deadline: BootInstant) -> Outcome<Appended> {
+        if self.retention.entries == 0 {
+            return Outcome::of(Ok(Appended::Sent), self);
+        }
+        // The reply also brings the store's time, by which the entry is dated.
+        let found = self.store.find_losses(key, deadline);
+        extended_wait::end_unless_needed();
+        self.log_losses(key, deadline);
+        match found.and_then(|()| policy::unused_id()) {
+            Ok(unused) => self.write_entry(key, entry, unused, deadline),
+            Err(error) => Outcome::of(Err(error), self),
+        }
+    }
+
     fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {
         let allowed = deadline.left();
         let read = bulk::attempt(keys, || histories(self.store.as_mut(), keys, newest, deadline));

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::iter;
 
 use super::{Explained, Removal, Target, Verdict};
-use crate::claim::{Op, Owner};
+use crate::claim::Owner;
 use crate::job::{LogEntry, LogEvent, word};
 use crate::key::Key;
 use crate::report::job::RECENT_ENTRIES;
 use crate::report::{ForceReleaseNotice, Notice, related_keys, ticked};
 use crate::run::new_claim_id;
 use crate::store::StoreErrorKind::Indeterminate;
-use crate::store::{Certainty, Foreign, KeyRelation, OpRequest, RelatedKey, StoreError};
+use crate::store::{Certainty, Foreign, KeyRelation, RelatedKey, StoreError};
 use crate::subcommand::client::RetryingClient;
 use crate::text::escape;
 
@@ -161,7 +161,7 @@ impl Removal<'_> {
         self.certainty != Certainty::Known && self.view.token.is_none() && self.view.queue.is_empty()
     }
 
-    /// Logs the removal by sending the entry with the release of an unused claim ID, so that no run counts as failed.
+    /// Logs the removal under an unused claim ID, so that no run counts as failed.
     fn log_removal(&self, client: &mut RetryingClient<'_>) -> anyhow::Result<()> {
         if client.settings.options.log.entries == 0 {
             return Ok(());
@@ -171,9 +171,7 @@ impl Removal<'_> {
         let outcome = Some(word(Verdict::ForeignRemoved));
         let entry =
             self.signed(LogEntry { event: LogEvent::Revoked, id: Some(id), metadata, outcome, ..LogEntry::default() });
-        let carrier = Op::Release { id, ttl_ms: 0 };
-        let request = OpRequest::of_owner(self.key, &carrier, Some(&entry));
-        client.request(|store, deadline| store.apply(request, deadline).result)?;
+        client.append(self.key, &entry)?;
         // Read the entry back, because log writes are best effort.
         let is_logged = client.history(self.key, RECENT_ENTRIES)?.entries.iter().any(|entry| entry.id == Some(id));
         anyhow::ensure!(is_logged, "the store has not kept the entry; see `rlock doctor`");

@@ -5,7 +5,6 @@ use crate::claim::{Entry, Op, OpResult};
 use crate::job::{LogEntry, LogEvent, RunResult};
 use crate::key::Key;
 use crate::lock::traced;
-use crate::run::new_claim_id;
 use crate::store::{Intent, OpRequest};
 use crate::subcommand::client::RetryingClient;
 
@@ -18,7 +17,7 @@ pub(super) fn note_start(
     metadata: &str,
 ) -> anyhow::Result<()> {
     let held_ms = Some(amended.now_ms.saturating_sub(amended.held.since_ms));
-    append(client, key, &LogEntry { held_ms, ..entry(amended, metadata) })
+    client.append(key, &LogEntry { held_ms, ..entry(amended, metadata) }).map(drop)
 }
 
 /// Postpones the alarms of `key` until its last complete freeze ends, or no longer if it has none.
@@ -28,19 +27,12 @@ pub(super) fn note_end(
     amended: &Amended,
     metadata: &str,
 ) -> anyhow::Result<()> {
-    append(client, key, &entry(amended, metadata))
+    client.append(key, &entry(amended, metadata)).map(drop)
 }
 
 fn entry(Amended { held, freezes, now_ms }: &Amended, metadata: &str) -> LogEntry {
     let left_ms = freezes.longest().map_or(0, |freeze| freeze.until_ms.saturating_sub(*now_ms));
     LogEntry::frozen(held.id, metadata.into(), left_ms)
-}
-
-fn append(client: &mut RetryingClient<'_>, key: &Key, note: &LogEntry) -> anyhow::Result<()> {
-    // Send the log entry with the release of an unused claim ID, which has no other effect.
-    let release = Op::Release { id: new_claim_id()?, ttl_ms: 0 };
-    client.request(|store, deadline| store.apply(OpRequest::of_owner(key, &release, Some(note)), deadline).result)?;
-    Ok(())
 }
 
 /// Ends the claim `held` with `op`, and logs that as a release. `by` describes the caller, unless it made the claim.

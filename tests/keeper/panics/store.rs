@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use rlock::claim::{ClaimId, Op};
 use rlock::clock::BootInstant;
-use rlock::job::History;
 use rlock::job::once::OnceRecord;
+use rlock::job::{History, LogEntry};
 use rlock::key::Key;
 use rlock::net::extended_wait::Scout;
 use rlock::store::doctor::{DoctorReport, DoctorRequest};
 use rlock::store::transfer::{Merge, Transfers, Work};
 use rlock::store::{
-    Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Liveness, Locking, Obstacle,
-    OpRequest, Outcome, PastClaim, Records, Recovers, Repairs, SearchQuery, StoreResult, Visit, Voter,
+    Appended, Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Liveness, Locking,
+    Obstacle, OpRequest, Outcome, PastClaim, Records, Recovers, Repairs, SearchQuery, StoreResult, Visit, Voter,
 };
 
 /// A store that panics on a renewal or, with `at_once`, on the acquire.
@@ -73,6 +73,10 @@ impl Locking for Panics {
 }
 
 impl Records for Panics {
+    fn append(&mut self, key: &Key, entry: &LogEntry, deadline: BootInstant) -> Outcome<Appended> {
+        self.store.append(key, entry, deadline)
+    }
+
     fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {
         self.store.history(keys, newest, deadline)
     }

@@ -2,14 +2,14 @@
 
 use super::TurnStore;
 use crate::clock::BootInstant;
-use crate::job::History;
 use crate::job::once::OnceRecord;
+use crate::job::{History, LogEntry};
 use crate::key::Key;
 use crate::store::StoreErrorKind::Config;
 use crate::store::transfer::{Merge, Transfers, Work};
 use crate::store::{
-    Backend, Batches, ClaimOutcome, Liveness, Obstacle, PastClaim, Records, Recovers, Repairs, SearchQuery,
-    StoreResult, Visit, Voter,
+    Appended, Backend, Batches, ClaimOutcome, Liveness, Obstacle, Outcome, PastClaim, Records, Recovers, Repairs,
+    SearchQuery, StoreResult, Visit, Voter,
 };
 
 pub(super) fn refuse<T>() -> StoreResult<T> {
@@ -17,6 +17,10 @@ pub(super) fn refuse<T>() -> StoreResult<T> {
 }
 
 impl Records for TurnStore {
+    fn append(&mut self, _: &Key, _: &LogEntry, _: BootInstant) -> Outcome<Appended> {
+        Outcome::of(refuse(), self)
+    }
+
     fn history(&mut self, _: &[Key], _: usize, _: BootInstant) -> StoreResult<Vec<History>> {
         refuse()
     }

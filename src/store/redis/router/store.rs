@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::{Router, Trust};
 use crate::claim::{ClaimId, Op};
 use crate::clock::{self, BootInstant};
-use crate::job::History;
 use crate::job::once::OnceRecord;
+use crate::job::{History, LogEntry};
 use crate::key::Key;
 use crate::net::extended_wait::Scout;
 use crate::store::StoreErrorKind::HostExhausted;
@@ -17,9 +17,9 @@ use crate::store::redis::Redis;
 use crate::store::redis::history::history;
 use crate::store::transfer::{Merge, Transfers, Work};
 use crate::store::{
-    Backend, Ballot, Batches, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Liveness, Locking, Obstacle,
-    OpRequest, Outcome, PastClaim, Records, Recovers, Recovery, Repairs, SearchQuery, SharesKeys, StoreResult, Visit,
-    Voter, WriteFault,
+    Appended, Backend, Ballot, Batches, ClaimOutcome, ConnectionState, Features, Foreign, KeyStatus, Liveness, Locking,
+    Obstacle, OpRequest, Outcome, PastClaim, Records, Recovers, Recovery, Repairs, SearchQuery, SharesKeys,
+    StoreResult, Visit, Voter, WriteFault, policy,
 };
 use crate::timing;
 
@@ -119,6 +119,10 @@ impl Locking for Router {
 }
 
 impl Records for Router {
+    fn append(&mut self, key: &Key, entry: &LogEntry, deadline: BootInstant) -> Outcome<Appended> {
+        policy::append_by_release(self, key, entry, deadline)
+    }
+
     fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {
         self.read_all(keys, deadline, |node, keys, deadline| history(&mut node.client, keys, newest, deadline))
     }
