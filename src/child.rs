@@ -7,7 +7,6 @@ pub(crate) mod script_stderr;
 pub(crate) mod shell_line;
 mod shell_parser;
 pub(crate) mod shell_syntax;
-pub(crate) mod simple_commands;
 mod tree;
 
 use std::ffi::{OsStr, OsString};

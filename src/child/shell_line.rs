@@ -38,7 +38,7 @@ fn program(mut line: &str) -> Option<&str> {
 }
 
 /// Returns the length of the first shell word; `None` if it is missing or uses syntax that is not parsed here.
-pub(super) fn word_length(line: &str) -> Option<usize> {
+fn word_length(line: &str) -> Option<usize> {
     let mut quote = None;
     for (at, c) in line.char_indices() {
         match (quote, c) {

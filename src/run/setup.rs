@@ -21,7 +21,7 @@ use super::parent::Parent;
 use super::register::Register;
 use super::reporter::Reporter;
 use super::turn;
-use crate::child::{Program, simple_commands};
+use crate::child::Program;
 use crate::ci::{self, JobProcesses};
 use crate::claim::{AcquireRequest, ClaimId, Limit};
 use crate::clock::{BootInstant, ms};
@@ -169,7 +169,6 @@ pub(super) fn start(
     let keeper = keeper?.with_subject(ticked(run.keys[0].as_str()));
 
     let timer = timer()?;
-    warn_of_command(context, reporter);
     let mut lock = start_workers(context, reporter, stores)?;
     // Wait for the keeper only now, so that its start-up overlaps the first request.
     if let Err(error) = keeper.wait_ready() {
@@ -187,20 +186,6 @@ fn find_program(run: &RunSettings) -> anyhow::Result<Program> {
         Command::Descriptor(_) => Program::none(),
         Command::Argv(args) => Program::find(args)?,
     })
-}
-
-/// Warns if the command would harm the store itself. Call it after forking the keeper: a hung file read leaves a thread
-/// behind.
-fn warn_of_command(context: &RunContext<'_>, reporter: &Reporter) {
-    let commands = match &context.run.command {
-        Some(Command::Shell(line)) => simple_commands::of_line(line.to_str().unwrap_or_default()),
-        Some(Command::Argv(args)) => simple_commands::of_arguments(args),
-        _ => Vec::new(),
-    };
-    let store = &context.settings.store.url;
-    if let Some(warning) = commands.iter().find_map(|it| store.warning_about(&it.words, it.input.as_deref())) {
-        reporter.warning(&warning);
-    }
 }
 
 pub(super) fn timer() -> anyhow::Result<Timer> {

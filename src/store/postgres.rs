@@ -21,7 +21,6 @@ mod plan;
 mod pooler;
 mod records;
 mod recovery;
-mod restore_warning;
 mod sql;
 mod standbys;
 mod url;

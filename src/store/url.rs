@@ -58,12 +58,6 @@ pub trait BackendUrl: fmt::Debug + fmt::Display + Send + Sync {
         Vec::new()
     }
 
-    /// Returns a warning to print before a command starts, if the command of these `words` would harm the store itself.
-    /// `input` is the file that its stdin comes from.
-    fn warning_about(&self, _words: &[String], _input: Option<&str>) -> Option<String> {
-        None
-    }
-
     /// Returns troubleshooting advice for an `error` that retries did not fix, unless its text already has advice.
     fn advice(&self, error: &StoreError) -> Option<&'static str>;
 

@@ -4,6 +4,7 @@
 
 mod rule;
 mod signs;
+mod user_change;
 
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;

@@ -22,7 +22,7 @@ use self::variables::Completed;
 use super::catalog::{HOLDER_NAME, TOOL_NAME};
 use super::client::Client;
 use super::layout::Schema;
-use super::{Postgres, acl, restore_warning};
+use super::{Postgres, acl};
 use crate::exit::Error;
 use crate::file::{HUNG, read_within};
 use crate::net::cancel::Cancel;
@@ -83,12 +83,6 @@ impl UrlHost {
         self.port == other.port && is_same_host
     }
 
-    /// Like [`Self::is_same_server`], but a socket in any directory may be that of `localhost`.
-    fn may_be_same_server(&self, other: &Self) -> bool {
-        let is_socket_and_port = self.is_socket() && other.is_localhost() || self.is_localhost() && other.is_socket();
-        self.is_same_server(other) || self.port == other.port && is_socket_and_port
-    }
-
     pub(super) fn endpoint(&self) -> Endpoint {
         let socket = |directory: &str| Endpoint::Unix(format!("{directory}/.s.PGSQL.{}", self.port).into());
         match (self.address, self.name.strip_prefix('@')) {
@@ -142,11 +136,6 @@ impl PostgresUrl {
                 short(LOOKUP_TIMEOUT)
             )
         })?
-    }
-
-    /// Returns what psql would connect to. Unlike rlock, it takes every variable.
-    pub(super) fn of_psql(rest: &str) -> Result<Self, String> {
-        Self::of(&Parameters::of_url(rest, Dialect::Libpq)?.with_service(&home())?.with_environment(&home())?)
     }
 
     fn of(given: &Parameters) -> Result<Self, String> {
@@ -216,11 +205,6 @@ impl PostgresUrl {
         let hosts: Vec<_> = hosts.iter().map(written).collect();
         let name = format!("postgres://{}/{}", hosts.join(","), utf8_percent_encode(&self.database, ESCAPED));
         if self.schema == Schema::default() { name } else { format!("{name}?rlock-schema={}", self.schema.name()) }
-    }
-
-    /// Whether the two URLs may have a server in common.
-    pub(super) fn shares_a_server_with(&self, other: &Self) -> bool {
-        self.hosts.iter().any(|own| other.hosts.iter().any(|host| own.may_be_same_server(host)))
     }
 
     fn may_encrypt(&self) -> bool {
@@ -316,10 +300,6 @@ impl BackendUrl for PostgresUrl {
 
     fn client_settings(&self) -> Result<ClientSettings, String> {
         Ok(ClientSettings { left_out: self.left_out.clone(), ..ClientSettings::default() })
-    }
-
-    fn warning_about(&self, words: &[String], input: Option<&str>) -> Option<String> {
-        restore_warning::about(self, words, input)
     }
 
     fn advice(&self, error: &StoreError) -> Option<&'static str> {

@@ -42,7 +42,7 @@ fn restore_under_a_run(dump: &str, restore: &str, user: &str) {
     fixture.written("restored");
     fixture.run("other", &["--recovery-grace=8s", "true"]).done().code(0);
     fixture.write("end", "x\n");
-    assert!(holder.done().code(0).stderr.contains("restores rlock's own tables"));
+    holder.done().code(0);
     waiter.done().code(0);
     assert_eq!(server.sql("TABLE orders"), "7");
 }
@@ -208,26 +208,6 @@ fn maintenance_and_an_upgrade_are_no_loss() {
             "SELECT sum(indexrelid::bigint) FROM pg_index WHERE indisprimary AND indrelid::regclass::text ~ 'rlock'"
         )
     );
-}
-
-#[test]
-#[ignore = "needs PostgreSQL"]
-fn each_command_of_a_line_is_judged_by_its_own_words() {
-    let fixture = used("");
-    // It only has the name.
-    fixture.through("ln", &["-s", "/bin/true", "dropdb"]).done().code(0);
-    for (line, is_warned_of) in [
-        ("./dropdb app && rm -f x", true),
-        ("set -e; ./dropdb \"${DATABASE}\" > log", true),
-        ("./dropdb -U app staging", false),
-        ("./dropdb staging && echo createdb -T app staging", false),
-        ("export PGPORT=1; ./dropdb app", false),
-    ] {
-        for options in ["-c", "-- sh -c"] {
-            let run = as_owner(&fixture, &format!(r#"DATABASE=app "$R" run -k job {options} '{line}'"#));
-            assert_eq!(run.done().code(0).stderr.contains("cannot drop"), is_warned_of, "{line}");
-        }
-    }
 }
 
 #[test]

@@ -3,13 +3,13 @@
 use std::collections::HashSet;
 use std::env;
 use std::ffi::OsString;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use nix::unistd::{Pid, getsid};
 
-use super::BackgroundProcess;
 use super::rule::Role;
-use crate::child::{Program, simple_commands};
+use super::{BackgroundProcess, user_change};
+use crate::child::Program;
 use crate::clock::BootInstant;
 use crate::sys::descriptors::{Depth, Descriptor};
 use crate::sys::dispositions::Dispositions;
@@ -19,9 +19,6 @@ use crate::{sys, timing};
 
 /// The variables by which Jenkins finds the processes of a step or a build. It sets the first in every step.
 const JENKINS_VARIABLES: [&str; 3] = ["JENKINS_SERVER_COOKIE", "JENKINS_NODE_COOKIE", "BUILD_ID"];
-
-/// The programs that may start their command in a session of its own.
-const NEW_SESSION: [&str; 3] = ["su", "runuser", "sudo"];
 
 /// The programs that ignore HUP while they install packages, and pass that on.
 const INSTALLERS: [&str; 5] = ["apt", "apt-get", "aptitude", "dpkg", "unattended-upgr"];
@@ -50,9 +47,7 @@ impl CommandStart {
     pub(crate) fn of(program: &Program, first: Pid) -> Self {
         let is_jenkins = env::var_os(JENKINS_VARIABLES[0]).is_some();
         let names = JENKINS_VARIABLES.into_iter().filter(|_| is_jenkins);
-        let commands = simple_commands::of_arguments(program.argv());
-        let mut words = commands.iter().flat_map(|command| &command.words);
-        let changes_user = words.any(|word| NEW_SESSION.iter().any(|name| Path::new(word).ends_with(name)));
+        let changes_user = user_change::is_in(program.argv());
         let was_ignored = |signal| sys::ignored_at_entry() & sys::bit(signal) != 0;
         Self {
             sessions: [getsid(None).ok(), Some(first)],
@@ -149,7 +144,7 @@ pub(super) fn is_installer(stat: &Stat) -> bool {
 
 /// The session that su or sudo has begun for its `child`, as in `su postgres -c pg_dump &`. It is the command's.
 pub(super) fn session_started_for(child: &Stat, parent: &Stat) -> Option<Pid> {
-    (child.session == child.pid && NEW_SESSION.contains(&parent.comm.as_str())).then_some(child.session)
+    (child.session == child.pid && user_change::PROGRAMS.contains(&parent.comm.as_str())).then_some(child.session)
 }
 
 /// The names of what `pid` has open for writing.
