@@ -156,8 +156,6 @@ impl Transaction<'_> {
         self.note_arrival(request);
         let now = self.now_ms();
         if let Some(at) = self.holder_index(request.id) {
-            // Assign a missing slot: an older version of rlock, which has no slots, may have made the grant.
-            self.assign_slot(at);
             self.memory.forget_replaced_build(&self.state.holders[at]);
             let left_ms = self.extend(at, request.ttl_ms);
             return AcquireResult::Granted { token: self.state.holders[at].token, left_ms };

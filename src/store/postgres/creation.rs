@@ -73,8 +73,6 @@ pub(super) fn check(schema: &Schema) -> String {
 
 /// Returns SQL that stores `origin`, the tables' fingerprint, and sets the start of the grace to now if it is unset, or
 /// if the origin changed and `is_loss`. A start in the future is reset too, since the clock was set back.
-///
-/// It also adds the format version to a schema-only copy of the tables, which rlock 0.3.0 would otherwise refuse.
 pub(super) fn begin_epoch(schema: &Schema, origin: Origin, is_loss: bool) -> String {
     let [indexes, constraints] = [origin.indexes, origin.constraints].map(Option::unwrap_or_default);
     format!(
@@ -84,9 +82,7 @@ pub(super) fn begin_epoch(schema: &Schema, origin: Origin, is_loss: bool) -> Str
            WHERE stored.version <> excluded.version RETURNING 1) \
          INSERT INTO {schema}.rlock_epoch AS stored VALUES (1, {NOW_US} / 1000) \
          ON CONFLICT (id) DO UPDATE SET began_ms = excluded.began_ms \
-           WHERE stored.began_ms > {NOW_US} / 1000 OR {is_loss} AND EXISTS (TABLE moved); \
-         DO $$ BEGIN IF has_table_privilege('{schema}.rlock_format', 'INSERT') THEN {}; END IF; END $$",
-        format_row(schema)
+           WHERE stored.began_ms > {NOW_US} / 1000 OR {is_loss} AND EXISTS (TABLE moved)"
     )
 }
 

@@ -37,7 +37,7 @@ pub const SOURCE: &str = concat!(
     include_str!("lua/vote.lua")
 );
 /// The Lua lock script's digest for `EVALSHA`. A test checks it against a server.
-pub const SHA1: &str = "937883a7b90adcb3d742798ed7f291c372351db4";
+pub const SHA1: &str = "4533ad7726b7fb03d2beded9a4b08216f036aa7e";
 /// How much of an unexpected reply is shown, in bytes.
 const MOST_SHOWN: usize = 200;
 

@@ -137,10 +137,6 @@ fn a_copy_of_only_the_schema_works() {
         fixture.rlock(["history", "job"]).env("RLOCK_URL", &url).done().code(0);
         fixture.run("job", &["-q", "--once=v1", "echo", "ran"]).env("RLOCK_URL", &url).done().is(0, printed);
     }
-    // A role that may do so gives it the row that 0.3.0 demands.
-    server.sql("TRUNCATE rlock.rlock_format, rlock.rlock_epoch, rlock.rlock_records");
-    fixture.run("job", &["true"]).done().code(0);
-    assert_eq!(server.sql("TABLE rlock.rlock_format"), "1");
 }
 
 #[test]

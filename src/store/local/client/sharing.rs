@@ -5,7 +5,7 @@
 //! a descriptor. Files and directories get their mode before their name: a kill must not lock the other members out.
 
 use std::fs::File;
-use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::os::fd::OwnedFd;
 
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, openat};
@@ -20,7 +20,7 @@ use crate::sys::fs::chmod;
 
 /// The sticky bit keeps systemd-tmpfiles from removing an old file.
 const FILE_MODE: Mode = Mode::from_bits_truncate(0o1600);
-const GROUP_FILE_MODE: Mode = Mode::from_bits_truncate(0o660);
+const GROUP_FILE_MODE: Mode = Mode::from_bits_truncate(0o1660);
 /// The mode of a group's directories. The set-group-ID bit makes new entries belong to the directory's group.
 pub(super) const GROUP_DIR_MODE: Mode = Mode::from_bits_truncate(0o2770);
 /// Opens a file or FIFO without following a link or blocking.
@@ -125,7 +125,7 @@ impl Sharing {
         let fd = openat(parent, name, TRAVERSE - OFlag::O_DIRECTORY, Mode::empty())?;
         let stat = fstat(&fd)?;
         let is_new = kind(&stat) == SFlag::S_IFIFO && stat.st_gid == group.as_raw() && stat.st_nlink == 1;
-        if is_new { chmod(&fd, group_file_mode(parent)).and_then(|()| open()) } else { Err(NOT_SHARED) }
+        if is_new { chmod(&fd, GROUP_FILE_MODE).and_then(|()| open()) } else { Err(NOT_SHARED) }
     }
 }
 
@@ -169,9 +169,10 @@ fn open_shared(
 ) -> nix::Result<(OwnedFd, FileStat)> {
     let check = |stat: FileStat| {
         let is_dir = expected == SFlag::S_IFDIR;
+        // A file of 0.8.0 or earlier may lack the sticky bit.
         let (mode, checked) = if is_dir { (GROUP_DIR_MODE, 0o7772) } else { (GROUP_FILE_MODE, 0o6772) };
         // The link count alone proves nothing: a member can remove a hard link as soon as we have opened it.
-        let is_shared = stat.st_gid == group.as_raw() && stat.st_mode & checked == mode.bits();
+        let is_shared = stat.st_gid == group.as_raw() && stat.st_mode & checked == mode.bits() & checked;
         if kind(&stat) != expected {
             Err(NOT_A_FILE)
         } else if is_shared && (is_dir || stat.st_nlink <= 1) {
@@ -186,18 +187,10 @@ fn open_shared(
     check(stat).map(|()| (fd, stat))
 }
 
-/// The mode of a group's new file in `parent`. 0.7.0 refuses such a file with the sticky bit, so it gets that only where
-/// systemd-tmpfiles would remove it.
-fn group_file_mode(parent: &OwnedFd) -> Mode {
-    let path = sys::proc::path_of(parent.as_raw_fd()).unwrap_or_default();
-    let is_aged = path.starts_with("/tmp") || path.starts_with("/var/tmp");
-    if is_aged { GROUP_FILE_MODE | Mode::S_ISVTX } else { GROUP_FILE_MODE }
-}
-
 fn create_shared_file(parent: &OwnedFd, name: &str, access: OFlag) -> nix::Result<File> {
     let draft = temporary_name();
     let fd = openat(parent, draft.as_str(), access | OFlag::O_EXCL | SAFE_OPEN, FILE_MODE)?;
-    let named = fchmod(&fd, group_file_mode(parent)).and_then(|()| sys::rename_new(parent, &draft, name));
+    let named = fchmod(&fd, GROUP_FILE_MODE).and_then(|()| sys::rename_new(parent, &draft, name));
     named.map(|()| fd.into()).inspect_err(|_| {
         let _ = unlinkat(parent, draft.as_str(), UnlinkatFlags::NoRemoveDir);
     })

@@ -55,11 +55,7 @@ pub(in crate::store::local) fn copy(
     match or_default(bytes_of(root, name, start))?.strip_prefix(&copied[..]) {
         Some([]) => return Ok(()),
         Some(_) if copied.is_empty() => {}
-        Some(rest) => {
-            let (mut file, size) = open(mirror, &mirror.dir(LOGS)?, name, APPEND)?;
-            // Append only if the size is unchanged: 0.4.0 uses a different lock, so it may write concurrently.
-            return if size == start + copied.len() as u64 { file.write_all(rest) } else { Ok(()) };
-        }
+        Some(rest) => return open(mirror, &mirror.dir(LOGS)?, name, APPEND)?.0.write_all(rest),
         None => merge_into_store(read_file(mirror, name)?.0, root, name, key, retention)?,
     }
     if !mirror.has_room() {

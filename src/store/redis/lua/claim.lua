@@ -141,8 +141,6 @@ local function waiting()
 end
 
 local function confirm(held)
-  -- Assign the slot now if the grant came from an older rlock, which has no slots.
-  options.assign_slot(held)
   held.ends = math.max(held.ends, now + ttl)
   held.ttl = math.max(held.ttl, ttl)
   holders.put(held)
