@@ -390,17 +390,17 @@ impl AsRawFd for ClaimFile {
 }
 
 /// The claim files that both folders had at one time. A crowded /tmp is slow to list, so one listing serves many keys.
-pub(crate) struct ClaimFileListing(Vec<(ClaimId, PathBuf)>);
+pub(crate) struct ClaimFileListing(Vec<PathBuf>);
 
 impl ClaimFileListing {
     pub(crate) fn take() -> Self {
-        Self(FOLDERS.into_iter().flat_map(list_in).map(|(id, entry)| (id, entry.path())).collect())
+        Self(FOLDERS.into_iter().flat_map(list_in).map(|(_, entry)| entry.path()).collect())
     }
 
     /// Returns those that are this user's and not empty by now, unlocked and each by itself.
     pub(super) fn written(&self) -> impl Iterator<Item = ClaimFile> {
-        let written = self.0.iter().filter(|(_, path)| path.symlink_metadata().is_ok_and(|stat| stat.len() > 0));
-        written.filter_map(|(_, path)| ClaimFile::open_at(path.clone(), &mut OpenOptions::new()))
+        let written = self.0.iter().filter(|path| path.symlink_metadata().is_ok_and(|stat| stat.len() > 0));
+        written.filter_map(|path| ClaimFile::open_at(path.clone(), &mut OpenOptions::new()))
     }
 }
 
