@@ -12,6 +12,7 @@ mod envelope;
 mod history;
 mod log;
 mod name;
+mod old_log;
 mod once;
 mod read;
 mod recorded;

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::history::{StoredLog, is_in_log, join};
-use super::log::{Head, OldLog, Part};
-use super::name::{OLD_LOG, RecordName};
-use super::read::{PER_RECORD, common_start, content, read_of_keys, sort_by_age, spelling};
-use super::{MOST_AT_ONCE, Record, RecordStore, envelope};
+use super::history::{StoredLog, is_in_log};
+use super::log::Part;
+use super::name::RecordName;
+use super::old_log::OldLog;
+use super::read::{PER_RECORD, common_start, content, sort_by_age, spelling};
+use super::{MOST_AT_ONCE, Record, RecordStore, envelope, time};
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
 use crate::job::History;
@@ -14,8 +15,8 @@ use crate::key::Key;
 use crate::store::StoreResult;
 use crate::store::bulk::BulkValues;
 
-/// Each key's compacted log and its log in the old format, by the key's canonical spelling.
-type Logs = BTreeMap<String, (Head, OldLog)>;
+/// Each key's counted log, by the key's canonical spelling.
+type Logs = BTreeMap<String, StoredLog>;
 
 /// Reads the histories of `keys` in bulk. See [`Records::history`](crate::store::Records::history).
 pub(super) fn histories(
@@ -38,7 +39,12 @@ pub(super) fn histories(
     let mut parts = read_parts(store, &mut logs, newest, deadline)?;
     let history = |name: &String| {
         let missing = missing.get(name).map_or(&[][..], Vec::as_slice);
-        Some(join(store, logs.remove(name)?, parts.remove(name).unwrap_or_default(), missing, newest))
+        Some(logs.remove(name)?.into_history(
+            parts.remove(name).unwrap_or_default(),
+            missing,
+            newest,
+            time::now_ms(store),
+        ))
     };
     Ok(names.iter().map(history).collect())
 }
@@ -46,30 +52,30 @@ pub(super) fn histories(
 fn read_logs(store: &mut dyn RecordStore, names: &[String], deadline: BootInstant) -> StoreResult<Logs> {
     let mut logs = Logs::new();
     for (name, stored) in names.iter().zip(stored_logs(store, names, deadline)?) {
-        let Some((mut log, old)) = stored else { continue };
-        log.count(&old);
-        logs.insert(name.clone(), (log.head, old));
+        let Some(mut log) = stored else { continue };
+        log.count();
+        logs.insert(name.clone(), log);
     }
     Ok(logs)
 }
 
-/// Reads the log, and the log in the old format, of each key that is spelled as in `names`.
+/// Reads the log of each key that is spelled as in `names`.
 pub(super) fn stored_logs(
     store: &mut dyn RecordStore,
     names: &[String],
     deadline: BootInstant,
-) -> StoreResult<BulkValues<(StoredLog, OldLog)>> {
+) -> StoreResult<BulkValues<StoredLog>> {
     if names.is_empty() {
         return Ok(Vec::new());
     }
-    let old_logs = read_of_keys(store, OLD_LOG, names, deadline)?;
+    let old_logs = OldLog::read_all(store, names, deadline)?;
     let starts: Vec<_> = names.iter().map(|name| RecordName::in_log(name, "")).collect();
     let found = store.read_in_bulk(&starts, deadline)?;
-    let decode = |((start, found), (old_name, old)): ((&RecordName, Option<_>), (RecordName, Record))| {
+    let decode = |((start, found), old): ((&RecordName, Option<_>), OldLog)| {
         let Some(found) = found else { return Ok(None) };
         let mut records = named(start, found, is_in_log);
         sort_by_age(&mut records);
-        Ok(Some((StoredLog::decode(store, records)?, content(store, &old_name, &old)?)))
+        Ok(Some(StoredLog::decode(store, records)?.continuing(old)))
     };
     starts.iter().zip(found).zip(old_logs).map(decode).collect()
 }
@@ -83,8 +89,7 @@ fn missing_runs(
     deadline: BootInstant,
 ) -> StoreResult<BTreeMap<String, Vec<ClaimId>>> {
     let open_runs = |key: &Key| {
-        let (head, old) = logs.get(&spelling(store, key))?;
-        let open: Vec<_> = head.open_runs(old).collect();
+        let open = logs.get(&spelling(store, key))?.open_runs();
         (!open.is_empty()).then(|| (key.clone(), open))
     };
     let (keys, open): (Vec<_>, Vec<_>) = keys.iter().filter_map(open_runs).unzip();
@@ -113,8 +118,8 @@ fn read_parts(
 ) -> StoreResult<HashMap<String, Vec<Part>>> {
     let mut starts = Vec::new();
     let mut wanted = Vec::new();
-    for (name, (head, _)) in &*logs {
-        for leaves in head.parts_with(newest) {
+    for (name, log) in &*logs {
+        for leaves in log.head.parts_with(newest) {
             let Some(start) = common_start(&leaves) else { continue };
             starts.push(RecordName::in_parts(name, &start));
             wanted.push((name.clone(), leaves));

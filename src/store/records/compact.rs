@@ -3,9 +3,10 @@
 //! Each round is one transaction of at most 45 items, and takes under 2 MiB, so that a run under a tight `ulimit -v`
 //! can work off any backlog. If the server refuses a transaction as too large, the rounds are halved until they fit.
 
-use super::history::{StoredLog, read_old};
-use super::log::{Head, OldLog, Part};
-use super::name::{HEAD, OLD_LOG};
+use super::history::StoredLog;
+use super::log::{Head, Part};
+use super::name::HEAD;
+use super::old_log::{self, OldLog};
 use super::read::{read, read_all, spelling};
 use super::time::{self, Now};
 use super::{ABSENT, MOST_AT_ONCE, RecordChange, RecordName, RecordStore, envelope};
@@ -64,15 +65,16 @@ fn compact_in_rounds(
         return Ok(());
     }
     let now = Now::of(store, deadline)?;
-    let old = match read_old(store, name, deadline) {
+    let old = match OldLog::read(store, name, deadline) {
         // Ignore an unreadable version 1 log: it matters only for a claim that appears in both logs.
         Err(StoreError { kind: Config | ProcessLimit, .. }) => OldLog::default(),
         old => old?,
     };
+    log = log.continuing(old);
     while log.items.len() >= least {
-        let mut changes = log.count(&old);
+        let mut changes = log.count();
         if log.unread == 0 && log.head.has_open_runs() {
-            log.head.settle(&store.inspect(key, deadline)?.holders, time::now_ms(store), &old);
+            log.head.settle(&store.inspect(key, deadline)?.holders, time::now_ms(store));
         }
         changes.extend(move_parts(store, name, &mut log.head, size, now, deadline)?);
         changes.push(RecordChange::put(RecordName::in_log(name, HEAD), log.version, envelope::encode(&log.head, None)));
@@ -81,7 +83,7 @@ fn compact_in_rounds(
         if !is_stored || log.unread < least {
             break;
         }
-        log = StoredLog::read(store, name, size.of(MOST_ITEMS), deadline)?;
+        log = StoredLog::read(store, name, size.of(MOST_ITEMS), deadline)?.continuing(log.old);
     }
     Ok(())
 }
@@ -96,13 +98,12 @@ pub(super) fn merge(
     deadline: BootInstant,
 ) -> StoreResult<()> {
     let name = &spelling(store, key);
-    let old = read_old(store, name, deadline)?;
     RoundSize::fit(|size| {
         loop {
-            let log = StoredLog::read(store, name, size.of(MOST_ITEMS), deadline)?;
+            let log = StoredLog::read_both(store, name, size.of(MOST_ITEMS), deadline)?;
             let is_whole = log.unread == 0;
             let now = Now::of(store, deadline)?;
-            let changes = merged(store, name, (log, &old), (totals, retention), size, now, deadline)?;
+            let changes = merged(store, name, log, (totals, retention), size, now, deadline)?;
             let is_stored = changes.is_empty() || store.commit(&changes, deadline)?;
             if is_stored && is_whole {
                 return Ok(());
@@ -116,13 +117,13 @@ pub(super) fn merge(
 pub(super) fn merged(
     store: &mut dyn RecordStore,
     name: &str,
-    (mut log, old): (StoredLog, &OldLog),
+    mut log: StoredLog,
     (totals, retention): (&Totals, Retention),
     size: RoundSize,
     now: Now,
     deadline: BootInstant,
 ) -> StoreResult<Vec<RecordChange>> {
-    let mut changes = log.count(old);
+    let mut changes = log.count();
     if log.unread == 0 {
         let has_changed = log.head.merge(totals, retention.into(), time::now_ms(store));
         if !has_changed {
@@ -173,21 +174,12 @@ pub(super) fn sweep(store: &mut dyn RecordStore, key: &Key, now: Now, deadline: 
     if log.items.len() >= LEAST_ITEMS {
         return compact(store, key, deadline).map(|()| false);
     }
-    let items = log.count(&OldLog::default());
+    let items = log.count();
     if log.head.expires_ms() > now.earliest_ms {
         return Ok(false);
     }
-    // Delete the oldest records first, and a version 1 log too if it has a failure. Otherwise a resolved failure would
-    // reappear.
-    let mut deletions = Vec::new();
-    let old_name = RecordName::of_key(OLD_LOG, name);
-    let old = store.read_record(&old_name, deadline)?;
-    if envelope::decode(&old.value).is_ok_and(|old: OldLog| old.has_failure()) {
-        if envelope::expires_ms(&old.value).is_some_and(|at_ms| at_ms > now.earliest_ms) {
-            return Ok(false);
-        }
-        deletions.push(RecordChange::delete(old_name, old.version));
-    }
+    // Delete the oldest records first.
+    let Some(mut deletions) = old_log::deletions(store, name, now, deadline)? else { return Ok(false) };
     if log.version != ABSENT {
         let parts = read_all(store, &RecordName::in_parts(name, ""), |_| true, deadline)?;
         let parts: Vec<_> = parts.into_iter().map(|(name, part)| RecordChange::delete(name, part.version)).collect();

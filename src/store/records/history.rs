@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::envelope::Unreadable;
-use super::log::{Head, Item, OldLog, Part};
+use super::log::{Head, Item, Part};
 use super::name::{self, HEAD, ITEM, LOG, OLD_LOG, ONCE, RecordName, SUPERSEDE};
-use super::read::{content, read, read_all, read_oldest, spelling};
+use super::old_log::OldLog;
+use super::read::{content, read_all, read_oldest, spelling};
 use super::{Record, RecordChange, RecordStore, time};
 use crate::claim::ClaimId;
 use crate::clock::BootInstant;
@@ -22,6 +23,8 @@ pub(super) struct StoredLog {
     pub(super) items: Vec<(Item, RecordChange)>,
     /// How many newer items were left out of `items`.
     pub(super) unread: usize,
+    /// The key's log of version 1, which this log continues.
+    pub(super) old: OldLog,
 }
 
 impl StoredLog {
@@ -35,6 +38,23 @@ impl StoredLog {
     ) -> StoreResult<Self> {
         let (records, unread) = read_oldest(store, &RecordName::in_log(key, ""), is_in_log, most, deadline)?;
         Ok(Self { unread, ..Self::decode(store, records)? })
+    }
+
+    /// Like [`Self::read`], together with the log of version 1.
+    pub(super) fn read_both(
+        store: &mut dyn RecordStore,
+        key: &str,
+        most: usize,
+        deadline: BootInstant,
+    ) -> StoreResult<Self> {
+        let old = OldLog::read(store, key, deadline)?;
+        Ok(Self::read(store, key, most, deadline)?.continuing(old))
+    }
+
+    /// Makes this log the continuation of `old`. Call it before [`Self::count`].
+    pub(super) fn continuing(mut self, old: OldLog) -> Self {
+        old.hand_over(&mut self.head, self.items.iter_mut().map(|(item, _)| item));
+        Self { old, ..self }
     }
 
     /// Decodes a log from `records`: its compacted summary, and then the appended records from oldest to newest.
@@ -54,13 +74,28 @@ impl StoredLog {
     }
 
     /// Folds the appended records into the log's summary, and returns the changes that delete them.
-    pub(super) fn count(&mut self, old: &OldLog) -> Vec<RecordChange> {
+    pub(super) fn count(&mut self) -> Vec<RecordChange> {
         let mut deletions = Vec::new();
         for (item, deletion) in self.items.drain(..) {
-            self.head.add(&item, old);
+            self.head.add(&item);
             deletions.push(deletion);
         }
         deletions
+    }
+
+    /// Returns the runs whose end is not logged. Call it after [`Self::count`].
+    pub(super) fn open_runs(&self) -> Vec<ClaimId> {
+        self.head.open.keys().copied().chain(self.old.open_runs(&self.head)).collect()
+    }
+
+    /// Turns the counted log and its older entries in `parts` into a history with the `newest` entries.
+    /// The runs in `missing` no longer hold the key, and count as lost unless their end is logged.
+    pub(super) fn into_history(mut self, parts: Vec<Part>, missing: &[ClaimId], newest: usize, now_ms: u64) -> History {
+        let history = self.head.take_history(parts, missing, now_ms);
+        let mut history = self.old.add_to(history, &self.head, missing);
+        self.head.limit(&mut history);
+        keep_newest(&mut history.entries, newest, newest);
+        history
     }
 }
 
@@ -68,15 +103,10 @@ pub(super) fn is_in_log(leaf: &str) -> bool {
     leaf == HEAD || leaf.starts_with(ITEM)
 }
 
-pub(super) fn read_old(store: &mut dyn RecordStore, key: &str, deadline: BootInstant) -> StoreResult<OldLog> {
-    Ok(read(store, &RecordName::of_key(OLD_LOG, key), deadline)?.1)
-}
-
-fn read_both(store: &mut dyn RecordStore, key: &str, deadline: BootInstant) -> StoreResult<(Head, OldLog)> {
-    let old = read_old(store, key, deadline)?;
-    let mut log = StoredLog::read(store, key, usize::MAX, deadline)?;
-    log.count(&old);
-    Ok((log.head, old))
+fn read_counted(store: &mut dyn RecordStore, key: &str, deadline: BootInstant) -> StoreResult<StoredLog> {
+    let mut log = StoredLog::read_both(store, key, usize::MAX, deadline)?;
+    log.count();
+    Ok(log)
 }
 
 /// Reads the history of one key. See [`Records::history`](crate::store::Records::history).
@@ -87,8 +117,8 @@ pub(super) fn history(
     deadline: BootInstant,
 ) -> StoreResult<History> {
     let name = &spelling(store, key);
-    let (mut head, mut old) = read_both(store, name, deadline)?;
-    let mut missing: Vec<_> = head.open_runs(&old).collect();
+    let mut log = read_counted(store, name, deadline)?;
+    let mut missing = log.open_runs();
     if !missing.is_empty() {
         let status = store.inspect(key, deadline)?;
         missing.retain(|id| status.holders.iter().all(|held| held.id != *id));
@@ -99,9 +129,9 @@ pub(super) fn history(
     }
     if !missing.is_empty() {
         // Reread the log: a run may have ended between reading the log and reading the holders.
-        (head, old) = read_both(store, name, deadline)?;
+        log = read_counted(store, name, deadline)?;
     }
-    let needed: BTreeSet<_> = head.parts_with(newest).flatten().collect();
+    let needed: BTreeSet<_> = log.head.parts_with(newest).flatten().collect();
     let mut parts = Vec::new();
     if !needed.is_empty() {
         for (name, record) in read_all(store, &RecordName::in_parts(name, ""), |leaf| needed.contains(leaf), deadline)?
@@ -109,21 +139,7 @@ pub(super) fn history(
             parts.push(content(store, &name, &record)?);
         }
     }
-    Ok(join(store, (head, old), parts, &missing, newest))
-}
-
-/// Merges a key's logs in the current and the old format, and keeps the `newest` entries.
-/// The runs in `missing` no longer hold the key, and count as lost unless their end is logged.
-pub(super) fn join(
-    store: &dyn RecordStore,
-    (head, old): (Head, OldLog),
-    parts: Vec<Part>,
-    missing: &[ClaimId],
-    newest: usize,
-) -> History {
-    let mut history = head.into_history(parts, old, missing, time::now_ms(store));
-    keep_newest(&mut history.entries, newest, newest);
-    history
+    Ok(log.into_history(parts, &missing, newest, time::now_ms(store)))
 }
 
 /// Finds the keys that have a log. [`Scope::Recorded`] adds the keys with `--once` IDs or build numbers.

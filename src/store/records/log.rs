@@ -9,16 +9,14 @@
 //! can have been, usually its ttl. On PostgreSQL the next run corrects that time.
 
 mod item;
-mod old;
 mod stream;
 
-use std::cmp;
 use std::collections::{BTreeMap, BTreeSet};
+use std::{cmp, mem};
 
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::item::{Bounds, Item, LoggedRelease, OpenRun};
-pub(super) use self::old::OldLog;
 pub(super) use self::stream::{LogStream, Part};
 use super::envelope::Content;
 use crate::claim::{ClaimId, Entry};
@@ -35,14 +33,15 @@ pub(super) struct Head {
     /// The time of the latest addition to the log.
     last_ms: u64,
     totals: Totals,
-    open: BTreeMap<ClaimId, OpenRun>,
+    pub(super) open: BTreeMap<ClaimId, OpenRun>,
     /// The runs that no longer held the key at the last compaction, although their end was not logged.
     missing: BTreeSet<ClaimId>,
-    /// The runs that began in the version 1 log, and ended in this log.
-    ended: BTreeSet<ClaimId>,
+    /// The runs that began in the version 1 log, and are counted in this log.
+    #[serde(rename = "ended")]
+    pub(super) taken_over: BTreeSet<ClaimId>,
     /// The events in this log that resolve failures in the version 1 log.
     #[serde(default)]
-    mended: ResolutionTimes,
+    pub(super) mended: ResolutionTimes,
     /// How many entries have ever been added, which is also the next entry's sequence number.
     count: u64,
     /// The log's entries in two streams with separate limits: major entries, and minor entries such as skips.
@@ -70,23 +69,21 @@ impl FormerAge {
 
 impl Head {
     /// Folds `item`, which a run has appended, into the log's compacted state. Doing so twice changes nothing.
-    /// A claim may begin in `old`, the log in the old format, and end in this log, or the reverse.
-    pub(super) fn add(&mut self, item: &Item, old: &OldLog) {
-        if self.last_ms > 0 && self.bounds.age_ms < item.bounds.age_ms {
+    pub(super) fn add(&mut self, item: &Item) {
+        if !self.is_blank() && self.bounds.age_ms < item.bounds.age_ms {
             let latest = FormerAge { age_ms: self.bounds.age_ms, until_ms: item.at_ms() };
             self.former_age = cmp::max_by_key(self.former_age, latest, |former| former.oldest_ms(latest.until_ms));
         }
         self.bounds = item.bounds;
         self.last_ms = self.last_ms.max(item.at_ms());
         if let Some(run) = &item.grant {
-            self.add_grant(run, old);
+            self.add_grant(run);
         }
         let note = item.note.as_ref().filter(|note| !self.has_revocation(note));
         let losses = note.map(|note| note.uncounted_losses(&self.totals));
-        self.close_missing(losses.unwrap_or_default(), item.at_ms(), old);
-        let id =
-            item.release.map(|release| release.id).or(note.filter(|note| !note.is_step()).and_then(|note| note.id));
-        let run = id.and_then(|id| self.take_open(id, item.at_ms(), old));
+        self.close_missing(losses.unwrap_or_default(), item.at_ms());
+        let is_repeat = note.is_none() && item.release.is_none();
+        let run = if is_repeat { None } else { item.ended_claim().and_then(|id| self.take_open(id)) };
         // Skip a reported loss of a lease unless the log shows its run as in progress: the loss was already inferred,
         // or the claim's command never began.
         if let Some(note) = note.filter(|note| note.event != LogEvent::Lost || run.is_some()) {
@@ -101,18 +98,16 @@ impl Head {
     /// Merges the imported run counters `totals`, and returns whether anything changed.
     /// A new log gets the retention limits `bounds`.
     pub(super) fn merge(&mut self, totals: &Totals, bounds: Bounds, now_ms: u64) -> bool {
-        if self.last_ms == 0 {
+        if self.is_blank() {
             self.bounds = bounds;
         }
         self.last_ms = self.last_ms.max(now_ms);
         self.totals.merge(totals)
     }
 
-    fn take_open(&mut self, id: ClaimId, at_ms: u64, old: &OldLog) -> Option<OpenRun> {
+    fn take_open(&mut self, id: ClaimId) -> Option<OpenRun> {
         self.missing.remove(&id);
-        let in_old = if self.ended.contains(&id) { None } else { old.open_run(id, at_ms) };
-        self.ended.extend(in_old.is_some().then_some(id));
-        self.open.remove(&id).or(in_old)
+        self.open.remove(&id)
     }
 
     fn push(&mut self, entry: LogEntry) {
@@ -136,7 +131,7 @@ impl Head {
         note.event == LogEvent::Revoked && self.recent().any(|it| it.event == note.event && is_same(it))
     }
 
-    fn add_grant(&mut self, run: &OpenRun, old: &OldLog) {
+    fn add_grant(&mut self, run: &OpenRun) {
         let Some(id) = run.grant.id else { return };
         let is_repeated = self.open.get(&id).is_some_and(|open| open.grant == run.grant);
         if is_repeated || self.totals.has_finished(id) || self.recent().any(|entry| *entry == run.grant) {
@@ -148,7 +143,7 @@ impl Head {
         let has_vanished = |other: &OpenRun| other.grant.token <= run.grant.token && is_in_the_way(other);
         let vanished = self.open.iter().filter(|(other, open)| **other != id && has_vanished(open));
         for other in vanished.map(|(other, _)| *other).collect::<Vec<_>>() {
-            self.close(other, run.grant.at_ms, old);
+            self.close(other, run.grant.at_ms);
         }
         self.missing.remove(&id);
         self.open.insert(id, run.clone());
@@ -157,20 +152,15 @@ impl Head {
     }
 
     /// Logs the end of a run that was found at `at_ms` to hold no longer.
-    /// It counts as lost unless `old`, the log in the old format, has its result.
-    fn close(&mut self, id: ClaimId, at_ms: u64, old: &OldLog) {
-        let Some(run) = self.take_open(id, at_ms, old) else { return };
+    /// It counts as lost unless its result is known.
+    fn close(&mut self, id: ClaimId, at_ms: u64) {
+        let Some(run) = self.take_open(id) else { return };
         let loss = run.loss(at_ms);
-        let end = match old.result_of(id) {
+        let end = match run.known_result {
             None => loss,
             result => LogEntry { event: LogEvent::Finished, result, ..loss },
         };
         self.count_run(end, true);
-    }
-
-    /// Returns the runs that began in this log or in `old`, and have ended in neither.
-    pub(super) fn open_runs<'a>(&'a self, old: &'a OldLog) -> impl Iterator<Item = ClaimId> {
-        self.open.keys().copied().chain(old.open_runs().filter(|id| !self.ended.contains(id)))
     }
 
     pub(super) fn has_open_runs(&self) -> bool {
@@ -179,7 +169,7 @@ impl Head {
 
     /// Compares the runs whose end is not logged with the key's `holders`, which must be read after the log. A run that
     /// is not a holder may have just appended its end, so it counts as lost only if the next call finds the same.
-    pub(super) fn settle(&mut self, holders: &[Entry], now_ms: u64, old: &OldLog) {
+    pub(super) fn settle(&mut self, holders: &[Entry], now_ms: u64) {
         let mut missing: BTreeSet<_> = self.open.keys().copied().collect();
         for held in holders {
             self.open.entry(held.id).and_modify(|run| run.until_ms = run.until_ms.max(held.until_ms));
@@ -187,15 +177,15 @@ impl Head {
         }
         let lost = &missing & &self.missing;
         self.missing = missing;
-        self.close_missing(lost, now_ms, old);
+        self.close_missing(lost, now_ms);
     }
 
-    fn close_missing(&mut self, ids: impl IntoIterator<Item = ClaimId>, now_ms: u64, old: &OldLog) {
+    fn close_missing(&mut self, ids: impl IntoIterator<Item = ClaimId>, now_ms: u64) {
         let mut ends: Vec<_> =
             ids.into_iter().filter_map(|id| Some((self.open.get(&id)?.until_ms.min(now_ms), id))).collect();
         ends.sort_unstable();
         for (at_ms, id) in ends {
-            self.close(id, at_ms, old);
+            self.close(id, at_ms);
         }
     }
 
@@ -222,39 +212,32 @@ impl Head {
         oldest_ms
     }
 
-    /// Merges this compacted log, its older entries in `parts` and the log in the `old` format into one history.
+    /// Whether nothing has ever been added to the log.
+    pub(super) fn is_blank(&self) -> bool {
+        self.last_ms == 0
+    }
+
+    /// Takes the totals and all entries, with the older ones in `parts`, as one history.
     /// The runs in `missing` no longer hold the key, and count as lost unless their end is logged.
-    pub(super) fn into_history(
-        mut self,
-        parts: Vec<Part>,
-        mut old: OldLog,
-        missing: &[ClaimId],
-        now_ms: u64,
-    ) -> History {
-        self.close_missing(missing.iter().copied(), now_ms, &old);
-        old.retract_losses(&self.ended);
-        old.close(missing.iter().filter(|id| !self.ended.contains(id)), now_ms);
+    pub(super) fn take_history(&mut self, parts: Vec<Part>, missing: &[ClaimId], now_ms: u64) -> History {
+        self.close_missing(missing.iter().copied(), now_ms);
         let oldest_ms = self.expire(now_ms);
         let mut numbered: Vec<_> = parts.into_iter().flat_map(|part| part.0).collect();
         numbered.extend(self.streams.iter().flat_map(LogStream::recent).cloned());
         numbered.retain(|(_, entry)| entry.at_ms >= oldest_ms);
         numbered.sort_by_cached_key(|(number, _)| *number);
-        let entries: Vec<_> = numbered.into_iter().map(|(_, entry)| entry).collect();
-        // Rebuild `mended`, the times at which failures were resolved, since rlock 0.3.0 drops it
-        // when it compacts the log.
-        for entry in &entries {
-            self.mended.add(entry);
+        let entries = numbered.into_iter().map(|(_, entry)| entry).collect();
+        History { entries, totals: mem::take(&mut self.totals), now_ms, loss_dating: LossDating::WithoutRenewals }
+    }
+
+    /// Applies the log's retention limits to `history`.
+    pub(super) fn limit(&self, history: &mut History) {
+        if self.is_blank() {
+            return;
         }
-        let history = History { entries, totals: self.totals, now_ms, loss_dating: LossDating::WithoutRenewals };
-        let old = old.into_history(self.mended, now_ms);
-        if self.last_ms == 0 {
-            return old;
-        }
-        let mut history = history.joined(old);
         history.totals.kept_ms = Some(ms(self.bounds.retention().of_totals()));
         let [major, minor] = self.bounds.of_streams();
         keep_newest(&mut history.entries, major, minor);
-        history
     }
 }
 

@@ -69,7 +69,7 @@ impl ClaimLog {
 
     fn grant(&mut self, grant: LogEntry, left_ms: u64, at_ms: u64) {
         self.is_granted = true;
-        self.writer.unlogged.grant = Some(OpenRun { grant: LogEntry { at_ms, ..grant }, until_ms: at_ms + left_ms });
+        self.writer.unlogged.grant = Some(OpenRun::new(LogEntry { at_ms, ..grant }, at_ms + left_ms));
     }
 
     /// Queues the claim's end for the log, once.

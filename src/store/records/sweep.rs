@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::envelope::{self, Content};
 use super::name::{self, LOG, OLD_LOG, ONCE, SUPERSEDE};
 use super::time::Now;
-use super::{MOST_AT_ONCE, RecordChange, RecordName, RecordStore, compact};
+use super::{MOST_AT_ONCE, RecordChange, RecordName, RecordStore, compact, old_log};
 use crate::clock::BootInstant;
 use crate::store::StoreErrorKind::Config;
 use crate::store::{StoreError, StoreResult};
@@ -107,7 +107,7 @@ impl Sweep<'_> {
         let mut deletions = Vec::new();
         for (name, record) in names.into_iter().zip(records) {
             let has_expired = envelope::expires_ms(&record.value).is_some_and(|at| at <= self.now.earliest_ms);
-            if has_expired && !self.is_continued(&name)? {
+            if has_expired && !old_log::is_continued(self.store, &name, self.deadline)? {
                 deletions.push(RecordChange::delete(name, record.version));
             }
             // Stop early on a slow link, to leave time to commit the deletions found so far.
@@ -116,14 +116,5 @@ impl Sweep<'_> {
             }
         }
         Ok(!deletions.is_empty() && self.store.commit_in_batches(&deletions, self.deadline)?)
-    }
-
-    /// Whether `name` is a version 1 log whose key also has a current log, so that its run counters are still needed.
-    fn is_continued(&mut self, name: &RecordName) -> StoreResult<bool> {
-        if name.folder != OLD_LOG {
-            return Ok(false);
-        }
-        let Some(key) = name::key_of(&name.leaf) else { return Ok(false) };
-        Ok(!self.store.list_records(&RecordName::in_log(key.as_str(), ""), self.deadline)?.is_empty())
     }
 }

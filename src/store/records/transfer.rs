@@ -126,23 +126,21 @@ fn plan<'a>(
                 Some(stored) => units.push(Vec::from_iter(supersede::merged(store, stored, metadata, now)?)),
                 None => rest.push(one),
             },
-            Merge::Totals(totals) => {
-                match logs.next().flatten().filter(|(log, _)| log.items.len() <= compact::MOST_ITEMS) {
-                    Some((log, old)) => {
-                        let name = spelling(store, key);
-                        units.push(compact::merged(
-                            store,
-                            &name,
-                            (log, &old),
-                            (totals, retention),
-                            RoundSize::FULL,
-                            now,
-                            deadline(),
-                        )?);
-                    }
-                    None => rest.push(one),
+            Merge::Totals(totals) => match logs.next().flatten().filter(|log| log.items.len() <= compact::MOST_ITEMS) {
+                Some(log) => {
+                    let name = spelling(store, key);
+                    units.push(compact::merged(
+                        store,
+                        &name,
+                        log,
+                        (totals, retention),
+                        RoundSize::FULL,
+                        now,
+                        deadline(),
+                    )?);
                 }
-            }
+                None => rest.push(one),
+            },
         }
     }
     Ok((units, rest))

@@ -16,10 +16,17 @@ pub(in crate::store::records) struct OpenRun {
     pub(in crate::store::records) grant: LogEntry,
     /// The latest known end of the run's lease. Renewals are not logged.
     pub(in crate::store::records) until_ms: u64,
+    /// The run's result, if that is known from elsewhere. Otherwise a run that vanishes counts as lost.
+    #[serde(skip)]
+    pub(in crate::store::records) known_result: Option<RunResult>,
 }
 
 impl OpenRun {
-    pub(super) fn loss(&self, at_ms: u64) -> LogEntry {
+    pub(in crate::store::records) fn new(grant: LogEntry, until_ms: u64) -> Self {
+        Self { grant, until_ms, known_result: None }
+    }
+
+    pub(in crate::store::records) fn loss(&self, at_ms: u64) -> LogEntry {
         let held_ms = Some(self.until_ms.min(at_ms).saturating_sub(self.grant.at_ms));
         let result = Some(RunResult::Lost);
         LogEntry { at_ms, event: LogEvent::Lost, result, held_ms, waited_ms: None, ..self.grant.clone() }
@@ -97,8 +104,17 @@ impl Item {
         self.grant.is_none() && self.note.is_none() && self.release.is_none()
     }
 
+    /// Returns the claim that the item ends. A step leaves its claim held.
+    pub(in crate::store::records) fn ended_claim(&self) -> Option<ClaimId> {
+        match (&self.release, &self.note) {
+            (Some(release), _) => Some(release.id),
+            (None, Some(note)) if !note.is_step() => note.id,
+            (None, _) => None,
+        }
+    }
+
     /// Returns the time of the item's latest event.
-    pub(super) fn at_ms(&self) -> u64 {
+    pub(in crate::store::records) fn at_ms(&self) -> u64 {
         let entries = self.grant.iter().map(|run| &run.grant).chain(&self.note);
         entries.map(|entry| entry.at_ms).chain(self.release.map(|release| release.at_ms)).max().unwrap_or(0)
     }

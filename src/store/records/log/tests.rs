@@ -8,7 +8,9 @@ use crate::claim::metadata::ACQUIRE;
 use crate::claim::{Limit, Owner};
 use crate::exit::ExitKind;
 use crate::job::{Cause, RunResult};
-use crate::store::records::envelope;
+use crate::store::records::history::StoredLog;
+use crate::store::records::old_log::OldLog;
+use crate::store::records::{RecordChange, RecordName, envelope};
 use crate::testing::stored::assert_stored_as;
 
 fn id(claim: u64) -> ClaimId {
@@ -20,7 +22,7 @@ fn grant(claim: u64, limit: Limit) -> Item {
     let id = Some(id(claim));
     let grant = LogEntry { at_ms: claim, event, id, limit: Some(limit), token: Some(claim), ..LogEntry::default() };
     let mut item = Item::empty(Bounds::default());
-    item.grant = Some(OpenRun { grant, until_ms: claim + 10 });
+    item.grant = Some(OpenRun::new(grant, claim + 10));
     item
 }
 
@@ -32,35 +34,45 @@ fn end(claim: u64, result: RunResult) -> Item {
     item
 }
 
-fn head_of(items: &[Item], old: &OldLog) -> Head {
-    let mut head = Head::default();
-    for item in items {
-        head.add(item, old);
-    }
-    head
+/// The log with these `items` counted, which continues `old`.
+fn log_of(items: &[Item], old: OldLog) -> StoredLog {
+    let deletion = || RecordChange::delete(RecordName::in_log("job", "item"), 1);
+    let items = items.iter().map(|item| (Item::decode(&item.encode()).unwrap(), deletion())).collect();
+    let mut log = StoredLog { items, ..StoredLog::default() }.continuing(old);
+    log.count();
+    log
+}
+
+fn head_of(items: &[Item]) -> Head {
+    log_of(items, OldLog::default()).head
+}
+
+/// The log as it is read after `head` has been stored.
+fn reread(head: &Head, old: OldLog) -> StoredLog {
+    let head = envelope::decode(&envelope::encode(head, None)).unwrap();
+    StoredLog { head, ..StoredLog::default() }.continuing(old)
 }
 
 /// Counts the logged runs by result, assuming that nobody holds the key.
-fn runs(head: Head, old: OldLog) -> BTreeMap<RunResult, u64> {
-    let missing: Vec<_> = head.open_runs(&old).collect();
-    head.into_history(Vec::new(), old, &missing, 99).totals.runs
+fn runs(log: StoredLog) -> BTreeMap<RunResult, u64> {
+    let missing = log.open_runs();
+    log.into_history(Vec::new(), &missing, usize::MAX, 99).totals.runs
 }
 
 #[test]
 fn a_grant_that_is_logged_late_ends_no_later_run() {
     let items =
         [grant(2, Limit::EXCLUSIVE), grant(1, Limit::EXCLUSIVE), end(2, RunResult::Succeeded), grant(3, Limit::SHARED)];
-    let head = head_of(&items, &OldLog::default());
+    let head = head_of(&items);
     assert_eq!(head.totals.runs, [(RunResult::Succeeded, 1), (RunResult::Lost, 1)].into());
 }
 
 #[test]
 fn a_reader_that_died_is_closed_but_not_one_whose_end_was_on_its_way() {
-    let old = &OldLog::default();
-    let mut head = head_of(&[grant(1, Limit::SHARED), grant(2, Limit::SHARED)], old);
-    head.settle(&[], 11, old);
-    head.add(&end(2, RunResult::Succeeded), old);
-    head.settle(&[], 12, old);
+    let mut head = head_of(&[grant(1, Limit::SHARED), grant(2, Limit::SHARED)]);
+    head.settle(&[], 11);
+    head.add(&end(2, RunResult::Succeeded));
+    head.settle(&[], 12);
     assert!(!head.has_open_runs() && head.missing.is_empty());
     assert_eq!(head.totals.runs, [(RunResult::Succeeded, 1), (RunResult::Lost, 1)].into());
 }
@@ -71,21 +83,25 @@ fn a_claim_that_one_version_acquires_and_the_other_releases_counts_once() {
         serde_json::from_value::<OldLog>(json!({"age_ms": 99, "totals": totals, "open": open, "entries": []})).unwrap()
     };
     let released = BTreeMap::from([(RunResult::Released, 1)]);
-    let acquired_there = old(json!({id(1).to_string(): grant(1, Limit::EXCLUSIVE).grant}), json!({}));
-    assert_eq!(runs(head_of(&[end(1, RunResult::Released)], &acquired_there), acquired_there), released);
+    let acquired_there = || old(json!({id(1).to_string(): grant(1, Limit::EXCLUSIVE).grant}), json!({}));
+    let log = log_of(&[end(1, RunResult::Released)], acquired_there());
+    assert_eq!(runs(reread(&log.head, acquired_there())), released);
+    assert_eq!(runs(log), released);
 
     let mut totals = Totals::default();
     totals.add(end(1, RunResult::Released).note.unwrap(), false);
-    let released_there = old(json!({}), json!(totals));
-    assert_eq!(runs(head_of(&[grant(1, Limit::EXCLUSIVE)], &released_there), released_there), released);
+    let released_there = || old(json!({}), json!(totals));
+    let log = log_of(&[grant(1, Limit::EXCLUSIVE)], released_there());
+    assert_eq!(runs(reread(&log.head, released_there())), released);
+    assert_eq!(runs(log), released);
 }
 
 #[test]
 fn a_claim_that_only_the_old_log_shows_as_force_released_is_not_lost() {
     let revocation = LogEntry { at_ms: 2, event: LogEvent::Revoked, id: Some(id(1)), ..LogEntry::default() };
     let old = serde_json::from_value(json!({"age_ms": 99, "totals": {}, "open": {}, "entries": [revocation]})).unwrap();
-    let head = head_of(&[grant(1, Limit::EXCLUSIVE), grant(3, Limit::EXCLUSIVE)], &old);
-    assert_eq!(runs(head, old), [(RunResult::ForceReleased, 1), (RunResult::Lost, 1)].into());
+    let log = log_of(&[grant(1, Limit::EXCLUSIVE), grant(3, Limit::EXCLUSIVE)], old);
+    assert_eq!(runs(log), [(RunResult::ForceReleased, 1), (RunResult::Lost, 1)].into());
 }
 
 #[test]
@@ -98,7 +114,7 @@ fn a_loss_in_the_old_log_is_taken_back_if_the_run_had_ended_in_the_new_one() {
             serde_json::from_value(json!({"age_ms": 99, "totals": totals, "open": {}, "entries": entries})).unwrap();
         let mut item = end(1, RunResult::Released);
         item.note.as_mut().unwrap().at_ms = ended_ms;
-        let totals = head_of(&[item], &old).into_history(Vec::new(), old, &[], 99).totals;
+        let totals = log_of(&[item], old).into_history(Vec::new(), &[], usize::MAX, 99).totals;
         assert_eq!((totals.count(), totals.runs[&result], totals.held.count), (1, 1, 1));
         assert_eq!(totals.last_failure_ms().is_some(), result == RunResult::Lost);
     }
@@ -135,13 +151,13 @@ fn a_failure_in_the_old_log_ends_as_it_would_in_one_log() {
             item.note = Some(note.clone());
             item
         };
-        let head = || head_of(&notes.iter().map(item).collect::<Vec<_>>(), &old());
-        let is_failing =
-            |head: Head, now_ms| head.into_history(Vec::new(), old(), &[], now_ms).totals.last_failure_ms().is_some();
+        let head = || log_of(&notes.iter().map(item).collect::<Vec<_>>(), old()).head;
+        let is_failing = |head: Head, now_ms| {
+            reread(&head, old()).into_history(Vec::new(), &[], usize::MAX, now_ms).totals.last_failure_ms().is_some()
+        };
 
         let mut compacted = head();
         compacted.expire(u64::MAX);
-        let compacted = envelope::decode(&envelope::encode(&compacted, None)).unwrap();
         assert_eq!(is_failing(compacted, u64::MAX), !is_ended, "without entries: {failure:?}, {notes:?}");
 
         let mut stored = json!(head());
@@ -157,7 +173,6 @@ proptest! {
     /// Each element of `runs` says whether the run dies, and how often its items are appended, as after a lost reply.
     #[test]
     fn each_run_counts_once_and_parts_lose_no_entry(runs in vec((any::<bool>(), 1..3_usize), 1..60)) {
-        let old = &OldLog::default();
         let mut items = Vec::new();
         for (claim, &(dies, repeats)) in (1..).zip(&runs) {
             items.extend((0..repeats).map(|_| grant(claim, Limit::EXCLUSIVE)));
@@ -166,18 +181,19 @@ proptest! {
         let mut stored = Head::default();
         let mut parts = Vec::new();
         for item in &items {
-            stored.add(&Item::decode(&item.encode()).unwrap(), old);
+            stored.add(&Item::decode(&item.encode()).unwrap());
             parts.extend(stored.streams[0].seal(0, 64));
             stored = envelope::decode(&envelope::encode(&stored, None)).unwrap();
         }
         let needed: Vec<_> = stored.streams[0].leaves(0, 64).collect();
         let parts = parts.into_iter().filter(|(leaf, _)| needed.contains(leaf)).map(|(_, part)| part).collect();
-        let missing: Vec<_> = stored.open_runs(old).collect();
-        let history = stored.into_history(parts, OldLog::default(), &missing, 99);
+        let stored = reread(&stored, OldLog::default());
+        let missing = stored.open_runs();
+        let history = stored.into_history(parts, &missing, usize::MAX, 99);
         let deaths = runs.iter().filter(|(dies, _)| *dies).count() as u64;
         prop_assert_eq!(history.totals.runs.get(&RunResult::Lost).copied().unwrap_or(0), deaths);
         prop_assert_eq!(history.totals.count(), runs.len() as u64);
-        prop_assert_eq!(history, head_of(&items, old).into_history(Vec::new(), OldLog::default(), &missing, 99));
+        prop_assert_eq!(history, log_of(&items, OldLog::default()).into_history(Vec::new(), &missing, usize::MAX, 99));
     }
 
     #[test]
@@ -185,7 +201,7 @@ proptest! {
         let mut value = end(1, RunResult::Failed).encode();
         prop_assert!(Item::decode(&value[..at.index(value.len())]).is_none());
         *at.get_mut(&mut value) = byte;
-        runs(head_of(Item::decode(&value).as_slice(), &OldLog::default()), OldLog::default());
+        runs(log_of(Item::decode(&value).as_slice(), OldLog::default()));
     }
 }
 
