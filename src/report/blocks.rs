@@ -145,7 +145,7 @@ impl Blocks<'_> {
         if self.release().is_some() || !holders.iter().all(|held| revoked.contains(&held.id)) {
             return None;
         }
-        let advice = now_advice(holders.iter().map(|held| held.owner()));
+        let advice = now_advice(holders.iter().map(Entry::owner));
         let left = short_ms(block.left_ms?);
         let then = if self.status.queue.is_empty() { "be free" } else { "pass to a waiter" };
         Some(format!("the key will {then} in {left} at the latest, at {}; {advice}", block.until_at.as_ref()?))

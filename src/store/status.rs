@@ -96,7 +96,7 @@ impl KeyStatus {
 
     /// Whether a freeze holds the key or waits for it.
     pub(crate) fn has_freeze(&self) -> bool {
-        self.holders.iter().chain(&self.queue).any(|claim| claim.is_freeze())
+        self.holders.iter().chain(&self.queue).any(Entry::is_freeze)
     }
 
     /// Whether a holder whose run has not ended is older than `most`. Another program's lock has no known age, so it

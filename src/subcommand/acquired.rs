@@ -64,7 +64,7 @@ impl<'a> Acquired<'a> {
                 }
             };
             claim.held = claim.entry(&status).cloned();
-            claim.owner = claim.held.as_ref().map(|held| held.owner());
+            claim.owner = claim.held.as_ref().map(Entry::owner);
             match (&claim.owner, &info) {
                 (Some(owner), _) if !owner.acquired => {}
                 (None, Some(info)) if info.key != key.as_str() => return refuse(key, ClaimNotice::OtherKey),

@@ -44,7 +44,7 @@ impl Kinship {
         if waiter.metadata.contains(&holder.id.to_string()) {
             return Self::Certain;
         }
-        let [waiter, owner] = [waiter, holder].map(|claim| claim.owner());
+        let [waiter, owner] = [waiter, holder].map(Entry::owner);
         if waiter.host != owner.host {
             return Self::Unlikely;
         }
