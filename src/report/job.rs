@@ -251,7 +251,7 @@ fn recent(log: &History) -> Vec<&LogEntry> {
     runs.split_off(runs.len().saturating_sub(RECENT_RUNS))
 }
 
-/// Returns the recent runs' results, merged from the log and from the list kept with the key's run counters. The log
+/// Returns the recent runs' results, merged from the log and from the list kept with the key's totals. The log
 /// may have lost older runs, and that list lacks the runs of older rlock versions.
 fn recent_results(log: &History) -> Vec<RunResult> {
     let logged = recent(log);

@@ -21,7 +21,7 @@ pub struct Access {
     /// The login from the settings of the store's own client (`etcdctl`, `consul` or libpq), used if rlock has no login
     /// configured.
     pub(crate) fallback: Login,
-    /// `--store-timeout`, which limits how long the local store waits for the on-disk copy of its records.
+    /// `--store-timeout`, which limits how long the local store waits for the mirror of its records.
     pub(crate) store_timeout: Option<Duration>,
 }
 

@@ -86,7 +86,7 @@ pub trait Records {
     /// effort, and a run's end that it misses leaves a warning.
     fn append(&mut self, key: &Key, entry: &LogEntry, deadline: BootInstant) -> Outcome<Appended>;
 
-    /// Reads the logs of at most 64 keys: each key's run counters, its `newest` entries, and as many minor entries,
+    /// Reads the logs of at most 64 keys: each key's totals, its `newest` entries, and as many minor entries,
     /// such as skips. A run whose lease has expired counts as lost, even if no operation has noticed that yet. A key
     /// that cannot be read in bulk gets a new timeout of the same length.
     fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>>;

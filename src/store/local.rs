@@ -88,7 +88,7 @@ pub(crate) struct Local {
     warning: Option<String>,
     queued: QueuedThreads,
     copier: Copier,
-    /// A background read of the store's on-disk copy that is still running after its deadline.
+    /// A background read of the store's mirror that is still running after its deadline.
     mirror_reader: Option<Arc<Background<()>>>,
 }
 

@@ -27,7 +27,7 @@ pub enum Merge {
     Once(Vec<OnceRecord>),
     /// Claim metadata, whose build is stored if it `is_higher`. Only for a store that has `--supersede`.
     Build(String),
-    /// Run counters and job states, which are merged by `Totals::merge`.
+    /// Totals with the jobs' states, which are merged by `Totals::merge`.
     Totals(Box<Totals>),
 }
 

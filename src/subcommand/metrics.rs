@@ -1,4 +1,4 @@
-//! `rlock metrics`: the lock state and the run counters of keys, for Prometheus.
+//! `rlock metrics`: the lock state and the totals of keys, for Prometheus.
 
 use std::collections::BTreeMap;
 use std::path::Path;

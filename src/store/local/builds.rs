@@ -45,21 +45,21 @@ impl BuildUpdate {
 }
 
 impl Local {
-    /// Reads the key's highest build from the store's on-disk copy.
+    /// Reads the key's highest build from the store's mirror.
     /// Must be called before the key's directory is locked.
     pub(super) fn mirrored_build(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Option<HighestBuild>> {
         let name = name_of(key);
         self.read_mirror(deadline, move |url, root| read(url, root, &name))
     }
 
-    /// Reads the key's highest `--supersede` build from the store and its on-disk copy, and returns the more recent.
+    /// Reads the key's highest `--supersede` build from the store and its mirror, and returns the more recent.
     pub(super) fn synced_build(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<Option<HighestBuild>> {
         let own = self.root(false)?.map(|root| read(&self.url, &root, &name_of(key))).transpose()?;
         Ok(later(self.mirrored_build(key, deadline)?, own.flatten()))
     }
 
     /// Reads the file with a locked key's highest `--supersede` build before an operation. Uses `mirrored`, the build
-    /// in the store's on-disk copy, if that is more recent.
+    /// in the store's mirror, if that is more recent.
     pub(super) fn begin_build(&self, key_dir: &KeyDir, mirrored: Option<HighestBuild>) -> StoreResult<BuildUpdate> {
         Ok(BuildUpdate { synced: later(mirrored, read(&self.url, &key_dir.root, &key_dir.name)?), former_ms: 0 })
     }
@@ -132,7 +132,7 @@ pub(super) fn later(first: Option<HighestBuild>, second: Option<HighestBuild>) -
     first.into_iter().chain(second).max_by_key(|build| build.at_ms)
 }
 
-/// Encodes the more recent build from the file `name` in the store and in its on-disk copy.
+/// Encodes the more recent build from the file `name` in the store and in its mirror.
 /// Empty if neither file exists.
 pub(super) fn merged_text(
     (url, root): (&LocalUrl, &Root),

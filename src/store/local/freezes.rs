@@ -28,7 +28,7 @@ use crate::timing;
 pub(super) const FREEZES: SyncedFiles = SyncedFiles::new("freezes", timing::GREATEST_ACQUIRED_TTL);
 /// The version of the file's format.
 const FORMAT: u8 = 1;
-/// How long the store's on-disk copy may delay the first use of a key. A hung disk must not stop every job.
+/// How long the store's mirror may delay the first use of a key. A hung disk must not stop every job.
 const COPY_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Serialize, Deserialize)]

@@ -2,7 +2,7 @@
 //!
 //! The first line has the size at which the file is next compacted, and the retention limits of its last writer. The
 //! second is a [`ParsedLog`], and each further line an entry or the note of a boot. A writer, which has the key's
-//! directory locked, only appends. Readers compute the key's run counters, and take the lock only to see whether an
+//! directory locked, only appends. Readers compute the key's totals, and take the lock only to see whether an
 //! unfinished run still holds the key.
 //!
 //! Counting depends on the order of the entries, so they are appended before the next holder is woken. Compaction takes
@@ -54,7 +54,7 @@ const LONGEST: u64 = 64 << 20;
 /// How much memory a byte of a file may take once it is parsed and encoded again.
 const MEMORY_PER_BYTE: usize = 10;
 
-/// A parsed log: its entries, and the key's run counters.
+/// A parsed log: its entries, and the key's totals.
 #[derive(Default, Serialize, Deserialize)]
 struct ParsedLog {
     key: String,
@@ -81,7 +81,7 @@ impl ParsedLog {
         file.take(size).read_to_end(&mut bytes)?;
         let mut lines = bytes.split(|byte| *byte == b'\n');
         let mut log: Self = lines.nth(1).and_then(|line| serde_json::from_slice(line).ok()).unwrap_or_default();
-        // Version 0.2.0 does not store failures with the key's run counters, so collect them from the log entries.
+        // Version 0.2.0 does not store failures with the key's totals, so collect them from the log entries.
         log.totals.keep_failures(&log.entries);
         for line in lines {
             if line.starts_with(b"[") {
@@ -286,7 +286,7 @@ pub(super) fn has_live_holder(key_dir: &KeyDir, fifos: &Fifos) -> bool {
     read_file(&key_dir.root, &key_dir.name).is_ok_and(|(log, _)| log.open.keys().any(|id| fifos.is_alive(*id)))
 }
 
-/// Reads the store's log `name` and merges it with `mirrored`, its on-disk copy. The caller must read the copy first,
+/// Reads the store's log `name` and merges it with `mirrored`, its copy in the mirror. The caller must read that first,
 /// so that entries appended between the two reads count as new.
 fn read(url: &LocalUrl, name: &str, mirrored: ParsedLog) -> StoreResult<ParsedLog> {
     let own = url.open(false)?.map(|root| read_in(url, &root, name)).transpose()?;
@@ -306,7 +306,7 @@ fn read_in(url: &LocalUrl, root: &Root, name: &str) -> StoreResult<ParsedLog> {
 }
 
 impl Local {
-    /// Reads a key's run counters and `newest` log entries. Each read of the store's on-disk copy has its own timeout,
+    /// Reads a key's totals and `newest` log entries. Each read of the store's mirror has its own timeout,
     /// `allowed`, because many keys share the `deadline`.
     pub(super) fn read_log(
         &mut self,

@@ -28,7 +28,7 @@ use crate::store::{StoreError, StoreResult};
 use crate::sys;
 
 impl LocalUrl {
-    /// Opens the store's on-disk copy for reading. An inaccessible copy is treated as absent;
+    /// Opens the store's mirror for reading. An inaccessible mirror is treated as absent;
     /// only writers warn about it.
     pub(super) fn open_mirror(&self) -> StoreResult<Option<(&Self, Root)>> {
         let Some(mirror) = self.mirror.as_deref() else { return Ok(None) };
@@ -40,7 +40,7 @@ impl LocalUrl {
 }
 
 impl Local {
-    /// Runs `read` on the store's on-disk copy in a background thread. Returns the default value if there is no copy.
+    /// Runs `read` on the store's mirror in a background thread. Returns the default value if there is no mirror.
     pub(super) fn read_mirror<T: Default + Send + Sync + 'static>(
         &mut self,
         deadline: BootInstant,
@@ -61,7 +61,7 @@ impl Local {
         Arc::into_inner(result).and_then(OnceLock::into_inner).expect("the reader has ended")
     }
 
-    /// Runs `list` on the store and on its on-disk copy, and concatenates the results.
+    /// Runs `list` on the store and on its mirror, and concatenates the results.
     pub(super) fn list_with_mirror<T: Send + Sync + 'static>(
         &mut self,
         deadline: BootInstant,
@@ -72,7 +72,7 @@ impl Local {
         Ok(all)
     }
 
-    /// Waits for the background read of the store's on-disk copy. Only one runs at a time,
+    /// Waits for the background read of the store's mirror. Only one runs at a time,
     /// so a hung disk blocks only one thread.
     fn await_reader(&mut self, deadline: BootInstant) -> StoreResult<()> {
         match self.mirror_reader.as_ref().map(|reader| reader.wait(&self.cancel, deadline)) {
@@ -89,7 +89,7 @@ impl Local {
         format!("its copy in {} does not answer", self.url.mirror.as_deref().unwrap_or(&self.url).path.display())
     }
 
-    /// Queues a write to the store's on-disk copy, for [`Self::update_mirror`].
+    /// Queues a write to the store's mirror, for [`Self::update_mirror`].
     /// Safe to call while the key's directory is locked.
     pub(super) fn plan_task(&mut self, task: MirrorTask) {
         if self.url.mirror.is_some() {
@@ -97,14 +97,14 @@ impl Local {
         }
     }
 
-    /// Starts the queued writes to the store's on-disk copy, and waits for at most half of the remaining time, counted
+    /// Starts the queued writes to the store's mirror, and waits for at most half of the remaining time, counted
     /// from when the writing process became busy. Ignores failures, since a later write copies the same data.
     pub(super) fn update_mirror(&mut self, deadline: BootInstant) {
         let busy_since = self.copier.submit(&self.url, self.retention);
         let _ = self.copier.finish(&self.cancel, busy_since + deadline.left() / 2);
     }
 
-    /// Runs `task` on the store's on-disk copy. If it fails or its result is not durable, returns the reason and a fix.
+    /// Runs `task` on the store's mirror. If it fails or its result is not durable, returns the reason and a fix.
     ///
     /// While that disk hangs, this returns `Err` at the `deadline`, so that the caller can renew its leases and retry.
     /// After half of `--store-timeout` it returns the hang as the reason instead, and the job continues.
@@ -125,7 +125,7 @@ impl Local {
         }
     }
 
-    /// Copies what was just written to the store's on-disk copy, using [`Self::mirror_fault`]. If the data is not
+    /// Copies what was just written to the store's mirror, using [`Self::mirror_fault`]. If the data is not
     /// durable, returns the end of a warning that says where the data is stored and how to fix that.
     pub(super) fn make_durable(&mut self, task: MirrorTask, deadline: BootInstant) -> StoreResult<Option<String>> {
         let own = self.url.path.display().to_string();

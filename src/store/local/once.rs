@@ -19,7 +19,7 @@ impl Local {
     pub(super) fn offer(&mut self, key: &Key, offer: &OnceRecord, deadline: BootInstant) -> StoreResult<OnceRecord> {
         let host = self.host()?;
         let is_same_attempt = |stored: &OnceRecord| stored.id == offer.id && stored.claim == offer.claim;
-        // Skip reading the store's on-disk copy if this attempt's start is stored: storing it has already merged the
+        // Skip reading the store's mirror if this attempt's start is stored: storing it has already merged the
         // copy into the store.
         let has_started =
             self.url.mirror.is_some() && self.own_records(key, &offer.claim.to_string())?.iter().any(is_same_attempt);
@@ -28,7 +28,7 @@ impl Local {
         let records = merged(mirrored, self.own_records(key, "")?);
         let record = match records.iter().find(|stored| stored.id == offer.id) {
             Some(stored) if !offer.replaces(stored) => return Ok(stored.clone()),
-            // This is a retry after a slow write to the store's on-disk copy. Keep the record's stored date, or it
+            // This is a retry after a slow write to the store's mirror. Keep the record's stored date, or it
             // would have to be copied again.
             Some(stored) if has_started && stored.rank() == offer.rank() => stored.clone(),
             _ => self.add_record(&key_dir, records, offer)?,
@@ -82,7 +82,7 @@ impl Local {
         let own = self.own_records(key, &id_member)?;
         let mirrored = self.mirrored_records(key, &id_member, deadline)?;
         if own.last().map(OnceRecord::rank) > mirrored.last().map(OnceRecord::rank) {
-            // Update the store's on-disk copy now: the record's writer could not,
+            // Update the store's mirror now: the record's writer could not,
             // and a run that finds its ID done writes nothing.
             self.plan_task(MirrorTask::CopyOnce { name: name_of(key) });
             self.update_mirror(deadline);
@@ -100,7 +100,7 @@ impl Local {
         self.root(false)?.map_or(Ok(Vec::new()), |root| read(&self.url, &root, &name_of(key), part))
     }
 
-    /// Reads the key's `--once` records whose lines contain `part` from the store's on-disk copy.
+    /// Reads the key's `--once` records whose lines contain `part` from the store's mirror.
     fn mirrored_records(&mut self, key: &Key, part: &str, deadline: BootInstant) -> StoreResult<Vec<OnceRecord>> {
         let name = name_of(key);
         let part = part.to_owned();
@@ -108,7 +108,7 @@ impl Local {
     }
 }
 
-/// Merges the `--once` records of the file `name` in the store and in its on-disk copy, and encodes them as a file.
+/// Merges the `--once` records of the file `name` in the store and in its mirror, and encodes them as a file.
 pub(super) fn merged_text(
     (url, root): (&LocalUrl, &Root),
     (mirror_url, mirror): (&LocalUrl, &Root),
@@ -145,8 +145,8 @@ pub(super) fn damage(url: &LocalUrl, root: &Root) -> Vec<StoreError> {
     ONCE.list(root).iter().flatten().filter_map(|name| read(url, root, name, "").err()).collect()
 }
 
-/// Merges the `--once` records of the store and its on-disk copy, keeping the more advanced record of each ID. They can
-/// diverge after a reboot, if a run without access to the copy has started a new file.
+/// Merges the `--once` records of the store and its mirror, keeping the more advanced record of each ID. They can
+/// diverge after a reboot, if a run without access to the mirror has started a new file.
 fn merged(mut mirrored: Vec<OnceRecord>, mut own: Vec<OnceRecord>) -> Vec<OnceRecord> {
     let ranks = |records: &[OnceRecord]| -> HashMap<_, _> {
         records.iter().map(|record| (record.id.clone(), record.rank())).collect()

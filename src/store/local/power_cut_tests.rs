@@ -315,7 +315,7 @@ fn what_is_recorded_without_the_mirror_is_merged_with_it() {
     let earlier = machine.acknowledged.record.clone();
     let mut machine = machine.cut(&Tree::new(), |_| Damage::Whole);
 
-    // Run without the store's on-disk copy, like an older rlock or a container that has only the store's directory.
+    // Run without the store's mirror, like an older rlock or a container that has only the store's directory.
     let mirror = machine.store.url.mirror.take();
     (0..3).for_each(|_| machine.run());
     machine.offer(0, false);

@@ -88,7 +88,7 @@ fn compact_in_rounds(
     Ok(())
 }
 
-/// Merges the imported run counters `totals` into the log of `key`.
+/// Merges the imported `totals` into the log of `key`.
 /// Compacts the whole log first, since an older run that was counted afterwards would set them back.
 pub(super) fn merge(
     store: &mut dyn RecordStore,

@@ -23,7 +23,7 @@ use crate::claim::{ClaimId, Entry};
 use crate::clock::ms;
 use crate::job::{History, LogEntry, LogEvent, LossDating, ResolutionTimes, Totals, keep_newest};
 
-/// The compacted state of a key's log: its run counters, the runs whose end is not logged, and its latest entries.
+/// The compacted state of a key's log: its totals, the runs whose end is not logged, and its latest entries.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Head {
     /// The retention limits of the last writer.
@@ -95,7 +95,7 @@ impl Head {
         }
     }
 
-    /// Merges the imported run counters `totals`, and returns whether anything changed.
+    /// Merges the imported `totals`, and returns whether anything changed.
     /// A new log gets the retention limits `bounds`.
     pub(super) fn merge(&mut self, totals: &Totals, bounds: Bounds, now_ms: u64) -> bool {
         if self.is_blank() {

@@ -1,6 +1,6 @@
 //! What a key's log says about a claim that no longer holds. No I/O.
 //!
-//! The log is bounded. After a claim's entries are trimmed, the key's run counters still list its last 32 lost claims,
+//! The log is bounded. After a claim's entries are trimmed, the key's totals still list its last 32 lost claims,
 //! but not whether they were exclusive. A host without the file that `acquire` left then assumes that the claim was.
 
 use std::collections::HashMap;

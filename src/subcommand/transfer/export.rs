@@ -1,4 +1,4 @@
-//! `rlock export`: prints a store's `--once` records, build numbers and run counters, for a move or a backup.
+//! `rlock export`: prints a store's `--once` records, build numbers and totals, for a move or a backup.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io::{self, IsTerminal as _};

@@ -5,7 +5,7 @@ use std::io::{self, BufReader, Read};
 use anstream::adapter::strip_str;
 use encoding_rs_io::DecodeReaderBytes;
 
-/// The maximum length of an export's line in bytes: twice what the records and run counters of one key can take.
+/// The maximum length of an export's line in bytes: twice what the records and totals of one key can take.
 pub(super) const LONGEST_LINE: usize = 4 << 20;
 /// What joining files leaves at the start of a line: a file's U+FEFF, padding, and the DOS end-of-file character.
 /// After UTF-16, such a single byte is decoded as U+FFFD.

@@ -28,7 +28,7 @@ const SHELLS: [&str; 9] = ["ash", "bash", "busybox", "dash", "ksh", "ksh93", "mk
 /// `rlock`, or `pkill rlock` would kill the keeper too.
 pub(crate) const KEEPER_NAME: &CStr = c"lease-keeper";
 
-/// The name of the process that writes the on-disk copy of root's default store.
+/// The name of the process that writes the mirror of root's default store.
 pub(crate) const COPIER_NAME: &CStr = c"rlock-copy";
 
 /// The name of the process that forwards the command's stderr for `--keep-stderr`.

@@ -235,7 +235,7 @@ pub(super) fn repair_umask(fd: &OwnedFd) -> bool {
     chmod(fd, mode).is_err()
 }
 
-/// Whether a directory is empty or in use as a store or its on-disk copy, so that rlock may restrict its mode. Names
+/// Whether a directory is empty or in use as a store or its mirror, so that rlock may restrict its mode. Names
 /// alone are no proof: other programs have `keys` and `logs` too, and their directory must keep its mode.
 pub(super) fn is_dedicated(fd: &OwnedFd) -> bool {
     let is_closed = |name: &str| lstat(fd, name).is_some_and(|stat| stat.st_mode & 0o777 == DIR_MODE.bits());

@@ -1,4 +1,4 @@
-//! A key's log in the on-disk directory that backs up a store in `/run`: a copy of the store's file, or of a prefix of
+//! A key's log in the mirror of a store in `/run`: a copy of the store's file, or of a prefix of
 //! it. Nothing is synced, so a power cut may lose the last entries.
 
 use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom, Write as _};
@@ -26,7 +26,7 @@ pub(in crate::store::local) fn task_for(key: &Key) -> MirrorTask {
 }
 
 impl Local {
-    /// Restores the key's log from its on-disk copy if a reboot has removed it,
+    /// Restores the key's log from its mirror if a reboot has removed it,
     /// so that the next entry continues the log.
     pub(in crate::store::local) fn restore_log(&mut self, key: &Key, deadline: BootInstant) -> StoreResult<()> {
         if self.url.mirror.is_none() || self.retention.entries == 0 {
@@ -34,7 +34,7 @@ impl Local {
         }
         let host = self.host()?;
         if self.root(false)?.and_then(|root| lstat(&root.fd, &format!("{LOGS}/{}", name_of(key)))).is_none() {
-            // Create the key's directory, which a helper process must lock to restore the log from its on-disk copy.
+            // Create the key's directory, which a helper process must lock to restore the log from its mirror.
             drop(self.lock_or_create(key, deadline, &host)?);
             self.plan_task(task_for(key));
             self.update_mirror(deadline);
@@ -43,7 +43,7 @@ impl Local {
     }
 }
 
-/// Updates the log `name` in `mirror`, the store's on-disk copy. What only the copy has is first merged into the store.
+/// Updates the log `name` in the `mirror`. What only the mirror has is first merged into the store.
 pub(in crate::store::local) fn copy(
     root: &Root,
     mirror: &Root,
@@ -104,13 +104,13 @@ fn identity(entry: &LogEntry) -> (u64, Option<ClaimId>, LogEvent) {
     (entry.at_ms, entry.id, entry.event.clone())
 }
 
-/// Whether the store's `own` log has the last entry of its on-disk copy `mirrored`, and so all that came before it.
+/// Whether the store's `own` log has the last entry of the mirror's log `mirrored`, and so all that came before it.
 fn continues(own: &ParsedLog, mirrored: &ParsedLog) -> bool {
     mirrored.entries.last().is_some_and(|last| own.entries.iter().rev().any(|entry| identity(entry) == identity(last)))
 }
 
-/// Returns `mirrored`, a log's on-disk copy, plus the newer entries of the store's `own` log. The two can diverge after
-/// a reboot, if a run without access to the copy has started a new log.
+/// Returns `mirrored`, a log in the mirror, plus the newer entries of the store's `own` log. The two can diverge after
+/// a reboot, if a run without access to the mirror has started a new log.
 pub(super) fn merged(mut mirrored: ParsedLog, own: ParsedLog) -> ParsedLog {
     let has_only_totals = mirrored.entries.is_empty();
     if has_only_totals && mirrored.totals.count() == 0 || continues(&own, &mirrored) {
@@ -120,12 +120,12 @@ pub(super) fn merged(mut mirrored: ParsedLog, own: ParsedLog) -> ParsedLog {
     let last: Vec<_> = mirrored.entries.iter().filter(|entry| entry.at_ms == newest_ms).map(identity).collect();
     let failures = own.totals.failures();
     for entry in own.entries.iter().filter(|entry| entry.at_ms >= newest_ms && !last.contains(&identity(entry))) {
-        // Prefer the copy of a failure that is kept with the run counters: only that copy includes the end of stderr.
+        // Prefer the copy of a failure that is kept with the totals: only that copy includes the end of stderr.
         let failure = failures.iter().find(|failure| identity(failure) == identity(entry));
         mirrored.add(failure.unwrap_or(entry).clone());
     }
     // Keep the log that has counted more runs: the store's log may have begun as a copy, and have dropped entries
-    // since. It also wins a tie against an on-disk copy without entries, since an import changes the counters without a
+    // since. It also wins a tie against a mirror without entries, since an import changes the totals without a
     // run.
     let lead = own.totals.count().cmp(&mirrored.totals.count());
     if lead.is_gt() || lead.is_eq() && has_only_totals { own } else { mirrored }

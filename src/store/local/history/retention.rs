@@ -35,7 +35,7 @@ pub(in crate::store::local) fn sweep(root: &Root) {
     for name in names_in(&logs, ".").unwrap_or_default() {
         let Some(stat) = lstat(&logs, &name) else { continue };
         let age = clock::wall().saturating_sub(Duration::from_secs(stat.st_mtime.try_into().unwrap_or_default()));
-        // A log's run counters are kept for at least the default time, so a younger file need not be opened.
+        // A log's totals are kept for at least the default time, so a younger file need not be opened.
         if age > Retention::default().of_totals() && kept_for(root, &logs, &name).is_ok_and(|kept| age > kept) {
             remove(&logs, &name);
         } else {

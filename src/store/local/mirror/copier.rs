@@ -1,4 +1,4 @@
-//! Writes to the store's on-disk copy in a process of its own, which ends when it has nothing left to do.
+//! Writes to the store's mirror in a process of its own, which ends when it has nothing left to do.
 //!
 //! A write to a frozen file system cannot be interrupted. On a thread, it would keep rlock from exiting, and so keep
 //! its claims and its caller's pipes open. The process instead outlives rlock, and finishes after the thaw.
@@ -21,7 +21,7 @@ use crate::store::local::url::LocalUrl;
 use crate::sys;
 use crate::sys::socket::{message_pair, receive_message, send_message};
 
-/// Runs the writes to the store's on-disk copy in order, in at most one helper process.
+/// Runs the writes to the store's mirror in order, in at most one helper process.
 #[derive(Default)]
 pub(in crate::store::local) struct Copier {
     planned: Vec<MirrorTask>,
@@ -44,7 +44,7 @@ impl Copier {
         self.planned.push(task);
     }
 
-    /// Sends the queued writes for the on-disk copy of the store at `url` to the helper process. Returns the instant
+    /// Sends the queued writes for the mirror of the store at `url` to the helper process. Returns the instant
     /// since which that process has been busy.
     pub(super) fn submit(&mut self, url: &LocalUrl, retention: Retention) -> BootInstant {
         self.take_answers();

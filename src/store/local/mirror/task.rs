@@ -1,9 +1,9 @@
-//! The writes to the store's on-disk copy. Each copies what the store has at that moment,
+//! The writes to the store's mirror. Each copies what the store has at that moment,
 //! so it may be late or repeated.
 
 use serde::{Deserialize, Serialize};
 
-/// A write to the on-disk copy that keeps a store's records across a reboot. `name` is the file name of a key.
+/// A write to the mirror that keeps a store's records across a reboot. `name` is the file name of a key.
 #[derive(Serialize, Deserialize)]
 pub(in crate::store::local) enum MirrorTask {
     CopyLog {
@@ -20,7 +20,7 @@ pub(in crate::store::local) enum MirrorTask {
         name: String,
     },
     Sweep,
-    /// Touches the directory of the store's on-disk copy, because only a real write reveals a frozen disk.
+    /// Touches the directory of the store's mirror, because only a real write reveals a frozen disk.
     Check,
 }
 

@@ -1,4 +1,4 @@
-//! Carries out a write to the store's on-disk copy. Any step may block for as long as its disk stalls.
+//! Carries out a write to the store's mirror. Any step may block for as long as its disk stalls.
 
 use std::fs::File;
 
@@ -22,12 +22,12 @@ use crate::sys;
 /// An empty file among the store's keys. A process that copies a key's records to disk locks one byte of it.
 const COPY_LOCKS: &str = ".copying";
 
-/// Runs `task` on the on-disk copy of the store at `url`.
+/// Runs `task` on the mirror of the store at `url`.
 /// The error says why it failed or why its result is not durable.
 pub(super) fn perform(task: &MirrorTask, url: &LocalUrl, retention: Retention) -> Result<(), String> {
     let Some(mirror_url) = url.mirror.as_deref() else { return Ok(()) };
     let path = mirror_url.path.display();
-    // Strip the error's advice, since using another URL would not fix the store's on-disk copy.
+    // Strip the error's advice, since using another URL would not fix the store's mirror.
     let unusable = |error: StoreError| {
         format!("its copy cannot be used ({})", error.to_string().split("; ").next().unwrap_or_default())
     };
