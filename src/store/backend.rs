@@ -255,6 +255,8 @@ pub enum Intent {
     /// `rlock release`, which a script may repeat.
     Release,
     ForceRelease,
+    /// The claim is unused, and its release only carries a log entry.
+    Append,
     Other,
 }
 

@@ -171,8 +171,7 @@ impl Locking for Local {
 
 impl Records for Local {
     fn append(&mut self, key: &Key, entry: &LogEntry, deadline: BootInstant) -> Outcome<Appended> {
-        let result = self.append_entry(key, entry, deadline);
-        Outcome::of(result.map(|()| Appended::Sent), self)
+        self.append_entry(key, entry, deadline)
     }
 
     fn history(&mut self, keys: &[Key], newest: usize, deadline: BootInstant) -> StoreResult<Vec<History>> {

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::time::Duration;
 
 use super::StoreError;
-use super::{Appended, Foreign, Locking, OpRequest, Options, Outcome, StoreResult};
+use super::{Appended, Foreign, Intent, Locking, OpRequest, Options, Outcome, StoreResult};
 use crate::claim::{AcquireResult, ClaimId, Entry, Op, OpResult, ReleaseResult, RenewResult, RevokeResult};
 use crate::clock::{BootInstant, ms};
 use crate::exit::{Error, ExitKind};
@@ -42,7 +42,8 @@ pub(super) fn append_by_release(
         Ok(id) => Op::Release { id, ttl_ms: 0 },
         Err(error) => return Outcome::of(Err(error), store),
     };
-    store.apply(OpRequest::of_owner(key, &release, Some(entry)), deadline).map(|_| Appended::Sent)
+    let request = OpRequest { note: Some(entry), intent: Intent::Append, ..OpRequest::new(key, &release) };
+    store.apply(request, deadline).map(|_| Appended::Sent)
 }
 
 /// Whether `entry` is what a run or a step reports of its own end.

@@ -58,7 +58,7 @@ impl Health<'_> {
     pub(crate) fn open_id(&self, line: &JobSchedule) -> Option<OnceId> {
         // A run that lacked a name found its ID done, and left it so.
         let failure = self.failure_of(line).filter(|run| run.cause() != Some(Cause::UnnamedJob));
-        let failed = failure.as_ref().and_then(|run| run.owner());
+        let failed = failure.as_ref().and_then(LogEntry::owner);
         let done_id = self.done_despite_failure(line).map(|done| done.id);
         let failed_ms = failure.map_or(0, |run| run.at_ms);
         if let Some(present) = self.present_id(line) {
@@ -121,7 +121,7 @@ impl Health<'_> {
             matches!(run.verdict(), Some(RunVerdict::AlreadyDone | RunVerdict::Result(RunResult::Succeeded)))
         };
         let later = self.log.entries.iter().filter(|run| run.at_ms > since_ms).filter(is_done);
-        later.filter_map(|run| run.owner()).any(|run| open.is_marked_by(&run))
+        later.filter_map(LogEntry::owner).any(|run| open.is_marked_by(&run))
     }
 
     /// The present periods that a job's schedule may run again, since the job's success by hand has not marked them.

@@ -25,8 +25,6 @@ pub(super) struct ClaimState {
     pub(super) joined: Option<OwnedFd>,
     /// Whether the claim's creator wants it to hold for as long as its FIFO is open.
     pub(super) is_lasting: bool,
-    /// Whether the id was drawn for a single request, and so needs no tombstone.
-    pub(super) is_unused: bool,
     /// Whether the last operation has written the synced file of the claim's freeze.
     pub(super) has_saved_freeze: bool,
     /// The last acquire request left the claim in the queue.

@@ -21,7 +21,7 @@ use crate::claim::{
 use crate::clock::{self, BootInstant};
 use crate::job::{LogEntry, LogEvent, RunResult};
 use crate::key::Key;
-use crate::store::{Foreign, OpRequest, StoreResult, policy};
+use crate::store::{Appended, Foreign, Intent, OpRequest, Outcome, StoreResult, policy};
 
 /// One release in this many, chosen by its random claim id, also cleans up the store.
 const SWEEP_EVERY: u128 = 256;
@@ -65,22 +65,17 @@ impl Local {
         result
     }
 
-    /// Appends `entry` to the key's log. It runs the locking rule too, with a release that ends nothing, so that dead
-    /// and expired holders are logged first.
-    pub(super) fn append_entry(&mut self, key: &Key, entry: &LogEntry, deadline: BootInstant) -> StoreResult<()> {
-        let id = policy::unused_id()?;
-        self.claim_state_mut(id).is_unused = true;
-        let result = self.operate(OpRequest::of_owner(key, &Op::Release { id, ttl_ms: 0 }, Some(entry)), deadline);
-        self.claims.retain(|(known, _)| *known != id);
-        result?;
-
+    /// Appends `entry` to the key's log. A release that ends nothing runs the locking rule, so that dead and expired
+    /// holders are logged first.
+    pub(super) fn append_entry(&mut self, key: &Key, entry: &LogEntry, deadline: BootInstant) -> Outcome<Appended> {
+        let outcome = policy::append_by_release(self, key, entry, deadline);
         // A run that ends without a request for this key has left a FIFO behind.
         if entry.event == LogEvent::Finished
             && let Ok(Some(root)) = self.root(false)
         {
             Fifos::new(&root).remove(entry.id);
         }
-        Ok(())
+        outcome
     }
 
     /// Locks the key, applies `request` to its state file, and wakes the claims that are affected.
@@ -134,7 +129,7 @@ impl Local {
             lasting::after(op, &mut result, &mut saved.state.holders, claim.open_fifo());
         }
         let has_ended = is_registered && ends_claim(op, &result);
-        trim_tombstone(&mut saved, id, has_ended || claim.is_unused, note, now_us);
+        trim_tombstone(&mut saved, request, has_ended, now_us);
         claim.track_pause(&mut saved, is_only_pauser, has_ended);
         ended.extend(is_done_with_fifo(op, &result).then_some(id));
         self.write(&key_dir, state_file, &saved, position.is_some())?;
@@ -214,12 +209,13 @@ impl Local {
     }
 }
 
-/// Removes or shortens the note that claim `id` has ended, where that is safe: it keeps the key's directory on disk.
-fn trim_tombstone(saved: &mut Saved, id: ClaimId, has_ended_here: bool, note: Option<&LogEntry>, now_us: u64) {
-    if has_ended_here {
+/// Removes or shortens the note that a claim has ended, where that is safe: it keeps the key's directory on disk.
+fn trim_tombstone(saved: &mut Saved, request: OpRequest<'_>, has_ended_here: bool, now_us: u64) {
+    let id = request.op.id();
+    if has_ended_here || request.intent == Intent::Append {
         // This process made the claim and sends its operations in order, so no late one can revive the claim.
         saved.remove_tombstone(id);
-    } else if note.is_some_and(|note| note.result == Some(RunResult::Released)) {
+    } else if request.note.is_some_and(|note| note.result == Some(RunResult::Released)) {
         // `rlock release` has waited for the adopters, so nobody is left who could restore the claim.
         saved.shorten_tombstone(id, now_us);
     }

@@ -1,5 +1,5 @@
-//! A key's log in the mirror of a store in `/run`: a copy of the store's file, or of a prefix of
-//! it. Nothing is synced, so a power cut may lose the last entries.
+//! A key's log in the mirror of a store in `/run`: a copy of the store's file, or of a prefix of it. Nothing is synced,
+//! so a power cut may lose the last entries.
 
 use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom, Write as _};
 
@@ -18,7 +18,7 @@ use crate::store::local::client::path::lstat;
 use crate::store::local::client::root::Root;
 use crate::store::local::mirror::task::MirrorTask;
 
-/// How much of a copy's end is compared with the store's log: more than the longest entry.
+/// How much of the end of the mirror's log is compared with the store's log: more than the longest entry.
 const COMPARED_BYTES: u64 = 16 << 10;
 
 pub(in crate::store::local) fn task_for(key: &Key) -> MirrorTask {
