@@ -105,10 +105,10 @@ prop_compose! {
         set in collection::vec(text, 0..4),
     ) -> Owner {
         let set_size = set.len();
-        let owner = Owner { host, user, cmd, label, schedule, zone, once, once_name, once_per, ..Owner::default() };
+        let owner = Owner { host, user, cmd, label, once, once_name, schedule, zone, once_per, ..Owner::default() };
         let owner = Owner { expect_ms, due_ms, timetable, overdue_after_ms, args, overdue_ms, ..owner };
-        let owner = Owner { warn_held_ms, may_hold_ms, machine, boot, ci_job, pause_at_most_ms, ..owner };
-        Owner { own_ttl, backfill, ahead, acquired, freeze, pid, set, set_size, ..owner }
+        let owner = Owner { pause_at_most_ms, warn_held_ms, may_hold_ms, machine, boot, ci_job, ..owner };
+        Owner { pid, acquired, freeze, set, set_size, own_ttl, backfill, ahead, ..owner }
     }
 }
 
