@@ -7,6 +7,7 @@
 mod freezes;
 mod runs;
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use self::runs::ActiveRun;
 pub(super) use self::runs::{Behaviour, Fate};
 use super::memory::MemoryStore;
 use crate::claim::{ClaimId, Owner};
-use crate::cli::Cli;
+use crate::cli::{self, Cli, ParseExit};
 use crate::exit::{Exit, ExitKind};
 use crate::settings::{Settings, Task};
 use crate::subcommand;
@@ -23,6 +24,21 @@ use crate::testing::host::{self, SimulatedHost};
 
 /// The first line of every config file. Nothing connects to this address.
 const STORE: &str = "url = \"redis://store.invalid\"\n";
+
+thread_local! {
+    /// The command lines that were parsed before. Parsing takes longer than all the rest.
+    static PARSED: RefCell<BTreeMap<Vec<String>, Rc<Cli>>> = const { RefCell::new(BTreeMap::new()) };
+}
+
+fn parse(arguments: &[String]) -> Result<Rc<Cli>, ParseExit> {
+    PARSED.with_borrow_mut(|parsed| {
+        if !parsed.contains_key(arguments) {
+            let cli = cli::parse(["rlock"].into_iter().chain(arguments.iter().map(String::as_str)))?;
+            parsed.insert(arguments.to_vec(), Rc::new(cli));
+        }
+        Ok(Rc::clone(&parsed[arguments]))
+    })
+}
 
 /// What sets a host apart from the others.
 #[derive(Clone, Default)]
@@ -107,14 +123,19 @@ impl Fleet {
     }
 
     /// Calls rlock on the host `name`. Returns how far it gets without any time passing, and what it prints.
-    pub(super) fn call(&mut self, name: &str, cli: &Cli, behaviour: Behaviour) -> (Progress, String) {
+    pub(super) fn call(&mut self, name: &str, arguments: &[String], behaviour: Behaviour) -> (Progress, String) {
+        let cli = match parse(arguments) {
+            Ok(cli) => cli,
+            Err(ParseExit::Usage(why)) => return (ExitKind::Usage.exit().into(), why),
+            Err(other) => panic!("{other:?}"),
+        };
         let own_config = self.hosts.get(name).map(|host| host.config.as_str()).unwrap_or_default();
         let config = format!("{STORE}{}{own_config}", self.config);
         let host = self.host(name);
         let started = host.wall - Duration::from_millis(behaviour.delayed_ms);
 
         let called = host.run(|| {
-            let resolved = Settings::with_config(cli, &config, started).map_err(Into::into);
+            let resolved = Settings::with_config(&cli, &config, started).map_err(Into::into);
             let progress = resolved.and_then(|(settings, task)| self.perform(name, settings, task, behaviour));
             progress.unwrap_or_else(|error| {
                 host::capture(&format!("{error:#}\n"));

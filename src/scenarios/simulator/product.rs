@@ -1,14 +1,11 @@
 //! The system under test: a fleet that runs the crontab of one key, with a planted bug or without.
 
-use std::collections::BTreeMap;
-
 use super::Bug;
 use super::calendar::{BEGINNING, BERLIN, DAY, SECOND};
 use super::crontab::{HOSTS, Job};
 use super::model::End;
 use super::plan::Tick;
 use crate::claim::ClaimId;
-use crate::cli::{self, Cli};
 use crate::job::{Configured, LogEntry, LogEvent};
 use crate::key::Key;
 use crate::report::job::JobView;
@@ -35,8 +32,6 @@ pub(super) struct Product {
     key: Key,
     bug: Option<Bug>,
     fleet: Fleet,
-    /// A cache of parsed command lines, keyed by their text.
-    lines: BTreeMap<String, Cli>,
     ticks: u64,
     holder: Option<ClaimId>,
 }
@@ -48,7 +43,7 @@ impl Product {
         if let Some(bug) = bug {
             plant(bug, &mut fleet);
         }
-        Self { key: Key::parse(key).unwrap(), bug, fleet, lines: BTreeMap::new(), ticks: 0, holder: None }
+        Self { key: Key::parse(key).unwrap(), bug, fleet, ticks: 0, holder: None }
     }
 
     fn has(&self, bug: Bug) -> bool {
@@ -57,9 +52,8 @@ impl Product {
 
     /// Calls rlock with these `arguments`, which are separated by `|`.
     fn call(&mut self, host: &str, arguments: &str, behaviour: Behaviour) -> (Progress, String) {
-        let line = format!("rlock|{arguments}");
-        let cli = self.lines.entry(line).or_insert_with_key(|line| cli::parse(line.split('|')).expect(line));
-        self.fleet.call(host, cli, behaviour)
+        let arguments: Vec<_> = arguments.split('|').map(Into::into).collect();
+        self.fleet.call(host, &arguments, behaviour)
     }
 
     pub(super) fn tick(&mut self, job: &Job, tick: Tick<'_>, now: u64) -> Outcome {

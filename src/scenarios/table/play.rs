@@ -5,8 +5,6 @@ use std::fs;
 
 use super::status;
 use super::syntax::{self, Scenario, ScenarioLine};
-use crate::cli::{self, ParseExit};
-use crate::exit::ExitKind;
 use crate::scenarios::fleet::{Behaviour, Fleet, Progress};
 
 /// Monday 2027-03-01 at 00:00 UTC.
@@ -31,15 +29,6 @@ pub(super) fn play(scenario: &Scenario) -> Result<(), (&ScenarioLine, String)> {
         }
     }
     Ok(())
-}
-
-/// Calls rlock with these `arguments` on `host`.
-pub(super) fn call(fleet: &mut Fleet, host: &str, arguments: &[String], behaviour: Behaviour) -> (Progress, String) {
-    match cli::parse(["rlock"].into_iter().chain(arguments.iter().map(String::as_str))) {
-        Ok(cli) => fleet.call(host, &cli, behaviour),
-        Err(ParseExit::Usage(why)) => (ExitKind::Usage.exit().into(), why),
-        Err(other) => panic!("{other:?}"),
-    }
 }
 
 impl Player {
@@ -97,12 +86,24 @@ impl Player {
         Ok(expanded)
     }
 
+    /// The arguments of the command that the last call has printed in a line with this `advice`.
+    fn advised_command(&self, advice: &str) -> Result<String, String> {
+        let line = self.output.lines().find(|line| syntax::contains(line, advice));
+        match line.and_then(|line| line.rsplit_once(": rlock ")) {
+            Some((_, arguments)) => Ok(arguments.replace("COMMAND", "./by-hand.sh")),
+            None => Err(format!("no such advice in:\n{}", self.output)),
+        }
+    }
+
     fn call(&mut self, host: &str, line: &str) -> Result<(), String> {
         let (line, expected) = line.split_once(" => ").map_or((line, None), |(line, it)| (line, Some(it.trim())));
         let braces = line.trim_end().strip_suffix('}').and_then(|line| line.rsplit_once('{'));
         let (line, behaviour) = braces.unwrap_or((line, ""));
         let behaviour = syntax::behaviour(behaviour)?;
-        let arguments = syntax::words(line);
+        let arguments = match line.strip_prefix("follow ") {
+            Some(advice) => syntax::words(&self.advised_command(advice.trim())?),
+            None => syntax::words(line),
+        };
         let is_run = matches!(&*arguments[0], "run" | "hold" | "acquire");
 
         let progress;
@@ -115,7 +116,7 @@ impl Player {
                 Ok(text) => (Progress::Exited(0), text),
                 Err(error) => (Progress::Exited(1), error.to_string()),
             },
-            _ => call(&mut self.fleet, host, &arguments, behaviour),
+            _ => self.fleet.call(host, &arguments, behaviour),
         };
         // The next line follows the end of a command that takes its usual second.
         let usual_ms = Behaviour::default().takes_ms;

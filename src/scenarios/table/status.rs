@@ -5,7 +5,6 @@ use std::fmt::Write as _;
 
 use serde::Deserialize;
 
-use super::play::call;
 use super::syntax;
 use crate::scenarios::fleet::{Behaviour, Fleet, Progress};
 
@@ -36,7 +35,7 @@ struct ShownRow {
 
 /// Calls `status` with these `arguments`, and fails unless it shows the `expected` rows. Returns all that it says.
 pub(super) fn verify(fleet: &mut Fleet, host: &str, arguments: &[String], expected: &str) -> Result<String, String> {
-    let (exit, json) = call(fleet, host, &[arguments, &["--json".into()]].concat(), Behaviour::default());
+    let (exit, json) = fleet.call(host, &[arguments, &["--json".into()]].concat(), Behaviour::default());
     let (objects, notices): (Vec<_>, Vec<_>) = json.lines().partition(|line| line.starts_with('{'));
     let keys: Vec<ShownKey> = objects.iter().map(|line| serde_json::from_str(line).unwrap()).collect();
     let output = describe(&keys) + &notices.join("\n");
@@ -91,12 +90,12 @@ fn describe(keys: &[ShownKey]) -> String {
 
 /// Fails unless `check` exits as `status` did, and `metrics` has a problem for just the rows that have one.
 fn compare_monitors(fleet: &mut Fleet, host: &str, keys: &[ShownKey], exit: Progress) -> Result<(), String> {
-    let (check_exit, output) = call(fleet, host, &["check".into()], Behaviour::default());
+    let (check_exit, output) = fleet.call(host, &["check".into()], Behaviour::default());
     if check_exit != exit {
         return Err(format!("`status` has {exit:?}, but `check` has {check_exit:?}: {output}"));
     }
 
-    let (_, metrics) = call(fleet, host, &["metrics".into()], Behaviour::default());
+    let (_, metrics) = fleet.call(host, &["metrics".into()], Behaviour::default());
     let mut in_metrics = BTreeSet::new();
     for line in metrics.lines().filter(|line| line.starts_with("rlock_problem{") && !line.ends_with(" 0")) {
         let label = |name: &str| line.split_once(&format!("{name}=\"")).and_then(|(_, rest)| rest.split('"').next());
