@@ -90,5 +90,5 @@ files! {
     // docs/monitoring.md
     states, deadlines, manual_runs, hangs, shared_keys, failing_hosts, edits, ending_a_problem, freezes, alerts, log,
     // docs/jobs/once.md
-    ids, periods, new_schedules, two_jobs, zones_and_clocks,
+    ids, periods, new_schedules, two_jobs, edited_schedules, zones_and_clocks,
 }
