@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use crate::claim::{ClaimId, Entry, Op, OpResult, ReleaseResult};
+use crate::claim::{ClaimId, Entry};
 use crate::clock::BootInstant;
 use crate::job::once::OnceRecord;
 use crate::job::{History, LogEntry, Retention, keep_newest};
@@ -13,9 +13,9 @@ use crate::net::extended_wait::Scout;
 use crate::store::doctor::{DoctorReport, DoctorRequest};
 use crate::store::transfer::{Merge, Transfers, Work};
 use crate::store::{
-    Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, Found, KeyStatus, Liveness, Locking, Obstacle,
-    OpRequest, Outcome, PastClaim, Records, Recovers, Repairs, SearchQuery, StoreErrorKind, StoreResult, Visit, Voter,
-    WriteFault, glob,
+    Appended, Backend, Batches, ClaimOutcome, ConnectionState, Features, Foreign, Found, KeyStatus, Liveness, Locking,
+    Obstacle, OpRequest, Outcome, PastClaim, Records, Recovers, Repairs, SearchQuery, StoreErrorKind, StoreResult,
+    Visit, Voter, WriteFault, glob,
 };
 
 /// What the store has of one key.
@@ -119,12 +119,8 @@ impl Locking for MemoryStore {
         None
     }
 
-    fn apply(&mut self, request: OpRequest<'_>, _: BootInstant) -> Outcome {
-        let (Op::Release { .. }, Some(note)) = (request.op, request.note) else {
-            panic!("only the fleet moves claims")
-        };
-        self.write(request.key, note.clone(), false);
-        Outcome::new(Ok(OpResult::Release(ReleaseResult::Unknown)), self.connection())
+    fn apply(&mut self, _: OpRequest<'_>, _: BootInstant) -> Outcome {
+        unimplemented!("only the fleet moves claims")
     }
 
     fn wait(&mut self, _: &[(&Key, ClaimId)], _: BootInstant) -> StoreResult<Option<ClaimId>> {
@@ -157,6 +153,11 @@ impl Locking for MemoryStore {
 }
 
 impl Records for MemoryStore {
+    fn append(&mut self, key: &Key, entry: &LogEntry, _: BootInstant) -> Outcome<Appended> {
+        self.write(key, entry.clone(), false);
+        Outcome::new(Ok(Appended::Sent), self.connection())
+    }
+
     fn history(&mut self, keys: &[Key], newest: usize, _: BootInstant) -> StoreResult<Vec<History>> {
         let mut logs: Vec<_> = keys.iter().map(|key| self.log(key)).collect();
         for log in &mut logs {
