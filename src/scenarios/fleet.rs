@@ -132,7 +132,7 @@ impl Fleet {
         let own_config = self.hosts.get(name).map(|host| host.config.as_str()).unwrap_or_default();
         let config = format!("{STORE}{}{own_config}", self.config);
         let host = self.host(name);
-        let started = host.wall - Duration::from_millis(behaviour.delayed_ms);
+        let started = host.wall.saturating_sub(Duration::from_millis(behaviour.delayed_ms));
 
         let called = host.run(|| {
             let resolved = Settings::with_config(&cli, &config, started).map_err(Into::into);

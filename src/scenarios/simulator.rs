@@ -63,7 +63,7 @@ fn assert_no_mismatch(seed: u64, tally: &Tally) {
 }
 
 #[test]
-#[ignore = "slow: takes 20 s"]
+#[ignore = "slow: takes 50 s"]
 fn a_year_has_no_missed_and_no_false_alarm() {
     kit::in_isolation(play_years);
 }
@@ -84,7 +84,7 @@ fn play_years() {
 }
 
 #[test]
-#[ignore = "slow: takes 12 s"]
+#[ignore = "slow: takes 45 s"]
 fn each_planted_bug_is_caught() {
     kit::in_isolation(plant_bugs);
 }

@@ -73,7 +73,7 @@ impl Player {
         for part in parts {
             let length = part.find(|it: char| !it.is_ascii_alphanumeric() && it != '_').unwrap_or(part.len());
             let (name, rest) = part.split_at(length);
-            expanded += &match name {
+            let value = match name {
                 "" => "$".into(),
                 "date" => now.strftime("%F").to_string(),
                 "time" => now.strftime("%T").to_string(),
@@ -81,7 +81,7 @@ impl Player {
                 "dir" => format!("'{}'", self.variables[name]),
                 _ => self.expand(self.variables.get(name).ok_or_else(|| format!("${name} is not defined"))?)?,
             };
-            expanded += rest;
+            expanded.extend([value.as_str(), rest]);
         }
         Ok(expanded)
     }
