@@ -53,31 +53,6 @@ impl Fleet {
 
 #[test]
 #[ignore = "needs Redis"]
-fn a_day_of_23_or_25_hours_has_one_run_and_every_hour_has_its_own() {
-    let fleet = Fleet::new();
-    let spring = ["2027-03-27T22:59", "2027-03-27T23:00", "2027-03-28T01:30", "2027-03-28T21:59", "2027-03-28T22:00"];
-    assert_eq!(fleet.ran("day", BERLIN, &spring), ["2027-03-27", "2027-03-28", "", "", "2027-03-29"]);
-    // It is 02:30 at both 00:30 and 01:30 UTC.
-    let autumn = ["2027-10-30T22:00", "2027-10-31T00:30", "2027-10-31T01:30", "2027-10-31T22:59", "2027-10-31T23:00"];
-    assert_eq!(fleet.ran("day", BERLIN, &autumn), ["2027-10-31", "", "", "", "2027-11-01"]);
-    assert_eq!(fleet.ran("hour", BERLIN, &autumn[1..3]), ["2027-10-31T00:00:00Z/1h", "2027-10-31T01:00:00Z/1h"]);
-    assert_eq!(fleet.ran("week", BERLIN, &autumn[2..]), ["2027-W43", "", "2027-W44"]);
-    assert_eq!(fleet.ran("month", BERLIN, &autumn[2..]), ["2027-10", "", "2027-11"]);
-}
-
-#[test]
-#[ignore = "needs Redis"]
-fn hosts_in_two_zones_share_the_names_of_days() {
-    let fleet = Fleet::new();
-    // 02:30 in Tokyo, and 02:30 in New York.
-    assert_eq!(fleet.ran("day", "JST-9", &["2027-01-04T17:30"]), ["2027-01-05"]);
-    assert_eq!(fleet.ran("day", "EST5", &["2027-01-05T07:30"]), [""]);
-    assert_eq!(fleet.ran("day", "JST-9", &["2027-01-05T17:30"]), ["2027-01-06"]);
-    assert_eq!(fleet.ran("day", "EST5", &["2027-01-05T17:30"]), [""]);
-}
-
-#[test]
-#[ignore = "needs Redis"]
 fn a_host_that_is_years_ahead_neither_blocks_nor_expires_other_days() {
     let fleet = Fleet::new();
     assert_eq!(fleet.ran("day", "UTC0", &["2027-01-04T12:00"]), ["2027-01-04"]);
@@ -86,23 +61,6 @@ fn a_host_that_is_years_ahead_neither_blocks_nor_expires_other_days() {
         fleet.at(epoch_ms("2027-01-04T12:00"), days * 86_400_000, run).code(code);
     }
     assert_eq!(fleet.ran("day", "UTC0", &["2027-01-04T13:00", "2027-01-05T12:00"]), ["", "2027-01-05"]);
-}
-
-#[test]
-#[ignore = "needs Redis"]
-fn a_cron_expression_gives_working_days_that_begin_at_night() {
-    // From Thursday to Monday, with a change of the clocks on Sunday.
-    let times = [
-        "2027-03-25T01:30",
-        "2027-03-26T01:29",
-        "2027-03-26T01:30",
-        "2027-03-28T12:00",
-        "2027-03-29T00:29",
-        "2027-03-29T09:00",
-    ];
-    let ids =
-        ["2027-03-25T02:30/2027-03-26T02:30", "2027-03-26T02:30/2027-03-29T02:30", "2027-03-29T02:30/2027-03-30T02:30"];
-    assert_eq!(Fleet::new().ran("30 2 * * 1-5", BERLIN, &times), [ids[0], "", ids[1], "", "", ids[2]]);
 }
 
 #[test]

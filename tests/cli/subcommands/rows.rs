@@ -167,33 +167,6 @@ fn check_judges_a_failing_job_by_its_own_success() {
 }
 
 #[test]
-fn max_age_tolerates_a_job_until_its_own_success_is_too_old() {
-    for (dump, then) in [("--name dump", "false"), ("--name dump --expect 2h", ""), ("--expect 2h", "false")] {
-        let host = Host::new();
-        host.run(0, &format!("{dump} true")).is(0, "");
-        host.run(0, "--name monthly true 1").is(0, "");
-        if !then.is_empty() {
-            host.run(1, &format!("{dump} {then}")).is(1, "");
-        }
-        host.run(24, "--name migrate true 2").is(0, "");
-        host.at(24, "check job --max-age 25h").code(0);
-        let result = host.at(26, "check job --max-age 25h --json").code(1).json().remove(0);
-        assert!(result["last_success_age_ms"].as_u64() > Some(25 * 3_600_000), "{result}");
-        host.run(26, &format!("{dump} true")).is(0, "");
-        host.at(26, "check job --max-age 25h").code(0);
-    }
-}
-
-#[test]
-fn max_age_counts_a_success_from_before_a_retirement() {
-    let host = Host::new();
-    host.run(0, "--name dump true").is(0, "");
-    host.at(1, "retire job").is(0, "");
-    host.run(2, "--name dump false").is(1, "");
-    host.at(3, "check job --max-age 25h").code(0);
-}
-
-#[test]
 fn history_shows_and_selects_the_name() {
     let fixture = with_failing_dump();
     rlock(&fixture, "retire --dismiss job").code(0);

@@ -77,19 +77,6 @@ impl Site {
         shell
     }
 
-    /// Runs a command that succeeds at the time `end`.
-    fn runs_until(&self, end: &str, options: &str) {
-        self.fixture.fifo("go");
-        let run = self.shell(&format!("rlock run -k job --ttl 2h {options} -- sh -c 'echo in > in; read -r _ < go'"));
-        self.clocks.set_shared(self.now_ms.get());
-        let run = self.clocks.shared(run).start();
-        self.fixture.written("in");
-        self.at(end).enter("true");
-        self.clocks.set_shared(self.now_ms.get());
-        self.fixture.go();
-        run.done().code(0);
-    }
-
     /// Does what cron does with the job's line.
     fn tick(&self, options: &str) -> Done {
         self.enter(&format!("rlock run -k job --skip {options} -- sh work"))

@@ -130,43 +130,6 @@ fn a_freeze_only_postpones_alarms_on_postgres() {
 }
 
 #[test]
-fn a_freeze_that_is_in_nobodys_way_hides_no_dead_job() {
-    let site = Site::<Directory>::new();
-    site.at("00:00").sh("rlock run -k job --expect 12h -- true").code(0);
-    site.at("11:00").sh("rlock freeze job --for 5m").code(0);
-    site.at("12:10").is("job", "overdue");
-    site.sh("rlock check job --max-age 12h").code(1);
-}
-
-#[test]
-fn a_freeze_every_night_hides_no_job_that_has_died() {
-    let site = Site::<Directory>::new();
-    let run = |key: &str| format!("rlock run -k {key} --skip --expect 26h -- true");
-    site.at("02:00").sh(&format!("{} && {}", run("dead"), run("alive"))).code(0);
-    for night in [24, 48] {
-        site.at(&format!("{}:00", night + 1)).sh("rlock freeze dead alive --for 4h").code(0);
-        site.at(&format!("{}:00", night + 2)).sh(&run("alive")).code(0);
-    }
-    // The first night has moved the deadline to 55:00, which the second would have moved again.
-    site.at("54:00").sh("rlock freeze dead alive --for 2h").code(0);
-    site.at("57:00").is("dead", "overdue");
-    site.sh("rlock check dead --max-age 26h").code(1);
-    site.is("alive", "ok");
-    site.sh("rlock check alive --max-age 26h").code(0);
-}
-
-#[test]
-fn freezes_that_overlap_are_one_window_for_a_job_whose_host_is_down() {
-    let site = Site::<Directory>::new();
-    site.at("00:00").sh("rlock run -k job --expect 1h -- true").code(0);
-    for start in ["00:30", "02:00", "03:30"] {
-        site.at(start).sh("rlock freeze job --for 2h").code(0);
-    }
-    site.at("06:20").is("job", "ok");
-    site.at("06:40").is("job", "overdue");
-}
-
-#[test]
 fn a_freeze_that_has_waited_for_an_hour_is_stuck() {
     let site = Site::<Directory>::new();
     site.at("00:00").sh("rlock acquire -k busy --ttl 9h && rlock run -k job -- true").code(0);

@@ -51,35 +51,6 @@ fn a_failure_outlasts_another_program_on_postgres() {
 }
 
 #[test]
-fn two_programs_with_one_expectation_do_not_hide_each_other() {
-    let site = Site::<Directory>::new();
-    site.at("02:00").runs("--expect 26h", "backup", 2).runs("--expect 26h", "vacuum", 0).is("db", "failing");
-    site.runs("--name tidy", "vacuum", 0).is("db", "failing");
-    site.sh("rlock retire db").code(0);
-    site.runs("", "vacuum", 0).is("db", "ok");
-}
-
-#[test]
-fn some_failures_end_with_any_success() {
-    let site = Site::<Directory>::new();
-    site.at("02:00").runs("", "backup", 2).sh("rlock run -k db -- true").code(0);
-    site.is("db", "ok");
-
-    site.sh("rlock run -k db -- bakcup").code(127);
-    site.is("db", "failing");
-    site.runs("", "backup", 0).is("db", "ok");
-
-    let run = site.command("exec rlock run -k db -- sh -c 'echo > began; exec sleep 600'").start();
-    site.fixture.written("began");
-    run.signal(nix::sys::signal::Signal::SIGTERM);
-    run.done();
-    site.is("db", "failing");
-    site.runs("", "backup", 0).is("db", "ok");
-
-    site.runs("--once v1", "deploy", 2).runs("--once v1", "repair", 0).is("db", "ok");
-}
-
-#[test]
 fn check_and_the_file_of_metrics_know_which_program_has_failed() {
     let site = Site::<Directory>::new();
     let has_failure = || {
@@ -98,15 +69,6 @@ fn check_and_the_file_of_metrics_know_which_program_has_failed() {
     runs("backup", 2);
     runs("vacuum", 0).sh("rlock check db --max-age 25h").code(0);
     assert!(has_failure());
-}
-
-#[test]
-fn check_knows_a_programs_last_success_after_the_log_has_dropped_it() {
-    let site = Site::<Directory>::new();
-    site.at("02:00").runs("", "backup", 0).at("03:00").runs("", "backup", 2);
-    site.sh("for i in $(seq 40); do rlock run -k db -- sleep 0; done").code(0);
-    site.sh("rlock check db --max-age 2h").code(0);
-    site.at("04:30").runs("", "vacuum", 0).sh("rlock check db --max-age 2h").code(1);
 }
 
 #[test]

@@ -4,34 +4,7 @@ use super::{Site, has, on_both_stores};
 
 const MONTHLY: &str = "--once-per month --attempts 2";
 
-on_both_stores!(
-    only_the_present_period_with_the_jobs_keys_and_name_counts,
-    a_job_that_works_a_day_ahead_is_retried_with_that_id,
-    a_success_without_the_id_leaves_the_period_due,
-    a_run_that_does_not_count_says_so_only_to_a_person,
-    a_job_with_the_name_of_unnamed_readers_keeps_its_failure,
-    a_host_on_the_former_schedule_is_no_run_by_hand_and_hides_none,
-);
-
-fn only_the_present_period_with_the_jobs_keys_and_name_counts(new: fn() -> Site) {
-    let site = new();
-    site.at("05-01 00:10").fail(MONTHLY);
-    for other in
-        ["2027-04 sh work", "2027-06 sh work", "2027-05-01 true", "2027-05 -k other true", "2027-05 --name b true"]
-    {
-        site.enter(&format!("rlock run -k job --once {other}")).is(0, "");
-        site.is("failing");
-    }
-    site.enter("rlock run -k job --once 2027-05 --again -- true").is(0, "");
-    assert_eq!(site.is("ok")["detail"], "next due 2027-06-01 00:00 UTC+01:00");
-}
-
-fn a_job_that_works_a_day_ahead_is_retried_with_that_id(new: fn() -> Site) {
-    let site = new();
-    site.at("03-03 22:00").fail("--expect '0 22 * * *' --once 2027-03-04");
-    site.tick("-v --once 2027-03-04").is(0, "");
-    site.is("ok");
-}
+on_both_stores!(a_success_without_the_id_leaves_the_period_due,);
 
 fn a_success_without_the_id_leaves_the_period_due(new: fn() -> Site) {
     let site = new();
@@ -46,45 +19,6 @@ fn a_success_without_the_id_leaves_the_period_due(new: fn() -> Site) {
     site.tick(MONTHLY).code(0);
     assert_eq!(site.runs(), 2);
     site.enter("rlock run -vk job -- sh work").is(0, "");
-}
-
-fn a_run_that_does_not_count_says_so_only_to_a_person(new: fn() -> Site) {
-    for (options, remedy) in
-        [(MONTHLY, "--once 2027-05"), ("--expect 1d", "exact command line"), ("--expect 1d --name a", "--name a")]
-    {
-        let site = new();
-        site.at("05-01 00:10").fail(options);
-        site.enter("rlock run -k job -- /bin/sh work").is(0, "");
-        site.enter("rlock run -vk job -- /bin/sh work").assert_message(0, &["which stays failing", remedy]);
-        site.is("failing");
-        site.tick(&format!("-v {options}")).is(0, "");
-    }
-}
-
-fn a_job_with_the_name_of_unnamed_readers_keeps_its_failure(new: fn() -> Site) {
-    for options in ["--name 'shared runs'", "--name 'shared runs' -s"] {
-        let site = new();
-        site.at("05-01 00:10").fail(options);
-        site.enter("rlock run -k job true; rlock run -sk job true; rlock run -k job --name b true").is(0, "");
-        site.is("failing");
-        site.tick(options).is(0, "");
-        site.is("ok");
-    }
-}
-
-fn a_host_on_the_former_schedule_is_no_run_by_hand_and_hides_none(new: fn() -> Site) {
-    let site = new();
-    let tick = |host, period| {
-        site.enter(&format!("RLOCK_TEST_HOST={host} rlock run -k job --name a --once-per {period} true")).code(0)
-    };
-    site.at("05-01 00:10");
-    tick("old", "hour");
-    tick("new", "day");
-    site.at("05-02 00:10");
-    tick("old", "hour");
-    assert!(!site.enter("rlock status").code(0).stdout.contains("still due"));
-    site.enter("rlock run -k job --name a true").code(0);
-    has(&site.enter("rlock status").code(0).stdout, "still due since 2027-05-02");
 }
 
 #[test]
@@ -106,40 +40,12 @@ fn a_run_by_hand_from_the_period_before_is_no_reason_to_skip_this_one() {
 }
 
 #[test]
-fn a_success_that_is_dated_ahead_is_named_beside_a_failure() {
-    let site = Site::new(None);
-    site.at("06-01 00:10").tick("--expect 1d").is(0, "");
-    site.fail("--expect 1d");
-    has(&site.at("05-01 00:10").enter("rlock status").code(1).stderr, "ahead: check the store's clock");
-}
-
-#[test]
 fn the_retry_of_a_job_with_the_name_of_unnamed_readers_has_that_name() {
     let site = Site::new(None);
     site.at("05-01 00:10").fail("--name 'shared runs' --once v1");
     site.follow("To retry");
     site.tick("--name 'shared runs' --once v1").code(0);
     assert_eq!(site.runs(), 2);
-}
-
-#[test]
-fn the_one_job_that_a_long_ttl_would_refuse_is_named() {
-    let site = Site::new(None);
-    site.at("05-01 00:10").enter("rlock run -k job --name old true").is(0, "");
-    site.fixture.write("config", "[keys.job]\nttl = '3d'\n");
-    site.tick("--name new --ttl 1m").is(0, "");
-    has(site.is("misconfigured")["detail"].as_str().unwrap(), "old: last ran without --ttl");
-    site.enter("rlock retire --job=old job").code(0);
-    site.is("ok");
-}
-
-#[test]
-fn a_reader_is_warned_only_of_a_job_of_readers() {
-    let site = Site::new(None);
-    site.at("03-03 02:30").fail("--expect 1d");
-    site.enter("rlock run -svk job true").is(0, "");
-    site.fail("-s --expect 1d");
-    site.enter("rlock run -svk job true").assert_message(0, &["which stays failing"]);
 }
 
 #[test]

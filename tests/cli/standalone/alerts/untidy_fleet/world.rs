@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use kit::Random;
 use serde_json::Value;
 
-use super::super::advice_in;
 use super::crontab::{DAY, Job, Line, Style};
 use super::hosts::{Hosts, period_in};
 
@@ -272,4 +271,10 @@ impl<'a> World<'a> {
             self.jobs.iter_mut().for_each(|job| job.has_failed = false);
         }
     }
+}
+
+/// The commands that a job's advice has for this `action`.
+fn advice_in<'a>(job: &'a Value, action: &str) -> Vec<&'a str> {
+    let advice = job["advice"].as_array().into_iter().flatten();
+    advice.filter(|item| item["action"] == action).filter_map(|item| item["command"].as_str()).collect()
 }
