@@ -146,7 +146,7 @@ impl<'a> Health<'a> {
         grants.sort_by_cached_key(|grant| grant.at_ms);
         let is_held = grants.first().map_or(is_foreign, |oldest| metadata::is_acquired(&oldest.metadata));
         let acquired: Vec<_> = grants.extract_if(.., |grant| metadata::is_acquired(&grant.metadata)).collect();
-        let mut jobs = log.totals.current_jobs().cloned().unwrap_or_default();
+        let mut jobs = log.totals.jobs().clone();
         let mut running = Vec::new();
         for grant in grants.iter().filter(|grant| Some(grant.at_ms) > log.totals.last_retirement_ms()) {
             running.extend(jobs.add(grant, false));

@@ -1,25 +1,36 @@
-//! Decides how a run relates to the jobs that a key already has. It changes nothing.
+//! Decides which of a key's jobs a run belongs to. It changes nothing: `jobs.rs` applies the verdict.
+//!
+//! A job is kept once for each of its [lines](JobSchedule). Two lines are of *the same job* if they have the same name,
+//! or else no name and the same command line. Steps, `acquire` and `hold` belong to no job.
 
 mod edits;
 mod line;
 
 pub(super) use self::edits::Edits;
 pub(crate) use self::line::{JobSchedule, SHARED};
+use super::failures::{Scope, Success};
 use super::{Job, Jobs, Run, name_in};
 
-/// How a run relates to a key's jobs. Each string is the handle of a job.
+/// The jobs that a run counts for. Each string here and in [`Relation`] is the handle of a job.
+pub(super) struct Identity {
+    pub(super) relation: Relation,
+    /// The jobs for which it is a manual run.
+    pub(super) by_hand: Vec<String>,
+}
+
+/// What the run's line is to the key's jobs.
 pub(super) enum Relation {
-    /// The run has the name and schedule of this job.
+    /// The line is this job's.
     Known(String),
-    /// The run leaves all expectations alone, and counts for these jobs.
-    Manual(Vec<String>),
-    /// The run has a former name or schedule of this job, and began before the edit reached its host.
+    /// The line is no job's, and does not become one.
+    Manual,
+    /// The line is a former one of this job, and the edit has not reached the run's host.
     Behind(String),
-    /// The run renames or reschedules this job.
+    /// The line renames or reschedules this job.
     Edited(String),
-    /// The run takes this job back to a former schedule.
+    /// The line takes this job back to a former schedule.
     Reverted(String),
-    /// The run brings back a name and schedule that were retired, or that an edit seemed to have replaced.
+    /// The line was retired, or an edit seemed to have replaced it. It becomes a job again.
     Returned {
         /// The placeholder of the retired job.
         retired: Option<String>,
@@ -28,51 +39,107 @@ pub(super) enum Relation {
         /// The job whose successes and failures the run's job takes over.
         predecessor: Option<String>,
     },
+    /// The line becomes a new job.
     New,
 }
 
 impl Jobs {
-    pub(super) fn relation(&self, run: &Run<'_>) -> Relation {
-        if let Some(handles) = self.run_by_hand(run) {
-            return Relation::Manual(handles);
-        }
-        let known = self.handle_of(&run.line);
-        let successor = self.find(|handle, job| job.is_successor_of(name_in(handle), run));
-        match (known, successor) {
-            (Some(handle), _) if self.0[&handle].is_monitored() => Relation::Known(handle),
-            (_, Some(handle)) if !self.0[&handle].is_edited_on_host_of(run) => Relation::Behind(handle),
-            (Some(handle), None) if !self.0[&handle].is_retired() => Relation::Known(handle),
-            (Some(handle), None) if !revives(run, &self.0[&handle]) => Relation::Manual(Vec::new()),
-            (None, Some(handle)) if self.reverts(run, &handle) => Relation::Reverted(handle),
-            (None, None) => self.predecessor(run, true).map_or(Relation::New, Relation::Edited),
-            (retired, successor) => {
-                Relation::Returned { retired, successor, predecessor: self.predecessor(run, false) }
+    /// Decides which jobs `run` counts for. `success` is the run's, if it may end failures.
+    pub(super) fn identify(&self, run: &Run<'_>, success: Option<&Success<'_>>) -> Identity {
+        let mut by_hand = Vec::new();
+        for (handle, job) in &self.0 {
+            let line = self.line(handle);
+            // `--once 2027-03-01 -- repair` does the work of `--once-per day -- backup` if that is today's ID, and the
+            // run has seen so in the log. It also does if `backup` has failed on that day.
+            if run.has_marked(&line, job) || success.is_some_and(|success| is_retry(run, success, &line, job)) {
+                by_hand.push(handle.clone());
             }
         }
+
+        // The job that has the run's name and schedule, and the job that had them before an edit.
+        let known = self.handle_of(&run.line);
+        let successor = self.find(|handle, job| is_successor(&self.line(handle), job, run));
+
+        let relation = if self.is_manual(run) {
+            // Cron runs `--name dump --expect 26h`, and somebody types `--name dump`.
+            by_hand.extend(self.of_same_job(run).into_iter().filter(|handle| !is_other_period(run, &self.0[handle])));
+            Relation::Manual
+        } else if let Some(handle) = known.as_ref().filter(|handle| self.0[*handle].is_monitored()) {
+            // The line has run before. Its command may differ: `backup` may have become `backup --full`.
+            Relation::Known(handle.clone())
+        } else if let Some(handle) = successor {
+            if !self.0[&handle].edits().has_reached(run) {
+                // web1 has gone from `0 2 * * *` to `0 3 * * *`, and web2 still runs at 02:00.
+                by_hand.push(handle.clone());
+                Relation::Behind(handle)
+            } else if known.is_none() && self.reverts(run, &handle) {
+                // web1 has gone from `0 2 * * *` to `0 3 * * *`, and back.
+                Relation::Reverted(handle)
+            } else {
+                // web1 runs at 02:00 and at 03:00 in turns, so its crontab has both lines.
+                Relation::Returned { retired: known, successor: Some(handle), predecessor: self.donor(run) }
+            }
+        } else if let Some(handle) = known {
+            if !self.0[&handle].is_retired() {
+                // The job was stored as replaced, but its line still runs.
+                Relation::Known(handle)
+            } else if revives(run, &self.0[&handle]) {
+                // After `retire --job dump`, `--name dump` runs again.
+                Relation::Returned { retired: Some(handle), successor: None, predecessor: self.donor(run) }
+            } else {
+                // After `retire --job dump`, `--name dump` is only skipped.
+                Relation::Manual
+            }
+        } else if let Some(handle) = self.edited(run) {
+            // `--expect 26h -- backup` has got a `--name`, or has become `--expect 8d -- backup`.
+            Relation::Edited(handle)
+        } else {
+            // The first run of `--name prune`, or of `--expect 8d -- prune` beside `--expect 26h -- backup`.
+            Relation::New
+        };
+        Identity { relation, by_hand }
+    }
+
+    /// Whether `run` has no schedule, although its job has one. Readers without a name are no job of their own.
+    fn is_manual(&self, run: &Run<'_>) -> bool {
+        if run.line.is_scheduled() {
+            return false;
+        }
+        let is_unnamed_reader = run.line.name() == SHARED && run.owner.once_name.is_none();
+        is_unnamed_reader || self.of_same_job(run).iter().any(|handle| self.line(handle).is_scheduled())
+    }
+
+    /// The job that a run with an unknown line renames or reschedules.
+    fn edited(&self, run: &Run<'_>) -> Option<String> {
+        let mut scheduled = self.of_same_job(run);
+        scheduled.retain(|handle| self.line(handle).is_scheduled());
+        // If `--name dump` has two schedules, nothing shows which of them was edited. So both stay.
+        let rescheduled = if scheduled.len() == 1 { scheduled.pop() } else { None };
+        self.renamed(run).or(rescheduled).or_else(|| self.unscheduled(run))
+    }
+
+    /// The job whose successes and failures a returning line takes over. Its other schedules stay.
+    fn donor(&self, run: &Run<'_>) -> Option<String> {
+        self.renamed(run).or_else(|| self.unscheduled(run))
+    }
+
+    /// The job without a name that has the command line and the schedule of a named `run`.
+    fn renamed(&self, run: &Run<'_>) -> Option<String> {
+        self.before_name(run).into_iter().find(|handle| self.line(handle).has_schedule_of(&run.line))
+    }
+
+    /// The same job, from when it had no schedule.
+    fn unscheduled(&self, run: &Run<'_>) -> Option<String> {
+        self.of_same_job(run).into_iter().rfind(|handle| !self.line(handle).is_scheduled())
     }
 
     /// Whether `run`, which has a former line of the job with this `handle`, undoes an edit of the job's only schedule.
     fn reverts(&self, run: &Run<'_>, handle: &str) -> bool {
-        let is_only_line = self.predecessor(run, true).as_deref() == Some(handle);
-        name_in(handle) == run.line.name() && is_only_line && !self.0[handle].takes_turns_with(run)
+        let is_only_line = self.edited(run).as_deref() == Some(handle);
+        name_in(handle) == run.line.name() && is_only_line && !self.0[handle].edits().takes_turns_with(run)
     }
 
-    /// The jobs that `run` counts for, if it is a manual run: it has no schedule, and its job has one or is shared.
-    fn run_by_hand(&self, run: &Run<'_>) -> Option<Vec<String>> {
-        if run.line.is_scheduled() {
-            return None;
-        }
-        let handles = self.of_same_job(run);
-        let is_unnamed_reader = run.line.name() == SHARED && run.owner.once_name.is_none();
-        let is_manual = is_unnamed_reader || handles.iter().any(|handle| self.line(handle).is_scheduled());
-        // The ID of a past period says nothing about the present. That of a future period may be what a job without
-        // `--once-per` always has.
-        let is_other_period =
-            |handle: &String| run.owner.backfill || run.owner.ahead && self.0[handle].once_per().is_some();
-        is_manual.then(|| handles.into_iter().filter(|handle| !is_other_period(handle)).collect())
-    }
-
-    /// The handles of the monitored jobs with the run's name, or else of the same job from before it had a `--name`.
+    /// The lines of the same job as `run`. If its name is new, those from before it had a `--name`.
     fn of_same_job(&self, run: &Run<'_>) -> Vec<String> {
         let named = self.monitored(run, run.line.name());
         if named.is_empty() { self.before_name(run) } else { named }
@@ -82,22 +149,41 @@ impl Jobs {
         run.name_before().map(|name| self.monitored(run, name)).unwrap_or_default()
     }
 
-    /// The handles of the monitored jobs called `name`. Unless the user gave that name, the command must match the
-    /// run's too.
+    /// The monitored jobs called `name`. Unless the user gave that name, they must also have the run's command line.
     fn monitored(&self, run: &Run<'_>, name: &str) -> Vec<String> {
-        let is_same = |job: &Job| run.owner.once_name.as_deref() == Some(name) || job.is_command_of(run);
-        let found = self.0.iter().filter(|(handle, job)| name_in(handle) == name && job.is_monitored() && is_same(job));
-        found.map(|(handle, _)| handle.clone()).collect()
+        let is_given = run.owner.once_name.as_deref() == Some(name);
+        let mut handles = Vec::new();
+        for (handle, job) in &self.0 {
+            if name_in(handle) == name && job.is_monitored() && (is_given || job.is_command_of(run)) {
+                handles.push(handle.clone());
+            }
+        }
+        handles
     }
+}
 
-    /// The handle of the job that the run renames or reschedules. Another schedule is replaced only if the run's name
-    /// and schedule are unknown so far (`is_new`). If the job has several, the edited one is unknown, so all stay.
-    fn predecessor(&self, run: &Run<'_>, is_new: bool) -> Option<String> {
-        let renamed = self.before_name(run).into_iter().find(|handle| self.line(handle).has_schedule_of(&run.line));
-        let (mut scheduled, mut others): (Vec<_>, Vec<_>) =
-            self.of_same_job(run).into_iter().partition(|handle| self.line(handle).is_scheduled());
-        renamed.or(if is_new && scheduled.len() == 1 { scheduled.pop() } else { others.pop() })
+/// Whether `run` has a former line of `job`, whose present `line` still has the run's name or its schedule.
+fn is_successor(line: &JobSchedule, job: &Job, run: &Run<'_>) -> bool {
+    let is_same_job = run.owner.once_name.is_some() || job.is_command_of(run);
+    let is_close = line.name() == run.line.name() || line.has_schedule_of(&run.line);
+    job.is_monitored() && job.edits().has(&run.line) && is_same_job && is_close
+}
+
+/// Whether the `success` of `run` has done the period in which `job` has failed.
+fn is_retry(run: &Run<'_>, success: &Success<'_>, line: &JobSchedule, job: &Job) -> bool {
+    let Some(id) = job.period_done_by(line.name(), run) else { return false };
+    let Some(failure) = job.failure() else { return false };
+    // A second program that was refused its ID says nothing about the job's own work.
+    if success.ends(&failure, Scope::Job { is_own: false }) {
+        return false;
     }
+    failure.owner().is_some_and(|failed| failed.once.as_deref() == Some(id))
+}
+
+/// Whether the ID of a manual `run` names another period than the present one of `job`.
+fn is_other_period(run: &Run<'_>, job: &Job) -> bool {
+    // A job without `--once-per` may always have a future ID, as in `--once "$(date -d tomorrow +%F)"`.
+    run.owner.backfill || run.owner.ahead && job.once_per().is_some()
 }
 
 /// Whether `run` brings a `retired` job back. A skip does not, nor does a holder that began before the retirement.

@@ -1,9 +1,4 @@
-//! Decides which of a key's jobs a run belongs to. `store/redis/lua/jobs.lua` has the same rules.
-//!
-//! A job is kept once for each of its lines in a crontab, as a [`JobSchedule`] describes them. Two lines are of *the
-//! same job* if they have the same name, or else no name and the same command. A new or a former line replaces the only
-//! line of the same job. A run without a schedule, or from a host that an edit has not reached, counts as a manual run.
-//! So does a run that has marked the job's present period as done, or the period in which it has failed.
+//! The jobs of a key, and how a run changes them. `identity.rs` decides which of them the run counts for.
 
 mod job;
 mod manual;
@@ -16,8 +11,9 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::job::Job;
 pub(crate) use self::successes::ProgramSuccess;
-use super::identity::Relation;
-use super::{JobSchedule, LogEntry, Run, RunResult};
+use super::failures::Success;
+use super::identity::{Identity, Relation};
+use super::{JobSchedule, LogEntry, Run};
 
 /// The most jobs whose state the store keeps for one key. `MOST_HOSTS` is the most hosts kept per job.
 pub(crate) const MOST_JOBS: usize = 32;
@@ -39,28 +35,32 @@ impl Jobs {
             return Vec::new();
         }
         let Some(run) = Run::of(entry) else { return Vec::new() };
-        let (own, by_hand) = match self.apply(self.relation(&run), &run) {
-            Placement::Own(handle) => (Some(handle), Vec::new()),
-            Placement::ByHand(handles) => (None, handles),
-        };
+        let success = if has_result { Success::of(entry) } else { None };
+        let Identity { relation, by_hand } = self.identify(&run, success.as_ref());
+        let own = self.apply(relation, &run);
+
         let mut lines = Vec::new();
-        let marked = entry.marked();
-        for (at, job) in &mut self.0 {
-            if has_result && entry.result == Some(RunResult::Succeeded) {
-                job.clear_refusal(&run.owner);
-            }
-            let is_marked = job.is_monitored() && marked.iter().any(|line| line.matches(&line_of(at, job)));
-            let period = job.period_done_by(name_in(at), &run);
+        for (handle, job) in &mut self.0 {
+            let is_own = own.as_ref() == Some(handle);
+            // An edit may have left a placeholder under the handle.
+            let counts = is_own || by_hand.contains(handle) && job.is_monitored();
+            let is_marked = run.has_marked(&line_of(handle, job), job);
+            let period = job.period_done_by(name_in(handle), &run);
+
             if let Some(id) = period {
                 job.add_period(id, entry.at_ms);
             }
-            let is_retry = has_result && period.is_some_and(|id| job.has_failed_for(id));
-            if own.as_ref() == Some(at) {
-                job.add_own(&run);
-            } else if is_marked || is_retry || by_hand.contains(at) {
-                job.add_by_hand(&run, period.is_some());
-            } else {
+            if let Some(success) = &success {
+                job.end_failures(success, &run, counts);
+            }
+            if !counts {
                 continue;
+            }
+
+            if is_own {
+                job.add_own(&run);
+            } else {
+                job.add_by_hand(&run, period.is_some());
             }
             if is_marked {
                 job.mark_done(&run);
@@ -68,40 +68,40 @@ impl Jobs {
             if has_result {
                 job.add_result(&run);
             }
-            lines.push(line_of(at, job));
+            lines.push(line_of(handle, job));
         }
         lines
     }
 
-    /// Changes the map as the `relation` of `run` demands, and returns the jobs that the run counts for.
-    fn apply(&mut self, relation: Relation, run: &Run<'_>) -> Placement {
+    /// Changes the map as the `relation` of `run` demands. Returns the handle of the job that now has the run's line.
+    fn apply(&mut self, relation: Relation, run: &Run<'_>) -> Option<String> {
         let job = match relation {
-            Relation::Known(handle) => return Placement::Own(handle),
-            Relation::Manual(handles) => return Placement::ByHand(handles),
+            Relation::Known(handle) => return Some(handle),
+            Relation::Manual => return None,
             Relation::Behind(handle) => {
-                self.0.entry(handle.clone()).and_modify(|job| job.note_host_behind(run));
-                return Placement::ByHand(vec![handle]);
+                self.0.entry(handle).and_modify(|job| job.edits_mut().note_behind(run));
+                return None;
             }
             Relation::Edited(handle) => self.take_over(&handle, run),
             Relation::Reverted(handle) => {
                 let lapses_ms = self.0[&handle].lapses_ms();
                 let mut job = self.take_over(&handle, run);
-                job.note_reversal(&run.line, lapses_ms);
+                job.edits_mut().note_reversal(&run.line, lapses_ms);
                 job
             }
             Relation::Returned { retired, successor, predecessor } => {
                 if let Some(handle) = successor {
-                    self.0.entry(handle).and_modify(|job| job.forget_replaced(&run.line));
+                    self.0.entry(handle).and_modify(|job| job.edits_mut().forget(&run.line));
                 }
                 self.0.retain(|handle, _| Some(handle) != retired.as_ref());
                 predecessor.map(|handle| self.take_over(&handle, run)).unwrap_or_default()
             }
             Relation::New => {
-                self.0.iter_mut().for_each(|(handle, old)| old.keep_replaced_for_0_4(name_in(handle), run));
+                self.replay_old_edit(run);
                 Job::default()
             }
         };
-        Placement::Own(self.insert(run.line.name(), job))
+        Some(self.insert(run.line.name(), job))
     }
 
     /// Removes the job with this `handle`, and returns it changed to the run's name and schedule.
@@ -137,8 +137,7 @@ impl Jobs {
         self.0.iter().find(|(handle, job)| is_wanted(handle, job)).map(|(handle, _)| handle.clone())
     }
 
-    /// The handle of the job with the name and schedule in `line`. If 0.4.0 has left several, a monitored job is
-    /// preferred.
+    /// The handle of the job with the name and schedule in `line`. Of several, a monitored job is preferred.
     pub(super) fn handle_of(&self, line: &JobSchedule) -> Option<String> {
         let matches = |handle: &str, job: &Job| line_of(handle, job).matches(line);
         self.find(|handle, job| job.is_monitored() && matches(handle, job)).or_else(|| self.find(matches))
@@ -157,9 +156,8 @@ impl Jobs {
         self.0.values().flat_map(Job::failures).collect()
     }
 
-    /// Removes the pieces of shell that an earlier release took for a program's name.
-    pub(super) fn remove_shell(&mut self) {
-        self.0.values_mut().for_each(Job::remove_shell);
+    pub(super) fn retain(&mut self, is_kept: impl Fn(&JobSchedule) -> bool) {
+        self.0.retain(|handle, job| is_kept(&line_of(handle, job)));
     }
 
     pub(crate) fn retain_failures(&mut self, is_kept: impl Fn(&LogEntry) -> bool) {
@@ -167,13 +165,6 @@ impl Jobs {
             job.retain_failures(&is_kept);
         }
     }
-}
-
-/// The jobs that a run counts for, by their handles.
-enum Placement {
-    /// The job with the run's own name and schedule.
-    Own(String),
-    ByHand(Vec<String>),
 }
 
 pub(super) fn name_in(handle: &str) -> &str {

@@ -22,7 +22,7 @@ mod span;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 pub(crate) use self::dismissal::RetiredItems;
@@ -31,7 +31,7 @@ pub use self::loss::LossDating;
 pub(crate) use self::loss::{LeaseEnd, Losses};
 pub(crate) use self::span::Span;
 use super::schedule::due::Due;
-use super::{JobSchedule, OUTLASTS_MS, Totals, is_default};
+use super::{JobSchedule, Totals, is_default};
 use crate::claim::Owner;
 use crate::claim::{ClaimId, Entry, Limit, metadata};
 use crate::exit::ExitKind;
@@ -45,7 +45,7 @@ pub(crate) const MOST_MINOR_ENTRIES: usize = 500;
 pub(crate) const KEPT_FAILURES: usize = 20;
 /// How many of a key's latest run results the store keeps for the RECENT column of `status`, regardless of age.
 pub(crate) const RECENT_RUNS: usize = 10;
-/// How long at least a key's run counters outlive its last run, if a success is expected or a failure is unresolved.
+/// How long at least a key's totals outlive its last run, if a success is expected or a failure is unresolved.
 pub(crate) const FAILURE_KEPT_FOR: Duration = DAY.saturating_mul(400);
 /// The outcome of a run that found its ID done.
 pub(crate) const ALREADY_DONE: &str = "already_done";
@@ -62,8 +62,8 @@ const KILLED_LATE_MS: &str = "killed_late_ms";
 pub(super) const LEFT_MS: &str = "left_ms";
 const LOSS: &str = "loss";
 const MARKED: &str = "marked";
-const PLAIN_CMD: &str = "plain_cmd";
-const RECORDED: &str = "recorded";
+pub(super) const PLAIN_CMD: &str = "plain_cmd";
+pub(super) const RECORDED: &str = "recorded";
 const RELEASED_BY: &str = "released_by";
 const SIGNAL: &str = "signal";
 pub(super) const STDERR: &str = "stderr";
@@ -89,7 +89,7 @@ const KNOWN_FIELDS: [&str; 16] = [
 /// How much of a log is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
-    /// How many entries a key's log keeps; 0 turns off both the log and the key's run counters.
+    /// How many entries a key's log keeps; 0 turns off both the log and the key's totals.
     pub entries: usize,
     /// The age at which an entry is removed.
     pub age: Duration,
@@ -102,7 +102,7 @@ impl Default for Retention {
 }
 
 impl Retention {
-    /// How long a key's run counters outlive its last run: at least 45 days, so that a monthly job can be checked.
+    /// How long a key's totals outlive its last run: at least 45 days, so that a monthly job can be checked.
     pub fn of_totals(self) -> Duration {
         self.age.max(45 * DAY)
     }
@@ -118,7 +118,7 @@ pub(crate) struct Skips {
     pub(crate) already_done: u64,
 }
 
-/// A snapshot of a key's run counters just before a run. Readers use it to work out what was trimmed from the log, and
+/// A snapshot of a key's totals just before a run. Readers use it to work out what was trimmed from the log, and
 /// how many skips followed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -130,7 +130,7 @@ pub(super) struct Earlier {
     pub(super) run_ms: u64,
 }
 
-/// One log entry, in its stored form. Durations and times are milliseconds.
+/// One log entry, in its stored form. Durations and times are milliseconds. `stored.rs` implements the traits of serde.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, remote = "Self")]
 pub struct LogEntry {
@@ -178,26 +178,6 @@ pub struct LogEntry {
     /// The members that only some entries have, and those of a newer rlock.
     #[serde(flatten)]
     pub unknown: BTreeMap<String, serde_json::Value>,
-}
-
-impl Serialize for LogEntry {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        Self::serialize(self, serializer)
-    }
-}
-
-impl<'de> Deserialize<'de> for LogEntry {
-    /// Up to 0.7.0, a run stored its first word as the program's name, even if that was a line with a password. It kept
-    /// only what follows the last slash, which can look like any name.
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let mut entry = Self::deserialize(deserializer)?;
-        if entry.held_ms.is_none() && entry.is_failure() {
-            let is_unchecked =
-                entry.code == Some(ExitKind::NotFound.number()) && !entry.unknown.contains_key(PLAIN_CMD);
-            metadata::remove_program_if(&mut entry.metadata, |name| is_unchecked || metadata::may_be_shell(name));
-        }
-        Ok(entry)
-    }
 }
 
 impl LogEntry {
@@ -277,7 +257,7 @@ impl LogEntry {
         self.with_field(KILLED_LATE_MS, late_ms)
     }
 
-    /// The kind of reason for which the run lost its lease. It is a phrase, since earlier releases print it as it is.
+    /// The kind of reason for which the run lost its lease. It is a phrase, which is printed as it is.
     pub(crate) fn loss(&self) -> Option<&str> {
         self.field(LOSS)
     }
@@ -322,11 +302,6 @@ impl LogEntry {
         if self.is_failure() { self.with_field(ATTEMPTS_LEFT, left) } else { self }
     }
 
-    /// Whether the run has failed, but its ID is done. 0.8.0 stored that if `--max-runtime` stopped only background work.
-    pub(crate) fn is_done_despite_failure(&self) -> bool {
-        self.field(RECORDED) == Some(true)
-    }
-
     /// The text that names the background work which rlock has stopped, if this is the end of a run.
     pub(crate) fn stopped_work(&self) -> Option<&str> {
         if matches!(self.event, LogEvent::Finished | LogEvent::Step) { self.reason.as_deref() } else { None }
@@ -345,7 +320,7 @@ impl LogEntry {
         self.with_field(MARKED, (!jobs.is_empty()).then_some(jobs))
     }
 
-    /// The key's run counters just before this run. The store adds them to the entry of every counted run except skips.
+    /// The key's totals just before this run. The store adds them to the entry of every counted run except skips.
     pub(super) fn earlier(&self) -> Option<Earlier> {
         self.field(EARLIER)
     }
@@ -367,6 +342,11 @@ impl LogEntry {
 
     pub(crate) fn is_step(&self) -> bool {
         self.event == LogEvent::Step
+    }
+
+    /// Whether the claim is for a shared lock.
+    pub(crate) fn is_reader(&self) -> bool {
+        self.limit == Some(Limit::SHARED)
     }
 
     /// Whether the entry is about an `acquire` or a `hold`, which can be released but never succeed.
@@ -426,16 +406,15 @@ impl LogEntry {
         self.event == LogEvent::Restored && self.outcome.as_deref() == Some(Self::UNPROVEN)
     }
 
+    pub(super) fn from_json(text: &str) -> Option<Self> {
+        serde_json::from_slice(text.as_bytes()).ok()
+    }
+
     /// Compact JSON, without the fields that are not set.
     pub fn to_json(&self) -> String {
         // Serialization cannot fail, because all map keys are strings.
         serde_json::to_string(self).unwrap_or_default()
     }
-}
-
-/// Encodes a stored entry again, without what a reader drops.
-pub(super) fn rewrite(json: &mut String) {
-    *json = serde_json::from_slice(json.as_bytes()).map_or(std::mem::take(json), |entry: LogEntry| entry.to_json());
 }
 
 /// The stored name of an event, a result or an outcome.
@@ -461,7 +440,7 @@ pub(crate) fn keep_newest(entries: &mut Vec<LogEntry>, mut most_major: usize, mu
 pub struct History {
     /// The entries, oldest first.
     pub entries: Vec<LogEntry>,
-    /// The key's run counters and last results, which also cover runs whose entries were trimmed from the log.
+    /// The key's totals and last results, which also cover runs whose entries were trimmed from the log.
     pub totals: Totals,
     /// The store's clock, in milliseconds since 1970.
     pub now_ms: u64,
@@ -490,20 +469,6 @@ impl History {
                 self.entries.extend(self.totals.add(loss, true));
             }
         }
-    }
-
-    /// The key's unresolved failures, oldest first, with those that only other programs' successes have followed.
-    pub(crate) fn open_failures(&self) -> Vec<LogEntry> {
-        let mut failures = self.totals.failures();
-        let is_open = |failure: &LogEntry| {
-            // An earlier release logs its successes, but leaves the failures of programs as they are.
-            let is_made_up = self.entries.iter().any(|run| run.at_ms > failure.at_ms && run.makes_up_for(failure));
-            let is_listed = failures.iter().any(|it| it.has_program_of(failure));
-            self.now_ms < failure.at_ms.saturating_add(OUTLASTS_MS) && !is_made_up && !is_listed
-        };
-        failures.extend(self.totals.failed_programs().filter(is_open).collect::<Vec<_>>());
-        failures.sort_by_cached_key(|failure| failure.at_ms);
-        failures
     }
 
     /// The entry that says who force-released the claim.

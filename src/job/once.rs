@@ -14,12 +14,10 @@ pub(crate) mod merge;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 
 use self::job::{JobNote, StoredId};
 use crate::claim::ClaimId;
-use crate::job::schedule::period::Interval;
 
 /// The longest ID, in bytes.
 pub(crate) const LONGEST_ID: usize = 256;
@@ -68,7 +66,7 @@ pub struct OnceRecord {
     pub at_ms: u64,
     /// The minimum time to keep the record, from [`Once::keep`].
     pub keep_ms: u64,
-    /// The job that wrote the record. rlock 0.2.0 has stored none.
+    /// The job that wrote the record. An old record has none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub job: Option<JobNote>,
 }
@@ -117,13 +115,10 @@ impl OnceRecord {
         self.job.as_ref()?.under
     }
 
-    /// When the record's `--once-per` period ends. Up to 0.3.0 the end is not stored, so it is derived from the ID.
+    /// When the record's `--once-per` period ends.
     pub(crate) fn period_ends_ms(&self) -> Option<u64> {
         let job = self.job.as_ref()?;
-        job.ends_ms.or_else(|| {
-            let length = Interval::named(StoredId::parse(&self.id).id, &TimeZone::UTC)?.length();
-            job.begins_ms?.checked_add(length.as_millis().try_into().ok()?)
-        })
+        job.ends_ms.or_else(|| super::stored::period_ends_ms(StoredId::parse(&self.id).id, job.begins_ms?))
     }
 
     /// Returns a copy whose timestamp is `now_ms`, unless the record already has a timestamp.

@@ -1,12 +1,16 @@
 //! What a log entry says about the job of its run.
 
-use super::{JobSchedule, LogEntry, RunResult, RunVerdict, SHARED};
-use crate::claim::{Limit, Owner};
+use super::{Job, JobSchedule, LogEntry, RunResult, RunVerdict, SHARED, stored};
+use crate::claim::Owner;
 
+/// A run that has ended, or that holds the key.
 pub(crate) struct Run<'a> {
     pub(super) entry: &'a LogEntry,
     pub(super) owner: Owner,
+    /// The name and the schedule that the run has stated.
     pub(super) line: JobSchedule,
+    /// The jobs whose present period has the run's `--once` ID, as the run has read in the log.
+    pub(super) marked: Vec<JobSchedule>,
 }
 
 impl<'a> Run<'a> {
@@ -14,11 +18,13 @@ impl<'a> Run<'a> {
     pub(super) fn of(entry: &'a LogEntry) -> Option<Self> {
         let owner = entry.owner()?;
         let name = owner.once_name.clone().unwrap_or_else(|| default_name(entry).into());
-        // Ignore the interval from a run of rlock 0.3.0 that has a due time: it is only the length of the next period,
-        // which does not identify a schedule.
-        let every_ms = if owner.due_ms.is_none() { owner.expect_ms } else { None };
-        let line = JobSchedule::new(name, owner.timetable, owner.schedule.clone(), every_ms);
-        Some(Self { entry, owner, line })
+        let line = JobSchedule::new(name, owner.timetable, owner.schedule.clone(), stored::interval_ms(&owner));
+        Some(Self { entry, owner, line, marked: entry.marked() })
+    }
+
+    /// Whether the run has marked the present period of `job`, which has this `line`, as done.
+    pub(super) fn has_marked(&self, line: &JobSchedule, job: &Job) -> bool {
+        job.is_monitored() && self.marked.iter().any(|marked| marked.matches(line))
     }
 
     pub(super) fn host(&self) -> String {
@@ -44,7 +50,7 @@ impl<'a> Run<'a> {
 }
 
 fn default_name(entry: &LogEntry) -> &'static str {
-    if entry.limit == Some(Limit::SHARED) { SHARED } else { "" }
+    if entry.is_reader() { SHARED } else { "" }
 }
 
 impl LogEntry {

@@ -1,8 +1,9 @@
-//! A key's *totals*: counters and job state over all its runs. `store/redis/lua/log.lua` keeps the same on Redis.
+//! A key's *totals*: counters and job state over all its runs.
 //!
 //! A run counts twice only if it was counted as lost, and its command then turns out to have ended by itself: after a
 //! pause, or because the release came late. Such a success hides no failure of a later run.
 
+mod excerpt;
 mod freezes;
 mod merge;
 
@@ -12,15 +13,16 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::excerpt::Excerpt;
 pub(super) use self::freezes::Freezes;
-use super::failures::FailedPrograms;
+use super::failures::{FailedPrograms, Scope, Success, SuccessKind};
 use super::log::{Earlier, FAILURE_KEPT_FOR, STDERR, Skips};
 use super::schedule::expectation::Expectation;
 use super::{
-    Cause, Job, JobSchedule, Jobs, KEPT_FAILURES, LogEntry, LogEvent, RECENT_RUNS, RunResult, RunVerdict, is_default,
-    make_room,
+    Cause, JobSchedule, Jobs, KEPT_FAILURES, LogEntry, LogEvent, RECENT_RUNS, RunResult, RunVerdict, Unknown,
+    is_default, make_room,
 };
-use crate::claim::{ClaimId, Limit, metadata};
+use crate::claim::{ClaimId, metadata};
 
 /// The upper bounds of a [`Histogram`]'s buckets: 0.1 s, 1 s, 10 s, 1, 5 and 15 minutes, 1, 4 and 24 hours.
 pub const BUCKETS_MS: [u64; 9] = [100, 1000, 10_000, 60_000, 300_000, 900_000, 3_600_000, 14_400_000, 86_400_000];
@@ -69,8 +71,10 @@ impl Histogram {
 ///
 /// A *reader* is a run with a shared lock, and a *writer* any other. Once a key has had a writer, the successes of
 /// readers no longer count as the key's, since they would hide a writer that fails.
+///
+/// `stored.rs` implements the traits of serde. The inherent `Totals::deserialize` converts no old data.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[serde(default, remote = "Self")]
 pub struct Totals {
     /// When the last successful run ended, in milliseconds since 1970.
     pub last_success_ms: Option<u64>,
@@ -96,11 +100,10 @@ pub struct Totals {
     pub(crate) blocked_ms: Option<u64>,
     pub(crate) has_writer: bool,
     pub(crate) reader_success_ms: Option<u64>,
-    /// The log entry of the last failed shared run, until any run succeeds. It is JSON text, because Lua would round
-    /// its token.
-    reader_failure: Option<String>,
-    /// The log entry of the last failed writer (a run without a shared lock), until a writer succeeds.
-    writer_failure: Option<String>,
+    /// The log entry of the last failed shared run while that is open for the key, as JSON text.
+    pub(super) reader_failure: Option<String>,
+    /// The same for the last failed writer.
+    pub(super) writer_failure: Option<String>,
     /// The shortened ids of the latest claims that finished, to detect duplicate `finished` entries.
     finished: String,
     /// The shortened ids of the latest claims that expired or were revoked, and have not finished since.
@@ -130,11 +133,13 @@ pub struct Totals {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) last_hold_ms: Option<[u64; 2]>,
     #[serde(skip_serializing_if = "is_default")]
-    jobs: Jobs,
-    /// The value of `last_success_ms` when `jobs` was last updated. A mismatch shows that an older rlock has left
-    /// `jobs` stale.
+    pub(super) jobs: Jobs,
+    /// The value of `last_success_ms` when `jobs` was last updated. Only `stored.rs` reads it.
     #[serde(skip_serializing_if = "Option::is_none")]
-    jobs_success_ms: Option<u64>,
+    pub(super) jobs_success_ms: Option<u64>,
+    /// The members of a newer rlock.
+    #[serde(flatten)]
+    unknown: Unknown,
 }
 
 impl Totals {
@@ -168,7 +173,7 @@ impl Totals {
         } else if entry.is_dismissal() {
             self.dismiss(entry);
         } else if entry.is_step() {
-            self.fold_step(entry);
+            self.fold_failures(entry);
         } else if let Some(result) = entry.result {
             self.fold_run(entry, result, was_lost);
         }
@@ -179,7 +184,7 @@ impl Totals {
 
     fn dismiss(&mut self, note: &LogEntry) {
         let ends = note.ends();
-        let mut jobs = self.take_jobs();
+        let mut jobs = mem::take(&mut self.jobs);
         for line in &ends.jobs {
             jobs.retire(line, note.at_ms);
         }
@@ -187,7 +192,7 @@ impl Totals {
         jobs.retain_failures(|failure| !is_ended(failure));
         self.set_jobs(jobs);
         for failure in [&mut self.reader_failure, &mut self.writer_failure] {
-            failure.take_if(|text| serde_json::from_slice(text.as_bytes()).is_ok_and(|failure| is_ended(&failure)));
+            failure.take_if(|text| LogEntry::from_json(text).is_some_and(|failure| is_ended(&failure)));
         }
         for id in ends.failures {
             self.remember_dismissal(id, note.at_ms);
@@ -225,28 +230,10 @@ impl Totals {
         failure.id.and_then(|id| self.dismissed.get(&id)) >= Some(&failure.at_ms)
     }
 
-    /// Applies a step's entry. A step may be only part of its job, so its success resolves only a failed step of an
-    /// earlier claim.
-    fn fold_step(&mut self, step: &LogEntry) {
-        if step.is_failure() {
-            self.keep_failure(step);
-        } else {
-            let is_resolved = |text: &mut String| {
-                serde_json::from_slice(text.as_bytes())
-                    .is_ok_and(|failure: LogEntry| failure.is_step() && failure.id != step.id)
-            };
-            self.failure_slot(step).take_if(is_resolved);
-        }
-        self.programs.add(step);
-    }
-
     fn fold_run(&mut self, entry: &LogEntry, result: RunResult, was_lost: bool) {
-        let mut jobs = self.take_jobs();
-        let sets_expectation = if self.expected.retired {
-            !entry.is_skip()
-        } else {
-            entry.limit != Some(Limit::SHARED) || !self.has_writer
-        };
+        let mut jobs = mem::take(&mut self.jobs);
+        let sets_expectation =
+            if self.expected.retired { !entry.is_skip() } else { !entry.is_reader() || !self.has_writer };
         if sets_expectation {
             self.expected = self.expected.after(entry);
         }
@@ -254,8 +241,8 @@ impl Totals {
         let is_overtaken = was_lost && self.failures().iter().any(|failure| failure.id != entry.id);
         let is_latest = !(is_overtaken && result == RunResult::Succeeded);
         if is_latest {
-            self.track_health(entry, result);
-            self.programs.add(entry);
+            self.note_times(entry, result);
+            self.fold_failures(entry);
         }
         if !self.expected.retired {
             jobs.add(entry, is_latest && !entry.is_skip());
@@ -325,25 +312,13 @@ impl Totals {
         }
     }
 
-    fn are_jobs_current(&self) -> bool {
-        self.jobs_success_ms == self.last_success_ms && !self.expected.retired
+    pub(crate) fn jobs(&self) -> &Jobs {
+        &self.jobs
     }
 
-    fn take_jobs(&mut self) -> Jobs {
-        if self.are_jobs_current() { mem::take(&mut self.jobs) } else { Jobs::default() }
-    }
-
-    /// The key's jobs; `None` if an older rlock has since counted a success or a retirement without updating them.
-    pub(crate) fn current_jobs(&self) -> Option<&Jobs> {
-        self.are_jobs_current().then_some(&self.jobs)
-    }
-
-    pub(crate) fn jobs(&self) -> impl Iterator<Item = (JobSchedule, &Job)> {
-        self.current_jobs().into_iter().flat_map(Jobs::iter)
-    }
-
+    /// Replaces the key's jobs. A retired key has none.
     pub(crate) fn set_jobs(&mut self, jobs: Jobs) {
-        self.jobs = jobs;
+        self.jobs = if self.expected.retired { Jobs::default() } else { jobs };
         self.jobs_success_ms = self.last_success_ms;
     }
 
@@ -352,45 +327,41 @@ impl Totals {
         Earlier { skips: self.skips(), run_ms: self.last_run_ms.unwrap_or(0) }
     }
 
-    fn track_health(&mut self, entry: &LogEntry, result: RunResult) {
-        let is_reader = entry.limit == Some(Limit::SHARED);
+    /// Notes when a run has succeeded, and when a `hold` has ended.
+    fn note_times(&mut self, entry: &LogEntry, result: RunResult) {
+        let is_reader = entry.is_reader();
         if !is_reader && !self.has_writer && result != RunResult::Released {
             self.has_writer = true;
             self.last_success_ms = self.last_success_ms.filter(|at_ms| Some(*at_ms) != self.reader_success_ms);
         }
-        if entry.is_failure() {
-            self.keep_failure(entry);
+
+        if result == RunResult::Released && metadata::is_hold(&entry.metadata) {
+            self.last_hold_ms = Some([entry.at_ms.saturating_sub(entry.held_ms.unwrap_or(0)), entry.at_ms]);
         }
-        if result == RunResult::Released {
-            // A clean release resolves a failed `acquire` or `hold`, since neither can ever succeed.
-            let is_resolved = |text: &mut String| {
-                serde_json::from_slice(text.as_bytes()).is_ok_and(|it: LogEntry| it.cannot_succeed())
-            };
-            self.failure_slot(entry).take_if(is_resolved);
-            if metadata::is_hold(&entry.metadata) {
-                self.last_hold_ms = Some([entry.at_ms.saturating_sub(entry.held_ms.unwrap_or(0)), entry.at_ms]);
-            }
-        }
-        if result != RunResult::Succeeded {
-            return;
-        }
-        self.reader_failure = None;
-        if is_reader {
+        if result == RunResult::Succeeded && is_reader {
             self.reader_success_ms = Some(entry.at_ms);
-        } else {
-            self.writer_failure = None;
         }
-        if !is_reader || !self.has_writer {
+        if result == RunResult::Succeeded && !(is_reader && self.has_writer) {
             self.last_success_ms = Some(entry.at_ms);
         }
     }
 
-    fn failure_slot(&mut self, entry: &LogEntry) -> &mut Option<String> {
-        if entry.limit == Some(Limit::SHARED) { &mut self.reader_failure } else { &mut self.writer_failure }
+    /// Applies the end of a run or step to the failures that are kept for the key and for its programs.
+    fn fold_failures(&mut self, entry: &LogEntry) {
+        if entry.is_failure() {
+            self.keep_failure(entry);
+        }
+        if let Some(success) = Success::of(entry) {
+            for slot in [&mut self.reader_failure, &mut self.writer_failure] {
+                slot.take_if(|failure| success.ends_stored(failure, Scope::Key));
+            }
+        }
+        self.programs.add(entry);
     }
 
     fn keep_failure(&mut self, entry: &LogEntry) {
-        *self.failure_slot(entry) = Some(entry.to_json());
+        let slot = if entry.is_reader() { &mut self.reader_failure } else { &mut self.writer_failure };
+        *slot = Some(entry.to_json());
     }
 
     /// The most recent failures, resolved or not, oldest first.
@@ -417,8 +388,9 @@ impl Totals {
     pub(super) fn joined(mut self, other: Self) -> Self {
         let mut failures = [self.failures(), other.failures()].concat();
         self.merge_times(&other);
-        failures
-            .retain(|failure| failure.limit != Some(Limit::SHARED) || Some(failure.at_ms) >= self.reader_success_ms);
+        self.drop_stale_jobs();
+        let reader = Success::without_entry(SuccessKind::Run, true);
+        failures.retain(|failure| Some(failure.at_ms) >= self.reader_success_ms || !reader.ends(failure, Scope::Key));
         failures.sort_by_cached_key(|failure| failure.at_ms);
         self.set_failures(&failures);
         self.keep_failures(&other.failed);
@@ -440,13 +412,11 @@ impl Totals {
     /// lock, and the latest among all other runs.
     pub(crate) fn failures(&self) -> Vec<LogEntry> {
         let texts = [&self.reader_failure, &self.writer_failure].into_iter().flatten();
-        let mut failures: Vec<LogEntry> =
-            texts.filter_map(|text| serde_json::from_slice(text.as_bytes()).ok()).collect();
-        // Drop failures older than the last success, which version 0.1 leaves in place. Also use the time of the
-        // preceding run, in case the clock was set back.
+        let mut failures: Vec<_> = texts.filter_map(|text| LogEntry::from_json(text)).collect();
+        // A quorum takes the failures and the times from different servers, so a failure may be older than the last
+        // success or the retirement. Also use the time of the preceding run, in case the clock was set back.
         let latest_ms = |failure: &LogEntry| failure.at_ms.max(failure.earlier().unwrap_or_default().run_ms);
         failures.retain(|failure| Some(latest_ms(failure)) >= self.last_success_ms);
-        // Drop failures that an older rlock has kept from before the key was retired.
         failures.retain(|failure| !self.expected.retired || failure.at_ms > self.expected.at_ms);
         failures.retain(|failure| !self.is_dismissed(failure));
         failures.sort_by_cached_key(|failure| failure.at_ms);
@@ -456,22 +426,6 @@ impl Totals {
     /// The last failure of each program without a name, unless it has succeeded since or a user has ended the failure.
     pub(super) fn failed_programs(&self) -> impl Iterator<Item = LogEntry> {
         self.programs.failures().filter(|run| Some(run.at_ms) > self.last_retirement_ms() && !self.is_dismissed(run))
-    }
-
-    /// Recovers from `entries` the unresolved failures that version 0.1 counted but did not store in the key's run
-    /// counters.
-    pub(crate) fn adopt_failures(&mut self, entries: &[LogEntry]) {
-        let mut failures = self.failures();
-        let is_new = |entry: &&LogEntry| Some(entry.at_ms) > self.last_success_ms.max(self.reader_success_ms);
-        failures.extend(
-            entries
-                .iter()
-                .filter(|entry| entry.is_failure() && !entry.is_step() && entry.earlier().is_none())
-                .filter(is_new)
-                .cloned(),
-        );
-        failures.sort_by_cached_key(|failure| failure.at_ms);
-        self.set_failures(&failures);
     }
 
     /// Replaces the unresolved failures with at most two of `failures`: the last shared run and the last other run.
@@ -498,7 +452,7 @@ impl Totals {
     pub(crate) fn kept_for(&self, usual: Duration, has_open_run: bool) -> Duration {
         let mut every_ms = self.expected.every_ms;
         let mut is_failing = self.last_failure_ms().is_some() || self.programs.failures().next().is_some();
-        for (_, job) in self.jobs().filter(|(_, job)| job.is_monitored()) {
+        for (_, job) in self.jobs.iter().filter(|(_, job)| job.is_monitored()) {
             every_ms = every_ms.max(job.expected().every_ms);
             is_failing |= job.failure().is_some();
         }

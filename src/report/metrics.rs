@@ -1,6 +1,7 @@
 //! The Prometheus text format, and the file that a textfile collector reads.
 
-pub(crate) mod author;
+mod earlier;
+mod failure_gauge;
 pub(crate) mod run_file;
 
 use std::fmt::{Display, Write as _};
@@ -109,7 +110,7 @@ fn name_label(name: Option<&str>) -> String {
     name.map(|name| format!(",name={}", quoted(name))).unwrap_or_default()
 }
 
-/// Formats the state and run counters of `keys`, and the health of their `jobs`, as Prometheus metrics.
+/// Formats the state and totals of `keys`, and the health of their `jobs`, as Prometheus metrics.
 pub(crate) fn of_jobs(keys: &[(KeyView, Totals)], jobs: &[JobView], has_log: bool) -> String {
     let mut out = Exposition::default();
     let totals = || keys.iter().map(|(view, totals)| (view.key.as_str(), totals));

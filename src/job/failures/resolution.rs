@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::claim::Limit;
+use super::{Scope, Success, SuccessKind};
 use crate::job::{LogEntry, RunResult, Totals};
 
 /// When a shared lock on the key was last released, when any other lock was, and when the key was last retired. The
@@ -20,7 +20,7 @@ impl ResolutionTimes {
     /// Notes the time of `entry` if it is a release or a retirement.
     pub(crate) fn add(&mut self, entry: &LogEntry) {
         let latest_ms = match entry.result {
-            Some(RunResult::Released) if entry.limit == Some(Limit::SHARED) => &mut self.reader_release,
+            Some(RunResult::Released) if entry.is_reader() => &mut self.reader_release,
             Some(RunResult::Released) => &mut self.writer_release,
             _ if entry.is_retirement() => &mut self.retirement,
             _ => return,
@@ -28,16 +28,19 @@ impl ResolutionTimes {
         *latest_ms = entry.at_ms.max(*latest_ms);
     }
 
-    /// Removes from `other`, the run counters of another log, the failures that a release or retirement has resolved.
+    /// Removes from `other`, the totals of another log, the failures that a release or retirement has resolved.
     pub(crate) fn apply_to(self, other: &mut Totals) {
         let mut failures = other.failures();
-        failures.retain(|failure| !self.ends(failure));
+        failures.retain(|failure| !self.has_ended(failure));
         other.set_failures(&failures);
     }
 
-    fn ends(self, failure: &LogEntry) -> bool {
-        let is_reader = failure.limit == Some(Limit::SHARED);
-        let released_ms = if is_reader { self.reader_release } else { self.writer_release };
-        failure.at_ms <= self.retirement || failure.cannot_succeed() && failure.at_ms <= released_ms
+    fn has_ended(self, failure: &LogEntry) -> bool {
+        if failure.at_ms <= self.retirement {
+            return true;
+        }
+        [(true, self.reader_release), (false, self.writer_release)].into_iter().any(|(is_reader, at_ms)| {
+            failure.at_ms <= at_ms && Success::without_entry(SuccessKind::Release, is_reader).ends(failure, Scope::Key)
+        })
     }
 }

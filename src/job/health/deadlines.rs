@@ -11,7 +11,7 @@ use crate::job::{Job, JobSchedule};
 /// When one job must next succeed. Times are milliseconds since 1970.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Deadline {
-    /// The job's name and schedule; `None` if the expectation comes only from the config file or an earlier release.
+    /// The job's name and schedule; `None` if the expectation is that of the config file or the whole key.
     pub(crate) line: Option<JobSchedule>,
     /// The host on which the job is running, or else that of its last run.
     pub(crate) host: Option<String>,
@@ -62,8 +62,8 @@ impl Health<'_> {
         let mut all: Vec<_> =
             self.jobs().filter_map(|(line, job)| self.deadline_of(excused_ms(&line), line, job)).collect();
         let excused_ms = excused_ms(&JobSchedule::default());
-        if !totals.jobs().any(|(line, _)| line.is_scheduled()) {
-            // Fall back to the single expectation that 0.3.0 keeps for the whole key.
+        if !totals.jobs().iter().any(|(line, _)| line.is_scheduled()) {
+            // Fall back to the single expectation of the whole key.
             all.extend(Deadline::new(totals.expected, totals.last_success_ms.max(excused_ms), None, false));
         }
         if all.is_empty() {

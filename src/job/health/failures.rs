@@ -6,6 +6,7 @@ use std::collections::{HashMap, HashSet};
 use super::Health;
 use crate::job::{Job, JobSchedule, LogEntry, OUTLASTS_MS};
 
+#[derive(Clone)]
 pub(crate) struct Failure {
     pub(crate) run: LogEntry,
     pub(crate) line: JobSchedule,

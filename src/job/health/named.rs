@@ -100,8 +100,8 @@ impl Health<'_> {
         self.jobs().filter(|(other, _)| other.name() == line.name()).flat_map(|(_, job)| job.successes().iter())
     }
 
-    /// The program of a `failure` that only other programs' successes have followed. The log adds the successes of
-    /// earlier releases.
+    /// The program of a `failure` that only other programs' successes have followed. The log adds the successes that
+    /// the job lacks.
     fn troubled_program(&self, failure: &Failure) -> Option<TroubledJob> {
         let Failure { run, line, .. } = failure;
         self.end_of(failure)?;

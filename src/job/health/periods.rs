@@ -25,7 +25,7 @@ impl OnceId {
 }
 
 impl Health<'_> {
-    /// The job's `--once-per`. After a run of an earlier release, only the log shows it.
+    /// The job's `--once-per`. If the job does not say, its last entry may.
     pub(super) fn once_per(&self, line: &JobSchedule) -> Option<OncePer> {
         self.job(line)?.once_per().cloned().or_else(|| OncePer::in_entry(&self.latest_run(line)?))
     }

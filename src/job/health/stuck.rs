@@ -58,8 +58,8 @@ impl Health<'_> {
         Some(self.longest_success_ms(grant, owner)?.saturating_mul(TIMES_LONGEST).max(least_ms))
     }
 
-    /// The longest success with the run's name, or without a name with its program. The log adds those of earlier
-    /// releases.
+    /// The longest success with the run's name, or without a name with its program. The log adds those that the
+    /// job lacks.
     fn longest_success_ms(&self, grant: &LogEntry, owner: &Owner) -> Option<u64> {
         let line = grant.line();
         let is_own = |program: Option<&str>| owner.once_name.is_some() || program == owner.cmd.as_deref();

@@ -17,7 +17,7 @@ pub(crate) struct JobSchedule {
     /// The checksum of the scheduled times.
     #[serde(skip_serializing_if = "Option::is_none")]
     timetable: Option<u64>,
-    /// The cron expression or the period, which 0.4.0 did not store.
+    /// The cron expression or the period.
     #[serde(skip_serializing_if = "Option::is_none")]
     schedule: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -3,28 +3,22 @@
 mod merge;
 mod periods;
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 
 use self::periods::MissedSpan;
 use super::manual::ManualRuns;
 use super::successes::{ProgramSuccess, Successes};
-use super::{MOST_HOSTS, make_room};
-use crate::claim::{Owner, metadata};
+use crate::job::failures::{FailedHosts, Scope, Success};
 use crate::job::identity::Edits;
-use crate::job::log::rewrite;
-use crate::job::once::job::MARK;
 use crate::job::schedule::due::Due;
 use crate::job::schedule::expectation::Expectation;
 use crate::job::schedule::timetable::Timetable;
-use crate::job::{Cause, JobSchedule, LogEntry, OncePer, Run, RunResult, is_default};
+use crate::job::{JobSchedule, LogEntry, OncePer, Run, RunResult, Unknown, is_default};
 
 /// How long a missed period or a host's failure is remembered, in addition to twice the job's interval.
 const REMEMBERED_MS: u64 = 7 * 24 * 3_600_000;
 
-/// The stored state of one job under one schedule. Times are milliseconds since 1970. Failures are kept as JSON text,
-/// because Lua would round their tokens.
+/// The stored state of one job under one schedule. Times are milliseconds since 1970.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Job {
@@ -43,7 +37,7 @@ pub(crate) struct Job {
     #[serde(skip_serializing_if = "is_default")]
     own_ttl: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
-    cmd: Option<String>,
+    pub(in crate::job) cmd: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     args: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -51,9 +45,9 @@ pub(crate) struct Job {
     /// The ID of the last period of `--once-per` that is known to be done.
     #[serde(skip_serializing_if = "Option::is_none")]
     done: Option<String>,
-    /// Whether the job is no longer monitored, because it is retired or rlock 0.4.0 took another job to replace it.
+    /// Whether the job is no longer monitored, because it is retired or was stored as replaced.
     #[serde(skip_serializing_if = "is_default")]
-    replaced: bool,
+    pub(in crate::job) replaced: bool,
     #[serde(skip_serializing_if = "is_default")]
     edits: Edits,
     /// The host of the job's last run.
@@ -65,15 +59,15 @@ pub(crate) struct Job {
     successes: Successes,
     /// When a manual run, one without the job's schedule, last succeeded.
     #[serde(skip_serializing_if = "Option::is_none")]
-    by_hand_ms: Option<u64>,
+    pub(in crate::job) by_hand_ms: Option<u64>,
     /// When the last success without any schedule, and without the ID of a period, began.
     #[serde(skip_serializing_if = "Option::is_none")]
     by_hand_began_ms: Option<u64>,
     #[serde(skip_serializing_if = "is_default")]
-    manual: ManualRuns,
-    /// The log entry of the job's last failure, as JSON. A success clears it.
+    pub(in crate::job) manual: ManualRuns,
+    /// The log entry of the job's last failure, as JSON text.
     #[serde(skip_serializing_if = "Option::is_none")]
-    failure: Option<String>,
+    pub(in crate::job) failure: Option<String>,
     #[serde(skip_serializing_if = "is_default")]
     expected: Expectation,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -91,20 +85,10 @@ pub(crate) struct Job {
     gap: Option<MissedSpan>,
     /// The hosts whose last run has failed.
     #[serde(skip_serializing_if = "is_default")]
-    hosts: BTreeMap<String, FailedHost>,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-struct FailedHost {
-    at_ms: u64,
-    failure: String,
-    /// Whether the host failed both before and after a success elsewhere, which points to a cause on this host.
-    #[serde(skip_serializing_if = "is_default")]
-    repeated: bool,
-    /// When `repeated` was set.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    repeated_ms: Option<u64>,
+    pub(in crate::job) hosts: FailedHosts,
+    /// The members of a newer rlock.
+    #[serde(flatten)]
+    unknown: Unknown,
 }
 
 impl Job {
@@ -132,58 +116,22 @@ impl Job {
         self.has_command(other.cmd.as_ref(), other.args)
     }
 
-    /// Whether the job has this command. Compares only the programs if an earlier release stored no checksum of the
-    /// command line.
+    /// Whether the job has this command. Compares only the programs if a checksum of the command line is absent.
     fn has_command(&self, cmd: Option<&String>, args: Option<u64>) -> bool {
         self.args.zip(args).map_or(self.cmd.as_ref() == cmd, |(own, other)| own == other)
     }
 
-    pub(super) fn has_replaced(&self, line: &JobSchedule) -> bool {
-        self.edits.has(line)
+    pub(in crate::job) fn edits(&self) -> &Edits {
+        &self.edits
     }
 
-    /// Whether the run uses a former name or schedule of this job, now called `name`. One of the two must still match.
-    pub(crate) fn is_successor_of(&self, name: &str, run: &Run<'_>) -> bool {
-        let is_same = run.owner.once_name.is_some() || self.is_command_of(run);
-        let is_close = name == run.line.name() || self.line(name).has_schedule_of(&run.line);
-        self.is_monitored() && self.has_replaced(&run.line) && is_same && is_close
-    }
-
-    /// Flags this job as replaced if `run` comes from 0.4.0, which treated a new job with the same period as an edit.
-    /// Most stores replay their latest runs on every read, so such a run must keep that effect after an upgrade.
-    pub(super) fn keep_replaced_for_0_4(&mut self, name: &str, run: &Run<'_>) {
-        let is_of_0_4 = run.owner.timetable.is_some() && run.owner.schedule.is_none();
-        let are_unnamed = name.is_empty() && run.line.name().is_empty();
-        let is_renamed = name != run.line.name() && self.is_command_of(run) && self.failure.is_none();
-        self.replaced |=
-            is_of_0_4 && run.owner.expect_ms == Some(self.expected.every_ms) && (are_unnamed || is_renamed);
-    }
-
-    /// Whether the host of a `run` under a former name or schedule had already used the current one.
-    pub(crate) fn is_edited_on_host_of(&self, run: &Run<'_>) -> bool {
-        self.edits.has_reached(run)
-    }
-
-    pub(crate) fn takes_turns_with(&self, run: &Run<'_>) -> bool {
-        self.edits.takes_turns_with(run)
+    pub(super) fn edits_mut(&mut self) -> &mut Edits {
+        &mut self.edits
     }
 
     /// When the job would be overdue if its last run had succeeded.
     pub(super) fn lapses_ms(&self) -> Option<u64> {
         self.expected.overdue_at_ms(Some(self.at_ms))
-    }
-
-    /// Notes that the last edit went back to `line`. `lapses_ms` is [`Self::lapses_ms`] before the edit.
-    pub(super) fn note_reversal(&mut self, line: &JobSchedule, lapses_ms: Option<u64>) {
-        self.edits.note_reversal(line, lapses_ms);
-    }
-
-    pub(super) fn note_host_behind(&mut self, run: &Run<'_>) {
-        self.edits.note_behind(run);
-    }
-
-    pub(super) fn forget_replaced(&mut self, line: &JobSchedule) {
-        self.edits.forget(line);
     }
 
     /// Changes the job's name and schedule from `old` to `new`. Its successes and failures stay.
@@ -205,7 +153,7 @@ impl Job {
 
     /// Applies a run that has the job's own name and schedule.
     pub(super) fn add_own(&mut self, run: &Run<'_>) {
-        let Run { entry, owner, line } = run;
+        let Run { entry, owner, line, .. } = run;
         self.at_ms = entry.at_ms;
         self.replaced = false;
         self.timetable = owner.timetable;
@@ -227,7 +175,7 @@ impl Job {
     /// Applies a manual run, which can satisfy the job's expectation but never changes it. `has_period` is whether the
     /// run has done one of the job's periods, for which alone it then counts.
     pub(super) fn add_by_hand(&mut self, run: &Run<'_>, has_period: bool) {
-        let Run { entry, owner, line } = run;
+        let Run { entry, owner, line, .. } = run;
         self.at_ms = entry.at_ms;
         if entry.result != Some(RunResult::Succeeded) || has_period && owner.backfill {
             return;
@@ -272,57 +220,37 @@ impl Job {
         self.first_limit_ms = if self.due.is_none() && !is_done { first_limit_ms } else { None };
     }
 
-    /// Updates the job's successes and failures with the result of a run that was not skipped.
+    /// Removes the failures that the `success` of `run` ends. `is_own` is whether the run counts for this job.
+    pub(super) fn end_failures(&mut self, success: &Success<'_>, run: &Run<'_>, is_own: bool) {
+        self.failure.take_if(|failure| success.ends_stored(failure, Scope::Job { is_own }));
+        if is_own {
+            self.hosts.end(success, &run.host(), self.success_ms);
+        }
+    }
+
+    /// Keeps the success or the failure of a run that was not skipped.
     pub(super) fn add_result(&mut self, run: &Run<'_>) {
         let Run { entry, owner, .. } = run;
-        let host = run.host();
         if entry.result == Some(RunResult::Succeeded) {
-            let is_since_success = |failed: &FailedHost| Some(failed.at_ms) > self.success_ms;
-            if self.hosts.values().filter(|failed| is_since_success(failed)).count() > 1 {
-                // Hosts that failed together met an outage, so only those that already kept failing are to blame.
-                let kept_failing = |failed: &FailedHost| failed.repeated && failed.repeated_ms <= self.success_ms;
-                self.hosts.retain(|_, failed| kept_failing(failed) || !is_since_success(failed));
-            }
-            self.hosts.remove(&host);
             self.success_ms = Some(entry.at_ms);
             if let Some((program, longest_ms)) = owner.cmd.as_ref().zip(entry.held_ms) {
                 self.successes.add(program, ProgramSuccess { at_ms: entry.at_ms, longest_ms });
             }
-            self.failure.take_if(|failure| refused_run(failure).is_none());
-        } else if entry.is_failure() && (owner.once.is_some() || owner.once_name.is_some() || owner.expect_ms.is_some())
-        {
-            // Keep only failures of runs with `--once`, a name or an expectation. Other runs may be manual and never
-            // repeated.
+        }
+        if run.has_failed_for_job() {
             self.failure = Some(entry.to_json());
         }
-        if matches!(entry.result, Some(RunResult::Failed | RunResult::Lost)) && !entry.was_told_to_stop() {
-            let earlier = self.hosts.remove(&host).filter(|failed| self.remembers(failed.at_ms, entry.at_ms));
-            let repeated = earlier.as_ref().is_some_and(|it| it.repeated || self.success_ms > Some(it.at_ms));
-            let repeated_ms =
-                earlier.filter(|it| it.repeated).map_or(repeated.then_some(entry.at_ms), |it| it.repeated_ms);
-            make_room(&mut self.hosts, MOST_HOSTS, |host| host.at_ms);
-            self.hosts.insert(host, FailedHost { at_ms: entry.at_ms, failure: entry.to_json(), repeated, repeated_ms });
+        if run.has_failed_for_host() {
+            self.hosts.add(run, self.success_ms, self.remembered_ms());
         }
         self.host.clone_from(&owner.host);
     }
 
-    /// Clears the failure of a second job without a name, if `succeeded` has run its program or has marked its ID.
-    pub(super) fn clear_refusal(&mut self, succeeded: &Owner) {
-        let is_cured = |refused: Owner| succeeded.cmd == refused.cmd || marks(succeeded, &refused);
-        self.failure.take_if(|failure| refused_run(failure).is_some_and(is_cured));
-    }
-
     pub(super) fn retain_failures(&mut self, is_kept: impl Fn(&LogEntry) -> bool) {
-        let is_kept = |text: &str| parsed(text).is_some_and(|failure| is_kept(&failure));
-        self.failure.take_if(|text| !is_kept(text));
-        self.hosts.retain(|_, host| is_kept(&host.failure));
-    }
-
-    pub(super) fn remove_shell(&mut self) {
-        let is_nameless = |run: LogEntry| run.owner().is_some_and(|owner| owner.cmd.is_none());
-        let has_lost_name = self.failures().filter(|run| Some(run.at_ms) > self.success_ms).any(is_nameless);
-        self.cmd.take_if(|cmd| has_lost_name || metadata::may_be_shell(cmd));
-        self.failure.iter_mut().chain(self.hosts.values_mut().map(|host| &mut host.failure)).for_each(rewrite);
+        if !self.failure().is_some_and(|failure| is_kept(&failure)) {
+            self.failure = None;
+        }
+        self.hosts.retain(is_kept);
     }
 
     /// The job's eviction rank on a key with too many jobs, lowest first. Jobs with an expectation stay longest, then
@@ -379,6 +307,11 @@ impl Job {
         self.cmd.as_deref()
     }
 
+    /// The checksum of the command line.
+    pub(crate) fn args(&self) -> Option<u64> {
+        self.args
+    }
+
     /// A host that recently ran the job under a former name or schedule, and has not used the current one.
     pub(crate) fn host_behind(&self, now_ms: u64) -> Option<&str> {
         self.edits.behind().filter(|(_, at_ms)| self.remembers(*at_ms, now_ms)).map(|(host, _)| host.as_str())
@@ -386,36 +319,24 @@ impl Job {
 
     /// Whether an event at `at_ms` is recent enough to report. Events expire because their host may never run again.
     pub(crate) fn remembers(&self, at_ms: u64, now_ms: u64) -> bool {
-        now_ms.saturating_sub(at_ms) <= REMEMBERED_MS.saturating_add(self.expected.every_ms.saturating_mul(2))
+        now_ms.saturating_sub(at_ms) <= self.remembered_ms()
+    }
+
+    fn remembered_ms(&self) -> u64 {
+        REMEMBERED_MS.saturating_add(self.expected.every_ms.saturating_mul(2))
     }
 
     pub(crate) fn failure(&self) -> Option<LogEntry> {
-        parsed(self.failure.as_ref()?)
+        LogEntry::from_json(self.failure.as_ref()?)
     }
 
     /// The last run of each failing host, and whether the failure is specific to that host.
     pub(crate) fn failed_hosts(&self) -> impl Iterator<Item = (LogEntry, bool)> {
-        self.hosts.values().filter_map(|host| Some((parsed(&host.failure)?, host.repeated)))
+        self.hosts.iter()
     }
 
     /// The job's own failure, and those of its hosts.
     pub(crate) fn failures(&self) -> impl Iterator<Item = LogEntry> {
         self.failure().into_iter().chain(self.failed_hosts().map(|(run, _)| run))
     }
-}
-
-/// The run, if it has failed for lack of a name. The other program's success does not make up for that.
-fn refused_run(failure: &str) -> Option<Owner> {
-    let entry = parsed(failure).filter(|run| run.cause() == Some(Cause::UnnamedJob))?;
-    entry.owner().filter(|run| run.cmd.is_some())
-}
-
-/// Whether `run` only marks the ID of `other` as done, or any period of its `--once-per`.
-fn marks(run: &Owner, other: &Owner) -> bool {
-    let has_same_id = run.once == other.once || run.once_per.is_some() && run.once_per == other.once_per;
-    run.cmd.as_deref() == Some(MARK) && run.once_name == other.once_name && has_same_id
-}
-
-fn parsed(failure: &str) -> Option<LogEntry> {
-    serde_json::from_slice(failure.as_bytes()).ok()
 }

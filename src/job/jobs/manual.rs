@@ -10,10 +10,10 @@ const MOST_IDS: usize = 8;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct ManualRuns {
-    /// The job's `by_hand_ms` when `until_ms` was set. A mismatch shows that an older rlock has counted a later run.
+pub(in crate::job) struct ManualRuns {
+    /// The job's `by_hand_ms` when `until_ms` was set. Only `stored.rs` reads it.
     #[serde(skip_serializing_if = "Option::is_none")]
-    by_hand_ms: Option<u64>,
+    pub(in crate::job) by_hand_ms: Option<u64>,
     /// The time up to which the successes without the ID of a period count for all scheduled times.
     #[serde(skip_serializing_if = "Option::is_none")]
     until_ms: Option<u64>,
@@ -23,11 +23,11 @@ pub(super) struct ManualRuns {
 }
 
 impl ManualRuns {
-    pub(super) fn until_ms(&self, by_hand_ms: Option<u64>) -> Option<u64> {
-        if self.by_hand_ms == by_hand_ms { self.until_ms } else { by_hand_ms }
+    pub(super) fn until_ms(&self) -> Option<u64> {
+        self.until_ms
     }
 
-    pub(super) fn set_until_ms(&mut self, by_hand_ms: Option<u64>, until_ms: Option<u64>) {
+    pub(in crate::job) fn set_until_ms(&mut self, by_hand_ms: Option<u64>, until_ms: Option<u64>) {
         self.by_hand_ms = by_hand_ms;
         self.until_ms = until_ms;
     }

@@ -49,7 +49,7 @@ impl Jobs {
                 let is_same = own.is_monitored()
                     && job.is_monitored()
                     && (line.given_name().is_some() || own.has_command_of(job));
-                own_line.name() == line.name() && (is_same || own.has_replaced(&line) || job.has_replaced(&own_line))
+                own_line.name() == line.name() && (is_same || own.edits().has(&line) || job.edits().has(&own_line))
             };
             let handle =
                 self.handle_of(&line).or_else(|| self.find(|it, own| !paired.contains(it) && is_edited(it, own)));

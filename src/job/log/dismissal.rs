@@ -1,5 +1,5 @@
 //! The log entries of `rlock retire`. A *retirement* ends all of a key's expectations and failures. A *dismissal* ends
-//! only the jobs and failures that it lists; it is an event of its own, which earlier releases ignore.
+//! only the jobs and failures that it lists.
 
 use std::collections::BTreeMap;
 
@@ -59,7 +59,7 @@ impl LogEntry {
         self.with_field(ENDS, (!is_empty).then_some(ends))
     }
 
-    /// The runs that this `retire` entry lists as having lost their lease, but the key's run counters still lack.
+    /// The runs that this `retire` entry lists as having lost their lease, but the key's totals still lack.
     pub(crate) fn uncounted_losses(&self, totals: &Totals) -> Vec<ClaimId> {
         self.ends().lost.into_iter().filter(|id| !totals.has_lost(*id)).collect()
     }

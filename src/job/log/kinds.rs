@@ -55,7 +55,7 @@ pub enum RunResult {
 }
 
 /// What users are shown as the result of a run. The log stores a run that was already done as busy, with an outcome of
-/// its own, since earlier releases would misread a new result.
+/// its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RunVerdict {

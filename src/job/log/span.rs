@@ -49,7 +49,7 @@ impl History {
         Span { entries, skips, cut_runs, cut_skips }
     }
 
-    /// When the last trimmed run ended, or a later time if version 0.1 wrote the log.
+    /// When the last trimmed run ended, or a later time if the entries do not say.
     fn last_cut_ms(&self) -> u64 {
         let known = match self.entries.iter().find(|entry| is_run(entry)) {
             Some(oldest) => oldest.earlier().map(|earlier| earlier.run_ms),
@@ -59,7 +59,7 @@ impl History {
         known.filter(|at_ms| *at_ms > 0).unwrap_or(oldest_ms)
     }
 
-    /// Counts the skips in the time that `entries` cover. From their first run on, the key's run counters give the
+    /// Counts the skips in the time that `entries` cover. From their first run on, the key's totals give the
     /// exact number.
     fn skips_among(&self, entries: &[LogEntry]) -> Skips {
         let first_run = entries.iter().enumerate().find_map(|(at, entry)| Some((at, entry.earlier()?)));

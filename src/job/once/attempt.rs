@@ -1,8 +1,8 @@
 //! Decides whether a run with `--once` may start, and what it records.
 //!
-//! A job has a record on each of its keys. Jobs with other keys may share a key and an ID, and 0.2.0 knows only one
-//! record for them all. That *common* record belongs to the first of them that succeeds, and until then to the last
-//! that has started. Each other job has a *separate* record, under an ID that names its keys.
+//! A job has a record on each of its keys. Jobs with other keys may share a key and an ID. The *common*
+//! record under that ID belongs to the first of them that succeeds, and until then to the last that has started. Each
+//! other job has a *separate* record, under an ID that names its keys.
 //!
 //! While the last of the `--attempts` is still running, a run waits for its result. It also waits if it cannot find out
 //! whether that attempt is running, for example without permission to inspect the key.
@@ -217,8 +217,8 @@ impl Attempt {
         StoredId { keys: Some(&job.keys), ..StoredId::parse(&self.once.id) }.to_string()
     }
 
-    /// Whether `record` belongs to a job with this run's keys. `None` if rlock 0.2.0 wrote it: such a record names no
-    /// keys, and counts for every job.
+    /// Whether `record` belongs to a job with this run's keys. `None` if it names no keys, and so counts for every
+    /// job.
     fn is_own(&self, record: &OnceRecord) -> Option<bool> {
         Some(record.job.as_ref()?.keys == self.note.keys)
     }
@@ -306,8 +306,7 @@ impl Attempt {
         };
         let mut record = OnceRecord { round, attempts, ..self.record(key) };
         if let Some(others) = key.record(&self.once.id).filter(|common| Some(*common) != earlier) {
-            // Use a higher `round` than the other job's record of this ID, so that the store prefers ours. That also
-            // tells the two apart if rlock 0.2.0 drops their `job` fields.
+            // Use a higher `round` than the other job's record of this ID, so that the store prefers ours.
             record.round = round.max(others.round.saturating_add(1));
             if others.done {
                 record.id = self.separate_id(&self.note);

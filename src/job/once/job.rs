@@ -95,7 +95,7 @@ pub struct JobNote {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum JobMatch {
     Same,
-    /// The record has the same program as the run but other arguments, or is from rlock 0.2.0, which stored neither.
+    /// The record has the same program as the run but other arguments, or names no job.
     Unsure,
     Other,
 }

@@ -1,6 +1,4 @@
 //! Tracks when a scheduled job is next due. Each scheduled run computes this and logs it.
-//!
-//! `store/redis/lua/jobs.lua` has the same rule.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,4 @@
-//! How often a job should succeed. Runs state this in their metadata, and the key's run counters keep the latest value.
-//!
-//! `store/redis/lua/jobs.lua` has the same rule.
+//! How often a job should succeed. Runs state this in their metadata, and the key's totals keep the latest value.
 
 use serde::{Deserialize, Serialize};
 

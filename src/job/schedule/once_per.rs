@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::period::{Interval, Period};
 use crate::claim::Owner;
-use crate::job::{LogEntry, Run, is_default};
+use crate::job::is_default;
 
 /// The keys that a run takes together, as far as its metadata lists them. It is empty for a single key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,19 +51,12 @@ impl OncePer {
         format!("{posix_zone} {period}")
     }
 
-    pub(crate) fn of(owner: &Owner) -> Option<Self> {
-        Some(Self { rule: owner.once_per.clone()?, keys: KeySet::of(owner) })
+    pub(crate) fn new(rule: String, keys: KeySet) -> Self {
+        Self { rule, keys }
     }
 
-    /// Reads the option from the log entry of a run. 0.5.0 did not state it, but then the run's ID was that of its
-    /// schedule's present period.
-    pub(crate) fn in_entry(entry: &LogEntry) -> Option<Self> {
-        let owner = Run::of(entry)?.owner;
-        Self::of(&owner).or_else(|| {
-            let rule = Self::rule(owner.zone.as_ref()?, owner.schedule.as_ref()?);
-            let implied = Self { rule, keys: KeySet::of(&owner) };
-            (Some(implied.at(entry.began_ms())?.id) == owner.once).then_some(implied)
-        })
+    pub(crate) fn of(owner: &Owner) -> Option<Self> {
+        Some(Self::new(owner.once_per.clone()?, KeySet::of(owner)))
     }
 
     pub(crate) fn keys(&self) -> &KeySet {

@@ -1,6 +1,4 @@
 //! When a key was frozen. The totals keep these times, because a freeze postpones alarms beyond its own end.
-//!
-//! `store/redis/lua/log.lua` has the same rule.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,19 +1,17 @@
-//! Merges the run counters that two stores have of one key. They may have counted the same runs, so nothing is added
+//! Merges the totals that two stores have of one key. They may have counted the same runs, so nothing is added
 //! up: the higher counter and the newer value win.
 
 use std::cmp::max_by_key;
 
 use super::{Histogram, Totals};
-use crate::claim::Limit;
-use crate::job::log::rewrite;
+use crate::job::failures::{Scope, Success, SuccessKind};
 use crate::job::schedule::expectation::Expectation;
 use crate::job::{Jobs, LogEntry};
 
 impl Totals {
     /// Clears the fields that are meaningful only in the store that wrote them.
     pub(crate) fn for_export(mut self) -> Self {
-        [&mut self.reader_failure, &mut self.writer_failure].into_iter().flatten().for_each(rewrite);
-        self.jobs.remove_shell();
+        self.remove_shell();
         Self { kept_ms: None, finished: String::new(), lost: String::new(), ..self }
     }
 
@@ -21,6 +19,7 @@ impl Totals {
     pub(crate) fn merge(&mut self, other: &Self) -> bool {
         let own = self.clone();
         self.merge_counters(other);
+        self.merge_unknown(other);
         self.merge_times(other);
         self.expected = max_by_key(other.expected, own.expected, |expected| expected.at_ms);
         if let Some(at_ms) = self.last_run_ms.filter(|at_ms| self.expected.retired && *at_ms > self.expected.at_ms) {
@@ -50,6 +49,15 @@ impl Totals {
         }
     }
 
+    /// Adds the unknown members of `other`. Those of the store with the later run win.
+    fn merge_unknown(&mut self, other: &Self) {
+        for (name, value) in &other.unknown {
+            if other.last_run_ms > self.last_run_ms || !self.unknown.contains_key(name) {
+                self.unknown.insert(name.clone(), value.clone());
+            }
+        }
+    }
+
     /// The time of the last success. `None` if this store has seen only shared runs while the other store has seen a
     /// run that is not shared (`has_writer`).
     fn success_ms(&self, has_writer: bool) -> Option<u64> {
@@ -71,7 +79,7 @@ impl Totals {
         }
     }
 
-    /// When the key was last retired. Also checks the expectation, the only place where 0.3.0 stores a retirement.
+    /// When the key was last retired. A quorum may take the expectation from a server with a later retirement.
     pub(crate) fn last_retirement_ms(&self) -> Option<u64> {
         self.retired_ms.max(self.expected.retired.then_some(self.expected.at_ms))
     }
@@ -84,30 +92,36 @@ impl Totals {
         self.is_dismissed(failure) || has_later && is_among(&self.failed) && !is_among(open)
     }
 
-    /// The failures in this store that no success, retirement or other event in the `other` store has resolved.
+    /// The failures in this store that no success, retirement or dismissal in the `other` store has ended.
     fn failures_beside(&self, other: &Self) -> Vec<LogEntry> {
         let theirs = other.failures();
-        let has_ended = |failure: &LogEntry| {
-            let ends = [
-                other.success_ms(self.has_writer),
-                other.last_retirement_ms(),
-                if failure.limit == Some(Limit::SHARED) { other.reader_success_ms } else { None },
-                // Any later run may have resolved a failed step, `acquire` or `hold`, which leaves no other trace.
-                if failure.is_step() || failure.cannot_succeed() { other.last_run_ms } else { None },
-            ];
-            ends.iter().any(|end_ms| *end_ms > Some(failure.at_ms)) && !theirs.iter().any(|it| it.is_same_end(failure))
-        };
-        self.failures()
-            .into_iter()
-            .filter(|failure| !has_ended(failure) && !other.has_dismissed(failure, &theirs))
-            .collect()
+        let mut failures = self.failures();
+        failures.retain(|failure| {
+            let is_open_there = theirs.iter().any(|it| it.is_same_end(failure));
+            let has_ended = !is_open_there && other.may_have_ended(failure, self.has_writer);
+            !has_ended && !other.has_dismissed(failure, &theirs)
+        });
+        failures
     }
 
-    /// The jobs to keep in a merge with `other`. A retirement there, or a success that an older rlock counted for no
-    /// particular job, makes the jobs from before it stale.
+    /// Whether these totals have something later that ends a `failure` of another store, which `has_writer` or not.
+    fn may_have_ended(&self, failure: &LogEntry, has_writer: bool) -> bool {
+        let successes = [
+            (self.success_ms(has_writer), Success::without_entry(SuccessKind::Run, false)),
+            (self.reader_success_ms, Success::without_entry(SuccessKind::Run, true)),
+            // A step or a release leaves no time of its own, so the last run may have been either.
+            (self.last_run_ms, Success::without_entry(SuccessKind::Step, failure.is_reader())),
+            (self.last_run_ms, Success::without_entry(SuccessKind::Release, failure.is_reader())),
+        ];
+        let failed_ms = Some(failure.at_ms);
+        self.last_retirement_ms() > failed_ms
+            || successes.iter().any(|(at_ms, success)| *at_ms > failed_ms && success.ends(failure, Scope::Key))
+    }
+
+    /// The jobs to keep in a merge with `other`. A retirement there, or a success that counted for no job, makes the jobs from before it stale.
     fn jobs_beside(&self, other: &Self) -> Jobs {
-        let unknown_success_ms = if other.jobs().next().is_none() { other.success_ms(true) } else { None };
-        let mut jobs = self.current_jobs().cloned().unwrap_or_default();
+        let unknown_success_ms = if other.jobs.iter().next().is_none() { other.success_ms(true) } else { None };
+        let mut jobs = self.jobs.clone();
         let theirs = other.jobs.failures();
         jobs.retain_failures(|failure| !other.has_dismissed(failure, &theirs));
         jobs.seen_after(other.last_retirement_ms().max(unknown_success_ms))

@@ -1,9 +1,13 @@
-//! The file of `run --metrics`, or one for each job of each key in its directory. Each run replaces it, but carries
-//! over a failure until a success has followed.
+//! The file of `run --metrics`, or one for each job of each key in its directory. Each run replaces it.
+//!
+//! A comment in the file has an [`Excerpt`] of the key's totals, into which the next run is folded. In a directory, a
+//! named run reads two files: its own, and that of the runs without a name, whose job it may take over or whose failure
+//! it may end.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{slice, thread};
 
@@ -12,18 +16,16 @@ use nix::fcntl::{Flock, FlockArg};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use ring::digest::{SHA256, digest};
 
-use super::author::{Author, UnnamedMetrics};
-use super::{Exposition, name_label, quoted, replace, seconds};
+use super::{earlier, failure_gauge, replace};
 use crate::claim::ClaimId;
-use crate::clock::ms;
+use crate::exit::ExitKind;
 use crate::file::output::copy_if_descriptor;
 use crate::file::{STDOUT, open_regular};
+use crate::job::{Excerpt, LogEntry};
 use crate::key::Key;
 
-const NAME: &str = "run_last_failure_timestamp_seconds";
-const HELP: &str = "When a run last failed; 0 if a success has followed.";
-/// The prefix of a comment line in the metrics file, from which later steps of a claim learn that a step failed.
-const FAILED_STEP: &str = "# A step has failed under claim ";
+/// The start of the comment that has the excerpt of each key, as JSON.
+const EXCERPTS: &str = "# The runs so far: ";
 /// How many bytes of the previous `--metrics` file are read: several times its size with the maximum number of keys.
 const LONGEST: u64 = 4 << 20;
 /// How often to try to lock the `--metrics` file's directory. Another run holds that lock for about a millisecond.
@@ -33,31 +35,59 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'
 /// The most bytes of a key and a job's name in a file's name.
 const LONGEST_NAME: usize = 200;
 
-/// What a run knows of its job's health. Times are milliseconds since 1970.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum KnownHealth {
-    FailedAt(u64),
-    /// The job succeeded at this time, in this run or another.
-    SucceededAt(u64),
-    Unknown,
-}
-
 /// The run that writes its metrics.
 pub(crate) struct MeasuredRun {
-    pub(crate) name: Option<String>,
-    pub(crate) author: Author,
-    pub(crate) health: KnownHealth,
-    pub(crate) is_shared: bool,
+    /// The run's entry, with the time, claim, limit and metadata that a store would add.
+    pub(crate) entry: LogEntry,
     /// For a step, the adopted claim.
-    pub(crate) job: Option<ClaimId>,
-    pub(crate) now_ms: u64,
+    pub(crate) step_of: Option<ClaimId>,
+    /// If the run has found its ID done: since when, in milliseconds since 1970.
+    pub(crate) done_ms: Option<u64>,
 }
 
-/// When a job's last exclusive and last shared run have failed; 0 if a success has followed.
-type FailureTimes = [u64; 2];
+impl MeasuredRun {
+    pub(crate) fn name(&self) -> Option<String> {
+        self.entry.owner()?.once_name
+    }
 
-/// Replaces `path` with the `metrics` of a `run` on `keys`, plus the times of the last shared and unshared failures.
-/// Returns another key if its metrics were overwritten.
+    fn add_to(&self, excerpt: &mut Excerpt) {
+        if let Some(done_ms) = self.done_ms {
+            let LogEntry { result, outcome, code, .. } = LogEntry::finished(ExitKind::Ok, 0);
+            let success = self.as_logged(LogEntry { result, outcome, code, ..self.entry.clone() });
+            excerpt.add_done(&self.entry, &success, done_ms);
+        } else if self.step_of.is_none() || !self.entry.is_skip() {
+            excerpt.add(&self.as_logged(self.entry.clone()));
+        }
+    }
+
+    fn as_logged(&self, entry: LogEntry) -> LogEntry {
+        if self.step_of.is_some() { LogEntry { id: self.step_of, ..entry.into_step() } } else { entry }
+    }
+
+    /// Adds to `excerpt` what a file's `text` says about the earlier runs on `key`.
+    fn read_into(&self, excerpt: &mut Excerpt, text: &str, key: &Key) {
+        let json = text.lines().find_map(|line| line.strip_prefix(EXCERPTS));
+        match json.and_then(|json| serde_json::from_slice::<BTreeMap<String, Excerpt>>(json.as_bytes()).ok()) {
+            Some(mut stored) => excerpt.join(stored.remove(key.as_str()).unwrap_or_default()),
+            None => earlier::import(excerpt, text, key, &self.entry),
+        }
+    }
+
+    /// The excerpt of each key after this run, in a file that had this `text`.
+    fn excerpts_after<'a>(&self, text: &str, keys: &'a [Key]) -> Vec<(&'a Key, Excerpt)> {
+        let mut excerpts = Vec::new();
+        for key in keys {
+            let mut excerpt = Excerpt::default();
+            self.read_into(&mut excerpt, text, key);
+            self.add_to(&mut excerpt);
+            excerpts.push((key, excerpt));
+        }
+        excerpts
+    }
+}
+
+/// Replaces `path` with the `metrics` of a `run` on `keys`, plus the times of the open failures. Returns another key if
+/// its metrics were overwritten.
 pub(crate) fn write(
     path: &Path,
     metrics: &dyn Fn(&[Key]) -> String,
@@ -66,30 +96,72 @@ pub(crate) fn write(
 ) -> io::Result<Option<String>> {
     let is_directory =
         path.as_os_str() != STDOUT && path.is_dir() || path.as_os_str().as_encoded_bytes().ends_with(b"/");
-    // A descriptor has no earlier metrics to carry over.
+    let name = run.name();
+    let now_ms = run.entry.at_ms;
+
+    // A descriptor has no earlier metrics, and no later run will read it.
     if !is_directory && copy_if_descriptor(path).is_some() {
-        return replace(path, &(metrics(keys) + &run.failures("", keys).0)).map(|()| None);
+        let gauge = gauge(&run.excerpts_after("", keys), name.as_deref(), false, now_ms);
+        return replace(path, &(metrics(keys) + &gauge)).map(|()| None);
     }
-    let file_of = |key, name| if is_directory { path.join(file_name(key, name)) } else { path.to_owned() };
-    let groups: Vec<_> = if is_directory { keys.iter().map(slice::from_ref).collect() } else { vec![keys] };
+
     // Lock the directory, or a skipped run could overwrite a failure that was written after it had read the file.
-    let _lock = lock_directory(&file_of(&keys[0], None));
+    let _lock = lock_directory(&if is_directory { path.join(".") } else { path.with_file_name(".") });
+    if !is_directory {
+        let old = read(path);
+        replace(path, &(metrics(keys) + &ending(&run.excerpts_after(&old, keys), name.as_deref(), false, now_ms)))?;
+        return Ok(other_key(&old, keys));
+    }
+
     let mut other = None;
-    for keys in groups {
-        let file = file_of(&keys[0], run.name.as_deref());
-        let mut old = read(&file);
-        other = other.or(other_key(&old, keys));
-        let key_file = Some(file_of(&keys[0], None)).filter(|key_file| *key_file != file);
-        let stale = key_file.map(|key_file| (read(&key_file), key_file)).filter(|(text, _)| {
-            let is_of_key = failure_times(text, &keys[0], None).is_some() && other_key(text, keys).is_none();
-            is_of_key && run.judge_unnamed(text, &keys[0]) != UnnamedMetrics::Keep
-        });
-        old.extend(stale.as_ref().map(|(text, _)| text.as_str()));
-        let (failures, comments) = run.failures(&old, keys);
-        replace(&file, &(metrics(keys) + &failures + &comments))?;
-        stale.map(|(_, key_file)| fs::remove_file(key_file)).transpose()?;
+    for key in keys {
+        other = other.or(write_in_directory(path, &metrics(slice::from_ref(key)), key, run)?);
     }
     Ok(other)
+}
+
+/// Does what [`write`] does, for one key in a `directory`.
+fn write_in_directory(directory: &Path, metrics: &str, key: &Key, run: &MeasuredRun) -> io::Result<Option<String>> {
+    let name = run.name();
+    let name = name.as_deref();
+    let now_ms = run.entry.at_ms;
+    let file = directory.join(file_name(key, name));
+    let old = read(&file);
+    let unnamed = if name.is_some() { unnamed_file(directory, key) } else { None };
+
+    let mut excerpt = Excerpt::default();
+    run.read_into(&mut excerpt, &old, key);
+    let Some((unnamed_file, unnamed_text)) = unnamed else {
+        run.add_to(&mut excerpt);
+        replace(&file, &format!("{metrics}{}", ending(&[(key, excerpt)], name, true, now_ms)))?;
+        return Ok(other_key(&old, slice::from_ref(key)));
+    };
+
+    run.read_into(&mut excerpt, &unnamed_text, key);
+    let others_before = excerpt.part(|line| line.given_name() != name, now_ms);
+    run.add_to(&mut excerpt);
+    let own = excerpt.part(|line| line.given_name() == name, now_ms);
+    let others = excerpt.part(|line| line.given_name() != name, now_ms);
+
+    replace(&file, &format!("{metrics}{}", ending(&[(key, own)], name, true, now_ms)))?;
+    if !others.awaits_success(now_ms) {
+        // The file is from before the job had a name, or from a run that may never be repeated. It would only grow old.
+        fs::remove_file(unnamed_file)?;
+    } else {
+        let ending = ending(&[(key, others.clone())], None, true, now_ms);
+        if others != others_before || !has_gauge_of(&unnamed_text, &ending) {
+            replace(&unnamed_file, &(without_ending(&unnamed_text) + &ending))?;
+        }
+    }
+    Ok(other_key(&old, slice::from_ref(key)))
+}
+
+/// The path and the text of the file of the runs without a name, if it is about `key` alone.
+fn unnamed_file(directory: &Path, key: &Key) -> Option<(PathBuf, String)> {
+    let file = directory.join(file_name(key, None));
+    let text = read(&file);
+    let has_unnamed = failure_gauge::read(&text, key).iter().any(|sample| sample.name.is_none());
+    if has_unnamed && other_key(&text, slice::from_ref(key)).is_none() { Some((file, text)) } else { None }
 }
 
 fn read(file: &Path) -> String {
@@ -98,74 +170,27 @@ fn read(file: &Path) -> String {
     text
 }
 
-impl MeasuredRun {
-    /// What this named run does with the metrics without a name that `old` has for `key`.
-    fn judge_unnamed(&self, old: &str, key: &Key) -> UnnamedMetrics {
-        let failed_ms = failure_times(old, key, None).into_iter().flatten().max().filter(|at_ms| *at_ms > 0);
-        let has_succeeded = matches!(self.health, KnownHealth::SucceededAt(_));
-        self.author.judge(Author::in_file(old).as_ref(), failed_ms, self.now_ms, has_succeeded)
-    }
-
-    /// Formats the last-failure gauge, updated from its values in `old`, and the comments that the next run needs.
-    /// The open failures of the keys' other jobs stay, if they share the file.
-    fn failures(&self, old: &str, keys: &[Key]) -> (String, String) {
-        let (health, failed_job) = within_job(old, self.health, self.job);
-        let earlier = Author::in_file(old);
-        let name = self.name.as_deref();
-        let mut author = name.is_none().then(|| self.author.after(earlier.as_ref()));
-        let mut out = Exposition { job: name_label(name), ..Exposition::default() };
-        out.begin(NAME, "gauge", HELP);
-        for key in keys {
-            let mut times = failure_times(old, key, name).unwrap_or_default();
-            let unnamed = name.map(|_| self.judge_unnamed(old, key));
-            if unnamed == Some(UnnamedMetrics::TakeOver) {
-                let taken = failure_times(old, key, None).unwrap_or_default();
-                times = [times[0].max(taken[0]), times[1].max(taken[1])];
-            }
-            let last = earlier.as_ref().filter(|_| name.is_none() && times[0] > 0);
-            let mut open = last.map(|last| self.author.left_open(last, times[0], self.now_ms)).unwrap_or_default();
-            let mut new = self.updated(times, health);
-            if let Some((failed, at_ms)) = open.pop_if(|_| new[0] == 0) {
-                new[0] = at_ms;
-                author = Some(failed.with_earlier(open));
-            } else if new[0] > 0 && name.is_none() {
-                author = if new[0] == times[0] { earlier.clone() } else { author.map(|it| it.with_earlier(open)) };
-            }
-            for (of_shared, at_ms) in [false, true].into_iter().zip(new) {
-                out.sample("", key.as_str(), &format!(",shared=\"{of_shared}\""), seconds(at_ms));
-            }
-            let keeps_unnamed = unnamed == Some(UnnamedMetrics::Keep);
-            out.text += &failures_of_others(old, key, name, keeps_unnamed);
-            if keeps_unnamed {
-                author.clone_from(&earlier);
-            }
-        }
-        let step = failed_job.map(|id| format!("{FAILED_STEP}{id}\n")).unwrap_or_default();
-        (out.text, step + &author.as_ref().map(Author::comment).unwrap_or_default())
-    }
-
-    /// As in the log, an exclusive run's failure is cleared only by an exclusive success.
-    fn updated(&self, old: FailureTimes, health: KnownHealth) -> FailureTimes {
-        [false, true].map(|of_shared| {
-            let old_ms = old[usize::from(of_shared)];
-            match health {
-                KnownHealth::FailedAt(at_ms) if of_shared == self.is_shared => at_ms,
-                KnownHealth::SucceededAt(at_ms) if at_ms >= old_ms && (of_shared || !self.is_shared) => 0,
-                _ => old_ms,
-            }
-        })
-    }
+fn gauge(excerpts: &[(&Key, Excerpt)], name: Option<&str>, is_own_file: bool, now_ms: u64) -> String {
+    let failures: Vec<_> = excerpts.iter().map(|(key, excerpt)| (*key, excerpt.open_failures(now_ms))).collect();
+    failure_gauge::format(&failures, name, is_own_file)
 }
 
-/// Keeps a step's success from clearing the failure of another step under the same claim. Returns the health to write,
-/// and the claim with a failed step.
-fn within_job(old: &str, health: KnownHealth, job: Option<ClaimId>) -> (KnownHealth, Option<ClaimId>) {
-    let failed = old.lines().find_map(|line| ClaimId::parse(line.strip_prefix(FAILED_STEP)?));
-    match health {
-        KnownHealth::FailedAt(_) => (health, job),
-        KnownHealth::SucceededAt(_) if job.is_none() || job != failed => (health, None),
-        KnownHealth::SucceededAt(_) | KnownHealth::Unknown => (KnownHealth::Unknown, failed),
-    }
+/// The part of a file that outlasts its run: the gauge of failures, and the comments that the next run needs.
+fn ending(excerpts: &[(&Key, Excerpt)], name: Option<&str>, is_own_file: bool, now_ms: u64) -> String {
+    let by_key: BTreeMap<_, _> = excerpts.iter().map(|(key, excerpt)| (key.as_str(), excerpt)).collect();
+    let json = serde_json::to_string(&by_key).unwrap_or_default();
+    let comments = earlier::comments(&excerpts[0].1, now_ms);
+    format!("{}{comments}{EXCERPTS}{json}\n", gauge(excerpts, name, is_own_file, now_ms))
+}
+
+fn without_ending(text: &str) -> String {
+    let is_ending = |line: &str| failure_gauge::has(line) || earlier::is_comment(line) || line.starts_with(EXCERPTS);
+    text.lines().filter(|line| !is_ending(line)).flat_map(|line| [line, "\n"]).collect()
+}
+
+/// Whether both texts show the same failures.
+fn has_gauge_of(text: &str, other: &str) -> bool {
+    text.lines().filter(|line| failure_gauge::has(line)).eq(other.lines().filter(|line| failure_gauge::has(line)))
 }
 
 /// Returns a job's file name, such as `rlock-job:app@dump.prom`. A long name is truncated, and ends in its hash.
@@ -190,38 +215,9 @@ fn other_key(metrics: &str, keys: &[Key]) -> Option<String> {
     found.find(|other| keys.iter().all(|key| key.as_str() != other))
 }
 
-/// The start of the samples of the last-failure gauge for the job `name`, up to its label `shared`.
-fn series(key: &Key, name: Option<&str>) -> String {
-    format!("rlock_{NAME}{{key={}{},", quoted(key.as_str()), name_label(name))
-}
-
-fn time_ms(sample: &str) -> Option<u64> {
-    humantime::parse_duration(&format!("{}s", sample.rsplit_once("} ")?.1)).ok().map(ms)
-}
-
-/// Reads the failures of the job `name` from `metrics`; `None` if they are not about that job.
-fn failure_times(metrics: &str, key: &Key, name: Option<&str>) -> Option<FailureTimes> {
-    let [exclusive, shared] = [false, true].map(|of_shared| {
-        let start = format!("{}shared=\"{of_shared}\"}} ", series(key, name));
-        metrics.lines().find(|line| line.starts_with(&start)).and_then(time_ms)
-    });
-    exclusive.or(shared).map(|_| [exclusive.unwrap_or(0), shared.unwrap_or(0)])
-}
-
-/// The samples in `metrics` with an open failure of a named job other than `own`, or `with_unnamed` of any other job.
-fn failures_of_others(metrics: &str, key: &Key, own: Option<&str>, with_unnamed: bool) -> String {
-    let of_key = series(key, None);
-    let own = series(key, own) + "shared=";
-    let is_other = |line: &&str| {
-        let labels = line.strip_prefix(&of_key).filter(|_| !line.starts_with(&own));
-        labels.is_some_and(|labels| with_unnamed || labels.starts_with("name=")) && time_ms(line) > Some(0)
-    };
-    metrics.lines().filter(is_other).flat_map(|line| [line, "\n"]).collect()
-}
-
-/// Tries briefly to lock the directory of `path`. On failure the caller writes without the lock.
+/// Tries briefly to lock the directory at `path`. On failure the caller writes without the lock.
 fn lock_directory(path: &Path) -> Option<Flock<File>> {
-    let mut directory = File::open(path.with_file_name(".")).ok()?;
+    let mut directory = File::open(path).ok()?;
     for _ in 0..LOCK_TRIES {
         match Flock::lock(directory, FlockArg::LockExclusiveNonblock) {
             Err((back, Errno::EWOULDBLOCK)) => directory = back,
@@ -233,57 +229,4 @@ fn lock_directory(path: &Path) -> Option<Flock<File>> {
 }
 
 #[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-
-    proptest! {
-        #[test]
-        fn another_key_is_found_whatever_its_name(name in r#"[a"\\ ü=,]{1,12}"#, job: Option<String>, junk: String) {
-            let keys = ["own", &name].map(|key| Key::parse(key).unwrap());
-            let mut old = Exposition { name: "run_exit_code", text: junk + "\n", job: name_label(job.as_deref()) };
-            for key in &keys {
-                old.sample("", key.as_str(), "", 0);
-            }
-            prop_assert_eq!([other_key(&old.text, &keys[..1]), other_key(&old.text, &keys)], [Some(name), None]);
-        }
-
-        #[test]
-        fn each_job_has_a_file_of_its_own(start in "[/ü.]{0,150}", one in job(), other in job()) {
-            let [first, second] = [&one, &other]
-                .map(|(end, name)| file_name(&Key::parse(&format!("{start}{end}")).unwrap(), name.as_deref()));
-            prop_assert!(first.len() <= 255 && !first.contains('/'));
-            prop_assert_eq!(first == second, one == other);
-        }
-
-        #[test]
-        fn a_failure_reads_back_whatever_the_key_and_the_name(
-            key in r#"[a"\\ ü=,]{1,12}"#,
-            name in prop::option::of(r#"[a"\\ ü=,}]{1,12}"#),
-            at_ms in 1..1_u64 << 44,
-            junk: String,
-        ) {
-            let keys = ["other", &key].map(|key| Key::parse(key).unwrap());
-            let write = |old: &str, name: Option<&str>, health, is_shared| {
-                let name = name.map(Into::into);
-                let run = MeasuredRun { name, author: Author::default(), health, is_shared, job: None, now_ms: 0 };
-                run.failures(old, &keys).0
-            };
-            let name = name.as_deref();
-            let old = format!("{junk}\n{}", write("", name, KnownHealth::FailedAt(at_ms), false));
-            let left = |text: String| failure_times(&text, &keys[1], name).map(|[exclusive, _]| exclusive);
-            let after = |health, is_shared| left(write(&old, name, health, is_shared));
-            prop_assert_eq!(after(KnownHealth::Unknown, false), Some(at_ms));
-            prop_assert_eq!(after(KnownHealth::SucceededAt(at_ms - 1), false), Some(at_ms));
-            prop_assert_eq!(after(KnownHealth::SucceededAt(at_ms), true), Some(at_ms));
-            prop_assert_eq!(after(KnownHealth::SucceededAt(at_ms), false), Some(0));
-            prop_assert_eq!(left(write(&old, Some("b"), KnownHealth::SucceededAt(at_ms), false)), name.map(|_| at_ms));
-        }
-    }
-
-    /// The end of a key, and a job's name.
-    fn job() -> impl Strategy<Value = (String, Option<String>)> {
-        ("[a/%@]{1,3}", prop::option::of("[a@]{1,2}"))
-    }
-}
+mod tests;

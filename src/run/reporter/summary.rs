@@ -3,12 +3,10 @@
 use std::time::Duration;
 
 use super::Reporter;
-use crate::claim::{Limit, Owner};
-use crate::clock::{BootInstant, ms, wall_ms};
-use crate::exit::ExitKind;
+use crate::claim::{ClaimId, Owner};
+use crate::clock::{self, BootInstant, ms, wall_ms};
 use crate::job::{Cause, LogEntry};
-use crate::report::metrics::author::Author;
-use crate::report::metrics::run_file::{self, KnownHealth, MeasuredRun};
+use crate::report::metrics::run_file::{self, MeasuredRun};
 use crate::report::{Notice, ReportFile, RunNotice, RunOutcome, metrics, within};
 use crate::run::context::RunContext;
 use crate::run::ending::Ending;
@@ -85,29 +83,13 @@ impl Reporter {
 
     fn write_metrics(&self, context: &RunContext<'_>, summary: &LogEntry) {
         let Some(path) = &context.run.metrics else { return };
-        let health = match context.state.done_at_ms() {
-            Some(at_ms) if summary.cause() != Some(Cause::NewSchedule) => KnownHealth::SucceededAt(at_ms),
-            _ if summary.is_failure() => KnownHealth::FailedAt(wall_ms()),
-            _ if summary.is_skip() => KnownHealth::Unknown,
-            // Use the latest possible time, so that the success clears a failure even if the clock was set back.
-            _ => KnownHealth::SucceededAt(u64::MAX),
-        };
         let keys = context.run.keys.clone();
         let report = self.report.clone();
         let result = summary.result;
-        let is_slip = summary.was_told_to_stop() || summary.code == Some(ExitKind::NotFound.number());
-        let run = MeasuredRun {
-            // No later run would replace the file of a name that was refused.
-            name: context.run.once_name.clone().filter(|_| summary.cause() != Some(Cause::UnusableName)),
-            author: Author::new(&context.owner, !is_slip),
-            health,
-            is_shared: context.run.limit == Limit::SHARED,
-            job: context.job(),
-            now_ms: wall_ms(),
-        };
+        let run = measured(context, summary);
         let target = path.clone();
         let written = within(METRICS_TIMEOUT, move || {
-            run_file::write(&target, &|keys| metrics::of_run(keys, run.name.as_deref(), &report, result), &keys, &run)
+            run_file::write(&target, &|keys| metrics::of_run(keys, run.name().as_deref(), &report, result), &keys, &run)
         });
         match written {
             Ok(None) => {}
@@ -115,4 +97,20 @@ impl Reporter {
             Err(error) => self.logger.log(&Notice::MetricsNotWritten(path, &error)),
         }
     }
+}
+
+/// The run as its metrics file sees it, which needs no store.
+fn measured(context: &RunContext<'_>, summary: &LogEntry) -> MeasuredRun {
+    // No later run would replace the file of a name that was refused.
+    let once_name = context.run.once_name.clone().filter(|_| summary.cause() != Some(Cause::UnusableName));
+    let entry = LogEntry {
+        at_ms: wall_ms(),
+        // The ID only tells the run from the others in the file.
+        id: Some(ClaimId::from_bits(clock::wall().as_nanos() << 32 | u128::from(std::process::id()))),
+        limit: Some(context.run.limit),
+        metadata: Owner { once_name, ..context.owner.clone() }.to_members(),
+        ..summary.clone()
+    };
+    let done_ms = context.state.done_at_ms().filter(|_| summary.cause() != Some(Cause::NewSchedule));
+    MeasuredRun { entry, step_of: context.job(), done_ms }
 }

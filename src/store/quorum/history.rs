@@ -76,9 +76,8 @@ fn merge(logs: &[&History], servers: usize, newest: usize) -> History {
 }
 
 fn jobs(logs: &[&History], needed: usize, now_ms: u64) -> Jobs {
-    let mut jobs = Jobs::of_quorum(logs.iter().filter_map(|log| log.totals.current_jobs()), needed);
-    let failures =
-        confirmed(logs, |totals| totals.current_jobs().map(Jobs::failures).unwrap_or_default(), needed, now_ms);
+    let mut jobs = Jobs::of_quorum(logs.iter().map(|log| log.totals.jobs()), needed);
+    let failures = confirmed(logs, |totals| totals.jobs().failures(), needed, now_ms);
     jobs.retain_failures(|failure| failures.iter().any(|known| known.id == failure.id));
     jobs
 }

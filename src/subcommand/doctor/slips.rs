@@ -80,7 +80,7 @@ fn logged_keys(store: &mut dyn Backend, deadline: BootInstant) -> Vec<Key> {
 /// Looks at the last run under each name that is not retired, so that a finding ends once its mistake is corrected. If
 /// the log no longer has that run, the key's `records` of `--once` show its ID.
 fn in_last_runs(log: &History, records: &impl Deref<Target = Vec<OnceRecord>>) -> Vec<Slip> {
-    let jobs = log.totals.jobs().filter(|(_, job)| job.is_monitored());
+    let jobs = log.totals.jobs().iter().filter(|(_, job)| job.is_monitored());
     let names: BTreeSet<_> = jobs.map(|(line, _)| line.name().to_owned()).collect();
     let mut slips = Vec::new();
     for name in names {

@@ -216,13 +216,23 @@ fn a_named_job_takes_over_the_file_of_its_key() {
             command = "echo";
         }
         let holder = host.fixture.holder_until_go(&[]);
-        host.run(0, &format!("--name dump --skip {command}")).is(0, "");
+        host.run(0, &format!("--name dump --expect 1d --skip {command}")).is(0, "");
         assert_eq!(host.files(), "rlock-job@dump.prom!", "a skip ends no failure");
         host.fixture.go();
         holder.done().is(0, "");
         host.run(0, "--name dump true").is(0, "");
         assert_eq!(host.files(), "rlock-job@dump.prom");
     }
+}
+
+#[test]
+fn a_manual_run_with_a_name_leaves_the_file_of_a_job_that_status_still_expects() {
+    let host = Host::new();
+    host.run(0, "--expect 1d false").is(1, "");
+    host.run(1, "--name dump false").is(1, "");
+    host.run(2, "--name dump true").is(0, "");
+    host.at(2, "status").code(1);
+    assert_eq!(host.files(), "rlock-job.prom! rlock-job@dump.prom");
 }
 
 #[test]

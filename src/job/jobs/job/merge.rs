@@ -2,9 +2,10 @@
 
 use std::cmp::{Reverse, max_by_key};
 
-use super::{FailedHost, Job, MissedSpan};
+use super::{Job, MissedSpan};
+use crate::job::Unknown;
+use crate::job::failures::FailedHosts;
 use crate::job::jobs::manual::ManualRuns;
-use crate::job::jobs::{MOST_HOSTS, make_room};
 
 impl Job {
     /// Returns the newer state from two servers, each of which may have missed some runs.
@@ -13,7 +14,8 @@ impl Job {
         let later = max_by_key(other, self, |job| (job.line("").is_scheduled(), job.at_ms));
         let successes = self.successes.merged_with(&other.successes);
         let manual = self.manual_runs_with(other, later.by_hand_ms);
-        Self { success_ms: self.success_ms.max(other.success_ms), successes, manual, ..later.clone() }
+        let unknown = self.unknown_with(other);
+        Self { success_ms: self.success_ms.max(other.success_ms), successes, manual, unknown, ..later.clone() }
     }
 
     /// Takes the last gap that `needed` of the job's `copies` on the servers have. A server that was down has seen no
@@ -36,9 +38,7 @@ impl Job {
         let resumed = max_by_key(other, self, |job| job.resumed_ms);
         let success_ms = self.success_ms.max(other.success_ms);
         let by_hand_ms = self.by_hand_ms.max(other.by_hand_ms);
-        let mut hosts: Vec<_> = self.hosts_beside(other).chain(other.hosts_beside(self)).collect();
-        hosts.sort_by_key(|(_, host)| (host.at_ms, host.repeated));
-        let mut job = Self {
+        Self {
             at_ms: later.at_ms,
             replaced: later.replaced,
             host: last_run.host.clone(),
@@ -47,18 +47,15 @@ impl Job {
             by_hand_ms,
             by_hand_began_ms: self.by_hand_began_ms.max(other.by_hand_began_ms),
             manual: self.manual_runs_with(other, by_hand_ms),
-            failure: if failed.failed_ms() >= success_ms { failed.failure.clone() } else { None },
+            failure: failed.failure_since(success_ms),
             done: max_by_key(other, self, |job| (job.success_ms, &job.done)).done.clone(),
             missed_ms: resumed.missed_ms,
             resumed_ms: resumed.resumed_ms,
             gap: self.gap_beside(other).into_iter().chain(other.gap_beside(self)).max_by_key(|gap| gap.rank()),
-            hosts: hosts.into_iter().collect(),
+            hosts: self.hosts_beside(other).merged_with(other.hosts_beside(self)),
+            unknown: self.unknown_with(other),
             ..scheduled.clone()
-        };
-        while job.hosts.len() > MOST_HOSTS {
-            make_room(&mut job.hosts, MOST_HOSTS, |host| host.at_ms);
         }
-        job
     }
 
     /// The manual runs of both, for a job with this `by_hand_ms`.
@@ -85,14 +82,19 @@ impl Job {
         self.failure().map(|failure| failure.at_ms)
     }
 
-    /// The failed hosts that remain after a merge with `other`. A later success there may have been on any host, so it
-    /// clears `repeated`, the flag that blames a failure on its host.
-    fn hosts_beside(&self, other: &Self) -> impl Iterator<Item = (String, FailedHost)> {
-        self.hosts.iter().filter_map(|(name, host)| {
-            let may_be_resolved = other.success_ms > self.success_ms.max(Some(host.at_ms));
-            let is_resolved = may_be_resolved && other.host.as_ref() == Some(name);
-            (!is_resolved)
-                .then(|| (name.clone(), FailedHost { repeated: host.repeated && !may_be_resolved, ..host.clone() }))
-        })
+    /// The job's failure, unless it has succeeded since, at `success_ms`. A merge knows nothing else of that success.
+    fn failure_since(&self, success_ms: Option<u64>) -> Option<String> {
+        if self.failed_ms() >= success_ms { self.failure.clone() } else { None }
+    }
+
+    /// The failed hosts that remain after a merge with `other`.
+    fn hosts_beside(&self, other: &Self) -> FailedHosts {
+        self.hosts.clone().after_imported_success(self.success_ms, other.success_ms, other.host())
+    }
+
+    /// The unknown members of both jobs. Those of the job that ran last win.
+    fn unknown_with(&self, other: &Self) -> Unknown {
+        let [earlier, later] = if other.at_ms > self.at_ms { [self, other] } else { [other, self] };
+        earlier.unknown.clone().into_iter().chain(later.unknown.clone()).collect()
     }
 }

@@ -5,7 +5,7 @@ use std::iter::successors;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Job, parsed};
+use super::Job;
 use crate::job::schedule::due::Due;
 use crate::job::schedule::period::Interval;
 use crate::job::schedule::timetable::SHORTEST_DAY_MS;
@@ -39,7 +39,7 @@ impl MissedSpan {
 
 impl Job {
     /// The ID of a period that `run` has done with `--once`, if it belongs to this job, whose IDs have this `name`.
-    pub(in crate::job::jobs) fn period_done_by<'a>(&self, name: &str, run: &'a Run<'_>) -> Option<&'a str> {
+    pub(in crate::job) fn period_done_by<'a>(&self, name: &str, run: &'a Run<'_>) -> Option<&'a str> {
         let id = run.period_id().filter(|_| run.is_done() && self.is_monitored())?;
         let has_keys = self.once_per.as_ref()?.keys().matches(&KeySet::of(&run.owner));
         (has_keys && run.owner.once_name.as_deref().unwrap_or_default() == name).then_some(id)
@@ -47,12 +47,6 @@ impl Job {
 
     pub(in crate::job::jobs) fn add_period(&mut self, id: &str, at_ms: u64) {
         self.manual.add_id(id, at_ms);
-    }
-
-    /// Whether the job's open failure is that of a run with this `id`.
-    pub(in crate::job::jobs) fn has_failed_for(&self, id: &str) -> bool {
-        let failed = self.failure.as_deref().and_then(parsed).and_then(|run| run.owner());
-        failed.is_some_and(|run| run.once.as_deref() == Some(id))
     }
 
     /// The gap before the period that begins at `until_ms`, which was done at `closed_ms`. There is none while the job
@@ -86,7 +80,7 @@ impl Job {
 
     /// The time up to which manual runs without the ID of a period count for all scheduled times.
     pub(super) fn caught_up_ms(&self) -> Option<u64> {
-        self.manual.until_ms(self.by_hand_ms)
+        self.manual.until_ms()
     }
 
     /// Whether a manual run counts for the scheduled time `at_ms`.
@@ -137,7 +131,7 @@ impl Job {
         self.success_ms.filter(|_| self.once_per.is_none() || self.due.is_none())
     }
 
-    /// Whether a run has marked `period` as done. Releases before 0.6.0 have only moved the job's due time.
+    /// Whether a run has marked `period` as done. Without `done`, only the job's due time shows that.
     pub(crate) fn has_done(&self, period: &Interval) -> bool {
         self.done.as_ref() == Some(&period.id)
             || self.manual.ids().any(|(id, _)| id == period.id)

@@ -1,7 +1,7 @@
 //! Finds out whether the job's schedule is new, and closes a period that it must not catch up.
 //!
 //! A schedule without a record of this period or the previous one may be new, so it lists the records of the first key.
-//! A closed period gets a record under its own ID, so that later runs, and earlier releases, find it with one read.
+//! A closed period gets a record under its own ID, so that later runs find it with one read.
 
 use super::{Attempt, KeyState, OnceRequest, Step};
 use crate::job::once::edit::{Cadence, FirstRun};

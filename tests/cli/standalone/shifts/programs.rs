@@ -72,6 +72,25 @@ fn check_and_the_file_of_metrics_know_which_program_has_failed() {
 }
 
 #[test]
+fn every_output_keeps_a_failure_that_only_another_program_with_its_schedule_has_followed() {
+    let site = Site::<Directory>::new();
+    let shows_failure = || {
+        let in_metrics = "rlock metrics | grep '^rlock_last_failure' | grep -qv ' 0.0$'";
+        let in_file = "grep '^rlock_run_last_failure' m/rlock-db.prom | grep -qv ' 0.0$'";
+        let in_check = "rlock check db | grep -q 'exit 2'";
+        ["rlock status | grep -q failing", in_check, in_metrics, in_file].map(|line| site.sh(line).status.success())
+    };
+    let runs = |program, code| site.runs("--expect 26h --metrics m/", program, code);
+    site.at("02:00").sh("mkdir m").code(0);
+
+    runs("backup", 2);
+    runs("vacuum", 0);
+    assert_eq!(shows_failure(), [true; 4]);
+    runs("backup", 0);
+    assert_eq!(shows_failure(), [false; 4]);
+}
+
+#[test]
 fn a_named_run_leaves_another_programs_failure_in_the_files_of_metrics() {
     let site = Site::<Directory>::new();
     let has_failure = || site.sh("grep '^rlock_run_last_failure' metrics/*.prom | grep -qv ' 0.0$'").status.success();
