@@ -1,7 +1,7 @@
 //! Decides where a failure is kept, and which success ends it.
 //!
-//! A failure is kept in up to four [`Scope`]s, and is *open* while any of them has it. Each scope has room for one
-//! failure, so a later one takes its place.
+//! A failure is kept in up to four [`FailureScope`]s, and is *open* while any of them has it. Each scope has room
+//! for one failure, so a later one takes its place.
 //!
 //! | scope | which failures | what shows as `failing` |
 //! |---|---|---|
@@ -27,7 +27,7 @@ use crate::exit::ExitKind;
 
 /// Where a failure is kept, as seen from a success.
 #[derive(Clone, Copy)]
-pub(super) enum Scope {
+pub(super) enum FailureScope {
     Key,
     Program,
     Job {
@@ -79,7 +79,7 @@ impl<'a> Success<'a> {
     }
 
     /// Whether this success ends an earlier `failure` in `scope`.
-    pub(super) fn ends(&self, failure: &LogEntry, scope: Scope) -> bool {
+    pub(super) fn ends(&self, failure: &LogEntry, scope: FailureScope) -> bool {
         let is_run = self.kind == SuccessKind::Run;
         let has_same_lock = self.is_reader == failure.is_reader();
         // `--shared -- report` has only read what `backup` has failed to write.
@@ -88,7 +88,7 @@ impl<'a> Success<'a> {
         let repeats_step = failure.is_step() && self.entry.is_none_or(|step| step.id != failure.id);
 
         match scope {
-            Scope::Key => match self.kind {
+            FailureScope::Key => match self.kind {
                 // `bakup` was not found, and then `backup` or any other command succeeds.
                 SuccessKind::Run => !is_lesser,
                 // Yesterday's pipeline has failed in a step, and today's gets through one.
@@ -98,13 +98,13 @@ impl<'a> Success<'a> {
             },
 
             // `backup` has failed. `vacuum` on the same key does not end that, but the next `backup` does.
-            Scope::Program => match self.kind {
+            FailureScope::Program => match self.kind {
                 SuccessKind::Run => !is_lesser && self.does_work_of(failure),
                 SuccessKind::Step => !is_lesser && repeats_step && self.does_work_of(failure),
                 SuccessKind::Release => false,
             },
 
-            Scope::Job { is_own } => match refused_run(failure) {
+            FailureScope::Job { is_own } => match refused_run(failure) {
                 // `--once-per day -- vacuum` was refused, since `backup` has taken the day's ID. Both look like one
                 // job, so the next `backup` must not end that. `vacuum` does, under whichever name it has got.
                 Some(refused) => is_run && self.cures_refusal_of(&refused),
@@ -114,12 +114,12 @@ impl<'a> Success<'a> {
 
             // web2 has failed. A success on web1 does not show that web2 works, unless web3 has failed too: then the
             // database was probably down for all.
-            Scope::Host { is_own, met_outage } => is_run && (is_own || met_outage),
+            FailureScope::Host { is_own, met_outage } => is_run && (is_own || met_outage),
         }
     }
 
     /// [`Self::ends`] for a failure that is stored as JSON text. Damaged text ends with any success.
-    pub(super) fn ends_stored(&self, failure: &str, scope: Scope) -> bool {
+    pub(super) fn ends_stored(&self, failure: &str, scope: FailureScope) -> bool {
         LogEntry::from_json(failure).is_none_or(|failure| self.ends(&failure, scope))
     }
 

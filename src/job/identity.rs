@@ -8,11 +8,11 @@ mod line;
 
 pub(super) use self::edits::Edits;
 pub(crate) use self::line::{JobSchedule, SHARED};
-use super::failures::{Scope, Success};
+use super::failures::{FailureScope, Success};
 use super::{Job, Jobs, Run, name_in};
 
 /// The jobs that a run counts for. Each string here and in [`Relation`] is the handle of a job.
-pub(super) struct Identity {
+pub(super) struct JobIdentity {
     pub(super) relation: Relation,
     /// The jobs for which it is a manual run.
     pub(super) by_hand: Vec<String>,
@@ -45,7 +45,7 @@ pub(super) enum Relation {
 
 impl Jobs {
     /// Decides which jobs `run` counts for. `success` is the run's, if it may end failures.
-    pub(super) fn identify(&self, run: &Run<'_>, success: Option<&Success<'_>>) -> Identity {
+    pub(super) fn identify(&self, run: &Run<'_>, success: Option<&Success<'_>>) -> JobIdentity {
         let mut by_hand = Vec::new();
         for (handle, job) in &self.0 {
             let line = self.line(handle);
@@ -97,7 +97,7 @@ impl Jobs {
             // The first run of `--name prune`, or of `--expect 8d -- prune` beside `--expect 26h -- backup`.
             Relation::New
         };
-        Identity { relation, by_hand }
+        JobIdentity { relation, by_hand }
     }
 
     /// Whether `run` has no schedule, although its job has one. Readers without a name are no job of their own.
@@ -174,7 +174,7 @@ fn is_retry(run: &Run<'_>, success: &Success<'_>, line: &JobSchedule, job: &Job)
     let Some(id) = job.period_done_by(line.name(), run) else { return false };
     let Some(failure) = job.failure() else { return false };
     // A second program that was refused its ID says nothing about the job's own work.
-    if success.ends(&failure, Scope::Job { is_own: false }) {
+    if success.ends(&failure, FailureScope::Job { is_own: false }) {
         return false;
     }
     failure.owner().is_some_and(|failed| failed.once.as_deref() == Some(id))

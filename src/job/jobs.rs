@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::job::Job;
 pub(crate) use self::successes::ProgramSuccess;
 use super::failures::Success;
-use super::identity::{Identity, Relation};
+use super::identity::{JobIdentity, Relation};
 use super::{JobSchedule, LogEntry, Run};
 
 /// The most jobs whose state the store keeps for one key. `MOST_HOSTS` is the most hosts kept per job.
@@ -36,7 +36,7 @@ impl Jobs {
         }
         let Some(run) = Run::of(entry) else { return Vec::new() };
         let success = if has_result { Success::of(entry) } else { None };
-        let Identity { relation, by_hand } = self.identify(&run, success.as_ref());
+        let JobIdentity { relation, by_hand } = self.identify(&run, success.as_ref());
         let own = self.apply(relation, &run);
 
         let mut lines = Vec::new();

@@ -22,7 +22,7 @@ use crate::claim::ClaimId;
 /// The longest ID, in bytes.
 pub(crate) const LONGEST_ID: usize = 256;
 /// How long a key's records outlive their last change.
-pub(crate) const KEPT_FOR: Duration = Duration::from_secs(400 * 24 * 3600);
+pub(crate) const KEPT_FOR: Duration = super::schedule::LONGEST_PERIOD;
 /// How many of a key's latest records are kept.
 pub(crate) const KEPT_RECORDS: usize = 1000;
 /// How many records may accumulate beyond [`KEPT_RECORDS`], so that only one write in this many has to trim them.

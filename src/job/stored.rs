@@ -43,7 +43,8 @@ impl<'de> Deserialize<'de> for LogEntry {
 }
 
 impl LogEntry {
-    /// Whether the run has failed, but its ID is done. 0.8.0 stored that if `--max-runtime` stopped only background work.
+    /// Whether the run has failed, but its ID is done. 0.8.0 stored that if `--max-runtime` stopped only background
+    /// work.
     pub(super) fn is_done_despite_failure(&self) -> bool {
         self.field(RECORDED) == Some(true)
     }

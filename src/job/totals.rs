@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::excerpt::Excerpt;
 pub(super) use self::freezes::Freezes;
-use super::failures::{FailedPrograms, Scope, Success, SuccessKind};
+use super::failures::{FailedPrograms, FailureScope, Success, SuccessKind};
 use super::log::{Earlier, FAILURE_KEPT_FOR, STDERR, Skips};
 use super::schedule::expectation::Expectation;
 use super::{
@@ -353,7 +353,7 @@ impl Totals {
         }
         if let Some(success) = Success::of(entry) {
             for slot in [&mut self.reader_failure, &mut self.writer_failure] {
-                slot.take_if(|failure| success.ends_stored(failure, Scope::Key));
+                slot.take_if(|failure| success.ends_stored(failure, FailureScope::Key));
             }
         }
         self.programs.add(entry);
@@ -390,7 +390,9 @@ impl Totals {
         self.merge_times(&other);
         self.drop_stale_jobs();
         let reader = Success::without_entry(SuccessKind::Run, true);
-        failures.retain(|failure| Some(failure.at_ms) >= self.reader_success_ms || !reader.ends(failure, Scope::Key));
+        failures.retain(|failure| {
+            Some(failure.at_ms) >= self.reader_success_ms || !reader.ends(failure, FailureScope::Key)
+        });
         failures.sort_by_cached_key(|failure| failure.at_ms);
         self.set_failures(&failures);
         self.keep_failures(&other.failed);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Scope, Success, SuccessKind};
+use super::{FailureScope, Success, SuccessKind};
 use crate::job::{LogEntry, MOST_HOSTS, Run, is_default, make_room};
 
 /// The last failure on each host, by the host's name.
@@ -51,7 +51,8 @@ impl FailedHosts {
         self.0.retain(|name, failed| {
             let has_failed_with_others = Some(failed.at_ms) > previous_ms && failed_since > 1;
             let kept_failing = failed.repeated && failed.repeated_ms <= previous_ms;
-            let scope = Scope::Host { is_own: name == host, met_outage: has_failed_with_others && !kept_failing };
+            let scope =
+                FailureScope::Host { is_own: name == host, met_outage: has_failed_with_others && !kept_failing };
             !success.ends_stored(&failed.failure, scope)
         });
     }
@@ -70,7 +71,7 @@ impl FailedHosts {
             }
             // Any host may have succeeded there, so none is blamed any longer.
             failed.repeated = false;
-            let scope = Scope::Host { is_own: last_host == Some(name), met_outage: false };
+            let scope = FailureScope::Host { is_own: last_host == Some(name), met_outage: false };
             !Success::without_entry(SuccessKind::Run, false).ends_stored(&failed.failure, scope)
         });
         self

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Scope, Success};
+use super::{FailureScope, Success};
 use crate::job::{History, LogEntry, MOST_PROGRAMS, make_room};
 
 /// For how long a failure outlasts the successes of other programs.
@@ -29,7 +29,7 @@ impl FailedPrograms {
     pub(in crate::job) fn add(&mut self, run: &LogEntry) {
         self.0.retain(|_, failed| run.at_ms < failed.at_ms.saturating_add(OUTLASTS_MS));
         if let Some(success) = Success::of(run) {
-            self.retain(|failure| !success.ends(failure, Scope::Program));
+            self.retain(|failure| !success.ends(failure, FailureScope::Program));
         }
         if let Some(program) = run.failed_program() {
             self.0.remove(&program);
@@ -72,7 +72,7 @@ impl History {
     /// only one, which may have missed that success.
     fn has_end_of(&self, failure: &LogEntry) -> bool {
         let later = self.entries.iter().filter(|entry| entry.at_ms > failure.at_ms);
-        later.filter_map(Success::of).any(|success| success.ends(failure, Scope::Program))
+        later.filter_map(Success::of).any(|success| success.ends(failure, FailureScope::Program))
     }
 }
 

@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Scope, Success, SuccessKind};
+use super::{FailureScope, Success, SuccessKind};
 use crate::job::{LogEntry, RunResult, Totals};
 
 /// When a shared lock on the key was last released, when any other lock was, and when the key was last retired. The
@@ -40,7 +40,8 @@ impl ResolutionTimes {
             return true;
         }
         [(true, self.reader_release), (false, self.writer_release)].into_iter().any(|(is_reader, at_ms)| {
-            failure.at_ms <= at_ms && Success::without_entry(SuccessKind::Release, is_reader).ends(failure, Scope::Key)
+            failure.at_ms <= at_ms
+                && Success::without_entry(SuccessKind::Release, is_reader).ends(failure, FailureScope::Key)
         })
     }
 }

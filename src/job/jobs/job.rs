@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use self::periods::MissedSpan;
 use super::manual::ManualRuns;
 use super::successes::{ProgramSuccess, Successes};
-use crate::job::failures::{FailedHosts, Scope, Success};
+use crate::job::failures::{FailedHosts, FailureScope, Success};
 use crate::job::identity::Edits;
 use crate::job::schedule::due::Due;
 use crate::job::schedule::expectation::Expectation;
@@ -222,7 +222,7 @@ impl Job {
 
     /// Removes the failures that the `success` of `run` ends. `is_own` is whether the run counts for this job.
     pub(super) fn end_failures(&mut self, success: &Success<'_>, run: &Run<'_>, is_own: bool) {
-        self.failure.take_if(|failure| success.ends_stored(failure, Scope::Job { is_own }));
+        self.failure.take_if(|failure| success.ends_stored(failure, FailureScope::Job { is_own }));
         if is_own {
             self.hosts.end(success, &run.host(), self.success_ms);
         }
@@ -247,7 +247,7 @@ impl Job {
     }
 
     pub(super) fn retain_failures(&mut self, is_kept: impl Fn(&LogEntry) -> bool) {
-        if !self.failure().is_some_and(|failure| is_kept(&failure)) {
+        if self.failure().is_none_or(|failure| !is_kept(&failure)) {
             self.failure = None;
         }
         self.hosts.retain(is_kept);

@@ -11,7 +11,7 @@ use jiff::civil::{DateTime, date};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
 
-use crate::job::once::KEPT_FOR;
+use super::LONGEST_PERIOD;
 use crate::job::once::job::checksum;
 use crate::text::escape;
 
@@ -68,7 +68,7 @@ impl Schedule {
     fn check_gaps(&self) -> Result<(), &'static str> {
         let mut last = self.next(date(2001, 1, 1).into()).ok_or("never fires; give a day that its month has")?;
         while last.year() <= 2029 {
-            let furthest = self.latest(last.saturating_add(KEPT_FOR)).filter(|time| *time > last);
+            let furthest = self.latest(last.saturating_add(LONGEST_PERIOD)).filter(|time| *time > last);
             last = furthest.ok_or("has periods of over 400 days, which no record outlasts; use --once")?;
         }
         Ok(())
@@ -122,7 +122,7 @@ mod tests {
             match Schedule::parse(&text) {
                 Ok(schedule) => {
                     let (_, start, end) = schedule.around(now, &TimeZone::UTC).unwrap();
-                    prop_assert!((start..end).contains(&now) && end <= start + KEPT_FOR);
+                    prop_assert!((start..end).contains(&now) && end <= start + LONGEST_PERIOD);
                 }
                 Err(why) => prop_assert!(why.contains("; ") && !why.contains('\n')),
             }

@@ -6,8 +6,8 @@ use jiff::civil::{Date, DateTime};
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, ToSpan as _};
 
+use super::LONGEST_PERIOD;
 use super::cron::Schedule;
-use crate::job::once::KEPT_FOR;
 
 const DAY_SECS: u64 = 24 * 3600;
 /// How early a scheduler may fire if it follows another host's clock. Callers cap it at a sixtieth of the period.
@@ -51,7 +51,9 @@ impl Period {
     /// Parses the output of [`Self::text`].
     pub(crate) fn from_text(text: &str) -> Option<Self> {
         if let Ok(length) = humantime::parse_duration(text) {
-            return (Duration::from_secs(1)..=KEPT_FOR).contains(&length).then_some(Self::Fixed(length.as_secs()));
+            return (Duration::from_secs(1)..=LONGEST_PERIOD)
+                .contains(&length)
+                .then_some(Self::Fixed(length.as_secs()));
         }
         let of_calendar = [Self::Day, Self::Week, Self::Month].into_iter().find(|period| period.text() == text);
         of_calendar.or_else(|| Some(Self::Cron(Box::new(Schedule::parse(text).ok()?))))

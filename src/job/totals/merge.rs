@@ -4,7 +4,7 @@
 use std::cmp::max_by_key;
 
 use super::{Histogram, Totals};
-use crate::job::failures::{Scope, Success, SuccessKind};
+use crate::job::failures::{FailureScope, Success, SuccessKind};
 use crate::job::schedule::expectation::Expectation;
 use crate::job::{Jobs, LogEntry};
 
@@ -115,10 +115,11 @@ impl Totals {
         ];
         let failed_ms = Some(failure.at_ms);
         self.last_retirement_ms() > failed_ms
-            || successes.iter().any(|(at_ms, success)| *at_ms > failed_ms && success.ends(failure, Scope::Key))
+            || successes.iter().any(|(at_ms, success)| *at_ms > failed_ms && success.ends(failure, FailureScope::Key))
     }
 
-    /// The jobs to keep in a merge with `other`. A retirement there, or a success that counted for no job, makes the jobs from before it stale.
+    /// The jobs to keep in a merge with `other`. A retirement there, or a success that counted for no job, makes the
+    /// jobs from before it stale.
     fn jobs_beside(&self, other: &Self) -> Jobs {
         let unknown_success_ms = if other.jobs.iter().next().is_none() { other.success_ms(true) } else { None };
         let mut jobs = self.jobs.clone();

@@ -144,14 +144,16 @@ fn write_in_directory(directory: &Path, metrics: &str, key: &Key, run: &Measured
     let others = excerpt.part(|line| line.given_name() != name, now_ms);
 
     replace(&file, &format!("{metrics}{}", ending(&[(key, own)], name, true, now_ms)))?;
-    if !others.awaits_success(now_ms) {
-        // The file is from before the job had a name, or from a run that may never be repeated. It would only grow old.
-        fs::remove_file(unnamed_file)?;
-    } else {
-        let ending = ending(&[(key, others.clone())], None, true, now_ms);
-        if others != others_before || !has_gauge_of(&unnamed_text, &ending) {
+    if others.awaits_success(now_ms) {
+        let has_changed = others != others_before;
+        let ending = ending(&[(key, others)], None, true, now_ms);
+        // A program's failure may also have lapsed.
+        if has_changed || !has_gauge_of(&unnamed_text, &ending) {
             replace(&unnamed_file, &(without_ending(&unnamed_text) + &ending))?;
         }
+    } else {
+        // The file is from before the job had a name, or from a run that may never be repeated. It would only grow old.
+        fs::remove_file(unnamed_file)?;
     }
     Ok(other_key(&old, slice::from_ref(key)))
 }
