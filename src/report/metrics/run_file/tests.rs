@@ -6,10 +6,11 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::claim::{Limit, Owner};
-use crate::job::{ALREADY_DONE, Cause, Configured, Health, History, RunResult};
+use crate::job::{ALREADY_DONE, Cause, Configured, Health, History};
 use crate::report::metrics::{Exposition, name_label};
 
 const HOUR_MS: u64 = 3_600_000;
+const SEEDS: u64 = 25;
 
 /// A job's name, whether its run was shared, and when it failed.
 type Shown = BTreeSet<(Option<String>, bool, u64)>;
@@ -138,20 +139,20 @@ fn assert_agreement(seed: u64, file: &str, mut runs: impl FnMut(&mut Random, u64
 
 #[test]
 fn a_file_agrees_with_status_on_any_runs_of_one_host() {
-    for seed in 0..25 {
+    for seed in 0..SEEDS {
         assert_agreement(seed, "db.prom", |random, at_ms| {
             let owner = job(random.pick(&["backup", "vacuum", "true"]));
             let once_name = random.pick(&[None, None, Some("dump"), Some("prune")]).map(String::from);
             let once = random.pick(&[None, None, Some("v1"), Some("v2")]).map(String::from);
             let owner = random_schedule(random, Owner { once_name, once, ..owner });
             let limit = Some(if random.one_in(5) { Limit::SHARED } else { Limit::EXCLUSIVE });
-            let run = LogEntry { limit, ..ended(at_ms, &owner, random_end(random)) };
-
-            match random.below(12) {
-                0 | 1 if !run.is_skip() => run.into_step(),
-                2 => LogEntry { result: Some(RunResult::Failed), ..run.with_cause(Some(Cause::UnnamedJob)) },
-                _ => run,
-            }
+            let end = random_end(random);
+            let end = match random.below(12) {
+                0 | 1 if !end.is_skip() => end.into_step(),
+                2 => LogEntry::finished(ExitKind::Usage, 64).with_cause(Some(Cause::UnnamedJob)),
+                _ => end,
+            };
+            LogEntry { limit, ..ended(at_ms, &owner, end) }
         });
     }
 }
@@ -159,7 +160,7 @@ fn a_file_agrees_with_status_on_any_runs_of_one_host() {
 /// A run reads only its own file and that without a name, so each named job keeps to one kind of lock.
 #[test]
 fn a_directory_agrees_with_status_on_a_crontab_and_manual_runs() {
-    for seed in 0..25 {
+    for seed in 0..SEEDS {
         let mut crontab = Vec::new();
         assert_agreement(seed, "", |random, at_ms| {
             if crontab.is_empty() {
