@@ -144,7 +144,7 @@ fn a_file_agrees_with_status_on_any_runs_of_one_host() {
             let owner = job(random.pick(&["backup", "vacuum", "true"]));
             let once_name = random.pick(&[None, None, Some("dump"), Some("prune")]).map(String::from);
             let once = random.pick(&[None, None, Some("v1"), Some("v2")]).map(String::from);
-            let owner = random_schedule(random, Owner { once_name, once, ..owner });
+            let owner = random_schedule(random, Owner { once, once_name, ..owner });
             let limit = Some(if random.one_in(5) { Limit::SHARED } else { Limit::EXCLUSIVE });
             let end = random_end(random);
             let end = match random.below(12) {
